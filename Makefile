@@ -48,17 +48,17 @@ sources = $(filter-out %_test.go,$(wildcard $(addsuffix /*.go,$(1))))
 payload: $(FILES)/runc.zst $(FILES)/skeeper.zst $(FILES)/demo.tar.zst ## build runc, the keeper and the demo images
 
 # runc is built as its own module, from the dependencies it was released with:
-# ours may be newer than what it was tested on. One command is added to it, by which
+# ours may be newer than what it was tested on. runtime/runc/serve is added to it, by which
 # it stays for many containers. What saves processes to disk is left out, as each
 # container's first process loads the whole program.
 RUNC_BUILD := -trimpath -buildvcs=false -tags 'runcserve runc_nocriu seccomp netgo osusergo urfave_cli_no_docs' -ldflags '-s -w -extldflags -static'
 
-$(RUNC_DIR)/runc: runtime/runc/serve/serve.go
+$(RUNC_DIR)/runc: $(shell find runtime/runc/serve -type f)
 	rm -rf $(RUNC_DIR)
 	mkdir -p $(RUNC_DIR)
 	cp -r "$$($(GO) mod download -json github.com/opencontainers/runc@$(RUNC) | jq -r .Dir)" $(RUNC_DIR)/src
 	chmod -R u+w $(RUNC_DIR)/src
-	cp $< $(RUNC_DIR)/src/
+	cp -r runtime/runc/serve/. $(RUNC_DIR)/src/
 	cd $(RUNC_DIR)/src && CGO_ENABLED=1 GOWORK=off GOFLAGS=-mod=readonly $(GO) build $(RUNC_BUILD) -o $(RUNC_DIR)/runc .
 	rm -rf $(RUNC_DIR)/src
 

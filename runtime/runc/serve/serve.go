@@ -1,19 +1,20 @@
 //go:build runcserve
 
-// This file is compiled into runc, as one of its own package main: see the
-// Makefile. It adds one command, "runc --root DIR serve", by which one process
+// The files of this directory are laid over runc's sources and compiled with them: see the
+// Makefile. They add the command "runc --root DIR serve", by which one process
 // does for many containers what "run --detach", "exec" and "delete" do for one
-// each. Only "runc init" starts anew for each of them.
+// each. Only "runc init" starts anew for each of them, or for most programs that
+// are run in a container the cheaper "runc join".
 //
 // Requests come by the socket that is descriptor 3, one in each message: the
 // arguments that runc would have, separated by NUL, and with them four
 // descriptors: standard input, output and error, and a socket for the answers.
 // The first byte of an answer says what it is:
 //
-//   - done; what was to be started runs
-//     -TEXT        it failed: runc's own words
-//     =PID STATUS TIME  the process that was started has ended, with this wait status, at so
-//     many nanoseconds since 1970: whoever asked may have stood still for a while
+//	+TEXT             done; what was to be started runs. TEXT says why an exec took "runc init"
+//	-TEXT             it failed: runc's own words
+//	=PID STATUS TIME  the process that was started has ended, with this wait status, at so
+//	                  many nanoseconds since 1970: whoever asked may have stood still for a while
 //
 // The process stays a zombie until a byte comes back, so that whoever asked can write
 // its end down first. If he dies before, or this program does, the next subreaper
@@ -133,7 +134,21 @@ type request struct {
 	conn  *net.UnixConn
 
 	bundle, console, pidFile, process string
+
+	remark string // of the answer that it is done
 }
+
+// A child is a process that was started for a request.
+type child interface {
+	Pid() (int, error)
+	Signal(os.Signal) error
+	Wait() (*os.ProcessState, error)
+}
+
+// joined is a child that "runc join" has started.
+type joined struct{ *os.Process }
+
+func (j joined) Pid() (int, error) { return j.Process.Pid, nil }
 
 func newRequest(root string, args []string, rights []byte) (*request, error) {
 	messages, err := unix.ParseSocketControlMessage(rights)
@@ -167,7 +182,7 @@ func (r *request) answer() {
 		_, _ = r.conn.Write([]byte("-" + err.Error()))
 		return
 	}
-	_, err = r.conn.Write([]byte("+"))
+	_, err = r.conn.Write([]byte("+" + r.remark))
 	if p == nil {
 		return
 	}
@@ -181,7 +196,7 @@ func (r *request) answer() {
 }
 
 // seeOff waits for the end of a process, tells it, and reaps the process.
-func (r *request) seeOff(p *libcontainer.Process) error {
+func (r *request) seeOff(p child) error {
 	pid, err := p.Pid()
 	if err != nil {
 		return err
@@ -235,7 +250,7 @@ func ended(pid int) (unix.WaitStatus, error) {
 }
 
 // do does what was asked for. A panic of one request is no end of the others.
-func (r *request) do() (p *libcontainer.Process, err error) {
+func (r *request) do() (p child, err error) {
 	defer func() {
 		if what := recover(); what != nil {
 			err = fmt.Errorf("panic: %v\n%s", what, debug.Stack())
@@ -273,7 +288,7 @@ func (r *request) do() (p *libcontainer.Process, err error) {
 	return p, err
 }
 
-func (r *request) run(id string) (*libcontainer.Process, error) {
+func (r *request) run(id string) (child, error) {
 	spec, err := loadSpec(filepath.Join(r.bundle, specConfig))
 	if err != nil {
 		return nil, err
@@ -309,7 +324,7 @@ func (r *request) run(id string) (*libcontainer.Process, error) {
 	return p, err
 }
 
-func (r *request) exec(id string) (*libcontainer.Process, error) {
+func (r *request) exec(id string) (child, error) {
 	c, err := libcontainer.Load(r.root, id)
 	if err != nil {
 		return nil, err
@@ -328,11 +343,20 @@ func (r *request) exec(id string) (*libcontainer.Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.start(c, config, false)
+	var other needsInit
+	p, err := r.join(c, config)
+	switch {
+	case errors.As(err, &other):
+		r.remark = other.Error()
+		return r.start(c, config, false)
+	case err != nil:
+		return nil, err
+	}
+	return r.announce(joined{p}, nil)
 }
 
 // start starts a process in a container, whose first it may be.
-func (r *request) start(c *libcontainer.Container, config *specs.Process, first bool) (*libcontainer.Process, error) {
+func (r *request) start(c *libcontainer.Container, config *specs.Process, first bool) (child, error) {
 	p, err := newProcess(config)
 	if err != nil {
 		return nil, err
@@ -347,9 +371,13 @@ func (r *request) start(c *libcontainer.Container, config *specs.Process, first 
 	} else {
 		p.Stdin, p.Stdout, p.Stderr = r.stdio[0], r.stdio[1], r.stdio[2]
 	}
-	err = c.Run(p)
+	return r.announce(p, c.Run(p))
+}
+
+// announce writes down the pid of a child, or ends it if that or its start has failed.
+func (r *request) announce(p child, err error) (child, error) {
 	if err == nil && r.pidFile != "" {
-		err = createPidFile(r.pidFile, p)
+		err = writePID(r.pidFile, p)
 	}
 	if err != nil {
 		_ = p.Signal(unix.SIGKILL) // unless it has ended
@@ -357,6 +385,18 @@ func (r *request) start(c *libcontainer.Container, config *specs.Process, first 
 		return nil, err
 	}
 	return p, nil
+}
+
+// writePID makes a file that is whole once it is there.
+func writePID(path string, p child) error {
+	pid, err := p.Pid()
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(path+".new", []byte(strconv.Itoa(pid)), 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
 }
 
 func (r *request) delete(id string) error {

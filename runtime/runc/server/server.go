@@ -278,6 +278,9 @@ func (c *Call) Done(ctx context.Context, abort func()) error {
 	case err != nil:
 		return errors.Join(ErrEnded, ctx.Err())
 	case text[0] == '+':
+		if why := text[1:]; why != "" {
+			c.client.log.Debug("a program was started by runc init", "why", why)
+		}
 		return nil
 	case ctx.Err() != nil: // it complains of what abort did
 		return ctx.Err()

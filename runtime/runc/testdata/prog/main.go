@@ -264,6 +264,8 @@ func look(word, rest, arg string, number int) {
 		}
 		_, err = f.WriteString("the last word")
 		check(err)
+	case "confinement":
+		confinement()
 	case "pwd":
 		dir, err := os.Getwd()
 		check(err)
