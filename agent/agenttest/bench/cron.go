@@ -73,3 +73,61 @@ func (l *lab) afterTheMinute(selector string) (late []float64, err error) {
 	}
 	return late, nil
 }
+
+// schedules has many CronJobs come due on one minute, each of which runs a program that ends at
+// once. As many Jobs tell before what the machine can do.
+func schedules(ctx context.Context, b *bench) error {
+	n := jobsAtOnce
+	if b.runs < 4 {
+		n = atOnce
+	}
+	var capacity float64
+	err := b.with(ctx, 3, func(l *lab) (err error) {
+		if err = l.whole(3); err == nil {
+			capacity, err = l.jobs(n)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return b.with(ctx, 3, func(l *lab) error {
+		if err := l.whole(3); err != nil {
+			return err
+		}
+		due := time.Now().UTC().Add(80 * time.Second).Truncate(time.Minute)
+		var manifest strings.Builder
+		for i := range n {
+			fmt.Fprintf(&manifest, "{apiVersion: batch/v1, kind: CronJob, metadata: {name: c%d}, spec: {schedule: '%d %d * * *', jobTemplate: %s}}\n---\n", i, due.Minute(), due.Hour(), jobTemplate)
+		}
+		if _, err := l.command(manifest.String(), "skein", "apply", "-f", "-", "--no-wait"); err != nil {
+			return err
+		}
+		all, err := l.nodes()
+		if err != nil {
+			return err
+		}
+		pids, err := l.agents()
+		if err != nil {
+			return err
+		}
+		if !rest(ctx, time.Until(due)) {
+			return ctx.Err()
+		}
+		before, err := cpuTime(pids[all.leader])
+		if err != nil {
+			return err
+		}
+		if err := l.untilComplete(n); err != nil {
+			return err
+		}
+		took := time.Since(due)
+		after, err := cpuTime(pids[all.leader])
+		b.tell(figure{
+			name: fmt.Sprintf("%d CronJobs on one minute: until the last Job is complete", n), unit: "s", goal: "as so many Jobs", values: []float64{seconds(took)},
+			beside: fmt.Sprintf("as many Jobs: %s s", number(float64(n)/capacity)),
+		})
+		b.tell(figure{name: "the same: CPU of the leader, which starts a third of them", unit: "%", goal: "50 % of a core", values: []float64{100 * seconds(after-before) / seconds(took)}})
+		return err
+	})
+}

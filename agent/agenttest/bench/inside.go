@@ -106,8 +106,8 @@ func execs(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		near := figure{name: "skein exec true, the command included: on the leader", unit: "ms", goal: "p50 60 ms"}
-		far := figure{name: "the same: on another node", unit: "ms", goal: "p50 60 ms"}
+		near := figure{name: "skein exec true, the command included: on the leader", unit: "ms", goal: "p50 35 ms"}
+		far := figure{name: "the same: on another node", unit: "ms", goal: "p50 35 ms"}
 		for range b.runs {
 			for _, p := range pods {
 				took, err := spent(func() error {

@@ -14,6 +14,12 @@ const jobsAtOnce = 1000
 // rawRuns is how many containers runc starts by itself before the Jobs, and after them.
 const rawRuns = 100
 
+// jobSpec is that of a Job whose program ends at once, and jobTemplate has it for a CronJob.
+const (
+	jobSpec     = "{template: {spec: {restartPolicy: Never, containers: [{name: c, image: 'skein/demo:v1', args: [exit, '0']}]}}}"
+	jobTemplate = "{metadata: {labels: {bench: jobs}}, spec: " + jobSpec + "}"
+)
+
 // ends submits Jobs that end at once to three nodes. Before and after, it starts containers
 // by nothing but runc in the same lab.
 func ends(ctx context.Context, b *bench) error {
@@ -61,7 +67,7 @@ func ends(ctx context.Context, b *bench) error {
 func (l *lab) jobs(n int) (rate float64, err error) {
 	var manifest strings.Builder
 	for i := range n {
-		fmt.Fprintf(&manifest, "{apiVersion: batch/v1, kind: Job, metadata: {name: j%d, labels: {bench: jobs}}, spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: 'skein/demo:v1', args: [exit, '0']}]}}}}\n---\n", i)
+		fmt.Fprintf(&manifest, "{apiVersion: batch/v1, kind: Job, metadata: {name: j%d, labels: {bench: jobs}}, spec: %s}\n---\n", i, jobSpec)
 	}
 	began := time.Now()
 	for text := range chunks(manifest.String(), 250) {
@@ -69,21 +75,23 @@ func (l *lab) jobs(n int) (rate float64, err error) {
 			return 0, err
 		}
 	}
-	for {
+	err = l.untilComplete(n)
+	return float64(n) / time.Since(began).Seconds(), err
+}
+
+// untilComplete waits until so many Jobs are. It asks seldom while many are missing: a list of
+// all takes as much as several of them.
+func (l *lab) untilComplete(n int) error {
+	const fastest = 40 // Jobs a second
+	for began := time.Now(); ; {
 		done, err := l.complete()
-		if err != nil {
-			return 0, err
-		}
-		if done >= n {
-			return float64(n) / time.Since(began).Seconds(), nil
-		}
-		if time.Since(began) > 10*time.Minute {
-			return 0, fmt.Errorf("%d of %d Jobs are complete after 10 minutes", done, n)
-		}
-		select {
-		case <-l.ctx.Done():
-			return 0, l.ctx.Err()
-		case <-time.After(500 * time.Millisecond):
+		switch {
+		case err != nil || done >= n:
+			return err
+		case time.Since(began) > 10*time.Minute:
+			return fmt.Errorf("%d of %d Jobs are complete after 10 minutes", done, n)
+		case !rest(l.ctx, max(250*time.Millisecond, time.Duration(n-done)*time.Second/fastest)):
+			return l.ctx.Err()
 		}
 	}
 }

@@ -17,7 +17,7 @@ const replicas = 6
 // trusted with less for a while.
 func power(ctx context.Context, b *bench) error {
 	err := b.losses(ctx, figure{
-		name: "a machine loses power: its Pods are ready elsewhere", unit: "s", goal: "p50 1.5 s, 3 s",
+		name: "a machine loses power: its Pods are ready elsewhere", unit: "s", goal: "p50 0.9 s, 3 s",
 	}, func(l *lab, leader string) (string, error) { return l.fullest(leader) })
 	if err != nil {
 		return err
@@ -77,19 +77,22 @@ func (l *lab) fullest(but string) (string, error) {
 
 // lose cuts a machine's power and waits until every Pod is ready on another.
 func (l *lab) lose(victim string) (time.Duration, error) {
+	survivor := "n1"
+	if victim == survivor {
+		survivor = "n2"
+	}
+	w, err := l.followPods(survivor)
+	if err != nil {
+		return 0, err
+	}
+	defer w.stop()
+	if err := w.replicas("web", replicas); err != nil {
+		return 0, err
+	}
 	began := time.Now()
 	killed := make(chan error, 1)
 	go func() { killed <- l.lab("kill", victim) }()
-	err := l.until("wait for the Pods of "+victim, 30*time.Second, func() (bool, error) {
-		pods, err := l.ready()
-		n := 0
-		for _, p := range pods {
-			if p.node != victim {
-				n++
-			}
-		}
-		return n == replicas, err
-	})
+	err = w.await(30*time.Second, func(p pod) bool { return p.node != victim }, func(n int) bool { return n == replicas })
 	took := time.Since(began)
 	if kill := <-killed; kill != nil {
 		return 0, kill

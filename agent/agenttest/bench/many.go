@@ -78,17 +78,29 @@ func many(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// burst submits containers, and measures until all run.
+// burst submits containers, and measures until a watch has seen all ready: so far runc goes, too.
+// The agents' time counts until the Deployment is available, a second later.
 func (l *lab) burst(m *burst) error {
+	w, err := l.followPods("n1")
+	if err != nil {
+		return err
+	}
+	defer w.stop()
 	before, err := l.agentTime()
 	if err != nil {
 		return err
 	}
+	ran := make(chan error, 1)
 	began := time.Now()
-	if _, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(m.replicas), "--port", "8080", "--timeout", "2m"); err != nil {
+	go func() {
+		_, err := l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(m.replicas), "--port", "8080", "--timeout", "2m")
+		ran <- err
+	}()
+	err = w.replicas("web", m.replicas)
+	m.rate.values = append(m.rate.values, float64(m.replicas)/time.Since(began).Seconds())
+	if err := errors.Join(err, <-ran); err != nil {
 		return err
 	}
-	m.rate.values = append(m.rate.values, float64(m.replicas)/time.Since(began).Seconds())
 	after, err := l.agentTime()
 	m.agent.values = append(m.agent.values, millis(after-before)/float64(m.replicas))
 	return err
@@ -122,6 +134,10 @@ func (l *lab) agentTime() (sum time.Duration, err error) {
 // parallelisms. Its spec is that of a container of the lab, with namespaces of
 // its own.
 func (b *bench) rawBest(ctx context.Context, bundle map[string]any, n int) (best float64, err error) {
+	// The first makes the mount points of the root that all share, which several at once fail at.
+	if _, err := b.raw(ctx, bundle, 1, 1); err != nil {
+		return 0, err
+	}
 	for _, parallel := range []int{2, 4, 8, 16} {
 		rate, err := b.raw(ctx, bundle, parallel, n)
 		if err != nil {

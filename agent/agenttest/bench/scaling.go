@@ -66,17 +66,23 @@ func scaling(ctx context.Context, b *bench) error {
 		if err := l.apply(scaledManifest); err != nil {
 			return err
 		}
+		w, err := l.followPods("n1")
+		if err != nil {
+			return err
+		}
+		defer w.stop()
+		every := func(pod) bool { return true }
 		const url = "http://10.96.77.1/burn?ms=10"
 		for range b.runs {
 			busy := l.load(place.Machine(labName, "n1"), url, busyRate)
-			took, err := spent(func() error { return l.untilReady(func(n int) bool { return n >= busyPods }) })
+			took, err := spent(func() error { return w.await(scaledTimeout, every, func(n int) bool { return n >= busyPods }) })
 			busy.end()
 			if err != nil {
 				return err
 			}
 			up.values = append(up.values, seconds(took))
 			calm := l.load(place.Machine(labName, "n1"), url, calmRate)
-			err = l.untilReady(func(n int) bool { return n == 2 })
+			err = w.await(scaledTimeout, every, func(n int) bool { return n == 2 })
 			calm.end()
 			if err != nil {
 				return err
@@ -91,12 +97,4 @@ func scaling(ctx context.Context, b *bench) error {
 	b.tell(up)
 	b.tell(lost)
 	return nil
-}
-
-// untilReady waits until the number of ready Pods is as wanted.
-func (l *lab) untilReady(wanted func(n int) bool) error {
-	return l.until("wait for Pods", scaledTimeout, func() (bool, error) {
-		pods, err := l.ready()
-		return wanted(len(pods)), err
-	})
 }
