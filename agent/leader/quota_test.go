@@ -9,6 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/skein-dev/skein/agent/leader/workload/deployment"
 	"github.com/skein-dev/skein/agent/object"
@@ -45,61 +46,125 @@ func (w *world) withinQuota(most int) {
 	})
 }
 
+func unavailable(most string) func(*appsv1.Deployment) {
+	return func(d *appsv1.Deployment) {
+		rolling(1, 0)(d)
+		d.Spec.Strategy.RollingUpdate.MaxUnavailable = new(intstr.Parse(most))
+	}
+}
+
+// stoppingFirst are strategies by which one of up to three Pods goes first under a full quota.
+var stoppingFirst = map[string]func(*appsv1.Deployment){
+	"the default": func(*appsv1.Deployment) {}, "10%": unavailable("10%"), "one unavailable": rolling(1, 1), "no surge": rolling(0, 1),
+}
+
 func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.quota("3")
-		w.deploy("web", 3, "web:v1")
-		w.settle()
-		w.wantComplete("web", 3)
-		w.withinQuota(3)
-		w.inStep(4, 2)
-		w.deploy("web", 3, "web:v2", rolling(1, 1))
-		for range 10 {
-			w.settle()
+	for name, strategy := range stoppingFirst {
+		for _, n := range []int{1, 3} {
+			t.Run(fmt.Sprint(name, " of ", n), func(t *testing.T) {
+				inWorld(t, three, func(w *world) {
+					w.quota(fmt.Sprint(n))
+					w.deploy("web", int32(n), "web:v1", strategy)
+					w.settle()
+					w.wantComplete("web", int32(n))
+					w.withinQuota(n)
+					w.inStep(n+1, n-1)
+					w.deploy("web", int32(n), "web:v2", strategy)
+					w.pass(20 * time.Second)
+					w.wantComplete("web", int32(n))
+					w.wantTidy("web:v2")
+				})
+			})
 		}
-		w.wantComplete("web", 3)
-		w.wantTidy("web:v2")
+	}
+}
+
+func TestARolloutSaysThatOldPodsGoFirstForTheQuota(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 10 }
+		w.quota("3")
+		w.deploy("web", 3, "web:v1", slow)
+		w.pass(time.Minute)
+		w.deploy("web", 3, "web:v2", slow)
+		for _, when := range []string{"with one new Pod", "with two"} {
+			w.pass(5 * time.Second)
+			w.wantProgress(when, deployment.ReasonProgress, "one old Pod at a time goes first", `quota "team"`)
+			if text := w.progress("web").Message; strings.Contains(text, "maxUnavailable") {
+				t.Errorf("%s, a rollout that goes on asks for another strategy: %s", when, text)
+			}
+			time.Sleep(3 * time.Second)
+		}
 	})
 }
 
-// An old Pod that goes first leaves its part of the quota to a new one of its Deployment.
+// An old Pod that goes first leaves its part of the quota to a new one of its Deployment, and a bad one
+// to the Pod that it is rolled back to.
 func TestNoOtherPodTakesTheQuotaOfARollout(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.quota("3")
-		w.deploy("web", 2, "web:v1", rolling(1, 1))
-		w.settle()
-		w.deploy("other", 4, "other:v1") // three of them wait
-		w.settle()
-		w.withinQuota(3)
-		w.deploy("web", 2, "web:v2", rolling(1, 1))
-		for range 5 {
-			w.settle()
+	for name, strategy := range stoppingFirst {
+		for image, want := range map[string]string{"web:v2": "web:v2", "web:crash": "web:v1"} {
+			t.Run(name+" to "+image, func(t *testing.T) {
+				inWorld(t, three, func(w *world) {
+					w.quota("4")
+					w.deploy("web", 3, "web:v1", strategy, within(60))
+					w.settle()
+					w.deploy("other", 4, "other:v1") // three of them wait
+					w.settle()
+					w.withinQuota(4)
+					w.deploy("web", 3, image, strategy, within(60))
+					w.pass(2 * time.Minute)
+					w.wantImages("in the end", map[string]int{want: 3, "other:v1": 4})
+					if web, other := w.deployment("web").Status.AvailableReplicas, w.deployment("other").Status.AvailableReplicas; web != 3 || other != 1 {
+						t.Errorf("%d Pods are available and %d of the other Deployment, want 3 and 1 as before", web, other)
+					}
+				})
+			})
 		}
-		w.wantComplete("web", 2)
-		if got := w.deployment("other").Status.AvailableReplicas; got != 1 {
-			t.Errorf("%d Pods of the other Deployment are available, want 1 as before", got)
-		}
-	})
+	}
 }
 
 func TestAFullQuotaStopsNoPodThatMayNotBeMissing(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.quota("2")
-		w.deploy("web", 2, "web:v1", rolling(1, 0))
-		w.settle()
-		w.inStep(3, 2)
-		w.deploy("web", 2, "web:v2", rolling(1, 0))
-		for range 5 {
+	for _, none := range []string{"0", "0%"} {
+		inWorld(t, three, func(w *world) {
+			w.quota("2")
+			w.deploy("web", 2, "web:v1", unavailable(none))
 			w.settle()
-		}
-		w.wantImages("under a full quota", map[string]int{"web:v1": 2, "web:v2": 1})
-		w.wantProgress("under a full quota", deployment.ReasonProgress, `quota "team"`, "maxUnavailable: 1")
-		w.quota("3")
-		w.settle()
-		w.settle()
-		w.wantComplete("web", 2)
-		w.wantTidy("web:v2")
-	})
+			w.inStep(3, 2)
+			w.deploy("web", 2, "web:v2", unavailable(none))
+			w.pass(10 * time.Second)
+			w.wantImages("under a full quota", map[string]int{"web:v1": 2, "web:v2": 1})
+			w.wantProgress("under a full quota", deployment.ReasonProgress, `quota "team"`, "maxUnavailable: 1")
+			w.quota("3")
+			w.settle()
+			w.settle()
+			w.wantComplete("web", 2)
+			w.wantTidy("web:v2")
+		})
+	}
+}
+
+func TestNoPodGoesFirstForAQuotaThatItsSuccessorWouldNotGet(t *testing.T) {
+	for name, tt := range map[string]struct {
+		quota  string
+		change func(*appsv1.Deployment)
+	}{
+		"the quota is exceeded": {"2", func(*appsv1.Deployment) {}},
+		"no node takes the new Pod": {"3", func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "none"}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, three, func(w *world) {
+				w.deploy("web", 3, "web:v1")
+				w.settle()
+				w.quota(tt.quota)
+				w.inStep(4, 3)
+				w.deploy("web", 3, "web:v2", tt.change)
+				w.pass(20 * time.Second)
+				w.wantImages("under the quota", map[string]int{"web:v1": 3, "web:v2": 1})
+				w.wantProgress("under the quota", deployment.ReasonProgress, `quota "team"`)
+			})
+		})
+	}
 }
 
 func TestPodsBeyondAQuotaWaitForIt(t *testing.T) {

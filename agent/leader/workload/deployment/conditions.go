@@ -101,7 +101,7 @@ func (e *rollout) blockedBy() string {
 			return ""
 		}
 	}
-	if waiting == nil {
+	if waiting == nil || e.pods.holdsQuota != nil {
 		return e.held
 	}
 	if why := e.needsUnavailable(waiting); why != "" {
@@ -261,6 +261,9 @@ func (e *rollout) noRollbackText() string {
 // matters first.
 func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 	text := fmt.Sprintf("%d of %d available", s.AvailableReplicas, e.strategy.replicas)
+	if why := e.goesFirst(); why != "" {
+		text += "; " + why
+	}
 	for _, pods := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {
 		if p := e.worst(pods); p != nil {
 			return text + "; pod " + p.Key.Name + ": " + p.Problem.Text()
@@ -272,7 +275,7 @@ func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 // worst picks the Pod that holds up the rollout. One that only waits for an old Pod to go does so
 // last.
 func (e *rollout) worst(pods []*cache.Pod) *cache.Pod {
-	if e.pods.inTheWay != nil {
+	if e.pods.inTheWay != nil || e.pods.holdsQuota != nil {
 		placed := slices.DeleteFunc(slices.Clone(pods), func(p *cache.Pod) bool { return p.Node == "" })
 		if p := worst(placed); p != nil {
 			return p

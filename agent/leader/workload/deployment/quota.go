@@ -2,6 +2,7 @@ package deployment
 
 import (
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // A Pod that is asked to stop counts in no quota from then on. New Pods of its Deployment take what it
@@ -24,6 +26,90 @@ func (e *rollout) freesQuota() (keys []string) {
 		}
 	}
 	return keys
+}
+
+// keepQuota makes the Pods in this step that the next one would make, where those that go leave
+// something of a full quota.
+func (e *rollout) keepQuota() {
+	if !slices.ContainsFunc(e.step.remove, func(r removal) bool { return e.fillsQuota(r.pod) }) ||
+		slices.ContainsFunc(e.pods.old, func(p *cache.Pod) bool { return p.Evicted != "" }) { // their replacements need no quota
+		return
+	}
+	goes := map[*cache.Pod]bool{}
+	for _, r := range e.step.remove {
+		goes[r.pod] = true
+	}
+	after := e.pods
+	for _, pods := range []*[]*cache.Pod{&after.current, &after.base, &after.old} {
+		*pods = slices.Clone(*pods)
+		for i, p := range *pods {
+			if goes[p] {
+				stopping := *p
+				stopping.Deleting = true
+				(*pods)[i] = &stopping
+			}
+		}
+	}
+	if next := e.strategy.Plan(after, time.Now()); next.create+next.restore > e.step.create+e.step.restore {
+		e.step.create, e.step.restore = next.create, next.restore
+	}
+}
+
+// fillsQuota tells whether a Pod counts in a quota that takes no other like it.
+func (e *rollout) fillsQuota(p *cache.Pod) bool {
+	return p.Node != "" && p.Active() && e.lacksQuota(p)
+}
+
+// lacksQuota tells whether a quota refuses one more Pod like this.
+func (e *rollout) lacksQuota(p *cache.Pod) bool {
+	like := p.Placed()
+	like.Node = ""
+	return overQuota(place.Choice{Refused: e.Cache.View.Forbids(&like)})
+}
+
+// holdsQuota returns an old Pod that may go first, as a new one waits for its part of a quota and can
+// take that in the same step. A maxUnavailable that is written as 0 lets none go.
+func (e *rollout) holdsQuota() (found *cache.Pod) {
+	if !e.strategy.roundedDown || len(e.pods.old) == 0 {
+		return nil
+	}
+	fresh := slices.Concat(e.pods.current, e.pods.base)
+	i := slices.IndexFunc(fresh, (*cache.Pod).Waiting) // the others are alike
+	if i < 0 || len(fresh[i].Shape.Claims) > 0 || !e.lacksQuota(fresh[i]) {
+		return nil
+	}
+	view, asked := e.Cache.View, fresh[i].Placed()
+	beside := asked
+	if beside.Instead = true; view.Refuse(beside) != nil {
+		return nil // what stops has its room on the node until it has stopped, and others would take the quota meanwhile
+	}
+	running := slices.DeleteFunc(slices.Clone(e.pods.old), func(p *cache.Pod) bool { return p.Node == "" || p.Evicted != "" || !p.Active() })
+	for _, old := range workload.Surplus(running, len(running)) {
+		view.Without([]string{old.Placed().Key}, func() {
+			if view.Refuse(asked) == nil {
+				found = old
+			}
+		})
+		if found != nil {
+			break
+		}
+	}
+	return found
+}
+
+// goesFirst says why a Pod is missing during a rollout whose maxUnavailable is rounded down to 0; empty
+// if no quota is the reason.
+func (e *rollout) goesFirst() string {
+	const why = "one old Pod at a time goes first, as the quota has no room for a surplus Pod"
+	if e.pods.holdsQuota != nil {
+		return why
+	}
+	// During the trial of the first new Pod, the one that waits is of the proven revision.
+	waits := func(p *cache.Pod) bool { return p.Waiting() && e.lacksQuota(p) }
+	if e.strategy.roundedDown && slices.ContainsFunc(e.pods.old, waits) && slices.ContainsFunc(e.pods.current, (*cache.Pod).Holds) {
+		return why
+	}
+	return ""
 }
 
 func overQuota(c place.Choice) bool { return c.Refused != nil && c.Refused.Has(place.OverQuota) }
@@ -64,9 +150,12 @@ func (e *rollout) takeQuota() error {
 		return nil
 	}
 	for i, c := range e.choose(asked) {
-		row, there := e.Store.Get(waiting[i].Key)
-		if c.Refused != nil || !there || row.Version != waiting[i].Version {
+		if c.Refused != nil {
 			continue
+		}
+		row, there := e.Store.Get(waiting[i].Key)
+		if !there || row.Version != waiting[i].Version { // the old Pod must not go without it
+			return &state.ConflictError{Key: waiting[i].Key, Want: waiting[i].Version}
 		}
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {

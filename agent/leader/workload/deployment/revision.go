@@ -60,12 +60,14 @@ func strategyOf(d *appsv1.Deployment) strategy {
 		return w
 	}
 	w.surge, w.unavailable = share(w.replicas, "25%", true), share(w.replicas, "25%", false)
+	w.roundedDown = w.unavailable == 0
 	if r := d.Spec.Strategy.RollingUpdate; r != nil {
 		if r.MaxSurge != nil {
 			w.surge = share(w.replicas, r.MaxSurge.String(), true)
 		}
 		if r.MaxUnavailable != nil {
 			w.unavailable = share(w.replicas, r.MaxUnavailable.String(), false)
+			w.roundedDown = w.unavailable == 0 && share(w.replicas, r.MaxUnavailable.String(), true) > 0
 		}
 	}
 	if w.surge == 0 && w.unavailable == 0 {

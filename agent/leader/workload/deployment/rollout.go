@@ -101,6 +101,7 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 	}
 	e.pods.wantPorts = e.portsWanted(slices.Concat(e.pods.current, e.pods.base))
 	e.pods.inTheWay = e.inTheWay(slices.Concat(e.pods.current, e.pods.base), e.pods.old)
+	e.pods.holdsQuota = e.holdsQuota()
 	if e.current != nil {
 		e.pods.currentUID = e.current.uid
 	}
@@ -121,6 +122,7 @@ func (e *rollout) write() error {
 	e.step = e.strategy.Plan(e.pods, time.Now())
 	e.leaveQuota()
 	e.applyEvictions()
+	e.keepQuota()
 	e.out.Again = e.step.again
 	if max(e.step.create, e.step.restore, len(e.step.remove)) > controller.MaxPods {
 		e.out.Again = time.Nanosecond

@@ -97,8 +97,8 @@ func (w strategy) limitToRoom(d *step, have podSets) {
 }
 
 // freeHostPort lets an old Pod go for a new one that fits nowhere, as its predecessors
-// have the port of the machine that it needs, or must not run beside it. One may be missing for that, even where
-// the strategy allows none: else the rollout would never end.
+// have the port of the machine or the part of a quota that it needs, or must not run beside it. One may be
+// missing for that, even where the strategy allows none: else the rollout would never end.
 func (w strategy) freeHostPort(d *step, current podCounts, old []*cache.Pod, available int) {
 	wants := current.wantPorts
 	if available < w.replicas {
@@ -106,6 +106,10 @@ func (w strategy) freeHostPort(d *step, current podCounts, old []*cache.Pod, ava
 	}
 	if p := current.inTheWay; p != nil && slices.Contains(old, p) {
 		d.removeAll([]*cache.Pod{p}, "no new one may be there beside it")
+		return
+	}
+	if p := current.holdsQuota; p != nil && slices.Contains(old, p) {
+		d.removeAll([]*cache.Pod{p}, "a new one needs its part of the quota")
 		return
 	}
 	if len(wants) == 0 {

@@ -13,8 +13,9 @@ import (
 // A strategy is what a Deployment asks for.
 type strategy struct {
 	replicas    int
-	surge       int // how many more there may be while they are replaced
-	unavailable int // how many of them may be missing then
+	surge       int  // how many more there may be while they are replaced
+	unavailable int  // how many of them may be missing then
+	roundedDown bool // that is 0 only because its percentage is of too few replicas
 	minReady    time.Duration
 	settleTime  time.Duration // the least of it for a Pod of which no probe tells that it is well
 	recreate    bool          // none of the new before all of the old are gone
@@ -38,6 +39,7 @@ type podSets struct {
 	proven     string       // uid of the revision among the old ones that was healthy last, while the current one is on trial
 	wantPorts  []place.Port // of nodes, for which new Pods wait, as others have them
 	inTheWay   *cache.Pod   // an old one that a new one may not run beside, see [rollout.inTheWay]
+	holdsQuota *cache.Pod   // an old one whose part of a quota a new one needs, see [rollout.holdsQuota]
 }
 
 // isOutdated tells whether an old Pod is of another revision, and has not merely to leave its
@@ -73,7 +75,7 @@ func (w strategy) Plan(have podSets, now time.Time) step {
 		trusted.minReady = max(w.minReady, steadyPeriod)
 	}
 	current := trusted.countPods(&d, have.current, now)
-	current.wantPorts, current.inTheWay = have.wantPorts, have.inTheWay
+	current.wantPorts, current.inTheWay, current.holdsQuota = have.wantPorts, have.inTheWay, have.holdsQuota
 	serving := w
 	serving.minReady, serving.settleTime = 0, 0 // what is ready serves, however new it is: it must not go before there is another
 	base := serving.countPods(&d, have.base, now)
@@ -107,12 +109,13 @@ func (w strategy) replaced() string { return cmp.Or(w.because, "its template is 
 
 // A podCounts is the Pods of one side that count.
 type podCounts struct {
-	active    []*cache.Pod
-	available int
-	idle      int // active ones that are not available
-	spent     int // failed ones that wait for their replacement
-	wantPorts []place.Port
-	inTheWay  *cache.Pod
+	active     []*cache.Pod
+	available  int
+	idle       int // active ones that are not available
+	spent      int // failed ones that wait for their replacement
+	wantPorts  []place.Port
+	inTheWay   *cache.Pod
+	holdsQuota *cache.Pod
 }
 
 // countPods counts the Pods that count, and lets go of those that have ended.
