@@ -2,6 +2,7 @@ package batch
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -11,30 +12,59 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// cronJobHealth tells of a CronJob whose last run failed or was missed, or does not get on.
-func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) kind.Health {
-	if Suspended(c) || c.DeletionTimestamp != nil {
-		return kind.Health{}
+// cronJobHealth tells of a CronJob whose last run failed or was missed, and of any run that does not
+// get on or does not end.
+func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) (out kind.Health) {
+	if c.DeletionTimestamp != nil {
+		return out
 	}
 	name := "cronjob " + c.Namespace + "/" + c.Name + ": "
-	for _, run := range CronRecordOf(c).Runs {
-		switch {
-		case run.ByHand:
-			continue
-		case run.Missed > 0:
-			return kind.Health{Problems: []string{name + run.missedText()}}
-		case run.State == string(batchv1.JobFailed):
-			return kind.Health{Problems: []string{name + run.Job + " failed: " + run.Output}}
-		case run.State == "":
-			for _, p := range pods() {
-				if problem := core.ProblemOf(p); !core.PodFinished(p) && p.DeletionTimestamp == nil && problem.Severity >= core.Unschedulable {
-					return kind.Health{Problems: []string{name + p.Name + ": " + core.WhyNotReady(p)}}
-				}
-			}
+	runs := CronRecordOf(c).Runs
+	if i := slices.IndexFunc(runs, func(run CronRun) bool { return !run.ByHand }); i >= 0 && !Suspended(c) {
+		switch last := runs[i]; {
+		case last.Missed > 0:
+			out.Problems = append(out.Problems, name+last.missedText())
+		case last.State == string(batchv1.JobFailed):
+			out.Problems = append(out.Problems, name+last.Job+" failed: "+last.Output)
 		}
-		break
 	}
-	return kind.Health{}
+	if len(c.Status.Active) == 0 && !slices.ContainsFunc(runs, func(run CronRun) bool { return run.Job != "" && run.State == "" }) {
+		return out
+	}
+	held, waits := stalled(pods(), time.Now())
+	for _, problem := range []string{held, waits} {
+		if problem != "" {
+			out.Problems = append(out.Problems, name+problem)
+		}
+	}
+	return out
+}
+
+// stalled tells of the oldest Pod that a container keeps from ending, and of the oldest that cannot
+// run. Each run may leave one more of them, so the others are only counted.
+func stalled(pods []*corev1.Pod, now time.Time) (held, waits string) {
+	var allHeld, allWaiting []string
+	for _, p := range slices.SortedStableFunc(slices.Values(pods), func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) }) {
+		if core.PodFinished(p) || p.DeletionTimestamp != nil {
+			continue
+		}
+		if why := heldBy(p, now); why != "" {
+			allHeld = append(allHeld, why)
+		} else if core.ProblemOf(p).Severity >= core.Unschedulable {
+			allWaiting = append(allWaiting, p.Name+": "+core.WhyNotReady(p))
+		}
+	}
+	return firstOf(allHeld), firstOf(allWaiting)
+}
+
+func firstOf(problems []string) string {
+	switch len(problems) {
+	case 0:
+		return ""
+	case 1:
+		return problems[0]
+	}
+	return fmt.Sprintf("%s (and %s)", problems[0], kind.Count(len(problems)-1, "more Pod"))
 }
 
 // cronJobProgress is done once the leader knows when it is due, and says when that is.
@@ -62,7 +92,7 @@ func InZone(c *batchv1.CronJob, times []time.Time) []time.Time {
 	return out
 }
 
-func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, _ kind.Facts) {
+func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, from kind.Facts) {
 	s, err := ScheduleOf(c)
 	switch {
 	case err != nil:
@@ -72,6 +102,16 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, _ kind.Facts) {
 	default:
 		e.State = e.Object + " is due next on " + NextText(s.Upcoming(e.Now, 1))
 	}
+	pods := from.Pods(c)
+	held, waits := stalled(pods, e.Now)
+	if held != "" {
+		e.Add("held", e.Now, "Why a run does not end: "+held, howToEnd)
+	}
+	if waits != "" {
+		e.Add("waiting", e.Now, "Why a run does not get on: "+waits)
+	}
+	explainLost(e, pods)
+	core.ExplainNodes(e, pods, from)
 	for _, run := range CronRuns(c, e.Now) {
 		switch {
 		case run.Missed > 0:

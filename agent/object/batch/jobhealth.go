@@ -51,6 +51,9 @@ func jobProblem(j *batchv1.Job, pods []*corev1.Pod, now time.Time) string {
 	return ""
 }
 
+// howToEnd is the way out of what heldBy tells.
+const howToEnd = "Make that container an init container with restartPolicy: Always, which ends with the others, or have it end by itself."
+
 // heldBy names the containers that keep a Pod from ending while others have done their work, ""
 // if there are none.
 func heldBy(p *corev1.Pod, now time.Time) string {
@@ -100,15 +103,10 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, from kind.Facts) {
 	if Ended(j).Type == "" {
 		for _, p := range pods {
 			if held := heldBy(p, e.Now); held != "" {
-				e.Add("held", e.Now, "Why it does not end: "+held,
-					"Make that container an init container with restartPolicy: Always, which ends with the others, or have it end by itself.")
+				e.Add("held", e.Now, "Why it does not end: "+held, howToEnd)
 			}
 		}
-		for _, p := range pods {
-			if p.DeletionTimestamp != nil && p.Status.Reason == core.ReasonLeaseHeld {
-				e.Add("lost", e.Now, fmt.Sprintf("Why it does not get on: pod/%s was on %s, which is lost", p.Name, p.Spec.NodeName), core.FirstLine(p.Status.Message))
-			}
-		}
+		explainLost(e, pods)
 		if problem := jobProblem(j, pods, e.Now); problem != "" && len(e.Matters) == 0 {
 			e.Add("waiting", e.Now, "Why it does not get on: "+problem)
 		}
@@ -122,5 +120,14 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, from kind.Facts) {
 	}
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+	}
+}
+
+// explainLost tells of Pods whose place no other takes until their lease is over.
+func explainLost(e *kind.Explanation, pods []*corev1.Pod) {
+	for _, p := range pods {
+		if p.DeletionTimestamp != nil && p.Status.Reason == core.ReasonLeaseHeld {
+			e.Add("lost", e.Now, fmt.Sprintf("Why it does not get on: pod/%s was on %s, which is lost", p.Name, p.Spec.NodeName), core.FirstLine(p.Status.Message))
+		}
 	}
 }
