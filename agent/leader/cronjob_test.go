@@ -3,6 +3,7 @@ package leader
 import (
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -144,6 +145,27 @@ func TestManyCronJobsOnOneMinuteAreStartedTogether(t *testing.T) {
 		synctest.Wait()
 		if len(starts) != many || txns > many/8 {
 			t.Errorf("%d of %d were started, in %d transactions", len(starts), many, txns)
+		}
+	})
+}
+
+func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		var back atomic.Int64
+		w.resign()
+		w.lead.cfg.Now = func() time.Time { return time.Now().Round(0).Add(-time.Duration(back.Load())) }
+		w.begin()
+		w.runEvery("b", "* * * * *", "app:works")
+		time.Sleep(untilNextMinute(0) + 30*time.Second) // its run has ended: nothing else has it looked at
+		starts := w.noteStarts()
+		back.Store(int64(2 * time.Hour))
+		w.pass(10 * time.Second)
+		if got := w.events("b"); got["ClockWentBack"] != 1 {
+			t.Errorf("its events are %v, want one that the clock went back", got)
+		}
+		w.pass(2 * time.Minute)
+		if len(starts) != 2 {
+			t.Errorf("in two minutes it started %v, want two Jobs", starts)
 		}
 	})
 }

@@ -38,10 +38,13 @@ type Controller struct {
 	due  map[state.Key]time.Time          // of each CronJob, by the wall clock; zero: never
 	jobs map[state.Key]map[state.Key]bool // by the CronJob that they are of, and whether they have ended
 	of   map[state.Key]state.Key          // the CronJob of a Job
+
+	began, beganWall time.Time     // one moment, by the clock that measures durations and by the wall clock
+	ahead            time.Duration // the most that the latter has gained on the former, since it last went back
 }
 
 func New(t *controller.Term) *Controller {
-	c := &Controller{Term: t, queue: controller.NewQueue()}
+	c := &Controller{Term: t, queue: controller.NewQueue(), began: time.Now(), beganWall: t.Now().Round(0)}
 	c.clear()
 	return c
 }
@@ -167,7 +170,7 @@ func (c *Controller) alone(ctx context.Context, key state.Key) error {
 func (c *Controller) look() time.Duration {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
-	now, sleep := c.Now(), longestSleep
+	now, sleep := c.readClock(), longestSleep
 	for key, at := range c.due {
 		switch left := at.Sub(now); {
 		case at.IsZero():
@@ -179,6 +182,20 @@ func (c *Controller) look() time.Duration {
 		}
 	}
 	return sleep
+}
+
+// readClock reads the wall clock, and adds all CronJobs if it has gone back: what they wait for was
+// reckoned by what it said before. The cache is locked.
+func (c *Controller) readClock() time.Time {
+	now := c.Now().Round(0)
+	ahead := now.Sub(c.beganWall) - time.Since(c.began)
+	if c.ahead = max(c.ahead, ahead); c.ahead-ahead >= tellSkew {
+		c.ahead = ahead
+		for key := range c.due {
+			c.queue.Add(key)
+		}
+	}
+	return now
 }
 
 // next writes the next step of some CronJobs.
@@ -233,8 +250,9 @@ func (c *Controller) plan(key state.Key) (*plan, error) {
 	if err != nil || cron.DeletionTimestamp != nil {
 		return nil, err
 	}
-	p := &plan{cron: cron, version: row.Version, now: c.Now(), uid: c.UID, facts: c}
+	p := &plan{cron: cron, version: row.Version, uid: c.UID, facts: c}
 	c.Cache.Lock()
+	p.now = c.readClock()
 	names := slices.SortedFunc(maps.Keys(c.jobs[key]), state.Key.Compare)
 	c.Cache.Unlock()
 	for _, name := range names {
