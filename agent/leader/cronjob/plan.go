@@ -23,6 +23,9 @@ const (
 	clockSkew = 10 * time.Minute
 	// tellSkew is from when on that is told.
 	tellSkew = 5 * time.Second
+	// How many times in a row are left out at most as they come again, of a schedule that goes by the
+	// time that has elapsed and of one that gives minute and hour.
+	mostLeftOutByElapsed, mostLeftOut = 3, 10
 )
 
 // A plan is the next step of one CronJob: one transaction, which is refused if the CronJob or one of
@@ -38,6 +41,7 @@ type plan struct {
 	schedule *schedule.Schedule
 	record   batch.CronRecord
 	about    controller.Subject
+	extra    bool // the run that is due is for no time, see comesAgain
 
 	ops    []*logv1.Op
 	events []controller.Event

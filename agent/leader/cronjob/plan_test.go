@@ -141,7 +141,9 @@ func (s *story) look() {
 	for _, r := range s.jobs() {
 		if _, known := s.began[r.job.Name]; !known && !r.ended && !s.stuck {
 			s.began[r.job.Name] = s.now
-			if !r.byHand {
+			if r.job.Annotations[batch.AnnotationExtraRun] != "" && r.job.Annotations[batch.AnnotationScheduledAt] == "" {
+				s.ended = append(s.ended, s.now.Format("extra 15:04"))
+			} else if !r.byHand {
 				when, err := time.Parse(time.RFC3339, r.job.Annotations[batch.AnnotationScheduledAt])
 				if err != nil {
 					s.t.Fatal(err)
@@ -329,6 +331,50 @@ func TestAClockThatGoesBack(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The clock goes from 14:10 back to 12:10, and on past where it was.
+func TestNoTimeHasASecondJobAfterAClockWentBack(t *testing.T) {
+	for name, tt := range map[string]struct{ schedule, made, ran, told string }{
+		"a few times are left out": {"0 * * * *", "2026-12-20 00:10:00", "21 15:00", "RunLeftOut"},
+		"for more there are extra runs": {
+			"*/30 * * * *", "2026-12-20 00:10:00", "extra 12:30, extra 13:00, extra 13:30, extra 14:00, 21 14:30, 21 15:00", "ExtraRun",
+		},
+		"times that had no turn have it":  {"*/30 * * * *", "2026-12-21 13:10:00", "21 12:30, 21 13:00, 21 14:30, 21 15:00", "RunLeftOut"},
+		"given hours are left out longer": {"0,30 12-15 * * *", "2026-12-20 00:10:00", "21 14:30, 21 15:00", "RunLeftOut"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := tell(t, tt.made, every(tt.schedule))
+			s.pass("2026-12-21 14:10:00")
+			s.now, s.ended = at(t, "2026-12-21 12:10:00"), nil
+			s.pass("2026-12-21 15:10:00")
+			s.want(tt.ran)
+			if !slices.ContainsFunc(s.events, func(e controller.Event) bool {
+				return e.Reason == tt.told && strings.Contains(e.Text, "until 2026-12-21 14:00")
+			}) {
+				t.Errorf("no event %s tells until when: %v", tt.told, s.events)
+			}
+		})
+	}
+}
+
+// More runs were made by the wrong clock than the record has rows.
+func TestTimesThatAClockJumpedOverRunOnceItIsRight(t *testing.T) {
+	s := tell(t, "2026-12-21 11:59:30", every("* * * * *"))
+	s.pass("2026-12-21 12:00:30")
+	s.now = at(t, "2026-12-21 14:00:30")
+	s.pass("2026-12-21 14:20:30")
+	s.now, s.ended = at(t, "2026-12-21 12:20:30"), nil
+	s.pass("2026-12-21 12:22:30")
+	s.want("21 12:21, 21 12:22")
+	s.pass("2026-12-21 13:58:30")
+	s.ended = nil
+	s.pass("2026-12-21 14:01:30")
+	s.want("21 13:59, extra 14:00, extra 14:01")
+	s.pass("2026-12-21 14:19:30")
+	s.ended = nil
+	s.pass("2026-12-21 14:21:30")
+	s.want("extra 14:20, 21 14:21")
 }
 
 func TestAClockThatIsWrongForAMoment(t *testing.T) {

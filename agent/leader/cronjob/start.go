@@ -68,9 +68,9 @@ func (p *plan) heedClock() {
 		p.tell(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock is behind %s UTC, which has had its run: none runs twice, the next is due after that", had)
 		return
 	}
-	p.tell(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock was set back by %s, from %s UTC: runs are due by what it says now", duration.HumanDuration(back), had)
+	p.tell(corev1.EventTypeWarning, "ClockWentBack", "the leader's clock was set back by %s, from %s UTC: runs are due by what it says now, and no time has a second one", duration.HumanDuration(back), had)
 	r.Reached = later(r.Reached, r.Done)
-	r.Done, r.Waits, r.Next = p.now.UTC(), time.Time{}, nil
+	r.Done, r.SetBack, r.Waits, r.Next = p.now.UTC(), p.now.UTC(), time.Time{}, nil
 }
 
 // comeForward passes over the times that have had their turn before a clock went back, where it was
@@ -83,7 +83,7 @@ func (p *plan) comeForward() {
 		}
 	}
 	if !r.Done.Before(r.Reached) {
-		r.Reached = time.Time{}
+		r.Reached, r.SetBack = time.Time{}, time.Time{}
 	}
 }
 
@@ -97,7 +97,6 @@ func (p *plan) take() time.Time {
 	r.Suspended = false
 	p.comeForward()
 	first := p.schedule.Next(r.Done)
-	again := !r.Reached.IsZero() && !p.schedule.Before(first).Equal(r.Done) // the first time since the clock went back
 	last, count := p.schedule.Passed(r.Done, p.now, batch.MostMissed)
 	if count == 0 {
 		return p.waiting()
@@ -107,15 +106,34 @@ func (p *plan) take() time.Time {
 		r.Miss(first, p.schedule.Before(last), count-1, why)
 		p.tell(corev1.EventTypeWarning, "MissedRuns", "%s had no run, as %s; the last that has passed, %s, has its turn now", times(count-1), why, clock(last))
 	}
-	switch {
-	case (again || !p.schedule.ByElapsed()) && r.Has(last): // it ran before the clock was set back
+	if span, had := r.TurnOf(last); !had {
+		r.NoteTurn(last, p.schedule.Before(last))
+	} else if p.extra = p.comesAgain(span); !p.extra {
 		return time.Time{}
-	case p.tooLate(last):
+	}
+	if p.tooLate(last) {
 		r.Miss(last, last, 1, p.lateText())
 		p.tell(corev1.EventTypeWarning, "MissSchedule", "the run of %s was missed: %s", clock(last), p.lateText())
 		return time.Time{}
 	}
 	return last
+}
+
+// comesAgain decides on a time of a span that had its turn before the clock was set back, and gets no
+// second Job. A few such times are left out. For more the CronJob would stand still until the clock is
+// where it was, so it gets an extra run, which is for no time.
+func (p *plan) comesAgain(span batch.Span) (extra bool) {
+	most := mostLeftOut
+	if p.schedule.ByElapsed() {
+		most = mostLeftOutByElapsed
+	}
+	until := clock(p.schedule.In(span.To))
+	if _, n := p.schedule.Passed(later(span.From.Add(-1), p.record.SetBack), span.To, most+1); n <= most {
+		p.tell(corev1.EventTypeWarning, "RunLeftOut", "the times until %s had their turn before the clock was set back, and are left out", until)
+		return false
+	}
+	p.tell(corev1.EventTypeWarning, "ExtraRun", "the times until %s had their turn before the clock was set back: extra runs keep the pace until then", until)
+	return true
 }
 
 func clock(t time.Time) string { return t.Format("2006-01-02 15:04") }
@@ -155,7 +173,9 @@ func (p *plan) run(at time.Time) error {
 	switch policy := p.cron.Spec.ConcurrencyPolicy; {
 	case len(active) == 0:
 	case policy == batchv1.ForbidConcurrent:
-		p.record.Waits = at
+		if !p.extra {
+			p.record.Waits = at
+		}
 		why := active[0].job.Name + " still ran"
 		p.record.Miss(at, at, 1, why)
 		p.tell(corev1.EventTypeNormal, "JobAlreadyActive", "a run was put off, as %s, and concurrencyPolicy is Forbid", why)
@@ -193,15 +213,20 @@ func (p *plan) create(at time.Time) error {
 	p.ops = append(p.ops, op)
 	p.jobs = append(p.jobs, &run{job: j})
 	p.record.Add(batch.CronRun{At: at.UTC(), Job: j.Name})
-	stamp := controller.Stamp(at)
-	p.cron.Status.LastScheduleTime = &stamp
+	if !p.extra {
+		stamp := controller.Stamp(at)
+		p.cron.Status.LastScheduleTime = &stamp
+	}
 	return nil
 }
 
 // newJob returns the Job of a time. Its name is made of that.
 func (p *plan) newJob(at time.Time) *batchv1.Job {
 	template := p.cron.Spec.JobTemplate.DeepCopy()
-	name := fmt.Sprintf("%s-%d", p.cron.Name, at.Unix()/60)
+	name, note, value := fmt.Sprintf("%s-%d", p.cron.Name, at.Unix()/60), batch.AnnotationScheduledAt, at.Format(time.RFC3339)
+	if p.extra {
+		name, note, value = fmt.Sprintf("%s-x%d", p.cron.Name, at.Unix()/60), batch.AnnotationExtraRun, "true"
+	}
 	for n, first := 2, name; p.facts.isTaken(p.cron.Namespace, name); n++ { // by another's, or by one from before the clock was set back
 		name = fmt.Sprintf("%s-%d", first, n)
 	}
@@ -210,7 +235,7 @@ func (p *plan) newJob(at time.Time) *batchv1.Job {
 		if out == nil {
 			out = map[string]string{}
 		}
-		out[batch.AnnotationScheduledAt] = at.Format(time.RFC3339)
+		out[note] = value
 		return out
 	}
 	template.Spec.Template.Annotations = mark(template.Spec.Template.Annotations)

@@ -18,6 +18,9 @@ const (
 	AnnotationCronRecord = "skein.dev/cronjob-record"
 	// AnnotationScheduledAt is on the Jobs of a CronJob and on their Pods: the time they are for.
 	AnnotationScheduledAt = batchv1.CronJobScheduledTimestampAnnotation
+	// AnnotationExtraRun is in its place on those that are for no time: they keep the pace of a
+	// schedule while a clock that was set back passes times that have had their turn.
+	AnnotationExtraRun = "skein.dev/extra-run"
 	// AnnotationInstantiate is on a Job that a person made from a CronJob, and on its Pods.
 	AnnotationInstantiate = "cronjob.kubernetes.io/instantiate"
 	// AnnotationCronJob names on such a Job the CronJob, until the leader has it belong to that.
@@ -32,6 +35,11 @@ type CronRecord struct {
 	Done time.Time `json:"done"`
 	// Reached is what Done was before the clock of the leader went back, until it is there again.
 	Reached time.Time `json:"reached,omitzero"`
+	// SetBack is what that clock said then.
+	SetBack time.Time `json:"setBack,omitzero"`
+	// Turns are the times that have had their turn, the newest first. It takes a jump of the clock or
+	// a pause for there to be more than one span.
+	Turns []Span `json:"turns,omitempty"`
 	// Suspended says that since then none was started, as the CronJob is suspended.
 	Suspended bool `json:"suspended,omitempty"`
 	// Waits is a time that had its turn while another run was in its way. It may start later.
@@ -39,6 +47,12 @@ type CronRecord struct {
 	// Next are the times to come, as of when this was written.
 	Next []time.Time `json:"next,omitempty"`
 	Runs []CronRun   `json:"runs,omitempty"` // the newest first
+}
+
+// A Span is all times of a schedule from one to another.
+type Span struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
 }
 
 // A CronRun is a run of a CronJob, or some that did not take place.
@@ -59,6 +73,7 @@ type CronRun struct {
 
 const (
 	maxCronRuns   = 10  // that are remembered
+	maxCronSpans  = 10  // of times that have had their turn
 	maxCronOutput = 120 // bytes of what one wrote
 )
 
@@ -132,6 +147,26 @@ func (r *CronRecord) Has(at time.Time) bool {
 	return slices.ContainsFunc(r.Runs, func(run CronRun) bool { return run.Job != "" && !run.ByHand && run.At.Equal(at) })
 }
 
+// TurnOf returns the span in which a time has had its turn.
+func (r *CronRecord) TurnOf(at time.Time) (in Span, had bool) {
+	for _, s := range r.Turns {
+		if !at.Before(s.From) && !at.After(s.To) {
+			return s, true
+		}
+	}
+	return Span{at, at}, r.Has(at) // older builds keep no spans
+}
+
+// NoteTurn notes that a time has its turn. before is the one before it.
+func (r *CronRecord) NoteTurn(at, before time.Time) {
+	span, others := Span{at.UTC(), at.UTC()}, slices.Clone(r.Turns)
+	if i := slices.IndexFunc(others, func(s Span) bool { return s.To.Equal(before) }); i >= 0 {
+		span.From = others[i].From
+		others = slices.Delete(others, i, i+1)
+	}
+	r.Turns = slices.Insert(others[:min(len(others), maxCronSpans-1)], 0, span)
+}
+
 // End notes how the run of a Job ended.
 func (run *CronRun) End(j *batchv1.Job, output string) {
 	took, _ := Duration(j, EndedAt(j))
@@ -144,7 +179,7 @@ func (run *CronRun) End(j *batchv1.Job, output string) {
 
 // OfCronJob tells whether a Pod is one of a CronJob.
 func OfCronJob(p *corev1.Pod) bool {
-	return p.Annotations[AnnotationScheduledAt] != "" || p.Annotations[AnnotationInstantiate] != ""
+	return p.Annotations[AnnotationScheduledAt] != "" || p.Annotations[AnnotationInstantiate] != "" || p.Annotations[AnnotationExtraRun] != ""
 }
 
 // missedText says in a sentence that times had no run.
