@@ -10,6 +10,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -166,6 +167,35 @@ func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
 		w.pass(2 * time.Minute)
 		if len(starts) != 2 {
 			t.Errorf("in two minutes it started %v, want two Jobs", starts)
+		}
+	})
+}
+
+// All are due on one minute, so that one transaction has their Jobs.
+func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"count/jobs.batch": resource.MustParse("2")}}}
+		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		w.put(q)
+		names := []string{"a", "b", "c", "d", "e"}
+		for _, name := range names {
+			w.runEvery(name, "* * * * *", "app:works")
+		}
+		starts := w.noteStarts()
+		w.pass(untilNextMinute(0) + 10*time.Second)
+		missed := 0
+		for _, name := range names {
+			if runs := batch.CronRecordOf(w.cronJob(name)).Runs; len(runs) == 1 && runs[0].Missed == 1 && strings.Contains(runs[0].Why, `quota "team"`) {
+				missed++
+			}
+		}
+		if len(starts) != 2 || missed != 3 {
+			t.Errorf("%d Jobs were made and %d runs are told as missed for the quota, want 2 and 3", len(starts), missed)
+		}
+		q.Spec.Hard["count/jobs.batch"] = resource.MustParse("7")
+		w.put(q)
+		if w.pass(time.Minute); len(starts) != 7 {
+			t.Errorf("%d Jobs were made once there is room for 7", len(starts))
 		}
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -209,7 +210,7 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) error {
 	var events []controller.Event
 	due := make(map[state.Key]time.Time, len(keys))
 	for _, key := range keys {
-		p, problem := c.plan(key)
+		p, problem := c.plan(key, ops)
 		if problem != nil {
 			err = errors.Join(err, problem)
 			continue
@@ -222,7 +223,11 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) error {
 	if err != nil {
 		return err
 	}
-	if _, err := c.Commit(ctx, ops); err != nil {
+	guards, err := store.CheckCounts(c.Store, ops)
+	if err != nil {
+		return err // somebody has taken the room since it was planned
+	}
+	if _, err := c.Commit(ctx, append(ops, guards...)); err != nil {
 		return err
 	}
 	c.Events.Add(events...)
@@ -241,7 +246,7 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) error {
 }
 
 // plan reads a CronJob with its Jobs and plans its next step, nil if it is gone.
-func (c *Controller) plan(key state.Key) (*plan, error) {
+func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
 	row, there := c.Store.Get(key)
 	if !there {
 		return nil, nil
@@ -250,7 +255,7 @@ func (c *Controller) plan(key state.Key) (*plan, error) {
 	if err != nil || cron.DeletionTimestamp != nil {
 		return nil, err
 	}
-	p := &plan{cron: cron, version: row.Version, uid: c.UID, facts: c}
+	p := &plan{cron: cron, version: row.Version, uid: c.UID, facts: c, others: others}
 	c.Cache.Lock()
 	p.now = c.readClock()
 	names := slices.SortedFunc(maps.Keys(c.jobs[key]), state.Key.Compare)

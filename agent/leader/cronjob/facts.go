@@ -1,6 +1,7 @@
 package cronjob
 
 import (
+	"errors"
 	"strings"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -9,7 +10,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // facts is what a plan asks for beside a CronJob and its Jobs.
@@ -20,6 +23,16 @@ type facts interface {
 	hasBegun(j *batchv1.Job) bool
 	// lastLine is the last that a Job that has ended wrote.
 	lastLine(j *batchv1.Job) string
+	// overQuota names the quota that does not allow some changes, "" if all do.
+	overQuota(ops []*logv1.Op) (why string, err error)
+}
+
+func (c *Controller) overQuota(ops []*logv1.Op) (why string, err error) {
+	_, err = store.CheckCounts(c.Store, ops)
+	if refused, is := errors.AsType[*store.Error](err); is {
+		return refused.Why, nil
+	}
+	return "", err
 }
 
 func (c *Controller) isTaken(namespace, name string) bool {

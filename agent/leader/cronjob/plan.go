@@ -37,6 +37,7 @@ type plan struct {
 	now     time.Time
 	uid     func() string
 	facts   facts
+	others  []*logv1.Op // what other CronJobs have in the same transaction
 
 	schedule *schedule.Schedule
 	record   batch.CronRecord

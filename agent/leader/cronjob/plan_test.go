@@ -111,6 +111,8 @@ func (s *story) isTaken(namespace, name string) bool {
 func (s *story) hasBegun(*batchv1.Job) bool   { return !s.stuck }
 func (s *story) lastLine(*batchv1.Job) string { return "wrote 3 rows" }
 
+func (s *story) overQuota([]*logv1.Op) (string, error) { return "", nil }
+
 // plan plans the next step by a clock.
 func (s *story) plan(now time.Time) *plan {
 	s.t.Helper()

@@ -3,6 +3,7 @@ package cronjob
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -203,12 +204,22 @@ func (p *plan) run(at time.Time) error {
 	return p.create(at)
 }
 
-// create adds the Job of a time to the transaction which notes that the time has had its run.
+// create adds the Job of a time to the transaction which notes that the time has had its run, unless
+// a quota has no room for it.
 func (p *plan) create(at time.Time) error {
 	j := p.newJob(at)
 	op, err := object.Put(j, 0)
 	if err != nil {
 		return err
+	}
+	why, err := p.facts.overQuota(append(slices.Concat(p.others, p.ops), op))
+	if err != nil {
+		return err
+	}
+	if why != "" {
+		p.record.Miss(at, at, 1, why)
+		p.tell(corev1.EventTypeWarning, "FailedCreate", "a run was missed: %s", why)
+		return nil
 	}
 	p.ops = append(p.ops, op)
 	p.jobs = append(p.jobs, &run{job: j})
