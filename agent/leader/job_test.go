@@ -164,11 +164,8 @@ func TestADrainedJobGoesOnElsewhere(t *testing.T) {
 
 func TestAJobOfALostNodeGoesOnOnceItsLeaseIsOver(t *testing.T) {
 	inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
-		time.Sleep(lease.Wait) // the leader's own first wait
+		w.awayFromLeader()
 		w.watchWorkers(1)
-		leader := decode[corev1.Node](w, must(w, state.Key{Kind: object.KindNode, Name: w.self}))
-		leader.Spec.Unschedulable = true
-		w.put(leader)
 		w.runJob("migrate", "app:works", func(s *batchv1.JobSpec) { s.BackoffLimit = new(int32(0)) })
 		w.settle()
 		w.cut(w.one().Spec.NodeName)
@@ -248,5 +245,69 @@ func TestASuspendedJobHasNoPods(t *testing.T) {
 		w.put(j)
 		w.pass(10 * time.Second)
 		w.wantEnd("later", batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 0)
+	})
+}
+
+// awayFromLeader has Pods run on nodes that can be cut off.
+func (w *world) awayFromLeader() {
+	time.Sleep(lease.Wait) // the leader's own first wait
+	w.editNode(w.self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+}
+
+func onCondition(action batchv1.PodFailurePolicyAction, is corev1.PodConditionType, status corev1.ConditionStatus) func(*batchv1.JobSpec) {
+	return func(s *batchv1.JobSpec) {
+		s.PodFailurePolicy = &batchv1.PodFailurePolicy{Rules: []batchv1.PodFailurePolicyRule{
+			{Action: action, OnPodConditions: []batchv1.PodFailurePolicyOnPodConditionsPattern{{Type: is, Status: status}}},
+		}}
+	}
+}
+
+func TestARuleOnDisruptionsIsHeeded(t *testing.T) {
+	limit := func(n int32) func(*batchv1.JobSpec) { return func(s *batchv1.JobSpec) { s.BackoffLimit = &n } }
+	perIndex := func(s *batchv1.JobSpec) { indexed(1, 1)(s); s.BackoffLimitPerIndex = new(int32(3)) }
+	for how, disrupt := range map[string]func(w *world, node string){
+		"drained": func(w *world, node string) { w.drain(node, time.Minute, false) },
+		"lost":    (*world).cut,
+		"lost as it is drained": func(w *world, node string) {
+			w.drain(node, time.Minute, false)
+			w.cut(node)
+		},
+	} {
+		for name, tt := range map[string]struct {
+			action            batchv1.PodFailurePolicyAction
+			spec              func(*batchv1.JobSpec)
+			as                batchv1.JobConditionType
+			reason            string
+			succeeded, failed int32
+		}{
+			"FailJob":                {batchv1.PodFailurePolicyActionFailJob, limit(3), batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy, 0, 1},
+			"FailIndex":              {batchv1.PodFailurePolicyActionFailIndex, perIndex, batchv1.JobFailed, batchv1.JobReasonFailedIndexes, 0, 1},
+			"Count beyond the limit": {batchv1.PodFailurePolicyActionCount, limit(0), batchv1.JobFailed, batchv1.JobReasonBackoffLimitExceeded, 0, 1},
+			"Count within the limit": {batchv1.PodFailurePolicyActionCount, limit(1), batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 1},
+			"Ignore":                 {batchv1.PodFailurePolicyActionIgnore, limit(0), batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 1, 0},
+		} {
+			t.Run(how+"/"+name, func(t *testing.T) {
+				inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
+					w.awayFromLeader()
+					w.watchWorkers(1)
+					w.runJob("migrate", "app:works", tt.spec, onCondition(tt.action, corev1.DisruptionTarget, corev1.ConditionTrue))
+					w.settle()
+					disrupt(w, w.one().Spec.NodeName)
+					w.pass(45 * time.Second)
+					w.wantEnd("migrate", tt.as, tt.reason, tt.succeeded, tt.failed)
+				})
+			})
+		}
+	}
+}
+
+func TestARuleOnAnotherConditionSpeaksOfPodsThatFailByThemselves(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		w.runJob("matches", "app:breaks", onCondition(batchv1.PodFailurePolicyActionFailJob, corev1.PodReady, corev1.ConditionFalse))
+		w.runJob("other", "app:breaks", onCondition(batchv1.PodFailurePolicyActionFailJob, corev1.DisruptionTarget, corev1.ConditionTrue),
+			func(s *batchv1.JobSpec) { s.BackoffLimit = new(int32(1)) })
+		w.pass(30 * time.Second)
+		w.wantEnd("matches", batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy, 0, 1)
+		w.wantEnd("other", batchv1.JobFailed, batchv1.JobReasonBackoffLimitExceeded, 0, 2)
 	})
 }

@@ -54,24 +54,59 @@ func endOf(p *corev1.Pod, before bool) *end { //nolint:revive // one of two fact
 
 // count takes note of the Pods that have ended.
 func (p *plan) count() {
+	p.record.Stopping = slices.DeleteFunc(p.record.Stopping, func(name string) bool {
+		return !slices.ContainsFunc(p.workers, func(w *worker) bool { return w.Key.Name == name })
+	})
 	for _, w := range p.workers {
 		switch {
 		case w.gone && !w.Finished():
-			if w.Evicted == "" { // else it was counted when it was stopped
-				p.moved(w, "its node was lost or removed")
+			const why = "its node was lost or removed"
+			if !p.failsByRule(w, why) && w.Evicted == "" { // else it was counted when it was stopped
+				p.moved(w, why)
 			}
 		case !w.Finished():
 		case w.end == nil && w.Deleting: // its node is about to say that it is gone
 		case w.end == nil:
 			p.counted = append(p.counted, w)
-			p.moved(w, cmp.Or(w.Evicted, "its node went down"))
+			if why := cmp.Or(w.Evicted, "its node went down"); !p.failsByRule(w, why) {
+				p.moved(w, why)
+			}
 		case w.end.failed:
 			p.counted = append(p.counted, w)
-			p.countFailure(w)
+			p.countFailure(w, w.end)
 		default:
 			p.countSuccess(w)
 		}
 	}
+}
+
+// failsByRule counts a Pod that the cluster ended as failed, if a rule on the condition
+// DisruptionTarget asks for that. No other rule speaks of it: its exit code is not its own.
+func (p *plan) failsByRule(w *worker, why string) bool {
+	pod := &corev1.Pod{}
+	pod.Namespace, pod.Name = w.Key.Namespace, w.Key.Name
+	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue}}
+	if action, _, matched := actionOn(p.job.Spec.PodFailurePolicy, pod); matched == "" || action == batchv1.PodFailurePolicyActionIgnore {
+		return false
+	}
+	if !slices.Contains(p.record.Stopping, w.Key.Name) {
+		p.countFailure(w, &end{full: pod, failed: true, why: why})
+	}
+	return true
+}
+
+// evicted takes note of a Pod that is told to leave its node. That is known only once the step is
+// planned, so the next one draws the conclusions.
+func (p *plan) evicted(w *worker, why string) {
+	if !p.failsByRule(w, why) {
+		p.moved(w, why)
+		return
+	}
+	p.record.Stopping = append(p.record.Stopping, w.Key.Name)
+	if p.ending != nil {
+		p.conclude()
+	}
+	p.writeIndexes()
 }
 
 // moved notes that the cluster ended a Pod, and that another takes its place.
@@ -95,10 +130,10 @@ func (p *plan) countSuccess(w *worker) {
 	delete(p.record.Indexes, w.index)
 }
 
-func (p *plan) countFailure(w *worker) {
+func (p *plan) countFailure(w *worker, e *end) {
 	r, now := &p.record, controller.Stamp(p.now)
-	r.LastPod, r.LastExit, r.LastFailed, r.LastWhy = w.Key.Name, w.end.exit, w.Key.Name, w.end.why
-	action, rule, matched := actionOn(p.job.Spec.PodFailurePolicy, w.end.full)
+	r.LastPod, r.LastExit, r.LastFailed, r.LastWhy = w.Key.Name, e.exit, w.Key.Name, e.why
+	action, rule, matched := actionOn(p.job.Spec.PodFailurePolicy, e.full)
 	if action == batchv1.PodFailurePolicyActionIgnore {
 		return
 	}

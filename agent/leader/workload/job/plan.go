@@ -215,7 +215,11 @@ func (p *plan) writeStatus() {
 		}
 	}
 	s.Active, s.Ready, s.Terminating = active+int32(len(p.create)), &ready, &terminating //nolint:gosec // bounded by parallelism
-	if batch.IsIndexed(&p.job.Spec) {
+	p.writeIndexes()
+}
+
+func (p *plan) writeIndexes() {
+	if s := &p.job.Status; batch.IsIndexed(&p.job.Spec) {
 		s.CompletedIndexes = p.done.String()
 		s.FailedIndexes = nil
 		if p.job.Spec.BackoffLimitPerIndex != nil {

@@ -151,7 +151,7 @@ func (u *update) stopPods() error {
 			return err
 		}
 		if stopped && r.moves {
-			u.moved(r.worker, r.why)
+			u.evicted(r.worker, r.why)
 		}
 	}
 	return nil
