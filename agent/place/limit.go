@@ -17,6 +17,7 @@ type limit struct {
 	self   int32   // by how much one more Pod of the class raises a count
 
 	weight int32 // of a preference
+	theirs bool  // that is one of placed Pods about the class
 	spread *Spread
 	fewest fewest
 }
@@ -136,6 +137,16 @@ func (s *limits) against(slot int32, single bool) (sum int64) {
 	return sum
 }
 
+// theirs is what speaks against a node by the preferences of placed Pods.
+func (s *limits) theirs(slot int32) (sum int64) {
+	for i := range s.all {
+		if l := &s.all[i]; l.theirs {
+			sum += l.against(l.axis.of[slot])
+		}
+	}
+	return sum
+}
+
 // placed counts one more Pod of the class.
 func (s *limits) placed(slot int32) {
 	s.first = false
@@ -145,7 +156,7 @@ func (s *limits) placed(slot int32) {
 		if l.self == 0 || part < 0 {
 			continue
 		}
-		l.counts[part]++
+		l.counts[part] += l.self
 		if f := &l.fewest; l.spread != nil && f.in[part] && l.counts[part] == f.count+1 {
 			if f.parts--; f.parts == 0 {
 				f.find(l.counts)
@@ -162,16 +173,33 @@ func (c *chooser) limit(p *Pod) {
 	if !c.social || p.Labels == nil {
 		return
 	}
+	own := &bound{}
+	if r := p.Shape.Rules; r.social() {
+		own = v.bind(r, p.Labels)
+	}
 	for _, g := range v.groupsOf(p.Labels) {
 		for _, h := range g.holders {
-			if h.total > 0 {
-				a := v.axis(h.topology)
-				l.all = append(l.all, limit{filter: Repelled, rule: &Neighbourhood{Topology: h.topology}, axis: a, counts: a.sum(h.on)})
-			}
+			c.limitTheirs(h, own)
 		}
 	}
-	if r := p.Shape.Rules; r.social() {
-		c.limitOwn(p.Shape, v.bind(r, p.Labels), v.groupsOf(p.Labels))
+	if p.Shape.Rules.social() {
+		c.limitOwn(p.Shape, own, v.groupsOf(p.Labels))
+	}
+}
+
+// limitTheirs adds a rule that placed Pods have about the class. Its own Pods may be among them, once
+// they are placed.
+func (c *chooser) limitTheirs(h *holders, own *bound) {
+	out := limit{filter: Repelled, soft: h.weight != 0, theirs: h.weight != 0, weight: h.weight}
+	for _, mine := range own.holds {
+		if mine == h && out.soft { // the class's own rule keeps its Pods apart
+			out.self++
+		}
+	}
+	if h.total > 0 || out.self > 0 {
+		out.rule, out.axis = &Neighbourhood{Topology: h.topology}, c.view.axis(h.topology)
+		out.counts = out.axis.sum(h.on)
+		c.limits.all = append(c.limits.all, out)
 	}
 }
 
@@ -221,7 +249,7 @@ func (c *chooser) countSpread(s *Shape, l *limit, g *group) {
 	l.counts, l.fewest.in = make([]int32, l.axis.parts), make([]bool, l.axis.parts)
 	parts := int32(0)
 	for slot, part := range l.axis.of {
-		if part < 0 || slices.ContainsFunc(others, func(o *axis) bool { return o.of[slot] < 0 }) || !l.spread.compares(&c.view.nodes[slot].Node, s) {
+		if part < 0 || slices.ContainsFunc(others, func(o *axis) bool { return o.of[slot] < 0 }) || !l.spread.compares(&c.view.nodes[slot].Node, s, c.shape.byLabelsAt(slot)) {
 			continue
 		}
 		if !l.fewest.in[part] {
@@ -238,9 +266,9 @@ func (c *chooser) countSpread(s *Shape, l *limit, g *group) {
 
 // compares tells whether a spread looks at a node. One that is down or cordoned never counts: its
 // Pods have to run elsewhere.
-func (d *Spread) compares(n *Node, s *Shape) bool {
+func (d *Spread) compares(n *Node, s *Shape, byLabels filterSet) bool {
 	return n.Ready && !n.Leaving && (!n.Cordoned || !n.Drained && s.tolerates(TaintUnschedulable)) &&
-		(d.AllNodes || s.selected(n) && s.Rules.attracted(n)) && (!d.Tolerated || s.repelled(n) == nil)
+		(d.AllNodes || byLabels == 0) && (!d.Tolerated || s.repelled(n) == nil)
 }
 
 // detail says in words what the rules want that refuse nodes by a filter.

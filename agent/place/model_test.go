@@ -382,7 +382,7 @@ func TestCountsOfNeighboursDoNotDrift(t *testing.T) {
 				out[key] = slices.Clone(g.on)
 				for _, h := range g.holders {
 					if h.total > 0 {
-						out[key+" kept away "+h.topology] = slices.Clone(h.on)
+						out[fmt.Sprint(key, " held by ", h.topology, h.weight)] = slices.Clone(h.on)
 					}
 				}
 			}

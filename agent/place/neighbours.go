@@ -105,7 +105,7 @@ func (s *selection) String() string {
 
 // A group is the placed Pods that one rule selects, counted by node.
 type group struct {
-	number  int         // among those of the view
+	number  int         // among those of the view; -1: it selects no Pod
 	all     []selection // a Pod is in all of them
 	staying bool        // Pods that are being stopped do not count
 	wanted  bool        // another Pod there may let one fit that was refused
@@ -113,9 +113,11 @@ type group struct {
 	holders []*holders
 }
 
-// holders are placed Pods that keep those of a group out of their part of the cluster.
+// holders are placed Pods with one rule about those of a group: they keep them out of their part of the
+// cluster, or prefer them there or elsewhere.
 type holders struct {
 	topology string
+	weight   int32   // of a preference, less than 0 for one against the group; 0: they keep it out
 	on       []int32 // by slot
 	total    int32
 }
@@ -148,6 +150,7 @@ type neighbours struct {
 	byKey      map[string]*group
 	rules      map[ruleKey]*bound
 	repellers  int // how often a placed Pod keeps others away
+	preferrers int // and how often one has a preference about others
 	kept       int // rules, when they were last forgotten
 	counted    int // groups; those after them are to be counted, see [View.countNew]
 }
@@ -172,6 +175,13 @@ func (r *Rules) social() bool {
 	return r != nil && len(r.Near)+len(r.Apart)+len(r.Liked)+len(r.Spreads) > 0
 }
 
+// holds tells whether the rules of a placed Pod bear on where others go.
+func (r *Rules) holds() bool { return r != nil && len(r.Near)+len(r.Apart)+len(r.Liked) > 0 }
+
+// nearWeight is what the required affinity of a placed Pod counts for the Pods that it is about, as
+// Kubernetes' hardPodAffinityWeight does by default.
+const nearWeight = 1
+
 // PutNamespace says which labels a namespace has; nil: it is gone.
 func (v *View) PutNamespace(name string, labels map[string]string) {
 	if v.namespaces[name] = labels; labels == nil {
@@ -185,13 +195,13 @@ func (v *View) PutNamespace(name string, labels map[string]string) {
 	}
 }
 
-// regroup forgets all groups but those that placed Pods keep away, and counts anew.
+// regroup forgets all groups but those of placed Pods whose rules bear on others, and counts anew.
 func (v *View) regroup() {
 	v.epoch = epochs.Add(1)
 	v.groups, v.byKey, v.rules = nil, map[string]*group{}, map[ruleKey]*bound{}
-	v.repellers, v.counted = 0, 0
+	v.repellers, v.preferrers, v.counted = 0, 0, 0
 	for _, at := range v.pods {
-		if at.rules != nil && len(at.rules.Apart) > 0 {
+		if at.rules.holds() && at.labels != nil {
 			v.bind(at.rules, at.labels)
 		}
 	}
@@ -220,6 +230,7 @@ func (v *View) bind(r *Rules, l *Labels) *bound {
 		all := make([]*Peers, len(r.Near))
 		for i := range r.Near {
 			all[i] = &r.Near[i].Peers
+			b.hold(v.group(l, false, all[i]), r.Near[i].Topology, nearWeight)
 		}
 		b.near = v.group(l, false, all...)
 		b.near.wanted = true
@@ -227,10 +238,14 @@ func (v *View) bind(r *Rules, l *Labels) *bound {
 	for i := range r.Apart {
 		g := v.group(l, false, &r.Apart[i].Peers)
 		b.apart = append(b.apart, g)
-		b.holds = append(b.holds, g.heldBy(r.Apart[i].Topology))
+		b.hold(g, r.Apart[i].Topology, 0)
 	}
 	for i := range r.Liked {
-		b.liked = append(b.liked, v.group(l, false, &r.Liked[i].Peers))
+		g := v.group(l, false, &r.Liked[i].Peers)
+		b.liked = append(b.liked, g)
+		if weight := r.Liked[i].Weight; weight != 0 {
+			b.hold(g, r.Liked[i].Topology, weight)
+		}
 	}
 	for i := range r.Spreads {
 		g := v.group(l, true, &r.Spreads[i].Peers)
@@ -241,20 +256,28 @@ func (v *View) bind(r *Rules, l *Labels) *bound {
 	return b
 }
 
-func (g *group) heldBy(topology string) *holders {
-	for _, h := range g.holders {
-		if h.topology == topology {
-			return h
-		}
+// hold makes the Pod one of the holders of a rule about a group.
+func (b *bound) hold(g *group, topology string, weight int32) {
+	if g.number < 0 {
+		return
 	}
-	h := &holders{topology: topology}
-	g.holders = append(g.holders, h)
-	return h
+	i := slices.IndexFunc(g.holders, func(h *holders) bool { return h.topology == topology && h.weight == weight })
+	if i < 0 {
+		i, g.holders = len(g.holders), append(g.holders, &holders{topology: topology, weight: weight})
+	}
+	b.holds = append(b.holds, g.holders[i])
+}
+
+// preferred tells whether a placed Pod has a preference about Pods with these labels.
+func (v *View) preferred(l *Labels) bool {
+	return v.preferrers > 0 && slices.ContainsFunc(v.groupsOf(l), func(g *group) bool {
+		return slices.ContainsFunc(g.holders, func(h *holders) bool { return h.weight != 0 && h.total > 0 })
+	})
 }
 
 // group returns the one of Pods that all of the peers are about.
 func (v *View) group(own *Labels, staying bool, all ...*Peers) *group {
-	g := &group{staying: staying}
+	g := &group{number: -1, staying: staying}
 	nobody := false
 	for _, p := range all {
 		s, some := p.of(own)
@@ -306,22 +329,29 @@ func (v *View) groupsOf(l *Labels) []*group {
 	return l.groups
 }
 
-// meet counts a Pod in the groups that it is in, and tells whether another may fit for that.
+// meet counts a Pod in the groups that it is in, and tells whether another may fit for that. New groups
+// are left to [View.countNew].
 func (v *View) meet(at *placed, by int32) (wanted bool) {
 	if len(v.groups) == 0 || at.labels == nil {
 		return false
 	}
 	for _, g := range v.groupsOf(at.labels) {
 		if !g.staying || !at.leaving {
-			add(&g.on, at.slot, by)
+			if g.number < v.counted {
+				add(&g.on, at.slot, by)
+			}
 			wanted = wanted || g.wanted
 		}
 	}
-	if at.rules != nil && len(at.rules.Apart) > 0 {
+	if at.rules.holds() {
 		for _, h := range v.bind(at.rules, at.labels).holds {
 			add(&h.on, at.slot, by)
 			h.total += by
-			v.repellers += int(by)
+			if h.weight == 0 {
+				v.repellers += int(by)
+			} else {
+				v.preferrers += int(by)
+			}
 		}
 	}
 	return wanted

@@ -6,6 +6,8 @@ package place
 
 import (
 	"cmp"
+	"maps"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -97,7 +99,8 @@ type shape struct {
 	*Shape
 	key        string
 	candidates []candidate
-	refused    *Refusal // once one is, all are: what is left only shrinks
+	labelled   []filterSet // by slot, see [Shape.byLabels]; empty where the shape asks for no label
+	refused    *Refusal    // once one is, all are: what is left only shrinks
 	survey     survey
 }
 
@@ -105,7 +108,7 @@ type shape struct {
 // nothing but them.
 func (c *chooser) classes() func(yield func(class) bool) {
 	return func(yield func(class) bool) {
-		c.social = c.view.repellers > 0 || slices.ContainsFunc(c.pods, func(p Pod) bool { return p.Shape.Rules.social() })
+		c.social = c.view.repellers > 0 || slices.ContainsFunc(c.pods, func(p Pod) bool { return p.Shape.Rules.social() || c.view.preferred(p.Labels) })
 		c.nominate()
 		keys := map[*Shape]string{}
 		waiting := map[string]int{}
@@ -299,6 +302,7 @@ func (c *chooser) enter(k class) {
 		return
 	}
 	s := shape{Shape: c.view.withFresh(c.pods[k.pods[0]].Shape), key: k.key, candidates: c.shape.candidates[:0]}
+	s.labelled = c.labelled(s.Shape)
 	images := c.view.wants(s.Images)
 	for i := range c.view.nodes {
 		n := &c.view.nodes[i]
@@ -306,13 +310,35 @@ func (c *chooser) enter(k class) {
 			continue
 		}
 		s.survey.nodes++
-		if failed := c.view.suits(n, s.Shape); failed != 0 {
+		if failed := c.view.suitsLabelsAside(n, s.Shape) | s.byLabelsAt(i); failed != 0 {
 			s.survey.refuse(failed)
 			continue
 		}
 		s.candidates = append(s.candidates, candidate{slot: int32(i), missing: c.view.lacks(n, images), against: s.objections(&n.Node)})
 	}
 	c.shape = s
+}
+
+// labelled applies [Shape.byLabels] to all nodes. Looking up labels is a large part of a pass, so the
+// answers for the last shape are kept if this one asks for the same.
+func (c *chooser) labelled(s *Shape) []filterSet {
+	if last := c.shape.Shape; last != nil && maps.Equal(last.Selector, s.Selector) && reflect.DeepEqual(last.Rules.affinity(), s.Rules.affinity()) {
+		return c.shape.labelled
+	}
+	out := c.shape.labelled[:0]
+	if len(s.Selector) > 0 || s.Rules.affinity() != nil {
+		for i := range c.view.nodes {
+			out = append(out, s.byLabels(&c.view.nodes[i].Node))
+		}
+	}
+	return out
+}
+
+func (s *shape) byLabelsAt(slot int) filterSet {
+	if len(s.labelled) == 0 {
+		return 0
+	}
+	return s.labelled[slot]
 }
 
 // count sets what the spread looks at: how many Pods of the owner are where.

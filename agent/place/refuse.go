@@ -117,6 +117,10 @@ func (s filterSet) only(allowed ...Filter) bool {
 
 // suits applies the filters that no placement changes.
 func (v *View) suits(n *node, s *Shape) filterSet {
+	return v.suitsLabelsAside(n, s) | s.byLabels(&n.Node)
+}
+
+func (v *View) suitsLabelsAside(n *node, s *Shape) filterSet {
 	var failed filterSet
 	if s.Absent != "" {
 		failed |= 1 << Absent
@@ -149,10 +153,15 @@ func (v *View) suits(n *node, s *Shape) filterSet {
 	if s.Users && !n.Users {
 		failed |= 1 << Users
 	}
-	if !s.selected(&n.Node) {
+	return failed
+}
+
+// byLabels applies the filters that look at the labels and the name of a node alone.
+func (s *Shape) byLabels(n *Node) (failed filterSet) {
+	if !s.selected(n) {
 		failed |= 1 << Selector
 	}
-	if !s.Rules.attracted(&n.Node) {
+	if !s.Rules.attracted(n) {
 		failed |= 1 << Affinity
 	}
 	return failed

@@ -71,6 +71,13 @@ func (t *Term) String() string {
 	return strings.Join(out, " and ")
 }
 
+func (r *Rules) affinity() []Term {
+	if r == nil {
+		return nil
+	}
+	return r.Affinity
+}
+
 // attracted tells whether a node is one of those that a Pod may run on by its node affinity.
 func (r *Rules) attracted(n *Node) bool {
 	if r == nil || r.Affinity == nil {

@@ -152,6 +152,81 @@ func TestPreferencesDecideAmongNodesThatWouldDo(t *testing.T) {
 	}
 }
 
+func TestPodsThatRunHaveASayInWhereOthersGo(t *testing.T) {
+	const theirs, own = "it suits best what the Pods that run already prefer", "it suits best what the Pod prefers"
+	likes := func(weight int32, topology, name string) Rules {
+		return Rules{Liked: []PreferredNeighbourhood{{weight, withApp(topology, name)}}}
+	}
+	onSSD := func(weight int32) Rules {
+		return Rules{Preferred: []PreferredTerm{{weight, Term{Labels: []Match{is("disk", "ssd")}}}}}
+	}
+	// Node a is the emptiest and has the SSD; b and c share a zone, in which b is the emptier.
+	for name, tt := range map[string]struct {
+		running, rules Rules
+		on, want       string
+		against        int // the second best node
+		why            string
+	}{
+		"preferred affinity":        {running: likes(30, host, "web"), on: "c", want: "c", against: 30, why: theirs},
+		"preferred anti-affinity":   {running: likes(-30, zone, "web"), on: "a", want: "b", why: "it had the most room"},
+		"required affinity":         {running: Rules{Near: []Neighbourhood{withApp(host, "web")}}, on: "c", want: "c", against: 1, why: theirs},
+		"each term of it by itself": {running: Rules{Near: []Neighbourhood{withApp(zone, "cache"), withApp(host, "web")}}, on: "c", want: "c", against: 1, why: theirs},
+		"about other Pods":          {running: likes(30, host, "cache"), on: "c", want: "a", why: "it had the most room"},
+		"more than the Pod's own":   {running: likes(30, host, "web"), rules: onSSD(20), on: "c", want: "c", against: 30, why: theirs},
+		"less than the Pod's own":   {running: likes(30, host, "web"), rules: onSSD(40), on: "c", want: "a", against: 40, why: own},
+	} {
+		for _, count := range []int{1, 2} {
+			t.Run(fmt.Sprint(name, ", ", count), func(t *testing.T) {
+				v := view(machine("a", labelled(zone, "x", "disk", "ssd")), machine("b", labelled(zone, "y")), machine("c", labelled(zone, "y")))
+				v.PutPod(Pod{Key: "default/small", Shape: &Shape{CPU: 1000}, Node: "b"})
+				v.PutPod(Pod{Key: "default/large", Shape: &Shape{CPU: 2000}, Node: "c"})
+				v.PutPod(Pod{Key: "default/db", Shape: &Shape{Rules: NewRules(tt.running)}, Labels: app("db"), Node: tt.on})
+				pods := replicas("", count, Shape{CPU: 1, Rules: NewRules(tt.rules)})
+				for i := range pods {
+					pods[i].Labels = app("web")
+				}
+				got := Choose(v, pods)[0]
+				if got.Node != tt.want || got.Best[1].Against != tt.against || got.Decided() != tt.why {
+					t.Errorf("it goes to %s, as %s: %+v\nwant %s, as %s, and %d against the next", got.Node, got.Decided(), got.Best, tt.want, tt.why, tt.against)
+				}
+				v.RemovePod("default/db")
+				if got := Choose(v, pods)[0]; got.Node != "a" || got.Best[0].Against != 0 {
+					t.Errorf("without that Pod it goes to %s: %+v, want a", got.Node, got.Best)
+				}
+			})
+		}
+	}
+}
+
+// Pods that are placed together have the same say about each other as if they came one by one.
+func TestPodsOfOnePassHaveASayAboutEachOther(t *testing.T) {
+	v := view(machine("a", labelled("disk", "ssd")), machine("b"))
+	pods := replicas("", 2, Shape{CPU: 1, Rules: NewRules(Rules{
+		Liked:     []PreferredNeighbourhood{{-30, withApp(host, "web")}},
+		Preferred: []PreferredTerm{{50, Term{Labels: []Match{is("disk", "ssd")}}}},
+	})})
+	pods[0].Labels, pods[1].Labels = app("web"), app("web")
+	together := Choose(v, pods)[1]
+	pods[0].Node = "a"
+	v.PutPod(pods[0])
+	for how, got := range map[string]Choice{"together": together, "one by one": Choose(v, pods[1:])[0]} {
+		if got.Node != "b" || got.Best[1].Against != 60 {
+			t.Errorf("%s, the second goes to %s: %+v, want b, and 60 against a", how, got.Node, got.Best)
+		}
+	}
+}
+
+func TestARuleAboutNoPodHidesNoOtherRule(t *testing.T) {
+	v := view(machine("a"))
+	apart := func(n Neighbourhood) *Shape { return &Shape{Rules: NewRules(Rules{Apart: []Neighbourhood{n}})} }
+	v.PutPod(Pod{Key: "default/odd", Shape: apart(Neighbourhood{Topology: host, Peers: Peers{Nobody: true}}), Labels: app("odd"), Node: "a"})
+	v.PutPod(Pod{Key: "default/db", Shape: apart(withApp(host, "web")), Labels: app("db"), Node: "a"})
+	v.RemovePod("default/odd")
+	if v.Refuse(Pod{Key: "default/web", Shape: &Shape{}, Labels: app("web")}) == nil {
+		t.Error("a Pod is placed beside one that keeps it away")
+	}
+}
+
 func TestANodeThatIsDownHoldsNoSpreadUp(t *testing.T) {
 	v := view(machine("a"), machine("b"), machine("c", down))
 	rules := NewRules(Rules{Spreads: []Spread{{Neighbourhood: withApp(host, "web"), MaxSkew: 1, MinDomains: 1}}})

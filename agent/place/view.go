@@ -222,9 +222,8 @@ func (v *View) PutPod(p Pod) {
 	at := p.Shape.at(i)
 	at.owner, at.leaving, at.labels = p.Owner, p.Leaving, p.Labels
 	at.bill = p.bill()
-	if at.rules != nil && at.labels != nil && len(at.rules.Apart) > 0 {
+	if at.rules.holds() && at.labels != nil {
 		v.bind(at.rules, at.labels)
-		v.countNew()
 	}
 	priority, _ := v.Priority(p.Shape)
 	at.priority = priority.Value

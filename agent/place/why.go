@@ -10,8 +10,9 @@ const best3 = 3
 type Score struct {
 	Node string
 	// Against is what speaks against it: the weights of what the Pod prefers and does not find
-	// there, and 1000 for each taint that asks for other nodes first.
+	// there, of what placed Pods prefer about it, and 1000 for each taint that asks for other nodes first.
 	Against int
+	Theirs  int    // the part of that which comes from what placed Pods prefer
 	Zone    int32  // Pods of the same owner in its zone
 	Same    int32  // and on the node itself
 	Full    uint16 // how much of it would be taken, of 4095; sixteenths decide, and in the end all of it
@@ -42,6 +43,8 @@ func (c *Choice) Decided() string {
 	switch {
 	case b.Node == "":
 		return ""
+	case a.Against != b.Against && a.Against-a.Theirs >= b.Against-b.Theirs:
+		return "it suits best what the Pods that run already prefer"
 	case a.Against != b.Against:
 		return "it suits best what the Pod prefers"
 	case a.Zone != b.Zone:
@@ -121,7 +124,7 @@ func (c *chooser) scores() (out [best3]Score) {
 		out[i] = Score{
 			Node: c.view.nodes[e.slot].Name, Zone: c.podium.tier[i].zone(), Against: c.podium.tier[i].against(), Same: int32(e.rank >> 48), //nolint:gosec // 16 bits
 			Full: uint16(e.rank >> 24 & 4095), //nolint:gosec // 12 bits
-			Load: uint8(e.rank >> 41 & 7 * 100 / 7), Lacks: e.missing,
+			Load: uint8(e.rank >> 41 & 7 * 100 / 7), Lacks: e.missing, Theirs: int(c.limits.theirs(e.slot)),
 		}
 	}
 	return out
