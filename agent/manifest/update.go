@@ -9,7 +9,6 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -173,6 +172,9 @@ func (m *Manifest) keepUngiven(next, old object.Object, before applied) {
 	if k := m.Kind; k.Scale != nil && (m.keepReplicas || !m.gives("spec.replicas")) {
 		*k.Scale(next) = *k.Scale(old)
 	}
+	if k := m.Kind; k.Suspend != nil && m.leaves(old, "suspend") {
+		*k.Suspend(next) = *k.Suspend(old)
+	}
 	if t, makes := object.PodTemplateOf(next); makes && t.Path != "" {
 		was, _ := object.PodTemplateOf(old)
 		t.Meta.Labels = threeWay(was.Meta.Labels, before.TemplateLabels, t.Meta.Labels)
@@ -181,14 +183,6 @@ func (m *Manifest) keepUngiven(next, old object.Object, before applied) {
 	switch n := next.(type) {
 	case *corev1.Pod:
 		quota.KeepLimits(n, old.(*corev1.Pod))
-	case *batchv1.Job:
-		if m.leaves(old, "suspend") {
-			n.Spec.Suspend = old.(*batchv1.Job).Spec.Suspend
-		}
-	case *batchv1.CronJob:
-		if m.leaves(old, "suspend") {
-			n.Spec.Suspend = old.(*batchv1.CronJob).Spec.Suspend
-		}
 	case *corev1.Service:
 		networking.KeepService(n, old.(*corev1.Service))
 	case *appsv1.Deployment:

@@ -20,11 +20,23 @@ import (
 // toldByConnect are the kinds of which package connect tells how far they are, with what it knows beside.
 var toldByConnect = []string{KindDeployment}
 
+// workloadParts are those that only a kind with a PodTemplate has.
+const workloadParts = "Selector " + kind.WithoutRuns
+
 // incomplete says which parts of a kind were forgotten, or are given though it says that it
 // has none.
 func incomplete(k *Kind) []string {
 	var out []string
 	without := strings.Fields(k.Without)
+	if k.PodTemplate == nil {
+		without = append(without, strings.Fields(workloadParts)...)
+	}
+	traits := reflect.ValueOf(k.Pods)
+	for i := range traits.NumField() {
+		if traits.Field(i).IsZero() != (k.PodTemplate == nil) {
+			out = append(out, "Pods."+traits.Type().Field(i).Name)
+		}
+	}
 	v := reflect.ValueOf(*k)
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
@@ -64,6 +76,12 @@ func TestEveryKindHasEachPartOrSaysThatItHasNone(t *testing.T) {
 		if missing := incomplete(k); len(missing) > 0 {
 			t.Errorf("%s: give %s, or name them in Without", k.Name, strings.Join(missing, ", "))
 		}
+		if (k.PodTemplate != nil) != slices.Contains(workloads, k) {
+			t.Errorf("%s: the kinds with a PodTemplate are listed in workloads, and no others", k.Name)
+		}
+		if k.Pods.Adopted == Yes && k.Selector == nil {
+			t.Errorf("%s adopts Pods, and has no Selector", k.Name)
+		}
 		if k.Since > FormatNewest {
 			t.Errorf("%s came with format %d, and this build writes %d", k.Name, k.Since, FormatNewest)
 		}
@@ -71,6 +89,12 @@ func TestEveryKindHasEachPartOrSaysThatItHasNone(t *testing.T) {
 	bare := kind.New(Kind{Name: "Job", Without: "Default"}, kind.Parts[Revision]{})
 	if missing := incomplete(kind.New(Kind{Awaits: Yes}, kind.Parts[Revision]{})); !slices.Contains(missing, "Progress") {
 		t.Errorf("a kind that is awaited and does not say how far it is passes: %s", missing)
+	}
+	workload := incomplete(kind.New(Kind{}, kind.Parts[Revision]{PodTemplate: func(*Revision) kind.PodTemplate { return kind.PodTemplate{} }}))
+	for _, part := range strings.Fields(workloadParts + " Pods.Serve Pods.RollOut Pods.Adopted Pods.NamedOnce") {
+		if !slices.Contains(workload, part) {
+			t.Errorf("a kind with a PodTemplate and without %s passes: %s", part, workload)
+		}
 	}
 	missing := incomplete(bare)
 	for _, part := range []string{"Since", "Restore", "Deletion", "Writer", "Awaits", "Fields", "Columns", "Validate", "PodTemplate", "Spec"} {

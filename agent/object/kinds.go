@@ -88,11 +88,16 @@ const FormatNewest = 11
 
 // kinds lists the kinds, in the order in which people see them. DESIGN.md
 // says how to add one.
-var kinds = []*Kind{
-	core.PodKind(), apps.DeploymentKind(), apps.StatefulSetKind(), apps.DaemonSetKind(), apps.ReplicaSetKind(), apps.ReplicationControllerKind(), batch.JobKind(), batch.CronJobKind(), apps.RevisionKind(), networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),
-	autoscaling.HorizontalPodAutoscalerKind(), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
+var kinds = slices.Concat(workloads, []*Kind{
+	networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),
+	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
 	networking.ResolvedNetworkPolicyKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
+})
+
+// workloads are the kinds with a PodTemplate.
+var workloads = []*Kind{
+	core.PodKind(), apps.DeploymentKind(), apps.StatefulSetKind(), apps.DaemonSetKind(), apps.ReplicaSetKind(), apps.ReplicationControllerKind(), batch.JobKind(), batch.CronJobKind(), apps.RevisionKind(),
 }
 
 // KindsByName has the kinds by their names.

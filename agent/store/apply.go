@@ -122,7 +122,7 @@ func (s *Store) planApply(set *applySet) error {
 		return err
 	}
 	for i := range set.out.Objects {
-		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellExpired, s.tellPods, s.tellLimits, s.tellResumed, s.tellClash, s.tellOpen, s.tellStated, s.tellAccess, s.tellRestart} {
+		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.tellStated, s.tellAccess, s.tellRestart} {
 			told, err := tell(set, i)
 			if err != nil {
 				return err

@@ -9,14 +9,11 @@ import (
 	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/batch"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -85,11 +82,8 @@ func (s *Store) readers(of state.Key) (out []object.Object, err error) {
 
 // ended tells whether an object starts no container any more.
 func ended(obj object.Object) bool {
-	switch o := obj.(type) {
-	case *corev1.Pod:
-		return core.PodFinished(o)
-	case *batchv1.Job:
-		return batch.Ended(o).Type != ""
+	if ended := object.KindOf(obj).Ended; ended != nil {
+		return ended(obj)
 	}
 	return obj.GetDeletionTimestamp() != nil
 }
@@ -135,13 +129,8 @@ func (s *Store) restarts(key state.Key, changed []object.Object) (out []string, 
 	}
 	for _, obj := range all {
 		kind := object.KindOf(obj)
-		switch kind.Name {
-		case object.KindStatefulSet, object.KindDaemonSet:
-		case object.KindDeployment:
-			if obj.GetAnnotations()[object.AnnotationConfig] != object.ConfigLive {
-				continue // it follows
-			}
-		default:
+		follows := kind.Name == object.KindDeployment && obj.GetAnnotations()[object.AnnotationConfig] != object.ConfigLive
+		if follows || kind.Pods.RollOut != object.Yes {
 			continue
 		}
 		template, _ := object.PodTemplateOf(obj)

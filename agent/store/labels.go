@@ -9,12 +9,11 @@ import (
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// tellClash says of a new Pod that a ReplicaSet may take it over, and of a new ReplicaSet whose Pods
-// have its labels already.
+// tellClash says of a new Pod that a workload may adopt it, and of a new workload that adopts Pods which
+// ones have its labels already.
 func (s *Store) tellClash(set *applySet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	if set.out.Results[i].Action != manifest.Created {
@@ -23,11 +22,11 @@ func (s *Store) tellClash(set *applySet, i int) ([]string, error) {
 	if pod, is := obj.(*corev1.Pod); is {
 		return s.tellAdoption(pod)
 	}
-	r := apps.ReplicasOf(obj)
-	if r.Object == nil {
+	own := object.KindOf(obj)
+	if own.Pods.Adopted != object.Yes {
 		return nil, nil
 	}
-	match, err := metav1.LabelSelectorAsSelector(r.Selector)
+	match, err := metav1.LabelSelectorAsSelector(own.Selector(obj))
 	if err != nil {
 		return nil, nil //nolint:nilerr // it is refused
 	}
@@ -42,9 +41,9 @@ func (s *Store) tellClash(set *applySet, i int) ([]string, error) {
 			return nil, err
 		}
 		kind, name := object.WorkloadOf(pod)
-		text := fmt.Sprintf("%s/%s takes over pod/%s, which has its labels, in place of a new one", r.Kind, obj.GetName(), pod.Name)
+		text := fmt.Sprintf("%s/%s takes over pod/%s, which has its labels, in place of a new one", own.Singular, obj.GetName(), pod.Name)
 		if kind != "" {
-			text = fmt.Sprintf("%s/%s has the labels of %s/%s: it takes none of its Pods, but a Service with these labels leads to both", r.Kind, obj.GetName(), singular(state.Key{Kind: kind}), name)
+			text = fmt.Sprintf("%s/%s has the labels of %s/%s: it takes none of its Pods, but a Service with these labels leads to both", own.Singular, obj.GetName(), singular(state.Key{Kind: kind}), name)
 		}
 		if !told[text] && len(out) < 5 {
 			told[text] = true
@@ -58,15 +57,17 @@ func (s *Store) tellAdoption(pod *corev1.Pod) (out []string, err error) {
 	if metav1.GetControllerOfNoCopy(pod) != nil {
 		return nil, nil
 	}
-	for _, kind := range []string{object.KindReplicaSet, object.KindReplicationController} {
-		for _, row := range s.state().List(kind, pod.Namespace, "") {
+	for _, kind := range object.Kinds() {
+		if kind.Pods.Adopted != object.Yes {
+			continue
+		}
+		for _, row := range s.state().List(kind.Name, pod.Namespace, "") {
 			owner, err := object.DecodeAny(row)
 			if err != nil {
 				return nil, err
 			}
-			r := apps.ReplicasOf(owner)
-			if match, err := metav1.LabelSelectorAsSelector(r.Selector); err == nil && match.Matches(labels.Set(pod.Labels)) {
-				out = append(out, fmt.Sprintf("pod/%s has the labels that %s/%s selects, which takes it over when it lacks one: give it others if it is not meant to be", pod.Name, r.Kind, owner.GetName()))
+			if match, err := metav1.LabelSelectorAsSelector(kind.Selector(owner)); err == nil && match.Matches(labels.Set(pod.Labels)) {
+				out = append(out, fmt.Sprintf("pod/%s has the labels that %s/%s selects, which takes it over when it lacks one: give it others if it is not meant to be", pod.Name, kind.Singular, owner.GetName()))
 			}
 		}
 	}

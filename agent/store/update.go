@@ -59,11 +59,11 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err != nil {
 			return nil, err
 		}
-		resumed, err := s.resumed(next)
+		ofKind, err := s.changeWarnings(next)
 		if err != nil {
 			return nil, err
 		}
-		out.Warnings = slices.Concat(out.Warnings, old, resumed)
+		out.Warnings = slices.Concat(out.Warnings, old, ofKind)
 		if template, makes := object.PodTemplateOf(next); makes && template.Path != "" {
 			wait, err := s.podsWait(next, nil)
 			if err != nil {

@@ -90,7 +90,7 @@ func (p podSources) of(namespace string) ([]podSource, error) {
 				return nil, err
 			}
 			t := kind.PodTemplate(obj)
-			all = append(all, podSource{kind.Singular + "/" + obj.GetName(), kind.Name != object.KindJob && kind.Name != object.KindCronJob, t.Meta.Labels, t.Spec})
+			all = append(all, podSource{kind.Singular + "/" + obj.GetName(), kind.Pods.Serve == object.Yes, t.Meta.Labels, t.Spec})
 		}
 	}
 	p.in[namespace] = all

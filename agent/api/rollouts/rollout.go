@@ -56,8 +56,8 @@ func (r *handler) RolloutHistory(ctx context.Context, req *skeinv1.RolloutHistor
 	if err != nil {
 		return nil, err
 	}
-	if row, kind, err := r.Row(req.GetObject()); err == nil && kind.Name == object.KindCronJob {
-		table, err := cronRuns(row, r.Cfg.Now())
+	if row, kind, err := r.Row(req.GetObject()); err == nil && kind.Runs != nil {
+		table, err := runs(row, r.Cfg.Now())
 		return &skeinv1.RolloutHistoryResponse{Table: table, AgeMs: age.Milliseconds()}, err
 	}
 	if row, _, err := r.Row(req.GetObject()); err == nil {

@@ -214,8 +214,10 @@ func addPorts(s *place.Shape, spec *corev1.PodSpec, c *corev1.Container) {
 // name, so that one which is deleted and made again is the same. Of a StatefulSet each Pod
 // is one by its own name.
 func exclusiveKey(p *corev1.Pod) string {
-	if owner := metav1.GetControllerOf(p); owner != nil && (owner.Kind == object.KindStatefulSet || owner.Kind == object.KindJob) {
-		return p.Namespace + "/" + strings.ToLower(owner.Kind) + "/" + p.Name
+	if owner := metav1.GetControllerOf(p); owner != nil {
+		if kind := object.KindsByName[owner.Kind]; kind != nil && kind.Pods.NamedOnce == object.Yes {
+			return p.Namespace + "/" + kind.Singular + "/" + p.Name
+		}
 	}
 	if name := object.DeploymentOf(p); name != "" {
 		return p.Namespace + "/" + name

@@ -177,11 +177,11 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 	}
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(full)}
-		if released, err := out.Release(d.Store, selectorOf(full), d.Cache.ByOwner[row.UID]); err != nil || released {
+		if released, err := out.Release(d.Store, object.KindOf(full).Selector(full), d.Cache.ByOwner[row.UID]); err != nil || released {
 			return out, err // the next step sees what is left
 		}
 		if d.cfg.Reclaims {
-			if reclaimed, err := out.Reclaim(d.Store, full, selectorOf(full), appsv1.ControllerRevisionHashLabelKey, d.Cache.Unowned); err != nil || reclaimed {
+			if reclaimed, err := out.Reclaim(d.Store, full, object.KindOf(full).Selector(full), appsv1.ControllerRevisionHashLabelKey, d.Cache.Unowned); err != nil || reclaimed {
 				return out, err
 			}
 		}

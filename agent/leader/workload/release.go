@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -15,8 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/apps"
-	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -109,17 +105,4 @@ func Reclaimable(pod *cache.Pod, mark string, workloads iter.Seq[state.Key]) ite
 			}
 		}
 	}
-}
-
-// selectorOf returns the selector of a workload that controls its Pods itself.
-func selectorOf(workload object.Object) *metav1.LabelSelector {
-	switch o := workload.(type) {
-	case *appsv1.StatefulSet:
-		return o.Spec.Selector
-	case *appsv1.DaemonSet:
-		return o.Spec.Selector
-	case *batchv1.Job:
-		return batch.SelectorOf(o)
-	}
-	return apps.ReplicasOf(workload).Selector
 }

@@ -22,8 +22,9 @@ func DaemonSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "DaemonSet", APIVersion: "apps/v1", Short: "ds", Namespaced: true, Manifest: true, Since: formatBatch,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainLeaves,
-		Without: "Selectable Index RestoreStatus Scale",
+		Without: "Selectable Index RestoreStatus Scale " + kind.WithoutRuns,
 		Fields:  slices.Concat(daemonSetRules, podspec.TemplateFields("spec.template")),
+		Pods:    kind.PodTraits{Serve: kind.Yes, RollOut: kind.Yes, Adopted: kind.No, NamedOnce: kind.No},
 	}, kind.Parts[appsv1.DaemonSet]{
 		Columns: daemonSetColumns, Default: defaultDaemonSet, Validate: validateDaemonSet,
 		Immutable: func(next, old *appsv1.DaemonSet, p *schema.Problems) {
@@ -37,6 +38,7 @@ func DaemonSetKind() *kind.Kind {
 			return kind.PodTemplate{Path: "spec.template", Meta: &d.Spec.Template.ObjectMeta, Spec: &d.Spec.Template.Spec}
 		},
 		Health: daemonSetHealth, Progress: daemonSetProgress, Explain: explainDaemonSet,
+		Selector: func(d *appsv1.DaemonSet) *metav1.LabelSelector { return d.Spec.Selector },
 	})
 }
 

@@ -22,8 +22,9 @@ import (
 func DeploymentKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Deployment", APIVersion: "apps/v1", Short: "deploy", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
-		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainNothing, Without: "Selectable Index RestoreStatus",
+		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainNothing, Without: "Selectable Index RestoreStatus Selector " + kind.WithoutRuns,
 		Fields: slices.Concat(deploymentRules, podspec.TemplateFields("spec.template")),
+		Pods:   kind.PodTraits{Serve: kind.Yes, RollOut: kind.Yes, Adopted: kind.No, NamedOnce: kind.No},
 	}, kind.Parts[appsv1.Deployment]{
 		Columns: deploymentColumns, Default: defaultDeployment, Validate: validateDeployment,
 		Immutable: func(next, old *appsv1.Deployment, p *schema.Problems) {

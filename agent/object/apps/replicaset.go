@@ -19,7 +19,7 @@ func ReplicaSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "ReplicaSet", APIVersion: "apps/v1", Short: "rs", Namespaced: true, Manifest: true, Since: formatBatch,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index RestoreStatus",
+		Without: "Selectable Index RestoreStatus " + kind.WithoutRuns,
 		Fields: slices.Concat([]schema.Rule{
 			schema.Accept(
 				"spec.replicas", "spec.minReadySeconds", "spec.selector.matchLabels", "spec.selector.matchExpressions.key",
@@ -27,6 +27,7 @@ func ReplicaSetKind() *kind.Kind {
 			),
 			schema.ClusterSets("status"),
 		}, podspec.TemplateFields("spec.template")),
+		Pods: kind.PodTraits{Serve: kind.Yes, RollOut: kind.No, Adopted: kind.Yes, NamedOnce: kind.No},
 	}, kind.Parts[appsv1.ReplicaSet]{
 		Columns: replicaColumns(func(s *appsv1.ReplicaSet) Replicas { return ReplicasOf(s) }),
 		Default: func(s *appsv1.ReplicaSet) {
@@ -55,6 +56,7 @@ func ReplicaSetKind() *kind.Kind {
 		Explain: func(e *kind.Explanation, s *appsv1.ReplicaSet, from kind.Facts) {
 			explainReplicas(e, ReplicasOf(s), from)
 		},
+		Selector: func(s *appsv1.ReplicaSet) *metav1.LabelSelector { return s.Spec.Selector },
 	})
 }
 
@@ -64,10 +66,11 @@ func ReplicationControllerKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "ReplicationController", APIVersion: "v1", Short: "rc", Namespaced: true, Manifest: true, Since: formatBatch,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index RestoreStatus Immutable",
+		Without: "Selectable Index RestoreStatus Immutable " + kind.WithoutRuns,
 		Fields: slices.Concat([]schema.Rule{
 			schema.Accept("spec.replicas", "spec.minReadySeconds", "spec.selector.*"), schema.ClusterSets("status"),
 		}, podspec.TemplateFields("spec.template")),
+		Pods: kind.PodTraits{Serve: kind.Yes, RollOut: kind.No, Adopted: kind.Yes, NamedOnce: kind.No},
 	}, kind.Parts[corev1.ReplicationController]{
 		Columns: replicaColumns(func(c *corev1.ReplicationController) Replicas { return ReplicasOf(c) }),
 		Default: func(c *corev1.ReplicationController) {
@@ -112,6 +115,7 @@ func ReplicationControllerKind() *kind.Kind {
 		Explain: func(e *kind.Explanation, c *corev1.ReplicationController, from kind.Facts) {
 			explainReplicas(e, ReplicasOf(c), from)
 		},
+		Selector: func(c *corev1.ReplicationController) *metav1.LabelSelector { return ReplicasOf(c).Selector },
 	})
 }
 

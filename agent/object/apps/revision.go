@@ -17,7 +17,8 @@ func RevisionKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Revision", APIVersion: kind.Group, Short: "rev", Namespaced: true, Since: kind.FormatReleased,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainReplaces,
-		Without: "Fields Selectable Validate Immutable Spec Status Scale Index Health RestoreStatus Explain",
+		Without: "Fields Selectable Validate Immutable Spec Status Scale Index Health RestoreStatus Explain Selector " + kind.WithoutRuns,
+		Pods:    kind.PodTraits{Serve: kind.Yes, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.No},
 	}, kind.Parts[Revision]{
 		Columns: revisionColumns,
 		Default: func(r *Revision) { podspec.Default(&r.Spec.Template.Spec) },

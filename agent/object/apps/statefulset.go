@@ -26,8 +26,9 @@ func StatefulSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "StatefulSet", APIVersion: "apps/v1", Short: "sts", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index RestoreStatus",
+		Without: "Selectable Index RestoreStatus " + kind.WithoutRuns,
 		Fields:  slices.Concat(statefulSetRules, claimTemplateRules, retentionRules, podspec.TemplateFields("spec.template")),
+		Pods:    kind.PodTraits{Serve: kind.Yes, RollOut: kind.Yes, Adopted: kind.No, NamedOnce: kind.Yes},
 	}, kind.Parts[appsv1.StatefulSet]{
 		Columns: statefulSetColumns, Default: defaultStatefulSet, Validate: validateStatefulSet, Immutable: immutableStatefulSet,
 		Spec:   func(s *appsv1.StatefulSet) any { return &s.Spec },
@@ -47,6 +48,7 @@ func StatefulSetKind() *kind.Kind {
 			return kind.Progress{Summary: StatefulSetText(s), Done: StatefulSetComplete(s) || RolledBack(s) != "" && allThere(s), Failure: RolledBack(s)}
 		},
 		Explain: explainStatefulSet, NewIn: newInStatefulSet,
+		Selector: func(s *appsv1.StatefulSet) *metav1.LabelSelector { return s.Spec.Selector },
 	})
 }
 

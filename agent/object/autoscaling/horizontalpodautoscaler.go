@@ -13,15 +13,20 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// HorizontalPodAutoscalerKind describes HorizontalPodAutoscalers.
-func HorizontalPodAutoscalerKind() *kind.Kind {
+// HorizontalPodAutoscalerKind describes HorizontalPodAutoscalers. They scale those of the workloads that
+// have the part Scale.
+func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "HorizontalPodAutoscaler", APIVersion: "autoscaling/v2", Short: "hpa", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Immutable PodTemplate Scale RestoreStatus",
 		Fields:  horizontalPodAutoscalerRules,
 	}, kind.Parts[autoscalingv2.HorizontalPodAutoscaler]{
-		Columns: horizontalPodAutoscalerColumns, Default: defaultHorizontalPodAutoscaler, Validate: validateHorizontalPodAutoscaler,
+		Columns: horizontalPodAutoscalerColumns, Default: defaultHorizontalPodAutoscaler,
+		Validate: func(p *schema.Problems, a *autoscalingv2.HorizontalPodAutoscaler) {
+			validateScaleTarget(p, &a.Spec, workloads)
+			validateHorizontalPodAutoscaler(p, a)
+		},
 		Spec:   func(a *autoscalingv2.HorizontalPodAutoscaler) any { return &a.Spec },
 		Status: func(next, old *autoscalingv2.HorizontalPodAutoscaler) { next.Status = old.Status },
 		Health: horizontalPodAutoscalerHealth, Explain: explainHorizontalPodAutoscaler, NewIn: newInHorizontalPodAutoscaler,
@@ -126,16 +131,25 @@ func defaultHorizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 
 const maxReplicas = 10_000
 
-func validateHorizontalPodAutoscaler(p *schema.Problems, a *autoscalingv2.HorizontalPodAutoscaler) {
-	s := &a.Spec
+func validateScaleTarget(p *schema.Problems, s *autoscalingv2.HorizontalPodAutoscalerSpec, workloads []*kind.Kind) {
+	var scalable []string
+	for _, k := range workloads {
+		if k.Scale != nil {
+			scalable = append(scalable, k.Name)
+		}
+	}
 	for _, f := range [][2]string{{"kind", s.ScaleTargetRef.Kind}, {"name", s.ScaleTargetRef.Name}} {
 		if f[1] == "" {
 			p.Hint("spec.scaleTargetRef."+f[0], "name what is to be scaled: kind: Deployment and name: web", "is missing")
 		}
 	}
 	if kind := s.ScaleTargetRef.Kind; kind != "" {
-		p.OneOf("spec.scaleTargetRef.kind", kind, "Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
+		p.OneOf("spec.scaleTargetRef.kind", kind, scalable...)
 	}
+}
+
+func validateHorizontalPodAutoscaler(p *schema.Problems, a *autoscalingv2.HorizontalPodAutoscaler) {
+	s := &a.Spec
 	switch least := *s.MinReplicas; {
 	case least == 0:
 		p.Hint("spec.minReplicas", "to turn the workload off write \"skein scale --replicas 0\": the autoscaler rests until it is scaled up again", "0: there is no load to be seen without a Pod")

@@ -23,8 +23,9 @@ func CronJobKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "CronJob", APIVersion: "batch/v1", Short: "cj", Namespaced: true, Manifest: true, Since: Format,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainNothing,
-		Without: "Selectable Immutable Index Scale",
+		Without: "Selectable Immutable Index Scale Selector Ended TellCreated",
 		Fields:  slices.Concat(cronJobRules, JobSpecFields("spec.jobTemplate.spec")),
+		Pods:    kind.PodTraits{Serve: kind.No, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.No},
 	}, kind.Parts[batchv1.CronJob]{
 		Columns: cronJobColumns, Default: defaultCronJob, Validate: validateCronJob,
 		Spec:   func(c *batchv1.CronJob) any { return &c.Spec },
@@ -36,6 +37,11 @@ func CronJobKind() *kind.Kind {
 		Health: cronJobHealth, Progress: cronJobProgress, Explain: explainCronJob,
 		// Times count on from the moment at which it is restored: what has run does not run again.
 		RestoreStatus: func(next, saved *batchv1.CronJob) { next.Status, next.Status.Active = saved.Status, nil },
+		Suspend:       func(c *batchv1.CronJob) **bool { return &c.Spec.Suspend },
+		Runs: func(c *batchv1.CronJob, now time.Time) ([]string, [][]string) {
+			return CronRunColumns, CronRunRows(c, now)
+		},
+		TellChanged: tellResumed,
 	})
 }
 

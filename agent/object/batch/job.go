@@ -25,8 +25,9 @@ func JobKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Job", APIVersion: "batch/v1", Namespaced: true, Manifest: true, Since: Format,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index Scale",
+		Without: "Selectable Index Scale Runs TellChanged",
 		Fields:  slices.Concat(JobSpecFields("spec"), []schema.Rule{schema.ClusterSets("status")}),
+		Pods:    kind.PodTraits{Serve: kind.No, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.Yes},
 	}, kind.Parts[batchv1.Job]{
 		Columns: jobColumns, Default: func(j *batchv1.Job) { DefaultJobSpec(&j.Spec) }, Validate: validateJob, Immutable: immutableJob,
 		Spec:   func(j *batchv1.Job) any { return &j.Spec },
@@ -35,6 +36,9 @@ func JobKind() *kind.Kind {
 			return kind.PodTemplate{Path: "spec.template", Meta: &j.Spec.Template.ObjectMeta, Spec: &j.Spec.Template.Spec}
 		},
 		Health: jobHealth, Progress: jobProgress, Explain: explainJob, RestoreStatus: restoreJobStatus,
+		Selector: SelectorOf, TellCreated: tellExpired,
+		Ended:   func(j *batchv1.Job) bool { return Ended(j).Type != "" },
+		Suspend: func(j *batchv1.Job) **bool { return &j.Spec.Suspend },
 	})
 }
 

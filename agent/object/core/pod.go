@@ -21,9 +21,10 @@ import (
 func PodKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Pod", APIVersion: "v1", Short: "po", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
-		Restore: kind.RestoreLast, Deletion: kind.DeleteInOrder, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainForces, Without: "Validate Scale",
+		Restore: kind.RestoreLast, Deletion: kind.DeleteInOrder, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainForces, Without: "Validate Scale Selector Suspend Runs TellCreated TellChanged",
 		Fields:     append(schema.Within("spec", podspec.Fields), schema.ClusterSets("status")),
 		Selectable: []string{"spec.nodeName", "status.phase", "status.podIP", "spec.restartPolicy"},
+		Pods:       kind.PodTraits{Serve: kind.Yes, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.No},
 	}, kind.Parts[corev1.Pod]{
 		Columns: podColumns, Immutable: immutablePod, Health: podHealth, Progress: podProgress, Explain: explainPod, RestoreStatus: restorePodStatus,
 		Default: func(p *corev1.Pod) {
@@ -42,6 +43,7 @@ func PodKind() *kind.Kind {
 		},
 		PodTemplate: func(p *corev1.Pod) kind.PodTemplate { return kind.PodTemplate{Meta: &p.ObjectMeta, Spec: &p.Spec} },
 		Index:       func(p *corev1.Pod) []string { return []string{kind.IndexNode + p.Spec.NodeName} },
+		Ended:       PodFinished,
 	})
 }
 

@@ -68,6 +68,8 @@ type Kind struct {
 	// Awaits says whether a changed object takes time to get to what it asks for, which "apply"
 	// and "wait" then show.
 	Awaits Answer
+	// Pods says how the Pods are that are made of its template. A kind without a template leaves it out.
+	Pods PodTraits
 
 	// Fields are the rules on what people may write beside metadata. Without them neither a
 	// manifest nor a patch is taken.
@@ -98,6 +100,22 @@ type Kind struct {
 	// restored: what has run to its end does not run again.
 	RestoreStatus func(next, saved Object)
 
+	// Only a kind with a PodTemplate has the following parts, or names them in Without.
+
+	// Selector finds the Pods that an object controls itself.
+	Selector func(obj Object) *metav1.LabelSelector
+	// Ended tells whether an object has run to its end, and starts no container any more.
+	Ended func(obj Object) bool
+	// Suspend is the field spec.suspend, which a manifest that leaves it out does not take back.
+	Suspend func(obj Object) **bool
+	// Runs is a table of the times at which an object was to run, for "rollout history".
+	Runs func(obj Object, now time.Time) (columns []string, rows [][]string)
+	// TellCreated warns the person who makes an object. earlier are the events about objects of its
+	// kind and name.
+	TellCreated func(obj Object, earlier []*corev1.Event) []string
+	// TellChanged warns the person who changes an object.
+	TellChanged func(next, old Object, now time.Time) ([]string, error)
+
 	// NewIn names the newest of what an object asks for that came after its kind, and the stored
 	// format that brought it; 0: nothing. It is optional.
 	NewIn func(obj Object) (format uint32, because string)
@@ -110,6 +128,14 @@ type Kind struct {
 	Type    reflect.Type // of the struct
 	New     func() Object
 	Shallow func(Object) Object // a copy whose metadata may be set
+}
+
+// PodTraits say how the Pods of a kind are.
+type PodTraits struct {
+	Serve     Answer // they run until they are stopped, so that a Service may be meant for them
+	RollOut   Answer // "rollout restart" replaces them
+	Adopted   Answer // a Pod without an owner that Selector matches becomes one of them
+	NamedOnce Answer // an exclusive one excludes only Pods of its own name, not its siblings
 }
 
 // An Answer is yes or no, and nothing before it was given.
@@ -197,6 +223,9 @@ type PodTemplate struct {
 // WithoutParts is what kinds lack that no person writes and no table shows.
 const WithoutParts = "Fields Selectable Columns Default Validate Immutable Spec Status PodTemplate Scale Index Health Explain RestoreStatus"
 
+// WithoutRuns is what kinds with a PodTemplate lack that do not run to an end.
+const WithoutRuns = "Ended Suspend Runs TellCreated TellChanged"
+
 // Parts are those parts of a kind that take its own type.
 type Parts[T any] struct {
 	Columns     []ColumnOf[T]
@@ -214,6 +243,13 @@ type Parts[T any] struct {
 	Explain       func(e *Explanation, obj *T, from Facts)
 	RestoreStatus func(next, saved *T)
 	NewIn         func(*T) (format uint32, because string)
+
+	Selector    func(*T) *metav1.LabelSelector
+	Ended       func(*T) bool
+	Suspend     func(*T) **bool
+	Runs        func(obj *T, now time.Time) (columns []string, rows [][]string)
+	TellCreated func(obj *T, earlier []*corev1.Event) []string
+	TellChanged func(next, old *T, now time.Time) ([]string, error)
 }
 
 // New returns the descriptor of the kind whose objects are of the type T.
@@ -274,5 +310,28 @@ func New[T any, P interface {
 	if p.RestoreStatus != nil {
 		k.RestoreStatus = func(next, saved Object) { p.RestoreStatus(of(next), of(saved)) }
 	}
+	p.addWorkloadParts(&k, of)
 	return &k
+}
+
+// addWorkloadParts gives a descriptor the parts that only kinds with a PodTemplate have.
+func (p *Parts[T]) addWorkloadParts(k *Kind, of func(Object) *T) {
+	if p.Selector != nil {
+		k.Selector = func(obj Object) *metav1.LabelSelector { return p.Selector(of(obj)) }
+	}
+	if p.Ended != nil {
+		k.Ended = func(obj Object) bool { return p.Ended(of(obj)) }
+	}
+	if p.Suspend != nil {
+		k.Suspend = func(obj Object) **bool { return p.Suspend(of(obj)) }
+	}
+	if p.Runs != nil {
+		k.Runs = func(obj Object, now time.Time) ([]string, [][]string) { return p.Runs(of(obj), now) }
+	}
+	if p.TellCreated != nil {
+		k.TellCreated = func(obj Object, earlier []*corev1.Event) []string { return p.TellCreated(of(obj), earlier) }
+	}
+	if p.TellChanged != nil {
+		k.TellChanged = func(next, old Object, now time.Time) ([]string, error) { return p.TellChanged(of(next), of(old), now) }
+	}
 }

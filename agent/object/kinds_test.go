@@ -1,0 +1,86 @@
+package object
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// confinedKinds are known by their descriptors and planners alone.
+var confinedKinds = []string{KindJob, KindCronJob, KindDaemonSet, KindReplicaSet, KindReplicationController}
+
+// mayNameKinds are the packages and files below agent that may name one of them, each with its reason.
+var mayNameKinds = map[string]string{
+	"object/apps":                "descriptors",
+	"object/batch":               "descriptors",
+	"object/kinds.go":            "the registry",
+	"leader/cronjob":             "planner",
+	"leader/workload/daemonset":  "planner",
+	"leader/workload/job":        "planner",
+	"leader/workload/replicaset": "planner",
+	"leader/leader.go":           "it wires planners to kinds",
+
+	"printer":                 "describe has a layout for each kind",
+	"manifest/oldversions.go": "it lists the versions of kinds that Kubernetes has given up",
+	"agenttest":               "the simulation checks what each kind promises",
+}
+
+// namedKind returns the one of confinedKinds that a node names: by its constant, its type, or as a string.
+func namedKind(n ast.Node) string {
+	var name string
+	switch n := n.(type) {
+	case *ast.Ident:
+		if rest, is := strings.CutPrefix(n.Name, "Kind"); is {
+			name = rest
+		}
+	case *ast.SelectorExpr:
+		if from, is := n.X.(*ast.Ident); is && slices.Contains([]string{"appsv1", "batchv1", "corev1"}, from.Name) {
+			name = n.Sel.Name
+		}
+	case *ast.BasicLit:
+		name = strings.Trim(n.Value, "\"`")
+	}
+	if !slices.Contains(confinedKinds, name) {
+		return ""
+	}
+	return name
+}
+
+func TestOnlyDescriptorsAndPlannersNameTheirKinds(t *testing.T) {
+	used, files := map[string]bool{}, token.NewFileSet()
+	err := fs.WalkDir(os.DirFS(".."), ".", func(name string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+			return err
+		}
+		file, err := parser.ParseFile(files, path.Join("..", name), nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		allowed := name
+		for allowed != "." && mayNameKinds[allowed] == "" {
+			allowed = path.Dir(allowed)
+		}
+		for n := range ast.Preorder(file) {
+			if kind := namedKind(n); kind != "" {
+				if used[allowed] = true; allowed == "." {
+					t.Errorf("%s names the kind %s: ask a part of its descriptor, see DESIGN.md", files.Position(n.Pos()), kind)
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name := range mayNameKinds {
+		if !used[name] {
+			t.Errorf("%s names none of these kinds: take it off the list", name)
+		}
+	}
+}
