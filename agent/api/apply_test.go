@@ -179,6 +179,40 @@ func TestDiffChangesNothingAndTellsAll(t *testing.T) {
 	}
 }
 
+func TestDiffOfAWorkloadShowsOnlyWhatChanges(t *testing.T) {
+	for _, tt := range []struct{ kind, from, to, want string }{
+		{object.KindJob, "spec: {template", "spec: {completions: 1, parallelism: 2, template", "- parallelism: 1 + parallelism: 2"},
+		{object.KindCronJob, "0 3 * * *", "0 4 * * *", "- schedule: 0 3 * * * + schedule: 0 4 * * *"},
+		{object.KindDaemonSet, "image: i", "image: j", "- - image: i + - image: j"},
+		{object.KindReplicaSet, "spec: {selector", "spec: {replicas: 3, selector", "- replicas: 1 + replicas: 3"},
+	} {
+		t.Run(tt.kind, func(t *testing.T) {
+			w, text := newWorld(t), fmt.Sprintf(small[tt.kind], "one")
+			w.mustApply(text)
+			index := w.agreed.store.Index()
+			for manifest, want := range map[string]string{text: "", strings.Replace(text, tt.from, tt.to, 1): tt.want} {
+				_, out, err := w.applied(&skeinv1.ApplyRequest{Diff: true}, manifest)
+				if err != nil {
+					t.Fatal(err)
+				}
+				var changed []string
+				diff := out.GetApplied()[0].GetDiff()
+				for line := range strings.Lines(diff) {
+					if strings.HasPrefix(line, "- ") || strings.HasPrefix(line, "+ ") {
+						changed = append(changed, strings.Fields(line)...)
+					}
+				}
+				if got := strings.Join(changed, " "); got != want {
+					t.Errorf("the diff changes %q, want %q:\n%s", got, want, diff)
+				}
+			}
+			if w.agreed.store.Index() != index {
+				t.Error("something was written")
+			}
+		})
+	}
+}
+
 func TestAConflictTellsNoValueOfASecret(t *testing.T) {
 	w := newWorld(t)
 	w.mustApply(secretManifest)
