@@ -167,6 +167,24 @@ func TestNoPodGoesFirstForAQuotaThatItsSuccessorWouldNotGet(t *testing.T) {
 	}
 }
 
+func TestNoPodGoesFirstThatLeavesTooLittleOfAQuota(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsCPU: resource.MustParse("300m")}}}
+		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		w.put(q)
+		w.deploy("web", 3, "web:v1", requests("100m", "1Mi"))
+		w.settle()
+		w.deploy("web", 3, "web:v2", requests("150m", "1Mi"))
+		w.pass(20 * time.Second)
+		w.wantImages("with larger Pods", map[string]int{"web:v1": 3, "web:v2": 1})
+		w.wantProgress("with larger Pods", deployment.ReasonProgress, "3 of 3 available", `quota "team"`)
+		w.deploy("web", 3, "web:v3", requests("100m", "1Mi"))
+		w.pass(20 * time.Second)
+		w.wantImages("with Pods as large as before", map[string]int{"web:v3": 3})
+		w.wantComplete("web", 3)
+	})
+}
+
 func TestPodsBeyondAQuotaWaitForIt(t *testing.T) {
 	inWorld(t, three, func(w *world) {
 		w.quota("2")
