@@ -31,3 +31,14 @@ func (u podUsage) Traffic(ctx context.Context, node string, services []string) (
 	}
 	return answer.GetServices(), nil
 }
+
+func (u podUsage) OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error) {
+	if node == u.agent.cfg.Name {
+		return u.agent.dataplane.OpenByEndpoint(ctx, addresses)
+	}
+	answer, err := u.agent.cluster.Inside(node).ServiceTraffic(ctx, &skeinv1.ServiceTrafficRequest{Endpoints: addresses})
+	if err != nil {
+		return nil, err
+	}
+	return answer.GetOpenByEndpoint(), nil
+}

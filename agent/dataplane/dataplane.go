@@ -50,6 +50,7 @@ type Table interface {
 	Check(ctx context.Context) ([]string, error)
 	Forget(stale loadbalancer.Stale) (uint, error)
 	Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error)
+	OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error)
 	// Returns tells whether this machine hands answers back to those that have let a client in.
 	Returns() bool
 	Remove() error

@@ -3,6 +3,8 @@ package dataplane
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net/netip"
 
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -29,6 +31,24 @@ func (t *DataPlane) Traffic(ctx context.Context) (map[state.Key]loadbalancer.Tra
 				out[key] = loadbalancer.Traffic{Begun: sum.Begun + one.Begun, Open: sum.Open + one.Open}
 			}
 		}
+	}
+	return out, nil
+}
+
+// OpenByEndpoint counts the open connections that have come to some endpoints through this
+// machine, by any Service. Each of the addresses is in the answer.
+func (t *DataPlane) OpenByEndpoint(ctx context.Context, addresses []string) (map[string]int64, error) {
+	open, err := t.cfg.Table.OpenByEndpoint(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := make(map[string]int64, len(addresses))
+	for _, text := range addresses {
+		addr, err := netip.ParseAddr(text)
+		if err != nil {
+			return nil, fmt.Errorf("read the address of an endpoint: %w", err)
+		}
+		out[text] = int64(open[addr]) //nolint:gosec // a count
 	}
 	return out, nil
 }

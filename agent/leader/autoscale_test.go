@@ -40,6 +40,8 @@ type load struct {
 
 	arrivals map[string]float64 // connections a second, by node; a node that is not in it has another build
 	open     int64              // connections on each node
+
+	held map[string]map[string]int64 // open connections by node and address; a node that is not in it has another build
 }
 
 func (l *load) set(app string, cores float64) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 
 	"github.com/google/nftables"
 	"github.com/vishvananda/netlink/nl"
@@ -23,8 +24,8 @@ type Traffic struct {
 // Traffic tells it of all frontends. The kernel counts in any case; to ask costs a look
 // through its table of connections.
 func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
-	open, err := t.open()
-	if err != nil {
+	open := map[uint32]uint64{} // by the mark of their frontend
+	if err := t.eachOpen(func(mark uint32, _ []byte) { open[mark]++ }); err != nil {
 		return nil, err
 	}
 	t.mu.Lock()
@@ -58,6 +59,24 @@ func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 	return out, nil
 }
 
+// OpenByEndpoint counts the open connections that have come to any frontend through this
+// machine, by the address of the endpoint that has them. It costs as much as Traffic.
+func (t *Table) OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error) {
+	out := map[netip.Addr]uint64{}
+	err := t.eachOpen(func(mark uint32, connection []byte) {
+		if mark&markKind == markPeer {
+			return // the Peer counts it
+		}
+		if addr, ok := netip.AddrFromSlice(inner(connection, nl.CTA_TUPLE_REPLY, nl.CTA_TUPLE_IP, nl.CTA_IP_V4_SRC)); ok {
+			out[addr]++
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return out, ctx.Err()
+}
+
 // The states of a connection of TCP, as the kernel numbers them, in which an end of it may
 // still send.
 const (
@@ -65,11 +84,11 @@ const (
 	tcpCloseWait   = 5
 )
 
-// open counts the open connections by the mark of their frontend.
-func (t *Table) open() (map[uint32]uint64, error) {
+// eachOpen shows the open connections that bear a mark, as the kernel writes them.
+func (t *Table) eachOpen(visit func(mark uint32, connection []byte)) error {
 	k, err := t.tracker()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer k.Close()
 	number := func(kind int, n uint32) nl.NetlinkRequestData {
@@ -78,9 +97,8 @@ func (t *Table) open() (map[uint32]uint64, error) {
 	// The kernel leaves out what bears no kind of mark.
 	list, err := k.call(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, number(nl.CTA_MARK, markKept&markMasked&markOutside), number(ctaMarkMask, markKind&^(markKept^markMasked|markKept^markOutside)))
 	if err != nil {
-		return nil, fmt.Errorf("list connections: %w", err)
+		return fmt.Errorf("list connections: %w", err)
 	}
-	out := map[uint32]uint64{}
 	for _, b := range list {
 		if len(b) < nl.SizeofNfgenmsg {
 			continue
@@ -92,10 +110,10 @@ func (t *Table) open() (map[uint32]uint64, error) {
 		}
 		state := inner(b, nl.CTA_PROTOINFO, nl.CTA_PROTOINFO_TCP, nl.CTA_PROTOINFO_TCP_STATE)
 		if len(state) == 0 || state[0] >= tcpEstablished && state[0] <= tcpCloseWait {
-			out[binary.BigEndian.Uint32(mark)]++
+			visit(binary.BigEndian.Uint32(mark), b)
 		}
 	}
-	return out, nil
+	return nil
 }
 
 // ctaMarkMask is CTA_MARK_MASK of linux/netfilter/nfnetlink_conntrack.h.

@@ -1,6 +1,7 @@
 package loadbalancer
 
 import (
+	"maps"
 	"net/netip"
 	"testing"
 )
@@ -40,4 +41,32 @@ func TestEachFrontendCountsItsConnections(t *testing.T) {
 	if wrong, err := table.Check(t.Context()); err != nil || len(wrong) > 0 {
 		t.Errorf("counts are taken for changes: %q, %v", wrong, err)
 	}
+}
+
+func TestOpenConnectionsAreCountedByTheirEndpoint(t *testing.T) {
+	m := newMachine(t)
+	serve(t, m.pod("10.64.0.2"), ":8080", "one")
+	serve(t, m.pod("10.64.0.3"), ":8080", "two")
+	table := m.table()
+	m.set(table, m.config(map[Frontend]Service{
+		vip("10.96.0.7:80", TCP): {Endpoints: ports("10.64.0.2:8080")},
+		vip("10.96.0.8:80", TCP): {Endpoints: ports("10.64.0.2:8080")},
+		vip("10.96.0.9:80", TCP): {Endpoints: ports("10.64.0.3:8080")},
+	}))
+	one, two := netip.MustParseAddr("10.64.0.2"), netip.MustParseAddr("10.64.0.3")
+	check := func(want map[netip.Addr]uint64) {
+		t.Helper()
+		if got, err := table.OpenByEndpoint(t.Context()); err != nil || !maps.Equal(got, want) {
+			t.Errorf("got %v, %v; want %v", got, err, want)
+		}
+	}
+	check(nil)
+	hear(t, m.fromPort(4000, "10.96.0.7:80"))
+	hear(t, m.fromPort(4001, "10.96.0.8:80"))
+	last := m.fromPort(4002, "10.96.0.9:80")
+	hear(t, last)
+	check(map[netip.Addr]uint64{one: 2, two: 1})
+	_ = last.SetLinger(0) // so that the kernel knows at once
+	_ = last.Close()
+	check(map[netip.Addr]uint64{one: 2})
 }

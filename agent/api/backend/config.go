@@ -239,6 +239,9 @@ type DataPlane interface {
 	// Traffic tells what has come to some Services through this node, by NAMESPACE/NAME; to
 	// all Services where none is named.
 	Traffic(ctx context.Context, services ...string) ([]*skeinv1.ServiceTraffic, error)
+	// OpenByEndpoint counts the open connections that have come to each of some addresses of
+	// Pods through this node.
+	OpenByEndpoint(ctx context.Context, addresses []string) (map[string]int64, error)
 }
 
 // Holdings are the images of this machine, for people.

@@ -305,9 +305,17 @@ func (p *InsidePeerHandler) ServiceTraffic(ctx context.Context, req *skeinv1.Ser
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
 	}
-	list, err := p.Cfg.DataPlane.Traffic(ctx, req.GetServices()...)
+	var (
+		out skeinv1.ServiceTrafficResponse
+		err error
+	)
+	if len(req.GetEndpoints()) > 0 {
+		out.OpenByEndpoint, err = p.Cfg.DataPlane.OpenByEndpoint(ctx, req.GetEndpoints())
+	} else {
+		out.Services, err = p.Cfg.DataPlane.Traffic(ctx, req.GetServices()...)
+	}
 	if err != nil {
 		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "connections cannot be counted: %s", strings.TrimSpace(err.Error()))
 	}
-	return &skeinv1.ServiceTrafficResponse{Services: list}, nil
+	return &out, nil
 }

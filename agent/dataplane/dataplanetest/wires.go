@@ -21,6 +21,7 @@ type Table struct {
 	cfg     loadbalancer.Config
 	buried  []Burial
 	come    map[loadbalancer.Frontend]loadbalancer.Traffic
+	open    map[netip.Addr]uint64
 	led     map[loadbalancer.Frontend][]netip.Addr
 	changes int // how many were applied
 }
@@ -134,6 +135,20 @@ func (t *Table) Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbala
 		out[f] = t.come[f]
 	}
 	return out, ctx.Err()
+}
+
+// Hold has endpoints hold open connections.
+func (t *Table) Hold(open map[netip.Addr]uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.open = maps.Clone(open)
+}
+
+// OpenByEndpoint tells what endpoints hold.
+func (t *Table) OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return maps.Clone(t.open), ctx.Err()
 }
 
 // Buried are the endpoints that were forgotten.

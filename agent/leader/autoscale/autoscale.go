@@ -42,7 +42,8 @@ type Controller struct {
 	samples     samples
 	pods        map[string][]container // by uid
 	traffic     traffic
-	nodes       []string // that have a part in it
+	nodes       []string              // that have a part in it
+	counts      map[string]countedPod // by uid
 }
 
 // An autoscaler is what is kept in memory of a HorizontalPodAutoscaler.
@@ -57,6 +58,7 @@ func New(t *controller.Term, sampler Sampler, owners workload.Planners) *Control
 	return &Controller{
 		Term: t, sampler: sampler, owners: owners, queue: controller.NewQueue(),
 		autoscalers: map[string]*autoscaler{}, samples: newSamples(), pods: map[string][]container{}, traffic: traffic{},
+		counts: map[string]countedPod{},
 	}
 }
 
@@ -78,6 +80,8 @@ type look struct {
 	row    *state.Row
 	target target
 	pods   cache.Pods // that the target owns and that are ready
+
+	outcome outcome
 }
 
 // reconcile looks at all autoscalers, so that each node is asked once.
@@ -85,8 +89,10 @@ func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	looks, problems := c.load()
 	if len(looks) == 0 {
 		c.samples, c.pods, c.traffic = newSamples(), map[string][]container{}, traffic{}
+		c.forgetConnections(0)
 		return errors.Join(problems...)
 	}
+	c.forgetConnections(connectionsLast)
 	pods := cache.Pods{}
 	for _, l := range looks {
 		for key, p := range l.pods {
@@ -95,17 +101,8 @@ func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	}
 	silent := c.samples.collect(ctx, c.sampler, pods)
 	c.countTraffic(ctx, looks)
-	again := lookEvery
-	for _, l := range looks {
-		more, err := c.scale(ctx, l, silent)
-		if err != nil && !controller.IsConflict(err) {
-			problems = append(problems, fmt.Errorf("%s: %w", l.row.Key, err))
-		}
-		if more || err != nil {
-			again = lookAgain
-		}
-	}
-	if err := errors.Join(problems...); err != nil && ctx.Err() == nil {
+	again, err := c.scale(ctx, looks, silent)
+	if err := errors.Join(append(problems, err)...); err != nil && ctx.Err() == nil {
 		c.Log.Warn("cannot scale", "err", err)
 	}
 	return reconcile.After(again)
@@ -180,28 +177,56 @@ func (c *Controller) loadPods(looks []*look) {
 	}
 }
 
-// scale decides for one autoscaler, and writes what changes. It answers whether the load
-// asks for more than there is.
-func (c *Controller) scale(ctx context.Context, l *look, silent map[string]error) (more bool, err error) {
-	if l.target.err != nil {
-		return false, c.write(ctx, l, outcome{problem: l.target.err})
+// scale decides for all autoscalers, writes what changes, and says when to look again.
+// Replicas are removed last: that waits for the nodes to count connections.
+func (c *Controller) scale(ctx context.Context, looks []*look, silent map[string]error) (again time.Duration, err error) {
+	var (
+		problems []error
+		fewer    []*look
+	)
+	again = lookEvery
+	done := func(l *look, err error) {
+		if err != nil && !controller.IsConflict(err) {
+			problems = append(problems, fmt.Errorf("%s: %w", l.row.Key, err))
+		}
+		if err != nil || l.outcome.decision.Able == ScaleUpStabilized {
+			again = lookAgain
+		}
 	}
-	now := time.Now()
-	var readings []Reading
-	var metrics []autoscalingv2.MetricStatus
+	for _, l := range looks {
+		switch l.outcome, err = c.decide(l, silent); {
+		case err != nil:
+			done(l, err)
+		case l.outcome.problem == nil && l.outcome.decision.Replicas < l.target.replicas:
+			fewer = append(fewer, l)
+		default:
+			done(l, c.write(ctx, l, l.outcome))
+		}
+	}
+	c.countConnections(ctx, fewer)
+	for _, l := range fewer {
+		done(l, c.write(ctx, l, l.outcome))
+	}
+	return again, errors.Join(problems...)
+}
+
+// decide reads the metrics of one autoscaler, and takes a step by them.
+func (c *Controller) decide(l *look, silent map[string]error) (outcome, error) {
+	if l.target.err != nil {
+		return outcome{problem: l.target.err}, nil
+	}
 	pods, err := c.podsOf(l)
 	if err != nil {
-		return false, err
+		return outcome{}, err
 	}
+	o := outcome{silent: silentNodes(l.pods, silent)}
 	for i := range l.hpa.Spec.Metrics {
 		r, status := c.read(l.hpa.Namespace, &l.hpa.Spec.Metrics[i], pods, l.target.replicas)
-		readings, metrics = append(readings, r), append(metrics, status)
+		o.readings, o.metrics = append(o.readings, r), append(o.metrics, status)
 	}
-	d := l.scaler.Step(now, &l.hpa.Spec, l.target.replicas, readings)
-	if err := c.write(ctx, l, outcome{decision: d, readings: readings, metrics: metrics, silent: silentNodes(l.pods, silent)}); err != nil {
-		return false, err
-	}
-	return d.Able == ScaleUpStabilized, nil
+	now := time.Now()
+	o.decision = l.scaler.Step(now, &l.hpa.Spec, l.target.replicas, o.readings)
+	return o, nil
 }
 
 // silentNodes names the nodes of some Pods that do not tell what they use.

@@ -15,6 +15,9 @@ type Sampler interface {
 	Samples(ctx context.Context, node string, pods []string) ([]*skeinv1.ContainerSample, error)
 	// Traffic asks one node what has come through it to some Services, by NAMESPACE/NAME.
 	Traffic(ctx context.Context, node string, services []string) ([]*skeinv1.ServiceTraffic, error)
+	// OpenByEndpoint asks one node for the open connections that have come through it to each of
+	// some addresses of Pods. A node of an earlier build answers with none of the addresses.
+	OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error)
 }
 
 // sampleTimeout is how long a node may take to answer. Its figures are missing then.

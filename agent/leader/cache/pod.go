@@ -54,6 +54,9 @@ type Pod struct {
 	Replaces    string // name of the Pod whose place it took, empty if none is known
 	Cost        int32  // of deleting it: among others of its owner, the least goes first
 
+	// Connections are known for some seconds after an autoscaler has lowered its owner's replicas.
+	Connections Connections
+
 	// Neighbour is what the placement of others goes by. Pods that are alike share one.
 	Neighbour *place.Labels
 

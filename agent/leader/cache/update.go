@@ -190,7 +190,7 @@ func (c *Cache) agePod(p *Pod) {
 		p.Eviction.At = c.LocalTime(p.Eviction.At)
 	}
 	if old != nil {
-		p.CreatedAt = old.CreatedAt
+		p.CreatedAt, p.Connections = old.CreatedAt, old.Connections
 		if p.Since = old.Since; p.Ready == old.Ready && p.runs == old.runs {
 			return
 		}

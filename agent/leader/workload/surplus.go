@@ -8,8 +8,8 @@ import (
 )
 
 // Surplus picks n Pods to remove: the unbound first, then those that are not
-// ready, then those that cost least, then those of the node with the most of them, the
-// newest first.
+// ready, then those that cost least, then those with the fewest open connections, then
+// those of the node with the most of them, the newest first.
 func Surplus(pods []*cache.Pod, n int) []*cache.Pod {
 	if n <= 0 {
 		return nil
@@ -36,6 +36,8 @@ func compareWorth(a, b *cache.Pod, crowdA, crowdB int) int {
 		compareBool(a.Node != "", b.Node != ""),
 		compareBool(a.Ready, b.Ready),
 		cmp.Compare(a.Cost, b.Cost),
+		cmp.Compare(a.Connections.Open, b.Connections.Open),
+		compareBool(!a.Connections.Counted, !b.Connections.Counted), // it may have more
 		cmp.Compare(crowdB, crowdA),
 		b.Created.Compare(a.Created),
 		cmp.Compare(a.Key.Name, b.Key.Name),

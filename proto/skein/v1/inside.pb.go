@@ -1150,7 +1150,8 @@ func (x *ContainerSample) GetPids() int64 {
 
 type ServiceTrafficRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // NAMESPACE/NAME; empty: all
+	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`   // NAMESPACE/NAME; empty: all
+	Endpoints     []string               `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"` // addresses of Pods, which are asked for in place of Services
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1192,11 +1193,21 @@ func (x *ServiceTrafficRequest) GetServices() []string {
 	return nil
 }
 
+func (x *ServiceTrafficRequest) GetEndpoints() []string {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
+}
+
 type ServiceTrafficResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      []*ServiceTraffic      `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // that have an address or a port of the nodes
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Services []*ServiceTraffic      `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // that have an address or a port of the nodes
+	// Open connections by each of the endpoints that were asked for, with those that have none.
+	// Earlier builds leave it empty.
+	OpenByEndpoint map[string]int64 `protobuf:"bytes,2,rep,name=open_by_endpoint,json=openByEndpoint,proto3" json:"open_by_endpoint,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ServiceTrafficResponse) Reset() {
@@ -1232,6 +1243,13 @@ func (*ServiceTrafficResponse) Descriptor() ([]byte, []int) {
 func (x *ServiceTrafficResponse) GetServices() []*ServiceTraffic {
 	if x != nil {
 		return x.Services
+	}
+	return nil
+}
+
+func (x *ServiceTrafficResponse) GetOpenByEndpoint() map[string]int64 {
+	if x != nil {
+		return x.OpenByEndpoint
 	}
 	return nil
 }
@@ -1396,11 +1414,16 @@ const file_skein_v1_inside_proto_rawDesc = "" +
 	"\n" +
 	"file_bytes\x18\f \x01(\x03R\tfileBytes\x12+\n" +
 	"\x11unreclaimed_bytes\x18\r \x01(\x03R\x10unreclaimedBytes\x12\x12\n" +
-	"\x04pids\x18\x0e \x01(\x03R\x04pids\"3\n" +
+	"\x04pids\x18\x0e \x01(\x03R\x04pids\"Q\n" +
 	"\x15ServiceTrafficRequest\x12\x1a\n" +
-	"\bservices\x18\x01 \x03(\tR\bservices\"N\n" +
+	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1c\n" +
+	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xf1\x01\n" +
 	"\x16ServiceTrafficResponse\x124\n" +
-	"\bservices\x18\x01 \x03(\v2\x18.skein.v1.ServiceTrafficR\bservices\"l\n" +
+	"\bservices\x18\x01 \x03(\v2\x18.skein.v1.ServiceTrafficR\bservices\x12^\n" +
+	"\x10open_by_endpoint\x18\x02 \x03(\v24.skein.v1.ServiceTrafficResponse.OpenByEndpointEntryR\x0eopenByEndpoint\x1aA\n" +
+	"\x13OpenByEndpointEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"l\n" +
 	"\x0eServiceTraffic\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1437,7 +1460,7 @@ func file_skein_v1_inside_proto_rawDescGZIP() []byte {
 	return file_skein_v1_inside_proto_rawDescData
 }
 
-var file_skein_v1_inside_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_skein_v1_inside_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_skein_v1_inside_proto_goTypes = []any{
 	(*AttachRequest)(nil),          // 0: skein.v1.AttachRequest
 	(*AttachStart)(nil),            // 1: skein.v1.AttachStart
@@ -1459,54 +1482,56 @@ var file_skein_v1_inside_proto_goTypes = []any{
 	(*ServiceTrafficRequest)(nil),  // 17: skein.v1.ServiceTrafficRequest
 	(*ServiceTrafficResponse)(nil), // 18: skein.v1.ServiceTrafficResponse
 	(*ServiceTraffic)(nil),         // 19: skein.v1.ServiceTraffic
-	(*ExecRequest)(nil),            // 20: skein.v1.ExecRequest
-	(*ObjectRef)(nil),              // 21: skein.v1.ObjectRef
-	(*TerminalSize)(nil),           // 22: skein.v1.TerminalSize
-	(*Table)(nil),                  // 23: skein.v1.Table
-	(*ExecResponse)(nil),           // 24: skein.v1.ExecResponse
+	nil,                            // 20: skein.v1.ServiceTrafficResponse.OpenByEndpointEntry
+	(*ExecRequest)(nil),            // 21: skein.v1.ExecRequest
+	(*ObjectRef)(nil),              // 22: skein.v1.ObjectRef
+	(*TerminalSize)(nil),           // 23: skein.v1.TerminalSize
+	(*Table)(nil),                  // 24: skein.v1.Table
+	(*ExecResponse)(nil),           // 25: skein.v1.ExecResponse
 }
 var file_skein_v1_inside_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.AttachRequest.start:type_name -> skein.v1.AttachStart
-	20, // 1: skein.v1.AttachRequest.input:type_name -> skein.v1.ExecRequest
-	21, // 2: skein.v1.AttachStart.pod:type_name -> skein.v1.ObjectRef
-	22, // 3: skein.v1.AttachStart.size:type_name -> skein.v1.TerminalSize
-	21, // 4: skein.v1.CopyOutRequest.pod:type_name -> skein.v1.ObjectRef
+	21, // 1: skein.v1.AttachRequest.input:type_name -> skein.v1.ExecRequest
+	22, // 2: skein.v1.AttachStart.pod:type_name -> skein.v1.ObjectRef
+	23, // 3: skein.v1.AttachStart.size:type_name -> skein.v1.TerminalSize
+	22, // 4: skein.v1.CopyOutRequest.pod:type_name -> skein.v1.ObjectRef
 	5,  // 5: skein.v1.CopyInRequest.start:type_name -> skein.v1.CopyInStart
-	21, // 6: skein.v1.CopyInStart.pod:type_name -> skein.v1.ObjectRef
-	21, // 7: skein.v1.PortForwardRequest.pod:type_name -> skein.v1.ObjectRef
-	23, // 8: skein.v1.TopResponse.table:type_name -> skein.v1.Table
+	22, // 6: skein.v1.CopyInStart.pod:type_name -> skein.v1.ObjectRef
+	22, // 7: skein.v1.PortForwardRequest.pod:type_name -> skein.v1.ObjectRef
+	24, // 8: skein.v1.TopResponse.table:type_name -> skein.v1.Table
 	13, // 9: skein.v1.NodeUsageResponse.containers:type_name -> skein.v1.ContainerUsage
 	16, // 10: skein.v1.PodSamplesResponse.containers:type_name -> skein.v1.ContainerSample
 	19, // 11: skein.v1.ServiceTrafficResponse.services:type_name -> skein.v1.ServiceTraffic
-	0,  // 12: skein.v1.InsideService.Attach:input_type -> skein.v1.AttachRequest
-	2,  // 13: skein.v1.InsideService.CopyOut:input_type -> skein.v1.CopyOutRequest
-	4,  // 14: skein.v1.InsideService.CopyIn:input_type -> skein.v1.CopyInRequest
-	7,  // 15: skein.v1.InsideService.PortForward:input_type -> skein.v1.PortForwardRequest
-	9,  // 16: skein.v1.InsideService.Top:input_type -> skein.v1.TopRequest
-	0,  // 17: skein.v1.InsidePeerService.PodAttach:input_type -> skein.v1.AttachRequest
-	2,  // 18: skein.v1.InsidePeerService.PodCopyOut:input_type -> skein.v1.CopyOutRequest
-	4,  // 19: skein.v1.InsidePeerService.PodCopyIn:input_type -> skein.v1.CopyInRequest
-	7,  // 20: skein.v1.InsidePeerService.PodForward:input_type -> skein.v1.PortForwardRequest
-	11, // 21: skein.v1.InsidePeerService.NodeUsage:input_type -> skein.v1.NodeUsageRequest
-	14, // 22: skein.v1.InsidePeerService.PodSamples:input_type -> skein.v1.PodSamplesRequest
-	17, // 23: skein.v1.InsidePeerService.ServiceTraffic:input_type -> skein.v1.ServiceTrafficRequest
-	24, // 24: skein.v1.InsideService.Attach:output_type -> skein.v1.ExecResponse
-	3,  // 25: skein.v1.InsideService.CopyOut:output_type -> skein.v1.CopyOutResponse
-	6,  // 26: skein.v1.InsideService.CopyIn:output_type -> skein.v1.CopyInResponse
-	8,  // 27: skein.v1.InsideService.PortForward:output_type -> skein.v1.PortForwardResponse
-	10, // 28: skein.v1.InsideService.Top:output_type -> skein.v1.TopResponse
-	24, // 29: skein.v1.InsidePeerService.PodAttach:output_type -> skein.v1.ExecResponse
-	3,  // 30: skein.v1.InsidePeerService.PodCopyOut:output_type -> skein.v1.CopyOutResponse
-	6,  // 31: skein.v1.InsidePeerService.PodCopyIn:output_type -> skein.v1.CopyInResponse
-	8,  // 32: skein.v1.InsidePeerService.PodForward:output_type -> skein.v1.PortForwardResponse
-	12, // 33: skein.v1.InsidePeerService.NodeUsage:output_type -> skein.v1.NodeUsageResponse
-	15, // 34: skein.v1.InsidePeerService.PodSamples:output_type -> skein.v1.PodSamplesResponse
-	18, // 35: skein.v1.InsidePeerService.ServiceTraffic:output_type -> skein.v1.ServiceTrafficResponse
-	24, // [24:36] is the sub-list for method output_type
-	12, // [12:24] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	20, // 12: skein.v1.ServiceTrafficResponse.open_by_endpoint:type_name -> skein.v1.ServiceTrafficResponse.OpenByEndpointEntry
+	0,  // 13: skein.v1.InsideService.Attach:input_type -> skein.v1.AttachRequest
+	2,  // 14: skein.v1.InsideService.CopyOut:input_type -> skein.v1.CopyOutRequest
+	4,  // 15: skein.v1.InsideService.CopyIn:input_type -> skein.v1.CopyInRequest
+	7,  // 16: skein.v1.InsideService.PortForward:input_type -> skein.v1.PortForwardRequest
+	9,  // 17: skein.v1.InsideService.Top:input_type -> skein.v1.TopRequest
+	0,  // 18: skein.v1.InsidePeerService.PodAttach:input_type -> skein.v1.AttachRequest
+	2,  // 19: skein.v1.InsidePeerService.PodCopyOut:input_type -> skein.v1.CopyOutRequest
+	4,  // 20: skein.v1.InsidePeerService.PodCopyIn:input_type -> skein.v1.CopyInRequest
+	7,  // 21: skein.v1.InsidePeerService.PodForward:input_type -> skein.v1.PortForwardRequest
+	11, // 22: skein.v1.InsidePeerService.NodeUsage:input_type -> skein.v1.NodeUsageRequest
+	14, // 23: skein.v1.InsidePeerService.PodSamples:input_type -> skein.v1.PodSamplesRequest
+	17, // 24: skein.v1.InsidePeerService.ServiceTraffic:input_type -> skein.v1.ServiceTrafficRequest
+	25, // 25: skein.v1.InsideService.Attach:output_type -> skein.v1.ExecResponse
+	3,  // 26: skein.v1.InsideService.CopyOut:output_type -> skein.v1.CopyOutResponse
+	6,  // 27: skein.v1.InsideService.CopyIn:output_type -> skein.v1.CopyInResponse
+	8,  // 28: skein.v1.InsideService.PortForward:output_type -> skein.v1.PortForwardResponse
+	10, // 29: skein.v1.InsideService.Top:output_type -> skein.v1.TopResponse
+	25, // 30: skein.v1.InsidePeerService.PodAttach:output_type -> skein.v1.ExecResponse
+	3,  // 31: skein.v1.InsidePeerService.PodCopyOut:output_type -> skein.v1.CopyOutResponse
+	6,  // 32: skein.v1.InsidePeerService.PodCopyIn:output_type -> skein.v1.CopyInResponse
+	8,  // 33: skein.v1.InsidePeerService.PodForward:output_type -> skein.v1.PortForwardResponse
+	12, // 34: skein.v1.InsidePeerService.NodeUsage:output_type -> skein.v1.NodeUsageResponse
+	15, // 35: skein.v1.InsidePeerService.PodSamples:output_type -> skein.v1.PodSamplesResponse
+	18, // 36: skein.v1.InsidePeerService.ServiceTraffic:output_type -> skein.v1.ServiceTrafficResponse
+	25, // [25:37] is the sub-list for method output_type
+	13, // [13:25] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_inside_proto_init() }
@@ -1525,7 +1550,7 @@ func file_skein_v1_inside_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_inside_proto_rawDesc), len(file_skein_v1_inside_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
