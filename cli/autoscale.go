@@ -99,7 +99,7 @@ func (s *session) autoscale(c *cli.Context) error {
 	if len(refs) > 1 {
 		return usageError("autoscale one after the other", "%s takes one object", c.Command.HelpName)
 	}
-	if err := scalable(refs, "Deployments can: skein autoscale deploy/NAME --max N"); err != nil {
+	if err := scalable(refs, scalableKinds+" can: skein autoscale deploy/NAME --max N"); err != nil {
 		return err
 	}
 	object, _, err := cluster.read(c.Context, refs[0])

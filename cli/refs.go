@@ -73,6 +73,9 @@ func kindOf(word string) kind {
 	return kind{name: word, words: []string{lower}}
 }
 
+// scalableKinds are those that have a number of replicas.
+const scalableKinds = "Deployments, StatefulSets, ReplicaSets and ReplicationControllers"
+
 // scalable refuses a kind that is known to have no number of replicas.
 func scalable(refs []*skeinv1.ObjectRef, hint string) error {
 	for _, ref := range refs {

@@ -69,7 +69,7 @@ func (s *session) scaleTo(c *cli.Context, args []string, replicas int) error {
 	if err != nil {
 		return err
 	}
-	const hint = "Deployments can: skein scale deploy/NAME --replicas N"
+	const hint = scalableKinds + " can: skein scale deploy/NAME --replicas N"
 	if err := scalable(refs, hint); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -70,6 +71,105 @@ func TestPodsThatHaveJustBegunAreNoFault(t *testing.T) {
 		l.sleep(40 * time.Second)
 		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "True ") {
 			t.Errorf("a minute later ScalingActive is %q", got)
+		}
+	})
+}
+
+// wantSince checks that a condition is dated at the first look after some time, and returns its date.
+func (l *load) wantSince(t autoscalingv2.HorizontalPodAutoscalerConditionType, reason string, want time.Time) time.Time {
+	l.t.Helper()
+	for _, c := range l.autoscaler("web").Status.Conditions {
+		if c.Type == t {
+			if c.Reason != reason || c.LastTransitionTime.Sub(want).Abs() > 3*time.Second {
+				l.t.Errorf("%s is %s since %s, want %s since %s", t, c.Reason, c.LastTransitionTime, reason, want)
+			}
+			return c.LastTransitionTime.Time
+		}
+	}
+	l.t.Fatalf("there is no condition %s", t)
+	return time.Time{}
+}
+
+func TestAnAutoscalerSaysSinceWhenFiguresAreMissing(t *testing.T) {
+	underLoad(t, []string{"n1", "n2"}, func(l *load) {
+		l.deploy("web", 4, "web:1", requests("200m", "1Gi"))
+		l.autoscale("web", "web", 1, 10)
+		l.set("web", 0.4)
+		l.sleep(2 * time.Minute)
+		l.silence("n2", true)
+		since := time.Now()
+		l.sleep(time.Minute)
+		l.wantSince(autoscalingv2.AbleToScale, "MetricsIncomplete", since)
+		l.resign()
+		l.begin()
+		l.sleep(time.Minute)
+		l.wantSince(autoscalingv2.AbleToScale, "MetricsIncomplete", since)
+	})
+}
+
+func TestOldFiguresAreNotShownWhenAllAreMissing(t *testing.T) {
+	underLoad(t, []string{"n1"}, func(l *load) {
+		l.deploy("web", 2, "web:1", requests("200m", "1Gi"))
+		l.autoscale("web", "web", 2, 10)
+		l.set("web", 0.04)
+		l.sleep(30 * time.Second)
+		l.wantTarget("web", "at first", "cpu: 10%/50%")
+		l.silence("n1", true)
+		since := time.Now()
+		l.sleep(15 * time.Second)
+		l.wantTarget("web", "without figures", "cpu: <unknown>/50%")
+		l.wantSince(autoscalingv2.ScalingActive, "FailedGetMetrics", since)
+		l.silence("n1", false)
+		l.sleep(10 * time.Second)
+		l.wantTarget("web", "with figures again", "cpu: 10%/50%")
+	})
+}
+
+func TestConnectionsThatNobodyCountsAreNotShownAsNone(t *testing.T) {
+	underLoad(t, []string{"n1"}, func(l *load) {
+		l.serveWeb()
+		l.deploy("web", 2, "web:1", requests("200m", "1Gi"))
+		l.autoscale("web", "web", 2, 10, func(a *autoscalingv2.HorizontalPodAutoscaler) {
+			cpu := a.Spec.Metrics[0]
+			byTraffic(autoscaling.OpenConnections, average("10"))(a)
+			a.Spec.Metrics = append(a.Spec.Metrics, cpu)
+		})
+		l.set("web", 0.04)
+		l.sleep(time.Minute)
+		l.wantTarget("web", "by a node of an earlier build", "open_connections of service/web: <unknown>/10, cpu: 10%/50%")
+	})
+}
+
+func TestAnAutoscalerSaysSinceWhenItIsOffAndWhatTurnsItOn(t *testing.T) {
+	underLoad(t, []string{"n1"}, func(l *load) {
+		l.deploy("web", 2, "web:1", requests("200m", "1Gi"))
+		l.autoscale("web", "web", 2, 10)
+		l.silence("n1", true) // so that it is not active before either
+		l.sleep(time.Minute)
+		l.alter("web", scaled(0))
+		since := time.Now()
+		l.sleep(time.Minute)
+		since = l.wantSince(autoscalingv2.ScalingActive, "ScalingDisabled", since)
+		want := fmt.Sprintf(`False ScalingDisabled: off since %s UTC, as deployment/web has 0 replicas: "skein scale deployment/web --replicas 2" turns it on`, since.UTC().Format(time.DateTime))
+		if got := l.condition("web", autoscalingv2.ScalingActive); got != want {
+			t.Errorf("got  %s\nwant %s", got, want)
+		}
+	})
+}
+
+func TestAnAutoscalerSaysHowLongItWaitsToRemoveReplicas(t *testing.T) {
+	underLoad(t, []string{"n1"}, func(l *load) {
+		l.deploy("web", 4, "web:1", requests("200m", "1Gi"))
+		l.autoscale("web", "web", 1, 10)
+		for _, want := range []string{"for 60s", "for 2m: longer than usual, as replicas that were removed were soon needed again"} {
+			l.set("web", 0.39)
+			l.sleep(20 * time.Second)
+			l.set("web", 0.09)
+			l.wantReplicas("web", 40*time.Second, 4)
+			if got := l.condition("web", autoscalingv2.AbleToScale); !strings.HasSuffix(got, want) {
+				t.Errorf("AbleToScale is %q, want %q in the end", got, want)
+			}
+			l.sleep(40 * time.Second)
 		}
 	})
 }

@@ -377,7 +377,7 @@ func TestAWorkloadThatIsOffStaysOff(t *testing.T) {
 		l.deploy("web", 0, "web:1")
 		l.autoscale("web", "web", 2, 10)
 		l.wantReplicas("web", time.Minute, 0)
-		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.Contains(got, "False ScalingDisabled: the workload was scaled to 0") {
+		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.Contains(got, "False ScalingDisabled: off since ") {
 			t.Errorf("ScalingActive is %q", got)
 		}
 		l.deploy("web", 1, "web:1")

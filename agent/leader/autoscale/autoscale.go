@@ -40,7 +40,6 @@ type Controller struct {
 	// Of reconcile alone.
 	autoscalers map[string]*autoscaler // by uid
 	samples     samples
-	pods        map[string][]container // by uid
 	traffic     traffic
 	nodes       []string              // that have a part in it
 	counts      map[string]countedPod // by uid
@@ -51,13 +50,14 @@ type autoscaler struct {
 	scaler  Scaler
 	written time.Time // when its status was written last
 	unknown time.Time // since when there are no figures; zero: there are some
+	missing time.Time // since when some figures are missing, by the wall clock; zero: none is
 }
 
 // New returns a controller that learns from sampler what Pods use.
 func New(t *controller.Term, sampler Sampler, owners workload.Planners) *Controller {
 	return &Controller{
 		Term: t, sampler: sampler, owners: owners, queue: controller.NewQueue(),
-		autoscalers: map[string]*autoscaler{}, samples: newSamples(), pods: map[string][]container{}, traffic: traffic{},
+		autoscalers: map[string]*autoscaler{}, samples: newSamples(), traffic: traffic{},
 		counts: map[string]countedPod{},
 	}
 }
@@ -88,7 +88,7 @@ type look struct {
 func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	looks, problems := c.load()
 	if len(looks) == 0 {
-		c.samples, c.pods, c.traffic = newSamples(), map[string][]container{}, traffic{}
+		c.samples, c.traffic = newSamples(), traffic{}
 		c.forgetConnections(0)
 		return errors.Join(problems...)
 	}
@@ -226,6 +226,7 @@ func (c *Controller) decide(l *look, silent map[string]error) (outcome, error) {
 	}
 	now := time.Now()
 	o.decision = l.scaler.Step(now, &l.hpa.Spec, l.target.replicas, o.readings)
+	o.window, o.lengthened = l.scaler.DownWindow(now, &l.hpa.Spec)
 	return o, nil
 }
 
@@ -245,7 +246,7 @@ func silentNodes(pods cache.Pods, silent map[string]error) string {
 func (c *Controller) podsOf(l *look) ([]pod, error) {
 	var out []pod
 	for _, p := range l.pods.Sorted() {
-		containers, known := c.pods[p.Uid]
+		containers, known := c.samples.containers[p.Uid]
 		if !known {
 			row, ok := c.Store.Get(p.Key)
 			if !ok || row.UID != p.Uid {
@@ -256,7 +257,7 @@ func (c *Controller) podsOf(l *look) ([]pod, error) {
 				return nil, err
 			}
 			containers = containersOf(&full.Spec)
-			c.pods[p.Uid] = containers
+			c.samples.containers[p.Uid] = containers
 		}
 		out = append(out, pod{p, containers, c.samples.usage[p.Uid]})
 	}

@@ -2,6 +2,7 @@ package autoscale
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"time"
 
@@ -42,12 +43,13 @@ type sample struct {
 
 // samples are the last ones of each container, by uid of its Pod and its name.
 type samples struct {
-	last  map[string]map[string]sample
-	usage map[string]map[string]usage
+	last       map[string]map[string]sample
+	usage      map[string]map[string]usage
+	containers map[string][]container // what the specs of the Pods grant them
 }
 
 func newSamples() samples {
-	return samples{last: map[string]map[string]sample{}, usage: map[string]map[string]usage{}}
+	return samples{last: map[string]map[string]sample{}, usage: map[string]map[string]usage{}, containers: map[string][]container{}}
 }
 
 // collect asks the nodes of some Pods, and forgets all other Pods. It returns why nodes did
@@ -63,6 +65,7 @@ func (s *samples) collect(ctx context.Context, from Sampler, pods cache.Pods) (s
 			delete(s.usage, uid)
 		}
 	}
+	maps.DeleteFunc(s.containers, func(uid string, _ []container) bool { return !wanted[uid] })
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
 	var (

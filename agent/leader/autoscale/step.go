@@ -106,9 +106,7 @@ func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 	}
 
 	up, down := rulesOf(spec.Behavior)
-	if spec.Behavior == nil || spec.Behavior.ScaleDown == nil || spec.Behavior.ScaleDown.StabilizationWindowSeconds == nil {
-		down.window <<= min(s.premature(now), 3)
-	}
+	down.window, _ = s.DownWindow(now, spec)
 	wanted := d.recommend(replicas, readings, up.tolerance, down.tolerance)
 	if d.Active != ValidMetricFound || d.Able == MetricsIncomplete {
 		return d
@@ -202,6 +200,20 @@ func (s *Scaler) stabilize(now time.Time, replicas, wanted int32, up rules, down
 	}
 	return result
 }
+
+// DownWindow returns how long fewer replicas must have been enough before some are removed, and
+// whether that is longer than usual. A window that the spec names is never lengthened.
+func (s *Scaler) DownWindow(now time.Time, spec *autoscalingv2.HorizontalPodAutoscalerSpec) (window time.Duration, lengthened bool) {
+	_, down := rulesOf(spec.Behavior)
+	if b := spec.Behavior; b != nil && b.ScaleDown != nil && b.ScaleDown.StabilizationWindowSeconds != nil {
+		return down.window, false
+	}
+	n := min(s.premature(now), mostDoublings)
+	return down.window << n, n > 0
+}
+
+// mostDoublings bounds the window at eight minutes.
+const mostDoublings = 3
 
 // premature counts how often replicas were removed lately that were needed again soon. Each
 // time doubles the calm that it takes to remove some.

@@ -221,3 +221,46 @@ func TestASurplusOfARolloutIsNoLoad(t *testing.T) {
 		}
 	}
 }
+
+// The load comes back each time that replicas were removed.
+func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
+	minute := int32(60)
+	fixed := between(1, 10)
+	fixed.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleDown: &autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: &minute}}
+	for name, tt := range map[string]struct {
+		spec    *autoscalingv2.HorizontalPodAutoscalerSpec
+		minutes []time.Duration
+	}{
+		"by default":              {between(1, 10), []time.Duration{1, 2, 4, 8}},
+		"not one that is written": {fixed, []time.Duration{1, 1, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var s Scaler
+			now, replicas := start, int32(4)
+			until := func(want int32) time.Duration {
+				began := now
+				for replicas != want && now.Sub(began) < time.Hour {
+					now = now.Add(2 * time.Second)
+					replicas = s.Step(now, tt.spec, replicas, load(float64(want))).Replicas
+				}
+				return now.Sub(began)
+			}
+			for i, want := range tt.minutes {
+				want *= time.Minute
+				if told, lengthened := s.DownWindow(now, tt.spec); told != want || lengthened != (want > time.Minute) {
+					t.Errorf("round %d: the window is %s, lengthened: %t; want %s", i, told, lengthened, want)
+				}
+				if took := until(1); (took - want).Abs() > 4*time.Second {
+					t.Errorf("round %d: replicas were removed after %s, want %s", i, took, want)
+				}
+				until(4)
+			}
+			if got, _ := s.DownWindow(now, tt.spec); got > 8*time.Minute {
+				t.Errorf("the window has grown to %s", got)
+			}
+			if got, _ := s.DownWindow(now.Add(15*time.Minute), tt.spec); got != time.Minute {
+				t.Errorf("a quarter of an hour later the window is %s", got)
+			}
+		})
+	}
+}

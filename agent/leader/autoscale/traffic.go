@@ -140,7 +140,7 @@ func (c *Controller) readTraffic(namespace string, m *autoscalingv2.ObjectMetric
 		r.Without = strings.Join(unknown, ", ")
 	}
 	if r.Err == nil && len(unknown) == len(c.nodes) {
-		r.Err = fmt.Errorf("no figures of %s", r.Without)
+		r.Err, status = fmt.Errorf("no figures of %s", r.Without), autoscalingv2.MetricValueStatus{}
 	}
 	return r, status
 }

@@ -2,16 +2,13 @@ package autoscale
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
@@ -26,6 +23,9 @@ type outcome struct {
 	readings []Reading
 	metrics  []autoscalingv2.MetricStatus
 	silent   string // nodes that do not answer
+
+	window     time.Duration // of calm that it takes to remove replicas
+	lengthened bool          // as some were removed too soon
 }
 
 // What the status tells between two decisions is written every figuresEvery at most, and
@@ -55,11 +55,9 @@ func (c *Controller) write(ctx context.Context, l *look, o outcome) error {
 		s.CurrentReplicas, s.DesiredReplicas, s.LastScaleTime = o.decision.Replicas, o.decision.Replicas, &now
 		autoscaling.NoteScaled(next, autoscaling.Scaled{At: now.Time, From: l.target.replicas, To: o.decision.Replicas, Why: o.why()})
 	}
-	switch {
-	case o.known():
+	s.CurrentMetrics = nil // old figures are not shown for those of now
+	if o.known() {
 		s.CurrentMetrics = o.metrics
-	case o.problem != nil || o.decision.Active == ScalingDisabled:
-		s.CurrentMetrics = nil
 	}
 	settled := c.conditions(l, o, s)
 	if !settled || !scaled && !l.matters(&l.hpa.Status, s) {
@@ -117,120 +115,6 @@ func (o *outcome) why() string {
 	return text
 }
 
-// conditions sets those of the status. It is false while it is too early to tell.
-func (c *Controller) conditions(l *look, o outcome, s *autoscalingv2.HorizontalPodAutoscalerStatus) (settled bool) {
-	able := metav1.ConditionTrue
-	set := func(t autoscalingv2.HorizontalPodAutoscalerConditionType, status metav1.ConditionStatus, reason Reason, text string) {
-		setCondition(s, autoscalingv2.HorizontalPodAutoscalerCondition{
-			Type: t, Status: corev1.ConditionStatus(status), Reason: string(reason), Message: text, LastTransitionTime: controller.Stamp(c.Now()),
-		})
-	}
-	if o.problem != nil {
-		set(autoscalingv2.AbleToScale, metav1.ConditionFalse, "FailedGetScale", o.problem.Error())
-		s.Conditions = slices.DeleteFunc(s.Conditions, func(c autoscalingv2.HorizontalPodAutoscalerCondition) bool {
-			return c.Type != autoscalingv2.AbleToScale
-		})
-		return true
-	}
-	d := o.decision
-	if d.Active == FailedGetMetrics || d.Able == MetricsIncomplete {
-		if l.unknown.IsZero() {
-			l.unknown = time.Now()
-		}
-	} else {
-		l.unknown = time.Time{}
-	}
-	settled = l.unknown.IsZero() || time.Since(l.unknown) >= unknownAfter || o.fails(func(err error) bool { return !passing(err) })
-	set(autoscalingv2.AbleToScale, able, d.Able, o.ableText())
-	switch d.Active {
-	case "":
-	case ValidMetricFound:
-		set(autoscalingv2.ScalingActive, metav1.ConditionTrue, d.Active, "")
-	case FailedGetMetrics:
-		if o.fails(func(err error) bool { return errors.Is(err, errNoneCounts) }) {
-			set(autoscalingv2.ScalingActive, metav1.ConditionUnknown, AwaitingMetrics, o.whyInactive())
-			break
-		}
-		set(autoscalingv2.ScalingActive, metav1.ConditionFalse, d.Active, o.whyInactive())
-	default:
-		set(autoscalingv2.ScalingActive, metav1.ConditionFalse, d.Active, o.whyInactive())
-	}
-	limited := metav1.ConditionTrue
-	if d.Limited == DesiredWithinRange {
-		limited = metav1.ConditionFalse
-	}
-	set(autoscalingv2.ScalingLimited, limited, d.Limited, limits[d.Limited])
-	return settled
-}
-
-// fails tells whether no metric has figures, and each for a reason of some sort.
-func (o *outcome) fails(is func(error) bool) bool {
-	return len(o.readings) > 0 && !slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err == nil || !is(r.Err) })
-}
-
-// passing tells whether time alone may bring the figures that are missing.
-func passing(err error) bool {
-	return errors.Is(err, errNoneReady) || errors.Is(err, errNoneCounts) || errors.Is(err, errUnknown)
-}
-
-// limits say what keeps the number from following the load.
-var limits = map[Reason]string{
-	TooFewReplicas:  "the minimum holds it",
-	TooManyReplicas: "the maximum holds it",
-	ScaleUpLimit:    "behavior.scaleUp lets it grow no faster",
-	ScaleDownLimit:  "behavior.scaleDown lets it shrink no faster",
-}
-
-func (o *outcome) ableText() string {
-	switch o.decision.Able {
-	case ScaleDownStabilized:
-		return "fewer would do, and the load has to stay that low for a while"
-	case ScaleUpStabilized:
-		return "the load asks for more, and has to last"
-	case MetricsIncomplete:
-		return "fewer would do by what is known, but that is not all: " + o.missingText()
-	}
-	return ""
-}
-
-func (o *outcome) whyInactive() string {
-	if o.decision.Active == ScalingDisabled {
-		return "the workload was scaled to 0: scale it to 1 or more, and the autoscaler goes on from there"
-	}
-	return o.missingText()
-}
-
-func (o *outcome) missingText() string {
-	var parts []string
-	for _, r := range o.readings {
-		switch {
-		case r.Err != nil:
-			parts = append(parts, fmt.Sprintf("%s: %v", r.Metric, r.Err))
-		case r.Without != "":
-			parts = append(parts, fmt.Sprintf("%s: no figures of %s", r.Metric, r.Without))
-		case r.Missing > 0:
-			parts = append(parts, fmt.Sprintf("%s: no figures of %s", r.Metric, controller.PodsText(r.Missing)))
-		}
-	}
-	if o.silent != "" {
-		parts = append(parts, "no answer from "+o.silent)
-	}
-	return strings.Join(parts, "; ")
-}
-
-func setCondition(s *autoscalingv2.HorizontalPodAutoscalerStatus, c autoscalingv2.HorizontalPodAutoscalerCondition) {
-	for i := range s.Conditions {
-		if old := &s.Conditions[i]; old.Type == c.Type {
-			if old.Status == c.Status {
-				c.LastTransitionTime = old.LastTransitionTime
-			}
-			*old = c
-			return
-		}
-	}
-	s.Conditions = append(s.Conditions, c)
-}
-
 // matters tells whether a status is worth writing. What may change with every look waits,
 // and figures that have hardly moved do not count.
 func (a *autoscaler) matters(old, next *autoscalingv2.HorizontalPodAutoscalerStatus) bool {
@@ -267,13 +151,14 @@ func moved(old, next []autoscalingv2.MetricStatus, share float64) bool {
 	}
 	for i := range next {
 		a, b := valueOf(&old[i]), valueOf(&next[i])
-		if math.Abs(a-b) > share*max(a, b) {
+		if math.IsNaN(a) != math.IsNaN(b) || math.Abs(a-b) > share*max(a, b) {
 			return true
 		}
 	}
 	return false
 }
 
+// valueOf is NaN where a metric has no figure.
 func valueOf(m *autoscalingv2.MetricStatus) float64 {
 	var v autoscalingv2.MetricValueStatus
 	switch {
@@ -290,5 +175,5 @@ func valueOf(m *autoscalingv2.MetricStatus) float64 {
 	case v.Value != nil:
 		return v.Value.AsApproximateFloat64()
 	}
-	return 0
+	return math.NaN()
 }

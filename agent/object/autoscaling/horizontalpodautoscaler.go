@@ -59,6 +59,10 @@ func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.Horizo
 		switch {
 		case c.Type == autoscalingv2.ScalingLimited && c.Status == corev1.ConditionTrue:
 			e.Add("limited", c.LastTransitionTime.Time, "Why it does not follow the load further: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
+		case c.Type == autoscalingv2.AbleToScale && c.Reason == "MetricsIncomplete":
+			e.Add("held", c.LastTransitionTime.Time, "Why it removes no replica: "+kind.OneLine(c.Message), "Figures are missing since "+e.When(c.LastTransitionTime.Time)+".")
+		case c.Type == autoscalingv2.AbleToScale && c.Reason == "ScaleDownStabilized":
+			e.Add("held", e.Now, "Why it removes no replica yet: "+kind.OneLine(c.Message))
 		case c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse:
 			e.Add("inactive", c.LastTransitionTime.Time, "Why it does not scale: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
 		}

@@ -50,3 +50,22 @@ func TestAnAutoscalerWithoutATargetKeepsNothing(t *testing.T) {
 		t.Errorf("it says %q", got)
 	}
 }
+
+func TestAnAutoscalerTellsWhatHoldsItsNumber(t *testing.T) {
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	for reason, want := range map[string]string{
+		"MetricsIncomplete":   "Why it removes no replica: the cause\n  Figures are missing since 02:59:05 UTC (5m ago).\n",
+		"ScaleDownStabilized": "Why it removes no replica yet: the cause\n",
+		"ReadyForNewScale":    "Nothing about it wants explaining.\n",
+	} {
+		a := &autoscalingv2.HorizontalPodAutoscaler{}
+		a.Status.Conditions = []autoscalingv2.HorizontalPodAutoscalerCondition{{
+			Type: autoscalingv2.AbleToScale, Status: corev1.ConditionTrue, Reason: reason, Message: "the cause", LastTransitionTime: metav1.NewTime(now.Add(-5 * time.Minute)),
+		}}
+		e := kind.Explanation{Now: now}
+		HorizontalPodAutoscalerKind().Explain(&e, a, nil)
+		if got := e.String(); !strings.HasSuffix(got, want) {
+			t.Errorf("%s: it says %q, want %q in the end", reason, got, want)
+		}
+	}
+}
