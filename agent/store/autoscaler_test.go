@@ -114,6 +114,31 @@ func TestAManifestLeavesReplicasToTheAutoscaler(t *testing.T) {
 	}
 }
 
+func TestAManifestOfAnyKindLeavesReplicasToTheAutoscaler(t *testing.T) {
+	const workload = "{%s, metadata: {name: web}, spec: {replicas: %d, %s, template: {metadata: {labels: {app: web}}, spec: {containers: [" + main + "]}}}}"
+	for kind, parts := range map[string][2]string{
+		"StatefulSet":           {"apiVersion: apps/v1", "serviceName: web, selector: {matchLabels: {app: web}}"},
+		"ReplicaSet":            {"apiVersion: apps/v1", "selector: {matchLabels: {app: web}}"},
+		"ReplicationController": {"apiVersion: v1", "selector: {app: web}"},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			s, head := newShop(t), parts[0]+", kind: "+kind
+			s.apply(ApplyOptions{}, workload, head, 8, parts[1])
+			s.apply(ApplyOptions{}, autoscaler, "web", kind, "web")
+			told, _ := s.apply(ApplyOptions{}, workload, head, 2, parts[1])
+			s.wantTold(told, strings.ToLower(kind)+"/web keeps 8 replicas, and not the manifest's 2")
+			row, _ := s.state().Get(state.Key{Kind: kind, Namespace: DefaultNamespace, Name: "web"})
+			obj, err := object.DecodeAny(row)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := **object.KindOf(obj).Scale(obj); got != 8 {
+				t.Errorf("%d replicas, want 8", got)
+			}
+		})
+	}
+}
+
 func TestWhatAnAutoscalerCannotDoIsToldWhenItIsApplied(t *testing.T) {
 	s := newShop(t)
 	told, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
