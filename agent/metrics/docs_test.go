@@ -32,6 +32,9 @@ var sections = []struct {
 	{"Agents", "`/metrics` of each node, with `process_*` and `go_*` as every Go program has them. `changes(process_start_time_seconds[1h])` counts restarts.", &selfFamilies},
 	{"Objects", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics where they begin with `kube_`.", &objectFamilies},
 	{"Pods", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &podFamilies},
+	{"DaemonSets, StatefulSets, ReplicaSets and ReplicationControllers", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &workloadFamilies},
+	{"Jobs and CronJobs", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &jobFamilies},
+	{"ResourceQuotas", "`/metrics/cluster`. Names are those of kube-state-metrics. A Pod counts once it has a node.", &quotaFamilies},
 	{"HorizontalPodAutoscalers", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &autoscalerFamilies},
 	{"Control plane", "`/metrics/cluster`.", &controlFamilies},
 }

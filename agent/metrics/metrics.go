@@ -1,8 +1,8 @@
 // Package metrics owns what Prometheus reads from an agent: the names, labels and help
 // of every metric, and how each is worked out when it is asked for. Where a metric of
 // cAdvisor, the node exporter or kube-state-metrics has the same meaning it has their name.
-// Nothing is kept between two scrapes but what the operating system and the parts of the
-// agent count anyway, and no Secret is read. Who may ask it leaves to the API.
+// No figure is kept between two scrapes, only the objects that were decoded for the last, and
+// no Secret is read. Who may ask it leaves to the API.
 package metrics
 
 import (
@@ -82,11 +82,12 @@ type Config struct {
 
 // A Server answers scrapes.
 type Server struct {
-	cfg   Config
-	log   *slog.Logger
-	specs podSpecs
-	mount *procfs.MountInfo // that the data directory is on
-	slots chan struct{}     // one for each scrape at once
+	cfg     Config
+	log     *slog.Logger
+	specs   podSpecs
+	decoded decoded
+	mount   *procfs.MountInfo // that the data directory is on
+	slots   chan struct{}     // one for each scrape at once
 
 	process *prometheus.Registry // what Go and the operating system count of the agent
 }
@@ -140,7 +141,7 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
 func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
-	return gather(nil, &objects{store: s.cfg.Consensus.Store}, &control{cfg: s.cfg}), nil
+	return gather(nil, &objects{store: s.cfg.Consensus.Store, decoded: &s.decoded}, &control{cfg: s.cfg}), nil
 }
 
 // gather joins sources, and what others gather, which may be nil.

@@ -140,7 +140,7 @@ func webPod(i int) *corev1.Pod {
 // everything is one object of each kind that has metrics, with all that is told of it.
 func everything() []object.Object {
 	two, yes := int32(2), true
-	return []object.Object{
+	return append(workloads(),
 		webPod(1),
 		&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "bad", UID: "uid-bad"},
@@ -200,10 +200,11 @@ func everything() []object.Object {
 		&corev1.PersistentVolume{
 			ObjectMeta: metav1.ObjectMeta{Name: "pvc-c", UID: "v", Annotations: map[string]string{core.AnnotationVolumeCopies: `[{"node":"n2","at":"2026-01-01T00:00:00Z"},{"node":"n3"}]`}},
 			Spec:       corev1.PersistentVolumeSpec{ClaimRef: &corev1.ObjectReference{Namespace: "default", Name: "data"}},
+			Status:     corev1.PersistentVolumeStatus{Phase: corev1.VolumeBound},
 		},
 		&object.Image{ObjectMeta: metav1.ObjectMeta{Name: "i", UID: "i"}, Spec: object.ImageSpec{Reference: "skein/demo:v1", Digest: "sha256:0", Size: 1000}},
 		&corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "dbpassword", UID: "x"}, Data: map[string][]byte{"key-of-secret": []byte("hunter2")}},
-	}
+	)
 }
 
 func TestClusterTellsWhatKubeStateMetricsTells(t *testing.T) {

@@ -1,15 +1,18 @@
 package metrics
 
 import (
+	"strconv"
 	"strings"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -57,6 +60,8 @@ var (
 	claimPhase = objectFamilies.gauge("kube_persistentvolumeclaim_status_phase", "Phase of the PersistentVolumeClaim: 1 for the one that it is in.", "namespace", "persistentvolumeclaim", "phase")
 	claimSize  = objectFamilies.gauge("kube_persistentvolumeclaim_resource_requests_storage_bytes", "Storage that the PersistentVolumeClaim requests.", "namespace", "persistentvolumeclaim")
 
+	volumePhase = objectFamilies.gauge("kube_persistentvolume_status_phase", "Phase of the PersistentVolume: 1 for the one that it is in.", "persistentvolume", "phase")
+
 	copyTime = objectFamilies.gauge("skein_volume_copy_timestamp_seconds", "Unix time of the moment that the copy of a claim's data on another node has; 0: there is none yet.", "namespace", "persistentvolumeclaim", "node")
 
 	imageSize = objectFamilies.gauge("skein_image_size_bytes", "Size of an image that the cluster knows, packed.", "image", "digest")
@@ -64,23 +69,27 @@ var (
 
 // objects tells of the agreed objects. What it does not describe it does not read: of
 // Secrets, ConfigMaps and what the cluster keeps for itself their number alone is told.
-type objects struct{ store func() *state.Store }
+type objects struct {
+	store   func() *state.Store
+	decoded *decoded
+}
 
 func (o *objects) collect(to *sink) {
 	store := o.store()
 	endpoints := map[state.Key]*[2]int{} // of each Service, unready and ready
+	all := map[string][]object.Object{}
 	for _, kind := range object.Kinds() {
 		rows := store.List(kind.Name, "", "")
 		to.tell(objectCount, float64(len(rows)), kind.Name)
 		if !told[kind.Name] {
 			continue
 		}
-		for _, row := range rows {
-			obj, err := object.DecodeAny(row)
-			if err != nil {
-				to.fail(err)
-				continue
-			}
+		list, err := o.decoded.of(kind.Name, rows)
+		if err != nil {
+			to.fail(err)
+		}
+		all[kind.Name] = list
+		for _, obj := range list {
 			switch o := obj.(type) {
 			case *discoveryv1.EndpointSlice:
 				countEndpoints(endpoints, o.Namespace, o.Labels[object.LabelServiceName], o.Endpoints)
@@ -91,6 +100,7 @@ func (o *objects) collect(to *sink) {
 			to.object(obj)
 		}
 	}
+	to.quotas(store, all)
 	for key, n := range endpoints {
 		for ready, count := range n {
 			to.tell(serviceEndpoints, float64(count), key.Namespace, key.Name, []string{"false", "true"}[ready])
@@ -103,6 +113,8 @@ var told = map[string]bool{
 	object.KindPod: true, object.KindDeployment: true, object.KindNode: true, object.KindNamespace: true, object.KindService: true,
 	object.KindEndpointSlice: true, object.KindPodDisruptionBudget: true, object.KindImage: true,
 	object.KindHorizontalPodAutoscaler: true, object.KindPersistentVolumeClaim: true, object.KindPersistentVolume: true,
+	object.KindJob: true, object.KindCronJob: true, object.KindDaemonSet: true, object.KindStatefulSet: true, object.KindReplicaSet: true,
+	object.KindReplicationController: true, object.KindResourceQuota: true,
 }
 
 // object tells of one.
@@ -112,6 +124,18 @@ func (s *sink) object(obj object.Object) {
 		s.pod(o)
 	case *appsv1.Deployment:
 		s.deployment(o)
+	case *appsv1.DaemonSet:
+		s.daemonSet(o)
+	case *appsv1.StatefulSet:
+		s.statefulSet(o)
+	case *appsv1.ReplicaSet:
+		s.replicaSet(o)
+	case *corev1.ReplicationController:
+		s.replicationController(o)
+	case *batchv1.Job:
+		s.job(o)
+	case *batchv1.CronJob:
+		s.cronJob(o)
 	case *corev1.Node:
 		s.node(o)
 	case *corev1.Namespace:
@@ -132,10 +156,15 @@ func (s *sink) object(obj object.Object) {
 	case *corev1.PersistentVolumeClaim:
 		s.claim(o)
 	case *corev1.PersistentVolume:
+		s.oneOf(volumePhase, string(o.Status.Phase), volumePhases, o.Name)
 		s.copies(o)
 	case *object.Image:
 		s.tell(imageSize, float64(o.Spec.Size), o.Spec.Reference, o.Spec.Digest)
 	}
+}
+
+var volumePhases = []string{
+	string(corev1.VolumePending), string(corev1.VolumeAvailable), string(corev1.VolumeBound), string(corev1.VolumeReleased), string(corev1.VolumeFailed),
 }
 
 func (s *sink) copies(v *corev1.PersistentVolume) {
@@ -167,8 +196,31 @@ func (s *sink) claim(c *corev1.PersistentVolumeClaim) {
 }
 
 func (s *sink) created(f *family, obj object.Object, labels ...string) {
-	if at := obj.GetCreationTimestamp(); !at.IsZero() {
+	at := obj.GetCreationTimestamp()
+	s.time(f, &at, labels...)
+}
+
+// time tells of a time, if there is one.
+func (s *sink) time(f *family, at *metav1.Time, labels ...string) {
+	if !at.IsZero() {
 		s.tell(f, unixTime(at.Time), labels...)
+	}
+}
+
+// given tells of a number, if there is one.
+func (s *sink) given(f *family, n *int32, labels ...string) {
+	if n != nil {
+		s.tell(f, float64(*n), labels...)
+	}
+}
+
+// owners tells of each owner of an object, or that it has none.
+func (s *sink) owners(f *family, obj object.Object) {
+	if len(obj.GetOwnerReferences()) == 0 {
+		s.tell(f, 1, obj.GetNamespace(), obj.GetName(), "", "", "")
+	}
+	for _, o := range obj.GetOwnerReferences() {
+		s.tell(f, 1, obj.GetNamespace(), obj.GetName(), o.Kind, o.Name, strconv.FormatBool(o.Controller != nil && *o.Controller))
 	}
 }
 

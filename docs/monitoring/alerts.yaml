@@ -44,8 +44,43 @@ groups:
     annotations:
       summary: Deployment {{ $labels.namespace }}/{{ $labels.deployment }} lacks replicas
       description: '"skein explain deploy/{{ $labels.deployment }} -n {{ $labels.namespace }}" tells why.'
+  - alert: SkeinStatefulSetNotAvailable
+    expr: kube_statefulset_status_replicas_available < kube_statefulset_replicas
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: StatefulSet {{ $labels.namespace }}/{{ $labels.statefulset }} lacks replicas
+      description: '"skein explain sts/{{ $labels.statefulset }} -n {{ $labels.namespace }}" tells why.'
+  - alert: SkeinDaemonSetNotAvailable
+    expr: kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: DaemonSet {{ $labels.namespace }}/{{ $labels.daemonset }} lacks Pods on some nodes
+      description: '"skein explain daemonset/{{ $labels.daemonset }} -n {{ $labels.namespace }}" tells why.'
+  - alert: SkeinJobFailed
+    expr: kube_job_failed{condition="true"} == 1
+    labels: {severity: warning}
+    annotations:
+      summary: Job {{ $labels.namespace }}/{{ $labels.job_name }} has failed
+      description: '"skein explain job/{{ $labels.job_name }} -n {{ $labels.namespace }}" tells why. Deleting the Job ends this alert.'
+  - alert: SkeinCronJobLate
+    expr: time() - kube_cronjob_next_schedule_time > 600
+    labels: {severity: warning}
+    annotations:
+      summary: CronJob {{ $labels.namespace }}/{{ $labels.cronjob }} has not started a run that was due
+      description: '"skein explain cronjob/{{ $labels.cronjob }} -n {{ $labels.namespace }}" tells why.'
+  - alert: SkeinQuotaFull
+    expr: kube_resourcequota{type="used"} >= ignoring(type) (kube_resourcequota{type="hard"} > 0)
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: ResourceQuota {{ $labels.namespace }}/{{ $labels.resourcequota }} has no {{ $labels.resource }} left
+      description: '"skein describe resourcequota/{{ $labels.resourcequota }} -n {{ $labels.namespace }}" shows what is used.'
   - alert: SkeinAutoscalerAtMaximum
-    expr: kube_horizontalpodautoscaler_status_desired_replicas >= kube_horizontalpodautoscaler_spec_max_replicas
+    expr: >-
+      kube_horizontalpodautoscaler_status_desired_replicas >= kube_horizontalpodautoscaler_spec_max_replicas
+      and kube_horizontalpodautoscaler_spec_max_replicas > kube_horizontalpodautoscaler_spec_min_replicas
     for: 15m
     labels: {severity: warning}
     annotations:
