@@ -26,8 +26,9 @@ const (
 	scaled      = "scaled"
 	scaledMost  = 12
 	scaledCores = 0.005 // that each Pod is to use: half of its request
-	// scaledRest is what the load asks for in the end.
-	scaledRest = 9.5
+	// scaledRest is what the load asks for in the end. Both 9 and 10 replicas are so far within the
+	// tolerance of it that its noise does not leave that.
+	scaledRest = 9.3
 )
 
 func scaledManifest(version int) []byte {
@@ -57,7 +58,7 @@ type demand struct {
 	mu     sync.Mutex
 	random *rand.Rand
 	began  time.Time
-	rests  bool
+	rested time.Time                // since when it stays as it is; zero: it does not yet
 	used   map[string]time.Duration // by uid
 	asked  map[string]time.Time
 	idle   time.Time // when a Pod was last asked for that no load reached
@@ -69,7 +70,7 @@ func newDemand(c *Cluster, seed uint64) *demand {
 
 // pods is for how many Pods the load is at a time, without noise: a wave of 40 s.
 func (d *demand) pods(at time.Time) float64 {
-	if d.rests {
+	if !d.rested.IsZero() {
 		return scaledRest
 	}
 	return 5 + 4*math.Sin(2*math.Pi*at.Sub(d.began).Seconds()/40)
@@ -79,7 +80,14 @@ func (d *demand) pods(at time.Time) float64 {
 func (d *demand) rest() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.rests = true
+	d.rested = time.Now()
+}
+
+// resting is for how long the load has stayed as it is.
+func (d *demand) resting() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return time.Since(d.rested)
 }
 
 // cpu is what a Pod has used. The ready ones share the load, but for those that are to go.
@@ -215,4 +223,35 @@ func (c *Cluster) scaledSettled() string {
 		}
 	}
 	return ""
+}
+
+// scaledCalm is for how long an autoscaler is watched that should rest: longer than its window,
+// by the looks that a decision takes.
+const scaledCalm = 12 * time.Second
+
+// scalingRests fails if the autoscaler decides anything more once all is well, and the number of
+// replicas fits a load that rests.
+func (c *Cluster) scalingRests() {
+	c.pass(heeded - c.load.Load().resting())
+	if len(c.failed()) > 0 || !c.eventually(healPatience, "the replicas fit the load that has lasted", c.scaledSettled) {
+		return
+	}
+	before := c.lastDecision()
+	c.pass(scaledCalm, func(c *Cluster) {
+		if d := c.lastDecision(); !d.At.Equal(before.At) || d.To != before.To {
+			c.fail("%s does not come to rest: it was scaled from %d to %d (%s) at a steady load for %.1f", scaled, d.From, d.To, d.Why, scaledRest)
+		}
+	})
+}
+
+// lastDecision is that of the autoscaler; zero: it has made none.
+func (c *Cluster) lastDecision() (last autoscaling.Scaled) {
+	if store := c.stores.best(); store != nil {
+		for _, a := range decoded[autoscalingv2.HorizontalPodAutoscaler](store, object.KindHorizontalPodAutoscaler) {
+			if all := autoscaling.Decisions(a); a.Name == scaled && len(all) > 0 {
+				last = all[len(all)-1]
+			}
+		}
+	}
+	return last
 }

@@ -219,5 +219,8 @@ func (c *Cluster) recover(work *users) {
 			break
 		}
 	}
+	if len(c.failed()) == 0 {
+		c.scalingRests()
+	}
 	work.end()
 }
