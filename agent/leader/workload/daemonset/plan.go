@@ -20,6 +20,7 @@ type site struct {
 	node   string
 	wanted bool          // it may use the node
 	keeps  bool          // it may not, and what it has there stays
+	gained bool          // only the new revision may use it
 	away   bool          // the node cannot be told what to run, or takes nothing new
 	lost   bool          // it went without a word
 	stays  time.Duration // how long a Pod of it that has ended stays; workload.EndedStays if not set
@@ -193,7 +194,7 @@ func (w strategy) atOnce(d *step, sites []*site, most int, now time.Time) int {
 }
 
 // fillUp makes the Pods that are missing. While a revision is on trial, and as many nodes are
-// without a Pod as may be, what was lost comes back as it was.
+// without a Pod as may be, what was lost comes back as it was, unless that runs nowhere any more.
 func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
 	var manned []*site
 	for _, s := range sites {
@@ -201,14 +202,14 @@ func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
 			manned = append(manned, s)
 		}
 	}
-	updated := 0
+	updated, fallsBack := 0, !w.onDelete && w.runsStable(sites)
 	for _, s := range sites {
 		if !s.wanted || s.away || len(s.pods) > 0 {
 			continue
 		}
 		c := creation{s.node, w.update}
-		if w.stable != "" && !w.onDelete {
-			if w.missing(d, manned, s, now)+updated >= w.atOnce(d, sites, max(w.unavailable, w.surge), now) {
+		if fallsBack {
+			if !s.gained && w.missing(d, manned, s, now)+updated >= w.atOnce(d, sites, max(w.unavailable, w.surge), now) {
 				c.revision = w.stable
 			} else {
 				updated++
@@ -216,6 +217,13 @@ func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
 		}
 		d.create = append(d.create, c)
 	}
+}
+
+// runsStable tells whether a node that is to have a Pod has one of the last healthy revision.
+func (w strategy) runsStable(sites []*site) bool {
+	return w.stable != "" && slices.ContainsFunc(sites, func(s *site) bool {
+		return s.wanted && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return p.Active() && revisionOf(p) == w.stable })
+	})
 }
 
 // makeRoom removes an old Pod beside which the new one has no room, one at a time.

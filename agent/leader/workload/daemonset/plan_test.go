@@ -23,7 +23,7 @@ func have(text string) []*site {
 	for _, one := range strings.Fields(text) {
 		name, pods, _ := strings.Cut(one, ":")
 		name, state, _ := strings.Cut(strings.TrimSuffix(name, ")"), "(")
-		s := &site{node: name, wanted: state != "barred" && state != "tainted", keeps: state == "tainted", away: state == "lost" || state == "down", lost: state == "lost"}
+		s := &site{node: name, wanted: state != "barred" && state != "tainted", keeps: state == "tainted", away: state == "lost" || state == "down", lost: state == "lost", gained: state == "gained"}
 		for i, words := range strings.Split(pods, "+") {
 			if words != "" {
 				s.pods = append(s.pods, pod(name, i, words))
@@ -120,6 +120,10 @@ func TestPlan(t *testing.T) {
 		{"a good one goes on", next, "n1:v2 n2:v1 n3:v1", "-n2"},
 		{"on as many nodes as may be", two, "n1:v2 n2:v1 n3:v1 n4:v1", "-n2 -n3"},
 		{"what is lost meanwhile comes back as it was", next, "n1:v2-broken n2: n3:v1", "+n2:v1"},
+		{"but not as what runs nowhere", next, "n1: n2: n3:", "+n1:v2 +n2:v2 +n3:v2"},
+		{"or is stopping", next, "n1: n2: n3:v1-stopping", "+n1:v2 +n2:v2"},
+		{"or leaves its node", next, "n1: n2: n3(barred):v1", "+n1:v2 +n2:v2 -n3"},
+		{"nor as what may not use the node", next, "n1:v1 n2(gained): n3(gained):", "+n2:v2 +n3:v2"},
 
 		{"a node that was lost before holds up nothing", next, "n1:v1 n2:v1 n3(lost):v1", "-n1"},
 		{"nor does it later", next, "n1:v2 n2:v1 n3(lost):v1", "-n2"},

@@ -151,6 +151,10 @@ func (u *update) readStrategy() {
 	}
 	if stable := u.revisions.Stable(); stable != nil && u.running == u.revisions.Wanted && u.running.Status.Healthy == nil {
 		w.stable = stable.Name
+		before := cache.ShapeIn(u.set.Namespace, podSpec(stable.Revision, ""))
+		for _, s := range u.sites {
+			s.gained = len(s.pods) == 0 && !u.Cache.View.Belongs(s.node, before)
+		}
 	}
 	for _, s := range u.sites {
 		w.downBefore[s.node] = isDownBefore(u.running.Revision, s.node)

@@ -173,6 +173,9 @@ func (w strategy) revisionFor(d *step, ordinal int, have map[int]*cache.Pod, now
 	if ordinal < w.start+w.partition {
 		return w.stable
 	}
+	if w.onlyUpdated(d, have, now) {
+		return w.update
+	}
 	down := 0
 	for other := w.start; other < w.start+w.replicas; other++ {
 		if other != ordinal && w.isDown(d, other, have, now) {
@@ -183,6 +186,18 @@ func (w strategy) revisionFor(d *step, ordinal int, have map[int]*cache.Pod, now
 		return w.stable
 	}
 	return w.update
+}
+
+// onlyUpdated tells whether no Pod runs but available ones of the new revision: there is none to stay
+// in step with, and nothing speaks against that revision.
+func (w strategy) onlyUpdated(d *step, have map[int]*cache.Pod, now time.Time) bool {
+	only := true
+	for _, p := range have {
+		if !p.Deleting && (revisionOf(p) != w.update || !w.available(d, p, now)) {
+			only = false
+		}
+	}
+	return only
 }
 
 // atOnce is how many Pods may be replaced at a time: one until a Pod of the new revision is

@@ -122,6 +122,8 @@ func TestPlan(t *testing.T) {
 		{"two at a time", two, "0:v1 1:v1 2:v2", "-1 -0"},
 		{"but the first alone", two, "0:v1 1:v1 2:v1", "-2"},
 		{"as long as a third one is not down", two, "0:v1 1:v2-starting 2:v2", "-0"},
+		{"a version that runs nowhere is not begun again", next, "", "+0:v2"},
+		{"nor for the next Pod", next, "0:v2", "+1:v2"},
 		{"a partition holds the first ones", with(func(w *strategy) { w.update, w.stable, w.partition = "v2", "v1", 2 }), "0:v1 1:v1 2:v2", ""},
 		{"and makes them again as they were", with(func(w *strategy) { w.update, w.stable, w.partition = "v2", "v1", 2 }), "0:v1 2:v2", "+1:v1"},
 		{"a person replaces them", with(func(w *strategy) { w.update, w.stable, w.onDelete = "v2", "v1", true }), "0:v1 1:v1 2:v1", ""},
