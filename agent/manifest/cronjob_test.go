@@ -25,7 +25,7 @@ func TestCronJobErrors(t *testing.T) {
 		{"successfulJobsHistoryLimit: 5", "successfulJobsHistoryLimit: -5"},
 		{"restartPolicy: Never", "restartPolicy: Always"},
 		{"backoffLimit: 0", "backoffLimit: -1"},
-		{"metadata: {labels: {app: db}, annotations", "metadata: {name: x, annotations"},
+		{"metadata: {labels: {app: db}, annotations", "metadata: {finalizers: [x], annotations"},
 		{"name: backup, labels: {app: db}}\nspec", "name: " + strings.Repeat("a", 53) + "}\nspec"},
 	})
 }
@@ -48,5 +48,14 @@ func TestARestoredCronJobStartsNothingThatHasRun(t *testing.T) {
 	restored := next.(*batchv1.CronJob)
 	if r := batch.CronRecordOf(restored); r.Schedule != "" || !restored.Status.LastScheduleTime.Equal(&last) {
 		t.Errorf("restored with %+v, last scheduled %v", r, restored.Status.LastScheduleTime)
+	}
+}
+
+func TestTheNameInTheTemplateOfAJobIsReadPast(t *testing.T) {
+	for _, given := range []string{"creationTimestamp: null, name: bk", "generateName: bk-, namespace: other"} {
+		text := strings.Replace(objecttest.CronJob, "labels: {app: db}, annotations", given+", annotations", 1)
+		if meta := parseOne(t, text).Object.(*batchv1.CronJob).Spec.JobTemplate.ObjectMeta; text == objecttest.CronJob || meta.Name+meta.GenerateName+meta.Namespace != "" {
+			t.Errorf("of %s it keeps %+v", given, meta)
+		}
 	}
 }

@@ -40,6 +40,17 @@ func TestDocs(t *testing.T) {
 	}
 }
 
+func TestEveryKindThatPeopleWriteHasASection(t *testing.T) {
+	text, with := docs(), map[string]string{object.KindRole: object.KindClusterRole, object.KindClusterRoleBinding: object.KindRoleBinding}
+	for _, k := range object.Kinds() {
+		if k.Manifest && !strings.Contains(text, "\n### "+k.Name+"\n") && with[k.Name] == "" {
+			t.Errorf("docs/kubernetes.md has no section on %s", k.Name)
+		}
+	}
+}
+
+const asDeployment = "~spec.template~ is that of a Deployment. See "
+
 const docsHead = `# Kubernetes objects
 
 <!-- made from agent/object/fields.go by its tests: do not edit, run "go test ./agent/manifest -run TestDocs -update" -->
@@ -96,12 +107,19 @@ func docs() string {
 	}})
 	section(&b, "Pod", podText, object.KindPod, "")
 	section(&b, "Deployment", "~spec.template.spec~ is that of a Pod.", object.KindDeployment, "spec.template.spec")
+	section(&b, "StatefulSet", asDeployment+"[workloads](workloads.md#statefulsets).", object.KindStatefulSet, "spec.template")
+	section(&b, "DaemonSet", asDeployment+"[workloads](workloads.md#daemonsets).", object.KindDaemonSet, "spec.template")
+	section(&b, "ReplicaSet", asDeployment+"[workloads](workloads.md#replicasets).", object.KindReplicaSet, "spec.template")
+	section(&b, "ReplicationController", asDeployment+"[workloads](workloads.md#replicasets).", object.KindReplicationController, "spec.template")
+	section(&b, "Job", asDeployment+"[Jobs](jobs.md).", object.KindJob, "spec.template")
+	section(&b, "CronJob", "~spec.jobTemplate.spec~ is that of a Job. See [CronJobs](jobs.md#cronjobs).", object.KindCronJob, "spec.jobTemplate.spec")
 	section(&b, "Service", serviceText, object.KindService, "")
 	section(&b, "EndpointSlice", endpointsText, object.KindEndpointSlice, "")
 	section(&b, "Endpoints", "Read as [EndpointSlices](#endpointslice).", object.KindEndpoints, "")
 	section(&b, "NetworkPolicy", networkPolicyText, object.KindNetworkPolicy, "")
 	section(&b, "AddressPool", "[Addresses](networking.md#address-pools) that the cluster gives to Services. Only administrators write them.", object.KindAddressPool, "")
 	section(&b, "PodDisruptionBudget", budgetText, object.KindPodDisruptionBudget, "")
+	section(&b, "PriorityClass", "Which Pods go first, see [placement](placement.md). Only administrators write it.", object.KindPriorityClass, "")
 	section(&b, "ResourceQuota", quotaText, object.KindResourceQuota, "")
 	section(&b, "LimitRange", rangeText, object.KindLimitRange, "")
 	section(&b, "HorizontalPodAutoscaler", autoscalerText, object.KindHorizontalPodAutoscaler, "")

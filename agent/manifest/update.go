@@ -102,6 +102,9 @@ func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
 	if pod, ok := next.(*corev1.Pod); ok {
 		pod.Status = corev1.PodStatus{Phase: corev1.PodPending}
 	}
+	if m.Kind.Inherit != nil {
+		m.Kind.Inherit(next)
+	}
 	return next, m.record(next)
 }
 

@@ -145,16 +145,23 @@ func KindNamed(name string) (Kind, bool) {
 }
 
 // Lookup finds the kind that a person means by a word: singular, plural or
-// short, in any case, with its group or without ("deployments.apps"). Internal
-// kinds are not found.
+// short, in any case, with its group and version or without ("jobs.batch", "jobs.v1.batch").
+// Internal kinds are not found.
 func Lookup(word string) (Kind, bool) {
 	word, group, _ := strings.Cut(strings.ToLower(word), ".")
 	for _, k := range kinds {
-		if word != "" && !k.Internal && strings.HasPrefix(k.APIVersion, group) && (word == k.Singular || word == k.Plural || word == k.Short) {
+		if word != "" && !k.Internal && (word == k.Singular || word == k.Plural || word == k.Short) && inGroup(k, group) {
 			return *k, true
 		}
 	}
 	return Kind{}, false
+}
+
+// inGroup tells whether what follows the name of a kind fits it: the beginning of its group, with or
+// without a version in front. Every kind has had a v1.
+func inGroup(k *Kind, text string) bool {
+	version, group, _ := strings.Cut(text, ".")
+	return strings.HasPrefix(k.APIVersion, text) || (version == "v1" || strings.HasSuffix(k.APIVersion, "/"+version)) && strings.HasPrefix(k.APIVersion, group)
 }
 
 // Nearest returns the plural of the kind whose name is closest to a word that
@@ -250,7 +257,7 @@ var NeverKinds = map[string]string{
 	"CSIStorageCapacity":             "volumes need no driver: leave it out",
 	"RuntimeClass":                   "every container runs under runc: remove it, and runtimeClassName with it",
 	"PodTemplate":                    "write a Deployment",
-	"ControllerRevision":             "write a Deployment: it has Revisions",
+	"ControllerRevision":             "\"skein get revisions\" shows those of Deployments, StatefulSets and DaemonSets",
 	"PodSecurityPolicy":              "annotations of a Namespace say what its Pods may do to their machines",
 	"APIService":                     "leave a metrics-server out: \"skein top\" and HorizontalPodAutoscalers need none; write what else you need as Deployments",
 	"Lease":                          "for a Pod that never runs twice write the annotation skein.dev/exclusive",

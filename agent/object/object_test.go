@@ -148,12 +148,13 @@ func TestLookup(t *testing.T) {
 		"deploy": KindDeployment, "deployments.apps": KindDeployment, "rev": KindRevision, "no": KindNode,
 		"svc": KindService, "netpol": KindNetworkPolicy, "networkpolicies.networking.k8s.io": KindNetworkPolicy, "endpointslice": KindEndpointSlice,
 		"ns": KindNamespace, "ev": KindEvent, "img": KindImage, "images": KindImage,
+		"jobs.v1.batch": KindJob, "pods.v1.": KindPod, "hpa.v1.autoscaling": KindHorizontalPodAutoscaler, "hpa.v2.autoscaling": KindHorizontalPodAutoscaler,
 	} {
 		if k, ok := Lookup(word); !ok || k.Name != want {
 			t.Errorf("%s: got %s, %v", word, k.Name, ok)
 		}
 	}
-	for _, word := range []string{"", "token", "tokens", "keyring", "authority", "selection", "selections", "gtw", "pods.apps"} {
+	for _, word := range []string{"", "token", "tokens", "keyring", "authority", "selection", "selections", "gtw", "pods.apps", "jobs.v1.apps", "jobs.v7.batch"} {
 		if k, ok := Lookup(word); ok {
 			t.Errorf("%s: got %s", word, k.Name)
 		}

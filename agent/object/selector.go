@@ -34,6 +34,10 @@ type term struct {
 	not          bool
 }
 
+// statusCounts are the selectable fields that are numbers, with their names in the status. One that
+// is left out is 0.
+var statusCounts = map[string]string{"status.successful": "succeeded", "status.replicas": "replicas"}
+
 // MatchFields reads a field selector ("spec.nodeName=n1,status.phase!=Running")
 // for rows of a kind and returns what tells whether a row matches it.
 func MatchFields(kind, selector string) (func(row *state.Row) bool, error) {
@@ -55,6 +59,11 @@ func MatchFields(kind, selector string) (func(row *state.Row) bool, error) {
 					return false // whoever decodes the row tells why
 				}
 				have = TextAt(body, t.field)
+				if name, counts := statusCounts[t.field]; counts {
+					status, _ := body["status"].(map[string]any)
+					n, _ := status[name].(float64)
+					have = fmt.Sprint(int64(n))
+				}
 			}
 			if (have == t.value) == t.not {
 				return false

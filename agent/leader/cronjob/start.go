@@ -208,6 +208,7 @@ func (p *plan) run(at time.Time) error {
 // a quota has no room for it.
 func (p *plan) create(at time.Time) error {
 	j := p.newJob(at)
+	batch.InheritLabels(j)
 	op, err := object.Put(j, 0)
 	if err != nil {
 		return err

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -19,7 +20,7 @@ func ReplicaSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "ReplicaSet", APIVersion: "apps/v1", Short: "rs", Namespaced: true, Manifest: true, Since: formatBatch,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index RestoreStatus " + kind.WithoutRuns,
+		Without: "Index RestoreStatus " + kind.WithoutRuns, Selectable: []string{"status.replicas"},
 		Fields: slices.Concat([]schema.Rule{
 			schema.Accept(
 				"spec.replicas", "spec.minReadySeconds", "spec.selector.matchLabels", "spec.selector.matchExpressions.key",
@@ -66,7 +67,7 @@ func ReplicationControllerKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "ReplicationController", APIVersion: "v1", Short: "rc", Namespaced: true, Manifest: true, Since: formatBatch,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index RestoreStatus Immutable " + kind.WithoutRuns,
+		Without: "Index RestoreStatus Immutable " + kind.WithoutRuns, Selectable: []string{"status.replicas"},
 		Fields: slices.Concat([]schema.Rule{
 			schema.Accept("spec.replicas", "spec.minReadySeconds", "spec.selector.*"), schema.ClusterSets("status"),
 		}, podspec.TemplateFields("spec.template")),
@@ -104,6 +105,11 @@ func ReplicationControllerKind() *kind.Kind {
 				c.Spec.Template = &corev1.PodTemplateSpec{}
 			}
 			return kind.PodTemplate{Path: "spec.template", Meta: &c.Spec.Template.ObjectMeta, Spec: &c.Spec.Template.Spec}
+		},
+		Inherit: func(c *corev1.ReplicationController) {
+			if len(c.Labels) == 0 {
+				c.Labels = maps.Clone(c.Spec.Template.Labels)
+			}
 		},
 		Scale: func(c *corev1.ReplicationController) **int32 { return &c.Spec.Replicas },
 		Health: func(c *corev1.ReplicationController, pods func() []*corev1.Pod) kind.Health {

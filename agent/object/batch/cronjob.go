@@ -50,8 +50,9 @@ var cronJobRules = []schema.Rule{
 		"spec.schedule", "spec.timeZone", "spec.startingDeadlineSeconds", "spec.concurrencyPolicy", "spec.suspend",
 		"spec.successfulJobsHistoryLimit", "spec.failedJobsHistoryLimit", "spec.jobTemplate.metadata.labels", "spec.jobTemplate.metadata.annotations",
 	),
-	schema.Refuse("each Job is called like its CronJob, with the time behind it",
-		"spec.jobTemplate.metadata.name", "spec.jobTemplate.metadata.generateName", "spec.jobTemplate.metadata.namespace"),
+	schema.ClusterSets("spec.jobTemplate.metadata.name"), // kubectl writes it, and no Job is called so
+	schema.Moot(schema.Refuse("each Job is called like its CronJob, with the time behind it, and is in its namespace",
+		"spec.jobTemplate.metadata.generateName", "spec.jobTemplate.metadata.namespace"), "*"),
 	schema.Refuse("each Job waits for its Pods alone", "spec.jobTemplate.metadata.finalizers"),
 	schema.ClusterSets("status",
 		"spec.jobTemplate.metadata.uid", "spec.jobTemplate.metadata.resourceVersion", "spec.jobTemplate.metadata.generation",

@@ -3,6 +3,7 @@ package batch
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -25,9 +26,9 @@ func JobKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Job", APIVersion: "batch/v1", Namespaced: true, Manifest: true, Since: Format,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index Scale Runs TellChanged",
-		Fields:  slices.Concat(JobSpecFields("spec"), []schema.Rule{schema.ClusterSets("status")}),
-		Pods:    kind.PodTraits{Serve: kind.No, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.Yes},
+		Without: "Index Scale Runs TellChanged", Selectable: []string{"status.successful"},
+		Fields: slices.Concat(JobSpecFields("spec"), []schema.Rule{schema.ClusterSets("status")}),
+		Pods:   kind.PodTraits{Serve: kind.No, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.Yes},
 	}, kind.Parts[batchv1.Job]{
 		Columns: jobColumns, Default: func(j *batchv1.Job) { DefaultJobSpec(&j.Spec) }, Validate: validateJob, Immutable: immutableJob,
 		Spec:   func(j *batchv1.Job) any { return &j.Spec },
@@ -36,7 +37,7 @@ func JobKind() *kind.Kind {
 			return kind.PodTemplate{Path: "spec.template", Meta: &j.Spec.Template.ObjectMeta, Spec: &j.Spec.Template.Spec}
 		},
 		Health: jobHealth, Progress: jobProgress, Explain: explainJob, RestoreStatus: restoreJobStatus,
-		Selector: SelectorOf, TellCreated: tellExpired,
+		Selector: SelectorOf, Inherit: InheritLabels, TellCreated: tellExpired,
 		Ended:   func(j *batchv1.Job) bool { return Ended(j).Type != "" },
 		Suspend: func(j *batchv1.Job) **bool { return &j.Spec.Suspend },
 	})
@@ -83,6 +84,18 @@ func DefaultJobSpec(s *batchv1.JobSpec) {
 		}
 	}
 	podspec.Default(&s.Template.Spec)
+}
+
+// InheritLabels gives a new Job without labels those of its Pods, as Kubernetes does.
+func InheritLabels(j *batchv1.Job) {
+	if len(j.Labels) > 0 {
+		return
+	}
+	j.Labels = map[string]string{}
+	maps.Copy(j.Labels, j.Spec.Template.Labels)
+	if manual := j.Spec.ManualSelector; manual == nil || !*manual {
+		j.Labels[batchv1.JobNameLabel], j.Labels["job-name"] = j.Name, j.Name
+	}
 }
 
 var jobColumns = []kind.ColumnOf[batchv1.Job]{

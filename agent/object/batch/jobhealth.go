@@ -86,6 +86,8 @@ func jobProgress(j *batchv1.Job, _ []*corev1.Pod) kind.Progress {
 		out.Failure = kind.OneLine(c.Message)
 	case has(j, batchv1.JobSuspended):
 		out.Done = true
+	case j.Spec.Parallelism != nil && *j.Spec.Parallelism == 0:
+		out.Done, out.Summary = true, out.Summary+", paused by parallelism: 0"
 	case j.Status.Ready != nil && *j.Status.Ready > 0 && *j.Status.Ready >= j.Status.Active:
 		out.Done = true
 	case j.Status.StartTime == nil:

@@ -37,3 +37,10 @@ func TestAJobNamesTheContainerThatKeepsItFromEnding(t *testing.T) {
 		})
 	}
 }
+
+func TestNobodyWaitsForAJobThatMayRunNoPod(t *testing.T) {
+	j := &batchv1.Job{Spec: batchv1.JobSpec{Parallelism: new(int32)}}
+	if p := jobProgress(j, nil); !p.Done || !strings.Contains(p.Summary, "parallelism: 0") {
+		t.Errorf("whoever waits for it reads %+v", p)
+	}
+}

@@ -116,6 +116,10 @@ type Kind struct {
 	// TellChanged warns the person who changes an object.
 	TellChanged func(next, old Object, now time.Time) ([]string, error)
 
+	// Inherit gives an object that is made without labels those of its template. It is no default: the
+	// manifest does not name them, so it neither takes them back nor has the object pruned by them. It is optional.
+	Inherit func(obj Object)
+
 	// NewIn names the newest of what an object asks for that came after its kind, and the stored
 	// format that brought it; 0: nothing. It is optional.
 	NewIn func(obj Object) (format uint32, because string)
@@ -193,6 +197,8 @@ type Progress struct {
 	Summary string // in short: "2 of 3 ready"; empty while nobody has acted on what is asked for
 	Done    bool   // it is as it asks for
 	Failure string // why it never will be, in a sentence; empty if it may
+	// RolledBack says of a failure that the revision before runs in its place.
+	RolledBack bool
 }
 
 // A Matter is one thing about an object that wants explaining.
@@ -248,6 +254,7 @@ type Parts[T any] struct {
 	Ended       func(*T) bool
 	Suspend     func(*T) **bool
 	Runs        func(obj *T, now time.Time) (columns []string, rows [][]string)
+	Inherit     func(*T)
 	TellCreated func(obj *T, earlier []*corev1.Event) []string
 	TellChanged func(next, old *T, now time.Time) ([]string, error)
 }
@@ -327,6 +334,9 @@ func (p *Parts[T]) addWorkloadParts(k *Kind, of func(Object) *T) {
 	}
 	if p.Runs != nil {
 		k.Runs = func(obj Object, now time.Time) ([]string, [][]string) { return p.Runs(of(obj), now) }
+	}
+	if p.Inherit != nil {
+		k.Inherit = func(obj Object) { p.Inherit(of(obj)) }
 	}
 	if p.TellCreated != nil {
 		k.TellCreated = func(obj Object, earlier []*corev1.Event) []string { return p.TellCreated(of(obj), earlier) }

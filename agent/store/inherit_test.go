@@ -1,0 +1,54 @@
+package store
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/objecttest"
+)
+
+const unlabelledJob = `{apiVersion: batch/v1, kind: Job, metadata: {name: x}, spec: {template: {metadata: {labels: {app: mig}}, spec: {restartPolicy: Never, containers: [{name: a, image: i}]}}}}`
+
+func TestAnObjectWithoutLabelsGetsThoseOfItsTemplate(t *testing.T) {
+	for name, tt := range map[string]struct {
+		text string
+		want map[string]string
+	}{
+		"a Job":            {unlabelledJob, map[string]string{"app": "mig", "job-name": "x", "batch.kubernetes.io/job-name": "x"}},
+		"one with its own": {strings.Replace(unlabelledJob, "name: x", "name: x, labels: {a: b}", 1), map[string]string{"a": "b"}},
+		"a ReplicationController": {
+			`{apiVersion: v1, kind: ReplicationController, metadata: {name: x}, spec: {template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: i}]}}}}`,
+			map[string]string{"app": "web"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStore()
+			for _, action := range []string{manifest.Created, manifest.Unchanged, manifest.Unchanged} {
+				done, err := s.Apply(t.Context(), Writer{Name: "me"}, manifests(t, tt.text), ApplyOptions{})
+				if err != nil || done.Results[0].Action != action {
+					t.Fatalf("%+v, %v; want it %s", done, err, action)
+				}
+				row, _ := s.state().Get(done.Results[0].Key)
+				if diff := cmp.Diff(tt.want, object.Labels(row)); diff != "" {
+					t.Errorf("labels once it is %s (-want +got):\n%s", action, diff)
+				}
+			}
+		})
+	}
+}
+
+func TestAJobThatWasStoredWithoutLabelsIsUnchangedByItsManifest(t *testing.T) {
+	m := &manifests(t, unlabelledJob)[0]
+	was, err := m.Create("u", objecttest.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	was.SetLabels(nil)
+	if _, action, err := m.Update(objecttest.Row(t, was, 1)); err != nil || action != manifest.Unchanged {
+		t.Errorf("%s, %v; want it unchanged", action, err)
+	}
+}
