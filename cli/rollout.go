@@ -157,7 +157,21 @@ func rolloutHint(object map[string]any, name string) string {
 	if conditionOf(object, "ConfigMissing") != nil {
 		return fmt.Sprintf("it goes on once that is there; drop the change with \"skein rollout abort %s\"", name)
 	}
+	if field(object, "spec", "updateStrategy", "type") == "OnDelete" && isAvailable(object) {
+		return "nothing more happens by itself: \"skein delete pod POD\" replaces one"
+	}
+	if held := number(object, "spec", "updateStrategy", "rollingUpdate", "partition"); held > 0 && isAvailable(object) &&
+		number(object, "status", "updatedReplicas") >= number(object, "spec", "replicas")-held {
+		return "nothing more happens by itself: lower spec.updateStrategy.rollingUpdate.partition to go on"
+	}
 	return "this is not the end, and no failure; -w waits for the end, and its exit code tells how it went"
+}
+
+// isAvailable tells whether a StatefulSet or DaemonSet has all its Pods, of whichever revision.
+func isAvailable(object map[string]any) bool {
+	status := func(name string) int64 { return number(object, "status", name) }
+	return status("observedGeneration") >= number(object, "metadata", "generation") &&
+		status("availableReplicas") >= number(object, "spec", "replicas") && status("numberAvailable") >= status("desiredNumberScheduled")
 }
 
 func promoteHint(name string) string {

@@ -58,4 +58,13 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 	if last := said[len(said)-1]; !last.GetDone() || last.GetExitCode() != backend.ExitFailed || last.GetError() != "revision/db has failed: it gave up" {
 		t.Errorf("of what has failed it says %v", last)
 	}
+	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress {
+		return kind.Progress{Failure: "it went back", RolledBack: true}
+	}
+	if err := reporter.Report(look()); err != nil {
+		t.Fatal(err)
+	}
+	if last := said[len(said)-1]; last.GetExitCode() != 4 {
+		t.Errorf("of what was rolled back it says %v, want exit code 4", last)
+	}
 }

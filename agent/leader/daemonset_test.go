@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -147,7 +148,7 @@ func TestABadVersionOfADaemonSetIsRolledBack(t *testing.T) {
 		w.wantDaemons("logs", "n1 bad, n2 v1 ready, n3 v1 ready")
 		w.pass(10 * time.Minute) // it is slow, and not known to fail
 		w.wantDaemons("logs", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
-		if p := object.KindsByName[object.KindDaemonSet].Progress(decode[appsv1.DaemonSet](w, must(w, daemonKey("logs"))), nil); !strings.Contains(p.Failure, "revision 2 was rolled back to revision 1") {
+		if p := object.KindsByName[object.KindDaemonSet].Progress(decode[appsv1.DaemonSet](w, must(w, daemonKey("logs"))), nil); !p.RolledBack || !strings.Contains(p.Failure, "revision 2 was rolled back to revision 1") {
 			t.Errorf("whoever waits for it reads %+v", p)
 		}
 		w.join("n4")
@@ -252,5 +253,73 @@ func TestADaemonSetGetsToACordonedNode(t *testing.T) {
 		w.daemonSet("logs", "v2")
 		w.pass(5 * time.Second)
 		w.wantDaemons("logs", "n1 v2 ready, n2 v2 ready")
+	})
+}
+
+func (w *world) daemonProgress(name string) kind.Progress {
+	w.t.Helper()
+	return object.KindsByName[object.KindDaemonSet].Progress(decode[appsv1.DaemonSet](w, must(w, daemonKey(name))), nil)
+}
+
+// With minReadySeconds no Pod of an old revision would be replaced yet.
+func TestADaemonSetBeginsNoPodOfARevisionThatRunsNowhere(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		w.daemonSet("logs", "v1")
+		w.settle()
+		w.daemonSet("logs", "v1", func(d *appsv1.DaemonSet) { d.Spec.Template.Spec.NodeSelector = map[string]string{"off": "yes"} })
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "")
+		w.daemonSet("logs", "v2", func(d *appsv1.DaemonSet) { d.Spec.MinReadySeconds = 60 })
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready")
+	})
+}
+
+func TestThePodOfADaemonSetOnANodeThatIsTaintedLaterStaysAndIsToldOf(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		health := func() kind.Health {
+			return object.KindsByName[object.KindDaemonSet].Health(decode[appsv1.DaemonSet](w, must(w, daemonKey("logs"))), func() []*corev1.Pod { return nil })
+		}
+		w.daemonSet("logs", "v1")
+		w.settle()
+		w.editNode("n2", func(n *corev1.Node) {
+			n.Spec.Taints = []corev1.Taint{{Key: "team", Effect: corev1.TaintEffectNoSchedule}}
+		})
+		w.settle()
+		if h := health(); h.Wanted != 3 || len(h.Problems) > 0 {
+			t.Errorf("before an update status reads %+v, want 3 Pods and no problem", h)
+		}
+		w.daemonSet("logs", "v2")
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "n1 v2 ready, n2 v1 ready, n3 v2 ready")
+		const want = "2 of 2 available; node n2 is tainted: the Pod there stays, and gets no updates until the template tolerates the taint"
+		if p := w.daemonProgress("logs"); !p.Done || p.Summary != want {
+			t.Errorf("whoever waits for it reads %+v, want %q", p, want)
+		}
+		if h := health(); len(h.Problems) != 1 || !strings.Contains(h.Problems[0], "n2 is tainted") {
+			t.Errorf("after an update status reads %+v", h)
+		}
+		w.daemonSet("logs", "v2", func(d *appsv1.DaemonSet) {
+			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "team", Operator: corev1.TolerationOpExists}}
+		})
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready")
+		if p := w.daemonProgress("logs"); p.Summary != "3 of 3 available" {
+			t.Errorf("with a toleration it reads %+v", p)
+		}
+	})
+}
+
+func TestADaemonSetTellsOfThePodsThatWaitToBeDeleted(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		w.daemonSet("logs", "v1")
+		w.settle()
+		w.daemonSet("logs", "v2", func(d *appsv1.DaemonSet) { d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType })
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
+		const want = "3 of 3 available, 3 of an old revision and replaced only when deleted (OnDelete)"
+		if p := w.daemonProgress("logs"); !p.Done || p.Summary != want {
+			t.Errorf("whoever waits for it reads %+v, want %q", p, want)
+		}
 	})
 }

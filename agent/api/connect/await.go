@@ -250,6 +250,9 @@ func (c *ClusterHandler) progressByKind(kind *object.Kind, row *state.Row, scale
 	case said.Failure != "":
 		name := kind.Singular + "/" + row.Key.Name
 		s.Done, s.exit, s.err = true, backend.ExitFailed, name+" has failed: "+said.Failure
+		if said.RolledBack {
+			s.exit = exitRolledBack
+		}
 		s.hint = "see more with \"skein describe " + name + backend.InOther(row.Key.Namespace) + "\""
 	}
 	return s, nil

@@ -91,10 +91,8 @@ func validateDaemonSet(p *schema.Problems, d *appsv1.DaemonSet) {
 		case surge > 0 && down > 0:
 			p.Hint(path+".rollingUpdate.maxSurge", "leave maxUnavailable out", "has a new Pod start before the old one goes, and maxUnavailable after: want one of them")
 		}
-	case u.Type != appsv1.OnDeleteDaemonSetStrategyType:
+	case u.Type != appsv1.OnDeleteDaemonSetStrategyType: // with which a rollingUpdate may stay, and has no effect
 		p.Add(path+".type", "%q: want RollingUpdate or OnDelete", schema.Clip(string(u.Type)))
-	case u.RollingUpdate != nil:
-		p.Add(path+".rollingUpdate", "belongs to the type RollingUpdate, this is OnDelete")
 	}
 	validateSelector(p, s.Selector, s.Template.Labels)
 	validateAlways(p, "DaemonSet", &s.Template.Spec)
@@ -149,13 +147,23 @@ func DaemonSetText(d *appsv1.DaemonSet) string {
 	if updatesDaemons(d) && s.UpdatedNumberScheduled < s.DesiredNumberScheduled {
 		text += fmt.Sprintf(", %d of %d updated", s.UpdatedNumberScheduled, s.DesiredNumberScheduled)
 	}
-	if s.NumberMisscheduled > 0 {
+	if old := s.CurrentNumberScheduled - s.UpdatedNumberScheduled; !updatesDaemons(d) && old > 0 {
+		text += untilDeleted(old)
+	}
+	if kept := daemonCondition(d, DaemonSetPodsKept); kept != "" {
+		text += "; " + kept
+	} else if s.NumberMisscheduled > 0 {
 		text += fmt.Sprintf(", %d to be removed", s.NumberMisscheduled)
 	}
 	if away := daemonCondition(d, DaemonSetNodesAway); away != "" {
 		text += "; " + away
 	}
 	return text
+}
+
+// untilDeleted goes on from the counts of a workload whose strategy is OnDelete.
+func untilDeleted(old int32) string {
+	return fmt.Sprintf(", %d of an old revision and replaced only when deleted (OnDelete)", old)
 }
 
 // updatesDaemons tells whether Pods get another template without a person's doing.
@@ -171,7 +179,7 @@ func daemonSetProgress(d *appsv1.DaemonSet, _ []*corev1.Pod) kind.Progress {
 	there := s.NumberAvailable >= s.DesiredNumberScheduled
 	back := daemonCondition(d, DaemonSetProgressing)
 	return kind.Progress{
-		Summary: DaemonSetText(d), Failure: back,
+		Summary: DaemonSetText(d), Failure: back, RolledBack: back != "",
 		Done: there && (back != "" || !updatesDaemons(d) || s.UpdatedNumberScheduled >= s.DesiredNumberScheduled),
 	}
 }

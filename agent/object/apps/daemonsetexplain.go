@@ -22,6 +22,14 @@ const (
 	DaemonSetNodesAway appsv1.DaemonSetConditionType = "NodesAway"
 	// DaemonSetHeld says what an update waits for that is no matter of time.
 	DaemonSetHeld appsv1.DaemonSetConditionType = "UpdateHeld"
+	// DaemonSetPodsKept names the nodes whose Pod is from before a taint that keeps new ones out.
+	DaemonSetPodsKept appsv1.DaemonSetConditionType = "PodsKept"
+)
+
+// The reasons of [DaemonSetPodsKept].
+const (
+	ReasonKeptCurrent  = "Tainted"
+	ReasonKeptOutdated = "TaintedAndOutdated" // one of those Pods has missed an update
 )
 
 // daemonCondition returns what a condition of a DaemonSet says, "" if it is not so.
@@ -45,6 +53,12 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 	for _, of := range []appsv1.DaemonSetConditionType{DaemonSetProgressing, DaemonSetHeld} {
 		if said := daemonCondition(d, of); said != "" {
 			text = append(text, said)
+		}
+	}
+	if kept := daemonCondition(d, DaemonSetPodsKept); kept != "" {
+		out.Wanted += int(s.NumberMisscheduled)
+		if slices.ContainsFunc(s.Conditions, func(c appsv1.DaemonSetCondition) bool { return c.Reason == ReasonKeptOutdated }) {
+			text = append(text, "not all Pods are of the current revision; "+kept)
 		}
 	}
 	if s.NumberReady < s.DesiredNumberScheduled {
@@ -106,15 +120,31 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, from kind.Facts)
 		e.Add("nodes", e.Now, "Why it has no Pods: no node has the labels "+metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector}),
 			"\"skein label node/NAME KEY=VALUE\" gives them to one.")
 	}
+	pods := from.Pods(d)
 	for _, obj := range from.All("Node") {
 		if n, ok := obj.(*corev1.Node); ok {
-			if t := keptOff(d, n); t != nil {
-				e.Add("taint", e.Now, fmt.Sprintf("Why it is not on %s: taint %s", n.Name, core.TaintText(t)), "A toleration in its template lets it run there.")
-			}
+			explainTaint(e, d, n, pods)
 		}
 	}
-	explainWorst(e, from.Pods(d), from)
+	explainWorst(e, pods, from)
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
 	}
+}
+
+// explainTaint tells what a taint of a node means for a DaemonSet that does not tolerate it.
+func explainTaint(e *kind.Explanation, d *appsv1.DaemonSet, n *corev1.Node, pods []*corev1.Pod) {
+	t := keptOff(d, n)
+	if t == nil {
+		return
+	}
+	there := slices.IndexFunc(pods, func(p *corev1.Pod) bool {
+		return p.Spec.NodeName == n.Name && p.DeletionTimestamp == nil && !core.PodFinished(p)
+	})
+	if there < 0 || t.Effect != corev1.TaintEffectNoSchedule {
+		e.Add("taint", e.Now, fmt.Sprintf("Why it is not on %s: taint %s", n.Name, core.TaintText(t)), "A toleration in its template lets it run there.")
+		return
+	}
+	e.Add("taint", e.Now, fmt.Sprintf("Why pod/%s on %s gets no updates: taint %s", pods[there].Name, n.Name, core.TaintText(t)),
+		"It was there before the taint, and stays. Once it is deleted, no other takes its place.", "With a toleration in the template it is updated like the others.")
 }

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/schema"
 )
 
 func TestADaemonSetNamesTheTaintThatKeepsItOffANode(t *testing.T) {
@@ -30,6 +31,44 @@ func TestADaemonSetNamesTheTaintThatKeepsItOffANode(t *testing.T) {
 		explainDaemonSet(e, d, known{nodes: []*corev1.Node{node}})
 		if text := explained(e); strings.Contains(text, "not on n3: taint dedicated=x:NoSchedule") != tt.told {
 			t.Errorf("%s: want the taint told: %v, got: %s", name, tt.told, text)
+		}
+	}
+}
+
+func TestADaemonSetSaysThatItsPodOnATaintedNodeStays(t *testing.T) {
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}
+	node.Spec.Taints = []corev1.Taint{{Key: "team", Value: "x", Effect: corev1.TaintEffectNoSchedule}}
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent-b"}, Spec: corev1.PodSpec{NodeName: "n2"}}
+	e := &kind.Explanation{}
+	explainTaint(e, &appsv1.DaemonSet{}, node, []*corev1.Pod{pod})
+	if text := explained(e); !strings.Contains(text, "Why pod/agent-b on n2 gets no updates: taint team=x:NoSchedule") {
+		t.Errorf("it says: %s", text)
+	}
+}
+
+// A patch of the type alone leaves the defaults of the other type behind.
+func TestADaemonSetOnDeleteMayKeepItsRollingUpdate(t *testing.T) {
+	d, labels := &appsv1.DaemonSet{}, map[string]string{"app": "agent"}
+	d.Spec.Selector, d.Spec.Template.Labels = &metav1.LabelSelector{MatchLabels: labels}, labels
+	defaultDaemonSet(d)
+	d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
+	var p schema.Problems
+	if validateDaemonSet(&p, d); len(p.List) > 0 {
+		t.Errorf("refused: %+v", p.List)
+	}
+}
+
+func TestAStatefulSetTellsOfThePodsThatItsStrategyLeaves(t *testing.T) {
+	two, three := int32(2), int32(3)
+	for want, strategy := range map[string]appsv1.StatefulSetUpdateStrategy{
+		"3 of 3 available, 2 of an old revision and replaced only when deleted (OnDelete)": {Type: appsv1.OnDeleteStatefulSetStrategyType},
+		"3 of 3 available, 2 of an old revision and held by the partition":                 {RollingUpdate: &appsv1.RollingUpdateStatefulSetStrategy{Partition: &two}},
+		"3 of 3 available, 1 of 3 updated":                                                 {},
+	} {
+		s := &appsv1.StatefulSet{Status: appsv1.StatefulSetStatus{Replicas: 3, AvailableReplicas: 3, UpdatedReplicas: 1}}
+		s.Spec.Replicas, s.Spec.UpdateStrategy = &three, strategy
+		if got := StatefulSetText(s); got != want {
+			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }

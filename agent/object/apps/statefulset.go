@@ -45,7 +45,8 @@ func StatefulSetKind() *kind.Kind {
 			if more := len(pods) - int(kind.Deref(s.Spec.Replicas)); more > 0 && allThere(s) { // their volumes are in use until they are gone
 				return kind.Progress{Summary: StatefulSetText(s) + ", " + kind.Count(more, "Pod") + " still stopping"}
 			}
-			return kind.Progress{Summary: StatefulSetText(s), Done: StatefulSetComplete(s) || RolledBack(s) != "" && allThere(s), Failure: RolledBack(s)}
+			back := RolledBack(s)
+			return kind.Progress{Summary: StatefulSetText(s), Done: StatefulSetComplete(s) || back != "" && allThere(s), Failure: back, RolledBack: back != ""}
 		},
 		Explain: explainStatefulSet, NewIn: newInStatefulSet,
 		Selector: func(s *appsv1.StatefulSet) *metav1.LabelSelector { return s.Spec.Selector },
@@ -306,6 +307,11 @@ func countsText(s *appsv1.StatefulSet) string {
 	}
 	if updates := updatesWanted(s); s.Status.UpdatedReplicas < updates {
 		text += fmt.Sprintf(", %d of %d updated", s.Status.UpdatedReplicas, updates)
+	} else if old := min(want, s.Status.Replicas) - s.Status.UpdatedReplicas; old > 0 && updates < want && RolledBack(s) == "" {
+		if s.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
+			return text + untilDeleted(old)
+		}
+		text += fmt.Sprintf(", %d of an old revision and held by the partition", old)
 	}
 	return text
 }

@@ -97,10 +97,15 @@ func (u *update) conditions() []appsv1.DaemonSetCondition {
 	if u.running != u.revisions.Wanted {
 		add(apps.DaemonSetProgressing, corev1.ConditionFalse, object.ReasonRolledBack, u.rolledBackText())
 	}
-	var away, lost []string
-	outdated := false
+	var away, lost, kept []string
+	outdated, keptAs := false, apps.ReasonKeptCurrent
 	for _, s := range u.sites {
 		switch {
+		case !s.wanted && s.keeps && slices.ContainsFunc(s.pods, (*cache.Pod).Active):
+			kept = append(kept, s.node)
+			if u.strategy.isOutdated(s) {
+				keptAs = apps.ReasonKeptOutdated
+			}
 		case !s.wanted:
 		case !s.away:
 			outdated = outdated || u.strategy.isOutdated(s)
@@ -110,6 +115,9 @@ func (u *update) conditions() []appsv1.DaemonSetCondition {
 				lost = append(lost, s.node)
 			}
 		}
+	}
+	if len(kept) > 0 {
+		add(apps.DaemonSetPodsKept, corev1.ConditionTrue, keptAs, names(kept)+" tainted: the Pod there stays, and gets no updates until the template tolerates the taint")
 	}
 	if len(away) > 0 {
 		add(apps.DaemonSetNodesAway, corev1.ConditionTrue, "NodesAway", names(away)+" away or takes no Pods, and gets the wanted one once that is over")
