@@ -31,6 +31,8 @@ type Related struct {
 	Copies []string
 	// Users are the Pods that use a claim.
 	Users []string
+	// Quotas, with what is used of them, and LimitRanges are those of a namespace.
+	Quotas, LimitRanges []*state.Row
 }
 
 // Describe tells an object's story to a person. Its layout is no contract.

@@ -42,6 +42,7 @@ func (d *description) others(obj object.Object) error {
 		if len(d.with.Pods) > 0 {
 			d.put("Pods", fmt.Sprint(len(d.with.Pods)))
 		}
+		return d.bounds()
 	case *corev1.Service:
 		return d.service(o)
 	case *discoveryv1.EndpointSlice:
@@ -344,4 +345,22 @@ func nodeAmounts(list corev1.ResourceList) string {
 		}
 	}
 	return text
+}
+
+// bounds tells the ResourceQuotas and LimitRanges of a namespace by the columns of their tables.
+func (d *description) bounds() error {
+	for _, row := range slices.Concat(d.with.Quotas, d.with.LimitRanges) {
+		obj, err := object.DecodeAny(row)
+		if err != nil {
+			return err
+		}
+		d.title(row.Key.Kind + " " + row.Key.Name)
+		for _, c := range object.KindOf(obj).Columns[1:] { // after the name
+			if text := c.Cell(obj, &kind.TableOptions{Now: d.now}); c.Name != kind.ColumnAge && text != "" && text != kind.None {
+				d.many(c.Name[:1]+strings.ToLower(c.Name[1:]), strings.Split(text, ", "))
+			}
+		}
+		d.end()
+	}
+	return nil
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
-	"github.com/skein-dev/skein/agent/place/usage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -198,8 +197,8 @@ func (s *Store) podsWait(obj object.Object, set []manifest.Manifest) (out []stri
 	takes := quota.Takes(spec)
 	for _, q := range quotas {
 		bounds := quota.ForPods(q)
-		if r, container := bounds.Unset(takes); container != "" {
-			out = append(out, wait+usage.Missing(namespace, q.Name, r, container))
+		if why := bounds.Missing(namespace, takes); why != "" {
+			out = append(out, wait+why)
 		}
 	}
 	if lacks := podspec.Absent(spec); len(lacks) > 0 {

@@ -89,3 +89,13 @@ func TestAWorkloadThatLacksWhatAQuotaBoundsIsToldSo(t *testing.T) {
 		t.Errorf("with a limit: %q, %v", done.Results[0].Warnings, err)
 	}
 }
+
+func TestAQuotaBoundsReplicationControllersAndDevices(t *testing.T) {
+	s := newStore()
+	apply(t, s, `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {replicationcontrollers: 0, resourcequotas: 1,
+  requests.nvidia.com/gpu: 2, hugepages-2Mi: 1Gi, requests.hugepages-1Gi: 2Gi}}}`)
+	rc := `{apiVersion: v1, kind: ReplicationController, metadata: {name: x}, spec: {template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: i}]}}}}`
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, rc), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "bounds replicationcontrollers at 0") {
+		t.Errorf("one too many: %v", err)
+	}
+}

@@ -35,6 +35,10 @@ func (s *Server) related(kind object.Kind, row *state.Row) printer.Related {
 		}
 	case object.KindNamespace:
 		out.Pods = store.List(object.KindPod, row.Key.Name, "")
+		for _, q := range store.List(object.KindResourceQuota, row.Key.Name, "") {
+			out.Quotas = append(out.Quotas, s.Store.WithUsage(q))
+		}
+		out.LimitRanges = store.List(object.KindLimitRange, row.Key.Name, "")
 	case object.KindPersistentVolume:
 		out.Copies = s.copiesOf(row)
 	case object.KindPersistentVolumeClaim:

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -97,6 +98,16 @@ func podResource(name corev1.ResourceName) (usage.Resource, bool) {
 	return usage.Named(string(name))
 }
 
+// isDevice tells whether a line of spec.hard bounds devices or huge pages. No node has them, so a Pod
+// that asks for one is never placed, and none is used.
+func isDevice(name corev1.ResourceName) bool {
+	what, requested := strings.CutPrefix(string(name), corev1.DefaultResourceRequestsPrefix)
+	if len(validation.IsQualifiedName(what)) > 0 || strings.Contains(what, ofClass) {
+		return false
+	}
+	return strings.HasPrefix(what, corev1.ResourceHugePagesPrefix) || requested && strings.Contains(what, "/")
+}
+
 func amount(r usage.Resource, q resource.Quantity) int64 {
 	if r == usage.RequestsCPU || r == usage.LimitsCPU {
 		return q.MilliValue()
@@ -107,7 +118,7 @@ func amount(r usage.Resource, q resource.Quantity) int64 {
 func quantity(r usage.Resource, n int64) resource.Quantity { return resource.MustParse(r.Text(n)) }
 
 const (
-	hintPods  = "of Pods write pods, requests.cpu, requests.memory, limits.cpu, limits.memory or the same of ephemeral-storage"
+	hintPods  = "of Pods write pods, requests.cpu, requests.memory, limits.cpu, limits.memory, the same of ephemeral-storage, or requests.example.com/gpu"
 	hintScope = "write BestEffort, NotBestEffort, Terminating, NotTerminating or PriorityClass"
 )
 
@@ -120,13 +131,13 @@ func validateQuota(p *schema.Problems, q *corev1.ResourceQuota) {
 		r, ofPods := podResource(name)
 		_, counts := CountOf(name)
 		switch {
-		case !ofPods && !counts:
+		case !ofPods && !counts && !isDevice(name):
 			p.Hint(at, hintPods+"; of others write services, configmaps, secrets, persistentvolumeclaims, requests.storage or count/deployments.apps", "is nothing that can be bounded here")
 		case hard.Sign() < 0:
 			p.Add(at, "%s is less than 0", hard.String())
 		case (ofPods && r == usage.Pods || counts && !isStorage(name)) && hard.MilliValue()%1000 != 0:
 			p.Add(at, "%s: want a whole number", hard.String())
-		case !ofPods && len(scopes(q)) > 0:
+		case counts && len(scopes(q)) > 0:
 			p.Hint(at, "write a quota without scopes for it", "is not of Pods, and scopes choose Pods")
 		}
 	}

@@ -74,17 +74,35 @@ type Quota struct {
 
 func (q *Quota) covers(p *Pod) bool { return q.Covers == nil || q.Covers(p) }
 
-// Unset returns the first resource that a quota bounds and a container of the Pod says nothing about,
-// with the name of that container.
-func (q *Quota) Unset(p *Pod) (r Resource, container string) {
-	if q.covers(p) {
-		for _, b := range q.Bounds {
-			if p.Unset[b.Resource] != "" {
-				return b.Resource, p.Unset[b.Resource]
-			}
+// Missing names all that a quota bounds and containers of a Pod do not say of themselves; empty: they
+// say it all.
+func (q *Quota) Missing(namespace string, p *Pod) string {
+	var unset []Resource
+	for _, b := range q.Bounds {
+		if p.Unset[b.Resource] != "" && !slices.Contains(unset, b.Resource) {
+			unset = append(unset, b.Resource)
 		}
 	}
-	return 0, ""
+	if len(unset) == 0 || !q.covers(p) {
+		return ""
+	}
+	var lacks []string
+	for i := range p.Containers {
+		c := &p.Containers[i]
+		if own := slices.DeleteFunc(slices.Clone(unset), func(r Resource) bool { return c.Says[r] != 0 }); len(own) > 0 {
+			lacks = append(lacks, "container "+c.Name+" sets "+map[bool]string{true: "none", false: "not all"}[len(own) == len(unset)]+": add "+listed(own, Resource.Field))
+		}
+	}
+	return "quota \"" + q.Name + "\" of its namespace " + namespace + " bounds " + listed(unset, Resource.String) + ", and " + strings.Join(lacks, "; ")
+}
+
+// listed writes "a, b and c".
+func listed(all []Resource, name func(Resource) string) string {
+	text := name(all[0])
+	for i, r := range all[1:] {
+		text += map[bool]string{true: " and ", false: ", "}[i == len(all)-2] + name(r)
+	}
+	return text
 }
 
 // A Ledger has the quotas of namespaces, and what their Pods take of them. The zero value has none.
@@ -162,8 +180,8 @@ func (l *Ledger) Refuse(namespace string, p *Pod) string {
 	all := l.quotas[namespace]
 	for i := range all {
 		e := &all[i]
-		if r, container := e.Unset(p); container != "" {
-			return Missing(namespace, e.Name, r, container)
+		if why := e.Missing(namespace, p); why != "" {
+			return why
 		}
 		if !e.covers(p) {
 			continue
@@ -194,11 +212,6 @@ func tooMuch(namespace string, e *entry, b Bound, takes int64) string {
 		return "it takes more than its namespace " + namespace + " may by " + of + b.Text(takes) + " " + b.String() + ", of " + hard
 	}
 	return "its namespace " + namespace + " has too little left of " + of + used + " of " + hard + " " + b.String() + " are taken, and it takes " + b.Text(takes)
-}
-
-// Missing says that a quota bounds what a container does not say of itself.
-func Missing(namespace, quota string, r Resource, container string) string {
-	return "quota \"" + quota + "\" of its namespace " + namespace + " bounds " + r.String() + ", and container " + container + " sets none: add " + r.Field()
 }
 
 // Field is the line of a container that says how much of a resource it takes.

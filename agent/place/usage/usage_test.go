@@ -16,8 +16,13 @@ func TestRefusalNamesTheQuotaAndTheAmount(t *testing.T) {
 		"too much":   {Pod{Takes: Amounts{Pods: 1, LimitsMemory: 1 << 30}}, `its namespace shop has too little left of quota "team": 3584Mi of 4Gi limits.memory are taken, and it takes 1Gi`},
 		"never fits": {Pod{Takes: Amounts{Pods: 1, RequestsCPU: 2500}}, `it takes more than its namespace shop may by quota "team": 2500m requests.cpu, of 2`},
 		"not said": {
-			Pod{Takes: Amounts{Pods: 1}, Unset: [resources]string{LimitsMemory: "web"}},
+			Pod{Takes: Amounts{Pods: 1}, Unset: [resources]string{LimitsMemory: "web"}, Containers: []Container{{Name: "web"}}},
 			`quota "team" of its namespace shop bounds limits.memory, and container web sets none: add resources.limits.memory`,
+		},
+		"several are not said": {
+			Pod{Unset: [resources]string{LimitsMemory: "a", RequestsCPU: "a"}, Containers: []Container{{Name: "a"}, {Name: "b", Says: Amounts{RequestsCPU: 1}}}},
+			`quota "team" of its namespace shop bounds limits.memory and requests.cpu, and container a sets none: ` +
+				`add resources.limits.memory and resources.requests.cpu; container b sets not all: add resources.limits.memory`,
 		},
 		"of another scope": {Pod{Takes: Amounts{Pods: 1}, Class: "urgent"}, `its namespace shop has used up quota "urgent": 0 of 0 Pods`},
 	} {
