@@ -181,3 +181,21 @@ func TestMakingRoomComesToRest(t *testing.T) {
 		})
 	}
 }
+
+func TestAPodThatMakesRoomHasTheEventPreempted(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		w.class("high", 1_000_000)
+		w.deploy("low", 3, "web:v1", taking("3", ""))
+		w.settle()
+		before := w.pods()
+		w.deploy("vip", 1, "web:v1", taking("3", "high"))
+		w.pass(5 * time.Second)
+		told := int32(0)
+		for _, p := range before {
+			told += w.events(p.Name)["Preempted"]
+		}
+		if told != 1 {
+			t.Errorf("%d events Preempted, want 1", told)
+		}
+	})
+}

@@ -122,7 +122,7 @@ func (s *Store) planApply(set *applySet) error {
 		return err
 	}
 	for i := range set.out.Objects {
-		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.tellStated, s.tellAccess, s.tellRestart} {
+		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass} {
 			told, err := tell(set, i)
 			if err != nil {
 				return err
@@ -180,7 +180,11 @@ type objectPlan struct {
 func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, error) {
 	key := m.Key()
 	row, exists := s.state().Get(key)
-	if exists && set.Create {
+	system, err := planSystemClass(key)
+	if err != nil || system != nil && !set.Create {
+		return system, err
+	}
+	if (exists || system != nil) && set.Create {
 		return nil, errorf(AlreadyExists, "change it with \"skein apply\", or delete it first",
 			"%s %q exists already%s; nothing was changed", m.Kind.Singular, key.Name, inNamespace(key.Namespace))
 	}
@@ -190,7 +194,6 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	out := &objectPlan{}
 	action, claimed := manifest.Created, false
 	var warnings []string
-	var err error
 	if exists {
 		if warnings, err = s.yield(m, row); err != nil {
 			return nil, err

@@ -1,12 +1,17 @@
 package store
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	schedulingv1 "k8s.io/api/scheduling/v1"
 
+	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestTheSystemsPriorityClassesAreListed(t *testing.T) {
@@ -28,5 +33,43 @@ func TestTheSystemsPriorityClassesAreListed(t *testing.T) {
 	}
 	if rows, _ = s.List(k, "", "system-node-critical", all); len(rows) != 1 || rows[0].Key.Name != "system-node-critical" {
 		t.Errorf("by its name: %v", rows)
+	}
+}
+
+func TestTheSystemsPriorityClassesAreAppliedAsTheyAreListed(t *testing.T) {
+	s := newStore()
+	listed, err := printer.Document(systemClasses(""), skeinv1.Format_FORMAT_YAML, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	done, err := s.Apply(t.Context(), Writer{}, manifests(t, string(listed)), ApplyOptions{})
+	if err != nil || len(done.Results) != 2 || done.Results[0].Action != manifest.Unchanged || len(s.state().List(object.KindPriorityClass, "", "")) > 0 {
+		t.Errorf("%+v, %v; want both unchanged, and nothing stored", done, err)
+	}
+	changed := strings.Replace(string(listed), "2000001000", "5", 1)
+	if _, _, _, err := manifest.ParseApplied("pc.yaml", []byte(changed), nil, DefaultNamespace); err == nil {
+		t.Error("one with another value is taken")
+	}
+}
+
+func TestASecondDefaultPriorityClassIsToldWhichHolds(t *testing.T) {
+	s := newStore()
+	for _, tt := range []struct {
+		name  string
+		value int
+		want  string
+	}{
+		{"usual", 10, ""},
+		{"high", 20, "priorityclass/high: usual is a globalDefault, too; Pods that name no class get the lowest: usual, with 10"},
+		{"low", 5, "priorityclass/low: usual is a globalDefault, too; Pods that name no class get the lowest: low, with 5"},
+	} {
+		text := fmt.Sprintf("{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: %s}, value: %d, globalDefault: true}", tt.name, tt.value)
+		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(done.Results[0].Warnings, "\n"); got != tt.want {
+			t.Errorf("%q, want %q", got, tt.want)
+		}
 	}
 }

@@ -63,7 +63,11 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err != nil {
 			return nil, err
 		}
-		out.Warnings = slices.Concat(out.Warnings, old, ofKind)
+		defaults, err := s.otherDefaults(next, nil)
+		if err != nil {
+			return nil, err
+		}
+		out.Warnings = slices.Concat(out.Warnings, old, ofKind, defaults)
 		if template, makes := object.PodTemplateOf(next); makes && template.Path != "" {
 			wait, err := s.podsWait(next, nil)
 			if err != nil {

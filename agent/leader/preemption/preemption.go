@@ -130,6 +130,8 @@ func (p *Controller) next(ctx context.Context) (more bool, err error) {
 		}
 		ops = append(ops, op)
 		names = append(names, one.Key.Name)
+		events = append(events, controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Preempted",
+			fmt.Sprintf("preempted by pod %s/%s on node %s", pod.Key.Namespace, pod.Key.Name, plan.Node)))
 		events = append(events, controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Killing",
 			fmt.Sprintf("stopped, as pod %s/%s, which is more important, needs its place", pod.Key.Namespace, pod.Key.Name)))
 	}

@@ -31,11 +31,24 @@ const maxValue = 1_000_000_000
 // System are the values of the classes that are there without an object.
 var System = map[string]int32{"system-cluster-critical": 2 * maxValue, "system-node-critical": 2*maxValue + 1000}
 
+// SystemDescription is the description of those classes.
+const SystemDescription = "Used for what the cluster cannot do without."
+
+// isSystem tells whether a class is one of the system's, just as it is listed.
+func isSystem(c *schedulingv1.PriorityClass) bool {
+	value, ours := System[c.Name]
+	return ours && c.Value == value && !c.GlobalDefault && c.Description == SystemDescription && len(c.Labels)+len(c.Annotations) == 0 &&
+		c.PreemptionPolicy != nil && *c.PreemptionPolicy == corev1.PreemptLowerPriority
+}
+
 func fill(c *schedulingv1.PriorityClass) {
 	schema.SetDefault(&c.PreemptionPolicy, corev1.PreemptLowerPriority)
 }
 
 func validate(p *schema.Problems, c *schedulingv1.PriorityClass) {
+	if isSystem(c) {
+		return
+	}
 	if strings.HasPrefix(c.Name, "system-") {
 		p.Hint("metadata.name", "system-cluster-critical and system-node-critical are there already", "%q: names that begin with system- are the cluster's own", schema.Clip(c.Name))
 	}
