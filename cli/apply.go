@@ -32,6 +32,7 @@ skein apply -f manifests/ --prune -l app=shop    and delete what they no longer 
 			&cli.BoolFlag{Name: "force", Usage: "overwrite what others have set since by other verbs"},
 			&cli.BoolFlag{Name: "allow", Usage: "have the namespaces allow what the Pods ask of their machines: hostPath, privileged, capabilities"},
 			unsupportedFlag(),
+			&cli.BoolFlag{Name: "create-only", Usage: "refuse objects that exist; \"skein create -f FILE\" is the same"},
 			&cli.BoolFlag{Name: "if-unchanged", Usage: "refuse objects that are not of the resourceVersion and uid that the manifest names"},
 		), pruneFlags()...), waitFlags()...),
 		Action: s.apply,
@@ -57,6 +58,9 @@ func (s *session) apply(c *cli.Context) error {
 		selector := request.GetPruneSelector()
 		request = manifest.request(request)
 		request.PruneSelector = selector
+	}
+	if request.CreateOnly = c.Bool("create-only"); request.GetCreateOnly() && (manifest.project != nil || request.GetPruneSelector() != "") {
+		return usageError("skein apply -f FILE", "a Compose file, and manifests with --prune, are applied and not only created")
 	}
 	if output := c.String("output"); output != "" {
 		if formats[output] == skeinv1.Format_FORMAT_UNSPECIFIED || output == "wide" {

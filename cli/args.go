@@ -143,6 +143,8 @@ func (p *parser) word(arg string) error {
 	} else if arg == "help" && !p.inv.help {
 		p.inv.help = true
 		return nil
+	} else if arg == "create" && namesFiles(p.left) {
+		arg, p.inv.flags = "apply", []string{"--create-only=true"}
 	}
 	for _, c := range commands {
 		if c.HasName(arg) {

@@ -21,19 +21,22 @@ import (
 
 const annotationPublish = "skein.dev/publish"
 
+// labelJobName is on the Pods of a Job, which as a rule has no selector.
+const labelJobName = "batch.kubernetes.io/job-name"
+
 func (s *session) exposeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "expose",
 		Category:  groupChange,
 		Usage:     "create a Service for Pods, and wait until it has an endpoint",
-		ArgsUsage: "deploy/NAME | pod/NAME",
+		ArgsUsage: "KIND/NAME",
 		UsageText: `skein expose deploy/web                            the port that its container names, as web:PORT
 skein expose deploy/web --port 80                  web:80, whatever its container's port is
 skein expose deploy/web --port 80 --type NodePort  and a port of every node
 skein expose deploy/web --port 80 --publish 8080   in a lab: http://127.0.0.1:8080 of this machine
 skein expose deploy/dns --port 53 --protocol UDP --name resolver
 skein expose deploy/web --port 80 --dry-run -o yaml`,
-		Description: "The Service has the Deployment's selector, so it includes Pods of later versions. The default of --target-port is the container's port with the same number, or its only port.",
+		Description: "KIND is pod, deploy, sts, ds, rs, rc or job. The Service has the workload's selector, so it includes Pods of later versions. The default of --target-port is the container's port with the same number, or its only port.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the Service; without it, that of what is exposed"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Usage: "`PORT` of the Service; without it, the container's"},
@@ -323,7 +326,7 @@ func (s *session) exposeManifest(c *cli.Context, ref *skeinv1.ObjectRef, object 
 	return document, nil
 }
 
-// selectorOf is what Pods are known by: those of a Deployment, or a Pod's labels.
+// selectorOf is what Pods are known by: the selector of a workload, or a Pod's labels.
 func selectorOf(ref *skeinv1.ObjectRef, object map[string]any) (map[string]any, error) {
 	kind, _ := field(object, "kind").(string)
 	switch kind {
@@ -333,14 +336,20 @@ func selectorOf(ref *skeinv1.ObjectRef, object map[string]any) (map[string]any, 
 			return nil, usageError(fmt.Sprintf("skein label %s app=%s", shown(ref), ref.GetName()), "%s has no labels to be selected by", shown(ref))
 		}
 		return labels, nil
-	case "Deployment":
+	case "ReplicationController":
+		labels, _ := field(object, "spec", "selector").(map[string]any)
+		return labels, nil
+	case "Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Job":
+		if kind == "Job" && field(object, "spec", "selector") == nil {
+			return map[string]any{labelJobName: ref.GetName()}, nil
+		}
 		labels, _ := field(object, "spec", "selector", "matchLabels").(map[string]any)
 		if others, _ := field(object, "spec", "selector", "matchExpressions").([]any); len(others) > 0 || len(labels) == 0 {
 			return nil, usageError("write a manifest with labels of its template as the selector", "%s selects by expressions, a Service by labels alone", shown(ref))
 		}
 		return labels, nil
 	}
-	return nil, usageError("name deploy/NAME or pod/NAME", "%s has no Pods of its own", shown(ref))
+	return nil, usageError("name a Pod, or a workload like deploy/NAME or sts/NAME", "%s has no Pods of its own", shown(ref))
 }
 
 // A declared port is one that a container says it listens on.

@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"encoding/json"
 	"net"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestAPublishedPortBelongsToWhoAskedFirst(t *testing.T) {
@@ -48,5 +51,26 @@ func TestAPortThatAnotherProgramHasIsTaken(t *testing.T) {
 	}
 	if l.Close(); isTaken(port) {
 		t.Errorf("port %s is taken, though nothing listens on it", port)
+	}
+}
+
+func TestEveryWorkloadIsExposedByItsSelector(t *testing.T) {
+	const selected = `"spec":{"selector":{"matchLabels":{"app":"web"}}}}`
+	web := map[string]any{"app": "web"}
+	for text, want := range map[string]map[string]any{
+		`{"kind":"StatefulSet",` + selected:                                  web,
+		`{"kind":"DaemonSet",` + selected:                                    web,
+		`{"kind":"ReplicaSet",` + selected:                                   web,
+		`{"kind":"ReplicationController","spec":{"selector":{"app":"web"}}}`: web,
+		`{"kind":"Job","spec":{}}`:                                           {"batch.kubernetes.io/job-name": "x"},
+		`{"kind":"PodDisruptionBudget",` + selected:                          nil,
+	} {
+		var object map[string]any
+		if err := json.Unmarshal([]byte(text), &object); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := selectorOf(&skeinv1.ObjectRef{Name: "x"}, object); !cmp.Equal(want, got) {
+			t.Errorf("of %s: %v, %v; want %v", text, got, err, want)
+		}
 	}
 }

@@ -213,6 +213,9 @@ func (t *cluster) chosen(ctx context.Context, arg string) (*skeinv1.ObjectRef, m
 		return nil, nil, err
 	}
 	selector := podSelector(object)
+	if selector == "" && field(object, "kind") == "Job" {
+		selector = labelJobName + "=" + ref.GetName()
+	}
 	if selector == "" {
 		return nil, nil, usageError("name a Pod, deploy/NAME or svc/NAME", "%s has no Pods of its own", arg)
 	}

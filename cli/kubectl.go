@@ -36,7 +36,10 @@ var habits = map[string]habit{
 	"skein ps --format": {
 		does: []string{"table"}, is: map[string]string{"json": "--output=json"}, takes: true, refuse: "templates are those of kubectl", hint: "-o custom-columns=NAME:.metadata.name, or -o jsonpath=…",
 	},
-	"skein delete --cascade": {does: []string{"background", "foreground", "true"}, refuse: "what an object has made is always deleted with it"},
+	"skein delete --cascade": {
+		does: []string{"background", "foreground", "true"}, refuse: "what an object has made is always deleted with it",
+		hint: "without the flag its Pods are deleted, too; one that is neither exclusive nor of a Job stays if it has lost a label of the selector: \"skein label pod POD KEY-\"",
+	},
 	"skein delete --dry-run": {
 		does: []string{"", "false", "none"}, refuse: "delete cannot only look", hint: "see what there is: skein get, with the same names or selector",
 	},
@@ -56,6 +59,16 @@ func namespaceOfContext(words []string) string {
 		}
 	}
 	return ""
+}
+
+// namesFiles tells whether the words behind "create" are those of kubectl's "create -f FILE".
+func namesFiles(words []string) bool {
+	if end := slices.Index(words, "--"); end >= 0 {
+		words = words[:end]
+	}
+	return len(words) > 0 && strings.HasPrefix(words[0], "-") && slices.ContainsFunc(words, func(word string) bool {
+		return strings.HasPrefix(word, "-f") || word == "-Rf" || strings.HasPrefix(word, "--filename")
+	})
 }
 
 // verbosity tells whether a word is kubectl's -v=6, -v6 or --v=6, or -v before a number. skein has
