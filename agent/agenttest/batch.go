@@ -1,6 +1,7 @@
 package agenttest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -10,7 +11,6 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
@@ -22,7 +22,6 @@ import (
 // Work that ends, work on every node, and a namespace with a quota.
 const (
 	everywhere = "everywhere" // a DaemonSet
-	minutely   = "minutely"   // a CronJob
 	shards     = "shards"     // the Jobs of indexes, with a number behind
 	limited    = "limited"    // a namespace, and the Deployment in it
 	limit      = 3            // the Pods that its quota allows
@@ -43,7 +42,7 @@ func podTemplate(app, command string, version int) string {
 
 func everywhereManifest(version int) []byte {
 	return []byte("apiVersion: apps/v1\nkind: DaemonSet\nmetadata: {name: " + everywhere + "}\nspec:\n  selector: {matchLabels: {app: " + everywhere + "}}" +
-		podTemplate(everywhere, "serve", version))
+		podTemplate(everywhere, "serve", version) + notWhereBarred)
 }
 
 func shardsManifest(number, failing int) []byte {
@@ -52,16 +51,14 @@ func shardsManifest(number, failing int) []byte {
 		command = crashing
 	}
 	manifest := fmt.Sprintf("apiVersion: batch/v1\nkind: Job\nmetadata: {name: %s-%d}\nspec:\n  completions: 4\n  parallelism: 2\n  completionMode: Indexed\n"+
-		"  backoffLimit: 2\n  ttlSecondsAfterFinished: 15", shards, number) + podTemplate(shards, command, 1)
+		"  backoffLimit: 2\n  ttlSecondsAfterFinished: 15", shards, number) + podTemplate(shards, command, 1) + spreadOver(shards)
 	return []byte(strings.ReplaceAll(manifest, "restartPolicy: Always", "restartPolicy: Never"))
 }
 
 func batchManifests() []byte {
-	cron := "apiVersion: batch/v1\nkind: CronJob\nmetadata: {name: " + minutely + "}\nspec:\n  schedule: '* * * * *'\n  successfulJobsHistoryLimit: 1\n  jobTemplate:\n    spec:" +
-		strings.ReplaceAll(podTemplate(minutely, finishing, 1), "\n", "\n    ")
 	quota := fmt.Sprintf("apiVersion: v1\nkind: Namespace\nmetadata: {name: %[1]s}\n---\napiVersion: v1\nkind: ResourceQuota\nmetadata: {name: pods, namespace: %[1]s}\nspec: {hard: {pods: %[2]d}}", limited, limit)
 	inIt := strings.Replace(string(deployment(limited, limit, 1)), "metadata:\n", "metadata:\n  namespace: "+limited+"\n", 1)
-	return []byte(strings.Join([]string{string(everywhereManifest(1)), cron, quota, inIt}, "\n---\n"))
+	return []byte(strings.Join([]string{string(everywhereManifest(1)), cronManifests(), apartManifest(), quota, inIt}, "\n---\n"))
 }
 
 // runBatches rolls out the DaemonSet, begins and deletes Jobs, and scales what has a quota.
@@ -105,7 +102,7 @@ func oneOfEach(c *Cluster) {
 			spec, _ := m.driver.Spec(s.ID)
 			name := spec.Sandbox.Name
 			kind, _, _ := strings.Cut(name, "-")
-			if !slices.Contains([]string{everywhere, shards, minutely}, kind) || m.driver.Frozen(s.ID.Pod) {
+			if !slices.Contains([]string{everywhere, shards, minutely, nightly}, kind) || m.driver.Frozen(s.ID.Pod) {
 				continue
 			}
 			key := name[:strings.LastIndexByte(name, '-')]
@@ -131,7 +128,7 @@ func withinQuota() check {
 			return
 		}
 		for _, n := range decoded[corev1.Node](store, object.KindNode) {
-			if n.Spec.Unschedulable || core.NodeCondition(n, corev1.NodeReady).Status != corev1.ConditionTrue {
+			if n.Spec.Unschedulable || len(n.Spec.Taints) > 0 || core.NodeCondition(n, corev1.NodeReady).Status != corev1.ConditionTrue {
 				left = time.Now()
 			}
 		}
@@ -148,69 +145,10 @@ func withinQuota() check {
 	}
 }
 
-// firesOnce returns a check that each time of a CronJob has one Job at most, though clocks jump, and
-// that none is passed over without a word. Once a clock was set back for longer, a time comes again.
-func firesOnce() check {
-	type job struct {
-		uid   types.UID
-		first time.Time
-	}
-	jobs := map[string]job{} // by time
-	told := told{}
-	return func(c *Cluster) {
-		store := c.stores.best()
-		if store == nil {
-			return
-		}
-		for _, j := range decoded[batchv1.Job](store, object.KindJob) {
-			at := j.Annotations[batch.AnnotationScheduledAt]
-			if at == "" {
-				continue
-			}
-			if known, is := jobs[at]; !is {
-				jobs[at] = job{j.UID, time.Now()}
-			} else if known.uid != j.UID && time.Since(known.first) < time.Minute {
-				c.fail("the time %s of a CronJob has a second Job, %s", at, j.Name)
-			}
-		}
-		for _, cron := range decoded[batchv1.CronJob](store, object.KindCronJob) {
-			if why := told.gap(batch.CronRecordOf(cron).Runs); why != "" {
-				c.fail("%s: %s", cron.Name, why)
-			}
-		}
-	}
-}
-
-// told has the minutes of which the record of a minutely CronJob has ever told what became of them.
-type told map[int64]bool
-
-// gap tells of minutes before one of the runs, the newest first, that had no turn. Those that had it
-// before a clock went back have none again once the clock is right.
-func (t told) gap(runs []batch.CronRun) string {
-	for i, run := range slices.Backward(runs) {
-		minute := run.At.Unix() / 60
-		if last := i == len(runs)-1; !last && !t[minute] && !t[minute-1] && run.At.After(lastTime(runs[i+1])) {
-			return fmt.Sprintf("nothing tells what became of the times between %s and %s", lastTime(runs[i+1]).Format(time.TimeOnly), run.At.Format(time.TimeOnly))
-		}
-		for ; minute <= lastTime(run).Unix()/60; minute++ {
-			t[minute] = true
-		}
-	}
-	return ""
-}
-
-// lastTime is the last of the times that a row of a CronJob's record is about.
-func lastTime(run batch.CronRun) time.Time {
-	if run.To.IsZero() {
-		return run.At
-	}
-	return run.To
-}
-
-// batchSettled says "" once every node has its Pod, and all Jobs have ended or get on.
+// batchSettled says "" once Pods are on the nodes that they may use, and all Jobs have ended or get on.
 func (c *Cluster) batchSettled(store *state.Store, have map[string]int) string {
-	if len(store.List(object.KindDaemonSet, "", "")) > 0 && have[everywhere] != len(c.machines) {
-		return fmt.Sprintf("the daemonset has %d Pods on %d nodes", have[everywhere], len(c.machines))
+	if why := cmp.Or(daemonsSettled(store), c.apartSettled(store, have)); why != "" {
+		return why
 	}
 	for _, j := range decoded[batchv1.Job](store, object.KindJob) {
 		if strings.HasPrefix(j.Name, shards) && batch.Ended(j).Type == "" {
@@ -220,7 +158,7 @@ func (c *Cluster) batchSettled(store *state.Store, have map[string]int) string {
 	return ""
 }
 
-// idle tells whether a Pod is kept though it runs no more, or waits for its quota or for room.
+// idle tells whether a Pod is kept though it runs no more, or waits for its quota, for room or for a node of its own.
 func idle(p *corev1.Pod) bool {
-	return slices.Contains([]string{limited, crowded, urgent}, p.Labels["app"]) && p.Spec.NodeName == "" || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed && p.Labels[batchv1.JobNameLabel] != ""
+	return slices.Contains([]string{limited, crowded, urgent, apart}, p.Labels["app"]) && p.Spec.NodeName == "" || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed && p.Labels[batchv1.JobNameLabel] != ""
 }

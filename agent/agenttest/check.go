@@ -103,7 +103,7 @@ func (c *Cluster) graceful(l *life, id container.ID, grace time.Duration) {
 type check func(c *Cluster)
 
 // checks are made after every step.
-var checks = []check{onePlaceEach, neverTwice, inOrder, oneLeaderATerm, quorumOfTheLiving, oneOfEach}
+var checks = []check{onePlaceEach, neverTwice, inOrder, oneLeaderATerm, quorumOfTheLiving, oneOfEach, keptApart}
 
 // onePlaceEach: a Pod is bound once, so its containers run on one machine.
 func onePlaceEach(c *Cluster) {

@@ -41,6 +41,8 @@ type Cluster struct {
 	mostWritten float64
 	steady      atomic.Bool  // nobody may begin to drain, see withoutDrains
 	drains      atomic.Int32 // how many do
+	tried       atomic.Bool  // the trials are over
+	night       night        // in which it runs; zero: clocks do not change
 	itself      bool         // work on data goes on by itself once its node is lost
 	data        *ledger
 
@@ -130,7 +132,7 @@ func program(spec container.Spec) containertest.Process {
 		return containertest.Process{Runs: 200 * time.Millisecond, Code: 1}
 	}
 	if slices.Contains(spec.Args, finishing) {
-		return containertest.Process{Runs: 1500 * time.Millisecond, TermTime: 300 * time.Millisecond}
+		return containertest.Process{Runs: 1500 * time.Millisecond, TermTime: 300 * time.Millisecond, Output: []container.LogLine{{Text: []byte("begun")}, {Text: []byte("wrote 3 rows")}}}
 	}
 	if strings.HasPrefix(spec.Sandbox.Name, stateful+"-") { // long enough to see two of one name
 		return containertest.Process{Runs: containertest.Forever, TermTime: time.Second}

@@ -100,19 +100,10 @@ func uncordon(ctx context.Context, p *person, node string) error {
 	}))
 }
 
-// uncordonAll has every machine in use again.
+// uncordonAll has every machine in use again, and without a taint.
 func (c *Cluster) uncordonAll() {
 	for _, m := range c.machines {
-		c.eventually(time.Minute, m.Name+" is in use", func() string {
-			p := c.person(0, c.machines[0])
-			defer p.close()
-			ctx, cancel := context.WithTimeout(context.Background(), callPatience)
-			defer cancel()
-			if err := uncordon(ctx, p, m.Name); connect.CodeOf(err) != connect.CodeNotFound { // it has not joined yet
-				return text(err)
-			}
-			return ""
-		})
+		c.patchNode(m, `{"spec":{"unschedulable":null,"taints":null}}`)
 	}
 }
 

@@ -39,12 +39,13 @@ func simulate(t *testing.T, seed uint64) (problems []string, events *trace) {
 		panic(fmt.Sprintf("seed %d does not go on; its events are in %s (%v)", seed, path, events.save(path)))
 	})
 	synctest.Test(t, func(t *testing.T) {
+		night := awaitNight(seed)
 		random := rand.New(rand.NewPCG(seed, 0))
 		size := []int{3, 3, 3, 3, 3, 4, 5, 5, 5, 7}[random.IntN(10)]
 		c = formCluster(t, seed, size, max(3, size-random.IntN(size/2)))
 		running.Store(c.trace)
 		if len(c.failed()) == 0 {
-			c.itself = seed%4 == 0
+			c.itself, c.night = seed%4 == 0, night
 			work = c.begin(seed)
 			c.suffer(random, work)
 			c.recover(work)
@@ -97,6 +98,7 @@ func (c *Cluster) suffer(random *rand.Rand, work *users) {
 	})
 	c.interrupt(random)
 	c.failOver(random)
+	c.tried.Store(true)
 	for range steps {
 		c.strike(random)
 		c.pass(time.Duration(100+random.IntN(5000)) * time.Millisecond)
@@ -210,6 +212,7 @@ func (c *Cluster) recover(work *users) {
 	}{
 		{"the replicas fit the load", c.scaledSettled},
 		{"all is well", c.settled},
+		{"the CronJobs have run", c.cronSettled},
 		{"no bad version runs", c.onlyGood},
 		{"who watches knows all", func() string { return c.watchSettled(work.watched) }},
 		{"the copies agree", c.copiesAgree},
@@ -222,5 +225,6 @@ func (c *Cluster) recover(work *users) {
 	if len(c.failed()) == 0 {
 		c.scalingRests()
 	}
+	c.reserveOne()
 	work.end()
 }

@@ -70,7 +70,7 @@ func (c *Cluster) strand(random *rand.Rand) {
 func (c *Cluster) left(m *Machine) string {
 	acts := false
 	for _, p := range decoded[corev1.Pod](c.stores.best(), object.KindPod) {
-		stays := p.Labels["app"] == everywhere || p.Labels["app"] == stateful
+		stays := p.Labels["app"] == everywhere || p.Labels["app"] == stateful || p.Labels["app"] == nightly && idle(p)
 		if p.Spec.NodeName == m.Name && p.DeletionTimestamp == nil && !stays {
 			return "pod " + p.Name + " is there"
 		}

@@ -93,7 +93,7 @@ func (c *Cluster) begin(seed uint64) *users {
 		})
 		work = append(work, u.push)
 	}
-	for i, work := range work {
+	for i, work := range append(work, u.arrange) {
 		random := rand.New(rand.NewPCG(seed, uint64(i)+100))
 		u.busy.Go(func() { work(busy, random, i+1) })
 	}
