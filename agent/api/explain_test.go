@@ -82,6 +82,10 @@ func TestExplainAsksTheLeaderWhyAPodWaits(t *testing.T) {
 		return &place.Refusal{Nodes: 2, Reasons: []place.Reason{{Filter: place.Cordoned, Nodes: 2}}, Change: "uncordon n1 to make it fit"}, true
 	}
 	w.whyHas("pod", "web", "0 of 2 nodes can take it", "2 nodes  cordoned", "uncordon n1")
+	w.server.Cfg.Refusal = func(state.Key) (*place.Refusal, bool) {
+		return &place.Refusal{Reasons: []place.Reason{{Filter: place.OverQuota, Detail: "its quota is used up"}}, Change: "raise it"}, true
+	}
+	w.whyHas("pod", "web", "Why it waits: its quota is used up", "The smallest change: raise it")
 }
 
 func TestAPodThatIsGoneIsExplainedByTheOneThatRunsInstead(t *testing.T) {

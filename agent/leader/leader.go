@@ -357,7 +357,7 @@ func (l *Leader) Refusal(key state.Key) (refusal *place.Refusal, told bool) {
 	if p == nil {
 		return nil, false
 	}
-	if refusal = r.Cache.View.Refuse(p.Placed()); refusal != nil && refusal.Nodes > 0 {
+	if refusal = r.Cache.View.Explain(p.Placed()); refusal != nil && refusal.Nodes > 0 {
 		refusal.Outlook = r.preemption.Outlook(p)
 	}
 	return refusal, true

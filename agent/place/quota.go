@@ -91,10 +91,10 @@ func (v *View) Forbids(p *Pod) *Refusal {
 		return nil
 	}
 	if why := v.ranges.Refuse(b.namespace, b.takes); why != "" {
-		return &Refusal{Reasons: []Reason{{Filter: OutOfRange, Detail: why}}}
+		return &Refusal{Reasons: []Reason{{Filter: OutOfRange, Detail: why}}, Change: "give its containers amounts that the LimitRange allows"}
 	}
 	if why := v.quotas.Refuse(b.namespace, b.takes); why != "" && !p.Instead {
-		return &Refusal{Reasons: []Reason{{Filter: OverQuota, Detail: why}}}
+		return &Refusal{Reasons: []Reason{{Filter: OverQuota, Detail: why}}, Change: v.quotas.Remedy(b.namespace, b.takes)}
 	}
 	return nil
 }

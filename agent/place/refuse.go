@@ -237,6 +237,9 @@ func (c *chooser) refuse() *Refusal {
 	}
 	slices.SortStableFunc(r.Reasons, func(a, b Reason) int { return cmp.Compare(b.Nodes, a.Nodes) })
 	r.Change = change.String()
+	if r.Has(Selector) || r.Has(Affinity) {
+		r.Change = cmp.Or(v.misspelt(s), r.Change)
+	}
 	return r
 }
 
@@ -342,7 +345,8 @@ func short(have, need int64) float64 {
 }
 
 // easiest finds the smallest change after which one node would fit: lifting a
-// cordon, then asking for less, then a toleration, then a label, then waiting for the node.
+// cordon, then asking for less, then a toleration, then a label, then waiting for the node, then
+// giving up a rule.
 // A node that lacks labels was not meant, and one that has them and a taint was.
 type easiest struct {
 	view  *View
@@ -353,6 +357,7 @@ type easiest struct {
 	on    string
 	slot  int32
 	lacks []string
+	rules filterSet // that are to be given up
 	gone  filterSet // what nothing is left of on any node that lacks room alone
 	full  bool      // there is such a node
 }
@@ -366,6 +371,7 @@ const (
 	dropTaint
 	addLabels
 	awaitReady
+	relaxRules
 )
 
 func (e *easiest) consider(slot int32, failed filterSet) {
@@ -412,6 +418,10 @@ func (e *easiest) consider(slot int32, failed filterSet) {
 		}
 	case failed.only(NotReady) && !e.view.anchored(n, e.shape): // else that is what its claims say, and a copy may be elsewhere
 		e.offer(awaitReady, 0, slot)
+	case failed.only(Near, Apart, Repelled, Unspread, Skewed):
+		if e.offer(relaxRules, float64(bits.OnesCount32(uint32(failed))), slot) {
+			e.rules = failed
+		}
 	}
 }
 
@@ -475,6 +485,8 @@ func (e *easiest) String() string {
 		return "add a toleration of the taint " + e.lacks[0] + " to make it fit on " + e.on + ", or remove that taint"
 	case awaitReady:
 		return "it would fit on " + e.on + " once that is ready"
+	case relaxRules:
+		return relaxed(e.rules, e.on)
 	}
 	return ""
 }

@@ -62,27 +62,27 @@ func TestRulesSayWhyTheyKeepAPodWaiting(t *testing.T) {
 		"nobody to be near": {
 			nodes: []Node{machine("n1"), machine("n2")},
 			rules: Rules{Near: []Neighbourhood{withApp(host, "db")}},
-			want:  "0/2 nodes fit: 2 away from the Pods that it must be near (it must be on the same node as Pods with app=db)",
+			want:  "0/2 nodes fit: 2 away from the Pods that it must be near (it must be on the same node as Pods with app=db); to make it fit on n1, make its podAffinity preferred",
 		},
 		"somebody to keep away from": {
 			nodes: []Node{machine("n1", labelled(zone, "a")), machine("n2", labelled(zone, "a"))}, running: []Pod{db},
 			rules: Rules{Apart: []Neighbourhood{withApp(zone, "db")}},
-			want:  "0/2 nodes fit: 2 beside Pods that it must keep away from (it must not be in the same zone as Pods with app=db)",
+			want:  "0/2 nodes fit: 2 beside Pods that it must keep away from (it must not be in the same zone as Pods with app=db); add a node away from those Pods; or, to make it fit on n1, make its podAntiAffinity preferred",
 		},
 		"somebody who keeps away": {
 			nodes: []Node{machine("n1")}, running: []Pod{alone},
-			want: "0/1 nodes fit: 1 beside Pods that keep away from it (they must not be on the same node as it)",
+			want: "0/1 nodes fit: 1 beside Pods that keep away from it (they must not be on the same node as it); add a node away from those Pods; or, to make it fit on n1, replace those Pods by ones whose podAntiAffinity is preferred",
 		},
 		"a spread over a label that no node has": {
 			nodes: []Node{machine("n1"), machine("n2")},
 			rules: Rules{Spreads: []Spread{{Neighbourhood: withApp("rack", "web"), MaxSkew: 1, MinDomains: 1}}},
-			want:  "0/2 nodes fit: 2 without a label that its Pods are spread by (no node has a label rack)",
+			want:  "0/2 nodes fit: 2 without a label that its Pods are spread by (no node has a label rack); give the nodes that label; or, to make it fit on n1, give its spread whenUnsatisfiable: ScheduleAnyway",
 		},
 		"a spread that would be uneven": {
 			nodes:   []Node{machine("n1"), machine("n2", func(n *Node) { n.Pods = 0 })},
 			running: []Pod{{Key: "default/web-0", Shape: &Shape{}, Labels: app("web"), Node: "n1"}},
 			rules:   Rules{Spreads: []Spread{{Neighbourhood: withApp(host, "web"), MaxSkew: 1, MinDomains: 1}}},
-			want:    "0/2 nodes fit: 1 with too many of its Pods for their spread (nodes may differ by 1 in Pods with app=web), 1 full of Pods",
+			want:    "0/2 nodes fit: 1 with too many of its Pods for their spread (nodes may differ by 1 in Pods with app=web), 1 full of Pods; to make it fit on n1, give its spread whenUnsatisfiable: ScheduleAnyway",
 		},
 	}
 	for name, tt := range tests {

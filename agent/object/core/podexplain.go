@@ -109,7 +109,7 @@ func waiting(e *kind.Explanation, p *corev1.Pod, from kind.Facts) {
 	told := PodCondition(p, corev1.PodScheduled).Message
 	switch r := refused; {
 	case r != nil && r.Nodes == 0:
-		e.Add("waiting", e.Now, "Why it waits: "+r.String())
+		e.Add("waiting", e.Now, "Why it waits: "+r.String(), smallestChange(r)...)
 	case r != nil:
 		e.Add("waiting", e.Now, fmt.Sprintf("Why it waits: 0 of %s can take it", kind.Count(r.Nodes, "node")), refusals(r)...)
 	case known:
@@ -173,11 +173,14 @@ func refusals(r *placement.Refusal) []string {
 		}
 		rows = append(rows, []string{kind.Count(reason.Nodes, "node"), text})
 	}
-	lines := kind.Rows(rows)
-	if r.Change != "" {
-		lines = append(lines, "The smallest change: "+r.Change)
+	return append(kind.Rows(rows), smallestChange(r)...)
+}
+
+func smallestChange(r *placement.Refusal) []string {
+	if r.Change == "" {
+		return nil
 	}
-	return lines
+	return []string{"The smallest change: " + r.Change}
 }
 
 // stuck tells of containers that do not start, or start and are not ready.

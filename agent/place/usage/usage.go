@@ -195,6 +195,30 @@ func (l *Ledger) Refuse(namespace string, p *Pod) string {
 	return ""
 }
 
+// Remedy is the smallest change after which the quotas of a namespace have room for one more Pod. It
+// is empty if they have.
+func (l *Ledger) Remedy(namespace string, p *Pod) string {
+	var raise []string
+	for i := range l.quotas[namespace] {
+		e := &l.quotas[namespace][i]
+		if !e.covers(p) {
+			continue
+		}
+		for _, b := range e.Bounds {
+			if p.Unset[b.Resource] != "" {
+				return "set that in the container, or give the namespace a LimitRange with a default"
+			}
+			if takes := p.Takes[b.Resource]; takes > 0 && e.used[b.Resource]+takes > b.Hard {
+				raise = append(raise, b.String()+" of quota \""+e.Name+"\" to "+b.Text(e.used[b.Resource]+takes))
+			}
+		}
+	}
+	if len(raise) == 0 {
+		return ""
+	}
+	return "raise " + strings.Join(raise, " and ")
+}
+
 // Exceeded tells whether a Pod takes of a quota that has less than is taken.
 func (l *Ledger) Exceeded(namespace string, p *Pod) bool {
 	return slices.ContainsFunc(l.quotas[namespace], func(e entry) bool {
