@@ -131,6 +131,7 @@ func (s *Store) planApply(set *applySet) error {
 		}
 	}
 	s.tellMissing(set)
+	s.tellIneffective(set)
 	if len(set.conflicts) > 0 {
 		err := manifest.Join(set.conflicts)
 		return in(set.conflicts[0].Path, errorf(Refused, err.Hint, "%s; nothing was changed", err))

@@ -75,6 +75,9 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 			}
 			out.Warnings = append(out.Warnings, wait...)
 		}
+		if next.GetGeneration() != was.GetGeneration() {
+			out.Warnings = append(out.Warnings, ineffective(next, s.nodeLabels())...)
+		}
 		read = map[state.Key]bool{row.Key: !object.SameContent(was, next)}
 		if read[row.Key] {
 			restarts, err := s.restarts(row.Key, nil)

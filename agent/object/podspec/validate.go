@@ -241,6 +241,14 @@ var (
 	mostMemory  = resource.MustParse("1Pi")
 )
 
+// BytesHint says how an amount of bytes is written, to somebody who has written too small a one.
+func BytesHint(q resource.Quantity) string {
+	if number, milli := strings.CutSuffix(q.String(), "m"); milli {
+		return "m means thousandths, here of a byte; write " + number + "Mi"
+	}
+	return "a plain number counts bytes; write 512Mi or 1Gi"
+}
+
 func (p *specValidator) resources(r *corev1.ResourceRequirements, path string) {
 	p.devices(r, path)
 	for _, name := range measured {
@@ -259,7 +267,7 @@ func (p *specValidator) resources(r *corev1.ResourceRequirements, path string) {
 			case limit.IsZero():
 				p.Add(at, "is 0: nothing could run; remove it if there is no limit")
 			case name == corev1.ResourceMemory && limit.Cmp(LeastMemory) < 0:
-				p.Hint(at, "a plain number counts bytes; write 512Mi or 1Gi", "%s is less than %s, in which nothing starts", limit.String(), LeastMemory.String())
+				p.Hint(at, BytesHint(limit), "%s is less than %s, in which nothing starts", limit.String(), LeastMemory.String())
 			}
 		}
 		if requested && request.Cmp(limit) > 0 {

@@ -112,7 +112,7 @@ func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names
 				p.Hint(path, "leave it out where there is no limit", "%s: want more than 0", q.String())
 				continue
 			case name == corev1.ResourceMemory && (list.name == "max" || list.name == "default") && q.Cmp(podspec.LeastMemory) < 0:
-				p.Hint(path, "a plain number counts bytes; write 512Mi or 1Gi", "%s is less than %s, in which nothing starts", q.String(), podspec.LeastMemory.String())
+				p.Hint(path, podspec.BytesHint(q), "%s is less than %s, in which nothing starts", q.String(), podspec.LeastMemory.String())
 				continue
 			}
 			for _, less := range lists[:i] {
