@@ -191,6 +191,10 @@ func readFault(mode string) diskFault {
 	return f
 }
 
+// diskHangs tells whether the data of a node must not be touched. Even to look a name up there may wait
+// for a write, and no timeout helps: a process does not end while one of its threads waits for a disk.
+func (l *Lab) diskHangs(n *node) bool { return readFault(l.diskFile(n, diskMode)).Hang }
+
 // attachLoop puts a loop device on a file.
 func attachLoop(path string) (*os.File, error) {
 	file, err := os.OpenFile(path, os.O_RDWR, 0)

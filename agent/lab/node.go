@@ -83,16 +83,21 @@ func (l *Lab) agent(n *node) (process, bool) {
 	return readPID(filepath.Join(l.shimDir(n), "agent.pid"), l.namespace(n))
 }
 
-func (l *Lab) held(n *node) bool {
-	_, err := os.Stat(l.holdFile(n))
+func (l *Lab) held(n *node) bool { return l.marked(n, l.holdFile(n)) }
+
+// marked tells whether a file is in the data of a node, as far as its disk answers.
+func (l *Lab) marked(n *node, path string) bool {
+	if l.diskHangs(n) {
+		return false
+	}
+	_, err := os.Stat(path)
 	return err == nil
 }
 
 // removed tells whether the agent of a node has learned that it is not in the
 // cluster any more. Its data stays until the lab goes.
 func (l *Lab) removed(n *node) bool {
-	_, err := os.Stat(filepath.Join(l.dataDir(n), "removed"))
-	return err == nil
+	return l.marked(n, filepath.Join(l.dataDir(n), "removed"))
 }
 
 // awaitAPI waits until the agent of a node answers on its socket, or has ended

@@ -15,7 +15,7 @@ import (
 // A Row is one node as `status` shows it.
 type Row struct {
 	Node    string
-	State   string // running, stopped, killed; starting while its shim has no agent; down without a shim; removed from the cluster
+	State   string // running, stopped, killed; starting while its shim has no agent; down without a shim; removed from the cluster; disk-hangs
 	PID     int    // of the agent; 0 for none
 	Address string
 	Link    string
@@ -25,9 +25,14 @@ type Row struct {
 func (l *Lab) Status() []Row {
 	var out []Row
 	for _, n := range l.Nodes {
+		r := Row{Node: n.Name, Address: n.addr().String(), Link: l.link(n)}
+		if l.diskHangs(n) { // what tells of its processes is on that disk
+			r.State = "disk-hangs"
+			out = append(out, r)
+			continue
+		}
 		agent, running := l.agent(n)
 		_, kept := l.shim(n)
-		r := Row{Node: n.Name, Address: n.addr().String(), Link: l.link(n)}
 		switch {
 		case n.Killed:
 			r.State = "killed"

@@ -1,0 +1,36 @@
+package lab
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestStatusAnswersWhileADiskHangs(t *testing.T) {
+	n := newNode(1)
+	l := &Lab{state: state{Name: "never-raised", Disk: leastDisk, Nodes: []*node{n}}, dir: t.TempDir()}
+	if err := os.MkdirAll(l.shimDir(n), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Mkfifo(filepath.Join(l.shimDir(n), "agent.pid"), 0o600); err != nil { // who reads it waits for ever
+		t.Fatal(err)
+	}
+	if err := l.setFault(n, diskFault{Hang: true}); err != nil {
+		t.Fatal(err)
+	}
+	var text strings.Builder
+	done := make(chan error, 1)
+	go func() { done <- l.show(&text) }()
+	select {
+	case err := <-done:
+		if err != nil || !strings.Contains(text.String(), "disk-hangs") {
+			t.Errorf("got %v and\n%s\nwant the state disk-hangs", err, &text)
+		}
+	case <-time.After(30 * time.Second):
+		t.Fatal("status does not answer")
+	}
+}
