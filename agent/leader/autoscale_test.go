@@ -201,7 +201,7 @@ func TestReplicasFollowTheLoad(t *testing.T) {
 			t.Errorf("the replicas were %v, want fewer and fewer, and one in the end", got)
 		}
 		last := l.autoscaler("web")
-		if d := autoscaling.Decisions(last); len(d) < 2 || d[0].To != 6 || !strings.HasPrefix(d[0].Why, "cpu: 290%/50%") || d[len(d)-1].To != 1 {
+		if d := autoscaling.Decisions(last); len(d) < 2 || d[0].To != 6 || !strings.HasPrefix(d[0].Why, "cpu: 290% per Pod (target 50%), needs 5.8 Pods") || d[len(d)-1].To != 1 {
 			t.Errorf("decisions %+v", d)
 		}
 		if last.Status.CurrentReplicas != 1 || last.Status.LastScaleTime == nil {

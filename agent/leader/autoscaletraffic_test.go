@@ -64,7 +64,7 @@ func TestReplicasFollowTheConnectionsOfAllNodes(t *testing.T) {
 		l.deploy("web", 1, "web:1")
 		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.ConnectionsPerSecond, average("10")))
 		l.wantReplicas("web", 20*time.Second, 1, 4)
-		if d := autoscaling.Decisions(l.autoscaler("web")); len(d) != 1 || !strings.HasPrefix(d[0].Why, "connections_per_second of service/web: 40/10") {
+		if d := autoscaling.Decisions(l.autoscaler("web")); len(d) != 1 || !strings.HasPrefix(d[0].Why, "connections_per_second of service/web: 40 per Pod (target 10), needs 4.0 Pods") {
 			t.Errorf("decisions %+v", d)
 		}
 	})

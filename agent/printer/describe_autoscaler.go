@@ -15,7 +15,7 @@ func (d *description) horizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAuto
 	d.put("Replicas", fmt.Sprintf("%d, from %d to %d", a.Status.CurrentReplicas, kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas))
 	// After a decision the figures are still those of the former number of Pods.
 	fresh := a.Status.LastScaleTime != nil && d.now.Sub(a.Status.LastScaleTime.Time) < 20*time.Second
-	for i, target := range autoscaling.Targets(a) {
+	for i, target := range autoscaling.TargetsInWords(a) {
 		if why := autoscaling.Fewer(a, i); why != "" && !fresh {
 			target += "; " + why
 		}

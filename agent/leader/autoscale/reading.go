@@ -214,9 +214,9 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 
 // text says what a Pod uses on average, and what it should.
 func (t resourceTarget) text(used, granted, throttled float64) string {
-	text := fmt.Sprintf("%s/%s", quantity(t.resource, used), t.target.AverageValue)
+	text := fmt.Sprintf(autoscaling.PerPod, quantity(t.resource, used), t.target.AverageValue)
 	if t.target.AverageUtilization != nil {
-		text = fmt.Sprintf("%.0f%%/%d%%", 100*used/granted, *t.target.AverageUtilization)
+		text = fmt.Sprintf(autoscaling.PerPod, fmt.Sprintf("%.0f%%", 100*used/granted), fmt.Sprintf("%d%%", *t.target.AverageUtilization))
 	}
 	if throttled >= figuresMoved {
 		text += fmt.Sprintf(", held back by its limit %.0f%% of the time", 100*throttled)

@@ -57,51 +57,51 @@ func TestWhatTwoPodsUseIsReadAsALoad(t *testing.T) {
 	}{
 		"a share of the request": {
 			target: resourceTarget{cpu, "", percent(50)}, containers: []running{{"main", "100m", "1", usage{cpu: 0.1}}},
-			load: 4, shows: "100%/50%",
+			load: 4, shows: "100% per Pod (target 50%)",
 		},
 		"without a request, of the limit": {
 			target: resourceTarget{cpu, "", percent(50)}, containers: []running{{"main", "", "400m", usage{cpu: 0.1}}},
-			load: 1, shows: "25%/50%",
+			load: 1, shows: "25% per Pod (target 50%)",
 		},
 		"with neither, of one core": {
 			target: resourceTarget{cpu, "", percent(50)}, containers: []running{{"main", "", "", usage{cpu: 0.1}}},
-			load: 0.4, shows: "10%/50%",
+			load: 0.4, shows: "10% per Pod (target 50%)",
 		},
 		"what its limit holds back counts for more": {
 			target: resourceTarget{cpu, "", percent(50)}, containers: []running{{"main", "", "200m", usage{cpu: 0.2, throttled: 0.75}}},
-			load: 7, shows: "100%/50%, held back by its limit 75% of the time",
+			load: 7, shows: "100% per Pod (target 50%), held back by its limit 75% of the time",
 		},
 		"but not for bursts below the target": {
 			target: resourceTarget{cpu, "", percent(50)}, containers: []running{{"main", "", "200m", usage{cpu: 0.05, throttled: 0.5}}},
-			load: 1, shows: "25%/50%, held back by its limit 50% of the time",
+			load: 1, shows: "25% per Pod (target 50%), held back by its limit 50% of the time",
 		},
 		"a target beyond the limit is nine tenths of that": {
 			target: resourceTarget{cpu, "", percent(300)}, containers: []running{{"main", "100m", "200m", usage{cpu: 0.18}}},
-			load: 2, shows: "180%/300%",
+			load: 2, shows: "180% per Pod (target 300%)",
 		},
 		"containers add up": {
 			target: resourceTarget{cpu, "", percent(50)}, containers: []running{{"main", "100m", "", usage{cpu: 0.3}}, {"proxy", "300m", "", usage{cpu: 0.1}}},
-			load: 4, shows: "100%/50%",
+			load: 4, shows: "100% per Pod (target 50%)",
 		},
 		"a sidecar without a request is left out": {
 			target: resourceTarget{cpu, "", percent(50)}, containers: []running{{"proxy", "", "", usage{cpu: 1}}, {"main", "100m", "", usage{cpu: 0.1}}},
-			load: 4, shows: "100%/50%",
+			load: 4, shows: "100% per Pod (target 50%)",
 		},
 		"but not of an average": {
 			target: resourceTarget{cpu, "", each("200m")}, containers: []running{{"proxy", "", "", usage{cpu: 0.2}}, {"main", "100m", "", usage{cpu: 0.1}}},
-			load: 3, shows: "300m/200m",
+			load: 3, shows: "300m per Pod (target 200m)",
 		},
 		"one container alone": {
 			target: resourceTarget{cpu, "main", percent(50)}, containers: []running{{"main", "100m", "", usage{cpu: 0.3}}, {"proxy", "300m", "", usage{cpu: 0.1}}},
-			load: 12, shows: "300%/50%",
+			load: 12, shows: "300% per Pod (target 50%)",
 		},
 		"a share of memory": {
 			target: resourceTarget{memory, "", percent(80)}, containers: []running{{"main", "100Mi", "", usage{cpu: 1, memory: 120 * mi}}},
-			load: 3, shows: "120%/80%",
+			load: 3, shows: "120% per Pod (target 80%)",
 		},
 		"an average of memory": {
 			target: resourceTarget{memory, "", each("100Mi")}, containers: []running{{"main", "", "", usage{memory: 250 * mi}}},
-			load: 5, shows: "250Mi/100Mi",
+			load: 5, shows: "250Mi per Pod (target 100Mi)",
 		},
 		"memory is no share of nothing": {
 			target: resourceTarget{memory, "", percent(80)}, containers: []running{{"main", "", "", usage{memory: mi}}},

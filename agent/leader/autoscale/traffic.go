@@ -170,13 +170,13 @@ func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, rep
 		r.Load = value / target.AverageValue.AsApproximateFloat64()
 		r.Most = r.Load
 		status.AverageValue = rounded(value / float64(max(replicas, 1)))
-		r.Shows = fmt.Sprintf("%s/%s", status.AverageValue, target.AverageValue)
+		r.Shows = autoscaling.CountInWords(&status, target)
 		return r, status
 	}
 	share := value / target.Value.AsApproximateFloat64()
 	r.Load, r.Most = share*float64(min(int32(ready), replicas)), share*float64(replicas) //nolint:gosec // few
 	status.Value = rounded(value)
-	r.Shows = fmt.Sprintf("%s/%s", status.Value, target.Value)
+	r.Shows = autoscaling.CountInWords(&status, target)
 	return r, status
 }
 

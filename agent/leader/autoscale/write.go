@@ -103,7 +103,7 @@ func (o *outcome) why() string {
 	case d.Metric == "":
 		return "the maximum is lower"
 	}
-	text := fmt.Sprintf("%s: %s, a load for %.1f", d.Metric, d.Shows, d.Load)
+	text := fmt.Sprintf("%s: %s, needs %.1f Pods", d.Metric, d.Shows, d.Load)
 	switch {
 	case d.Limited != DesiredWithinRange:
 		text += "; " + limits[d.Limited]

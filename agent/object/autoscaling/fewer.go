@@ -46,6 +46,9 @@ func Fewer(a *autoscalingv2.HorizontalPodAutoscaler, at int) string {
 	if v := then.AsApproximateFloat64(); have.Format != resource.BinarySI && v >= 1 {
 		return fmt.Sprintf("%d %s would be at %.1f", left, pods, v)
 	}
+	if a.Spec.Metrics[at].Object != nil {
+		return fmt.Sprintf("%d %s would be at %s", left, pods, decimal(then))
+	}
 	return fmt.Sprintf("%d %s would be at %s", left, pods, then)
 }
 
