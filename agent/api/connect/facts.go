@@ -52,6 +52,11 @@ func (f *facts) Pods(of object.Object) []*corev1.Pod {
 	if claim, ok := of.(*corev1.PersistentVolumeClaim); ok {
 		return f.usersOf(claim)
 	}
+	if node, ok := of.(*corev1.Node); ok {
+		pods, err := f.Server.Pods("", object.NodeIndex(node.Name), nil)
+		f.failed(err)
+		return pods
+	}
 	pods, err := f.PodsOwnedBy(of.GetNamespace(), string(of.GetUID()))
 	f.failed(err)
 	return pods

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"text/tabwriter"
 	"time"
 
@@ -48,7 +49,7 @@ type nodeOverview struct {
 
 type podOverview struct {
 	Wanted int `json:"wanted"`
-	Ready  int `json:"ready"`
+	Ready  int `json:"ready"` // of those that are wanted; in a partial answer, of all
 	Total  int `json:"total"`
 }
 
@@ -62,7 +63,7 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 	if err != nil {
 		return nil, err
 	}
-	o, err := c.overview()
+	o, err := c.overview(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +77,7 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 	return out, nil
 }
 
-func (s *Server) overview() (*overview, error) {
+func (s *Server) overview(ctx context.Context) (*overview, error) {
 	o := &overview{Leader: s.Cfg.Consensus.Leader(), Troubles: []string{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: s.PartialNote()}
 	voters := map[string]bool{}
 	if members, _, err := s.Cfg.Consensus.Members(); err == nil {
@@ -109,6 +110,11 @@ func (s *Server) overview() (*overview, error) {
 		if err != nil {
 			return nil, err
 		}
+		staying, err := s.staying(ctx, node)
+		if err != nil {
+			return nil, err
+		}
+		o.Troubles = append(o.Troubles, staying...)
 		h := health[node.Name]
 		n := nodeOverview{
 			Name: node.Name, Status: core.NodeStatus(node), Address: node.Annotations[object.AnnotationAdvertise],
@@ -155,9 +161,11 @@ func (s *Server) overview() (*overview, error) {
 	} else if why != "" {
 		o.Troubles = append(o.Troubles, why)
 	}
-	if o.Notes, err = s.remainsNotes(); err != nil {
+	remains, err := s.remainsNotes()
+	if err != nil {
 		return nil, err
 	}
+	o.Notes = append(o.Notes, remains...)
 	if o.Leader == "" {
 		if why := silence(silent); why != "" {
 			o.Troubles = append([]string{why}, o.Troubles...)
@@ -247,8 +255,8 @@ func (s *Server) summarize(o *overview, silent map[string]bool) (map[string]int,
 				obj = s.withPressure(one)
 			case *corev1.Pod:
 				o.Pods.Total++
-				if core.PodReady(one) && !silent[one.Spec.NodeName] {
-					o.Pods.Ready++
+				if o.Partial != "" {
+					o.Pods.Ready += countReady(silent, one)
 				}
 				if one.Spec.NodeName != "" {
 					perNode[one.Spec.NodeName]++
@@ -263,18 +271,49 @@ func (s *Server) summarize(o *overview, silent map[string]bool) (map[string]int,
 					o.Troubles = append(o.Troubles, fmt.Sprintf("service %s/%s: %s", one.Namespace, one.Name, why))
 				}
 			}
-			health := k.Health(obj, func() (pods []*corev1.Pod) {
+			pods := sync.OnceValue(func() (pods []*corev1.Pod) {
+				if self, is := obj.(*corev1.Pod); is {
+					return []*corev1.Pod{self}
+				}
 				pods, err = s.PodsOwnedBy(row.Key.Namespace, row.UID)
 				return pods
 			})
+			health := k.Health(obj, pods)
+			if health.Wanted > 0 && o.Partial == "" { // what one has too many makes up for no other
+				o.Pods.Ready += min(health.Wanted, countReady(silent, pods()...))
+			}
 			if err != nil {
 				return nil, err
 			}
 			o.Pods.Wanted += health.Wanted
 			o.Troubles = append(o.Troubles, health.Problems...)
+			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
 	return perNode, nil
+}
+
+func countReady(silent map[string]bool, pods ...*corev1.Pod) (n int) {
+	for _, p := range pods {
+		if core.PodReady(p) && !silent[p.Spec.NodeName] {
+			n++
+		}
+	}
+	return n
+}
+
+// staying tells of the Pods that stay on a node against its taints.
+func (s *Server) staying(ctx context.Context, node *corev1.Node) (out []string, err error) {
+	if !core.Evicts(node) {
+		return nil, nil
+	}
+	from := &facts{Server: s, ctx: ctx}
+	for _, p := range from.Pods(node) {
+		if why := core.WhyStays(p, node, from); why != "" {
+			out = append(out, fmt.Sprintf("pod %s/%s stays on %s, whose taint it does not tolerate: %s", p.Namespace, p.Name, node.Name, why))
+		}
+	}
+	return out, from.err
 }
 
 func (o *overview) text() string {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
 // Conditions of a DaemonSet. Each is there only while it has something to say.
@@ -66,6 +67,9 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 			text = append(text, worst.Name+": "+core.WhyNotReady(worst))
 		}
 	}
+	if s.DesiredNumberScheduled+s.NumberMisscheduled == 0 && s.ObservedGeneration >= d.Generation && daemonCondition(d, DaemonSetNodesAway) == "" {
+		out.Notes = []string{fmt.Sprintf("daemonset %s/%s has no Pods, as there is no node that it may use: \"skein explain ds/%[2]s -n %[1]s\"", d.Namespace, d.Name)}
+	}
 	if len(text) > 0 {
 		out.Problems = []string{fmt.Sprintf("daemonset %s/%s: %s", d.Namespace, d.Name, strings.Join(text, "; "))}
 	}
@@ -86,14 +90,25 @@ func keptOff(d *appsv1.DaemonSet, n *corev1.Node) *corev1.Taint {
 	}
 	for i := range n.Spec.Taints {
 		t := &n.Spec.Taints[i]
-		tolerated := slices.ContainsFunc(spec.Tolerations, func(by corev1.Toleration) bool {
-			return (by.Effect == "" || by.Effect == t.Effect) && (by.Key == "" || by.Key == t.Key) && (by.Operator != "" && by.Operator != corev1.TolerationOpEqual || by.Value == t.Value)
-		})
-		if !tolerated && t.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(t.Key, "node.kubernetes.io/") {
+		if !podspec.Tolerates(spec, t) && t.Effect != corev1.TaintEffectPreferNoSchedule && !strings.HasPrefix(t.Key, "node.kubernetes.io/") {
 			return t
 		}
 	}
 	return nil
+}
+
+// explainNoNodes tells of the labels that a DaemonSet without Pods asks for.
+func explainNoNodes(e *kind.Explanation, spec *corev1.PodSpec, from kind.Facts) {
+	var labels []map[string]string
+	for _, n := range from.All("Node") {
+		labels = append(labels, n.GetLabels())
+	}
+	if asked := podspec.Misspelt(spec, slices.Values(labels)); len(asked) > 0 {
+		e.Add("nodes", e.Now, "Why it has no Pods: "+asked[0], asked[1:]...)
+	} else if len(spec.NodeSelector) > 0 {
+		e.Add("nodes", e.Now, "Why it has no Pods: no node has the labels "+metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: spec.NodeSelector}),
+			"\"skein label node/NAME KEY=VALUE\" gives them to one.")
+	}
 }
 
 func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, from kind.Facts) {
@@ -116,9 +131,8 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, from kind.Facts)
 	if away := daemonCondition(d, DaemonSetNodesAway); away != "" {
 		e.Add("away", e.Now, "Why not all nodes count: "+away)
 	}
-	if selector := d.Spec.Template.Spec.NodeSelector; len(selector) > 0 && d.Status.DesiredNumberScheduled == 0 {
-		e.Add("nodes", e.Now, "Why it has no Pods: no node has the labels "+metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector}),
-			"\"skein label node/NAME KEY=VALUE\" gives them to one.")
+	if d.Status.DesiredNumberScheduled == 0 {
+		explainNoNodes(e, &d.Spec.Template.Spec, from)
 	}
 	pods := from.Pods(d)
 	for _, obj := range from.All("Node") {

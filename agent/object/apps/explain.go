@@ -76,7 +76,7 @@ func explainWorst(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
 		e.Missing = w.Missing
 		urgent := []kind.Matter{{About: "pod", At: e.Now, Title: w.State}}
 		for _, m := range w.Matters {
-			if m.About != "node" && m.About != "placed" && m.About != "start" && m.About != "moved" {
+			if m.About != "node" && m.About != "stays" && m.About != "placed" && m.About != "start" && m.About != "moved" {
 				urgent = append(urgent, m)
 			}
 		}

@@ -1,10 +1,14 @@
 package core
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
 // EvictionBlocked is the condition of an evicted Pod that has to stay for now: its reason is
@@ -100,4 +104,59 @@ func blockInText(message string) (why string, block EvictionBlock, told bool) {
 		block.Reason = BlockedByRoom
 	}
 	return why, block, true
+}
+
+// Evicts tells whether a node has a taint that running Pods leave for.
+func Evicts(n *corev1.Node) bool {
+	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute })
+}
+
+// WhyStays says what keeps a Pod on its node against a taint of NoExecute, "" if nothing does.
+func WhyStays(p *corev1.Pod, n *corev1.Node, from kind.Facts) string {
+	if p.Spec.NodeName != n.Name || p.DeletionTimestamp != nil || PodFinished(p) {
+		return ""
+	}
+	if c := PodCondition(p, corev1.DisruptionTarget); c.Status == corev1.ConditionTrue && c.Reason == ReasonTainted {
+		if _, block, _ := EvictionOf(p); block.Message != "" {
+			return kind.OneLine(block.Message)
+		}
+		return unplacedSibling(p, from)
+	}
+	if !slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+		return t.Effect == corev1.TaintEffectNoExecute && !podspec.Tolerates(&p.Spec, &t)
+	}) {
+		return ""
+	}
+	for _, claim := range podspec.Claims(&p.Spec) { // the leader does not even evict such a Pod
+		if v, err := PodVolumeOf(p, claim); err == nil && (v.Manual == nil || v.Manual.Server == "") {
+			return "the volume of its claim " + claim + " is on this node"
+		}
+	}
+	return ""
+}
+
+// unplacedSibling tells why the Pod runs nowhere that is to start before an evicted one goes.
+func unplacedSibling(p *corev1.Pod, from kind.Facts) string {
+	owner := from.Owner(p)
+	if owner == nil {
+		return ""
+	}
+	for _, other := range from.Pods(owner) {
+		if c := PodCondition(other, corev1.PodScheduled); c.Status == corev1.ConditionFalse && other.DeletionTimestamp == nil {
+			return "no other node takes its replacement: " + kind.OneLine(c.Message)
+		}
+	}
+	return ""
+}
+
+// explainStays tells of those among some Pods that stay on a node against its taints.
+func explainStays(e *kind.Explanation, pods []*corev1.Pod, n *corev1.Node, from kind.Facts) {
+	for _, p := range pods {
+		if _, block, _ := EvictionOf(p); block.Message != "" && e.Object == "pod/"+p.Name {
+			continue // it tells so itself
+		}
+		if why := WhyStays(p, n, from); why != "" {
+			e.Add("stays", e.Now, fmt.Sprintf("Why pod/%s stays on %s, whose taint it does not tolerate", p.Name, n.Name), why)
+		}
+	}
 }

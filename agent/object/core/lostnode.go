@@ -73,6 +73,9 @@ func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
 		if !ok || on[n.Name] == nil {
 			continue
 		}
+		if Evicts(n) {
+			explainStays(e, pods, n, from)
+		}
 		add := func(since time.Time, what, why string) {
 			title := fmt.Sprintf("What is wrong with node %s, where pod/%s is: %s", n.Name, on[n.Name].Name, what)
 			e.Add("node", since, title, kind.OneLine(why), fmt.Sprintf("\"skein explain node/%s\" tells more.", n.Name))

@@ -54,9 +54,12 @@ func explainNode(e *kind.Explanation, n *corev1.Node, from kind.Facts) {
 	}
 	for i := range n.Spec.Taints {
 		if t := &n.Spec.Taints[i]; t.Effect == corev1.TaintEffectNoExecute {
-			e.Add("taint", e.Now, "Why Pods leave it: taint "+TaintText(t), "Those that do not tolerate it have to go, and none of them is placed here.",
+			e.Add("taint", e.Now, "Why Pods leave it: taint "+TaintText(t), "Those that do not tolerate it go as soon as they can, and none of them is placed here.",
 				fmt.Sprintf("\"skein taint nodes %s %s:%s-\" takes it away.", n.Name, t.Key, t.Effect))
 		}
+	}
+	if Evicts(n) {
+		explainStays(e, from.Pods(n), n, from)
 	}
 	if why := ShutdownDrainReason(n); why != "" && NodeStatus(n) == "Ready" {
 		e.Add("leaving", e.Now, "Why nothing new is placed on it: it goes down", strings.Split(why, "; ")...)

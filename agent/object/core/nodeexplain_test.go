@@ -14,6 +14,7 @@ import (
 // calm knows of nothing beside a node.
 type calm struct{ kind.Facts }
 
+func (calm) Pods(kind.Object) []*corev1.Pod     { return nil }
 func (calm) Held(string) []kind.Held            { return nil }
 func (calm) Leaderless(string) *kind.Leaderless { return nil }
 

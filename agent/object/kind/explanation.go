@@ -16,7 +16,7 @@ import (
 // Facts is where a kind asks for what explains an object beside the object itself.
 type Facts interface {
 	// Pods are those that an object makes, the stopping ones too; of a Service, that it selects; of
-	// a claim, that have a node and use it.
+	// a claim, that have a node and use it; of a node, that are on it.
 	Pods(of Object) []*corev1.Pod
 	// Owned are the objects of a kind that an object controls.
 	Owned(by Object, kind string) []Object

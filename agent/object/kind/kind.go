@@ -190,6 +190,7 @@ const (
 type Health struct {
 	Wanted   int      // Pods that it wants to be ready
 	Problems []string // what is not as wanted, in sentences that name the object
+	Notes    []string // what may be as wanted, and a person may want to know
 }
 
 // A Progress is how far an object is on its way to what it asks for.
