@@ -9,6 +9,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -309,5 +310,23 @@ func TestARuleOnAnotherConditionSpeaksOfPodsThatFailByThemselves(t *testing.T) {
 		w.pass(30 * time.Second)
 		w.wantEnd("matches", batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy, 0, 1)
 		w.wantEnd("other", batchv1.JobFailed, batchv1.JobReasonBackoffLimitExceeded, 0, 2)
+	})
+}
+
+func TestAPreemptedJobSaysThatItMoved(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		w.class("high", 1000)
+		w.runJob("migrate", "app:works", func(s *batchv1.JobSpec) {
+			s.BackoffLimit = new(int32(0))
+			s.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("3")}
+			s.Template.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 2}}}
+		})
+		w.pass(time.Second)
+		w.deploy("urgent", 1, "web:v1", taking("3", "high"))
+		w.pass(time.Minute)
+		j := w.job("migrate")
+		if r := batch.RecordOf(j); r.Moved != 1 || !strings.Contains(r.LastMoved, "which is more important") || j.Status.Failed != 0 || len(r.Stopping) > 0 {
+			t.Errorf("%d Pods failed, and it remembers %+v; want one move for a more important Pod", j.Status.Failed, r)
+		}
 	})
 }

@@ -46,6 +46,7 @@ type Pod struct {
 	Refused     string           // why it is not placed, as its condition says
 	RefusedAt   time.Time        // when that was written
 	Evicted     string           // why it is to be replaced by one elsewhere, empty if it is not
+	Preempted   string           // why it is being stopped for a more important Pod, empty if it is not
 	Number      int64            // of its Revision when it was made
 	Restarts    int              // how often a container of it has ended by itself, the one that has most often
 	InitRetries int              // the same of its init containers, which may wait for something by failing
@@ -122,7 +123,9 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *plac
 				out.Refused, out.RefusedAt = c.Message, c.LastProbeTime.Time
 			}
 		case corev1.DisruptionTarget:
-			if c.Status == corev1.ConditionTrue {
+			if c.Status == corev1.ConditionTrue && c.Reason == corev1.PodReasonPreemptionByScheduler {
+				out.Preempted = c.Message // it is stopped already: there is nothing to evict
+			} else if c.Status == corev1.ConditionTrue {
 				var why string
 				out.Eviction, why = evictionOf(p, &c)
 				out.Evicted = cmp.Or(why, c.Reason)

@@ -100,13 +100,28 @@ func StopPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error)
 	if full.DeletionTimestamp != nil {
 		return nil, nil
 	}
+	return stop(full, p.Version, now)
+}
+
+// PreemptPod returns the change that stops an active Pod on a node for a more important one. Its
+// condition DisruptionTarget says why, by which its owner tells that from a deletion.
+func PreemptPod(store *state.Store, p *cache.Pod, why string, now time.Time) (*logv1.Op, error) {
+	full, err := ReadPod(store, p)
+	if err != nil || full.DeletionTimestamp != nil {
+		return nil, err
+	}
+	core.SetEviction(full, corev1.PodCondition{Reason: corev1.PodReasonPreemptionByScheduler, Message: why, LastTransitionTime: Stamp(now)})
+	return stop(full, p.Version, now)
+}
+
+func stop(full *corev1.Pod, version uint64, now time.Time) (*logv1.Op, error) {
 	grace := int64(30)
 	if full.Spec.TerminationGracePeriodSeconds != nil {
 		grace = *full.Spec.TerminationGracePeriodSeconds
 	}
 	due := Stamp(now.Add(time.Duration(grace) * time.Second))
 	full.DeletionTimestamp, full.DeletionGracePeriodSeconds = &due, &grace
-	return object.Put(full, p.Version)
+	return object.Put(full, version)
 }
 
 // FailPod returns the change that ends a Pod that is not made again.

@@ -120,8 +120,9 @@ func (p *Controller) next(ctx context.Context) (more bool, err error) {
 	ops := []*logv1.Op{op}
 	var events []controller.Event
 	names := make([]string, 0, len(victims))
+	why := fmt.Sprintf("pod %s/%s, which is more important, needs its place", pod.Key.Namespace, pod.Key.Name)
 	for _, one := range victims {
-		op, err := controller.StopPod(p.Store, one, p.Now())
+		op, err := controller.PreemptPod(p.Store, one, why, p.Now())
 		if err != nil {
 			return false, err
 		}
@@ -132,8 +133,7 @@ func (p *Controller) next(ctx context.Context) (more bool, err error) {
 		names = append(names, one.Key.Name)
 		events = append(events, controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Preempted",
 			fmt.Sprintf("preempted by pod %s/%s on node %s", pod.Key.Namespace, pod.Key.Name, plan.Node)))
-		events = append(events, controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Killing",
-			fmt.Sprintf("stopped, as pod %s/%s, which is more important, needs its place", pod.Key.Namespace, pod.Key.Name)))
+		events = append(events, controller.NewEvent(controller.AboutPod(one), corev1.EventTypeNormal, "Killing", "stopped, as "+why))
 	}
 	if len(names) > 0 {
 		events = append(events, controller.NewEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Preempting",

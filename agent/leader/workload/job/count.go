@@ -59,6 +59,8 @@ func (p *plan) count() {
 	})
 	for _, w := range p.workers {
 		switch {
+		case w.Preempted != "":
+			p.preempted(w)
 		case w.gone && !w.Finished():
 			const why = "its node was lost or removed"
 			if !p.failsByRule(w, why) && w.Evicted == "" { // else it was counted when it was stopped
@@ -107,6 +109,17 @@ func (p *plan) evicted(w *worker, why string) {
 		p.conclude()
 	}
 	p.writeIndexes()
+}
+
+// preempted takes note, once, of a Pod that is being stopped for a more important one.
+func (p *plan) preempted(w *worker) {
+	if slices.Contains(p.record.Stopping, w.Key.Name) {
+		return
+	}
+	if !p.failsByRule(w, w.Preempted) {
+		p.moved(w, w.Preempted)
+	}
+	p.record.Stopping = append(p.record.Stopping, w.Key.Name)
 }
 
 // moved notes that the cluster ended a Pod, and that another takes its place.
