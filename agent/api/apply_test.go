@@ -395,3 +395,17 @@ func TestAPersonIsKnownByTheDescriptionOfTheToken(t *testing.T) {
 func justNow(err error) string {
 	return regexp.MustCompile(`set it \d+s ago`).ReplaceAllString(err.Error(), "set it 0s ago")
 }
+
+func TestADryRunOfACronJobNamesItsTimesAndWarnsOfAStepThatMisleads(t *testing.T) {
+	text := strings.Replace(fmt.Sprintf(small[object.KindCronJob], "one"), "0 3 * * *", "0 */36 * * *", 1)
+	_, out, err := newWorld(t).applied(&skeinv1.ApplyRequest{DryRun: true}, text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(out.GetNotes(), "; "); !strings.HasPrefix(got, "cronjob/one would run next ") || strings.Count(got, " 00:00") != 3 {
+		t.Errorf("the notes are %q, want three midnights", got)
+	}
+	if got := strings.Join(out.GetWarnings(), "; "); !strings.Contains(got, "is not every 36 hours") {
+		t.Errorf("the warnings are %q, want one of the step", got)
+	}
+}

@@ -199,3 +199,24 @@ func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
 		}
 	})
 }
+
+func TestARunWithoutItsImageGivesWayOnceTheCronJobIsMended(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		w.runEvery("b", "* * * * *", "app:missing")
+		change := func(image string) {
+			c := w.cronJob("b")
+			c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, image
+			w.put(c)
+		}
+		change("app:missing")
+		w.pass(untilNextMinute(0) + 80*time.Second)
+		if rows := batch.CronRunRows(w.cronJob("b"), w.pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Waiting" || rows[1][2] != "Pending" {
+			t.Errorf("the runs are %q, want one Waiting for one Pending", rows)
+		}
+		change("app:works")
+		w.pass(20 * time.Second)
+		if rows := batch.CronRunRows(w.cronJob("b"), w.pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Complete" || rows[1][2] != "Deleted" {
+			t.Errorf("the runs are %q, want one Complete after one Deleted", rows)
+		}
+	})
+}

@@ -4,7 +4,9 @@ import (
 	"fmt"
 
 	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/kind"
 )
@@ -31,7 +33,14 @@ func (d *description) cronJob(c *batchv1.CronJob) error {
 	if t := c.Status.LastSuccessfulTime; t != nil {
 		d.put("Last success", d.since(*t))
 	}
-	if rows := batch.CronRunRows(c, d.now); len(rows) > 0 {
+	pods := make([]*corev1.Pod, len(d.with.Pods))
+	for i, row := range d.with.Pods {
+		var err error
+		if pods[i], err = object.Decode[corev1.Pod](row); err != nil {
+			return err
+		}
+	}
+	if rows := batch.CronRunRows(c, pods, d.now); len(rows) > 0 {
 		d.title("Runs")
 		d.table(append([][]string{batch.CronRunColumns}, rows...))
 		d.end()

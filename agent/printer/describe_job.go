@@ -28,7 +28,7 @@ func (d *description) job(j *batchv1.Job) error {
 		}
 	}
 	d.put("Limits", jobLimits(spec))
-	if r.LastPod != "" {
+	if r.LastPod != "" && (r.LastExit != 0 || r.LastPod != r.LastFailed) { // a Pod may fail without one
 		d.put("Last exit code", fmt.Sprintf("%d, of pod %s", r.LastExit, r.LastPod))
 	}
 	if r.LastFailed != "" {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/skein-dev/skein/agent/manifest"
 
@@ -60,10 +61,25 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 		}
 		out.Warnings = append(out.Warnings, lacking...)
 	}
+	if req.GetDryRun() {
+		out.Notes = previews(done.Objects, c.Cfg.Now())
+	}
 	if (req.GetDryRun() || req.GetDiff()) && req.GetFormat() != skeinv1.Format_FORMAT_UNSPECIFIED {
 		out.Document, err = document(done.Objects, req.GetFormat())
 	}
 	return out, err
+}
+
+// previews says what would come of objects, as far as their kinds tell.
+func previews(objects []object.Object, now time.Time) (out []string) {
+	for _, obj := range objects {
+		if preview := object.KindOf(obj).Preview; preview != nil {
+			if text := preview(obj, now); text != "" {
+				out = append(out, text)
+			}
+		}
+	}
+	return out
 }
 
 // toApply reads the manifests of a request, and tells what it left out of them. If they have

@@ -48,8 +48,16 @@ func (s *Server) related(kind object.Kind, row *state.Row) printer.Related {
 				out.Users = append(out.Users, "pod/"+pod.Name)
 			}
 		}
-	default: // what a kind that makes Pods owns
+	default: // what a kind that makes Pods owns, and the workloads that it makes
 		out.Pods = store.List(object.KindPod, row.Key.Namespace, object.OwnerIndex(row.UID))
+		for _, made := range object.Kinds() {
+			if made.PodTemplate == nil || made.Name == object.KindPod {
+				continue
+			}
+			for _, owned := range store.List(made.Name, row.Key.Namespace, object.OwnerIndex(row.UID)) {
+				out.Pods = append(out.Pods, store.List(object.KindPod, row.Key.Namespace, object.OwnerIndex(owned.UID))...)
+			}
+		}
 	}
 	return out
 }

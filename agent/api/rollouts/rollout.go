@@ -57,7 +57,7 @@ func (r *handler) RolloutHistory(ctx context.Context, req *skeinv1.RolloutHistor
 		return nil, err
 	}
 	if row, kind, err := r.Row(req.GetObject()); err == nil && kind.Runs != nil {
-		table, err := runs(row, r.Cfg.Now())
+		table, err := r.runs(row)
 		return &skeinv1.RolloutHistoryResponse{Table: table, AgeMs: age.Milliseconds()}, err
 	}
 	if row, _, err := r.Row(req.GetObject()); err == nil {

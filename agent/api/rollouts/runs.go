@@ -1,20 +1,22 @@
 package rollouts
 
 import (
-	"time"
-
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // runs lists what became of the times at which an object was to run. Its kind has the part Runs.
-func runs(row *state.Row, now time.Time) (*skeinv1.Table, error) {
+func (r *handler) runs(row *state.Row) (*skeinv1.Table, error) {
 	obj, err := object.DecodeAny(row)
 	if err != nil {
 		return nil, err
 	}
-	columns, rows := object.KindOf(obj).Runs(obj, now)
+	pods, err := r.PodsOwnedBy(row.Key.Namespace, row.UID)
+	if err != nil {
+		return nil, err
+	}
+	columns, rows := object.KindOf(obj).Runs(obj, pods, r.Cfg.Now())
 	out := &skeinv1.Table{Columns: columns}
 	for _, cells := range rows {
 		out.Rows = append(out.Rows, &skeinv1.TableRow{Cells: cells})

@@ -98,7 +98,7 @@ func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 		c.jobs[cron] = map[state.Key]bool{}
 	}
 	ended := batch.Ended(j).Type != ""
-	if was, known := c.jobs[cron][key]; !known || was != ended {
+	if was, known := c.jobs[cron][key]; !known || was != ended || len(j.OwnerReferences) == 0 { // the last may have taken another's name
 		c.queue.Add(cron)
 	}
 	c.jobs[cron][key], c.of[key] = ended, cron
@@ -255,7 +255,7 @@ func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
 	if err != nil || cron.DeletionTimestamp != nil {
 		return nil, err
 	}
-	p := &plan{cron: cron, version: row.Version, uid: c.UID, facts: c, others: others}
+	p := &plan{cron: cron, version: row.Version, uid: c.UID, facts: c, others: others, leadsFor: time.Since(c.began)}
 	c.Cache.Lock()
 	p.now = c.readClock()
 	names := slices.SortedFunc(maps.Keys(c.jobs[key]), state.Key.Compare)

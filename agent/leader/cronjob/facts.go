@@ -2,6 +2,7 @@ package cronjob
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -21,6 +22,8 @@ type facts interface {
 	isTaken(namespace, name string) bool
 	// hasBegun tells whether any Pod of a Job has run.
 	hasBegun(j *batchv1.Job) bool
+	// isStuck tells whether a Job has run nothing, and has a Pod that cannot start.
+	isStuck(j *batchv1.Job) bool
 	// lastLine is the last that a Job that has ended wrote.
 	lastLine(j *batchv1.Job) string
 	// overQuota names the quota that does not allow some changes, "" if all do.
@@ -51,6 +54,16 @@ func (c *Controller) hasBegun(j *batchv1.Job) bool {
 		}
 	}
 	return false
+}
+
+func (c *Controller) isStuck(j *batchv1.Job) bool {
+	if c.hasBegun(j) || batch.RecordOf(j).Moved > 0 {
+		return false
+	}
+	return slices.ContainsFunc(c.Store.List(object.KindPod, j.Namespace, object.OwnerIndex(string(j.UID))), func(row *state.Row) bool {
+		p, err := object.Decode[corev1.Pod](row)
+		return err == nil && core.ProblemOf(p).Severity >= core.Unschedulable
+	})
 }
 
 func (c *Controller) lastLine(j *batchv1.Job) string {

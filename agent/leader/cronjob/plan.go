@@ -31,13 +31,14 @@ const (
 // A plan is the next step of one CronJob: one transaction, which is refused if the CronJob or one of
 // the Jobs in it has changed.
 type plan struct {
-	cron    *batchv1.CronJob
-	version uint64
-	jobs    []*run
-	now     time.Time
-	uid     func() string
-	facts   facts
-	others  []*logv1.Op // what other CronJobs have in the same transaction
+	cron     *batchv1.CronJob
+	version  uint64
+	jobs     []*run
+	now      time.Time
+	leadsFor time.Duration // how long this leader has been one
+	uid      func() string
+	facts    facts
+	others   []*logv1.Op // what other CronJobs have in the same transaction
 
 	schedule *schedule.Schedule
 	record   batch.CronRecord
@@ -55,6 +56,7 @@ type run struct {
 	version uint64
 	ended   bool
 	byHand  bool
+	adopted bool // this step has it belong to the CronJob
 	gone    bool // this step deletes it
 }
 
@@ -95,7 +97,7 @@ func (p *plan) adopt() error {
 		if len(r.job.OwnerReferences) > 0 {
 			continue
 		}
-		r.job.OwnerReferences = append(r.job.OwnerReferences, object.Controls(p.cron))
+		r.job.OwnerReferences, r.adopted = append(r.job.OwnerReferences, object.Controls(p.cron)), true
 		if r.ended && p.exceeds(r) {
 			continue // it is deleted instead
 		}
@@ -112,9 +114,9 @@ func (p *plan) adopt() error {
 func (p *plan) noteEnds() {
 	p.record.Runs = slices.Clone(p.record.Runs)
 	for _, r := range p.jobs {
-		i := slices.IndexFunc(p.record.Runs, func(one batch.CronRun) bool { return one.Job == r.job.Name })
-		if i < 0 && r.byHand && !r.ended {
-			p.record.Add(batch.CronRun{At: r.job.CreationTimestamp.Time, Job: r.job.Name, ByHand: true})
+		i := slices.IndexFunc(p.record.Runs, func(one batch.CronRun) bool { return one.IsOf(r.job) })
+		if i < 0 && r.byHand && (!r.ended || r.adopted) {
+			p.record.Add(batch.CronRun{At: r.job.CreationTimestamp.Time, Job: r.job.Name, ByHand: true, UID: r.job.UID})
 			i = 0
 		}
 		if !r.ended || i >= 0 && p.record.Runs[i].State != "" {
@@ -132,8 +134,8 @@ func (p *plan) noteEnds() {
 	}
 	for i := range p.record.Runs {
 		one := &p.record.Runs[i]
-		if one.Job != "" && one.State == "" && !slices.ContainsFunc(p.jobs, func(r *run) bool { return r.job.Name == one.Job }) {
-			one.Deleted()
+		if one.Job != "" && one.State == "" && !slices.ContainsFunc(p.jobs, func(r *run) bool { return one.IsOf(r.job) }) {
+			one.Deleted("")
 		}
 	}
 }

@@ -21,16 +21,17 @@ import (
 
 // A story is one CronJob, with a leader that looks at it when that is due.
 type story struct {
-	t      *testing.T
-	store  *state.Store
-	index  uint64
-	now    time.Time
-	due    time.Time
-	stuck  bool // Pods do not begin
-	runs   time.Duration
-	events []controller.Event
-	began  map[string]time.Time // Jobs that run, by name
-	ended  []string             // the times of Jobs that have run, in their order
+	t        *testing.T
+	store    *state.Store
+	index    uint64
+	now      time.Time
+	due      time.Time
+	stuck    bool // Pods do not begin
+	leadsFor time.Duration
+	runs     time.Duration
+	events   []controller.Event
+	began    map[string]time.Time // Jobs that run, by name
+	ended    []string             // the times of Jobs that have run, in their order
 }
 
 func tell(t *testing.T, now string, edit func(*batchv1.CronJob)) *story {
@@ -109,6 +110,7 @@ func (s *story) isTaken(namespace, name string) bool {
 	return taken
 }
 func (s *story) hasBegun(*batchv1.Job) bool   { return !s.stuck }
+func (s *story) isStuck(*batchv1.Job) bool    { return s.stuck }
 func (s *story) lastLine(*batchv1.Job) string { return "wrote 3 rows" }
 
 func (s *story) overQuota([]*logv1.Op) (string, error) { return "", nil }
@@ -118,7 +120,7 @@ func (s *story) plan(now time.Time) *plan {
 	s.t.Helper()
 	c, version := s.cron()
 	n := 0
-	p := &plan{cron: c, version: version, jobs: s.jobs(), now: now, facts: s, uid: func() string { n++; return fmt.Sprintf("uid-%d-%d", s.index, n) }}
+	p := &plan{cron: c, version: version, jobs: s.jobs(), now: now, facts: s, leadsFor: s.leadsFor, uid: func() string { n++; return fmt.Sprintf("uid-%d-%d", s.index, n) }}
 	if err := p.decide(); err != nil {
 		s.t.Fatal(err)
 	}
@@ -222,7 +224,7 @@ func (s *story) wantRuns(want ...string) {
 	s.t.Helper()
 	c, _ := s.cron()
 	var got []string
-	for _, row := range batch.CronRunRows(c, s.now) {
+	for _, row := range batch.CronRunRows(c, nil, s.now) {
 		got = append(got, strings.Join(row, " "))
 	}
 	if !slices.Equal(got, want) {
@@ -268,7 +270,7 @@ func TestAStartingDeadlineKeepsOldTimesFromStarting(t *testing.T) {
 	s.now = at(t, "2026-12-18 21:01:00")
 	s.pass("2026-12-18 21:30:00")
 	s.want("18 18:00, 18 21:00")
-	s.wantEvents("MissSchedule", 1, "the run of 2026-12-18 20:00 was missed: its startingDeadlineSeconds, 60, were over")
+	s.wantEvents("MissSchedule", 1, "the run of 2026-12-18 20:00 was missed: its startingDeadlineSeconds, 60, were over, as no leader was there to start it")
 }
 
 func TestAChangedScheduleCountsFromTheChange(t *testing.T) {
@@ -427,7 +429,7 @@ func TestConcurrencyPolicies(t *testing.T) {
 	s.pass("2026-12-21 12:02:40")
 	s.want("21 12:00, 21 12:02") // put off until the first had ended, as in Kubernetes
 	s.wantEvents("JobAlreadyActive", 2, "b-29964240 still ran")
-	s.wantRuns("2026-12-21 12:02 UTC b-29964242 Running 40s - -", "2026-12-21 12:01 UTC - Missed - - b-29964240 still ran", "2026-12-21 12:00 UTC b-29964240 Complete 2m30s 0 wrote 3 rows")
+	s.wantRuns("2026-12-21 12:02 UTC b-29964242 Running 10s - -", "2026-12-21 12:01 UTC - Missed - - b-29964240 still ran", "2026-12-21 12:00 UTC b-29964240 Complete 2m30s 0 wrote 3 rows")
 
 	s = tell(t, "2026-12-21 11:59:30", with(batchv1.ReplaceConcurrent))
 	s.runs = 150 * time.Second

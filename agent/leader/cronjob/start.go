@@ -112,9 +112,10 @@ func (p *plan) take() time.Time {
 	} else if p.extra = p.comesAgain(span); !p.extra {
 		return time.Time{}
 	}
-	if p.tooLate(last) {
-		r.Miss(last, last, 1, p.lateText())
-		p.tell(corev1.EventTypeWarning, "MissSchedule", "the run of %s was missed: %s", clock(last), p.lateText())
+	if batch.TooLate(p.cron, last, p.now) {
+		late := p.lateText(last, why)
+		r.Miss(last, last, 1, late)
+		p.tell(corev1.EventTypeWarning, "MissSchedule", "the run of %s was missed: %s", clock(last), late)
 		return time.Time{}
 	}
 	return last
@@ -149,27 +150,36 @@ func times(n int) string {
 // waiting returns the time that had to wait for another run, once that has ended.
 func (p *plan) waiting() time.Time {
 	at := p.record.Waits
-	if at.IsZero() || len(p.running()) > 0 {
+	if at.IsZero() {
+		return at
+	}
+	late := batch.TooLate(p.cron, at, p.now)
+	if !late {
+		p.giveWay()
+	}
+	if len(p.running()) > 0 {
 		return time.Time{}
 	}
-	if p.record.Waits = (time.Time{}); p.tooLate(at) {
+	if p.record.Waits = (time.Time{}); late {
 		return time.Time{}
 	}
 	p.record.Unmiss(at, p.schedule.Before(at))
 	return at
 }
 
-func (p *plan) tooLate(at time.Time) bool {
-	d := p.cron.Spec.StartingDeadlineSeconds
-	return d != nil && p.now.Sub(at) > time.Duration(*d)*time.Second
-}
-
-func (p *plan) lateText() string {
-	return fmt.Sprintf("its startingDeadlineSeconds, %d, were over", *p.cron.Spec.StartingDeadlineSeconds)
+// lateText says that the deadline of a time is over, and the cause if it is known. why is that of
+// the times before it.
+func (p *plan) lateText(at time.Time, why string) string {
+	text := fmt.Sprintf("its startingDeadlineSeconds, %d, were over", *p.cron.Spec.StartingDeadlineSeconds)
+	if why == batch.WhyNoLeader && p.now.Sub(at) <= p.leadsFor {
+		return text // this one was there, and came too late
+	}
+	return text + ", as " + why
 }
 
 // run makes the Job of a time, unless one that runs is in its way.
 func (p *plan) run(at time.Time) error {
+	p.giveWay()
 	active := p.running()
 	switch policy := p.cron.Spec.ConcurrencyPolicy; {
 	case len(active) == 0:
@@ -178,19 +188,15 @@ func (p *plan) run(at time.Time) error {
 			p.record.Waits = at
 		}
 		why := active[0].job.Name + " still ran"
+		if !p.facts.hasBegun(active[0].job) {
+			why = active[0].job.Name + " had not begun"
+		}
 		p.record.Miss(at, at, 1, why)
 		p.tell(corev1.EventTypeNormal, "JobAlreadyActive", "a run was put off, as %s, and concurrencyPolicy is Forbid", why)
 		return nil
 	case policy == batchv1.ReplaceConcurrent:
 		for _, r := range active {
-			r.gone = true
-			p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
-			p.tell(corev1.EventTypeNormal, "SuccessfulDelete", "job %s is replaced, as it still ran and concurrencyPolicy is Replace", r.job.Name)
-			for i := range p.record.Runs {
-				if one := &p.record.Runs[i]; one.Job == r.job.Name {
-					one.Deleted()
-				}
-			}
+			p.replace(r, "it still ran and concurrencyPolicy is Replace")
 		}
 	default:
 		for _, r := range active {
@@ -202,6 +208,28 @@ func (p *plan) run(at time.Time) error {
 		}
 	}
 	return p.create(at)
+}
+
+// giveWay deletes the Jobs that cannot begin and were made of another template than the CronJob has
+// now: a Job cannot be mended, and would hold up the runs of a template that was.
+func (p *plan) giveWay() {
+	for _, r := range p.running() {
+		if p.facts.isStuck(r.job) && kind.NoteText(r.job.Spec.Template.Spec) != kind.NoteText(p.cron.Spec.JobTemplate.Spec.Template.Spec) {
+			p.replace(r, "it could not begin and the template has changed")
+		}
+	}
+}
+
+// replace deletes a Job that has not ended, for the one that is due.
+func (p *plan) replace(r *run, why string) {
+	r.gone = true
+	p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
+	p.tell(corev1.EventTypeNormal, "SuccessfulDelete", "job %s is replaced, as %s", r.job.Name, why)
+	for i := range p.record.Runs {
+		if one := &p.record.Runs[i]; one.State == "" && one.IsOf(r.job) {
+			one.Deleted("replaced, as " + why)
+		}
+	}
 }
 
 // create adds the Job of a time to the transaction which notes that the time has had its run, unless
@@ -224,7 +252,7 @@ func (p *plan) create(at time.Time) error {
 	}
 	p.ops = append(p.ops, op)
 	p.jobs = append(p.jobs, &run{job: j})
-	p.record.Add(batch.CronRun{At: at.UTC(), Job: j.Name})
+	p.record.Add(batch.CronRun{At: at.UTC(), Job: j.Name, Began: j.CreationTimestamp.UTC()})
 	if !p.extra {
 		stamp := controller.Stamp(at)
 		p.cron.Status.LastScheduleTime = &stamp

@@ -20,24 +20,57 @@ func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) (out kind.Heal
 	}
 	name := "cronjob " + c.Namespace + "/" + c.Name + ": "
 	runs := CronRecordOf(c).Runs
-	if i := slices.IndexFunc(runs, func(run CronRun) bool { return !run.ByHand }); i >= 0 && !Suspended(c) {
-		switch last := runs[i]; {
-		case last.Missed > 0:
-			out.Problems = append(out.Problems, name+last.missedText())
-		case last.State == string(batchv1.JobFailed):
-			out.Problems = append(out.Problems, name+last.Job+" failed: "+last.Output)
+	if !Suspended(c) {
+		runs = CronRuns(c, time.Now())
+		for _, problem := range lastTroubles(runs) {
+			out.Problems = append(out.Problems, name+problem)
 		}
 	}
 	if len(c.Status.Active) == 0 && !slices.ContainsFunc(runs, func(run CronRun) bool { return run.Job != "" && run.State == "" }) {
 		return out
 	}
-	held, waits := stalled(pods(), time.Now())
+	all := pods()
+	held, waits := stalled(all, time.Now())
+	if way := wayOut(c, all); way != "" {
+		waits += "; " + way
+	}
 	for _, problem := range []string{held, waits} {
 		if problem != "" {
 			out.Problems = append(out.Problems, name+problem)
 		}
 	}
 	return out
+}
+
+// lastTroubles tells whether the last time was missed, and whether the last scheduled run failed: the
+// latter is often the cause of the former.
+func lastTroubles(runs []CronRun) (out []string) {
+	for i := range runs {
+		switch run := &runs[i]; {
+		case run.ByHand || run.waits:
+		case run.Missed > 0 && len(out) == 0:
+			out = append(out, run.missedText())
+		case run.Missed > 0:
+		case run.State == string(batchv1.JobFailed):
+			return append(out, run.Job+" failed: "+run.Output)
+		default:
+			return out
+		}
+	}
+	return out
+}
+
+// wayOut says what to do about a run that cannot begin and holds up those after it, "" if there is none.
+func wayOut(c *batchv1.CronJob, pods []*corev1.Pod) string {
+	if c.Spec.ConcurrencyPolicy == batchv1.ReplaceConcurrent {
+		return ""
+	}
+	for _, ref := range c.Status.Active {
+		if _, stuck := NotBegun(ref.Name, pods); stuck != "" {
+			return fmt.Sprintf("later runs wait for %s: mend the cause or the CronJob's template, or give it up with \"skein delete %s\"", ref.Name, jobArgs(c.Namespace, ref.Name))
+		}
+	}
+	return ""
 }
 
 // stalled tells of the oldest Pod that a container keeps from ending, and of the oldest that cannot
@@ -108,12 +141,18 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, from kind.Facts) {
 		e.Add("held", e.Now, "Why a run does not end: "+held, howToEnd)
 	}
 	if waits != "" {
-		e.Add("waiting", e.Now, "Why a run does not get on: "+waits)
+		var lines []string
+		if way := wayOut(c, pods); way != "" {
+			lines = append(lines, "The "+way+".")
+		}
+		e.Add("waiting", e.Now, "Why a run does not get on: "+waits, lines...)
 	}
 	explainLost(e, pods)
 	core.ExplainNodes(e, pods, from)
 	for _, run := range CronRuns(c, e.Now) {
 		switch {
+		case run.waits:
+			e.Add("put-off", run.At, "Why the run of "+clockText(c, run.At)+" waits: concurrencyPolicy is Forbid, so "+run.Why)
 		case run.Missed > 0:
 			at := run.At
 			if run.Missed > 1 {
@@ -121,10 +160,23 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, from kind.Facts) {
 			}
 			e.Add("missed", at, "Why "+run.missedText())
 		case run.State == string(batchv1.JobFailed):
-			e.Add("failed", run.At, fmt.Sprintf("Why %s failed, with exit code %d: %s", run.Job, run.Exit, run.Output), fmt.Sprintf("See more with \"skein explain job/%s\", as long as it is there.", run.Job))
+			explainFailedRun(e, &run, from.Owned(c, "Job"))
 		}
 	}
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
 	}
+}
+
+// explainFailedRun tells why a run failed, and points to its Job if that is still among jobs.
+func explainFailedRun(e *kind.Explanation, run *CronRun, jobs []kind.Object) {
+	title := "Why " + run.Job + " failed"
+	if run.hasExit() {
+		title += fmt.Sprintf(", with exit code %d", run.Exit)
+	}
+	var lines []string
+	if slices.ContainsFunc(jobs, func(j kind.Object) bool { return run.IsOf(j.(*batchv1.Job)) }) {
+		lines = append(lines, fmt.Sprintf("See more with \"skein explain job/%s\".", run.Job))
+	}
+	e.Add("failed", run.At, title+": "+run.Output, lines...)
 }

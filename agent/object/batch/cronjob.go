@@ -23,7 +23,7 @@ func CronJobKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "CronJob", APIVersion: "batch/v1", Short: "cj", Namespaced: true, Manifest: true, Since: Format,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainNothing,
-		Without: "Selectable Immutable Index Scale Selector Ended TellCreated",
+		Without: "Selectable Immutable Index Scale Selector Ended",
 		Fields:  slices.Concat(cronJobRules, JobSpecFields("spec.jobTemplate.spec")),
 		Pods:    kind.PodTraits{Serve: kind.No, RollOut: kind.No, Adopted: kind.No, NamedOnce: kind.No},
 	}, kind.Parts[batchv1.CronJob]{
@@ -38,10 +38,11 @@ func CronJobKind() *kind.Kind {
 		// Times count on from the moment at which it is restored: what has run does not run again.
 		RestoreStatus: func(next, saved *batchv1.CronJob) { next.Status, next.Status.Active = saved.Status, nil },
 		Suspend:       func(c *batchv1.CronJob) **bool { return &c.Spec.Suspend },
-		Runs: func(c *batchv1.CronJob, now time.Time) ([]string, [][]string) {
-			return CronRunColumns, CronRunRows(c, now)
+		Runs: func(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) ([]string, [][]string) {
+			return CronRunColumns, CronRunRows(c, pods, now)
 		},
-		TellChanged: tellResumed,
+		TellCreated: func(c *batchv1.CronJob, _ []*corev1.Event) []string { return tellSteps(c) },
+		TellChanged: tellCronJobChanged, Preview: previewCronJob,
 	})
 }
 

@@ -8,7 +8,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object/kind"
 )
@@ -65,10 +65,14 @@ type CronRun struct {
 	Why    string    `json:"why,omitempty"`
 
 	ByHand bool          `json:"byHand,omitempty"`
+	UID    types.UID     `json:"uid,omitempty"`   // of a Job that was made by hand, whose name may be used again
+	Began  time.Time     `json:"began,omitzero"`  // when its Job was made, until that has ended
 	State  string        `json:"state,omitempty"` // Complete, Failed or Deleted; empty while it runs
 	Took   time.Duration `json:"took,omitempty"`
 	Exit   int32         `json:"exit,omitempty"`
 	Output string        `json:"output,omitempty"` // the last line that it wrote
+
+	waits bool // for the run before it; it is stored as missed, see [CronRecord.Waits]
 }
 
 const (
@@ -167,6 +171,17 @@ func (r *CronRecord) NoteTurn(at, before time.Time) {
 	r.Turns = slices.Insert(others[:min(len(others), maxCronSpans-1)], 0, span)
 }
 
+// IsOf tells whether a run is that of a Job, and not of another that had its name.
+func (run *CronRun) IsOf(j *batchv1.Job) bool {
+	switch {
+	case run.Job != j.Name || run.ByHand != (j.Annotations[AnnotationInstantiate] != ""):
+		return false
+	case run.UID != "":
+		return run.UID == j.UID
+	}
+	return !run.ByHand || run.At.Equal(j.CreationTimestamp.Time) // older builds keep no uid
+}
+
 // End notes how the run of a Job ended.
 func (run *CronRun) End(j *batchv1.Job, output string) {
 	took, _ := Duration(j, EndedAt(j))
@@ -174,6 +189,7 @@ func (run *CronRun) End(j *batchv1.Job, output string) {
 	if Ended(j).Type == batchv1.JobFailed {
 		output = cmp.Or(output, r.LastWhy, Ended(j).Message)
 	}
+	run.Began = time.Time{}
 	run.State, run.Took, run.Exit, run.Output = JobState(j), took, r.LastExit, kind.ClipTo(kind.OneLine(output), maxCronOutput)
 }
 
@@ -190,18 +206,6 @@ func (run *CronRun) missedText() string {
 	return fmt.Sprintf("%d runs were missed: %s", run.Missed, run.Why)
 }
 
-// CronRuns lists what became of the times of a CronJob up to now, the newest first: those that pass
-// while it is suspended are not written down until it goes on.
-func CronRuns(c *batchv1.CronJob, now time.Time) []CronRun {
-	r := CronRecordOf(c)
-	if s, err := ScheduleOf(c); err == nil && Suspended(c) && r.Suspended && r.Schedule == ScheduleText(c) {
-		if last, n := s.Passed(r.Done, now, MostMissed); n > 0 {
-			r.Miss(s.Next(r.Done), last, n, WhySuspended)
-		}
-	}
-	return r.Runs
-}
-
 // MostMissed bounds how many times are counted that had no run.
 const MostMissed = 10_000
 
@@ -211,42 +215,10 @@ const (
 	WhyNoLeader  = "no leader was there to start it"
 )
 
-// CronRunColumns are those of [CronRunRows].
-var CronRunColumns = []string{"TIME", "JOB", "STATUS", "DURATION", "EXIT", "OUTPUT"}
-
-// CronRunRows are the cells of a table with what became of the times of a CronJob, by its clocks.
-func CronRunRows(c *batchv1.CronJob, now time.Time) (rows [][]string) {
-	runs := CronRuns(c, now)
-	for i := range runs {
-		run := &runs[i]
-		at := clockText(c, run.At)
-		if run.Missed > 0 {
-			why := run.Why
-			if run.Missed > 1 {
-				why = fmt.Sprintf("%d times until %s: %s", run.Missed, clockText(c, run.To), why)
-			}
-			rows = append(rows, []string{at, "-", "Missed", "-", "-", why})
-			continue
-		}
-		took, exit := "-", "-"
-		switch run.State {
-		case "":
-			took = duration.HumanDuration(max(0, now.Sub(run.At)))
-		case stateDeleted:
-		default:
-			took, exit = duration.HumanDuration(run.Took), fmt.Sprint(run.Exit)
-		}
-		rows = append(rows, []string{at, run.Job, cmp.Or(run.State, "Running"), took, exit, cmp.Or(run.Output, "-")})
-	}
-	return rows
-}
-
-func clockText(c *batchv1.CronJob, t time.Time) string {
-	return InZone(c, []time.Time{t})[0].Format("2006-01-02 15:04 MST")
-}
-
 // stateDeleted is the state of a run whose Job was deleted before it ended.
 const stateDeleted = "Deleted"
 
-// Deleted notes that the Job of a run is gone without having ended.
-func (run *CronRun) Deleted() { run.State = stateDeleted }
+// Deleted notes that the Job of a run is gone without having ended. why may be empty.
+func (run *CronRun) Deleted(why string) {
+	run.State, run.Began, run.Output = stateDeleted, time.Time{}, why
+}

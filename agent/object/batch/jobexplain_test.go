@@ -15,11 +15,13 @@ import (
 
 type pods struct {
 	kind.Facts
-	all []*corev1.Pod
+	all  []*corev1.Pod
+	jobs []kind.Object
 }
 
-func (p pods) Pods(kind.Object) []*corev1.Pod { return p.all }
-func (pods) All(string) []kind.Object         { return nil }
+func (p pods) Pods(kind.Object) []*corev1.Pod          { return p.all }
+func (p pods) Owned(kind.Object, string) []kind.Object { return p.jobs }
+func (pods) All(string) []kind.Object                  { return nil }
 
 func TestAJobNamesTheLostNodeThatHoldsItUp(t *testing.T) {
 	now := metav1.Time{Time: time.Unix(100, 0)}
@@ -31,6 +33,19 @@ func TestAJobNamesTheLostNodeThatHoldsItUp(t *testing.T) {
 	for _, want := range []string{"pod/long-x was on n2, which is lost", p.Status.Message} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not in: %s", want, text)
+		}
+	}
+}
+
+func TestAJobSaysThatItsNextPodWaitsForTheOneThatIsStopped(t *testing.T) {
+	now := metav1.Unix(100, 0)
+	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "long-x", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n2"}}
+	for policy, waits := range map[batchv1.PodReplacementPolicy]bool{batchv1.Failed: true, batchv1.TerminatingOrFailed: false} {
+		e := &kind.Explanation{Object: "job/long", Now: now.Time}
+		explainJob(e, &batchv1.Job{Spec: batchv1.JobSpec{PodReplacementPolicy: &policy}}, pods{all: []*corev1.Pod{p}})
+		text := strings.Join(strings.Fields(e.String()), " ")
+		if strings.Contains(text, "pod/long-x is still being stopped on n2") != waits || strings.Contains(text, "The next Pod waits") != waits {
+			t.Errorf("with %s it says: %s", policy, text)
 		}
 	}
 }

@@ -112,6 +112,7 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, from kind.Facts) {
 		if problem := jobProblem(j, pods, e.Now); problem != "" && len(e.Matters) == 0 {
 			e.Add("waiting", e.Now, "Why it does not get on: "+problem)
 		}
+		explainStopping(e, j, pods)
 	}
 	core.ExplainNodes(e, pods, from)
 	if r.LastWhy != "" {
@@ -122,6 +123,22 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, from kind.Facts) {
 	}
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+	}
+}
+
+// explainStopping tells of Pods that are being stopped, and for whose end their Job waits.
+func explainStopping(e *kind.Explanation, j *batchv1.Job, pods []*corev1.Pod) {
+	then := "The next Pod waits for the end of that one, so that the program does not run twice at once."
+	switch {
+	case has(j, batchv1.JobFailureTarget) || has(j, batchv1.JobSuccessCriteriaMet):
+		then = "The Job ends once that Pod has."
+	case Overlaps(&j.Spec) || has(j, batchv1.JobSuspended):
+		return
+	}
+	for _, p := range pods {
+		if p.DeletionTimestamp != nil && !core.PodFinished(p) && p.Status.Reason != core.ReasonLeaseHeld {
+			e.Add("stopping", e.Now, fmt.Sprintf("Why it does not get on: pod/%s is still being stopped on %s", p.Name, p.Spec.NodeName), then)
+		}
 	}
 }
 

@@ -30,16 +30,20 @@ func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 	if len(changes) == 0 {
 		return
 	}
-	name := "job/" + next.Name
-	if next.Namespace != metav1.NamespaceDefault {
-		name += " -n " + next.Namespace
-	}
 	c, more := changes[0], ""
 	if n := len(changes) - 1; n > 0 {
 		more = ", and " + others(n)
 	}
-	p.Hint(c.Path, "\"skein delete "+name+"\", then apply it again: it runs anew", "is %s, and a Job cannot change it to %s%s",
+	p.Hint(c.Path, "\"skein delete "+jobArgs(next.Namespace, next.Name)+"\", then apply it again: it runs anew", "is %s, and a Job cannot change it to %s%s",
 		schema.Clip(cmp.Or(c.Was, "not set")), schema.Clip(cmp.Or(c.Is, "nothing")), more)
+}
+
+// jobArgs names a Job as a command takes it.
+func jobArgs(namespace, name string) string {
+	if namespace != metav1.NamespaceDefault {
+		name += " -n " + namespace
+	}
+	return "job/" + name
 }
 
 func others(n int) string {

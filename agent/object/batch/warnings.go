@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/schedule"
 )
 
 // tellExpired says of a new Job that one of its name has run already, and was removed by its time to
@@ -26,6 +27,32 @@ func tellExpired(j *batchv1.Job, earlier []*corev1.Event) []string {
 	return []string{"job/" + j.Name + " runs again: " + last.Message}
 }
 
+// tellSteps warns of steps that read as "every so often" and are not: each field counts anew from
+// its first number.
+func tellSteps(c *batchv1.CronJob) (out []string) {
+	for _, text := range schedule.Misleading(c.Spec.Schedule) {
+		out = append(out, "cronjob/"+c.Name+": "+text)
+	}
+	return out
+}
+
+func tellCronJobChanged(c, was *batchv1.CronJob, now time.Time) ([]string, error) {
+	out, err := tellResumed(c, was, now)
+	if c.Spec.Schedule != was.Spec.Schedule {
+		out = append(out, tellSteps(c)...)
+	}
+	return out, err
+}
+
+// previewCronJob names the next times of a CronJob that is not stored yet.
+func previewCronJob(c *batchv1.CronJob, now time.Time) string {
+	s, err := ScheduleOf(c)
+	if err != nil || Suspended(c) {
+		return ""
+	}
+	return "cronjob/" + c.Name + " would run next " + NextText(s.Upcoming(now, 3))
+}
+
 // tellResumed says of a CronJob that goes on after it was suspended which run starts at once: that of
 // the last time that has passed.
 func tellResumed(c, was *batchv1.CronJob, now time.Time) ([]string, error) {
@@ -41,7 +68,7 @@ func tellResumed(c, was *batchv1.CronJob, now time.Time) ([]string, error) {
 		return nil, nil
 	}
 	last, missed := schedule.Passed(r.Done, now, MostMissed)
-	if d := c.Spec.StartingDeadlineSeconds; missed == 0 || d != nil && now.Sub(last) > time.Duration(*d)*time.Second {
+	if missed == 0 || TooLate(c, last, now) {
 		return nil, nil
 	}
 	return []string{fmt.Sprintf("cronjob/%s starts at once, for %s: %s passed while it was suspended. With startingDeadlineSeconds old times are left out",

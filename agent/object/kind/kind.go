@@ -108,8 +108,9 @@ type Kind struct {
 	Ended func(obj Object) bool
 	// Suspend is the field spec.suspend, which a manifest that leaves it out does not take back.
 	Suspend func(obj Object) **bool
-	// Runs is a table of the times at which an object was to run, for "rollout history".
-	Runs func(obj Object, now time.Time) (columns []string, rows [][]string)
+	// Runs is a table of the times at which an object was to run, for "rollout history". pods are
+	// those that it makes.
+	Runs func(obj Object, pods []*corev1.Pod, now time.Time) (columns []string, rows [][]string)
 	// TellCreated warns the person who makes an object. earlier are the events about objects of its
 	// kind and name.
 	TellCreated func(obj Object, earlier []*corev1.Event) []string
@@ -123,6 +124,9 @@ type Kind struct {
 	// NewIn names the newest of what an object asks for that came after its kind, and the stored
 	// format that brought it; 0: nothing. It is optional.
 	NewIn func(obj Object) (format uint32, because string)
+	// Preview says in a dry run what a person would else learn by waiting for the object, "" if
+	// nothing. It is optional.
+	Preview func(obj Object, now time.Time) string
 
 	// Without names the parts that the kind does not have, separated by spaces.
 	Without string
@@ -250,12 +254,13 @@ type Parts[T any] struct {
 	Explain       func(e *Explanation, obj *T, from Facts)
 	RestoreStatus func(next, saved *T)
 	NewIn         func(*T) (format uint32, because string)
+	Preview       func(obj *T, now time.Time) string
 
 	Selector    func(*T) *metav1.LabelSelector
 	Ended       func(*T) bool
 	Suspend     func(*T) **bool
-	Runs        func(obj *T, now time.Time) (columns []string, rows [][]string)
 	Inherit     func(*T)
+	Runs        func(obj *T, pods []*corev1.Pod, now time.Time) (columns []string, rows [][]string)
 	TellCreated func(obj *T, earlier []*corev1.Event) []string
 	TellChanged func(next, old *T, now time.Time) ([]string, error)
 }
@@ -315,6 +320,9 @@ func New[T any, P interface {
 	if p.NewIn != nil {
 		k.NewIn = func(obj Object) (uint32, string) { return p.NewIn(of(obj)) }
 	}
+	if p.Preview != nil {
+		k.Preview = func(obj Object, now time.Time) string { return p.Preview(of(obj), now) }
+	}
 	if p.RestoreStatus != nil {
 		k.RestoreStatus = func(next, saved Object) { p.RestoreStatus(of(next), of(saved)) }
 	}
@@ -334,7 +342,9 @@ func (p *Parts[T]) addWorkloadParts(k *Kind, of func(Object) *T) {
 		k.Suspend = func(obj Object) **bool { return p.Suspend(of(obj)) }
 	}
 	if p.Runs != nil {
-		k.Runs = func(obj Object, now time.Time) ([]string, [][]string) { return p.Runs(of(obj), now) }
+		k.Runs = func(obj Object, pods []*corev1.Pod, now time.Time) ([]string, [][]string) {
+			return p.Runs(of(obj), pods, now)
+		}
 	}
 	if p.Inherit != nil {
 		k.Inherit = func(obj Object) { p.Inherit(of(obj)) }

@@ -366,6 +366,7 @@ type ApplyResponse struct {
 	// know it leave this out.
 	Heeded        bool     `protobuf:"varint,11,opt,name=heeded,proto3" json:"heeded,omitempty"`
 	Warnings      []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"` // what of the manifest was read past
+	Notes         []string `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`       // of a dry run: what would come of the objects
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -424,6 +425,13 @@ func (x *ApplyResponse) GetHeeded() bool {
 func (x *ApplyResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *ApplyResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
 	}
 	return nil
 }
@@ -3870,13 +3878,14 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x11enforce_namespace\x18\x10 \x01(\bR\x10enforceNamespace\x12\x14\n" +
 	"\x05allow\x18\x11 \x01(\bR\x05allow\x12+\n" +
 	"\x11allow_unsupported\x18\x12 \x01(\bR\x10allowUnsupported\x12!\n" +
-	"\fmore_follows\x18\x13 \x01(\bR\vmoreFollows\"\x8c\x01\n" +
+	"\fmore_follows\x18\x13 \x01(\bR\vmoreFollows\"\xa2\x01\n" +
 	"\rApplyResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x1a\n" +
 	"\bdocument\x18\n" +
 	" \x01(\fR\bdocument\x12\x16\n" +
 	"\x06heeded\x18\v \x01(\bR\x06heeded\x12\x1a\n" +
-	"\bwarnings\x18\f \x03(\tR\bwarnings\"\xea\x01\n" +
+	"\bwarnings\x18\f \x03(\tR\bwarnings\x12\x14\n" +
+	"\x05notes\x18\r \x03(\tR\x05notes\"\xea\x01\n" +
 	"\aApplied\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\x12\x18\n" +

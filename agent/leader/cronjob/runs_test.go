@@ -1,0 +1,91 @@
+package cronjob
+
+import (
+	"testing"
+	"time"
+
+	batchv1 "k8s.io/api/batch/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/batch"
+)
+
+func minutely(policy batchv1.ConcurrencyPolicy) func(*batchv1.CronJob) {
+	return func(c *batchv1.CronJob) { c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", policy }
+}
+
+func TestRunsOfOneNameHaveARowEach(t *testing.T) {
+	s := tell(t, "2026-12-21 12:00:00", every("@daily"))
+	create := func(uid types.UID) {
+		for _, r := range s.jobs() {
+			s.apply(object.Delete(object.KeyOf(r.job), r.version))
+		}
+		s.began["now"] = s.now
+		s.put(&batchv1.Job{ObjectMeta: metav1.ObjectMeta{
+			Name: "now", Namespace: "default", UID: uid, CreationTimestamp: controller.Stamp(s.now),
+			Annotations: map[string]string{batch.AnnotationInstantiate: "manual", batch.AnnotationCronJob: "b"},
+		}}, 0)
+	}
+	create("succeeds")
+	s.look()
+	s.end(s.jobs()[0], batchv1.JobComplete)
+	s.look()
+	create("is deleted")
+	s.look()
+	create("fails before the leader looks")
+	s.end(s.jobs()[0], batchv1.JobFailed)
+	s.look()
+	const row = "2026-12-21 12:00 UTC now "
+	s.wantRuns(row+"Failed 0s - wrote 3 rows", row+"Deleted - - -", row+"Complete 0s 0 wrote 3 rows")
+}
+
+func TestATimeThatWaitsIsNotMissedUntilItsDeadline(t *testing.T) {
+	s := tell(t, "2026-12-21 11:59:30", minutely(batchv1.ForbidConcurrent))
+	s.runs = time.Hour
+	s.pass("2026-12-21 12:02:20")
+	s.wantRuns("2026-12-21 12:02 UTC - Waiting - - it starts when b-29964240 has ended",
+		"2026-12-21 12:01 UTC - Missed - - b-29964240 still ran", "2026-12-21 12:00 UTC b-29964240 Running 2m20s - -")
+	s.edit(func(c *batchv1.CronJob) { c.Spec.StartingDeadlineSeconds = new(int64(10)) })
+	s.wantRuns("2026-12-21 12:01 UTC - Missed - - 2 times until 2026-12-21 12:02 UTC: b-29964240 still ran", "2026-12-21 12:00 UTC b-29964240 Running 2m20s - -")
+}
+
+func TestOnlyARunThatCannotBeginGivesWayToAMendedTemplate(t *testing.T) {
+	const replaced = "2026-12-21 12:00 UTC b-29964240 Deleted - - replaced, as it could not begin and the template has changed"
+	for name, tt := range map[string]struct {
+		policy batchv1.ConcurrencyPolicy
+		stuck  bool
+		want   []string
+	}{
+		"a time that waits starts at once": {batchv1.ForbidConcurrent, true, []string{
+			"2026-12-21 12:02 UTC - Waiting - - it starts when b-29964241 has ended", "2026-12-21 12:01 UTC b-29964241 Running 50s - -", replaced,
+		}},
+		"else the next does": {batchv1.AllowConcurrent, true, []string{
+			"2026-12-21 12:02 UTC b-29964242 Running 10s - -", "2026-12-21 12:01 UTC - Missed - - b-29964240 had not begun", replaced,
+		}},
+		"one that runs stays": {batchv1.ForbidConcurrent, false, []string{
+			"2026-12-21 12:02 UTC - Waiting - - it starts when b-29964240 has ended", "2026-12-21 12:01 UTC - Missed - - b-29964240 still ran",
+			"2026-12-21 12:00 UTC b-29964240 Running 2m10s - -",
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := tell(t, "2026-12-21 11:59:30", minutely(tt.policy))
+			s.stuck, s.runs = tt.stuck, time.Hour
+			s.pass("2026-12-21 12:01:20")
+			s.edit(func(c *batchv1.CronJob) { c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = "mended" })
+			s.pass("2026-12-21 12:02:10")
+			s.wantRuns(tt.want...)
+		})
+	}
+}
+
+func TestALeaderThatWasThereDoesNotSayThatNoneWas(t *testing.T) {
+	s := tell(t, "2026-12-21 11:59:30", func(c *batchv1.CronJob) {
+		c.Spec.Schedule, c.Spec.StartingDeadlineSeconds = "0 * * * *", new(int64(10))
+	})
+	s.now, s.leadsFor = at(t, "2026-12-21 12:00:20"), time.Hour
+	s.look()
+	s.wantRuns("2026-12-21 12:00 UTC - Missed - - its startingDeadlineSeconds, 10, were over")
+}
