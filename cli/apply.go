@@ -124,6 +124,11 @@ func (s *session) applyManifest(c *cli.Context, cluster *cluster, manifest *mani
 		fmt.Fprintln(s.stderr, "warning: the leader has an older build, which prunes nothing")
 	}
 	if request.GetDryRun() {
+		for _, text := range response.GetNotes() {
+			if !c.Bool("quiet") {
+				fmt.Fprintf(s.stderr, "note: %s\n", clean(text))
+			}
+		}
 		return nil
 	}
 	return joinFailures([]error{s.printChanged(c, cluster), wait.all(c.Context, there, false), wait.all(c.Context, gone, true)})

@@ -58,11 +58,32 @@ func (s *session) createJob(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if others := unendedRuns(object); len(others) > 0 && field(object, "spec", "concurrencyPolicy") == "Forbid" {
+		s.warn([]string{fmt.Sprintf("job/%s of cronjob/%s has not ended, and the new Job runs beside it: concurrencyPolicy Forbid holds for scheduled runs alone", others[0], from)})
+	}
 	document, err := json.Marshal(jobOfCronJob(object, from, c.Args().First(), c.String("namespace")))
 	if err != nil {
 		return fmt.Errorf("encode the job: %w", err)
 	}
 	return s.createOneJob(c, cluster, document)
+}
+
+// unendedRuns names the Jobs of a CronJob that have not ended: its status has the scheduled ones, its
+// record those that were made by hand, too.
+func unendedRuns(cron map[string]any) (jobs []string) {
+	active, _ := field(cron, "status", "active").([]any)
+	for _, ref := range active {
+		jobs = append(jobs, fmt.Sprint(field(ref, "name")))
+	}
+	var record struct{ Runs []struct{ Job, State string } }
+	text, _ := field(cron, "metadata", "annotations", "skein.dev/cronjob-record").(string)
+	_ = json.Unmarshal([]byte(text), &record) // without one it has had no run
+	for _, run := range record.Runs {
+		if run.Job != "" && run.State == "" {
+			jobs = append(jobs, run.Job)
+		}
+	}
+	return jobs
 }
 
 // createOneJob creates a Job, or prints it. Without a cluster it connects first.

@@ -15,6 +15,11 @@ func podOfJob(selector string) string {
 	if !is {
 		return ""
 	}
+	if name == "drained" {
+		return `{"kind":"List","items":[
+			{"kind":"Pod","metadata":{"name":"drained-1","creationTimestamp":"2026-01-02T03:04:05Z"},"status":{"containerStatuses":[{"state":{"terminated":{}}}]}},
+			{"kind":"Pod","metadata":{"name":"drained-2","creationTimestamp":"2026-01-02T03:04:06Z"},"spec":{"nodeName":"n2"},"status":{"containerStatuses":[{"state":{"running":{}}}]}}]}`
+	}
 	return fmt.Sprintf(`{"kind":"List","items":[{"kind":"Pod","metadata":{"name":"%s-1"},"status":{"containerStatuses":[{"name":"%s","state":{"running":{}}}]}}]}`, name, name)
 }
 
@@ -25,6 +30,9 @@ func (f *fake) watchJob(ctx context.Context, name string, stream skeinv1connect.
 	if name == "fails" {
 		end = `{"type":"Failed","status":"True","message":"Job has reached the specified backoff limit"}`
 		record = `{"lastExit":42}`
+	}
+	if name == "endless" {
+		end = ""
 	}
 	for _, conditions := range []string{"", end} {
 		document := fmt.Sprintf(`{"metadata":{"name":%q,"annotations":{"skein.dev/job-record":%q}},"status":{"startTime":"2026-01-02T03:04:05Z","completionTime":"2026-01-02T03:04:08Z","conditions":[%s]}}`, name, record, conditions)

@@ -36,6 +36,8 @@ func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skei
 	switch name {
 	case "stuck":
 		return say(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}, done(exitNotConverged, "0 of 1 ready after 2m0s", `see why with "skein describe pod/stuck-1"`))
+	case "unbegun":
+		return say(done(exitNotConverged, "job/unbegun is not as wanted after 5s (0 of 1 complete); it stays accepted", `see why with "skein describe job/unbegun"`))
 	case "bad":
 		return say(done(4, "the new version never became ready, so the old one runs again", ""))
 	case "crash":

@@ -175,6 +175,9 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 			return nil, refuse(connect.CodeInvalidArgument, exitUsage, `did you mean "replicas"?`, "%s:%d: spec.%s: unknown field; nothing was changed", req.GetFilename(), i+1, badField)
 		}
 	}
+	if req.GetDryRun() && strings.Contains(text, `"kind":"CronJob"`) {
+		response.Notes = []string{"it would run next at noon"}
+	}
 	if strings.Contains(text, "kind: Revision") {
 		response.Warnings = []string{"left out one"}
 	}
@@ -244,6 +247,7 @@ var answers = map[string]string{
 	"dusty":      `{"kind":"PersistentVolumeClaim","metadata":{"name":"dusty","annotations":{"compose.skein.dev/folder":"another"}}}`,
 	"deployment": `{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"name":"web","resourceVersion":"42"},"spec":{"replicas":3,"selector":{"matchLabels":{"app":"web"}},"template":{"spec":{"containers":[{"name":"web","image":"skein/demo:v1","ports":[{"containerPort":8080}]},{"name":"log","image":"x"}]}}}}`,
 	"cronjob":    `{"apiVersion":"batch/v1","kind":"CronJob","metadata":{"name":"backup"},"spec":{"schedule":"@daily","jobTemplate":{"spec":{"backoffLimit":0,"template":{"metadata":{"labels":{"app":"backup"}},"spec":{"restartPolicy":"Never","containers":[{"name":"backup","image":"app:v2"}]}}}}}}`,
+	"nightly":    `{"kind":"CronJob","metadata":{"name":"nightly","annotations":{"skein.dev/cronjob-record":"{\"runs\":[{\"job\":\"old\",\"state\":\"Failed\"},{\"job\":\"first\"}]}"}},"spec":{"concurrencyPolicy":"Forbid"}}`,
 	"paused":     `{"kind":"Deployment","metadata":{"name":"paused"},"spec":{"replicas":3,"paused":true},"status":{"updatedReplicas":1,"conditions":[{"type":"Progressing","reason":"DeploymentPaused"}]}}`,
 	"rolledback": `{"kind":"Deployment","metadata":{"name":"rolledback","generation":4,"annotations":{"skein.dev/runs-instead":"{}"}},"spec":{"replicas":3},"status":{"observedGeneration":4,"conditions":[{"type":"Progressing","reason":"RolledBack"}]}}`,
 	"lacking":    `{"kind":"Deployment","metadata":{"name":"lacking"},"spec":{"replicas":3},"status":{"conditions":[{"type":"Progressing","reason":"RevisionUpdated"},{"type":"ConfigMissing","status":"True"}]}}`,

@@ -114,7 +114,7 @@ func (s *session) runPod(c *cli.Context, cluster *cluster, name string, document
 	}
 	ref := &skeinv1.ObjectRef{Kind: "pod", Namespace: cluster.namespace, Name: name}
 	if c.Bool("rm") {
-		defer s.removePod(c.Context, cluster, ref)
+		defer s.removeRun(c.Context, cluster, ref)
 	}
 	return s.joinPod(c, cluster, answer.GetApplied(), &skeinv1.AttachStart{Pod: ref, Stdin: c.Bool("stdin"), Replay: true, Remove: c.Bool("rm")}, tty)
 }
@@ -138,12 +138,13 @@ func (s *session) joinPod(c *cli.Context, cluster *cluster, applied []*skeinv1.A
 	return err
 }
 
-// removePod deletes what "run --rm" has made, whatever became of it.
-func (s *session) removePod(ctx context.Context, cluster *cluster, ref *skeinv1.ObjectRef) {
+// removeRun deletes what "run --rm" has made, whatever became of it, and tells whether it is gone.
+func (s *session) removeRun(ctx context.Context, cluster *cluster, ref *skeinv1.ObjectRef) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWait)
 	defer cancel()
 	_, err := cluster.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}, GraceSeconds: 0, IgnoreNotFound: true})
 	if err != nil {
-		fmt.Fprintf(s.stderr, "warning: pod/%s is left: %s\n", ref.GetName(), clean(explain(err).message))
+		fmt.Fprintf(s.stderr, "warning: %s is left: %s\n", shown(ref), clean(explain(err).message))
 	}
+	return err == nil
 }

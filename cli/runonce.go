@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -84,6 +85,10 @@ func (s *session) runOnce(c *cli.Context) error {
 	if document, err = s.withClaims(c, cluster, volumes, document); err != nil {
 		return err
 	}
+	wait, err := s.newWaiting(c, cluster)
+	if err != nil {
+		return err
+	}
 	name := c.Args().First()
 	answer, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "run " + name, Namespace: cluster.namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
@@ -108,27 +113,59 @@ func (s *session) runOnce(c *cli.Context) error {
 		return nil
 	}
 	ref := &skeinv1.ObjectRef{Kind: "job", Namespace: cluster.namespace, Name: name}
-	if c.Bool("rm") {
-		defer s.removePod(c.Context, cluster, ref)
+	ended, err := s.followJob(c, wait, ref, answer.GetApplied())
+	deleted := c.Bool("rm") && s.removeRun(c.Context, cluster, ref)
+	switch {
+	case err == nil:
+		return s.tellEnd(c, ref, ended)
+	case deleted:
+		return givenUp(ref, err)
 	}
-	return s.seeJob(c, cluster, ref, answer.GetApplied())
+	return err
 }
 
-// seeJob waits until a Job runs, shows what its Pods write, and tells how it ended.
+// givenUp tells of a Job that --rm has deleted before its end. err is why nobody waits for it any more,
+// and speaks of it as if it went on.
+func givenUp(ref *skeinv1.ObjectRef, err error) error {
+	f := *explain(err)
+	if f.code == exitCancelled {
+		return &failure{message: "no longer waiting for " + shown(ref) + "; it is stopped and deleted, as --rm asks", code: f.code}
+	}
+	for _, untrue := range []string{"; it stays accepted", "; the change stays accepted"} {
+		f.message, _, _ = strings.Cut(f.message, untrue)
+	}
+	f.message += "; the Job is stopped and deleted, as --rm asks"
+	if f.hint = ""; f.code == exitNotConverged {
+		f.hint = "give it longer to start with --timeout, or keep it for a look: leave out --rm"
+	}
+	return &f
+}
+
+// seeJob follows a Job, and tells how it ended.
 func (s *session) seeJob(c *cli.Context, cluster *cluster, ref *skeinv1.ObjectRef, applied []*skeinv1.Applied) error {
 	wait, err := s.newWaiting(c, cluster)
 	if err != nil {
 		return err
 	}
+	ended, err := s.followJob(c, wait, ref, applied)
+	if err != nil {
+		return err
+	}
+	return s.tellEnd(c, ref, ended)
+}
+
+// followJob waits until a Job runs, and shows what its Pods write until it has ended.
+func (s *session) followJob(c *cli.Context, wait *waiting, ref *skeinv1.ObjectRef, applied []*skeinv1.Applied) (*endedJob, error) {
+	cluster := wait.cluster
 	if err := wait.all(c.Context, applied, false); err != nil {
 		var f *failure
 		if c.Context.Err() != nil || errors.As(err, &f) && f.code == exitNotConverged {
-			return err
+			return nil, err
 		} // else it has ended already, of which more is told below
 	}
 	var ended endedJob
 	seen := map[string]bool{}
-	err = s.keep(c.Context, func(ctx context.Context, alive func()) error {
+	err := s.keep(c.Context, func(ctx context.Context, alive func()) error {
 		stream, err := cluster.Watch(ctx, &skeinv1.GetRequest{Kind: "job", Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON})
 		if err != nil {
 			return err
@@ -153,11 +190,11 @@ func (s *session) seeJob(c *cli.Context, cluster *cluster, ref *skeinv1.ObjectRe
 	})
 	if !errors.Is(err, errMet) {
 		if c.Context.Err() != nil {
-			return &failure{message: "no longer waiting for " + shown(ref) + "; it goes on", hint: "skein logs -f " + shown(ref), code: exitCancelled}
+			return nil, &failure{message: "no longer waiting for " + shown(ref) + "; it goes on", hint: "skein logs -f " + shown(ref), code: exitCancelled}
 		}
-		return err
+		return nil, err
 	}
-	return s.tellEnd(c, ref, &ended)
+	return &ended, nil
 }
 
 // endedJob is what a Job says of its end.
@@ -236,6 +273,9 @@ func (s *session) showPods(ctx context.Context, cluster *cluster, ref *skeinv1.O
 	}
 	slices.SortFunc(pods, func(a, b onePod) int { return a.Metadata.Created.Compare(b.Metadata.Created) })
 	for _, pod := range pods {
+		if len(seen) > 0 {
+			fmt.Fprintf(s.stderr, "the program starts again from its beginning, in pod/%s on %s\n", clean(pod.Metadata.Name), clean(pod.Spec.NodeName))
+		}
 		seen[pod.Metadata.Name] = true
 		request := &skeinv1.LogsRequest{
 			Namespace: ref.GetNamespace(), Follow: true, TailLines: -1, Batches: true,
@@ -258,6 +298,9 @@ type onePod struct {
 		Name    string    `json:"name"`
 		Created time.Time `json:"creationTimestamp"`
 	} `json:"metadata"`
+	Spec struct {
+		NodeName string `json:"nodeName"`
+	} `json:"spec"`
 	Status struct {
 		Containers []struct {
 			State map[string]any `json:"state"`

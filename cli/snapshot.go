@@ -233,11 +233,13 @@ func (s *session) restoreSnapshot(c *cli.Context) error {
 		return err
 	}
 	var gone rolledBack
-	if _, err := s.readSnapshot(name, gone.add); err != nil {
+	var jobs unfinishedJobs
+	if _, err := s.readSnapshot(name, func(o *logv1.Object) error { jobs.add(o); return gone.add(o) }); err != nil {
 		return err
 	}
 	dry := c.Bool("dry-run")
 	if !dry && !c.Bool("yes") {
+		s.warnUnfinished(jobs, "it would run again, unless it is still in the cluster")
 		return usageError("see what would change with --dry-run, go ahead with --yes", "this changes the objects of the cluster; nothing was changed")
 	}
 	secret, err := passphrase(c)
@@ -278,6 +280,11 @@ func (s *session) restoreSnapshot(c *cli.Context) error {
 	}
 	s.tellRestored(response, dry)
 	s.warnRolledBack(gone.created(response.GetApplied()))
+	then := "it runs again"
+	if dry {
+		then = "it would run again"
+	}
+	s.warnUnfinished(createdAnew(jobs, response.GetApplied()), then)
 	if n := len(response.GetUnopened()); n > 0 {
 		return failed("make them anew, or restore a snapshot that was saved with --passphrase-file; all else is as in the file",
 			"%d Secrets are missing: only the cluster that the snapshot is of can open them", n)

@@ -36,7 +36,12 @@ func (r *rolledBack) add(o *logv1.Object) error {
 // created leaves those that a restoration has made anew with the template that they ask for. Others
 // have kept their revisions, or begin with the one that served.
 func (r rolledBack) created(applied []*skeinv1.Applied) rolledBack {
-	return slices.DeleteFunc(r, func(ref *skeinv1.ObjectRef) bool {
+	return createdAnew(r, applied)
+}
+
+// createdAnew leaves the objects that a restoration has made just as the snapshot has them.
+func createdAnew(refs []*skeinv1.ObjectRef, applied []*skeinv1.Applied) []*skeinv1.ObjectRef {
+	return slices.DeleteFunc(refs, func(ref *skeinv1.ObjectRef) bool {
 		return !slices.ContainsFunc(applied, func(a *skeinv1.Applied) bool {
 			o := a.GetObject()
 			return a.GetAction() == "created" && o.GetKind() == ref.GetKind() && o.GetNamespace() == ref.GetNamespace() && o.GetName() == ref.GetName()
