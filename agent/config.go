@@ -25,6 +25,12 @@ const DefaultPort = 7373
 // build reads and writes. It reads all before it.
 const DefaultFormat = object.FormatNewest
 
+// How many Pods a node takes unless it is told, and at most.
+const (
+	DefaultPodLimit = 250
+	maxPodLimit     = 1000
+)
+
 // Config is what the operator says of one agent, and what it is handed of the
 // world.
 type Config struct {
@@ -156,7 +162,10 @@ func (c *Config) check() error {
 		return &UsageError{Text: fmt.Sprintf("--pod-network %q: it is auto, tunnel or direct", c.PodNetwork)}
 	}
 	if c.PodLimit == 0 {
-		c.PodLimit = 250
+		c.PodLimit = DefaultPodLimit
+	}
+	if c.PodLimit < 1 || c.PodLimit > maxPodLimit {
+		return &UsageError{Text: fmt.Sprintf("--max-pods %d: it is from 1 to %d", c.PodLimit, maxPodLimit)}
 	}
 	if c.Logger == nil {
 		return errors.New("no logger")

@@ -84,6 +84,7 @@ func upCommand() *cli.Command {
 			&cli.IntFlag{Name: "port", Usage: "the API's `PORT` on 127.0.0.1 (default: 7380, or as it is)"},
 			&cli.StringFlag{Name: "pod-network", Usage: "as of \"skeind run\": `MODE`"},
 			&cli.BoolFlag{Name: "encrypt-pods", Usage: "as of \"skeind run\""},
+			&cli.IntFlag{Name: "max-pods", Usage: "as of \"skeind run\": how `MANY`"},
 			&cli.StringFlag{Name: "disk", Usage: "give each node a disk of its own of this `SIZE`, like 2G, that can be made bad"},
 		),
 		Action: func(c *cli.Context) error {
@@ -103,6 +104,9 @@ func upCommand() *cli.Command {
 			}
 			if c.Bool("encrypt-pods") {
 				o.Agent = append(o.Agent, "--encrypt-pods")
+			}
+			if c.IsSet("max-pods") {
+				o.Agent = append(o.Agent, "--max-pods", c.String("max-pods"))
 			}
 			if err := Up(c.Context, o); err != nil {
 				return err

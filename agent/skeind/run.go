@@ -44,6 +44,7 @@ func runFlags() []cli.Flag {
 		&cli.StringFlag{Name: "advertise", Usage: "`ADDRESS` by which other machines reach this one", EnvVars: env("ADVERTISE")},
 		&cli.StringFlag{Name: "name", Usage: "this machine's `NAME` (default: its host name)", EnvVars: env("NAME")},
 		&cli.StringSliceFlag{Name: "label", Usage: "`KEY=VALUE` to choose this machine by", EnvVars: env("LABEL")},
+		&cli.Int64Flag{Name: "max-pods", Usage: "how `MANY` Pods this machine takes", Value: agent.DefaultPodLimit, EnvVars: env("MAX_PODS")},
 		&cli.StringFlag{Name: "socket", Usage: "`PATH` of the local socket", Value: "/run/skein/skein.sock", EnvVars: env("SOCKET")},
 		&cli.StringFlag{Name: "log-level", Usage: "least `LEVEL` to log: debug, info, warn or error", Value: "info", EnvVars: env("LOG_LEVEL")},
 		&cli.StringFlag{Name: "log-format", Usage: "`FORMAT` of the log: text or json", Value: "text", EnvVars: env("LOG_FORMAT")},
@@ -266,6 +267,9 @@ func config(c *cli.Context) (agent.Config, error) {
 	}
 	cfg.RegistryConfig, cfg.RegistryKeys = c.String("registry-config"), c.String("docker-config")
 	cfg.SeccompDir = c.String("seccomp-dir")
+	if cfg.PodLimit = c.Int64("max-pods"); cfg.PodLimit == 0 {
+		return cfg, &agent.UsageError{Text: "--max-pods 0: a node takes one Pod at least", Hint: "keep Pods away with \"skein node cordon\""}
+	}
 	cfg.ImageGC = imagegc.Policy{
 		High: c.Float64("image-gc-high") / 100, Low: c.Float64("image-gc-low") / 100,
 		MaxAge: c.Duration("image-max-age"), MinAge: c.Duration("image-min-age"),
