@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // idle lets three nodes with ten Pods each do nothing, and weighs them.
@@ -86,27 +88,13 @@ func (b *bench) weigh(ctx context.Context, l *lab, leader string) error {
 	return nil
 }
 
-// cpuTime is what a process has used, by all its threads, to the nanosecond:
+// cpuTime is what a process has used, also by threads that have ended, to the nanosecond:
 // the ticks of /proc/PID/stat would be too coarse for one that does nothing.
 func cpuTime(pid int) (time.Duration, error) {
-	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-	if err != nil {
-		return 0, err
-	}
-	var sum time.Duration
-	for _, t := range tasks {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/schedstat", pid, t.Name()))
-		if err != nil {
-			continue // a thread that has just ended
-		}
-		on, _, _ := strings.Cut(string(text), " ")
-		ns, err := strconv.ParseInt(on, 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		sum += time.Duration(ns)
-	}
-	return sum, nil
+	const scheduled = 2 // as clock_getcpuclockid(3) makes the clock of a process
+	var t unix.Timespec
+	err := unix.ClockGettime(int32(^pid<<3|scheduled), &t) //nolint:gosec // a pid
+	return time.Duration(t.Nano()), os.NewSyscallError("clock_gettime", err)
 }
 
 // memory reads what a process weighs, in MB.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,8 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -106,26 +103,18 @@ func (l *lab) burst(m *burst) error {
 	return err
 }
 
-// agentTime is the CPU time that all agents have used, with that of threads which have ended.
+// agentTime is the CPU time that all agents have used.
 func (l *lab) agentTime() (sum time.Duration, err error) {
-	const tick = 10 * time.Millisecond // of this file, on every machine
 	pids, err := l.agents()
 	if err != nil {
 		return 0, err
 	}
 	for _, pid := range pids {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		used, err := cpuTime(pid)
 		if err != nil {
 			return 0, err
 		}
-		fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-		for _, f := range fields[11:13] { // in the mode of programs, and in that of the kernel
-			n, err := strconv.Atoi(f)
-			if err != nil {
-				return 0, err
-			}
-			sum += time.Duration(n) * tick
-		}
+		sum += used
 	}
 	return sum, nil
 }

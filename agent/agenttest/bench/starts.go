@@ -68,28 +68,33 @@ func (l *lab) one(w *podWatch, name string) (time.Duration, error) {
 	return took, err
 }
 
-// crowd fills one node, and compares the agent's CPU time for ten Pods that come to ten
-// with that for ten which make them 500.
+// crowd compares the agent's CPU time for ten Pods that come to a node with ten, and for ten
+// that make them 500.
 func crowd(ctx context.Context, b *bench) error {
 	const step, full = 10, 500
 	return b.with(ctx, 1, func(l *lab) error {
-		if _, err := l.skein("run", "web", "--image", "skein/demo:v1", "--", "sleep"); err != nil {
-			return err
-		}
-		scale := func(n int) error {
-			_, err := l.skein("scale", "deploy/web", "--replicas", fmt.Sprint(n), "--timeout", "5m")
+		scale := func(name string, n int) error {
+			_, err := l.skein("scale", "deploy/"+name, "--replicas", fmt.Sprint(n), "--timeout", "5m")
 			if err == nil && !rest(ctx, between) {
 				return ctx.Err()
 			}
 			return err
 		}
+		for _, name := range []string{"others", "web"} {
+			if _, err := l.skein("run", name, "--image", "skein/demo:v1", "--", "sleep"); err != nil {
+				return err
+			}
+		}
 		for _, from := range []int{step, full - step} {
+			if err := scale("others", from); err != nil {
+				return err
+			}
 			f := figure{name: fmt.Sprintf("CPU time of the agent for each of Pods %d to %d of its node", from+1, from+step), unit: "ms", goal: "25 ms, no more when full"}
 			for range max(b.runs/2, 1) {
-				if err := scale(from); err != nil {
+				if err := scale("web", 0); err != nil {
 					return err
 				}
-				took, err := l.beyondIdle(func() error { return scale(from + step) })
+				took, err := l.beyondIdle(func() error { return scale("web", step) })
 				if err != nil {
 					return err
 				}
@@ -98,7 +103,7 @@ func crowd(ctx context.Context, b *bench) error {
 			b.tell(f)
 		}
 		return nil
-	})
+	}, "--max-pods", fmt.Sprint(full))
 }
 
 // beyondIdle is the CPU time that the agent of n1 takes for something, less what it takes in as
