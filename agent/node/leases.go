@@ -47,7 +47,7 @@ type leases struct {
 	log  *slog.Logger
 	bell notify.Signal // a Pod waits for its lease
 
-	read map[string]leasedRow // by uid of the Pod
+	bound map[string]bool // uids of the Pods that run under a lease, and may still do so
 
 	mu     sync.Mutex
 	holder *lease.Holder
@@ -58,7 +58,7 @@ type leases struct {
 }
 
 func newLeases(n *Node, log *slog.Logger) *leases {
-	return &leases{node: n, log: log, bell: notify.New(), holder: lease.NewHolder(), told: map[string]bool{}, wanted: map[string]time.Time{}, starts: map[string]int{}, unkept: map[string]time.Time{}}
+	return &leases{node: n, log: log, bell: notify.New(), bound: map[string]bool{}, holder: lease.NewHolder(), told: map[string]bool{}, wanted: map[string]time.Time{}, starts: map[string]int{}, unkept: map[string]time.Time{}}
 }
 
 // mayStart tells whether a container of the Pod may be started now. If not, the
@@ -97,7 +97,7 @@ func (l *leases) keep(pod *corev1.Pod) (done func()) {
 // run renews until ctx ends. The Pods run on then for as long as their leases
 // last.
 func (l *leases) run(ctx context.Context) error {
-	mine := l.node.cfg.Replica.Store().Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(l.node.cfg.Name)})
+	mine := l.node.mirror()
 	defer mine.Close()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -105,7 +105,7 @@ func (l *leases) run(ctx context.Context) error {
 	defer failing.Wait()
 	var renewed time.Time // all of them
 	for {
-		pods := l.leased()
+		pods := l.leased(mine)
 		next := time.Hour
 		if len(pods) > 0 {
 			ask, now := pods, time.Now()
@@ -134,33 +134,21 @@ func (l *leases) run(ctx context.Context) error {
 // leaseMarks are what a Pod has one of that runs under a lease.
 var leaseMarks = [][]byte{[]byte(object.AnnotationExclusive), []byte(object.AnnotationWhenIsolated), []byte("leased")}
 
-// A leasedRow says whether a version of a Pod runs under a lease, and may still do so.
-type leasedRow struct {
-	version uint64
-	leased  bool
-}
-
 // leased lists the Pods that are bound to this node, run under a lease, and need it: as
 // long as it is renewed nobody takes a Pod's place. Only run calls it.
-func (l *leases) leased() []string {
-	var out []string
-	read := map[string]leasedRow{}
-	for _, row := range l.node.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(l.node.cfg.Name)) {
-		known := l.read[row.UID]
-		if known.version != row.Version {
-			known = leasedRow{version: row.Version}
-			if slices.ContainsFunc(leaseMarks, func(mark []byte) bool { return bytes.Contains(row.Body, mark) }) {
-				pod, err := object.Decode[corev1.Pod](row)
-				known.leased = err == nil && core.Leased(pod.Annotations) && !core.PodFinished(pod)
+func (l *leases) leased(mine *state.Mirror) []string {
+	gone, put := mine.Update()
+	for _, row := range slices.Concat(gone, put) {
+		delete(l.bound, row.UID)
+	}
+	for _, row := range put {
+		if slices.ContainsFunc(leaseMarks, func(mark []byte) bool { return bytes.Contains(row.Body, mark) }) {
+			if pod, err := object.Decode[corev1.Pod](row); err == nil && core.Leased(pod.Annotations) && !core.PodFinished(pod) {
+				l.bound[row.UID] = true
 			}
 		}
-		read[row.UID] = known
-		if known.leased && l.needs(row.UID) {
-			out = append(out, row.UID)
-		}
 	}
-	l.read = read
-	return out
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.bound)), func(uid string) bool { return !l.needs(uid) })
 }
 
 // needs tells whether a Pod has a process, or is about to have one.

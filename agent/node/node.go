@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/podip"
 	"github.com/skein-dev/skein/agent/node/pulls"
 	"github.com/skein-dev/skein/agent/node/report"
+	"github.com/skein-dev/skein/agent/node/startqueue"
 	"github.com/skein-dev/skein/agent/node/usage"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -131,7 +132,7 @@ type Node struct {
 
 	addresses *podip.Pool
 
-	turns *turns
+	turns *startqueue.Queue
 
 	mu      sync.Mutex
 	workers map[types.UID]*podWorker
@@ -168,7 +169,7 @@ func New(cfg Config) *Node {
 		Synced: cfg.Replica.SyncedC, Now: cfg.Now, Logger: n.log,
 		Event: func(kind, reason, message string) { n.reports.NodeEvent(cfg.Name, kind, reason, message) },
 	})
-	n.turns = newTurns(4*runtime.NumCPU(), n.wake) // the driver starts half as many containers at once
+	n.turns = startqueue.New(4*runtime.NumCPU(), n.wake) // the driver starts half as many containers at once
 	n.records = newRecords(cfg.Records, n.log)
 	n.leases = newLeases(n, n.log)
 	n.podConfig = containerspec.NewPodConfig(cfg.Volumes, n.log)
@@ -203,37 +204,6 @@ func (n *Node) GiveUpImages(ctx context.Context, r imagegc.Request) ([]image.Ima
 	return n.imageGC.GiveUp(ctx, r)
 }
 
-// watchPods hands every Pod of this node, and every Pod that has left something
-// here, to a worker of its own, and wakes that worker when either side changes.
-func (n *Node) watchPods(ctx context.Context) error {
-	store := n.cfg.Replica.Store()
-	mine := store.Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(n.cfg.Name)})
-	defer mine.Close()
-	synced := n.cfg.Replica.SyncedC()
-	retry := time.NewTimer(0)
-	defer retry.Stop()
-	changed := n.cfg.Driver.Changed()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-mine.C():
-		case <-changed:
-		case <-synced:
-			synced = nil
-			n.wakeAll()
-		case <-retry.C:
-		}
-		changed = n.cfg.Driver.Changed()
-		next := resync
-		if err := n.look(ctx); err != nil {
-			n.log.Warn("cannot list what runs here", "err", err)
-			next = time.Second
-		}
-		retry.Reset(next)
-	}
-}
-
 // ago is when something was that bears the time of this machine's wall clock, by
 // the clock that durations are measured with. The wall clock may have been set
 // back since: what is from the future happens now.
@@ -259,64 +229,7 @@ func (n *Node) wakeAll() {
 	}
 }
 
-// resync repairs what a lost wake-up would leave behind.
-const resync = time.Minute
-
-// look compares the store with the machine, and wakes the workers concerned.
-func (n *Node) look(ctx context.Context) error {
-	have, err := n.cfg.Driver.List(ctx)
-	if err != nil {
-		return err
-	}
-	sandboxes, err := n.cfg.Driver.Sandboxes(ctx)
-	if err != nil {
-		return err
-	}
-	n.addresses.Learn(sandboxes)
-	byPod := map[string][]container.Status{}
-	for _, s := range have {
-		byPod[s.ID.Pod] = append(byPod[s.ID.Pod], s)
-	}
-	here := map[types.UID]string{}
-	for pod := range byPod {
-		here[types.UID(pod)] = pod
-	}
-	for _, s := range sandboxes {
-		here[types.UID(s.Pod)] = s.Pod
-	}
-	synced := n.cfg.Replica.Synced() // asked before, as the copy may become so now
-	rows := n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name))
-
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	before := n.have
-	n.have = byPod
-	assigned := make(map[types.UID]bool, len(rows))
-	for _, row := range rows {
-		uid := types.UID(row.UID)
-		assigned[uid] = true
-		delete(here, uid)
-		w := n.podWorkerLocked(ctx, uid)
-		w.key = row.Key
-		if w.version != row.Version || !sameStatuses(before[row.UID], byPod[row.UID]) {
-			w.version = row.Version
-			w.wake()
-		}
-	}
-	for uid := range here { // something is here that nobody assigned
-		if synced {
-			n.podWorkerLocked(ctx, uid).wake()
-		}
-	}
-	for _, w := range n.workers { // one that runs but has lost its row
-		if synced && !assigned[w.uid] {
-			w.wake()
-		}
-	}
-	return nil
-}
-
-// workerLocked returns the worker of a Pod and starts one if there is none.
+// podWorkerLocked returns the worker of a Pod and starts one if there is none.
 func (n *Node) podWorkerLocked(ctx context.Context, uid types.UID) *podWorker {
 	if w, ok := n.workers[uid]; ok {
 		return w
@@ -328,8 +241,16 @@ func (n *Node) podWorkerLocked(ctx context.Context, uid types.UID) *podWorker {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		delete(n.workers, uid)
+		if w.assigned && len(w.woken) > 0 && ctx.Err() == nil { // its row has come back as it ended
+			n.assignLocked(ctx, uid, w.key)
+		}
 	})
 	return w
+}
+
+// mirror follows the Pods that are bound to this node.
+func (n *Node) mirror() *state.Mirror {
+	return n.cfg.Replica.Store().Mirror(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(n.cfg.Name)})
 }
 
 // statuses returns the containers of a Pod as last listed.

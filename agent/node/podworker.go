@@ -16,6 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/podip"
+	"github.com/skein-dev/skein/agent/node/startqueue"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
@@ -25,14 +26,15 @@ import (
 // A podWorker makes one Pod so. It looks again whenever it is woken, so that it
 // does not matter why, and lives until nothing of the Pod is left here.
 type podWorker struct {
-	node    *Node
-	uid     types.UID
-	log     *slog.Logger
-	woken   notify.Signal
-	version uint64 // of the row that it was last woken for; owned by Node.look
+	node  *Node
+	uid   types.UID
+	log   *slog.Logger
+	woken notify.Signal
 
-	key     state.Key  // of the Pod, once Node.look has seen its row; with the Node's lock held
-	decoded decodedPod // with the Node's lock held
+	// With the Node's lock held.
+	key      state.Key // of the Pod, once its row was seen
+	assigned bool      // its row was there when the Node last looked
+	decoded  decodedPod
 
 	pulls          map[string]*pull           // by container name
 	probes         map[string]*prober         // by container name
@@ -140,7 +142,7 @@ func (w *podWorker) look(ctx context.Context) (next time.Time, done bool, err er
 	w.asks = false
 	defer func() {
 		if !w.asks {
-			w.node.turns.give(w.uid)
+			w.node.turns.Give(w.uid)
 		}
 	}()
 	synced := w.node.cfg.Replica.Synced() // asked before, as the copy may become so now
@@ -229,7 +231,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		}
 	}
 	if len(acts) > 0 && !w.made {
-		defer time.AfterFunc(turnPatience, func() { w.node.turns.give(w.uid) }).Stop()
+		defer time.AfterFunc(startqueue.Patience, func() { w.node.turns.Give(w.uid) }).Stop()
 		if err := w.makeSandbox(ctx, pod, addr); err != nil {
 			w.asks = false // others may fare better
 			return time.Time{}, false, err
@@ -309,7 +311,7 @@ func (w *podWorker) mayBegin(pod *corev1.Pod) bool {
 		return true
 	}
 	w.asks = true
-	return w.node.turns.take(pod)
+	return w.node.turns.Take(pod)
 }
 
 // address gives a Pod its address, if it is to have one of its own.

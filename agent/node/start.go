@@ -109,7 +109,7 @@ const aheadPatience = 200 * time.Millisecond
 // and asks for its lease: most images are here already. Without its turn it would only
 // have a lease that lapses.
 func (w *podWorker) beginsAhead(pod *corev1.Pod) bool {
-	if w.made || !w.node.turns.idle() || !w.node.turns.take(pod) {
+	if w.made || !w.node.turns.Idle() || !w.node.turns.Take(pod) {
 		return false
 	}
 	w.asks = true

@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/node/startqueue"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -22,7 +23,7 @@ func mass(t *testing.T, pods int, start func(container.Spec) time.Duration) (w *
 		return containertest.Process{StartTime: start(spec), Runs: containertest.Forever}
 	})
 	n := w.newNode()
-	n.turns = newTurns(2, n.wake)
+	n.turns = startqueue.New(2, n.wake)
 	stop = w.runNode(n)
 	for i := range pods {
 		w.putObject(newPod(fmt.Sprint(i)))
@@ -113,7 +114,7 @@ func TestAStartThatHangsKeepsNobodyFromStarting(t *testing.T) {
 		defer stop()
 		pass(time.Second)
 		w.putObject(newPod("last"))
-		pass(turnPatience + 2*time.Second)
+		pass(startqueue.Patience + 2*time.Second)
 		if len(w.running("last")) == 0 {
 			t.Error("it waits for others whose start hangs")
 		}

@@ -282,6 +282,8 @@ type Driver interface {
 	// Changed returns a channel closed when List would answer differently.
 	// Take it before calling List.
 	Changed() <-chan struct{}
+	// Watch tells of which Pods it would, from now on.
+	Watch() *Watch
 	// Exec runs a program in a running container and returns its exit code.
 	Exec(ctx context.Context, id ID, spec ExecSpec) (int, error)
 	// Attach joins the input and output of a running container, and returns its

@@ -10,7 +10,6 @@ import (
 
 	"github.com/skein-dev/skein/internal/atomicfile"
 	"github.com/skein-dev/skein/runtime/container"
-	"github.com/skein-dev/skein/runtime/runc/server"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
@@ -28,7 +27,7 @@ func (d *Driver) newInstance(id container.ID, labels map[string]string, p proces
 // did not finish. What is broken on the disk costs the container or the Pod that it
 // is of, never the others.
 func (d *Driver) adopt() error {
-	d.endRuncs(server.Verb)
+	d.endRuncs()
 	d.beginBoot()
 	pods, err := d.podsOnDisk()
 	if err != nil {
@@ -132,7 +131,6 @@ func (d *Driver) stale(id container.ID, p process) bool {
 // launched says whether runc has let go the container's program. Before that
 // its init waits at a FIFO in runc's folder.
 func (d *Driver) launched(id container.ID) bool {
-	d.killRunc(id)
 	if _, err := os.Stat(filepath.Join(d.runcDir(id), "state.json")); err != nil {
 		return false
 	}

@@ -181,6 +181,9 @@ func (c *cgroups) remove(group string) error {
 // removeGroups removes a group with those below it, from the innermost on. The
 // files in it are no obstacle to the kernel.
 func removeGroups(path string) error {
+	if err := unix.Rmdir(path); err == nil || errors.Is(err, unix.ENOENT) {
+		return nil // most have none below them
+	}
 	entries, err := os.ReadDir(path)
 	if err != nil {
 		return ignoreMissing(err)

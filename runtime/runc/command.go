@@ -107,7 +107,6 @@ func lastError(logFile string) string {
 // runs, cgroups, mounts, bundle and output. It works from whatever point a start
 // was broken off at, and may be repeated.
 func (d *Driver) clear(id container.ID) error {
-	d.killRunc(id)
 	group := d.cgroup(id)
 	d.groups.kill(group)
 	errs := []error{
@@ -123,19 +122,9 @@ func (d *Driver) clear(id container.ID) error {
 	return errors.Join(os.RemoveAll(d.bundle(id)), d.shim.RemoveLog(id.String()))
 }
 
-func (d *Driver) killRunc(id container.ID) { d.endRunc(id.String(), d.bundle(id)) }
-
-// endRunc ends what is left of a runc that worked on a container for an agent
-// that died. The kernel has told it to die already.
-func (d *Driver) endRunc(id, bundle string) {
-	if _, err := os.Stat(bundle); err != nil {
-		return // it was not got to
-	}
-	d.endRuncs(id)
-}
-
-// endRuncs ends every runc of this driver that has a word among its arguments.
-func (d *Driver) endRuncs(word string) {
+// endRuncs ends what is left of the runcs of an agent that died. The kernel has told them to die
+// already. This looks at every process of the machine, and so is done once, before anything else.
+func (d *Driver) endRuncs() {
 	procs, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
 		return
@@ -143,7 +132,7 @@ func (d *Driver) endRuncs(word string) {
 	want := []byte("runc\x00--root\x00" + d.runcRoot() + "\x00")
 	for _, path := range procs {
 		text, err := os.ReadFile(path)
-		if err != nil || !bytes.HasPrefix(text, want) || !bytes.Contains(text, []byte("\x00"+word+"\x00")) {
+		if err != nil || !bytes.HasPrefix(text, want) {
 			continue
 		}
 		pid, err := strconv.Atoi(strings.Split(path, "/")[2])

@@ -11,9 +11,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -68,11 +70,14 @@ type Driver struct {
 	ids  keyed[container.ID] // held while a container is started or cleaned up
 	pods keyed[string]       // held for reading while a sandbox is used
 
+	watches container.Watches
+
 	pauseMade atomic.Bool // the program of pause processes is this build's
 
 	mu        sync.Mutex
 	sandboxes map[string]container.Sandbox // by Pod; all that are on disk and can be read
 	instances map[container.ID]*instance
+	unwatched []*instance          // those of them that Run has not seen
 	released  map[string]bool      // by Pod, those that hold nothing of the kernel any more
 	lapsed    map[string]time.Time // by Pod, when a lease of its was renewed that had run out
 	changed   chan struct{}
@@ -185,18 +190,18 @@ func (d *Driver) Run(ctx context.Context) error {
 	defer d.server.Close()
 	var wait sync.WaitGroup
 	defer wait.Wait()
-	watched := map[*instance]bool{}
+	d.mu.Lock()
+	d.unwatched = slices.Collect(maps.Values(d.instances))
+	d.mu.Unlock()
 	for {
-		changed := d.Changed()
-		now := map[*instance]bool{}
-		for _, b := range d.all() {
-			now[b] = true
-			if !watched[b] {
-				wait.Go(func() { d.watch(ctx, b) })
-				wait.Go(func() { d.sync(b) })
-			}
+		d.mu.Lock()
+		changed, fresh := d.changed, d.unwatched
+		d.unwatched = nil
+		d.mu.Unlock()
+		for _, b := range fresh {
+			wait.Go(func() { d.watch(ctx, b) })
+			wait.Go(func() { d.sync(b) })
 		}
-		watched = now
 		select {
 		case <-ctx.Done():
 			return nil
@@ -230,7 +235,11 @@ func (d *Driver) Changed() <-chan struct{} {
 	return d.changed
 }
 
-func (d *Driver) notify() {
+// Watch tells of which Pods List would answer differently.
+func (d *Driver) Watch() *container.Watch { return d.watches.Watch() }
+
+func (d *Driver) notify(pod string) {
+	d.watches.Tell(pod)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	close(d.changed)
@@ -243,12 +252,14 @@ func (d *Driver) instance(id container.ID) *instance {
 	return d.instances[id]
 }
 
-func (d *Driver) all() []*instance {
+// all returns the containers of some Pods, or of all where none is named.
+func (d *Driver) all(pods ...string) (out []*instance) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	out := make([]*instance, 0, len(d.instances))
-	for _, b := range d.instances {
-		out = append(out, b)
+	for id, b := range d.instances {
+		if len(pods) == 0 || slices.Contains(pods, id.Pod) {
+			out = append(out, b)
+		}
 	}
 	return out
 }
@@ -257,8 +268,9 @@ func (d *Driver) all() []*instance {
 func (d *Driver) put(b *instance) {
 	d.mu.Lock()
 	d.instances[b.id] = b
+	d.unwatched = append(d.unwatched, b)
 	d.mu.Unlock()
-	d.notify()
+	d.notify(b.id.Pod)
 }
 
 // drop forgets a container.
@@ -269,6 +281,6 @@ func (d *Driver) drop(id container.ID) {
 	d.mu.Unlock()
 	if b != nil {
 		b.close()
-		d.notify()
+		d.notify(id.Pod)
 	}
 }

@@ -221,7 +221,7 @@ func (d *Driver) record(b *instance) (known bool) {
 			d.log.Warn("an exit file is left", "container", b.id, "err", err)
 		}
 	}
-	d.notify()
+	d.notify(b.id.Pod)
 	return true
 }
 

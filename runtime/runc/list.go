@@ -14,10 +14,7 @@ import (
 
 // List reports our containers as found on disk and in the kernel, or those of some Pods.
 func (d *Driver) List(ctx context.Context, pods ...string) ([]container.Status, error) {
-	all := d.all()
-	if len(pods) > 0 {
-		all = slices.DeleteFunc(all, func(b *instance) bool { return !slices.Contains(pods, b.id.Pod) })
-	}
+	all := d.all(pods...)
 	out := make([]container.Status, 0, len(all))
 	for _, b := range all {
 		d.record(b)

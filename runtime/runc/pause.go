@@ -182,7 +182,6 @@ func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {
 // removePause ends what holds a Pod's processes together, and with it all that
 // is left of those, from whatever point a start was broken off at.
 func (d *Driver) removePause(pod string) error {
-	d.endRunc(pauseID(pod), d.pauseBundle(pod))
 	d.groups.kill(d.pauseCgroup(pod))
 	return errors.Join(
 		d.groups.remove(d.pauseCgroup(pod)), os.RemoveAll(filepath.Join(d.runcRoot(), pauseID(pod))), os.RemoveAll(d.pauseBundle(pod)),

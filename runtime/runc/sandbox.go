@@ -202,10 +202,7 @@ func (d *Driver) ReleaseSandbox(ctx context.Context, pod string) error {
 		return err
 	}
 	defer d.pods.lock(pod)()
-	for _, b := range d.all() {
-		if b.id.Pod != pod {
-			continue
-		}
+	for _, b := range d.all(pod) {
 		if !d.record(b) {
 			return fmt.Errorf("release the sandbox of %s: container %s runs", pod, b.id.Name)
 		}

@@ -37,14 +37,13 @@ func (s *sourceHandler) Sources(ctx context.Context, _ *skeinv1.SourcesRequest, 
 // it directly.
 func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.SourcesResponse) error) error {
 	store := s.Cfg.Consensus.Store()
-	watch := store.Changed(
-		state.Selector{Kind: object.KindPod, Index: object.NodeIndex(node)}, state.Selector{Kind: object.KindNamespace},
-		state.Selector{Kind: object.KindConfigMap}, state.Selector{Kind: object.KindSecret},
-	)
+	pods := store.Mirror(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(node)})
+	defer pods.Close()
+	watch := store.Changed(state.Selector{Kind: object.KindNamespace}, state.Selector{Kind: object.KindConfigMap}, state.Selector{Kind: object.KindSecret})
 	defer watch.Close()
 	due := time.NewTimer(0)
 	defer due.Stop()
-	t := &podConfigStream{server: s, node: node, send: send, named: map[string]podSources{}, told: map[state.Key]uint64{}, policies: map[string]*skeinv1.NamespacePolicy{}}
+	t := &podConfigStream{server: s, node: node, send: send, pods: pods, bound: map[string]map[string]bool{}, named: map[string]podSources{}, told: map[state.Key]uint64{}, policies: map[string]*skeinv1.NamespacePolicy{}}
 	if err := send(&skeinv1.SourcesResponse{Reset_: true}); err != nil {
 		return err
 	}
@@ -67,17 +66,17 @@ func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
+		case <-pods.C():
 		case <-watch.C():
 		case <-due.C:
 		}
 	}
 }
 
-// A podSources is what one version of a Pod names.
+// A podSources is what a Pod names.
 type podSources struct {
-	version uint64
-	keys    []state.Key
-	tokens  []podToken
+	keys   []state.Key
+	tokens []podToken
 }
 
 // A podConfigStream is what one node was told.
@@ -85,7 +84,9 @@ type podConfigStream struct {
 	server   *Server
 	node     string
 	send     func(*skeinv1.SourcesResponse) error
-	named    map[string]podSources // by Pod uid
+	pods     *state.Mirror
+	bound    map[string]map[string]bool // their uids, by namespace
+	named    map[string]podSources      // by uid of those that name anything
 	told     map[state.Key]uint64
 	policies map[string]*skeinv1.NamespacePolicy // by namespace
 	renew    map[state.Key]time.Time             // when a token that was told is due again; nil: none was
@@ -93,7 +94,7 @@ type podConfigStream struct {
 
 // update tells what is different from what was told, and whether anything was.
 func (t *podConfigStream) update() (changed bool, err error) {
-	want, namespaces, err := t.wanted()
+	want, err := t.wanted()
 	if err != nil {
 		return false, err
 	}
@@ -103,7 +104,7 @@ func (t *podConfigStream) update() (changed bool, err error) {
 		}
 	}
 	store := t.server.Cfg.Consensus.Store()
-	for ns := range namespaces {
+	for ns := range t.bound {
 		policy := &skeinv1.NamespacePolicy{Namespace: ns}
 		if row, ok := store.Get(state.Key{Kind: object.KindNamespace, Name: ns}); ok {
 			obj, err := object.Decode[corev1.Namespace](row)
@@ -118,7 +119,7 @@ func (t *podConfigStream) update() (changed bool, err error) {
 		}
 	}
 	for ns, have := range t.policies {
-		if namespaces[ns] {
+		if t.bound[ns] != nil {
 			continue
 		}
 		if delete(t.policies, ns); len(have.GetAllows()) > 0 || have.GetNoProject() { // the node has no Pod there any more
@@ -151,30 +152,36 @@ func (t *podConfigStream) update() (changed bool, err error) {
 	return changed, err
 }
 
-// wanted is what the Pods that are bound to the node name, and their namespaces.
-func (t *podConfigStream) wanted() (keys map[state.Key]bool, namespaces map[string]bool, err error) {
-	keys, namespaces = map[state.Key]bool{}, map[string]bool{}
-	seen := map[string]podSources{}
-	for _, row := range t.server.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(t.node)) {
-		n, ok := t.named[row.UID]
-		if !ok || n.version != row.Version {
-			pod, err := object.Decode[corev1.Pod](row)
-			if err != nil {
-				return nil, nil, err
-			}
-			n = podSources{version: row.Version}
-			if pod.Spec.NodeName == t.node {
-				n.keys, n.tokens = object.SourcesOf(pod), tokensOf(pod)
-			}
+// wanted is what the Pods that are bound to the node name.
+func (t *podConfigStream) wanted() (map[state.Key]bool, error) {
+	gone, put := t.pods.Update()
+	for _, row := range gone {
+		delete(t.named, row.UID)
+		if delete(t.bound[row.Key.Namespace], row.UID); len(t.bound[row.Key.Namespace]) == 0 {
+			delete(t.bound, row.Key.Namespace)
 		}
-		seen[row.UID] = n
-		namespaces[row.Key.Namespace] = true
+	}
+	for _, row := range put {
+		pod, err := object.Decode[corev1.Pod](row)
+		if err != nil {
+			return nil, err
+		}
+		if t.bound[row.Key.Namespace] == nil {
+			t.bound[row.Key.Namespace] = map[string]bool{}
+		}
+		t.bound[row.Key.Namespace][row.UID] = true
+		delete(t.named, row.UID)
+		if n := (podSources{object.SourcesOf(pod), tokensOf(pod)}); pod.Spec.NodeName == t.node && len(n.keys)+len(n.tokens) > 0 {
+			t.named[row.UID] = n
+		}
+	}
+	keys := map[state.Key]bool{}
+	for _, n := range t.named {
 		for _, key := range n.keys {
 			keys[key] = true
 		}
 	}
-	t.named = seen
-	return keys, namespaces, nil
+	return keys, nil
 }
 
 func sourceKey(key state.Key) *skeinv1.SourceKey {

@@ -57,6 +57,8 @@ type Driver struct {
 
 	freezing chan struct{} // holds one element while Pods are frozen
 
+	watches container.Watches
+
 	mu        sync.Mutex
 	sandboxes map[string]container.Sandbox
 	released  map[string]bool // of them, those that hold nothing any more
@@ -101,10 +103,14 @@ func (d *Driver) AddProfile(name string) {
 }
 
 // notify must be called with mu held.
-func (d *Driver) notify() {
+func (d *Driver) notify(pod string) {
+	d.watches.Tell(pod)
 	close(d.changed)
 	d.changed = make(chan struct{})
 }
+
+// Watch tells of which Pods List would answer differently.
+func (d *Driver) Watch() *container.Watch { return d.watches.Watch() }
 
 // Changed returns a channel closed when List would answer differently.
 func (d *Driver) Changed() <-chan struct{} {
@@ -183,7 +189,7 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) error {
 	} else if p.Runs != Forever {
 		b.timer = time.AfterFunc(p.Runs, func() { d.endLater(b, p.Code, p.OOMKilled) })
 	}
-	d.notify()
+	d.notify(spec.ID.Pod)
 	return nil
 }
 
@@ -221,7 +227,7 @@ func (d *Driver) end(b *instance, code int, oom bool) {
 	if b.spec.MessagePath != "" {
 		b.status.Message = container.Clip([]byte(b.proc.Message), container.MaxMessage)
 	}
-	d.notify()
+	d.notify(b.status.ID.Pod)
 }
 
 // Stop sends SIGTERM and, after grace, SIGKILL.
@@ -273,7 +279,7 @@ func (d *Driver) Remove(ctx context.Context, id container.ID) error {
 	if b := d.instances[id]; b != nil {
 		d.end(b, 137, false)
 		delete(d.instances, id)
-		d.notify()
+		d.notify(id.Pod)
 	}
 	return ctx.Err()
 }
@@ -306,7 +312,7 @@ func (d *Driver) RemoveSandbox(ctx context.Context, pod string) error {
 		if id.Pod == pod {
 			d.end(b, 137, false)
 			delete(d.instances, id)
-			d.notify()
+			d.notify(pod)
 		}
 	}
 	delete(d.sandboxes, pod)

@@ -61,7 +61,7 @@ func (d *Driver) Write(id container.ID, line container.LogLine) {
 	if b := d.instances[id]; b != nil {
 		line.Time = time.Now()
 		b.lines = append(b.lines, line)
-		d.notify()
+		d.notify(id.Pod)
 	}
 }
 

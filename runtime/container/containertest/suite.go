@@ -374,12 +374,17 @@ func testReleaseSandbox(p *play) {
 }
 
 func testChanged(p *play) {
+	watch := p.Driver.Watch()
+	defer watch.Close()
 	fired := func(what string, changed <-chan struct{}) {
 		p.t.Helper()
 		select {
 		case <-changed:
 		case <-p.ctx.Done():
 			p.t.Fatalf("no word of %s", what)
+		}
+		if pods := watch.Take(); !slices.Equal(pods, []string{"pod"}) {
+			p.t.Errorf("after %s the watch tells of %q, want the Pod", what, pods)
 		}
 	}
 	changed := p.Driver.Changed()

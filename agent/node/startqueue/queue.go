@@ -1,4 +1,5 @@
-package node
+// Package startqueue bounds how many Pods begin at once on a node, and keeps the order of the others.
+package startqueue
 
 import (
 	"slices"
@@ -9,13 +10,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// turnPatience is how long a start may keep others from theirs. One that takes longer
+// Patience is how long a start may keep others from theirs. One that takes longer
 // waits for something else than this machine, as a volume that is being filled.
-const turnPatience = 30 * time.Second
+const Patience = 30 * time.Second
 
-// turns bound how many Pods begin at once. The others wait with nothing made of them:
+// A Queue bounds how many Pods begin at once. The others wait with nothing made of them:
 // each sandbox makes the next start dearer, and a lease has to be renewed.
-type turns struct {
+type Queue struct {
 	wake func(types.UID)
 
 	mu    sync.Mutex
@@ -29,12 +30,13 @@ type waitingPod struct {
 	priority int32
 }
 
-func newTurns(atOnce int, wake func(types.UID)) *turns {
-	return &turns{wake: wake, free: atOnce, taken: map[types.UID]bool{}}
+// New returns a Queue with so many turns. wake is told of a Pod that has waited for its turn.
+func New(atOnce int, wake func(types.UID)) *Queue {
+	return &Queue{wake: wake, free: atOnce, taken: map[types.UID]bool{}}
 }
 
-// take tells whether it is a Pod's turn. If not, the Pod is woken once it is.
-func (t *turns) take(pod *corev1.Pod) bool {
+// Take tells whether it is a Pod's turn. If not, the Pod is woken once it is.
+func (t *Queue) Take(pod *corev1.Pod) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
@@ -59,22 +61,22 @@ func (t *turns) take(pod *corev1.Pod) bool {
 	return false
 }
 
-// idle tells whether the next one that asks would have its turn.
-func (t *turns) idle() bool {
+// Idle tells whether the next one that asks would have its turn.
+func (t *Queue) Idle() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.free > 0
 }
 
-// give ends the turn of a Pod, or its wait for one.
-func (t *turns) give(uid types.UID) {
+// Give ends the turn of a Pod, or its wait for one.
+func (t *Queue) Give(uid types.UID) {
 	if next, ok := t.pass(uid); ok {
 		t.wake(next)
 	}
 }
 
 // pass gives the turn of a Pod to the next that waits, if there is one.
-func (t *turns) pass(uid types.UID) (next types.UID, ok bool) {
+func (t *Queue) pass(uid types.UID) (next types.UID, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.taken[uid] {
