@@ -27,6 +27,7 @@ var mayNameKinds = map[string]string{
 	"leader/leader.go":           "it wires planners to kinds",
 
 	"printer":                 "describe has a layout for each kind",
+	"metrics":                 "kube-state-metrics has names for each kind",
 	"manifest/oldversions.go": "it lists the versions of kinds that Kubernetes has given up",
 	"agenttest":               "the simulation checks what each kind promises",
 }
