@@ -73,7 +73,7 @@ func (d *Driver) newSession(id container.ID, pid int, spec container.ExecSpec) (
 	if len(spec.Args) == 0 || spec.Args[0] == "" {
 		return session{}, errors.New("nothing to run")
 	}
-	var oci specs.Spec
+	var oci struct{ Process *specs.Process } // the rest is ten times as long
 	if err := readJSON(filepath.Join(d.bundle(id), "config.json"), &oci); err != nil {
 		return session{}, err
 	}

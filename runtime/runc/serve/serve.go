@@ -325,7 +325,7 @@ func (r *request) run(id string) (child, error) {
 }
 
 func (r *request) exec(id string) (child, error) {
-	c, err := libcontainer.Load(r.root, id)
+	c, err := loaded(r.root, id)
 	if err != nil {
 		return nil, err
 	}
@@ -348,6 +348,9 @@ func (r *request) exec(id string) (child, error) {
 	switch {
 	case errors.As(err, &other):
 		r.remark = other.Error()
+		if c, err = libcontainer.Load(r.root, id); err != nil { // a start holds its lock, and may hang
+			return nil, err
+		}
 		return r.start(c, config, false)
 	case err != nil:
 		return nil, err
@@ -400,6 +403,7 @@ func writePID(path string, p child) error {
 }
 
 func (r *request) delete(id string) error {
+	forget(id)
 	c, err := libcontainer.Load(r.root, id)
 	if err != nil {
 		return err

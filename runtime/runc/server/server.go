@@ -63,8 +63,9 @@ const (
 	idleTimeout = 5 * time.Minute         // without work until a process is let go
 	retryAfter  = time.Minute             // without one after one has failed
 	abortFor    = 2500 * time.Millisecond // until a call that does not end is given up
-	maxAnswer   = 64 << 10
-	maxWords    = 4 << 10 // of what a server says that breaks down
+	maxAnswer   = 8 << 10                 // the rest of a longer complaint is lost
+	maxEnd      = 64                      // of how a process ended: so much waits for each container
+	maxWords    = 4 << 10                 // of what a server says that breaks down
 )
 
 // ErrNone says that nothing was done, as no runc can be resident.
@@ -271,7 +272,7 @@ func (c *Call) Done(ctx context.Context, abort func()) error {
 	answer := make(chan struct{})
 	var wait sync.WaitGroup
 	wait.Go(func() { AbortAtEnd(ctx, answer, abort, c.giveUp) })
-	text, err := c.read()
+	text, err := c.read(maxAnswer)
 	close(answer)
 	wait.Wait()
 	switch {
@@ -326,8 +327,8 @@ func AbortAtEnd(ctx context.Context, done <-chan struct{}, abort, giveUp func())
 }
 
 // read reads an answer, which is never empty.
-func (c *Call) read() (string, error) {
-	text := make([]byte, maxAnswer)
+func (c *Call) read(room int) (string, error) {
+	text := make([]byte, room)
 	n, err := c.conn.Read(text)
 	if err == nil && n == 0 {
 		err = ErrEnded
@@ -339,7 +340,7 @@ func (c *Call) read() (string, error) {
 // Should either side end before, the shim does both.
 func (c *Call) End(write func(shim.Exit) error) (shim.Exit, error) {
 	e := shim.Exit{}
-	text, err := c.read()
+	text, err := c.read(maxEnd)
 	if err != nil {
 		return e, ErrEnded
 	}
