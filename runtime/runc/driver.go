@@ -70,7 +70,8 @@ type Driver struct {
 	ids  keyed[container.ID] // held while a container is started or cleaned up
 	pods keyed[string]       // held for reading while a sandbox is used
 
-	watches container.Watches
+	watches  container.Watches
+	expected atomic.Pointer[time.Time] // when expectStart last had the kernel get ready
 
 	pauseMade atomic.Bool // the program of pause processes is this build's
 

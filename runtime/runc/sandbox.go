@@ -39,6 +39,9 @@ func (d *Driver) Prepare(ctx context.Context, s container.Sandbox) error {
 }
 
 func (d *Driver) prepare(s container.Sandbox) error {
+	if d.birth(s.Pod) == "" {
+		d.expectStart()
+	}
 	d.setReleased(s.Pod, false)
 	spec := network.Spec{Name: s.Pod, Hostname: s.Hostname, Host: s.HostNetwork, Address: s.Address, MTU: s.MTU, Resolver: s.Resolver}
 	if s.Users {
