@@ -213,7 +213,7 @@ func (c *Controller) scale(ctx context.Context, looks []*look, silent map[string
 // decide reads the metrics of one autoscaler, and takes a step by them.
 func (c *Controller) decide(l *look, silent map[string]error) (outcome, error) {
 	if l.target.err != nil {
-		return outcome{problem: l.target.err}, nil
+		return outcome{problem: l.target.err}, nil //nolint:nilerr // the status tells it
 	}
 	pods, err := c.podsOf(l)
 	if err != nil {

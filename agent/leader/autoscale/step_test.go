@@ -229,10 +229,10 @@ func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
 	fixed.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleDown: &autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: &minute}}
 	for name, tt := range map[string]struct {
 		spec    *autoscalingv2.HorizontalPodAutoscalerSpec
-		minutes []time.Duration
+		minutes []int
 	}{
-		"by default":              {between(1, 10), []time.Duration{1, 2, 4, 8}},
-		"not one that is written": {fixed, []time.Duration{1, 1, 1}},
+		"by default":              {between(1, 10), []int{1, 2, 4, 8}},
+		"not one that is written": {fixed, []int{1, 1, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var s Scaler
@@ -245,8 +245,8 @@ func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
 				}
 				return now.Sub(began)
 			}
-			for i, want := range tt.minutes {
-				want *= time.Minute
+			for i, minutes := range tt.minutes {
+				want := time.Duration(minutes) * time.Minute
 				if told, lengthened := s.DownWindow(now, tt.spec); told != want || lengthened != (want > time.Minute) {
 					t.Errorf("round %d: the window is %s, lengthened: %t; want %s", i, told, lengthened, want)
 				}
