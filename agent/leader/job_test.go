@@ -325,8 +325,51 @@ func TestAPreemptedJobSaysThatItMoved(t *testing.T) {
 		w.deploy("urgent", 1, "web:v1", taking("3", "high"))
 		w.pass(time.Minute)
 		j := w.job("migrate")
-		if r := batch.RecordOf(j); r.Moved != 1 || !strings.Contains(r.LastMoved, "which is more important") || j.Status.Failed != 0 || len(r.Stopping) > 0 {
+		if r := batch.RecordOf(j); r.Moved != 1 || !strings.Contains(r.LastMoved, "which is more important") || j.Status.Failed != 0 {
 			t.Errorf("%d Pods failed, and it remembers %+v; want one move for a more important Pod", j.Status.Failed, r)
+		}
+	})
+}
+
+func stopsSlowly(s *batchv1.JobSpec) {
+	s.Template.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 20}}}
+}
+
+func TestASuspendedJobDoesNotFailWithTheNodeOfAPodThatStops(t *testing.T) {
+	inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
+		w.awayFromLeader()
+		w.runJob("migrate", "app:works", stopsSlowly, onCondition(batchv1.PodFailurePolicyActionFailJob, corev1.DisruptionTarget, corev1.ConditionTrue))
+		w.settle()
+		j := w.job("migrate")
+		j.Spec.Suspend = new(true)
+		w.put(j)
+		w.settle()
+		w.cut(w.one().Spec.NodeName)
+		w.pass(45 * time.Second)
+		if j = w.job("migrate"); len(w.pods()) > 0 || batch.JobState(j) != "Suspended" || j.Status.Failed > 0 {
+			t.Errorf("%d Pods, %s, %d failed", len(w.pods()), batch.JobState(j), j.Status.Failed)
+		}
+	})
+}
+
+// The leader of an older build writes the record without what it does not know.
+func TestAJobCountsAPreemptedPodOnceWhateverItsRecordSays(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		w.class("high", 1000)
+		w.runJob("migrate", "app:works", stopsSlowly, onCondition(batchv1.PodFailurePolicyActionCount, corev1.DisruptionTarget, corev1.ConditionTrue), func(s *batchv1.JobSpec) {
+			s.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("3")}
+		})
+		w.pass(time.Second)
+		w.deploy("urgent", 1, "web:v1", taking("3", "high"))
+		w.pass(2 * time.Second)
+		j := w.job("migrate")
+		if j.Status.Failed != 1 || *j.Status.Terminating != 1 {
+			t.Fatalf("%d Pods failed and %d stop, want 1 and 1", j.Status.Failed, *j.Status.Terminating)
+		}
+		delete(j.Annotations, batch.AnnotationRecord)
+		w.put(j)
+		if w.pass(time.Minute); w.job("migrate").Status.Failed != 1 {
+			t.Errorf("%d Pods failed, want 1", w.job("migrate").Status.Failed)
 		}
 	})
 }

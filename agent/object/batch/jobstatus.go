@@ -94,7 +94,6 @@ type Record struct {
 	LastExit   int32            `json:"lastExit,omitempty"`   // its exit code
 	LastFailed string           `json:"lastFailed,omitempty"` // the last Pod that failed
 	LastWhy    string           `json:"lastWhy,omitempty"`    // why it did
-	Stopping   []string         `json:"stopping,omitempty"`   // Pods that were counted when they were preempted, or as failed when told to leave their nodes, until they are gone
 }
 
 // Failures are some in a row.

@@ -54,16 +54,13 @@ func endOf(p *corev1.Pod, before bool) *end { //nolint:revive // one of two fact
 
 // count takes note of the Pods that have ended.
 func (p *plan) count() {
-	p.record.Stopping = slices.DeleteFunc(p.record.Stopping, func(name string) bool {
-		return !slices.ContainsFunc(p.workers, func(w *worker) bool { return w.Key.Name == name })
-	})
 	for _, w := range p.workers {
 		switch {
 		case w.Preempted != "":
 			p.preempted(w)
 		case w.gone && !w.Finished():
 			const why = "its node was lost or removed"
-			if !p.failsByRule(w, why) && w.Evicted == "" { // else it was counted when it was stopped
+			if (w.stopped || !p.failsByRule(w, why)) && w.Evicted == "" { // else it was counted when it was stopped
 				p.moved(w, why)
 			}
 		case !w.Finished():
@@ -91,9 +88,7 @@ func (p *plan) failsByRule(w *worker, why string) bool {
 	if action, _, matched := actionOn(p.job.Spec.PodFailurePolicy, pod); matched == "" || action == batchv1.PodFailurePolicyActionIgnore {
 		return false
 	}
-	if !slices.Contains(p.record.Stopping, w.Key.Name) {
-		p.countFailure(w, &end{full: pod, failed: true, why: why})
-	}
+	p.countFailure(w, &end{full: pod, failed: true, why: why})
 	return true
 }
 
@@ -104,7 +99,6 @@ func (p *plan) evicted(w *worker, why string) {
 		p.moved(w, why)
 		return
 	}
-	p.record.Stopping = append(p.record.Stopping, w.Key.Name)
 	if p.ending != nil {
 		p.conclude()
 	}
@@ -113,13 +107,13 @@ func (p *plan) evicted(w *worker, why string) {
 
 // preempted takes note, once, of a Pod that is being stopped for a more important one.
 func (p *plan) preempted(w *worker) {
-	if slices.Contains(p.record.Stopping, w.Key.Name) {
+	if w.Labels[labelPreempted] != "" {
 		return
 	}
 	if !p.failsByRule(w, w.Preempted) {
 		p.moved(w, w.Preempted)
 	}
-	p.record.Stopping = append(p.record.Stopping, w.Key.Name)
+	p.counted = append(p.counted, w)
 }
 
 // moved notes that the cluster ended a Pod, and that another takes its place.

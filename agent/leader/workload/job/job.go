@@ -24,6 +24,10 @@ import (
 // labelCounted is on a Pod whose end its Job has counted. It is written together with the count.
 const labelCounted = "skein.dev/job-counted"
 
+// labelPreempted is in its place on a Pod that was counted when it was preempted. That one may still
+// run, and keeps its place until it is gone.
+const labelPreempted = "skein.dev/job-preempted"
+
 // Controller makes the Pods of Jobs what they should be.
 type Controller struct {
 	*workload.Driver

@@ -21,6 +21,8 @@ type worker struct {
 	index int
 	gone  bool // it goes in the transaction that is planned
 	end   *end // how it ended by itself; nil if it has not
+
+	stopped bool // one that goes was asked to before its node was lost
 }
 
 // holds tells whether another Pod must not take its place yet.

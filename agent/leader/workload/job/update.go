@@ -104,12 +104,16 @@ func (u *update) load() error {
 				continue
 			}
 		}
-		if p.Finished() {
+		if p.Finished() || w.gone && p.Deleting {
 			full, err := controller.ReadPod(u.Store, p)
 			if err != nil {
 				return err
 			}
-			w.end = endOf(full, u.late[key])
+			if p.Finished() {
+				w.end = endOf(full, u.late[key])
+			} else {
+				w.stopped = full.Status.Reason != object.ReasonLeaseHeld
+			}
 		}
 		u.workers = append(u.workers, w)
 	}
@@ -198,7 +202,11 @@ func (u *update) markCounted() error {
 		if full.Labels = maps.Clone(full.Labels); full.Labels == nil {
 			full.Labels = map[string]string{}
 		}
-		full.Labels[labelCounted] = "true"
+		label := labelCounted
+		if w.Preempted != "" {
+			label = labelPreempted
+		}
+		full.Labels[label] = "true"
 		if err := u.out.Put(full, w.Version); err != nil {
 			return err
 		}
