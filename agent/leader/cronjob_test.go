@@ -220,3 +220,34 @@ func TestARunWithoutItsImageGivesWayOnceTheCronJobIsMended(t *testing.T) {
 		}
 	})
 }
+
+func TestAJobThatHasRunDoesNotGiveWay(t *testing.T) {
+	for how, interrupt := range map[string]func(w *world, job string){
+		"its Pod is deleted": func(w *world, _ string) { w.remove(object.KeyOf(w.one())) },
+		"it is suspended and resumed": func(w *world, job string) {
+			for _, suspend := range []bool{true, false} {
+				j := w.job(job)
+				j.Spec.Suspend = &suspend
+				w.put(j)
+				w.pass(5 * time.Second)
+			}
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			inWorld(t, []string{"n1"}, func(w *world) {
+				w.runEvery("b", "* * * * *", "app:works")
+				w.pass(untilNextMinute(0) + time.Second)
+				job := w.one().Labels[batchv1.JobNameLabel]
+				w.editNode("n1", func(n *corev1.Node) { n.Spec.Unschedulable = true })
+				interrupt(w, job)
+				c := w.cronJob("b")
+				c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, "other:works"
+				w.put(c)
+				w.pass(70 * time.Second)
+				if p := w.one(); p.Labels[batchv1.JobNameLabel] != job || p.Spec.NodeName != "" {
+					t.Errorf("there is pod %s on %q, want one of %s that waits", p.Name, p.Spec.NodeName, job)
+				}
+			})
+		})
+	}
+}

@@ -2,7 +2,6 @@ package cronjob
 
 import (
 	"errors"
-	"slices"
 	"strings"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -11,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -22,7 +22,7 @@ type facts interface {
 	isTaken(namespace, name string) bool
 	// hasBegun tells whether any Pod of a Job has run.
 	hasBegun(j *batchv1.Job) bool
-	// isStuck tells whether a Job has run nothing, and has a Pod that cannot start.
+	// isStuck tells whether a Job is known to have run nothing, and has a Pod that cannot start.
 	isStuck(j *batchv1.Job) bool
 	// lastLine is the last that a Job that has ended wrote.
 	lastLine(j *batchv1.Job) string
@@ -56,14 +56,25 @@ func (c *Controller) hasBegun(j *batchv1.Job) bool {
 	return false
 }
 
+// isStuck wants the Job to have all Pods that it was ever given: one that is gone may have run. The
+// first are made in the step that writes startTime, which a Job that is resumed gets anew.
 func (c *Controller) isStuck(j *batchv1.Job) bool {
-	if c.hasBegun(j) || batch.RecordOf(j).Moved > 0 {
+	if c.hasBegun(j) || batch.RecordOf(j).Moved > 0 || j.Generation > 1 || batch.JobCondition(j, batchv1.JobSuspended).Type != "" {
 		return false
 	}
-	return slices.ContainsFunc(c.Store.List(object.KindPod, j.Namespace, object.OwnerIndex(string(j.UID))), func(row *state.Row) bool {
+	missing, stuck := kind.Deref(j.Spec.Parallelism), false
+	if n := j.Spec.Completions; n != nil {
+		missing = min(missing, *n)
+	}
+	for _, row := range c.Store.List(object.KindPod, j.Namespace, object.OwnerIndex(string(j.UID))) {
 		p, err := object.Decode[corev1.Pod](row)
-		return err == nil && core.ProblemOf(p).Severity >= core.Unschedulable
-	})
+		if err != nil || p.DeletionTimestamp != nil || !p.CreationTimestamp.Equal(j.Status.StartTime) {
+			return false
+		}
+		missing--
+		stuck = stuck || core.ProblemOf(p).Severity >= core.Unschedulable
+	}
+	return stuck && missing == 0
 }
 
 func (c *Controller) lastLine(j *batchv1.Job) string {

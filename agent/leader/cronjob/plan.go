@@ -73,12 +73,12 @@ func (p *plan) decide() (err error) {
 		return err
 	}
 	p.noteEnds()
+	p.trim() // first, as a quota may need the room
 	if p.schedule, err = batch.ScheduleOf(p.cron); err != nil {
 		p.tell(corev1.EventTypeWarning, "UnparseableSchedule", "%v", err) // of a build that knew more
 	} else if err := p.start(); err != nil {
 		return err
 	}
-	p.trim()
 	p.activeJobs()
 	if kind.NoteText(p.record) == before && sameStatus(was, &p.cron.Status) {
 		return nil

@@ -27,6 +27,7 @@ type story struct {
 	now      time.Time
 	due      time.Time
 	stuck    bool // Pods do not begin
+	quota    int  // of Jobs, 0: none
 	leadsFor time.Duration
 	runs     time.Duration
 	events   []controller.Event
@@ -113,7 +114,20 @@ func (s *story) hasBegun(*batchv1.Job) bool   { return !s.stuck }
 func (s *story) isStuck(*batchv1.Job) bool    { return s.stuck }
 func (s *story) lastLine(*batchv1.Job) string { return "wrote 3 rows" }
 
-func (s *story) overQuota([]*logv1.Op) (string, error) { return "", nil }
+func (s *story) overQuota(ops []*logv1.Op) (string, error) {
+	n := len(s.jobs())
+	for _, op := range ops {
+		if op.GetDelete() {
+			n--
+		} else if op.GetKey().GetKind() == object.KindJob {
+			n++
+		}
+	}
+	if s.quota > 0 && n > s.quota {
+		return "the quota is full", nil
+	}
+	return "", nil
+}
 
 // plan plans the next step by a clock.
 func (s *story) plan(now time.Time) *plan {

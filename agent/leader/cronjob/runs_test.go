@@ -89,3 +89,48 @@ func TestALeaderThatWasThereDoesNotSayThatNoneWas(t *testing.T) {
 	s.look()
 	s.wantRuns("2026-12-21 12:00 UTC - Missed - - its startingDeadlineSeconds, 10, were over")
 }
+
+func TestTheOldestJobMakesRoomInAQuota(t *testing.T) {
+	s := tell(t, "2026-12-21 11:59:30", minutely(batchv1.AllowConcurrent))
+	s.quota = 2
+	s.pass("2026-12-21 12:02:30")
+	const end = " Complete 20s 0 wrote 3 rows"
+	s.wantRuns("2026-12-21 12:02 UTC b-29964242"+end, "2026-12-21 12:01 UTC b-29964241"+end, "2026-12-21 12:00 UTC b-29964240"+end)
+	if s.isTaken("default", "b-29964240") || len(s.jobs()) != 2 {
+		t.Errorf("%d Jobs are left, want the last two", len(s.jobs()))
+	}
+}
+
+func TestATimeThatWaitsGetsTheRoomOfAJobThatIsNotKept(t *testing.T) {
+	s := tell(t, "2026-12-21 11:59:30", minutely(batchv1.ForbidConcurrent))
+	s.quota, s.runs = 1, 90*time.Second
+	s.edit(func(c *batchv1.CronJob) { c.Spec.SuccessfulJobsHistoryLimit = new(int32(0)) })
+	s.pass("2026-12-21 12:01:40")
+	s.want("21 12:00, 21 12:01")
+}
+
+func TestARunStaysUnlessTheCronJobIsKnownToHaveChanged(t *testing.T) {
+	for name, change := range map[string]func(*story){
+		"the Job is edited": func(s *story) {
+			r := s.jobs()[0]
+			r.job.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "fast"}
+			s.put(r.job, r.version)
+		},
+		"an older build wrote the record": func(s *story) {
+			s.edit(func(c *batchv1.CronJob) {
+				r := batch.CronRecordOf(c)
+				r.Runs[0].SpecHash = ""
+				batch.SetCronRecord(c, r)
+				c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = "mended"
+			})
+		},
+	} {
+		s := tell(t, "2026-12-21 11:59:30", minutely(batchv1.ForbidConcurrent))
+		s.stuck = true
+		s.pass("2026-12-21 12:00:20")
+		change(s)
+		if s.pass("2026-12-21 12:02:10"); !s.isTaken("default", "b-29964240") {
+			t.Errorf("%s: the Job gave way", name)
+		}
+	}
+}

@@ -1,6 +1,8 @@
 package cronjob
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/kind"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // start makes the Job that is due, or notes why there is none.
@@ -214,10 +217,20 @@ func (p *plan) run(at time.Time) error {
 // now: a Job cannot be mended, and would hold up the runs of a template that was.
 func (p *plan) giveWay() {
 	for _, r := range p.running() {
-		if p.facts.isStuck(r.job) && kind.NoteText(r.job.Spec.Template.Spec) != kind.NoteText(p.cron.Spec.JobTemplate.Spec.Template.Spec) {
+		i := slices.IndexFunc(p.record.Runs, func(one batch.CronRun) bool { return one.IsOf(r.job) })
+		if i < 0 {
+			continue
+		}
+		if was := p.record.Runs[i].SpecHash; was != "" && was != p.specHash() && p.facts.isStuck(r.job) {
 			p.replace(r, "it could not begin and the template has changed")
 		}
 	}
+}
+
+// specHash names the Pod spec that the CronJob has now.
+func (p *plan) specHash() string {
+	sum := sha256.Sum256([]byte(kind.NoteText(p.cron.Spec.JobTemplate.Spec.Template.Spec)))
+	return hex.EncodeToString(sum[:8])
 }
 
 // replace deletes a Job that has not ended, for the one that is due.
@@ -241,7 +254,7 @@ func (p *plan) create(at time.Time) error {
 	if err != nil {
 		return err
 	}
-	why, err := p.facts.overQuota(append(slices.Concat(p.others, p.ops), op))
+	why, err := p.makeRoom(op)
 	if err != nil {
 		return err
 	}
@@ -252,12 +265,38 @@ func (p *plan) create(at time.Time) error {
 	}
 	p.ops = append(p.ops, op)
 	p.jobs = append(p.jobs, &run{job: j})
-	p.record.Add(batch.CronRun{At: at.UTC(), Job: j.Name, Began: j.CreationTimestamp.UTC()})
+	p.record.Add(batch.CronRun{At: at.UTC(), Job: j.Name, Began: j.CreationTimestamp.UTC(), SpecHash: p.specHash()})
 	if !p.extra {
 		stamp := controller.Stamp(at)
 		p.cron.Status.LastScheduleTime = &stamp
 	}
 	return nil
+}
+
+// makeRoom names the quota that has no room for a new Job, "" if all have. The oldest Job that has
+// ended is deleted if that makes room: else the history could keep the quota full for good.
+func (p *plan) makeRoom(create *logv1.Op) (why string, err error) {
+	ops := append(slices.Concat(p.others, p.ops), create)
+	if why, err = p.facts.overQuota(ops); why == "" || err != nil {
+		return why, err
+	}
+	var oldest *run
+	for _, r := range p.jobs {
+		if r.ended && !r.gone && !r.adopted && (oldest == nil || newer(oldest.job, r.job)) { // this step writes those that it adopts
+			oldest = r
+		}
+	}
+	if oldest == nil {
+		return why, nil
+	}
+	remove := object.Delete(object.KeyOf(oldest.job), oldest.version)
+	if still, err := p.facts.overQuota(append(ops, remove)); still != "" || err != nil {
+		return why, err
+	}
+	oldest.gone = true
+	p.ops = append(p.ops, remove)
+	p.tell(corev1.EventTypeNormal, "SuccessfulDelete", "the oldest Job that had ended was deleted, as a quota had no room for the next")
+	return "", nil
 }
 
 // newJob returns the Job of a time. Its name is made of that.

@@ -72,6 +72,10 @@ type CronRun struct {
 	Exit   int32         `json:"exit,omitempty"`
 	Output string        `json:"output,omitempty"` // the last line that it wrote
 
+	// SpecHash names the Pod spec that the CronJob had when it made the Job, until that has ended.
+	// Older builds keep none.
+	SpecHash string `json:"specHash,omitempty"`
+
 	waits bool // for the run before it; it is stored as missed, see [CronRecord.Waits]
 }
 
@@ -189,7 +193,7 @@ func (run *CronRun) End(j *batchv1.Job, output string) {
 	if Ended(j).Type == batchv1.JobFailed {
 		output = cmp.Or(output, r.LastWhy, Ended(j).Message)
 	}
-	run.Began = time.Time{}
+	run.Began, run.SpecHash = time.Time{}, ""
 	run.State, run.Took, run.Exit, run.Output = JobState(j), took, r.LastExit, kind.ClipTo(kind.OneLine(output), maxCronOutput)
 }
 
