@@ -53,14 +53,17 @@ func unavailable(most string) func(*appsv1.Deployment) {
 	}
 }
 
-// stoppingFirst are strategies by which one of up to three Pods goes first under a full quota.
+// stoppingFirst are strategies by which one of two or three Pods goes first under a full quota.
 var stoppingFirst = map[string]func(*appsv1.Deployment){
 	"the default": func(*appsv1.Deployment) {}, "10%": unavailable("10%"), "one unavailable": rolling(1, 1), "no surge": rolling(0, 1),
 }
 
 func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
 	for name, strategy := range stoppingFirst {
-		for _, n := range []int{1, 3} {
+		for _, n := range []int{1, 2, 3} {
+			if n == 1 && (name == "the default" || name == "10%") {
+				continue // the only Pod stays
+			}
 			t.Run(fmt.Sprint(name, " of ", n), func(t *testing.T) {
 				inWorld(t, three, func(w *world) {
 					w.quota(fmt.Sprint(n))
@@ -76,6 +79,27 @@ func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestAFullQuotaDoesNotStopTheOnlyPod(t *testing.T) {
+	for _, name := range []string{"the default", "10%"} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, three, func(w *world) {
+				w.quota("1")
+				w.deploy("web", 1, "web:v1", stoppingFirst[name])
+				w.settle()
+				w.inStep(2, 1)
+				w.deploy("web", 1, "web:v2", stoppingFirst[name])
+				w.pass(20 * time.Second)
+				w.wantImages("under a full quota", map[string]int{"web:v1": 1, "web:v2": 1})
+				w.wantProgress("under a full quota", deployment.ReasonProgress, `quota "team"`, "maxUnavailable: 1")
+				w.quota("2")
+				w.pass(20 * time.Second)
+				w.wantComplete("web", 1)
+				w.wantTidy("web:v2")
+			})
+		})
 	}
 }
 

@@ -67,10 +67,14 @@ func (e *rollout) lacksQuota(p *cache.Pod) bool {
 	return overQuota(place.Choice{Refused: e.Cache.View.Forbids(&like)})
 }
 
+// yieldsToQuota tells whether a full quota lets one Pod go first beyond maxUnavailable. It does not where
+// that is written as 0, nor for the only replica.
+func (w strategy) yieldsToQuota() bool { return w.roundedDown && w.replicas > 1 }
+
 // holdsQuota returns an old Pod that may go first, as a new one waits for its part of a quota and can
-// take that in the same step. A maxUnavailable that is written as 0 lets none go.
+// take that in the same step.
 func (e *rollout) holdsQuota() (found *cache.Pod) {
-	if !e.strategy.roundedDown || len(e.pods.old) == 0 {
+	if !e.strategy.yieldsToQuota() || len(e.pods.old) == 0 {
 		return nil
 	}
 	fresh := slices.Concat(e.pods.current, e.pods.base)
@@ -106,7 +110,7 @@ func (e *rollout) goesFirst() string {
 	}
 	// During the trial of the first new Pod, the one that waits is of the proven revision.
 	waits := func(p *cache.Pod) bool { return p.Waiting() && e.lacksQuota(p) }
-	if e.strategy.roundedDown && slices.ContainsFunc(e.pods.old, waits) && slices.ContainsFunc(e.pods.current, (*cache.Pod).Holds) {
+	if e.strategy.yieldsToQuota() && slices.ContainsFunc(e.pods.old, waits) && slices.ContainsFunc(e.pods.current, (*cache.Pod).Holds) {
 		return why
 	}
 	return ""
