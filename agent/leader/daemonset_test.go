@@ -272,6 +272,26 @@ func TestADaemonSetBeginsNoPodOfARevisionThatRunsNowhere(t *testing.T) {
 		w.daemonSet("logs", "v2", func(d *appsv1.DaemonSet) { d.Spec.MinReadySeconds = 60 })
 		w.pass(5 * time.Second)
 		w.wantDaemons("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready")
+		w.join("n4") // while none is available
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready, n4 v2 ready")
+	})
+}
+
+func TestTheLastHealthyPodOfADaemonSetComesBackAsItWas(t *testing.T) {
+	inWorld(t, []string{"n1", "n2"}, func(w *world) {
+		w.daemonSet("logs", "v1")
+		w.settle()
+		w.daemonSet("logs", "bad")
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "n1 bad, n2 v1 ready")
+		for _, p := range w.pods() {
+			if p.Spec.NodeName == "n2" {
+				w.remove(object.KeyOf(p))
+			}
+		}
+		w.pass(5 * time.Second)
+		w.wantDaemons("logs", "n1 bad, n2 v1 ready")
 	})
 }
 

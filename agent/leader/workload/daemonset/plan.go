@@ -37,6 +37,8 @@ type strategy struct {
 	update string // the Revision that is to run
 	number int64  // and its number
 	stable string // the last healthy one, to which Pods go back while the update is on trial; "": there is none
+	// fromEmpty says that all Pods were gone during the update, and none of the stable revision has run since.
+	fromEmpty bool
 	// downBefore are the nodes on which the old Pod was broken when it was replaced. What the new
 	// one does there says nothing about the new revision.
 	downBefore map[string]bool
@@ -194,7 +196,8 @@ func (w strategy) atOnce(d *step, sites []*site, most int, now time.Time) int {
 }
 
 // fillUp makes the Pods that are missing. While a revision is on trial, and as many nodes are
-// without a Pod as may be, what was lost comes back as it was, unless that runs nowhere any more.
+// without a Pod as may be, what was lost comes back as it was: if that still runs somewhere, or if
+// a Pod of the update is not available and the update did not start from no Pods.
 func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
 	var manned []*site
 	for _, s := range sites {
@@ -202,7 +205,7 @@ func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
 			manned = append(manned, s)
 		}
 	}
-	updated, fallsBack := 0, !w.onDelete && w.runsStable(sites)
+	updated, fallsBack := 0, !w.onDelete && (w.runsStable(sites) || !w.fromEmpty && w.awaitsUpdate(d, sites, now))
 	for _, s := range sites {
 		if !s.wanted || s.away || len(s.pods) > 0 {
 			continue
@@ -221,8 +224,18 @@ func (w strategy) fillUp(d *step, sites []*site, now time.Time) {
 
 // runsStable tells whether a node that is to have a Pod has one of the last healthy revision.
 func (w strategy) runsStable(sites []*site) bool {
-	return w.stable != "" && slices.ContainsFunc(sites, func(s *site) bool {
-		return s.wanted && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return p.Active() && revisionOf(p) == w.stable })
+	return w.stable != "" && hasPod(sites, func(p *cache.Pod) bool { return p.Active() && revisionOf(p) == w.stable })
+}
+
+// awaitsUpdate tells whether a revision is on trial and has a Pod that is not available.
+func (w strategy) awaitsUpdate(d *step, sites []*site, now time.Time) bool {
+	return w.stable != "" && hasPod(sites, func(p *cache.Pod) bool { return revisionOf(p) == w.update && !w.available(d, p, now) })
+}
+
+// hasPod tells whether a node that is to have a Pod has such a one, which is not stopping.
+func hasPod(sites []*site, such func(*cache.Pod) bool) bool {
+	return slices.ContainsFunc(sites, func(s *site) bool {
+		return s.wanted && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return !p.Deleting && such(p) })
 	})
 }
 

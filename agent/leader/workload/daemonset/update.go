@@ -8,6 +8,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
@@ -20,6 +21,10 @@ import (
 
 // annotationDownBefore is on a Revision: the nodes on which the Pod was broken that it replaced.
 const annotationDownBefore = "skein.dev/down-before"
+
+// annotationFromEmpty is on a Revision for which [strategy.fromEmpty] holds. The Pods do not tell: one that
+// is not available beside a node without any may be the first of all, or have outlived the last healthy one.
+const annotationFromEmpty = "skein.dev/from-empty"
 
 // An update is the work on one proposal. The cache is locked meanwhile.
 type update struct {
@@ -53,6 +58,7 @@ func (u *update) write() error {
 		return err
 	}
 	u.readStrategy()
+	u.noteFromEmpty()
 	u.step = u.strategy.Plan(u.sites, time.Now())
 	if len(u.step.create) > controller.MaxPods || len(u.step.remove) > controller.MaxPods {
 		u.out.Again = time.Nanosecond
@@ -160,6 +166,22 @@ func (u *update) readStrategy() {
 		w.downBefore[s.node] = isDownBefore(u.running.Revision, s.node)
 	}
 	u.strategy = w
+}
+
+// noteFromEmpty finds out whether the update started from no Pods, and keeps that for the next steps.
+func (u *update) noteFromEmpty() {
+	w, was := &u.strategy, u.running.Annotations[annotationFromEmpty] != ""
+	empty := !hasPod(u.sites, func(p *cache.Pod) bool { return p.Active() || revisionOf(p) == w.update })
+	w.fromEmpty = w.stable != "" && !w.runsStable(u.sites) && (was || empty)
+	if w.fromEmpty == was {
+		return
+	}
+	u.running.Changed = true
+	if w.fromEmpty {
+		metav1.SetMetaDataAnnotation(&u.running.ObjectMeta, annotationFromEmpty, "true")
+	} else {
+		delete(u.running.Annotations, annotationFromEmpty)
+	}
 }
 
 func (u *update) removePods() error {
