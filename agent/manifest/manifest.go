@@ -14,7 +14,10 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -314,6 +317,9 @@ func (p *parser) object(kind *object.Kind, doc *value, old string) {
 		if !kind.Namespaced && obj.GetNamespace() != "" { // Kubernetes reads past it, too
 			m.doubts = append(m.doubts, schema.Problem{Path: "metadata.namespace", Msg: "is left out: a " + kind.Singular + " belongs to no namespace"})
 			obj.SetNamespace("")
+		}
+		if q, is := obj.(*corev1.ResourceQuota); is {
+			m.doubts = append(m.doubts, quota.LeaveOutDevices(q)...)
 		}
 		object.Default(obj)
 		var more schema.Problems

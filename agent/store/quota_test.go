@@ -1,6 +1,7 @@
 package store
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -90,12 +92,56 @@ func TestAWorkloadThatLacksWhatAQuotaBoundsIsToldSo(t *testing.T) {
 	}
 }
 
-func TestAQuotaBoundsReplicationControllersAndDevices(t *testing.T) {
+func TestAQuotaBoundsReplicationControllers(t *testing.T) {
 	s := newStore()
-	apply(t, s, `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {replicationcontrollers: 0, resourcequotas: 1,
-  requests.nvidia.com/gpu: 2, hugepages-2Mi: 1Gi, requests.hugepages-1Gi: 2Gi}}}`)
+	apply(t, s, `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {replicationcontrollers: 0, resourcequotas: 1}}}`)
 	rc := `{apiVersion: v1, kind: ReplicationController, metadata: {name: x}, spec: {template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: i}]}}}}`
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, rc), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "bounds replicationcontrollers at 0") {
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, rc), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "bounds count/replicationcontrollers at 0") {
 		t.Errorf("one too many: %v", err)
+	}
+}
+
+func quotaOf(hard string) string {
+	return "{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {" + hard + "}}}"
+}
+
+func TestWhatAnOlderLeaderRefusesIsNotStored(t *testing.T) {
+	const daemons = `{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: logs}, spec: {selector: {matchLabels: {app: logs}},
+  updateStrategy: {type: OnDelete, rollingUpdate: {maxUnavailable: 2}}, template: {metadata: {labels: {app: logs}}, spec: {containers: [{name: a, image: "i:1"}]}}}}`
+	for name, tt := range map[string]struct{ text, want string }{
+		"a rollingUpdate with OnDelete": {daemons, `"updateStrategy":{"type":"OnDelete"}`},
+		"replicationcontrollers":        {quotaOf("replicationcontrollers: 2"), `"spec":{"hard":{"count/replicationcontrollers":"2"}}`},
+		"devices":                       {quotaOf("pods: 1, requests.nvidia.com/gpu: 2, hugepages-2Mi: 1Gi, requests.hugepages-1Gi: 2Gi"), `"spec":{"hard":{"pods":"1"}}`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newStore()
+			for _, action := range []string{manifest.Created, manifest.Unchanged} {
+				done, err := s.Apply(t.Context(), Writer{}, manifests(t, tt.text), ApplyOptions{})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got := done.Results[0].Action; got != action {
+					t.Errorf("it is %s, want %s", got, action)
+				}
+				if got, err := json.Marshal(done.Objects[0]); err != nil || !strings.Contains(string(got), tt.want) {
+					t.Errorf("stored %s, %v; want %s in it", got, err, tt.want)
+				}
+			}
+		})
+	}
+}
+
+func TestABoundThatIsNotStoredIsToldOf(t *testing.T) {
+	const want = `spec.hard["requests.nvidia.com/gpu"]: is left out: no node has devices or huge pages`
+	if got := fmt.Sprint(manifest.Doubts(manifests(t, quotaOf("pods: 1, requests.nvidia.com/gpu: 2")))); !strings.Contains(got, want) {
+		t.Errorf("warnings %q, want %q", got, want)
+	}
+	for hard, want := range map[string]string{
+		"requests.nvidia.com/gpu: 2":                                 "bounds nothing: no node has",
+		"replicationcontrollers: 1, count/replicationcontrollers: 2": "is the same as count/replicationcontrollers",
+	} {
+		if _, err := manifest.Parse("t.yaml", []byte(quotaOf(hard)), DefaultNamespace); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", hard, err, want)
+		}
 	}
 }

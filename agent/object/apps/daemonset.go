@@ -58,6 +58,9 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 	if u.Type == "" {
 		u.Type = appsv1.RollingUpdateDaemonSetStrategyType
 	}
+	if u.Type == appsv1.OnDeleteDaemonSetStrategyType {
+		u.RollingUpdate = nil // it has no effect, and an older leader refuses to change an object that has both
+	}
 	if u.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		if u.RollingUpdate == nil {
 			u.RollingUpdate = &appsv1.RollingUpdateDaemonSet{}
@@ -91,7 +94,7 @@ func validateDaemonSet(p *schema.Problems, d *appsv1.DaemonSet) {
 		case surge > 0 && down > 0:
 			p.Hint(path+".rollingUpdate.maxSurge", "leave maxUnavailable out", "has a new Pod start before the old one goes, and maxUnavailable after: want one of them")
 		}
-	case u.Type != appsv1.OnDeleteDaemonSetStrategyType: // with which a rollingUpdate may stay, and has no effect
+	case u.Type != appsv1.OnDeleteDaemonSetStrategyType:
 		p.Add(path+".type", "%q: want RollingUpdate or OnDelete", schema.Clip(string(u.Type)))
 	}
 	validateSelector(p, s.Selector, s.Template.Labels)

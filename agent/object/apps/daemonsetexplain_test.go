@@ -47,11 +47,14 @@ func TestADaemonSetSaysThatItsPodOnATaintedNodeStays(t *testing.T) {
 }
 
 // A patch of the type alone leaves the defaults of the other type behind.
-func TestADaemonSetOnDeleteMayKeepItsRollingUpdate(t *testing.T) {
+func TestADaemonSetOnDeleteDropsItsRollingUpdate(t *testing.T) {
 	d, labels := &appsv1.DaemonSet{}, map[string]string{"app": "agent"}
 	d.Spec.Selector, d.Spec.Template.Labels = &metav1.LabelSelector{MatchLabels: labels}, labels
 	defaultDaemonSet(d)
 	d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
+	if defaultDaemonSet(d); d.Spec.UpdateStrategy.RollingUpdate != nil {
+		t.Errorf("it keeps %+v", d.Spec.UpdateStrategy.RollingUpdate)
+	}
 	var p schema.Problems
 	if validateDaemonSet(&p, d); len(p.List) > 0 {
 		t.Errorf("refused: %+v", p.List)

@@ -44,8 +44,7 @@ func CountOf(name corev1.ResourceName) (Count, bool) {
 		return count, true
 	}
 	switch name {
-	case corev1.ResourceServices, corev1.ResourceConfigMaps, corev1.ResourceSecrets, corev1.ResourcePersistentVolumeClaims, corev1.ResourceQuotas,
-		corev1.ResourceReplicationControllers:
+	case corev1.ResourceServices, corev1.ResourceConfigMaps, corev1.ResourceSecrets, corev1.ResourcePersistentVolumeClaims, corev1.ResourceQuotas:
 		return Count{Plural: string(name)}, true
 	case corev1.ResourceRequestsStorage:
 		return Count{Plural: "persistentvolumeclaims", Of: func(obj kind.Object) int64 {

@@ -25,13 +25,13 @@ func ResourceQuotaKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "ResourceQuota", APIVersion: "v1", Short: "quota", Namespaced: true, Manifest: true, Since: format,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
-		Without: "Selectable Default Immutable PodTemplate Scale Health RestoreStatus Explain",
+		Without: "Selectable Immutable PodTemplate Scale Health RestoreStatus Explain",
 		Fields: []schema.Rule{
 			schema.Accept("spec.hard.*", "spec.scopes", "spec.scopeSelector.matchExpressions.scopeName", "spec.scopeSelector.matchExpressions.operator", "spec.scopeSelector.matchExpressions.values"),
 			schema.ClusterSets("status"),
 		},
 	}, kind.Parts[corev1.ResourceQuota]{
-		Columns: quotaColumns, Validate: validateQuota, Index: indexCounts,
+		Columns: quotaColumns, Default: defaultQuota, Validate: validateQuota, Index: indexCounts,
 		Spec:   func(q *corev1.ResourceQuota) any { return &q.Spec },
 		Status: func(next, old *corev1.ResourceQuota) { next.Status = old.Status },
 	})
@@ -108,6 +108,35 @@ func isDevice(name corev1.ResourceName) bool {
 	return strings.HasPrefix(what, corev1.ResourceHugePagesPrefix) || requested && strings.Contains(what, "/")
 }
 
+const (
+	countControllers = "count/replicationcontrollers"
+	noDevices        = "no node has devices or huge pages"
+)
+
+// defaultQuota stores a bound on ReplicationControllers by the name that older leaders enforce, too.
+func defaultQuota(q *corev1.ResourceQuota) {
+	hard, given := q.Spec.Hard[corev1.ResourceReplicationControllers]
+	if other, both := q.Spec.Hard[countControllers]; given && (!both || other.Equal(hard)) {
+		q.Spec.Hard[countControllers] = hard
+		delete(q.Spec.Hard, corev1.ResourceReplicationControllers)
+	}
+}
+
+// LeaveOutDevices removes the bounds on devices and huge pages from the quota of a manifest, and returns
+// a warning for each. They are not stored, as an older leader refuses to change a quota that has them.
+// A quota with no other bound keeps them, for validation to name.
+func LeaveOutDevices(q *corev1.ResourceQuota) (warnings []schema.Problem) {
+	devices := slices.DeleteFunc(slices.Sorted(maps.Keys(q.Spec.Hard)), func(name corev1.ResourceName) bool { return !isDevice(name) })
+	if len(devices) == len(q.Spec.Hard) {
+		return nil
+	}
+	for _, name := range devices {
+		delete(q.Spec.Hard, name)
+		warnings = append(warnings, schema.Problem{Path: schema.Keyed("spec.hard", string(name)), Msg: "is left out: " + noDevices})
+	}
+	return warnings
+}
+
 func amount(r usage.Resource, q resource.Quantity) int64 {
 	if r == usage.RequestsCPU || r == usage.LimitsCPU {
 		return q.MilliValue()
@@ -118,7 +147,7 @@ func amount(r usage.Resource, q resource.Quantity) int64 {
 func quantity(r usage.Resource, n int64) resource.Quantity { return resource.MustParse(r.Text(n)) }
 
 const (
-	hintPods  = "of Pods write pods, requests.cpu, requests.memory, limits.cpu, limits.memory, the same of ephemeral-storage, or requests.example.com/gpu"
+	hintPods  = "of Pods write pods, requests.cpu, requests.memory, limits.cpu, limits.memory or the same of ephemeral-storage"
 	hintScope = "write BestEffort, NotBestEffort, Terminating, NotTerminating or PriorityClass"
 )
 
@@ -131,13 +160,17 @@ func validateQuota(p *schema.Problems, q *corev1.ResourceQuota) {
 		r, ofPods := podResource(name)
 		_, counts := CountOf(name)
 		switch {
-		case !ofPods && !counts && !isDevice(name):
+		case name == corev1.ResourceReplicationControllers:
+			p.Hint(at, "write only "+countControllers, "is the same as %s, which the quota has", countControllers)
+		case isDevice(name):
+			p.Hint(at, "leave it out, or the quota if it bounds nothing else", "bounds nothing: %s", noDevices)
+		case !ofPods && !counts:
 			p.Hint(at, hintPods+"; of others write services, configmaps, secrets, persistentvolumeclaims, requests.storage or count/deployments.apps", "is nothing that can be bounded here")
 		case hard.Sign() < 0:
 			p.Add(at, "%s is less than 0", hard.String())
 		case (ofPods && r == usage.Pods || counts && !isStorage(name)) && hard.MilliValue()%1000 != 0:
 			p.Add(at, "%s: want a whole number", hard.String())
-		case counts && len(scopes(q)) > 0:
+		case !ofPods && len(scopes(q)) > 0:
 			p.Hint(at, "write a quota without scopes for it", "is not of Pods, and scopes choose Pods")
 		}
 	}

@@ -37,8 +37,6 @@ func SetUsed(q *corev1.ResourceQuota, pods iter.Seq[*corev1.Pod], counted func(C
 			q.Status.Used[name] = quantity(r, used[r])
 		} else if count, known := CountOf(name); known {
 			q.Status.Used[name] = CountQuantity(name, counted(count))
-		} else if isDevice(name) {
-			q.Status.Used[name] = quantity(usage.Pods, 0)
 		}
 	}
 }
