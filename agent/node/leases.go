@@ -45,7 +45,7 @@ const (
 type leases struct {
 	node *Node
 	log  *slog.Logger
-	bell notify.Signal // a Pod waits for its lease
+	bell notify.Signal // a Pod waits for its lease, or containers were found
 
 	bound map[string]bool // uids of the Pods that run under a lease, and may still do so
 
@@ -153,14 +153,14 @@ func (l *leases) leased(mine *state.Mirror) []string {
 
 // needs tells whether a Pod has a process, or is about to have one.
 func (l *leases) needs(uid string) bool {
-	have, known := l.node.listed(types.UID(uid))
+	have := l.node.statuses(types.UID(uid))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	if now.Before(l.unkept[uid]) {
 		return false
 	}
-	return !known || l.starts[uid] > 0 || now.Before(l.wanted[uid]) || slices.ContainsFunc(have, func(s container.Status) bool { return s.State == container.Running })
+	return l.starts[uid] > 0 || now.Before(l.wanted[uid]) || slices.ContainsFunc(have, func(s container.Status) bool { return s.State == container.Running })
 }
 
 // unheld are those of some Pods that have no lease to start with.
@@ -254,13 +254,6 @@ func (n *Node) wake(uid types.UID) {
 	if w := n.workers[uid]; w != nil {
 		w.wake()
 	}
-}
-
-// listed returns the containers of a Pod, and whether they are known yet.
-func (n *Node) listed(uid types.UID) (have []container.Status, known bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.have[string(uid)], n.have != nil
 }
 
 const reasonLeaseLost = object.ReasonLeaseLost

@@ -128,3 +128,24 @@ func TestALeaseIsKeptWhileAStartWaits(t *testing.T) {
 		}
 	})
 }
+
+// An agent that restarts renews the lease of a Pod that runs, though it learns of its container
+// late, and nothing changes in the store.
+func TestALeaseIsRenewedForAContainerThatIsFoundLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
+		stop := w.runNode(w.newNode())
+		w.putObject(newPod("one", onlyOne))
+		pass(time.Minute)
+		before := w.running("one")
+		stop()
+		n, driver := w.newNode(), &slow{Driver: w.driver}
+		driver.takes.Store(int64(100 * time.Millisecond))
+		n.cfg.Driver = driver
+		defer w.runNode(n)()
+		pass(time.Minute)
+		if after := w.running("one"); len(before) != 1 || !sameStatuses(before, after) {
+			t.Errorf("%v ran before the restart, and %v a minute after it", before, after)
+		}
+	})
+}

@@ -66,6 +66,7 @@ func (n *Node) lookAtAll(ctx context.Context, rows *state.Mirror) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.noteLocked(ctx, rows, slices.Collect(maps.Keys(n.have)), have)
+	n.leases.bell.Notify() // those that an earlier agent has started need theirs
 	for row := range rows.Rows() {
 		if uid := types.UID(row.UID); n.workers[uid] == nil {
 			n.assignLocked(ctx, uid, row.Key)
