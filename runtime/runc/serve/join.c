@@ -37,16 +37,13 @@ static struct join_limit *limits;
 static struct sock_filter *instructions;
 static gid_t *groups;
 static char *keyring, *oom_score_adj, *directory, **paths, **args, **variables;
-
-static void report(int32_t word) {
-	if (write(join_report_fd, &word, sizeof word) < 0)
-		return; // the server is gone, and nobody starts the program again
-}
+static int32_t *pid; // in the file of the plan
 
 static void must(int succeeded) {
 	if (succeeded)
 		return;
-	report(join_failed);
+	if (write(join_report_fd, "!", 1) < 0)
+		_exit(254); // the server is gone
 	_exit(255);
 }
 
@@ -70,6 +67,12 @@ static void read_plan(void) {
 	must(fstat(join_plan_fd, &file) == 0);
 	plan = mmap(NULL, file.st_size, PROT_READ, MAP_PRIVATE | MAP_POPULATE, join_plan_fd, 0);
 	must(plan != MAP_FAILED);
+	// The kernel writes the pid as it makes the child, so the server can reap that whenever this
+	// process is killed. The child has no way to the file.
+	struct join_plan *shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE, join_plan_fd, 0);
+	must(shared != MAP_FAILED && madvise(shared, sizeof *shared, MADV_DONTFORK) == 0);
+	pid = &shared->pid;
+	*pid = 0; // the page is writable before the kernel needs it
 	limits = (struct join_limit *)(plan + 1);
 	instructions = (struct sock_filter *)(limits + plan->limits);
 	groups = (gid_t *)(instructions + plan->instructions);
@@ -199,8 +202,6 @@ static void __attribute__((constructor)) join(int argc, char **argv) {
 	read_plan();
 	enter();
 	static char stack[64 << 10] __attribute__((aligned(16)));
-	int pid = clone(become_program, stack + sizeof stack, CLONE_PARENT | SIGCHLD, NULL);
-	must(pid > 0);
-	report(pid);
+	must(clone(become_program, stack + sizeof stack, CLONE_PARENT | CLONE_PARENT_SETTID | SIGCHLD, NULL, pid) > 0);
 	_exit(0);
 }

@@ -12,7 +12,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -29,57 +28,53 @@ func (e needsInit) Error() string { return e.why.Error() }
 // join starts a program in a running container by "runc join" (join.c), which takes a fifth of
 // the processor time of "runc init". It may fail with a needsInit.
 func (r *request) join(c *libcontainer.Container, config *specs.Process) (*os.Process, error) {
-	first, report, err := r.beginJoin(c, config)
+	state, err := c.State()
+	if err != nil {
+		return nil, err
+	}
+	text, err := joinPlan(state, config)
+	if err != nil {
+		return nil, needsInit{err}
+	}
+	plan, err := memoryFile(text)
+	if err != nil {
+		return nil, needsInit{err}
+	}
+	defer plan.Close()
+	first, report, err := r.beginJoin(c, state, plan, int(config.User.UID))
 	if err != nil {
 		return nil, needsInit{err}
 	}
 	defer report.Close()
-	words, err := io.ReadAll(report) // it ends as the program begins
-	end, err2 := first.Wait()
-	if err := errors.Join(err, err2); err != nil {
+	failure, errReport := io.ReadAll(report) // it ends as the program begins
+	_, errWait := first.Wait()
+	var pid [4]byte
+	_, errPID := plan.ReadAt(pid[:], 0)
+	if err := errors.Join(errReport, errWait, errPID); err != nil {
 		return nil, err
 	}
-	var p *os.Process
-	failed := false
-	for word := range slices.Chunk(words[:len(words)/4*4], 4) {
-		if pid := int32(binary.NativeEndian.Uint32(word)); pid == C.join_failed {
-			failed = true
-		} else if p, err = os.FindProcess(int(pid)); err != nil {
-			return nil, err
+	if pid := binary.NativeEndian.Uint32(pid[:]); pid != 0 {
+		p, err := os.FindProcess(int(pid))
+		if err != nil || len(failure) == 0 {
+			return p, err
 		}
+		_, _ = p.Wait()
 	}
-	switch {
-	case failed:
-		if p != nil {
-			_, _ = p.Wait()
-		}
-		return nil, needsInit{errors.New("the program did not start by runc join")}
-	case p == nil: // it may run, and must not be started twice
-		return nil, fmt.Errorf("unable to start container process: runc join: %s", end)
-	}
-	return p, nil
+	return nil, needsInit{errors.New("the program did not start by runc join")}
 }
 
-// beginJoin starts the first process of "runc join", and returns the pipe of its reports.
-func (r *request) beginJoin(c *libcontainer.Container, config *specs.Process) (first *os.Process, report *os.File, err error) {
-	state, err := c.State()
-	if err != nil {
-		return nil, nil, err
-	}
-	plan, err := joinPlan(state, config)
-	if err != nil {
-		return nil, nil, err
-	}
+// beginJoin starts the first process of "runc join", and returns the pipe of its report.
+func (r *request) beginJoin(c *libcontainer.Container, state *libcontainer.State, plan *os.File, uid int) (first *os.Process, report *os.File, err error) {
 	files := make([]*os.File, C.join_cgroup_fds)
 	defer func() {
 		for _, f := range files[C.join_report_fd:] {
-			_ = f.Close() // some are nil
+			if f != plan {
+				_ = f.Close() // some are nil
+			}
 		}
 	}()
 	copy(files, r.stdio[:])
-	if files[C.join_plan_fd], err = memoryFile(plan); err != nil {
-		return nil, nil, err
-	}
+	files[C.join_plan_fd] = plan
 	if files[C.join_target_fd], err = firstProcess(c, state.InitProcessPid); err != nil {
 		return nil, nil, err
 	}
@@ -100,7 +95,7 @@ func (r *request) beginJoin(c *libcontainer.Container, config *specs.Process) (f
 		}
 		files = append(files, tasks)
 	}
-	if err := handOver(r.stdio, int(config.User.UID)); err != nil {
+	if err := handOver(r.stdio, uid); err != nil {
 		return nil, nil, err
 	}
 	if report, files[C.join_report_fd], err = os.Pipe(); err != nil {

@@ -4,13 +4,11 @@
 
 // Descriptors of "runc join", after the three of the program.
 enum {
-	join_report_fd = 3, // a pipe for int32_t: the program's pid, and join_failed if it does not start
+	join_report_fd = 3, // a pipe, which gets a byte if the program does not start
 	join_plan_fd,       // a file with the plan
 	join_target_fd,     // a pidfd of the container's first process
 	join_cgroup_fds,    // the files "tasks" of its cgroups v1, from here on
 };
-
-enum { join_failed = -1 };
 
 struct join_limit {
 	uint64_t resource, soft, hard;
@@ -25,6 +23,7 @@ struct join_limit {
 // and then by strings that end in NUL: the session keyring, oom_score_adj, the working
 // directory, and so many paths where the program may be, arguments and variables.
 struct join_plan {
+	int32_t pid;                             // of the program, written back to the file; 0: there is none
 	uint64_t bounding, effective, permitted; // capabilities
 	uint32_t namespaces;                     // flags of setns
 	uint32_t uid, gid;

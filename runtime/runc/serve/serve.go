@@ -329,7 +329,7 @@ func (r *request) exec(id string) (child, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch status, err := c.Status(); {
+	switch status, err := statusOnceThawed(c); {
 	case err != nil:
 		return nil, err
 	case status == libcontainer.Stopped:
@@ -356,6 +356,26 @@ func (r *request) exec(id string) (child, error) {
 		return nil, err
 	}
 	return r.announce(joined{p}, nil)
+}
+
+// statusOnceThawed waits while a cgroup v2 above the container is frozen, of which runc knows nothing. A child
+// that is born there stands still before its execve, and with it the thread that made it, which the
+// next garbage collection would wait for.
+func statusOnceThawed(c *libcontainer.Container) (libcontainer.Status, error) {
+	state, err := c.State()
+	if err != nil {
+		return 0, err
+	}
+	for began := time.Now(); state.CgroupPaths[""] != ""; time.Sleep(10 * time.Millisecond) {
+		events, _ := os.ReadFile(filepath.Join(state.CgroupPaths[""], "cgroup.events")) // one that is gone is not frozen
+		if !strings.Contains(string(events), "frozen 1") {
+			break
+		}
+		if time.Since(began) > time.Minute {
+			return libcontainer.Paused, nil
+		}
+	}
+	return c.Status()
 }
 
 // start starts a process in a container, whose first it may be.
