@@ -56,6 +56,7 @@ for dir in $tests; do
 	CGO_ENABLED=0 go test -c -trimpath -buildvcs=false -ldflags '-s -w' -o "$in/src/$dir/test" "./$dir"
 	[[ ! -d $dir/testdata ]] || cp -r "$dir/testdata" "$in/src/$dir/"
 done
+echo "${VM_RUN:-.}" >"$in/run" # which of their tests
 cp $here/guest.sh $here/go "$in/"
 truncate -s 512M "$work/in.img"
 mke2fs -q -t ext4 -d "$in" "$work/in.img"
