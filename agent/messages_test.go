@@ -47,6 +47,7 @@ var messageSearches = map[string]string{
 	"(*agent/api/connect.ClusterHandler).toApply": "leaves out what is said of the whole request",
 	"(*agent/store.refusals).err":                 "leaves out what is said of the whole request",
 	"cli.verdict":                                 "names the object unless the message does, as older nodes write it",
+	"cli.givenUp":                                 "leaves out that the Job stays, as nodes write it of all that is awaited",
 	"(*cli.progress).print":                       "names the object unless the line names another",
 	"(*agent/object/kind.Run).How":                "shortens it to one line",
 
