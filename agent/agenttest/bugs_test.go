@@ -56,7 +56,7 @@ var bugs = []bug{
 	{"an agent that has just started takes what it does not know yet for deleted", []edit{{
 		"agent/node/podworker.go", "		if !synced || w.node.behind(w.uid) {\n			return time.Now()", "		if !synced && false {\n			return time.Now()",
 	}, {
-		"agent/node/node.go", "	for uid := range here { // something is here that nobody assigned\n		if synced {", "	for uid := range here { // something is here that nobody assigned\n		if true {",
+		"agent/node/watch.go", "	if !synced {\n		return nil", "	if !synced && false {\n		return nil",
 	}}},
 	{"one reporter is enough for a suspicion", []edit{{
 		"agent/leader/verdict/choose.go", "max(1, min(needReports, m.fitObservers(n)))", "min(1, max(needReports, m.fitObservers(n)))",

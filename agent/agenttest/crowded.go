@@ -83,16 +83,18 @@ func roomIsTaken() check {
 }
 
 // crowdSettled says "" once the urgent have as much room as the budget of the others leaves them, and
-// those the rest.
+// those the rest. The urgent may have more: they are first to the room of Pods that went with a lost
+// node, which no budget keeps.
 func (c *Cluster) crowdSettled(deployments []*appsv1.Deployment, have map[string]int) string {
 	i := slices.IndexFunc(deployments, func(d *appsv1.Deployment) bool { return d.Name == urgent })
 	if i < 0 {
 		return ""
 	}
 	room := perMachine * len(c.machines)
-	first := min(int(*deployments[i].Spec.Replicas), room-crowdedLeast)
-	if have[urgent] != first || have[crowded] != room-first {
-		return fmt.Sprintf("%d urgent Pods run and %d others, want %d and %d", have[urgent], have[crowded], first, room-first)
+	most := min(int(*deployments[i].Spec.Replicas), room)
+	least := min(most, room-crowdedLeast)
+	if have[urgent] < least || have[urgent] > most || have[crowded] != room-have[urgent] {
+		return fmt.Sprintf("%d urgent Pods run and %d others, want %d to %d, and %d in all", have[urgent], have[crowded], least, most, room)
 	}
 	return ""
 }
