@@ -47,6 +47,7 @@ tests=
 if [[ $only == all || $only == runtime ]]; then
 	build -ldflags '-s -w' -o "$in/built/skeeper" ./runtime/shim/skeeper
 	build -ldflags '-s -w' -o "$in/built/prog" ./runtime/runc/testdata/prog
+	build -ldflags '-s -w' -o "$in/built/copy" ./runtime/runc/testdata/copy
 	go list -deps ./runtime/shim/skeeper >"$in/built/deps"
 	tests=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ${VM_TESTS:-./runtime/...})
 fi
