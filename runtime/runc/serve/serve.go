@@ -56,6 +56,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -95,6 +96,9 @@ func serve(root string) error {
 	logrus.SetOutput(io.Discard) // errors are answered
 	debug.SetGCPercent(collectAt)
 	runtime.GOMAXPROCS(runtime.NumCPU()) // the environment is what "runc init" is to have
+	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &memlock); err != nil {
+		return os.NewSyscallError("getrlimit", err)
+	}
 	requests, err := socket(requestSocket)
 	if err != nil {
 		return err
@@ -113,6 +117,18 @@ func serve(root string) error {
 			return err
 		}
 		go r.answer()
+	}
+}
+
+// memlock is the limit that the server began with. On cgroup v2 libcontainer lifts it for its own
+// process, to load the filter of devices, and all that start after the first container would inherit that.
+var memlock unix.Rlimit
+
+// keepMemlock gives a process the limit that it would have from a runc of its own.
+func keepMemlock(p *specs.Process) {
+	const name = "RLIMIT_MEMLOCK"
+	if !slices.ContainsFunc(p.Rlimits, func(l specs.POSIXRlimit) bool { return l.Type == name }) {
+		p.Rlimits = append(p.Rlimits, specs.POSIXRlimit{Type: name, Soft: memlock.Cur, Hard: memlock.Max})
 	}
 }
 
@@ -293,6 +309,7 @@ func (r *request) run(id string) (child, error) {
 	if err != nil {
 		return nil, err
 	}
+	keepMemlock(spec.Process)
 	rootless, err := shouldUseRootlessCgroupManager(cli.NewContext(nil, flag.NewFlagSet("", flag.ContinueOnError), nil))
 	if err != nil {
 		return nil, err
@@ -343,6 +360,7 @@ func (r *request) exec(id string) (child, error) {
 	if err != nil {
 		return nil, err
 	}
+	keepMemlock(config)
 	var other needsInit
 	p, err := r.join(c, config)
 	switch {
