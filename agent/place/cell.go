@@ -83,7 +83,7 @@ func (c *chooser) pileCells(owner string) {
 		at, fresh := cells.heap(zone, k.slot, len(c.heaps))
 		if fresh {
 			c.heaps = grow(c.heaps)
-			c.heaps[at].zone, c.heaps[at].entries = zone, c.heaps[at].entries[:0]
+			c.heaps[at].zone = zone
 		}
 		h := &c.heaps[at]
 		h.entries = append(h.entries, entry{rank: c.rank(k, c.seed), slot: k.slot, missing: k.missing, against: c.against(k)})

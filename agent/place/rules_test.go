@@ -216,6 +216,21 @@ func TestPodsOfOnePassHaveASayAboutEachOther(t *testing.T) {
 	}
 }
 
+// The three classes need two heaps, one heap and two heaps, in this order.
+func TestAPodIsNotGivenTheCandidatesOfAnEarlierClass(t *testing.T) {
+	ssd := labelled("disk", "ssd")
+	v := view(machine("a", in("z1"), ssd), machine("b", in("z2"), ssd), machine("c", in("z2")), machine("d", in("z2")))
+	apart := NewRules(Rules{Apart: []Neighbourhood{withApp(host, "other")}})
+	pods := append(replicas("first", 2, Shape{CPU: 300, Rules: apart}), replicas("second", 2, Shape{CPU: 200, Rules: apart, Pin: "a"})...)
+	for i := range pods {
+		pods[i].Labels = app(pods[i].Owner)
+	}
+	pods = append(pods, replicas("third", 6, Shape{CPU: 100, Selector: map[string]string{"disk": "ssd"}})...)
+	if diff := cmp.Diff(map[string]int{"a": 3, "b": 3}, perNode(Choose(v, pods)[4:])); diff != "" {
+		t.Errorf("Pods that select the nodes a and b (-want +got):\n%s", diff)
+	}
+}
+
 func TestARuleAboutNoPodHidesNoOtherRule(t *testing.T) {
 	v := view(machine("a"))
 	apart := func(n Neighbourhood) *Shape { return &Shape{Rules: NewRules(Rules{Apart: []Neighbourhood{n}})} }

@@ -116,9 +116,6 @@ type heap struct {
 
 // pile fills a heap for each zone with the candidates for a class.
 func (c *chooser) pile(owner string) {
-	for i := range c.heaps {
-		c.heaps[i].entries = c.heaps[i].entries[:0]
-	}
 	c.heaps = c.heaps[:0]
 	at := make([]int, len(c.inZone)) // heap of a zone, plus one
 	c.seed = c.lot(owner)
@@ -149,12 +146,12 @@ func (c *chooser) pile(owner string) {
 	}
 }
 
-// grow lengthens the slice by one and keeps what room an old heap there had.
+// grow adds an empty heap, in the memory of an old one if there was one.
 func grow(heaps []heap) []heap {
-	if len(heaps) < cap(heaps) {
-		return heaps[:len(heaps)+1]
-	}
-	return append(heaps, heap{})
+	n := len(heaps)
+	heaps = slices.Grow(heaps, 1)[:n+1]
+	heaps[n] = heap{entries: heaps[n].entries[:0]}
+	return heaps
 }
 
 // tier is that of the node on top of a heap.
