@@ -35,14 +35,3 @@ func (v *View) axis(label string) *axis {
 	v.axes[label] = a
 	return a
 }
-
-// sum counts by part what is counted by slot.
-func (a *axis) sum(on []int32) []int32 {
-	out := make([]int32, a.parts)
-	for slot, n := range on[:min(len(on), len(a.of))] {
-		if part := a.of[slot]; n != 0 && part >= 0 {
-			out[part] += n
-		}
-	}
-	return out
-}

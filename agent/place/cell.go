@@ -2,24 +2,9 @@ package place
 
 import "slices"
 
-// Nodes of one cell are in the same parts of the cluster for every rule about others that looks at
-// more than single nodes. What such a rule says of one of them it says of all, so a class with
-// rules has a heap for each cell, as one without has for each zone.
-
-// placeLimited finds nodes for the Pods of a class with rules about others.
-func (c *chooser) placeLimited(k class) {
-	c.pileCells(k.owner)
-	for i := range k.pods {
-		if c.forbidden(k, i) {
-			continue
-		}
-		slot := c.popCell()
-		c.settle(k, i, slot)
-		if slot >= 0 {
-			c.push(slot)
-		}
-	}
-}
+// Nodes of one cell are in the same zone, and in the same parts of the cluster for every rule about
+// others that looks at more than single nodes. What such a rule says of one of them it says of all,
+// so a class has a heap for each cell.
 
 // cells numbers the combinations of parts that nodes are in.
 type cells struct {
@@ -66,8 +51,8 @@ func (s *cells) heap(zone, slot int32, next int) (at int, fresh bool) {
 	return next, true
 }
 
-// pileCells fills a heap for each cell with the candidates for a class.
-func (c *chooser) pileCells(owner string) {
+// pile fills a heap for each cell with the candidates for a class.
+func (c *chooser) pile(owner string) {
 	c.heaps = c.heaps[:0]
 	c.seed = c.lot(owner)
 	cells := c.newCells()
@@ -76,6 +61,7 @@ func (c *chooser) pileCells(owner string) {
 			c.roomless(k.slot)
 			continue
 		}
+		// Without an owner there is nothing to spread, so all is one zone.
 		zone := int32(0)
 		if owner != "" {
 			zone = c.view.slots[k.slot].zone
@@ -83,30 +69,44 @@ func (c *chooser) pileCells(owner string) {
 		at, fresh := cells.heap(zone, k.slot, len(c.heaps))
 		if fresh {
 			c.heaps = grow(c.heaps)
-			c.heaps[at].zone = zone
+			c.heaps[at].zone, c.heaps[at].open = zone, c.limits.allows(&c.limits.cell, k.slot)
 		}
 		h := &c.heaps[at]
-		h.entries = append(h.entries, entry{rank: c.rank(k, c.seed), slot: k.slot, missing: k.missing, against: c.against(k)})
-		if c.shape.survey.told == nil && c.limits.failed(k.slot) != 0 {
+		h.entries = append(h.entries, entry{slot: k.slot, missing: k.missing, against: k.against})
+		if c.shape.survey.told == nil && !(h.open && c.limits.allows(&c.limits.node, k.slot)) {
 			c.roomless(k.slot)
 		}
 	}
 	c.surveyed()
 	for i := range c.heaps {
-		h := &c.heaps[i]
-		for j := len(h.entries)/2 - 1; j >= 0; j-- {
-			c.down(h, j)
-		}
+		c.order(&c.heaps[i])
 	}
 }
 
-// against is what speaks against a node itself, by the rules of the class and those about others.
-func (c *chooser) against(k candidate) uint16 {
-	return uint16(min(int64(k.against)+c.limits.against(k.slot, true), 0xffff)) //nolint:gosec // bounded
+// order ranks the entries of a new heap and puts them in heap order. Each step is a short loop of its
+// own, so that the processor works on several nodes at once.
+func (c *chooser) order(h *heap) {
+	for i := range h.entries {
+		e := &h.entries[i]
+		e.rank = c.rank(e.slot, e.missing)
+	}
+	for _, l := range c.limits.node.soft {
+		for i := range h.entries {
+			e := &h.entries[i]
+			// Of a preference against Pods there is nothing to tell where none is, which is on most nodes.
+			if part := l.axis.of[e.slot]; l.weight >= 0 || part >= 0 && l.counts[part] > 0 {
+				e.object(l.against(part))
+			}
+		}
+	}
+	for i := len(h.entries)/2 - 1; i >= 0; i-- {
+		c.down(h, i)
+	}
 }
 
-// popCell is pop for a class with rules about others.
-func (c *chooser) popCell() int32 {
+// pop answers with the best node of the best tier, or -1. The node stays on top of its heap until
+// push.
+func (c *chooser) pop() int32 {
 	if c.limits.raised {
 		c.unpark()
 	}
@@ -114,10 +114,10 @@ func (c *chooser) popCell() int32 {
 	for i := range c.heaps {
 		h := &c.heaps[i]
 		c.skip(i)
-		if len(h.entries) == 0 || !c.limits.allows(h.entries[0].slot, false) {
+		if len(h.entries) == 0 || !c.limits.allows(&c.limits.cell, h.entries[0].slot) {
 			continue
 		}
-		in := c.tier(h).more(c.limits.against(h.entries[0].slot, false))
+		in := c.tier(h).more(c.limits.cell.against(h.entries[0].slot))
 		if best < 0 || in < least || in == least && c.before(&h.entries[0], &c.heaps[best].entries[0]) {
 			best, least = i, in
 		}
@@ -126,7 +126,7 @@ func (c *chooser) popCell() int32 {
 	if best < 0 {
 		return -1
 	}
-	c.showCells()
+	c.showHeaps()
 	return c.heaps[best].entries[0].slot
 }
 
@@ -135,7 +135,7 @@ func (c *chooser) skip(heap int) {
 	h := &c.heaps[heap]
 	for len(h.entries) > 0 {
 		top := h.entries[0]
-		if c.limits.allows(top.slot, true) {
+		if c.limits.allows(&c.limits.node, top.slot) {
 			return
 		}
 		if c.limits.failed(top.slot).only(Skewed) {
@@ -157,7 +157,7 @@ func (c *chooser) unpark() {
 	c.limits.raised = false
 	kept := c.limits.parked[:0]
 	for _, p := range c.limits.parked {
-		if !c.limits.allows(p.slot, true) {
+		if !c.limits.allows(&c.limits.node, p.slot) {
 			kept = append(kept, p)
 			continue
 		}
@@ -168,24 +168,4 @@ func (c *chooser) unpark() {
 		}
 	}
 	c.limits.parked = kept
-}
-
-// showCells shows the best of all cells.
-func (c *chooser) showCells() {
-	c.podium.n = 0
-	for i := range c.heaps {
-		h := &c.heaps[i]
-		if len(h.entries) == 0 || !c.limits.allows(h.entries[0].slot, false) {
-			continue
-		}
-		more := c.limits.against(h.entries[0].slot, false)
-		if !c.podium.open(c.tier(h).more(more)) {
-			continue
-		}
-		for _, e := range h.entries[:min(seen, len(h.entries))] {
-			if c.limits.allows(e.slot, true) {
-				c.show(e, tierOf(e.against, c.inZone[h.zone]).more(more))
-			}
-		}
-	}
 }

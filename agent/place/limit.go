@@ -31,16 +31,17 @@ type fewest struct {
 }
 
 func (f *fewest) find(counts []int32) {
-	f.count, f.parts = 0, 0
-	for part, n := range counts {
-		switch {
-		case !f.in[part]:
-		case f.parts == 0 || n < f.count:
-			f.count, f.parts = n, 1
-		case n == f.count:
-			f.parts++
+	least, parts := int32(0), 0
+	for part, in := range f.in {
+		switch n := counts[part]; {
+		case !in:
+		case parts == 0 || n < least:
+			least, parts = n, 1
+		case n == least:
+			parts++
 		}
 	}
+	f.count, f.parts = least, parts
 }
 
 // skew is by how much a part would have more Pods than the emptiest with one more.
@@ -90,8 +91,11 @@ func (l *limit) against(part int32) int64 {
 
 // limits are those of the class at hand.
 type limits struct {
-	all   []limit
-	first bool // no Pod is there that the class wants to be near: it begins
+	all []limit
+	// Each of them is in one of these: it concerns single nodes, or all nodes of a cell alike.
+	node, cell scope
+	first      bool    // no Pod is there that the class wants to be near: it begins
+	counts     []int32 // the memory of their counts, which the next class uses again
 	// parked are nodes that a spread refuses until others have caught up.
 	parked []parkedNode
 	raised bool // that may have happened
@@ -102,15 +106,53 @@ type parkedNode struct {
 	entry
 }
 
-// allows tells whether one more Pod of the class may go to a node. single chooses the limits that
-// concern that node alone, or those that concern all of its heap.
-func (s *limits) allows(slot int32, single bool) bool {
-	for i := range s.all {
-		if l := &s.all[i]; l.axis.single == single && !l.allows(l.axis.of[slot], s.first) {
+// A scope is some of the limits of a class.
+type scope struct{ hard, soft []*limit }
+
+// allows tells whether one more Pod of the class may go to a node, by the limits of a scope.
+func (s *limits) allows(in *scope, slot int32) bool {
+	for _, l := range in.hard {
+		if !l.allows(l.axis.of[slot], s.first) {
 			return false
 		}
 	}
 	return true
+}
+
+// against is what speaks against a node by the limits of the scope.
+func (s *scope) against(slot int32) (sum int64) {
+	for _, l := range s.soft {
+		sum += l.against(l.axis.of[slot])
+	}
+	return sum
+}
+
+// divide puts each limit into its scope.
+func (s *limits) divide() {
+	for i := range s.all {
+		l, in := &s.all[i], &s.cell
+		if l.axis.single {
+			in = &s.node
+		}
+		if l.soft {
+			in.soft = append(in.soft, l)
+		} else {
+			in.hard = append(in.hard, l)
+		}
+	}
+}
+
+// sum counts by the parts of an axis what is counted by slot. The answer holds until the next class.
+func (s *limits) sum(a *axis, on []int32) []int32 {
+	used := len(s.counts)
+	s.counts = append(s.counts, make([]int32, a.parts)...)
+	out := s.counts[used:]
+	for slot, n := range on[:min(len(on), len(a.of))] {
+		if n != 0 && a.of[slot] >= 0 {
+			out[a.of[slot]] += n
+		}
+	}
+	return out
 }
 
 // failed are the filters by which limits refuse a node.
@@ -126,15 +168,6 @@ func (s *limits) failed(slot int32) (out filterSet) {
 		}
 	}
 	return out
-}
-
-func (s *limits) against(slot int32, single bool) (sum int64) {
-	for i := range s.all {
-		if l := &s.all[i]; l.axis.single == single {
-			sum += l.against(l.axis.of[slot])
-		}
-	}
-	return sum
 }
 
 // theirs is what speaks against a node by the preferences of placed Pods.
@@ -169,7 +202,7 @@ func (s *limits) placed(slot int32) {
 // limit finds the rules about others that hold for a class.
 func (c *chooser) limit(p *Pod) {
 	l, v := &c.limits, c.view
-	*l = limits{all: l.all[:0], parked: l.parked[:0]}
+	*l = limits{all: l.all[:0], parked: l.parked[:0], counts: l.counts[:0]}
 	if !c.social || p.Labels == nil {
 		return
 	}
@@ -185,6 +218,7 @@ func (c *chooser) limit(p *Pod) {
 	if p.Shape.Rules.social() {
 		c.limitOwn(p.Shape, own, v.groupsOf(p.Labels))
 	}
+	l.divide()
 }
 
 // limitTheirs adds a rule that placed Pods have about the class. Its own Pods may be among them, once
@@ -198,7 +232,7 @@ func (c *chooser) limitTheirs(h *holders, own *bound) {
 	}
 	if h.total > 0 || out.self > 0 {
 		out.rule, out.axis = &Neighbourhood{Topology: h.topology}, c.view.axis(h.topology)
-		out.counts = out.axis.sum(h.on)
+		out.counts = c.limits.sum(out.axis, h.on)
 		c.limits.all = append(c.limits.all, out)
 	}
 }
@@ -214,7 +248,7 @@ func (c *chooser) limitOwn(s *Shape, b *bound, mine []*group) {
 		return out
 	}
 	add := func(out limit, g *group) {
-		out.counts = out.axis.sum(g.on)
+		out.counts = l.sum(out.axis, g.on)
 		l.all = append(l.all, out)
 	}
 	for i := range r.Near {
@@ -240,27 +274,9 @@ func (c *chooser) limitOwn(s *Shape, b *bound, mine []*group) {
 
 // countSpread counts for a spread, on the nodes that it compares.
 func (c *chooser) countSpread(s *Shape, l *limit, g *group) {
-	var others []*axis // a node that lacks one of the labels counts for none
-	for i := range s.Rules.Spreads {
-		if o := &s.Rules.Spreads[i]; o != l.spread && o.Soft == l.spread.Soft {
-			others = append(others, c.view.axis(o.Topology))
-		}
-	}
-	l.counts, l.fewest.in = make([]int32, l.axis.parts), make([]bool, l.axis.parts)
-	parts := int32(0)
-	for slot, part := range l.axis.of {
-		if part < 0 || slices.ContainsFunc(others, func(o *axis) bool { return o.of[slot] < 0 }) || !l.spread.compares(&c.view.nodes[slot].Node, s, c.shape.byLabelsAt(slot)) {
-			continue
-		}
-		if !l.fewest.in[part] {
-			l.fewest.in[part] = true
-			parts++
-		}
-		if slot < len(g.on) {
-			l.counts[part] += g.on[slot]
-		}
-	}
-	l.fewest.zero = parts < l.spread.MinDomains
+	d := c.domains(s, l.spread)
+	l.counts = c.limits.sum(&d.counted, g.on)
+	l.fewest.in, l.fewest.zero = d.in, d.n < l.spread.MinDomains
 	l.fewest.find(l.counts)
 }
 

@@ -6,8 +6,6 @@ package place
 
 import (
 	"cmp"
-	"maps"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -87,23 +85,6 @@ type class struct {
 	pods     []int // indexes
 }
 
-// candidate is a node that passes the filters that do not change in a pass.
-type candidate struct {
-	slot    int32
-	missing uint8  // of the images, as sizeStep has it
-	against uint16 // it, see [Shape.objections]
-}
-
-// shape is what Pods of one shape share in a pass.
-type shape struct {
-	*Shape
-	key        string
-	candidates []candidate
-	labelled   []filterSet // by slot, see [Shape.byLabels]; empty where the shape asks for no label
-	refused    *Refusal    // once one is, all are: what is left only shrinks
-	survey     survey
-}
-
 // classes yields the waiting Pods, equals together, in an order that depends on
 // nothing but them.
 func (c *chooser) classes() func(yield func(class) bool) {
@@ -112,7 +93,7 @@ func (c *chooser) classes() func(yield func(class) bool) {
 		c.nominate()
 		keys := map[*Shape]string{}
 		waiting := map[string]int{}
-		all := make([]member, len(c.pods))
+		members, all := make([]member, len(c.pods)), make([]*member, len(c.pods))
 		for i, p := range c.pods {
 			key, ok := keys[p.Shape]
 			if !ok {
@@ -120,7 +101,8 @@ func (c *chooser) classes() func(yield func(class) bool) {
 				keys[p.Shape] = key
 			}
 			waiting[p.Owner]++
-			all[i] = member{index: i, shape: key, size: p.Shape.size(), owner: p.Owner, key: p.Key}
+			members[i] = member{index: i, shape: key, size: p.Shape.size(), owner: p.Owner, key: p.Key}
+			all[i] = &members[i]
 			priority, _ := c.view.Priority(p.Shape)
 			all[i].priority = priority.Value
 			if len(c.nominees) > 0 {
@@ -142,7 +124,7 @@ func (c *chooser) classes() func(yield func(class) bool) {
 				all[i].owner = ""
 			}
 		}
-		slices.SortFunc(all, member.compare)
+		slices.SortFunc(all, (*member).compare)
 		for start := 0; start < len(all); {
 			end := start + 1
 			for end < len(all) && !all[start].nominee && all[end].shape == all[start].shape && all[end].owner == all[start].owner && all[end].peers == all[start].peers && all[end].priority == all[start].priority {
@@ -176,7 +158,7 @@ type member struct {
 
 // compare puts the important first, of them those that room is kept for, and then the greedy: what is
 // small fits in between.
-func (m member) compare(o member) int {
+func (m *member) compare(o *member) int {
 	if m.priority != o.priority {
 		return cmp.Compare(o.priority, m.priority)
 	}
@@ -195,13 +177,17 @@ func (m member) compare(o member) int {
 		}
 		return 1
 	}
-	return cmp.Or(
-		cmp.Compare(o.size, m.size),
-		cmp.Compare(m.shape, o.shape),
-		cmp.Compare(m.owner, o.owner),
-		cmp.Compare(m.peers, o.peers),
-		cmp.Compare(m.key, o.key),
-	)
+	switch { // cmp.Or would compare all strings every time
+	case m.size != o.size:
+		return cmp.Compare(o.size, m.size)
+	case m.shape != o.shape:
+		return strings.Compare(m.shape, o.shape)
+	case m.owner != o.owner:
+		return strings.Compare(m.owner, o.owner)
+	case m.peers != o.peers:
+		return strings.Compare(m.peers, o.peers)
+	}
+	return strings.Compare(m.key, o.key)
 }
 
 // size weighs a core like 4 GiB.
@@ -279,10 +265,6 @@ func (c *chooser) place(k class) {
 		c.unkeep(kept)
 		return
 	}
-	if len(c.limits.all) > 0 {
-		c.placeLimited(k)
-		return
-	}
 	c.pile(k.owner)
 	for i := range k.pods {
 		if c.forbidden(k, i) {
@@ -294,51 +276,6 @@ func (c *chooser) place(k class) {
 			c.push(slot)
 		}
 	}
-}
-
-// enter takes up a class, and its shape if it is another than the last one's.
-func (c *chooser) enter(k class) {
-	if c.shape.Shape != nil && c.shape.key == k.key {
-		return
-	}
-	s := shape{Shape: c.view.withFresh(c.pods[k.pods[0]].Shape), key: k.key, candidates: c.shape.candidates[:0]}
-	s.labelled = c.labelled(s.Shape)
-	images := c.view.wants(s.Images)
-	for i := range c.view.nodes {
-		n := &c.view.nodes[i]
-		if !n.known {
-			continue
-		}
-		s.survey.nodes++
-		if failed := c.view.suitsLabelsAside(n, s.Shape) | s.byLabelsAt(i); failed != 0 {
-			s.survey.refuse(failed)
-			continue
-		}
-		s.candidates = append(s.candidates, candidate{slot: int32(i), missing: c.view.lacks(n, images), against: s.objections(&n.Node)})
-	}
-	c.shape = s
-}
-
-// labelled applies [Shape.byLabels] to all nodes. Looking up labels is a large part of a pass, so the
-// answers for the last shape are kept if this one asks for the same.
-func (c *chooser) labelled(s *Shape) []filterSet {
-	if last := c.shape.Shape; last != nil && maps.Equal(last.Selector, s.Selector) && reflect.DeepEqual(last.Rules.affinity(), s.Rules.affinity()) {
-		return c.shape.labelled
-	}
-	out := c.shape.labelled[:0]
-	if len(s.Selector) > 0 || s.Rules.affinity() != nil {
-		for i := range c.view.nodes {
-			out = append(out, s.byLabels(&c.view.nodes[i].Node))
-		}
-	}
-	return out
-}
-
-func (s *shape) byLabelsAt(slot int) filterSet {
-	if len(s.labelled) == 0 {
-		return 0
-	}
-	return s.labelled[slot]
 }
 
 // count sets what the spread looks at: how many Pods of the owner are where.

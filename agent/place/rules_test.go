@@ -216,6 +216,49 @@ func TestPodsOfOnePassHaveASayAboutEachOther(t *testing.T) {
 	}
 }
 
+// Each Pod is a class of its own, which takes over what the one before it found out about the nodes
+// only as far as that holds for both.
+func TestPodsOfOnePassAreEachFilteredByTheirOwnConstraints(t *testing.T) {
+	v := view(
+		machine("a", labelled("disk", "ssd", zone, "z1"), func(n *Node) { n.Images = []string{"web"} }),
+		machine("b", labelled(zone, "z1"), tainted("team", "data", NoSchedule)),
+		machine("c", labelled(zone, "z2")),
+		machine("d", labelled("disk", "ssd", zone, "z3"), tainted("team", "data", NoSchedule), func(n *Node) { n.Users = true }),
+		machine("e"),
+	)
+	for _, node := range []string{"a", "b", "c"} {
+		v.PutPod(Pod{Key: "default/db-" + node, Shape: &Shape{}, Labels: app("db"), Node: node})
+	}
+	ssd := Term{Labels: []Match{is("disk", "ssd")}}
+	spread := func(by Spread, topologies ...string) Shape {
+		var r Rules
+		for _, topology := range topologies {
+			by.Neighbourhood, by.MaxSkew = withApp(topology, "db"), 1
+			r.Spreads = append(r.Spreads, by)
+		}
+		return Shape{Rules: NewRules(r)}
+	}
+	selecting := func(s Shape) Shape { s.Selector = map[string]string{zone: "z1"}; return s }
+	shapes := []Shape{
+		{}, {Pin: "c"}, {Users: true}, {Class: "unknown"}, {Claims: []string{"default/missing"}}, {Images: []string{"web"}}, selecting(Shape{}),
+		{Rules: NewRules(Rules{Affinity: []Term{ssd}})},
+		{Rules: NewRules(Rules{Preferred: []PreferredTerm{{10, ssd}}})},
+		{Rules: NewRules(Rules{Tolerations: []Toleration{{Key: "team", Op: Exists}}})},
+		spread(Spread{}, zone), spread(Spread{Tolerated: true}, zone), spread(Spread{}, host), spread(Spread{}, host, zone),
+		selecting(spread(Spread{}, zone)), selecting(spread(Spread{AllNodes: true}, zone)),
+	}
+	for i, before := range shapes {
+		before.CPU = 1 << 40 // so that it comes first, and takes no room
+		for j, s := range shapes {
+			pod := Pod{Key: "default/pod", Shape: &s, Labels: app("web")}
+			got := Choose(v, []Pod{pod, {Key: "default/before", Shape: &before, Labels: app("web")}})[0]
+			if diff := cmp.Diff(Choose(v, []Pod{pod})[0], got); diff != "" {
+				t.Errorf("shape %d (-alone +after shape %d):\n%s", j, i, diff)
+			}
+		}
+	}
+}
+
 // The three classes need two heaps, one heap and two heaps, in this order.
 func TestAPodIsNotGivenTheCandidatesOfAnEarlierClass(t *testing.T) {
 	ssd := labelled("disk", "ssd")

@@ -13,24 +13,26 @@ import "slices"
 type rank uint64
 
 // rank is the node's for one more Pod of the shape and owner at hand.
-func (c *chooser) rank(k candidate, seed uint32) rank {
-	s := &c.view.slots[k.slot]
+func (c *chooser) rank(slot int32, missing uint8) rank {
+	s := &c.view.slots[slot]
 	cpu := 1 - float32(s.cpu-c.shape.CPU)*s.perCPU
 	memory := 1 - float32(s.memory-c.shape.Memory)*s.perMemory
 	pods := 1 - float32(s.pods-1)*s.perPods
 	if c.shape.fresh > 0 {
-		memory = max(memory, c.view.filled(k.slot, c.shape.fresh))
+		memory = max(memory, c.view.filled(slot, c.shape.fresh))
 	}
 	// The scarcest decides; the number of Pods tells nodes apart that nobody
 	// requests anything of.
-	full := min(max((3*max(cpu, memory)+pods)/4, 0), 1)
-	exact := rank(full * 4095)
-	return rank(min(uint32(c.counts[k.slot]), 0xffff))<<48 |
+	if memory > cpu { // max of floats is slow, as it minds NaN
+		cpu = memory
+	}
+	exact := rank(min(max(int64((3*cpu+pods)/4*4095), 0), 4095)) //nolint:gosec // bounded
+	return rank(min(uint32(c.counts[slot]), 0xffff))<<48 |
 		exact>>8<<44 |
 		rank(s.load)<<41 |
-		rank(k.missing)<<36 |
+		rank(missing)<<36 |
 		exact<<24 |
-		rank(mix(s.hash^seed)>>8)
+		rank(mix(s.hash^c.seed)>>8)
 }
 
 // fits tells whether a node has room for one more Pod of the shape at hand.
@@ -64,7 +66,7 @@ func (c *chooser) lot(owner string) uint32 {
 
 // best looks at every candidate once, for a class of one. Unless home is -1, that one is taken.
 func (c *chooser) best(owner string, home int32) int32 {
-	seed := c.lot(owner)
+	c.seed = c.lot(owner)
 	c.podium.n = 0
 	limited := len(c.limits.all) > 0
 	for _, k := range c.shape.candidates {
@@ -77,10 +79,10 @@ func (c *chooser) best(owner string, home int32) int32 {
 		}
 		in := tierOf(k.against, c.inZone[c.view.slots[k.slot].zone])
 		if limited {
-			in = in.more(c.limits.against(k.slot, true) + c.limits.against(k.slot, false))
+			in = in.more(c.limits.node.against(k.slot) + c.limits.cell.against(k.slot))
 		}
 		if c.podium.open(in) {
-			c.show(entry{rank: c.rank(k, seed), slot: k.slot, missing: k.missing, against: k.against}, in)
+			c.show(entry{rank: c.rank(k.slot, k.missing), slot: k.slot, missing: k.missing, against: k.against}, in)
 		}
 	}
 	c.surveyed()
@@ -108,42 +110,16 @@ type entry struct {
 	against uint16
 }
 
-// A heap holds the nodes of one zone that have room, the best on top.
-type heap struct {
-	zone    int32
-	entries []entry
+// object adds to what speaks against the node.
+func (e *entry) object(by int64) {
+	e.against = uint16(min(int64(e.against)+by, 0xffff)) //nolint:gosec // bounded
 }
 
-// pile fills a heap for each zone with the candidates for a class.
-func (c *chooser) pile(owner string) {
-	c.heaps = c.heaps[:0]
-	at := make([]int, len(c.inZone)) // heap of a zone, plus one
-	c.seed = c.lot(owner)
-	for _, k := range c.shape.candidates {
-		if !c.fits(k.slot) {
-			c.roomless(k.slot)
-			continue
-		}
-		// Without an owner there is nothing to spread, so all is one zone.
-		zone := int32(0)
-		if owner != "" {
-			zone = c.view.slots[k.slot].zone
-		}
-		if at[zone] == 0 {
-			c.heaps = grow(c.heaps)
-			at[zone] = len(c.heaps)
-			c.heaps[len(c.heaps)-1].zone = zone
-		}
-		h := &c.heaps[at[zone]-1]
-		h.entries = append(h.entries, entry{rank: c.rank(k, c.seed), slot: k.slot, missing: k.missing, against: k.against})
-	}
-	c.surveyed()
-	for i := range c.heaps {
-		h := &c.heaps[i]
-		for j := len(h.entries)/2 - 1; j >= 0; j-- {
-			c.down(h, j)
-		}
-	}
+// A heap holds the nodes of one cell that have room, the best on top.
+type heap struct {
+	zone    int32
+	open    bool // the limits of its cell let the first Pod of the class in
+	entries []entry
 }
 
 // grow adds an empty heap, in the memory of an old one if there was one.
@@ -157,41 +133,15 @@ func grow(heaps []heap) []heap {
 // tier is that of the node on top of a heap.
 func (c *chooser) tier(h *heap) tier { return tierOf(h.entries[0].against, c.inZone[h.zone]) }
 
-// pop answers with the best node of the best tier, or -1. The node stays on top of its heap until
-// push.
-func (c *chooser) pop() int32 {
-	best := -1
-	for i := range c.heaps {
-		h := &c.heaps[i]
-		if len(h.entries) == 0 {
-			continue
-		}
-		if best < 0 {
-			best = i
-			continue
-		}
-		b := &c.heaps[best]
-		in, least := c.tier(h), c.tier(b)
-		if in < least || in == least && c.before(&h.entries[0], &b.entries[0]) {
-			best = i
-		}
-	}
-	c.top = best
-	if best < 0 {
-		return -1
-	}
-	c.showHeaps()
-	return c.heaps[best].entries[0].slot
-}
-
 // push ranks the node that pop answered with anew, or drops it when it is full.
 func (c *chooser) push(slot int32) {
 	h := &c.heaps[c.top]
 	if c.fits(slot) {
 		e := &h.entries[0]
-		e.rank = c.rank(candidate{slot: slot, missing: e.missing}, c.seed)
-		if len(c.limits.all) > 0 {
-			e.against = c.against(candidate{slot: slot, against: c.shape.objections(&c.view.nodes[slot].Node)})
+		e.rank = c.rank(slot, e.missing)
+		if len(c.limits.node.soft) > 0 {
+			e.against = c.shape.objections(&c.view.nodes[slot].Node)
+			e.object(c.limits.node.against(slot))
 		}
 		c.down(h, 0)
 	} else {
@@ -199,20 +149,21 @@ func (c *chooser) push(slot int32) {
 	}
 }
 
+// down moves an entry down to its place in a heap.
 func (c *chooser) down(h *heap, i int) {
 	e := h.entries
-	for {
-		least := i
-		if l := 2*i + 1; l < len(e) && c.before(&e[l], &e[least]) {
-			least = l
-		}
-		if r := 2*i + 2; r < len(e) && c.before(&e[r], &e[least]) {
-			least = r
-		}
-		if least == i {
-			return
-		}
-		e[i], e[least] = e[least], e[i]
-		i = least
+	if i >= len(e) {
+		return
 	}
+	moved := e[i]
+	for child := 2*i + 1; child < len(e); i, child = child, 2*child+1 {
+		if child+1 < len(e) && c.before(&e[child+1], &e[child]) {
+			child++
+		}
+		if !c.before(&e[child], &moved) {
+			break
+		}
+		e[i] = e[child]
+	}
+	e[i] = moved
 }

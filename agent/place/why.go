@@ -85,35 +85,47 @@ type podium struct {
 // open tells whether a node of a tier may still get onto it.
 func (p *podium) open(t tier) bool { return p.n < best3 || t <= p.tier[best3-1] }
 
-func (c *chooser) show(e entry, t tier) {
+// show tells whether the node got onto the podium.
+func (c *chooser) show(e entry, t tier) bool {
 	p := &c.podium
 	at := p.n
 	for at > 0 && (t < p.tier[at-1] || t == p.tier[at-1] && c.before(&e, &p.entry[at-1])) {
 		at--
 	}
 	if at == best3 {
-		return
+		return false
 	}
 	p.n = min(p.n+1, best3)
-	copy(p.entry[at+1:p.n], p.entry[at:])
-	copy(p.tier[at+1:p.n], p.tier[at:])
+	for i := p.n - 1; i > at; i-- {
+		p.entry[i], p.tier[i] = p.entry[i-1], p.tier[i-1]
+	}
 	p.entry[at], p.tier[at] = e, t
+	return true
 }
 
 // seen are how many entries of a heap may be among its best three.
 const seen = 7
 
-// showHeaps shows the best of all zones.
+// showHeaps shows the best of all cells.
 func (c *chooser) showHeaps() {
 	c.podium.n = 0
+	c.showHeap(&c.heaps[c.top]) // first, so that little of the others gets onto the podium
 	for i := range c.heaps {
-		h := &c.heaps[i]
-		if len(h.entries) == 0 || !c.podium.open(c.tier(h)) {
-			continue
+		if i != c.top {
+			c.showHeap(&c.heaps[i])
 		}
-		for _, e := range h.entries[:min(seen, len(h.entries))] {
-			c.show(e, tierOf(e.against, c.inZone[h.zone]))
-		}
+	}
+}
+
+func (c *chooser) showHeap(h *heap) {
+	if len(h.entries) == 0 || !c.limits.allows(&c.limits.cell, h.entries[0].slot) {
+		return
+	}
+	more := c.limits.cell.against(h.entries[0].slot)
+	var beaten [seen]bool // and so are the entries below it
+	for i, e := range h.entries[:min(seen, len(h.entries))] {
+		beaten[i] = beaten[(i-1)/2] ||
+			c.limits.allows(&c.limits.node, e.slot) && !c.show(e, tierOf(e.against, c.inZone[h.zone]).more(more))
 	}
 }
 
