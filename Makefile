@@ -53,12 +53,10 @@ payload: $(FILES)/runc.zst $(FILES)/skeeper.zst $(FILES)/demo.tar.zst ## build r
 # container's first process loads the whole program.
 RUNC_BUILD := -trimpath -buildvcs=false -tags 'runcserve runc_nocriu seccomp netgo osusergo urfave_cli_no_docs' -ldflags '-s -w -extldflags -static'
 
-$(RUNC_DIR)/runc: $(shell find runtime/runc/serve -type f)
+$(RUNC_DIR)/runc: runtime/runc/sources.sh $(shell find runtime/runc/serve -type f)
 	rm -rf $(RUNC_DIR)
 	mkdir -p $(RUNC_DIR)
-	cp -r "$$($(GO) mod download -json github.com/opencontainers/runc@$(RUNC) | jq -r .Dir)" $(RUNC_DIR)/src
-	chmod -R u+w $(RUNC_DIR)/src
-	cp -r runtime/runc/serve/. $(RUNC_DIR)/src/
+	bash runtime/runc/sources.sh $(RUNC) $(RUNC_DIR)/src
 	cd $(RUNC_DIR)/src && CGO_ENABLED=1 GOWORK=off GOFLAGS=-mod=readonly $(GO) build $(RUNC_BUILD) -o $(RUNC_DIR)/runc .
 	rm -rf $(RUNC_DIR)/src
 

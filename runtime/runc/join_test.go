@@ -73,31 +73,17 @@ func (s *scene) byInit(id container.ID, spec container.ExecSpec) (string, int, e
 // cgroups, namespaces and descriptors that "runc init" gives it.
 func TestAJoinedProgramIsConfinedAsByRuncInit(t *testing.T) {
 	s, log := newJoinScene(t)
-	s.must(os.MkdirAll(s.cfg.SeccompDir, 0o755))
-	profile := `{"defaultAction": "SCMP_ACT_ALLOW", "flags": ["SECCOMP_FILTER_FLAG_LOG"], "syscalls": [{"names": ["acct"], "action": "SCMP_ACT_ERRNO", "errnoRet": 42}]}`
-	s.must(os.WriteFile(filepath.Join(s.cfg.SeccompDir, "own.json"), []byte(profile), 0o644))
-	tests := map[string]struct {
+	type test struct {
 		ask  func(*container.Spec)
 		exec container.ExecSpec
-	}{
-		"as it comes":           {},
-		"a user with groups":    {ask: func(c *container.Spec) { c.User, c.Groups = "redis", []uint32{7} }},
-		"a user without a name": {ask: func(c *container.Spec) { c.User = "1000:1000" }},
-		"no capabilities":       {ask: func(c *container.Spec) { c.Security.DropCapabilities = []string{"ALL"} }},
-		"more capabilities": {ask: func(c *container.Spec) {
-			c.Security.AddCapabilities, c.Security.Allowed.Capabilities = []string{"SYS_ADMIN", "SYSLOG"}, []string{"SYS_ADMIN", "SYSLOG"}
-		}},
-		"new privileges":       {ask: func(c *container.Spec) { c.User, c.Security.AllowPrivilegeEscalation = "redis", true }},
-		"no seccomp":           {ask: func(c *container.Spec) { c.Security.Unconfined = true }},
-		"a profile of its own": {ask: func(c *container.Spec) { c.Security.SeccompProfile = "own.json" }},
-		"privileged":           {ask: func(c *container.Spec) { c.Security.Privileged, c.Security.Allowed.Privileged = true, true }},
-		"limits": {ask: func(c *container.Spec) {
-			c.Resources = container.Resources{CPUMilli: 1000, MemoryBytes: 128 << 20, PIDs: 100, OOMScoreAdj: 700}
-			c.Ulimits = []container.Ulimit{{Name: "core", Soft: 0, Hard: 4096}, {Name: "nofile", Soft: 200, Hard: 200}}
-		}},
+	}
+	tests := map[string]test{
 		"another user and directory": {exec: container.ExecSpec{User: "redis:log", Dir: "/etc"}},
 		"variables that come twice":  {exec: container.ExecSpec{Env: []string{"A=1", "HOME=/x", "B==", "A=2", "HOME=", "PATH=/no:/etc:/"}}},
 		"a home and an input":        {exec: container.ExecSpec{Env: []string{"HOME=/x"}, Stdin: strings.NewReader("")}},
+	}
+	for name, ask := range s.confinements() {
+		tests[name] = test{ask: ask}
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

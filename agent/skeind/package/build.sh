@@ -27,7 +27,7 @@ esac
 cross_runc() {
 	declare -A tuples=([amd64]=x86_64-linux-gnu [arm64]=aarch64-linux-gnu)
 	local tuple=${tuples[$arch]} kept=$PWD/.cache/runc-$runc-$arch apt=$work/apt
-	if [[ ! -e $kept/runc || $(find runtime/runc/serve -type f -newer "$kept/runc") ]]; then
+	if [[ ! -e $kept/runc || $(find runtime/runc/serve runtime/runc/sources.sh -type f -newer "$kept/runc") ]]; then
 		mkdir -p "$kept" "$apt"/{lists/partial,cache/archives/partial} "$work/sysroot"
 		: >"$apt/status"
 		local options=(-qq -o "APT::Architecture=$arch" -o "APT::Architectures=$arch" -o "Dir::State::lists=$apt/lists"
@@ -35,9 +35,7 @@ cross_runc() {
 		apt-get "${options[@]}" update
 		(cd "$apt" && apt-get "${options[@]}" download libseccomp-dev)
 		dpkg-deb -x "$apt"/libseccomp-dev_*.deb "$work/sysroot"
-		cp -r "$(go mod download -json "github.com/opencontainers/runc@$runc" | jq -r .Dir)" "$work/runc"
-		chmod -R u+w "$work/runc"
-		cp -r runtime/runc/serve/. "$work/runc/"
+		bash runtime/runc/sources.sh "$runc" "$work/runc"
 		(cd "$work/runc" && CGO_ENABLED=1 GOARCH=$arch GOWORK=off GOFLAGS=-mod=readonly CC=$tuple-gcc \
 			PKG_CONFIG_LIBDIR="$work/sysroot/usr/lib/$tuple/pkgconfig" PKG_CONFIG_SYSROOT_DIR="$work/sysroot" \
 			CGO_CFLAGS="-O2 -I$work/sysroot/usr/include" CGO_LDFLAGS="-L$work/sysroot/usr/lib/$tuple" \

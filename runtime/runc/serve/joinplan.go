@@ -106,9 +106,12 @@ func joinPlan(state *libcontainer.State, p *specs.Process) ([]byte, error) {
 		}
 		limits = append(limits, C.struct_join_limit{resource: C.uint64_t(l.Type), soft: C.uint64_t(l.Soft), hard: C.uint64_t(l.Hard)})
 	}
-	filter, err := compiled(c.Seccomp)
-	if err != nil {
-		return nil, err
+	filter := &seccomp.Filter{}
+	if c.Seccomp != nil {
+		var err error
+		if filter, err = seccomp.Compiled(c.Seccomp); err != nil {
+			return nil, err
+		}
 	}
 	variables, err := environment(p.Env)
 	if err != nil {
@@ -125,12 +128,12 @@ func joinPlan(state *libcontainer.State, p *specs.Process) ([]byte, error) {
 		plan.no_new_privs = 1
 	}
 	plan.bounding, plan.effective, plan.permitted = mask(p.Capabilities.Bounding), mask(p.Capabilities.Effective), mask(p.Capabilities.Permitted)
-	plan.seccomp_flags, plan.instructions = C.uint32_t(filter.flags), count(filter.program)
+	plan.seccomp_flags, plan.instructions = C.uint32_t(filter.Flags), C.uint32_t(filter.Instructions())
 	plan.limits, plan.groups = count(limits), count(p.User.AdditionalGids)
 	plan.paths, plan.args, plan.variables = count(paths), count(p.Args), count(variables)
 	texts := slices.Concat([]string{"_ses." + state.ID, strconv.Itoa(*c.OomScoreAdj), p.Cwd}, paths, p.Args, variables)
 	return slices.Concat(
-		raw([]C.struct_join_plan{plan}), raw(limits), raw(filter.program), raw(p.User.AdditionalGids), []byte(strings.Join(texts, "\x00")+"\x00"),
+		raw([]C.struct_join_plan{plan}), raw(limits), filter.Program, raw(p.User.AdditionalGids), []byte(strings.Join(texts, "\x00")+"\x00"),
 	), nil
 }
 
@@ -192,42 +195,4 @@ func candidates(program, path string) (paths []string, err error) {
 		paths = append(paths, filepath.Join(dir, program))
 	}
 	return paths, nil
-}
-
-// A seccompFilter is a profile as the kernel takes it.
-type seccompFilter struct {
-	profile *configs.Seccomp
-	program []unix.SockFilter
-	flags   uint
-}
-
-// filters are the ones that were compiled last. Most containers have the same.
-var filters struct {
-	sync.Mutex
-	list []seccompFilter
-}
-
-const maxFilters = 8
-
-// compiled returns the filter of a profile, an empty one of none.
-func compiled(profile *configs.Seccomp) (f seccompFilter, err error) {
-	if profile == nil {
-		return f, nil
-	}
-	filters.Lock()
-	defer filters.Unlock()
-	for _, f := range filters.list {
-		if reflect.DeepEqual(f.profile, profile) {
-			return f, nil
-		}
-	}
-	f.profile = profile
-	if f.program, f.flags, err = seccomp.Compile(profile); err != nil {
-		return f, err
-	}
-	if len(f.program) == 0 || len(f.program) > unix.BPF_MAXINSNS || profile.ListenerPath != "" || f.flags&unix.SECCOMP_FILTER_FLAG_NEW_LISTENER != 0 {
-		return f, errors.New("the seccomp profile is empty, too long, or has a listener")
-	}
-	filters.list = append(filters.list[max(0, len(filters.list)+1-maxFilters):], f)
-	return f, nil
 }

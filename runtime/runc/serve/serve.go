@@ -1,7 +1,7 @@
 //go:build runcserve
 
-// The files of this directory are laid over runc's sources and compiled with them: see the
-// Makefile. They add the command "runc --root DIR serve", by which one process
+// The files of this directory are laid over runc's sources and compiled with them: see
+// ../sources.sh. They add the command "runc --root DIR serve", by which one process
 // does for many containers what "run --detach", "exec" and "delete" do for one
 // each. Only "runc init" starts anew for each of them, or for most programs that
 // are run in a container the cheaper "runc join".
@@ -88,13 +88,13 @@ func init() {
 const (
 	requestSocket = 3
 	maxRequest    = 64 << 10
-	collectAt     = 30 // per cent by which the heap may grow: it is small, and most of it rests
 )
 
 // serve answers requests until nobody can make one.
 func serve(root string) error {
 	logrus.SetOutput(io.Discard) // errors are answered
-	debug.SetGCPercent(collectAt)
+	libcontainer.Resident = true
+	busy := thrift()
 	runtime.GOMAXPROCS(runtime.NumCPU()) // the environment is what "runc init" is to have
 	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &memlock); err != nil {
 		return os.NewSyscallError("getrlimit", err)
@@ -116,6 +116,7 @@ func serve(root string) error {
 		if err != nil {
 			return err
 		}
+		busy()
 		go r.answer()
 	}
 }
@@ -305,7 +306,7 @@ func (r *request) do() (p child, err error) {
 }
 
 func (r *request) run(id string) (child, error) {
-	spec, err := loadSpec(filepath.Join(r.bundle, specConfig))
+	spec, profile, err := readSpec(filepath.Join(r.bundle, specConfig))
 	if err != nil {
 		return nil, err
 	}
@@ -320,6 +321,7 @@ func (r *request) run(id string) (child, error) {
 	if err != nil {
 		return nil, err
 	}
+	config.Seccomp = profile
 	for i, l := range config.Labels {
 		if strings.HasPrefix(l, "bundle=") { // it takes the working directory for the bundle
 			config.Labels[i] = "bundle=" + r.bundle

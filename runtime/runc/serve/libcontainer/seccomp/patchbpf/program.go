@@ -20,3 +20,9 @@ func Program(config *configs.Seccomp, filter *libseccomp.ScmpFilter) ([]unix.Soc
 	program, err := enosysPatchFilter(config, filter)
 	return program, flags, err
 }
+
+// Load hands them to the kernel. They have no listener.
+func Load(program []unix.SockFilter, flags uint) error {
+	_, err := sysSeccompSetFilter(flags, program)
+	return err
+}

@@ -1,0 +1,10 @@
+# Edits by which runc's packages libcontainer and internal/pathrs call the files that are added to them.
+# Each keeps runc's own way for a process that no resident runc has started.
+s/^type initConfig struct {$/& Prepared *prepared `json:",omitempty"`;/
+s/c\.newInitConfig(p)/prepare(&)/
+s/^\treturn containerInit(it, /\tconfig.Prepared.accept()\n&/
+s/seccomp\.InitSeccomp(/given.loadSeccomp(seccomp.InitSeccomp, /
+s/cgroups\.GetCgroupMounts(false)/given.cgroupMounts()/
+s/mountToRootfs(c, mountEntry{Mount: b})/given.bindCgroup(c, b)/
+s/^func OpenInRoot(/func openInRoot(/
+s/return pathrs\.MkdirAllHandle(/return mkdirAll(pathrs.MkdirAllHandle, /
