@@ -29,6 +29,9 @@ func (d *Driver) newInstance(id container.ID, labels map[string]string, p proces
 func (d *Driver) adopt() error {
 	d.endRuncs()
 	d.beginBoot()
+	if err := d.mountRuncRoot(); err != nil {
+		return err
+	}
 	pods, err := d.podsOnDisk()
 	if err != nil {
 		return err
@@ -75,11 +78,22 @@ func (d *Driver) beginBoot() {
 	}
 	// An agent that wrote no such file may have left containers that run.
 	if !errors.Is(err, fs.ErrNotExist) {
-		err = os.RemoveAll(d.runcRoot())
+		err = errors.Join(unmountAll(d.runcRoot()), os.RemoveAll(d.runcRoot()))
 	}
 	if err = errors.Join(ignoreMissing(err), atomicfile.WriteUnsynced(path, []byte(boot))); err != nil {
 		d.log.Warn("what runc has noted in an earlier boot may be left", "err", err)
 	}
+}
+
+// mountRuncRoot keeps runc's state in memory, unless that would hide what an earlier build has there.
+func (d *Driver) mountRuncRoot() error {
+	if err := os.MkdirAll(d.runcRoot(), 0o700); err != nil {
+		return err
+	}
+	if entries, err := os.ReadDir(d.runcRoot()); err != nil || len(entries) > 0 {
+		return err
+	}
+	return private(d.runcRoot())
 }
 
 // adoptOne looks at one folder. A start that was not finished is adopted if the

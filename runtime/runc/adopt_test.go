@@ -422,3 +422,20 @@ func TestOutputDoesNotWaitForTheDisk(t *testing.T) {
 		}
 	}
 }
+
+// A build that kept runc's state on the disk has containers there, which the next must still find.
+func TestRuncsStateOnTheDiskIsNotHidden(t *testing.T) {
+	s := newScene(t)
+	s.must(unmountAll(s.runcRoot()))
+	id := s.start(s.one("sleep"))
+	s.open()
+	s.serve()
+	if out, code, err := s.execSays(id, container.ExecSpec{Args: []string{"/prog", "say", "here"}}); out != "here\n" {
+		t.Errorf("exec says %q, exit code %d, %v", out, code, err)
+	}
+	s.must(s.Remove(t.Context(), id))
+	s.open()
+	if !isMountPoint(s.runcRoot()) {
+		t.Error("without containers runc's state stays on the disk")
+	}
+}

@@ -72,6 +72,7 @@ type Driver struct {
 
 	watches  container.Watches
 	expected atomic.Pointer[time.Time] // when expectStart last had the kernel get ready
+	swept    atomic.Pointer[time.Time] // when an end last had the exit files swept
 
 	pauseMade atomic.Bool // the program of pause processes is this build's
 
@@ -142,11 +143,7 @@ func New(cfg Config) (*Driver, error) {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
-		mount := network.MountPrivate
-		if name != "pods" {
-			mount = private
-		}
-		if err := mount(dir); err != nil {
+		if err := private(dir); err != nil {
 			return nil, err
 		}
 	}
@@ -163,9 +160,8 @@ func New(cfg Config) (*Driver, error) {
 }
 
 // ownMounts are the folders of RunDir that are mounts of their own, so that
-// what is mounted in them stays in this machine's view. Package network has
-// another for its namespaces.
-var ownMounts = []string{"bundles", "pods", "exec", "hold"}
+// what is mounted in them stays in this machine's view. runc's state has another.
+var ownMounts = []string{"bundles", "pods", "ns", "exec", "hold"}
 
 // Purge removes every Pod and all that New has made on this machine but the
 // folders themselves. The driver is of no use afterwards.
@@ -183,7 +179,7 @@ func (d *Driver) Purge(ctx context.Context) error {
 	for _, name := range ownMounts {
 		errs = append(errs, unmountAll(filepath.Join(d.cfg.RunDir, name)))
 	}
-	return errors.Join(append(errs, unmountAll(d.shim.Memory()))...)
+	return errors.Join(append(errs, unmountAll(d.runcRoot()), unmountAll(d.shim.Memory()))...)
 }
 
 // Run notices containers that end, until ctx ends. The containers go on then.
@@ -226,7 +222,9 @@ func (d *Driver) watch(ctx context.Context, b *instance) {
 	if err := d.finish(ctx, b); err != nil && ctx.Err() == nil {
 		d.log.Warn("an exited container left something behind", "container", b.id, "err", err)
 	}
-	d.sweepExits(10 * time.Minute)
+	if now, last := time.Now(), d.swept.Load(); (last == nil || now.Sub(*last) > time.Minute) && d.swept.CompareAndSwap(last, &now) {
+		d.sweepExits(10 * time.Minute)
+	}
 }
 
 // Changed returns a channel closed when List would answer differently.

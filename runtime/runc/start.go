@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -50,10 +51,21 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) (err error) {
 			err = errors.Join(fmt.Errorf("start %s: %w", spec.ID, err), d.undo(spec.ID))
 		}
 	}()
-	if err := d.clear(spec.ID); err != nil { // of a start that was broken off
-		return err
+	if d.begun(spec.ID) {
+		if err := d.clear(spec.ID); err != nil {
+			return err
+		}
 	}
 	return d.start(ctx, spec)
+}
+
+// begun reports whether a start that was broken off may have left something. These two folders
+// are made before all else, and removed after it.
+func (d *Driver) begun(id container.ID) bool {
+	return slices.ContainsFunc([]string{d.containerDir(id), d.bundle(id)}, func(dir string) bool {
+		_, err := os.Lstat(dir)
+		return !errors.Is(err, fs.ErrNotExist)
+	})
 }
 
 // undo takes back a start that failed.
@@ -282,23 +294,6 @@ func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 		return nil, fmt.Errorf("refused by policy: %w", err)
 	}
 	return oci, nil
-}
-
-// started is the first process of what runc has started. runc noted the pid
-// together with its start time while it held the process, so both are right even
-// if the process has ended since.
-func (d *Driver) started(name string) (process, error) {
-	var state struct {
-		PID   int    `json:"init_process_pid"`
-		Start uint64 `json:"init_process_start"`
-	}
-	if err := readJSON(filepath.Join(d.runcRoot(), name, "state.json"), &state); err != nil {
-		return process{}, err
-	}
-	if state.PID <= 0 || state.Start == 0 {
-		return process{}, errors.New("runc started no process")
-	}
-	return process{PID: state.PID, Start: state.Start, Boot: shim.BootID(), Started: time.Now()}, nil
 }
 
 // found makes an instance of what runc has started.

@@ -57,8 +57,8 @@ func bound(m specs.Mount) bool {
 	return m.Type == "bind" || slices.ContainsFunc(m.Options, func(o string) bool { return o == "bind" || o == "rbind" })
 }
 
-// private gives the driver a file system in memory of its own, as what is in it
-// may hold values of Secrets: those of a container's environment. One that an
+// private gives the driver a file system in memory of its own: what is in it may hold values
+// of Secrets, those of a container's environment, and is of no use after a boot. One that an
 // earlier build has mounted as it was stays.
 func private(dir string) error {
 	var st unix.Statx_t
