@@ -240,7 +240,13 @@ func TestPodsOfOnePassAreEachFilteredByTheirOwnConstraints(t *testing.T) {
 	}
 	selecting := func(s Shape) Shape { s.Selector = map[string]string{zone: "z1"}; return s }
 	shapes := []Shape{
-		{}, {Pin: "c"}, {Users: true}, {Class: "unknown"}, {Claims: []string{"default/missing"}}, {Images: []string{"web"}}, selecting(Shape{}),
+		{},
+		{Pin: "c"},
+		{Users: true},
+		{Class: "unknown"},
+		{Claims: []string{"default/missing"}},
+		{Images: []string{"web"}},
+		selecting(Shape{}),
 		{Rules: NewRules(Rules{Affinity: []Term{ssd}})},
 		{Rules: NewRules(Rules{Preferred: []PreferredTerm{{10, ssd}}})},
 		{Rules: NewRules(Rules{Tolerations: []Toleration{{Key: "team", Op: Exists}}})},
