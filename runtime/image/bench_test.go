@@ -27,6 +27,20 @@ func BenchmarkMounts(b *testing.B) {
 	}
 }
 
+// What a start of a container asks about its image, twice and more.
+func BenchmarkHas(b *testing.B) {
+	s, err := Open(Options{Dir: b.TempDir(), UnpackCommand: unpackCommand(b), Logger: slog.New(slog.DiscardHandler)})
+	must(b, err)
+	defer s.Close()
+	archive, d := simple(b, "web:1", hello(b), layer(b, file("v", "1")))
+	load(b, s, archive)
+	for b.Loop() {
+		if !s.Has(b.Context(), d) {
+			b.Fatal("the image is not there")
+		}
+	}
+}
+
 // What was unpacked is read once when it is unpacked, and again when a machine that
 // went down is back: 300 MB in 1,000 files.
 func BenchmarkSum(b *testing.B) {

@@ -48,7 +48,11 @@ func (s *Store) Config(ctx context.Context, digest string) (Config, error) {
 	if err != nil {
 		return Config{}, err
 	}
-	return t.config.Config, nil
+	c := t.config.Config
+	for _, list := range []*[]string{&c.Entrypoint, &c.Cmd, &c.Env, &c.ExposedPorts, &c.Volumes} {
+		*list = slices.Clone(*list) // the tree is shared
+	}
+	return c, nil
 }
 
 func parseConfiguration(data []byte) (*configuration, error) {

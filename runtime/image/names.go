@@ -170,15 +170,6 @@ func (s *Store) List(ctx context.Context) ([]Image, error) {
 	return list, nil
 }
 
-// known returns the tree of an image that is here, whether or not it has a name.
-func (s *Store) known(ctx context.Context, digest string) (*tree, error) {
-	d, err := parseDigest(digest)
-	if err != nil {
-		return nil, err
-	}
-	return s.walk(s.context(ctx), ocispec.Descriptor{Digest: d}, s.local)
-}
-
 // Parts lists what an image is made of besides its manifest: its configuration, then
 // its layers, whether or not all of them are here.
 func (s *Store) Parts(ctx context.Context, digest string) ([]Descriptor, error) {

@@ -79,6 +79,7 @@ type Store struct {
 	blobs     content.Store         // under content
 	doubts    *doubts               // nil: none
 	growing   sync.Map              // by digest: *growth, of layers that are coming in
+	trees     treeCache
 
 	turns keyed
 	slots chan struct{} // one for each layer being unpacked
@@ -122,7 +123,7 @@ func Open(opt Options) (_ *Store, err error) {
 			err = errors.Join(err, s.Close())
 		}
 	}()
-	blobs, err := local.NewStore(filepath.Join(opt.Dir, "content"))
+	blobs, err := local.NewStore(s.contentDir())
 	if err != nil {
 		return nil, fmt.Errorf("open the content store: %w", err)
 	}
@@ -157,6 +158,8 @@ func (s *Store) Close() error {
 	}
 	return errors.Join(append(errs, s.bolt.Close())...)
 }
+
+func (s *Store) contentDir() string { return filepath.Join(s.opt.Dir, "content") }
 
 func (s *Store) unpackDir() string { return filepath.Join(s.opt.Dir, "unpack") }
 
