@@ -4,8 +4,11 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/runtime/container"
 )
 
 func TestAFrozenPodStandsStillInTheKernelAndGoesOnAfter(t *testing.T) {
@@ -25,4 +28,30 @@ func TestAFrozenPodStandsStillInTheKernelAndGoesOnAfter(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(s.shim.Freezes(), spec.ID.Pod)); !os.IsNotExist(err) {
 		t.Errorf("what tells the shim is left: %v", err)
 	}
+}
+
+// On cgroup v2 a child that is born in a frozen Pod holds the thread that made it, and the resident
+// runc would stand still at its next garbage collection. That comes when it has rested for two seconds.
+func TestAnExecInAFrozenPodHoldsUpNoOther(t *testing.T) {
+	s := newScene(t)
+	s.serve()
+	frozen, other := s.start(s.one("sleep")), s.start(s.spec(container.ID{Pod: "other", Name: "c"}, "sleep"))
+	say := container.ExecSpec{Args: []string{"/prog", "say", "here"}}
+	var waits sync.WaitGroup
+	defer waits.Wait()
+	s.must(s.Freeze(t.Context(), []string{frozen.Pod}, time.Minute, func(context.Context) error {
+		waits.Go(func() {
+			// On cgroup v1 runc sees the freezer, and refuses.
+			if out, _, err := s.execSays(frozen, say); out != "here\n" && (s.groups.unified || err == nil) {
+				t.Errorf("in the Pod that was frozen: %q, %v", out, err)
+			}
+		})
+		if s.groups.unified {
+			time.Sleep(5 * time.Second)
+		}
+		if out, _, err := s.execSays(other, say); out != "here\n" {
+			t.Errorf("in another Pod: %q, %v", out, err)
+		}
+		return nil
+	}))
 }

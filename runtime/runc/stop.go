@@ -132,7 +132,8 @@ func (d *Driver) finish(ctx context.Context, b *instance) error {
 		d.groups.kill(d.cgroup(b.id)) // its first process was not the first of a namespace, which takes the others along
 	}
 	errLog := d.shim.EndLog(patient, b.id.String())
-	if _, err := os.Stat(d.runcDir(b.id)); err == nil {
+	// The carried runc has nothing of a container but its cgroups and its folder. Another may.
+	if _, err := os.Stat(d.runcDir(b.id)); err == nil && !d.cfg.Serves {
 		// Plain, for -f would take 100 ms. Should it refuse, we do the same.
 		log := filepath.Join(d.bundle(b.id), "delete.log")
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoPatience)

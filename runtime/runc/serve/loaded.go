@@ -51,9 +51,3 @@ func loaded(root, id string) (*libcontainer.Container, error) {
 	containers.byID[id] = loadedContainer{c, file}
 	return c, nil
 }
-
-func forget(id string) {
-	containers.Lock()
-	defer containers.Unlock()
-	delete(containers.byID, id)
-}

@@ -2,7 +2,7 @@
 
 // The files of this directory are laid over runc's sources and compiled with them: see
 // ../sources.sh. They add the command "runc --root DIR serve", by which one process
-// does for many containers what "run --detach", "exec" and "delete" do for one
+// does for many containers what "run --detach" and "exec" do for one
 // each. Only "runc init" starts anew for each of them, or for most programs that
 // are run in a container the cheaper "runc join".
 //
@@ -199,11 +199,7 @@ func (r *request) answer() {
 		_, _ = r.conn.Write([]byte("-" + err.Error()))
 		return
 	}
-	_, err = r.conn.Write([]byte("+" + r.remark))
-	if p == nil {
-		return
-	}
-	if err == nil {
+	if _, err = r.conn.Write([]byte("+" + r.remark)); err == nil {
 		err = r.seeOff(p)
 	}
 	if err != nil && r.args[0] == "exec" { // it was given up; a container is for the next agent to judge
@@ -297,8 +293,6 @@ func (r *request) do() (p child, err error) {
 		if p, err = r.exec(id); err != nil {
 			err = fmt.Errorf("exec failed: %w", err)
 		}
-	case "delete":
-		err = r.delete(id)
 	default:
 		err = errors.New("not served: " + verb)
 	}
@@ -440,20 +434,4 @@ func writePID(path string, p child) error {
 		return err
 	}
 	return os.Rename(path+".new", path)
-}
-
-func (r *request) delete(id string) error {
-	forget(id)
-	c, err := libcontainer.Load(r.root, id)
-	if err != nil {
-		return err
-	}
-	status, err := c.Status()
-	if err != nil {
-		return err
-	}
-	if status != libcontainer.Stopped {
-		return fmt.Errorf("cannot delete container %s that is not stopped: %s", id, status)
-	}
-	return c.Destroy()
 }
