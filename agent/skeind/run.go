@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"runtime/metrics"
 	"slices"
 	"strconv"
 	"strings"
@@ -165,38 +163,11 @@ func prefer(log *slog.Logger) {
 	}
 }
 
-// frugal trades a little of the collector's time for memory: an agent allocates
-// little, and shares its machine with those it works for. Beyond a few cores
-// more threads only wake each other.
+// frugal trades a little of the collector's time for memory, see tuneGC. Beyond a few
+// cores more threads only wake each other.
 func frugal() {
-	debug.SetGCPercent(40)
+	debug.SetGCPercent(idleGCPercent)
 	runtime.GOMAXPROCS(min(4, runtime.NumCPU()))
-}
-
-const (
-	givesBackEvery = 30 * time.Second
-	// givesBack is how many bytes the collector may hold free: more is what a storm
-	// has left behind, of nodes that joined or of Pods that were placed.
-	givesBack = 16 << 20
-)
-
-// giveBack returns memory that nobody uses to the kernel until ctx ends. The
-// collector does so by itself, but keeps a tenth of the most that it had, and what
-// fell free since it last ran.
-func giveBack(ctx context.Context) {
-	free := []metrics.Sample{{Name: "/memory/classes/heap/free:bytes"}}
-	again := time.NewTicker(givesBackEvery)
-	defer again.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-again.C:
-		}
-		if metrics.Read(free); free[0].Value.Uint64() > givesBack {
-			debug.FreeOSMemory()
-		}
-	}
 }
 
 func agentCommand() *cli.Command {
@@ -216,7 +187,7 @@ func agentCommand() *cli.Command {
 			cfg.Runc, cfg.RuncServes, cfg.RuncVersion = programs.Runc, programs.RuncServes, programs.RuncVersion
 			cfg.PauseProgram, cfg.Demo = programs.Shim, programs.Demo
 			frugal()
-			go giveBack(c.Context)
+			go tuneGC(c.Context)
 			return agent.Run(c.Context, cfg)
 		},
 	}
