@@ -48,7 +48,7 @@ func incomplete(k *Kind) []string {
 				}
 				continue
 			}
-			if f.Name == "NewIn" || f.Name == "Inherit" || f.Name == "Preview" { // they are optional
+			if f.Name == "NewIn" || f.Name == "Inherit" || f.Name == "Preview" || f.Name == "DeepCopy" { // they are optional
 				continue
 			}
 			if f.IsExported() && v.Field(i).IsNil() != slices.Contains(without, f.Name) {

@@ -3,7 +3,7 @@
 // and limits, their conditions, and the rows that hold them. It is the only codec
 // between rows and structs.
 //
-// It decides nothing and keeps nothing: clocks, identifiers and random numbers
+// It decides nothing and keeps no state: clocks, identifiers and random numbers
 // are handed in. Who may change an object belongs to the API, what follows from
 // it to the leader and the nodes.
 package object
@@ -37,17 +37,18 @@ func LastChanged(obj Object) (who string, at time.Time) {
 const AnyVersion = math.MaxUint64
 
 // Decode reads the object in a row, which must be of T's kind. Its
-// resourceVersion is the row's version.
+// resourceVersion is the row's version. The caller may modify it.
 func Decode[T any](row *state.Row) (*T, error) {
 	out := new(T)
 	obj, ok := any(out).(Object)
 	if !ok {
 		return nil, fmt.Errorf("%s read as %T, which is no object", row.Key, out)
 	}
-	if kind := KindOf(obj); kind == nil || kind.Name != row.Key.Kind {
+	kind := KindOf(obj)
+	if kind == nil || kind.Name != row.Key.Kind {
 		return nil, fmt.Errorf("%s read as %T", row.Key, out)
 	}
-	if err := decodeInto(row, obj); err != nil {
+	if err := decodeInto(kind, row, obj); err != nil {
 		return nil, err
 	}
 	return out, nil
@@ -60,7 +61,7 @@ func DecodeAny(row *state.Row) (Object, error) {
 		return nil, fmt.Errorf("%s is of a kind that this agent does not know: upgrade it", row.Key)
 	}
 	obj := kind.New()
-	return obj, decodeInto(row, obj)
+	return obj, decodeInto(kind, row, obj)
 }
 
 // PodSpec returns what a Pod, or the Pods of a Deployment or a Revision, are made of.
@@ -75,7 +76,7 @@ func PodSpec(row *state.Row) (*corev1.PodSpec, error) {
 	return nil, fmt.Errorf("%s has no Pods", row.Key)
 }
 
-func decodeInto(row *state.Row, obj Object) error {
+func unmarshal(row *state.Row, obj Object) error {
 	if err := json.Unmarshal(row.Body, obj); err != nil {
 		return fmt.Errorf("decode %s: %w", row.Key, err)
 	}

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -49,11 +50,7 @@ func (s *Server) speaksOf(node string, o *corev1.ObjectReference) bool {
 		return true
 	}
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: o.Namespace, Name: o.Name})
-	if o.Kind != object.KindPod || !ok || row.UID != string(o.UID) {
-		return false
-	}
-	pod, err := object.Decode[corev1.Pod](row)
-	return err == nil && pod.Spec.NodeName == node
+	return o.Kind == object.KindPod && ok && row.UID == string(o.UID) && slices.Contains(row.Index, object.NodeIndex(node))
 }
 
 // PodRecord tells what is written down of a Pod of this machine.

@@ -136,6 +136,8 @@ type Kind struct {
 	Type    reflect.Type // of the struct
 	New     func() Object
 	Shallow func(Object) Object // a copy whose metadata may be set
+	// DeepCopy makes to a copy of from that shares only strings with it; nil: the type has no such method.
+	DeepCopy func(from, to Object)
 }
 
 // PodTraits say how the Pods of a kind are.
@@ -281,6 +283,10 @@ func New[T any, P interface {
 		return P(&c)
 	}
 	of := func(obj Object) *T { return (*T)(obj.(P)) }
+	type copier interface{ DeepCopyInto(*T) }
+	if _, can := k.New().(copier); can {
+		k.DeepCopy = func(from, to Object) { from.(copier).DeepCopyInto(of(to)) }
+	}
 	for _, c := range p.Columns {
 		k.Columns = append(k.Columns, Column{Name: c.Name, Wide: c.Wide, Cell: func(obj Object, opt *TableOptions) string { return c.Cell(of(obj), opt) }})
 	}

@@ -1,0 +1,56 @@
+package object
+
+import (
+	"hash/maphash"
+	"sync"
+	"weak"
+
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// recent memoizes decoding. Several parts of an agent read each new version of a Pod within moments,
+// and a deep copy costs a tenth of what parsing JSON does. Rows are immutable and are looked up by
+// identity, so no entry is ever stale. Entries are held weakly: the next garbage collection frees them.
+var recent = decodeCache{seed: maphash.MakeSeed()}
+
+// A decodeCache is direct-mapped: a row takes the slot of any other with the same hash.
+type decodeCache struct {
+	seed maphash.Seed
+
+	mu    sync.Mutex
+	slots [1024]weak.Pointer[decoded]
+}
+
+// A decoded is the object in a row. Only copies of it are given out.
+type decoded struct {
+	row  *state.Row
+	once sync.Once
+	obj  Object
+	err  error
+}
+
+func (c *decodeCache) entry(row *state.Row) *decoded {
+	slot := &c.slots[maphash.Comparable(c.seed, row)%uint64(len(c.slots))]
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := slot.Value()
+	if d == nil || d.row != row {
+		d = &decoded{row: row}
+		*slot = weak.Make(d)
+	}
+	return d
+}
+
+// decodeInto fills an empty object of the row's kind.
+func decodeInto(k *Kind, row *state.Row, obj Object) error {
+	if k.DeepCopy == nil {
+		return unmarshal(row, obj)
+	}
+	d := recent.entry(row)
+	d.once.Do(func() {
+		d.obj = k.New()
+		d.err = unmarshal(row, d.obj)
+	})
+	k.DeepCopy(d.obj, obj)
+	return d.err
+}
