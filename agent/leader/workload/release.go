@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -28,8 +29,13 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 		return false, nil
 	}
 	strays := cache.Pods{}
+	var matched *place.Labels // Pods with equal labels share it
 	for key, pod := range pods {
-		if pod.Active() && !pod.Exclusive && !match.Matches(labels.Set(pod.Labels)) {
+		switch {
+		case matched != nil && pod.Neighbour == matched, !pod.Active(), pod.Exclusive:
+		case match.Matches(labels.Set(pod.Labels)):
+			matched = pod.Neighbour
+		default:
 			strays[key] = pod
 		}
 	}

@@ -46,7 +46,10 @@ func (e *rollout) status() time.Duration {
 
 // countsEvery is how often a Deployment is written of which nothing changes but how many of its
 // Pods are ready. Where hundreds start at once each would be two more entries of the log.
-const countsEvery = 200 * time.Millisecond
+// A large Deployment is written less often: each write has all of its Pods looked at again.
+func countsEvery(replicas int) time.Duration {
+	return min(max(200*time.Millisecond, time.Duration(replicas)*4*time.Millisecond), time.Second)
+}
 
 // waits is how long the proposal can wait, 0: it is to be written now.
 func (e *rollout) waits() time.Duration {
@@ -55,7 +58,7 @@ func (e *rollout) waits() time.Duration {
 	}
 	e.Cache.Lock()
 	defer e.Cache.Unlock()
-	wait := countsEvery - time.Since(e.stages[e.row.UID].written)
+	wait := countsEvery(e.strategy.replicas) - time.Since(e.stages[e.row.UID].written)
 	if e.out.Again > 0 {
 		wait = min(wait, e.out.Again)
 	}
