@@ -26,12 +26,7 @@ func (t *Table) plain(b *batch, cfg Config, change Change) {
 		}
 	}
 	if change.Here != nil {
-		begin(l.here, l.ours, l.hairpin)
-		for _, p := range cfg.Here {
-			want[l.here][string(join(linkKey(p.Link), addrKey(p.Addr)))] = nil
-			want[l.ours][string(addrKey(p.Addr))] = nil
-			want[l.hairpin][string(join(addrKey(p.Addr), addrKey(p.Addr)))] = nil
-		}
+		t.hereSets(b, cfg.Here)
 	}
 	if change.Peers != nil {
 		begin(l.macs, l.ways, l.returning)
@@ -61,6 +56,60 @@ func (t *Table) plain(b *batch, cfg Config, change Change) {
 		}
 		t.elems[s] = elems
 	}
+}
+
+// hereSets brings the sets of this machine's Pods up to date. It makes keys only for the addresses of
+// Pods that differ from the last list, which are few if both lists are in the same order.
+func (t *Table) hereSets(b *batch, now []Pod) {
+	sets, old := []*nftables.Set{t.layout.here, t.layout.ours, t.layout.hairpin}, t.cfg.Here
+	if t.elems[sets[0]] == nil { // the table is new
+		old = nil
+		for _, s := range sets {
+			t.elems[s] = map[string][]byte{}
+		}
+	}
+	changed := changedAddrs(old, now)
+	keys := func(pods []Pod) [3]map[string]bool {
+		out := [3]map[string]bool{{}, {}, {}}
+		for _, p := range pods {
+			if changed[p.Addr] {
+				out[0][string(join(linkKey(p.Link), addrKey(p.Addr)))] = true
+				out[1][string(addrKey(p.Addr))] = true
+				out[2][string(join(addrKey(p.Addr), addrKey(p.Addr)))] = true
+			}
+		}
+		return out
+	}
+	have, want := keys(old), keys(now)
+	for i, s := range sets {
+		for key := range have[i] {
+			if !want[i][key] {
+				b.del[s] = append(b.del[s], element(s, key, nil))
+				delete(t.elems[s], key)
+			}
+		}
+		for key := range want[i] {
+			if !have[i][key] {
+				b.add[s] = append(b.add[s], element(s, key, nil))
+				t.elems[s][key] = nil
+			}
+		}
+	}
+}
+
+// changedAddrs returns the addresses of the Pods between the common prefix and the common suffix of two lists.
+func changedAddrs(a, b []Pod) map[netip.Addr]bool {
+	for len(a) > 0 && len(b) > 0 && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	for len(a) > 0 && len(b) > 0 && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
+	}
+	out := map[netip.Addr]bool{}
+	for _, p := range slices.Concat(a, b) {
+		out[p.Addr] = true
+	}
+	return out
 }
 
 // element is one of a map, by its value, or of a set of ranges, by its end.

@@ -221,6 +221,9 @@ func (t *Table) write(cfg Config, change Change) error {
 	}
 	t.cfg, t.whole = cfg, true
 	t.cfg.Frontends = nil // they are in fronts
+	if change.Here != nil {
+		t.cfg.Here = slices.Clone(cfg.Here) // the next change is compared with it, and the caller's may change
+	}
 	return nil
 }
 
