@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"context"
-	"maps"
 	"net/netip"
 	"sync"
 
@@ -77,27 +76,32 @@ func (t *DataPlane) pass(ctx context.Context, p *passage) error {
 func (t *DataPlane) passAll(ctx context.Context, all []*passage) error {
 	touched := map[loadbalancer.Frontend]bool{} // their ports of this machine: whether a Pod that stays has it
 	var gone []removedEndpoint
-	changed, before := false, maps.Clone(t.here)
+	before := map[string]*local{} // of the Pods that change; nil: it was not here
 	for _, p := range all {
 		old, there := t.here[p.uid]
-		switch {
-		case p.now == nil && !there, p.now != nil && there && old.same(*p.now):
+		if p.now == nil && !there || p.now != nil && there && old.same(*p.now) {
 			continue
-		case p.now == nil:
+		}
+		if _, noted := before[p.uid]; !noted {
+			if before[p.uid] = nil; there {
+				before[p.uid] = &old
+			}
+		}
+		if p.now == nil {
 			delete(t.here, p.uid)
-			gone = append(gone, removedEndpoint{old.Addr, true}) // who came by its ports, or by its address, is told
-		default:
+			// Who came by its ports, or by its address, is told.
+			gone = append(gone, removedEndpoint{addr: old.Addr, dead: true, lazy: len(old.hostPorts) == 0})
+		} else {
 			t.here[p.uid] = *p.now
 			for f := range p.now.hostPorts {
 				touched[f] = true
 			}
 		}
-		changed = true
 		for f := range old.hostPorts {
 			touched[f] = touched[f] || p.now != nil
 		}
 	}
-	if !changed || !t.begun {
+	if len(before) == 0 || !t.begun {
 		return nil
 	}
 	here := t.pods()
@@ -120,7 +124,11 @@ func (t *DataPlane) passAll(ctx context.Context, all []*passage) error {
 	}
 	t.giveBack(&change)
 	if err := t.apply(ctx, &change); err != nil {
-		t.here = before // who tries again must not find it done
+		for uid, old := range before { // who tries again must not find it done
+			if delete(t.here, uid); old != nil {
+				t.here[uid] = *old
+			}
+		}
 		return err
 	}
 	t.depart(gone...)

@@ -54,7 +54,7 @@ func (l local) same(o local) bool {
 
 // pods lists this machine's Pods.
 func (t *DataPlane) pods() []loadbalancer.Pod {
-	var out []loadbalancer.Pod
+	out := slices.Grow([]loadbalancer.Pod(nil), len(t.here))
 	for _, l := range t.here {
 		out = append(out, l.Pod)
 	}

@@ -263,7 +263,7 @@ func (m *model) count(owner state.Key, s *discoveryv1.EndpointSlice, by int) []r
 			if m.addrs[addr] += by; m.addrs[addr] == 0 {
 				delete(m.addrs, addr)
 			}
-			out = append(out, removedEndpoint{addr, isTrue(e.Conditions.Terminating) || m.nodes[nodeName(e)].lost})
+			out = append(out, removedEndpoint{addr: addr, dead: isTrue(e.Conditions.Terminating) || m.nodes[nodeName(e)].lost})
 		}
 	}
 	return out

@@ -14,6 +14,7 @@ import (
 type removedEndpoint struct {
 	addr netip.Addr
 	dead bool // its Pod is gone, or about to be, and not only withdrawn from a Service
+	lazy bool // no frontend has changed with it, so that it may wait for others
 }
 
 // depart has connections to endpoints forgotten that are gone.
@@ -69,28 +70,13 @@ func (t *DataPlane) hosts(s *service) []netip.Addr {
 // endpoints that are dead, and by UDP, where nobody would ever notice, also those to others
 // that are gone, and those that an earlier target of a port has.
 func (t *DataPlane) flushConntrack(ctx context.Context) error {
+	var last time.Time
 	for {
-		var gone []removedEndpoint
-		select {
-		case <-ctx.Done():
+		gone, ok := t.gatherRemoved(ctx, last)
+		if !ok {
 			return nil
-		case one := <-t.flushes:
-			gone = append(gone, one)
-		case <-t.moved:
 		}
-		select { // for more that go at the same time: each look goes through all
-		case <-ctx.Done():
-			return nil
-		case <-time.After(flushAfter):
-		}
-		for more := true; more; {
-			select {
-			case one := <-t.flushes:
-				gone = append(gone, one)
-			default:
-				more = false
-			}
-		}
+		last = time.Now()
 		t.mu.Lock()
 		gone = t.model.without(gone)
 		stale := loadbalancer.Stale{Led: maps.Clone(t.led)}
@@ -109,4 +95,32 @@ func (t *DataPlane) flushConntrack(ctx context.Context) error {
 	}
 }
 
-const flushAfter = 100 * time.Millisecond
+// Each flush goes through all that the kernel tracks, which takes 10 ms or more, so removals gather.
+const (
+	flushAfter     = 100 * time.Millisecond // the first removal
+	lazyFlushEvery = 2 * time.Second        // while Pods end one after the other, as those of Jobs do
+)
+
+// gatherRemoved waits until the flush after the last one is due, and returns the endpoints that were
+// removed meanwhile. ok is false when ctx has ended.
+func (t *DataPlane) gatherRemoved(ctx context.Context, last time.Time) (gone []removedEndpoint, ok bool) {
+	var due time.Time
+	var timeout <-chan time.Time
+	for {
+		wait := flushAfter
+		select {
+		case <-ctx.Done():
+			return nil, false
+		case <-timeout:
+			return gone, true
+		case one := <-t.flushes:
+			if gone = append(gone, one); one.lazy {
+				wait = max(wait, time.Until(last.Add(lazyFlushEvery)))
+			}
+		case <-t.moved:
+		}
+		if at := time.Now().Add(wait); due.IsZero() || at.Before(due) {
+			due, timeout = at, time.After(wait)
+		}
+	}
+}

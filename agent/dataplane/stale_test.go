@@ -61,3 +61,31 @@ func TestDatagramsGoWhereAPortLeadsNow(t *testing.T) {
 		}
 	})
 }
+
+func TestPodsThatEndOneAfterTheOtherShareAFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		for i, step := range []struct {
+			name    string
+			pod     *corev1.Pod
+			wait    time.Duration
+			flushed int
+		}{
+			{"the first", onPorts("a"), 2 * flushAfter, 1},
+			{"one soon after", onPorts("b"), 2 * flushAfter, 1},
+			{"one with a port of the machine", onPorts("c", corev1.ContainerPort{HostPort: 8080}), 2 * flushAfter, 3},
+			{"the last", onPorts("d"), lazyFlushEvery, 4},
+		} {
+			if err := w.traffic.Admit(t.Context(), step.pod, netip.MustParseAddr(fmt.Sprint("10.64.0.", i+1))); err != nil {
+				t.Fatal(err)
+			}
+			if err := w.traffic.Dismiss(t.Context(), string(step.pod.UID)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(step.wait)
+			if got := w.table.Buried(); len(got) != step.flushed {
+				t.Errorf("after %s connections are forgotten to %v, want %d addresses", step.name, got, step.flushed)
+			}
+		}
+	})
+}
