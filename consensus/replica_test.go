@@ -383,3 +383,27 @@ func TestAReplicaKnowsWhetherItHasHeardALeader(t *testing.T) {
 		}
 	})
 }
+
+func TestALargeReplicaIsWrittenLessOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "replica")
+		s := newSource(t)
+		for i := range 1000 {
+			write(t, s, fmt.Sprint(i), "", "n1")
+		}
+		r, _ := replicate(t, path, &wire{store: s})
+		<-r.SyncedC()
+		synctest.Wait()
+		first, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		write(t, s, "a", "", "n1")
+		for _, wantSame := range []bool{true, false} {
+			time.Sleep(keepLarge * 2 / 3)
+			if now, err := os.Stat(path); err != nil || os.SameFile(first, now) != wantSame {
+				t.Errorf("the file is the same: %t, want %t (%v)", !wantSame, wantSame, err)
+			}
+		}
+	})
+}

@@ -22,6 +22,9 @@ const (
 	// And so many times what a write takes. An agent that starts with a copy of some seconds
 	// ago stops nothing before it has followed a source again.
 	keepShare = 50
+	// And so long for each row, up to keepLarge: a change then costs a large copy no more than a small one.
+	keepPerRow = 10 * time.Millisecond
+	keepLarge  = 5 * time.Second
 )
 
 // A replicaFile keeps a store on disk. A line says what the file is and which
@@ -101,8 +104,10 @@ func (f *replicaFile) keep(ctx context.Context, store *state.Store, log *slog.Lo
 		}
 		begin := time.Now()
 		write()
+		var rows int
+		store.Read(func(v state.View) { rows = v.Count(state.AllKinds, "", "") })
 		select {
-		case <-time.After(max(keepEvery, keepShare*time.Since(begin))):
+		case <-time.After(max(keepEvery, keepShare*time.Since(begin), min(time.Duration(rows)*keepPerRow, keepLarge))):
 		case <-ctx.Done():
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/encoding/protodelim"
+	"google.golang.org/protobuf/proto"
 
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -52,8 +53,15 @@ func (s *Snapshot) Write(w io.Writer) error {
 	if _, err := protodelim.MarshalTo(out, header); err != nil {
 		return fmt.Errorf("write snapshot header: %w", err)
 	}
+	var record []byte // one buffer for all rows
 	for _, row := range s.rows {
-		if _, err := protodelim.MarshalTo(out, row.Object()); err != nil {
+		o := row.Object()
+		var err error
+		record = binary.AppendUvarint(record[:0], uint64(proto.Size(o))) //nolint:gosec // a length
+		if record, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(record, o); err == nil {
+			_, err = out.Write(record)
+		}
+		if err != nil {
 			return fmt.Errorf("write snapshot of %s: %w", row.Key, err)
 		}
 	}
