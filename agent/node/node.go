@@ -154,7 +154,6 @@ func New(cfg Config) *Node {
 	n := &Node{
 		cfg:     cfg,
 		log:     cfg.Logger.With("component", "node"),
-		reports: report.New(cfg.Reporter, cfg.Logger),
 		pulling: pulls.New(),
 		freed:   make(chan struct{}, 1),
 		emptied: notify.New(),
@@ -170,6 +169,7 @@ func New(cfg Config) *Node {
 		Event: func(kind, reason, message string) { n.reports.NodeEvent(cfg.Name, kind, reason, message) },
 	})
 	n.turns = startqueue.New(4*runtime.NumCPU(), n.wake) // the driver starts half as many containers at once
+	n.reports = report.New(cfg.Reporter, n.turns.Backlog, cfg.Logger)
 	n.records = newRecords(cfg.Records, n.log)
 	n.leases = newLeases(n, n.log)
 	n.podConfig = containerspec.NewPodConfig(cfg.Volumes, n.log)

@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/internal/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -23,7 +25,10 @@ import (
 // Pace of reports: what changes at once travels together, and a leader that is
 // not there is asked again later and later.
 const (
-	reportEvery   = 50 * time.Millisecond
+	reportEvery = 50 * time.Millisecond
+	// reportBacklog is the pace of good news while Pods wait for their turn to start. Each report is an
+	// entry of the log, and takes CPU time on every voter that those Pods need.
+	reportBacklog = 500 * time.Millisecond
 	reportRetry   = 200 * time.Millisecond
 	reportSlowest = 2 * time.Second
 	maxEvents     = 256 // that wait for a leader; the oldest go first
@@ -38,8 +43,9 @@ type Reporter interface {
 // A Queue gathers what this node has to say and says each thing until the
 // leader has heard it.
 type Queue struct {
-	to  Reporter
-	log *slog.Logger
+	to      Reporter
+	backlog func() bool // Pods wait for their turn to start
+	log     *slog.Logger
 
 	woken notify.Signal // by a status
 	told  notify.Signal // by an event
@@ -50,17 +56,18 @@ type Queue struct {
 	node   []byte
 	labels []byte
 	events [][]byte
-	first  int // the number of events[0], counted from the start
+	urgent bool // something waits that is no good news
+	first  int  // the number of events[0], counted from the start
 
 	deaf    bool               // the leader did not hear the last report
 	turned  map[types.UID]bool // whether Pods are ready that were agreed to be the other
 	changed chan struct{}      // closed when one of those two is different
 }
 
-// New returns a Queue that nothing is in.
-func New(to Reporter, log *slog.Logger) *Queue {
+// New returns a Queue that nothing is in. backlog tells whether Pods wait for their turn to start.
+func New(to Reporter, backlog func() bool, log *slog.Logger) *Queue {
 	return &Queue{
-		to: to, log: log.With("component", "report"),
+		to: to, backlog: backlog, log: log.With("component", "report"),
 		woken: notify.New(), told: notify.New(),
 		pods:  map[types.UID]*skeinv1.PodStatus{},
 		heard: map[types.UID][]byte{},
@@ -80,7 +87,10 @@ func (r *Queue) Pod(pod *corev1.Pod, status corev1.PodStatus) {
 		r.log.Error("cannot encode a status", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 		return
 	}
-	stored, err := json.Marshal(pod.Status)
+	var stored []byte
+	if pod.Status.Phase == status.Phase { // else they differ
+		stored, err = json.Marshal(pod.Status)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.pods[pod.UID] == nil && bytes.Equal(r.heard[pod.UID], body) {
@@ -95,6 +105,7 @@ func (r *Queue) Pod(pod *corev1.Pod, status corev1.PodStatus) {
 	now := ready(&status)
 	r.turn(pod.UID, now, now != ready(&pod.Status))
 	r.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Status: body}
+	r.urgent = r.urgent || !goodNews(pod, &status)
 	r.wake()
 }
 
@@ -103,6 +114,7 @@ func (r *Queue) Gone(pod *corev1.Pod) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pods[pod.UID] = &skeinv1.PodStatus{Namespace: pod.Namespace, Name: pod.Name, Uid: string(pod.UID), Gone: true}
+	r.urgent = true
 	r.wake()
 }
 
@@ -119,6 +131,26 @@ func ready(s *corev1.PodStatus) bool {
 	return slices.ContainsFunc(s.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 	})
+}
+
+// goodNews tells whether a status says only that a Pod is on its way, is ready, or has done the work of
+// its Job.
+func goodNews(pod *corev1.Pod, s *corev1.PodStatus) bool {
+	switch s.Phase {
+	case corev1.PodPending:
+		return !ready(&pod.Status)
+	case corev1.PodRunning:
+		return ready(s)
+	case corev1.PodSucceeded:
+		owner := metav1.GetControllerOfNoCopy(pod)
+		if owner == nil {
+			return false
+		}
+		k := object.KindsByName[owner.Kind]
+		return k != nil && k.Pods.Serve == kind.No
+	default:
+		return false
+	}
 }
 
 // turn notes whether a Pod is ready, while nobody has heard it. With mu held.
@@ -183,7 +215,7 @@ func (r *Queue) Node(status *corev1.NodeStatus, labels map[string]string) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.node, r.labels = body, text
+	r.node, r.labels, r.urgent = body, text, true
 	r.wake()
 }
 
@@ -215,6 +247,7 @@ func (r *Queue) event(about corev1.ObjectReference, node, kind, reason, message 
 		r.forgetEvents(r.first + 1)
 	}
 	r.events = append(r.events, body)
+	r.urgent = r.urgent || kind != corev1.EventTypeNormal || len(r.events) >= maxEvents/2
 	r.told.Notify()
 }
 
@@ -245,6 +278,15 @@ func (r *Queue) Run(ctx context.Context) error {
 			return nil
 		case <-pause.C:
 		}
+		for time.Since(last) < reportBacklog && r.mayWait() {
+			pause.Reset(reportEvery)
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-r.woken:
+			case <-pause.C:
+			}
+		}
 		said, err := r.send(ctx)
 		if said {
 			last = time.Now()
@@ -264,6 +306,14 @@ func (r *Queue) Run(ctx context.Context) error {
 	}
 }
 
+// mayWait tells whether the next report may wait for more to say.
+func (r *Queue) mayWait() bool {
+	backlog := r.backlog()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return backlog && !r.urgent && !r.deaf
+}
+
 // send says all that waits, in one call, and tells whether there was anything. What changes
 // meanwhile stays.
 func (r *Queue) send(ctx context.Context) (said bool, err error) {
@@ -273,6 +323,7 @@ func (r *Queue) send(ctx context.Context) (said bool, err error) {
 		req.Pods = append(req.Pods, p)
 	}
 	upTo := r.first + len(r.events)
+	r.urgent = false
 	r.mu.Unlock()
 	if len(req.Pods) == 0 && len(req.NodeStatus) == 0 && len(req.Events) == 0 {
 		return false, nil

@@ -68,6 +68,13 @@ func (t *Queue) Idle() bool {
 	return t.free > 0
 }
 
+// Backlog tells whether Pods wait for their turn.
+func (t *Queue) Backlog() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.queue) > 0
+}
+
 // Give ends the turn of a Pod, or its wait for one.
 func (t *Queue) Give(uid types.UID) {
 	if next, ok := t.pass(uid); ok {
