@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,17 +35,17 @@ func (n *Node) writeLogFiles(ctx context.Context) error {
 		return nil
 	}
 	defer n.cfg.LogFiles.Wait()
-	store := n.cfg.Replica.Store()
 	select {
 	case <-ctx.Done():
 		return nil
 	case <-n.cfg.Replica.SyncedC():
 	}
-	mine := store.Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(n.cfg.Name)})
+	mine := n.mirror()
 	defer mine.Close()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	var read time.Time // when somebody has last read them
+	readers := map[string]bool{} // uids of the Pods that read the files
+	var read time.Time           // when somebody has last read them
 	for {
 		select {
 		case <-ctx.Done():
@@ -58,7 +59,7 @@ func (n *Node) writeLogFiles(ctx context.Context) error {
 		case <-timer.C:
 		}
 		timer.Reset(resync)
-		pods := n.logReaders()
+		pods := loggedPods(mine, readers)
 		if pods == nil && time.Since(read) < logsKept {
 			continue
 		}
@@ -71,24 +72,29 @@ func (n *Node) writeLogFiles(ctx context.Context) error {
 	}
 }
 
-// logReaders returns this node's Pods if one of them reads the files, and else nil.
-func (n *Node) logReaders() (pods []*corev1.Pod) {
-	rows := n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name))
-	for _, row := range rows {
+// loggedPods brings readers up to date, and returns this node's Pods if there is one, and else nil.
+func loggedPods(mine *state.Mirror, readers map[string]bool) (pods []*corev1.Pod) {
+	gone, put := mine.Update()
+	for _, row := range slices.Concat(gone, put) {
+		delete(readers, row.UID)
+	}
+	for _, row := range put {
 		if !bytes.Contains(row.Body, []byte(logfiles.Root)) {
 			continue
 		}
-		if pod, err := object.Decode[corev1.Pod](row); err != nil || core.PodFinished(pod) || !readsLogs(pod) {
-			continue
+		if pod, err := object.Decode[corev1.Pod](row); err == nil && !core.PodFinished(pod) && readsLogs(pod) {
+			readers[row.UID] = true
 		}
-		for _, row := range rows {
-			if pod, err := object.Decode[corev1.Pod](row); err == nil {
-				pods = append(pods, pod)
-			}
-		}
-		return pods
 	}
-	return nil
+	if len(readers) == 0 {
+		return nil
+	}
+	for _, row := range slices.SortedFunc(mine.Rows(), func(a, b *state.Row) int { return a.Key.Compare(b.Key) }) {
+		if pod, err := object.Decode[corev1.Pod](row); err == nil {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
 }
 
 // readsLogs tells whether a Pod mounts the folder of logs, or what Kubernetes has in it.
