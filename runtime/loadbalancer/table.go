@@ -21,15 +21,16 @@ type Table struct {
 	conn   *nftables.Conn
 	layout *layout
 	cfg    Config
-	ns     int  // of the network; 0: that of the thread
-	whole  bool // what the kernel has is what was written last, as far as is known
+	ns     int    // of the network; 0: that of the thread
+	port   uint32 // the netlink port ID of conn
+	whole  bool   // what the kernel has is what was written last, as far as is known
 
 	probed, returns bool // whether the kernel was asked for Dup, and has it
 
 	fronts map[Frontend]*front
 	next   uint32
 	free   []uint32
-	elems  map[*nftables.Set]map[string][]byte // of the sets that are written whole: key to end of range
+	elems  map[*nftables.Set]map[string][]byte // of the sets that are not of frontends: key to end of range
 	class  map[string]uint32
 }
 
@@ -52,8 +53,10 @@ func Open() (*Table, error) { return open(0) }
 func OpenAt(ns int) (*Table, error) { return open(ns) }
 
 func open(ns int) (*Table, error) {
-	opts := []nftables.ConnOption{nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error {
-		return errors.Join(c.SetReadBuffer(socketBuffer), c.SetWriteBuffer(socketBuffer))
+	var port uint32
+	opts := []nftables.ConnOption{nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) (err error) {
+		port, err = portOf(c)
+		return errors.Join(err, c.SetReadBuffer(socketBuffer), c.SetWriteBuffer(socketBuffer))
 	})}
 	if ns > 0 {
 		opts = append(opts, nftables.WithNetNSFd(ns))
@@ -62,7 +65,7 @@ func open(ns int) (*Table, error) {
 	if err != nil {
 		return nil, fmt.Errorf("talk to nftables: %w", err)
 	}
-	return &Table{conn: conn, ns: ns, fronts: map[Frontend]*front{}, class: map[string]uint32{}}, nil
+	return &Table{conn: conn, ns: ns, port: port, fronts: map[Frontend]*front{}, class: map[string]uint32{}}, nil
 }
 
 // Close lets go of the kernel. The table stays.

@@ -46,7 +46,7 @@ func (t *Table) Watch(ctx context.Context, changed func()) error {
 				touched = touched || ours(m.Data)
 				continue
 			}
-			if touched && !mine(m.Data) { // the last message of a transaction tells who made it
+			if touched && !t.mine(m) { // the last message of a transaction tells who made it
 				select {
 				case <-ctx.Done():
 					return nil
@@ -64,12 +64,29 @@ func ours(data []byte) bool {
 	return attribute(data, 1, func(a *netlink.AttributeDecoder) bool { return a.String() == Name })
 }
 
-// mine tells whether a transaction is this process's: the kernel names the thread.
-func mine(data []byte) bool {
-	return attribute(data, unix.NFTA_GEN_PROC_PID, func(a *netlink.AttributeDecoder) bool {
+// mine tells whether a transaction is this process's. The kernel names the socket and the thread. The
+// thread alone does not do: it may have ended since, as those do that make namespaces.
+func (t *Table) mine(m netlink.Message) bool {
+	return m.Header.PID == t.port || attribute(m.Data, unix.NFTA_GEN_PROC_PID, func(a *netlink.AttributeDecoder) bool {
 		_, err := os.Stat("/proc/self/task/" + strconv.FormatUint(uint64(a.Uint32()), 10))
 		return err == nil
 	})
+}
+
+// portOf returns the port ID of a socket, which the kernel puts into the notifications of its changes.
+func portOf(c *netlink.Conn) (port uint32, err error) {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	var name unix.Sockaddr
+	if failed := raw.Control(func(fd uintptr) { name, err = unix.Getsockname(int(fd)) }); failed != nil { //nolint:gosec // a descriptor
+		return 0, failed
+	}
+	if name, ok := name.(*unix.SockaddrNetlink); ok {
+		port = name.Pid
+	}
+	return port, err
 }
 
 func attribute(data []byte, kind uint16, holds func(*netlink.AttributeDecoder) bool) bool {
