@@ -207,10 +207,11 @@ test: export SEEN = $(shell seen=$$(grep -LE '^//go:build !race' runtime/runc/*_
 	others=$$(find * -name '*_test.go' | grep -vxFf <(printf '%s\n' $$seen)); \
 	grep -hoE '^func Test[A-Za-z0-9]+' $$seen | grep -vxFf <(grep -hoE '^func Test[A-Za-z0-9]+' $$others) | cut -c6- | paste -sd'|')
 
-# Three packages at a time, as some wait for the kernel more than they compute.
+# Three packages at a time, as some wait for the kernel more than they compute. Without cgo the
+# first run uses what "make check" and "make sim" compile.
 .PHONY: test
 test: root deps payload ## the whole suite, on the real kernel; needs root
-	GOGC=400 $(GO) test -shuffle=on -p 2 -timeout 25m -skip "^($$SEEN)\$$" $(UNRACED) $(filter-out $(CONCURRENT),$(TESTED))
+	CGO_ENABLED=0 GOGC=400 $(GO) test -shuffle=on -p 2 -timeout 25m -skip "^($$SEEN)\$$" $(UNRACED) $(filter-out $(CONCURRENT),$(TESTED))
 	$(GO) test -race -shuffle=on -p 3 -timeout 25m $(RACED)
 
 # Each target by itself, one after the other, for FUZZTIME. What it finds lands in

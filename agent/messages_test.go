@@ -102,6 +102,7 @@ func typedPackages(t *testing.T, pattern string) []typedPackage {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Standard", pattern)
 	cmd.Dir, cmd.Stderr = "..", os.Stderr
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as the other tests are compiled
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
