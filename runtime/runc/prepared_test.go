@@ -1,6 +1,7 @@
 package runc
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -125,5 +126,25 @@ func TestMountsFollowLinksWithinTheRoot(t *testing.T) {
 				t.Errorf("made outside of the root: %v, %v", made, err)
 			}
 		})
+	}
+}
+
+// The resident runc lets some of its threads wake up late, and any of them may start a process.
+func TestContainersHaveExactTimersWhateverThreadStartsThem(t *testing.T) {
+	s := newScene(t)
+	s.serve()
+	id := s.start(s.spec(container.ID{Pod: "first", Name: "c"}, "sleep"))
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", s.serverPID()))
+	s.must(err)
+	for _, thread := range threads {
+		s.must(os.WriteFile("/proc/"+thread.Name()+"/timerslack_ns", []byte("2000000"), 0))
+	}
+	const usual = "50000"
+	if got := s.says(s.one("read", "/proc/self/timerslack_ns")); strings.TrimSpace(got) != usual {
+		t.Errorf("a container has a timer slack of %s ns, want %s", got, usual)
+	}
+	got, _, err := s.execSays(id, container.ExecSpec{Args: []string{"/prog", "read", "/proc/self/timerslack_ns"}})
+	if strings.TrimSpace(got) != usual {
+		t.Errorf("a program in one has a timer slack of %s ns, want %s; %v", got, usual, err)
 	}
 }

@@ -269,6 +269,7 @@ func (r *request) do() (p child, err error) {
 			err = fmt.Errorf("panic: %v\n%s", what, debug.Stack())
 		}
 	}()
+	defer exactTimers()()
 	flags := flag.NewFlagSet(r.args[0], flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	flags.StringVar(&r.bundle, "bundle", "", "")

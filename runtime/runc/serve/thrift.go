@@ -4,9 +4,12 @@ package main
 
 import (
 	"os"
+	"runtime"
 	"runtime/debug"
 	"strconv"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -20,7 +23,8 @@ const (
 // thrift has the server spend less on the runtime of Go. Call busy for each request.
 func thrift() (busy func()) {
 	debug.SetGCPercent(collectAt)
-	// It is the second thread. No process is started from there, which would inherit the slack.
+	usualSlack, _ = unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0) // it does not fail
+	// It is the second thread. Those that it starts inherit the slack: see exactTimers.
 	if tasks, err := os.Open("/proc/self/task"); err == nil {
 		if ids, _ := tasks.Readdirnames(2); len(ids) == 2 { // in the order of their birth
 			_ = os.WriteFile("/proc/"+ids[1]+"/timerslack_ns", strconv.AppendInt(nil, int64(monitorSlack), 10), 0)
@@ -29,4 +33,14 @@ func thrift() (busy func()) {
 	}
 	rest := time.AfterFunc(restAfter, debug.FreeOSMemory)
 	return func() { rest.Reset(restAfter) }
+}
+
+// usualSlack is the timer slack that the server began with.
+var usualSlack int
+
+// exactTimers gives that to the processes which the caller starts until it calls release.
+func exactTimers() (release func()) {
+	runtime.LockOSThread()
+	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(usualSlack), 0, 0, 0) // it fails for no value
+	return runtime.UnlockOSThread
 }
