@@ -26,9 +26,7 @@ func (s *sink) autoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	target := a.Spec.ScaleTargetRef
 	s.tell(autoscalerInfo, 1, a.Namespace, a.Name, target.APIVersion, target.Kind, target.Name)
 	s.tell(autoscalerGeneration, float64(a.Generation), labels...)
-	if a.Spec.MinReplicas != nil {
-		s.tell(autoscalerMin, float64(*a.Spec.MinReplicas), labels...)
-	}
+	s.given(autoscalerMin, a.Spec.MinReplicas, labels...)
 	s.tell(autoscalerMax, float64(a.Spec.MaxReplicas), labels...)
 	s.tell(autoscalerCurrent, float64(a.Status.CurrentReplicas), labels...)
 	s.tell(autoscalerDesired, float64(a.Status.DesiredReplicas), labels...)

@@ -150,6 +150,8 @@ func everything() []object.Object {
 			Status: corev1.PodStatus{StartTime: &metav1.Time{Time: time.Unix(1e9, 0)}, ContainerStatuses: []corev1.ContainerStatus{
 				{Name: "bad", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}},
 				{Name: "over", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Reason: "Completed"}}},
+			}, InitContainerStatuses: []corev1.ContainerStatus{
+				{Name: "setup", RestartCount: 4, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}},
 			}},
 		},
 		&appsv1.Deployment{
@@ -224,6 +226,8 @@ func TestClusterTellsWhatKubeStateMetricsTells(t *testing.T) {
 		`kube_pod_container_status_waiting_reason{container="bad",namespace="default",pod="bad",reason="ImagePullBackOff",uid="uid-bad"} 1`,
 		`kube_pod_container_status_last_terminated_reason{container="web",namespace="default",pod="web-1",reason="OOMKilled",uid="uid-1"} 1`,
 		`kube_pod_container_resource_requests{container="web",namespace="default",node="n1",pod="web-1",resource="cpu",uid="uid-1",unit="core"} 0.1`,
+		`kube_pod_init_container_status_restarts_total{container="setup",namespace="default",pod="bad",uid="uid-bad"} 4`,
+		`kube_pod_init_container_status_waiting_reason{container="setup",namespace="default",pod="bad",reason="CrashLoopBackOff",uid="uid-bad"} 1`,
 		`kube_node_status_condition{condition="Ready",node="n1",status="true"} 1`,
 		`kube_node_status_capacity{node="n1",resource="pods",unit="integer"} 254`,
 		`kube_node_status_allocatable{node="n1",resource="memory",unit="byte"} 1.073741824e+09`,
@@ -254,6 +258,27 @@ func TestClusterTellsWhatKubeStateMetricsTells(t *testing.T) {
 	}
 	if t.Failed() {
 		t.Log(out)
+	}
+}
+
+func TestANodeCountsTheRequestsOfPodsThatHaveNotEndedWithTheirSidecars(t *testing.T) {
+	s, a := newServer(t)
+	a.put(everything()...) // with one Pod of 100m and 64Mi on n1
+	done, failed, waiting, withSidecar := webPod(2), webPod(3), webPod(4), webPod(5)
+	done.Status.Phase, failed.Status.Phase, waiting.Spec.NodeName = corev1.PodSucceeded, corev1.PodFailed, ""
+	sidecar, always := withSidecar.Spec.Containers[0], corev1.ContainerRestartPolicyAlways
+	sidecar.Name, sidecar.RestartPolicy = "proxy", &always
+	withSidecar.Spec.InitContainers = []corev1.Container{sidecar}
+	a.put(done, failed, waiting, withSidecar)
+	out := scrape(t, s.Cluster())
+	for _, line := range []string{
+		`skein_node_requested{node="n1",resource="cpu",unit="core"} 0.3`,
+		`skein_node_requested{node="n1",resource="memory",unit="byte"} 2.01326592e+08`,
+		`skein_node_requested{node="n2",resource="cpu",unit="core"} 0`,
+	} {
+		if !strings.Contains(out, line+"\n") {
+			t.Errorf("missing: %s", line)
+		}
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -42,6 +43,7 @@ var (
 	nodeCondition     = objectFamilies.gauge("kube_node_status_condition", "Conditions of the node: 1 for the status that each has.", "node", "condition", "status")
 	nodeCapacity      = objectFamilies.gauge("kube_node_status_capacity", "What the node has.", "node", "resource", "unit")
 	nodeAllocatable   = objectFamilies.gauge("kube_node_status_allocatable", "What the node has for Pods.", "node", "resource", "unit")
+	nodeRequested     = objectFamilies.gauge("skein_node_requested", "What the Pods on the node that have not ended request, with init containers and sidecars as placement counts them.", "node", "resource", "unit")
 
 	namespaceCreated = objectFamilies.gauge("kube_namespace_created", "Unix time at which the Namespace was created.", "namespace")
 	namespacePhase   = objectFamilies.gauge("kube_namespace_status_phase", "Phase of the Namespace: 1 for the one that it is in.", "namespace", "phase")
@@ -100,6 +102,7 @@ func (o *objects) collect(to *sink) {
 			to.object(obj)
 		}
 	}
+	to.requested(all)
 	to.quotas(store, all)
 	for key, n := range endpoints {
 		for ready, count := range n {
@@ -129,7 +132,7 @@ func (s *sink) object(obj object.Object) {
 	case *appsv1.StatefulSet:
 		s.statefulSet(o)
 	case *appsv1.ReplicaSet:
-		s.replicaSet(o)
+		s.replicas(replicaSets, o, o.Spec.Replicas, &o.Status)
 	case *corev1.ReplicationController:
 		s.replicationController(o)
 	case *batchv1.Job:
@@ -227,19 +230,17 @@ func (s *sink) owners(f *family, obj object.Object) {
 func unixTime(t time.Time) float64 { return float64(t.UnixMilli()) / 1000 }
 
 func (s *sink) deployment(d *appsv1.Deployment) {
-	for f, n := range map[*family]int64{
-		deploymentGeneration: d.Generation, deploymentObserved: d.Status.ObservedGeneration,
-		deploymentReplicas: int64(d.Status.Replicas), deploymentReady: int64(d.Status.ReadyReplicas),
-		deploymentAvailable: int64(d.Status.AvailableReplicas), deploymentUnavailable: int64(d.Status.UnavailableReplicas),
-		deploymentUpdated: int64(d.Status.UpdatedReplicas),
-	} {
-		s.tell(f, float64(n), d.Namespace, d.Name)
-	}
-	if d.Spec.Replicas != nil {
-		s.tell(deploymentWanted, float64(*d.Spec.Replicas), d.Namespace, d.Name)
-	}
-	s.tell(deploymentPaused, truth(d.Spec.Paused), d.Namespace, d.Name)
-	s.created(deploymentCreated, d, d.Namespace, d.Name)
+	labels := []string{d.Namespace, d.Name}
+	s.created(deploymentCreated, d, labels...)
+	s.tell(deploymentGeneration, float64(d.Generation), labels...)
+	s.tell(deploymentObserved, float64(d.Status.ObservedGeneration), labels...)
+	s.given(deploymentWanted, d.Spec.Replicas, labels...)
+	s.tell(deploymentPaused, truth(d.Spec.Paused), labels...)
+	s.tell(deploymentReplicas, float64(d.Status.Replicas), labels...)
+	s.tell(deploymentReady, float64(d.Status.ReadyReplicas), labels...)
+	s.tell(deploymentAvailable, float64(d.Status.AvailableReplicas), labels...)
+	s.tell(deploymentUnavailable, float64(d.Status.UnavailableReplicas), labels...)
+	s.tell(deploymentUpdated, float64(d.Status.UpdatedReplicas), labels...)
 	for _, c := range d.Status.Conditions {
 		s.oneOf(deploymentCondition, strings.ToLower(string(c.Status)), statuses, d.Namespace, d.Name, string(c.Type))
 	}
@@ -267,6 +268,26 @@ func (s *sink) node(n *corev1.Node) {
 	s.resources(nodeAllocatable, n.Status.Allocatable, n.Name)
 }
 
+// requested tells for each node how much of it is taken.
+func (s *sink) requested(all map[string][]object.Object) {
+	byNode := map[string]podspec.Amounts{}
+	for _, obj := range all[object.KindPod] {
+		if p, is := obj.(*corev1.Pod); is && !core.PodFinished(p) {
+			sum, more := byNode[p.Spec.NodeName], podspec.Requests(&p.Spec)
+			byNode[p.Spec.NodeName] = podspec.Amounts{CPU: sum.CPU + more.CPU, Memory: sum.Memory + more.Memory, Disk: sum.Disk + more.Disk}
+		}
+	}
+	for _, node := range all[object.KindNode] {
+		sum := byNode[node.GetName()]
+		s.tell(nodeRequested, float64(sum.CPU)/1000, node.GetName(), "cpu", "core")
+		s.tell(nodeRequested, float64(sum.Memory), node.GetName(), "memory", "byte")
+		s.tell(nodeRequested, float64(sum.Disk), node.GetName(), "ephemeral_storage", "byte")
+	}
+}
+
+// underscores spells the name of a resource as kube-state-metrics does.
+var underscores = strings.NewReplacer("-", "_", ".", "_", "/", "_")
+
 // resources tells amounts in the units that kube-state-metrics uses.
 func (s *sink) resources(f *family, list corev1.ResourceList, labels ...string) {
 	for name, amount := range list {
@@ -277,8 +298,7 @@ func (s *sink) resources(f *family, list corev1.ResourceList, labels ...string) 
 		case corev1.ResourceMemory, corev1.ResourceEphemeralStorage, corev1.ResourceStorage:
 			unit = "byte"
 		}
-		resource := strings.NewReplacer("-", "_", ".", "_", "/", "_").Replace(string(name))
-		s.tell(f, number(amount), append(labels[:len(labels):len(labels)], resource, unit)...)
+		s.tell(f, number(amount), append(labels[:len(labels):len(labels)], underscores.Replace(string(name)), unit)...)
 	}
 }
 

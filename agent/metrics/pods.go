@@ -32,6 +32,9 @@ var (
 	containerLastCode   = podFamilies.gauge("kube_pod_container_status_last_terminated_exitcode", "Exit code with which the container ended the last time.", "namespace", "pod", "uid", "container")
 	containerRequests   = podFamilies.gauge("kube_pod_container_resource_requests", "What the container requests.", "namespace", "pod", "uid", "container", "node", "resource", "unit")
 	containerLimits     = podFamilies.gauge("kube_pod_container_resource_limits", "What the container is limited to.", "namespace", "pod", "uid", "container", "node", "resource", "unit")
+
+	initRestarts   = podFamilies.counter("kube_pod_init_container_status_restarts_total", "Restarts of the init container or sidecar.", "namespace", "pod", "uid", "container")
+	initWaitingFor = podFamilies.gauge("kube_pod_init_container_status_waiting_reason", "Why the init container or sidecar waits. Always 1.", "namespace", "pod", "uid", "container", "reason")
 )
 
 var phases = []string{
@@ -49,9 +52,7 @@ func (s *sink) pod(p *corev1.Pod) {
 		s.tell(podOwner, 1, p.Namespace, p.Name, uid, o.Kind, o.Name, strconv.FormatBool(o.Controller != nil && *o.Controller))
 	}
 	s.created(podCreated, p, p.Namespace, p.Name, uid)
-	if at := p.Status.StartTime; at != nil {
-		s.tell(podStarted, unixTime(at.Time), p.Namespace, p.Name, uid)
-	}
+	s.time(podStarted, p.Status.StartTime, p.Namespace, p.Name, uid)
 	phase := string(p.Status.Phase)
 	if phase == "" {
 		phase = string(corev1.PodPending)
@@ -71,6 +72,13 @@ func (s *sink) pod(p *corev1.Pod) {
 	}
 	for i := range p.Status.ContainerStatuses {
 		s.container(p, &p.Status.ContainerStatuses[i], images)
+	}
+	for i := range p.Status.InitContainerStatuses {
+		c := &p.Status.InitContainerStatuses[i]
+		s.tell(initRestarts, float64(c.RestartCount), p.Namespace, p.Name, uid, c.Name)
+		if w := c.State.Waiting; w != nil && w.Reason != "" {
+			s.tell(initWaitingFor, 1, p.Namespace, p.Name, uid, c.Name, w.Reason)
+		}
 	}
 }
 

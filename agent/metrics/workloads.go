@@ -1,8 +1,12 @@
 package metrics
 
 import (
+	"strings"
+
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
 )
 
 var (
@@ -31,25 +35,32 @@ var (
 	statefulCurrentRevision = workloadFamilies.gauge("kube_statefulset_status_current_revision", "Revision from which a rollout starts. Always 1.", "namespace", "statefulset", "revision")
 	statefulUpdateRevision  = workloadFamilies.gauge("kube_statefulset_status_update_revision", "Revision to which a rollout leads. Always 1.", "namespace", "statefulset", "revision")
 
-	replicaSetCreated    = workloadFamilies.gauge("kube_replicaset_created", "Unix time at which the ReplicaSet was created.", "namespace", "replicaset")
-	replicaSetOwner      = workloadFamilies.gauge("kube_replicaset_owner", "Owner of the ReplicaSet; without one the labels are empty. Always 1.", "namespace", "replicaset", "owner_kind", "owner_name", "owner_is_controller")
-	replicaSetGeneration = workloadFamilies.gauge("kube_replicaset_metadata_generation", "Generation of the ReplicaSet's spec.", "namespace", "replicaset")
-	replicaSetObserved   = workloadFamilies.gauge("kube_replicaset_status_observed_generation", "Generation that its controller has acted on.", "namespace", "replicaset")
-	replicaSetWanted     = workloadFamilies.gauge("kube_replicaset_spec_replicas", "Replicas that are wanted.", "namespace", "replicaset")
-	replicaSetReplicas   = workloadFamilies.gauge("kube_replicaset_status_replicas", "Replicas that there are.", "namespace", "replicaset")
-	replicaSetLabeled    = workloadFamilies.gauge("kube_replicaset_status_fully_labeled_replicas", "Replicas with all labels of the template.", "namespace", "replicaset")
-	replicaSetReady      = workloadFamilies.gauge("kube_replicaset_status_ready_replicas", "Replicas that are ready.", "namespace", "replicaset")
-
-	replicationCreated    = workloadFamilies.gauge("kube_replicationcontroller_created", "Unix time at which the ReplicationController was created.", "namespace", "replicationcontroller")
-	replicationOwner      = workloadFamilies.gauge("kube_replicationcontroller_owner", "Owner of the ReplicationController; without one the labels are empty. Always 1.", "namespace", "replicationcontroller", "owner_kind", "owner_name", "owner_is_controller")
-	replicationGeneration = workloadFamilies.gauge("kube_replicationcontroller_metadata_generation", "Generation of the ReplicationController's spec.", "namespace", "replicationcontroller")
-	replicationObserved   = workloadFamilies.gauge("kube_replicationcontroller_status_observed_generation", "Generation that its controller has acted on.", "namespace", "replicationcontroller")
-	replicationWanted     = workloadFamilies.gauge("kube_replicationcontroller_spec_replicas", "Replicas that are wanted.", "namespace", "replicationcontroller")
-	replicationReplicas   = workloadFamilies.gauge("kube_replicationcontroller_status_replicas", "Replicas that there are.", "namespace", "replicationcontroller")
-	replicationLabeled    = workloadFamilies.gauge("kube_replicationcontroller_status_fully_labeled_replicas", "Replicas with all labels of the template.", "namespace", "replicationcontroller")
-	replicationReady      = workloadFamilies.gauge("kube_replicationcontroller_status_ready_replicas", "Replicas that are ready.", "namespace", "replicationcontroller")
-	replicationAvailable  = workloadFamilies.gauge("kube_replicationcontroller_status_available_replicas", "Replicas that have been ready for minReadySeconds.", "namespace", "replicationcontroller")
+	replicaSets            = newReplicaFamilies("ReplicaSet")
+	replicationControllers = newReplicaFamilies("ReplicationController")
+	replicationAvailable   = workloadFamilies.gauge("kube_replicationcontroller_status_available_replicas", "Replicas that have been ready for minReadySeconds.", "namespace", "replicationcontroller")
 )
+
+// replicaFamilies are those that ReplicaSets and ReplicationControllers have alike.
+type replicaFamilies struct {
+	created, owner, generation, observed, wanted, replicas, labeled, ready *family
+}
+
+func newReplicaFamilies(kind string) *replicaFamilies {
+	label := strings.ToLower(kind)
+	gauge := func(name, help string, more ...string) *family {
+		return workloadFamilies.gauge("kube_"+label+"_"+name, help, append([]string{"namespace", label}, more...)...)
+	}
+	return &replicaFamilies{
+		created:    gauge("created", "Unix time at which the "+kind+" was created."),
+		owner:      gauge("owner", "Owner of the "+kind+"; without one the labels are empty. Always 1.", "owner_kind", "owner_name", "owner_is_controller"),
+		generation: gauge("metadata_generation", "Generation of the "+kind+"'s spec."),
+		observed:   gauge("status_observed_generation", "Generation that its controller has acted on."),
+		wanted:     gauge("spec_replicas", "Replicas that are wanted."),
+		replicas:   gauge("status_replicas", "Replicas that there are."),
+		labeled:    gauge("status_fully_labeled_replicas", "Replicas with all labels of the template."),
+		ready:      gauge("status_ready_replicas", "Replicas that are ready."),
+	}
+}
 
 func (s *sink) daemonSet(d *appsv1.DaemonSet) {
 	labels := []string{d.Namespace, d.Name}
@@ -80,27 +91,22 @@ func (s *sink) statefulSet(set *appsv1.StatefulSet) {
 	s.tell(statefulUpdateRevision, 1, set.Namespace, set.Name, set.Status.UpdateRevision)
 }
 
-func (s *sink) replicaSet(r *appsv1.ReplicaSet) {
-	labels := []string{r.Namespace, r.Name}
-	s.created(replicaSetCreated, r, labels...)
-	s.owners(replicaSetOwner, r)
-	s.tell(replicaSetGeneration, float64(r.Generation), labels...)
-	s.tell(replicaSetObserved, float64(r.Status.ObservedGeneration), labels...)
-	s.given(replicaSetWanted, r.Spec.Replicas, labels...)
-	s.tell(replicaSetReplicas, float64(r.Status.Replicas), labels...)
-	s.tell(replicaSetLabeled, float64(r.Status.FullyLabeledReplicas), labels...)
-	s.tell(replicaSetReady, float64(r.Status.ReadyReplicas), labels...)
+func (s *sink) replicas(f *replicaFamilies, obj object.Object, wanted *int32, status *appsv1.ReplicaSetStatus) {
+	labels := []string{obj.GetNamespace(), obj.GetName()}
+	s.created(f.created, obj, labels...)
+	s.owners(f.owner, obj)
+	s.tell(f.generation, float64(obj.GetGeneration()), labels...)
+	s.tell(f.observed, float64(status.ObservedGeneration), labels...)
+	s.given(f.wanted, wanted, labels...)
+	s.tell(f.replicas, float64(status.Replicas), labels...)
+	s.tell(f.labeled, float64(status.FullyLabeledReplicas), labels...)
+	s.tell(f.ready, float64(status.ReadyReplicas), labels...)
 }
 
 func (s *sink) replicationController(r *corev1.ReplicationController) {
-	labels := []string{r.Namespace, r.Name}
-	s.created(replicationCreated, r, labels...)
-	s.owners(replicationOwner, r)
-	s.tell(replicationGeneration, float64(r.Generation), labels...)
-	s.tell(replicationObserved, float64(r.Status.ObservedGeneration), labels...)
-	s.given(replicationWanted, r.Spec.Replicas, labels...)
-	s.tell(replicationReplicas, float64(r.Status.Replicas), labels...)
-	s.tell(replicationLabeled, float64(r.Status.FullyLabeledReplicas), labels...)
-	s.tell(replicationReady, float64(r.Status.ReadyReplicas), labels...)
-	s.tell(replicationAvailable, float64(r.Status.AvailableReplicas), labels...)
+	s.replicas(replicationControllers, r, r.Spec.Replicas, &appsv1.ReplicaSetStatus{
+		ObservedGeneration: r.Status.ObservedGeneration, Replicas: r.Status.Replicas,
+		FullyLabeledReplicas: r.Status.FullyLabeledReplicas, ReadyReplicas: r.Status.ReadyReplicas,
+	})
+	s.tell(replicationAvailable, float64(r.Status.AvailableReplicas), r.Namespace, r.Name)
 }

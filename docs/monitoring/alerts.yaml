@@ -3,12 +3,19 @@ groups:
 - name: skein
   rules:
   - alert: SkeinAgentDown
-    expr: up{job="skein"} == 0
+    expr: up{job="skein",instance!="cluster"} == 0
     for: 2m
     labels: {severity: warning}
     annotations:
       summary: The agent of node {{ $labels.instance }} does not answer
       description: Its Pods run on if the machine does. See "skein status", and there the journal of the service.
+  - alert: SkeinClusterMetricsMissing
+    expr: absent(skein_raft_term{job="skein"})
+    for: 3m
+    labels: {severity: critical}
+    annotations:
+      summary: Prometheus gets no metrics of the cluster, so no alert about nodes or workloads can fire
+      description: See its page of targets. The nodes that it asks for the targets may be down, or its token may have expired.
   - alert: SkeinNodeNotReady
     expr: kube_node_status_condition{condition="Ready",status="true"} == 0
     for: 2m
@@ -92,7 +99,10 @@ groups:
     annotations:
       summary: No Pod of Service {{ $labels.namespace }}/{{ $labels.service }} is ready
   - alert: SkeinContainerRestarts
-    expr: increase(kube_pod_container_status_restarts_total[15m]) > 3
+    # The back-off grows to 5 minutes, so 20 minutes of a crash loop have three restarts or more.
+    expr: >-
+      increase(kube_pod_container_status_restarts_total[20m]) >= 3
+      or increase(kube_pod_init_container_status_restarts_total[20m]) >= 3
     labels: {severity: warning}
     annotations:
       summary: Container {{ $labels.container }} of Pod {{ $labels.namespace }}/{{ $labels.pod }} restarts again and again
@@ -104,7 +114,8 @@ groups:
     annotations:
       summary: Container {{ $labels.container }} of Pod {{ $labels.namespace }}/{{ $labels.pod }} is about to be killed for want of memory
   - alert: SkeinControllerFails
-    expr: rate(skein_controller_reconciles_total{result="error"}[10m]) > 0.1
+    # An object that fails each time is tried again at least every 30 s.
+    expr: rate(skein_controller_reconciles_total{result="error"}[5m]) > 0.025
     for: 10m
     labels: {severity: warning}
     annotations:

@@ -1,0 +1,85 @@
+# Cases for "promtool test rules". Each lists all alerts that fire, by Prometheus' own metric ALERTS.
+rule_files: [../../../docs/monitoring/alerts.yaml]
+tests:
+- name: a node is down, and a stale target for the cluster points to it
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x10}
+  - {series: 'up{job="skein",instance="n1"}', values: 0+0x10}
+  - {series: 'up{job="skein",instance="n2"}', values: 1+0x10}
+  - {series: 'up{job="skein",instance="cluster"}', values: 0+0x10}
+  - {series: 'skein_raft_is_leader{instance="n2"}', values: 1+0x10}
+  - {series: 'skein_raft_is_leader{instance="n3"}', values: 0+0x10}
+  - {series: 'kube_node_status_condition{node="n1",condition="Ready",status="true"}', values: 0+0x10}
+  - {series: 'kube_node_status_condition{node="n2",condition="Ready",status="true"}', values: 1+0x10}
+  - {series: 'kube_node_status_condition{node="n2",condition="DiskPressure",status="true"}', values: 1+0x10}
+  - {series: 'kube_node_status_condition{node="n3",condition="DiskPressure",status="true"}', values: 0+0x10}
+  promql_expr_test:
+  - expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="SkeinAgentDown"}', value: 1}
+    - {labels: '{alertname="SkeinNodeNotReady"}', value: 1}
+    - {labels: '{alertname="SkeinNodeInTrouble"}', value: 1}
+- name: there is no leader, and the metrics of the cluster end
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1 1 stale}
+  - {series: 'skein_raft_is_leader{instance="n2"}', values: 1 1 0+0x10}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 6m
+    exp_samples:
+    - {labels: '{alertname="SkeinClusterMetricsMissing"}', value: 1}
+    - {labels: '{alertname="SkeinNoLeader"}', value: 1}
+- name: a crash loop at the longest back-off fires without a gap, and two restarts do not
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x40}
+  - series: kube_pod_container_status_restarts_total{pod="loop"}
+    values: &loop 7+0x4 8+0x4 9+0x4 10+0x5 11+0x4 12+0x4 13+0x5 14+0x4
+  - {series: 'kube_pod_init_container_status_restarts_total{pod="sidecar"}', values: *loop}
+  - {series: 'kube_pod_container_status_restarts_total{pod="twice"}', values: 7+0x24 9+0x15}
+  promql_expr_test:
+  - expr: count_over_time(ALERTS{alertstate="firing"}[19m30s])
+    eval_time: 40m
+    exp_samples:
+    - {labels: '{alertname="SkeinContainerRestarts",alertstate="firing",severity="warning",pod="loop"}', value: 20}
+    - {labels: '{alertname="SkeinContainerRestarts",alertstate="firing",severity="warning",pod="sidecar"}', value: 20}
+- name: one object that fails at the longest back-off fires, and a burst of failures does not
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
+  - {series: 'skein_controller_reconciles_total{controller="stuck",result="error"}', values: 0+2x20}
+  - {series: 'skein_controller_reconciles_total{controller="burst",result="error"}', values: 0+0x5 500+0x15}
+  promql_expr_test:
+  - expr: count by (controller) (count_over_time(ALERTS{alertstate="firing"}[20m]))
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{controller="stuck"}', value: 1}
+- name: of each pair one is in trouble
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
+  - {series: 'container_memory_working_set_bytes{pod="full"}', values: 99+0x20}
+  - {series: 'container_memory_working_set_bytes{pod="roomy"}', values: 90+0x20}
+  - {series: 'container_spec_memory_limit_bytes{pod="full"}', values: 100+0x20}
+  - {series: 'container_spec_memory_limit_bytes{pod="roomy"}', values: 100+0x20}
+  - {series: 'kube_cronjob_next_schedule_time{cronjob="late"}', values: 60+0x20}
+  - {series: 'kube_cronjob_next_schedule_time{cronjob="punctual"}', values: 60+60x20}
+  - {series: 'kube_resourcequota{resource="pods",type="hard"}', values: 2+0x20}
+  - {series: 'kube_resourcequota{resource="pods",type="used"}', values: 2+0x20}
+  - {series: 'kube_resourcequota{resource="secrets",type="hard"}', values: 0+0x20}
+  - {series: 'kube_resourcequota{resource="secrets",type="used"}', values: 0+0x20}
+  - {series: 'skein_service_endpoints{service="unready",ready="true"}', values: 0+0x20}
+  - {series: 'skein_service_endpoints{service="unready",ready="false"}', values: 2+0x20}
+  - {series: 'skein_service_endpoints{service="scaled-to-zero",ready="true"}', values: 0+0x20}
+  - {series: 'skein_service_endpoints{service="scaled-to-zero",ready="false"}', values: 0+0x20}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="SkeinContainerNearMemoryLimit"}', value: 1}
+    - {labels: '{alertname="SkeinCronJobLate"}', value: 1}
+    - {labels: '{alertname="SkeinQuotaFull"}', value: 1}
+    - {labels: '{alertname="SkeinServiceWithoutEndpoints"}', value: 1}
