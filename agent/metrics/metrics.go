@@ -15,7 +15,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/procfs"
 
@@ -110,7 +109,23 @@ type source interface{ collect(to *sink) }
 // Node tells of this node, its Pods and its agent.
 func (s *Server) Node() http.Handler { return s.handler(s.node) }
 
-func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
+// node has the connections counted while all else is read and written: for that the kernel
+// walks its whole hash table of connections, which takes as long as the rest.
+func (s *Server) node(ctx context.Context) (prometheus.Gatherers, error) {
+	counted := &traffic{done: make(chan struct{})}
+	go func() {
+		defer close(counted.done)
+		counted.services, counted.err = s.cfg.Traffic(ctx)
+	}()
+	rest, err := s.machineAndPods(ctx)
+	if err != nil {
+		<-counted.done
+		return nil, err
+	}
+	return prometheus.Gatherers{rest, gather(nil, counted)}, nil
+}
+
+func (s *Server) machineAndPods(ctx context.Context) (prometheus.Gatherer, error) {
 	specs, err := s.specs.of(s.cfg.Pods())
 	if err != nil {
 		return nil, err
@@ -119,7 +134,6 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 	if err != nil {
 		return nil, err
 	}
-	services, uncounted := s.cfg.Traffic(ctx)
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {
 		return nil, err
@@ -133,15 +147,14 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 		&containers{pods: specs, samples: samples, links: links, link: s.cfg.PodLink},
 		&machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},
 		&self{s.cfg},
-		&traffic{services, uncounted},
 	), nil
 }
 
 // Cluster tells of the cluster.
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
-func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
-	return gather(nil, &objects{store: s.cfg.Consensus.Store, decoded: &s.decoded}, &control{cfg: s.cfg}), nil
+func (s *Server) cluster(context.Context) (prometheus.Gatherers, error) {
+	return prometheus.Gatherers{gather(nil, &objects{store: s.cfg.Consensus.Store, decoded: &s.decoded}, &control{cfg: s.cfg})}, nil
 }
 
 // gather joins sources, and what others gather, which may be nil.
@@ -162,7 +175,7 @@ func gather(others prometheus.GathererFunc, sources ...source) prometheus.Gather
 }
 
 // handler answers with what of returns for each scrape.
-func (s *Server) handler(of func(context.Context) (prometheus.Gatherer, error)) http.Handler {
+func (s *Server) handler(of func(context.Context) (prometheus.Gatherers, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case s.slots <- struct{}{}:
@@ -177,15 +190,10 @@ func (s *Server) handler(of func(context.Context) (prometheus.Gatherer, error)) 
 			http.Error(w, "the metrics cannot be read; the log of the agent has the cause", http.StatusInternalServerError)
 			return
 		}
-		promhttp.HandlerFor(all, promhttp.HandlerOpts{ErrorLog: scrapeLog{s.log}, ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(w, r)
+		if err := expose(w, r, all); err != nil {
+			s.log.Warn("some metrics cannot be told", "err", err)
+		}
 	})
-}
-
-// scrapeLog takes promhttp's errors.
-type scrapeLog struct{ log *slog.Logger }
-
-func (l scrapeLog) Println(v ...any) {
-	l.log.Warn("some metrics cannot be told", "err", v)
 }
 
 // A targetGroup is what Prometheus' HTTP service discovery reads.
