@@ -52,13 +52,19 @@ func (s *Shape) constraints() *constraints {
 // enter takes up a class, and its shape if it is another than the last one's.
 func (c *chooser) enter(k class) {
 	last := c.shape.Shape
+	if last != nil && len(last.Claims) > 0 {
+		clear(c.rooms) // a claim that was taken on one node leaves no room on any
+	}
 	if last != nil && c.shape.key == k.key {
 		return
 	}
 	s := shape{Shape: c.view.withFresh(c.pods[k.pods[0]].Shape), key: k.key, filtered: c.shape.filtered}
 	same := reflect.DeepEqual(s.by, s.constraints())
 	if !same {
-		s.filtered = c.filter(s.Shape)
+		s.filtered, c.cells.valid = c.filter(s.Shape), false
+	}
+	if last != nil && !sameSize(last, s.Shape) {
+		clear(c.rooms)
 	}
 	if !same || !slices.Equal(last.Images, s.Images) {
 		images := c.view.wants(s.Images)
@@ -69,6 +75,11 @@ func (c *chooser) enter(k class) {
 	}
 	s.survey = s.rejected
 	c.shape = s
+}
+
+// sameSize tells whether two shapes take the same room on a node.
+func sameSize(a, b *Shape) bool {
+	return a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && slices.Equal(a.Ports, b.Ports) && slices.Equal(a.Claims, b.Claims)
 }
 
 // filter finds the candidates of a shape, in the memory of the last one's.

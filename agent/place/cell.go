@@ -6,90 +6,122 @@ import "slices"
 // others that looks at more than single nodes. What such a rule says of one of them it says of all,
 // so a class has a heap for each cell.
 
-// cells numbers the combinations of parts that nodes are in.
+// cells are the candidates of a shape, by cell. The next class uses them again if it has the same
+// candidates and axes.
 type cells struct {
-	axes  []*axis
-	dense []int // heap by combination, plus one; nil where these are many
-	many  map[uint64]int
+	valid   bool
+	zoned   bool      // zones are told apart
+	axes    []*axis   // and so are the parts of these
+	members [][]int32 // of each cell: indexes of candidates
 }
 
-func (c *chooser) newCells() *cells {
-	out, size := &cells{}, uint64(len(c.inZone))
+// divide finds the cells of a class.
+func (c *chooser) divide(owner string) {
+	// Without an owner there is nothing to spread, so all is one zone.
+	want := cells{valid: true, zoned: owner != "", members: c.cells.members[:0]}
+	size := uint64(len(c.inZone))
 	for i := range c.limits.all {
-		if a := c.limits.all[i].axis; !a.single && !slices.Contains(out.axes, a) {
-			out.axes = append(out.axes, a)
+		if a := c.limits.all[i].axis; !a.single && !slices.Contains(want.axes, a) {
+			want.axes = append(want.axes, a)
 			size *= uint64(a.parts + 1) //nolint:gosec // not negative
 		}
 	}
-	if size <= 1<<12 {
-		out.dense = make([]int, size)
-	} else {
-		out.many = map[uint64]int{}
+	if c.cells.valid && c.cells.zoned == want.zoned && slices.Equal(c.cells.axes, want.axes) {
+		return
 	}
-	return out
+	c.cells = want
+	numbers := newNumbering(size)
+	for i, k := range c.shape.candidates {
+		key := uint64(c.zone(k.slot)) //nolint:gosec // not negative
+		for _, a := range want.axes {
+			key = key*uint64(a.parts+1) + uint64(a.of[k.slot]+1) //nolint:gosec // not negative
+		}
+		at := numbers.of(key)
+		if at == len(want.members) {
+			want.members = slices.Grow(want.members, 1)[:at+1]
+			want.members[at] = want.members[at][:0]
+		}
+		want.members[at] = append(want.members[at], int32(i))
+	}
+	c.cells.members = want.members
 }
 
-// heap returns the index of the heap of a node, and whether it has yet to be made.
-func (s *cells) heap(zone, slot int32, next int) (at int, fresh bool) {
-	key := uint64(zone) //nolint:gosec // not negative
-	for _, a := range s.axes {
-		key = key*uint64(a.parts+1) + uint64(a.of[slot]+1) //nolint:gosec // not negative
+// zone is that of a node, as far as the cells tell zones apart.
+func (c *chooser) zone(slot int32) int32 {
+	if !c.cells.zoned {
+		return 0
 	}
+	return c.view.slots[slot].zone
+}
+
+// A numbering counts keys from 0, in the order in which they are first seen.
+type numbering struct {
+	n     int
+	dense []int // number by key, plus one; nil where the keys are many
+	many  map[uint64]int
+}
+
+// newNumbering is for keys below a size.
+func newNumbering(size uint64) numbering {
+	if size <= 1<<12 {
+		return numbering{dense: make([]int, size)}
+	}
+	return numbering{many: map[uint64]int{}}
+}
+
+func (s *numbering) of(key uint64) int {
 	if s.dense != nil {
-		at = s.dense[key]
-	} else {
-		at = s.many[key]
+		if s.dense[key] == 0 {
+			s.n++
+			s.dense[key] = s.n
+		}
+		return s.dense[key] - 1
 	}
-	if at > 0 {
-		return at - 1, false
+	if s.many[key] == 0 {
+		s.n++
+		s.many[key] = s.n
 	}
-	if s.dense != nil {
-		s.dense[key] = next + 1
-	} else {
-		s.many[key] = next + 1
-	}
-	return next, true
+	return s.many[key] - 1
 }
 
 // pile fills a heap for each cell with the candidates for a class.
 func (c *chooser) pile(owner string) {
-	c.heaps = c.heaps[:0]
 	c.seed = c.lot(owner)
-	cells := c.newCells()
-	for _, k := range c.shape.candidates {
-		if !c.fits(k.slot) {
-			c.roomless(k.slot)
-			continue
-		}
-		// Without an owner there is nothing to spread, so all is one zone.
-		zone := int32(0)
-		if owner != "" {
-			zone = c.view.slots[k.slot].zone
-		}
-		at, fresh := cells.heap(zone, k.slot, len(c.heaps))
-		if fresh {
-			c.heaps = grow(c.heaps)
-			c.heaps[at].zone, c.heaps[at].open = zone, c.limits.allows(&c.limits.cell, k.slot)
-		}
-		h := &c.heaps[at]
-		h.entries = append(h.entries, entry{slot: k.slot, missing: k.missing, against: k.against})
-		if c.shape.survey.told == nil && !(h.open && c.limits.allows(&c.limits.node, k.slot)) {
-			c.roomless(k.slot)
-		}
+	c.divide(owner)
+	c.heaps = slices.Grow(c.heaps[:0], len(c.cells.members))[:len(c.cells.members)]
+	for i, members := range c.cells.members {
+		c.fill(&c.heaps[i], members)
+		c.order(&c.heaps[i])
 	}
 	c.surveyed()
-	for i := range c.heaps {
-		c.order(&c.heaps[i])
+}
+
+// fill replaces the entries of a heap by those candidates of a cell that have room.
+func (c *chooser) fill(h *heap, members []int32) {
+	candidates, entries := c.shape.candidates, slices.Grow(h.entries[:0], len(members))
+	for _, i := range members {
+		k := &candidates[i]
+		if room := c.room(k.slot); room == noRoom {
+			c.roomless(k.slot)
+		} else {
+			entries = entries[:len(entries)+1]
+			e := &entries[len(entries)-1]
+			e.rank, e.slot, e.missing, e.against = room|c.rankByClass(k.slot, k.missing), k.slot, k.missing, k.against
+		}
+	}
+	some := candidates[members[0]].slot
+	h.zone, h.entries = c.zone(some), entries
+	if open := c.limits.allows(&c.limits.cell, some); c.shape.survey.told == nil && (!open || len(c.limits.node.hard) > 0) {
+		for i := range entries {
+			if slot := entries[i].slot; !open || !c.limits.allows(&c.limits.node, slot) {
+				c.roomless(slot)
+			}
+		}
 	}
 }
 
-// order ranks the entries of a new heap and puts them in heap order. Each step is a short loop of its
-// own, so that the processor works on several nodes at once.
+// order adds what the limits have against each node of a new heap, and puts it in heap order.
 func (c *chooser) order(h *heap) {
-	for i := range h.entries {
-		e := &h.entries[i]
-		e.rank = c.rank(e.slot, e.missing)
-	}
 	for _, l := range c.limits.node.soft {
 		for i := range h.entries {
 			e := &h.entries[i]

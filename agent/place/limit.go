@@ -127,8 +127,8 @@ func (s *scope) against(slot int32) (sum int64) {
 	return sum
 }
 
-// divide puts each limit into its scope.
-func (s *limits) divide() {
+// assign puts each limit into its scope.
+func (s *limits) assign() {
 	for i := range s.all {
 		l, in := &s.all[i], &s.cell
 		if l.axis.single {
@@ -218,7 +218,7 @@ func (c *chooser) limit(p *Pod) {
 	if p.Shape.Rules.social() {
 		c.limitOwn(p.Shape, own, v.groupsOf(p.Labels))
 	}
-	l.divide()
+	l.assign()
 }
 
 // limitTheirs adds a rule that placed Pods have about the class. Its own Pods may be among them, once

@@ -82,6 +82,7 @@ func (c *chooser) reserve(n *nominee) {
 	at := c.view.withFresh(n.Shape).at(slot)
 	at.claims, at.labels = nil, n.Labels
 	c.view.take(at)
+	c.rooms[slot] = 0
 	c.view.meet(&at, 1)
 	c.reserved = append(c.reserved, at)
 }
@@ -91,6 +92,7 @@ func (c *chooser) unkeep(but int) {
 	for i := range c.reserved[but:] {
 		c.view.give(c.reserved[but+i])
 		c.view.meet(&c.reserved[but+i], -1)
+		c.rooms[c.reserved[but+i].slot] = 0
 	}
 	c.reserved = c.reserved[:but]
 }

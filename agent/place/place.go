@@ -32,21 +32,21 @@ type Choice struct {
 // the one that has less of the images to fetch.
 func Choose(v *View, pods []Pod) []Choice {
 	v.tidy()
-	choices := make([]Choice, len(pods))
-	c := chooser{view: v, pods: pods, choices: choices, given: make([]placed, 0, len(pods)), counts: make([]int32, len(v.slots)), inZone: make([]int32, len(v.zones.uses))}
+	c := newChooser(v, pods)
 	for class := range c.classes() {
 		c.keep(class)
 		c.place(class)
 	}
 	c.unkeep(0)
-	for _, at := range c.given {
-		v.give(at)
-		v.meet(&at, -1)
+	for i := range c.given {
+		at := &c.given[i]
+		v.give(*at)
+		v.meet(at, -1)
 		if !at.leaving {
 			v.own(at.owner, at.slot, -1)
 		}
 	}
-	return choices
+	return c.choices
 }
 
 // chooser is one pass.
@@ -56,7 +56,9 @@ type chooser struct {
 	choices []Choice
 	given   []placed // to be taken back
 
-	shape shape // of the class at hand; classes of one shape follow each other
+	shape shape  // of the class at hand; classes of one shape follow each other
+	rooms []rank // by slot, see [chooser.room]: the complement of its answer; 0: not known
+	cells cells
 	heaps []heap
 	top   int    // the heap that pop took from
 	seed  uint32 // of its ties
@@ -72,6 +74,13 @@ type chooser struct {
 
 	counts []int32 // by slot: Pods of the owner at hand
 	inZone []int32 // by zone
+}
+
+func newChooser(v *View, pods []Pod) *chooser {
+	return &chooser{
+		view: v, pods: pods, choices: make([]Choice, len(pods)), given: make([]placed, 0, len(pods)),
+		rooms: make([]rank, len(v.slots)), counts: make([]int32, len(v.slots)), inZone: make([]int32, len(v.zones.uses)),
+	}
 }
 
 // A class is Pods that are equal to placement: one shape, one owner.
@@ -323,6 +332,7 @@ func (c *chooser) settle(k class, i int, slot int32) {
 		c.serve(c.pods[at].Key)
 	}
 	c.view.take(took)
+	c.rooms[slot] = 0
 	if k.owner != "" {
 		c.view.own(k.owner, slot, 1)
 		c.counts[slot]++

@@ -40,7 +40,7 @@ func (v *View) Preempt(p Pod, guard func() func(key string) bool) *Preemption {
 		return nil
 	}
 	v.tidy()
-	c := &chooser{view: v, pods: []Pod{p}, choices: make([]Choice, 1), counts: make([]int32, len(v.slots)), inZone: make([]int32, len(v.zones.uses))}
+	c := newChooser(v, []Pod{p})
 	for k := range c.classes() {
 		c.enter(k)
 		c.keep(k)

@@ -265,6 +265,45 @@ func TestPodsOfOnePassAreEachFilteredByTheirOwnConstraints(t *testing.T) {
 	}
 }
 
+// Classes of one size share what was found out about the room on each node.
+func TestAClassSeesTheRoomThatIsLeftToIt(t *testing.T) {
+	port, claim := []Port{{"TCP", 80}}, []string{"default/data"}
+	for name, tt := range map[string]struct {
+		first, second Shape
+		prepare       func(v *View)
+		refused       int // of the second class
+	}{
+		"the first has taken it": {first: Shape{CPU: 1500}, second: Shape{CPU: 1500}, refused: 1},
+		"less cpu":               {first: Shape{CPU: 9000}},
+		"less memory":            {first: Shape{Memory: 9 * gi}},
+		"more disk":              {second: Shape{Disk: gi}, refused: 3},
+		"a port that is the node's": {second: Shape{Ports: port}, refused: 3, prepare: func(v *View) {
+			for _, name := range []string{"a", "b", "c", "d"} {
+				v.PutNode(machine(name, func(n *Node) { n.Ports = port }))
+			}
+		}},
+		"a claim that the first has taken": {first: Shape{Claims: claim}, second: Shape{Claims: claim}, refused: 3, prepare: func(v *View) {
+			v.PutClaim(claim[0], Claim{Alone: true})
+		}},
+		"room is kept for a nominee in between": {first: Shape{CPU: 1500, Priority: new(int32(9))}, second: Shape{CPU: 1500}, refused: 1, prepare: func(v *View) {
+			v.PutNode(machine("c"))
+			v.SetLoad("a", 1) // so that the first class leaves it alone
+			v.Nominate(Pod{Key: "default/nominee", Shape: &Shape{CPU: 4000, Priority: new(int32(5))}, Node: "a"})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := view(machine("a"), machine("b"))
+			if tt.prepare != nil {
+				tt.prepare(v)
+			}
+			choices := Choose(v, append(replicas("first", 2, tt.first), replicas("second", 3, tt.second)...))
+			if got := perNode(choices[2:]); got[""] != tt.refused {
+				t.Errorf("the second class went to %v, want %d refused", got, tt.refused)
+			}
+		})
+	}
+}
+
 // The three classes need two heaps, one heap and two heaps, in this order.
 func TestAPodIsNotGivenTheCandidatesOfAnEarlierClass(t *testing.T) {
 	ssd := labelled("disk", "ssd")

@@ -1,6 +1,9 @@
 package place
 
-import "slices"
+import (
+	"math/bits"
+	"slices"
+)
 
 // A rank orders nodes within a zone; the lowest wins. Its bits, from the top:
 //
@@ -14,6 +17,16 @@ type rank uint64
 
 // rank is the node's for one more Pod of the shape and owner at hand.
 func (c *chooser) rank(slot int32, missing uint8) rank {
+	return c.rankBySize(slot) | c.rankByClass(slot, missing)
+}
+
+// rankByClass are the bits of a rank that do not follow from the size of the Pod.
+func (c *chooser) rankByClass(slot int32, missing uint8) rank {
+	return rank(min(uint32(c.counts[slot]), 0xffff))<<48 | rank(missing)<<36 | rank(mix(c.view.slots[slot].hash^c.seed)>>8)
+}
+
+// rankBySize are those that do.
+func (c *chooser) rankBySize(slot int32) rank {
 	s := &c.view.slots[slot]
 	cpu := 1 - float32(s.cpu-c.shape.CPU)*s.perCPU
 	memory := 1 - float32(s.memory-c.shape.Memory)*s.perMemory
@@ -27,12 +40,26 @@ func (c *chooser) rank(slot int32, missing uint8) rank {
 		cpu = memory
 	}
 	exact := rank(min(max(int64((3*cpu+pods)/4*4095), 0), 4095)) //nolint:gosec // bounded
-	return rank(min(uint32(c.counts[slot]), 0xffff))<<48 |
-		exact>>8<<44 |
-		rank(s.load)<<41 |
-		rank(missing)<<36 |
-		exact<<24 |
-		rank(mix(s.hash^c.seed)>>8)
+	return exact>>8<<44 | rank(s.load)<<41 | exact<<24
+}
+
+// noRoom is no answer of rankBySize.
+const noRoom rank = 1
+
+// room is rankBySize of a node that fits, else noRoom. Classes come in the order of their size, so
+// the answer is kept until the size changes or the node gets or loses a Pod.
+func (c *chooser) room(slot int32) rank {
+	if c.rooms[slot] == 0 {
+		c.measure(slot)
+	}
+	return ^c.rooms[slot]
+}
+
+func (c *chooser) measure(slot int32) {
+	c.rooms[slot] = ^noRoom
+	if c.fits(slot) {
+		c.rooms[slot] = ^c.rankBySize(slot)
+	}
 }
 
 // fits tells whether a node has room for one more Pod of the shape at hand.
@@ -118,16 +145,7 @@ func (e *entry) object(by int64) {
 // A heap holds the nodes of one cell that have room, the best on top.
 type heap struct {
 	zone    int32
-	open    bool // the limits of its cell let the first Pod of the class in
 	entries []entry
-}
-
-// grow adds an empty heap, in the memory of an old one if there was one.
-func grow(heaps []heap) []heap {
-	n := len(heaps)
-	heaps = slices.Grow(heaps, 1)[:n+1]
-	heaps[n] = heap{entries: heaps[n].entries[:0]}
-	return heaps
 }
 
 // tier is that of the node on top of a heap.
@@ -157,8 +175,15 @@ func (c *chooser) down(h *heap, i int) {
 	}
 	moved := e[i]
 	for child := 2*i + 1; child < len(e); i, child = child, 2*child+1 {
-		if child+1 < len(e) && c.before(&e[child+1], &e[child]) {
-			child++
+		if child+1 < len(e) {
+			// Which child is the better one is a coin toss, so a branch would be mispredicted.
+			left, right := &e[child], &e[child+1]
+			_, less := bits.Sub64(uint64(right.rank), uint64(left.rank), 0)
+			_, less = bits.Sub64(uint64(right.against), uint64(left.against), less)
+			child += int(less) //nolint:gosec // 0 or 1
+			if left.rank == right.rank && less == 0 && c.before(right, left) {
+				child++
+			}
 		}
 		if !c.before(&e[child], &moved) {
 			break
