@@ -22,10 +22,15 @@ var compressors = sync.Pool{New: func() any {
 	return z
 }}
 
+// formats are those that promhttp offers.
+var formats = []expfmt.Format{
+	expfmt.NewFormat(expfmt.TypeProtoDelim), expfmt.NewFormat(expfmt.TypeProtoText), expfmt.NewFormat(expfmt.TypeProtoCompact), expfmt.NewFormat(expfmt.TypeTextPlain),
+}
+
 // expose answers a scrape in the format that it asks for. Each part is written before the next is
 // gathered. It returns why some metrics are missing; that the client has gone is no error.
 func expose(w http.ResponseWriter, r *http.Request, parts prometheus.Gatherers) error {
-	format := expfmt.Negotiate(r.Header)
+	format := expfmt.NegotiateAccept(r.Header, formats...)
 	w.Header().Set("Content-Type", string(format))
 	var body io.Writer = w
 	if acceptsGzip(r.Header) {
@@ -33,7 +38,7 @@ func expose(w http.ResponseWriter, r *http.Request, parts prometheus.Gatherers) 
 		z, _ := compressors.Get().(*gzip.Writer)
 		defer compressors.Put(z)
 		z.Reset(w)
-		defer z.Close()
+		defer func() { _ = z.Close() }() // the client may be gone
 		body = z
 	}
 	out := bufio.NewWriterSize(body, 32<<10)
