@@ -265,6 +265,28 @@ func TestPodsOfOnePassAreEachFilteredByTheirOwnConstraints(t *testing.T) {
 	}
 }
 
+// Two classes with the same candidates are spread by labels that divide these differently.
+func TestEachClassIsSpreadByItsOwnTopology(t *testing.T) {
+	var nodes []Node
+	for i := range 64 {
+		nodes = append(nodes, machine(fmt.Sprint(i), labelled(zone, fmt.Sprint(i/32), "rack", fmt.Sprint(i%8))))
+	}
+	v := view(nodes...)
+	var pods []Pod
+	for _, topology := range []string{"rack", zone} {
+		some := replicas(topology, 8, Shape{Rules: NewRules(Rules{Apart: []Neighbourhood{withApp(topology, topology)}})})
+		for i := range some {
+			some[i].Labels = app(topology)
+		}
+		pods = append(pods, some...)
+	}
+	pods[8].Shape.CPU = 1 // those by zone come first
+	choices := Choose(v, pods)
+	if byRack, byZone := perNode(choices[:8]), perNode(choices[8:]); byRack[""] != 0 || byZone[""] != 6 {
+		t.Errorf("one for each of eight racks: %v; one for each of two zones: %v", byRack, byZone)
+	}
+}
+
 // Classes of one size share what was found out about the room on each node.
 func TestAClassSeesTheRoomThatIsLeftToIt(t *testing.T) {
 	port, claim := []Port{{"TCP", 80}}, []string{"default/data"}
@@ -283,6 +305,7 @@ func TestAClassSeesTheRoomThatIsLeftToIt(t *testing.T) {
 			}
 		}},
 		"a claim that the first has taken": {first: Shape{Claims: claim}, second: Shape{Claims: claim}, refused: 3, prepare: func(v *View) {
+			v.PutNode(machine("c"))
 			v.PutClaim(claim[0], Claim{Alone: true})
 		}},
 		"room is kept for a nominee in between": {first: Shape{CPU: 1500, Priority: new(int32(9))}, second: Shape{CPU: 1500}, refused: 1, prepare: func(v *View) {
