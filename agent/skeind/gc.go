@@ -16,6 +16,11 @@ const (
 	busyHeadroom  = 64 << 20 // bytes of garbage at most, unless idleGCPercent allows more
 	// An agent is busy if idleGCPercent would have it collect more often than this.
 	busyWindow = 10 * time.Second
+	// What survives in a grown heap is spread over more pages, which costs an idle agent 2 to 4 MB for good.
+	// So a heap below smallHeap does not grow for a burst that allocates less than smallBurst, such as the
+	// agent's own start. Both are in bytes.
+	smallHeap  = 20 << 20
+	smallBurst = 80 << 20
 )
 
 const (
@@ -52,10 +57,11 @@ func sampleHeap() heapSample {
 type gcTuner struct {
 	percent int
 	since   heapSample // from which the rate is measured
+	burst   uint64     // bytes allocated since the agent was last idle
 }
 
 // step takes in a sample, and tells whether free memory is to be returned to the kernel now. The
-// percentage rises at once, and falls after a whole busyWindow with little allocation.
+// percentage rises during a burst, and falls after a whole busyWindow with little allocation.
 func (t *gcTuner) step(now heapSample) (release bool) {
 	elapsed := now.at.Sub(t.since.at)
 	windows := max(elapsed.Seconds()/busyWindow.Seconds(), 0.5) // a moment tells no rate
@@ -63,11 +69,13 @@ func (t *gcTuner) step(now heapSample) (release bool) {
 	wasBusy := t.percent > idleGCPercent
 	switch {
 	case float64(now.allocated-t.since.allocated) > allowed:
-		t.percent = int(max(idleGCPercent, min(busyGCPercent, 100*busyHeadroom/max(now.live, 1))))
-	case wasBusy && elapsed < busyWindow:
+		if t.burst += now.allocated - t.since.allocated; wasBusy || t.burst >= smallBurst || now.live >= smallHeap {
+			t.percent = int(max(idleGCPercent, min(busyGCPercent, 100*busyHeadroom/max(now.live, 1))))
+		}
+	case t.burst > 0 && elapsed < busyWindow:
 		return false
 	default:
-		t.percent = idleGCPercent
+		t.percent, t.burst = idleGCPercent, 0
 	}
 	t.since = now
 	return wasBusy && t.percent == idleGCPercent

@@ -19,11 +19,16 @@ func TestTheHeapGrowsOnlyWhileTheAgentIsBusy(t *testing.T) {
 	}{
 		{"idle", 30 * time.Second, 4 * mb, 10 * mb, idleGCPercent, false},
 		{"a little in a moment", time.Millisecond, mb / 10, 10 * mb, idleGCPercent, false},
-		{"a burst begins", time.Second, 4 * mb, 10 * mb, busyGCPercent, false},
+		{"a small burst", time.Second, 60 * mb, 10 * mb, idleGCPercent, false},
+		{"idle after it", 30 * time.Second, mb, 10 * mb, idleGCPercent, false},
+		{"a burst begins", time.Second, 60 * mb, 10 * mb, idleGCPercent, false},
+		{"it goes on", time.Second, 30 * mb, 10 * mb, busyGCPercent, false},
 		{"a large heap grows by the headroom", time.Second, 30 * mb, 64 * mb, 100, false},
 		{"a short pause", 2 * time.Second, 0, 64 * mb, 100, false},
 		{"a long pause", 8 * time.Second, mb, 64 * mb, idleGCPercent, true},
 		{"idle again", 30 * time.Second, mb, 10 * mb, idleGCPercent, false},
+		{"a large heap grows at once", time.Second, 16 * mb, 32 * mb, 200, false},
+		{"and rests", 10 * time.Second, 0, 32 * mb, idleGCPercent, true},
 		{"a huge heap grows as when idle", time.Second, 400 * mb, 1000 * mb, idleGCPercent, false},
 	} {
 		now = heapSample{at: now.at.Add(step.after), allocated: now.allocated + step.allocated, live: step.live}
