@@ -75,14 +75,7 @@ func (s *scene) startsAlike(t *testing.T, spec container.Spec, has string) {
 func TestAPreparedContainerIsConfinedAsByRuncAlone(t *testing.T) {
 	s := newScene(t)
 	s.serve()
-	for name, ask := range s.confinements() {
-		t.Run(name, func(t *testing.T) {
-			spec := s.one("fds", ";", "confinement")
-			ask(&spec)
-			s.prepare(spec.ID.Pod)
-			s.startsAlike(t, spec, " /sys/fs/cgroup")
-		})
-	}
+	// First, as nothing of it may stay for the others.
 	t.Run("users of its own", func(t *testing.T) {
 		if s.host.users != nil {
 			t.Skip(s.host.users)
@@ -91,6 +84,14 @@ func TestAPreparedContainerIsConfinedAsByRuncAlone(t *testing.T) {
 		s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "users", Hostname: "users", Users: true}))
 		s.startsAlike(t, spec, " /sys/fs/cgroup")
 	})
+	for name, ask := range s.confinements() {
+		t.Run(name, func(t *testing.T) {
+			spec := s.one("fds", ";", "confinement")
+			ask(&spec)
+			s.prepare(spec.ID.Pod)
+			s.startsAlike(t, spec, " /sys/fs/cgroup")
+		})
+	}
 }
 
 // Links of an image lead no mount out of its root, whichever runc starts it.

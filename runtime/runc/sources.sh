@@ -4,7 +4,7 @@ set -euo pipefail
 serve=$(dirname "$0")/serve
 cp -r "$(go mod download -json "github.com/opencontainers/runc@$1" | jq -r .Dir)" "$2"
 chmod -R u+w "$2"
-hooked=("$2"/libcontainer/*.go "$2"/internal/pathrs/*.go)
+hooked=("$2"/libcontainer/*.go "$2"/libcontainer/specconv/*.go "$2"/internal/pathrs/*.go)
 while IFS= read -r edit; do
 	[[ $edit == '#'* || $(sed -n "${edit}p" "${hooked[@]}") ]] || { echo "runc $1 has no place for $edit" >&2; exit 1; }
 done <"$serve/hooks.sed"

@@ -1,3 +1,5 @@
+# A container with a user namespace becomes the owner of these devices, which all of a process share.
+s/^\tfor _, ad := range AllowedDevices {$/& own := *ad; ad = \&own/
 # Edits by which runc's packages libcontainer and internal/pathrs call the files that are added to them.
 # Each keeps runc's own way for a process that no resident runc has started.
 s/^type initConfig struct {$/& Prepared *prepared `json:",omitempty"`;/

@@ -36,6 +36,13 @@ func confinement() {
 		check(syscall.Fstat(fd, &file))
 		fmt.Printf("descriptor %d: mode %o, owner %d:%d\n", fd, file.Mode, file.Uid, file.Gid)
 	}
+	devices, err := filepath.Glob("/dev/*")
+	check(err)
+	for _, device := range devices {
+		var file syscall.Stat_t
+		check(syscall.Lstat(device, &file))
+		fmt.Printf("%s: mode %o, owner %d:%d\n", device, file.Mode, file.Uid, file.Gid)
+	}
 	session, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, 0, 0, 0)
 	policy, _, _ := syscall.RawSyscall(syscall.SYS_SCHED_GETSCHEDULER, 0, 0, 0)
 	priority, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0)
