@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"net"
@@ -144,17 +145,32 @@ func (d *Driver) shareFiles(s container.Sandbox) error {
 	files["hosts"] += s.Hosts
 	for name, text := range files {
 		path := filepath.Join(dir, name)
-		if have, err := os.ReadFile(path); err == nil && string(have) == text {
+		if holds(path, text) {
 			continue // a container may have it mounted
 		}
 		if err := atomicfile.WriteUnsynced(path, []byte(text)); err != nil {
 			return err
 		}
-		if err := os.Chmod(path, 0o644); err != nil { //nolint:gosec // for the container's users to read
+		root := int(d.usersOf(s.Pod))
+		if err := errors.Join(os.Chmod(path, 0o644), os.Chown(path, root, root)); err != nil { //nolint:gosec // for the container's users to read
 			return err
 		}
 	}
 	return nil
+}
+
+// holds reports whether a file has a text. A container may have made it as long as it liked.
+func holds(path, text string) bool {
+	if info, err := os.Stat(path); err != nil || info.Size() != int64(len(text)) {
+		return false
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	have, err := io.ReadAll(io.LimitReader(f, int64(len(text))))
+	return err == nil && string(have) == text
 }
 
 // hostsFile is /etc/hosts of a Pod with a network of its own, without the lines that it asks for.

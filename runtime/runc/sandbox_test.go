@@ -168,3 +168,27 @@ func TestTheRootThatAnOlderAgentHasLeftMountedIsTakenAway(t *testing.T) {
 		t.Errorf("its container: %+v", got)
 	}
 }
+
+func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
+	s := newScene(t)
+	s.serve()
+	for name, tt := range map[string]struct{ users, readOnly bool }{"plain": {}, "users": {users: true}, "sealed": {readOnly: true}} {
+		if tt.users && s.host.users != nil {
+			continue
+		}
+		sandbox := container.Sandbox{Pod: name, Hostname: name, Users: tt.users}
+		run := func(attempt int, words ...string) string {
+			spec := s.spec(container.ID{Pod: name, Name: "c", Attempt: attempt}, words...)
+			spec.Security.ReadOnlyRoot = tt.readOnly
+			s.must(s.Prepare(t.Context(), sandbox))
+			s.must(s.Start(t.Context(), spec))
+			return strings.Join(s.output(spec.ID), "\n")
+		}
+		if got := run(0, "leave", "/etc/hosts", "changed", ";", "read", "/etc/hosts"); strings.Contains(got, "changed") == tt.readOnly {
+			t.Errorf("%s: after a write it says %q", name, got)
+		}
+		if got := run(1, "read", "/etc/hosts"); !strings.Contains(got, "localhost "+name) {
+			t.Errorf("%s: the next container has %q", name, got)
+		}
+	}
+}
