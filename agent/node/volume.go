@@ -115,7 +115,7 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 		}
 		spec.Mounts = append(spec.Mounts, mount)
 	}
-	return nil
+	return containerspec.NestMounts(pod, c, spec.Mounts[len(spec.Mounts)-len(c.VolumeMounts):])
 }
 
 func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.VolumeMount, spec *container.Spec, number int, env *containerspec.Variables) (container.Mount, error) {

@@ -124,13 +124,19 @@ func keepOwners(former, now string, files []File) error {
 	return nil
 }
 
-// tidyFiles links every file at the top, and removes what is of earlier versions.
+// tidyFiles links every file at the top, and removes what is of earlier versions. Mount points stay,
+// and so does the folder of a subPath that is no file, until it is one.
 func tidyFiles(dir, version string, files []File) error {
 	want := map[string]bool{dataLink: true, version: true}
 	for _, f := range files {
 		top, _, _ := strings.Cut(filepath.ToSlash(f.Path), "/")
 		want[top] = true
 		link := filepath.Join(dir, top)
+		if info, err := os.Lstat(link); err == nil && info.IsDir() && info.Mode().Perm() != mountPointMode {
+			if err := os.RemoveAll(link); err != nil {
+				return err
+			}
+		}
 		if err := os.Symlink(filepath.Join(dataLink, top), link); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
@@ -140,7 +146,7 @@ func tidyFiles(dir, version string, files []File) error {
 		return err
 	}
 	for _, e := range list {
-		if !want[e.Name()] {
+		if !want[e.Name()] && (e.Type() == fs.ModeSymlink || strings.HasPrefix(e.Name(), "..")) {
 			if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
 				return err
 			}
