@@ -37,6 +37,11 @@ func defaultContainer(c *corev1.Container) {
 			c.Ports[i].Protocol = corev1.ProtocolTCP
 		}
 	}
+	for i := range c.VolumeMounts {
+		if at := &c.VolumeMounts[i].MountPath; *at != "" && (*at)[0] != '/' { // as the kubelet takes it
+			*at = "/" + *at
+		}
+	}
 	for i := range c.Env {
 		if from := c.Env[i].ValueFrom; from != nil && from.FieldRef != nil && from.FieldRef.APIVersion == "" {
 			from.FieldRef.APIVersion = "v1"

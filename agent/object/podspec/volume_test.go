@@ -34,3 +34,13 @@ func TestPullSecretsAreNamed(t *testing.T) {
 		})
 	}
 }
+
+func TestARelativeMountPathBeginsAtTheRoot(t *testing.T) {
+	s := &corev1.PodSpec{InitContainers: []corev1.Container{{VolumeMounts: []corev1.VolumeMount{{MountPath: "data"}, {MountPath: "/etc"}, {}}}}}
+	Default(s)
+	for i, want := range []string{"/data", "/etc", ""} {
+		if got := s.InitContainers[0].VolumeMounts[i].MountPath; got != want {
+			t.Errorf("mountPath %q, want %q", got, want)
+		}
+	}
+}
