@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -341,5 +342,48 @@ func TestADaemonSetTellsOfThePodsThatWaitToBeDeleted(t *testing.T) {
 		if p := w.daemonProgress("logs"); !p.Done || p.Summary != want {
 			t.Errorf("whoever waits for it reads %+v, want %q", p, want)
 		}
+	})
+}
+
+func TestANodeIsUpdatedOnceItsOldDaemonIsGone(t *testing.T) {
+	surge := func(d *appsv1.DaemonSet) {
+		d.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateDaemonSet{MaxSurge: new(intstr.FromInt32(1))}
+		d.Spec.Template.Spec.Containers[0].Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 20}}}
+	}
+	inWorld(t, []string{"n1"}, func(w *world) {
+		wantProgress := func(summary string, done bool) {
+			t.Helper()
+			if p := w.daemonProgress("logs"); p.Summary != summary || p.Done != done || p.Failure != "" {
+				t.Errorf("with %s the progress is %+v, want %q and done: %t", w.daemons("logs"), p, summary, done)
+			}
+		}
+		w.daemonSet("logs", "v1", surge)
+		w.settle()
+		w.daemonSet("logs", "bad", surge)
+		w.pass(time.Minute)
+		w.wantDaemons("logs", "n1 bad, n1 v1 ready")
+		wantProgress("1 of 1 available, 0 of 1 updated", false)
+
+		w.daemonSet("logs", "app:away", surge)
+		w.pass(time.Minute)
+		w.wantDaemons("logs", "n1 app:away, n1 v1 ready")
+		wantProgress("1 of 1 available, 0 of 1 updated", false)
+		health := object.KindsByName[object.KindDaemonSet].Health(decode[appsv1.DaemonSet](w, must(w, daemonKey("logs"))), w.pods)
+		if len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "its rollout does not get on") {
+			t.Errorf("its problems are %q, want the rollout", health.Problems)
+		}
+
+		w.pass(10 * time.Minute)
+		w.wantDaemons("logs", "n1 v1 ready")
+		if p := w.daemonProgress("logs"); !p.RolledBack {
+			t.Errorf("the progress is %+v, want a rollback", p)
+		}
+
+		w.daemonSet("logs", "v3", surge)
+		w.pass(10 * time.Second)
+		w.wantDaemons("logs", "n1 v3 ready") // the old one still stops
+		wantProgress("1 of 1 available, 0 of 1 updated", false)
+		w.pass(30 * time.Second)
+		wantProgress("1 of 1 available", true)
 	})
 }

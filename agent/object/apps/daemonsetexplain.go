@@ -66,6 +66,10 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 		if worst := core.WorstPod(pods()); worst != nil {
 			text = append(text, worst.Name+": "+core.WhyNotReady(worst))
 		}
+	} else if len(text) == 0 && s.UpdatedNumberScheduled < s.DesiredNumberScheduled { // with maxSurge, old Pods serve beside a new one
+		if worst := core.WorstPod(pods()); worst != nil && core.ProblemOf(worst).Severity >= core.Unschedulable {
+			text = append(text, "its rollout does not get on; "+worst.Name+": "+core.WhyNotReady(worst))
+		}
 	}
 	if s.DesiredNumberScheduled+s.NumberMisscheduled == 0 && s.ObservedGeneration >= d.Generation && daemonCondition(d, DaemonSetNodesAway) == "" {
 		out.Notes = []string{fmt.Sprintf("daemonset %s/%s has no Pods, as there is no node that it may use: \"skein explain ds/%[2]s -n %[1]s\"", d.Namespace, d.Name)}

@@ -49,6 +49,7 @@ func (u *update) writeStatus() error {
 // count adds a node to the figures of the DaemonSet, and its Pods to those of their Revisions.
 func (u *update) count(s *appsv1.DaemonSetStatus, counts map[string]object.RevisionStatus, at *site) {
 	available := func(p *cache.Pod) bool { return u.strategy.available(&u.step, p, time.Now()) }
+	updated := func(p *cache.Pod) bool { return revisionOf(p) == u.revisions.Wanted.Name }
 	for _, p := range at.pods {
 		n := counts[revisionOf(p)] // also of one that is going: its Revision is in use
 		if p.Active() {
@@ -67,7 +68,10 @@ func (u *update) count(s *appsv1.DaemonSetStatus, counts map[string]object.Revis
 	case !at.away:
 		s.DesiredNumberScheduled++
 		s.CurrentNumberScheduled += has(func(*cache.Pod) bool { return true })
-		s.UpdatedNumberScheduled += has(func(p *cache.Pod) bool { return revisionOf(p) == u.revisions.Wanted.Name })
+		// With maxSurge the old Pod makes the node available, so the node is updated only once that is gone.
+		if !slices.ContainsFunc(at.pods, func(p *cache.Pod) bool { return !p.Finished() && !updated(p) }) {
+			s.UpdatedNumberScheduled += has(updated)
+		}
 		s.NumberReady += has(func(p *cache.Pod) bool { return p.Ready })
 		s.NumberAvailable += has(available)
 	}
