@@ -373,3 +373,47 @@ func TestAJobCountsAPreemptedPodOnceWhateverItsRecordSays(t *testing.T) {
 		}
 	})
 }
+
+func TestIgnoredFailuresBackOffAndDoNotPileUp(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		w.runJob("poll", "app:breaks", func(s *batchv1.JobSpec) {
+			s.BackoffLimit = new(int32(0))
+			s.PodFailurePolicy = &batchv1.PodFailurePolicy{Rules: []batchv1.PodFailurePolicyRule{{
+				Action:      batchv1.PodFailurePolicyActionIgnore,
+				OnExitCodes: &batchv1.PodFailurePolicyOnExitCodesRequirement{Operator: batchv1.PodFailurePolicyOnExitCodesOpIn, Values: []int32{3}},
+			}}}
+		})
+		w.pass(time.Minute)
+		early := w.pods()
+		if len(early) != 3 {
+			t.Fatalf("%d Pods after a minute, want 3", len(early))
+		}
+		health := object.KindsByName[object.KindJob].Health(w.job("poll"), w.pods)
+		if len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "backs off after 3 failures that podFailurePolicy ignores") {
+			t.Errorf("its problems are %q, want the back-off", health.Problems)
+		}
+		w.pass(75 * time.Minute)
+		j := w.job("poll")
+		if r := batch.RecordOf(j); r.Run.Ignored != 13 || len(w.pods()) != 10 || j.Status.Failed != 0 || batch.JobState(j) != "Running" {
+			t.Errorf("%s with %d ignored failures, %d counted and %d Pods; want Running, 13, 0 and 10", batch.JobState(j), r.Run.Ignored, j.Status.Failed, len(w.pods()))
+		}
+		for _, p := range w.pods() {
+			if slices.ContainsFunc(early, func(old *corev1.Pod) bool { return old.Name == p.Name }) {
+				t.Errorf("pod %s is kept, though it is among the three oldest", p.Name)
+			}
+		}
+	})
+}
+
+func TestAnIgnoredDisruptionHasNoBackOff(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		w.runJob("migrate", "app:works", onCondition(batchv1.PodFailurePolicyActionIgnore, corev1.DisruptionTarget, corev1.ConditionTrue))
+		w.settle()
+		from := w.one().Spec.NodeName
+		w.drain(from, time.Minute, false)
+		w.pass(4 * time.Second)
+		if on := w.one().Spec.NodeName; on == from {
+			t.Errorf("its Pod is still on %s", on)
+		}
+	})
+}

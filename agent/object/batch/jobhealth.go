@@ -45,8 +45,12 @@ func jobProblem(j *batchv1.Job, pods []*corev1.Pod, now time.Time) string {
 			return p.Name + ": " + core.WhyNotReady(p)
 		}
 	}
-	if r := RecordOf(j); r.Run.N > 0 && !has(j, batchv1.JobSuspended) {
+	switch r := RecordOf(j); {
+	case has(j, batchv1.JobSuspended):
+	case r.Run.N > 0:
 		return fmt.Sprintf("%s failed; %s: %s", kind.Count(int(j.Status.Failed), "Pod"), r.LastFailed, r.LastWhy)
+	case r.Run.Ignored > 0 && j.Status.Active == 0:
+		return fmt.Sprintf("it backs off after %s that podFailurePolicy ignores; %s: %s", kind.Count(r.Run.Ignored, "failure"), r.LastFailed, r.LastWhy)
 	}
 	return ""
 }

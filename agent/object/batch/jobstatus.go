@@ -98,8 +98,9 @@ type Record struct {
 
 // Failures are some in a row.
 type Failures struct {
-	N    int         `json:"n"`
-	Last metav1.Time `json:"last"` // by the clock of the leader that counted it
+	N       int         `json:"n"`                 // that count towards a limit
+	Ignored int         `json:"ignored,omitempty"` // by podFailurePolicy: they only lengthen the back-off
+	Last    metav1.Time `json:"last"`              // by the clock of the leader that counted it
 }
 
 // RecordOf reads the record of a Job. One that cannot be read is empty.

@@ -141,11 +141,21 @@ func (p *plan) countFailure(w *worker, e *end) {
 	r, now := &p.record, controller.Stamp(p.now)
 	r.LastPod, r.LastExit, r.LastFailed, r.LastWhy = w.Key.Name, e.exit, w.Key.Name, e.why
 	action, rule, matched := actionOn(p.job.Spec.PodFailurePolicy, e.full)
-	if action == batchv1.PodFailurePolicyActionIgnore {
-		return
+	w.ignored = action == batchv1.PodFailurePolicyActionIgnore
+	if w.ignored && core.PodCondition(e.full, corev1.DisruptionTarget).Status == corev1.ConditionTrue {
+		return // it had to leave its node anyway: the next one starts elsewhere at once
 	}
-	p.job.Status.Failed++
-	r.Run = batch.Failures{N: r.Run.N + 1, Last: now}
+	add := func(f batch.Failures) batch.Failures {
+		if f.Last = now; w.ignored {
+			f.Ignored++
+		} else {
+			f.N++
+		}
+		return f
+	}
+	if r.Run = add(r.Run); !w.ignored {
+		p.job.Status.Failed++
+	}
 	if action == batchv1.PodFailurePolicyActionFailJob {
 		p.end(batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy, fmt.Sprintf("%s matching FailJob rule at index %d", matched, rule))
 		return
@@ -154,8 +164,7 @@ func (p *plan) countFailure(w *worker, e *end) {
 	if limit == nil || w.index == noIndex || p.done.Has(w.index) {
 		return
 	}
-	of := p.record.Indexes[w.index]
-	of = batch.Failures{N: of.N + 1, Last: now}
+	of := add(p.record.Indexes[w.index])
 	if of.N > int(*limit) || action == batchv1.PodFailurePolicyActionFailIndex {
 		p.failed = p.failed.With(w.index)
 		delete(p.record.Indexes, w.index)

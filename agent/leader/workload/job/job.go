@@ -28,6 +28,9 @@ const labelCounted = "skein.dev/job-counted"
 // run, and keeps its place until it is gone.
 const labelPreempted = "skein.dev/job-preempted"
 
+// labelIgnored is beside labelCounted on a Pod whose failure podFailurePolicy ignores.
+const labelIgnored = "skein.dev/job-ignored"
+
 // Controller makes the Pods of Jobs what they should be.
 type Controller struct {
 	*workload.Driver

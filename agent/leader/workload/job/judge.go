@@ -169,10 +169,11 @@ const (
 
 // pause is how long the next Pod has to wait after some failures.
 func (p *plan) pause(what string, f batch.Failures) time.Duration {
-	if f.N == 0 {
+	n := f.N + f.Ignored
+	if n == 0 {
 		return 0
 	}
-	return min(longestPause, firstPause<<min(f.N-1, 10)) - p.since(what, f.Last.Time)
+	return min(longestPause, firstPause<<min(n-1, 10)) - p.since(what, f.Last.Time)
 }
 
 // staff has as many Pods run as are wanted.

@@ -23,6 +23,7 @@ type worker struct {
 	end   *end // how it ended by itself; nil if it has not
 
 	stopped bool // one that goes was asked to before its node was lost
+	ignored bool // it has failed by itself, and podFailurePolicy ignores that
 }
 
 // holds tells whether another Pod must not take its place yet.

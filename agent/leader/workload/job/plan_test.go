@@ -233,6 +233,9 @@ func TestPoliciesDecideOnFailuresAndSuccess(t *testing.T) {
 		s := newScene(t, indexed(3, 3), policy)
 		s.look()
 		s.ends(7, "p1")
+		s.want("p2=1, p3=2", "", "")
+		time.Sleep(firstPause)
+		s.look()
 		s.want("p2=1, p3=2, p4=0", "", "")
 		if s.job.Status.Failed != 0 {
 			t.Errorf("%d failed, though that is ignored", s.job.Status.Failed)
@@ -260,6 +263,31 @@ func TestPoliciesDecideOnFailuresAndSuccess(t *testing.T) {
 		s.pods = nil
 		s.look()
 		s.want("", batchv1.JobComplete, batchv1.JobReasonSuccessPolicy)
+	})
+}
+
+// A record without the number of ignored failures is that of an earlier release.
+func TestIgnoredFailuresLengthenThePauseOfAnEarlierRecord(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		s := newScene(t, indexed(1, 1), func(s *batchv1.JobSpec) {
+			s.BackoffLimitPerIndex = new(int32(1))
+			s.PodFailurePolicy = &batchv1.PodFailurePolicy{Rules: []batchv1.PodFailurePolicyRule{{
+				Action:      batchv1.PodFailurePolicyActionIgnore,
+				OnExitCodes: &batchv1.PodFailurePolicyOnExitCodesRequirement{Operator: batchv1.PodFailurePolicyOnExitCodesOpIn, Values: []int32{75}},
+			}}}
+		})
+		s.job.Annotations = map[string]string{batch.AnnotationRecord: `{"run":{"n":1,"last":"1999-01-01T00:00:00Z"},"indexes":{"0":{"n":1,"last":"1999-01-01T00:00:00Z"}}}`}
+		s.look()
+		for _, want := range []time.Duration{20 * time.Second, 40 * time.Second} {
+			if got := s.ends(75, s.pods[0].Key.Name).again; got != want {
+				t.Fatalf("the pause is %s, want %s", got, want)
+			}
+			time.Sleep(want)
+			s.look()
+		}
+		s.want("p3=0", "", "")
+		s.ends(1, "p3")
+		s.want("", batchv1.JobFailed, batchv1.JobReasonFailedIndexes)
 	})
 }
 

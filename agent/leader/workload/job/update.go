@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,6 +25,10 @@ import (
 
 // lookForRoom is how often a Pod that fits nowhere else is looked at again.
 const lookForRoom = 2 * time.Second
+
+// keepIgnored is how many Pods with an ignored failure are kept for their logs. No backoff limit
+// bounds their number.
+const keepIgnored = 10
 
 // An update is the work on one proposal. The cache is locked meanwhile.
 type update struct {
@@ -56,6 +61,9 @@ func (u *update) write() error {
 		return err
 	}
 	if err := u.markCounted(); err != nil {
+		return err
+	}
+	if err := u.pruneIgnored(); err != nil {
 		return err
 	}
 	for _, e := range u.events {
@@ -207,7 +215,38 @@ func (u *update) markCounted() error {
 			label = labelPreempted
 		}
 		full.Labels[label] = "true"
+		if w.ignored {
+			full.Labels[labelIgnored] = "true"
+		}
 		if err := u.out.Put(full, w.Version); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pruneIgnored removes the oldest Pods with an ignored failure to make way for those that this step
+// counts, which all stay. Other steps do not pay for the walk over the Job's Pods.
+func (u *update) pruneIgnored() error {
+	added := 0
+	for _, w := range u.counted {
+		if w.ignored {
+			added++
+		}
+	}
+	if added == 0 {
+		return nil
+	}
+	var kept []*cache.Pod
+	for _, p := range u.Cache.ByOwner[u.row.UID] {
+		if p.Labels[labelIgnored] != "" && p.Labels[labelCounted] != "" && p.Finished() && !p.Deleting && !u.gone[p.Key] {
+			kept = append(kept, p)
+		}
+	}
+	slices.SortFunc(kept, func(a, b *cache.Pod) int { return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), a.Key.Compare(b.Key)) })
+	surplus := max(0, len(kept)+added-keepIgnored)
+	for _, p := range kept[:min(surplus, len(kept), max(added, controller.MaxPods))] {
+		if _, err := u.out.Stop(u.Store, p, "its failure is ignored and newer Pods have failed", u.now); err != nil {
 			return err
 		}
 	}
