@@ -188,10 +188,10 @@ func TestAJobWithoutItsImageSaysSoAndFails(t *testing.T) {
 			t.Errorf("after 5 s it says %q, %q", c.Reason, c.Message)
 		}
 		w.pass(11 * time.Minute)
-		w.wantEnd("migrate", batchv1.JobFailed, "ImagePullBackOff", 0, 0)
+		w.wantEnd("migrate", batchv1.JobFailed, "ImagePullBackOff", 0, 1)
 		w.runJob("typo", "app:misspelt")
 		w.pass(10 * time.Second)
-		w.wantEnd("typo", batchv1.JobFailed, object.ReasonStartError, 0, 0)
+		w.wantEnd("typo", batchv1.JobFailed, object.ReasonStartError, 0, 1)
 	})
 }
 
@@ -415,5 +415,20 @@ func TestAnIgnoredDisruptionHasNoBackOff(t *testing.T) {
 		if on := w.one().Spec.NodeName; on == from {
 			t.Errorf("its Pod is still on %s", on)
 		}
+	})
+}
+
+func TestThePodsThatAFailingJobStopsCountAsFailed(t *testing.T) {
+	inWorld(t, []string{"n1"}, func(w *world) {
+		deadline := func(s *batchv1.JobSpec) { s.ActiveDeadlineSeconds = new(int64(3)) }
+		w.runJob("late", "app:works", deadline, indexed(3, 2), stopsSlowly)
+		w.runJob("unplaced", "app:works", deadline, func(s *batchv1.JobSpec) { s.Template.Spec.NodeSelector = map[string]string{"no": "such"} })
+		w.runJob("restarts", "app:crash", func(s *batchv1.JobSpec) {
+			s.BackoffLimit, s.Template.Spec.RestartPolicy = new(int32(1)), corev1.RestartPolicyOnFailure
+		})
+		w.pass(time.Minute)
+		w.wantEnd("late", batchv1.JobFailed, batchv1.JobReasonDeadlineExceeded, 0, 2)
+		w.wantEnd("unplaced", batchv1.JobFailed, batchv1.JobReasonDeadlineExceeded, 0, 1)
+		w.wantEnd("restarts", batchv1.JobFailed, batchv1.JobReasonBackoffLimitExceeded, 0, 1)
 	})
 }

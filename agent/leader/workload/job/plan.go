@@ -61,6 +61,7 @@ type removal struct {
 	*worker
 	why   string
 	moves bool // another takes its place
+	fails bool // it counts as failed, since its Job fails
 }
 
 type event struct{ kind, reason, text string }
@@ -157,11 +158,12 @@ func (p *plan) removeCondition(t batchv1.JobConditionType) {
 	p.job.Status.Conditions = kept
 }
 
-// stopAll has every Pod that runs stopped.
+// stopAll has every Pod that runs stopped. Those of a Job that fails count as failed, as in Kubernetes.
 func (p *plan) stopAll(why string) {
+	fails := p.ending != nil && p.ending.Type == batchv1.JobFailed || batch.Ended(p.job).Type == batchv1.JobFailed
 	for _, w := range p.workers {
 		if w.holds() && !w.Deleting {
-			p.stop = append(p.stop, removal{worker: w, why: why})
+			p.stop = append(p.stop, removal{worker: w, why: why, fails: fails})
 		}
 	}
 }

@@ -165,6 +165,9 @@ func (u *update) stopPods() error {
 		if stopped && r.moves {
 			u.evicted(r.worker, r.why)
 		}
+		if stopped && r.fails { // in the transaction that deletes it, after which its end is not counted
+			u.job.Status.Failed++
+		}
 	}
 	return nil
 }
