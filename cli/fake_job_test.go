@@ -27,15 +27,19 @@ func podOfJob(selector string) string {
 func (f *fake) watchJob(ctx context.Context, name string, stream skeinv1connect.ClusterServiceWatchServerStream) error {
 	end := `{"type":"Complete","status":"True"}`
 	record := `{"lastPod":"` + name + `-1"}`
-	if name == "fails" {
-		end = `{"type":"Failed","status":"True","message":"Job has reached the specified backoff limit"}`
-		record = `{"lastExit":42}`
+	retries := 0
+	if name == "retried" {
+		retries = 2
+	}
+	if name == "fails" || name == "retried" {
+		end = `{"type":"Failed","status":"True","reason":"BackoffLimitExceeded","message":"Job has reached the specified backoff limit"}`
+		record = `{"lastExit":42,"lastFailed":"` + name + `-1","lastWhy":"container main has ended with exit code 42 (Error)"}`
 	}
 	if name == "endless" {
 		end = ""
 	}
 	for _, conditions := range []string{"", end} {
-		document := fmt.Sprintf(`{"metadata":{"name":%q,"annotations":{"skein.dev/job-record":%q}},"status":{"startTime":"2026-01-02T03:04:05Z","completionTime":"2026-01-02T03:04:08Z","conditions":[%s]}}`, name, record, conditions)
+		document := fmt.Sprintf(`{"metadata":{"name":%q,"annotations":{"skein.dev/job-record":%q}},"spec":{"backoffLimit":%d},"status":{"startTime":"2026-01-02T03:04:05Z","completionTime":"2026-01-02T03:04:08Z","conditions":[%s]}}`, name, record, retries, conditions)
 		if err := stream.Send(&skeinv1.WatchResponse{Document: []byte(document)}); err != nil {
 			return err
 		}

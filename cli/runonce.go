@@ -203,12 +203,16 @@ type endedJob struct {
 		Name        string            `json:"name"`
 		Annotations map[string]string `json:"annotations"`
 	} `json:"metadata"`
+	Spec struct {
+		BackoffLimit *int `json:"backoffLimit"`
+	} `json:"spec"`
 	Status struct {
 		StartTime      time.Time `json:"startTime"`
 		CompletionTime time.Time `json:"completionTime"`
 		Conditions     []struct {
 			Type    string `json:"type"`
 			Status  string `json:"status"`
+			Reason  string `json:"reason"`
 			Message string `json:"message"`
 		} `json:"conditions"`
 	} `json:"status"`
@@ -224,13 +228,32 @@ func (j *endedJob) condition() string {
 	return ""
 }
 
-// exitCode is that of the last Pod that ended by itself.
-func (j *endedJob) exitCode() int {
-	var record struct {
-		LastExit int `json:"lastExit"`
+// jobRecord is what the cluster remembers of the Pods of a Job.
+type jobRecord struct {
+	LastExit   int    `json:"lastExit"` // of the last Pod that ended by itself
+	LastFailed string `json:"lastFailed"`
+	LastWhy    string `json:"lastWhy"`
+}
+
+func (j *endedJob) record() (r jobRecord) {
+	_ = json.Unmarshal([]byte(j.Metadata.Annotations["skein.dev/job-record"]), &r) // without one it is empty
+	return r
+}
+
+// whyFailed says why a Job has failed. Of one that allows no retry it says how the program ended:
+// its condition speaks of a backoff limit, which the user of "run --once" has not given.
+func (j *endedJob) whyFailed() string {
+	r, once := j.record(), j.Spec.BackoffLimit != nil && *j.Spec.BackoffLimit == 0
+	for _, c := range j.Status.Conditions {
+		switch {
+		case c.Type != "Failed":
+		case once && c.Reason == "BackoffLimitExceeded" && r.LastWhy != "":
+			return r.LastWhy + ", in pod/" + r.LastFailed
+		default:
+			return c.Message
+		}
 	}
-	_ = json.Unmarshal([]byte(j.Metadata.Annotations["skein.dev/job-record"]), &record) // without one it is 0
-	return record.LastExit
+	return ""
 }
 
 func (s *session) tellEnd(c *cli.Context, ref *skeinv1.ObjectRef, ended *endedJob) error {
@@ -240,12 +263,7 @@ func (s *session) tellEnd(c *cli.Context, ref *skeinv1.ObjectRef, ended *endedJo
 		}
 		return nil
 	}
-	out := &failure{message: shown(ref) + " has failed", hint: "see why with \"skein explain " + shown(ref) + "\"", code: cmp.Or(ended.exitCode(), exitFailed)}
-	for _, condition := range ended.Status.Conditions {
-		if condition.Type == "Failed" {
-			out.message += ": " + condition.Message
-		}
-	}
+	out := &failure{message: shown(ref) + " has failed: " + ended.whyFailed(), hint: "see why with \"skein explain " + shown(ref) + "\"", code: cmp.Or(ended.record().LastExit, exitFailed)}
 	if c.Bool("rm") {
 		out.hint = ""
 	}
