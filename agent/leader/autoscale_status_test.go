@@ -173,3 +173,23 @@ func TestAnAutoscalerSaysHowLongItWaitsToRemoveReplicas(t *testing.T) {
 		}
 	})
 }
+
+func TestTheNumberOfReplicasIsToldBeforeThereAreFigures(t *testing.T) {
+	underLoad(t, []string{"n1"}, func(l *load) {
+		want := func(when string, replicas int32) {
+			t.Helper()
+			l.sleep(3 * time.Second)
+			got, active := l.autoscaler("web").Status.CurrentReplicas, l.condition("web", autoscalingv2.ScalingActive)
+			if got != replicas || !strings.HasPrefix(active, "Unknown AwaitingMetrics: cpu: ") {
+				t.Errorf("%s: %d replicas and ScalingActive %q, want %d and that it awaits figures", when, got, active, replicas)
+			}
+		}
+		l.deploy("web", 3, "web:1", requests("200m", "1Gi"), unprobed)
+		l.autoscale("web", "web", 1, 5)
+		want("new", 3)
+		l.alter("web", scaled(0))
+		l.sleep(10 * time.Second)
+		l.alter("web", scaled(2))
+		want("turned on again", 2)
+	})
+}

@@ -48,7 +48,11 @@ func (c *Controller) conditions(l *look, o outcome, s *autoscalingv2.HorizontalP
 	switch d.Active {
 	case "":
 	case ValidMetricFound:
-		set(autoscalingv2.ScalingActive, metav1.ConditionTrue, d.Active, "")
+		text := ""
+		if slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err != nil }) {
+			text = o.missingText()
+		}
+		set(autoscalingv2.ScalingActive, metav1.ConditionTrue, d.Active, text)
 	case FailedGetMetrics:
 		if o.fails(func(err error) bool { return errors.Is(err, errNoneCounts) }) {
 			set(autoscalingv2.ScalingActive, metav1.ConditionUnknown, AwaitingMetrics, o.missingText())

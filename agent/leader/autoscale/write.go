@@ -9,6 +9,7 @@ import (
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
@@ -60,7 +61,10 @@ func (c *Controller) write(ctx context.Context, l *look, o outcome) error {
 		s.CurrentMetrics = o.metrics
 	}
 	settled := c.conditions(l, o, s)
-	if !settled || !scaled && !l.matters(&l.hpa.Status, s) {
+	switch {
+	case !settled && s.CurrentReplicas != l.hpa.Status.CurrentReplicas:
+		*s = provisional(l, &o, now)
+	case !settled || !scaled && !l.matters(&l.hpa.Status, s):
 		return nil
 	}
 	op, err := object.Put(next, l.row.Version)
@@ -81,12 +85,30 @@ func (c *Controller) write(ctx context.Context, l *look, o outcome) error {
 		return err
 	}
 	l.written = time.Now()
+	if !settled {
+		l.written = time.Time{} // the first figures are written as soon as there are some
+	}
 	if scaled {
 		text := fmt.Sprintf("from %d to %d replicas: %s", l.target.replicas, o.decision.Replicas, o.why())
 		c.Events.Eventf(controller.AboutObject(next), corev1.EventTypeNormal, "SuccessfulRescale", "%s", text)
 		c.Events.Eventf(controller.AboutObject(l.target.object), corev1.EventTypeNormal, "SuccessfulRescale", "%s (autoscaler %s)", text, next.Name)
 	}
 	return nil
+}
+
+// provisional is the status while it is too early to report missing figures: the number of replicas
+// is known all the same. An autoscaler that is new or was off says that it awaits figures, and any
+// other keeps its conditions.
+func provisional(l *look, o *outcome, now metav1.Time) autoscalingv2.HorizontalPodAutoscalerStatus {
+	s := l.hpa.Status.DeepCopy()
+	if s.CurrentReplicas == 0 {
+		s.Conditions = []autoscalingv2.HorizontalPodAutoscalerCondition{
+			{Type: autoscalingv2.AbleToScale, Status: corev1.ConditionTrue, Reason: string(ReadyForNewScale), LastTransitionTime: now},
+			{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: string(AwaitingMetrics), Message: o.missingText(), LastTransitionTime: now},
+		}
+	}
+	s.CurrentReplicas, s.DesiredReplicas = l.target.replicas, l.target.replicas
+	return *s
 }
 
 // known tells whether any metric has figures.
