@@ -526,3 +526,12 @@ func TestExplainDeploymentTellsWhoSetsItsReplicas(t *testing.T) {
 		}
 	}
 }
+
+func TestAPodIsNotReadyForLongerThanItsContainersRun(t *testing.T) {
+	p := explained(func(p *corev1.Pod) {
+		p.Status.ContainerStatuses[0].State.Running.StartedAt = metaBefore(5 * time.Minute)
+	})
+	if got, want := ExplainPod(p, PodFacts{}, noon).State, "pod/web-1 runs on n1, ready since 11:55:00 UTC (5m ago)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

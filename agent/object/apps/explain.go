@@ -71,17 +71,7 @@ func explainWorst(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
 	nodes.Now = e.Now
 	core.ExplainNodes(&nodes, pods, from)
 	e.Matters = append(nodes.Matters, e.Matters...)
-	if worst := core.WorstPod(pods); worst != nil {
-		w := from.Explain(worst)
-		e.Missing = w.Missing
-		urgent := []kind.Matter{{About: "pod", At: e.Now, Title: w.State}}
-		for _, m := range w.Matters {
-			if m.About != "node" && m.About != "stays" && m.About != "placed" && m.About != "start" && m.About != "moved" {
-				urgent = append(urgent, m)
-			}
-		}
-		e.Matters = append(urgent, e.Matters...)
-	}
+	core.ExplainWorstPod(e, pods, from)
 }
 
 // progress tells what a rollout waits for, or that it is stuck.

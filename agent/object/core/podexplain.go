@@ -71,12 +71,24 @@ func podStateText(e *kind.Explanation, p *corev1.Pod) string {
 	case p.Spec.NodeName == "":
 		return fmt.Sprintf("%s waits for a node, since %s", e.Object, e.When(p.CreationTimestamp.Time))
 	case ready.Status == corev1.ConditionTrue:
-		return fmt.Sprintf("%s runs on %s, ready since %s", e.Object, p.Spec.NodeName, e.When(ready.LastTransitionTime.Time))
+		return fmt.Sprintf("%s runs on %s, ready since %s", e.Object, p.Spec.NodeName, e.When(readySince(p)))
 	}
 	if status := PodStatus(p); status != string(corev1.PodRunning) {
 		return fmt.Sprintf("%s is on %s and does not run as it should: %s", e.Object, p.Spec.NodeName, status)
 	}
 	return fmt.Sprintf("%s runs on %s and is not ready", e.Object, p.Spec.NodeName)
+}
+
+// readySince is since when a ready Pod has been so without a break. Its condition can be older than
+// its containers: a restart that no leader heard of does not change it.
+func readySince(p *corev1.Pod) time.Time {
+	since := PodCondition(p, corev1.PodReady).LastTransitionTime.Time
+	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
+		if s.State.Running != nil {
+			since = newer(since, s.State.Running.StartedAt.Time)
+		}
+	}
+	return since
 }
 
 // ending tells why a Pod goes, or went.
@@ -176,11 +188,13 @@ func refusals(r *placement.Refusal) []string {
 	return append(kind.Rows(rows), smallestChange(r)...)
 }
 
+const smallestChangeIs = "The smallest change: "
+
 func smallestChange(r *placement.Refusal) []string {
 	if r.Change == "" {
 		return nil
 	}
-	return []string{"The smallest change: " + r.Change}
+	return []string{smallestChangeIs + r.Change}
 }
 
 // stuck tells of containers that do not start, or start and are not ready.
