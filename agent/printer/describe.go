@@ -33,6 +33,8 @@ type Related struct {
 	Users []string
 	// Quotas, with what is used of them, and LimitRanges are those of a namespace.
 	Quotas, LimitRanges []*state.Row
+	// Ready counts the ready Pods of the workload that an autoscaler scales.
+	Ready int32
 }
 
 // Describe tells an object's story to a person. Its layout is no contract.

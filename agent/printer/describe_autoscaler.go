@@ -12,11 +12,15 @@ import (
 
 func (d *description) horizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	d.put("Scales", a.Spec.ScaleTargetRef.Kind+"/"+a.Spec.ScaleTargetRef.Name)
-	d.put("Replicas", fmt.Sprintf("%d, from %d to %d", a.Status.CurrentReplicas, kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas))
+	replicas := fmt.Sprintf("%d, from %d to %d", a.Status.CurrentReplicas, kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas)
+	if d.with.Ready < a.Status.CurrentReplicas {
+		replicas += fmt.Sprintf("; %d ready", d.with.Ready)
+	}
+	d.put("Replicas", replicas)
 	// After a decision the figures are still those of the former number of Pods.
 	fresh := a.Status.LastScaleTime != nil && d.now.Sub(a.Status.LastScaleTime.Time) < 20*time.Second
 	for i, target := range autoscaling.TargetsInWords(a) {
-		if why := autoscaling.Fewer(a, i); why != "" && !fresh {
+		if why := autoscaling.Fewer(a, i, d.with.Ready); why != "" && !fresh {
 			target += "; " + why
 		}
 		d.put("Metric", target)

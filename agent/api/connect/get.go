@@ -1,6 +1,7 @@
 package connect
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -8,11 +9,14 @@ import (
 	"slices"
 	"strings"
 
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
@@ -152,15 +156,33 @@ func (s *Server) tableOptions(sel *selection) object.TableOptions {
 	opt := object.TableOptions{
 		Wide: sel.req.GetFormat() == skeinv1.Format_FORMAT_WIDE, Now: s.Cfg.Now(),
 		Namespaces: sel.kind.Namespaced && sel.ns == "",
-		PodsOn: func(node string) int {
-			return len(s.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(node)))
-		},
+		PodsOn:     s.podsOn,
 	}
 	if sel.kind.Name == object.KindImage {
 		holders := s.imageHolders()
 		opt.Holders = func(digest string) int { return holders[digest] }
 	}
 	return opt
+}
+
+// podsOn counts the Pods of a node that have not ended.
+func (s *Server) podsOn(node string) (n int) {
+	for _, row := range s.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(node)) {
+		if !podFinished(row) {
+			n++
+		}
+	}
+	return n
+}
+
+// podFinished tells whether a Pod has ended. It decodes only those that name such a phase: a table
+// of nodes asks it of all Pods.
+func podFinished(row *state.Row) bool {
+	if !bytes.Contains(row.Body, []byte(`"`+corev1.PodSucceeded+`"`)) && !bytes.Contains(row.Body, []byte(`"`+corev1.PodFailed+`"`)) {
+		return false
+	}
+	pod, err := object.Decode[corev1.Pod](row)
+	return err == nil && core.PodFinished(pod) // a failure shows in the Pods' own table
 }
 
 // imageHolders counts the nodes that hold each image, by digest.
@@ -292,9 +314,29 @@ func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequ
 	if err != nil {
 		return nil, err
 	}
-	text, err := printer.Describe(c.shown(row), c.related(kind, row), c.Cfg.Now())
+	with := c.related(kind, row)
+	if kind.Name == object.KindHorizontalPodAutoscaler {
+		if with.Ready, err = c.readyReplicas(row); err != nil {
+			return nil, fmt.Errorf("describe %s: %w", row.Key, err)
+		}
+	}
+	text, err := printer.Describe(c.shown(row), with, c.Cfg.Now())
 	if err != nil {
 		return nil, fmt.Errorf("describe %s: %w", row.Key, err)
 	}
 	return &skeinv1.TextResponse{Text: text, AgeMs: age.Milliseconds(), Note: c.PartialNote()}, nil
+}
+
+// readyReplicas counts the ready Pods of the workload that an autoscaler scales.
+func (s *Server) readyReplicas(autoscaler *state.Row) (int32, error) {
+	a, err := object.Decode[autoscalingv2.HorizontalPodAutoscaler](autoscaler)
+	if err != nil {
+		return 0, err
+	}
+	target, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: a.Spec.ScaleTargetRef.Kind, Namespace: a.Namespace, Name: a.Spec.ScaleTargetRef.Name})
+	if !ok {
+		return 0, nil
+	}
+	pods, err := s.PodsOwnedBy(a.Namespace, target.UID)
+	return autoscaling.Ready(pods), err
 }

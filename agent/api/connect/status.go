@@ -258,7 +258,7 @@ func (s *Server) summarize(o *overview, silent map[string]bool) (map[string]int,
 				if o.Partial != "" {
 					o.Pods.Ready += countReady(silent, one)
 				}
-				if one.Spec.NodeName != "" {
+				if one.Spec.NodeName != "" && !core.PodFinished(one) {
 					perNode[one.Spec.NodeName]++
 				}
 				if why := s.heldByLostNode(one); why != "" {

@@ -12,8 +12,8 @@ import (
 
 // Fewer tells why a metric, by its place in the spec, lets no replica be removed though it is
 // below its target: what each of the others would have to carry. Empty: it does not hold the
-// number.
-func Fewer(a *autoscalingv2.HorizontalPodAutoscaler, at int) string {
+// number. ready is how many Pods of the target are: what containers use is an average over those.
+func Fewer(a *autoscalingv2.HorizontalPodAutoscaler, at int, ready int32) string {
 	left := a.Status.CurrentReplicas - 1
 	if at >= len(a.Status.CurrentMetrics) || left < max(1, kind.Deref(a.Spec.MinReplicas)) {
 		return ""
@@ -22,7 +22,11 @@ func Fewer(a *autoscalingv2.HorizontalPodAutoscaler, at int) string {
 	if target == nil || now == nil {
 		return ""
 	}
-	pods, each := "Pods", float64(left+1)/float64(left)
+	measured := min(ready, a.Status.CurrentReplicas)
+	if a.Spec.Metrics[at].Object != nil { // its average is over the replicas that are asked for
+		measured = a.Status.CurrentReplicas
+	}
+	pods, each := "Pods", float64(measured)/float64(left)
 	if left == 1 {
 		pods = "Pod"
 	}

@@ -31,15 +31,18 @@ func TestTheFigureThatHoldsTheNumberIsTold(t *testing.T) {
 		{"3 Pods would be at 10.7", 4, 1, func() (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus) { return average("10", "8") }},
 	} {
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
-		if got := Fewer(a, 0); got != "" {
+		if got := Fewer(a, 0, 0); got != "" {
 			t.Errorf("without figures it says %q", got)
 		}
 		target, now := test.figures()
 		a.Spec.MinReplicas, a.Status.CurrentReplicas = &test.min, test.replicas
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Resource: &autoscalingv2.ResourceMetricSource{Name: corev1.ResourceMemory, Target: target}}}
 		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Resource: &autoscalingv2.ResourceMetricStatus{Name: corev1.ResourceMemory, Current: now}}}
-		if got := Fewer(a, 0); got != test.want {
+		if got := Fewer(a, 0, test.replicas); got != test.want {
 			t.Errorf("of %d replicas: %q, want %q", test.replicas, got, test.want)
+		}
+		if got := Fewer(a, 0, test.replicas-1); got != "" {
+			t.Errorf("of %d replicas, one of which carries nothing: %q", test.replicas, got)
 		}
 	}
 }

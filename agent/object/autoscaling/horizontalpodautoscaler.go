@@ -9,6 +9,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
@@ -48,15 +49,24 @@ func horizontalPodAutoscalerHealth(a *autoscalingv2.HorizontalPodAutoscaler, _ f
 }
 
 // explainHorizontalPodAutoscaler tells how the number of replicas came about.
-func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.HorizontalPodAutoscaler, _ kind.Facts) {
+func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.HorizontalPodAutoscaler, from kind.Facts) {
 	e.State = fmt.Sprintf("hpa/%s keeps %s/%s at %s, of %d to %d", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name,
 		kind.Count(int(a.Status.CurrentReplicas), "replica"), kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas)
+	if len(a.Status.Conditions) == 0 && a.Status.CurrentReplicas == 0 {
+		e.State = fmt.Sprintf("hpa/%s does not scale %s/%s yet", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name)
+		e.Add("inactive", e.Now, "Why it does not scale: no leader has looked at it yet")
+	}
 	for _, c := range a.Status.Conditions {
 		if c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse && (c.Reason == "FailedGetScale" || c.Reason == "ScalingDisabled") {
 			e.State = fmt.Sprintf("hpa/%s does not scale %s/%s now", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name)
 		}
+		partial := c.Status == corev1.ConditionTrue && c.Message != "" // of ScalingActive: another metric has figures
 		c.Message = cmp.Or(c.Message, c.Reason)
 		switch {
+		case c.Type == autoscalingv2.ScalingActive && c.Status == corev1.ConditionUnknown:
+			e.Add("unknown", e.Now, "Why it has no figures yet: "+kind.OneLine(c.Message), "It scales as soon as there are some.")
+		case c.Type == autoscalingv2.ScalingActive && partial:
+			e.Add("unknown", e.Now, "Why some of its figures are unknown: "+kind.OneLine(c.Message))
 		case c.Type == autoscalingv2.ScalingLimited && c.Status == corev1.ConditionTrue:
 			e.Add("limited", c.LastTransitionTime.Time, "Why it does not follow the load further: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
 		case c.Type == autoscalingv2.AbleToScale && c.Reason == "MetricsIncomplete":
@@ -70,10 +80,35 @@ func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.Horizo
 	for _, s := range Decisions(a) {
 		e.Add("scaled", s.At, fmt.Sprintf("Why it went from %d to %d replicas: %s", s.From, s.To, s.Why), e.When(s.At))
 	}
+	e.Sort()
+	explainShortfall(e, a, from)
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
 	}
-	e.Sort()
+}
+
+// explainShortfall puts first why the target has fewer ready Pods than the autoscaler asks for.
+func explainShortfall(e *kind.Explanation, a *autoscalingv2.HorizontalPodAutoscaler, from kind.Facts) {
+	for _, target := range from.All(a.Spec.ScaleTargetRef.Kind) {
+		if target.GetNamespace() != a.Namespace || target.GetName() != a.Spec.ScaleTargetRef.Name {
+			continue
+		}
+		pods := from.Pods(target)
+		if ready := Ready(pods); ready < a.Status.CurrentReplicas {
+			e.State += fmt.Sprintf("; %d of %d ready", ready, a.Status.CurrentReplicas)
+			core.ExplainWorstPod(e, pods, from)
+		}
+	}
+}
+
+// Ready counts the Pods of a target that an autoscaler measures.
+func Ready(pods []*corev1.Pod) (n int32) {
+	for _, p := range pods {
+		if core.PodReady(p) {
+			n++
+		}
+	}
+	return n
 }
 
 const (

@@ -12,6 +12,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
+// noTarget are the facts of a cluster without workloads.
+type noTarget struct{ kind.Facts }
+
+func (noTarget) All(string) []kind.Object { return nil }
+
 func TestAnAutoscalerTellsWhyItScalesAndWhyNot(t *testing.T) {
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default"}}
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "Deployment", Name: "web"}
@@ -28,7 +33,7 @@ func TestAnAutoscalerTellsWhyItScalesAndWhyNot(t *testing.T) {
 		t.Errorf("it says %q", health.Problems)
 	}
 	var e kind.Explanation
-	k.Explain(&e, a, nil)
+	k.Explain(&e, a, noTarget{})
 	state, matters := e.State, e.Matters
 	if state != "hpa/web keeps deployment/web at 4 replicas, of 1 to 10" || len(matters) != 2 ||
 		matters[1].Title != "Why it does not scale: its Pods tell nothing" || matters[0].Title != "Why it went from 2 to 4 replicas: cpu: 96%/50%" {
@@ -44,7 +49,7 @@ func TestAnAutoscalerWithoutATargetKeepsNothing(t *testing.T) {
 		{Type: autoscalingv2.ScalingLimited, Status: corev1.ConditionTrue, Reason: "TooManyReplicas"},
 	}
 	var e kind.Explanation
-	HorizontalPodAutoscalerKind().Explain(&e, a, nil)
+	HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
 	want := "hpa/web does not scale deployment/web now\n\nWhy it does not scale: there is no deployment web\n"
 	if got := e.String(); !strings.HasPrefix(got, want) || !strings.Contains(got, "follow the load further: TooManyReplicas\n") {
 		t.Errorf("it says %q", got)
@@ -63,9 +68,26 @@ func TestAnAutoscalerTellsWhatHoldsItsNumber(t *testing.T) {
 			Type: autoscalingv2.AbleToScale, Status: corev1.ConditionTrue, Reason: reason, Message: "the cause", LastTransitionTime: metav1.NewTime(now.Add(-5 * time.Minute)),
 		}}
 		e := kind.Explanation{Now: now}
-		HorizontalPodAutoscalerKind().Explain(&e, a, nil)
+		HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
 		if got := e.String(); !strings.HasSuffix(got, want) {
 			t.Errorf("%s: it says %q, want %q in the end", reason, got, want)
+		}
+	}
+}
+
+func TestAnAutoscalerTellsWhyFiguresAreUnknown(t *testing.T) {
+	for want, conditions := range map[string][]autoscalingv2.HorizontalPodAutoscalerCondition{
+		"no leader has looked at it yet":                 nil,
+		"Why it has no figures yet: the cause":           {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: "AwaitingMetrics", Message: "the cause"}},
+		"Why some of its figures are unknown: the cause": {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound", Message: "the cause"}},
+		"Nothing about it wants explaining":              {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound"}},
+	} {
+		a := &autoscalingv2.HorizontalPodAutoscaler{}
+		a.Status.Conditions = conditions
+		var e kind.Explanation
+		HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
+		if len(e.Matters) != 1 || !strings.Contains(e.Matters[0].Title, want) {
+			t.Errorf("it says %q, want %q alone", e.String(), want)
 		}
 	}
 }
