@@ -195,7 +195,12 @@ func TestChooseRefuses(t *testing.T) {
 		"the greater of two shortages": {
 			nodes: []Node{machine("n1")},
 			shape: Shape{CPU: 5000, Memory: 80 * gi},
-			want:  "0/1 nodes fit: 1 too little memory (needs 80Gi, most free 8Gi on n1); a request of 4 cpu and 8Gi memory would fit on n1",
+			want:  "0/1 nodes fit: 1 too little memory (needs 80Gi, most free 8Gi on n1; also too little cpu: needs 5, most free 4 on n1); a request of 4 cpu and 8Gi memory would fit on n1",
+		},
+		"a second shortage on one of two nodes": {
+			nodes: []Node{machine("n1"), machine("n2", func(n *Node) { n.CPU = 2500 })},
+			shape: Shape{CPU: 3000, Memory: 80 * gi},
+			want:  "0/2 nodes fit: 2 too little memory (needs 80Gi, most free 8Gi on n1; 1 of them also too little cpu: needs 3, most free 2500m on n2); a request of 8Gi memory would fit on n1",
 		},
 		"users of its own": {
 			nodes: []Node{machine("n1"), machine("n2", cordoned, func(n *Node) { n.Users = true })},
@@ -206,7 +211,7 @@ func TestChooseRefuses(t *testing.T) {
 			nodes:   []Node{machine("n1", func(n *Node) { n.Disk = 10 * gi }), machine("n2")},
 			running: []Pod{{Key: "a/1", Shape: &Shape{Disk: 4 * gi}, Node: "n1"}},
 			shape:   Shape{CPU: 4500, Disk: 8 * gi},
-			want:    "0/2 nodes fit: 2 too little disk (needs 8Gi, most free 6Gi on n1); a request of 4 cpu and 6Gi ephemeral-storage would fit on n1",
+			want:    "0/2 nodes fit: 2 too little disk (needs 8Gi, most free 6Gi on n1; also too little cpu: needs 4500m, most free 4 on n1); a request of 4 cpu and 6Gi ephemeral-storage would fit on n1",
 		},
 		"a label that no node has": {
 			nodes: []Node{machine("n1"), machine("n2", down)},

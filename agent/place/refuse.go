@@ -203,6 +203,7 @@ func (c *chooser) refuse() *Refusal {
 	var counts [filters]int
 	change := easiest{view: v, shape: s}
 	var free [filters]most
+	var lesser lesserShortages
 	for i := range v.nodes {
 		n := &v.nodes[i]
 		if !n.known {
@@ -220,6 +221,7 @@ func (c *chooser) refuse() *Refusal {
 			counts[f]++
 			if left, _, measured := s.amounts(at, f); measured {
 				free[f].see(max(left, 0), n.Name)
+				lesser.see(s, at, n.Name, f, failed)
 			}
 			if f == Space {
 				free[f].see(max(v.space(int32(i)), 0), n.Name)
@@ -233,6 +235,8 @@ func (c *chooser) refuse() *Refusal {
 			r.Reasons[i].Detail = c.limits.detail(f, c.pods[c.at].Labels)
 		} else if f == InUse {
 			r.Reasons[i].Detail = v.inUseDetail(c.pods[c.at])
+		} else if f >= CPU && f <= Disk {
+			r.Reasons[i].Detail += lesser.text(s, r.Reasons[i])
 		}
 	}
 	slices.SortStableFunc(r.Reasons, func(a, b Reason) int { return cmp.Compare(b.Nodes, a.Nodes) })
@@ -256,7 +260,7 @@ func (s *Shape) amounts(at *slot, f Filter) (left, need int64, measured bool) {
 	return 0, 0, false
 }
 
-// worst is, of several shortages, the greatest one: it alone is told.
+// worst is, of several shortages, the greatest one: the node is counted under it.
 func (s *Shape) worst(at *slot, first Filter, failed filterSet) Filter {
 	worst, most := first, 0.0
 	for _, f := range []Filter{CPU, Memory, Disk} {
@@ -268,6 +272,48 @@ func (s *Shape) worst(at *slot, first Filter, failed filterSet) Filter {
 	return worst
 }
 
+// lesserShortages are what else the nodes lack that are counted under their greatest shortage: by
+// that one and then the other, each as its distance from CPU.
+type lesserShortages [Disk - CPU + 1][Disk - CPU + 1]struct {
+	nodes int
+	free  most
+}
+
+func (l *lesserShortages) see(s *Shape, at *slot, node string, worst Filter, failed filterSet) {
+	for f := CPU; f <= Disk; f++ {
+		if f != worst && failed.has(f) {
+			left, _, _ := s.amounts(at, f)
+			l[worst-CPU][f-CPU].nodes++
+			l[worst-CPU][f-CPU].free.see(max(left, 0), node)
+		}
+	}
+}
+
+// text continues the detail of a reason: "; also too little cpu: needs 5, most free 4 on n1".
+func (l *lesserShortages) text(s *Shape, r Reason) string {
+	var b strings.Builder
+	for f := CPU; f <= Disk; f++ {
+		switch also := l[r.Filter-CPU][f-CPU]; also.nodes {
+		case 0:
+		case r.Nodes:
+			fmt.Fprintf(&b, "; also %s: %s", f, s.shortage(f, also.free))
+		default:
+			fmt.Fprintf(&b, "; %d of them also %s: %s", also.nodes, f, s.shortage(f, also.free))
+		}
+	}
+	return b.String()
+}
+
+// shortage says what a shape needs of cpu, memory or disk, and the most that is free.
+func (s *Shape) shortage(f Filter, free most) string {
+	_, need, _ := s.amounts(&slot{}, f)
+	amount := size
+	if f == CPU {
+		amount = cores
+	}
+	return fmt.Sprintf("needs %s, most free %s on %s", amount(need), amount(free.n), free.on)
+}
+
 // reasons tells the counts, with what would have been needed.
 func (v *View) reasons(s *Shape, counts [filters]int, free [filters]most) (out []Reason) {
 	for f, nodes := range counts {
@@ -276,12 +322,8 @@ func (v *View) reasons(s *Shape, counts [filters]int, free [filters]most) (out [
 		}
 		reason := Reason{Filter: Filter(f), Nodes: nodes}
 		switch reason.Filter {
-		case CPU:
-			reason.Detail = fmt.Sprintf("needs %s, most free %s on %s", cores(s.CPU), cores(free[f].n), free[f].on)
-		case Memory:
-			reason.Detail = fmt.Sprintf("needs %s, most free %s on %s", size(s.Memory), size(free[f].n), free[f].on)
-		case Disk:
-			reason.Detail = fmt.Sprintf("needs %s, most free %s on %s", size(s.Disk), size(free[f].n), free[f].on)
+		case CPU, Memory, Disk:
+			reason.Detail = s.shortage(reason.Filter, free[f])
 		case Space:
 			reason.Detail = fmt.Sprintf("%s, most free %s on %s", v.claimDetail(Space, s), size(free[f].n), free[f].on)
 		case Absent:

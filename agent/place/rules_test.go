@@ -48,11 +48,16 @@ func TestRulesSayWhyTheyKeepAPodWaiting(t *testing.T) {
 	}{
 		"a taint": {
 			nodes: []Node{machine("n1", cordoned), machine("n2", tainted("team", "data", NoSchedule))},
-			want:  "0/2 nodes fit: 1 cordoned, 1 with a taint (n2 keeps out what does not tolerate the taint team=data); uncordon n1 to make it fit",
+			want:  "0/2 nodes fit: 1 cordoned, 1 with a taint (n2 keeps out what does not tolerate the taint team=data:NoSchedule); uncordon n1 to make it fit",
 		},
 		"a taint on every node": {
 			nodes: []Node{machine("n1", tainted("team", "data", NoSchedule)), machine("n2", tainted("team", "data", NoExecute)), machine("n3", tainted("gpu", "", NoSchedule))},
-			want:  "0/3 nodes fit: 3 with a taint (n3 keeps out what does not tolerate the taint gpu, n1 and n2 keep out what does not tolerate the taint team=data); add a toleration of the taint team=data to make it fit on n1, or remove that taint",
+			want:  "0/3 nodes fit: 3 with a taint (n3 keeps out what does not tolerate the taint gpu:NoSchedule, n2 keeps out what does not tolerate the taint team=data:NoExecute, n1 keeps out what does not tolerate the taint team=data:NoSchedule); add a toleration of the taint team=data:NoSchedule to make it fit on n1, or remove that taint",
+		},
+		"a toleration of another effect": {
+			nodes: []Node{machine("n1", tainted("team", "data", NoExecute)), machine("n2", tainted("team", "data", NoExecute))},
+			rules: Rules{Tolerations: []Toleration{{Key: "team", Op: In, Value: "data", Effect: NoSchedule}}},
+			want:  "0/2 nodes fit: 2 with a taint (n1 and n2 keep out what does not tolerate the taint team=data:NoExecute); add a toleration of the taint team=data:NoExecute to make it fit on n1, or remove that taint",
 		},
 		"an affinity that nobody can satisfy": {
 			nodes: []Node{machine("n1", labelled("disk", "hdd")), machine("n2")},

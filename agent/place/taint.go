@@ -24,11 +24,13 @@ type Taint struct {
 	Effect     Effect
 }
 
+// String writes it as "skein taint" takes it: a toleration has to match the effect, too.
 func (t Taint) String() string {
+	effect := [...]string{NoSchedule: ":NoSchedule", PreferNoSchedule: ":PreferNoSchedule", NoExecute: ":NoExecute"}[t.Effect]
 	if t.Value == "" {
-		return t.Key
+		return t.Key + effect
 	}
-	return t.Key + "=" + t.Value
+	return t.Key + "=" + t.Value + effect
 }
 
 // A Toleration lets a Pod onto a node in spite of taints.
