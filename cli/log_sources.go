@@ -50,6 +50,10 @@ func (t *cluster) logSources(ctx context.Context, request *skeinv1.LogsRequest) 
 		replicas, _ := number.Int64()
 		out.pods = replicas > 1
 		selector = podSelector(object)
+		if kindOf(ref.GetKind()).name == "CronJob" {
+			out.pods = request.GetFollow() // later runs have other Pods
+			selector = t.runSelector(ctx, request.GetNamespace(), object)
+		}
 	}
 	if selector != "" {
 		answer, err := t.Get(ctx, &skeinv1.GetRequest{
@@ -71,6 +75,32 @@ func (t *cluster) logSources(ctx context.Context, request *skeinv1.LogsRequest) 
 		}
 	}
 	return out.only(request.GetContainer())
+}
+
+// runSelector selects the Pods of the Jobs of a CronJob, which has no selector of its own. It is
+// empty if none is known.
+func (t *cluster) runSelector(ctx context.Context, namespace string, cronJob map[string]any) string {
+	answer, err := t.Get(ctx, &skeinv1.GetRequest{Kind: "jobs", Namespace: namespace, Format: skeinv1.Format_FORMAT_JSON})
+	if err != nil {
+		return ""
+	}
+	var names []string
+	jobs, _ := objectsOf(answer.GetDocument())
+	for _, raw := range jobs {
+		var job map[string]any
+		if json.Unmarshal(raw, &job) != nil {
+			continue
+		}
+		owners, _ := field(job, "metadata", "ownerReferences").([]any)
+		if slices.ContainsFunc(owners, func(owner any) bool { return field(owner, "uid") == field(cronJob, "metadata", "uid") }) {
+			name, _ := field(job, "metadata", "name").(string)
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "batch.kubernetes.io/job-name in (" + strings.Join(names, ",") + ")"
 }
 
 // only is what is left where one container was asked for by name.
