@@ -2,6 +2,7 @@ package printer
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -87,7 +88,11 @@ func (d *description) others(obj object.Object) error {
 func (d *description) byColumns(obj object.Object) error {
 	opt := object.TableOptions{Wide: true, Now: d.now}
 	for _, c := range object.KindOf(obj).Columns {
-		if c.Name != "NAME" && c.Name != "AGE" {
+		switch r, isRange := obj.(*corev1.LimitRange); {
+		case c.Name == "NAME", c.Name == "AGE", c.Name == "CONTAINERS", c.Name == "NODE SELECTOR": // told before, or with the template
+		case isRange && c.Name == "DEFAULTS":
+			d.defaults(r)
+		default:
 			d.put(c.Name[:1]+strings.ToLower(c.Name[1:]), c.Cell(obj, &opt))
 		}
 	}
@@ -356,11 +361,32 @@ func (d *description) bounds() error {
 		}
 		d.title(row.Key.Kind + " " + row.Key.Name)
 		for _, c := range object.KindOf(obj).Columns[1:] { // after the name
-			if text := c.Cell(obj, &kind.TableOptions{Now: d.now}); c.Name != kind.ColumnAge && text != "" && text != kind.None {
+			if r, isRange := obj.(*corev1.LimitRange); isRange && c.Name == "DEFAULTS" {
+				d.defaults(r)
+			} else if text := c.Cell(obj, &kind.TableOptions{Now: d.now}); c.Name != kind.ColumnAge && text != "" && text != kind.None {
 				d.many(c.Name[:1]+strings.ToLower(c.Name[1:]), strings.Split(text, ", "))
 			}
 		}
 		d.end()
 	}
 	return nil
+}
+
+// defaults tells what a LimitRange gives to containers that set no amounts. Its table writes them as
+// request/limit.
+func (d *description) defaults(r *corev1.LimitRange) {
+	put := func(key string, list corev1.ResourceList) {
+		var out []string
+		for _, name := range slices.Sorted(maps.Keys(list)) {
+			q := list[name]
+			out = append(out, string(name)+": "+q.String())
+		}
+		if len(out) > 0 {
+			d.put(key, strings.Join(out, ", "))
+		}
+	}
+	for i := range r.Spec.Limits {
+		put("Default requests", r.Spec.Limits[i].DefaultRequest)
+		put("Default limits", r.Spec.Limits[i].Default)
+	}
 }
