@@ -54,7 +54,7 @@ func (d *Driver) adopt() error {
 			}
 			if b != nil {
 				known[id.String()] = true
-				d.instances[id] = b
+				d.index(b)
 				d.detachRoot(id) // where the earlier agent was killed before, or was an older one
 			}
 		}

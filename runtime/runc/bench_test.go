@@ -120,7 +120,7 @@ func BenchmarkUsage(b *testing.B) {
 			defer func() { _ = os.Remove(dir) }()
 		}
 		s.mu.Lock()
-		s.instances[other.id] = other
+		s.index(other)
 		s.mu.Unlock()
 	}
 	for _, b := range s.all() {
@@ -144,7 +144,7 @@ func BenchmarkUsage(b *testing.B) {
 	for other := range s.instances {
 		if other != id {
 			s.instances[other].meter.close()
-			delete(s.instances, other)
+			s.unindex(other)
 		}
 	}
 	s.mu.Unlock()

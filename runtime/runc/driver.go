@@ -79,9 +79,10 @@ type Driver struct {
 	mu        sync.Mutex
 	sandboxes map[string]container.Sandbox // by Pod; all that are on disk and can be read
 	instances map[container.ID]*instance
-	unwatched []*instance          // those of them that Run has not seen
-	released  map[string]bool      // by Pod, those that hold nothing of the kernel any more
-	lapsed    map[string]time.Time // by Pod, when a lease of its was renewed that had run out
+	byPod     map[string][]*instance // the same
+	unwatched []*instance            // those of them that Run has not seen
+	released  map[string]bool        // by Pod, those that hold nothing of the kernel any more
+	lapsed    map[string]time.Time   // by Pod, when a lease of its was renewed that had run out
 	changed   chan struct{}
 }
 
@@ -94,6 +95,7 @@ func New(cfg Config) (*Driver, error) {
 		starts:    make(chan struct{}, 2*runtime.NumCPU()), // more add latency and no throughput
 		freezing:  make(chan struct{}, 1),
 		users:     newUserRanges(),
+		byPod:     map[string][]*instance{},
 		instances: map[container.ID]*instance{}, lapsed: map[string]time.Time{}, sandboxes: map[string]container.Sandbox{}, released: map[string]bool{}, changed: make(chan struct{}),
 	}
 	if d.cfg.step == nil {
@@ -255,18 +257,32 @@ func (d *Driver) instance(id container.ID) *instance {
 func (d *Driver) all(pods ...string) (out []*instance) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for id, b := range d.instances {
-		if len(pods) == 0 || slices.Contains(pods, id.Pod) {
-			out = append(out, b)
-		}
+	if len(pods) == 0 {
+		return slices.Collect(maps.Values(d.instances))
+	}
+	for _, pod := range slices.Compact(slices.Sorted(slices.Values(pods))) {
+		out = append(out, d.byPod[pod]...)
 	}
 	return out
+}
+
+// index files a container under its ID and its Pod. The caller holds mu, or alone has the driver.
+func (d *Driver) index(b *instance) {
+	d.unindex(b.id)
+	d.instances[b.id], d.byPod[b.id.Pod] = b, append(d.byPod[b.id.Pod], b)
+}
+
+func (d *Driver) unindex(id container.ID) {
+	delete(d.instances, id)
+	if d.byPod[id.Pod] = slices.DeleteFunc(d.byPod[id.Pod], func(b *instance) bool { return b.id == id }); len(d.byPod[id.Pod]) == 0 {
+		delete(d.byPod, id.Pod)
+	}
 }
 
 // put makes a container known.
 func (d *Driver) put(b *instance) {
 	d.mu.Lock()
-	d.instances[b.id] = b
+	d.index(b)
 	d.unwatched = append(d.unwatched, b)
 	d.mu.Unlock()
 	d.notify(b.id.Pod)
@@ -276,7 +292,7 @@ func (d *Driver) put(b *instance) {
 func (d *Driver) drop(id container.ID) {
 	d.mu.Lock()
 	b := d.instances[id]
-	delete(d.instances, id)
+	d.unindex(id)
 	d.mu.Unlock()
 	if b != nil {
 		b.close()
