@@ -276,6 +276,19 @@ func TestChooseTakesAPortOnceANode(t *testing.T) {
 	}
 }
 
+// Their load shows only later, and they have neither requests nor siblings.
+func TestABurstOfJobsIsSharedWithBusierNodes(t *testing.T) {
+	busier := func(n *Node) { n.Load, n.Pods = 0.2, 250 }
+	v := view(machine("a", func(n *Node) { n.Pods = 250 }), machine("b", busier), machine("c", busier))
+	var jobs []Pod
+	for i := range 50 {
+		jobs = append(jobs, replicas(fmt.Sprint("job", i), 1, Shape{})...)
+	}
+	if got := perNode(Choose(v, jobs)); got["a"] > 3*podsPerStep || got["a"] <= max(got["b"], got["c"]) || min(got["b"], got["c"]) < podsPerStep {
+		t.Errorf("Pods per node: %v, want some more on the idle one", got)
+	}
+}
+
 func TestEqualPodsShareARefusal(t *testing.T) {
 	got := Choose(view(machine("a")), replicas("web", 3, Shape{CPU: 9000}))
 	if got[0].Refused == nil || got[0].Refused != got[1].Refused || got[1].Refused != got[2].Refused {

@@ -9,11 +9,15 @@ import (
 //
 //	16 Pods of the same owner on the node
 //	 4 how full the node would be, in sixteenths
-//	 3 how loaded it is now
+//	 5 how busy it is: the step of its load, and one more for each podsPerStep Pods
 //	 5 how much of the images it lacks, see sizeStep
 //	12 how full it would be, exactly
-//	24 the lot: a hash of names, so that equal nodes share what they get
+//	22 the lot: a hash of names, so that equal nodes share what they get
 type rank uint64
+
+// podsPerStep Pods weigh as much as a step of load. A node's load shows only some seconds after Pods have
+// started, so that by load alone the idlest node would get a whole burst of Pods that request nothing.
+const podsPerStep = 8
 
 // rank is the node's for one more Pod of the shape and owner at hand.
 func (c *chooser) rank(slot int32, missing uint8) rank {
@@ -22,7 +26,7 @@ func (c *chooser) rank(slot int32, missing uint8) rank {
 
 // rankByClass are the bits of a rank that do not follow from the size of the Pod.
 func (c *chooser) rankByClass(slot int32, missing uint8) rank {
-	return rank(min(uint32(c.counts[slot]), 0xffff))<<48 | rank(missing)<<36 | rank(mix(c.view.slots[slot].hash^c.seed)>>8)
+	return rank(min(uint32(c.counts[slot]), 0xffff))<<48 | rank(missing)<<34 | rank(mix(c.view.slots[slot].hash^c.seed)>>10)
 }
 
 // rankBySize are those that do.
@@ -39,8 +43,9 @@ func (c *chooser) rankBySize(slot int32) rank {
 	if memory > cpu { // max of floats is slow, as it minds NaN
 		cpu = memory
 	}
-	exact := rank(min(max(int64((3*cpu+pods)/4*4095), 0), 4095)) //nolint:gosec // bounded
-	return exact>>8<<44 | rank(s.load)<<41 | exact<<24
+	exact := rank(min(max(int64((3*cpu+pods)/4*4095), 0), 4095))                      //nolint:gosec // bounded
+	busy := rank(min(int64(s.load)+max(int64(s.mostPods)-s.pods, 0)/podsPerStep, 31)) //nolint:gosec // bounded
+	return exact>>8<<44 | busy<<39 | exact<<22
 }
 
 // noRoom is no answer of rankBySize.

@@ -112,6 +112,7 @@ type slot struct {
 	perCPU, perMemory, perPods float32 // one over what it has
 	zone                       int32
 	hash                       uint32
+	mostPods                   uint16
 	load                       uint8 // 0 to 7
 }
 
@@ -188,6 +189,7 @@ func (v *View) PutNode(n Node) {
 	old.Node, old.known = n, true
 	v.tally(&n, 1)
 	s.perCPU, s.perMemory, s.perPods = inverse(n.CPU), inverse(n.Memory), inverse(n.Pods)
+	s.mostPods = uint16(min(max(n.Pods, 0), 0xffff)) //nolint:gosec // bounded
 	s.zone = v.zones.get(n.Zone)
 	s.load = steps(n.Load)
 	for _, image := range n.Images {

@@ -17,6 +17,7 @@ type Score struct {
 	Same    int32  // and on the node itself
 	Full    uint16 // how much of it would be taken, of 4095; sixteenths decide, and in the end all of it
 	Load    uint8  // percent, in steps, of how busy it was
+	Busy    uint8  // what decides: the steps of Load, and those that its Pods count for
 	Lacks   uint8  // of the images, see [MiB]
 }
 
@@ -53,8 +54,10 @@ func (c *Choice) Decided() string {
 		return "the fewest of its siblings run there"
 	case a.Full>>8 != b.Full>>8:
 		return "it had the most room"
-	case a.Load != b.Load:
+	case a.Busy != b.Busy && a.Load < b.Load:
 		return "it was the least busy"
+	case a.Busy != b.Busy:
+		return "it had fewer Pods"
 	case a.Lacks != b.Lacks:
 		return "it had the most of the images"
 	case a.Full != b.Full:
@@ -135,8 +138,9 @@ func (c *chooser) scores() (out [best3]Score) {
 		e := &c.podium.entry[i]
 		out[i] = Score{
 			Node: c.view.nodes[e.slot].Name, Zone: c.podium.tier[i].zone(), Against: c.podium.tier[i].against(), Same: int32(e.rank >> 48), //nolint:gosec // 16 bits
-			Full: uint16(e.rank >> 24 & 4095), //nolint:gosec // 12 bits
-			Load: uint8(e.rank >> 41 & 7 * 100 / 7), Lacks: e.missing, Theirs: int(c.limits.theirs(e.slot)),
+			Full: uint16(e.rank >> 22 & 4095),                                                     //nolint:gosec // 12 bits
+			Busy: uint8(e.rank >> 39 & 31), Load: uint8(int(c.view.slots[e.slot].load) * 100 / 7), //nolint:gosec // 5 bits, a percentage
+			Lacks: e.missing, Theirs: int(c.limits.theirs(e.slot)),
 		}
 	}
 	return out
