@@ -264,15 +264,21 @@ func (l *Lab) SetDisk(ctx context.Context, name string, state DiskState, delay t
 		}
 		return l.awaitReadOnly(n)
 	case DiskWell:
-		if !l.readOnly(n) {
-			return l.mend(n)
-		}
-		if err := l.powerOff(ctx, n); err != nil {
-			return err
-		}
-		return l.powerOn(ctx, n)
+		return l.healDisk(ctx, n)
 	}
 	return misuse("", "a disk is %s, %s, %s, %s or %s", DiskFull, DiskSlow, DiskHangs, DiskReadOnly, DiskWell)
+}
+
+// healDisk makes a disk well, and starts its node again if the file system has given up.
+func (l *Lab) healDisk(ctx context.Context, n *node) error {
+	l.freeDisks(n) // else the look at one that hangs would hang, too
+	if !l.readOnly(n) {
+		return l.mend(n)
+	}
+	if err := l.powerOff(ctx, n); err != nil {
+		return err
+	}
+	return l.powerOn(ctx, n)
 }
 
 func (l *Lab) setFault(n *node, f diskFault) error {

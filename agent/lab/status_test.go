@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -32,5 +33,24 @@ func TestStatusAnswersWhileADiskHangs(t *testing.T) {
 		}
 	case <-time.After(30 * time.Second):
 		t.Fatal("status does not answer")
+	}
+}
+
+// A look at a disk that hangs would hang, too.
+func TestAHangEndsBeforeTheDiskIsLookedAt(t *testing.T) {
+	n := newNode(1)
+	l := &Lab{state: state{Name: "never-raised", Disk: leastDisk, Nodes: []*node{n}}, dir: t.TempDir()}
+	probe := filepath.Join(l.dataDir(n), diskFill)
+	if err := errors.Join(os.MkdirAll(l.dataDir(n), 0o700), unix.Mkfifo(probe, 0o600), l.setFault(n, diskFault{Hang: true})); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() { done <- l.healDisk(t.Context(), n) }()
+	if !until(t.Context(), 30*time.Second, func() bool { return !readFault(l.diskFile(n, diskMode)).Hang }) {
+		t.Error("the disk hangs on")
+	}
+	reader, err := os.Open(probe) // the disk answers
+	if err = errors.Join(err, <-done, reader.Close()); err != nil {
+		t.Error(err)
 	}
 }
