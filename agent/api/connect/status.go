@@ -140,7 +140,7 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 		if n.Role != "" && fault != "" {
 			o.mute = append(o.mute, node.Name+": "+fault)
 		}
-		if n.Role != "" && (fault != "" || h.State != "alive" && node.Name != s.Cfg.Name) {
+		if n.Role != "" && (fault != "" || !present(node, n.Heard || node.Name == s.Cfg.Name)) {
 			down++
 		}
 		o.Nodes = append(o.Nodes, n)
@@ -371,6 +371,9 @@ func (o *overview) throttles(b *strings.Builder) {
 		b.WriteString("\n")
 	}
 }
+
+// present tells whether a voter counts towards the quorum. One that gossip hears may still not hear the leader.
+func present(node *corev1.Node, heard bool) bool { return heard && core.NodeStatus(node) == "Ready" }
 
 // survival says in words how many failures more there may be.
 func (o *overview) survival() string {

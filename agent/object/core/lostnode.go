@@ -33,6 +33,9 @@ func HowToReplace(p *corev1.Pod) string {
 			return fmt.Sprintf("if its machine is off and stays off, \"skein volume failover %s -n %s --node-is-off\" has the Pod made again where the copy of its data is", claim, p.Namespace)
 		}
 	}
+	if metav1.GetControllerOfNoCopy(p) != nil && !StaysWithNode(p) { // it is the one of its node
+		return fmt.Sprintf("if its machine is off and stays off, \"skein node rm %s\" removes the node with its Pod", p.Spec.NodeName)
+	}
 	return fmt.Sprintf("if its machine is off and stays off, \"skein node rm %s\" has the Pod made again on another", p.Spec.NodeName)
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 func TestAPodWithDataIsReplacedByAFailover(t *testing.T) {
@@ -26,5 +27,13 @@ func TestAPodWithDataIsReplacedByAFailover(t *testing.T) {
 		if got := HowToReplace(p); strings.Count(got, "skein") != 1 || !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %s, want %s", name, got, tt.want)
 		}
+	}
+}
+
+func TestThePodOfADaemonSetGoesWithItsNode(t *testing.T) {
+	p, controls := &corev1.Pod{}, true
+	p.Spec.NodeName, p.OwnerReferences = "n2", []metav1.OwnerReference{{Kind: "DaemonSet", Controller: &controls}}
+	if got := HowToReplace(p); !strings.Contains(got, `"skein node rm n2"`) || strings.Contains(got, "another") {
+		t.Errorf("the advice is: %s", got)
 	}
 }

@@ -59,7 +59,7 @@ func (p *plan) count() {
 		case w.Preempted != "":
 			p.preempted(w)
 		case w.gone && !w.Finished():
-			const why = "its node was lost or removed"
+			const why = "its node was lost, removed or without an agent"
 			if (w.stopped || !p.failsByRule(w, why)) && w.Evicted == "" { // else it was counted when it was stopped
 				p.moved(w, why)
 			}
