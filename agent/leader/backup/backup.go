@@ -6,6 +6,7 @@ package backup
 import (
 	"context"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -77,12 +78,15 @@ func (s *Scheduler) Run(ctx context.Context) error {
 
 // look begins the backups that are due.
 func (s *Scheduler) look(ctx context.Context, work *sync.WaitGroup) {
+	s.mu.Lock()
+	busy := maps.Clone(s.busy) // a backup that ends during this look may still be read as due
+	s.mu.Unlock()
 	for _, row := range s.Store.List(object.KindPersistentVolumeClaim, "", "") {
 		j, err := s.due(row.Key)
 		if err != nil {
 			s.Log.Warn("cannot tell when a claim is to be backed up", "claim", row.Key.Namespace+"/"+row.Key.Name, "err", err)
 		}
-		if j == nil || !s.begin(j) {
+		if j == nil || busy[j.node] || !s.begin(j) {
 			continue
 		}
 		work.Go(func() {
