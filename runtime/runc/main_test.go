@@ -86,7 +86,7 @@ func underKeeper() (code int) {
 	}
 	// The shim does not pass on its agent's exit code, and would start it again.
 	keeperDir := filepath.Join(dir, "keeper")
-	script := fmt.Sprintf("%s=%s %s \"$@\"; echo $? > %s/code; kill $PPID; read never", envWorld, dir, os.Args[0], dir)
+	script := fmt.Sprintf("%s=%s %s \"$@\"; echo $? > %s/code; kill $PPID; exec sleep 60", envWorld, dir, os.Args[0], dir)
 	argv := append([]string{keeperDir, "--", "/bin/sh", "-c", script, "sh"}, os.Args[1:]...)
 	cmd := exec.Command(filepath.Join(dir, "skeeper"), argv...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
