@@ -152,13 +152,11 @@ func (d *Driver) launched(id container.ID) bool {
 		return true
 	}
 	// runc died between letting it go and removing the FIFO, or before both.
-	var state struct {
-		PID int `json:"init_process_pid"`
-	}
-	if err := readJSON(filepath.Join(d.runcDir(id), "state.json"), &state); err != nil || state.PID <= 0 {
+	p, err := d.started(id.String())
+	if err != nil {
 		return false
 	}
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", state.PID))
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID))
 	return err == nil && len(text) > 0 && !bytes.Equal(text, []byte("runc\x00init\x00"))
 }
 
