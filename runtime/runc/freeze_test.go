@@ -31,7 +31,8 @@ func TestAFrozenPodStandsStillInTheKernelAndGoesOnAfter(t *testing.T) {
 }
 
 // On cgroup v2 a child that is born in a frozen Pod holds the thread that made it, and the resident
-// runc would stand still at its next garbage collection. That comes when it has rested for two seconds.
+// runc would stand still at its next garbage collection. One comes two seconds after a start, and
+// nothing tells of it.
 func TestAnExecInAFrozenPodHoldsUpNoOther(t *testing.T) {
 	s := newScene(t)
 	s.serve()
@@ -47,6 +48,7 @@ func TestAnExecInAFrozenPodHoldsUpNoOther(t *testing.T) {
 			}
 		})
 		if s.groups.unified {
+			s.start(s.spec(container.ID{Pod: "third", Name: "c"}, "sleep"))
 			time.Sleep(5 * time.Second)
 		}
 		if out, _, err := s.execSays(other, say); out != "here\n" {

@@ -94,7 +94,7 @@ const (
 func serve(root string) error {
 	logrus.SetOutput(io.Discard) // errors are answered
 	libcontainer.Resident = true
-	busy := thrift()
+	starting := tuneRuntime()
 	runtime.GOMAXPROCS(runtime.NumCPU()) // the environment is what "runc init" is to have
 	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &memlock); err != nil {
 		return os.NewSyscallError("getrlimit", err)
@@ -116,7 +116,9 @@ func serve(root string) error {
 		if err != nil {
 			return err
 		}
-		busy()
+		if r.args[0] == "run" {
+			starting()
+		}
 		go r.answer()
 	}
 }

@@ -14,14 +14,15 @@ import (
 
 const (
 	collectAt = 200             // per cent by which the heap may grow: it is small
-	restAfter = 2 * time.Second // without a request until what has fallen free is given back
+	restAfter = 2 * time.Second // without a start until what has fallen free is given back
 	// monitorSlack is how late the monitor thread of Go may wake up, which it would every 70 µs
 	// while others work. It hands the processor of a thread that waits in the kernel to another.
 	monitorSlack = 2 * time.Millisecond
 )
 
-// thrift has the server spend less on the runtime of Go. Call busy for each request.
-func thrift() (busy func()) {
+// tuneRuntime has the server spend less on the runtime of Go. Call starting for each container, and not
+// for an exec: each probe would cost a collection.
+func tuneRuntime() (starting func()) {
 	debug.SetGCPercent(collectAt)
 	usualSlack, _ = unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0) // it does not fail
 	// It is the second thread. Those that it starts inherit the slack: see exactTimers.
