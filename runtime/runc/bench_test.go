@@ -64,6 +64,7 @@ func (s *scene) rawStart(spec container.Spec, n int, hear func()) time.Duration 
 	bundle := s.bundle(spec.ID)
 	s.must(os.MkdirAll(s.rootfs(spec.ID), 0o700))
 	s.must(mountAll(spec.RootFS, s.rootfs(spec.ID)))
+	s.must(s.makeFiles(spec.ID, spec.Sandbox))
 	oci, err := s.ociSpec(spec)
 	s.must(err)
 	s.must(writeJSON(filepath.Join(bundle, "config.json"), oci, atomicfile.WriteUnsynced))

@@ -2,6 +2,7 @@ package runc
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -12,32 +13,47 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// The file for a container's last message is alone in a file system in memory of
-// its own: what a container writes there counts as its memory, and cannot fill
-// anything of the machine's.
+// The file for a container's last message and its files of /etc are in a file system in memory of
+// their own: what a container writes there counts as its memory, and cannot fill anything of the
+// machine's or of another container's.
 const (
-	messageOptions = "mode=700,size=64k,nr_inodes=2" // the folder and the file
-	messageFile    = "message"
+	writableRoom = 64 << 10 // bytes beyond what they have at first, for all of them together
+	messageFile  = "message"
 )
 
 func (d *Driver) messageDir(id container.ID) string {
 	return filepath.Join(d.bundle(id), "message")
 }
 
-// makeMessage makes the file that a container mounts. All its users may write.
-func (d *Driver) makeMessage(id container.ID) error {
-	dir := d.messageDir(id)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	if err := unix.Mount("message", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, messageOptions); err != nil {
-		return &fs.PathError{Op: "mount", Path: dir, Err: err}
-	}
-	f, err := os.OpenFile(filepath.Join(dir, messageFile), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+// makeFiles makes the files that a container mounts. All its users may write the message, and
+// its root the others.
+func (d *Driver) makeFiles(id container.ID, s container.Sandbox) error {
+	files, err := etcFiles(s)
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Chmod(0o666), f.Close())
+	files[messageFile] = ""
+	dir, size, page := d.messageDir(id), writableRoom, os.Getpagesize()
+	for _, text := range files {
+		size += (len(text) + page - 1) / page * page
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	options := fmt.Sprintf("mode=700,size=%d,nr_inodes=%d", size, len(files)+1) // and the folder
+	if err := unix.Mount("message", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options); err != nil {
+		return &fs.PathError{Op: "mount", Path: dir, Err: err}
+	}
+	for name, text := range files {
+		path, mode, root := filepath.Join(dir, name), fs.FileMode(0o644), int(d.usersOf(id.Pod))
+		if name == messageFile {
+			mode = 0o666
+		}
+		if err := errors.Join(os.WriteFile(path, []byte(text), 0o600), os.Chmod(path, mode), os.Chown(path, root, root)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // message reads the end of what a container left. It can but have written to the

@@ -6,9 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -109,8 +107,7 @@ func (d *Driver) birth(pod string) string {
 	return string(text)
 }
 
-// shareFiles makes what the Pod's containers share besides namespaces: its
-// /dev/shm, and the files by which programs know names.
+// shareFiles makes what the Pod's containers share besides namespaces: its /dev/shm.
 func (d *Driver) shareFiles(s container.Sandbox) error {
 	dir := d.shared(s.Pod)
 	shm := filepath.Join(dir, "shm")
@@ -131,87 +128,12 @@ func (d *Driver) shareFiles(s container.Sandbox) error {
 			return &fs.PathError{Op: "mount", Path: shm, Err: err}
 		}
 	}
-	files := map[string]string{"hosts": hostsFile(s), "hostname": s.Hostname + "\n"}
-	if s.HostNetwork {
-		text, err := os.ReadFile("/etc/hosts")
-		if err := ignoreMissing(err); err != nil {
-			return err
-		}
-		files["hosts"] = string(text)
-	}
-	if s.Resolv != "" {
-		files["resolv.conf"] = s.Resolv
-	}
-	files["hosts"] += s.Hosts
-	for name, text := range files {
-		path := filepath.Join(dir, name)
-		if holds(path, text) {
-			continue // a container may have it mounted
-		}
-		if err := atomicfile.WriteUnsynced(path, []byte(text)); err != nil {
-			return err
-		}
-		root := int(d.usersOf(s.Pod))
-		if err := errors.Join(os.Chmod(path, 0o644), os.Chown(path, root, root)); err != nil { //nolint:gosec // for the container's users to read
-			return err
-		}
-	}
 	return nil
-}
-
-// holds reports whether a file has a text. A container may have made it as long as it liked.
-func holds(path, text string) bool {
-	if info, err := os.Stat(path); err != nil || info.Size() != int64(len(text)) {
-		return false
-	}
-	f, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	have, err := io.ReadAll(io.LimitReader(f, int64(len(text))))
-	return err == nil && string(have) == text
-}
-
-// hostsFile is /etc/hosts of a Pod with a network of its own, without the lines that it asks for.
-func hostsFile(s container.Sandbox) string {
-	names := cmp.Or(s.Names, s.Hostname)
-	if !s.Address.IsValid() {
-		return "127.0.0.1\tlocalhost " + names + "\n::1\tlocalhost ip6-localhost ip6-loopback\n"
-	}
-	return "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n" + s.Address.String() + "\t" + names + "\n"
 }
 
 func isMountPoint(path string) bool {
 	var st unix.Statx_t
 	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
-}
-
-// podFiles are the files a Pod's containers find in /etc, by path.
-func (d *Driver) podFiles(s container.Sandbox) map[string]string {
-	out := map[string]string{}
-	for _, name := range []string{"hosts", "hostname"} {
-		out["/etc/"+name] = filepath.Join(d.shared(s.Pod), name)
-	}
-	if s.Resolv != "" {
-		out["/etc/resolv.conf"] = filepath.Join(d.shared(s.Pod), "resolv.conf")
-	}
-	return out
-}
-
-// mountable leaves out those files of the Pod for which there is no place: in a
-// volume over their folder that cannot be written and has no such file.
-func mountable(files map[string]string, mounts []container.Mount) map[string]string {
-	maps.DeleteFunc(files, func(at, _ string) bool {
-		return slices.ContainsFunc(mounts, func(m container.Mount) bool {
-			if filepath.Clean("/"+m.Target) != filepath.Dir(at) || !slices.Contains(m.Options, "ro") {
-				return false
-			}
-			_, err := os.Lstat(filepath.Join(m.Source, filepath.Base(at)))
-			return errors.Is(err, fs.ErrNotExist)
-		})
-	})
-	return files
 }
 
 // ReleaseSandbox gives back what a Pod holds of the kernel whose containers have all

@@ -192,3 +192,15 @@ func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
 		}
 	}
 }
+
+func TestAContainerThatFillsItsHostsFileHindersNoOther(t *testing.T) {
+	s := newScene(t)
+	s.serve()
+	greedy := s.spec(container.ID{Pod: "pod", Name: "greedy"}, "grow", "/etc/hosts", "1024")
+	if got := s.says(greedy); !strings.Contains(got, "no space left") {
+		t.Errorf("it has written 1 MiB, and says %q", got)
+	}
+	if got := s.says(s.spec(container.ID{Pod: "pod", Name: "other"}, "read", "/etc/hosts")); !strings.Contains(got, "host-pod") || len(got) > 200 {
+		t.Errorf("another container has %.200q", got)
+	}
+}

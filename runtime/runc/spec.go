@@ -135,12 +135,13 @@ func makeMounts(c container.Spec, f frame) []specs.Mount {
 	}
 	// The Pod's own files are there in a volume over their folder too, as
 	// Kubernetes has it, unless the container mounts that very path.
-	if access = "rw"; c.Security.ReadOnlyRoot {
-		access = "ro"
+	etcAccess := "rw"
+	if c.Security.ReadOnlyRoot {
+		etcAccess = "ro"
 	}
 	for _, at := range slices.Sorted(maps.Keys(f.Files)) {
 		if !wished[at] {
-			rest = append(rest, specs.Mount{Destination: at, Type: "bind", Source: f.Files[at], Options: []string{"bind", access, "nosuid", "nodev", "noexec"}})
+			rest = append(rest, specs.Mount{Destination: at, Type: "bind", Source: f.Files[at], Options: []string{"bind", etcAccess, "nosuid", "nodev", "noexec"}})
 		}
 	}
 	if at := path.Clean("/" + c.MessagePath); f.Message != "" && !wished[at] {

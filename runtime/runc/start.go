@@ -109,10 +109,8 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 		return err
 	}
 	d.cfg.step("root")
-	if spec.MessagePath != "" {
-		if err := d.makeMessage(id); err != nil {
-			return fmt.Errorf("make the file for a last message: %w", err)
-		}
+	if err := d.makeFiles(id, spec.Sandbox); err != nil {
+		return fmt.Errorf("make the files of /etc and for a last message: %w", err)
 	}
 	d.cfg.step("message")
 	volumes, err := d.makeVolumes(spec)
@@ -227,7 +225,7 @@ func (d *Driver) launch(ctx context.Context, id container.ID, streams shim.Strea
 func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 	id := spec.ID
 	f := frame{
-		Root: d.rootfs(id), Cgroup: d.cgroup(id), Shm: filepath.Join(d.shared(id.Pod), "shm"), Files: mountable(d.podFiles(spec.Sandbox), spec.Mounts),
+		Root: d.rootfs(id), Cgroup: d.cgroup(id), Shm: filepath.Join(d.shared(id.Pod), "shm"), Files: mountable(d.etcMounts(id, spec.Sandbox), spec.Mounts),
 		Namespaces: map[string]string{"ipc": d.namespaces.Path(id.Pod, network.IPC), "uts": d.namespaces.Path(id.Pod, network.UTS)},
 		Unified:    d.host.unified, SwapLimit: d.host.swap, Weights: d.groups.weights, NoFile: d.host.limits["nofile"], OOMFloor: d.host.oomFloor,
 	}
