@@ -121,7 +121,8 @@ func TestPortOnLoopback(t *testing.T) {
 		}
 	}()
 	people := &http.Server{Handler: http.HandlerFunc(whoami), ReadHeaderTimeout: time.Second}
-	go func() { _ = people.Serve(m.Listener(ProtoPeople)) }()
+	port := m.Listener(ProtoPeople) // before anybody dials
+	go func() { _ = people.Serve(port) }()
 	defer func() { _ = people.Close() }()
 	for _, http2 := range []bool{true, false} {
 		tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: rootsOf(id), ServerName: ServerName}, ForceAttemptHTTP2: http2}
