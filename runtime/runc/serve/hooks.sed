@@ -10,3 +10,7 @@ s/cgroups\.GetCgroupMounts(false)/given.cgroupMounts()/
 s/mountToRootfs(c, mountEntry{Mount: b})/given.bindCgroup(c, b)/
 s/^func OpenInRoot(/func openInRoot(/
 s/return pathrs\.MkdirAllHandle(/return mkdirAll(pathrs.MkdirAllHandle, /
+s/utils\.WriteJSON(p\.comm\.initSockParent, p\.config)/sendConfig(p.comm.initSockParent, p.config)/
+s/json\.NewDecoder(initPipe)\.Decode(&config)/receiveConfig(initPipe, json.NewDecoder, \&config)/
+s/ := procfs\.ProcSelfFdReadlink(/ := pathrs.PathOf(procfs.ProcSelfFdReadlink, /
+s/^func prepareRootfs(.*{$/& defer pathrs.KeepDescriptors()();/
