@@ -45,6 +45,9 @@ func Build(program []byte, arch string) ([]byte, error) {
 		folder("etc/", 0o755), file("etc/passwd", 0o644, []byte("root:x:0:0:root:/root:/bin/demo\ndemo:x:1000:1000:demo:/tmp:/bin/demo\n")),
 		file("etc/group", 0o644, []byte("root:x:0:\ndemo:x:1000:\n")),
 		folder("root/", 0o700), folder("tmp/", 0o1777),
+		// The mount points that a distribution's image has, which else each container would make.
+		folder("dev/", 0o755), folder("proc/", 0o755), folder("sys/", 0o755),
+		file("etc/hostname", 0o644, nil), file("etc/hosts", 0o644, nil), file("etc/resolv.conf", 0o644, nil),
 	))
 	if err != nil {
 		return nil, err
