@@ -17,10 +17,11 @@ const (
 	// An agent is busy if idleGCPercent would have it collect more often than this.
 	busyWindow = 10 * time.Second
 	// What survives in a grown heap is spread over more pages, which costs an idle agent 2 to 4 MB for good.
-	// So a heap below smallHeap does not grow for a burst that allocates less than smallBurst, such as the
-	// agent's own start. Both are in bytes.
+	// So a heap below smallHeap does not grow for a burst that allocates less than smallBurst, nor for the
+	// agent's own start if that allocates less than firstBurst. All are in bytes.
 	smallHeap  = 20 << 20
-	smallBurst = 80 << 20
+	smallBurst = 12 << 20
+	firstBurst = 80 << 20
 )
 
 const (
@@ -58,6 +59,7 @@ type gcTuner struct {
 	percent int
 	since   heapSample // from which the rate is measured
 	burst   uint64     // bytes allocated since the agent was last idle
+	started bool       // it has been idle once
 }
 
 // step takes in a sample, and tells whether free memory is to be returned to the kernel now. The
@@ -67,15 +69,19 @@ func (t *gcTuner) step(now heapSample) (release bool) {
 	windows := max(elapsed.Seconds()/busyWindow.Seconds(), 0.5) // a moment tells no rate
 	allowed := float64(now.live) * idleGCPercent / 100 * windows
 	wasBusy := t.percent > idleGCPercent
+	small := uint64(firstBurst)
+	if t.started {
+		small = smallBurst
+	}
 	switch {
 	case float64(now.allocated-t.since.allocated) > allowed:
-		if t.burst += now.allocated - t.since.allocated; wasBusy || t.burst >= smallBurst || now.live >= smallHeap {
+		if t.burst += now.allocated - t.since.allocated; wasBusy || t.burst >= small || now.live >= smallHeap {
 			t.percent = int(max(idleGCPercent, min(busyGCPercent, 100*busyHeadroom/max(now.live, 1))))
 		}
 	case t.burst > 0 && elapsed < busyWindow:
 		return false
 	default:
-		t.percent, t.burst = idleGCPercent, 0
+		t.percent, t.burst, t.started = idleGCPercent, 0, t.started || elapsed >= busyWindow
 	}
 	t.since = now
 	return wasBusy && t.percent == idleGCPercent

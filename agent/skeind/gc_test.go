@@ -17,11 +17,13 @@ func TestTheHeapGrowsOnlyWhileTheAgentIsBusy(t *testing.T) {
 		percent         int
 		release         bool
 	}{
+		{"the agent starts", time.Millisecond, mb / 10, 10 * mb, idleGCPercent, false},
+		{"and takes up its work", time.Second, 60 * mb, 10 * mb, idleGCPercent, false},
 		{"idle", 30 * time.Second, 4 * mb, 10 * mb, idleGCPercent, false},
 		{"a little in a moment", time.Millisecond, mb / 10, 10 * mb, idleGCPercent, false},
-		{"a small burst", time.Second, 60 * mb, 10 * mb, idleGCPercent, false},
+		{"a small burst", time.Second, 8 * mb, 10 * mb, idleGCPercent, false},
 		{"idle after it", 30 * time.Second, mb, 10 * mb, idleGCPercent, false},
-		{"a burst begins", time.Second, 60 * mb, 10 * mb, idleGCPercent, false},
+		{"a burst begins", time.Second, 8 * mb, 10 * mb, idleGCPercent, false},
 		{"it goes on", time.Second, 30 * mb, 10 * mb, busyGCPercent, false},
 		{"a large heap grows by the headroom", time.Second, 30 * mb, 64 * mb, 100, false},
 		{"a short pause", 2 * time.Second, 0, 64 * mb, 100, false},
