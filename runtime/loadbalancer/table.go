@@ -27,6 +27,10 @@ type Table struct {
 
 	probed, returns bool // whether the kernel was asked for Dup, and has it
 
+	writes uint64 // to the kernel, whole or in part
+	looked tally  // what Traffic read last
+	unused tally  // at which the kernel tracked no connection to any frontend
+
 	fronts map[Frontend]*front
 	next   uint32
 	free   []uint32
@@ -208,6 +212,7 @@ func (t *Table) replace(cfg Config) error {
 // write adds what is different to the batch and sends it. What the kernel then has is
 // not known if that fails.
 func (t *Table) write(cfg Config, change Change) error {
+	t.writes++
 	t.whole = false
 	b := &batch{conn: t.conn, add: map[*nftables.Set][]nftables.SetElement{}, del: map[*nftables.Set][]nftables.SetElement{}}
 	for _, f := range change.Delete {

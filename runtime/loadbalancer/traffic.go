@@ -21,26 +21,50 @@ type Traffic struct {
 	Open uint64
 }
 
-// Traffic tells it of all frontends. The kernel counts in any case; to ask costs a look
-// through its table of connections.
+// A tally changes with each connection that comes to a frontend. Counters may start anew when the
+// table is written.
+type tally struct{ writes, begun uint64 }
+
+// Traffic tells it of all frontends. The kernel counts in any case. To ask costs a walk through
+// its hash table of connections, 30 ms for each million buckets, unless no frontend is in use.
 func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
+	t.mu.Lock()
+	out, ids, now, err := t.begun(ctx)
+	unused, steady := now == t.unused, now == t.looked
+	t.looked = now
+	t.mu.Unlock()
+	if err != nil || unused {
+		return out, err
+	}
 	open := map[uint32]uint64{} // by the mark of their frontend
-	if err := t.eachOpen(func(mark uint32, _ []byte) { open[mark]++ }); err != nil {
+	tracked, err := t.eachOpen(func(mark uint32, _ []byte) { open[mark]++ })
+	if err != nil {
 		return nil, err
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	if tracked == 0 && steady { // one that was counted a moment ago may not be tracked yet
+		t.mu.Lock()
+		t.unused = now
+		t.mu.Unlock()
+	}
+	for f, one := range out {
+		out[f] = Traffic{Begun: one.Begun, Open: open[ids[f]]}
+	}
+	return out, nil
+}
+
+// begun reads the counter and the mark of each frontend. The caller holds mu.
+func (t *Table) begun(ctx context.Context) (out map[Frontend]Traffic, ids map[Frontend]uint32, sum tally, err error) {
 	if err := ctx.Err(); err != nil {
-		return nil, err
+		return nil, nil, sum, err
 	}
 	if t.layout == nil {
-		return nil, fmt.Errorf("the table %s was not written yet", Name)
+		return nil, nil, sum, fmt.Errorf("the table %s was not written yet", Name)
 	}
 	begun := map[*nftables.Set]map[string]uint64{}
 	for _, set := range []*nftables.Set{t.layout.svc, t.layout.nodeport} {
 		elements, err := t.conn.GetSetElements(set)
 		if err != nil {
-			return nil, fmt.Errorf("read the set %s: %w", set.Name, err)
+			return nil, nil, sum, fmt.Errorf("read the set %s: %w", set.Name, err)
 		}
 		begun[set] = make(map[string]uint64, len(elements))
 		for _, e := range elements {
@@ -49,21 +73,22 @@ func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 			}
 		}
 	}
-	out := make(map[Frontend]Traffic, len(t.fronts))
+	out, ids, sum.writes = make(map[Frontend]Traffic, len(t.fronts)), make(map[Frontend]uint32, len(t.fronts)), t.writes
 	for f, have := range t.fronts {
 		set, key := t.keyOf(f)
 		if n, counted := begun[set][string(key)]; counted {
-			out[f] = Traffic{Begun: n, Open: open[have.id]}
+			out[f], ids[f] = Traffic{Begun: n}, have.id
+			sum.begun += n
 		}
 	}
-	return out, nil
+	return out, ids, sum, nil
 }
 
 // OpenByEndpoint counts the open connections that have come to any frontend through this
-// machine, by the address of the endpoint that has them. It costs as much as Traffic.
+// machine, by the address of the endpoint that has them. It always takes the walk that Traffic may.
 func (t *Table) OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error) {
 	out := map[netip.Addr]uint64{}
-	err := t.eachOpen(func(mark uint32, connection []byte) {
+	_, err := t.eachOpen(func(mark uint32, connection []byte) {
 		if mark&markKind == markPeer {
 			return // the Peer counts it
 		}
@@ -84,11 +109,12 @@ const (
 	tcpCloseWait   = 5
 )
 
-// eachOpen shows the open connections that bear a mark, as the kernel writes them.
-func (t *Table) eachOpen(visit func(mark uint32, connection []byte)) error {
+// eachOpen shows the open connections that bear a mark, as the kernel writes them. It returns
+// how many bear one, open or not.
+func (t *Table) eachOpen(visit func(mark uint32, connection []byte)) (tracked int, err error) {
 	k, err := t.tracker()
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer k.Close()
 	number := func(kind int, n uint32) nl.NetlinkRequestData {
@@ -97,7 +123,7 @@ func (t *Table) eachOpen(visit func(mark uint32, connection []byte)) error {
 	// The kernel leaves out what bears no kind of mark.
 	list, err := k.call(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, number(nl.CTA_MARK, markKept&markMasked&markOutside), number(ctaMarkMask, markKind&^(markKept^markMasked|markKept^markOutside)))
 	if err != nil {
-		return fmt.Errorf("list connections: %w", err)
+		return 0, fmt.Errorf("list connections: %w", err)
 	}
 	for _, b := range list {
 		if len(b) < nl.SizeofNfgenmsg {
@@ -113,7 +139,7 @@ func (t *Table) eachOpen(visit func(mark uint32, connection []byte)) error {
 			visit(binary.BigEndian.Uint32(mark), b)
 		}
 	}
-	return nil
+	return len(list), nil
 }
 
 // ctaMarkMask is CTA_MARK_MASK of linux/netfilter/nfnetlink_conntrack.h.

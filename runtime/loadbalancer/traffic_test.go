@@ -43,6 +43,38 @@ func TestEachFrontendCountsItsConnections(t *testing.T) {
 	}
 }
 
+// Traffic does not list connections while no frontend is in use. It notices the next one, also
+// where the counter has started anew and has its old value again.
+func TestAConnectionAfterAQuietTimeIsCounted(t *testing.T) {
+	m := newMachine(t)
+	serve(t, m.pod("10.64.0.2"), ":8080", "one")
+	table, web := m.table(), vip("10.96.0.7:80", TCP)
+	served := map[Frontend]Service{web: {Endpoints: ports("10.64.0.2:8080")}}
+	m.set(table, m.config(served))
+	stays := func(want Traffic, unused bool) {
+		t.Helper()
+		for range 3 {
+			if all, err := table.Traffic(t.Context()); err != nil || all[web] != want {
+				t.Fatalf("got %+v, %v; want %+v", all[web], err, want)
+			}
+		}
+		if got := table.unused == table.looked; got != unused {
+			t.Fatalf("taken for unused: %t", got)
+		}
+	}
+	stays(Traffic{}, true)
+	hear(t, m.fromPort(4000, "10.96.0.7:80"))
+	stays(Traffic{1, 1}, false)
+	if _, err := table.Forget(Stale{Gone: []netip.Addr{netip.MustParseAddr("10.64.0.2")}}); err != nil {
+		t.Fatal(err)
+	}
+	stays(Traffic{1, 0}, true)
+	m.set(table, m.config(nil))
+	m.set(table, m.config(served))
+	hear(t, m.fromPort(4001, "10.96.0.7:80"))
+	stays(Traffic{1, 1}, false)
+}
+
 func TestOpenConnectionsAreCountedByTheirEndpoint(t *testing.T) {
 	m := newMachine(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
