@@ -18,20 +18,21 @@ const atOnce = 300
 
 // A burst is what was measured of so many containers that were submitted together.
 type burst struct {
-	replicas    int
-	rate, agent figure
+	replicas           int
+	rate, ratio, agent figure
 }
 
-// many submits containers to three nodes at once and times until all run. Before and after, it
-// starts containers by nothing but runc on the same spec, with the parallelism that suits it best;
-// the better rate counts.
+// many submits containers to three nodes at once and times until all run. Before each burst and after its
+// Pods are gone, it starts containers by nothing but runc on the same spec, with the parallelism that suits
+// it best. A burst is compared with the mean of these two: a shared machine's speed changes within minutes.
 func many(ctx context.Context, b *bench) error {
 	bursts := []*burst{{replicas: 100}, {replicas: atOnce}}
 	for _, m := range bursts {
-		m.rate = figure{name: fmt.Sprintf("%d containers over three nodes, submitted at once", m.replicas), unit: "/s", goal: "0.9 of raw runc"}
+		m.rate = figure{name: fmt.Sprintf("%d containers over three nodes, submitted at once", m.replicas), unit: "/s"}
+		m.ratio = figure{name: "the same, relative to raw runc", goal: "0.9", least: true}
 		m.agent = figure{name: "the same: CPU time of all agents, for each", unit: "ms", goal: "25 ms"}
 	}
-	raw := 0.0
+	var raws []float64
 	for range max(b.runs/4, 1) {
 		err := b.with(ctx, 3, func(l *lab) error {
 			if err := l.whole(3); err != nil {
@@ -48,28 +49,33 @@ func many(ctx context.Context, b *bench) error {
 			if err != nil {
 				return err
 			}
-			for i, m := range bursts {
-				if i > 0 {
-					if _, err := l.skein("delete", "deployment", "web", "--timeout", "2m"); err != nil {
-						return err
-					}
-				}
+			raws = append(raws, before)
+			for _, m := range bursts {
 				if err := l.burst(m); err != nil {
 					return err
 				}
+				if _, err := l.skein("delete", "deployment", "web", "--timeout", "2m"); err != nil {
+					return err
+				}
+				after, err := b.rawBest(ctx, bundle, rawRuns)
+				if err != nil {
+					return err
+				}
+				rate := m.rate.values[len(m.rate.values)-1]
+				fmt.Fprintf(os.Stderr, "bench: %d at %s /s; raw runc %s /s before, %s /s after\n", m.replicas, number(rate), number(before), number(after))
+				m.ratio.values = append(m.ratio.values, 2*rate/(before+after))
+				raws, before = append(raws, after), after
 			}
-			after, err := b.rawBest(ctx, bundle, rawRuns)
-			raw = max(raw, before, after)
-			fmt.Fprintf(os.Stderr, "bench: raw runc starts %s /s before, %s /s after\n", number(before), number(after))
-			return err
+			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
 	for _, m := range bursts {
-		m.rate.beside = fmt.Sprintf("raw runc, same spec: %s /s, ratio %s", number(raw), number(median(m.rate.values)/raw))
+		m.rate.beside = fmt.Sprintf("raw runc, same spec: %s /s", number(median(raws)))
 		b.tell(m.rate)
+		b.tell(m.ratio)
 		b.tell(m.agent)
 	}
 	return nil
