@@ -11,6 +11,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -109,8 +110,8 @@ type source interface{ collect(to *sink) }
 // Node tells of this node, its Pods and its agent.
 func (s *Server) Node() http.Handler { return s.handler(s.node) }
 
-// node has the connections counted while all else is read and written: for that the kernel
-// walks its whole hash table of connections, which takes as long as the rest.
+// node has the connections counted while all else is read and written: while a Service is
+// in use the kernel walks its whole hash table of connections for that, which takes as long as the rest.
 func (s *Server) node(ctx context.Context) (prometheus.Gatherers, error) {
 	counted := &traffic{done: make(chan struct{})}
 	go func() {
@@ -125,12 +126,9 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherers, error) {
 	return prometheus.Gatherers{rest, gather(nil, counted)}, nil
 }
 
+// machineAndPods reads the containers' cgroups and the machine's files side by side.
 func (s *Server) machineAndPods(ctx context.Context) (prometheus.Gatherer, error) {
 	specs, err := s.specs.of(s.cfg.Pods())
-	if err != nil {
-		return nil, err
-	}
-	samples, err := s.cfg.Samples(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -142,12 +140,17 @@ func (s *Server) machineAndPods(ctx context.Context) (prometheus.Gatherer, error
 	if err != nil {
 		return nil, err
 	}
-	return gather(
-		s.process.Gather,
-		&containers{pods: specs, samples: samples, links: links, link: s.cfg.PodLink},
-		&machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},
-		&self{s.cfg},
-	), nil
+	rest := sync.OnceValues(gather(
+		s.process.Gather, &machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks}, &self{s.cfg},
+	).Gather)
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	reading.Go(func() { _, _ = rest() }) // it is asked again
+	samples, err := s.cfg.Samples(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return gather(rest, &containers{pods: specs, samples: samples, links: links, link: s.cfg.PodLink}), nil
 }
 
 // Cluster tells of the cluster.
