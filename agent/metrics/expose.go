@@ -42,13 +42,13 @@ func expose(w http.ResponseWriter, r *http.Request, parts prometheus.Gatherers) 
 		body = z
 	}
 	out := bufio.NewWriterSize(body, 32<<10)
-	general := expfmt.NewEncoder(out, format)
+	general, plain := expfmt.NewEncoder(out, format), format.FormatType() == expfmt.TypeTextPlain
 	var errs []error
 	for _, part := range parts {
 		all, err := part.Gather()
 		errs = append(errs, err)
 		for _, f := range all {
-			if kind := f.GetType(); format.FormatType() == expfmt.TypeTextPlain && (kind == dto.MetricType_GAUGE || kind == dto.MetricType_COUNTER) {
+			if kind := f.GetType(); plain && (kind == dto.MetricType_GAUGE || kind == dto.MetricType_COUNTER) {
 				writeText(out, f)
 			} else if err := general.Encode(f); err != nil && out.Flush() == nil {
 				errs = append(errs, err)

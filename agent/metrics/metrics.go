@@ -136,21 +136,26 @@ func (s *Server) machineAndPods(ctx context.Context) (prometheus.Gatherer, error
 	if err != nil {
 		return nil, err
 	}
-	links, err := proc.NetDev()
-	if err != nil {
-		return nil, err
-	}
-	rest := sync.OnceValues(gather(
-		s.process.Gather, &machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks}, &self{s.cfg},
-	).Gather)
-	var reading sync.WaitGroup
-	defer reading.Wait()
-	reading.Go(func() { _, _ = rest() }) // it is asked again
+	var (
+		links            procfs.NetDev
+		rest             []*dto.MetricFamily
+		linkErr, restErr error
+		reading          sync.WaitGroup
+	)
+	reading.Go(func() {
+		links, linkErr = proc.NetDev()
+		rest, restErr = gather(
+			s.process.Gather, &machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks}, &self{s.cfg},
+		).Gather()
+	})
 	samples, err := s.cfg.Samples(ctx)
-	if err != nil {
-		return nil, err
+	if reading.Wait(); err != nil || linkErr != nil {
+		return nil, errors.Join(err, linkErr)
 	}
-	return gather(rest, &containers{pods: specs, samples: samples, links: links, link: s.cfg.PodLink}), nil
+	return gather(
+		func() ([]*dto.MetricFamily, error) { return rest, restErr },
+		&containers{pods: specs, samples: samples, links: links, link: s.cfg.PodLink},
+	), nil
 }
 
 // Cluster tells of the cluster.
