@@ -38,7 +38,8 @@ func many(ctx context.Context, b *bench) error {
 			if err := l.whole(3); err != nil {
 				return err
 			}
-			if _, err := l.skein("run", "spec", "--image", "skein/demo:v1", "--port", "8080"); err != nil {
+			// One on each node, so that the image is unpacked there, as the root of raw runc is.
+			if _, err := l.skein("run", "spec", "--image", "skein/demo:v1", "--replicas", "3", "--port", "8080"); err != nil {
 				return err
 			}
 			bundle, err := b.bundle()
