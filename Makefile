@@ -207,10 +207,21 @@ test: export SEEN = $(shell seen=$$(grep -LE '^//go:build !race' runtime/runc/*_
 	others=$$(find * -name '*_test.go' | grep -vxFf <(printf '%s\n' $$seen)); \
 	grep -hoE '^func Test[A-Za-z0-9]+' $$seen | grep -vxFf <(grep -hoE '^func Test[A-Za-z0-9]+' $$others) | cut -c6- | paste -sd'|')
 
+# promtool evaluates the alerts; without it that test is skipped. It is only unpacked, as Debian's
+# package would start a server. From Debian 13 on it has a package of its own.
+PROMTOOL := $(CACHE)/promtool/usr/bin/promtool
+$(PROMTOOL):
+	@mkdir -p $(CACHE)/promtool; cd $(CACHE)/promtool; \
+	get() { apt-get -qq download promtool || apt-get -qq download prometheus; }; \
+	{ get || { apt-get -qq update && get; }; } &>/dev/null && dpkg-deb --fsys-tarfile *.deb | tar -x ./usr/bin/promtool || \
+		echo 'promtool cannot be fetched from Debian' >&2; \
+	rm -f *.deb
+
 # Three packages at a time, as some wait for the kernel more than they compute. Without cgo the
 # first run uses what "make check" and "make sim" compile.
 .PHONY: test
-test: root deps payload ## the whole suite, on the real kernel; needs root
+test: export PATH := $(PATH):$(dir $(PROMTOOL))
+test: root deps payload $(PROMTOOL) ## the whole suite, on the real kernel; needs root
 	CGO_ENABLED=0 GOGC=400 $(GO) test -shuffle=on -p 2 -timeout 25m -skip "^($$SEEN)\$$" $(UNRACED) $(filter-out $(CONCURRENT),$(TESTED))
 	$(GO) test -race -shuffle=on -p 3 -timeout 25m $(RACED)
 
