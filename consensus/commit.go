@@ -16,8 +16,10 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
+// MaxTxnBytes is how large one transaction may be.
+const MaxTxnBytes = 4 << 20
+
 const (
-	maxTxn       = 4 << 20   // bytes of one transaction
 	maxEntryTxns = 64        // transactions in one entry
 	maxEntryData = 256 << 10 // bytes of them, unless one alone is larger
 	maxInFlight  = 2         // entries proposed and not answered
@@ -97,8 +99,8 @@ func newProposal(txn *logv1.Txn) (*proposal, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	if len(data) > maxTxn {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d fit", ErrInvalid, len(data), maxTxn)
+	if len(data) > MaxTxnBytes {
+		return nil, fmt.Errorf("%w: %d bytes, at most %d fit", ErrInvalid, len(data), MaxTxnBytes)
 	}
 	p.data = data
 	return p, nil

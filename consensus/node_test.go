@@ -175,7 +175,7 @@ func TestCommitRefusesWhatReplicasCouldNotApply(t *testing.T) {
 		"no key":            {Change: &logv1.Op_Delete{Delete: true}},
 		"no name":           {Key: &logv1.Key{Kind: "Pod"}, Change: &logv1.Op_Delete{Delete: true}},
 		"every kind":        {Key: &logv1.Key{Kind: "*", Name: "a"}, Change: &logv1.Op_Delete{Delete: true}},
-		"too large":         put("a", strings.Repeat("x", maxTxn), -1).GetOps()[0],
+		"too large":         put("a", strings.Repeat("x", MaxTxnBytes), -1).GetOps()[0],
 	}
 	inBubble(t, func(t *testing.T, c *cluster) {
 		n := c.start("n1", newDisk(), alone)

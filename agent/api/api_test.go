@@ -21,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -295,6 +296,27 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 		}
 		if object.EvictionCondition(got) != nil {
 			t.Errorf("Pod %s is to leave its node because that says so", name)
+		}
+	}
+}
+
+func TestAReportOnLargePodsIsWrittenInSeveralTransactions(t *testing.T) {
+	w := newWorld(t)
+	report := &skeinv1.ReportRequest{}
+	for _, name := range []string{"a", "b", "c", "d", "e"} {
+		w.put(&corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "u-uid"},
+			Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i", Args: []string{strings.Repeat("a", 900<<10)}}}},
+		})
+		report.Pods = append(report.Pods, &skeinv1.PodStatus{Namespace: "default", Name: name, Uid: "u-uid", Status: []byte(`{"phase":"Running"}`)})
+	}
+	if err := w.server.Reported(t.Context(), "n1", report); err != nil {
+		t.Fatal(err)
+	}
+	bytes := map[uint64]int{} // by the transaction that wrote them
+	for _, row := range w.agreed.store.List(object.KindPod, "", "") {
+		if bytes[row.Version] += len(row.Body); bytes[row.Version] > consensus.MaxTxnBytes || !strings.Contains(string(row.Body), "Running") {
+			t.Errorf("%s does not run, or its transaction has %d bytes", row.Key, bytes[row.Version])
 		}
 	}
 }

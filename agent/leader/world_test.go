@@ -149,6 +149,9 @@ func (w *world) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if size := proto.Size(txn); size > consensus.MaxTxnBytes {
+		return 0, fmt.Errorf("%w: %d bytes", consensus.ErrInvalid, size)
+	}
 	txn = proto.CloneOf(txn)
 	w.index++
 	if err := w.store.Apply(w.index, proto.CloneOf(txn)); err != nil {

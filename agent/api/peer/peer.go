@@ -120,26 +120,7 @@ func (p *peerHandler) Report(ctx context.Context, req *skeinv1.ReportRequest) (*
 // calls it directly.
 func (s *Server) Reported(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
 	for range backend.ConflictTries {
-		txn := &logv1.Txn{}
-		for _, pod := range req.GetPods() {
-			op, err := s.podReport(name, pod)
-			if err != nil {
-				return err
-			}
-			if op != nil {
-				txn.Ops = append(txn.Ops, op)
-			}
-		}
-		op, err := s.nodeReport(name, req)
-		if err != nil {
-			return err
-		}
-		if op != nil {
-			txn.Ops = append(txn.Ops, op)
-		}
-		if len(txn.Ops) > 0 {
-			_, err = s.Cfg.Consensus.Commit(ctx, txn)
-		}
+		err := s.commitReport(ctx, name, req)
 		var conflict *state.ConflictError
 		if errors.As(err, &conflict) {
 			continue
@@ -152,6 +133,37 @@ func (s *Server) Reported(ctx context.Context, name string, req *skeinv1.ReportR
 		return nil
 	}
 	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the objects of the report keep changing")
+}
+
+// commitReport writes what a report changes: in one transaction, unless its Pods are too large for that.
+func (s *Server) commitReport(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
+	txns, bytes := []*logv1.Txn{{}}, 0
+	add := func(op *logv1.Op, err error) error {
+		if op == nil {
+			return err
+		}
+		size := len(op.GetPut().GetBody())
+		if bytes > 0 && bytes+size > consensus.MaxTxnBytes/2 {
+			txns, bytes = append(txns, &logv1.Txn{}), 0
+		}
+		last := txns[len(txns)-1]
+		last.Ops, bytes = append(last.Ops, op), bytes+size
+		return err
+	}
+	for _, pod := range req.GetPods() {
+		if err := add(s.podReport(name, pod)); err != nil {
+			return err
+		}
+	}
+	if err := add(s.nodeReport(name, req)); err != nil || len(txns[0].GetOps()) == 0 {
+		return err
+	}
+	for _, txn := range txns {
+		if _, err := s.Cfg.Consensus.Commit(ctx, txn); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // podReport returns the change that a Pod's status makes, nil if none.

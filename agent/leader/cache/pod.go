@@ -25,6 +25,7 @@ type Pod struct {
 	Key         state.Key
 	Uid         string
 	Version     uint64
+	Size        int    // of its row, in bytes
 	Owner       string // uid of its controller, empty for a bare Pod
 	OwnerKind   string // of object that its controller is
 	Node        string
@@ -86,7 +87,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *plac
 		return nil, err
 	}
 	out := &Pod{
-		Key: row.Key, Uid: row.UID, Version: row.Version,
+		Key: row.Key, Uid: row.UID, Version: row.Version, Size: len(row.Body),
 		Node: p.Spec.NodeName, Created: p.CreationTimestamp.Time,
 		Phase: p.Status.Phase, Deleting: p.DeletionTimestamp != nil,
 	}

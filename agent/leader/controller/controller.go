@@ -14,10 +14,6 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// MaxPods is how many Pods one transaction makes or removes. More follow in the
-// next, so that no other controller waits long for its turn.
-const MaxPods = 256
-
 // ResyncEvery is how often all is looked at, changed or not.
 const ResyncEvery = 5 * time.Minute
 

@@ -117,7 +117,7 @@ func (d *Controller) markEvictions(ctx context.Context) (again time.Duration, mo
 		}
 	}
 	for _, p := range slices.Concat(set, unset) {
-		if len(ops) >= controller.MaxPods {
+		if controller.Full(ops) {
 			more = true
 			break
 		}

@@ -232,9 +232,10 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 func (g *Collector) podsToStop(namespace string) (out []*cache.Pod) {
 	g.Cache.Lock()
 	defer g.Cache.Unlock()
+	bytes := 0
 	for _, p := range g.Cache.ByNamespace[namespace] {
-		if !p.Deleting && len(out) < controller.MaxPods {
-			out = append(out, p)
+		if !p.Deleting && len(out) < controller.MaxPods && bytes < controller.MaxPodBytes {
+			out, bytes = append(out, p), bytes+p.Size
 		}
 	}
 	return out

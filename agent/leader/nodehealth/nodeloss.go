@@ -128,8 +128,13 @@ type nodeLoss struct {
 	ops       []*logv1.Op
 	events    []controller.Event
 
+	bytes   int // of the Pods that are written anew
 	moves   int // of pods
 	waiting int // Pods for which the budget has no room now
+}
+
+func (l *nodeLoss) full() bool {
+	return len(l.pods)+len(l.exclusive)+len(l.staying) >= maxLost || l.bytes >= controller.MaxPodBytes
 }
 
 // verdict proposes the Node's new condition. A Node that is gone needs none.
@@ -173,7 +178,10 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 		for _, p := range m.ByNode[name].Sorted() {
 			if l.owners.Owns(p) && !l.owners.Leaves(p, cause) {
 				if p.Ready {
-					l.why[p] = why
+					if l.full() {
+						return true
+					}
+					l.why[p], l.bytes = why, l.bytes+p.Size
 					l.staying = append(l.staying, p)
 				}
 				continue // deleted or not: it may run there
@@ -189,8 +197,11 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 			if p.Exclusive && p.Deleting && !l.takeLease(p) {
 				continue // replaceLost comes again when it falls due
 			}
-			if len(l.pods)+len(l.exclusive)+len(l.staying) >= maxLost {
+			if l.full() {
 				return true
+			}
+			if !p.Deleting && (p.Exclusive || !l.owners.Owns(p)) { // others are deleted
+				l.bytes += p.Size
 			}
 			if move {
 				l.moves++
@@ -272,8 +283,8 @@ func (l *nodeLoss) planOwners() error {
 		if err != nil {
 			return err
 		}
-		if next == nil {
-			continue
+		if next == nil || controller.Bytes(l.ops)+controller.Bytes(next.Ops) > 3*controller.MaxPodBytes {
+			continue // what does not fit is for its own controller
 		}
 		l.ops = append(l.ops, next.Ops...)
 		l.events = append(l.events, controller.NewEvent(next.About, corev1.EventTypeWarning, "Replaced", fmt.Sprintf("replaced %s, as %s", controller.PodsText(hit[key]), reason[key])))

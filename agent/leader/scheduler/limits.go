@@ -6,6 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -34,7 +35,7 @@ func (p *Scheduler) outdatedLimits() (ops []*logv1.Op, err error) {
 		if _, known := p.Cache.Limits(one.Key.Namespace); !known || p.renewed[one] {
 			continue
 		}
-		if len(ops) == placeBatch {
+		if controller.Full(ops) {
 			break // the others follow
 		}
 		p.renewed[one] = true

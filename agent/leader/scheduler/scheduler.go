@@ -133,9 +133,11 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []place.Choice, more
 	slices.SortFunc(waiting, func(a, b *cache.Pod) int {
 		return cmp.Or(a.Created.Compare(b.Created), a.Key.Compare(b.Key))
 	})
-	if more = len(waiting) > placeBatch; more {
-		waiting = waiting[:placeBatch]
+	n := 0
+	for bytes := 0; n < min(len(waiting), placeBatch) && bytes < controller.MaxPodBytes; n++ {
+		bytes += waiting[n].Size
 	}
+	waiting, more = waiting[:n], n < len(waiting)
 	p.UpdateLoads()
 	asked := make([]place.Pod, len(waiting))
 	for i, one := range waiting {

@@ -40,7 +40,7 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 		}
 	}
 	for _, pod := range strays.Sorted() {
-		if len(p.Ops) == controller.MaxPods {
+		if controller.Full(p.Ops) {
 			break // the change of these has it looked at again
 		}
 		full, err := controller.ReadPod(store, pod)
@@ -77,7 +77,7 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 		}
 	}
 	for _, pod := range strays.Sorted() {
-		if len(p.Ops) == controller.MaxPods {
+		if controller.Full(p.Ops) {
 			break // the change of these has it looked at again
 		}
 		full, err := controller.ReadPod(store, pod)

@@ -124,10 +124,10 @@ func (e *rollout) write() error {
 	e.applyEvictions()
 	e.keepQuota()
 	e.out.Again = e.step.again
-	if max(e.step.create, e.step.restore, len(e.step.remove)) > controller.MaxPods {
+	if most := e.PodsAtOnce(e.row); max(e.step.create, e.step.restore, len(e.step.remove)) > most {
 		e.out.Again = time.Nanosecond
-		e.step.create, e.step.restore = min(e.step.create, controller.MaxPods), min(e.step.restore, controller.MaxPods)
-		e.step.remove = e.step.remove[:min(len(e.step.remove), controller.MaxPods)]
+		e.step.create, e.step.restore = min(e.step.create, most), min(e.step.restore, most)
+		e.step.remove = e.step.remove[:min(len(e.step.remove), most)]
 	}
 	if err := e.revision(); err != nil {
 		return err

@@ -203,7 +203,7 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) (again map[stat
 	again = map[state.Key]time.Duration{}
 	all := workload.Proposal{}
 	for _, key := range keys {
-		if len(all.Ops) >= controller.MaxPods {
+		if controller.Full(all.Ops) {
 			again[key] = time.Nanosecond
 			continue
 		}

@@ -50,9 +50,9 @@ func (u *update) write() error {
 	if u.expired {
 		return u.remove()
 	}
-	if len(u.create) > controller.MaxPods || len(u.stop) > controller.MaxPods {
+	if most := u.PodsAtOnce(u.row); len(u.create) > most || len(u.stop) > most {
 		u.lookAgain(0)
-		u.create, u.stop = u.create[:min(len(u.create), controller.MaxPods)], u.stop[:min(len(u.stop), controller.MaxPods)]
+		u.create, u.stop = u.create[:min(len(u.create), most)], u.stop[:min(len(u.stop), most)]
 	}
 	if err := u.stopPods(); err != nil {
 		return err

@@ -58,9 +58,9 @@ func (u *update) write() error {
 	}
 	u.step = u.strategy.Plan(u.pods, free, time.Now())
 	u.leaveQuota()
-	if u.step.create > controller.MaxPods || len(u.step.remove) > controller.MaxPods {
+	if most := u.PodsAtOnce(u.row); u.step.create > most || len(u.step.remove) > most {
 		u.out.Again = time.Nanosecond
-		u.step.create, u.step.remove = min(u.step.create, controller.MaxPods), u.step.remove[:min(len(u.step.remove), controller.MaxPods)]
+		u.step.create, u.step.remove = min(u.step.create, most), u.step.remove[:min(len(u.step.remove), most)]
 	}
 	if u.step.again > 0 {
 		u.out.LookAgain(u.step.again)
@@ -114,6 +114,9 @@ func (u *update) strangers() (free, clash []*cache.Pod, err error) {
 // too many: what a person has made is not ended.
 func (u *update) adoptPods() error {
 	change := func(p *cache.Pod, refs []metav1.OwnerReference, reason, text string) error {
+		if controller.Bytes(u.out.Ops) >= controller.MaxPodBytes {
+			return nil // the change of the others has it looked at again
+		}
 		full, err := controller.ReadPod(u.Store, p)
 		if err != nil {
 			return err

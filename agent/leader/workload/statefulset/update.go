@@ -63,10 +63,10 @@ func (u *update) write() error {
 	if u.step.again > 0 {
 		u.out.LookAgain(u.step.again)
 	}
-	if len(u.step.create) > controller.MaxPods || len(u.step.remove) > controller.MaxPods {
+	if most := u.PodsAtOnce(u.row); len(u.step.create) > most || len(u.step.remove) > most {
 		u.out.Again = time.Nanosecond
-		u.step.create = u.step.create[:min(len(u.step.create), controller.MaxPods)]
-		u.step.remove = u.step.remove[:min(len(u.step.remove), controller.MaxPods)]
+		u.step.create = u.step.create[:min(len(u.step.create), most)]
+		u.step.remove = u.step.remove[:min(len(u.step.remove), most)]
 	}
 	if err := u.removePods(); err != nil {
 		return err
