@@ -29,15 +29,29 @@ type tally struct{ writes, begun uint64 }
 // its hash table of connections, 30 ms for each million buckets, unless no frontend is in use.
 func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 	t.mu.Lock()
-	out, ids, now, err := t.begun(ctx)
+	out, now, err := t.begun(ctx)
+	services := t.cfg.Services
 	unused, steady := now == t.unused, now == t.looked
 	t.looked = now
 	t.mu.Unlock()
 	if err != nil || unused {
 		return out, err
 	}
-	open := map[uint32]uint64{} // by the mark of their frontend
-	tracked, err := t.eachOpen(func(mark uint32, _ []byte) { open[mark]++ })
+	// By what their clients have dialled: a frontend has another mark once the whole table was written.
+	tracked, err := t.eachOpen(func(connection []byte) {
+		tuple := inner(connection, nl.CTA_TUPLE_ORIG)
+		to, protocol := endOf(tuple, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), inner(tuple, nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_NUM)
+		if len(protocol) != 1 {
+			return
+		}
+		f := Frontend{Addr: to.Addr(), Protocol: Protocol(protocol[0]), Port: to.Port()}
+		if _, there := out[f]; !there && !services.Contains(f.Addr) {
+			f.Addr = netip.Addr{} // a node port
+		}
+		if one, there := out[f]; there {
+			out[f] = Traffic{Begun: one.Begun, Open: one.Open + 1}
+		}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -46,25 +60,22 @@ func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 		t.unused = now
 		t.mu.Unlock()
 	}
-	for f, one := range out {
-		out[f] = Traffic{Begun: one.Begun, Open: open[ids[f]]}
-	}
 	return out, nil
 }
 
-// begun reads the counter and the mark of each frontend. The caller holds mu.
-func (t *Table) begun(ctx context.Context) (out map[Frontend]Traffic, ids map[Frontend]uint32, sum tally, err error) {
+// begun reads the counter of each frontend. The caller holds mu.
+func (t *Table) begun(ctx context.Context) (out map[Frontend]Traffic, sum tally, err error) {
 	if err := ctx.Err(); err != nil {
-		return nil, nil, sum, err
+		return nil, sum, err
 	}
 	if t.layout == nil {
-		return nil, nil, sum, fmt.Errorf("the table %s was not written yet", Name)
+		return nil, sum, fmt.Errorf("the table %s was not written yet", Name)
 	}
 	begun := map[*nftables.Set]map[string]uint64{}
 	for _, set := range []*nftables.Set{t.layout.svc, t.layout.nodeport} {
 		elements, err := t.conn.GetSetElements(set)
 		if err != nil {
-			return nil, nil, sum, fmt.Errorf("read the set %s: %w", set.Name, err)
+			return nil, sum, fmt.Errorf("read the set %s: %w", set.Name, err)
 		}
 		begun[set] = make(map[string]uint64, len(elements))
 		for _, e := range elements {
@@ -73,25 +84,22 @@ func (t *Table) begun(ctx context.Context) (out map[Frontend]Traffic, ids map[Fr
 			}
 		}
 	}
-	out, ids, sum.writes = make(map[Frontend]Traffic, len(t.fronts)), make(map[Frontend]uint32, len(t.fronts)), t.writes
-	for f, have := range t.fronts {
+	out, sum.writes = make(map[Frontend]Traffic, len(t.fronts)), t.writes
+	for f := range t.fronts {
 		set, key := t.keyOf(f)
 		if n, counted := begun[set][string(key)]; counted {
-			out[f], ids[f] = Traffic{Begun: n}, have.id
+			out[f] = Traffic{Begun: n}
 			sum.begun += n
 		}
 	}
-	return out, ids, sum, nil
+	return out, sum, nil
 }
 
 // OpenByEndpoint counts the open connections that have come to any frontend through this
 // machine, by the address of the endpoint that has them. It always takes the walk that Traffic may.
 func (t *Table) OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error) {
 	out := map[netip.Addr]uint64{}
-	_, err := t.eachOpen(func(mark uint32, connection []byte) {
-		if mark&markKind == markPeer {
-			return // the Peer counts it
-		}
+	_, err := t.eachOpen(func(connection []byte) {
 		if addr, ok := netip.AddrFromSlice(inner(connection, nl.CTA_TUPLE_REPLY, nl.CTA_TUPLE_IP, nl.CTA_IP_V4_SRC)); ok {
 			out[addr]++
 		}
@@ -111,7 +119,7 @@ const (
 
 // eachOpen shows the open connections that bear a mark, as the kernel writes them. It returns
 // how many bear one, open or not.
-func (t *Table) eachOpen(visit func(mark uint32, connection []byte)) (tracked int, err error) {
+func (t *Table) eachOpen(visit func(connection []byte)) (tracked int, err error) {
 	k, err := t.tracker()
 	if err != nil {
 		return 0, err
@@ -131,12 +139,12 @@ func (t *Table) eachOpen(visit func(mark uint32, connection []byte)) (tracked in
 		}
 		b = b[nl.SizeofNfgenmsg:]
 		mark := inner(b, nl.CTA_MARK)
-		if len(mark) != 4 {
+		if len(mark) != 4 || binary.BigEndian.Uint32(mark)&markKind == markPeer { // the Peer counts it
 			continue
 		}
 		state := inner(b, nl.CTA_PROTOINFO, nl.CTA_PROTOINFO_TCP, nl.CTA_PROTOINFO_TCP_STATE)
 		if len(state) == 0 || state[0] >= tcpEstablished && state[0] <= tcpCloseWait {
-			visit(binary.BigEndian.Uint32(mark), b)
+			visit(b)
 		}
 	}
 	return len(list), nil

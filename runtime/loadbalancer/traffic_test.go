@@ -75,6 +75,28 @@ func TestAConnectionAfterAQuietTimeIsCounted(t *testing.T) {
 	stays(Traffic{1, 1}, false)
 }
 
+// The next agent numbers the frontends otherwise.
+func TestOpenConnectionsStayWithTheirFrontendWhenTheTableIsReplaced(t *testing.T) {
+	m := newMachine(t)
+	serve(t, m.pod("10.64.0.2"), ":8080", "one")
+	m.outside()
+	web, other, port := vip("10.96.0.7:80", TCP), vip("10.96.0.6:80", TCP), Frontend{Protocol: TCP, Port: 30080}
+	to := Service{Endpoints: ports("10.64.0.2:8080")}
+	first := m.table()
+	m.set(first, m.config(map[Frontend]Service{web: to}))
+	m.set(first, m.config(map[Frontend]Service{web: to, other: to, port: to}))
+	hear(t, m.fromPort(4000, "10.96.0.7:80"))
+	hear(t, m.fromPort(4001, "10.96.0.7:80"))
+	hear(t, m.fromPort(4002, "192.0.2.1:30080"))
+	next := m.table()
+	m.set(next, m.config(map[Frontend]Service{other: to}))
+	m.set(next, m.config(map[Frontend]Service{web: to, other: to, port: to}))
+	want := map[Frontend]Traffic{web: {Open: 2}, other: {}, port: {Open: 1}}
+	if got, err := next.Traffic(t.Context()); err != nil || !maps.Equal(got, want) {
+		t.Errorf("got %v, %v; want %v", got, err, want)
+	}
+}
+
 func TestOpenConnectionsAreCountedByTheirEndpoint(t *testing.T) {
 	m := newMachine(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
