@@ -83,7 +83,7 @@ func (d *Driver) newSession(id container.ID, pid int, spec container.ExecSpec) (
 		if err != nil {
 			return session{}, err
 		}
-		p.User = user
+		p.User = withPrimaryGroup(user)
 	}
 	if spec.Dir != "" {
 		p.Cwd = path.Clean("/" + spec.Dir)

@@ -133,13 +133,13 @@ func TestExecIsWhatItsContainerIs(t *testing.T) {
 	if code, err := run("id", ";", "env", "COLOUR", ";", "write", "/x", ";", "status", "NoNewPrivs", ";", "status", "Seccomp"); err != nil || code != 0 {
 		t.Fatal(code, err, out.String())
 	}
-	want := "999 998 [44]\nblue\nopen /x: read-only file system\nNoNewPrivs 1\nSeccomp 2\n"
+	want := "999 998 [44 998]\nblue\nopen /x: read-only file system\nNoNewPrivs 1\nSeccomp 2\n"
 	if out.String() != want {
 		t.Errorf("says %q, want %q", &out, want)
 	}
 	out.Reset()
 	as := container.ExecSpec{Args: []string{"/prog", "id", ";", "pwd", ";", "write", "/x"}, User: "0:log", Dir: "etc", Stdout: &out, Stderr: &out}
-	if code, err := s.Exec(t.Context(), id, as); err != nil || code != 0 || out.String() != "0 44 []\n/etc\nopen /x: read-only file system\n" {
+	if code, err := s.Exec(t.Context(), id, as); err != nil || code != 0 || out.String() != "0 44 [44]\n/etc\nopen /x: read-only file system\n" {
 		t.Errorf("as another user: exit code %d, %v, says %q", code, err, &out)
 	}
 	if _, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "id"}, User: "anna"}); err == nil || !strings.Contains(err.Error(), `user "anna" is not in the image's /etc/passwd`) {

@@ -24,7 +24,7 @@ func TestDefaultsConfine(t *testing.T) {
 		"write", "/proc/sys/kernel/hostname", ";", "read", "/proc/keys", ";", "write", "/sys/fs/cgroup/x", ";", "write", limitFile(s), ";", "id", ";", "pwd"))
 	want := strings.Join([]string{
 		"CapEff 00000000a80425fb", "CapBnd 00000000a80425fb", "CapInh 0000000000000000", "NoNewPrivs 1", "Seccomp 2",
-		"open /proc/sys/kernel/hostname: read-only file system", "", "open /sys/fs/cgroup/x: read-only file system", "open " + limitFile(s) + ": read-only file system", "0 0 []", "/",
+		"open /proc/sys/kernel/hostname: read-only file system", "", "open /sys/fs/cgroup/x: read-only file system", "open " + limitFile(s) + ": read-only file system", "0 0 [0]", "/",
 	}, "\n")
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("inside (-want +got):\n%s", diff)
@@ -68,10 +68,10 @@ func TestWhatIsAskedForIsGiven(t *testing.T) {
 			ask:   func(c *container.Spec) { c.Security.ReadOnlyRoot = true }, want: "open /x: read-only file system\nwrote /dev/shm/x",
 		},
 		"a user by name, with the groups of the image": {
-			words: []string{"id"}, ask: func(c *container.Spec) { c.User = "redis"; c.Groups = []uint32{7} }, want: "999 998 [7 44]",
+			words: []string{"id"}, ask: func(c *container.Spec) { c.User = "redis"; c.Groups = []uint32{7} }, want: "999 998 [7 44 998]",
 		},
 		"a user by numbers that are nobody's": {
-			words: []string{"id"}, ask: func(c *container.Spec) { c.User = "1000:1000" }, want: "1000 1000 []",
+			words: []string{"id"}, ask: func(c *container.Spec) { c.User = "1000:1000" }, want: "1000 1000 [1000]",
 		},
 		"a low port and a ping for who is not root": {
 			words: []string{"serve", "127.0.0.1:80", ";", "ping", ";", "exit"},

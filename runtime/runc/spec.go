@@ -77,7 +77,7 @@ func makeProcess(c container.Spec, f frame) *specs.Process {
 		env = append(slices.Clone(env), "TERM=xterm")
 	}
 	return &specs.Process{
-		User: f.User,
+		User: withPrimaryGroup(f.User),
 		Args: c.Args,
 		Env:  env,
 		Cwd:  path.Clean("/" + cwd),

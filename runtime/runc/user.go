@@ -49,6 +49,15 @@ func lookupUser(root, user string, groups []uint32) (specs.User, error) {
 	return withGroups(root, name, u)
 }
 
+// withPrimaryGroup repeats the user's group among the supplementary ones, as login and containerd do. Else
+// a setgid program would take the process out of it, and past a file's mode that denies that group.
+func withPrimaryGroup(u specs.User) specs.User {
+	if !slices.Contains(u.AdditionalGids, u.GID) {
+		u.AdditionalGids = append([]uint32{u.GID}, u.AdditionalGids...)
+	}
+	return u
+}
+
 // withGroups adds the groups that the image has the user in.
 func withGroups(root, user string, u specs.User) (specs.User, error) {
 	name, _, _ := strings.Cut(user, ":")
