@@ -36,3 +36,13 @@ func TestSecretsOfAllTypes(t *testing.T) {
 		}
 	}
 }
+
+func TestASubPathMayNameAllOfItsVolume(t *testing.T) {
+	for sub, taken := range map[string]bool{".": true, "./": true, "a/..": false, "..": false} {
+		_, err := Parse("pod.yaml", []byte(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {volumes: [{name: e, emptyDir: {}}],
+  containers: [{name: c, image: i, volumeMounts: [{name: e, mountPath: /f, subPath: "`+sub+`"}]}]}}`), "")
+		if (err == nil) != taken {
+			t.Errorf("%q: %v", sub, err)
+		}
+	}
+}

@@ -173,7 +173,10 @@ func SubPath(m *corev1.VolumeMount, env *Variables) (string, error) {
 	if path.IsAbs(sub) || !filepath.IsLocal(sub) {
 		return "", errors.New("subPath is no path inside the volume")
 	}
-	return path.Clean(sub), nil
+	if sub = path.Clean(sub); sub == "." {
+		return "", nil
+	}
+	return sub, nil
 }
 
 func MountOptions(m *corev1.VolumeMount, readOnly, host bool) []string {

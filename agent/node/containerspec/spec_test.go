@@ -240,3 +240,11 @@ func TestTheWholeNameComesFirstInHosts(t *testing.T) {
 		}
 	}
 }
+
+func TestASubPathOfADotIsAllOfTheVolume(t *testing.T) {
+	for sub, want := range map[string]string{".": "", "./": "", "./x/": "x"} {
+		if got, err := SubPath(&corev1.VolumeMount{SubPath: sub}, nil); got != want || err != nil {
+			t.Errorf("%q is %q, %v; want %q", sub, got, err, want)
+		}
+	}
+}

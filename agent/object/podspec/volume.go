@@ -311,6 +311,7 @@ func (p *specValidator) mounts(mounts []corev1.VolumeMount, at string, volumes m
 		switch {
 		case m.SubPath != "" && m.SubPathExpr != "":
 			p.Add(at+".subPathExpr", "there is a subPath already")
+		case m.SubPath != "" && path.Clean(m.SubPath) == "." && !strings.Contains(m.SubPath, ".."): // all of the volume
 		case m.SubPath != "":
 			p.inside(m.SubPath, at+".subPath")
 		case m.SubPathExpr != "":
