@@ -11,22 +11,6 @@ func current(kind *object.Kind, doc *value) *value {
 	return doc
 }
 
-// autoscalerV1 writes the percentage of autoscaling/v1 as a metric. Its line stays known.
-func autoscalerV1(kind *object.Kind, doc *value) *value {
-	return doc.with("apiVersion", func(v *value) pair {
-		return pair{name: "apiVersion", line: v.line, val: scalar(v.line, kind.APIVersion)}
-	}).with("spec", func(spec *value) pair {
-		next := spec.with("targetCPUUtilizationPercentage", func(percent *value) pair {
-			return pair{name: "metrics", line: percent.line, val: &value{shape: list, line: percent.line, items: []*value{mappingOf(percent.line,
-				"type", scalar(percent.line, "Resource"),
-				"resource", mappingOf(percent.line,
-					"name", scalar(percent.line, "cpu"),
-					"target", mappingOf(percent.line, "type", scalar(percent.line, "Utilization"), "averageUtilization", percent)))}}}
-		})
-		return pair{name: "spec", line: spec.line, val: next}
-	})
-}
-
 // with returns a copy of an object in which another field stands in the place of one. An
 // object without that field stays as it is.
 func (v *value) with(name string, change func(*value) pair) *value {

@@ -179,7 +179,7 @@ a comma goes on in the next. A table lists the restricted and refused fields:
 * **later**: planned.
 * **no**: not planned.
 * **left out**, with a warning: what runs is the same without it.
-* **waits**, with a warning: nothing here has it. A Pod that asks for it stays Pending and says why; an autoscaler goes by its other metrics.
+* **waits**, with a warning: nothing here has it. A Pod that asks for it stays Pending and says why; an autoscaler scales up by its other metrics, and never down.
 
 ### Every object
 
@@ -216,7 +216,7 @@ const rangeText = `What containers get that say nothing, and what containers, Po
 [placement](placement.md#limits-of-containers). ~limits[].type~ is ~Container~, ~Pod~ or ~PersistentVolumeClaim~. Only administrators write it.`
 
 const autoscalerText = `It keeps the number of replicas of a workload where each Pod uses what its metrics aim at, see
-[workloads](workloads.md#autoscaling). ~autoscaling/v1~ is read, too.`
+[workloads](workloads.md#autoscaling). ~autoscaling/v1~ is read, too, with the metrics and behavior of its annotations.`
 
 const claimText = `It asks for a directory that outlives Pods. Unless a PersistentVolume suits it, a new one is made when the first Pod that uses it
 is placed, and every Pod that does so runs on the node that has its data.

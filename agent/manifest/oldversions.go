@@ -118,29 +118,6 @@ func noPods(spec *value) (*value, string) {
 	return spec.plus("selector", &value{line: spec.line}), "an empty selector that finds no Pod"
 }
 
-// flatMetrics writes the targets of metrics below target.
-func flatMetrics(spec *value) (*value, string) {
-	metrics := spec.at("metrics")
-	if metrics == nil || metrics.shape != list {
-		return spec, ""
-	}
-	out := *metrics
-	out.items = nil
-	for _, m := range metrics.items {
-		out.items = append(out.items, m.with("resource", func(r *value) pair { return pair{name: "resource", val: targeted(r)} }))
-	}
-	return spec.plus("metrics", &out), ""
-}
-
-func targeted(resource *value) *value {
-	for _, t := range [][3]string{{"targetAverageUtilization", "Utilization", "averageUtilization"}, {"targetAverageValue", "AverageValue", "averageValue"}} {
-		resource = resource.with(t[0], func(v *value) pair {
-			return pair{name: "target", val: mappingOf(v.line, "type", scalar(v.line, t[1]), t[2], v)}
-		})
-	}
-	return resource
-}
-
 // plus returns a copy of an object with a field of this name and value, in the place of one of
 // that name.
 func (v *value) plus(name string, val *value) *value {

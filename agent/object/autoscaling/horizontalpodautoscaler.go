@@ -159,12 +159,31 @@ func defaultHorizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 			Name: corev1.ResourceCPU, Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: &percent},
 		}}}
 	}
+	for i := range s.Metrics {
+		if m := s.Metrics[i].Resource; m != nil {
+			typeByField(&m.Target)
+		}
+		if m := s.Metrics[i].ContainerResource; m != nil {
+			typeByField(&m.Target)
+		}
+	}
 	if s.Behavior != nil {
 		for _, rules := range []*autoscalingv2.HPAScalingRules{s.Behavior.ScaleUp, s.Behavior.ScaleDown} {
 			if rules != nil {
 				schema.SetDefault(&rules.SelectPolicy, autoscalingv2.MaxChangePolicySelect)
 			}
 		}
+	}
+}
+
+// typeByField corrects the type of a resource's target: Kubernetes goes by the field that is set, and
+// charts rely on that.
+func typeByField(t *autoscalingv2.MetricTarget) {
+	switch {
+	case t.Type == autoscalingv2.UtilizationMetricType && t.AverageUtilization == nil && t.AverageValue != nil:
+		t.Type = autoscalingv2.AverageValueMetricType
+	case t.Type == autoscalingv2.AverageValueMetricType && t.AverageValue == nil && t.AverageUtilization != nil:
+		t.Type = autoscalingv2.UtilizationMetricType
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
@@ -28,9 +29,13 @@ func Unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) 
 	for i := range a.Spec.Metrics {
 		m := &a.Spec.Metrics[i]
 		if name := unknown(m); name != "" {
-			out = append(out, fmt.Sprintf("it does not scale by %s: %s; %s", name, noMetrics, useResource))
+			out = append(out, fmt.Sprintf("it does not scale by %s, and never scales down without it: %s; %s", name, noMetrics, useResource))
+		}
+		if r := m.Resource; r != nil {
+			out = append(out, oddUnit(r.Name, r.Target.AverageValue)...)
 		}
 		if c := m.ContainerResource; c != nil {
+			out = append(out, oddUnit(c.Name, c.Target.AverageValue)...)
 			names := make([]string, 0, len(containers))
 			for _, one := range containers {
 				names = append(names, one.Name)
@@ -65,6 +70,18 @@ func Unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) 
 		}
 	}
 	return out
+}
+
+// oddUnit tells of a target for one resource in the unit of the other.
+func oddUnit(name corev1.ResourceName, target *resource.Quantity) []string {
+	switch {
+	case target == nil:
+	case name == corev1.ResourceMemory && target.CmpInt64(64<<10) < 0:
+		return []string{fmt.Sprintf("its memory target %s is %g bytes, which every Pod exceeds: write it as 200Mi", target, target.AsApproximateFloat64())}
+	case name == corev1.ResourceCPU && target.CmpInt64(1024) >= 0:
+		return []string{fmt.Sprintf("its cpu target %s is %.0f cores, which no Pod reaches: write it as 500m", target, target.AsApproximateFloat64())}
+	}
+	return nil
 }
 
 // Granted is what a utilisation is a share of: what a container requests, or else its limit.

@@ -7,8 +7,8 @@ import (
 )
 
 // Metrics of the types Pods and External come from an adapter, which a cluster without one does not
-// know. An autoscaler that names them goes by its other metrics, and without any it leaves the number
-// of replicas alone.
+// know. An autoscaler that names them scales up by its other metrics. As in Kubernetes, it does not
+// scale down while one is unknown.
 
 // formatUnknown is the stored format whose builds read such autoscalers.
 const formatUnknown = kind.FormatReleased + 6
