@@ -21,7 +21,7 @@ func (s *session) autoscaleCommand() *cli.Command {
 		Name:      "autoscale",
 		Category:  groupChange,
 		Usage:     "have the number of Pods follow their load",
-		ArgsUsage: "deploy/NAME",
+		ArgsUsage: "deploy/NAME --max N",
 		UsageText: `skein autoscale deploy/web --max 10                     as many as keep each at 50% of the CPU that it requests
 skein autoscale deploy/web --min 2 --max 10 --cpu 70%
 skein autoscale deploy/web --max 10 --cpu 500m --memory 80%
@@ -81,8 +81,8 @@ func (s *session) autoscale(c *cli.Context) error {
 	if !c.IsSet("max") {
 		return missing(c, "--max")
 	}
-	if c.Int("min") < 1 || c.Int("max") < c.Int("min") {
-		return usageError("", "--min %d --max %d: want at least 1, and no less at most than at least", c.Int("min"), c.Int("max"))
+	if err := checkReplicaRange(c.Int("min"), c.Int("max")); err != nil {
+		return err
 	}
 	metrics, err := s.autoscalerMetrics(c)
 	if err != nil {
@@ -128,6 +128,20 @@ func (s *session) autoscale(c *cli.Context) error {
 		return s.printManifest(c, document, format)
 	}
 	return s.autoscaled(c, cluster, document)
+}
+
+// checkReplicaRange says which of --min and --max is wrong.
+func checkReplicaRange(least, most int) error {
+	const off = "to turn the workload off, use \"skein scale deploy/NAME --replicas 0\""
+	switch {
+	case most < 1:
+		return usageError(off, "--max %d: must be at least 1, as an autoscaler does not scale to zero", most)
+	case least < 1:
+		return usageError(off, "--min %d: must be at least 1, as an autoscaler does not scale to zero", least)
+	case least > most:
+		return usageError("lower --min or raise --max", "--min %d is greater than --max %d", least, most)
+	}
+	return nil
 }
 
 // autoscaled creates the autoscaler, and says what the server thinks of it.
