@@ -59,13 +59,44 @@ func TestAMetricThatNeverShowsAnythingIsToldAtOnce(t *testing.T) {
 	})
 }
 
+const awaitsUnprobed = "Unknown AwaitingMetrics: cpu: a Pod without a readiness probe is not counted until it has been ready for 30s"
+
+// The first status is written before any Pod has two samples, and stays for some seconds.
+func TestTheFirstStatusNamesTheMissingProbe(t *testing.T) {
+	underLoad(t, []string{"n1"}, func(l *load) {
+		l.deploy("web", 1, "web:1", requests("200m", "1Gi"), unprobed)
+		l.sleep(5 * time.Second)
+		l.autoscale("web", "web", 1, 3)
+		l.sleep(time.Second)
+		if got := l.condition("web", autoscalingv2.ScalingActive); got != awaitsUnprobed {
+			t.Errorf("ScalingActive is %q, want %q", got, awaitsUnprobed)
+		}
+	})
+}
+
+// A count outside the range is corrected without a metric, so ScalingActive is set last.
+func TestConditionsOfAnAutoscalerAreInKubernetesOrder(t *testing.T) {
+	underLoad(t, []string{"n1"}, func(l *load) {
+		l.deploy("web", 1, "web:1", requests("200m", "1Gi"))
+		l.autoscale("web", "web", 2, 3)
+		l.sleep(time.Minute)
+		var got []string
+		for _, c := range l.autoscaler("web").Status.Conditions {
+			got = append(got, string(c.Type))
+		}
+		if want := "AbleToScale ScalingActive ScalingLimited"; strings.Join(got, " ") != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	})
+}
+
 // Pods without a probe are new for half a minute, which is no fault.
 func TestPodsThatHaveJustBegunAreNoFault(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.deploy("web", 1, "web:1", requests("200m", "1Gi"), unprobed)
 		l.autoscale("web", "web", 1, 3)
 		l.sleep(20 * time.Second)
-		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "Unknown AwaitingMetrics: ") {
+		if got := l.condition("web", autoscalingv2.ScalingActive); got != awaitsUnprobed {
 			t.Errorf("ScalingActive is %q", got)
 		}
 		l.sleep(40 * time.Second)

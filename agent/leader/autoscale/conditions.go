@@ -68,8 +68,15 @@ func (c *Controller) conditions(l *look, o outcome, s *autoscalingv2.HorizontalP
 		limited = metav1.ConditionFalse
 	}
 	set(autoscalingv2.ScalingLimited, limited, d.Limited, limits[d.Limited])
+	// Sorted last, as set returns a pointer into the list.
+	slices.SortStableFunc(s.Conditions, func(a, b autoscalingv2.HorizontalPodAutoscalerCondition) int {
+		return slices.Index(conditionOrder, a.Type) - slices.Index(conditionOrder, b.Type)
+	})
 	return settled
 }
+
+// conditionOrder is that of Kubernetes.
+var conditionOrder = []autoscalingv2.HorizontalPodAutoscalerConditionType{autoscalingv2.AbleToScale, autoscalingv2.ScalingActive, autoscalingv2.ScalingLimited}
 
 // noteMissing remembers since when any figures are missing.
 func (a *autoscaler) noteMissing(o *outcome, now time.Time) {

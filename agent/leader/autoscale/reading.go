@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -77,7 +78,7 @@ func resourceTargetOf(m *autoscalingv2.MetricSpec) (t resourceTarget, ok bool) {
 
 var (
 	errNoneReady   = errors.New("no Pod is ready")
-	errNoneCounts  = errors.New("all Pods have just become ready")
+	errNoneCounts  = fmt.Errorf("a Pod without a readiness probe is not counted until it has been ready for %s", startTime)
 	errUnknown     = errors.New("no Pod tells what it uses")
 	errNoContainer = errors.New("its Pods have no such container")
 )
@@ -186,7 +187,7 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 	switch {
 	case len(pods) == 0:
 		r.Err = errNoneReady
-	case counted == 0 && len(starting) > 0:
+	case counted == 0 && (len(starting) > 0 || allStarting(pods)):
 		r.Err = errNoneCounts
 	case counted == 0:
 		r.Err = errUnknown
@@ -199,7 +200,7 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 		r.Load += min(starting[0].load(), average)
 		used, granted, counted = used+starting[0].used, granted+starting[0].granted, counted+1
 	}
-	r.Most = r.Load
+	r.Most, r.Over = r.Load, counted
 	if surplus := float64(len(pods)) / float64(max(replicas, 1)); surplus > 1 {
 		r.Load /= surplus
 	}
@@ -210,6 +211,11 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 		value.AverageUtilization = &percent
 	}
 	return r, value
+}
+
+// allStarting tells whether no Pod would count yet, even if its figures were known.
+func allStarting(pods []pod) bool {
+	return !slices.ContainsFunc(pods, func(p pod) bool { return p.Probed || time.Since(p.Since) >= startTime })
 }
 
 // text says what a Pod uses on average, and what it should.

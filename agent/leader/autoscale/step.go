@@ -22,6 +22,7 @@ const (
 type Reading struct {
 	Metric string // as people read it
 	Shows  string // in figures
+	Over   int    // Pods that Shows is the average of; 0: it is not measured in Pods
 	// Load is what is known to be carried, and Most what may be. They differ while a rollout
 	// has Pods in surplus.
 	Load, Most float64

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/object/kind"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -54,7 +55,7 @@ func (c *Controller) write(ctx context.Context, l *look, o outcome) error {
 	now := controller.Stamp(c.Now())
 	if scaled {
 		s.CurrentReplicas, s.DesiredReplicas, s.LastScaleTime = o.decision.Replicas, o.decision.Replicas, &now
-		autoscaling.NoteScaled(next, autoscaling.Scaled{At: now.Time, From: l.target.replicas, To: o.decision.Replicas, Why: o.why()})
+		autoscaling.NoteScaled(next, autoscaling.Scaled{At: now.Time, From: l.target.replicas, To: o.decision.Replicas, Why: o.why(l.target.replicas)})
 	}
 	s.CurrentMetrics = nil // old figures are not shown for those of now
 	if o.known() {
@@ -89,7 +90,7 @@ func (c *Controller) write(ctx context.Context, l *look, o outcome) error {
 		l.written = time.Time{} // the first figures are written as soon as there are some
 	}
 	if scaled {
-		text := fmt.Sprintf("from %d to %d replicas: %s", l.target.replicas, o.decision.Replicas, o.why())
+		text := fmt.Sprintf("from %d to %d replicas: %s", l.target.replicas, o.decision.Replicas, o.why(l.target.replicas))
 		c.Events.Eventf(controller.AboutObject(next), corev1.EventTypeNormal, "SuccessfulRescale", "%s", text)
 		c.Events.Eventf(controller.AboutObject(l.target.object), corev1.EventTypeNormal, "SuccessfulRescale", "%s (autoscaler %s)", text, next.Name)
 	}
@@ -116,8 +117,8 @@ func (o *outcome) known() bool {
 	return o.problem == nil && slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err == nil })
 }
 
-// why says by which figures the number was decided.
-func (o *outcome) why() string {
+// why says by which figures the number was decided. replicas is the number before.
+func (o *outcome) why(replicas int32) string {
 	d := o.decision
 	switch {
 	case d.Metric == "" && d.Limited == TooFewReplicas:
@@ -125,14 +126,22 @@ func (o *outcome) why() string {
 	case d.Metric == "":
 		return "the maximum is lower"
 	}
-	text := fmt.Sprintf("%s: %s, needs %.1f Pods", d.Metric, d.Shows, d.Load)
+	text := d.Metric + ": " + d.Shows
+	decided := slices.IndexFunc(o.readings, func(r Reading) bool { return r.Metric == d.Metric && r.Shows == d.Shows })
+	if decided >= 0 {
+		if over := o.readings[decided].Over; over > 0 && over != int(replicas) {
+			text += ", averaged over " + controller.PodsText(over)
+		}
+	}
+	// Rounded up, as the replicas are: 5.04 takes 6 Pods, and must not read as 5.0.
+	text += fmt.Sprintf(", needs %.1f Pods", float64(pods(10*d.Load))/10)
 	switch {
 	case d.Limited != DesiredWithinRange:
 		text += "; " + limits[d.Limited]
 	case d.Able == ScaleUpStabilized:
-		text += "; the rest has not lasted yet"
+		text += "; the rest was not needed throughout the scale-up stabilization window"
 	case d.Able == ScaleDownStabilized:
-		text += "; more was needed a while ago"
+		text += "; more were needed within the scale-down stabilization window of " + kind.SpellTime(o.window)
 	}
 	return text
 }
