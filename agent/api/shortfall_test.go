@@ -64,7 +64,7 @@ func TestAnAutoscalerTellsOfReplicasThatDoNotRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.says(out.GetText(), "Replicas: 6, from 1 to 10; 2 ready Metric: cpu: 48% per Pod (target 50%) Events:")
+	w.says(out.GetText(), `Replicas: 6, from 1 to 10; 2 ready ("skein explain hpa/w" says why) Metric: cpu: 48% per Pod (target 50%) Events:`)
 }
 
 func TestPodsThatHaveEndedDoNotCountOnTheirNode(t *testing.T) {

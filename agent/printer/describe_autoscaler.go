@@ -6,6 +6,7 @@ import (
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
 )
@@ -14,7 +15,11 @@ func (d *description) horizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAuto
 	d.put("Scales", a.Spec.ScaleTargetRef.Kind+"/"+a.Spec.ScaleTargetRef.Name)
 	replicas := fmt.Sprintf("%d, from %d to %d", a.Status.CurrentReplicas, kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas)
 	if d.with.Ready < a.Status.CurrentReplicas {
-		replicas += fmt.Sprintf("; %d ready", d.with.Ready)
+		command := "skein explain hpa/" + a.Name
+		if a.Namespace != object.DefaultNamespace {
+			command += " -n " + a.Namespace
+		}
+		replicas += fmt.Sprintf("; %d ready (%q says why)", d.with.Ready, command)
 	}
 	d.put("Replicas", replicas)
 	// After a decision the figures are still those of the former number of Pods.
