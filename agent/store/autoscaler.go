@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"slices"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -63,7 +64,7 @@ func (s *Store) yield(m *manifest.Manifest, row *state.Row) ([]string, error) {
 // tellScaling says what of an autoscaler, or of a workload that has one, may not be as the
 // person means.
 func (s *Store) tellScaling(all *applySet, i int) ([]string, error) {
-	obj, set := all.out.Objects[i], all.out.Objects
+	obj := all.out.Objects[i]
 	a, is := obj.(*autoscalingv2.HorizontalPodAutoscaler)
 	if !is {
 		var err error
@@ -73,6 +74,29 @@ func (s *Store) tellScaling(all *applySet, i int) ([]string, error) {
 		out, err := s.unmeasured(a, obj, all.manifests)
 		return about(a, out), err
 	}
+	out, err := s.tellTarget(all, a)
+	return append(out, about(a, s.missingServices(a, all.out.Objects))...), err
+}
+
+// missingServices names the Services of Object metrics that are neither stored nor applied
+// with the autoscaler.
+func (s *Store) missingServices(a *autoscalingv2.HorizontalPodAutoscaler, set []object.Object) []string {
+	var out []string
+	for _, m := range a.Spec.Metrics {
+		if m.Object == nil {
+			continue
+		}
+		key := state.Key{Kind: object.KindService, Namespace: a.Namespace, Name: m.Object.DescribedObject.Name}
+		_, stored := s.state().Get(key)
+		if !stored && !slices.ContainsFunc(set, func(one object.Object) bool { return object.KeyOf(one) == key }) {
+			out = append(out, fmt.Sprintf("there is no service %q yet: until there is, %s is unknown and the autoscaler does not scale down", key.Name, m.Object.Metric.Name))
+		}
+	}
+	return out
+}
+
+// tellTarget says what keeps an autoscaler from scaling or measuring its workload.
+func (s *Store) tellTarget(all *applySet, a *autoscalingv2.HorizontalPodAutoscaler) ([]string, error) {
 	key := targetOf(a)
 	kind, known := object.KindNamed(key.Kind)
 	if !known || kind.Scale == nil {
@@ -90,7 +114,7 @@ func (s *Store) tellScaling(all *applySet, i int) ([]string, error) {
 		return about(a, []string{fmt.Sprintf("horizontalpodautoscaler/%s scales %s/%s, too: delete one of them; until then %s does nothing", other.Name, kind.Singular, key.Name, rests)}), nil
 	}
 	var target object.Object
-	for _, one := range set {
+	for _, one := range all.out.Objects {
 		if object.KeyOf(one) == key {
 			target = one
 		}
@@ -150,6 +174,12 @@ func (s *Store) tellScaled(was, next object.Object) ([]string, error) {
 	from := fmt.Sprintf("%d replicas", **kind.Scale(next))
 	if **kind.Scale(next) == 1 {
 		from = "one replica"
+	}
+	switch n := **kind.Scale(next); {
+	case n > a.Spec.MaxReplicas:
+		return []string{fmt.Sprintf("horizontalpodautoscaler/%s will cut %s to %d, its maxReplicas; \"skein edit hpa/%s\" changes that", a.Name, from, a.Spec.MaxReplicas, a.Name)}, nil
+	case n < *a.Spec.MinReplicas:
+		return []string{fmt.Sprintf("horizontalpodautoscaler/%s will raise %s to %d, its minReplicas; \"skein edit hpa/%s\" changes that", a.Name, from, *a.Spec.MinReplicas, a.Name)}, nil
 	}
 	return []string{fmt.Sprintf("horizontalpodautoscaler/%s goes on from %s, between %d and %d", a.Name, from, *a.Spec.MinReplicas, a.Spec.MaxReplicas)}, nil
 }

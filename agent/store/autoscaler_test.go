@@ -157,4 +157,37 @@ func TestWhatAnAutoscalerCannotDoIsToldWhenItIsApplied(t *testing.T) {
 	s.wantTold(told, "deployment/web has 0 replicas, which means off")
 }
 
+func TestScalingBeyondTheRangeOfAnAutoscalerSaysWhatFollows(t *testing.T) {
+	s := newShop(t)
+	s.apply(ApplyOptions{}, scaledWeb, 4, main)
+	s.apply(ApplyOptions{}, strings.Replace(autoscaler, "maxReplicas: 9", "minReplicas: 3, maxReplicas: 6", 1), "web", "Deployment", "web")
+	s.wantTold(s.scale(8), `horizontalpodautoscaler/web will cut 8 replicas to 6, its maxReplicas; "skein edit hpa/web" changes that`)
+	s.wantTold(s.scale(6), "goes on from 6 replicas, between 3 and 6")
+	s.wantTold(s.scale(3), "goes on from 3 replicas, between 3 and 6")
+	s.wantTold(s.scale(1), "horizontalpodautoscaler/web will raise one replica to 3, its minReplicas")
+	s.wantTold(s.scale(0), "deployment/web is off")
+}
+
+func TestAMetricOfAMissingServiceIsToldWhenItIsApplied(t *testing.T) {
+	const (
+		metric  = "metrics: [{type: Object, object: {describedObject: {apiVersion: v1, kind: Service, name: front}, metric: {name: open_connections}, target: {type: Value, value: 5}}}]"
+		service = "{apiVersion: v1, kind: Service, metadata: {name: front}, spec: {selector: {app: web}, ports: [{port: 80}]}}"
+		missing = `horizontalpodautoscaler/web: there is no service "front" yet: until there is, open_connections is unknown`
+	)
+	upTo := func(n int) string {
+		return fmt.Sprintf(strings.Replace(autoscaler, "9", "%d, "+metric, 1), "web", n, "Deployment", "web")
+	}
+	s := newShop(t)
+	told, _ := s.apply(ApplyOptions{}, "%s", upTo(2))
+	s.wantTold(told, `there is no deployment "web" yet`)
+	s.wantTold(told, missing)
+	s.apply(ApplyOptions{}, scaledWeb, 2, main)
+	told, _ = s.apply(ApplyOptions{}, "%s", upTo(3))
+	s.wantTold(told, missing)
+	told, _ = s.apply(ApplyOptions{}, "%s\n---\n%s", upTo(4), service)
+	s.wantTold(told, "")
+	told, _ = s.apply(ApplyOptions{}, "%s", upTo(5))
+	s.wantTold(told, "")
+}
+
 func txnOf(ops ...*logv1.Op) *logv1.Txn { return &logv1.Txn{Ops: ops} }
