@@ -252,6 +252,30 @@ func TestWhereverItsLeaderDiesARolloutEndsAsItWouldHave(t *testing.T) {
 	}
 }
 
+func TestEventsOfARolloutCountWhatMaxSurgeCounts(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		w.deploy("web", 6, "web:v1", rolling(2, 1))
+		w.settle()
+		w.alter("web", func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = "web:v2" })
+		w.sleep(time.Minute)
+		w.wantComplete("web", 6)
+		var counts []int
+		for _, row := range w.store.List(object.KindEvent, "", "") {
+			text := decode[corev1.Event](w, row).Message
+			if _, rest, made := strings.Cut(text, " of revision 2, so that there are "); made {
+				var n int
+				if _, err := fmt.Sscanf(rest, "%d of all revisions, not counting terminating Pods", &n); err != nil {
+					t.Errorf("%q does not say what it counts: %v", text, err)
+				}
+				counts = append(counts, n)
+			}
+		}
+		if len(counts) < 2 || slices.Min(counts) < 6 || slices.Max(counts) > 8 {
+			t.Errorf("the events count %v Pods, want several counts from 6 to 8", counts)
+		}
+	})
+}
+
 func TestEventsTellOfOnePodAsOfOne(t *testing.T) {
 	inWorld(t, three, func(w *world) {
 		w.deploy("web", 1, "web:v1", rolling(1, 0))

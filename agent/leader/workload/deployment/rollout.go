@@ -259,8 +259,35 @@ func (e *rollout) createUnplaced(rev *object.Revision, made []*corev1.Pod) error
 }
 
 func (e *rollout) tellCreated(rev *object.Revision, n int) {
-	e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "ScaledUp", "made %s of revision %d, so that there %s",
-		controller.PodsText(n), rev.Spec.Number, areText(e.step.create+e.step.restore+len(e.pods.current)+len(e.pods.base)+len(e.pods.old)-len(e.step.remove)))
+	total := areText(e.podsAfterStep())
+	switch {
+	case len(e.pods.base)+len(e.pods.old)+e.step.restore > 0:
+		total += " of all revisions, not counting terminating Pods"
+	case slices.ContainsFunc(e.pods.current, func(p *cache.Pod) bool { return p.Deleting }):
+		total += ", not counting terminating Pods"
+	}
+	e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "ScaledUp", "made %s of revision %d, so that there %s", controller.PodsText(n), rev.Spec.Number, total)
+}
+
+// podsAfterStep counts the Pods that count against maxSurge once the step is taken: none that
+// is terminating, and a failed one only while it waits for its replacement.
+func (e *rollout) podsAfterStep() int {
+	removed := map[*cache.Pod]bool{}
+	for _, gone := range e.step.remove {
+		removed[gone.pod] = true
+	}
+	n := e.step.create + e.step.restore
+	for _, p := range slices.Concat(e.pods.current, e.pods.base) {
+		if !p.Deleting && !removed[p] {
+			n++
+		}
+	}
+	for _, p := range e.pods.old {
+		if p.Active() && !removed[p] {
+			n++
+		}
+	}
+	return n
 }
 
 // restored is the revision that keeps its Pods beside the current one.
