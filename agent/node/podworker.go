@@ -252,6 +252,9 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	}
 	if len(acts) > 0 {
 		w.asks = false // others may have their turn
+		if slices.ContainsFunc(outcomes, func(out outcome) bool { return out.unwanted }) {
+			return time.Now(), false, errors.Join(errs...) // a status of the Pod as it was would be wrong
+		}
 		have = w.relist(ctx, have)
 	}
 	w.syncProbes(ctx, pod, have)

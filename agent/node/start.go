@@ -46,6 +46,7 @@ type outcome struct {
 	id        container.ID   // of what was started
 	note      *waitingReason // why it could not be started
 	hopeless  bool           // and would not be next time either
+	unwanted  bool           // it was not started, as its Pod is no longer to run
 	err       error          // for the log, tried again in a second
 }
 
@@ -183,6 +184,8 @@ func (w *podWorker) start(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 	switch {
 	case err == nil:
 		out.started, out.id = true, container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
+	case errors.Is(err, errUnwanted): // no container is listed by which its mounts would be found later
+		out.unwanted, out.err = true, w.remove(ctx, container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt})
 	case ctx.Err() != nil:
 		out.err = ctx.Err()
 	default:
@@ -225,7 +228,20 @@ func (w *podWorker) settle(ctx context.Context, pod *corev1.Pod, out outcome) ti
 	return time.Time{}
 }
 
+// errUnwanted ends a start whose Pod was deleted or given up while an earlier step blocked.
+var errUnwanted = errors.New("the Pod is no longer to run")
+
+// unwanted tells whether the Pod is deleted, finished or gone by now. An unchanged row costs
+// one lookup; a changed one is decoded here in place of the next look.
+func (w *podWorker) unwanted() bool {
+	pod, err := w.node.pod(w.uid)
+	return err == nil && (pod == nil || pod.DeletionTimestamp != nil || finished(pod))
+}
+
 func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Container, s step, digest string) (reason string, err error) {
+	if w.unwanted() { // the sandbox may have taken long
+		return "", errUnwanted
+	}
 	defer w.node.leases.keep(pod)()
 	img, err := w.node.cfg.Images.Config(ctx, digest)
 	if err != nil {
@@ -252,11 +268,17 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	if err := w.mountVolumes(ctx, pod, c, &spec); err != nil {
 		return reasonConfig, err
 	}
+	if w.unwanted() {
+		return "", errUnwanted
+	}
 	began := time.Now()
 	if spec.RootFS, err = w.node.cfg.Images.Mounts(ctx, spec.ID.String(), digest); err != nil {
 		return "CreateContainerError", fmt.Errorf("unpack image %s: %w", c.Image, err)
 	}
-	if !w.node.leases.mayStart(pod) { // unpacking may have taken long
+	if w.unwanted() { // unpacking may have taken long
+		return "", errUnwanted
+	}
+	if !w.node.leases.mayStart(pod) {
 		return "WaitingForLease", errors.New("the Pod's lease has run out meanwhile")
 	}
 	unpacked := time.Now()

@@ -1,15 +1,21 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
+	"github.com/skein-dev/skein/runtime/image"
 )
 
 func TestAStartThatWouldFailAlikeEachTimeSaysSo(t *testing.T) {
@@ -40,5 +46,94 @@ func TestAStartThatWouldFailAlikeEachTimeSaysSo(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A hangingDisk blocks one step of a start for a minute, and counts what is made.
+type hangingDisk struct {
+	container.Driver
+	step          string
+	starts, roots atomic.Int32
+}
+
+func (d *hangingDisk) hang(step string) {
+	if step == d.step {
+		time.Sleep(time.Minute)
+	}
+}
+
+func (d *hangingDisk) Prepare(ctx context.Context, box container.Sandbox) error {
+	d.hang("sandbox")
+	return d.Driver.Prepare(ctx, box)
+}
+
+func (d *hangingDisk) Start(ctx context.Context, spec container.Spec) error {
+	d.starts.Add(1)
+	return d.Driver.Start(ctx, spec)
+}
+
+type hangingImages struct {
+	Images
+	disk *hangingDisk
+}
+
+func (i hangingImages) Config(ctx context.Context, digest string) (image.Config, error) {
+	i.disk.hang("image")
+	return i.Images.Config(ctx, digest)
+}
+
+func (i hangingImages) Mounts(context.Context, string, string) ([]container.Mount, error) {
+	i.disk.hang("root file system")
+	i.disk.roots.Store(1)
+	return nil, nil
+}
+
+func (i hangingImages) Release(context.Context, string) error {
+	i.disk.roots.Store(0)
+	return nil
+}
+
+func TestAPodThatEndsWhileItsStartBlocksIsNotStarted(t *testing.T) {
+	edit := func(change func(*corev1.Pod)) func(*world) {
+		return func(w *world) {
+			pod := w.get("a")
+			change(pod)
+			w.putObject(pod)
+		}
+	}
+	for name, tt := range map[string]struct {
+		meanwhile func(*world)
+		starts    int32
+		stays     bool
+	}{
+		"deleted": {meanwhile: func(w *world) { w.delete("a", 300) }},
+		"gone": {meanwhile: func(w *world) {
+			w.commit(object.Delete(state.Key{Kind: object.KindPod, Namespace: "default", Name: "a"}, object.Version(w.get("a"))))
+		}},
+		"given up":      {meanwhile: edit(func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed }), stays: true},
+		"only labelled": {meanwhile: edit(func(p *corev1.Pod) { p.Labels = map[string]string{"a": "b"} }), starts: 1, stays: true},
+	} {
+		for _, step := range []string{"sandbox", "image", "root file system"} {
+			t.Run(name+"/"+step, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
+					disk := &hangingDisk{Driver: w.driver, step: step}
+					defer w.runNode(w.newNode(func(c *Config) { c.Driver, c.Images = disk, hangingImages{w, disk} }))()
+					w.putObject(newPod("a"))
+					pass(30 * time.Second)
+					tt.meanwhile(w)
+					pass(2 * time.Minute)
+					if starts, roots := disk.starts.Load(), disk.roots.Load(); starts != tt.starts || roots != tt.starts {
+						t.Errorf("%d starts and %d root file systems, want %d of each", starts, roots, tt.starts)
+					}
+					if got := w.get("a") != nil; got != tt.stays {
+						t.Errorf("the Pod is there: %v, want %v", got, tt.stays)
+					}
+					if got := w.warnings(t); len(got) > 0 {
+						t.Errorf("warnings %q, want none", got)
+					}
+				})
+			})
+		}
 	}
 }
