@@ -40,6 +40,8 @@ type agreement struct {
 	alone  bool   // no quorum confirms it
 	late   bool   // it has yet to hear what was agreed
 	moved  chan struct{}
+
+	others map[string]time.Time // further voters, and when each answered last; zero: never
 }
 
 func (a *agreement) Store() *state.Store { return a.store }
@@ -88,8 +90,17 @@ func (a *agreement) Confirm(context.Context) error {
 func (a *agreement) Contact() time.Time { return time.Now().Add(-1500 * time.Millisecond) }
 
 func (a *agreement) Members() ([]consensus.Member, uint64, error) {
-	return []consensus.Member{{Name: "n1", Voter: true}}, 1, nil
+	members := []consensus.Member{{Name: "n1", Voter: true}}
+	for name := range a.others {
+		members = append(members, consensus.Member{Name: name, Voter: true})
+	}
+	return members, 1, nil
 }
+
+func (a *agreement) Progress(name string) (consensus.Progress, bool) {
+	return consensus.Progress{LastContact: a.others[name]}, a.IsLeader() && !a.others[name].IsZero()
+}
+
 func (a *agreement) Remove(context.Context, string, uint64) error     { return nil }
 func (a *agreement) TransferLeadership(context.Context, string) error { return nil }
 

@@ -28,6 +28,79 @@ func TestAVoterThatCannotWriteIsMissing(t *testing.T) {
 	}
 }
 
+// threeUp are the peers of a cluster whose three voters all gossip.
+type threeUp struct{ alone }
+
+func (threeUp) Health() map[string]backend.Health {
+	up := backend.Health{State: "alive", Voter: true}
+	return map[string]backend.Health{"n1": up, "n2": up, "n3": up}
+}
+
+func (threeUp) Votes(string) bool { return true }
+
+// threeVoters makes a cluster whose n3 answered the leader last at a time, and has DiskSlow for a
+// reason, if one is given.
+func threeVoters(t *testing.T, answered time.Time, reason string) *world {
+	t.Helper()
+	w := newWorld(t)
+	w.server.Cfg.Peers = threeUp{}
+	w.agreed.others = map[string]time.Time{"n2": time.Now().Add(time.Hour), "n3": answered}
+	for _, name := range []string{"n1", "n2", "n3"} {
+		w.node(name, corev1.ConditionTrue, "")
+	}
+	if reason != "" {
+		w.slowDisk("n3", reason)
+	}
+	return w
+}
+
+func (w *world) slowDisk(node, reason string) {
+	n := w.nodeNamed(node)
+	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: reason})
+	w.put(n)
+}
+
+func TestAVoterCountsOnlyWhileItAnswersTheLeader(t *testing.T) {
+	const (
+		sound = "(survives the loss of 1 machine)"
+		mute  = "(survives no further failure now; n3: it does not answer the leader)"
+	)
+	always, stale := time.Now().Add(time.Hour), time.Now().Add(-13*time.Second)
+	for name, tt := range map[string]struct {
+		answered     time.Time
+		reason, want string
+	}{
+		"a sound voter":                  {always, "", sound},
+		"a slow disk":                    {always, "DiskTrouble", sound},
+		"a hanging disk without the log": {always, core.ReasonDiskHangs, sound},
+		"a hanging disk with the log":    {stale, core.ReasonDiskHangs, "(survives no further failure now; n3: its disk hangs)"},
+		"no known cause":                 {stale, "", mute},
+		"no answer to this leader":       {time.Time{}, "", mute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := threeVoters(t, tt.answered, tt.reason)
+			text := w.status()
+			if !strings.Contains(text, tt.want) || strings.Contains(text, "node n3 is a voter and does not answer") != (tt.want == mute) {
+				t.Errorf("want %q; the status is:\n%s", tt.want, text)
+			}
+			_, err := w.root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
+			if tt.want != sound {
+				refused(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
+			} else if err != nil {
+				t.Errorf("n2 is not removed, though n1 and n3 are a quorum: %v", err)
+			}
+		})
+	}
+}
+
+func TestWithoutALeaderAVoterWithAHangingDiskIsNamed(t *testing.T) {
+	w := threeVoters(t, time.Time{}, core.ReasonDiskHangs)
+	w.agreed.lead("")
+	if text := w.status(); !strings.Contains(text, "(too few of them can be reached and write; n3: its disk hangs)") {
+		t.Errorf("the status is:\n%s", text)
+	}
+}
+
 func TestTheOnlyVoterIsNotRemoved(t *testing.T) {
 	w := newWorld(t)
 	w.node("n1", corev1.ConditionTrue, "")

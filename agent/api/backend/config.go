@@ -32,6 +32,7 @@ type Consensus interface {
 	Contact() time.Time
 	CaughtUp() bool
 	Members() ([]consensus.Member, uint64, error)
+	Progress(name string) (consensus.Progress, bool)
 	Remove(ctx context.Context, name string, prevIndex uint64) error
 	TransferLeadership(ctx context.Context, name string) error
 }

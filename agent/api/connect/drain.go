@@ -118,7 +118,7 @@ func (s *Server) handOver(ctx context.Context) string {
 	health := s.Cfg.Peers.Health()
 	slices.SortStableFunc(members, func(a, b consensus.Member) int { return s.unfit(a.Name) - s.unfit(b.Name) })
 	for _, m := range members {
-		if !m.Voter || m.Name == s.Cfg.Name || health[m.Name].State != "alive" {
+		if !m.Voter || m.Name == s.Cfg.Name || health[m.Name].State != "alive" || s.unreached(m.Name) {
 			continue
 		}
 		if err := s.Cfg.Consensus.TransferLeadership(ctx, m.Name); err != nil {

@@ -125,7 +125,7 @@ func (c *ClusterHandler) removable(node *corev1.Node, force bool) error {
 			continue
 		}
 		voters++
-		if m.Name == c.Cfg.Name || health[m.Name].State == "alive" {
+		if m.Name == c.Cfg.Name || health[m.Name].State == "alive" && !c.unreached(m.Name) {
 			alive++
 		}
 	}

@@ -32,7 +32,7 @@ type overview struct {
 	AgeMillis int64              `json:"ageMs,omitempty"`   // -1 where nobody can tell
 	Partial   string             `json:"partial,omitempty"` // what this answer cannot tell
 
-	mute []string // voters that cannot write, with what their disks have: "n3: its disk is read-only"
+	mute []string // voters that are up and take no part, with the cause: "n3: its disk is read-only"
 }
 
 type nodeOverview struct {
@@ -136,11 +136,7 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 		case voters[node.Name]:
 			n.Role = "voter"
 		}
-		fault := writeFault(s.withPressure(node))
-		if n.Role != "" && fault != "" {
-			o.mute = append(o.mute, node.Name+": "+fault)
-		}
-		if n.Role != "" && (fault != "" || !present(node, n.Heard || node.Name == s.Cfg.Name)) {
+		if n.Role != "" && !s.checkVoter(o, node, present(node, n.Heard || node.Name == s.Cfg.Name)) {
 			down++
 		}
 		o.Nodes = append(o.Nodes, n)
@@ -173,6 +169,40 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 		o.Troubles = append(noQuorum(o.mute), o.Troubles...)
 	}
 	return o, nil
+}
+
+// checkVoter tells whether a voter counts towards the quorum. If it does not, o gets the cause, unless
+// that is only that the node is not up.
+func (s *Server) checkVoter(o *overview, node *corev1.Node, up bool) bool { //nolint:revive // up is a fact, not a mode
+	fault, unreached := writeFault(s.withPressure(node)), s.unreached(node.Name)
+	switch {
+	case fault != "":
+	case !up:
+		return false
+	case core.StuckDisk(node) == core.DiskHangs && (unreached || !s.Cfg.Consensus.IsLeader()):
+		fault = "its disk hangs" // a voter that still answers has its log on another disk
+	case unreached:
+		fault = "it does not answer the leader"
+		o.Troubles = append(o.Troubles, "node "+node.Name+" is a voter and does not answer the leader's raft messages: see the log of its agent")
+	default:
+		return true
+	}
+	o.mute = append(o.mute, node.Name+": "+fault)
+	return false
+}
+
+// unreachedAfter is how long a member may leave the leader's heartbeats unanswered. Several are sent
+// each second, and their answers do not wait for a slow disk.
+const unreachedAfter = 3 * time.Second
+
+// unreached tells whether this node leads and has no recent answer from a member of raft. Gossip does
+// not tell that: a node whose log hangs leaves raft and goes on gossiping.
+func (s *Server) unreached(member string) bool {
+	if member == s.Cfg.Name {
+		return false
+	}
+	p, answered := s.Cfg.Consensus.Progress(member)
+	return s.Cfg.Consensus.IsLeader() && (!answered || time.Since(p.LastContact) > unreachedAfter)
 }
 
 // silentNodes are those that gossip does not hear while there is no leader to declare them lost.
