@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -65,6 +66,22 @@ func TestAnAutoscalerTellsOfReplicasThatDoNotRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.says(out.GetText(), `Replicas: 6, from 1 to 10; 2 ready ("skein explain hpa/w" says why) Metric: cpu: 48% per Pod (target 50%) Events:`)
+}
+
+func TestAnAutoscalerNamesTheDiskThatHoldsUpAReplica(t *testing.T) {
+	w := newWorld(t)
+	w.node("n1", corev1.ConditionTrue, "")
+	w.slowDisk("n1", core.ReasonDiskHangs)
+	rs := &appsv1.ReplicaSet{ObjectMeta: inDefault("w"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(2))}}
+	w.readyPods(rs, 1)
+	p := &corev1.Pod{ObjectMeta: inDefault("starts"), Spec: corev1.PodSpec{NodeName: "n1"}}
+	p.OwnerReferences = []metav1.OwnerReference{object.Controls(rs)}
+	w.put(p)
+	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: inDefault("w")}
+	a.UID, a.Status.CurrentReplicas = "hpa", 2
+	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "ReplicaSet", Name: "w"}
+	w.put(a)
+	w.whyHas("hpa", "w", "node n1, where pod/starts is: its disk hangs")
 }
 
 func TestPodsThatHaveEndedDoNotCountOnTheirNode(t *testing.T) {

@@ -144,7 +144,7 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, from kind.Facts)
 			explainTaint(e, d, n, pods)
 		}
 	}
-	explainWorst(e, pods, from)
+	core.ExplainWorstPod(e, pods, from)
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
 	}

@@ -58,20 +58,10 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, from kind.Fact
 			About: "config", At: e.Now, Title: "Why it does not get on: " + lacks, Lines: []string{"It goes on by itself once nothing is missing."},
 		}}, e.Matters...)
 	}
-	explainWorst(e, inItsOwnWay(e, d, pods), from)
+	core.ExplainWorstPod(e, inItsOwnWay(e, d, pods), from)
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining. \"skein explain pod/NAME\" tells why a Pod runs where it does.")
 	}
-}
-
-// explainWorst puts first what the Pod says that needs a person most, and after that what the nodes of
-// all have.
-func explainWorst(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
-	var nodes kind.Explanation
-	nodes.Now = e.Now
-	core.ExplainNodes(&nodes, pods, from)
-	e.Matters = append(nodes.Matters, e.Matters...)
-	core.ExplainWorstPod(e, pods, from)
 }
 
 // progress tells what a rollout waits for, or that it is stuck.

@@ -125,7 +125,7 @@ func explainReplicas(e *kind.Explanation, r Replicas, from kind.Facts) {
 		e.Add("labels", e.Now, "Whom its selector finds beside its own Pods: "+clash,
 			"They are left alone, and do not count. A Service with these labels leads to them, too.")
 	}
-	explainWorst(e, from.Pods(r.Object), from)
+	core.ExplainWorstPod(e, from.Pods(r.Object), from)
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
 	}

@@ -245,7 +245,7 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, from kind.Fa
 			core.ExplainStaying(e, p, from)
 		}
 	}
-	explainWorst(e, pods, from)
+	core.ExplainWorstPod(e, pods, from)
 	if len(e.Matters) == 0 {
 		e.Add("fine", e.Now, "Nothing about it wants explaining.")
 	}

@@ -10,8 +10,12 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// ExplainWorstPod puts first what the Pod of a workload says that needs a person most.
+// ExplainWorstPod puts first what the Pod of a workload says that needs a person most, and after
+// that what is wrong with the nodes of all its Pods.
 func ExplainWorstPod(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
+	nodes := kind.Explanation{Now: e.Now}
+	ExplainNodes(&nodes, pods, from)
+	e.Matters = append(nodes.Matters, e.Matters...)
 	worst := WorstPod(pods)
 	if worst == nil {
 		return
