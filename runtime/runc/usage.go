@@ -139,16 +139,16 @@ func parseUsage(text [5]string, unified bool) container.Usage {
 }
 
 // fields reads those numbers of a file with a name and a number in each line that have a
-// place in to. It reads no further than the last of them.
+// place in to.
 func fields(text string, to map[string]*int64) {
-	left := len(to)
-	for left > 0 && text != "" {
-		var line string
-		line, text, _ = strings.Cut(text, "\n")
-		name, value, _ := strings.Cut(line, " ")
-		if place := to[name]; place != nil {
+	for name, place := range to {
+		rest, found := strings.CutPrefix(text, name+" ")
+		if !found {
+			_, rest, found = strings.Cut(text, "\n"+name+" ")
+		}
+		if found {
+			value, _, _ := strings.Cut(rest, "\n")
 			*place, _ = strconv.ParseInt(value, 10, 64)
-			left--
 		}
 	}
 }
