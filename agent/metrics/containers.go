@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"fmt"
 	"sync"
 	"time"
 
@@ -43,22 +44,37 @@ var (
 // containers tells what the Pods of this node use.
 type containers struct {
 	pods    []*podSpec
+	done    chan struct{} // closed once the next two are set
 	samples []*skeinv1.ContainerSample
-	links   procfs.NetDev
-	link    func(uid string) string
+	err     error // why they are not known
 }
 
 func (c *containers) collect(to *sink) {
-	byUID := map[string]*podSpec{}
+	byUID := make(map[string]*podSpec, len(c.pods))
 	for _, p := range c.pods {
 		byUID[p.uid] = p
-		if l, there := c.links[c.link(p.uid)]; there {
-			to.network(p, l)
-		}
+	}
+	if <-c.done; c.err != nil {
+		to.fail(fmt.Errorf("sample containers: %w", c.err))
 	}
 	for _, s := range latest(c.samples) {
 		if p := byUID[s.GetPodUid()]; p != nil {
 			to.usage(p, s)
+		}
+	}
+}
+
+// podLinks tells what the Pods of this node have sent and received.
+type podLinks struct {
+	pods  []*podSpec
+	links procfs.NetDev
+	link  func(uid string) string
+}
+
+func (c *podLinks) collect(to *sink) {
+	for _, p := range c.pods {
+		if l, there := c.links[c.link(p.uid)]; there {
+			to.network(p, l)
 		}
 	}
 }

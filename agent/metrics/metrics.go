@@ -110,52 +110,42 @@ type source interface{ collect(to *sink) }
 // Node tells of this node, its Pods and its agent.
 func (s *Server) Node() http.Handler { return s.handler(s.node) }
 
-// node has the connections counted while all else is read and written: while a Service is
-// in use the kernel walks its whole hash table of connections for that, which takes as long as the rest.
-func (s *Server) node(ctx context.Context) (prometheus.Gatherers, error) {
-	counted := &traffic{done: make(chan struct{})}
-	go func() {
+// node has the kernel's slow answers fetched while all else is read and written: the containers' cgroups,
+// and the open connections, for which it walks its whole hash table while a Service is in use.
+func (s *Server) node(ctx context.Context) (parts prometheus.Gatherers, err error) {
+	var fetching sync.WaitGroup
+	defer func() {
+		if err != nil {
+			fetching.Wait() // else the parts wait
+		}
+	}()
+	counted, used := &traffic{done: make(chan struct{})}, &containers{done: make(chan struct{})}
+	fetching.Go(func() {
 		defer close(counted.done)
 		counted.services, counted.err = s.cfg.Traffic(ctx)
-	}()
-	rest, err := s.machineAndPods(ctx)
-	if err != nil {
-		<-counted.done
-		return nil, err
-	}
-	return prometheus.Gatherers{rest, gather(nil, counted)}, nil
-}
-
-// machineAndPods reads the containers' cgroups and the machine's files side by side.
-func (s *Server) machineAndPods(ctx context.Context) (prometheus.Gatherer, error) {
-	specs, err := s.specs.of(s.cfg.Pods())
-	if err != nil {
+	})
+	fetching.Go(func() {
+		defer close(used.done)
+		used.samples, used.err = s.cfg.Samples(ctx)
+	})
+	if used.pods, err = s.specs.of(s.cfg.Pods()); err != nil {
 		return nil, err
 	}
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {
 		return nil, err
 	}
-	var (
-		links            procfs.NetDev
-		rest             []*dto.MetricFamily
-		linkErr, restErr error
-		reading          sync.WaitGroup
-	)
-	reading.Go(func() {
-		links, linkErr = proc.NetDev()
-		rest, restErr = gather(
-			s.process.Gather, &machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks}, &self{s.cfg},
-		).Gather()
-	})
-	samples, err := s.cfg.Samples(ctx)
-	if reading.Wait(); err != nil || linkErr != nil {
-		return nil, errors.Join(err, linkErr)
+	links, err := proc.NetDev()
+	if err != nil {
+		return nil, err
 	}
-	return gather(
-		func() ([]*dto.MetricFamily, error) { return rest, restErr },
-		&containers{pods: specs, samples: samples, links: links, link: s.cfg.PodLink},
-	), nil
+	first := gather(
+		s.process.Gather,
+		&podLinks{pods: used.pods, links: links, link: s.cfg.PodLink},
+		&machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},
+		&self{s.cfg},
+	)
+	return prometheus.Gatherers{first, gather(nil, used), gather(nil, counted)}, nil
 }
 
 // Cluster tells of the cluster.
