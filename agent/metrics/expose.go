@@ -27,8 +27,8 @@ var formats = []expfmt.Format{
 	expfmt.NewFormat(expfmt.TypeProtoDelim), expfmt.NewFormat(expfmt.TypeProtoText), expfmt.NewFormat(expfmt.TypeProtoCompact), expfmt.NewFormat(expfmt.TypeTextPlain),
 }
 
-// expose answers a scrape in the format that it asks for. Each part is written before the next is
-// gathered. It returns why some metrics are missing; that the client has gone is no error.
+// expose answers a scrape in the format that it asks for. Each part is sent before the next is
+// gathered, so that the client reads it meanwhile. It returns why some metrics are missing; that the client has gone is no error.
 func expose(w http.ResponseWriter, r *http.Request, parts prometheus.Gatherers) error {
 	format := expfmt.NegotiateAccept(r.Header, formats...)
 	w.Header().Set("Content-Type", string(format))
@@ -44,7 +44,13 @@ func expose(w http.ResponseWriter, r *http.Request, parts prometheus.Gatherers) 
 	out := bufio.NewWriterSize(body, 32<<10)
 	general, plain := expfmt.NewEncoder(out, format), format.FormatType() == expfmt.TypeTextPlain
 	var errs []error
-	for _, part := range parts {
+	for i, part := range parts {
+		if i > 0 { // the client may be gone
+			if z, ok := body.(*gzip.Writer); ok {
+				_ = z.Flush()
+			}
+			_ = http.NewResponseController(w).Flush()
+		}
 		all, err := part.Gather()
 		errs = append(errs, err)
 		for _, f := range all {
