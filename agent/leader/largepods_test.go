@@ -75,3 +75,23 @@ func TestANodeWithLargePodsOfManyWorkloadsIsDeclaredLost(t *testing.T) {
 		}
 	})
 }
+
+func TestNoWaitingPodIsBoundBeforeItHasItsLimits(t *testing.T) {
+	inWorld(t, three, func(w *world) {
+		for _, name := range three {
+			w.editNode(name, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+		}
+		w.deploy("web", 300, "web:v1") // more than one transaction renews
+		w.settle()
+		w.resign()
+		w.limitRange(corev1.LimitRangeItem{Default: memory("1Mi")})
+		for _, name := range three {
+			w.uncordon(name)
+		}
+		w.begin()
+		w.settle()
+		if got := w.limitsOf(); got != "1Mi" {
+			t.Errorf("the Pods have the limits %q, want 1Mi for all", got)
+		}
+	})
+}

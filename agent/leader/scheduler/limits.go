@@ -14,14 +14,19 @@ import (
 // renewLimits gives the Pods that wait what the LimitRanges of their namespaces say now: they may
 // have been made before those.
 func (p *Scheduler) renewLimits(ctx context.Context) error {
-	ops, err := p.outdatedLimits()
-	if err != nil || len(ops) == 0 {
-		return err
+	for {
+		ops, err := p.outdatedLimits()
+		if err != nil || len(ops) == 0 {
+			return err
+		}
+		if _, err = p.Commit(ctx, ops); err != nil {
+			p.renewed = nil
+			return err
+		}
+		if !controller.Full(ops) { // else there may be more, which must not be bound as they are
+			return nil
+		}
 	}
-	if _, err = p.Commit(ctx, ops); err != nil {
-		p.renewed = nil
-	}
-	return err
 }
 
 // outdatedLimits proposes the Pods that change by it.
