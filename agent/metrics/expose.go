@@ -28,7 +28,8 @@ var formats = []expfmt.Format{
 }
 
 // expose answers a scrape in the format that it asks for. Each part is sent before the next is
-// gathered, so that the client reads it meanwhile. It returns why some metrics are missing; that the client has gone is no error.
+// gathered, so that the client reads it meanwhile. It returns why some metrics are missing; that the
+// client has gone is no error.
 func expose(w http.ResponseWriter, r *http.Request, parts prometheus.Gatherers) error {
 	format := expfmt.NegotiateAccept(r.Header, formats...)
 	w.Header().Set("Content-Type", string(format))
