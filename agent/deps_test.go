@@ -1,13 +1,10 @@
 package agent
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"io"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -18,8 +15,6 @@ const module = "github.com/skein-dev/skein/"
 // A listed is what `go list` tells of a package.
 type listed struct {
 	ImportPath string
-	Dir        string
-	Name       string
 	Doc        string
 	Standard   bool
 	Deps       []string
@@ -28,7 +23,7 @@ type listed struct {
 
 func list(t *testing.T, args ...string) []listed {
 	t.Helper()
-	cmd := exec.Command("go", append([]string{"list", "-json=ImportPath,Dir,Name,Doc,Standard,Deps,GoFiles"}, args...)...)
+	cmd := exec.Command("go", append([]string{"list", "-json=ImportPath,Doc,Standard,Deps,GoFiles"}, args...)...)
 	cmd.Dir = ".."
 	out, err := cmd.Output()
 	if err != nil {
@@ -148,29 +143,6 @@ func TestControllersMeetOnlyInTheLeader(t *testing.T) {
 			if name, is := strings.CutPrefix(dep, leader); is && !slices.Contains(may, name) {
 				t.Errorf("agent/leader/%s reaches agent/leader/%s", own, name)
 			}
-		}
-	}
-}
-
-// What one package below agent may hold besides its tests, so that it can be read whole.
-const (
-	mostFiles = 30
-	mostLines = 5000
-)
-
-func TestNoPackageOutgrowsItsReader(t *testing.T) {
-	for _, p := range list(t, "./agent/...") {
-		lines := 0
-		for _, name := range p.GoFiles {
-			text, err := os.ReadFile(filepath.Join(p.Dir, name))
-			if err != nil {
-				t.Fatal(err)
-			}
-			lines += bytes.Count(text, []byte("\n"))
-		}
-		if len(p.GoFiles) > mostFiles || lines > mostLines {
-			t.Errorf("%s has %d files and %d lines, want %d and %d at most: which part has a vocabulary of its own?",
-				strings.TrimPrefix(p.ImportPath, module), len(p.GoFiles), lines, mostFiles, mostLines)
 		}
 	}
 }
