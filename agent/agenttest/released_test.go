@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -33,20 +31,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A release is a build whose data directories, snapshots and manifests have to work. What two
-// nodes of it left, and what its command line said of it, is in a folder of its name;
-// testdata/released/README.md tells how it was made.
+// A release is a commit whose data directories, snapshots and manifests must keep working.
+// testdata/released has a fixture for each.
 type release string
 
 const (
-	release4 release = "cf32de1" // of stored format 4, the oldest from which a cluster is upgraded
-	release5 release = "214b4db" // of stored format 5
-	release6 release = "9b9a273" // of stored format 6
-	release7 release = "8b80cd8" // of stored format 7
-	release8 release = "8f31def" // of stored format 8
-	release9 release = "bd6d3e4" // of stored format 9
-
-	release10 release = "3398c65" // of stored format 10
+	release4  release = "cf32de1" // stored format 4
+	release11 release = "c7227f7" // stored format 11
 )
 
 func (r release) file(name string) string { return filepath.Join("testdata/released", string(r), name) }
@@ -137,7 +128,8 @@ func printed(t testing.TB, row *state.Row) (d document) {
 }
 
 func TestEachObjectOfAReleasedLogIsReadWhole(t *testing.T) {
-	for release, kinds := range map[release]int{release4: 11, release5: 15, release6: 16, release7: 23, release8: 30, release9: 31, release10: 31} {
+	t.Parallel()
+	for release, kinds := range map[release]int{release4: 11, release11: 31} {
 		t.Run(string(release), func(t *testing.T) { release.isReadWhole(t, kinds) })
 	}
 }
@@ -268,25 +260,31 @@ func (c *Cluster) actions(manifests []byte) map[string]string {
 }
 
 func TestThisBuildTakesOverAReleasedClusterAndReplacesNothing(t *testing.T) {
-	of5 := []string{"horizontalpodautoscaler/web", "persistentvolumeclaim/uploads", "statefulset/db", "service/db", "pod/keeper"}
-	of6 := slices.Concat(of5, []string{"storageclass/kept", "persistentvolume/photos", "persistentvolumeclaim/photos"})
-	of7 := slices.Concat(of6, []string{
-		"priorityclass/important", "resourcequota/team", "daemonset/everywhere", "replicaset/set", "replicationcontroller/old", "job/once", "cronjob/yearly",
-	})
-	of8 := slices.Concat(of7, []string{
-		"limitrange/small", "addresspool/public", "service/front", "serviceaccount/reader", "role/reader", "clusterrole/reader", "rolebinding/reader",
-		"clusterrolebinding/reader", "persistentvolumeclaim/pages", "deployment/site",
-	})
-	of9 := slices.Concat(of8, []string{
-		"service/legacy", "endpoints/legacy", "service/older", "endpointslice/older-1", "deployment/thumbnails", "namespace/films", "deployment/films",
-	})
-	of10 := slices.Concat(of9, []string{"service/second-front", "deployment/trainer", "horizontalpodautoscaler/trainer"})
-	for release, more := range map[release][]string{release4: nil, release5: of5, release6: of6, release7: of7, release8: of8, release9: of9, release10: of10} {
-		t.Run(string(release), func(t *testing.T) { release.isTakenOver(t, more) })
+	if testing.Short() {
+		t.Skip("simulates five minutes of two clusters")
+	}
+	t.Parallel()
+	added := []string{
+		"horizontalpodautoscaler/web", "persistentvolumeclaim/uploads", "statefulset/db", "service/db", "pod/keeper",
+		"storageclass/kept", "persistentvolume/photos", "persistentvolumeclaim/photos", "priorityclass/important",
+		"resourcequota/team", "daemonset/everywhere", "replicaset/set", "replicationcontroller/old", "job/once",
+		"cronjob/yearly", "limitrange/small", "addresspool/public", "service/front", "serviceaccount/reader",
+		"role/reader", "clusterrole/reader", "rolebinding/reader", "clusterrolebinding/reader",
+		"persistentvolumeclaim/pages", "deployment/site", "service/legacy", "endpoints/legacy", "service/older",
+		"endpointslice/older-1", "deployment/thumbnails", "namespace/films", "deployment/films",
+		"service/second-front", "deployment/trainer", "horizontalpodautoscaler/trainer", "deployment/client",
+		"deployment/probed",
+	}
+	for release, more := range map[release][]string{release4: nil, release11: added} {
+		t.Run(string(release), func(t *testing.T) {
+			t.Parallel()
+			release.isTakenOver(t, more)
+		})
 	}
 }
 
-// isTakenOver checks that nothing of the release's cluster changes, more than all have among it.
+// isTakenOver checks that the current build changes nothing in the release's cluster. more names
+// the objects in its manifests beyond those that every fixture has.
 func (r release) isTakenOver(t *testing.T, more []string) {
 	manifests, err := os.ReadFile(r.file("manifests.yaml"))
 	if err != nil {

@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# make.sh RELEASE makes what lies in the folder of that name anew, from its manifests.yaml: a
-# cluster of two nodes by that build, as root, with everything that it needs ("make deps").
-# README.md says what is what.
+# make.sh RELEASE regenerates the fixture in the directory of that name from its manifests.yaml.
+# It needs root. See README.md.
 set -euo pipefail
-release=${1:?name a release, as a folder beside this script is called}
+release=${1:?usage: make.sh RELEASE}
 here=$(cd "$(dirname "$0")" && pwd)/$release
 root=$(git -C "$here" rev-parse --show-toplevel)
 name=made port=${PORT:-7399}
@@ -13,7 +12,7 @@ lab() { "$work/bin/skeind" lab "$1" --name "$name" "${@:2}"; }
 skein() { "$work/bin/skein" --context "lab-$name" "$@"; }
 trap '[[ ! -x $work/bin/skeind ]] || lab down; rm -rf --one-file-system "$work"' EXIT
 
-# The one change to that build: a node tells of no machine of ours.
+# The only change to the released build: its nodes report a fictional machine.
 git -C "$root" archive "$release" | tar -x -C "$work"
 sysinfo=$work/agent/node/sysinfo/sysinfo.go
 [[ -e $sysinfo ]] || sysinfo=$work/agent/machine.go
@@ -24,7 +23,6 @@ sed -i -e 's|unix.ByteSliceToString(uts.Release\[:\])|"6.12.0"|' \
 	-e 's|return kb << 10, nil|return min(kb, 8 << 20) << 10, nil|' \
 	-e 's|int64(fs.Blocks) \* fs.Bsize|min(&, 100 << 30)|' \
 	-e 's|osName(),|"Debian GNU/Linux 13 (trixie)",|' "$sysinfo"
-ln -s "$root/.cache" "$work/.cache" # go.mod names folders in it
 make -C "$work" build VERSION="$release"
 
 lab up --nodes 2 --port "$port"
@@ -36,11 +34,11 @@ skein node cordon n2
 sleep 25 # counts of restarts and the like are reported, and volumes are copied
 
 kinds=(namespaces nodes configmaps secrets deployments revisions pods services endpointslices poddisruptionbudgets networkpolicies)
-[[ $release == cf32de1 ]] || kinds+=(statefulsets persistentvolumeclaims persistentvolumes horizontalpodautoscalers)
-[[ $release == cf32de1 || $release == 214b4db ]] || kinds+=(storageclasses)
-case $release in cf32de1 | 214b4db | 9b9a273) ;; *) kinds+=(daemonsets replicasets replicationcontrollers jobs cronjobs resourcequotas priorityclasses) ;; esac
-case $release in 8f31def | bd6d3e4 | 3398c65) kinds+=(limitranges addresspools serviceaccounts roles clusterroles rolebindings clusterrolebindings) ;; esac
-case $release in bd6d3e4 | 3398c65) kinds+=(endpoints) ;; esac
+[[ $release == cf32de1 ]] || kinds+=(
+	statefulsets daemonsets replicasets replicationcontrollers jobs cronjobs horizontalpodautoscalers
+	persistentvolumeclaims persistentvolumes storageclasses resourcequotas limitranges priorityclasses
+	addresspools endpoints serviceaccounts roles clusterroles rolebindings clusterrolebindings
+)
 for kind in "${kinds[@]}"; do
 	skein get "$kind" -A -o json
 done | jq -s '[.[].items[] | select(.metadata.name | startswith("system-") | not)

@@ -205,3 +205,95 @@ spec:
       terminationGracePeriodSeconds: 5
       containers: [{name: c, image: "skein/demo:v1", volumeMounts: [{name: pages, mountPath: /srv}]}]
       volumes: [{name: pages, persistentVolumeClaim: {claimName: pages}}]
+---
+{apiVersion: v1, kind: Service, metadata: {name: legacy}, spec: {ports: [{name: http, port: 80}]}}
+---
+{apiVersion: v1, kind: Endpoints, metadata: {name: legacy}, subsets: [{addresses: [{ip: 203.0.113.7}], ports: [{name: http, port: 8080}]}]}
+---
+{apiVersion: v1, kind: Service, metadata: {name: older}, spec: {ports: [{port: 80}]}}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: older-1, labels: {kubernetes.io/service-name: older}}
+addressType: IPv4
+endpoints: [{addresses: [203.0.113.8]}]
+ports: [{port: 8080}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: thumbnails}
+spec:
+  selector: {matchLabels: {app: thumbnails}}
+  template:
+    metadata: {labels: {app: thumbnails}, annotations: {compose.skein.dev/file-owners: "password=1000:1000"}}
+    spec:
+      terminationGracePeriodSeconds: 5
+      containers: [{name: c, image: "skein/demo:v1", volumeMounts: [{name: cache, mountPath: /cache}, {name: password, mountPath: /password}]}]
+      volumes:
+      - {name: cache, ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}}
+      - {name: password, secret: {secretName: password, defaultMode: 256}}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: films, annotations: {skein.dev/nfs: allow}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: films, namespace: films}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: films}}
+  template:
+    metadata: {labels: {app: films}, annotations: {skein.dev/user.c: "www-data"}}
+    spec:
+      containers: [{name: c, image: "skein/demo:v1", volumeMounts: [{name: films, mountPath: /films}]}]
+      volumes: [{name: films, nfs: {server: 203.0.113.9, path: /films}}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: second-front}
+spec: {type: LoadBalancer, selector: {app: alone}, ports: [{port: 8080}]}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: trainer}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: trainer}}
+  template:
+    metadata: {labels: {app: trainer}}
+    spec:
+      containers: [{name: c, image: "skein/demo:v1", resources: {limits: {nvidia.com/gpu: 1}}, volumeMounts: [{name: models, mountPath: /models}]}]
+      volumes: [{name: models, awsElasticBlockStore: {volumeID: vol-0123456789abcdef0}}]
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: trainer}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: trainer}
+  maxReplicas: 3
+  metrics:
+  - {type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 90}}}
+  - {type: Pods, pods: {metric: {name: jobs_waiting}, target: {type: AverageValue, averageValue: 10}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: client}
+spec:
+  selector: {matchLabels: {app: client}}
+  template:
+    metadata: {labels: {app: client}}
+    spec:
+      serviceAccountName: reader
+      terminationGracePeriodSeconds: 5
+      containers: [{name: c, image: "skein/demo:v1", volumeMounts: [{name: token, mountPath: /token}]}]
+      volumes: [{name: token, projected: {sources: [{serviceAccountToken: {path: token, audience: shop}}]}}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: probed}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: probed}}
+  template:
+    metadata: {labels: {app: probed}}
+    spec:
+      containers: [{name: c, image: "skein/demo:v1", readinessProbe: {tcpSocket: {host: 127.0.0.1, port: 8080}}}]
