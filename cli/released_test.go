@@ -11,52 +11,59 @@ import (
 	"github.com/skein-dev/skein/internal/commandtree"
 )
 
-// What the release cf32de1 takes is kept in testdata/released. To write it anew, give
-// that commit this file and commandtree, and run the tests there:
+// testdata/released has a directory for each release, with the commands and flags that it accepts.
+// To add a release, run this in a checkout of its commit and copy the new directory:
 //
-//	git archive cf32de1 | tar -x -C DIR
-//	cp -r --parents internal/commandtree cli/released_test.go DIR
-//	(cd DIR && go test ./cli -run Released -write-released)
-//	cp -r DIR/cli/testdata/released cli/testdata/
-var writeReleased = flag.Bool("write-released", false, "write down what this build takes as what was released")
+//	go test ./cli -run Released -write-release COMMIT
+var writeRelease = flag.String("write-release", "", "record this build's command line as that of the given release")
 
-func released(t *testing.T, name string, now []string) []string {
+// releasedLines returns the lines of the named file of every release, by release. With
+// -write-release it first records current() as that release's file.
+func releasedLines(t *testing.T, name string, current func() []string) map[string][]string {
 	t.Helper()
-	path := filepath.Join("testdata", "released", name)
-	if *writeReleased {
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if *writeRelease != "" {
+		dir := filepath.Join("testdata", "released", *writeRelease)
+		if err := os.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.Join(current(), "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
+	releases, err := os.ReadDir("testdata/released")
+	if err != nil || len(releases) == 0 {
+		t.Fatalf("found %d releases: %v", len(releases), err)
 	}
-	return strings.Split(strings.TrimSpace(string(text)), "\n")
+	lines := map[string][]string{}
+	for _, release := range releases {
+		text, err := os.ReadFile(filepath.Join("testdata", "released", release.Name(), name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		lines[release.Name()] = strings.Split(strings.TrimSpace(string(text)), "\n")
+	}
+	return lines
 }
 
 func TestReleasedVerbsAndFlagsAreTaken(t *testing.T) {
 	now := commandtree.Facts(testApp())
-	for _, fact := range released(t, "flags.txt", now) {
-		if !slices.Contains(now, fact) {
-			t.Errorf("it was released, and is so no more: %s", fact)
+	for release, facts := range releasedLines(t, "flags.txt", func() []string { return now }) {
+		for _, fact := range facts {
+			if !slices.Contains(now, fact) {
+				t.Errorf("changed since release %s: %s", release, fact)
+			}
 		}
 	}
 }
 
-// Each line is a command line, and behind "=>" what it was read as.
+// Each line has a command line and, after "=>", how the release parsed it.
 func TestReleasedCommandLinesMeanTheSame(t *testing.T) {
-	var lines []string
-	if *writeReleased {
-		lines = scriptLines(t)
-	}
-	for _, line := range released(t, "lines.txt", lines) {
-		typed, want, _ := strings.Cut(line, " => ")
-		if got := meaning(typed); got != want {
-			t.Errorf("%s\nis read as     %s\nwas read as %s", typed, got, want)
+	for release, lines := range releasedLines(t, "lines.txt", func() []string { return scriptLines(t) }) {
+		for _, line := range lines {
+			typed, want, _ := strings.Cut(line, " => ")
+			if got := meaning(typed); got != want {
+				t.Errorf("%s\nis parsed as %s\nrelease %s parsed it as %s", typed, got, release, want)
+			}
 		}
 	}
 }

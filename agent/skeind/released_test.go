@@ -11,34 +11,34 @@ import (
 	"github.com/skein-dev/skein/internal/commandtree"
 )
 
-// What the release cf32de1 takes is kept in testdata/released.txt. To write it anew, give
-// that commit this file and commandtree, and run the test there:
+// testdata/released has a file for each release, with the commands and flags that it accepts.
+// To add a release, run this in a checkout of its commit and copy the new file:
 //
-//	git archive cf32de1 | tar -x -C DIR
-//	cp -r --parents internal/commandtree agent/skeind/released_test.go DIR
-//	make -C DIR payload
-//	(cd DIR && go test ./agent/skeind -run Released -write-released)
-//	cp -r DIR/agent/skeind/testdata agent/skeind/
-var writeReleased = flag.Bool("write-released", false, "write down what this build takes as what was released")
+//	go test ./agent/skeind -run Released -write-release COMMIT
+var writeRelease = flag.String("write-release", "", "record this build's command line as that of the given release")
 
 func TestReleasedCommandsAndFlagsAreTaken(t *testing.T) {
-	t.Setenv("HOME", "/root") // a default is below it
-	path, now := filepath.Join("testdata", "released.txt"), commandtree.Facts(app())
-	if *writeReleased {
-		if err := os.MkdirAll("testdata", 0o755); err != nil {
-			t.Fatal(err)
-		}
+	t.Setenv("HOME", "/root") // The default of one flag is derived from it.
+	now := commandtree.Facts(app())
+	if *writeRelease != "" {
+		path := filepath.Join("testdata", "released", *writeRelease+".txt")
 		if err := os.WriteFile(path, []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
+	releases, err := os.ReadDir("testdata/released")
+	if err != nil || len(releases) == 0 {
+		t.Fatalf("found %d releases: %v", len(releases), err)
 	}
-	for fact := range strings.Lines(string(text)) {
-		if fact = strings.TrimSpace(fact); !slices.Contains(now, fact) {
-			t.Errorf("it was released, and is so no more: %s", fact)
+	for _, release := range releases {
+		text, err := os.ReadFile(filepath.Join("testdata", "released", release.Name()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for fact := range strings.Lines(string(text)) {
+			if fact = strings.TrimSpace(fact); !slices.Contains(now, fact) {
+				t.Errorf("changed since %s was recorded: %s", release.Name(), fact)
+			}
 		}
 	}
 }
