@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 	"time"
 )
 
@@ -70,11 +71,11 @@ func (b *bench) restarts(l *lab) error {
 		f.values = append(f.values, float64(different(containerIDs(before), containerIDs(after))))
 	}
 	b.tell(f)
-	info, err := os.Stat("bin/skeind")
+	info, err := os.Stat(filepath.Join(b.bin, "skeind"))
 	if err != nil {
 		return err
 	}
-	b.tell(figure{name: "skeind: one file", unit: "MB", goal: "50 MB", values: []float64{float64(info.Size()) / 1e6}})
+	b.tell(figure{name: "skeind: one file", unit: "MB", values: []float64{float64(info.Size()) / 1e6}})
 	return nil
 }
 

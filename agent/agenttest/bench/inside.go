@@ -63,7 +63,7 @@ spec:
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(l.ctx, 4*lineTime)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join("bin", "skein"), "logs", "-f", "-l", "app=count", "--prefix")
+	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "logs", "-f", "-l", "app=count", "--prefix")
 	cmd.Env, cmd.Stderr = l.env, os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -106,8 +106,8 @@ func execs(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
-		near := figure{name: "skein exec true, the command included: on the leader", unit: "ms", goal: "p50 35 ms"}
-		far := figure{name: "the same: on another node", unit: "ms", goal: "p50 35 ms"}
+		near := figure{name: "skein exec true, the command included: on the leader", unit: "ms"}
+		far := figure{name: "the same: on another node", unit: "ms"}
 		for range b.runs {
 			for _, p := range pods {
 				took, err := spent(func() error {

@@ -54,7 +54,7 @@ func (l *lab) down() {
 }
 
 func (l *lab) command(stdin, program string, args ...string) (string, error) {
-	cmd := exec.CommandContext(l.ctx, filepath.Join("bin", program), args...)
+	cmd := exec.CommandContext(l.ctx, filepath.Join(l.b.bin, program), args...)
 	cmd.Env = l.env
 	if stdin != "" {
 		cmd.Stdin = strings.NewReader(stdin)

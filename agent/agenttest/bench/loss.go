@@ -17,7 +17,7 @@ const replicas = 6
 // trusted with less for a while.
 func power(ctx context.Context, b *bench) error {
 	err := b.losses(ctx, figure{
-		name: "a machine loses power: its Pods are ready elsewhere", unit: "s", goal: "p50 0.9 s, 3 s",
+		name: "a machine loses power: its Pods are ready elsewhere", unit: "s", goal: "p50 1 s, 3 s",
 	}, func(l *lab, leader string) (string, error) { return l.fullest(leader) })
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -47,6 +48,7 @@ type bench struct {
 	port     int
 	machines int    // that the swarm simulates
 	dir      string // of contexts and of programs built for this
+	bin      string // directory of the skein and skeind to measure
 	out      *os.File
 }
 
@@ -55,6 +57,7 @@ func run(ctx context.Context) error {
 	runs := flag.Int("n", 20, "runs of figures that are measured by whole clusters, at least 1")
 	port := flag.Int("port", 7395, "on which the lab's API is reached on this machine")
 	machines := flag.Int("machines", 1000, "simulated agents, 1 to 60000")
+	beside := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both")
 	flag.Parse()
 	want, err := regexp.Compile(*only)
 	if err != nil {
@@ -67,20 +70,29 @@ func run(ctx context.Context) error {
 	defer func() { _ = os.RemoveAll(dir) }() // of this run alone
 	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, dir: dir, out: os.Stdout}
 	b.head()
+	builds := []string{"bin"}
+	if *beside != "" {
+		builds = []string{*beside, "bin"}
+	}
 	var failed error
 	for _, c := range chapters {
 		if !want.MatchString(c.name) {
 			continue
 		}
-		began := time.Now()
-		if err := c.measure(ctx, b); err != nil {
-			if ctx.Err() != nil {
-				return ctx.Err()
+		for _, b.bin = range builds {
+			if len(builds) > 1 {
+				fmt.Fprintf(b.out, "-- %s, with %s\n", c.name, b.bin)
 			}
-			fmt.Fprintf(os.Stderr, "bench: %s: %v\n", c.name, err)
-			failed = fmt.Errorf("not all could be measured")
+			began := time.Now()
+			if err := c.measure(ctx, b); err != nil {
+				if ctx.Err() != nil {
+					return ctx.Err()
+				}
+				fmt.Fprintf(os.Stderr, "bench: %s: %v\n", c.name, err)
+				failed = errors.New("some chapters failed")
+			}
+			fmt.Fprintf(os.Stderr, "bench: %s took %d s\n", c.name, int(time.Since(began).Seconds()))
 		}
-		fmt.Fprintf(os.Stderr, "bench: %s took %d s\n", c.name, int(time.Since(began).Seconds()))
 	}
 	return failed
 }

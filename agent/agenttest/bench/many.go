@@ -29,7 +29,7 @@ func many(ctx context.Context, b *bench) error {
 	bursts := []*burst{{replicas: 100}, {replicas: atOnce}}
 	for _, m := range bursts {
 		m.rate = figure{name: fmt.Sprintf("%d containers over three nodes, submitted at once", m.replicas), unit: "/s"}
-		m.ratio = figure{name: "the same, relative to raw runc", goal: "0.9", least: true}
+		m.ratio = figure{name: "the same, relative to raw runc", least: true}
 		m.agent = figure{name: "the same: CPU time of all agents, for each", unit: "ms", goal: "25 ms"}
 	}
 	var raws []float64

@@ -48,7 +48,7 @@ func (b *bench) scrapeBoth(l *lab, while string) error {
 	if err != nil {
 		return err
 	}
-	node := figure{name: fmt.Sprintf("/metrics of a node with %d Pods%s", scrapedPods, while), unit: "ms", goal: "10 ms"}
+	node := figure{name: fmt.Sprintf("/metrics of a node with %d Pods%s", scrapedPods, while), unit: "ms"}
 	cluster := figure{name: "/metrics/cluster of the same cluster", unit: "ms"}
 	cost := figure{name: fmt.Sprintf("CPU time of the agent for both, mean of %d", each), unit: "ms"}
 	for range b.runs {

@@ -300,7 +300,7 @@ func (l *lab) inForce() ([]float64, error) {
 
 // watch follows the Pods, a line each time one is another.
 func (l *lab) watch(ctx context.Context) (lines <-chan string, stop func(), err error) {
-	cmd := exec.CommandContext(ctx, filepath.Join("bin", "skein"), "get", "pods", "-w", "--no-headers")
+	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "get", "pods", "-w", "--no-headers")
 	cmd.Env = l.env
 	out, err := cmd.StdoutPipe()
 	if err == nil {
