@@ -42,11 +42,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "labtest:", err)
 		os.Exit(1)
 	}
-	code := m.Run()
-	if releasedDir != "" {
-		_ = os.RemoveAll(releasedDir) // of files alone
-	}
-	os.Exit(code)
+	os.Exit(m.Run())
 }
 
 func prepare() error {

@@ -15,43 +15,51 @@ import (
 	"strings"
 	"testing"
 
+	"filippo.io/age"
 	"github.com/google/go-cmp/cmp"
 )
 
-// In testdata/released are the command lines of the release's page, the exit code of each,
-// and what its JSON has. The last two are written by the release itself:
+// testdata/released has a directory for each release. commands.txt has the command lines that the
+// release added to its manual. codes.txt and paths.txt have the exit codes and JSON fields that
+// the release produced for them. To record the last two:
 //
-//	go test -tags lab ./agent/lab/labtest -run ReleasedCommandLines -write-released -timeout 30m
-var writeReleased = flag.Bool("write-released", false, "run the released build, and write down what came of it")
+//	go test -tags lab ./agent/lab/labtest -run ReleasedCommandLines/COMMIT -write-released -timeout 30m
+var writeReleased = flag.Bool("write-released", false, "run the released build and record its results")
 
-// outcome is what came of the command lines of the page.
+// outcome holds the results of the lines of a commands.txt.
 type outcome struct {
 	codes []string // "CODE LINE"
 	paths []string // "LINE: PATH"
 }
 
 func TestReleasedCommandLinesWork(t *testing.T) {
-	old, now := released(t), bin
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) { checkCommandLines(t, release) })
+	}
+}
+
+func checkCommandLines(t *testing.T, release string) {
+	old, now := releasedBin(t, release), bin
 	t.Cleanup(func() { bin = now })
 	if *writeReleased {
 		bin = old
-		checkPage(t)
-		first, second := runLines(t, old), runLines(t, old)
+		checkPage(t, release)
+		first, second := runLines(t, release, old), runLines(t, release, old)
 		if diff := cmp.Diff(first.codes, second.codes); diff != "" {
 			t.Errorf("the released build itself does not do the same twice:\n%s", diff)
 		}
 		always := slices.DeleteFunc(first.paths, func(p string) bool { return !slices.Contains(second.paths, p) })
-		writeLines(t, "codes.txt", first.codes)
-		writeLines(t, "paths.txt", always)
+		writeLines(t, release, "codes.txt", first.codes)
+		writeLines(t, release, "paths.txt", always)
 		return
 	}
 	for _, client := range []struct{ name, dir string }{{"a released client", old}, {"this client", now}} {
 		t.Run(client.name, func(t *testing.T) {
-			got := runLines(t, client.dir)
-			if diff := cmp.Diff(readLines(t, "codes.txt"), got.codes); diff != "" {
+			got := runLines(t, release, client.dir)
+			if diff := cmp.Diff(readLines(t, release, "codes.txt"), got.codes); diff != "" {
 				t.Errorf("exit codes (-released +got):\n%s", diff)
 			}
-			for _, path := range readLines(t, "paths.txt") {
+			for _, path := range readLines(t, release, "paths.txt") {
 				if !slices.Contains(got.paths, path) {
 					t.Errorf("not in its JSON any more: %s", path)
 				}
@@ -60,18 +68,18 @@ func TestReleasedCommandLinesWork(t *testing.T) {
 	}
 }
 
-func readLines(t *testing.T, name string) []string {
+func readLines(t *testing.T, release, name string) []string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("testdata", "released", name))
+	text, err := os.ReadFile(filepath.Join("testdata", "released", release, name))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-func writeLines(t *testing.T, name string, lines []string) {
+func writeLines(t *testing.T, release, name string, lines []string) {
 	t.Helper()
-	if err := os.WriteFile(filepath.Join("testdata", "released", name), []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join("testdata", "released", release, name), []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -81,18 +89,22 @@ var (
 	remark    = regexp.MustCompile(` {2,}.*| +#.*`)
 )
 
-// checkPage looks that no command line of the released page is left out.
-func checkPage(t *testing.T) {
+// checkPage checks that every command line in the release's manual is listed for it or for an
+// earlier release.
+func checkPage(t *testing.T, release string) {
 	t.Helper()
-	page, err := exec.CommandContext(t.Context(), "git", "show", releasedCommit+":docs/cli.md").Output()
+	page, err := exec.CommandContext(t.Context(), "git", "show", release+":docs/cli.md").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	lines := readLines(t, "commands.txt")
+	var lines []string
+	for _, earlier := range releases[:slices.Index(releases, release)+1] {
+		lines = append(lines, readLines(t, earlier, "commands.txt")...)
+	}
 	for _, block := range pageBlock.FindAllStringSubmatch(string(page), -1) {
 		for line := range strings.Lines(block[1]) {
 			line = remark.ReplaceAllString(strings.TrimSpace(line), "")
-			if !slices.Contains(lines, line) && !slices.Contains(lines, "~ "+line) {
+			if !slices.Contains(lines, line) && !slices.Contains(lines, "~ "+line) && !slices.Contains(lines, "# "+line) {
 				t.Errorf("commands.txt lacks %s", line)
 			}
 		}
@@ -100,15 +112,22 @@ func checkPage(t *testing.T) {
 }
 
 // runLines runs all of them with the skein in a folder, on a node of a new lab.
-func runLines(t *testing.T, client string) outcome {
+func runLines(t *testing.T, release, client string) outcome {
 	l := raise(t, 4) // where one is removed, each of the others goes on voting
 	work := t.TempDir()
 	if err := os.CopyFS(work, os.DirFS("testdata/released/files")); err != nil {
 		t.Fatal(err)
 	}
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ageRecipient := identity.Recipient().String()
 	own := strings.NewReplacer(
 		"https://192.0.2.10:7373", "https://10.213.0.2:7373", "skeinp1-…", `"$PERSON"`, "--token TOKEN", `--token "$PERSON"`,
 		"nginx:1.27", "skein/demo:v1", "--publish 8080", fmt.Sprintf("--publish %d", freePort(t)), "revoke 7f3k9q", `revoke "$TOKEN_ID"`,
+		"postgres:17", "skein/demo:v1", "shop/app:v2", "app:v2", "--node nas", "--node n2", "curl …", "cat compose.yaml", "ssh …", "cat >/dev/null",
+		"age1…", ageRecipient, "pvc-…", `"$VOLUME"`, "--passphrase-file FILE", "--passphrase-file passphrase.txt",
 	)
 	socket := filepath.Join(l.dir, "n1", "skein.sock")
 	script := []string{
@@ -117,7 +136,7 @@ func runLines(t *testing.T, client string) outcome {
 		"limit=100", "mkdir out",
 	}
 	var lines []string
-	for _, line := range readLines(t, "commands.txt") {
+	for _, line := range readLines(t, release, "commands.txt") {
 		text, prepares := strings.CutPrefix(line, "+ ")
 		text, endless := strings.CutPrefix(text, "~ ")
 		switch {

@@ -3,7 +3,6 @@
 package labtest
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -12,37 +11,21 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// releasedCommit is the oldest build from which a cluster is upgraded.
-const releasedCommit = "cf32de1"
+// releases are the commits from which a cluster can be upgraded, oldest first.
+var releases = []string{"cf32de1", "c7227f7"}
 
-// releasedDir is where the released build is made, "" while it is not.
-var releasedDir string
-
-// released builds the programs of that commit, once for all tests, or takes them from
-// SKEIN_RELEASED_BIN.
-func released(t *testing.T) string {
+// releasedBin builds the binaries of a release, unless they are cached, and returns their directory.
+func releasedBin(t *testing.T, release string) string {
 	t.Helper()
-	if dir := os.Getenv("SKEIN_RELEASED_BIN"); dir != "" {
-		return dir
+	root, err := filepath.Abs("../../..")
+	if err != nil {
+		t.Fatal(err)
 	}
-	if releasedDir == "" {
-		root, err := filepath.Abs("../../..")
-		if err != nil {
-			t.Fatal(err)
-		}
-		dir, err := os.MkdirTemp("", "skein-released-")
-		if err != nil {
-			t.Fatal(err)
-		}
-		build := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c",
-			`git -C "$1" archive "$2" | tar -x -C "$3"; make -C "$3" build CACHE="$1/.cache" VERSION="$2"`, "build", root, releasedCommit, dir)
-		if out, err := build.CombinedOutput(); err != nil {
-			_ = os.RemoveAll(dir)
-			t.Fatalf("build %s, which takes the history of the repository: %v\n%s", releasedCommit, err, out)
-		}
-		releasedDir = dir
+	dir := filepath.Join(".cache", "commit", release)
+	if out, err := exec.CommandContext(t.Context(), "make", "-C", root, filepath.Join(dir, "skeind")).CombinedOutput(); err != nil {
+		t.Fatalf("build %s from the repository's history: %v\n%s", release, err, out)
 	}
-	return filepath.Join(releasedDir, "bin")
+	return filepath.Join(root, dir)
 }
 
 // everyday has something of all that a released build runs.
@@ -93,7 +76,13 @@ spec:
 `
 
 func TestAReleasedClusterIsUpgradedAndReplacesNothing(t *testing.T) {
-	old, now := released(t), bin
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) { upgradeFrom(t, release) })
+	}
+}
+
+func upgradeFrom(t *testing.T, release string) {
+	old, now := releasedBin(t, release), bin
 	bin = old
 	t.Cleanup(func() { bin = now })
 	l := raise(t, 3)
@@ -121,4 +110,8 @@ func TestAReleasedClusterIsUpgradedAndReplacesNothing(t *testing.T) {
 		t.Errorf("restarts (-before +after):\n%s", diff)
 	}
 	l.wereKept(stop())
+
+	// The new agents also control the containers that the release started, and start new ones.
+	l.skein("exec", "deploy/web", "--", "/bin/demo", "exit")
+	l.skein("restart", "deploy/web")
 }

@@ -1,0 +1,2 @@
+spec:
+  ports: [{port: 81, targetPort: 8080}]
