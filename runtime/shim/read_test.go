@@ -71,6 +71,7 @@ func show(l Line) string {
 }
 
 func TestReadLog(t *testing.T) {
+	t.Parallel()
 	tests := map[string]struct {
 		write func(p page)
 		opt   ReadOptions
@@ -164,6 +165,7 @@ func TestReadLog(t *testing.T) {
 }
 
 func TestReadLogFollowsThroughRotations(t *testing.T) {
+	t.Parallel()
 	d := newDir(t)
 	p := newPage(t, d, "c")
 	p.add(frame(1, 1, "0\n"))
@@ -193,6 +195,7 @@ func TestReadLogFollowsThroughRotations(t *testing.T) {
 }
 
 func TestReadLogEnds(t *testing.T) {
+	t.Parallel()
 	t.Run("with the error of the caller", func(t *testing.T) {
 		d := newDir(t)
 		newPage(t, d, "c").add(frame(1, 1, "1\n2\n"))

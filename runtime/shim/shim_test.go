@@ -24,6 +24,7 @@ func newDir(t *testing.T) Dir {
 }
 
 func TestExitSurvivesDisk(t *testing.T) {
+	t.Parallel()
 	d := newDir(t)
 	want := Exit{PID: 42, Start: 1234567, Status: 3 << 8, Time: time.Unix(1700000000, 5)}
 	if err := d.WriteExit(want); err != nil {
@@ -54,6 +55,7 @@ func TestExitSurvivesDisk(t *testing.T) {
 }
 
 func TestExitAfterSignal(t *testing.T) {
+	t.Parallel()
 	e := Exit{Status: syscall.WaitStatus(syscall.SIGKILL)}
 	if e.Code() != 137 || e.Signal() != 9 {
 		t.Errorf("code %d, signal %d; want 137, 9", e.Code(), e.Signal())
@@ -73,6 +75,7 @@ func FuzzParseExit(f *testing.F) {
 }
 
 func TestStatReadsAnyName(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	odd := dir + "/a) S 1 (b"
 	sleep, err := exec.LookPath("sleep")
@@ -112,6 +115,7 @@ func TestStatReadsAnyName(t *testing.T) {
 }
 
 func TestHeaderIsReadAsWritten(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		want := Header{
 			Stream: rapid.SampledFrom([]byte{Stdout, Stderr, Lost}).Draw(t, "stream"),
@@ -132,6 +136,7 @@ func TestHeaderIsReadAsWritten(t *testing.T) {
 
 // Whatever the frames, the lines put together are what was written.
 func TestLinesHoldAllThatWasWritten(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		var want, got [2]strings.Builder
 		a := newAssembler(func(l Line) error {
@@ -170,6 +175,7 @@ func TestLinesHoldAllThatWasWritten(t *testing.T) {
 
 // A loss of power may leave the file empty. The shim executes itself then.
 func TestAnEmptyReloadFileSaysNothing(t *testing.T) {
+	t.Parallel()
 	d := newDir(t)
 	if err := os.WriteFile(d.Reload(), nil, 0o600); err != nil {
 		t.Fatal(err)

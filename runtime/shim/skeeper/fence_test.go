@@ -1,3 +1,5 @@
+//go:build kernel
+
 package main
 
 import (
@@ -31,8 +33,8 @@ func newGroup(t *testing.T) string {
 	if _, err := os.Stat(root); errors.Is(err, os.ErrNotExist) {
 		root = "/sys/fs/cgroup"
 	}
-	group := filepath.Join(root, fmt.Sprintf("skein-fence-%d-%d", os.Getpid(), time.Now().UnixNano()))
-	if err := os.Mkdir(group, 0o755); err != nil {
+	group, err := os.MkdirTemp(root, "skein-fence-")
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -78,21 +80,6 @@ func (w *ward) begin() {
 		freeze([]string{w.group}, false) // what is frozen does not die
 		<-ended
 	})
-}
-
-// countOn is that process: it enters the group, and makes a file grow.
-func countOn(group, counts string) {
-	if err := os.WriteFile(group+"/cgroup.procs", fmt.Append(nil, os.Getpid()), 0o644); err != nil {
-		panic(err)
-	}
-	f, err := os.OpenFile(counts, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		panic(err)
-	}
-	for {
-		_, _ = f.WriteString("\n")
-		time.Sleep(2 * time.Millisecond)
-	}
 }
 
 // shim is a shim that has just begun, whose clock is the ward's.
@@ -154,6 +141,7 @@ func (w *ward) stands(when string) (at int64) {
 }
 
 func TestALeaseThatRunsOutFreezesAndThenKills(t *testing.T) {
+	t.Parallel()
 	w := newWard(t)
 	f := w.keeper()
 	w.lease(8*time.Second, 10*time.Second)
@@ -196,6 +184,7 @@ func TestALeaseThatRunsOutFreezesAndThenKills(t *testing.T) {
 }
 
 func TestAShimThatBeginsFindsALeaseThatHasRunOut(t *testing.T) {
+	t.Parallel()
 	for name, fate := range map[string]struct {
 		frozen bool // by the shim before
 		now    time.Duration
@@ -233,6 +222,7 @@ func TestAShimThatBeginsFindsALeaseThatHasRunOut(t *testing.T) {
 }
 
 func TestALeaseOfAnotherBootMeansNothing(t *testing.T) {
+	t.Parallel()
 	w := newWard(t)
 	w.lease(time.Second, 2*time.Second)
 	f := newFence(w.dir, w.dir.MemoryLeases(), "another-boot")
@@ -244,6 +234,7 @@ func TestALeaseOfAnotherBootMeansNothing(t *testing.T) {
 // An older agent, after a way back, writes its leases where it knows. What a newer one
 // has left in memory ends nothing then, nor the other way round.
 func TestOfTwoLeasesTheLaterCounts(t *testing.T) {
+	t.Parallel()
 	w := newWard(t)
 	w.lease(8*time.Second, 10*time.Second)
 	old := filepath.Join(w.dir.Leases(), "pod")
@@ -274,6 +265,7 @@ func TestOfTwoLeasesTheLaterCounts(t *testing.T) {
 }
 
 func TestAFenceSparesAPodWhoseLeaseIsRenewedWhileItLooks(t *testing.T) {
+	t.Parallel()
 	w := newWard(t)
 	w.runs("at the beginning")
 	f := w.keeper()

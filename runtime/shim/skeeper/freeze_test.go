@@ -1,3 +1,5 @@
+//go:build kernel
+
 package main
 
 import (
@@ -21,6 +23,7 @@ func (w *ward) freeze(until time.Duration) {
 }
 
 func TestAFrozenPodGoesOnAtTheEndWhateverBecameOfTheAgent(t *testing.T) {
+	t.Parallel()
 	for name, restarted := range map[string]bool{"the same shim": false, "the next shim": true} {
 		t.Run(name, func(t *testing.T) {
 			w := newWard(t)
@@ -45,6 +48,7 @@ func TestAFrozenPodGoesOnAtTheEndWhateverBecameOfTheAgent(t *testing.T) {
 }
 
 func TestAFreezeAndALeaseDoNotEndEachOther(t *testing.T) {
+	t.Parallel()
 	w := newWard(t)
 	w.runs("to begin with")
 	fence, freezer := w.keeper(), w.freezer()

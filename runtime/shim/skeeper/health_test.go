@@ -23,7 +23,8 @@ type manager struct {
 	conn *net.UnixConn
 }
 
-func newManager(t *testing.T) *manager {
+func (s *stage) newManager() *manager {
+	t := s.t
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "notify")
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
@@ -31,7 +32,7 @@ func newManager(t *testing.T) *manager {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	t.Setenv(notifySocket, path)
+	s.env = append(s.env, notifySocket+"="+path)
 	return &manager{t: t, conn: conn}
 }
 
@@ -52,8 +53,9 @@ func (m *manager) hear(line string) string {
 }
 
 func TestServiceManagerIsTold(t *testing.T) {
-	m := newManager(t)
+	t.Parallel()
 	s := newStage(t, "beating")
+	m := s.newManager()
 	s.start()
 	m.hear("READY=1")
 	agent := s.hear("agent")
@@ -72,8 +74,9 @@ func TestServiceManagerIsTold(t *testing.T) {
 }
 
 func TestAgentWithoutABeatIsNotReady(t *testing.T) {
-	m := newManager(t)
+	t.Parallel()
 	s := newStage(t, "agent")
+	m := s.newManager()
 	s.start()
 	s.hear("agent")
 	if text := m.hear("WATCHDOG=1"); strings.Contains(text, "READY") {
@@ -97,20 +100,15 @@ func TestAgentIsSparedTheServiceManager(t *testing.T) {
 }
 
 func TestReplaceChangesShimAndAgent(t *testing.T) {
-	m := newManager(t)
+	t.Parallel()
 	s := newStage(t, "beating")
+	m := s.newManager()
 	s.start()
 	m.hear("READY=1")
 	old := s.hear("agent")
 	// The new build is another file, executed in the same process.
 	next := filepath.Join(t.TempDir(), "skeeper")
-	text, err := os.ReadFile(binary)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(next, text, 0o700); err != nil { //nolint:gosec // a program
-		t.Fatal(err)
-	}
+	s.must(os.Link(binary, next)) // executing a fresh copy can fail with ETXTBSY while other tests fork
 	argv := []string{next, string(s.dir), "--", os.Args[0]}
 	if err := atomicfile.WriteUnsynced(s.dir.Reload(), []byte(strings.Join(argv, "\x00"))); err != nil {
 		t.Fatal(err)
@@ -135,8 +133,9 @@ func TestReplaceChangesShimAndAgent(t *testing.T) {
 
 // A build that cannot be executed leaves all as it was.
 func TestFailedReloadChangesNothing(t *testing.T) {
-	m := newManager(t)
+	t.Parallel()
 	s := newStage(t, "beating")
+	m := s.newManager()
 	s.start()
 	m.hear("READY=1")
 	old := s.hear("agent")
@@ -153,6 +152,7 @@ func TestFailedReloadChangesNothing(t *testing.T) {
 }
 
 func TestReplaceWithoutAShim(t *testing.T) {
+	t.Parallel()
 	dir := shim.Dir(t.TempDir())
 	if err := dir.Replace(t.Context()); err == nil || !strings.Contains(err.Error(), "no shim") {
 		t.Errorf("Replace = %v", err)
@@ -160,6 +160,7 @@ func TestReplaceWithoutAShim(t *testing.T) {
 }
 
 func TestSilentAgentIsEnded(t *testing.T) {
+	t.Parallel()
 	ago := func(d time.Duration) time.Time { return time.Now().Add(-d) }
 	for _, c := range []struct {
 		name   string

@@ -56,7 +56,7 @@ func play(role string) {
 		countOn(os.Getenv("SKEEPER_TEST_GROUP"), os.Getenv("SKEEPER_TEST_COUNTS"))
 	case "agent":
 		note(fmt.Sprintf("agent %d", os.Getpid()))
-		_ = syscall.Pause()
+		pauseForever()
 	case "hopeless", "outcast":
 		note(fmt.Sprintf("agent %d", os.Getpid()))
 		os.Exit(map[string]int{"hopeless": shim.ExitUsage, "outcast": shim.ExitRemoved}[role])
@@ -66,7 +66,7 @@ func play(role string) {
 			panic(err)
 		}
 		note(fmt.Sprintf("agent %d", os.Getpid()))
-		_ = syscall.Pause()
+		pauseForever()
 	case "orphans":
 		// A child of a child that ends at once: the grandchildren are orphans.
 		for _, script := range []string{"exit 7", "exec sh -c 'kill -9 $$'", "exit 0"} {
@@ -77,6 +77,13 @@ func play(role string) {
 			note("orphan " + strings.TrimSpace(string(out)))
 		}
 		note(fmt.Sprintf("agent %d", os.Getpid()))
+		pauseForever()
+	}
+}
+
+// pauseForever blocks until a signal kills the process. The runtime's own signals interrupt pause.
+func pauseForever() {
+	for {
 		_ = syscall.Pause()
 	}
 }
@@ -86,6 +93,7 @@ type stage struct {
 	t    *testing.T
 	dir  shim.Dir
 	role string
+	env  []string // added to the shim's environment
 	said *bufio.Scanner
 	cmd  *exec.Cmd
 }
@@ -110,6 +118,7 @@ func (s *stage) start() {
 	s.t.Helper()
 	s.cmd = exec.Command(binary, string(s.dir), "--", os.Args[0])
 	s.cmd.Env = append(shim.Environ(), "SKEEPER_TEST_ROLE="+s.role, "SKEEPER_TEST_DIR="+string(s.dir))
+	s.cmd.Env = append(s.cmd.Env, s.env...)
 	s.cmd.Stderr = os.Stderr
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)
@@ -131,6 +140,10 @@ func (s *stage) hear(word string) int {
 	if _, err := fmt.Sscanf(s.said.Text(), word+" %d", &n); err != nil {
 		s.t.Fatalf("the agent says %q, want %q", s.said.Text(), word)
 	}
+	// The shim writes the PID file after it has started the agent. These two roles exit at once.
+	if word == "agent" && s.role != "hopeless" && s.role != "outcast" {
+		s.await(string(s.dir), func() bool { pid, _ := shim.ReadPID(s.dir.AgentPID()); return pid == n })
+	}
 	return n
 }
 
@@ -150,6 +163,7 @@ func (s *stage) await(path string, ready func() bool) {
 }
 
 func TestAnAgentThatWillNeverWorkEndsItsShim(t *testing.T) {
+	t.Parallel()
 	for role, want := range map[string]int{"hopeless": 2, "outcast": shim.ExitRemoved} {
 		t.Run(role, func(t *testing.T) {
 			s := newStage(t, role)
@@ -167,12 +181,10 @@ func TestAnAgentThatWillNeverWorkEndsItsShim(t *testing.T) {
 }
 
 func TestAgentIsStartedAgain(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	first := s.hear("agent")
-	if got, err := shim.ReadPID(s.dir.AgentPID()); err != nil || got != first {
-		t.Errorf("agent.pid holds %d, %v; want %d", got, err, first)
-	}
 	if got, err := shim.ReadPID(s.dir.ShimPID()); err != nil || got != s.cmd.Process.Pid {
 		t.Errorf("keeper.pid holds %d, %v; want %d", got, err, s.cmd.Process.Pid)
 	}
@@ -187,6 +199,7 @@ func TestAgentIsStartedAgain(t *testing.T) {
 }
 
 func TestAgentIsHeldBack(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	first := s.hear("agent")
@@ -204,6 +217,7 @@ func TestAgentIsHeldBack(t *testing.T) {
 }
 
 func TestTermStopsAgentThenShim(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	agent, err := shim.Find(s.hear("agent"))
@@ -243,6 +257,7 @@ func TestAnAbortedShimEndsByTheSignal(t *testing.T) {
 }
 
 func TestOrphansAreReapedAndTheirEndIsKept(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "orphans")
 	release := filepath.Join(string(s.dir), "go")
 	if err := syscall.Mkfifo(release, 0o600); err != nil {
@@ -300,6 +315,7 @@ func TestOrphansAreReapedAndTheirEndIsKept(t *testing.T) {
 }
 
 func TestAnotherShimDismissesTheAgentOfADeadOne(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	agent, err := shim.Find(s.hear("agent"))
@@ -318,11 +334,27 @@ func TestAnotherShimDismissesTheAgentOfADeadOne(t *testing.T) {
 }
 
 func TestTwoShimsDoNotShareAFolder(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	s.hear("agent")
 	out, err := exec.Command(binary, string(s.dir), "--", "/bin/true").CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "another shim") {
 		t.Errorf("the second one: %v, %s", err, out)
+	}
+}
+
+// countOn is the process of a ward: it enters the cgroup and appends to a file for ever.
+func countOn(group, counts string) {
+	if err := os.WriteFile(group+"/cgroup.procs", fmt.Append(nil, os.Getpid()), 0o644); err != nil {
+		panic(err)
+	}
+	f, err := os.OpenFile(counts, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		panic(err)
+	}
+	for {
+		_, _ = f.WriteString("\n")
+		time.Sleep(2 * time.Millisecond)
 	}
 }

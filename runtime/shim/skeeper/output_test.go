@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -52,6 +51,7 @@ func (s *stage) text(id string) string {
 }
 
 func TestOutputReachesTheDisk(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	s.hear("agent")
@@ -77,6 +77,7 @@ func TestOutputReachesTheDisk(t *testing.T) {
 // What a container writes while no shim reads, or while one gives way to the
 // next, waits in its FIFO.
 func TestOutputOutlivesShims(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	s.hear("agent")
@@ -112,6 +113,7 @@ func TestOutputOutlivesShims(t *testing.T) {
 // FIFOs are in memory where there is a place for them, for a shim that knows of it.
 // Those that are elsewhere, and those of an earlier boot, which are gone, are no trouble.
 func TestFIFOsAreInMemory(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	s.hear("agent")
@@ -156,6 +158,7 @@ func (s *stage) must(err error) {
 }
 
 func TestOutputIsBounded(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	s.hear("agent")
@@ -184,6 +187,7 @@ func TestOutputIsBounded(t *testing.T) {
 // Whoever follows and is slower than a container misses what was rotated away: it is told
 // how many lines, in their place, and is given no line that nobody wrote.
 func TestWhatWasRotatedAwayIsTold(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	s.hear("agent")
@@ -248,40 +252,8 @@ func TestWhatWasRotatedAwayIsTold(t *testing.T) {
 	check(true, strings.Split(strings.TrimSpace(text.String()), "\n"))
 }
 
-// A full disk costs lines, never time: the container writes on, and how much
-// was lost is told once there is room.
-func TestFullDiskDropsAndCounts(t *testing.T) {
-	s := newStage(t, "agent")
-	if err := s.dir.Make(); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Mount("skein-test", s.dir.Logs(), "tmpfs", 0, "size=256k"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = syscall.Unmount(s.dir.Logs(), syscall.MNT_DETACH) })
-	s.start()
-	s.hear("agent")
-	stdout, _ := s.open("c", 0)
-	ballast := filepath.Join(s.dir.Logs(), ".ballast")
-	_ = os.WriteFile(ballast, make([]byte, 1<<20), 0o600) // until it is full
-	chunk := bytes.Repeat([]byte("0123456789abcde\n"), 1<<12)
-	const chunks = 64 // 4 MiB: more than the FIFO and the disk hold
-	for range chunks {
-		if _, err := stdout.Write(chunk); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := os.Remove(ballast); err != nil {
-		t.Fatal(err)
-	}
-	_, _ = stdout.WriteString("room again\n")
-	text := s.text("c")
-	if !strings.Contains(text, "2[skein: lost ") {
-		t.Errorf("no word of what was lost in %d bytes", len(text))
-	}
-}
-
 func TestAHundredWritersCostLittle(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	s.start()
 	s.hear("agent")
@@ -325,6 +297,7 @@ func TestAHundredWritersCostLittle(t *testing.T) {
 
 // Without a shim the output of a container that has ended is closed as it is.
 func TestEndLogDoesNotWaitForADeadShim(t *testing.T) {
+	t.Parallel()
 	d := shim.Dir(t.TempDir())
 	if err := d.Make(); err != nil {
 		t.Fatal(err)
@@ -348,6 +321,7 @@ func TestEndLogDoesNotWaitForADeadShim(t *testing.T) {
 }
 
 func TestTheShimCarriesNothingHeavy(t *testing.T) {
+	t.Parallel()
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -362,6 +336,7 @@ func TestTheShimCarriesNothingHeavy(t *testing.T) {
 
 // The older file of a container that writes little does not stay for ever.
 func TestOldOutputOfAQuietContainerGoes(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := newSink(dir)
 	defer s.close()

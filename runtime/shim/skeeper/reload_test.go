@@ -18,6 +18,7 @@ func become(s *stage, reload string) *exec.Cmd {
 }
 
 func TestAStartByMistakeDoesNotChangeWhatAReloadExecutes(t *testing.T) {
+	t.Parallel()
 	s := newStage(t, "agent")
 	first := become(s, "first")
 	if err := first.Start(); err != nil {

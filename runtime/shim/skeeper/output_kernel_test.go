@@ -1,0 +1,46 @@
+//go:build kernel
+
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// A full disk costs lines, never time: the container writes on, and how much
+// was lost is told once there is room.
+func TestFullDiskDropsAndCounts(t *testing.T) {
+	t.Parallel()
+	s := newStage(t, "agent")
+	if err := s.dir.Make(); err != nil {
+		t.Fatal(err)
+	}
+	if err := syscall.Mount("skein-test", s.dir.Logs(), "tmpfs", 0, "size=256k"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Unmount(s.dir.Logs(), syscall.MNT_DETACH) })
+	s.start()
+	s.hear("agent")
+	stdout, _ := s.open("c", 0)
+	ballast := filepath.Join(s.dir.Logs(), ".ballast")
+	_ = os.WriteFile(ballast, make([]byte, 1<<20), 0o600) // until it is full
+	chunk := bytes.Repeat([]byte("0123456789abcde\n"), 1<<12)
+	const chunks = 64 // 4 MiB: more than the FIFO and the disk hold
+	for range chunks {
+		if _, err := stdout.Write(chunk); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Remove(ballast); err != nil {
+		t.Fatal(err)
+	}
+	_, _ = stdout.WriteString("room again\n")
+	text := s.text("c")
+	if !strings.Contains(text, "2[skein: lost ") {
+		t.Errorf("no word of what was lost in %d bytes", len(text))
+	}
+}
