@@ -75,7 +75,7 @@ type Config struct {
 	DemoImages   bool   // keep the images that are carried along
 
 	Runc         func() ([]byte, error) // the program
-	RuncServes   bool                   // it is the carried one, of which one process does for many containers
+	Resident     func() ([]byte, error) // the program that starts containers in place of runc; may be nil
 	PauseProgram func() ([]byte, error) // the shim's program, to hold processes that a Pod shares
 	RuncVersion  string                 // of it, for people
 	Demo         func() ([]byte, error) // the archive of the carried images

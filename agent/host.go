@@ -148,9 +148,18 @@ func openRunc(cfg Config, log *slog.Logger) (Driver, error) {
 	if err != nil {
 		return nil, fmt.Errorf("carry out runc: %w", err)
 	}
+	var resident *os.File
+	if cfg.Resident != nil {
+		if bytes, err = cfg.Resident(); err == nil {
+			resident, err = runc.Seal("resident", bytes)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("load the resident program: %w", err)
+		}
+	}
 	return runc.New(runc.Config{
 		Program:      program,
-		Serves:       cfg.RuncServes,
+		Resident:     resident,
 		StateDir:     filepath.Join(cfg.DataDir, "containers"),
 		RunDir:       cfg.RunDir,
 		ShimDir:      cfg.ShimDir,

@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/skeind/payload"
 	"github.com/skein-dev/skein/internal/atomicfile"
 	"github.com/skein-dev/skein/runtime/runc"
+	"github.com/skein-dev/skein/runtime/runc/server"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
@@ -143,10 +144,6 @@ func run(c *cli.Context) error {
 const (
 	niceness = -10
 	oomScore = -999
-	// None of their timers needs to be more exact. With the kernel's 50 µs the monitor thread
-	// of Go's runtime wakes up to 14,000 times a second while there is little to do, and takes a
-	// fifth of an agent's processor time.
-	timerSlack = time.Millisecond
 )
 
 // prefer asks the kernel for that, for this process and its children. Where it
@@ -158,9 +155,8 @@ func prefer(log *slog.Logger) {
 	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(strconv.Itoa(oomScore)), 0); err != nil {
 		log.Debug("cannot protect the agent from running out of memory", "err", err)
 	}
-	if err := unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0); err != nil {
-		log.Debug("cannot save the agent wake-ups", "err", err)
-	}
+	// Older builds raised the shim's timer slack, and a reload would keep it.
+	server.ResetTimerSlack()
 }
 
 // frugal trades a little of the collector's time for memory, see tuneGC. Beyond a few
@@ -180,11 +176,14 @@ func agentCommand() *cli.Command {
 				return err
 			}
 			cfg.Heartbeat = shim.TakeHeartbeat()
+			if err := server.RelaxTimers(); err != nil {
+				cfg.Logger.Debug("cannot raise the agent's timer slack", "err", err)
+			}
 			programs, err := findPrograms(c)
 			if err != nil {
 				return err
 			}
-			cfg.Runc, cfg.RuncServes, cfg.RuncVersion = programs.Runc, programs.RuncServes, programs.RuncVersion
+			cfg.Runc, cfg.Resident, cfg.RuncVersion = programs.Runc, programs.Resident, programs.RuncVersion
 			cfg.PauseProgram, cfg.Demo = programs.Shim, programs.Demo
 			frugal()
 			go tuneGC(c.Context)

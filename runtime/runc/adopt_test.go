@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -64,9 +66,8 @@ func playRole(role string) {
 		_, err := s.Exec(ctx, container.ID{Pod: "pod", Name: "c0"}, container.ExecSpec{Args: append([]string{"/prog"}, strings.Fields(os.Getenv("SKEIN_TEST_WORDS"))...), Stdout: os.Stdout})
 		fmt.Println(err)
 	}
-	if role != "reap" {
+	for role != "reap" {
 		_ = syscall.Pause()
-		select {}
 	}
 	for { // every orphan, without a word
 		if pid, err := unix.Wait4(-1, nil, 0, nil); err != nil {
@@ -134,6 +135,9 @@ func (v *victim) kill() {
 }
 
 func TestANewDriverAdoptsAll(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	v := s.victim(t, "start", "sleep|exit 5|sleep ; exit 6|say early ; sleep ; say late ; exit 7", "")
 	for i := range 4 {
@@ -205,6 +209,9 @@ func (s *scene) await(path string, ready func() bool) {
 }
 
 func TestProgramsOfADeadAgentAreEnded(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c0"}, "sleep"))
@@ -225,6 +232,9 @@ func TestProgramsOfADeadAgentAreEnded(t *testing.T) {
 // Whose shim has died becomes an orphan of somebody who keeps no exit files.
 // The kernel, from 6.15 on, tells how it ended all the same.
 func TestContainersWithoutAShim(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	v := s.victim(t, "reap", "sleep ; exit 7", "")
 	v.hear("started")
@@ -262,6 +272,9 @@ func kernelTellsExits(t *testing.T) bool {
 
 // After a loss of power nothing of an earlier boot runs, whatever has its pid.
 func TestContainersOfAnotherBootHaveEnded(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
 	path := filepath.Join(s.containerDir(id), processFile)
@@ -281,6 +294,9 @@ func TestContainersOfAnotherBootHaveEnded(t *testing.T) {
 // Where the end of a container cannot be written down, it is told all the same,
 // by the next driver too.
 func TestAFullDiskHidesNoExit(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep", ";", "exit", "3"))
@@ -299,6 +315,9 @@ func TestAFullDiskHidesNoExit(t *testing.T) {
 }
 
 func TestRemoveIsGoneOnWith(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	stop := s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "exit", "1"))
@@ -316,6 +335,9 @@ func TestRemoveIsGoneOnWith(t *testing.T) {
 // A loss of power, or a disk that fails, leaves files empty. Each costs its own
 // container or Pod; the others run on, and all can be started again.
 func TestWhatTheDiskHasLostCostsItsContainerAlone(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	stop := s.serve()
 	id := func(i int) container.ID {
@@ -365,6 +387,9 @@ func TestWhatTheDiskHasLostCostsItsContainerAlone(t *testing.T) {
 // What runc has noted in an earlier boot is of processes that are no more, though
 // others may have their pids.
 func TestNothingThatRuncNotedInAnotherBootIsAdopted(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
 	s.must(os.Remove(filepath.Join(s.containerDir(id), processFile)))
@@ -383,6 +408,9 @@ func TestNothingThatRuncNotedInAnotherBootIsAdopted(t *testing.T) {
 
 // In another boot the pid of a container may be that of a thread.
 func TestAThreadHasThePidOfAContainerOfAnotherBoot(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
 	path := filepath.Join(s.containerDir(id), processFile)
@@ -407,6 +435,9 @@ func TestAThreadHasThePidOfAContainerOfAnotherBoot(t *testing.T) {
 
 // A write to a FIFO on a disk waits for that disk.
 func TestOutputDoesNotWaitForTheDisk(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
@@ -425,6 +456,9 @@ func TestOutputDoesNotWaitForTheDisk(t *testing.T) {
 
 // A build that kept runc's state on the disk has containers there, which the next must still find.
 func TestRuncsStateOnTheDiskIsNotHidden(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.must(unmountAll(s.runcRoot()))
 	id := s.start(s.one("sleep"))

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -90,6 +92,9 @@ func (a *sitting) types(text string) {
 
 // A container's terminal outlives the agent and the program of the shim.
 func TestATerminalOutlivesAgentAndShim(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	stop := s.serve()
 	spec := s.one("size", "1", ";", "lines", ";", "exit", "5")
@@ -143,6 +148,9 @@ func TestATerminalOutlivesAgentAndShim(t *testing.T) {
 // Who is attached and leaves, in whatever way, leaves no goroutine and no
 // descriptor behind.
 func TestAttachLeavesNothing(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	spec := s.one("lines")
@@ -178,6 +186,9 @@ func TestAttachLeavesNothing(t *testing.T) {
 
 // Without the shim's word that it holds terminals, none is promised.
 func TestAnOldShimIsToldOf(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	features := s.shim.Features()

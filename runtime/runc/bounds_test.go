@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -14,6 +16,9 @@ import (
 )
 
 func TestOutOfMemoryIsToldAsSuch(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	spec := s.one("say", "eating", ";", "eat", "200")
@@ -29,6 +34,9 @@ func TestOutOfMemoryIsToldAsSuch(t *testing.T) {
 }
 
 func TestLimitsHold(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	spec := s.one("sleep")
@@ -62,6 +70,9 @@ func TestLimitsHold(t *testing.T) {
 }
 
 func TestUsageIsRead(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("eat", "40", ";", "burn", "50", ";", "sleep"))
@@ -82,6 +93,9 @@ func TestUsageIsRead(t *testing.T) {
 // Ten thousand children are tried; those that its limit leaves are had, others of the
 // machine notice nothing, and all of them go with the container.
 func TestWhoForksWithoutEnd(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	spec := s.one("fork", "10000", ";", "sleep")

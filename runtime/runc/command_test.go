@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -11,11 +13,14 @@ import (
 
 // A runtime that --runc names is spoken to by runc's command line alone, and told of each end.
 func TestAnotherRuncIsGivenEachCommand(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
-	carried, err := runcPath()
+	carried, err := payloadPath("runc")
 	s.must(err)
 	verbs, cfg := filepath.Join(s.dir, "verbs"), testConfig(t, s.dir)
-	cfg.Program, cfg.Serves, cfg.Path = nil, false, filepath.Join(s.dir, "other-runc")
+	cfg.Program, cfg.Resident, cfg.Path = nil, nil, filepath.Join(s.dir, "other-runc")
 	s.must(os.WriteFile(cfg.Path, fmt.Appendf(nil, "#!/bin/sh\necho $7 >>%s\nexec %s \"$@\"\n", verbs, carried), 0o755))
 	s.server.Close()
 	s.Driver, err = New(cfg)
@@ -28,5 +33,26 @@ func TestAnotherRuncIsGivenEachCommand(t *testing.T) {
 	s.must(s.Remove(t.Context(), id))
 	if got, err := os.ReadFile(verbs); string(got) != "run\nexec\ndelete\n" {
 		t.Errorf("it was given %q, %v", got, err)
+	}
+}
+
+// A driver runs containers by a sealed runc as well.
+func TestContainersStartBySealedRunc(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	s := newScene(t)
+	data, err := os.ReadFile(s.program)
+	s.must(err)
+	f, err := Seal("runc", data)
+	s.must(err)
+	defer f.Close()
+	cfg := testConfig(t, s.dir)
+	cfg.Path, cfg.Program = "", f
+	s.Driver, err = New(cfg)
+	s.must(err)
+	s.serve()
+	if got := s.says(s.one("say", "hello")); got != "hello" {
+		t.Errorf("said %q", got)
 	}
 }

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -31,6 +33,9 @@ func (h *halting) Read(b []byte) (int, error) {
 
 // Whoever copies may press Ctrl-C, or lose the connection.
 func TestACopyThatIsBrokenOffLeavesNothingInTheContainer(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep"))

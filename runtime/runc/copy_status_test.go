@@ -9,6 +9,7 @@ import (
 )
 
 func TestWhoseAProcessIs(t *testing.T) {
+	t.Parallel()
 	const rest = "Gid:\t998\t998\t998\t998\nGroups:\t44 \n"
 	const caps = "CapEff:\t00000000a80425fb\n"
 	tests := map[string]struct {

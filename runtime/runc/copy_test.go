@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -59,6 +61,9 @@ func tarOf(entries ...tar.Header) io.Reader {
 // Links of a container lead nowhere but inside it, whichever element of the path
 // they are: what this machine has at that place is neither read nor written.
 func TestCopyFollowsNoLinkOutOfTheContainer(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	outside := filepath.Join(s.dir, "outside")
@@ -106,6 +111,9 @@ func TestCopyFollowsNoLinkOutOfTheContainer(t *testing.T) {
 
 // What is swapped for a link while it is copied is never followed.
 func TestCopyWhileLinksAreSwapped(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep"))
@@ -145,6 +153,9 @@ func TestCopyWhileLinksAreSwapped(t *testing.T) {
 }
 
 func TestCopyLeavesOutWhatIsNoFile(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep"))
@@ -180,6 +191,9 @@ func (g *growing) Write(b []byte) (int, error) {
 
 // A file that grows without end ends where it was when it was opened.
 func TestCopyOfAnEndlessFileEnds(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep"))
@@ -202,6 +216,9 @@ func TestCopyOfAnEndlessFileEnds(t *testing.T) {
 
 // Files are read and written as the container's user may, no more.
 func TestCopyHasTheRightsOfTheContainer(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	spec := s.one("sleep")
@@ -233,6 +250,9 @@ func TestCopyHasTheRightsOfTheContainer(t *testing.T) {
 
 // A copy ends with its context, and its process with it.
 func TestCopyEndsWithItsContext(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep"))

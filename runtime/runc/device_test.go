@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -46,6 +48,9 @@ func (s *scene) volumes() *volume.Store {
 // A container uses the device that it mounts, and no other of its kind, by
 // whatever name.
 func TestADeviceThatIsMountedIsTheOnlyOne(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	store := s.volumes()
@@ -91,6 +96,9 @@ func (s *scene) mountAgain(store *volume.Store, id container.ID, m container.Mou
 }
 
 func TestDevicesThatAreRefused(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	store := s.volumes()

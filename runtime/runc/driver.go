@@ -32,7 +32,7 @@ import (
 type Config struct {
 	Program      *os.File               // the runc program, as Seal gives it
 	Path         string                 // of runc, where Program is nil
-	Serves       bool                   // it is the carried one, which can stay for many containers
+	Resident     *os.File               // the resident program, as Seal returns it; nil: each command starts a runc
 	StateDir     string                 // what must outlive a boot
 	RunDir       string                 // what need not: bundles, namespaces, runc's state; short, as it holds sockets
 	ShimDir      string                 // where the shim is met
@@ -103,11 +103,11 @@ func New(cfg Config) (*Driver, error) {
 	}
 	d.cfg.orphanPatience = cmp.Or(cfg.orphanPatience, orphanPatience)
 	if cfg.Program != nil {
-		d.program = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), cfg.Program.Fd())
+		d.program = sealedPath(cfg.Program)
 	}
 	resident := server.Config{Root: d.runcRoot(), Shim: d.shim, Logger: d.log, Step: d.cfg.step}
-	if cfg.Serves {
-		resident.Program = d.program
+	if cfg.Resident != nil {
+		resident.Program = sealedPath(cfg.Resident)
 	}
 	d.server = server.New(resident)
 	if d.program == "" || !filepath.IsAbs(cfg.CgroupParent) {

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -14,6 +16,9 @@ import (
 )
 
 func TestTerminal(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep"))
@@ -99,6 +104,9 @@ func (w *tellsWhen) Write(b []byte) (int, error) {
 
 // What a program has started that is given up is killed later, if it has not ended then.
 func TestExecEndsWithItsChildren(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	for _, tty := range []bool{false, true} {
 		s := newScene(t)
 		s.cfg.orphanPatience = 50 * time.Millisecond
@@ -120,6 +128,9 @@ func TestExecEndsWithItsChildren(t *testing.T) {
 
 // A program that is run inside is confined as the container's own.
 func TestExecIsWhatItsContainerIs(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	spec := s.one("sleep")

@@ -1,9 +1,13 @@
+//go:build kernel
+
 package runc
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,6 +16,9 @@ import (
 )
 
 func TestAFrozenPodStandsStillInTheKernelAndGoesOnAfter(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	spec := s.one("stubborn")
 	s.heard(s.start(spec), "stubborn")
@@ -30,10 +37,12 @@ func TestAFrozenPodStandsStillInTheKernelAndGoesOnAfter(t *testing.T) {
 	}
 }
 
-// On cgroup v2 a child that is born in a frozen Pod holds the thread that made it, and the resident
-// runc would stand still at its next garbage collection. One comes two seconds after a start, and
-// nothing tells of it.
+// On cgroup v2 a child that is cloned into a frozen Pod blocks the thread that cloned it, and the
+// resident process would stop at its next garbage collection.
 func TestAnExecInAFrozenPodHoldsUpNoOther(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	frozen, other := s.start(s.one("sleep")), s.start(s.spec(container.ID{Pod: "other", Name: "c"}, "sleep"))
@@ -48,11 +57,17 @@ func TestAnExecInAFrozenPodHoldsUpNoOther(t *testing.T) {
 			}
 		})
 		if s.groups.unified {
-			s.start(s.spec(container.ID{Pod: "third", Name: "c"}, "sleep"))
-			time.Sleep(5 * time.Second)
+			s.soon("the exec was not sent", func() bool { return s.server.Calls() > 0 })
 		}
-		if out, _, err := s.execSays(other, say); out != "here\n" {
-			t.Errorf("in another Pod: %q, %v", out, err)
+		// Large requests force garbage collections in the resident process.
+		large := say
+		for i := range 12 {
+			large.Env = append(large.Env, fmt.Sprint("V", i, "=", strings.Repeat("x", 100<<10)))
+		}
+		for range 3 {
+			if out, _, err := s.execSays(other, large); out != "here\n" {
+				t.Errorf("in another Pod: %q, %v", out, err)
+			}
 		}
 		return nil
 	}))

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -15,6 +17,7 @@ import (
 )
 
 func TestWhoHasFilesThatNotEverybodyMayRead(t *testing.T) {
+	t.Parallel()
 	for user, want := range map[uint32][]string{
 		0:    {"key 999:998", "open 0:0", "taken 7:7", "grouped 5:6"}, // root may hand its work on to another
 		4000: {"key 4000:4001", "open 0:0", "taken 7:7", "grouped 4000:6"},

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -100,6 +102,14 @@ func (s *scene) output(id container.ID) []string {
 func (s *scene) says(spec container.Spec) string {
 	s.t.Helper()
 	return strings.Join(s.output(s.start(spec)), "\n")
+}
+
+// execSays runs a program in a container, and returns its output and exit code.
+func (s *scene) execSays(id container.ID, spec container.ExecSpec) (string, int, error) {
+	var out, errs strings.Builder
+	spec.Stdout, spec.Stderr = &out, &errs
+	code, err := s.Exec(s.t.Context(), id, spec)
+	return out.String() + errs.String(), code, err
 }
 
 // heard waits until a container has written a line that begins so.

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -18,6 +20,9 @@ func (s *scene) one(words ...string) container.Spec {
 }
 
 func TestDefaultsConfine(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	got := s.says(s.one("status", "CapEff", ";", "status", "CapBnd", ";", "status", "CapInh", ";", "status", "NoNewPrivs", ";", "status", "Seccomp", ";",
@@ -40,6 +45,9 @@ func limitFile(s *scene) string {
 }
 
 func TestWhatIsAskedForIsGiven(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	tests := map[string]struct {
@@ -147,6 +155,9 @@ func TestWhatIsAskedForIsGiven(t *testing.T) {
 }
 
 func TestWhatIsWrongIsTold(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	s.prepare("pod")
@@ -191,6 +202,9 @@ func TestWhatIsWrongIsTold(t *testing.T) {
 // Descriptors that leak into a container are a way out of it. A runc that stays has
 // those of many.
 func TestNoDescriptorLeaks(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	for _, stays := range []bool{true, false} {
 		s := newScene(t)
 		s.serve()

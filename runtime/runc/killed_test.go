@@ -1,4 +1,4 @@
-//go:build !race
+//go:build kernel
 
 package runc
 
@@ -14,13 +14,18 @@ import (
 // Whichever line of Start an agent is killed at, the next one is left with a
 // container that runs, or with none, and can start it.
 func TestAnAgentKilledInTheMiddleOfStart(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	killedAt(t, "start", "spec", "output", "root", "message", "volumes", "bundle", "run", "process")
 }
 
+// These are the steps that differ for a Pod with a user namespace.
 func TestAnAgentKilledInTheMiddleOfStartWithUsers(t *testing.T) {
-	if hasUsers(t) {
-		killedAt(t, roleUsers, "users", "spec", "output", "mapped", "root", "message", "volumes", "bundle", "run", "process")
+	if runUnderShim(t) {
+		return
 	}
+	killedAt(t, roleUsers, "users", "mapped", "root", "run")
 }
 
 func killedAt(t *testing.T, role string, steps ...string) {
@@ -55,8 +60,16 @@ func killedAt(t *testing.T, role string, steps ...string) {
 
 // The same with the time left to chance: runc itself is in the middle of things.
 func TestAnAgentKilledWhileRuncWorks(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	killedAtRandom(t, 3)
+}
+
+func killedAtRandom(t *testing.T, rounds int) {
+	t.Helper()
 	s := newScene(t)
-	for range 12 {
+	for range rounds {
 		v := s.victim(t, "start", "sleep|sleep|sleep", "")
 		v.hear("ready")
 		if err := pause(t.Context(), time.Duration(rand.IntN(120))*time.Millisecond); err != nil {

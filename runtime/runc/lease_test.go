@@ -11,6 +11,7 @@ import (
 // An agent that stood still while the shim killed a Pod renews its lease
 // before it has recorded how the containers ended.
 func TestARenewalDoesNotHideThatALeaseHadRunOut(t *testing.T) {
+	t.Parallel()
 	d := &Driver{shim: shim.Dir(t.TempDir()), groups: &cgroups{unified: true}, lapsed: map[string]time.Time{}}
 	if err := os.MkdirAll(d.shim.Leases(), 0o700); err != nil {
 		t.Fatal(err)

@@ -1,15 +1,20 @@
+//go:build kernel
+
 package runc
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
+	"flag"
 	"fmt"
-	"io/fs"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,87 +27,149 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// The tests run as the agent of a real shim: the test binary starts one, with
-// itself as the agent, and waits for its result. All that the tests make is
-// below one folder, world, and in one cgroup.
+// A driver must be a descendant of its shim, and two drivers cannot share one. So each test runs
+// in a copy of the test binary that is the agent of a new shim; see runUnderShim. That process has
+// its own mount namespace, and creates everything below one directory, world, and one cgroup.
 const (
-	envWorld = "SKEIN_TEST_WORLD"
-	envRole  = "SKEIN_TEST_ROLE"
+	envPrograms = "SKEIN_TEST_PROGRAMS"
+	envWorld    = "SKEIN_TEST_WORLD"
+	envRole     = "SKEIN_TEST_ROLE"
 )
 
-// world is set in the agent of the shim.
-var world string
+var (
+	programs string // directory of the shim and the test programs
+	world    string // set only under a shim
+)
 
 func TestMain(m *testing.M) {
-	world = os.Getenv(envWorld)
-	switch {
-	case os.Getenv(envRole) != "":
-		playRole(os.Getenv(envRole))
-	case world != "":
-		os.Exit(m.Run())
-	default:
-		os.Exit(underKeeper())
+	programs, world = os.Getenv(envPrograms), os.Getenv(envWorld)
+	if role := os.Getenv(envRole); role != "" {
+		playRole(role)
+		return
+	}
+	if err := runMain(m); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 }
 
-// underKeeper makes the world and runs the tests in it.
-func underKeeper() (code int) {
-	fail := func(err error) int {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
+// runMain returns errors of the setup. The exit code of m.Run needs no handling.
+func runMain(m *testing.M) (err error) {
+	if world != "" {
+		if err := makeWorld(); err != nil {
+			return err
+		}
+		m.Run()
+		return nil
 	}
-	if _, err := runcPath(); err != nil {
-		return fail(err)
+	if programs, err = os.MkdirTemp("", "skein-test-"); err != nil {
+		return err
 	}
-	// Short, and on a disk that overlayfs takes as its upper layer.
+	defer os.RemoveAll(programs)
+	if flag.Parse(); flag.Lookup("test.bench").Value.String() != "" {
+		return underShim(os.Stdout, os.Args[1:]) // benchmarks run one at a time
+	}
+	m.Run()
+	return nil
+}
+
+// runUnderShim reports whether it has run the test in another process, in parallel with other
+// tests. If so, the caller must return. In that process it returns false.
+func runUnderShim(t *testing.T) bool {
+	t.Helper()
+	if world != "" {
+		return false
+	}
+	t.Parallel()
+	pattern := "^" + t.Name() + "$"
+	if _, subtests, ok := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); ok {
+		pattern += "/" + subtests
+	}
+	args := []string{"-test.v", "-test.run=" + pattern}
+	for _, name := range []string{"test.short", "test.skip", "test.gocoverdir"} {
+		args = append(args, "-"+name+"="+flag.Lookup(name).Value.String())
+	}
+	if deadline, ok := t.Deadline(); ok { // time out first, so that the stacks are printed
+		args = append(args, fmt.Sprint("-test.timeout=", time.Until(deadline)*9/10))
+	}
+	var out strings.Builder
+	err := underShim(&out, args)
+	if err != nil || !strings.Contains(out.String(), "--- PASS: "+t.Name()+" ") {
+		t.Errorf("under the shim: %v\n%s", err, &out)
+	} else if testing.Verbose() {
+		t.Logf("under the shim:\n%s", &out)
+	}
+	return true
+}
+
+// buildPrograms builds the shim and the test programs, without the race detector, which would slow
+// down each of their many starts.
+var buildPrograms = sync.OnceValue(func() error {
+	if os.Geteuid() != 0 {
+		return errors.New("tests with the tag kernel need root")
+	}
+	// go test caches results by the files that this process looks at.
+	for _, name := range []string{"runc", "resident"} {
+		if _, err := payloadPath(name); err != nil {
+			return err
+		}
+	}
+	for _, source := range []string{"../shim/skeeper", "./testdata/prog", "./testdata/copy"} {
+		_, _ = os.ReadDir(source)
+		cmd := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(programs, filepath.Base(source)), source)
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("build %s: %w\n%s", source, err, out)
+		}
+	}
+	return nil
+})
+
+// underShim runs the test binary with args as the agent of a new shim.
+func underShim(out io.Writer, args []string) (err error) {
+	if err := buildPrograms(); err != nil {
+		return err
+	}
+	// Short, and on a file system that overlayfs accepts as its upper layer.
 	dir, err := os.MkdirTemp("/run", "skein-test-")
 	if err != nil {
-		return fail(err)
+		return err
 	}
-	if err := network.MountPrivate(dir); err != nil {
-		return fail(err)
-	}
-	defer func() {
-		if err := errors.Join(syscall.Unmount(dir, syscall.MNT_DETACH), os.RemoveAll(dir)); err != nil {
-			code = fail(err)
-		}
-	}()
-	// Debian's /run lets nobody execute what is in it.
-	if err := syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_BIND, ""); err != nil {
-		return fail(err)
-	}
-	build := func(out, source string) error {
-		cmd := exec.Command("go", "build", "-ldflags", "-s -w", "-o", filepath.Join(dir, out), source)
-		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-		cmd.Stderr = os.Stderr
-		return cmd.Run()
-	}
-	// What copies does one thing at a time, and many are started: the race detector takes a second of each.
-	if err := errors.Join(build("skeeper", "../shim/skeeper"), build("image/prog", "./testdata/prog"), build("copy", "./testdata/copy")); err != nil {
-		return fail(err)
-	}
-	if err := makeImage(filepath.Join(dir, "image")); err != nil {
-		return fail(err)
-	}
-	// The shim does not pass on its agent's exit code, and would start it again.
-	keeperDir := filepath.Join(dir, "keeper")
-	script := fmt.Sprintf("%s=%s %s \"$@\"; echo $? > %s/code; kill $PPID; exec sleep 60", envWorld, dir, os.Args[0], dir)
-	argv := append([]string{keeperDir, "--", "/bin/sh", "-c", script, "sh"}, os.Args[1:]...)
-	cmd := exec.Command(filepath.Join(dir, "skeeper"), argv...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir), os.RemoveAll(dir+usersSuffix)) }()
+	// The shim does not pass on its agent's exit code, and would restart it.
+	const script = `"$@"; echo $? > "$` + envWorld + `/code"; kill $PPID; exec sleep 60`
+	argv := append([]string{filepath.Join(dir, "keeper"), "--", "/bin/sh", "-c", script, "sh", os.Args[0]}, args...)
+	cmd := exec.Command(filepath.Join(programs, "skeeper"), argv...)
+	cmd.Env = append(os.Environ(), envPrograms+"="+programs, envWorld+"="+dir)
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, 10*time.Second
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Unshareflags: syscall.CLONE_NEWNS}
+	runtime.LockOSThread() // Pdeathsig is sent when the thread exits
+	defer runtime.UnlockOSThread()
 	if err := cmd.Run(); err != nil {
-		return fail(err)
+		return err
 	}
-	text, err := os.ReadFile(filepath.Join(dir, "code"))
+	code, err := os.ReadFile(filepath.Join(dir, "code"))
+	if err == nil && string(code) != "0\n" {
+		err = fmt.Errorf("exit code %s", bytes.TrimSpace(code))
+	}
+	return err
+}
+
+// makeWorld prepares the directory world. Its mounts go away with the mount namespace.
+func makeWorld() error {
+	prog, err := os.ReadFile(filepath.Join(programs, "prog"))
 	if err != nil {
-		return fail(err)
+		return err
 	}
-	code, err = strconv.Atoi(strings.TrimSpace(string(text)))
-	if err != nil {
-		return fail(err)
+	if err := network.MountPrivate(world); err != nil {
+		return err
 	}
-	return code
+	// Debian mounts /run with noexec.
+	if err := syscall.Mount("", world, "", syscall.MS_REMOUNT|syscall.MS_BIND, ""); err != nil {
+		return err
+	}
+	image := filepath.Join(world, "image")
+	return errors.Join(makeImage(image), os.WriteFile(filepath.Join(image, "prog"), prog, 0o755))
 }
 
 // makeImage makes the root of all test containers, but for the program.
@@ -116,34 +183,39 @@ func makeImage(root string) error {
 	)
 }
 
-// runcPath finds the runc to test with.
-func runcPath() (string, error) {
-	path := os.Getenv("SKEIN_RUNC")
-	if path == "" {
-		path = "../../bin/payload/runc"
+// payloadPath returns the path of a program that "make payload" builds. With SKEIN_RUNC, runc is that
+// file and the other programs are beside it.
+func payloadPath(name string) (string, error) {
+	path := cmp.Or(os.Getenv("SKEIN_RUNC"), "../../bin/payload/runc")
+	if name != "runc" {
+		path = filepath.Join(filepath.Dir(path), name)
 	}
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return "", err
 	}
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("no runc at %s: run \"make payload\" first, or set SKEIN_RUNC", path)
+	if _, err := os.Stat(path); err != nil {
+		return "", fmt.Errorf("%w: run \"make payload\" first, or set SKEIN_RUNC", err)
 	}
 	return path, nil
 }
 
-// sealed is runc as the agent has it.
-var sealed = sync.OnceValues(func() (*os.File, error) {
-	path, err := runcPath()
-	if err != nil {
-		return nil, err
-	}
-	program, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	return Seal("runc", program)
-})
+// These return the programs as the agent holds them.
+var sealedRunc, sealedResident = sealOnce("runc"), sealOnce("resident")
+
+func sealOnce(name string) func() (*os.File, error) {
+	return sync.OnceValues(func() (*os.File, error) {
+		path, err := payloadPath(name)
+		if err != nil {
+			return nil, err
+		}
+		program, err := os.ReadFile(path)
+		if err != nil {
+			return nil, err
+		}
+		return Seal(name, program)
+	})
+}
 
 var worlds atomic.Int64
 
@@ -158,24 +230,25 @@ type scene struct {
 
 func testConfig(t testing.TB, dir string) Config {
 	t.Helper()
-	program, err := sealed()
-	if err != nil {
+	program, errRunc := sealedRunc()
+	resident, errResident := sealedResident()
+	if err := errors.Join(errRunc, errResident); err != nil {
 		t.Fatal(err)
 	}
 	return Config{
 		binds:   []string{world},
-		Program: program, Serves: true, StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
+		Program: program, Resident: resident, StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
 		ShimDir: filepath.Join(world, "keeper"), CgroupParent: "/" + filepath.Base(world) + "/" + filepath.Base(dir),
 		Volumes: []string{filepath.Join(dir, "volumes")}, SeccompDir: filepath.Join(dir, "seccomp"),
-		PauseProgram: func() ([]byte, error) { return os.ReadFile(filepath.Join(world, "skeeper")) },
-		UsersDir:     filepath.Join(usersWorld(), filepath.Base(dir)),
-		CopyCommand:  []string{filepath.Join(world, "copy")},
+		PauseProgram: func() ([]byte, error) { return os.ReadFile(filepath.Join(programs, "skeeper")) },
+		UsersDir:     filepath.Join(world+usersSuffix, filepath.Base(dir)),
+		CopyCommand:  []string{filepath.Join(programs, "copy")},
 		Logger:       slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 }
 
-// usersWorld is beside the world, which nobody else can walk through.
-func usersWorld() string { return world + "-users" }
+// usersSuffix names a directory beside world, which other users cannot traverse.
+const usersSuffix = "-users"
 
 type testWriter struct{ t testing.TB }
 
@@ -187,6 +260,9 @@ func (w testWriter) Write(b []byte) (int, error) {
 // newScene opens a driver that is cleaned up after, and looks for what it left.
 func newScene(t testing.TB) *scene {
 	t.Helper()
+	if world == "" {
+		t.Fatal("the test must begin with runUnderShim")
+	}
 	dir := filepath.Join(world, fmt.Sprintf("w%d", worlds.Add(1)))
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -290,6 +366,9 @@ func (s *scene) spec(id container.ID, words ...string) container.Spec {
 }
 
 func TestDriverPassesTheSuite(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	containertest.Suite(t, func(t *testing.T) containertest.Stage {
 		s := newScene(t)
 		s.serve()

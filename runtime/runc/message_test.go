@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -17,6 +19,9 @@ func (s *scene) leaving(name, path string, words ...string) container.Spec {
 }
 
 func TestALastMessageIsKept(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	const usual, deep = "/dev/termination-log", "/var/lib/app/why"
@@ -50,6 +55,9 @@ func TestALastMessageIsKept(t *testing.T) {
 
 // What an agent did not see the next one reads: the file outlives it.
 func TestALastMessageOfAContainerThatEndsWithoutAnAgent(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	v := s.victim(t, "start", "leave /dev/termination-log later ; sleep ; exit 4", "")
 	v.hear("started pod.c0.0")
@@ -65,6 +73,9 @@ func TestALastMessageOfAContainerThatEndsWithoutAnAgent(t *testing.T) {
 }
 
 func TestNoLinkIsFollowedToAMessage(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	id := container.ID{Pod: "pod", Name: "c"}
 	s.must(os.MkdirAll(s.messageDir(id), 0o700))
@@ -85,6 +96,9 @@ func TestNoLinkIsFollowedToAMessage(t *testing.T) {
 
 // Another start of the machine, seen without one: the sandbox's folder is gone.
 func TestContainersOfALostSandboxAreStale(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	stop := s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "before"}, "exit", "0"))

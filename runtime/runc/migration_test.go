@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -7,6 +9,9 @@ import (
 )
 
 func TestTheAgentMovesItselfOnlyToWhereItIs(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	where := func() string {
 		text, err := os.ReadFile("/proc/self/cgroup")

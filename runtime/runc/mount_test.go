@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -8,9 +10,16 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/runtime/container"
 )
 
 func TestARootOfManyLayers(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	var layers []string
@@ -29,6 +38,9 @@ func TestARootOfManyLayers(t *testing.T) {
 
 // What kernels before 6.8 need is tried on every one.
 func TestManyLayersByDescriptor(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	dir := filepath.Join(world, t.Name())
 	target := filepath.Join(dir, "root")
 	var layers []string
@@ -61,5 +73,54 @@ func TestManyLayersByDescriptor(t *testing.T) {
 	gone := []string{"lowerdir=" + layers[0] + ":/nonexistent"}
 	if err := mountByDescriptor("overlay", gone, 0, target); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a layer that is not there: %v", err)
+	}
+}
+
+// Links of an image lead no mount out of its root, whichever runc starts it.
+func TestMountsFollowLinksWithinTheRoot(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	s := newScene(t)
+	s.serve()
+	outside, source := filepath.Join(s.dir, "outside"), filepath.Join(s.dir, "source")
+	s.must(os.Mkdir(outside, 0o755))
+	s.must(os.Mkdir(source, 0o755))
+	tests := map[string]struct{ link, to, target, has string }{
+		"no link":               {"other", "/", "/a/b/c", " /a/b/c "},
+		"to a folder":           {"data", "etc", "/data/new", " /etc/new "},
+		"to one of the machine": {"data", outside, "/data/new", " " + outside + "/new "},
+		"upwards":               {"data", strings.Repeat("../", 12) + outside, "/data", " " + outside + " "},
+		"to nothing":            {"data", "/not/there", "/data", " /not/there "},
+		"to a file":             {"data", "/prog", "/data/new", "failed: "},
+		"into /proc":            {"data", "/proc/sys", "/data", "failed: "},
+		"in the place of /dev":  {"dev", outside, "/data", " " + outside + "/pts "},
+		"in the place of /sys":  {"sys", outside, "/data", "failed: "},
+		"to the root":           {"data", "/", "/data", "failed: "},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			layer, err := os.MkdirTemp(s.dir, "layer")
+			s.must(err)
+			s.must(os.Symlink(tt.to, filepath.Join(layer, tt.link)))
+			spec := s.one("read", "/proc/self/mountinfo")
+			spec.RootFS[0].Options[0] += ":" + layer
+			spec.Mounts = []container.Mount{{Type: "bind", Source: source, Target: tt.target, Options: []string{"bind"}}}
+			s.prepare(spec.ID.Pod)
+			var got [2]string
+			for i, resident := range []bool{false, true} {
+				s.startWith(resident, spec, func(err error) {
+					if got[i] = fmt.Sprint("failed: ", err); err == nil {
+						got[i] = stripSerials(strings.Join(s.output(spec.ID), "\n"))
+					}
+				})
+			}
+			if diff := cmp.Diff(got[0], got[1]); diff != "" || !strings.Contains(got[1], tt.has) {
+				t.Errorf("want %q in\n%s\n(-runc +resident):\n%s", tt.has, got[1], diff)
+			}
+			if made, err := os.ReadDir(outside); err != nil || len(made) > 0 {
+				t.Errorf("made outside of the root: %v, %v", made, err)
+			}
+		})
 	}
 }

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -45,6 +47,9 @@ const endedWell = "reaped: exit code 0 signal -1"
 
 // postgres, for one, takes a child that a signal has ended for a crash of its own.
 func TestTheFirstProcessHearsOfNoSignal(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	for _, stays := range []bool{true, false} {
 		s := newScene(t)
 		s.serve()
@@ -83,6 +88,9 @@ func (o overdue) Err() error {
 // A shell that waits for a command goes on after its time limit, so that the first process does not
 // hear of the command at all: not every exit code is an ordinary one to it.
 func TestAProgramReapsItsChildAfterItsTimeLimit(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	for _, stays := range []bool{true, false} {
 		s := newScene(t)
 		s.serve()
@@ -120,6 +128,9 @@ func TestAProgramReapsItsChildAfterItsTimeLimit(t *testing.T) {
 
 // A program that has ended, and whose child holds its output, is given up no later.
 func TestAChildThatHoldsTheOutputIsNotWaitedFor(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("reap"))
@@ -142,6 +153,9 @@ func TestAChildThatHoldsTheOutputIsNotWaitedFor(t *testing.T) {
 
 // What is started in a terminal's background goes on when the terminal is left.
 func TestTheBackgroundOfATerminalGoesOn(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("reap"))
@@ -165,6 +179,9 @@ func TestTheBackgroundOfATerminalGoesOn(t *testing.T) {
 // The same holds for what an agent has started that died. Each agent that comes after waits for
 // what is left, and kills it in the end, but nothing else.
 func TestOrphansOfADeadAgentAreEndedLater(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	stop := s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c0"}, "spawn", "sleep", ";", "reap"))

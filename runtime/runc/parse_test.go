@@ -18,6 +18,7 @@ import (
 )
 
 func TestLookupUser(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	write := func(name, text string) {
 		t.Helper()
@@ -84,6 +85,7 @@ func TestLookupUser(t *testing.T) {
 }
 
 func TestLookupUserStaysInTheImage(t *testing.T) {
+	t.Parallel()
 	for name, fill := range map[string]func(etc string) error{
 		"no files":       func(string) error { return nil },
 		"links outwards": func(etc string) error { return os.Symlink("../../../../../../etc/passwd", etc+"/passwd") },
@@ -104,6 +106,7 @@ func TestLookupUserStaysInTheImage(t *testing.T) {
 }
 
 func TestParseCgroups(t *testing.T) {
+	t.Parallel()
 	const mixed = `24 1 0:5 / /sys/fs/cgroup rw - tmpfs tmpfs rw,mode=755
 25 24 0:6 / /sys/fs/cgroup/cpu,cpuacct rw - cgroup cgroup rw,cpu,cpuacct
 26 24 0:7 / /sys/fs/cgroup/memory rw shared:9 - cgroup cgroup rw,memory
@@ -128,6 +131,7 @@ func TestParseCgroups(t *testing.T) {
 }
 
 func TestParseUsage(t *testing.T) {
+	t.Parallel()
 	tests := map[string]struct {
 		text    [5]string
 		unified bool
@@ -167,7 +171,8 @@ func TestParseUsage(t *testing.T) {
 }
 
 func TestSealedProgramsRunAndDoNotChange(t *testing.T) {
-	data, err := os.ReadFile(filepath.Join(world, "image/prog"))
+	t.Parallel()
+	data, err := os.ReadFile("/bin/sh")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,32 +188,16 @@ func TestSealedProgramsRunAndDoNotChange(t *testing.T) {
 		t.Errorf("truncate: %v", err)
 	}
 	path := filepath.Join("/proc", "self", "fd", "3")
-	cmd := exec.Command(path, "say", "sealed")
+	cmd := exec.Command(path, "-c", "echo sealed")
+	cmd.Args[0] = "sh"
 	cmd.ExtraFiles = []*os.File{f}
 	if out, err := cmd.Output(); err != nil || string(out) != "sealed\n" {
 		t.Errorf("ran: %s, %v", out, err)
 	}
 }
 
-// A driver runs containers by a sealed runc as well.
-func TestContainersStartBySealedRunc(t *testing.T) {
-	s := newScene(t)
-	data, err := os.ReadFile(s.program)
-	s.must(err)
-	f, err := Seal("runc", data)
-	s.must(err)
-	defer f.Close()
-	cfg := testConfig(t, s.dir)
-	cfg.Path, cfg.Program = "", f
-	s.Driver, err = New(cfg)
-	s.must(err)
-	s.serve()
-	if got := s.says(s.one("say", "hello")); got != "hello" {
-		t.Errorf("said %q", got)
-	}
-}
-
 func TestKeyedLocksAreForgotten(t *testing.T) {
+	t.Parallel()
 	var k keyed[string]
 	first := k.lock("a")
 	other := k.lock("b")
@@ -222,6 +211,7 @@ func TestKeyedLocksAreForgotten(t *testing.T) {
 }
 
 func TestNamesThatCouldLeadAstrayAreRefused(t *testing.T) {
+	t.Parallel()
 	for _, id := range []container.ID{
 		{Pod: "", Name: "c"},
 		{Pod: "..", Name: "c"},

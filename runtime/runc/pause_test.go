@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -52,6 +54,9 @@ func (s *scene) soon(what string, ready func() bool) {
 }
 
 func TestContainersShareProcesses(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	s.share()
@@ -120,6 +125,9 @@ func zombie(pid int) bool {
 // No signal from inside ends what holds a Pod, and who shares it sees nothing of
 // the machine by way of it.
 func TestThePauseProcessHoldsOut(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	s.share()
@@ -160,6 +168,9 @@ func TestThePauseProcessHoldsOut(t *testing.T) {
 // When the pause process is killed all containers end with it, and the next start has
 // another.
 func TestANewPauseProcessComesAfterOneThatWasKilled(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	s.share()
@@ -183,6 +194,9 @@ func TestANewPauseProcessComesAfterOneThatWasKilled(t *testing.T) {
 // A lease that runs out ends the pause process with the containers, and the next lease has
 // another.
 func TestALeaseEndsSharedProcesses(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	s.share()
@@ -206,6 +220,9 @@ func TestALeaseEndsSharedProcesses(t *testing.T) {
 // An agent that starts again adopts what shares processes, ends what an earlier
 // one has run inside, and nothing else.
 func TestSharedProcessesAreAdopted(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	stop := s.serve()
 	s.share()
@@ -245,6 +262,9 @@ func TestSharedProcessesAreAdopted(t *testing.T) {
 
 // A start that is broken off at any step leaves nothing, and the next one works.
 func TestAPauseProcessIsMadeAfterABrokenStart(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	for _, at := range []string{"holder", "held"} {
 		s := newScene(t)
 		s.share()
@@ -269,6 +289,9 @@ func TestAPauseProcessIsMadeAfterABrokenStart(t *testing.T) {
 }
 
 func TestTheMachinesProcessesTakeItsNamespacesWord(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	own := func(kind string) string {

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -15,6 +17,9 @@ import (
 // What a container's start wrote down is there after a loss of power: on a file system
 // that forgets, from one moment on, whatever was not synced.
 func TestALossOfPowerKeepsWhatContainersAre(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	image := filepath.Join(s.dir, "disk")
 	s.must(os.WriteFile(image, nil, 0o600))
@@ -23,11 +28,11 @@ func TestALossOfPowerKeepsWhatContainersAre(t *testing.T) {
 	mount := func() {
 		t.Helper()
 		if out, err := exec.Command("mount", "-o", "loop", image, state).CombinedOutput(); err != nil {
-			t.Skipf("no disk of its own for this test: %v: %s", err, out)
+			t.Fatalf("mount a loop device: %v: %s", err, out)
 		}
 	}
 	if out, err := exec.Command("mkfs.ext4", "-q", "-F", image).CombinedOutput(); err != nil {
-		t.Skipf("no file system for this test: %v: %s", err, out)
+		t.Fatalf("mkfs.ext4: %v: %s", err, out)
 	}
 	mount()
 	t.Cleanup(func() { _ = unix.Unmount(state, unix.MNT_DETACH) })

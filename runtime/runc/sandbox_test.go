@@ -1,10 +1,11 @@
+//go:build kernel
+
 package runc
 
 import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,9 @@ import (
 )
 
 func TestHowNamesAreLookedUp(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	for pod, text := range map[string]string{"own": "nameserver 192.0.2.1\n", "images": ""} {
@@ -34,19 +38,10 @@ func TestHowNamesAreLookedUp(t *testing.T) {
 	}
 }
 
-func TestHostsFile(t *testing.T) {
-	for want, s := range map[string]container.Sandbox{
-		"\n10.64.0.2\tweb-1\n":             {Hostname: "web-1", Address: netip.MustParseAddr("10.64.0.2")},
-		"\n10.64.0.2\tweb-1.sub.x web-1\n": {Hostname: "web-1", Names: "web-1.sub.x web-1", Address: netip.MustParseAddr("10.64.0.2")},
-		"127.0.0.1\tlocalhost web-1\n":     {Hostname: "web-1"},
-	} {
-		if got := hostsFile(s); !strings.Contains(got, want) {
-			t.Errorf("got %q, want %q in it", got, want)
-		}
-	}
-}
-
 func TestHostNetwork(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Hostname: "own", HostNetwork: true}))
@@ -70,6 +65,9 @@ func TestHostNetwork(t *testing.T) {
 }
 
 func TestContainersOfAPodShare(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	server := s.start(s.one("serve", "127.0.0.1:7001", ";", "write", "/dev/shm/note", ";", "sleep"))
@@ -86,6 +84,9 @@ func TestContainersOfAPodShare(t *testing.T) {
 
 // Whoever looks at all Pods does so at each change of one.
 func TestALookAtAllPodsReadsNoFileForEach(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.prepare("a")
 	s.prepare("b")
@@ -118,9 +119,12 @@ func (s *scene) mounts(pod string) (out []string) {
 
 // The mounts of all Pods are copied for each container that starts.
 func TestAPodThatHasEndedHoldsNoMounts(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
-	for _, box := range []container.Sandbox{{Pod: "plain"}, {Pod: "sharing", SharePIDs: true}, {Pod: "users", Users: hasUsers(t)}} {
+	for _, box := range []container.Sandbox{{Pod: "plain"}, {Pod: "sharing", SharePIDs: true}, {Pod: "users", Users: true}} {
 		s.must(s.Prepare(t.Context(), box))
 		spec := s.spec(container.ID{Pod: box.Pod, Name: "c"}, "sleep")
 		spec.Volumes, spec.Security.ReadOnlyRoot, spec.MessagePath = []string{"/data"}, true, "/dev/termination-log"
@@ -155,6 +159,9 @@ func TestAPodThatHasEndedHoldsNoMounts(t *testing.T) {
 }
 
 func TestTheRootThatAnOlderAgentHasLeftMountedIsTakenAway(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	id := s.start(s.one("sleep"))
@@ -170,12 +177,12 @@ func TestTheRootThatAnOlderAgentHasLeftMountedIsTakenAway(t *testing.T) {
 }
 
 func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	for name, tt := range map[string]struct{ users, readOnly bool }{"plain": {}, "users": {users: true}, "sealed": {readOnly: true}} {
-		if tt.users && s.host.users != nil {
-			continue
-		}
 		sandbox := container.Sandbox{Pod: name, Hostname: name, Users: tt.users}
 		run := func(attempt int, words ...string) string {
 			spec := s.spec(container.ID{Pod: name, Name: "c", Attempt: attempt}, words...)
@@ -194,6 +201,9 @@ func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
 }
 
 func TestAContainerThatFillsItsHostsFileHindersNoOther(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	greedy := s.spec(container.ID{Pod: "pod", Name: "greedy"}, "grow", "/etc/hosts", "1024")

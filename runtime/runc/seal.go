@@ -38,3 +38,6 @@ func Seal(name string, data []byte) (_ *os.File, err error) {
 	}
 	return f, nil
 }
+
+// sealedPath returns the path by which to execute a file that Seal returned.
+func sealedPath(f *os.File) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), f.Fd()) }

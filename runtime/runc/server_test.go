@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -15,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/runc/server"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
@@ -25,6 +28,9 @@ func (s *scene) serverPID() int {
 	s.must(err)
 	return pid
 }
+
+// resident returns the path of the resident program.
+func (s *scene) resident() string { return sealedPath(s.cfg.Resident) }
 
 // killServer kills it, and waits until it is gone.
 func (s *scene) killServer() {
@@ -47,6 +53,9 @@ func (s *scene) parent(id container.ID) int {
 }
 
 func TestOneRuncStartsManyContainers(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	server := s.serverPID()
@@ -75,6 +84,9 @@ func TestOneRuncStartsManyContainers(t *testing.T) {
 
 // Whatever a server leaves is the shim's.
 func TestNoExitIsLostWithTheServer(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	t.Run("while the container runs", func(t *testing.T) {
 		s := newScene(t)
 		s.serve()
@@ -148,6 +160,9 @@ func TestNoExitIsLostWithTheServer(t *testing.T) {
 // A server that is killed over a start, as one that is let go when it has nothing to
 // do, costs no container.
 func TestAContainerStartsThoughTheServerEnds(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	pid := s.serverPID()
@@ -173,6 +188,9 @@ func TestAContainerStartsThoughTheServerEnds(t *testing.T) {
 
 // A start that hangs ends with its context, and takes the server along if need be.
 func TestAStartThatHangsCanBeGivenUp(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	s.must(unix.Kill(s.serverPID(), unix.SIGSTOP))
@@ -211,17 +229,16 @@ func TestAStartThatHangsCanBeGivenUp(t *testing.T) {
 	}
 }
 
-// An agent lets its own timers be late, to save wake-ups; those of containers are not.
+// The agent raises its own timer slack, and older builds raised the shim's. Containers have the default.
 func TestTimersOfContainersAreExact(t *testing.T) {
-	threads, err := os.ReadDir("/proc/self/task")
-	s := newScene(t)
-	s.must(err)
-	for _, thread := range threads { // those that are made from now on are as their makers
-		s.must(os.WriteFile(filepath.Join("/proc", thread.Name(), "timerslack_ns"), []byte("1000000"), 0))
+	if runUnderShim(t) {
+		return
 	}
+	s := newScene(t)
+	s.must(server.RelaxTimers())
 	s.serve()
 	const want = "50000" // the kernel's own
-	for way, program := range map[string]string{"one runc for all": s.program, "one for each": ""} {
+	for way, program := range map[string]string{"one runc for all": s.resident(), "one for each": ""} {
 		s.server.SetProgram(program)
 		id := s.start(s.one("sleep"))
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/timerslack_ns", s.status(id).PID))
@@ -247,7 +264,7 @@ func BenchmarkServer(b *testing.B) {
 	s.prepare("pod")
 	spent := processorTime(b, s)
 	inside := s.start(s.one("sleep"))
-	ways := map[string]string{"stays": s.program, "each": ""}
+	ways := map[string]string{"stays": s.resident(), "each": ""}
 	type figure struct{ took, spent time.Duration }
 	sums := map[string]*figure{}
 	measure := func(name string, do func()) {

@@ -41,6 +41,7 @@ func plainFrame() frame {
 }
 
 func TestMakeSpec(t *testing.T) {
+	t.Parallel()
 	tests := map[string]func(*container.Spec, *frame){
 		"plain": func(*container.Spec, *frame) {},
 		"limits": func(c *container.Spec, f *frame) {
@@ -109,6 +110,7 @@ func allowDevice(s *specs.Spec, kind string, major, minor int64, access string) 
 }
 
 func TestCheckSpecRefuses(t *testing.T) {
+	t.Parallel()
 	tests := map[string]struct {
 		change func(*specs.Spec)
 		want   string
@@ -157,6 +159,7 @@ func TestCheckSpecRefuses(t *testing.T) {
 // Whatever is asked for, unless it is privileges: what comes out passes policy,
 // and nobody has more than asked for.
 func TestSpecsPassPolicy(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainFrame()
 		names := rapid.SliceOfN(rapid.SampledFrom(append([]string{"ALL", "net_admin", "CAP_CHOWN"}, allCapabilities...)), 0, 4)
@@ -190,6 +193,7 @@ func TestSpecsPassPolicy(t *testing.T) {
 // Whatever is asked for, and whatever becomes of it on the way: what passes the
 // last look has no capability and no privilege that its namespace does not allow.
 func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainFrame()
 		bare := func(list []string) []string {
@@ -239,6 +243,7 @@ func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
 // Nor has what passes the machine's processes, IPC or devices, where its namespace
 // does not allow them, or they were not asked for.
 func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainFrame()
 		rarely := func(what string) bool { return rapid.IntRange(0, 3).Draw(t, what) == 0 }
@@ -300,6 +305,7 @@ func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
 }
 
 func TestSeccompIsOfTheNativeArchitectureAlone(t *testing.T) {
+	t.Parallel()
 	var p profiles
 	s, err := p.get(defaultCapabilities)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 // Where the kernel tells how a process ended, it also tells of those that went with
 // their machine, as long as nobody has reaped them.
 func TestWhatWentWithItsMachineHasNoExitCodeOfItsOwn(t *testing.T) {
+	t.Parallel()
 	dir := shim.Dir(t.TempDir())
 	if err := dir.Make(); err != nil {
 		t.Fatal(err)

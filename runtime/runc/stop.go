@@ -133,7 +133,7 @@ func (d *Driver) finish(ctx context.Context, b *instance) error {
 	}
 	errLog := d.shim.EndLog(patient, b.id.String())
 	// The carried runc has nothing of a container but its cgroups and its folder. Another may.
-	if _, err := os.Stat(d.runcDir(b.id)); err == nil && !d.cfg.Serves {
+	if _, err := os.Stat(d.runcDir(b.id)); err == nil && d.cfg.Resident == nil {
 		// Plain, for -f would take 100 ms. Should it refuse, we do the same.
 		log := filepath.Join(d.bundle(b.id), "delete.log")
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoPatience)

@@ -1,4 +1,4 @@
-//go:build !race
+//go:build kernel
 
 package runc
 
@@ -9,7 +9,7 @@ import (
 )
 
 func TestDriverPassesTheSuiteWithUsersOfItsOwn(t *testing.T) {
-	if !hasUsers(t) {
+	if runUnderShim(t) {
 		return
 	}
 	containertest.Suite(t, func(t *testing.T) containertest.Stage {
@@ -20,6 +20,9 @@ func TestDriverPassesTheSuiteWithUsersOfItsOwn(t *testing.T) {
 }
 
 func TestDriverPassesTheSuiteWithARuncForEachContainer(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	containertest.Suite(t, func(t *testing.T) containertest.Stage {
 		s := newScene(t)
 		s.server.SetProgram("")

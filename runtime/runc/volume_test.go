@@ -10,6 +10,7 @@ import (
 )
 
 func TestWhatIsBoundIsThePodsOwn(t *testing.T) {
+	t.Parallel()
 	d := &Driver{cfg: Config{RunDir: "/run/skein", Volumes: []string{"/var/lib/skein/volumes", "/run/skein/volumes"}}}
 	bind := func(source string) specs.Mount { return specs.Mount{Type: "bind", Source: source, Destination: "/x"} }
 	for name, tt := range map[string]struct {

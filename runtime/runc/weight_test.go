@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -16,6 +18,9 @@ import (
 // Pods share a processor that all of them want by what they ask for, and so do the
 // containers of one. Who asks for nothing gets what is left.
 func TestTheProcessorIsSharedByWhatIsAskedFor(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	weight := func(group string) string {

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package runc
 
 import (
@@ -13,6 +15,9 @@ import (
 )
 
 func TestAnImagesVolumesCanBeWritten(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	for _, readOnly := range []bool{true, false} {
@@ -46,6 +51,9 @@ func TestAnImagesVolumesCanBeWritten(t *testing.T) {
 // An image names as its volume what is not its own: by dots, by links, by links
 // of links, by what the kernel shows.
 func TestHostileVolumesStayInTheRoot(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
 	s := newScene(t)
 	s.serve()
 	out := filepath.Join(s.dir, "outside")

@@ -9,7 +9,6 @@ cd "$(dirname "$0")/../../.."
 here=agent/skeind/package
 version=$1 arch=$2 out=$3
 host=$(go env GOHOSTARCH)
-runc=$(awk '$1 == "github.com/opencontainers/runc" && $2 ~ /^v/ { print $2 }' go.mod)
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0)
 export SOURCE_DATE_EPOCH
 work=$(mktemp -d)
@@ -22,26 +21,30 @@ v[0-9]*) debian=$(sed 's/^v//; s/-/+/; s/-/./g' <<<"$version") ;;
 *) debian=0~$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).${version//-/.} ;;
 esac
 
-# cross_runc FILE builds runc for another architecture, as the Makefile does for this
-# one. Debian's libseccomp for it is fetched and unfolded, not installed.
+# cross_runc DIR builds runc and the resident program for another architecture, as payload.mk
+# does for this one. Debian's libseccomp for it is unpacked into the cache, not installed.
 cross_runc() {
 	declare -A tuples=([amd64]=x86_64-linux-gnu [arm64]=aarch64-linux-gnu)
-	local tuple=${tuples[$arch]} kept=$PWD/.cache/runc-$runc-$arch apt=$work/apt
-	if [[ ! -e $kept/runc || $(find runtime/runc/serve runtime/runc/sources.sh -type f -newer "$kept/runc") ]]; then
-		mkdir -p "$kept" "$apt"/{lists/partial,cache/archives/partial} "$work/sysroot"
+	local tuple=${tuples[$arch]} sysroot=$PWD/.cache/libseccomp-$arch apt=$work/apt
+	if [[ ! -d $sysroot ]]; then
+		mkdir -p .cache "$apt"/{lists/partial,cache/archives/partial}
 		: >"$apt/status"
 		local options=(-qq -o "APT::Architecture=$arch" -o "APT::Architectures=$arch" -o "Dir::State::lists=$apt/lists"
 			-o "Dir::State::status=$apt/status" -o "Dir::Cache=$apt/cache" -o APT::Sandbox::User=root)
 		apt-get "${options[@]}" update
 		(cd "$apt" && apt-get "${options[@]}" download libseccomp-dev)
 		dpkg-deb -x "$apt"/libseccomp-dev_*.deb "$work/sysroot"
-		bash runtime/runc/sources.sh "$runc" "$work/runc"
-		(cd "$work/runc" && CGO_ENABLED=1 GOARCH=$arch GOWORK=off GOFLAGS=-mod=readonly CC=$tuple-gcc \
-			PKG_CONFIG_LIBDIR="$work/sysroot/usr/lib/$tuple/pkgconfig" PKG_CONFIG_SYSROOT_DIR="$work/sysroot" \
-			CGO_CFLAGS="-O2 -I$work/sysroot/usr/include" CGO_LDFLAGS="-L$work/sysroot/usr/lib/$tuple" \
-			go build -trimpath -buildvcs=false -tags 'runcserve runc_nocriu seccomp netgo osusergo urfave_cli_no_docs' -ldflags '-s -w -extldflags -static' -o "$kept/runc" .)
+		mv "$work/sysroot" "$sysroot"
 	fi
-	install -m 0755 "$kept/runc" "$1"
+	local flags=(-trimpath -buildvcs=false -tags 'runc_nocriu seccomp netgo osusergo urfave_cli_no_docs' -ldflags '-s -w -extldflags -static')
+	go mod download github.com/opencontainers/runc
+	(
+		export CGO_ENABLED=1 GOARCH=$arch GOWORK=off GOFLAGS=-mod=readonly CC=$tuple-gcc \
+			PKG_CONFIG_LIBDIR="$sysroot/usr/lib/$tuple/pkgconfig" PKG_CONFIG_SYSROOT_DIR="$sysroot" \
+			CGO_CFLAGS="-O2 -I$sysroot/usr/include" CGO_LDFLAGS="-L$sysroot/usr/lib/$tuple"
+		go build -C "$(go list -m -f '{{.Dir}}' github.com/opencontainers/runc)" "${flags[@]}" -o "$1/runc" .
+		go build "${flags[@]}" -o "$1/resident" ./runtime/runc/resident
+	)
 }
 
 build() { GOARCH=$arch go build -trimpath -buildvcs=false "$@"; }
@@ -53,15 +56,14 @@ if [[ $arch == "$host" ]]; then
 	cp bin/skeind bin/skein "$work/bin/"
 else
 	mkdir -p "$work/payload"
-	cross_runc "$work/payload/runc"
+	cross_runc "$work/payload"
 	build -ldflags '-s -w' -o "$work/payload/skeeper" ./runtime/shim/skeeper
 	build -ldflags '-s -w' -o "$work/payload/demo" ./runtime/image/demo
 	go run -buildvcs=false ./runtime/image/demo/mkimage "$work/payload/demo" "$arch" "$work/payload/demo.tar.zst"
-	zstd -q -19 -T1 "$work/payload/runc"
-	zstd -q -19 -T1 -D "$work/payload/runc" "$work/payload/skeeper"
+	zstd -q -19 -T1 "$work"/payload/{runc,resident,skeeper}
 	files=$PWD/agent/skeind/payload/files
 	jq --arg files "$files" --arg from "$work/payload" \
-		'.Replace += (["runc.zst", "skeeper.zst", "demo.tar.zst"] | map({key: ($files + "/" + .), value: ($from + "/" + .)}) | from_entries)' \
+		'.Replace += (["runc.zst", "resident.zst", "skeeper.zst", "demo.tar.zst"] | map({key: ($files + "/" + .), value: ($from + "/" + .)}) | from_entries)' \
 		"$OVERLAY" >"$work/overlay.json"
 	versioned="-s -w -X main.version=$version -X github.com/skein-dev/skein/cli.version=$version"
 	build -overlay "$work/overlay.json" -tags grpcnotrace -ldflags "$versioned" -o "$work/bin/" ./agent/skeind

@@ -42,9 +42,11 @@ type Want struct {
 // anew, so that nobody holds the memory for long.
 type Programs struct {
 	Runc        func() ([]byte, error)
-	RuncServes  bool // it is the carried one, to which "make payload" adds a command
 	RuncVersion string
-	Shim        func() ([]byte, error)
+	// Resident returns the program runtime/runc/resident. It is nil unless the embedded runc is
+	// used, because it would bypass any other.
+	Resident func() ([]byte, error)
+	Shim     func() ([]byte, error)
 	// Demo returns the archive of the demo images: an OCI layout tar compressed by
 	// zstd.
 	Demo func() ([]byte, error)
@@ -81,7 +83,9 @@ type finder struct {
 func (f finder) find(ctx context.Context, want Want) (Programs, error) {
 	var p Programs
 	var err error
-	p.RuncServes = want.Runc == "" && carries(f.carried, runcFile)
+	if want.Runc == "" && carries(f.carried, runcFile) && carries(f.carried, residentFile) {
+		p.Resident = func() ([]byte, error) { return unfold(f.carried, residentFile) }
+	}
 	if p.Runc, p.RuncVersion, err = f.runc(ctx, want.Runc); err != nil {
 		return p, err
 	}

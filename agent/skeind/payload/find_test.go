@@ -70,12 +70,22 @@ func TestWhichProgramsWillDoAsRunc(t *testing.T) {
 	}
 }
 
-func TestOnlyTheCarriedRuncServes(t *testing.T) {
-	f := finder{carried: fstest.MapFS{"files/runc.zst": {}, "files/skeeper.zst": {}}}
-	named := script(t, t.TempDir(), "other", "runc version 1.5.2")
-	for path, want := range map[string]bool{"": true, named: false} {
-		if p, err := f.find(t.Context(), Want{Runc: path}); err != nil || p.RuncServes != want {
-			t.Errorf("--runc %q: serves is %v, want %v, %v", path, p.RuncServes, want, err)
+func TestResidentIsUsedOnlyWithTheEmbeddedRunc(t *testing.T) {
+	dir := t.TempDir()
+	host := script(t, dir, "runc", "runc version 1.5.2")
+	all := fstest.MapFS{"files/runc.zst": {}, "files/resident.zst": {}, "files/skeeper.zst": {}}
+	for name, tt := range map[string]struct {
+		embedded fstest.MapFS
+		flag     string
+		want     bool
+	}{
+		"embedded":        {all, "", true},
+		"--runc":          {all, host, false},
+		"the host's runc": {fstest.MapFS{"files/skeeper.zst": {}}, "", false},
+	} {
+		p, err := finder{carried: tt.embedded, beside: dir}.find(t.Context(), Want{Runc: tt.flag})
+		if got := p.Resident != nil; err != nil || got != tt.want {
+			t.Errorf("%s: resident = %v, %v; want %v", name, got, err, tt.want)
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Package payload owns the programs and images that skeind needs beside itself:
-// runc, the shim and the demo images. "make payload" builds and compresses them
+// runc, the resident program, the shim and the demo images. "make payload" builds and compresses them
 // into the folder files, which a fresh clone has empty but for a placeholder, so
 // that editors, vet and "go install" need no build. What this program does not
 // carry is taken from beside it, or from PATH.
@@ -27,11 +27,9 @@ const maxProgram = 64 << 20
 //go:embed all:files
 var files embed.FS
 
-// The carried runc, and the shim, which is compressed with runc as its dictionary: both have the
-// runtime of Go in them.
 const (
-	runcFile = "runc.zst"
-	shimFile = "skeeper.zst"
+	runcFile     = "runc.zst"
+	residentFile = "resident.zst"
 )
 
 func carries(from fs.FS, name string) bool {
@@ -54,15 +52,7 @@ func unfold(from fs.FS, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	options := []zstd.DOption{zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxProgram)}
-	if name == shimFile && carries(from, runcFile) {
-		runc, err := unfold(from, runcFile)
-		if err != nil {
-			return nil, err
-		}
-		options = append(options, zstd.WithDecoderDictRaw(0, runc))
-	}
-	dec, err := zstd.NewReader(nil, options...)
+	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxProgram))
 	if err != nil {
 		return nil, err
 	}

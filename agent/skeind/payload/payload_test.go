@@ -3,7 +3,6 @@ package payload
 import (
 	"bytes"
 	"errors"
-	"math/rand/v2"
 	"os"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 )
 
 func TestRuncVersionIsTheOneThatGoModPins(t *testing.T) {
+	t.Parallel()
 	mod, err := os.ReadFile("../../../go.mod")
 	if err != nil {
 		t.Fatal(err)
@@ -23,6 +23,7 @@ func TestRuncVersionIsTheOneThatGoModPins(t *testing.T) {
 }
 
 func TestGoInstallTakesThisModule(t *testing.T) {
+	t.Parallel()
 	mod, err := os.ReadFile("../../../go.mod")
 	if err != nil {
 		t.Fatal(err)
@@ -35,6 +36,7 @@ func TestGoInstallTakesThisModule(t *testing.T) {
 }
 
 func TestUnfoldGivesWhatWasCompressed(t *testing.T) {
+	t.Parallel()
 	program := bytes.Repeat([]byte("\x7fELF and the rest"), 10_000)
 	enc, err := zstd.NewWriter(nil)
 	if err != nil {
@@ -50,31 +52,8 @@ func TestUnfoldGivesWhatWasCompressed(t *testing.T) {
 	}
 }
 
-func TestTheShimIsUnfoldedWithTheHelpOfRunc(t *testing.T) {
-	runc := make([]byte, 100_000)
-	_, _ = rand.NewChaCha8([32]byte{}).Read(runc)
-	shim := append([]byte("\x7fELF"), runc[5_000:]...)
-	compress := func(text []byte, options ...zstd.EOption) []byte {
-		enc, err := zstd.NewWriter(nil, options...)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return enc.EncodeAll(text, nil)
-	}
-	tree := fstest.MapFS{"files/runc.zst": {Data: compress(runc)}, "files/skeeper.zst": {Data: compress(shim, zstd.WithEncoderDictRaw(0, runc))}}
-	if n := len(tree["files/skeeper.zst"].Data); n > 10_000 {
-		t.Fatalf("%d bytes: runc was of no help", n)
-	}
-	got, err := unfold(tree, "skeeper.zst")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(got, shim) {
-		t.Errorf("got %d bytes, want the %d that went in", len(got), len(shim))
-	}
-}
-
 func TestUnfoldRefusesWhatIsDamaged(t *testing.T) {
+	t.Parallel()
 	tree := fstest.MapFS{"files/runc.zst": {Data: []byte("no zstd at all")}}
 	if _, err := unfold(tree, "runc.zst"); err == nil || !strings.Contains(err.Error(), "runc.zst") {
 		t.Errorf("got error %v, want one that names the file", err)
@@ -82,6 +61,7 @@ func TestUnfoldRefusesWhatIsDamaged(t *testing.T) {
 }
 
 func TestATreeWithoutPayloadsCarriesNothing(t *testing.T) {
+	t.Parallel()
 	tree := fstest.MapFS{"files/.placeholder": {}}
 	_, err := unfold(tree, "skeeper.zst")
 	if !errors.Is(err, errNotCarried) || carries(tree, "skeeper.zst") {

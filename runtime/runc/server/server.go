@@ -1,6 +1,5 @@
-// Package server is the client of a resident runc: one process that starts containers, and
-// programs in them, without a new runc for each. The folder serve beside it has the
-// program's side, and what is said between the two.
+// Package server is the client of the resident process, which starts containers and processes in
+// them without a new runc for each. The command runtime/runc/resident documents the protocol.
 package server
 
 import (
@@ -24,7 +23,7 @@ import (
 
 // Config is what a Client needs.
 type Config struct {
-	Program string // path of the runc that has the command serve; empty: none can be resident
+	Program string // path of the resident program; empty: there is none
 	Root    string // where runc keeps its state
 	Shim    shim.Dir
 	Logger  *slog.Logger
@@ -55,9 +54,6 @@ type process struct {
 	calls    int         // not answered yet
 	rest     *time.Timer // lets it go
 }
-
-// Verb is the command that the folder serve adds to runc.
-const Verb = "serve"
 
 const (
 	idleTimeout = 5 * time.Minute         // without work until a process is let go
@@ -136,7 +132,7 @@ func (c *Client) start() error {
 		return err
 	}
 	defer theirs.Close()
-	cmd := exec.Command(c.cfg.Program, "--root", c.cfg.Root, Verb) //nolint:gosec // our own
+	cmd := exec.Command(c.cfg.Program, "--root", c.cfg.Root, "serve") //nolint:gosec // our own
 	Inherit(cmd)
 	cmd.ExtraFiles = []*os.File{theirs}
 	said := &firstWords{}
@@ -279,9 +275,6 @@ func (c *Call) Done(ctx context.Context, abort func()) error {
 	case err != nil:
 		return errors.Join(ErrEnded, ctx.Err())
 	case text[0] == '+':
-		if why := text[1:]; why != "" {
-			c.client.log.Debug("a program was started by runc init", "why", why)
-		}
 		return nil
 	case ctx.Err() != nil: // it complains of what abort did
 		return ctx.Err()
@@ -393,27 +386,4 @@ func Inherit(cmd *exec.Cmd) {
 	cmd.Dir = "/"
 	// Nothing half-done goes on behind the back of the next agent.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
-}
-
-// timerSlack is the kernel's own.
-const timerSlack = 50 * time.Microsecond
-
-// HoldThread has the caller start each runc from the thread that it is on, until it calls release:
-// runc is told to die when that thread ends. The timers of a container are as exact as those
-// of the thread, which an agent has made less so for itself. Its priority is the usual one: many
-// containers that start at once must not keep the agent from answering the others in time.
-func HoldThread() (release func()) {
-	runtime.LockOSThread()
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0) // it fails for no value
-	const thread = 0                                                     // the caller's
-	before, err := unix.Getpriority(unix.PRIO_PROCESS, thread)
-	if err != nil || unix.Setpriority(unix.PRIO_PROCESS, thread, 0) != nil {
-		return runtime.UnlockOSThread
-	}
-	return func() {
-		// The kernel answers 20 less the niceness. A thread that cannot be raised again ends.
-		if unix.Setpriority(unix.PRIO_PROCESS, thread, 20-before) == nil {
-			runtime.UnlockOSThread()
-		}
-	}
 }

@@ -52,6 +52,7 @@ func tree(t *testing.T, dir string) []string {
 }
 
 func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	from := filepath.Join(dir, "from")
 	for path, text := range map[string]string{"a": "one", "sub/b": strings.Repeat("\x00\xff\n", 1000), "sub/deep/er/c": ""} {
@@ -130,6 +131,7 @@ func FuzzUnpack(f *testing.F) {
 }
 
 func TestCopiesAreBounded(t *testing.T) {
+	t.Parallel()
 	c := &copier{entries: maxEntries}
 	if err := c.count(1); err == nil {
 		t.Error("no end of files")
@@ -152,6 +154,7 @@ func TestCopiesAreBounded(t *testing.T) {
 // A file of a gigabyte with a word in it takes a block or two, and the other names of a
 // file are told as such.
 func TestHolesAndOtherNamesOutliveACopy(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	if err := os.Mkdir(from, 0o750); err != nil {
@@ -198,6 +201,7 @@ func TestHolesAndOtherNamesOutliveACopy(t *testing.T) {
 }
 
 func TestWhatTheKernelMakesUpIsPackedWhole(t *testing.T) {
+	t.Parallel()
 	for _, at := range []string{"/proc/version", "/sys/kernel/mm/transparent_hugepage/enabled"} {
 		want, err := os.ReadFile(at)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -221,6 +225,7 @@ func TestWhatTheKernelMakesUpIsPackedWhole(t *testing.T) {
 }
 
 func TestACopyThatBreaksOffLeavesNothingHalf(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "from"), filepath.Join(dir, "to")
 	if err := os.WriteFile(from, bytes.Repeat([]byte("text"), 50_000), 0o600); err != nil {

@@ -41,8 +41,10 @@ func confinement() {
 	for _, device := range devices {
 		var file syscall.Stat_t
 		check(syscall.Lstat(device, &file))
-		fmt.Printf("%s: mode %o, owner %d:%d\n", device, file.Mode, file.Uid, file.Gid)
+		fmt.Printf("%s: mode %o, owner %d:%d, number %#x\n", device, file.Mode, file.Uid, file.Gid, file.Rdev)
 	}
+	rules, err := os.ReadFile("/sys/fs/cgroup/devices/devices.list") // cgroup v1 only
+	fmt.Printf("device rules: %q %v\n", rules, err != nil)
 	session, _, _ := syscall.RawSyscall(syscall.SYS_GETSID, 0, 0, 0)
 	policy, _, _ := syscall.RawSyscall(syscall.SYS_SCHED_GETSCHEDULER, 0, 0, 0)
 	priority, err := syscall.Getpriority(syscall.PRIO_PROCESS, 0)

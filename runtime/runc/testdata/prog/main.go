@@ -66,8 +66,9 @@ func do(word string, args []string) {
 	case "stubborn": // until SIGKILL
 		signal.Ignore(syscall.SIGTERM)
 		fmt.Println("stubborn")
-		_ = syscall.Pause()
-		select {}
+		for {
+			_ = syscall.Pause()
+		}
 	case "heed": // until that signal
 		signal.Ignore(syscall.SIGTERM)
 		c := make(chan os.Signal, 1)
@@ -275,8 +276,10 @@ func look(word, rest, arg string, number int) {
 		check(err)
 		for _, e := range entries {
 			to, err := os.Readlink(e)
-			own := strings.HasPrefix(to, "anon_inode:[event") || strings.Contains(to, "/proc/") || strings.HasPrefix(to, "/sys/fs/cgroup/cpu")
-			if err == nil && !own {
+			fd, _ := strconv.Atoi(filepath.Base(e))
+			// Go opens everything with close-on-exec, which an inherited descriptor cannot have.
+			flags, _, _ := syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), syscall.F_GETFD, 0)
+			if err == nil && flags&syscall.FD_CLOEXEC == 0 {
 				fmt.Println(filepath.Base(e), to)
 			}
 		}

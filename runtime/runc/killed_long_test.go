@@ -1,0 +1,19 @@
+//go:build kernel && long
+
+package runc
+
+import "testing"
+
+func TestAnAgentKilledAtEveryStepOfStartWithUsers(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	killedAt(t, roleUsers, "users", "spec", "output", "mapped", "root", "message", "volumes", "bundle", "run", "process")
+}
+
+func TestAnAgentKilledManyTimesWhileRuncWorks(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	killedAtRandom(t, 30)
+}

@@ -1,0 +1,15 @@
+//go:build cgo && !seccomp
+
+package main
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestBuildWithoutSeccompServesNothing(t *testing.T) {
+	t.Parallel()
+	if err := serve(t.TempDir()); !errors.Is(err, errNoSeccomp) {
+		t.Errorf("serve = %v, want %v", err, errNoSeccomp)
+	}
+}
