@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # build.sh VERSION ARCH OUT leaves in OUT, for one architecture (amd64 or arm64), a Debian
 # package and a tar archive with both programs, the systemd unit, completion and
-# manual pages. "make package" runs it after "make", whose bin/ and overlays for the compiler
-# ($OVERLAY, and skein.json beside it) it uses.
+# manual pages. "make package" runs it after "make", whose bin/ it uses.
 set -euo pipefail
 export LC_ALL=C CGO_ENABLED=0
 cd "$(dirname "$0")/../../.."
@@ -49,8 +48,8 @@ cross_runc() {
 
 build() { GOARCH=$arch go build -trimpath -buildvcs=false "$@"; }
 
-# What skeind carries is of one architecture. Another's takes the place of this one's
-# for the compiler alone.
+# The programs that skeind embeds are for one architecture. For another, skeind is built in a copy
+# of the sources, so that this checkout keeps its own.
 mkdir -p "$work/bin"
 if [[ $arch == "$host" ]]; then
 	cp bin/skeind bin/skein "$work/bin/"
@@ -59,15 +58,13 @@ else
 	cross_runc "$work/payload"
 	build -ldflags '-s -w' -o "$work/payload/skeeper" ./runtime/shim/skeeper
 	build -ldflags '-s -w' -o "$work/payload/demo" ./runtime/image/demo
-	go run -buildvcs=false ./runtime/image/demo/mkimage "$work/payload/demo" "$arch" "$work/payload/demo.tar.zst"
-	zstd -q -19 -T1 "$work"/payload/{runc,resident,skeeper}
-	files=$PWD/agent/skeind/payload/files
-	jq --arg files "$files" --arg from "$work/payload" \
-		'.Replace += (["runc.zst", "resident.zst", "skeeper.zst", "demo.tar.zst"] | map({key: ($files + "/" + .), value: ($from + "/" + .)}) | from_entries)' \
-		"$OVERLAY" >"$work/overlay.json"
-	versioned="-s -w -X main.version=$version -X github.com/skein-dev/skein/cli.version=$version"
-	build -overlay "$work/overlay.json" -tags grpcnotrace -ldflags "$versioned" -o "$work/bin/" ./agent/skeind
-	build -overlay "$(dirname "$OVERLAY")/skein.json" -tags urfave_cli_no_docs -ldflags "$versioned" -o "$work/bin/" ./cli/skein
+	mkdir "$work/src"
+	cp -r go.mod go.sum agent cli consensus internal proto runtime "$work/src/"
+	files=$work/src/agent/skeind/payload/files
+	go run -buildvcs=false ./runtime/image/demo/mkimage "$work/payload/demo" "$arch" "$files/demo.tar.zst"
+	zstd -q -f -19 -T1 --output-dir-flat "$files" "$work"/payload/{runc,resident,skeeper}
+	ldflags="-s -w -X main.version=$version -X github.com/skein-dev/skein/cli.version=$version"
+	(cd "$work/src" && build -ldflags "$ldflags" -o "$work/bin/" ./agent/skeind ./cli/skein)
 fi
 
 root=$work/root
