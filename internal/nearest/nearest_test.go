@@ -4,11 +4,13 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // TestEditsAreSymmetricAndBounded holds for any two words.
 func TestEditsAreSymmetricAndBounded(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		a, b := rapid.StringMatching(`[a-z]{0,8}`).Draw(t, "a"), rapid.StringMatching(`[a-z]{0,8}`).Draw(t, "b")
 		d := edits(a, b)
 		if d != edits(b, a) || d > max(len(a), len(b)) || (d == 0) != (a == b) {

@@ -1,0 +1,5 @@
+//go:build long
+
+package testtier
+
+const isLong = true
