@@ -14,8 +14,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 const mb = 1 << 20
@@ -323,25 +321,6 @@ func TestAFolderOnTheDiskOfItsParentIsNotTouched(t *testing.T) {
 	}
 	if list, err := os.ReadDir(dir); err != nil || len(list) != 0 {
 		t.Errorf("%v, %v: want no file", list, err)
-	}
-	if os.Getuid() != 0 {
-		t.Skip("only root may mount another disk there")
-	}
-	if err := unix.Mount("skein", dir, "tmpfs", 0, "size=64k"); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
-	if err := Mounted(dir).Touch(); err != nil {
-		t.Error(err)
-	}
-	if _, err := os.Stat(filepath.Join(dir, touchFile)); err != nil {
-		t.Errorf("the disk that is mounted there is not touched: %v", err)
-	}
-	if err := unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
-		t.Fatal(err)
-	}
-	if err := Mounted(dir).Touch(); !errors.Is(err, unix.EROFS) {
-		t.Errorf("%v, want that it is read-only", err)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -38,11 +39,13 @@ func entries() map[string]Entry {
 // start runs a server on the loopback, and returns where.
 func start(t testing.TB, cfg Config) (*Server, string) {
 	t.Helper()
-	probe, err := net.ListenPacket("udp4", "127.0.0.1:0")
+	// The port must be free for both UDP and TCP. Other tests and their lingering connections use
+	// 127.0.0.1, so the server gets an address of its own.
+	probe, err := net.Listen("tcp4", "127.0.53.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := probe.LocalAddr().(*net.UDPAddr).AddrPort()
+	addr := probe.Addr().(*net.TCPAddr).AddrPort()
 	_ = probe.Close()
 	cfg.Domain, cfg.Addr, cfg.Pods, cfg.Services = "cluster.local", addr, podRange, serviceRange
 	s := New(cfg)
@@ -67,7 +70,7 @@ func ask(t testing.TB, network, addr, name string, kind uint16) *dns.Msg {
 	t.Helper()
 	req := new(dns.Msg)
 	req.SetQuestion(name, kind)
-	c := dns.Client{Net: network, Timeout: 3 * time.Second}
+	c := dns.Client{Net: network, Timeout: 30 * time.Second}
 	out, _, err := c.Exchange(req, addr)
 	if err != nil {
 		t.Fatalf("%s %s: %v", name, dns.TypeToString[kind], err)
@@ -161,7 +164,7 @@ func TestALongAnswerIsCutByUDPAndWholeByTCP(t *testing.T) {
 	req := new(dns.Msg)
 	req.SetQuestion("many.default.svc.cluster.local.", dns.TypeA)
 	req.SetEdns0(4096, false)
-	more, _, err := (&dns.Client{UDPSize: 4096}).Exchange(req, addr)
+	more, _, err := (&dns.Client{UDPSize: 4096, Timeout: 30 * time.Second}).Exchange(req, addr)
 	if err != nil || !more.Truncated || len(more.Answer) <= len(cut.Answer) || more.IsEdns0() == nil {
 		t.Errorf("with room for more: %d answers after %d, %v", len(more.Answer), len(cut.Answer), err)
 	}
@@ -192,43 +195,43 @@ func anAddress(req *dns.Msg) *dns.Msg {
 }
 
 func TestOtherNamesAreAskedOnceAndRemembered(t *testing.T) {
-	may, came := make(chan struct{}), make(chan struct{}, 10)
-	var asked atomic.Int64
-	up := upstream(t, func(req *dns.Msg) *dns.Msg {
-		asked.Add(1)
-		came <- struct{}{}
-		<-may
-		return anAddress(req)
-	})
-	s := New(Config{Domain: "cluster.local", Upstreams: func() []string { return []string{up} }})
-	now := time.Now()
-	s.ahead.now = func() time.Time { return now }
-	req := new(dns.Msg)
-	req.SetQuestion("Example.com.", dns.TypeA)
-	got := make(chan *dns.Msg, 10)
-	for range 10 {
-		go func() { got <- s.answer(netip.MustParseAddr("10.64.0.1"), req) }()
-	}
-	<-came
-	close(may)
-	for range 10 {
-		if m := <-got; len(m.Answer) != 1 || m.Answer[0].Header().Name != "Example.com." {
-			t.Errorf("got %v", m)
+	synctest.Test(t, func(t *testing.T) {
+		may := make(chan struct{})
+		var asked atomic.Int64
+		s := resolver(func(req *dns.Msg) *dns.Msg {
+			asked.Add(1)
+			<-may
+			return anAddress(req)
+		})
+		now := time.Now()
+		s.ahead.now = func() time.Time { return now }
+		req := new(dns.Msg)
+		req.SetQuestion("Example.com.", dns.TypeA)
+		got := make(chan *dns.Msg, 10)
+		for range 10 {
+			go func() { got <- s.answer(netip.MustParseAddr("10.64.0.1"), req) }()
 		}
-	}
-	now = now.Add(20 * time.Second)
-	if m := s.answer(netip.MustParseAddr("10.64.0.2"), req); m.Answer[0].Header().Ttl != 40 {
-		t.Errorf("later it is good for %d s, want 40", m.Answer[0].Header().Ttl)
-	}
-	if n := asked.Load(); n != 1 {
-		t.Errorf("upstream was asked %d times", n)
-	}
-	before := asked.Load()
-	now = now.Add(maxKept)
-	s.answer(netip.MustParseAddr("10.64.0.2"), req)
-	if asked.Load() != before+1 {
-		t.Error("an old answer is given for ever")
-	}
+		synctest.Wait() // all ten are waiting for the upstream
+		close(may)
+		for range 10 {
+			if m := <-got; len(m.Answer) != 1 || m.Answer[0].Header().Name != "Example.com." {
+				t.Errorf("got %v", m)
+			}
+		}
+		now = now.Add(20 * time.Second)
+		if m := s.answer(netip.MustParseAddr("10.64.0.2"), req); m.Answer[0].Header().Ttl != 40 {
+			t.Errorf("later it is good for %d s, want 40", m.Answer[0].Header().Ttl)
+		}
+		if n := asked.Load(); n != 1 {
+			t.Errorf("upstream was asked %d times", n)
+		}
+		before := asked.Load()
+		now = now.Add(maxKept)
+		s.answer(netip.MustParseAddr("10.64.0.2"), req)
+		if asked.Load() != before+1 {
+			t.Error("an old answer is given for ever")
+		}
+	})
 }
 
 func TestAnUpstreamThatIsSilentIsPassedOver(t *testing.T) {

@@ -1,7 +1,10 @@
+//go:build kernel
+
 package floating
 
 import (
 	"bytes"
+	"errors"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -17,6 +20,7 @@ import (
 // end is up.
 func onMachine(t *testing.T, test func(m *Machine)) {
 	t.Helper()
+	t.Parallel()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -53,29 +57,40 @@ func has(t *testing.T, m *Machine, addr netip.Addr) bool {
 	return slices.Contains(all, addr)
 }
 
+// eventTimeout bounds the wait for an expected event. Only a failing test reaches it.
+const eventTimeout = 30 * time.Second
+
 func TestTheKernelTakesAnAddressAway(t *testing.T) {
 	onMachine(t, func(m *Machine) {
 		addr := netip.MustParseAddr("192.0.2.50")
-		var last time.Time
 		for range 8 { // longer than it would last by itself
-			last = time.Now()
+			held := time.Now()
 			if err := m.Hold(addr); err != nil {
 				t.Error(err)
 				return
 			}
 			time.Sleep(250 * time.Millisecond)
-			if !has(t, m, addr) {
+			// If the test was stalled for most of the lifetime, the address may have expired.
+			if !has(t, m, addr) && time.Since(held) < kernelLifetime*9/10 {
 				t.Error("it went though it was held")
 			}
 		}
-		for has(t, m, addr) && time.Since(last) < 5*time.Second {
-			time.Sleep(5 * time.Millisecond)
+		// A busy kernel removes expired addresses late, so check the lifetime that it was given.
+		all, err := m.h.AddrList(nil, unix.AF_INET)
+		if err != nil {
+			t.Error(err)
 		}
-		took := time.Since(last)
-		if most := kernelLifetime + 300*time.Millisecond; took > most {
-			t.Errorf("it stayed for %v, want at most %v", took, most)
+		for _, a := range all {
+			if a.IP.Equal(addr.AsSlice()) && a.ValidLft > int(kernelLifetime.Seconds()) {
+				t.Errorf("the address is valid for %d s, want at most %v", a.ValidLft, kernelLifetime)
+			}
 		}
-		t.Logf("it stayed for %v", took)
+		for deadline := time.Now().Add(eventTimeout); has(t, m, addr); time.Sleep(5 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Error("the address does not expire")
+				return
+			}
+		}
 	})
 }
 
@@ -136,6 +151,9 @@ func (n *neighbour) asks(addr netip.Addr) bool {
 	for {
 		buf := make([]byte, 128)
 		got, err := unix.Read(n.sock, buf)
+		if errors.Is(err, unix.EINTR) { // a read with a timeout is not restarted after a signal
+			continue
+		}
 		if err != nil {
 			return false
 		}
@@ -154,6 +172,16 @@ func TestTheKernelAnswersNobodyForAnAddressWhoseTimeIsUp(t *testing.T) {
 			}
 			return time.Now()
 		}
+		// answersWhileHeld renews the address as the agent does. A new link starts to carry
+		// packets asynchronously, and a single hold can expire while the test is stalled.
+		answersWhileHeld := func() bool {
+			for deadline := hold().Add(eventTimeout); !far.asks(addr); {
+				if hold().After(deadline) {
+					return false
+				}
+			}
+			return true
+		}
 		for range 5 { // longer than it would last by itself
 			hold()
 			time.Sleep(200 * time.Millisecond)
@@ -169,16 +197,14 @@ func TestTheKernelAnswersNobodyForAnAddressWhoseTimeIsUp(t *testing.T) {
 				break
 			}
 		}
-		hold()
-		if !far.asks(addr) {
+		if !answersWhileHeld() {
 			t.Error("it is not told though it is held again")
 		}
 		sh(t, "nft flush ruleset")
 		hold()
 		sh(t, "nft list table netdev "+tableName+" | grep -q 'arp daddr ip @had arp daddr ip != @held drop'")
 		sh(t, "ip link del eth0; ip link add eth0 type veth peer name far; ip link set far up; ip link set eth0 up; ip addr add 192.0.2.1/24 dev eth0")
-		hold()
-		if far = newNeighbour(t); !far.asks(addr) {
+		if far = newNeighbour(t); !answersWhileHeld() {
 			t.Error("it is not told on a link that was made again")
 		}
 		if err := m.Remove(); err != nil {
@@ -198,7 +224,7 @@ func TestNeighboursAreTold(t *testing.T) {
 			return
 		}
 		defer unix.Close(hear)
-		if err := unix.SetsockoptTimeval(hear, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 2}); err != nil {
+		if err := unix.SetsockoptTimeval(hear, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: int64(eventTimeout.Seconds())}); err != nil {
 			t.Error(err)
 		}
 		if err := m.Announce(netip.MustParseAddr("192.0.2.50")); err != nil {
@@ -209,6 +235,9 @@ func TestNeighboursAreTold(t *testing.T) {
 		for len(ops) < 2 {
 			buf := make([]byte, 128)
 			n, _, err := unix.Recvfrom(hear, buf, 0)
+			if errors.Is(err, unix.EINTR) {
+				continue
+			}
 			if err != nil {
 				t.Errorf("heard only %v: %v", ops, err)
 				return

@@ -1,14 +1,15 @@
+//go:build kernel
+
 package image
 
 import (
 	"fmt"
 	"os"
 	"testing"
-
-	"github.com/opencontainers/go-digest"
 )
 
 func TestAnUnchangedImageIsReadOnce(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
@@ -23,6 +24,7 @@ func TestAnUnchangedImageIsReadOnce(t *testing.T) {
 }
 
 func TestACachedImageIsNotWholeOnceAPartIsLost(t *testing.T) {
+	t.Parallel()
 	for what, lose := range map[string]func(w *wreck, s *Store, cached *tree) error{
 		"the manifest's file":      func(w *wreck, _ *Store, _ *tree) error { return os.Remove(w.blobFile(w.desc.Digest)) },
 		"the configuration's end":  func(w *wreck, s *Store, _ *tree) error { return os.Truncate(w.blob(s, 0), 3) },
@@ -52,6 +54,7 @@ func TestACachedImageIsNotWholeOnceAPartIsLost(t *testing.T) {
 }
 
 func TestACallerMayChangeItsConfig(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
@@ -66,18 +69,5 @@ func TestACallerMayChangeItsConfig(t *testing.T) {
 	}
 	if got, err := s.Config(t.Context(), d); err != nil || fmt.Sprint(got) != want {
 		t.Errorf("got %v, %v, want %s", got, err, want)
-	}
-}
-
-func TestTheCacheOfTreesIsBounded(t *testing.T) {
-	var c treeCache
-	for i := range 2 * maxCached {
-		root := digest.FromString(fmt.Sprint(i))
-		if c.put(root, &cachedTree{}); c.get(root) == nil {
-			t.Fatalf("tree %d is not kept", i)
-		}
-	}
-	if len(c.byRoot) != maxCached {
-		t.Errorf("%d trees are kept, want %d", len(c.byRoot), maxCached)
 	}
 }

@@ -4,13 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/google/go-cmp/cmp"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
 func TestNamesHaveOneForm(t *testing.T) {
@@ -32,48 +28,6 @@ func TestNamesHaveOneForm(t *testing.T) {
 	for _, ref := range []string{"", "UPPER", "a b", "x:", "-x", "x@sha256:1", strings.Repeat("0", 64)} {
 		if got, err := Familiar(ref); err == nil {
 			t.Errorf("Familiar(%q) = %q, want an error", ref, got)
-		}
-	}
-}
-
-func TestANameWithADigestMeansThatDigest(t *testing.T) {
-	s := open(t, t.TempDir())
-	archive, d := simple(t, "web:1", hello(t))
-	load(t, s, archive)
-	if got, err := s.Resolve(t.Context(), "web@"+d); err != nil || got.Digest != d {
-		t.Errorf("web@%s is %+v, %v", d, got, err)
-	}
-	if _, err := s.Resolve(t.Context(), "web@sha256:"+strings.Repeat("0", 64)); !errors.Is(err, ErrNotFound) {
-		t.Errorf("an unknown digest: error %v, want %v", err, ErrNotFound)
-	}
-}
-
-func TestConfigTellsWhatTheImageSays(t *testing.T) {
-	s := open(t, t.TempDir())
-	b := newBuilder(t)
-	d := b.image(runtime.GOARCH, gz, func(img *ocispec.Image) {
-		img.Config = ocispec.ImageConfig{
-			Entrypoint: []string{"/bin/demo"}, Cmd: []string{"serve"}, Env: []string{"A=1", "B="}, WorkingDir: "srv/../data/",
-			User: "demo:1000", ExposedPorts: map[string]struct{}{"8080/tcp": {}, "53/udp": {}}, StopSignal: "SIGINT",
-			Volumes: map[string]struct{}{"/../../etc": {}, "data/": {}, "/data": {}}, Labels: map[string]string{"containerd.io/gc.root": "x", "skein.dev/size": "9"},
-		}
-	}, hello(t))
-	load(t, s, b.layout(map[string]ocispec.Descriptor{"web:1": d}))
-	got, err := s.Config(t.Context(), d.Digest.String())
-	must(t, err)
-	want := Config{
-		Entrypoint: []string{"/bin/demo"}, Cmd: []string{"serve"}, Env: []string{"A=1", "B="}, WorkingDir: "/data",
-		User: "demo:1000", ExposedPorts: []string{"53/udp", "8080/tcp"}, StopSignal: "SIGINT",
-		Volumes: []string{"/data", "/etc"},
-	}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("config (-want +got):\n%s", diff)
-	}
-	info, err := s.content.Info(s.context(t.Context()), d.Digest)
-	must(t, err)
-	for k := range info.Labels {
-		if !strings.HasPrefix(k, labelRefContent) {
-			t.Errorf("label %q is on the blob", k)
 		}
 	}
 }

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package image
 
 import (
@@ -13,14 +15,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/sys/unix"
 )
 
 // A peer is another machine's store, with whatever ails it.
@@ -68,6 +68,7 @@ func source(t *testing.T, layers ...[]byte) (*peer, Descriptor) {
 }
 
 func TestAnImageIsFetchedFromAPeer(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "data", 1<<20))
 	s := open(t, t.TempDir())
 	must(t, s.Fetch(t.Context(), "web:1", desc, from, nil))
@@ -98,6 +99,7 @@ func TestAnImageIsFetchedFromAPeer(t *testing.T) {
 }
 
 func TestOnlyThisPlatformIsFetchedOfAnIndex(t *testing.T) {
+	t.Parallel()
 	b := newBuilder(t)
 	ours, theirs := b.image(runtime.GOARCH, gz, nil, hello(t)), b.image("s390x", gz, nil, hello(t))
 	ours.Platform = &ocispec.Platform{OS: "linux", Architecture: runtime.GOARCH}
@@ -121,6 +123,7 @@ func TestOnlyThisPlatformIsFetchedOfAnIndex(t *testing.T) {
 }
 
 func TestAFetchGoesOnWhereAPeerDied(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	tree, err := from.store.known(t.Context(), desc.Digest)
 	must(t, err)
@@ -148,6 +151,7 @@ func TestAFetchGoesOnWhereAPeerDied(t *testing.T) {
 }
 
 func TestAFetchGivesUpAndTheNextOneGoesOn(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	tree, err := from.store.known(t.Context(), desc.Digest)
 	must(t, err)
@@ -204,6 +208,7 @@ func (refused) Error() string                  { return "no" }
 func (r refused) Again() (time.Duration, bool) { return 0, r.again }
 
 func TestWhoSaysNoForGoodIsAskedOnce(t *testing.T) {
+	t.Parallel()
 	for again, want := range map[bool]int{false: 1, true: attempts} {
 		from, desc := source(t, hello(t))
 		r := &refusing{peer: from, again: again}
@@ -234,6 +239,7 @@ func (s *several) Blob(ctx context.Context, d Descriptor, offset int64) (io.Read
 func (s *several) Reject(d Descriptor) { s.rejected = append(s.rejected, d.Digest) }
 
 func TestALiarCostsARetry(t *testing.T) {
+	t.Parallel()
 	second, desc := source(t, random(t, "data", 100_000))
 	tree, err := second.store.known(t.Context(), desc.Digest)
 	must(t, err)
@@ -257,6 +263,7 @@ func TestALiarCostsARetry(t *testing.T) {
 }
 
 func TestAPeerThatLiesIsFoundOut(t *testing.T) {
+	t.Parallel()
 	noise := func(_ string, _ int64, r io.Reader) io.Reader { return io.LimitReader(zeros{}, 10<<20) }
 	tests := map[string]struct {
 		ail  func(digest string, offset int64, r io.Reader) io.Reader
@@ -314,6 +321,7 @@ func (f *flip) Read(p []byte) (int, error) {
 }
 
 func TestOnePeersRubbishDoesNotSpoilTheNextOnesTruth(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	tree, err := from.store.known(t.Context(), desc.Digest)
 	must(t, err)
@@ -339,52 +347,8 @@ func TestOnePeersRubbishDoesNotSpoilTheNextOnesTruth(t *testing.T) {
 	}
 }
 
-func TestAStalledPeerIsGivenUp(t *testing.T) {
-	s := &Store{opt: Options{Stall: time.Minute}}
-	ref := digest.FromString("anything")
-	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		err := s.pull(t.Context(), blocked{}, ocispec.Descriptor{Digest: ref}, 0, nil, func(r io.Reader) error {
-			_, err := io.Copy(io.Discard, r)
-			return err
-		})
-		if !errors.Is(err, errStalled) {
-			t.Errorf("got error %v, want %v", err, errStalled)
-		}
-		// It sent one byte after half a minute, which put the end off.
-		if d := time.Since(began); d != 90*time.Second {
-			t.Errorf("given up after %v, want 1m30s", d)
-		}
-	})
-}
-
-// blocked sends one byte after half a minute and then nothing.
-type blocked struct{}
-
-func (blocked) Blob(ctx context.Context, _ Descriptor, _ int64) (io.ReadCloser, error) {
-	return &slow{ctx: ctx}, nil
-}
-
-type slow struct {
-	ctx  context.Context
-	sent bool
-}
-
-func (s *slow) Read(p []byte) (int, error) {
-	if !s.sent {
-		s.sent = true
-		timer := time.NewTimer(30 * time.Second)
-		defer timer.Stop()
-		<-timer.C
-		return copy(p, "x"), nil
-	}
-	<-s.ctx.Done()
-	return 0, s.ctx.Err()
-}
-
-func (*slow) Close() error { return nil }
-
 func TestManyFetchesOfOneImageAskForEachLayerOnce(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, random(t, "a", 200_000), random(t, "b", 200_000))
 	s := open(t, t.TempDir())
 	var all sync.WaitGroup
@@ -412,6 +376,7 @@ func TestManyFetchesOfOneImageAskForEachLayerOnce(t *testing.T) {
 }
 
 func TestACancelledFetchEnds(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	ctx, cancel := context.WithCancel(t.Context())
 	from.ail = func(_ string, _ int64, r io.Reader) io.Reader {
@@ -425,6 +390,7 @@ func TestACancelledFetchEnds(t *testing.T) {
 }
 
 func TestABlobIsServedAsItIs(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, hello(t))
 	blob, size, err := from.store.OpenBlob(t.Context(), desc.Digest)
 	must(t, err)
@@ -452,6 +418,7 @@ func TestABlobIsServedAsItIs(t *testing.T) {
 // The disk fills while a layer comes, by somebody else's doing. Who pulls is told so,
 // nothing half is believed, and with room again it goes on where it ended.
 func TestADiskThatFillsInTheMiddleOfALayer(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "data", 4<<20))
 	at := t.TempDir()
 	must(t, unix.Mount("small", at, "tmpfs", 0, "size=24m"))

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package image
 
 import (
@@ -71,6 +73,7 @@ func grown(t *testing.T, first int) (s *Store, g *gated, whole []byte, done func
 }
 
 func TestALayerIsGivenOnWhileItComes(t *testing.T) {
+	t.Parallel()
 	const first = 300_000
 	s, g, whole, done := grown(t, first)
 	r, size, err := s.FollowBlob(t.Context(), g.layer, 100_000)
@@ -101,6 +104,7 @@ func TestALayerIsGivenOnWhileItComes(t *testing.T) {
 }
 
 func TestWhoFollowsLearnsThatItBrokeOff(t *testing.T) {
+	t.Parallel()
 	s, g, _, done := grown(t, 300_000)
 	r, _, err := s.FollowBlob(t.Context(), g.layer, 0)
 	must(t, err)
@@ -114,6 +118,7 @@ func TestWhoFollowsLearnsThatItBrokeOff(t *testing.T) {
 }
 
 func TestWhoFollowsMayLeave(t *testing.T) {
+	t.Parallel()
 	s, g, _, done := grown(t, 300_000)
 	ctx, cancel := context.WithCancel(t.Context())
 	r, _, err := s.FollowBlob(ctx, g.layer, 300_000)

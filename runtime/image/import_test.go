@@ -1,3 +1,5 @@
+//go:build kernel
+
 package image
 
 import (
@@ -21,6 +23,7 @@ import (
 func hello(t testing.TB) []byte { return layer(t, dir("bin/"), file("bin/demo", "a program")) }
 
 func TestAnArchiveIsImportedHoweverItIsCompressed(t *testing.T) {
+	t.Parallel()
 	for name, pack := range map[string]func(testing.TB, []byte) []byte{"plain": asIs, "gzip": gz, "zstd": zst} {
 		t.Run(name, func(t *testing.T) {
 			b := newBuilder(t)
@@ -72,6 +75,7 @@ func dockerSave(t testing.TB, tags []string, layers ...[]byte) []byte {
 }
 
 func TestAnOldDockerSaveIsImportedUnderAllItsTags(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	top := layer(t, file("etc/motd", "hi"))
 	got := load(t, s, dockerSave(t, []string{"web:1", "web"}, hello(t), top, top))
@@ -90,6 +94,7 @@ func TestAnOldDockerSaveIsImportedUnderAllItsTags(t *testing.T) {
 }
 
 func TestWhenAnImageWasUsedIsKeptToTheHour(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, _ := simple(t, "web:1", hello(t))
 	load(t, s, archive)
@@ -118,6 +123,7 @@ func TestWhenAnImageWasUsedIsKeptToTheHour(t *testing.T) {
 }
 
 func TestImportingTwiceChangesNothing(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive := dockerSave(t, []string{"web:1"}, hello(t))
 	first := load(t, s, archive)
@@ -127,6 +133,7 @@ func TestImportingTwiceChangesNothing(t *testing.T) {
 }
 
 func TestANameGoesOverToTheImageImportedLast(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	one, first := simple(t, "web:1", hello(t))
 	two, second := simple(t, "web:1", layer(t, file("other", "thing")))
@@ -154,6 +161,7 @@ func TestANameGoesOverToTheImageImportedLast(t *testing.T) {
 }
 
 func TestAnIndexMeansTheImageForThisPlatform(t *testing.T) {
+	t.Parallel()
 	other := "arm64"
 	if runtime.GOARCH == other {
 		other = "amd64"
@@ -184,6 +192,7 @@ func TestAnIndexMeansTheImageForThisPlatform(t *testing.T) {
 // Builders write anything into a configuration: what the index says counts, and the only
 // image there is is taken for the one that is meant.
 func TestWhichPlatformAnImageIsFor(t *testing.T) {
+	t.Parallel()
 	other := "arm64"
 	if runtime.GOARCH == other {
 		other = "amd64"
@@ -235,6 +244,7 @@ func TestWhichPlatformAnImageIsFor(t *testing.T) {
 }
 
 func TestLayersThatMayNotBeDistributedAreTaken(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{
 		"application/vnd.oci.image.layer.nondistributable.v1.tar+gzip", "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip",
 	} {
@@ -252,6 +262,7 @@ func TestLayersThatMayNotBeDistributedAreTaken(t *testing.T) {
 }
 
 func TestArchivesThatAreRefused(t *testing.T) {
+	t.Parallel()
 	good, _ := simple(t, "web:1", hello(t))
 	spoiled := func(change func(*builder, *ocispec.Descriptor)) []byte {
 		b := newBuilder(t)
@@ -334,6 +345,7 @@ func spoiledName(t testing.TB, name string) []byte {
 }
 
 func TestAnArchiveOfTooMuchIsRefusedWhileItComes(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir(), func(o *Options) { o.Limits.ImageBytes = 1 << 20 })
 	_, err := s.Import(t.Context(), io.LimitReader(zeros{}, 1<<40))
 	var refused *InvalidError
@@ -362,6 +374,7 @@ type zeros struct{}
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 func TestAFullDiskRefusesBeforeItWrites(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir(), func(o *Options) { o.Limits.KeepFree = 1 << 60 })
 	archive, _ := simple(t, "web:1", hello(t))
 	_, err := s.Import(t.Context(), bytes.NewReader(archive))

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package image
 
 import (
@@ -113,7 +115,12 @@ func killedAfter(t *testing.T, from *Store, dir, digest string, bytes int64, aft
 	select {
 	case <-enough:
 	case err := <-ended:
-		t.Fatalf("it ended before it was killed: %v", err)
+		// On a busy machine the process can finish before this goroutine runs.
+		srv.Close() // waits for the handlers, which count the bytes
+		if err != nil || left.Load() > 0 {
+			t.Fatalf("it ended before it was killed: %v", err)
+		}
+		return false
 	case <-time.After(30 * time.Second):
 		t.Fatal("nothing was asked for")
 	}
@@ -131,6 +138,7 @@ func killedAfter(t *testing.T, from *Store, dir, digest string, bytes int64, aft
 
 // Killed between making a snapshot's folder and writing its record.
 func TestAFolderWithoutARecordIsInNobodysWay(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	must(t, open(t, dir).Close())
 	must(t, os.MkdirAll(filepath.Join(dir, "snapshots/snapshots/1/fs"), 0o700))

@@ -1,4 +1,4 @@
-//go:build !race
+//go:build kernel
 
 package image
 
@@ -14,6 +14,7 @@ import (
 // in the middle of a layer, between two, while they are unpacked, while a root is
 // made. The next one finds nothing of it that is wrong, and goes on.
 func TestAProcessThatIsKilledWhileItPulls(t *testing.T) {
+	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "one", 400_000), random(t, "two", 600_000))
 	var size int64
 	tree, err := from.store.known(t.Context(), desc.Digest)

@@ -1,4 +1,4 @@
-//go:build !race
+//go:build kernel
 
 package image
 
@@ -13,6 +13,7 @@ import (
 )
 
 func TestWhatAMachineLostIsUnpackedAgain(t *testing.T) {
+	t.Parallel()
 	losses := map[string]func(w *wreck) error{
 		"the end of a file":    func(w *wreck) error { return os.Truncate(w.find("bin/demo"), 3) },
 		"what a file contains": func(w *wreck) error { damage(w.t, w.find("bin/demo")); return nil },

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package image
 
 import (
@@ -39,6 +41,7 @@ func listed(t *testing.T, archive []byte) (entries []Entry, data [][]byte) {
 }
 
 func TestAPushBringsWhatIsLacking(t *testing.T) {
+	t.Parallel()
 	base, app := hello(t), random(t, "app", 100_000)
 	s := open(t, t.TempDir())
 	first, _ := simple(t, "base:1", base)
@@ -78,6 +81,7 @@ func TestAPushBringsWhatIsLacking(t *testing.T) {
 }
 
 func TestAPushThatIsNotWhatItSays(t *testing.T) {
+	t.Parallel()
 	archive, _ := simple(t, "app:1", hello(t), random(t, "app", 1000))
 	entries, data := listed(t, archive)
 	s := open(t, t.TempDir())

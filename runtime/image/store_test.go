@@ -1,3 +1,5 @@
+//go:build kernel
+
 package image
 
 import (
@@ -6,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -13,9 +16,11 @@ import (
 
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/google/go-cmp/cmp"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
 func TestEverythingIsThereAfterReopening(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	s := open(t, folder)
 	archive, d := simple(t, "web:1", hello(t))
@@ -54,6 +59,7 @@ func upper(t *testing.T, s *Store, key string) string {
 }
 
 func TestWhatAKilledProcessLeftHalfDoneGoesAtTheNextStart(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	s := open(t, folder)
 	archive, d := simple(t, "web:1", hello(t))
@@ -79,6 +85,7 @@ func TestWhatAKilledProcessLeftHalfDoneGoesAtTheNextStart(t *testing.T) {
 }
 
 func TestAStoreIsOpenedOnce(t *testing.T) {
+	t.Parallel()
 	folder := t.TempDir()
 	open(t, folder)
 	if info, err := os.Stat(folder); err != nil || info.Mode().Perm() != 0o700 {
@@ -93,6 +100,7 @@ func TestAStoreIsOpenedOnce(t *testing.T) {
 }
 
 func TestOneImageAskedForManyTimesAtOnceIsUnpackedOnce(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	base := hello(t)
 	// Two images share their lowest layer.
@@ -122,6 +130,7 @@ func TestOneImageAskedForManyTimesAtOnceIsUnpackedOnce(t *testing.T) {
 }
 
 func TestRootsOfOneImageDoNotSeeEachOther(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
@@ -133,6 +142,7 @@ func TestRootsOfOneImageDoNotSeeEachOther(t *testing.T) {
 }
 
 func TestAKeyBelongsToOneImage(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	one, first := simple(t, "web:1", hello(t))
 	two, second := simple(t, "web:2", layer(t, file("v", "2")))
@@ -159,6 +169,7 @@ func TestAKeyBelongsToOneImage(t *testing.T) {
 }
 
 func TestTheLastOneOutFreesTheDisk(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t), layer(t, file("v", "1")))
 	load(t, s, archive)
@@ -191,6 +202,7 @@ func TestTheLastOneOutFreesTheDisk(t *testing.T) {
 }
 
 func TestManyReleasesAtOnceFreeEverything(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
@@ -213,6 +225,7 @@ func TestManyReleasesAtOnceFreeEverything(t *testing.T) {
 }
 
 func TestAnUnusedImageKeepsItsUnpackedLayers(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t), layer(t, file("v", "1")))
 	load(t, s, archive)
@@ -232,6 +245,7 @@ func TestAnUnusedImageKeepsItsUnpackedLayers(t *testing.T) {
 }
 
 func TestCollectingAllTheWhileLosesNothing(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	var archives [][]byte
 	var digests []string
@@ -274,6 +288,7 @@ func TestCollectingAllTheWhileLosesNothing(t *testing.T) {
 }
 
 func TestAnImageCanBeUnpackedBeforeItsFirstRoot(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	archive, _ := simple(t, "a:1", layer(t, file("f", "text")))
 	digest := load(t, s, archive)[0].Digest
@@ -287,5 +302,49 @@ func TestAnImageCanBeUnpackedBeforeItsFirstRoot(t *testing.T) {
 	must(t, s.Collect(t.Context()))
 	if after := snapshotsOf(t, s); !slices.Equal(before, after) {
 		t.Errorf("what nobody has used yet is removed: %v, there was %v", after, before)
+	}
+}
+
+func TestANameWithADigestMeansThatDigest(t *testing.T) {
+	t.Parallel()
+	s := open(t, t.TempDir())
+	archive, d := simple(t, "web:1", hello(t))
+	load(t, s, archive)
+	if got, err := s.Resolve(t.Context(), "web@"+d); err != nil || got.Digest != d {
+		t.Errorf("web@%s is %+v, %v", d, got, err)
+	}
+	if _, err := s.Resolve(t.Context(), "web@sha256:"+strings.Repeat("0", 64)); !errors.Is(err, ErrNotFound) {
+		t.Errorf("an unknown digest: error %v, want %v", err, ErrNotFound)
+	}
+}
+
+func TestConfigTellsWhatTheImageSays(t *testing.T) {
+	t.Parallel()
+	s := open(t, t.TempDir())
+	b := newBuilder(t)
+	d := b.image(runtime.GOARCH, gz, func(img *ocispec.Image) {
+		img.Config = ocispec.ImageConfig{
+			Entrypoint: []string{"/bin/demo"}, Cmd: []string{"serve"}, Env: []string{"A=1", "B="}, WorkingDir: "srv/../data/",
+			User: "demo:1000", ExposedPorts: map[string]struct{}{"8080/tcp": {}, "53/udp": {}}, StopSignal: "SIGINT",
+			Volumes: map[string]struct{}{"/../../etc": {}, "data/": {}, "/data": {}}, Labels: map[string]string{"containerd.io/gc.root": "x", "skein.dev/size": "9"},
+		}
+	}, hello(t))
+	load(t, s, b.layout(map[string]ocispec.Descriptor{"web:1": d}))
+	got, err := s.Config(t.Context(), d.Digest.String())
+	must(t, err)
+	want := Config{
+		Entrypoint: []string{"/bin/demo"}, Cmd: []string{"serve"}, Env: []string{"A=1", "B="}, WorkingDir: "/data",
+		User: "demo:1000", ExposedPorts: []string{"53/udp", "8080/tcp"}, StopSignal: "SIGINT",
+		Volumes: []string{"/data", "/etc"},
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("config (-want +got):\n%s", diff)
+	}
+	info, err := s.content.Info(s.context(t.Context()), d.Digest)
+	must(t, err)
+	for k := range info.Labels {
+		if !strings.HasPrefix(k, labelRefContent) {
+			t.Errorf("label %q is on the blob", k)
+		}
 	}
 }

@@ -1,11 +1,10 @@
-//go:build !race
+//go:build kernel
 
 package image
 
 import (
 	"archive/tar"
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -18,10 +17,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
-	"golang.org/x/sys/unix"
 )
 
 func TestLayersBecomeOneRoot(t *testing.T) {
+	t.Parallel()
 	setuid := file("usr/bin/su", "su")
 	setuid.Mode, setuid.Uid = 0o4755, 7
 	private := dir("data/private/")
@@ -125,6 +124,7 @@ func TestLayersBecomeOneRoot(t *testing.T) {
 // Every hostile layer is unpacked with a canary beside and above everything of
 // the store, which must not change, whether the layer is refused or tamed.
 func TestHostileLayersTouchNothingOutside(t *testing.T) {
+	t.Parallel()
 	overlay := file("d", "")
 	overlay.PAXRecords = map[string]string{"SCHILY.xattr.trusted.overlay.redirect": "/../../etc"}
 	owner := file("o", "")
@@ -205,6 +205,7 @@ func TestHostileLayersTouchNothingOutside(t *testing.T) {
 }
 
 func TestALayerThatUnpacksToTooMuchIsStopped(t *testing.T) {
+	t.Parallel()
 	zero := func(n int) []byte {
 		return layer(t, entry{Name: "zeros", Typeflag: tar.TypeReg, Size: int64(n), Mode: 0o644, PAXRecords: map[string]string{"SKEIN.text": string(make([]byte, n))}})
 	}
@@ -286,6 +287,7 @@ func sparse(t testing.TB, n int64) []byte {
 }
 
 func TestALayerThatIsNotWhatItsImageSaysIsRefused(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir())
 	b := newBuilder(t)
 	d := b.image(runtime.GOARCH, gz, func(c *ocispec.Image) { c.RootFS.DiffIDs[0] = digest.FromString("another") }, hello(t))
@@ -298,6 +300,7 @@ func TestALayerThatIsNotWhatItsImageSaysIsRefused(t *testing.T) {
 }
 
 func TestAnUnpackingProcessThatDiesLeavesNothing(t *testing.T) {
+	t.Parallel()
 	s := open(t, t.TempDir(), func(o *Options) { o.UnpackCommand = []string{"/bin/sh", "-c", "echo gone wrong >&2; kill -9 $$"} })
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
@@ -311,34 +314,5 @@ func TestAnUnpackingProcessThatDiesLeavesNothing(t *testing.T) {
 	s.opt.UnpackCommand = unpackCommand(t)
 	if _, err := s.Mounts(t.Context(), "k", d); err != nil {
 		t.Errorf("the next attempt: %v", err)
-	}
-}
-
-// What the process that unpacks fails for crosses its standard output: a full disk
-// is answered by making room, a bad layer by asking somebody else for it.
-func TestTheReasonOfAFailedUnpackingCrossesProcesses(t *testing.T) {
-	var (
-		room *SpaceError
-		bad  *InvalidError
-	)
-	tests := map[string]struct {
-		err  error
-		kept func(error) bool
-	}{
-		"too little would be left": {fmt.Errorf("write: %w", &SpaceError{Need: 1, Free: 2, Keep: 3}), func(err error) bool { return errors.As(err, &room) && room.Keep == 3 }},
-		"the disk is full":         {&os.PathError{Op: "write", Path: "a", Err: unix.ENOSPC}, func(err error) bool { return errors.Is(err, unix.ENOSPC) }},
-		"the layer is bad":         {invalid("a bomb"), func(err error) bool { return errors.As(err, &bad) }},
-		"nothing":                  {nil, func(err error) bool { return err == nil }},
-	}
-	for name, tt := range tests {
-		t.Run(name, func(t *testing.T) {
-			text, err := json.Marshal(resultOf(tt.err))
-			must(t, err)
-			var res unpackResult
-			must(t, json.Unmarshal(text, &res))
-			if got := res.err(); !tt.kept(got) {
-				t.Errorf("of %v is left %v", tt.err, got)
-			}
-		})
 	}
 }

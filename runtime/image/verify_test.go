@@ -1,3 +1,5 @@
+//go:build kernel
+
 package image
 
 import (
@@ -89,6 +91,7 @@ func damage(t *testing.T, path string) {
 
 // Verify finds it before anybody asks for the image.
 func TestVerifyHealsInTheBackground(t *testing.T) {
+	t.Parallel()
 	w := newWreck(t)
 	must(t, os.Truncate(w.find("bin/demo"), 0))
 	s := w.crash()
@@ -100,6 +103,7 @@ func TestVerifyHealsInTheBackground(t *testing.T) {
 }
 
 func TestADamagedBlobIsGivenUpAndComesAgain(t *testing.T) {
+	t.Parallel()
 	for what, path := range map[string]func(w *wreck, s *Store) string{
 		"a layer":           func(w *wreck, s *Store) string { return w.blob(s, 2) },
 		"the configuration": func(w *wreck, s *Store) string { return w.blob(s, 0) },
@@ -125,6 +129,7 @@ func TestADamagedBlobIsGivenUpAndComesAgain(t *testing.T) {
 
 // Neither what was unpacked nor what it came from is right.
 func TestALayerAndItsBlobAreDamaged(t *testing.T) {
+	t.Parallel()
 	w := newWreck(t)
 	s := open(t, w.dir)
 	blob := w.blob(s, 1)
@@ -146,6 +151,7 @@ func TestALayerAndItsBlobAreDamaged(t *testing.T) {
 // A store that was closed, or whose process alone ended, is not in doubt: what that
 // process had written is in the kernel's hands.
 func TestOnlyAMachineThatWentDownIsInDoubt(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := open(t, dir)
 	must(t, errors.Join(s.backend.Close(), s.bolt.Close())) // killed
@@ -174,6 +180,7 @@ func TestOnlyAMachineThatWentDownIsInDoubt(t *testing.T) {
 
 // A sum is of names and contents alone, wherever they are.
 func TestASumIsTheSameElsewhere(t *testing.T) {
+	t.Parallel()
 	a, b := t.TempDir(), t.TempDir()
 	for _, at := range []string{a, b} {
 		must(t, os.Mkdir(filepath.Join(at, "d"), 0o755))

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -44,6 +46,7 @@ func (m *machine) asPeer(block string) Peer {
 }
 
 func TestAPodOfAnotherMachineSeesTheClient(t *testing.T) {
+	t.Parallel()
 	a, b, client := joined(t)
 	near, far := a.pod("10.64.0.2"), b.pod("10.64.1.2")
 	serve(t, far, ":8080", "web")
@@ -94,6 +97,7 @@ func TestAPodOfAnotherMachineSeesTheClient(t *testing.T) {
 }
 
 func TestOnlySomeMayConnect(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	far := m.outside()
 	run(t, far, "ip addr add 192.0.2.77/24 dev eth0")
@@ -108,7 +112,11 @@ func TestOnlySomeMayConnect(t *testing.T) {
 			s.Sources = append(s.Sources, netip.MustParsePrefix(text))
 		}
 		m.set(table, m.config(map[Frontend]Service{front: s}))
-		got, err := ask(t, far, "tcp", "192.0.2.1:80")
+		try := askDropped
+		if tt.let {
+			try = ask
+		}
+		got, err := try(t, far, "tcp", "192.0.2.1:80")
 		if tt.let && got != "192.0.2.9 to web" || !tt.let && err == nil {
 			t.Errorf("from %q: got %q, %v; want let through %v", tt.sources, got, err, tt.let)
 		}
@@ -116,6 +124,7 @@ func TestOnlySomeMayConnect(t *testing.T) {
 }
 
 func TestAFloatingAddressIsOfServicesAlone(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	far := m.outside()
 	run(t, m.ns, "ip addr add 192.0.2.50/32 dev eth0")
@@ -126,7 +135,7 @@ func TestAFloatingAddressIsOfServicesAlone(t *testing.T) {
 	m.set(table, cfg)
 	wants(t, far, "tcp", "192.0.2.50:80", "192.0.2.9 to web")
 	wants(t, far, "tcp", "192.0.2.1:22", "192.0.2.9 to machine")
-	if got, err := ask(t, far, "tcp", "192.0.2.50:22"); err == nil {
+	if got, err := askDropped(t, far, "tcp", "192.0.2.50:22"); err == nil {
 		t.Errorf("at the Service's address one reaches %q", got)
 	}
 }

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -15,14 +17,14 @@ import (
 func (m *machine) fromPort(port int, addr string) *net.TCPConn {
 	m.t.Helper()
 	conn, err := in(m.t, m.ns, func() (net.Conn, error) {
-		d := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: 2 * time.Second}
+		d := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: replyTimeout}
 		return d.Dial("tcp4", addr)
 	})
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(2 * time.Second))
+	_ = conn.SetDeadline(time.Now().Add(replyTimeout))
 	return conn.(*net.TCPConn)
 }
 
@@ -106,12 +108,12 @@ func (m *machine) tells(from netns.NsHandle, to string) teller {
 	return teller{m.t, conn}
 }
 
-// says tells who answers, "" if nobody does.
-func (c teller) says() string {
+// says returns the name of the server that replies within the timeout, or "".
+func (c teller) says(timeout time.Duration) string {
 	buf := make([]byte, 64)
 	for range 2 { // the first time it may be told that the last one was refused
 		if _, err := c.conn.Write([]byte("?")); err == nil {
-			_ = c.conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
+			_ = c.conn.SetReadDeadline(time.Now().Add(timeout))
 			if n, err := c.conn.Read(buf); err == nil {
 				_, name, _ := strings.Cut(strings.TrimSpace(string(buf[:n])), " to ")
 				return name
@@ -147,7 +149,7 @@ func TestWhoKeepsOnSendingIsHeardByWhoIsThereNow(t *testing.T) {
 	if err := table.Apply(t.Context(), Change{Put: map[Frontend]Service{other: {Endpoints: ports("10.64.0.2:8080")}}}); err != nil {
 		t.Fatal(err)
 	}
-	if got := stays.says(); got != "one" {
+	if got := stays.says(replyTimeout); got != "one" {
 		t.Fatalf("at another port answers %q", got)
 	}
 	if err := table.Apply(t.Context(), Change{Put: map[Frontend]Service{other: {Endpoints: ports("10.64.0.3:8080")}}}); err != nil {
@@ -155,10 +157,14 @@ func TestWhoKeepsOnSendingIsHeardByWhoIsThereNow(t *testing.T) {
 	}
 	for _, tt := range []struct{ to, want string }{{"", ""}, {"10.64.0.2", "one"}, {"10.64.0.3", "two"}, {"", ""}, {"10.64.0.2", "one"}} {
 		lead(tt.to)
-		if got := client.says(); got != tt.want {
+		timeout := replyTimeout
+		if tt.want == "" {
+			timeout = dropTimeout
+		}
+		if got := client.says(timeout); got != tt.want {
 			t.Errorf("once its port leads to %q, %q answers", tt.to, got)
 		}
-		if got := stays.says(); got != "one" {
+		if got := stays.says(replyTimeout); got != "one" {
 			t.Errorf("at another port answers %q, and was not to change", got)
 		}
 	}

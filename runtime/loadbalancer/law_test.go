@@ -1,7 +1,10 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
 	"encoding/binary"
+	"flag"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -15,6 +18,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/vishvananda/netns"
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // A sight is what a table does, as the kernel has it: numbers of frontends and of
@@ -221,8 +226,15 @@ var mischief = []string{
 // However the table came to be what it is, it is the same as one that was made so
 // from nothing; also where others meddle meanwhile.
 func TestChangesAddUpToTheWhole(t *testing.T) {
+	t.Parallel()
+	// Each check waits for the kernel dozens of times. This is the package's only property test.
+	if checks := flag.Lookup("rapid.checks"); checks.Value.String() == checks.DefValue {
+		if err := checks.Value.Set(testtier.Size("25", "25", "100")); err != nil {
+			t.Fatal(err)
+		}
+	}
 	one, other := newNS(t), newNS(t)
-	rapid.Check(t, func(rt *rapid.T) {
+	testtier.Check(t, func(rt *rapid.T) {
 		table, again := openIn(rt, one), openIn(rt, other)
 		defer func() { _, _ = table.Close(), again.Close() }()
 		cfg := Config{Pods: netip.MustParsePrefix("10.64.0.0/12"), Services: netip.MustParsePrefix("10.96.0.0/16"), Frontends: map[Frontend]Service{}}

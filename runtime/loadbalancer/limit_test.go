@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -10,6 +12,7 @@ import (
 
 // The kernel tracks connections of all in one table, also those that end here.
 func TestOnePodCannotFillTheKernelsTableOfConnections(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	pod := m.pod("10.64.0.1")
 	m.set(m.table(), m.config(nil))
@@ -43,6 +46,7 @@ func TestOnePodCannotFillTheKernelsTableOfConnections(t *testing.T) {
 }
 
 func TestWhatIsNotIPv4IsRefusedAndNotWritten(t *testing.T) {
+	t.Parallel()
 	six := netip.MustParseAddr("fd00::1")
 	web := vip("10.96.0.7:80", TCP)
 	tests := map[string]func(*Config){
@@ -77,6 +81,7 @@ func lets(r Rule) Policy {
 
 // Whoever puts a list and changes it later in place is taken at their word each time.
 func TestAListThatItsOwnerChangesIsPutAnew(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	table := m.table()
 	list := ports("10.64.0.2:8080")

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -14,6 +16,13 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+)
+
+const (
+	// replyTimeout bounds the wait for an expected reply. Only a failing test reaches it.
+	replyTimeout = 30 * time.Second
+	// dropTimeout is how long a test waits before it considers a packet dropped.
+	dropTimeout = 300 * time.Millisecond
 )
 
 // A machine is a network of its own, with Pods that are networks of their own.
@@ -156,12 +165,26 @@ func serve(t *testing.T, ns netns.NsHandle, addr, name string) {
 // ask connects from a network and returns what comes first.
 func ask(t *testing.T, ns netns.NsHandle, network, addr string) (string, error) {
 	t.Helper()
-	conn, err := in(t, ns, func() (net.Conn, error) { return net.DialTimeout(network, addr, 2*time.Second) })
+	return askWithin(t, ns, network, addr, replyTimeout)
+}
+
+// askDropped is ask for a connection that is expected to fail.
+func askDropped(t *testing.T, ns netns.NsHandle, network, addr string) (string, error) {
+	t.Helper()
+	return askWithin(t, ns, network, addr, dropTimeout)
+}
+
+func askWithin(t *testing.T, ns netns.NsHandle, network, addr string, timeout time.Duration) (string, error) {
+	t.Helper()
+	conn, err := in(t, ns, func() (net.Conn, error) { return net.DialTimeout(network, addr, timeout) })
 	if err != nil {
 		return "", err
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(2 * time.Second))
+	if network == "tcp" {
+		timeout = replyTimeout // the handshake got through, so a slow server must not look like a drop
+	}
+	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if network == "udp" {
 		if _, err := conn.Write([]byte("?")); err != nil {
 			return "", err

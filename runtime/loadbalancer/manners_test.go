@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -13,6 +15,7 @@ import (
 
 // Others choose routes by the marks of packets: a VPN on the same machine does.
 func TestMarksOfOthersStayOnPackets(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client := m.pod("10.64.0.1")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
@@ -51,6 +54,7 @@ X`)
 // A late answer that belongs to no connection is not translated: it would reach its
 // client from an address that this one never spoke to.
 func TestWhatBelongsToNoConnectionStaysHere(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	from, far := m.pod("10.64.0.1"), m.outside()
 	run(t, far, "ip route add 10.64.0.0/12 via 192.0.2.1")
@@ -78,7 +82,7 @@ func TestWhatBelongsToNoConnectionStaysHere(t *testing.T) {
 	if _, err := ask(t, from, "tcp", "192.0.2.9:81"); err == nil { // which comes after it
 		t.Fatal("nobody listens there, and it is answered")
 	}
-	_ = heard.SetReadDeadline(time.Now().Add(2 * time.Second))
+	_ = heard.SetReadDeadline(time.Now().Add(replyTimeout))
 	buf := make([]byte, 128)
 	for {
 		n, who, err := heard.ReadFromIP(buf)

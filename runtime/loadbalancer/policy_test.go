@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -9,6 +11,7 @@ import (
 )
 
 func TestPoliciesLetThroughWhatTheySay(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	friend, stranger := m.pod("10.64.0.1"), m.pod("10.64.0.3")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
@@ -65,7 +68,11 @@ func TestPoliciesLetThroughWhatTheySay(t *testing.T) {
 			if network == "" {
 				network = "tcp"
 			}
-			got, err := ask(t, tt.from, network, tt.to)
+			try := askDropped
+			if tt.passes {
+				try = ask
+			}
+			got, err := try(t, tt.from, network, tt.to)
 			if (err == nil) != tt.passes {
 				t.Errorf("got %q, %v; want it to pass: %v", got, err, tt.passes)
 			}

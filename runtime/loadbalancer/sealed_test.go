@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -10,6 +12,7 @@ import (
 // Another machine of the cluster is on the link eth0, and its Pods' packets come by
 // "sk-wg", or did before the machines encrypted.
 func TestPacketsOfOthersPodsComeByTheSealedLinkAlone(t *testing.T) {
+	t.Parallel()
 	m, other := newMachine(t), newNS(t)
 	m.pod("10.64.0.1")
 	serve(t, m.pods["10.64.0.1"], "10.64.0.1:80", "a")
@@ -37,7 +40,7 @@ func TestPacketsOfOthersPodsComeByTheSealedLinkAlone(t *testing.T) {
 	wants(t, m.pods["10.64.0.1"], "tcp", "192.0.2.1:81", "10.64.0.1 to the machine")
 	cfg.Sealed = "sk-wg"
 	m.set(table, cfg)
-	if got, err := ask(t, other, "tcp", "10.64.0.1:80"); err == nil {
+	if got, err := askDropped(t, other, "tcp", "10.64.0.1:80"); err == nil {
 		t.Errorf("a packet of another machine's Pod comes in the clear: %q", got)
 	}
 	run(t, other, "ip route replace 10.64.0.0/24 dev far-sk-wg src 10.64.1.5")

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -17,6 +19,7 @@ import (
 )
 
 func TestAServiceLeadsToItsEndpoints(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client := m.pod("10.64.0.1")
 	for i := 2; i < 5; i++ {
@@ -56,6 +59,7 @@ func TestAServiceLeadsToItsEndpoints(t *testing.T) {
 }
 
 func TestNobodyBehindAServiceIsToldAtOnce(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client := m.pod("10.64.0.1")
 	table := m.table()
@@ -87,6 +91,7 @@ func (m *machine) outside() netns.NsHandle {
 }
 
 func TestANodePortIsReachedFromOutside(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client, far := m.pod("10.64.0.1"), m.outside()
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
@@ -110,12 +115,13 @@ func TestANodePortIsReachedFromOutside(t *testing.T) {
 		}
 	}
 	wants(t, client, "tcp", "192.0.2.1:30080", "10.64.0.1 to web") // as policies of the endpoint's machine know it
-	if _, err := ask(t, far, "tcp", "192.0.2.1:30082"); err == nil || errors.Is(err, unix.ECONNREFUSED) {
+	if _, err := askDropped(t, far, "tcp", "192.0.2.1:30082"); err == nil || errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("a silent port answers: %v", err)
 	}
 }
 
 func TestPodsLeaveTheClusterWithTheirMachinesAddress(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client, far := m.pod("10.64.0.1"), m.outside()
 	serve(t, far, ":80", "far")
@@ -130,6 +136,7 @@ func TestPodsLeaveTheClusterWithTheirMachinesAddress(t *testing.T) {
 }
 
 func TestAClientStaysWithItsEndpoint(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client := m.pod("10.64.0.1")
 	var all []netip.AddrPort
@@ -161,6 +168,7 @@ func TestAClientStaysWithItsEndpoint(t *testing.T) {
 }
 
 func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client := m.pod("10.64.0.1")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
@@ -173,23 +181,35 @@ func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
 	defer conn.Close()
 	told := make(chan struct{}, 16)
 	go func() { _ = table.Watch(t.Context(), func() { told <- struct{}{} }) }()
+	// Watch must have subscribed before the table is deleted: nothing can be changed in it afterwards.
+	for subscribed, deadline := false, time.After(replyTimeout); !subscribed; {
+		run(t, m.ns, "nft add counter ip skein x; nft delete counter ip skein x")
+		select {
+		case <-told:
+			subscribed = true
+		case <-time.After(2 * settle):
+		case <-deadline:
+			t.Fatal("Watch reports no change")
+		}
+	}
 	for name, line := range map[string]string{
 		"the table is deleted": "nft delete table ip skein", "the table is flushed": "nft flush table ip skein",
 		"all is flushed": "nft flush ruleset", "an element is deleted": "nft flush map ip skein svc",
 	} {
 		t.Run(name, func(t *testing.T) {
-			noticed := func() {
-				for {
-					run(t, m.ns, "nft add counter ip skein x 2>/dev/null; true") // until Watch listens
-					select {
-					case <-told:
-						return
-					case <-time.After(20 * time.Millisecond):
-					}
+			for drained := false; !drained; { // discard the reports of earlier changes
+				select {
+				case <-told:
+				case <-time.After(2 * settle):
+					drained = true
 				}
 			}
 			run(t, m.ns, line)
-			noticed()
+			select {
+			case <-told:
+			case <-time.After(replyTimeout):
+				t.Fatal("Watch did not report the change")
+			}
 			if repaired, err := table.Repair(t.Context()); err != nil || !repaired {
 				t.Fatalf("repair: %v, %v", repaired, err)
 			}
@@ -202,7 +222,7 @@ func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
 	if _, err := conn.Write([]byte("still here")); err != nil {
 		t.Error(err)
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(2 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(replyTimeout))
 	all := ""
 	buf := make([]byte, 64)
 	for !strings.Contains(all, "still here") {
@@ -214,6 +234,7 @@ func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
 }
 
 func TestASpoofedSourceIsDropped(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	liar := m.pod("10.64.0.1")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
@@ -222,7 +243,7 @@ func TestASpoofedSourceIsDropped(t *testing.T) {
 	wants(t, liar, "udp", "10.64.0.2:8080", "10.64.0.1 to web")
 	run(t, liar, "ip addr add 10.64.0.9/32 dev eth0; ip route replace default via 169.254.1.1 src 10.64.0.9")
 	run(t, m.ns, "ip route add 10.64.0.9 dev "+linkOf("10.64.0.1")) // though it would find back
-	if got, err := ask(t, liar, "udp", "10.64.0.2:8080"); err == nil {
+	if got, err := askDropped(t, liar, "udp", "10.64.0.2:8080"); err == nil {
 		t.Errorf("it was answered: %q", got)
 	}
 }
@@ -230,6 +251,7 @@ func TestASpoofedSourceIsDropped(t *testing.T) {
 var update = os.Getenv("SKEIN_UPDATE") != ""
 
 func TestTheTableAsNftPrintsIt(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	m.pod("10.64.0.1")
 	m.pod("10.64.0.2")
@@ -279,6 +301,7 @@ func TestTheTableAsNftPrintsIt(t *testing.T) {
 }
 
 func TestTheResolverIsForThisMachineAndItsPodsAlone(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	client, far := m.pod("10.64.0.1"), m.outside()
 	run(t, m.ns, "ip addr add 169.254.53.53/32 dev lo scope host")
@@ -299,10 +322,10 @@ func TestTheResolverIsForThisMachineAndItsPodsAlone(t *testing.T) {
 			}
 		}
 	}
-	if got, err := ask(t, client, "tcp", "169.254.53.53:22"); err == nil {
+	if got, err := askDropped(t, client, "tcp", "169.254.53.53:22"); err == nil {
 		t.Errorf("a Pod reaches %q at the resolver's address", got)
 	}
-	if got, err := ask(t, far, "udp", "169.254.53.53:53"); err == nil {
+	if got, err := askDropped(t, far, "udp", "169.254.53.53:53"); err == nil {
 		t.Errorf("a stranger is answered: %q", got)
 	}
 	serve(t, m.ns, "192.0.2.1:80", "machine") // which is tracked

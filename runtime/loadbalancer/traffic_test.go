@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -5,6 +7,9 @@ import (
 	"net/netip"
 	"testing"
 )
+
+// These tests are not parallel. A process that another test starts shares all sockets until it
+// calls exec, which would delay the resets that Close is expected to send at once.
 
 func TestEachFrontendCountsItsConnections(t *testing.T) {
 	m := newMachine(t)

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package loadbalancer
 
 import (
@@ -8,6 +10,7 @@ import (
 )
 
 func TestAChangeIsKnownAsOursWithoutItsThread(t *testing.T) {
+	t.Parallel()
 	m := newMachine(t)
 	table := m.table()
 	m.set(table, m.config(nil))

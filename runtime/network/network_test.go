@@ -1,3 +1,5 @@
+//go:build kernel
+
 package network
 
 import (
@@ -264,7 +266,12 @@ func TestDialRefuses(t *testing.T) {
 	if _, err := p.Dial(t.Context(), "pod", "tcp", "127.0.0.1:1"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("where nobody listens: %v", err)
 	}
-	for network, address := range map[string]string{"unix": "/run/x", "tcp": "example.org:80", "udp": "no port"} {
+	socket, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer socket.Close()
+	for network, address := range map[string]string{"unix": socket.Addr().String(), "tcp": "name.invalid:80", "udp": "no port"} {
 		if c, err := p.Dial(t.Context(), "pod", network, address); err == nil {
 			_ = c.Close()
 			t.Errorf("dialled %s %s", network, address)

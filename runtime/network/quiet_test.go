@@ -1,3 +1,5 @@
+//go:build kernel
+
 package network
 
 import (
@@ -8,13 +10,29 @@ import (
 	"testing"
 	"time"
 
-	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 )
 
-// quiet tells whether a network is quiet within a moment.
+// quiet reports whether Quiet returns for the connections as they are now. The timeout is short
+// only while a request is pending, since Quiet would otherwise outwait the request.
 func quiet(t *testing.T, p *Namespaces, name string) bool {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	timeout := time.Minute
+	inside(t, p, name, []Kind{Net}, func() error {
+		socket, err := nl.GetNetlinkSocketAt(netns.None(), netns.None(), unix.NETLINK_SOCK_DIAG)
+		if err != nil {
+			return err
+		}
+		defer socket.Close()
+		all, err := tcpSockets(socket, listening|connected)
+		if waiting(all, map[uint64]bool{}) {
+			timeout = 50 * time.Millisecond
+		}
+		return err
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	err := p.Quiet(ctx, name)
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
@@ -80,6 +98,7 @@ func answer(t *testing.T, conn net.Conn) {
 }
 
 func TestANetworkIsQuietOnceAllAreAnswered(t *testing.T) {
+	t.Parallel()
 	for name, at := range map[string][2]string{"IPv4": {"tcp4", "127.0.0.1:7"}, "IPv4 by IPv6": {"tcp", ":7"}} {
 		t.Run(name, func(t *testing.T) {
 			p, ln := served(t, at[0], at[1])
@@ -112,6 +131,7 @@ func TestANetworkIsQuietOnceAllAreAnswered(t *testing.T) {
 }
 
 func TestAnAnswerMayTakeLongerThanAnybodyWaits(t *testing.T) {
+	t.Parallel()
 	p, ln := served(t, "tcp", ":7")
 	began := time.Now()
 	dialed(t, p, "hello")
@@ -127,23 +147,8 @@ func TestAnAnswerMayTakeLongerThanAnybodyWaits(t *testing.T) {
 	}
 }
 
-func TestAConnectionThatIsKeptIsWaitedForOnce(t *testing.T) {
-	port := tcpSocket{state: netlink.TCP_LISTEN, port: 7, id: 3}
-	kept := tcpSocket{state: netlink.TCP_ESTABLISHED, port: 7, id: 1, settled: true}
-	asks := tcpSocket{state: netlink.TCP_ESTABLISHED, port: 7, id: 1, queued: 9}
-	other := tcpSocket{state: netlink.TCP_ESTABLISHED, port: 7, id: 2, queued: 9}
-	settled := map[uint64]bool{}
-	for i, look := range []struct {
-		all  []tcpSocket
-		want bool
-	}{{[]tcpSocket{asks, other, port}, true}, {[]tcpSocket{kept, other, port}, true}, {[]tcpSocket{asks, port}, false}} {
-		if got := waiting(look.all, settled); got != look.want {
-			t.Errorf("look %d: %v, want %v", i+1, got, look.want)
-		}
-	}
-}
-
 func TestWhatAPodItselfAsksForDoesNotCount(t *testing.T) {
+	t.Parallel()
 	p, ln := served(t, "tcp", ":7")
 	dialed(t, p, "") // its answer is never read
 	answer(t, accepted(t, ln))
@@ -154,6 +159,7 @@ func TestWhatAPodItselfAsksForDoesNotCount(t *testing.T) {
 
 // Some programs leave connections open that their client has closed long ago.
 func TestAnEndThatNobodyLooksForDoesNotCount(t *testing.T) {
+	t.Parallel()
 	p, ln := served(t, "tcp", ":7")
 	client := dialed(t, p, "hello")
 	conn := accepted(t, ln)

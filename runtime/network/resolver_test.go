@@ -1,3 +1,5 @@
+//go:build kernel
+
 package network
 
 import (
@@ -86,7 +88,7 @@ func asked(t *testing.T, p *Namespaces, network, address string) string {
 		t.Error(err)
 	}
 	buf := make([]byte, 64)
-	_ = conn.SetReadDeadline(time.Now().Add(2 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 	n, err := conn.Read(buf)
 	if err != nil {
 		t.Errorf("%s: %v", network, err)

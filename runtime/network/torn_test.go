@@ -1,3 +1,5 @@
+//go:build kernel
+
 package network
 
 import (
@@ -12,6 +14,7 @@ import (
 )
 
 func TestWhatIsTornIsTold(t *testing.T) {
+	t.Parallel()
 	p := open(t)
 	addr := netip.MustParseAddr("10.64.0.1")
 	onMachine(t, func() {

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package overlay
 
 import (
@@ -29,9 +31,6 @@ type machine struct {
 // empty makes a namespace with nothing but lo, which is up.
 func empty(tb testing.TB) *machine {
 	tb.Helper()
-	if os.Getuid() != 0 {
-		tb.Skip("network namespaces need root")
-	}
 	m := &machine{tb: tb}
 	made := make(chan error)
 	go func() {
@@ -90,6 +89,7 @@ func cable(a *machine, nameA, addrA string, b *machine, nameB, addrB string) {
 	ok(a.tb, a.h.LinkAdd(v))
 	a.address(nameA, addrA)
 	b.address(nameB, addrB)
+	a.link(nameA) // reading a link applies its pending carrier change
 }
 
 func (m *machine) address(link, addr string) {
@@ -164,7 +164,12 @@ func (m *machine) pod(addr string, mtu int) *machine {
 	return p
 }
 
-const patience = 2 * time.Second
+const (
+	// replyTimeout bounds the wait for an expected reply. Only a failing test reaches it.
+	replyTimeout = 30 * time.Second
+	// dropTimeout is how long a test waits before it considers a packet dropped.
+	dropTimeout = 300 * time.Millisecond
+)
 
 func (m *machine) listen() net.Listener {
 	m.tb.Helper()
@@ -227,12 +232,12 @@ func (m *machine) echo() int {
 // back, and then 256 KiB as a stream.
 func (m *machine) reach(addr string, port, size int) error {
 	to := fmt.Sprintf("%s:%d", addr, port)
-	u, err := m.dial("udp4", to, patience)
+	u, err := m.dial("udp4", to, replyTimeout)
 	if err != nil {
 		return fmt.Errorf("dial: %w", err)
 	}
 	defer u.Close()
-	_ = u.SetDeadline(time.Now().Add(patience))
+	_ = u.SetDeadline(time.Now().Add(replyTimeout))
 	payload := make([]byte, size-28)
 	if _, err := u.Write(payload); err != nil {
 		return fmt.Errorf("send a packet of %d bytes: %w", size, err)
@@ -240,7 +245,7 @@ func (m *machine) reach(addr string, port, size int) error {
 	if n, err := u.Read(payload); err != nil || n != size-28 {
 		return fmt.Errorf("a packet of %d bytes came back as %d: %w", size, n, err)
 	}
-	c, err := m.dial("tcp4", to, patience)
+	c, err := m.dial("tcp4", to, replyTimeout)
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
@@ -250,7 +255,7 @@ func (m *machine) reach(addr string, port, size int) error {
 
 // pass sends n bytes over an echoing connection and waits for all of them.
 func pass(c net.Conn, n int) error {
-	_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(replyTimeout))
 	sent := make(chan error, 1)
 	go func() {
 		_, err := c.Write(make([]byte, n))

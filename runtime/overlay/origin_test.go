@@ -1,7 +1,8 @@
+//go:build kernel
+
 package overlay
 
 import (
-	"context"
 	"net"
 	"net/netip"
 	"testing"
@@ -11,6 +12,7 @@ import (
 )
 
 func TestAPeerIsKnownByItsLink(t *testing.T) {
+	t.Parallel()
 	a, b, c, r := host(t), host(t), host(t), router(t)
 	sw := bridge(t, map[*machine]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
 	cable(r, "west", "192.168.1.254/24", sw, "up", "")
@@ -20,16 +22,7 @@ func TestAPeerIsKnownByItsLink(t *testing.T) {
 	r.serve(c, "east", "192.168.2.254/24", "192.168.2.1/24")
 	set(t, Config{}, []*machine{a, b, c}, []Peer{peer(1, "192.168.1.1"), peer(2, "192.168.1.2"), peer(3, "192.168.2.1")})
 
-	told := make(chan struct{}, 64)
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- a.f.Watch(ctx, func() { told <- struct{}{} }) }()
-	defer func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}()
+	told := watch(t, a)
 	if !noticed(t, told, func() { a.f.Origins() }) { // which has the kernel ask
 		t.Fatal("that a peer's address is known is not told")
 	}

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package overlay
 
 import (
@@ -11,6 +13,7 @@ import (
 )
 
 func TestRemoveLeavesNothingOfOurs(t *testing.T) {
+	t.Parallel()
 	m := host(t)
 	state := func() string {
 		t.Helper()

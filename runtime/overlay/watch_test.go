@@ -1,7 +1,8 @@
+//go:build kernel
+
 package overlay
 
 import (
-	"context"
 	"net"
 	"net/netip"
 	"testing"
@@ -11,7 +12,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// noticed tells whether a change is told of, within a second.
+// watch runs Watch until the test ends. It returns once Watch has subscribed to the kernel's events.
+func watch(t *testing.T, m *machine) <-chan struct{} {
+	t.Helper()
+	told, done := make(chan struct{}, 64), make(chan error, 1)
+	go func() { done <- m.f.Watch(t.Context(), func() { told <- struct{}{} }) }()
+	t.Cleanup(func() {
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+	probe := &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("198.51.100.1/32"))}
+	for deadline := time.After(replyTimeout); ; {
+		ok(t, m.h.AddrAdd(m.link("lo"), probe))
+		ok(t, m.h.AddrDel(m.link("lo"), probe))
+		select {
+		case <-told:
+			return told
+		case <-time.After(3 * gathering):
+		case <-deadline:
+			t.Fatal("Watch reports no change")
+		}
+	}
+}
+
+// noticed reports whether Watch reports a change.
 func noticed(t *testing.T, told <-chan struct{}, change func()) bool {
 	t.Helper()
 	for quiet := false; !quiet; { // of what came before
@@ -25,28 +50,20 @@ func noticed(t *testing.T, told <-chan struct{}, change func()) bool {
 	select {
 	case <-told:
 		return true
-	case <-time.After(time.Second):
+	case <-time.After(replyTimeout):
 		return false
 	}
 }
 
 func TestWhatOthersChangeIsToldAndMended(t *testing.T) {
+	t.Parallel()
 	a, b := host(t), host(t)
 	cable(a, "eth0", "192.168.0.1/24", b, "eth0", "192.168.0.2/24")
 	resolver := netip.MustParseAddr("169.254.53.53")
 	cfg := Config{Mode: Tunnel, Network: 7, Resolver: resolver}
 	set(t, cfg, []*machine{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")})
 	pa, pb := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450)
-	told := make(chan struct{}, 64)
-	ctx, cancel := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() { done <- a.f.Watch(ctx, func() { told <- struct{}{} }) }()
-	defer func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}()
+	told := watch(t, a)
 	again := *a.f.config
 	for what, change := range map[string]func(){
 		"the tunnel's link": func() { ok(t, a.h.LinkDel(a.link(VXLANLink))) },

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package overlay
 
 import (
@@ -14,6 +16,7 @@ func path(m *machine, peer string) way2 {
 }
 
 func TestPodsOnOneLinkMeetDirectly(t *testing.T) {
+	t.Parallel()
 	a, b := host(t), host(t)
 	bridge(t, map[*machine]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
 	set(t, Config{}, []*machine{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")})
@@ -33,6 +36,7 @@ func TestPodsOnOneLinkMeetDirectly(t *testing.T) {
 }
 
 func TestPodsBehindARouterMeetInATunnel(t *testing.T) {
+	t.Parallel()
 	a, b, r := host(t), host(t), router(t)
 	r.serve(a, "west", "192.168.1.254/24", "192.168.1.1/24")
 	r.serve(b, "east", "192.168.2.254/24", "192.168.2.1/24")
@@ -52,6 +56,7 @@ func TestPodsBehindARouterMeetInATunnel(t *testing.T) {
 }
 
 func TestEachPairTakesItsOwnWay(t *testing.T) {
+	t.Parallel()
 	a, b, c, r := host(t), host(t), host(t), router(t)
 	sw := bridge(t, map[*machine]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
 	cable(r, "west", "192.168.1.254/24", sw, "up", "")
@@ -80,6 +85,7 @@ func TestEachPairTakesItsOwnWay(t *testing.T) {
 }
 
 func TestAPeerThatMovesBehindARouterIsFollowed(t *testing.T) {
+	t.Parallel()
 	a, b, r := host(t), host(t), router(t)
 	sw := bridge(t, map[*machine]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
 	cable(r, "west", "192.168.1.254/24", sw, "up", "")
@@ -101,6 +107,7 @@ func TestAPeerThatMovesBehindARouterIsFollowed(t *testing.T) {
 }
 
 func TestClustersOnOneLinkDoNotHearEachOther(t *testing.T) {
+	t.Parallel()
 	a, b, c := host(t), host(t), host(t)
 	bridge(t, map[*machine]string{a: "192.168.0.1/24", b: "192.168.0.2/24", c: "192.168.0.3/24"})
 	peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
@@ -110,7 +117,7 @@ func TestClustersOnOneLinkDoNotHearEachOther(t *testing.T) {
 	set(t, Config{Mode: Tunnel, Network: 8}, []*machine{c}, []Peer{other, peer(1, "192.168.0.1")})
 	pa, pb, pc := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450), c.pod("10.64.2.5", 1450)
 	both(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
-	if err := pc.reach("10.64.1.5", pa.echo(), 100); err == nil {
+	if err := pc.sayWithin(dropTimeout, "10.64.1.5", pa.echo(), "hello"); err == nil {
 		t.Error("a Pod of one cluster reached one of another over the tunnel")
 	}
 }

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package overlay
 
 import (
@@ -7,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -53,13 +54,13 @@ func (s *spy) heard(word string) (frames, with int) {
 
 // say sends a word to an echo, and waits for it to come back.
 func (m *machine) say(addr string, port int, word string) error {
-	return m.sayWithin(patience, addr, port, word)
+	return m.sayWithin(replyTimeout, addr, port, word)
 }
 
 // insist says it until it is answered: what is sent while two ends agree on new keys
 // may be lost.
 func (m *machine) insist(addr string, port int) (err error) {
-	for range 50 {
+	for range replyTimeout / (200 * time.Millisecond) {
 		if err = m.sayWithin(200*time.Millisecond, addr, port, "hello"); err == nil {
 			break
 		}
@@ -103,6 +104,7 @@ func sealed(tb testing.TB, machines []*machine, peers []Peer, without ...int) []
 }
 
 func TestEncryptedPacketsOfPodsAreReadByNobodyElse(t *testing.T) {
+	t.Parallel()
 	a, b := host(t), host(t)
 	sw := bridge(t, map[*machine]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
 	machines, peers := []*machine{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
@@ -147,6 +149,7 @@ func names(links []netlink.Link) (out []string) {
 }
 
 func TestWhoDoesNotEncryptIsSentNothing(t *testing.T) {
+	t.Parallel()
 	a, b := host(t), host(t)
 	sw := bridge(t, map[*machine]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
 	machines, peers := []*machine{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
@@ -156,9 +159,9 @@ func TestWhoDoesNotEncryptIsSentNothing(t *testing.T) {
 			t.Errorf("machine %d says nothing of a peer with which it cannot speak: %v", i+1, err)
 		}
 	}
-	ear := sw.spy()
+	ear, ports := sw.spy(), map[string]int{"10.64.1.5": pa.echo(), "10.64.2.5": pb.echo()}
 	for from, to := range map[*machine]string{pa: "10.64.2.5", pb: "10.64.1.5"} {
-		if err := from.say(to, 9, "in the clear"); err == nil {
+		if err := from.sayWithin(dropTimeout, to, ports[to], "in the clear"); err == nil {
 			t.Errorf("a Pod reaches %s, of which one machine encrypts and the other does not", to)
 		}
 	}
@@ -168,6 +171,7 @@ func TestWhoDoesNotEncryptIsSentNothing(t *testing.T) {
 }
 
 func TestTheEncryptedTunnelIsMended(t *testing.T) {
+	t.Parallel()
 	a, b, c := host(t), host(t), host(t)
 	bridge(t, map[*machine]string{a: "192.168.0.1/24", b: "192.168.0.2/24", c: "192.168.0.3/24"})
 	machines := []*machine{a, b, c}
@@ -196,7 +200,7 @@ func TestTheEncryptedTunnelIsMended(t *testing.T) {
 	}
 	meet("at first")
 
-	conn, err := pa.dial("tcp4", fmt.Sprintf("10.64.2.5:%d", pb.echo()), patience)
+	conn, err := pa.dial("tcp4", fmt.Sprintf("10.64.2.5:%d", pb.echo()), replyTimeout)
 	ok(t, err)
 	defer conn.Close()
 	ok(t, pass(conn, 1000))
@@ -223,7 +227,7 @@ func TestTheEncryptedTunnelIsMended(t *testing.T) {
 	configs[0].Peers = configs[0].Peers[:1]
 	ok(t, a.f.Set(t.Context(), configs[0]))
 	sound(t, a)
-	if err := pa.say("10.64.3.5", 9, "who is there"); err == nil {
+	if err := pa.sayWithin(dropTimeout, "10.64.3.5", pc.echo(), "who is there"); err == nil {
 		t.Error("a machine that is none of the cluster's any more is reached")
 	}
 	if got := len(a.wire().peers); got != 1 {
@@ -245,6 +249,7 @@ func (m *machine) wire() *wire {
 }
 
 func TestAnotherAgentTakesTheTunnelOver(t *testing.T) {
+	t.Parallel()
 	a, b := host(t), host(t)
 	bridge(t, map[*machine]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
 	machines, peers := []*machine{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
@@ -257,7 +262,7 @@ func TestAnotherAgentTakesTheTunnelOver(t *testing.T) {
 	ok(t, pa.insist("10.64.2.5", port))
 	ok(t, a.f.Close())
 	if _, err := a.h.LinkByName(WireGuardLink); err != nil { // it was served by the agent that is gone
-		if err := pa.say("10.64.2.5", port, "hello"); err == nil {
+		if err := pa.sayWithin(dropTimeout, "10.64.2.5", port, "hello"); err == nil {
 			t.Error("without an end of the tunnel a Pod reaches another")
 		}
 	}
@@ -268,35 +273,6 @@ func TestAnotherAgentTakesTheTunnelOver(t *testing.T) {
 	sound(t, a)
 	if err := pa.insist("10.64.2.5", port); err != nil {
 		t.Errorf("after an agent has taken over: %v", err)
-	}
-}
-
-func TestAServedTunnelIsReadAsItWasWritten(t *testing.T) {
-	const text = `private_key=0000000000000000000000000000000000000000000000000000000000000040
-listen_port=51820
-public_key=00000000000000000000000000000000000000000000000000000000000000aa
-preshared_key=0000000000000000000000000000000000000000000000000000000000000000
-protocol_version=1
-endpoint=192.0.2.1:51820
-last_handshake_time_sec=0
-allowed_ip=10.64.2.0/24
-allowed_ip=10.64.1.0/24
-public_key=00000000000000000000000000000000000000000000000000000000000000bb
-allowed_ip=10.64.3.0/24
-`
-	w, err := parseWire(text)
-	ok(t, err)
-	want := &wire{private: key{31: 0x40}, port: 51820, peers: map[key]wirePeer{
-		{31: 0xaa}: {netip.MustParseAddrPort("192.0.2.1:51820"), []netip.Prefix{netip.MustParsePrefix("10.64.1.0/24"), netip.MustParsePrefix("10.64.2.0/24")}},
-		{31: 0xbb}: {allowed: []netip.Prefix{netip.MustParsePrefix("10.64.3.0/24")}},
-	}}
-	if got := fmt.Sprint(w); got != fmt.Sprint(want) {
-		t.Errorf("got %s, want %v", got, want)
-	}
-	for _, bad := range []string{"private_key=zz", "listen_port=70000", "public_key=aa", "public_key=" + strings.Repeat("00", 32) + "\nendpoint=nowhere", "allowed_ip=10.0.0.0"} {
-		if _, err := parseWire(bad + "\n"); err == nil {
-			t.Errorf("%q is read", bad)
-		}
 	}
 }
 
@@ -329,7 +305,7 @@ func BenchmarkEncryptedStream(b *testing.B) {
 					}
 				}
 			}()
-			c, err := from.dial("tcp4", fmt.Sprintf("%s:%d", at, l.Addr().(*net.TCPAddr).Port), patience)
+			c, err := from.dial("tcp4", fmt.Sprintf("%s:%d", at, l.Addr().(*net.TCPAddr).Port), replyTimeout)
 			ok(b, err)
 			block := make([]byte, 1<<20)
 			b.SetBytes(int64(len(block)))

@@ -1,8 +1,9 @@
+//go:build kernel
+
 package volume
 
 import (
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -10,65 +11,19 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// A fakeQuota is what a file system with project quotas would say. It counts what is there now,
-// and refuses nothing.
-type fakeQuota struct {
-	off     bool
-	folders map[string]uint32
-	limits  map[uint32]int64
-	set     int // how often a limit was set
-}
-
-func newFakeQuota() *fakeQuota {
-	return &fakeQuota{folders: map[string]uint32{}, limits: map[uint32]int64{}}
-}
-
-func (q *fakeQuota) Enforced(string) bool               { return !q.off }
-func (q *fakeQuota) Project(dir string) (uint32, error) { return q.folders[dir], nil }
-
-func (q *fakeQuota) Assign(dir string, project uint32) error {
-	if _, err := os.Stat(dir); err != nil {
-		return err
-	}
-	q.folders[dir] = project
-	return nil
-}
-
-func (q *fakeQuota) Limit(_ string, project uint32, bytes int64) error {
-	q.limits[project] = wholeBlocks(bytes)
-	q.set++
-	return nil
-}
-
-func (q *fakeQuota) Used(_ string, project uint32) (bytes, files, limit int64, err error) {
-	for dir, of := range q.folders {
-		if of != project {
-			continue
-		}
-		b, _, err := disk.Used(dir, maxFiles)
-		if err != nil {
-			return 0, 0, 0, err
-		}
-		bytes += b
-		err = filepath.WalkDir(dir, func(string, fs.DirEntry, error) error { files++; return nil })
-		if err != nil {
-			return 0, 0, 0, err
-		}
-	}
-	return bytes, files, q.limits[project], nil
-}
-
-func TestTheFakeQuotaCountsAsTheKernelDoes(t *testing.T) { testQuota(t, newFakeQuota(), t.TempDir()) }
-
-// The kernel of this machine may have no project quotas, or its disk be mounted without them.
+// Not every kernel is built with project quotas, so this test runs only where SKEIN_TEST_QUOTA_DIR
+// names a directory that has them (ext4: mkfs -O quota,project, mount -o prjquota).
 func TestTheKernelCountsByProject(t *testing.T) {
-	dir := t.TempDir()
+	parent := os.Getenv("SKEIN_TEST_QUOTA_DIR")
+	if parent == "" {
+		t.Skip("SKEIN_TEST_QUOTA_DIR is not set")
+	}
+	dir := must(os.MkdirTemp(parent, "skein-test-"))(t)
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	if !(projects{}).Enforced(dir) {
-		t.Skip("the file system of " + dir + " has no project quotas (ext4: mkfs -O quota,project, mount -o prjquota)")
+		t.Fatalf("the file system of %s does not enforce project quotas", dir)
 	}
 	testQuota(t, projects{}, dir)
 
@@ -87,45 +42,6 @@ func TestTheKernelCountsByProject(t *testing.T) {
 	}
 	if err := os.WriteFile(filepath.Join(dir, "beside"), make([]byte, 2<<20), 0o600); err != nil {
 		t.Errorf("another folder suffers: %v", err)
-	}
-}
-
-func testQuota(t *testing.T, q quota, dir string) {
-	t.Helper()
-	at := filepath.Join(dir, "volume")
-	for name, size := range map[string]int{"a": 100 << 10, "sub/b": 200 << 10} {
-		name = filepath.Join(at, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, make([]byte, size), 0o600)); err != nil { //nolint:gosec // a volume
-			t.Fatal(err)
-		}
-	}
-	if err := errors.Join(os.Chmod(at, 0o777), os.Symlink("/etc/passwd", filepath.Join(at, "link")), unix.Mkfifo(filepath.Join(at, "pipe"), 0o600)); err != nil { //nolint:gosec // a volume
-		t.Fatal(err)
-	}
-	const project = firstProject + 7
-	if have, err := q.Project(at); err != nil || have != 0 {
-		t.Fatalf("a new folder belongs to project %d, %v", have, err)
-	}
-	if err := errors.Join(q.Limit(dir, project, 10<<20+1), q.Assign(at, project), q.Assign(at, project)); err != nil {
-		t.Fatal(err)
-	}
-	if have, err := q.Project(at); err != nil || have != project {
-		t.Errorf("it belongs to project %d, %v", have, err)
-	}
-	if err := os.WriteFile(filepath.Join(at, "sub/later"), make([]byte, 100<<10), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	sync, err := os.Open(at)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer sync.Close()
-	if err := unix.Syncfs(int(sync.Fd())); err != nil { // blocks are counted when they are allocated
-		t.Fatal(err)
-	}
-	bytes, files, limit, err := q.Used(dir, project)
-	if err != nil || bytes < 400<<10 || bytes > 500<<10 || files < 5 || limit != 10<<20+4096 {
-		t.Errorf("it holds %d bytes in %d files, of %d, %v; want 400 KiB in 5 to 7 files, of 10 MiB and one block", bytes, files, limit, err)
 	}
 }
 

@@ -15,12 +15,10 @@ func TestAddressesOfThisMachineAreNoRegistries(t *testing.T) {
 	w.opt.ConfigDir = t.TempDir() // nothing is written down any more
 	var asked atomic.Int32
 	w.before = func(http.ResponseWriter, *http.Request) bool { asked.Add(1); return false }
-	for _, ref := range []string{w.host + "/web:1", "169.254.169.254/latest/meta-data:1", "0.0.0.0:1/x:1"} {
-		_, err := w.open(ref).Resolve(t.Context())
-		var e *Error
-		if !errors.As(err, &e) || !strings.Contains(err.Error(), "written down") || e.Unreachable() {
-			t.Errorf("%s: got %v, want a refusal for good", ref, err)
-		}
+	_, err := w.open(w.host + "/web:1").Resolve(t.Context())
+	var e *Error
+	if !errors.As(err, &e) || !strings.Contains(err.Error(), "written down") || e.Unreachable() {
+		t.Errorf("got %v, want a permanent refusal", err)
 	}
 	if asked.Load() > 0 {
 		t.Errorf("a server of this machine was asked %d times", asked.Load())
@@ -47,5 +45,17 @@ func TestARedirectDoesNotLeadToThisMachine(t *testing.T) {
 	}
 	if err == nil || asked.Load() > 0 {
 		t.Errorf("got %v, and what is behind the redirect was asked %d times", err, asked.Load())
+	}
+}
+
+// The filter is called directly, so that a regression cannot make the test dial these addresses.
+func TestOnlyGlobalUnicastAddressesAreAllowed(t *testing.T) {
+	for addr, allowed := range map[string]bool{
+		"192.0.2.1:443": true, "10.0.0.7:5000": true,
+		"169.254.1.1:443": false, "[fe80::1]:443": false, "0.0.0.0:1": false, "[::ffff:127.0.0.1]:443": false,
+	} {
+		if err := forbidden("registry.test", addr); (err == nil) != allowed {
+			t.Errorf("forbidden(%s) = %v, want allowed = %v", addr, err, allowed)
+		}
 	}
 }

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package registry
 
 import (
@@ -5,14 +7,17 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/internal/testtier"
 	"github.com/skein-dev/skein/runtime/image"
 )
 
@@ -26,8 +31,8 @@ func TestMain(m *testing.M) {
 }
 
 // pull brings the image here as an agent does: it asks what the name means, and then for
-// all that it is made of.
-func (w *world) pull() error {
+// all that it is made of. A response that stalls is abandoned after the timeout.
+func (w *world) pull(timeout time.Duration) error {
 	w.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -40,14 +45,14 @@ func (w *world) pull() error {
 	w.Cleanup(func() { _ = os.RemoveAll(dir) })
 	store, err := image.Open(image.Options{
 		Dir: filepath.Join(dir, "images"), UnpackCommand: []string{"/usr/bin/env", "GORACE=atexit_sleep_ms=0", self, unpackVerb},
-		Stall: 500 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
+		Stall: timeout, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		w.Fatal(err)
 	}
 	defer store.Close()
 	s := w.open(w.host + "/web:1")
-	s.patience = 500 * time.Millisecond
+	s.patience = timeout
 	desc, err := s.Resolve(w.Context())
 	var e *Error
 	for try := 1; errors.As(err, &e) && e.Unreachable() && try < 3; try++ { // as the agent does, after a while
@@ -79,6 +84,7 @@ func slow(rw http.ResponseWriter, r *http.Request) bool {
 
 // A registry has its bad minutes at any request of a pull.
 func TestAPullOutlivesABadAnswerWhereverItComes(t *testing.T) {
+	t.Parallel()
 	bad := map[string]handler{
 		"429": func(rw http.ResponseWriter, r *http.Request) bool {
 			rw.Header().Set("Retry-After", "1")
@@ -116,20 +122,29 @@ func TestAPullOutlivesABadAnswerWhereverItComes(t *testing.T) {
 	}
 	w := raise(t)
 	asked := once(w, 0, nil)
-	if err := w.pull(); err != nil {
+	if err := w.pull(time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	all := asked()
 	if text := strings.Join(all, "\n"); len(all) < 7 || !strings.Contains(text, "/token") || !strings.Contains(text, "/blobs/") {
 		t.Fatalf("a pull has too few requests to spoil one of them:\n%s", text)
 	}
-	for what, bad := range bad {
+	// Below the long tier, each request gets a third of the bad answers.
+	every := testtier.Size(3, 3, 1)
+	for i, what := range slices.Sorted(maps.Keys(bad)) {
 		for at, request := range all {
+			if (i+at)%every != 0 {
+				continue
+			}
 			t.Run(fmt.Sprintf("%s to request %d", what, at+1), func(t *testing.T) {
 				t.Parallel()
 				w := raise(t)
-				once(w, at+1, bad)
-				if err := w.pull(); err != nil {
+				once(w, at+1, bad[what])
+				timeout := time.Minute
+				if what == "a slow one" {
+					timeout = 2 * time.Second
+				}
+				if err := w.pull(timeout); err != nil {
 					t.Errorf("%s answered by %s: %v", request, what, err)
 				}
 			})

@@ -63,6 +63,8 @@ type Source struct {
 	close []func()
 	// patience bounds how long it may take to learn what a name means.
 	patience time.Duration
+	// retryFor bounds how long Resolve retries a registry that is unreachable.
+	retryFor time.Duration
 
 	mu   sync.Mutex
 	best *host // that answered last; nil: none has
@@ -76,7 +78,7 @@ func (c *Client) Open(ctx context.Context, ref string, keys ...Keys) (*Source, e
 	if err != nil {
 		return nil, &image.InvalidError{Err: fmt.Errorf("%q is no reference to an image: %w", ref, err)}
 	}
-	s := &Source{name: reference.TagNameOnly(named), host: reference.Domain(named), log: c.log, patience: 2 * headerWait}
+	s := &Source{name: reference.TagNameOnly(named), host: reference.Domain(named), log: c.log, patience: 2 * headerWait, retryFor: hiccup}
 	if s.hosts, err = c.hosts(log.WithLogger(ctx, c.log), s, keys); err != nil {
 		return nil, fmt.Errorf("registry %s: %w", s.host, err)
 	}
@@ -117,7 +119,7 @@ func (s *Source) resolvePatiently(ctx context.Context) (image.Descriptor, error)
 	for pause := hiccupPause; ; pause *= 2 {
 		desc, err := s.resolve(ctx)
 		var e *Error
-		if err == nil || !errors.As(err, &e) || !e.Unreachable() || time.Since(began)+max(pause, e.After) > hiccup {
+		if err == nil || !errors.As(err, &e) || !e.Unreachable() || time.Since(began)+max(pause, e.After) > s.retryFor {
 			return desc, err
 		}
 		select {

@@ -204,6 +204,7 @@ func (c *counting) Write(p []byte) (int, error) {
 }
 
 func TestRefusalsAreToldInTheRegistrysWords(t *testing.T) {
+	t.Parallel()
 	say := func(status int, body string) func(http.ResponseWriter, *http.Request) bool {
 		return func(w http.ResponseWriter, _ *http.Request) bool {
 			w.Header().Set("Retry-After", "7")
@@ -310,6 +311,7 @@ func TestMirrorsAreAskedFirst(t *testing.T) {
 }
 
 func TestASlowRegistryIsGivenUp(t *testing.T) {
+	t.Parallel()
 	w := raise(t)
 	release := make(chan struct{})
 	w.before = func(_ http.ResponseWriter, r *http.Request) bool {

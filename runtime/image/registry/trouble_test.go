@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skein-dev/skein/runtime/image"
@@ -76,6 +77,7 @@ func (k *tokens) before(w *world) handler {
 
 // Docker's hub and most others send everybody for a token first.
 func TestTroubleWhereTokensAreGivenOutIsNoRefusal(t *testing.T) {
+	t.Parallel()
 	for what, bad := range map[string]handler{
 		"it hangs up": hangUp, "it speaks something else": rubbish, "it breaks off": cut, "a page for browsers": page,
 		"too many": status(http.StatusTooManyRequests), "it is broken": status(http.StatusInternalServerError), "it is away": status(http.StatusBadGateway),
@@ -96,6 +98,7 @@ func TestTroubleWhereTokensAreGivenOutIsNoRefusal(t *testing.T) {
 				}
 				k.bad.Store(&bad)
 				s := w.open(w.host+"/web:1", keys...)
+				s.retryFor = 0
 				_, err := s.Resolve(t.Context())
 				var e *Error
 				if !errors.As(err, &e) || !e.Unreachable() || e.Denied() || e.Missing() {
@@ -151,6 +154,7 @@ func TestATokenThatExpiresIsReplaced(t *testing.T) {
 }
 
 func TestAShortTroubleIsWaitedFor(t *testing.T) {
+	t.Parallel()
 	for what, bad := range map[string]handler{
 		"429": func(rw http.ResponseWriter, r *http.Request) bool {
 			rw.Header().Set("Retry-After", "1")
@@ -163,7 +167,9 @@ func TestAShortTroubleIsWaitedFor(t *testing.T) {
 			w := raise(t)
 			var asked atomic.Int32
 			w.before = func(rw http.ResponseWriter, r *http.Request) bool { return asked.Add(1) == 1 && bad(rw, r) }
-			if _, err := w.open(w.host + "/web:1").Resolve(t.Context()); err != nil {
+			s := w.open(w.host + "/web:1")
+			s.retryFor = time.Minute // however long the first request takes on a busy machine
+			if _, err := s.Resolve(t.Context()); err != nil {
 				t.Errorf("got %v, want the image, asked twice", err)
 			}
 		})
@@ -205,6 +211,7 @@ func TestALayerThatBreaksOffGoesOn(t *testing.T) {
 
 // A mirror need not have everything, and may be away: what the registry says holds.
 func TestTheRegistrysWordCountsNotItsMirrors(t *testing.T) {
+	t.Parallel()
 	const missing, passing, there = "missing", "passing", "there"
 	down := handler(hangUp)
 	tests := []struct {
@@ -240,6 +247,7 @@ func TestTheRegistrysWordCountsNotItsMirrors(t *testing.T) {
 			}
 			w.write(w.host, fmt.Sprintf("server = \"http://%s\"\n[host.%q]\n", w.host, mirror.URL))
 			s := w.open(w.host + "/web:1")
+			s.retryFor = 0
 			_, err := s.Resolve(t.Context())
 			for _, err := range []error{err, w.read(s)} {
 				got := there
@@ -321,6 +329,7 @@ func TestEachCredentialIsTried(t *testing.T) {
 
 // A config.json that was copied from a laptop names a helper that is not on this machine.
 func TestAMissingHelperEndsNoPullThatNeedsNoLogin(t *testing.T) {
+	t.Parallel()
 	w := raise(t)
 	k := &tokens{}
 	w.before = k.before(w)
@@ -374,13 +383,14 @@ func TestPlainHTTPWithSettingsForTLS(t *testing.T) {
 }
 
 func TestADialTimeoutThatIsWrittenDownHolds(t *testing.T) {
+	t.Parallel()
 	w := raise(t)
 	full := unanswered(t)
 	w.write(full, fmt.Sprintf("server = \"http://%s\"\ndial_timeout = \"50ms\"\n", full))
-	began := time.Now()
-	_, err := w.open(full + "/web:1").Resolve(t.Context())
-	if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "timeout") || took > 8*time.Second {
-		t.Errorf("got %v after %v, want a timeout of 50 ms, not the usual 10 s", err, took)
+	s := w.open(full + "/web:1")
+	s.retryFor, s.patience = 0, 9*time.Second // Resolve gives up before the default dial timeout
+	if _, err := s.Resolve(t.Context()); err == nil || !strings.Contains(err.Error(), "timeout") {
+		t.Errorf("got %v, want a dial timeout of 50 ms, not the default of 10 s", err)
 	}
 }
 
@@ -408,19 +418,6 @@ func unanswered(t *testing.T) string {
 	return addr
 }
 
-func TestRetryAfterMayBeADate(t *testing.T) {
-	tests := map[string]struct{ least, most time.Duration }{
-		"7": {7 * time.Second, 7 * time.Second}, "86400": {time.Hour, time.Hour}, "": {}, "soon": {}, "-1": {},
-		time.Now().Add(time.Minute).UTC().Format(http.TimeFormat):  {50 * time.Second, time.Minute},
-		time.Now().Add(-time.Minute).UTC().Format(http.TimeFormat): {},
-	}
-	for text, tt := range tests {
-		if got := retryAfter(text); got < tt.least || got > tt.most {
-			t.Errorf("%q: got %v, want %v to %v", text, got, tt.least, tt.most)
-		}
-	}
-}
-
 func TestAProxyNeedsNoScheme(t *testing.T) {
 	for value, want := range map[string]string{
 		"proxy.example:3128": "proxy.example:3128", "http://proxy.example:3128": "proxy.example:3128", "127.0.0.1:3128": "127.0.0.1:3128",
@@ -434,3 +431,18 @@ func TestAProxyNeedsNoScheme(t *testing.T) {
 }
 
 var _ image.Refusal = (*Error)(nil)
+
+func TestRetryAfterMayBeADate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tests := map[string]struct{ least, most time.Duration }{
+			"7": {7 * time.Second, 7 * time.Second}, "86400": {time.Hour, time.Hour}, "": {}, "soon": {}, "-1": {},
+			time.Now().Add(time.Minute).UTC().Format(http.TimeFormat):  {50 * time.Second, time.Minute},
+			time.Now().Add(-time.Minute).UTC().Format(http.TimeFormat): {},
+		}
+		for text, tt := range tests {
+			if got := retryAfter(text); got < tt.least || got > tt.most {
+				t.Errorf("%q: got %v, want %v to %v", text, got, tt.least, tt.most)
+			}
+		}
+	})
+}

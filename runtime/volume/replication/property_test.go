@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // A garden is a volume that changes at random, and all the moments that it had.
@@ -58,7 +60,8 @@ func (g *garden) has(when string, dir string, since int) int {
 }
 
 func TestACopyIsOneMomentOfAVolumeThatChangesMeanwhile(t *testing.T) {
-	for seed := range uint64(8) {
+	t.Parallel()
+	for seed := range testtier.Size[uint64](1, 8, 32) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			g := newGarden(t, seed)
 			b := Open(memoryDir(t))
@@ -109,7 +112,8 @@ func (g *garden) crashing(b *Store, nth int) (crashed bool) {
 }
 
 func TestACopyOutlivesACrashAtEachStep(t *testing.T) {
-	for seed := range uint64(4) {
+	t.Parallel()
+	for seed := range testtier.Size[uint64](1, 4, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			g := newGarden(t, seed)
 			dir := memoryDir(t)

@@ -1,0 +1,32 @@
+//go:build kernel
+
+package disk
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestAFolderOnItsOwnDiskIsTouched(t *testing.T) {
+	dir := t.TempDir()
+	if err := unix.Mount("skein", dir, "tmpfs", 0, "size=64k"); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	if err := Mounted(dir).Touch(); err != nil {
+		t.Error(err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, touchFile)); err != nil {
+		t.Errorf("the disk that is mounted there is not touched: %v", err)
+	}
+	if err := unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
+		t.Fatal(err)
+	}
+	if err := Mounted(dir).Touch(); !errors.Is(err, unix.EROFS) {
+		t.Errorf("%v, want that it is read-only", err)
+	}
+}

@@ -1,0 +1,21 @@
+package image
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+)
+
+func TestTheCacheOfTreesIsBounded(t *testing.T) {
+	var c treeCache
+	for i := range 2 * maxCached {
+		root := digest.FromString(fmt.Sprint(i))
+		if c.put(root, &cachedTree{}); c.get(root) == nil {
+			t.Fatalf("tree %d is not kept", i)
+		}
+	}
+	if len(c.byRoot) != maxCached {
+		t.Errorf("%d trees are kept, want %d", len(c.byRoot), maxCached)
+	}
+}
