@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -133,6 +135,7 @@ func mustCommit(t testing.TB, m *machine, txn *logv1.Txn) uint64 {
 }
 
 func TestWhatWasCommittedIsThereAfterARestart(t *testing.T) {
+	t.Parallel()
 	dir, wires := t.TempDir(), newNetwork()
 	m := wires.boot(t, "n1", dir, alone)
 	awaitLeader(t, m)
@@ -163,6 +166,7 @@ func row(m *machine, name string) (*state.Row, error) {
 }
 
 func TestWhatWasAcknowledgedOutlivesAKill(t *testing.T) {
+	t.Parallel()
 	dir, wires := t.TempDir(), newNetwork()
 	m := wires.boot(t, "n1", dir, alone, func(cfg *Config, _ *[]Duty) {
 		cfg.SnapshotThreshold, cfg.TrailingLogs, cfg.SnapshotInterval = 40, 5, 20*time.Millisecond
@@ -194,33 +198,44 @@ func TestWhatWasAcknowledgedOutlivesAKill(t *testing.T) {
 	}
 }
 
-// copyTree copies dir as far as its files are there to be copied: those that go
-// while it looks were not needed any more.
+// copyTree copies a state that the directory had at one moment. A running node changes it with
+// snapshots and compactions, so it is read until two passes agree.
 func copyTree(t testing.TB, from, to string) {
 	t.Helper()
-	err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
+	var last map[string]string
+	for {
+		files, err := readTree(from)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			t.Fatal(err)
 		}
-		if err != nil {
+		if files != nil && maps.Equal(files, last) {
+			break
+		}
+		last = files
+	}
+	for name, data := range last {
+		path := filepath.Join(to, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(data), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// readTree returns the contents of the files below dir by their relative paths.
+func readTree(dir string) (map[string]string, error) {
+	files := map[string]string{}
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
 			return err
-		}
-		target := filepath.Join(to, path[len(from):])
-		if d.IsDir() {
-			return os.MkdirAll(target, 0o700)
 		}
 		data, err := os.ReadFile(path)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		return os.WriteFile(target, data, 0o600)
+		files[path[len(dir):]] = string(data)
+		return err
 	})
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
+	return files, nil
 }
 
 func TestAnIdleNodeTakesLittleDisk(t *testing.T) {
@@ -266,28 +281,45 @@ func TestStoresOpenAgainInOneProcess(t *testing.T) {
 	}
 }
 
+// onLeader calls do on the leader, and again on the next one if leadership is lost meanwhile. These
+// nodes run on real time, so a stall of the test process causes an election.
+func onLeader(t *testing.T, machines []*machine, do func(*machine) error) *machine {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; {
+		leader := awaitLeader(t, machines...)
+		err := do(leader)
+		if err == nil {
+			return leader
+		}
+		if !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrUncertain) || time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestThreeMachinesOverTCP(t *testing.T) {
+	t.Parallel()
 	wires := newNetwork()
-	m1 := wires.boot(t, "n1", t.TempDir(), alone)
-	m2, m3 := wires.boot(t, "n2", t.TempDir()), wires.boot(t, "n3", t.TempDir())
-	awaitLeader(t, m1)
+	all := []*machine{wires.boot(t, "n1", t.TempDir(), alone), wires.boot(t, "n2", t.TempDir()), wires.boot(t, "n3", t.TempDir())}
 	for _, name := range []string{"n2", "n3"} {
-		if err := m1.AddVoter(t.Context(), name, 0); err != nil {
-			t.Fatal(err)
+		onLeader(t, all, func(m *machine) error { return m.AddVoter(t.Context(), name, 0) })
+	}
+	commit := func(machines []*machine, value string) {
+		var index uint64
+		onLeader(t, machines, func(m *machine) (err error) {
+			index, err = m.Commit(t.Context(), put("a", value, -1))
+			return err
+		})
+		for _, m := range machines {
+			if err := m.Store().Wait(t.Context(), index); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
-	index := mustCommit(t, m1, put("a", "1", 0))
-	for _, m := range []*machine{m1, m2, m3} {
-		if err := m.Store().Wait(t.Context(), index); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := m1.Confirm(t.Context()); err != nil {
-		t.Error(err)
-	}
-	m1.stop()
-	next := awaitLeader(t, m2, m3)
-	mustCommit(t, next, put("a", "2", -1))
+	commit(all, "1")
+	leader := onLeader(t, all, func(m *machine) error { return m.Confirm(t.Context()) })
+	leader.stop()
+	commit(slices.DeleteFunc(all, func(m *machine) bool { return m == leader }), "2")
 }
 
 func TestATransportTurnsStrangersAway(t *testing.T) {

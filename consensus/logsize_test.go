@@ -42,6 +42,10 @@ func noise(n int) []byte {
 
 // One object of 0.9 MB that changes all the time is a state of 0.9 MB.
 func TestTheLogIsCutByItsBytes(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	inBubble(t, func(t *testing.T, c *cluster) {
 		disk := newDisk()
 		n := c.start("n1", disk, alone)

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/testtier"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -329,6 +330,7 @@ func TestANodeNobodyAddedIsSilent(t *testing.T) {
 }
 
 func TestALostPeerDoesNotFillTheLog(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, c *cluster) {
 		log := newLogged()
 		n1, n2, n3 := c.three(func(cfg *Config, _ *[]Duty) {
@@ -370,6 +372,7 @@ func (w *writes) Set(key, value []byte) error          { w.note(); return w.disk
 func (w *writes) SetUint64(key []byte, v uint64) error { w.note(); return w.disk.SetUint64(key, v) }
 
 func TestAnIdleClusterWritesNothing(t *testing.T) {
+	t.Parallel()
 	inBubble(t, func(t *testing.T, c *cluster) {
 		var counted []*writes
 		n1, n2, n3 := c.three(func(cfg *Config, _ *[]Duty) {
@@ -383,13 +386,14 @@ func TestAnIdleClusterWritesNothing(t *testing.T) {
 		for i, w := range counted {
 			before[i] = w.count()
 		}
-		time.Sleep(30 * time.Minute)
+		idle := testtier.Size(time.Minute, 30*time.Minute, 30*time.Minute)
+		time.Sleep(idle)
 		if _, err := n1.ReadIndex(t.Context()); err != nil {
 			t.Error(err)
 		}
 		for i, w := range counted {
 			if n := w.count() - before[i]; n > 0 {
-				t.Errorf("disk %d was written %d times in an idle half hour", i, n)
+				t.Errorf("disk %d was written %d times while idle for %v", i, n, idle)
 			}
 		}
 	})

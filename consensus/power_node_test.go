@@ -126,6 +126,10 @@ func newestPod(s *state.Store) int {
 }
 
 func TestANodeOutlivesAPowerCutAtEverySync(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	powerCuts(t, "node", 1, checkNode)
 }
 

@@ -142,11 +142,19 @@ func storesWork(dir string, said io.Writer) {
 }
 
 func TestStoresOutliveAPowerCutAtEverySync(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	powerCuts(t, "stores", 2, checkStores)
 }
 
 // The test above would notice if one of these syncs were left out.
 func TestAForgottenSyncIsNoticed(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	for _, forgotten := range []string{".wal", "wal-meta.db", "raft/log", "raft", ".", "raft/snapshots", ".tmp", "meta.json", "state.bin"} {
 		life := powerLife(t, "stores")
 		life.Skip = func(path string) bool {

@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -15,10 +16,11 @@ import (
 
 	"github.com/skein-dev/skein/consensus/consensustest"
 	"github.com/skein-dev/skein/consensus/consensustest/history"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 var (
-	simSeeds = flag.Uint64("sim.seeds", 60, "how many seeds the simulation of agreement runs")
+	simSeeds = flag.Uint64("sim.seeds", 0, "how many seeds the simulation of agreement runs; 0: by test tier")
 	simSeed  = flag.Uint64("sim.seed", 0, "run this seed of the simulation alone, and tell what happens; 0: many")
 )
 
@@ -96,7 +98,8 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 // slow, hanging, full and read-only disks, cut, slow and one-way links, and
 // changes of voters under load; -sim.seed repeats one.
 func TestAgreementUnderFaults(t *testing.T) {
-	first, last := uint64(1), *simSeeds
+	t.Parallel()
+	first, last := uint64(1), cmp.Or(*simSeeds, testtier.Size[uint64](4, 60, 300))
 	if *simSeed != 0 {
 		first, last = *simSeed, *simSeed
 	}
@@ -148,6 +151,10 @@ func (s *simulation) problems() string {
 // A disk that acknowledges what it has not written loses acknowledged writes, and
 // the simulation finds that.
 func TestTheSimulationFindsADiskThatDoesNotSync(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	for seed := uint64(1); seed <= 12; seed++ {
 		s := simulate(t, seed, func(s *simulation) { s.lazy = true })
 		if len(s.broken) > 0 {

@@ -29,6 +29,7 @@ func TestModelledStores(t *testing.T) {
 }
 
 func TestWhatWasAnsweredOutlivesEveryLossOfPower(t *testing.T) {
+	t.Parallel()
 	lost, snaps := 0, 0
 	for seed := range uint64(500) {
 		synctest.Test(t, func(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/skein-dev/skein/internal/testtier"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -87,7 +88,7 @@ func fill(t *rapid.T, s *Store, n int) (entries []*logv1.Entry, answers []string
 }
 
 func TestReplayGivesEqualRowsAndAnswers(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		first, again := checked(t), checked(t)
 		entries, answers := fill(t, first, 30)
 		for i, entry := range entries {
@@ -104,7 +105,7 @@ func TestReplayGivesEqualRowsAndAnswers(t *testing.T) {
 }
 
 func TestRestoreUndoesSnapshot(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t)
 		fill(t, s, 30)
 		saved := dump(t, s)
@@ -144,7 +145,7 @@ func sameIndexes(t *rapid.T, s *Store) {
 }
 
 func TestADamagedSnapshotChangesNothing(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t)
 		fill(t, s, 20)
 		saved := dump(t, s)
@@ -171,7 +172,7 @@ func TestADamagedSnapshotChangesNothing(t *testing.T) {
 // it, however it loses its stream, its memory or its patience, and whatever
 // happens to the store. A follower of the follower does too.
 func TestAFollowerEqualsTheStoreThroughItsSelectors(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t, RingBytes(rapid.SampledFrom([]int{0, 400, 2000, 16 << 20}).Draw(t, "ring")))
 		selectors := someSelectors.Draw(t, "selectors")
 		mirror, second := checked(t), checked(t)

@@ -9,13 +9,14 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/skein-dev/skein/internal/testtier"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // Who heeds what a Mirror tells has the rows of its selectors, by their uids: through short rings and
 // restores, on a follower's copy too. It is woken for every change, and told of no row that it has.
 func TestAMirrorTellsEveryDifference(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		ring := RingBytes(rapid.SampledFrom([]int{0, 400, 16 << 20}).Draw(t, "ring"))
 		source, selectors := checked(t, ring), someSelectors.Draw(t, "selectors")
 		s := source
