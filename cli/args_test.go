@@ -9,6 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func TestParsePutsFlagsWhereTheyAreRead(t *testing.T) {
@@ -83,7 +85,7 @@ func TestParseRefusesWhatItDoesNotKnow(t *testing.T) {
 // reads the result, finds every argument and value unchanged.
 func TestParseIsBlindToWhereFlagsStand(t *testing.T) {
 	flags := [][]string{{"-n", "x"}, {"-o", "json"}, {"--selector=a=b"}, {"-w"}, {"--no-headers"}, {"--context", "-odd"}, {"-A"}}
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		chosen := rapid.Permutation(flags).Draw(t, "flags")[:rapid.IntRange(0, len(flags)).Draw(t, "how many")]
 		words := rapid.SliceOfN(rapid.StringMatching(`[a-z][a-z0-9/.-]{0,8}`), 0, 4).Draw(t, "words")
 		behind := rapid.SliceOfN(rapid.StringMatching(`-{0,2}[a-z=]{0,5}`), 0, 3).Draw(t, "behind --")
@@ -143,7 +145,7 @@ func TestNearest(t *testing.T) {
 
 func TestDistanceIsAMetric(t *testing.T) {
 	word := rapid.StringMatching(`[a-c]{0,6}`)
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		a, b := word.Draw(t, "a"), word.Draw(t, "b")
 		d := distance(a, b)
 		if d != distance(b, a) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // personToken makes a token as the cluster with this CA would.
@@ -28,7 +30,7 @@ func TestATokenNamesTheCA(t *testing.T) {
 	if got, ok := caPinOf(" " + token + "\n"); !ok || got != sha256.Sum256(block.Bytes) {
 		t.Errorf("pinOf(%q) = %x, %t", token, got, ok)
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		if short := token[:rapid.IntRange(0, len(token)-1).Draw(t, "cut at")]; short != token {
 			if got, ok := caPinOf(short); ok {
 				t.Errorf("a part of the token gave %x", got)

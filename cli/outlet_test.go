@@ -42,11 +42,13 @@ func TestACancelledCommandWaitsForNoReader(t *testing.T) {
 }
 
 func TestWhatIsOnItsWayIsStillPrinted(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	var into strings.Builder
-	out := &outlet{ctx: ctx, w: &into}
-	if _, err := out.Write([]byte("the last line")); err != nil || into.String() != "the last line" {
-		t.Errorf("got %q, %v", into.String(), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		var into strings.Builder
+		out := &outlet{ctx: ctx, w: &into}
+		if _, err := out.Write([]byte("the last line")); err != nil || into.String() != "the last line" {
+			t.Errorf("got %q, %v", into.String(), err)
+		}
+	})
 }

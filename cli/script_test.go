@@ -64,7 +64,7 @@ func TestScripts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if raced {
+	if testing.Short() { // under the race detector, each of the 900 commands takes 0.25 s to start
 		scripts = concurrentScripts
 	}
 	testscript.Run(t, testscript.Params{
@@ -165,6 +165,7 @@ func setupCluster(env *testscript.Env, f *fake) error {
 	env.Vars = append(env.Vars,
 		"SKEIN_SOCKET="+socket, "SERVER=https://"+address, "STRANGER=https://"+stranger, "TOKEN="+f.secret(),
 		"SKEIN_CONFIG="+filepath.Join(env.WorkDir, "config.json"), "TERM=xterm",
+		"GOGC=400",                 // a fifth of a command's CPU time is otherwise spent collecting during initialisation
 		"GORACE=atexit_sleep_ms=0") // else each command takes a second longer
 
 	return errors.Join(

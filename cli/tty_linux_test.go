@@ -47,7 +47,7 @@ func onTerminal(t *testing.T, f *fake, line string, env ...string) *console {
 	c.before = c.modes()
 	c.cmd.Stdin, c.cmd.Stdout, c.cmd.Stderr = slave, slave, slave
 	c.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	c.cmd.Env = append(os.Environ(), append([]string{"SKEIN_SOCKET=" + filepath.Join(dir, "s"), "TERM=xterm"}, env...)...)
+	c.cmd.Env = append(os.Environ(), append([]string{"SKEIN_SOCKET=" + filepath.Join(dir, "s"), "TERM=xterm", "GORACE=atexit_sleep_ms=0"}, env...)...)
 	if err := c.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,0 @@
-//go:build !race
-
-package cli
-
-// raced tells whether the race detector looks on.
-const raced = false
