@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -70,6 +71,10 @@ var searches = []string{
 // TestNothingIsDecidedByTheTextOfAMessage follows messages through variables,
 // parameters and results, and demands a reason of each function that searches one.
 func TestNothingIsDecidedByTheTextOfAMessage(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	flow := &messageFlow{holds: map[string]origin{}, given: map[string]bool{}}
 	packages := typedPackages(t, "./...")
 	for flow.grown = true; flow.grown; {
@@ -100,9 +105,17 @@ type typedPackage struct {
 // typedPackages loads packages without their tests.
 func typedPackages(t *testing.T, pattern string) []typedPackage {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Standard", pattern)
+	// With the environment and flags of this test binary, the export data is in the build cache.
+	args := []string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Standard"}
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			if s.Key == "-trimpath" || s.Key == "-race" {
+				args = append(args, s.Key+"="+s.Value)
+			}
+		}
+	}
+	cmd := exec.Command("go", append(args, pattern)...)
 	cmd.Dir, cmd.Stderr = "..", os.Stderr
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // as the other tests are compiled
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)

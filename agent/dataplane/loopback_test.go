@@ -12,7 +12,7 @@ import (
 )
 
 // hello is a program that greets and ends.
-func hello(t *testing.T, at string) net.Listener {
+func hello(t *testing.T, at string) {
 	t.Helper()
 	l, err := net.Listen("tcp4", at)
 	if err != nil {
@@ -30,7 +30,6 @@ func hello(t *testing.T, at string) net.Listener {
 			_ = c.Close()
 		}
 	}()
-	return l
 }
 
 func greet(at string) string {
@@ -39,7 +38,7 @@ func greet(at string) string {
 		return err.Error()
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(5 * time.Second))
+	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	_, _ = c.Write([]byte("you"))
 	_ = c.(*net.TCPConn).CloseWrite()
 	b, _ := io.ReadAll(c)
@@ -48,17 +47,27 @@ func greet(at string) string {
 
 func TestPortsOfPodsAnswerAtTheLoopback(t *testing.T) {
 	self := netip.MustParseAddr("127.0.0.77") // in place of the machine's address
-	web := hello(t, self.String()+":0").Addr().(*net.TCPAddr).AddrPort()
-	taken := hello(t, self.String()+":0").Addr().(*net.TCPAddr).AddrPort()
-	db := hello(t, self.String()+":0").Addr().(*net.TCPAddr).AddrPort()
-	own, err := net.Listen("tcp4", netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), taken.Port()).String())
-	if err != nil {
-		t.Skip("the port is somebody's") // chosen for another address
+	// The ports are chosen on 127.0.0.1 and stay bound there until the code under test opens them,
+	// so that no other process gets them.
+	reserved := map[uint16]net.Listener{}
+	start := func() netip.AddrPort {
+		own, err := net.Listen("tcp4", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = own.Close() })
+		at := netip.AddrPortFrom(self, own.Addr().(*net.TCPAddr).AddrPort().Port())
+		reserved[at.Port()] = own
+		hello(t, at.String())
+		return at
 	}
-	defer own.Close()
+	web, taken, db := start(), start(), start()
 	opened := make(chan netip.AddrPort, 64)
 	l := newLoopback(func(ctx context.Context, at netip.AddrPort) (net.Listener, error) {
 		defer func() { opened <- at }()
+		if own := reserved[at.Port()]; own != nil && at.Port() != taken.Port() {
+			_ = own.Close()
+		}
 		return new(net.ListenConfig).Listen(ctx, "tcp4", at.String())
 	})
 	ctx, stop := context.WithCancel(t.Context())

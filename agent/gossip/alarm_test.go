@@ -1,8 +1,7 @@
-//go:build !race
-
 package gossip
 
 import (
+	"cmp"
 	"flag"
 	"hash/maphash"
 	"runtime"
@@ -10,10 +9,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 var (
-	simHours = flag.Float64("sim.nodehours", 20, "node-hours to simulate in the search for false alarms; 10000 is what is promised")
+	simHours = flag.Float64("sim.nodehours", 0, "node-hours to simulate in the search for false alarms; 10000 is what is promised; 0: by test tier")
 	simSeed  = flag.Uint64("sim.seed", 0, "replay one run of the search for false alarms; 0: many")
 )
 
@@ -58,6 +59,7 @@ func alarms(hours float64, report func(seed uint64, c alarmCounts)) alarmCounts 
 // every 30 s for 0.3, 0.6 or 1.5 s. Short in itself; -sim.nodehours=10000 is
 // the whole of it, and -sim.seed repeats a run that failed.
 func TestNoFalseAlarm(t *testing.T) {
+	t.Parallel()
 	if *simSeed != 0 {
 		_, c := alarmRun(*simSeed, alarmHours, maphash.MakeSeed(), t.Logf)
 		t.Logf("seed %d, %d nodes: %+v", *simSeed, alarmSizes[*simSeed%uint64(len(alarmSizes))], c)
@@ -66,21 +68,29 @@ func TestNoFalseAlarm(t *testing.T) {
 		}
 		return
 	}
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
+	hours := cmp.Or(*simHours, testtier.Size(0.0, 20, 200))
 	begun := time.Now()
-	c := alarms(*simHours, func(seed uint64, c alarmCounts) {
+	c := alarms(hours, func(seed uint64, c alarmCounts) {
 		if c.Moves > 0 {
 			t.Errorf("seed %d: %d moves, though nobody died; -sim.seed=%d repeats it", seed, c.Moves, seed)
 		}
 	})
-	t.Logf("%.0f node-hours in %v: %+v", *simHours, time.Since(begun).Round(time.Millisecond), c)
-	if c.Stalls < int(*simHours*60) || c.Gones == 0 || c.Elections == 0 {
+	t.Logf("%.0f node-hours in %v: %+v", hours, time.Since(begun).Round(time.Millisecond), c)
+	if c.Stalls < int(hours*60) || c.Gones == 0 || c.Elections == 0 {
 		t.Errorf("%+v: too little happened to show anything", c)
 	}
 }
 
 func TestTheSearchForFalseAlarmsRepeatsExactly(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	key := maphash.MakeSeed()
-	for seed := range uint64(2 * len(alarmSizes)) {
+	for seed := range uint64(testtier.Size(1, 1, 2) * len(alarmSizes)) {
 		a, first := alarmRun(seed, 1, key, nil)
 		b, second := alarmRun(seed, 1, key, nil)
 		if a != b || first != second {
@@ -92,12 +102,18 @@ func TestTheSearchForFalseAlarmsRepeatsExactly(t *testing.T) {
 // Without the kernels, which answer for a process that stands still, 1.5 s would
 // be a death: the search finds that.
 func TestTheSearchFindsFalseAlarms(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	moves := 0
 	for seed := range uint64(12) {
 		w := newAlarmWorld(seed, 3+int(seed%3), maphash.MakeSeed())
 		w.mute = true
 		w.run(15 * time.Minute)
-		moves += w.Moves
+		if moves = w.Moves; moves > 0 {
+			break
+		}
 	}
 	if moves == 0 {
 		t.Error("nobody was moved, though nothing tells a process that stands still from a machine without power")

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/gossip/gossiptest"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 const testPort = 7373
@@ -182,6 +183,7 @@ func (n *node) reported() []timedReport {
 }
 
 func TestTwentyNodesFindADeathWithinSixHundredMilliseconds(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 20)
 		defer c.stopAll()
@@ -224,6 +226,7 @@ func (c *cluster) on(n *node) bool { return !slices.Contains([]string{"n4", "n12
 // Without a quorum nobody gives a verdict, and Services must not lead to what is dead
 // for as long as that lasts. A machine that answers is there, whatever its agent does.
 func TestADeadMachineIsSuspectForAsLongAsItIsDead(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		defer c.stopAll()
@@ -232,7 +235,7 @@ func TestADeadMachineIsSuspectForAsLongAsItIsDead(t *testing.T) {
 		c.net.PowerOff(dead.addr.Addr())
 		c.net.Crash(gone.addr.Addr())
 		c.eventually(time.Second, func() bool { return slices.Equal(first.Suspects(), []string{dead.name}) }, "the dead one alone is suspect")
-		for range 600 {
+		for range testtier.Size(20, 600, 600) {
 			time.Sleep(time.Second)
 			if got := first.Suspects(); !slices.Equal(got, []string{dead.name}) {
 				t.Fatalf("%v are suspect, want %s alone", got, dead.name)

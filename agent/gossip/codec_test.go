@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func anyMeta(t *rapid.T) Meta {
@@ -33,7 +35,7 @@ func anyMeta(t *rapid.T) Meta {
 }
 
 func TestMetaIsReadAsItWasWritten(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		want := anyMeta(t)
 		data := appendMeta(nil, want)
 		if len(data) > 60 {

@@ -291,6 +291,10 @@ func TestAFarewellIsNotMissed(t *testing.T) {
 // TestDetectorsInABigSimulation runs the detectors of a whole cluster without a
 // network: 40 nodes, 5 % loss, six minutes, a death in each.
 func TestDetectorsInABigSimulation(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	const size, long = 40, 6 * time.Minute
 	rng := rand.New(rand.NewPCG(3, 9))
 	ring := NewRing(names(size), nil)

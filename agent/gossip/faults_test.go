@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func (n *node) state(of string) State {
@@ -23,12 +25,13 @@ func (n *node) state(of string) State {
 }
 
 func TestNobodyIsSuspectAtFivePercentLoss(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 20)
 		defer c.stopAll()
 		c.settle()
 		c.net.SetLoss(0.05)
-		for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		for end := time.Now().Add(testtier.Size(5*time.Second, time.Minute, time.Minute)); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 			for _, n := range c.nodes {
 				if s := n.Suspects(); len(s) > 0 {
 					t.Fatalf("%s holds %v suspect", n.name, s)
@@ -167,6 +170,7 @@ func signatures() func(name string) (func([]byte) []byte, func(string, []byte, [
 }
 
 func TestALiarWithTheGossipKeyKillsNobody(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWith(t, 6, signatures())
 		defer c.stopAll()
@@ -261,6 +265,7 @@ func TestWhoIsThrownOutCountsNoMore(t *testing.T) {
 }
 
 func TestAPartitionHealsAndAllFindBack(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 6)
 		defer c.stopAll()

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package gossip
 
 import (
@@ -8,6 +10,7 @@ import (
 	"runtime"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 )
@@ -38,7 +41,11 @@ func probeInNamespace(t *testing.T) {
 	}
 	check := func(what string, addr netip.AddrPort, want Outcome) {
 		t.Helper()
-		if got := p.probe(t.Context(), "n2", addr, probeWindow).Outcome; got != want {
+		window := probeWindow
+		if want == Alive {
+			window = time.Minute // the probe ends with the reply, however late the responder is scheduled
+		}
+		if got := p.probe(t.Context(), "n2", addr, window).Outcome; got != want {
 			t.Errorf("%s: %v, want %v", what, got, want)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func zoneOf(zones int) func(string) string {
@@ -26,7 +28,7 @@ func names(n int) []string {
 }
 
 func TestRingLaws(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		all := names(rapid.IntRange(1, 40).Draw(t, "nodes"))
 		zone := zoneOf(rapid.IntRange(0, 4).Draw(t, "zones"))
 		r := NewRing(all, zone)

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func TestSignedCertificateServesAndCallsForAWeek(t *testing.T) {
@@ -108,7 +110,7 @@ func TestAuthorityGoesThroughStorage(t *testing.T) {
 }
 
 func TestSealOpensOnlyWithKeyAndPurpose(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		key := rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "key")
 		secret := rapid.SliceOf(rapid.Byte()).Draw(t, "secret")
 		sealed, err := Seal(key, secret, "authority", rand.Reader)

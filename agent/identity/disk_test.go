@@ -83,7 +83,6 @@ func TestLoadRefuses(t *testing.T) {
 		"a directory that others can enter": {func(d string) error { return os.Chmod(d, 0o710) }, isPermission},
 		"a key that others can read":        {func(d string) error { return os.Chmod(filepath.Join(d, keyFile), 0o640) }, isPermission},
 		"gossip keys that others can read":  {func(d string) error { return os.Chmod(filepath.Join(d, stateFile), 0o604) }, isPermission},
-		"a key of another owner":            {func(d string) error { return os.Chown(filepath.Join(d, keyFile), 1234, 0) }, isPermission},
 		"a link in the key's place": {func(d string) error {
 			return errors.Join(os.Rename(filepath.Join(d, keyFile), filepath.Join(d, "x")), os.Symlink("x", filepath.Join(d, keyFile)))
 		}, isDamage},

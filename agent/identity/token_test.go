@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func newToken(t *testing.T, person bool, expires time.Time, ca []byte) Token {
@@ -23,7 +25,7 @@ func newToken(t *testing.T, person bool, expires time.Time, ca []byte) Token {
 }
 
 func TestParseTokenUndoesString(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		want, err := NewToken(rapid.Bool().Draw(t, "person"), time.Unix(rapid.Int64Range(0, 1<<40-1).Draw(t, "expires"), 0),
 			rapid.SliceOf(rapid.Byte()).Draw(t, "ca"), rand.Reader)
 		if err != nil {

@@ -69,54 +69,42 @@ func TestCleanupEndsTheShimWhateverItsNameIs(t *testing.T) {
 	}
 }
 
-func TestCleanupEmptiesADataDirectoryThatIsADiskOfItsOwn(t *testing.T) {
-	for name, put := range map[string]func(t *testing.T, data string){
-		"a folder": func(t *testing.T, data string) {
-			if err := os.Mkdir(data, 0o700); err != nil {
-				t.Fatal(err)
-			}
-		},
-		"a disk": func(t *testing.T, data string) {
-			if err := os.Mkdir(data, 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := unix.Mount("test", data, "tmpfs", 0, ""); err != nil {
-				t.Skip("this needs root: ", err)
-			}
-			t.Cleanup(func() { _ = unix.Unmount(data, unix.MNT_DETACH) })
-		},
-		"a link": func(t *testing.T, data string) {
-			if err := os.Symlink(t.TempDir(), data); err != nil {
-				t.Fatal(err)
-			}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			data := filepath.Join(t.TempDir(), "data")
-			put(t, data)
-			key := filepath.Join(data, "identity", "key")
-			if err := os.MkdirAll(filepath.Dir(key), 0o700); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(key, []byte("secret"), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			target, err := filepath.EvalSymlinks(data)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := unmountInside(target); err != nil {
-				t.Fatal(err)
-			}
-			if err := removeData(data, target, func(string, ...any) {}); err != nil {
-				t.Fatal(err)
-			}
-			if _, err := os.Stat(filepath.Join(target, "identity")); err == nil {
-				t.Error("the key is still there")
-			}
-			if _, err := os.Stat(data); (err == nil) != (name != "a folder") {
-				t.Errorf("the directory itself: %v", err)
-			}
-		})
+func TestCleanupRemovesADataDirectory(t *testing.T) {
+	checkRemoveData(t, t.TempDir(), false)
+}
+
+func TestCleanupEmptiesADataDirectoryThatIsALink(t *testing.T) {
+	data := filepath.Join(t.TempDir(), "data")
+	if err := os.Symlink(t.TempDir(), data); err != nil {
+		t.Fatal(err)
+	}
+	checkRemoveData(t, data, true)
+}
+
+// checkRemoveData checks that the contents of data are removed, and whether data itself is kept.
+func checkRemoveData(t *testing.T, data string, kept bool) {
+	t.Helper()
+	key := filepath.Join(data, "identity", "key")
+	if err := os.MkdirAll(filepath.Dir(key), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(key, []byte("secret"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	target, err := filepath.EvalSymlinks(data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := unmountInside(target); err != nil {
+		t.Fatal(err)
+	}
+	if err := removeData(data, target, func(string, ...any) {}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(target, "identity")); err == nil {
+		t.Error("the key is still there")
+	}
+	if _, err := os.Stat(data); (err == nil) != kept {
+		t.Errorf("the directory itself: %v", err)
 	}
 }

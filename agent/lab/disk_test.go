@@ -1,3 +1,5 @@
+//go:build kernel
+
 package lab
 
 import (
@@ -74,4 +76,13 @@ func TestOnlyWhatWasSyncedSurvivesALossOfPower(t *testing.T) {
 			t.Errorf("the %s file has %q, want %q", name, got, want)
 		}
 	}
+}
+
+func TestCleanupEmptiesADataDirectoryThatIsADiskOfItsOwn(t *testing.T) {
+	data := t.TempDir()
+	if err := unix.Mount("test", data, "tmpfs", 0, ""); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = unix.Unmount(data, unix.MNT_DETACH) })
+	checkRemoveData(t, data, true)
 }

@@ -80,16 +80,26 @@ func TestEgressConnectsToWhatIsWrittenDown(t *testing.T) {
 
 func TestEgressRefuses(t *testing.T) {
 	path := out(t)
-	for _, request := range []string{
-		"GET http://127.0.0.1:1/", "CONNECT nowhere", "CONNECT 169.254.169.254:80", "CONNECT 0.0.0.0:80",
-		"CONNECT [fe80::1]:80", "CONNECT 224.0.0.1:80",
-	} {
+	s := httptest.NewServer(http.NotFoundHandler())
+	defer s.Close()
+	for _, request := range []string{"GET " + s.URL, "CONNECT nowhere", "CONNECT " + loopbackAlias(s)} {
 		if res, _, _ := leave(t, path, request); res.StatusCode != http.StatusBadGateway {
 			t.Errorf("%s: got %s, want 502", request, res.Status)
 		}
 	}
-	if got, err := outward(t.Context(), "LOCALHOST"); err == nil {
-		t.Errorf("a name that points to loopback was resolved: %v", got)
+}
+
+// loopbackAlias returns the address of s under a name that resolves to loopback but is not allowed.
+func loopbackAlias(s *httptest.Server) string {
+	return fmt.Sprint("LOCALHOST:", s.Listener.Addr().(*net.TCPAddr).Port)
+}
+
+// The filter is called directly, so that a regression cannot make the test dial these addresses.
+func TestEgressFiltersLocalAddresses(t *testing.T) {
+	for _, host := range []string{"169.254.1.1", "0.0.0.0", "fe80::1", "224.0.0.1", "LOCALHOST"} {
+		if got, err := outward(t.Context(), host); err == nil {
+			t.Errorf("outward(%s) = %v, want an error", host, got)
+		}
 	}
 }
 
@@ -111,7 +121,7 @@ func TestDialThroughEgress(t *testing.T) {
 		}
 	}
 	c.CloseIdleConnections()
-	if _, err := dial(t.Context(), "tcp", "169.254.169.254:80"); err == nil || !strings.Contains(err.Error(), "may be dialled") {
+	if _, err := dial(t.Context(), "tcp", loopbackAlias(s)); err == nil || !strings.Contains(err.Error(), "may be dialled") {
 		t.Errorf("got %v, want the reason", err)
 	}
 	if _, err := Egress(filepath.Join(t.TempDir(), "none"))(t.Context(), "tcp", "127.0.0.1:1"); err == nil {

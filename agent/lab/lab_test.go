@@ -1,3 +1,5 @@
+//go:build kernel
+
 package lab
 
 import (
@@ -24,7 +26,7 @@ import (
 // machine that is busy with other tests, longer. Where none is expected, we do
 // not wait as long to find that there is none.
 const (
-	patience = 5 * time.Second
+	patience = 30 * time.Second
 	silence  = 400 * time.Millisecond
 )
 
@@ -47,7 +49,7 @@ func raiseOrder(t *testing.T, o Order) string {
 			t.Errorf("down: %v", err)
 		}
 		var after []string
-		until(t.Context(), 5*time.Second, func() bool { // the kernel takes links away when it finds time
+		until(t.Context(), patience, func() bool { // the kernel takes links away when it finds time
 			after = census(t, name)
 			return slices.Equal(before, after)
 		})
@@ -356,16 +358,31 @@ func TestSlowLosesAShareOfThePackets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-	const asked = 1000
+	raw, err := c.SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const asked, burst = 1000, 100 // a burst fits into a socket's buffer
 	answers := 0
-	b := make([]byte, 64)
-	for range asked {
-		if _, err := c.Write([]byte("who")); err != nil {
-			t.Fatal(err)
+	for range asked / burst {
+		for range burst {
+			if _, err := c.Write([]byte("who")); err != nil {
+				t.Fatal(err)
+			}
 		}
-		_ = c.SetReadDeadline(time.Now().Add(2 * time.Millisecond))
-		if _, err := c.Read(b); err == nil {
-			answers++
+		// The agent replies in order: after its reply to another socket, the burst is done.
+		if !until(t.Context(), patience, func() bool { return ask(t, l, 1, 2, 10*time.Millisecond) == "n2" }) {
+			t.Fatal("n2 does not reply")
+		}
+		err := raw.Control(func(fd uintptr) {
+			for b := make([]byte, 64); ; answers++ {
+				if _, _, err := unix.Recvfrom(int(fd), b, unix.MSG_DONTWAIT); err != nil {
+					return
+				}
+			}
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
 	if answers < 350 || answers > 600 { // 0.7 each way: 490

@@ -1,3 +1,5 @@
+//go:build kernel
+
 package lab
 
 import (
@@ -13,9 +15,6 @@ import (
 func TestANamespaceGoesThoughIPNetnsHasCoveredIt(t *testing.T) {
 	const inside = "SKEIN_TEST_OWN_MOUNTS"
 	if os.Getenv(inside) == "" {
-		if os.Geteuid() != 0 {
-			t.Skip("this needs root")
-		}
 		own := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$")
 		own.Env = append(os.Environ(), inside+"=1")
 		own.SysProcAttr = &syscall.SysProcAttr{Unshareflags: unix.CLONE_NEWNS}

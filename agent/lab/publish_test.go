@@ -148,10 +148,12 @@ func TestAnAgentThatStandsStillIsNotAsked(t *testing.T) {
 	still.still.Store(true)
 	still.serve(t, l, l.Nodes[0])
 	well.serve(t, l, l.Nodes[1])
-	if !newVigil().awake(t.Context(), l, l.Nodes[1]) {
+	v := newVigil()
+	v.wait = time.Minute
+	if !v.awake(t.Context(), l, l.Nodes[1]) {
 		t.Error("one that answers is not asked either")
 	}
-	v := newVigil()
+	v = newVigil()
 	v.wait, v.every = 50*time.Millisecond, 2*awakeFor
 	if v.awake(t.Context(), l, l.Nodes[0]) {
 		t.Error("one that answers nothing is asked")

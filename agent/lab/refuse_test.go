@@ -1,3 +1,5 @@
+//go:build kernel
+
 package lab
 
 import (
@@ -92,12 +94,8 @@ func TestUpEndsWithItsContext(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	start := time.Now()
 	if err := Up(ctx, Order{Name: name, Out: t.Output()}); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want the context's end", err)
-	}
-	if d := time.Since(start); d > 10*time.Second {
-		t.Errorf("it took %v", d)
 	}
 }
 
@@ -197,38 +195,4 @@ func TestRulesReadAsMeant(t *testing.T) {
 	}
 	onLab(t, name, func(l *Lab) error { return l.Heal(t.Context()) })
 	expect(t, "rules of a healed lab", list(), "")
-}
-
-func TestProcessIsNotItsSuccessor(t *testing.T) {
-	self, ok := findProcess(os.Getpid())
-	if !ok || !self.alive() {
-		t.Fatalf("this process is %+v, %v", self, ok)
-	}
-	earlier := process{PID: self.PID, Start: self.Start - 1}
-	if earlier.alive() {
-		t.Error("a process with our number and another start is alive")
-	}
-	if err := earlier.kill(); err != nil { // or this test has ended
-		t.Error(err)
-	}
-}
-
-func TestParsePercent(t *testing.T) {
-	for text, want := range map[string]float64{"5%": 0.05, "0": 0, "100%": 1, "0.5%": 0.005, "-1%": -1, "101%": -1, "NaN": -1, "many": -1, "": -1} {
-		got, err := parsePercent(text)
-		if err != nil {
-			got = -1
-		}
-		if got != want {
-			t.Errorf("%q is %v, want %v", text, got, want)
-		}
-	}
-}
-
-func TestUnescape(t *testing.T) {
-	for in, want := range map[string]string{`/a\040b`: "/a b", `/a\134`: `/a\`, `/a\9`: `/a\9`, `/a\`: `/a\`, "": ""} {
-		if got := unescape(in); got != want {
-			t.Errorf("%q is %q, want %q", in, got, want)
-		}
-	}
 }

@@ -243,7 +243,7 @@ func (a *standInAPI) CreateToken(_ context.Context, req *skeinv1.CreateTokenRequ
 	return &skeinv1.CreateTokenResponse{Token: "skein1-lab"}, nil
 }
 
-// Get calls ready whoever has joined.
+// Get reports every node that has joined as a ready voter.
 func (a *standInAPI) Get(context.Context, *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
 	paths, err := filepath.Glob(filepath.Join(filepath.Dir(filepath.Dir(a.s.socket)), "*", "data", "joined"))
 	if err != nil {
@@ -251,8 +251,8 @@ func (a *standInAPI) Get(context.Context, *skeinv1.GetRequest) (*skeinv1.GetResp
 	}
 	var items []string
 	for _, p := range paths {
-		items = append(items, fmt.Sprintf(`{"metadata":{"name":%q},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`,
-			filepath.Base(filepath.Dir(filepath.Dir(p)))))
+		items = append(items, fmt.Sprintf(`{"metadata":{"name":%q,"labels":{%q:"true"}},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`,
+			filepath.Base(filepath.Dir(filepath.Dir(p))), voterLabel))
 	}
 	return &skeinv1.GetResponse{Document: []byte(`{"kind":"List","items":[` + strings.Join(items, ",") + `]}`)}, nil
 }

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // An addressWorld is one address, whose node the log holds, three machines that may have it and
@@ -143,7 +145,8 @@ func playAddress(seed uint64, drift float64, late time.Duration) *addressWorld {
 }
 
 func TestAnAddressIsNeverAtTwoNodes(t *testing.T) {
-	const worlds = 2000
+	t.Parallel()
+	worlds := testtier.Size(20, 500, 2000)
 	grants, releases, moves := 0, 0, uint64(0)
 	for seed := range uint64(worlds) {
 		w := playAddress(seed, drift, 0)
@@ -152,7 +155,7 @@ func TestAnAddressIsNeverAtTwoNodes(t *testing.T) {
 		}
 		grants, releases, moves = grants+w.grants, releases+w.releases, moves+w.gen
 	}
-	if grants < 50*worlds || releases < worlds || moves < 10*worlds {
+	if grants < 50*worlds || releases < worlds || moves < uint64(10*worlds) {
 		t.Errorf("%d grants, %d releases and %d moves in %d worlds: too few to say anything", grants, releases, moves, worlds)
 	}
 }

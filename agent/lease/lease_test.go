@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // drift bounds how far the rates of two clocks may be from true time's in these
@@ -236,7 +238,8 @@ func (w *world) run(length time.Duration) {
 }
 
 func TestThereAreNeverTwoHolders(t *testing.T) {
-	const worlds = 4000
+	t.Parallel()
+	worlds := testtier.Size(20, 1000, 4000)
 	moves, events := 0, 0
 	for seed := range uint64(worlds) {
 		w := play(seed, drift, 0)
@@ -245,7 +248,7 @@ func TestThereAreNeverTwoHolders(t *testing.T) {
 		}
 		moves, events = moves+w.moves, events+w.seq
 	}
-	if moves < worlds || events < 1_000_000 {
+	if moves < worlds || events < 250*worlds {
 		t.Errorf("%d moves and %d events in %d worlds: too few to say anything", moves, events, worlds)
 	}
 	t.Logf("%d worlds, %d moves, %d events", worlds, moves, events)

@@ -334,6 +334,10 @@ x.yaml:15: namespace "C": metadata.name: "C": a lowercase RFC 1123 label must co
 }
 
 func TestLimitsHoldBeforeDecoding(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	bomb := "a: &a [x,x,x,x,x,x,x,x,x,x]\n"
 	for c := 'b'; c < 'j'; c++ {
 		bomb += fmt.Sprintf("%c: &%c [%s]\n", c, c, strings.TrimSuffix(strings.Repeat(fmt.Sprintf("*%c,", c-1), 10), ","))

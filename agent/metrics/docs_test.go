@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -204,17 +203,6 @@ func TestTheDashboardNamesMetricsThatExist(t *testing.T) {
 	}
 	if len(ids) < 20 {
 		t.Errorf("%d panels were found: %v", len(ids), slices.Sorted(maps.Keys(ids)))
-	}
-}
-
-// The cases are in testdata/alerts.yaml.
-func TestAlertsFireWhenTheyShould(t *testing.T) {
-	promtool, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Skip("promtool is not installed: it comes with Prometheus")
-	}
-	if out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", "testdata/alerts.yaml").CombinedOutput(); err != nil {
-		t.Errorf("%v:\n%s", err, out)
 	}
 }
 

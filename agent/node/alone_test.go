@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/internal/testtier"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
@@ -24,6 +25,8 @@ func (w *world) tellVolumes(volumes map[string]core.NodeVolume) {
 }
 
 func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *testing.T) {
+	t.Parallel()
+	outage := testtier.Size(3*time.Minute, time.Hour, time.Hour)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.synced = make(chan struct{})
@@ -37,7 +40,7 @@ func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *test
 			w.putObject(newPod(id, having(id, nil)))
 		}
 		defer w.run()()
-		pass(time.Hour)
+		pass(outage)
 		for id, want := range map[string]int{"copied": 0, "moves": 0, "given": 0, "single": 1} {
 			if got := len(w.running(id)); got != want {
 				t.Errorf("%d containers run alone with volume %q, want %d", got, id, want)
@@ -48,7 +51,7 @@ func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *test
 		}
 		w.leaderless.Store(true) // it reaches a voter that is cut off with it
 		close(w.synced)
-		pass(time.Hour)
+		pass(outage)
 		if got := len(w.running("copied")); got != 0 {
 			t.Errorf("%d containers run with the volume by the word of a voter that hears no leader, want none", got)
 		}

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/internal/testtier"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -68,7 +69,7 @@ func TestPlanContainer(t *testing.T) {
 }
 
 func TestBackoffGrowsAndIsBounded(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(0, 10_000).Draw(t, "n")
 		a, b := backoff(n), backoff(n+1)
 		if a > b || b > backoffMax {

@@ -54,6 +54,10 @@ func namedKind(n ast.Node) string {
 }
 
 func TestOnlyDescriptorsAndPlannersNameTheirKinds(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	used, files := map[string]bool{}, token.NewFileSet()
 	err := fs.WalkDir(os.DirFS(".."), ".", func(name string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {

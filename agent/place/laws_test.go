@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // scene draws nodes, what runs on them, and Pods that wait.
@@ -69,7 +71,7 @@ func build(nodes []Node, running []Pod) *View {
 
 // A node is never given more than it had left, and nothing that it does not suit.
 func TestNoNodeIsGivenMoreThanItHas(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := scene(t)
 		v := build(nodes, running)
 		got := Choose(v, waiting)
@@ -120,7 +122,7 @@ func TestNoNodeIsGivenMoreThanItHas(t *testing.T) {
 
 // What is refused had no node left that fits, after all the rest was placed.
 func TestOnlyWhatFitsNowhereIsRefused(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := scene(t)
 		v := build(nodes, running)
 		for i, c := range Choose(v, waiting) {
@@ -150,7 +152,7 @@ func TestOnlyWhatFitsNowhereIsRefused(t *testing.T) {
 // Neither the order of Pods nor that of nodes changes who goes where and who is
 // refused for what.
 func TestOrderDoesNotMatter(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := scene(t)
 		want := map[string]string{}
 		for i, c := range Choose(build(nodes, running), waiting) {
@@ -184,7 +186,7 @@ func TestOrderDoesNotMatter(t *testing.T) {
 // Among nodes that are all alike, the Pods of one owner differ by one at most,
 // and so do zones of one size.
 func TestSpreadDiffersByOneAtMostAmongEquals(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		zones := rapid.IntRange(1, 4).Draw(t, "zones")
 		each := rapid.IntRange(1, 4).Draw(t, "nodes in a zone")
 		v := NewView()
@@ -226,7 +228,7 @@ func TestSpreadDiffersByOneAtMostAmongEquals(t *testing.T) {
 // Choose leaves no trace in the view, and a view that changed its mind is as
 // one that never had another.
 func TestViewIsWhatItWasTold(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := scene(t)
 		others, moved, _ := scene(t)
 		v := build(others, moved)

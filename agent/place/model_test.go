@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // A model applies Kubernetes' rules as its documentation has them: to each node anew, by looking at
@@ -334,7 +336,7 @@ func (m *model) check(t *rapid.T, p Pod, c Choice) {
 // A node is chosen only if Kubernetes' rules let the Pod onto it, and none is refused that they let
 // in, whether Pods come one by one or all at once.
 func TestPlacementFollowsTheRulesOfKubernetes(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := crowd(t)
 		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, crowded(nodes, running)
 		for _, p := range waiting {
@@ -349,7 +351,7 @@ func TestPlacementFollowsTheRulesOfKubernetes(t *testing.T) {
 }
 
 func TestPlacementOfManyFollowsTheRulesOfKubernetes(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := crowd(t)
 		m, v := &model{nodes: nodes, pods: slices.Clone(running)}, crowded(nodes, running)
 		got := Choose(v, waiting)
@@ -363,7 +365,7 @@ func TestPlacementOfManyFollowsTheRulesOfKubernetes(t *testing.T) {
 
 // Counts that follow every change are those of a view that sees all for the first time.
 func TestCountsOfNeighboursDoNotDrift(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := crowd(t)
 		v := crowded(nodes, running)
 		Choose(v, waiting)

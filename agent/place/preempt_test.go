@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func important(value int32, s Shape) *Shape {
@@ -56,7 +58,7 @@ func TestPreemptionTakesTheFewestAndLeastImportant(t *testing.T) {
 // Whoever is stopped waits again, and may stop others. It ends, and then no Pod waits that a less
 // important one keeps out.
 func TestPreemptionComesToRest(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := crowd(t)
 		for i := range nodes {
 			nodes[i].Pods = rapid.Int64Range(0, 3).Draw(t, "room")

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skein-dev/skein/agent/place/usage"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func quotaOf(name string, r usage.Resource, hard int64) usage.Quota {
@@ -79,7 +80,7 @@ func TestPodsThatLeaveTheirNodeAreReplacedUnderAFullQuota(t *testing.T) {
 // Whatever comes and goes, no quota is exceeded, what counts is what is there, and no Pod waits for
 // a quota that has room for it.
 func TestQuotasAreNeitherExceededNorDrift(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		v := NewView()
 		v.PutNode(Node{Name: "n1", Pods: 1000, Ready: true})
 		hard := map[string]int64{}

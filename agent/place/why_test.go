@@ -7,6 +7,8 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func TestAChoiceTellsWhatDecidedIt(t *testing.T) {
@@ -79,7 +81,7 @@ func TestASurveyCountsEveryNodeThatCouldNotTakeThePodOnce(t *testing.T) {
 // The nodes that a choice tells of are those that would have been chosen had the
 // better ones not been there.
 func TestTheRunnersUpAreThoseThatWouldHaveWonElse(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		nodes, running, waiting := scene(t)
 		if len(waiting) == 0 {
 			return

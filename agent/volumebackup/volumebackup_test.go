@@ -116,6 +116,7 @@ const (
 )
 
 func TestABackupComesBackOutOfItsBucket(t *testing.T) {
+	t.Parallel()
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
@@ -167,6 +168,7 @@ func TestABackupComesBackOutOfItsBucket(t *testing.T) {
 }
 
 func TestAWrongKeyOpensNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.target.Passphrase = "correct horse"
 	if _, err := w.store(t.Context(), first, false); err != nil {
@@ -195,6 +197,7 @@ func refuse(code string, status int) func(http.ResponseWriter, *http.Request, ht
 }
 
 func TestABucketThatFailsIsToldAndTriedAgain(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		answer func(http.ResponseWriter, *http.Request, http.Handler)
 		hint   string

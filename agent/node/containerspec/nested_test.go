@@ -1,3 +1,5 @@
+//go:build kernel
+
 package containerspec
 
 import (
@@ -12,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
+// Mount points have mode 0555, so only root can create one inside another.
 func TestVolumesInAVolumeOfFilesGetMountPoints(t *testing.T) {
 	dir := t.TempDir()
 	pod, c := &corev1.Pod{}, &corev1.Container{}

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func TestIndexesAreWrittenAsKubernetesDoes(t *testing.T) {
@@ -28,7 +30,7 @@ func TestIndexesAreWrittenAsKubernetesDoes(t *testing.T) {
 
 // TestIndexesAreASet compares them with a map.
 func TestIndexesAreASet(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		const most = 20
 		numbers := rapid.SliceOf(rapid.IntRange(0, most-1))
 		sets, maps := [2]Indexes{}, [2]map[int]bool{{}, {}}

@@ -1,0 +1,19 @@
+//go:build kernel
+
+package metrics
+
+import (
+	"os/exec"
+	"testing"
+)
+
+// The cases are in testdata/alerts.yaml.
+func TestAlertsFireWhenTheyShould(t *testing.T) {
+	promtool, err := exec.LookPath("promtool")
+	if err != nil {
+		t.Fatalf("promtool, which comes with Prometheus, is required: %v", err)
+	}
+	if out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", "testdata/alerts.yaml").CombinedOutput(); err != nil {
+		t.Errorf("%v:\n%s", err, out)
+	}
+}
