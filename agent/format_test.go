@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
+
 
 func TestADataDirectoryOfANewerFormatIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
@@ -24,6 +26,7 @@ func TestADataDirectoryOfANewerFormatIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg := Config{Name: "n1", DataDir: dir, Init: true, Logger: slog.New(slog.DiscardHandler)}
+		cfg.Advertise = netip.MustParseAddrPort("192.0.2.1:7373") // the host may have no address
 		for how, do := range map[string]func() error{
 			"checking": func() error { return Check(cfg) },
 			"starting": func() error { return Run(t.Context(), cfg) },
