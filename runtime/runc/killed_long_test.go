@@ -5,7 +5,7 @@ package runc
 import "testing"
 
 func TestAnAgentKilledAtEveryStepOfStartWithUsers(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	killedAt(t, roleUsers, "users", "spec", "output", "mapped", "root", "message", "volumes", "bundle", "run", "process")

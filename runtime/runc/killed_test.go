@@ -22,7 +22,7 @@ func TestAnAgentKilledInTheMiddleOfStart(t *testing.T) {
 
 // These are the steps that differ for a Pod with a user namespace.
 func TestAnAgentKilledInTheMiddleOfStartWithUsers(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	killedAt(t, roleUsers, "users", "mapped", "root", "run")

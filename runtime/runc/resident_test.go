@@ -135,11 +135,11 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
+	users := supportsUsers(t)
 	s := newScene(t)
 	s.must(server.RelaxTimers()) // as the agent does
 	s.serve()
 	s.prepare("pod")
-	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "users", Hostname: "users", Users: true}))
 	resident := s.serverPID()
 	compare := func(name, pod string, change func(*container.Spec), execs ...container.ExecSpec) {
 		t.Run(name, func(t *testing.T) {
@@ -157,10 +157,13 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 	privileged := func(c *container.Spec) { c.Security.Privileged, c.Security.Allowed.Privileged = true, true }
 
 	compare("first", "pod", unchanged)
-	compare("user namespace", "users", unchanged, container.ExecSpec{User: "redis"})
-	compare("after a user namespace", "pod", unchanged)
+	if users {
+		s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "users", Hostname: "users", Users: true}))
+		compare("user namespace", "users", unchanged, container.ExecSpec{User: "redis"})
+		compare("after a user namespace", "pod", unchanged)
+		compare("privileged in a user namespace", "users", privileged)
+	}
 	compare("privileged", "pod", privileged)
-	compare("privileged in a user namespace", "users", privileged)
 
 	// On cgroup v2 libcontainer has changed the resident process's limit by now. Change it on v1 too.
 	var memlock unix.Rlimit

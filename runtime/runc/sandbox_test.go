@@ -125,6 +125,9 @@ func TestAPodThatHasEndedHoldsNoMounts(t *testing.T) {
 	s := newScene(t)
 	s.serve()
 	for _, box := range []container.Sandbox{{Pod: "plain"}, {Pod: "sharing", SharePIDs: true}, {Pod: "users", Users: true}} {
+		if box.Users && s.Features().Users != nil {
+			continue // supportsUsers checks which kernels this applies to
+		}
 		s.must(s.Prepare(t.Context(), box))
 		spec := s.spec(container.ID{Pod: box.Pod, Name: "c"}, "sleep")
 		spec.Volumes, spec.Security.ReadOnlyRoot, spec.MessagePath = []string{"/data"}, true, "/dev/termination-log"
@@ -183,6 +186,9 @@ func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
 	s := newScene(t)
 	s.serve()
 	for name, tt := range map[string]struct{ users, readOnly bool }{"plain": {}, "users": {users: true}, "sealed": {readOnly: true}} {
+		if tt.users && s.Features().Users != nil {
+			continue // supportsUsers checks which kernels this applies to
+		}
 		sandbox := container.Sandbox{Pod: name, Hostname: name, Users: tt.users}
 		run := func(attempt int, words ...string) string {
 			spec := s.spec(container.ID{Pod: name, Name: "c", Attempt: attempt}, words...)

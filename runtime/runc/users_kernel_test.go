@@ -19,7 +19,7 @@ import (
 )
 
 func TestNobodyNeedsRootForALowPortWithUsersOfItsOwn(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	s := newScene(t)
@@ -42,6 +42,28 @@ func owner(t *testing.T, path string) uint32 {
 	return st.Uid
 }
 
+// supportsUsers reports whether the kernel is Linux 6.3 or newer, where skein supports Pods with a
+// user namespace. It fails the test unless the driver accepts such a Pod on those kernels and
+// refuses it on older ones.
+func supportsUsers(t testing.TB) bool {
+	t.Helper()
+	s := newScene(t)
+	var uts unix.Utsname
+	var major, minor int
+	s.must(unix.Uname(&uts))
+	if _, err := fmt.Sscanf(unix.ByteSliceToString(uts.Release[:]), "%d.%d", &major, &minor); err != nil {
+		t.Fatal(err)
+	}
+	want := major > 6 || major == 6 && minor >= 3
+	feature := s.Features().Users
+	err := s.Prepare(t.Context(), container.Sandbox{Pod: "probe", Users: true})
+	if (feature == nil) != want || (err == nil) != want {
+		t.Fatalf("Linux %d.%d: Features reports %v, Prepare returns %v", major, minor, feature, err)
+	}
+	s.must(s.RemoveSandbox(t.Context(), "probe"))
+	return want
+}
+
 // usersScene has a Pod with users of its own.
 func usersScene(t testing.TB) *scene {
 	s := newScene(t)
@@ -61,7 +83,7 @@ func (s *scene) volume(name string) container.Mount {
 // What root and others inside make is theirs by the numbers on the disk, and their
 // processes are nobody's on the machine.
 func TestRootInsideIsNobodyOutside(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	s := usersScene(t)
@@ -103,7 +125,7 @@ func TestRootInsideIsNobodyOutside(t *testing.T) {
 
 // All powers inside are none outside.
 func TestPowersEndAtTheNamespaceOfUsers(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	s := usersScene(t)
@@ -133,7 +155,7 @@ func TestPowersEndAtTheNamespaceOfUsers(t *testing.T) {
 // Two Pods share no user, a driver that comes later knows whose are whose, and what
 // was made for them goes with them.
 func TestUsersOutliveTheDriver(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	s := newScene(t)
@@ -212,7 +234,7 @@ func BenchmarkStartWithUsers(b *testing.B) {
 // What an agent left that was killed while it tried, or by a loss of power, is in
 // nobody's way.
 func TestWhatIsLeftOfUsersIsInNobodysWay(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	s := newScene(t)

@@ -9,7 +9,7 @@ import (
 )
 
 func TestDriverPassesTheSuiteWithUsersOfItsOwn(t *testing.T) {
-	if runUnderShim(t) {
+	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
 	containertest.Suite(t, func(t *testing.T) containertest.Stage {
