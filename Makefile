@@ -9,7 +9,6 @@ SHELL := /bin/bash
 GO ?= go
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 CACHE := $(CURDIR)/.cache
-GOBUILD := $(GO) build
 
 # Builds, tests and linters use the same settings. The tests then exercise the code that is
 # shipped, and all targets, in any checkout, share Go's build cache.

@@ -57,7 +57,7 @@ func packages(ctx context.Context, b *bench) error {
 		key := q.pkg + " " + q.bench
 		if _, done := said[key]; !done {
 			//nolint:gosec // the arguments are those above
-			cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-bench", q.bench, "-benchtime", q.time, "-count", fmt.Sprint(q.count), q.pkg)
+			cmd := exec.CommandContext(ctx, "go", "test", "-tags", "kernel", "-run", "^$", "-bench", q.bench, "-benchtime", q.time, "-count", fmt.Sprint(q.count), q.pkg)
 			cmd.Stderr = os.Stderr
 			out, err := cmd.Output()
 			if err != nil {

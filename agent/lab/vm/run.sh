@@ -40,7 +40,7 @@ trap 'exit 130' INT TERM
 in=$work/in
 mkdir -p "$in/bin" "$in/built" "$in/src"
 build() { CGO_ENABLED=0 go build -trimpath -buildvcs=false "$@"; }
-cp bin/skeind bin/skein bin/payload/runc "$in/bin/"
+cp bin/skeind bin/skein bin/payload/{runc,resident} "$in/bin/"
 cp bin/package/skein_*_"$(dpkg --print-architecture)".deb "$in/skein.deb"
 [[ $only != all && $only != service ]] || bash $here/next.sh "$in/skein.deb" "$in/skein-next.deb"
 tests=
@@ -49,12 +49,12 @@ if [[ $only == all || $only == runtime ]]; then
 	build -ldflags '-s -w' -o "$in/built/prog" ./runtime/runc/testdata/prog
 	build -ldflags '-s -w' -o "$in/built/copy" ./runtime/runc/testdata/copy
 	go list -deps ./runtime/shim/skeeper >"$in/built/deps"
-	tests=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ${VM_TESTS:-./runtime/...})
+	tests=$(go list -tags kernel -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ${VM_TESTS:-./runtime/...})
 fi
 for dir in $tests; do
 	dir=${dir#*/skein/}
 	mkdir -p "$in/src/$dir"
-	CGO_ENABLED=0 go test -c -trimpath -buildvcs=false -ldflags '-s -w' -o "$in/src/$dir/test" "./$dir"
+	CGO_ENABLED=0 go test -c -tags kernel -trimpath -buildvcs=false -ldflags '-s -w' -o "$in/src/$dir/test" "./$dir"
 	[[ ! -d $dir/testdata ]] || cp -r "$dir/testdata" "$in/src/$dir/"
 done
 echo "${VM_RUN:-.}" >"$in/run" # which of their tests

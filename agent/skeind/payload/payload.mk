@@ -1,14 +1,17 @@
+# Builds the programs and images that skeind embeds. The Makefile includes this file.
+
 RUNC := $(shell awk '$$1 == "github.com/opencontainers/runc" && $$2 ~ /^v/ { print $$2 }' go.mod)
+# The version is in the path, so only an upgrade of runc rebuilds it, not every edit of go.mod.
 RUNC_DIR := $(CACHE)/runc-$(RUNC)
 ARCH := $(shell $(GO) env GOARCH)
 FILES := agent/skeind/payload/files
 PAYLOAD_MK := $(lastword $(MAKEFILE_LIST))
 
-# sources lists the Go files of a program and of what it imports of ours.
+# sources lists the non-test Go files in the given directories.
 sources = $(filter-out %_test.go,$(wildcard $(addsuffix /*.go,$(1))))
 
 .PHONY: payload
-payload: $(addprefix $(FILES)/,runc.zst resident.zst skeeper.zst demo.tar.zst) ## build the programs and demo images that skeind embeds
+payload: $(addprefix $(FILES)/,runc.zst resident.zst skeeper.zst demo.tar.zst) ## Build the programs and demo images that skeind embeds
 
 # runc and the resident program are linked statically with libseccomp. Checkpointing is
 # left out, because each container's first process loads the whole program.
@@ -21,8 +24,6 @@ $(RUNC_DIR)/runc: $(PAYLOAD_MK)
 		-C "$$($(GO) list -m -f '{{.Dir}}' github.com/opencontainers/runc)" $(RUNC_BUILD) -o $@ .
 	touch $@
 
-# The folder's name has the version in it, so an upgrade builds and an edit of
-# go.mod that has nothing to do with runc does not.
 bin/payload/runc: $(RUNC_DIR)/runc
 	mkdir -p $(@D)
 	install -m 0755 $< $@
@@ -33,14 +34,14 @@ bin/payload/resident: $(call sources,runtime/runc/resident internal/atomicfile) 
 
 bin/payload/skeeper: $(call sources,runtime/shim runtime/shim/skeeper internal/atomicfile)
 	mkdir -p $(@D)
-	$(GOBUILD) -ldflags '-s -w' -o $@ ./runtime/shim/skeeper
+	$(GO) build -ldflags '-s -w' -o $@ ./runtime/shim/skeeper
 
 bin/payload/demo: $(call sources,runtime/image/demo internal/atomicfile)
 	mkdir -p $(@D)
-	$(GOBUILD) -ldflags '-s -w' -o $@ ./runtime/image/demo
+	$(GO) build -ldflags '-s -w' -o $@ ./runtime/image/demo
 
 bin/payload/demo.tar.zst: bin/payload/demo $(call sources,runtime/image/demo/mkimage runtime/image/demo/archive)
-	$(GO) run -buildvcs=false ./runtime/image/demo/mkimage bin/payload/demo $(ARCH) $@
+	$(GO) run ./runtime/image/demo/mkimage bin/payload/demo $(ARCH) $@
 
 $(FILES)/%.zst: bin/payload/% $(PAYLOAD_MK)
 	zstd -q -f -19 -T1 $< -o $@
