@@ -2,14 +2,12 @@ package metrics
 
 import (
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/prometheus/procfs"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -44,7 +42,6 @@ var (
 // containers tells what the Pods of this node use.
 type containers struct {
 	pods    []*podSpec
-	done    chan struct{} // closed once the next two are set
 	samples []*skeinv1.ContainerSample
 	err     error // why they are not known
 }
@@ -54,7 +51,7 @@ func (c *containers) collect(to *sink) {
 	for _, p := range c.pods {
 		byUID[p.uid] = p
 	}
-	if <-c.done; c.err != nil {
+	if c.err != nil {
 		to.fail(fmt.Errorf("sample containers: %w", c.err))
 	}
 	for _, s := range latest(c.samples) {
@@ -133,7 +130,6 @@ func (s *sink) network(p *podSpec, l procfs.NetDevLine) {
 // A podSpec is what is told of a Pod beside its usage.
 type podSpec struct {
 	namespace, name, uid string
-	version              uint64
 	containers           map[string]containerSpec
 }
 
@@ -143,37 +139,18 @@ type containerSpec struct {
 	memory   int64 // its limit, in bytes; 0: none
 }
 
-// podSpecs remembers those of this node: to read a hundred Pods again for each scrape would
-// take as long as all else.
-type podSpecs struct {
-	mu    sync.Mutex
-	known map[string]*podSpec
-}
-
-// of returns what is told of the Pods in rows.
-func (s *podSpecs) of(rows []*state.Row) ([]*podSpec, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	known := make(map[string]*podSpec, len(rows))
-	out := make([]*podSpec, 0, len(rows))
-	for _, row := range rows {
-		p := s.known[row.UID]
-		if p == nil || p.version != row.Version {
-			pod, err := object.Decode[corev1.Pod](row)
-			if err != nil {
-				return nil, err
-			}
-			p = newPodSpec(pod, row.Version)
+func podSpecs(objects []object.Object) []*podSpec {
+	out := make([]*podSpec, 0, len(objects))
+	for _, obj := range objects {
+		if pod, ok := obj.(*corev1.Pod); ok {
+			out = append(out, newPodSpec(pod))
 		}
-		known[row.UID] = p
-		out = append(out, p)
 	}
-	s.known = known
-	return out, nil
+	return out
 }
 
-func newPodSpec(p *corev1.Pod, version uint64) *podSpec {
-	out := &podSpec{namespace: p.Namespace, name: p.Name, uid: string(p.UID), version: version, containers: map[string]containerSpec{}}
+func newPodSpec(p *corev1.Pod) *podSpec {
+	out := &podSpec{namespace: p.Namespace, name: p.Name, uid: string(p.UID), containers: map[string]containerSpec{}}
 	for _, list := range [][]corev1.Container{p.Spec.InitContainers, p.Spec.Containers} {
 		for _, c := range list {
 			out.containers[c.Name] = containerSpec{image: c.Image, cpuMilli: c.Resources.Limits.Cpu().MilliValue(), memory: c.Resources.Limits.Memory().Value()}

@@ -1,106 +1,70 @@
 package metrics
 
 import (
-	"slices"
+	"errors"
 	"strings"
-	"unicode/utf8"
 
-	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A family is one metric: its name, what it tells, and by which labels its series differ.
+// A family describes one metric. The name, help and labels are kept for docs/metrics.md,
+// because a prometheus.Desc does not expose them.
 type family struct {
 	name, help string
 	labels     []string
-	kind       dto.MetricType
-	names      string // the labels, joined
-	sorted     []label
+	kind       prometheus.ValueType
+	desc       *prometheus.Desc
 }
 
-// A label is one of a family's, in the order in which Prometheus wants them.
-type label struct {
-	name string
-	at   int // its place in family.labels
-}
-
-// families are those that one source tells.
+// families are the metrics of one source.
 type families []*family
 
-func (f *families) add(kind dto.MetricType, name, help string, labels []string) *family {
-	one := &family{name: name, help: help, labels: labels, names: strings.Join(labels, " "), kind: kind}
-	for i, name := range labels {
-		one.sorted = append(one.sorted, label{name, i})
-	}
-	slices.SortFunc(one.sorted, func(a, b label) int { return strings.Compare(a.name, b.name) })
+func (f *families) add(kind prometheus.ValueType, name, help string, labels []string) *family {
+	one := &family{name: name, help: help, labels: labels, kind: kind, desc: prometheus.NewDesc(name, help, labels, nil)}
 	*f = append(*f, one)
 	return one
 }
 
 func (f *families) gauge(name, help string, labels ...string) *family {
-	return f.add(dto.MetricType_GAUGE, name, help, labels)
+	return f.add(prometheus.GaugeValue, name, help, labels)
 }
 
 func (f *families) counter(name, help string, labels ...string) *family {
-	return f.add(dto.MetricType_COUNTER, name, help, labels)
+	return f.add(prometheus.CounterValue, name, help, labels)
 }
 
-// A sink takes the series of one scrape. A node with a hundred Pods has some two thousand:
-// a prometheus.Registry, which sorts the labels of each and compares it with all others,
-// takes more than twice as long. Tests have one compare them.
+// A sink holds the samples and errors of one scrape. It implements prometheus.Collector.
 type sink struct {
-	families map[*family]*dto.MetricFamily
-	errs     []error
-
-	// The labels that were told last. Many series of one Pod or container share theirs.
-	names  string
-	values []string
-	pairs  []*dto.LabelPair
+	samples []prometheus.Metric
+	errs    []error
 }
 
-func newSink() *sink { return &sink{families: map[*family]*dto.MetricFamily{}} }
+// Describe sends nothing: the set of metrics varies between scrapes. The registry still
+// rejects duplicate and inconsistent samples.
+func (*sink) Describe(chan<- *prometheus.Desc) {}
 
-// A series is a metric and what it points to.
-type series struct {
-	metric  dto.Metric
-	gauge   dto.Gauge
-	counter dto.Counter
-	value   float64
+// Collect sends the samples, and the errors as an invalid metric.
+func (s *sink) Collect(ch chan<- prometheus.Metric) {
+	for _, m := range s.samples {
+		ch <- m
+	}
+	if err := errors.Join(s.errs...); err != nil {
+		ch <- prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(err), err)
+	}
 }
 
-// tell adds a series. There is a value for each label, in the order in which they were
-// declared; the sink keeps them.
+// tell adds a sample. Label values are in the order in which the labels were declared.
 func (s *sink) tell(f *family, value float64, labels ...string) {
-	one := &series{value: value}
-	if f.kind == dto.MetricType_COUNTER {
-		one.counter.Value, one.metric.Counter = &one.value, &one.counter
-	} else {
-		one.gauge.Value, one.metric.Gauge = &one.value, &one.gauge
+	valid := make([]string, len(labels))
+	for i, l := range labels {
+		valid[i] = strings.ToValidUTF8(l, "\uFFFD") // device and mount names are arbitrary bytes
 	}
-	if len(labels) == 0 || len(s.values) == 0 || &s.values[0] != &labels[0] || s.names != f.names {
-		s.names, s.values, s.pairs = f.names, labels, f.pairs(labels)
+	m, err := prometheus.NewConstMetric(f.desc, f.kind, value, valid...)
+	if err != nil {
+		s.fail(err)
+		return
 	}
-	one.metric.Label = s.pairs
-	of := s.families[f]
-	if of == nil {
-		of = &dto.MetricFamily{Name: &f.name, Help: &f.help, Type: &f.kind}
-		s.families[f] = of
-	}
-	of.Metric = append(of.Metric, &one.metric)
-}
-
-// pairs returns labels as Prometheus wants them.
-func (f *family) pairs(labels []string) []*dto.LabelPair {
-	pairs := make([]dto.LabelPair, len(f.sorted))
-	out := make([]*dto.LabelPair, len(f.sorted))
-	for i := range f.sorted {
-		text := &labels[f.sorted[i].at]
-		if !utf8.ValidString(*text) { // a machine and an image may name things as they like
-			*text = strings.ToValidUTF8(*text, "\uFFFD")
-		}
-		pairs[i].Name, pairs[i].Value = &f.sorted[i].name, text
-		out[i] = &pairs[i]
-	}
-	return out
+	s.samples = append(s.samples, m)
 }
 
 // oneOf adds a series for each value that the last label may have, of which one is so.
@@ -117,19 +81,5 @@ func truth(is bool) float64 {
 	return 0
 }
 
-// fail notes what cannot be told. The rest is told all the same.
+// fail records an error. The scrape still returns all other samples.
 func (s *sink) fail(err error) { s.errs = append(s.errs, err) }
-
-// sortedFamilies returns what the sink has taken.
-func (s *sink) sortedFamilies() []*dto.MetricFamily {
-	out := make([]*dto.MetricFamily, 0, len(s.families))
-	for _, f := range s.families {
-		out = append(out, f)
-	}
-	sortFamilies(out)
-	return out
-}
-
-func sortFamilies(all []*dto.MetricFamily) {
-	slices.SortFunc(all, func(a, b *dto.MetricFamily) int { return strings.Compare(a.GetName(), b.GetName()) })
-}

@@ -1,22 +1,21 @@
 // Package metrics owns what Prometheus reads from an agent: the names, labels and help
 // of every metric, and how each is worked out when it is asked for. Where a metric of
 // cAdvisor, the node exporter or kube-state-metrics has the same meaning it has their name.
-// No figure is kept between two scrapes, only the objects that were decoded for the last, and
-// no Secret is read. Who may ask it leaves to the API.
+// Nothing is kept between scrapes, and no Secret is read. The API authorizes requests.
 package metrics
 
 import (
 	"context"
 	"encoding/json"
-	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
-	"sync"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/procfs"
 
 	"github.com/skein-dev/skein/consensus"
@@ -82,12 +81,10 @@ type Config struct {
 
 // A Server answers scrapes.
 type Server struct {
-	cfg     Config
-	log     *slog.Logger
-	specs   podSpecs
-	decoded decoded
-	mount   *procfs.MountInfo // that the data directory is on
-	slots   chan struct{}     // one for each scrape at once
+	cfg   Config
+	log   *slog.Logger
+	mount *procfs.MountInfo // that the data directory is on
+	slots chan struct{}     // one for each scrape at once
 
 	process *prometheus.Registry // what Go and the operating system count of the agent
 }
@@ -110,27 +107,7 @@ type source interface{ collect(to *sink) }
 // Node tells of this node, its Pods and its agent.
 func (s *Server) Node() http.Handler { return s.handler(s.node) }
 
-// node has the kernel's slow answers fetched while all else is read and written: the containers' cgroups,
-// and the open connections, for which it walks its whole hash table while a Service is in use.
-func (s *Server) node(ctx context.Context) (parts prometheus.Gatherers, err error) {
-	var fetching sync.WaitGroup
-	defer func() {
-		if err != nil {
-			fetching.Wait() // else the parts wait
-		}
-	}()
-	counted, used := &traffic{done: make(chan struct{})}, &containers{done: make(chan struct{})}
-	fetching.Go(func() {
-		defer close(counted.done)
-		counted.services, counted.err = s.cfg.Traffic(ctx)
-	})
-	fetching.Go(func() {
-		defer close(used.done)
-		used.samples, used.err = s.cfg.Samples(ctx)
-	})
-	if used.pods, err = s.specs.of(s.cfg.Pods()); err != nil {
-		return nil, err
-	}
+func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {
 		return nil, err
@@ -139,41 +116,48 @@ func (s *Server) node(ctx context.Context) (parts prometheus.Gatherers, err erro
 	if err != nil {
 		return nil, err
 	}
-	first := gather(
-		s.process.Gather,
-		&podLinks{pods: used.pods, links: links, link: s.cfg.PodLink},
+	to := &sink{}
+	pods := podSpecs(decodeAll(s.cfg.Pods(), to))
+	counted, used := &traffic{}, &containers{pods: pods}
+	counted.services, counted.err = s.cfg.Traffic(ctx)
+	used.samples, used.err = s.cfg.Samples(ctx)
+	own := gather(to, used, counted,
+		&podLinks{pods: pods, links: links, link: s.cfg.PodLink},
 		&machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},
 		&self{s.cfg},
 	)
-	return prometheus.Gatherers{first, gather(nil, used), gather(nil, counted)}, nil
+	return prometheus.Gatherers{s.process, own}, nil
 }
 
 // Cluster tells of the cluster.
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
-func (s *Server) cluster(context.Context) (prometheus.Gatherers, error) {
-	return prometheus.Gatherers{gather(nil, &objects{store: s.cfg.Consensus.Store, decoded: &s.decoded}, &control{cfg: s.cfg})}, nil
+func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
+	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, &control{cfg: s.cfg}), nil
 }
 
-// gather joins sources, and what others gather, which may be nil.
-func gather(others prometheus.GathererFunc, sources ...source) prometheus.Gatherer {
-	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		to := newSink()
-		for _, one := range sources {
-			one.collect(to)
-		}
-		if others == nil {
-			return to.sortedFamilies(), errors.Join(to.errs...)
-		}
-		more, err := others()
-		all := append(to.sortedFamilies(), more...)
-		sortFamilies(all)
-		return all, errors.Join(append(to.errs, err)...)
-	})
+// gather collects the sources into a sink and returns a registry for one scrape.
+func gather(to *sink, sources ...source) *prometheus.Registry {
+	for _, one := range sources {
+		one.collect(to)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(to) // cannot fail: a sink has no descriptors
+	return registry
 }
 
-// handler answers with what of returns for each scrape.
-func (s *Server) handler(of func(context.Context) (prometheus.Gatherers, error)) http.Handler {
+// An errorLog passes promhttp's errors to slog.
+type errorLog struct{ log *slog.Logger }
+
+// Println implements promhttp.Logger.
+func (l errorLog) Println(v ...any) {
+	l.log.Warn("scrape is incomplete", "err", strings.TrimSpace(fmt.Sprintln(v...)))
+}
+
+// handler serves the gatherer that of returns for each scrape. Invalid samples and failed
+// sources are logged and omitted.
+func (s *Server) handler(of func(context.Context) (prometheus.Gatherer, error)) http.Handler {
+	opts := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError, ErrorLog: errorLog{s.log}}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
 		case s.slots <- struct{}{}:
@@ -188,9 +172,7 @@ func (s *Server) handler(of func(context.Context) (prometheus.Gatherers, error))
 			http.Error(w, "the metrics cannot be read; the log of the agent has the cause", http.StatusInternalServerError)
 			return
 		}
-		if err := expose(w, r, all); err != nil {
-			s.log.Warn("some metrics cannot be told", "err", err)
-		}
+		promhttp.HandlerFor(all, opts).ServeHTTP(w, r)
 	})
 }
 

@@ -298,7 +298,7 @@ func TestNothingTellsOfSecrets(t *testing.T) {
 func TestMetricsAreAsPrometheusWantsThem(t *testing.T) {
 	s, a := newServer(t)
 	a.put(everything()...)
-	for name, of := range map[string]func(context.Context) (prometheus.Gatherers, error){"cluster": s.cluster, "node": s.node} {
+	for name, of := range map[string]func(context.Context) (prometheus.Gatherer, error){"cluster": s.cluster, "node": s.node} {
 		all, err := of(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -72,8 +72,7 @@ var (
 // objects tells of the agreed objects. What it does not describe it does not read: of
 // Secrets, ConfigMaps and what the cluster keeps for itself their number alone is told.
 type objects struct {
-	store   func() *state.Store
-	decoded *decoded
+	store func() *state.Store
 }
 
 func (o *objects) collect(to *sink) {
@@ -86,10 +85,7 @@ func (o *objects) collect(to *sink) {
 		if !told[kind.Name] {
 			continue
 		}
-		list, err := o.decoded.of(kind.Name, rows)
-		if err != nil {
-			to.fail(err)
-		}
+		list := decodeAll(rows, to)
 		all[kind.Name] = list
 		for _, obj := range list {
 			switch o := obj.(type) {
@@ -109,6 +105,20 @@ func (o *objects) collect(to *sink) {
 			to.tell(serviceEndpoints, float64(count), key.Namespace, key.Name, []string{"false", "true"}[ready])
 		}
 	}
+}
+
+// decodeAll decodes rows. It skips unreadable rows and records their errors in the sink.
+func decodeAll(rows []*state.Row, to *sink) []object.Object {
+	out := make([]object.Object, 0, len(rows))
+	for _, row := range rows {
+		obj, err := object.DecodeAny(row)
+		if err != nil {
+			to.fail(err)
+			continue
+		}
+		out = append(out, obj)
+	}
+	return out
 }
 
 // told are the kinds that have metrics of their own.

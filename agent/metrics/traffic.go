@@ -15,13 +15,11 @@ var (
 
 // traffic tells of the connections to Services.
 type traffic struct {
-	done     chan struct{} // closed once the others are set
 	services []*skeinv1.ServiceTraffic
 	err      error // why they are not known
 }
 
 func (c *traffic) collect(to *sink) {
-	<-c.done
 	if c.err != nil {
 		to.fail(fmt.Errorf("count connections: %w", c.err))
 	}

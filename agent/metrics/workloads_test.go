@@ -3,7 +3,6 @@ package metrics
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -136,41 +135,4 @@ func TestTheNextTimeOfACronJobStaysBehindOnlyWhileItOwesARun(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}
-}
-
-func TestOnlyWhatHasChangedIsDecodedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, a := newServer(t)
-		var d decoded
-		read := func() map[string]object.Object {
-			t.Helper()
-			list, err := d.of(object.KindPod, a.store.List(object.KindPod, "", ""))
-			if err != nil {
-				t.Fatal(err)
-			}
-			out := map[string]object.Object{}
-			for _, obj := range list {
-				out[obj.GetName()] = obj
-			}
-			return out
-		}
-		a.put(webPod(1), webPod(2))
-		first, changed := read(), webPod(2)
-		changed.Status.Phase = corev1.PodFailed
-		a.put(changed)
-		second := read()
-		if first["web-1"] != second["web-1"] {
-			t.Error("what is the same was decoded again")
-		}
-		if got := second["web-2"].(*corev1.Pod).Status.Phase; got != corev1.PodFailed {
-			t.Errorf("what has changed is still %s", got)
-		}
-		time.Sleep(keepDecoded + time.Second)
-		if read()["web-1"] == second["web-1"] {
-			t.Error("objects are kept though nobody asks")
-		}
-		if _, _ = d.of(object.KindPod, nil); len(d.byKind[object.KindPod]) > 0 {
-			t.Error("objects are kept that are gone")
-		}
-	})
 }
