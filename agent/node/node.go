@@ -260,32 +260,19 @@ func (n *Node) statuses(pod types.UID) []container.Status {
 	return n.have[string(pod)]
 }
 
-// pod returns the Pod with this uid as the store has it, or nil. All who ask share it, so it
-// must not be modified.
+// pod returns the stored Pod with this uid, or nil.
 func (n *Node) pod(uid types.UID) (*corev1.Pod, error) {
-	n.mu.Lock()
-	w := n.workers[uid]
 	var key state.Key
-	var last decodedPod
-	if w != nil {
-		key, last = w.key, w.decoded
+	n.mu.Lock()
+	if w := n.workers[uid]; w != nil {
+		key = w.key
 	}
 	n.mu.Unlock()
 	row := n.row(uid, key)
-	switch row {
-	case nil:
+	if row == nil {
 		return nil, nil
-	case last.row:
-		return last.pod, nil
 	}
-	pod, err := object.Decode[corev1.Pod](row)
-	if err != nil || w == nil {
-		return pod, err
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	w.decoded = decodedPod{row, pod}
-	return pod, nil
+	return object.Decode[corev1.Pod](row)
 }
 
 // row returns the row of a Pod that is assigned to this node, or nil. It is found at once by its

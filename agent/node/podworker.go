@@ -34,7 +34,6 @@ type podWorker struct {
 	// With the Node's lock held.
 	key      state.Key // of the Pod, once its row was seen
 	assigned bool      // its row was there when the Node last looked
-	decoded  decodedPod
 
 	pulls          map[string]*pull           // by container name
 	probes         map[string]*prober         // by container name
@@ -73,12 +72,6 @@ type podWorker struct {
 
 	frozen  atomic.Pointer[time.Time] // until when it stood still last, or does
 	emptied atomic.Bool               // its containers are gone, and none comes after them
-}
-
-// A decodedPod is a Pod and the row that it was read from.
-type decodedPod struct {
-	row *state.Row
-	pod *corev1.Pod
 }
 
 func newPodWorker(n *Node, uid types.UID) *podWorker {

@@ -231,8 +231,7 @@ func (w *podWorker) settle(ctx context.Context, pod *corev1.Pod, out outcome) ti
 // errUnwanted ends a start whose Pod was deleted or given up while an earlier step blocked.
 var errUnwanted = errors.New("the Pod is no longer to run")
 
-// unwanted tells whether the Pod is deleted, finished or gone by now. An unchanged row costs
-// one lookup; a changed one is decoded here in place of the next look.
+// unwanted reports whether the Pod has been deleted or has finished.
 func (w *podWorker) unwanted() bool {
 	pod, err := w.node.pod(w.uid)
 	return err == nil && (pod == nil || pod.DeletionTimestamp != nil || finished(pod))

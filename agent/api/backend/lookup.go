@@ -181,7 +181,7 @@ func (s *Server) PodsOwnedBy(namespace, uid string) ([]*corev1.Pod, error) {
 func (s *Server) Pods(ns, index string, match func(map[string]string) bool) ([]*corev1.Pod, error) {
 	var out []*corev1.Pod
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindPod, ns, index) {
-		pod, err := s.decodePod(row)
+		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return nil, err
 		}

@@ -19,8 +19,6 @@ type Server struct {
 	Log         *slog.Logger
 	FromReplica bool // it answers from a Replica
 	Store       *store.Store
-
-	pods *podCache // nil: every look decodes anew
 }
 
 // New returns a Server.

@@ -50,10 +50,8 @@ func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, s
 	pulls := c.NewPullsOf(ctx)
 	defer pulls.Close()
 	lasts, still := &settling{}, &standstill{}
-	c = c.cachingPods()
 	for first := true; ; first = false {
 		began := time.Now()
-		c.NextLook()
 		look, err := c.ProgressOf(kind, ref, req)
 		took := time.Since(began)
 		if err != nil {
@@ -86,13 +84,6 @@ func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, s
 				"this node leads no more")
 		}
 	}
-}
-
-// cachingPods returns a handler that looks often, see [backend.Server.CachePods].
-func (c *ClusterHandler) cachingPods() *ClusterHandler {
-	own := *c.Server
-	own.Server = own.CachePods()
-	return &ClusterHandler{Server: &own}
 }
 
 func podsNamespace(kind object.Kind, ref *skeinv1.ObjectRef) string {

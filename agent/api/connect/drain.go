@@ -165,10 +165,8 @@ func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
 	defer watch.Close()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	d.ClusterHandler = d.cachingPods()
 	for {
 		began := time.Now()
-		d.NextLook()
 		s, err := d.progress()
 		took := time.Since(began)
 		if err != nil {
