@@ -1,7 +1,6 @@
 package images
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -72,8 +71,8 @@ func (i *Images) unpulled(ctx context.Context, digest string) bool {
 			continue
 		}
 		for _, row := range i.cfg.Log.List(kind.Name, "", "") {
-			if !bytes.Contains(row.Body, []byte(`"`+corev1.PullNever+`"`)) {
-				continue // to decode thousands takes seconds
+			if !object.MayHave(row, object.HintPullNever) {
+				continue
 			}
 			obj, err := object.DecodeAny(row)
 			if err != nil {

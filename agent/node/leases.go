@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"maps"
@@ -131,9 +130,6 @@ func (l *leases) run(ctx context.Context) error {
 	}
 }
 
-// leaseMarks are what a Pod has one of that runs under a lease.
-var leaseMarks = [][]byte{[]byte(object.AnnotationExclusive), []byte(object.AnnotationWhenIsolated), []byte("leased")}
-
 // leased lists the Pods that are bound to this node, run under a lease, and need it: as
 // long as it is renewed nobody takes a Pod's place. Only run calls it.
 func (l *leases) leased(mine *state.Mirror) []string {
@@ -142,10 +138,8 @@ func (l *leases) leased(mine *state.Mirror) []string {
 		delete(l.bound, row.UID)
 	}
 	for _, row := range put {
-		if slices.ContainsFunc(leaseMarks, func(mark []byte) bool { return bytes.Contains(row.Body, mark) }) {
-			if pod, err := object.Decode[corev1.Pod](row); err == nil && core.Leased(pod.Annotations) && !core.PodFinished(pod) {
-				l.bound[row.UID] = true
-			}
+		if pod, err := object.Decode[corev1.Pod](row); err == nil && core.Leased(pod.Annotations) && !core.PodFinished(pod) {
+			l.bound[row.UID] = true
 		}
 	}
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.bound)), func(uid string) bool { return !l.needs(uid) })

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"path"
 	"slices"
@@ -79,9 +78,6 @@ func loggedPods(mine *state.Mirror, readers map[string]bool) (pods []*corev1.Pod
 		delete(readers, row.UID)
 	}
 	for _, row := range put {
-		if !bytes.Contains(row.Body, []byte(logfiles.Root)) {
-			continue
-		}
 		if pod, err := object.Decode[corev1.Pod](row); err == nil && !core.PodFinished(pod) && readsLogs(pod) {
 			readers[row.UID] = true
 		}

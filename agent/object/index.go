@@ -5,7 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -30,14 +34,75 @@ func ScalesIndex(kindName, name string) string { return kind.IndexScales + kindN
 // Pod.
 func AddressIndex(addr string) string { return kind.IndexAddress + addr }
 
-// indexOf returns what an object can be found by. Nothing here may follow an
-// object's status: that would turn each report of a node into index work.
+// A Hint is an index string that lets a reader skip rows without decoding them. Older builds
+// write no hints, so a hint must be tested with [MayHave] and never used to list rows.
+type Hint string
+
+// Hints without a parameter.
+const (
+	HintPodFinished Hint = "finished"   // a Pod that has succeeded or failed
+	HintPullNever   Hint = "pull-never" // a Pod or template with imagePullPolicy Never
+	HintNodeVolumes Hint = "volumes"    // a Node with core.AnnotationNodeVolumes
+)
+
+// hinted marks the rows that were written with all hints. A build that adds a hint must change
+// this string, because existing rows lack the new hint.
+const hinted = "hints=1"
+
+// ConfigHint is the hint of Pods and templates that refer to a ConfigMap or Secret.
+func ConfigHint(kindName, name string) Hint { return Hint("config=" + kindName + "/" + name) }
+
+// ReplacesHint is the hint of the Pod that replaces the named Pod.
+func ReplacesHint(pod string) Hint { return Hint("replaces=" + pod) }
+
+// MayHave reports whether the object in a row may have the property that a hint stands for. It
+// returns true for rows without hints, so the caller must decode the row to confirm.
+func MayHave(row *state.Row, hint Hint) bool {
+	return slices.Contains(row.Index, string(hint)) || !slices.Contains(row.Index, hinted)
+}
+
+// hintsOf returns the hints of an object, followed by the marker. Only Nodes, Pods and kinds
+// with a Pod template have hints.
+func hintsOf(obj Object) []string {
+	var out []string
+	add := func(hint Hint, applies bool) {
+		if applies {
+			out = append(out, string(hint))
+		}
+	}
+	template, hasTemplate := PodTemplateOf(obj)
+	switch o := obj.(type) {
+	case *corev1.Node:
+		_, ok := o.Annotations[core.AnnotationNodeVolumes]
+		add(HintNodeVolumes, ok)
+	case *corev1.Pod:
+		add(HintPodFinished, core.PodFinished(o))
+		if replaced := Replaces(o); replaced != nil {
+			add(ReplacesHint(replaced.Pod), true)
+		}
+	default:
+		if !hasTemplate {
+			return nil
+		}
+	}
+	if spec := template.Spec; spec != nil {
+		never := func(c corev1.Container) bool { return c.ImagePullPolicy == corev1.PullNever }
+		add(HintPullNever, slices.ContainsFunc(spec.InitContainers, never) || slices.ContainsFunc(spec.Containers, never))
+		podspec.EachConfig(spec, func(kindName string, name *string, _ *bool) { add(ConfigHint(kindName, *name), true) })
+	}
+	slices.Sort(out)
+	return append(slices.Compact(out), hinted)
+}
+
+// indexOf returns the index strings of an object. They must not depend on status fields that
+// change repeatedly, or every node report would update the index.
 func indexOf(obj Object) []string {
 	var out []string
 	k := KindOf(obj)
 	if k.Index != nil {
 		out = k.Index(obj)
 	}
+	out = append(out, hintsOf(obj)...)
 	if k.NoLabelIndex {
 		return out
 	}

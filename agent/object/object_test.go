@@ -117,13 +117,13 @@ func TestIndexStrings(t *testing.T) {
 	}{
 		"a Pod on a node": {
 			&corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{NodeName: "n1"}},
-			[]string{"node=n1", "owner=rev-uid", "label:a=", "label:b=2"},
+			[]string{"node=n1", hinted, "owner=rev-uid", "label:a=", "label:b=2"},
 		},
-		"an unbound Pod": {&corev1.Pod{ObjectMeta: meta}, []string{"node=", "owner=rev-uid", "label:a=", "label:b=2"}},
-		"a Deployment":   {&appsv1.Deployment{ObjectMeta: meta}, []string{"owner=rev-uid", "label:a=", "label:b=2"}},
+		"an unbound Pod": {&corev1.Pod{ObjectMeta: meta}, []string{"node=", hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
+		"a Deployment":   {&appsv1.Deployment{ObjectMeta: meta}, []string{hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
 		"an Image":       {&Image{ObjectMeta: bare, Spec: ImageSpec{Digest: "sha256:0"}}, []string{"digest=sha256:0", "label:a=b"}},
 		"an Event":       {&corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{UID: "pod"}}, []string{"about=pod"}},
-		"a Node":         {&corev1.Node{ObjectMeta: bare}, nil},
+		"a Node":         {&corev1.Node{ObjectMeta: bare}, []string{hinted}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,18 +22,18 @@ import (
 // changes a ConfigMap wants to hear how its Pods take it.
 func (s *Store) followers(changed map[state.Key]bool, named func(state.Key) bool) ([]Result, error) {
 	spaces := make(map[string]bool)
-	var quoted [][]byte // the names as a Deployment has them
+	var hints []object.Hint
 	for key, is := range changed {
 		if is {
 			spaces[key.Namespace] = true
-			quoted = append(quoted, []byte(strconv.Quote(key.Name)))
+			hints = append(hints, object.ConfigHint(key.Kind, key.Name))
 		}
 	}
 	var out []Result
 	for _, ns := range slices.Sorted(maps.Keys(spaces)) {
 		for _, row := range s.state().List(object.KindDeployment, ns, "") {
-			if !slices.ContainsFunc(quoted, func(name []byte) bool { return bytes.Contains(row.Body, name) }) {
-				continue // to decode thousands takes seconds
+			if !slices.ContainsFunc(hints, func(hint object.Hint) bool { return object.MayHave(row, hint) }) {
+				continue
 			}
 			d, err := object.Decode[appsv1.Deployment](row)
 			if err != nil {
@@ -59,14 +58,14 @@ func (s *Store) follower(d *appsv1.Deployment, version uint64) Result {
 // readers are the workloads, and Pods by themselves, whose templates name a ConfigMap or Secret that must
 // be there.
 func (s *Store) readers(of state.Key) (out []object.Object, err error) {
-	quoted := []byte(strconv.Quote(of.Name))
+	hint := object.ConfigHint(of.Kind, of.Name)
 	for _, kind := range object.Kinds() {
 		if kind.PodTemplate == nil || !kind.Manifest {
 			continue
 		}
 		for _, row := range s.state().List(kind.Name, of.Namespace, "") {
-			if !bytes.Contains(row.Body, quoted) {
-				continue // to decode thousands takes seconds
+			if !object.MayHave(row, hint) {
+				continue
 			}
 			obj, err := object.DecodeAny(row)
 			if err != nil {

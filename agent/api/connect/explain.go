@@ -1,7 +1,6 @@
 package connect
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -79,8 +78,8 @@ func (x *explainHandler) explanation(ctx context.Context, ref *skeinv1.ObjectRef
 // replacementOf finds the Pod that runs instead of one that is gone.
 func (x *explainHandler) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
 	for _, row := range x.Cfg.Consensus.Store().List(object.KindPod, backend.NamespaceOr(ref.GetNamespace()), "") {
-		if !bytes.Contains(row.Body, []byte(ref.GetName())) {
-			continue // to decode all is much to do for a slip of the fingers
+		if !object.MayHave(row, object.ReplacesHint(ref.GetName())) {
+			continue
 		}
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {

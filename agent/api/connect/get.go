@@ -1,7 +1,6 @@
 package connect
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -175,10 +174,9 @@ func (s *Server) podsOn(node string) (n int) {
 	return n
 }
 
-// podFinished tells whether a Pod has ended. It decodes only those that name such a phase: a table
-// of nodes asks it of all Pods.
+// podFinished reports whether a Pod has succeeded or failed.
 func podFinished(row *state.Row) bool {
-	if !bytes.Contains(row.Body, []byte(`"`+corev1.PodSucceeded+`"`)) && !bytes.Contains(row.Body, []byte(`"`+corev1.PodFailed+`"`)) {
+	if !object.MayHave(row, object.HintPodFinished) {
 		return false
 	}
 	pod, err := object.Decode[corev1.Pod](row)

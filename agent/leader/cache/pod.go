@@ -114,6 +114,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *plac
 	if out.Shape == nil {
 		out.Shape = ShapeOf(&p.Spec)
 	}
+	out.addClaims(p)
 	out.Probed = podspec.Probed(&p.Spec)
 	for _, c := range p.Status.Conditions {
 		switch c.Type {

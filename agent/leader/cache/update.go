@@ -92,9 +92,6 @@ func (c *Cache) put(row *state.Row) error {
 		if err != nil {
 			return err
 		}
-		if err := c.addClaims(p, row); err != nil {
-			return err
-		}
 		c.agePod(p)
 		p.Neighbour = c.neighbour(p)
 		c.PutPod(p)

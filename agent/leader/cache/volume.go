@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"bytes"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -79,21 +78,17 @@ func (p *Pod) Lasting() []string {
 	return p.lasting
 }
 
-// addClaims completes the shape of a Pod. Siblings share one, which has them already, unless each
-// has claims of its own.
-func (c *Cache) addClaims(p *Pod, row *state.Row) error {
-	p.Ephemeral = bytes.Contains(row.Body, []byte(`"ephemeral":{`))
-	if !p.Ephemeral && (len(p.Shape.Claims) > 0 || !bytes.Contains(row.Body, []byte(`"persistentVolumeClaim"`))) {
-		return nil
-	}
-	full, err := object.Decode[corev1.Pod](row)
-	if err != nil {
-		return err
+// addClaims adds the claims of full to p's shape. Siblings share a shape, which already has the
+// claims unless they are ephemeral.
+func (p *Pod) addClaims(full *corev1.Pod) {
+	p.Ephemeral = slices.ContainsFunc(full.Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil })
+	lasting := ClaimsOf(full.Namespace, &full.Spec)
+	if !p.Ephemeral && (len(p.Shape.Claims) > 0 || len(lasting) == 0) {
+		return
 	}
 	shape := *p.Shape
-	shape.Claims, p.lasting = ShapeFor(full).Claims, ClaimsOf(row.Key.Namespace, &full.Spec)
+	shape.Claims, p.lasting = ShapeFor(full).Claims, lasting
 	p.Shape = &shape
-	return nil
 }
 
 func (c *Cache) putClaim(row *state.Row) error {

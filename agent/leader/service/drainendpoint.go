@@ -1,10 +1,12 @@
 package service
 
 import (
-	"bytes"
 	"context"
+	"slices"
 	"sync"
 	"time"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -115,12 +117,21 @@ func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, 
 	index = removed
 	for _, s := range services {
 		for _, row := range w.Store.List(object.KindEndpointSlice, s.Namespace, object.LabelIndex(object.LabelServiceName, s.Name)) {
-			if row.Version > index && bytes.Contains(row.Body, []byte(uid)) {
+			if row.Version > index && mayListPod(row, uid) {
 				index = row.Version
 			}
 		}
 	}
 	return index, true, news
+}
+
+// mayListPod reports whether an EndpointSlice has an endpoint for a Pod. An unreadable slice
+// counts as listing the Pod, so that the drain waits for it.
+func mayListPod(row *state.Row, uid string) bool {
+	slice, err := object.Decode[discoveryv1.EndpointSlice](row)
+	return err != nil || slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
+		return e.TargetRef != nil && string(e.TargetRef.UID) == uid
+	})
 }
 
 // notAcked names the nodes that are there and have not acknowledged an index.

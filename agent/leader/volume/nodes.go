@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"bytes"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -92,12 +91,15 @@ func (p *pass) tellNodes() error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
 		row, there := p.Store.Get(state.Key{Kind: object.KindNode, Name: name})
-		if !there || len(p.volumes) == 0 && !bytes.Contains(row.Body, []byte(core.AnnotationNodeVolumes)) {
+		if !there || len(p.volumes) == 0 && !object.MayHave(row, object.HintNodeVolumes) {
 			continue
 		}
 		n, err := object.Decode[corev1.Node](row)
 		if err != nil {
 			return err
+		}
+		if _, annotated := n.Annotations[core.AnnotationNodeVolumes]; len(p.volumes) == 0 && !annotated {
+			continue
 		}
 		volumes := here[name]
 		if volumes == nil {

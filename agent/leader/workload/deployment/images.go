@@ -1,7 +1,6 @@
 package deployment
 
 import (
-	"bytes"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -30,7 +29,7 @@ func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 	d.Cache.Lock()
 	for _, rev := range d.byParent[d.uids[key]] {
 		row, ok := d.Store.Get(rev.key)
-		if !ok || row.Version != rev.version || bytes.Contains(row.Body, []byte(object.AnnotationImages)) {
+		if !ok || row.Version != rev.version || rev.pinned {
 			continue
 		}
 		ran := slices.DeleteFunc(d.Cache.ByOwner[rev.uid].Sorted(), func(p *cache.Pod) bool { return p.Phase == corev1.PodPending || p.Phase == "" })

@@ -27,6 +27,7 @@ type revision struct {
 	labels     *place.Labels // of its Pods
 	status     object.RevisionStatus
 	cause      string    // why it was asked for, as people have written
+	pinned     bool      // its image digests are recorded
 	healthyAt  time.Time // when it was healthy, by this agent's clock
 }
 
@@ -40,7 +41,7 @@ func newRevisionInfo(row *state.Row) (*revision, error) {
 		key: row.Key, uid: row.UID, version: row.Version, number: r.Spec.Number,
 		hash: object.RevisionHash(template, r.Spec.Config), template: template, shape: cache.ShapeIn(r.Namespace, &r.Spec.Template.Spec),
 		labels: &place.Labels{Namespace: r.Namespace, Set: r.Spec.Template.Labels}, status: r.Status,
-		cause: r.Annotations[object.AnnotationCause],
+		cause: r.Annotations[object.AnnotationCause], pinned: r.Annotations[object.AnnotationImages] != "",
 	}
 	if owner := metav1.GetControllerOf(r); owner != nil {
 		out.deployment = string(owner.UID)

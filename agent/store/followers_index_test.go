@@ -1,0 +1,51 @@
+package store
+
+import (
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+func TestConfigUsersAreFoundWithAndWithoutHints(t *testing.T) {
+	t.Parallel()
+	txn := &logv1.Txn{}
+	for _, row := range []struct {
+		name, config string
+		olderBuild   bool
+	}{{"new", "settings", false}, {"new-other", "other", false}, {"old", "settings", true}, {"old-other", "other", true}} {
+		d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: row.name, UID: "u"}}
+		d.Spec.Template.Spec.Containers = []corev1.Container{{EnvFrom: []corev1.EnvFromSource{{
+			ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: row.config}},
+		}}}}
+		op, err := object.Put(d, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if row.olderBuild {
+			op.GetPut().Index = nil
+		}
+		txn.Ops = append(txn.Ops, op)
+	}
+	rows := state.New()
+	if err := rows.Apply(1, txn); err != nil {
+		t.Fatal(err)
+	}
+	s := New(Config{Log: log{rows}, Now: time.Now})
+	key := state.Key{Kind: object.KindConfigMap, Namespace: DefaultNamespace, Name: "settings"}
+
+	readers, err := s.readers(key)
+	if err != nil || len(readers) != 2 || readers[0].GetName() != "new" || readers[1].GetName() != "old" {
+		t.Errorf("readers = %v, %v, want new and old", readers, err)
+	}
+	followers, err := s.followers(map[state.Key]bool{key: true}, func(state.Key) bool { return false })
+	if err != nil || len(followers) != 2 || followers[0].Key.Name != "new" || followers[1].Key.Name != "old" {
+		t.Errorf("followers = %v, %v, want new and old", followers, err)
+	}
+}
