@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -159,12 +158,9 @@ func prefer(log *slog.Logger) {
 	server.ResetTimerSlack()
 }
 
-// frugal trades a little of the collector's time for memory, see tuneGC. Beyond a few
-// cores more threads only wake each other.
-func frugal() {
-	debug.SetGCPercent(idleGCPercent)
-	runtime.GOMAXPROCS(min(4, runtime.NumCPU()))
-}
+// gcPercent is the agent's GOGC. It is lower than Go's default because the agent shares the
+// node's memory with its Pods.
+const gcPercent = 40
 
 func agentCommand() *cli.Command {
 	return &cli.Command{
@@ -185,8 +181,7 @@ func agentCommand() *cli.Command {
 			}
 			cfg.Runc, cfg.Resident, cfg.RuncVersion = programs.Runc, programs.Resident, programs.RuncVersion
 			cfg.PauseProgram, cfg.Demo = programs.Shim, programs.Demo
-			frugal()
-			go tuneGC(c.Context)
+			debug.SetGCPercent(gcPercent)
 			return agent.Run(c.Context, cfg)
 		},
 	}
