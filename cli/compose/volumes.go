@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"os"
 	"path"
 	"path/filepath"
@@ -13,6 +14,10 @@ import (
 
 // claimSize is what a claim asks for where the file says nothing.
 const claimSize = "10Gi"
+
+// defaultSizeAnnotation marks a claim that requests claimSize by default. The scheduler reserves
+// only part of that size.
+const defaultSizeAnnotation = "compose.skein.dev/default-size"
 
 // mounts are the volumes of a service in its container.
 func (p *pod) mounts(s types.ServiceConfig) []any {
@@ -173,14 +178,17 @@ func (c *converter) claim(volume, source, at string, external bool) string { //n
 		return name
 	}
 	c.out.Volumes = append(c.out.Volumes, name)
-	size := claimSize
-	if text := c.project.Volumes[volume].DriverOpts["size"]; text != "" {
-		size = sizeOf(text)
-	}
-	c.put(at, "v1", "PersistentVolumeClaim", name, c.data(), object{"spec": object{
-		"accessModes": []any{"ReadWriteOnce"}, "resources": object{"requests": object{"storage": size}},
-	}})
+	c.putClaim(at, name, sizeOf(c.project.Volumes[volume].DriverOpts["size"]), object{"accessModes": []any{"ReadWriteOnce"}})
 	return name
+}
+
+// putClaim adds a claim to the manifest. An empty size means the default.
+func (c *converter) putClaim(at, name, size string, spec object) {
+	spec["resources"] = object{"requests": object{"storage": cmp.Or(size, claimSize)}}
+	claim := c.put(at, "v1", "PersistentVolumeClaim", name, c.data(), object{"spec": spec})
+	if meta, ok := claim["metadata"].(object); ok && size == "" {
+		meta["annotations"] = object{defaultSizeAnnotation: claimSize}
+	}
 }
 
 // nfs makes the volume of a folder on a server.
@@ -206,9 +214,7 @@ func (c *converter) nfs(volume string, options types.Options) {
 	}
 	put(spec, "mountOptions", rest)
 	c.put(at, "v1", "PersistentVolume", c.namespace+"-"+name, nil, object{"spec": spec})
-	c.put(at, "v1", "PersistentVolumeClaim", name, c.data(), object{"spec": object{
-		"accessModes": []any{"ReadWriteMany"}, "storageClassName": "", "volumeName": c.namespace + "-" + name, "resources": object{"requests": object{"storage": claimSize}},
-	}})
+	c.putClaim(at, name, "", object{"accessModes": []any{"ReadWriteMany"}, "storageClassName": "", "volumeName": c.namespace + "-" + name})
 }
 
 // engines are the sockets of container engines, which the nodes do not have.

@@ -53,6 +53,7 @@ type Cache struct {
 	limits      map[string][]*corev1.LimitRange // by namespace
 	LimitNews   uint64                          // counts their changes
 	Terminating map[string]bool                 // namespaces that are being deleted
+	projects    map[string]bool                 // namespaces that are Compose projects
 	classes     map[string]*schedulingv1.PriorityClass
 	View        *place.View
 
@@ -105,6 +106,7 @@ func (c *Cache) clear() {
 	c.ByNode, c.ByOwner, c.ByNamespace, c.Exclusive = map[string]Pods{}, map[string]Pods{}, map[string]Pods{}, map[string]Pods{}
 	c.Claims, c.Volumes, c.stock = map[state.Key]*Claim{}, map[string]*Volume{}, newStock()
 	c.Terminating, c.View = map[string]bool{}, place.NewView()
+	c.projects = map[string]bool{}
 	c.limits = map[string][]*corev1.LimitRange{}
 	c.clearClasses()
 	for _, w := range c.watches {

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/place/usage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -60,6 +61,7 @@ func (c *Cache) put(row *state.Row) error {
 		if ns.DeletionTimestamp != nil || ns.Status.Phase == corev1.NamespaceTerminating {
 			c.Terminating[row.Key.Name] = true
 		}
+		c.setProject(row.Key.Name, core.IsComposeProject(ns))
 		labels := ns.Labels
 		if labels == nil {
 			labels = map[string]string{}
@@ -105,6 +107,7 @@ func (c *Cache) remove(key state.Key) {
 	switch key.Kind {
 	case object.KindNamespace:
 		delete(c.Terminating, key.Name)
+		c.setProject(key.Name, false)
 		c.namespaceChanged(key.Name, nil)
 	case object.KindPriorityClass:
 		c.removePriorityClass(key.Name)

@@ -21,6 +21,9 @@ type Claim struct {
 	Ending bool   // it goes with the last Pod that uses it
 	Size   int64  // bytes of a disk that are set aside for it
 	Own    bool   // it was made for one Pod, and goes with it
+
+	// Size is one of these, depending on whether the namespace is a Compose project.
+	sizeInProject, sizeElsewhere int64
 }
 
 // A Volume is what the leader keeps of a PersistentVolume.
@@ -99,9 +102,40 @@ func (c *Cache) putClaim(row *state.Row) error {
 	if delete(c.stock.unbound, row.Key); claim.DeletionTimestamp == nil && storage.Unbound(claim, c.stock.Volumes[claim.Spec.VolumeName]) {
 		c.stock.unbound[row.Key] = claim
 	}
-	c.Claims[row.Key] = &Claim{Key: row.Key, Volume: claim.Spec.VolumeName, Alone: slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod), Ending: claim.DeletionTimestamp != nil, Size: core.ReservedBytes(claim), Own: core.GoesWithPod(claim)}
-	c.showClaim(row.Key)
+	out := &Claim{
+		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.GoesWithPod(claim),
+		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
+		sizeInProject: core.ReservedBytes(claim, true), sizeElsewhere: core.ReservedBytes(claim, false),
+	}
+	c.Claims[row.Key] = out
+	c.reserve(out)
 	return nil
+}
+
+// reserve sets the size of a claim and updates the view.
+func (c *Cache) reserve(claim *Claim) {
+	claim.Size = claim.sizeElsewhere
+	if c.projects[claim.Key.Namespace] {
+		claim.Size = claim.sizeInProject
+	}
+	c.showClaim(claim.Key)
+}
+
+// setProject records whether a namespace is a Compose project, and updates its claims.
+func (c *Cache) setProject(namespace string, is bool) {
+	if c.projects[namespace] == is {
+		return
+	}
+	if is {
+		c.projects[namespace] = true
+	} else {
+		delete(c.projects, namespace)
+	}
+	for key, claim := range c.Claims {
+		if key.Namespace == namespace {
+			c.reserve(claim)
+		}
+	}
 }
 
 func (c *Cache) putVolume(row *state.Row) error {

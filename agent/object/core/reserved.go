@@ -5,27 +5,43 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// The labels and the size of a claim that "skein apply" makes for a volume of a Compose file that
-// names no size.
-const (
-	labelPartOf    = "app.kubernetes.io/part-of"
-	labelComponent = "app.kubernetes.io/component"
-	componentData  = "data"
-)
+// AnnotationDefaultSize marks a claim whose size the Compose converter chose because the Compose
+// file specifies none. Its value is that size. It is outside the skein.dev prefix because older
+// builds reject unknown annotations there.
+const AnnotationDefaultSize = "compose.skein.dev/default-size"
 
-var (
-	composeSize = resource.MustParse("10Gi")
-	// composeReserved is what most volumes of published Compose files stay below.
-	composeReserved = resource.MustParse("1Gi")
-)
+// defaultSizeReservation is the number of bytes reserved for a claim with a default size. A
+// project has several volumes, and a small node could not reserve the full size for each.
+const defaultSizeReservation = 1 << 30
 
-// ReservedBytes is how much of its node's disk is set aside for a claim, beside what it holds already:
-// all that it asks for. For a volume of a Compose file that names no size it is less than it may grow
-// to, as a project has several of them, and small machines would have room for none.
-func ReservedBytes(c *corev1.PersistentVolumeClaim) int64 {
+// ReservedBytes returns how much disk space the scheduler reserves for a claim: its requested
+// size, or less while it still requests a default size. inProject is the result of
+// [IsComposeProject] for the claim's namespace.
+func ReservedBytes(c *corev1.PersistentVolumeClaim, inProject bool) int64 {
 	size := c.Spec.Resources.Requests.Storage()
-	if c.Labels[labelComponent] == componentData && c.Labels[labelPartOf] == c.Namespace && size.Cmp(composeSize) == 0 {
-		return composeReserved.Value()
+	text, annotated := c.Annotations[AnnotationDefaultSize]
+	if !annotated && inProject && isLegacyComposeClaim(c) {
+		text = legacyDefaultSize
+	}
+	if defaulted, err := resource.ParseQuantity(text); err == nil && size.Cmp(defaulted) == 0 {
+		return min(size.Value(), defaultSizeReservation)
 	}
 	return size.Value()
+}
+
+// IsComposeProject reports whether a namespace was created from a Compose file.
+func IsComposeProject(ns *corev1.Namespace) bool {
+	_, ok := ns.Annotations["com.docker.compose.project.config_files"]
+	return ok
+}
+
+// legacyDefaultSize is the default size of converters that do not set AnnotationDefaultSize.
+const legacyDefaultSize = "10Gi"
+
+// isLegacyComposeClaim reports whether a claim has the labels that those converters set. Charts
+// use the same labels, so the caller must also check the namespace.
+func isLegacyComposeClaim(c *corev1.PersistentVolumeClaim) bool {
+	return c.Labels["app.kubernetes.io/part-of"] == c.Namespace &&
+		c.Labels["app.kubernetes.io/component"] == "data" &&
+		c.Labels["app.kubernetes.io/managed-by"] != "Helm"
 }

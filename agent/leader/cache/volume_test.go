@@ -1,0 +1,47 @@
+package cache
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/objecttest"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+func TestLegacyComposeClaimReservationFollowsNamespace(t *testing.T) {
+	t.Parallel()
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
+		Namespace: "shop", Name: "db", UID: "claim",
+		Labels: map[string]string{"app.kubernetes.io/part-of": "shop", "app.kubernetes.io/component": "data"},
+	}}
+	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("10Gi")}
+	plain := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "namespace"}}
+	project := plain.DeepCopy()
+	project.Annotations = map[string]string{"com.docker.compose.project.config_files": "compose.yaml"}
+
+	c := New(slog.New(slog.DiscardHandler), time.Now)
+	for _, step := range []struct {
+		name string
+		put  object.Object
+		want int64
+	}{
+		{"claim before its namespace", claim, 10 << 30},
+		{"namespace becomes a project", project, 1 << 30},
+		{"claim is applied again", claim, 1 << 30},
+		{"namespace is no project", plain, 10 << 30},
+	} {
+		c.apply(state.Batch{Puts: []*state.Row{objecttest.Row(t, step.put, 1)}})
+		if got := c.Claims[object.KeyOf(claim)].Size; got != step.want {
+			t.Errorf("%s: reserved %d bytes, want %d", step.name, got, step.want)
+		}
+		if got := c.offered(claim).Size; got != step.want {
+			t.Errorf("%s: a new volume needs %d bytes, want %d", step.name, got, step.want)
+		}
+	}
+}
