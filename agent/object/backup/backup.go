@@ -23,8 +23,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/robfig/cron/v3"
-
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -53,7 +51,7 @@ const (
 
 // A Plan is when the data of a claim is backed up, and where to.
 type Plan struct {
-	Schedule cron.Schedule // nil: only when asked for
+	Schedule Schedule // nil: only when asked for
 	Bucket   string
 	Prefix   string // of all claims, without a slash at its end
 	Secret   string
@@ -64,7 +62,7 @@ type Plan struct {
 func Check(key, value string) (err error) {
 	switch key {
 	case AnnotationSchedule:
-		_, err = schedule(value)
+		_, err = parseSchedule(value)
 	case AnnotationTo:
 		_, _, err = place(value)
 	case AnnotationKeep:
@@ -91,23 +89,9 @@ func PlanOf(claim, namespace map[string]string) (*Plan, error) {
 	p.Bucket, p.Prefix, errs[0] = place(of(AnnotationTo))
 	p.Keep, errs[1] = keep(cmp.Or(of(AnnotationKeep), defaultKeep))
 	if text := of(AnnotationSchedule); text != "" {
-		p.Schedule, errs[2] = schedule(text)
+		p.Schedule, errs[2] = parseSchedule(text)
 	}
 	return p, errors.Join(errs[:]...)
-}
-
-func schedule(text string) (cron.Schedule, error) {
-	if text == never {
-		return nil, nil
-	}
-	s, err := cron.ParseStandard(text)
-	if err != nil || strings.HasPrefix(text, "@every") {
-		return nil, errors.New(`want when as cron has it, like "0 3 * * *" for each day at three (UTC), or "never"`)
-	}
-	if s.Next(time.Unix(0, 0)).IsZero() {
-		return nil, errors.New("there is no such time")
-	}
-	return s, nil
 }
 
 func place(text string) (bucket, prefix string, err error) {

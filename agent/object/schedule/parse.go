@@ -41,6 +41,13 @@ var short = map[string]string{
 // Parse reads a schedule as cron has it: "30 3 * * mon-fri", "*/15 * * * *", "@daily". Its times are
 // those of a zone. What it refuses it tells by an *Error.
 func Parse(text string, zone *time.Location) (*Schedule, error) {
+	return parse(text, zone, (*field).parse)
+}
+
+// A fieldParser parses one field of a schedule.
+type fieldParser func(f *field, text string) (all set, every bool, err error)
+
+func parse(text string, zone *time.Location, parseField fieldParser) (*Schedule, error) {
 	written := strings.Fields(text)
 	if len(written) > 0 && strings.HasPrefix(written[0], "@") {
 		long, known := short[strings.ToLower(written[0])]
@@ -60,7 +67,7 @@ func Parse(text string, zone *time.Location) (*Schedule, error) {
 	var every [5]bool
 	for i, to := range []*set{&s.minute, &s.hour, &s.day, &s.month, &s.weekday} {
 		var err error
-		if *to, every[i], err = fields[i].parse(written[i]); err != nil {
+		if *to, every[i], err = parseField(&fields[i], written[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -112,7 +119,7 @@ func (f *field) parse(text string) (all set, every bool, err error) {
 				if last, err = f.number(to); err != nil {
 					return 0, false, f.error(part, err.Error())
 				}
-				if last == 0 && f.last == 7 {
+				if last == 0 && first > 0 && f.last == 7 {
 					last = 7 // fri-sun
 				}
 			} else if !stepped {
@@ -122,7 +129,7 @@ func (f *field) parse(text string) (all set, every bool, err error) {
 				return 0, false, f.error(part, "the range ends before it begins")
 			}
 		}
-		for n := first; n <= last; n += by {
+		for n := first; n <= last; n += min(by, f.last+1) { // a huge step must not overflow
 			all |= 1 << n
 		}
 	}

@@ -41,6 +41,23 @@ func TestWhatIsRefusedSaysWhatWasMeant(t *testing.T) {
 	}
 }
 
+func TestParseEdgeCases(t *testing.T) {
+	t.Parallel()
+	monday := time.Date(2026, 1, 5, 0, 30, 0, 0, time.UTC)
+	for text, want := range map[string]time.Time{
+		"0 3 * * sun-sun":               time.Date(2026, 1, 11, 3, 0, 0, 0, time.UTC),
+		"5/9223372036854775807 * * * *": time.Date(2026, 1, 5, 1, 5, 0, 0, time.UTC),
+	} {
+		s, err := Parse(text, time.UTC)
+		if err != nil {
+			t.Fatalf("%q: %v", text, err)
+		}
+		if got := s.Next(monday); !got.Equal(want) {
+			t.Errorf("%q: next is %v, want %v", text, got, want)
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	for _, text := range []string{"*/15 0-5,7 1/3 jan-mar mon", "@daily", "0 0 29 2 *", "* */15 * * * *", "TZ=UTC 0 0 * * *"} {
 		f.Add(text, int64(1_800_000_000))
