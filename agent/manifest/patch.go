@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	jsonpatch "github.com/evanphx/json-patch/v5"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -174,14 +175,7 @@ func (p *patcher) merged(have map[string]any, req *skeinv1.PatchRequest) (map[st
 	if err != nil {
 		return nil, err
 	}
-	var want map[string]any
-	if err := object.DecodeMap(patch, &want); err != nil {
-		return nil, fmt.Errorf("patch %s: %w", p.row.Key, err)
-	}
-	if err := precondition(p.row, want); err != nil {
-		return nil, err
-	}
-	return merge(have, want).(map[string]any), nil
+	return p.mergeWith(have, patch, jsonpatch.MergePatch)
 }
 
 // precondition takes the resourceVersion out of a patch and checks it.
@@ -203,26 +197,6 @@ func precondition(row *state.Row, patch map[string]any) error {
 		return &state.ConflictError{Key: row.Key, Have: row.Version, Want: want}
 	}
 	return nil
-}
-
-// merge is RFC 7386. It changes neither side.
-func merge(have, patch any) any {
-	changes, ok := patch.(map[string]any)
-	if !ok {
-		return patch
-	}
-	out := make(map[string]any)
-	if fields, ok := have.(map[string]any); ok {
-		maps.Copy(out, fields)
-	}
-	for name, change := range changes {
-		if change == nil {
-			delete(out, name)
-		} else {
-			out[name] = merge(out[name], change)
-		}
-	}
-	return out
 }
 
 // kept refuses a patch of what a patch may not touch.

@@ -37,6 +37,13 @@ func (p *patcher) json(patch []byte, want shape, what string) ([]byte, error) {
 
 // strategic merges as Kubernetes does: lists whose items have a key by that key.
 func (p *patcher) strategic(have map[string]any, patch []byte) (map[string]any, error) {
+	return p.mergeWith(have, patch, func(body, patch []byte) ([]byte, error) {
+		return strategicpatch.StrategicMergePatch(body, patch, p.like())
+	})
+}
+
+// mergeWith checks the resourceVersion of a patch and applies the rest of it with merge.
+func (p *patcher) mergeWith(have map[string]any, patch []byte, merge func(body, patch []byte) ([]byte, error)) (map[string]any, error) {
 	var want map[string]any
 	if err := object.DecodeMap(patch, &want); err != nil {
 		return nil, fmt.Errorf("patch %s: %w", p.row.Key, err)
@@ -48,9 +55,7 @@ func (p *patcher) strategic(have map[string]any, patch []byte) (map[string]any, 
 	if err != nil {
 		return nil, fmt.Errorf("patch %s: %w", p.row.Key, err)
 	}
-	return p.rewritten(have, func(body []byte) ([]byte, error) {
-		return strategicpatch.StrategicMergePatch(body, patch, p.like())
-	})
+	return p.rewritten(have, func(body []byte) ([]byte, error) { return merge(body, patch) })
 }
 
 // operations carries out a JSON patch. Its tests may ask for a resourceVersion.

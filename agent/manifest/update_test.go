@@ -1,7 +1,6 @@
 package manifest
 
 import (
-	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -289,40 +288,6 @@ func TestMergePatchOfWhatIsNotPeoples(t *testing.T) {
 	row := objecttest.Row(t, &object.Image{ObjectMeta: metav1.ObjectMeta{Name: "i", UID: "u"}}, 1)
 	if _, _, err := MergePatch(row, []byte(`{"spec":{"digest":"x"}}`)); errText(err) != "Image i: cannot be changed" {
 		t.Errorf("got %v", err)
-	}
-}
-
-// TestMergeIsThatOfTheRFC has the examples of RFC 7386, appendix A.
-func TestMergeIsThatOfTheRFC(t *testing.T) {
-	tests := [][3]string{
-		{`{"a":"b"}`, `{"a":"c"}`, `{"a":"c"}`},
-		{`{"a":"b"}`, `{"b":"c"}`, `{"a":"b","b":"c"}`},
-		{`{"a":"b"}`, `{"a":null}`, `{}`},
-		{`{"a":"b","b":"c"}`, `{"a":null}`, `{"b":"c"}`},
-		{`{"a":["b"]}`, `{"a":"c"}`, `{"a":"c"}`},
-		{`{"a":"c"}`, `{"a":["b"]}`, `{"a":["b"]}`},
-		{`{"a":{"b":"c"}}`, `{"a":{"b":"d","c":null}}`, `{"a":{"b":"d"}}`},
-		{`{"a":[{"b":"c"}]}`, `{"a":[1]}`, `{"a":[1]}`},
-		{`["a","b"]`, `["c","d"]`, `["c","d"]`},
-		{`{"a":"b"}`, `["c"]`, `["c"]`},
-		{`{"a":"foo"}`, `null`, `null`},
-		{`{"a":"foo"}`, `"bar"`, `"bar"`},
-		{`{"e":null}`, `{"a":1}`, `{"a":1,"e":null}`},
-		{`[1,2]`, `{"a":"b","c":null}`, `{"a":"b"}`},
-		{`{}`, `{"a":{"bb":{"ccc":null}}}`, `{"a":{"bb":{}}}`},
-	}
-	for _, tt := range tests {
-		var have, patch any
-		if err := errors.Join(json.Unmarshal([]byte(tt[0]), &have), json.Unmarshal([]byte(tt[1]), &patch)); err != nil {
-			t.Fatal(err)
-		}
-		got, err := json.Marshal(merge(have, patch))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if string(got) != tt[2] {
-			t.Errorf("%s with %s: got %s, want %s", tt[0], tt[1], got, tt[2])
-		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -28,12 +29,6 @@ func MatchLabels(selector string) (func(labels map[string]string) bool, error) {
 	return func(set map[string]string) bool { return sel.Matches(labels.Set(set)) }, nil
 }
 
-// A term is one condition of a field selector.
-type term struct {
-	field, value string
-	not          bool
-}
-
 // statusCounts are the selectable fields that are numbers, with their names in the status. One that
 // is left out is 0.
 var statusCounts = map[string]string{"status.successful": "succeeded", "status.replicas": "replicas"}
@@ -41,39 +36,46 @@ var statusCounts = map[string]string{"status.successful": "succeeded", "status.r
 // MatchFields reads a field selector ("spec.nodeName=n1,status.phase!=Running")
 // for rows of a kind and returns what tells whether a row matches it.
 func MatchFields(kind, selector string) (func(row *state.Row) bool, error) {
-	terms, err := parseFields(kind, selector)
+	sel, err := parseFields(kind, selector)
 	if err != nil {
 		return nil, err
 	}
 	return func(row *state.Row) bool {
-		var body map[string]any // decoded when the first term needs it
-		for _, t := range terms {
-			var have string
-			switch t.field {
-			case "metadata.name":
-				have = row.Key.Name
-			case "metadata.namespace":
-				have = row.Key.Namespace
-			default:
-				if body == nil && json.Unmarshal(row.Body, &body) != nil {
-					return false // whoever decodes the row tells why
-				}
-				have = TextAt(body, t.field)
-				if name, counts := statusCounts[t.field]; counts {
-					status, _ := body["status"].(map[string]any)
-					n, _ := status[name].(float64)
-					have = fmt.Sprint(int64(n))
-				}
-			}
-			if (have == t.value) == t.not {
-				return false
-			}
-		}
-		return true
+		f := &rowFields{row: row}
+		return sel.Matches(f) && f.err == nil
 	}, nil
 }
 
-func parseFields(kind, selector string) ([]term, error) {
+// rowFields implements fields.Fields. It decodes the row only if a field requires it.
+type rowFields struct {
+	row  *state.Row
+	body map[string]any
+	err  error
+}
+
+// Has returns true: an absent field has its zero value.
+func (*rowFields) Has(string) bool { return true }
+
+// Get returns the value of a field.
+func (f *rowFields) Get(field string) string {
+	switch field {
+	case "metadata.name":
+		return f.row.Key.Name
+	case "metadata.namespace":
+		return f.row.Key.Namespace
+	}
+	if f.body == nil {
+		f.err = json.Unmarshal(f.row.Body, &f.body)
+	}
+	if name, ok := statusCounts[field]; ok {
+		status, _ := f.body["status"].(map[string]any)
+		n, _ := status[name].(float64)
+		return fmt.Sprint(int64(n))
+	}
+	return TextAt(f.body, field)
+}
+
+func parseFields(kind, selector string) (fields.Selector, error) {
 	if len(selector) > maxSelector {
 		return nil, fmt.Errorf("field selector: longer than %d bytes", maxSelector)
 	}
@@ -82,27 +84,21 @@ func parseFields(kind, selector string) ([]term, error) {
 		selectable = k.Selectable
 	}
 	known := append([]string{"metadata.name", "metadata.namespace"}, selectable...)
-	var terms []term
-	for part := range strings.SplitSeq(selector, ",") {
-		if strings.TrimSpace(part) == "" {
-			continue
+	// Unlike Kubernetes, skein allows spaces around fields and values.
+	sel, err := fields.ParseAndTransformSelector(strings.TrimSpace(selector), func(field, value string) (string, string, error) {
+		if field = strings.TrimSpace(field); slices.Contains(known, field) {
+			return field, strings.TrimSpace(value), nil
 		}
-		field, value, ok := strings.Cut(part, "=")
-		if !ok {
-			return nil, fmt.Errorf("field selector %q: %q has no = or !=", selector, part)
+		err := fmt.Errorf("%s of a %s cannot be selected by; these can: %s", field, strings.ToLower(kind), strings.Join(known, ", "))
+		if near := schema.NearestName(field, known); near != "" {
+			err = fmt.Errorf("%w; did you mean %s?", err, near)
 		}
-		field, not := strings.CutSuffix(strings.TrimSpace(field), "!")
-		t := term{field: strings.TrimSpace(field), value: strings.TrimSpace(strings.TrimPrefix(value, "=")), not: not}
-		if !slices.Contains(known, t.field) {
-			err := fmt.Errorf("field selector: %s of a %s cannot be selected by; these can: %s", t.field, strings.ToLower(kind), strings.Join(known, ", "))
-			if near := schema.NearestName(t.field, known); near != "" {
-				err = fmt.Errorf("%w; did you mean %s?", err, near)
-			}
-			return nil, err
-		}
-		terms = append(terms, t)
+		return "", "", err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("field selector: %w", err)
 	}
-	return terms, nil
+	return sel, nil
 }
 
 // TextAt returns the scalar at a dotted path, empty when it is not there or the
