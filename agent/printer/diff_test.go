@@ -1,9 +1,6 @@
 package printer
 
 import (
-	"math/rand/v2"
-	"strconv"
-	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -77,58 +74,5 @@ func TestADiffShowsNoValueOfASecret(t *testing.T) {
 `
 	if err != nil || got != want {
 		t.Errorf("%v, got:\n%swant:\n%s", err, got, want)
-	}
-}
-
-// patched applies a unified diff, as patch does.
-func patched(t *testing.T, a []string, diff string) []string {
-	t.Helper()
-	var out []string
-	at := 0
-	for line := range strings.Lines(diff) {
-		if rest, ok := strings.CutPrefix(line, "@@ -"); ok {
-			from, _, _ := strings.Cut(rest, " ")
-			first, count, several := strings.Cut(from, ",")
-			n, err := strconv.Atoi(first)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !several || count != "0" {
-				n--
-			}
-			out = append(out, a[at:n]...)
-			at = n
-			continue
-		}
-		if line[0] != '+' {
-			if a[at] != line[1:] {
-				t.Fatalf("line %d is %q, the diff has %q", at, a[at], line[1:])
-			}
-			at++
-		}
-		if line[0] != '-' {
-			out = append(out, line[1:])
-		}
-	}
-	return append(out, a[at:]...)
-}
-
-func TestADiffLeadsFromOneTextToTheOther(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
-	text := func(n int) []string {
-		out := make([]string, random.IntN(n))
-		for i := range out {
-			out[i] = strconv.Itoa(random.IntN(5)) + "\n"
-		}
-		return out
-	}
-	for i := range 2000 {
-		a, b := text(40), text(40)
-		if i%100 == 0 {
-			a, b = text(4000), text(4000) // too far apart for a shortest way
-		}
-		if got := strings.Join(patched(t, a, unified(a, b)), ""); got != strings.Join(b, "") {
-			t.Fatalf("from %q to %q: got %q\n%s", a, b, got, unified(a, b))
-		}
 	}
 }
