@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -208,7 +209,7 @@ func (s *session) downVolumes(c *cli.Context, cluster *cluster, claims []string)
 	if list, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.namespace}); err == nil {
 		for _, v := range list.GetVolumes() {
 			if v.GetKeptUntil() == 0 && v.GetMeasured() {
-				sizes[v.GetClaim()] = " (" + bytesText(v.GetUsedBytes()) + ")"
+				sizes[v.GetClaim()] = " (" + bytesize.BinaryWithUnit(v.GetUsedBytes()) + ")"
 			}
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -67,7 +68,7 @@ func (s *session) copyFolders(c *cli.Context, cluster *cluster, m *manifest, req
 			return err
 		}
 		fmt.Fprintf(s.stdout, "persistentvolumeclaim/%s has the files of %s: %s, %s, on %s\n",
-			clean(folder.Claim), clean(folder.Path), filesText(files), bytesText(out.GetFilled().GetBytes()), clean(out.GetNode()))
+			clean(folder.Claim), clean(folder.Path), filesText(files), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()), clean(out.GetNode()))
 	}
 	return nil
 }

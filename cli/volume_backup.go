@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -104,7 +105,7 @@ func (s *session) backupVolume(c *cli.Context) error {
 			return err
 		}
 		s.warnAll(out.GetNotices())
-		fmt.Fprintf(s.stdout, "%s: %s, %s\n", clean(out.GetBackup().GetId()), backupKind(out.GetBackup()), bytesText(out.GetBackup().GetSize()))
+		fmt.Fprintf(s.stdout, "%s: %s, %s\n", clean(out.GetBackup().GetId()), backupKind(out.GetBackup()), bytesize.BinaryWithUnit(out.GetBackup().GetSize()))
 		return nil
 	}
 	var have *savedData // that would be replaced
@@ -137,7 +138,7 @@ func (s *session) backupVolume(c *cli.Context) error {
 		return err
 	}
 	s.warnAll(saved.GetNotices())
-	fmt.Fprintf(s.stdout, "%s holds %s as of %s: %d files, %s\n", place, clean(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesText(saved.GetBytes()))
+	fmt.Fprintf(s.stdout, "%s holds %s as of %s: %d files, %s\n", place, clean(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesize.BinaryWithUnit(saved.GetBytes()))
 	return nil
 }
 
@@ -237,7 +238,7 @@ func (s *session) listBackups(c *cli.Context) error {
 	var rows [][]string
 	for _, b := range out.GetBackups() {
 		rows = append(rows, []string{
-			clean(b.GetId()), age(s.now().Sub(time.UnixMilli(b.GetMomentUnixMs()))), bytesText(b.GetSize()), backupKind(b), clean(b.GetVolume()),
+			clean(b.GetId()), age(s.now().Sub(time.UnixMilli(b.GetMomentUnixMs()))), bytesize.BinaryWithUnit(b.GetSize()), backupKind(b), clean(b.GetVolume()),
 		})
 	}
 	table := grid{columns: []string{"ID", "AGE", "SIZE", "HOLDS", "VOLUME"}, now: s.now}

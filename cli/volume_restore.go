@@ -13,6 +13,7 @@ import (
 	crypt "filippo.io/age"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -221,7 +222,7 @@ func (s *session) tellRestoredVolume(claim, namespace string, out *skeinv1.Resto
 		did = "was made, and has"
 	}
 	fmt.Fprintf(s.stdout, "persistentvolumeclaim/%s %s the data of %s on %s: %d files, %s\n",
-		clean(claim), did, time.UnixMilli(out.GetFilled().GetMomentUnixMs()).UTC().Format(time.RFC3339), clean(out.GetNode()), out.GetFilled().GetFiles(), bytesText(out.GetFilled().GetBytes()))
+		clean(claim), did, time.UnixMilli(out.GetFilled().GetMomentUnixMs()).UTC().Format(time.RFC3339), clean(out.GetNode()), out.GetFilled().GetFiles(), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()))
 	if of := out.GetFilled().GetClaim(); of != "" && of != namespace+"/"+claim {
 		fmt.Fprintf(s.stdout, "the backup is of another claim, %s\n", clean(of))
 	}

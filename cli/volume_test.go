@@ -37,11 +37,3 @@ func TestTheVolumeThatWasDeletedLastComesBack(t *testing.T) {
 		}
 	}
 }
-
-func TestSizesHaveAUnit(t *testing.T) {
-	for n, want := range map[int64]string{0: "0B", 13: "13B", 2048: "2Ki", 3 * gib / 2: "1.5Gi"} {
-		if got := bytesText(n); got != want {
-			t.Errorf("%d bytes are %q, want %q", n, got, want)
-		}
-	}
-}

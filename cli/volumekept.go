@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -61,7 +62,7 @@ func lifeOf(v *skeinv1.VolumeInfo, until time.Time) (text string) {
 		text += ", last used " + momentOf(at)
 	}
 	if v.GetMeasured() {
-		text += ", " + bytesText(v.GetUsedBytes())
+		text += ", " + bytesize.BinaryWithUnit(v.GetUsedBytes())
 	}
 	return text
 }

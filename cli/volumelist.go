@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -46,7 +46,7 @@ func (s *session) listVolumes(c *cli.Context) error {
 	var rows [][]string
 	for _, v := range answer.GetVolumes() {
 		rows = append(rows, []string{
-			clean(claimText(v)), orNone(v.GetNode()) + away(v.GetNodeStatus()), bytesText(v.GetSizeBytes()), usedText(v), s.copiesText(v), s.volumeStatus(v),
+			clean(claimText(v)), orNone(v.GetNode()) + away(v.GetNodeStatus()), bytesize.BinaryWithUnit(v.GetSizeBytes()), usedText(v), s.copiesText(v), s.volumeStatus(v),
 		})
 	}
 	table := &grid{columns: []string{"CLAIM", "NODE", "SIZE", "USED", "COPY", "STATUS"}, now: s.now}
@@ -88,25 +88,14 @@ func claimText(v *skeinv1.VolumeInfo) string {
 	return v.GetNamespace() + "/" + v.GetClaim()
 }
 
-// bytesText writes an amount as manifests do, with one digit after the point at most, and with a
-// unit also where it is bytes.
-func bytesText(n int64) string {
-	units := []string{"B", "Ki", "Mi", "Gi", "Ti", "Pi"}
-	unit, amount := 0, float64(n)
-	for amount >= 1024 && unit < len(units)-1 {
-		unit, amount = unit+1, amount/1024
-	}
-	return strings.TrimSuffix(strconv.FormatFloat(amount, 'f', 1, 64), ".0") + units[unit]
-}
-
 func usedText(v *skeinv1.VolumeInfo) string {
 	switch {
 	case !v.GetMeasured():
 		return "-"
 	case v.GetSizeBytes() <= 0:
-		return bytesText(v.GetUsedBytes())
+		return bytesize.BinaryWithUnit(v.GetUsedBytes())
 	}
-	return fmt.Sprintf("%s (%d%%)", bytesText(v.GetUsedBytes()), 100*v.GetUsedBytes()/v.GetSizeBytes())
+	return fmt.Sprintf("%s (%d%%)", bytesize.BinaryWithUnit(v.GetUsedBytes()), 100*v.GetUsedBytes()/v.GetSizeBytes())
 }
 
 // away marks a node that is not there: " (lost)".
@@ -219,7 +208,7 @@ func (s *session) printVolume(v *skeinv1.VolumeInfo) {
 	line("Data", clean(claimText(v))+", "+s.volumeStatus(v))
 	line("Volume", orNone(v.GetVolume()))
 	line("Node", orNone(v.GetNode())+away(v.GetNodeStatus()))
-	size := bytesText(v.GetSizeBytes())
+	size := bytesize.BinaryWithUnit(v.GetSizeBytes())
 	switch {
 	case v.GetLimitBytes() > 0:
 		size += ", which the file system enforces"
@@ -239,7 +228,7 @@ func (s *session) printVolume(v *skeinv1.VolumeInfo) {
 		node := clean(copied.GetNode()) + away(copied.GetNodeStatus())
 		text := node + ", none yet"
 		if copied.GetAt() > 0 {
-			text = fmt.Sprintf("%s, of %s, %s old, %s", node, dateOf(copied.GetAt()), age(s.now().Sub(time.Unix(copied.GetAt(), 0))), bytesText(copied.GetBytes()))
+			text = fmt.Sprintf("%s, of %s, %s old, %s", node, dateOf(copied.GetAt()), age(s.now().Sub(time.Unix(copied.GetAt(), 0))), bytesize.BinaryWithUnit(copied.GetBytes()))
 		}
 		if copied.GetProblem() != "" {
 			text += "; no newer one: " + clean(copied.GetProblem())

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // A Filter is a reason for which a node cannot take a Pod.
@@ -307,7 +309,7 @@ func (l *lesserShortages) text(s *Shape, r Reason) string {
 // shortage says what a shape needs of cpu, memory or disk, and the most that is free.
 func (s *Shape) shortage(f Filter, free most) string {
 	_, need, _ := s.amounts(&slot{}, f)
-	amount := size
+	amount := bytesize.BinaryFloor
 	if f == CPU {
 		amount = cores
 	}
@@ -325,7 +327,7 @@ func (v *View) reasons(s *Shape, counts [filters]int, free [filters]most) (out [
 		case CPU, Memory, Disk:
 			reason.Detail = s.shortage(reason.Filter, free[f])
 		case Space:
-			reason.Detail = fmt.Sprintf("%s, most free %s on %s", v.claimDetail(Space, s), size(free[f].n), free[f].on)
+			reason.Detail = fmt.Sprintf("%s, most free %s on %s", v.claimDetail(Space, s), bytesize.BinaryFloor(free[f].n), free[f].on)
 		case Absent:
 			reason.Detail = s.Absent
 		case Unfit:
@@ -400,20 +402,4 @@ func cores(milli int64) string {
 		return strconv.FormatInt(milli/1000, 10)
 	}
 	return strconv.FormatInt(milli, 10) + "m"
-}
-
-// size writes bytes with one digit after the point, rounded down: what is free
-// must not look like more than it is.
-func size(bytes int64) string {
-	units := []string{"", "Ki", "Mi", "Gi", "Ti", "Pi"}
-	unit, scale := 0, int64(1)
-	for bytes/scale >= 1024 && unit < len(units)-1 {
-		unit++
-		scale *= 1024
-	}
-	whole, tenth := bytes/scale, bytes%scale*10/scale
-	if tenth == 0 {
-		return strconv.FormatInt(whole, 10) + units[unit]
-	}
-	return fmt.Sprintf("%d.%d%s", whole, tenth, units[unit])
 }

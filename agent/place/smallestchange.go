@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"slices"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // easiest finds the smallest change after which one node would fit: lifting a
@@ -123,13 +125,13 @@ func (e *easiest) String() string {
 			less = append(less, cores(max(at.cpu, 0))+" cpu")
 		}
 		if max(at.memory, 0) < e.shape.Memory {
-			less = append(less, size(max(at.memory, 0))+" memory")
+			less = append(less, bytesize.BinaryFloor(max(at.memory, 0))+" memory")
 		}
 		if max(at.disk, 0) < e.shape.Disk {
-			less = append(less, size(max(at.disk, 0))+" ephemeral-storage")
+			less = append(less, bytesize.BinaryFloor(max(at.disk, 0))+" ephemeral-storage")
 		}
 		if left := max(e.view.space(e.slot), 0); e.shape.fresh > left {
-			less = append(less, size(left)+" storage by its claims")
+			less = append(less, bytesize.BinaryFloor(left)+" storage by its claims")
 		}
 		text := "a request of " + strings.Join(less, " and ") + " would fit on " + e.on
 		if left := max(e.view.space(e.slot), 0); e.shape.fresh > left && len(less) == 1 {

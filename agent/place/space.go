@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // A space is what is known of a node's disk beside its size.
@@ -81,7 +83,7 @@ func (v *View) askLessOf(s *Shape, bytes int64) string {
 		return ""
 	}
 	namespace, name, _ := strings.Cut(fresh[0], "/")
-	return fmt.Sprintf(": \"skein patch pvc %s -n %s -p 'spec: {resources: {requests: {storage: %s}}}'\"", name, namespace, size(bytes))
+	return fmt.Sprintf(": \"skein patch pvc %s -n %s -p 'spec: {resources: {requests: {storage: %s}}}'\"", name, namespace, bytesize.BinaryFloor(bytes))
 }
 
 // withFresh completes a shape by what its claims without a volume ask for.

@@ -3,6 +3,8 @@ package place
 import (
 	"slices"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // A Claim is what placement knows of a PersistentVolumeClaim.
@@ -79,7 +81,7 @@ func (v *View) claimDetail(f Filter, s *Shape) string {
 		case f == Unclaimed && c.Waits != "":
 			out = append(out, "persistentvolumeclaim "+key+" "+c.Waits)
 		case f == Space && c.Node == "" && c.Size > 0:
-			out = append(out, "persistentvolumeclaim "+key+" asks for "+size(c.Size))
+			out = append(out, "persistentvolumeclaim "+key+" asks for "+bytesize.BinaryFloor(c.Size))
 		case f == Elsewhere && c.Reach != nil:
 			out = append(out, "persistentvolumeclaim "+key+" has it on nodes with "+c.Reach.Text)
 		case f == Elsewhere && c.Node != "":

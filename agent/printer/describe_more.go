@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 func (d *description) others(obj object.Object) error {
@@ -66,7 +67,7 @@ func (d *description) others(obj object.Object) error {
 		d.put("Reference", o.Spec.Reference)
 		d.put("Digest", o.Spec.Digest)
 		d.put("Media type", kind.OrNone(o.Spec.MediaType))
-		d.put("Size", kind.BytesText(o.Spec.Size))
+		d.put("Size", bytesize.Decimal(o.Spec.Size))
 	case *corev1.PersistentVolume:
 		return d.persistentVolume(o)
 	case *corev1.PersistentVolumeClaim:
@@ -309,7 +310,7 @@ func (d *description) node(n *corev1.Node) error {
 	d.title("Images")
 	var table [][]string
 	for _, img := range n.Status.Images {
-		table = append(table, []string{strings.Join(img.Names, ", "), kind.BytesText(img.SizeBytes)})
+		table = append(table, []string{strings.Join(img.Names, ", "), bytesize.Decimal(img.SizeBytes)})
 	}
 	d.table(table)
 	d.end()
@@ -346,7 +347,7 @@ func nodeAmounts(list corev1.ResourceList) string {
 	text := amounts(list)
 	for _, name := range []corev1.ResourceName{corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
 		if q, ok := list[name]; ok {
-			text = strings.Replace(text, string(name)+" "+q.String(), string(name)+" "+kind.MemoryText(q.Value()), 1)
+			text = strings.Replace(text, string(name)+" "+q.String(), string(name)+" "+bytesize.Binary(q.Value()), 1)
 		}
 	}
 	return text

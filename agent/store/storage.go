@@ -13,10 +13,10 @@ import (
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/bytesize"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -253,5 +253,5 @@ func (s *Store) checkDisk(c *corev1.PersistentVolumeClaim, name string) error {
 	if disk.IsZero() || size.Cmp(disk) <= 0 {
 		return nil
 	}
-	return errorf(Refused, "ask for less", "persistentvolumeclaim %q cannot grow to %s: its data is on %s, whose disk has %s; nothing was changed", c.Name, size.String(), name, kind.MemoryText(disk.Value()))
+	return errorf(Refused, "ask for less", "persistentvolumeclaim %q cannot grow to %s: its data is on %s, whose disk has %s; nothing was changed", c.Name, size.String(), name, bytesize.Binary(disk.Value()))
 }

@@ -2,12 +2,11 @@ package volumesize
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // binFull is how full a disk is, in hundredths, when the data of deleted claims goes before its
@@ -54,7 +53,7 @@ func deletedBefore(v, other *corev1.PersistentVolume) bool {
 func (d *disk) whyRemoved(node string, v *corev1.PersistentVolume) string {
 	until, _ := core.KeptUntil(v)
 	return fmt.Sprintf("the disk of %s is %d%% full: the data of the deleted persistentvolumeclaim %s/%s goes before %s, and makes room for %s",
-		node, d.share(), v.Spec.ClaimRef.Namespace, v.Spec.ClaimRef.Name, until.UTC().Format("2006-01-02"), bytesText(d.used[v.Spec.CSI.VolumeHandle].GetBytes()))
+		node, d.share(), v.Spec.ClaimRef.Namespace, v.Spec.ClaimRef.Name, until.UTC().Format("2006-01-02"), bytesize.Binary(d.used[v.Spec.CSI.VolumeHandle].GetBytes()))
 }
 
 // most is the volume that holds the most of a disk, if that is worth a word.
@@ -69,14 +68,4 @@ func (d *disk) most() (id string) {
 		return ""
 	}
 	return id
-}
-
-// bytesText writes an amount with one digit after the point at most.
-func bytesText(n int64) string {
-	units := []string{"", "Ki", "Mi", "Gi", "Ti", "Pi"}
-	unit, amount := 0, float64(n)
-	for amount >= 1024 && unit < len(units)-1 {
-		unit, amount = unit+1, amount/1024
-	}
-	return strings.TrimSuffix(strconv.FormatFloat(amount, 'f', 1, 64), ".0") + units[unit]
 }

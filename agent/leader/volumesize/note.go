@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // marks are the hundredths from which on somebody is told. It is over once a volume or a disk
@@ -95,7 +96,7 @@ func markOf(reason string) int64 {
 }
 
 func (l look) volumeText(mark int64) string {
-	size := bytesText(l.size)
+	size := bytesize.Binary(l.size)
 	switch {
 	case l.held && mark >= 100:
 		return fmt.Sprintf("its volume is full: it holds the %s that the claim asks for, and nothing more can be written; raise spec.resources.requests.storage", size)
@@ -109,7 +110,7 @@ func (l look) volumeText(mark int64) string {
 
 func (l look) diskText(mark int64) string {
 	if mark >= 100 {
-		return fmt.Sprintf("the disk of %s is full, and no volume holds more of it than this one, %s", l.node, bytesText(l.used))
+		return fmt.Sprintf("the disk of %s is full, and no volume holds more of it than this one, %s", l.node, bytesize.Binary(l.used))
 	}
-	return fmt.Sprintf("the disk of %s is more than %d%% full, and no volume holds more of it than this one, %s", l.node, mark, bytesText(l.used))
+	return fmt.Sprintf("the disk of %s is more than %d%% full, and no volume holds more of it than this one, %s", l.node, mark, bytesize.Binary(l.used))
 }

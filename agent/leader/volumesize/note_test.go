@@ -80,11 +80,3 @@ func TestTheOldestDeletedDataMakesRoomFirst(t *testing.T) {
 		t.Error("8Ki go from a full disk of 100Gi")
 	}
 }
-
-func TestAmountsAreShort(t *testing.T) {
-	for n, want := range map[int64]string{0: "0", 900: "900", 10 * gi: "10Gi", 10*gi + 5: "10Gi", 123456789012: "115Gi", 5 << 19: "2.5Mi"} {
-		if got := bytesText(n); got != want {
-			t.Errorf("%d is written %s, want %s", n, got, want)
-		}
-	}
-}

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // ImageKind describes Images.
@@ -30,7 +31,7 @@ var imageColumns = []kind.ColumnOf[Image]{
 		}
 		return kind.ShortDigest(i.Spec.Digest)
 	}},
-	{Name: "SIZE", Cell: func(i *Image, _ *kind.TableOptions) string { return kind.BytesText(i.Spec.Size) }},
+	{Name: "SIZE", Cell: func(i *Image, _ *kind.TableOptions) string { return bytesize.Decimal(i.Spec.Size) }},
 	{Name: "NODES", Cell: func(i *Image, opt *kind.TableOptions) string {
 		if opt.Holders == nil {
 			return "-"

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // NodeKind describes Nodes.
@@ -103,7 +104,7 @@ var nodeColumns = []kind.ColumnOf[corev1.Node]{
 	}},
 	{Name: "CPU", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return n.Status.Allocatable.Cpu().String() }},
 	{Name: "MEMORY", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
-		return kind.MemoryText(n.Status.Allocatable.Memory().Value())
+		return bytesize.Binary(n.Status.Allocatable.Memory().Value())
 	}},
 	{Name: "OS-IMAGE", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(n.Status.NodeInfo.OSImage) }},
 	{Name: "KERNEL-VERSION", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(n.Status.NodeInfo.KernelVersion) }},

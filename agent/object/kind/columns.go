@@ -111,36 +111,6 @@ func ShortDigest(d string) string {
 	return hex[:12]
 }
 
-// BytesText returns a size as people read it: 45.2MB, in powers of a thousand.
-func BytesText(n int64) string {
-	const units = "kMGTPE"
-	if n < 1000 {
-		return strconv.FormatInt(n, 10) + "B"
-	}
-	f := float64(n)
-	unit := -1
-	for f >= 999.95 && unit < len(units)-1 {
-		f /= 1000
-		unit++
-	}
-	return strings.TrimSuffix(strconv.FormatFloat(f, 'f', 1, 64), ".0") + units[unit:unit+1] + "B"
-}
-
-// MemoryText returns an amount of memory as people read it: 7.6Gi.
-func MemoryText(n int64) string {
-	const units = "KMGTPE"
-	if n < 1024 {
-		return strconv.FormatInt(n, 10)
-	}
-	f := float64(n)
-	unit := -1
-	for f >= 1023.95 && unit < len(units)-1 {
-		f /= 1024
-		unit++
-	}
-	return strings.TrimSuffix(strconv.FormatFloat(f, 'f', 1, 64), ".0") + units[unit:unit+1] + "i"
-}
-
 // OneLine keeps a table's row in its line.
 func OneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, unicode.IsControl), " ")

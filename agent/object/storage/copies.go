@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/internal/bytesize"
 )
 
 // copyOverdue is how old a copy gets until people are told. One is made every five minutes, of a
@@ -90,7 +91,7 @@ func CopyLines(copies []core.VolumeCopy, now time.Time) []string {
 	for i, c := range copies {
 		out[i] = c.Node + ": none yet"
 		if !c.At.IsZero() {
-			out[i] = fmt.Sprintf("%s: %s old, %s in %s", c.Node, copyAge(c.At, now), kind.BytesText(c.Bytes), kind.Count(int(c.Files), "file"))
+			out[i] = fmt.Sprintf("%s: %s old, %s in %s", c.Node, copyAge(c.At, now), bytesize.Decimal(c.Bytes), kind.Count(int(c.Files), "file"))
 		}
 		if c.Problem != "" {
 			out[i] += "; " + c.Problem
