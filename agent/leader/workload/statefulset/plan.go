@@ -6,15 +6,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/object/core"
 	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/workload"
+	"github.com/skein-dev/skein/agent/object/core"
 )
 
 const (
-	// endedStay is how long a Pod that has ended stays before its successor is made, counted
-	// from its creation: one that its node refuses at once is not made again at once.
-	endedStay = 10 * time.Second
 	// trialSettlesIn takes the place of object.SettlesIn while a revision is to replace a healthy
 	// one: a version that ends at once stops at its first Pod.
 	trialSettlesIn = 3 * time.Second
@@ -30,7 +29,7 @@ type strategy struct {
 	onDelete  bool // a Pod gets the new revision when a person deletes it
 
 	unavailable int                   // how many may be missing while they are replaced, 1 if less
-	stays       map[int]time.Duration // how long a Pod that has ended stays, by ordinal; endedStay if not named
+	stays       map[int]time.Duration // how long a Pod that has ended stays, by ordinal; workload.EndedStays if not named
 
 	update string          // the Revision that the template asks for
 	stable string          // the last healthy one before it, which Pods go back to while it is on trial; "": there is none
@@ -109,7 +108,7 @@ func (w strategy) removeEnded(d *step, have map[int]*cache.Pod, now time.Time) {
 		if !p.Finished() || p.Deleting {
 			continue
 		}
-		if left := max(endedStay, w.stays[ordinal]) - now.Sub(p.CreatedAt); left > 0 && w.wants(ordinal) {
+		if left := max(workload.EndedStays, w.stays[ordinal]) - now.Sub(p.CreatedAt); left > 0 && w.wants(ordinal) {
 			d.lookAgain(left)
 			continue
 		}

@@ -24,7 +24,7 @@ type Controller struct {
 	budgets *disruption.Controller
 
 	// With the cache's lock held.
-	ends map[state.Key]backoff // by Pod
+	ends map[state.Key]workload.Backoff // by Pod
 }
 
 // New returns the controller of a term.
@@ -39,10 +39,10 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 // Controller tells how it is run.
 func (s *Controller) Controller() *controller.Controller { return s.Driver.Controller("statefulsets") }
 
-func (s *Controller) clear() { s.ends = map[state.Key]backoff{} }
+func (s *Controller) clear() { s.ends = map[state.Key]workload.Backoff{} }
 
 func (s *Controller) forget(key state.Key, _ string) {
-	maps.DeleteFunc(s.ends, func(pod state.Key, _ backoff) bool {
+	maps.DeleteFunc(s.ends, func(pod state.Key, _ workload.Backoff) bool {
 		_, ours := ordinalOf(key.Name, pod.Name)
 		return ours && pod.Namespace == key.Namespace
 	})
@@ -71,3 +71,14 @@ func (s *Controller) Leaves(p *cache.Pod, why workload.Cause) bool {
 
 // Images names none beyond those of Pods and Revisions, which others name.
 func (s *Controller) Images(func(names []string)) {}
+
+// stays tells how long the Pods that have ended stay, by ordinal.
+func (u *update) stays() map[int]time.Duration {
+	out := map[int]time.Duration{}
+	for ordinal, p := range u.pods {
+		if p.Finished() {
+			u.ends[p.Key], out[ordinal] = u.ends[p.Key].Next(p, time.Now())
+		}
+	}
+	return out
+}
