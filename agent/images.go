@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"math"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/gossip"
 	"github.com/skein-dev/skein/agent/images"
 	"github.com/skein-dev/skein/agent/images/pull"
-	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/node/pulls"
 	"github.com/skein-dev/skein/agent/object"
@@ -25,18 +23,6 @@ import (
 type nodeImages struct {
 	*images.Images
 	load *gossip.LoadCache
-}
-
-// Ensure makes an image present.
-func (i nodeImages) Ensure(ctx context.Context, ask node.ImageAsk) (string, error) {
-	digest, err := i.Images.Ensure(ctx, images.Ask{
-		Reference: ask.Reference, Digest: ask.Digest, Policy: ask.Policy, Keys: ask.Keys, Watch: ask.Watch,
-	})
-	var why *images.PullError
-	if errors.As(err, &why) {
-		err = (*node.PullError)(why)
-	}
-	return digest, err
 }
 
 // DiskUsed is the share of the disk of the data directory that is in use.

@@ -11,54 +11,21 @@ import (
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 
-// An Ask is for one image to be on this machine.
-type Ask struct {
-	Reference string
-	// Digest is what it is to be whatever the reference means by now; "": what it means.
-	Digest string
-	Policy corev1.PullPolicy
-	Keys   [][]byte // credentials for its registry, in docker's notation
-	Watch  Watch    // nil: nobody is told
-}
-
-// A Watch is told how an image comes to this machine.
-type Watch interface {
-	// Pulling says that it is being fetched; the progress tells how far that is.
-	Pulling(progress *image.Progress)
-	// Stale says that what the cluster knows of the image is used, for its registry
-	// was asked and does not answer.
-	Stale(err error)
-	// Gone says that nobody has the digest any more that it was to be, so that the one
-	// is used which the reference means now.
-	Gone(was, now string)
-}
-
-// A PullError says why an image is not there. Reason is Kubernetes' word for it.
-type PullError struct {
-	Reason string // ErrImagePull, ErrImageNeverPull, InvalidImageName
-	// Passing says that nobody has refused the image: its registry is away, say, or
-	// the disk is full.
-	Passing bool
-	Err     error
-}
-
-func (e *PullError) Error() string { return e.Err.Error() }
-func (e *PullError) Unwrap() error { return e.Err }
-
 // Ensure makes an image present. What its name means is the cluster's to say, once
 // one of its machines has asked the registry; an image that only this machine has
 // keeps its name here.
-func (i *Images) Ensure(ctx context.Context, ask Ask) (string, error) {
+func (i *Images) Ensure(ctx context.Context, ask imagepull.Request) (string, error) {
 	if ask.Watch == nil {
 		ask.Watch = unwatched{}
 	}
 	ref, err := image.Familiar(ask.Reference)
 	if err != nil {
-		return "", &PullError{Reason: "InvalidImageName", Err: err}
+		return "", &imagepull.Error{Reason: "InvalidImageName", Err: err}
 	}
 	if ask.Digest == "" {
 		return i.ensure(ctx, ref, ask)
@@ -77,7 +44,7 @@ func (i *Images) Ensure(ctx context.Context, ask Ask) (string, error) {
 // Prepare has an image here, and ready, before a container is to start from it. digest is what
 // it is to be; "": what its reference means.
 func (i *Images) Prepare(ctx context.Context, ref, digest string) error {
-	digest, err := i.Ensure(ctx, Ask{Reference: ref, Digest: digest, Policy: corev1.PullIfNotPresent})
+	digest, err := i.Ensure(ctx, imagepull.Request{Reference: ref, Digest: digest, Policy: corev1.PullIfNotPresent})
 	if err != nil {
 		return err
 	}
@@ -85,7 +52,7 @@ func (i *Images) Prepare(ctx context.Context, ref, digest string) error {
 }
 
 // ensure brings what a reference means.
-func (i *Images) ensure(ctx context.Context, ref string, ask Ask) (string, error) {
+func (i *Images) ensure(ctx context.Context, ref string, ask imagepull.Request) (string, error) {
 	spec, known, err := i.meaning(ctx, ref)
 	if err != nil {
 		return "", err
@@ -117,11 +84,11 @@ func (i *Images) neverPulled(ref string, spec object.ImageSpec) error {
 			elsewhere = fmt.Sprintf("; node %s has it, and IfNotPresent brings it from there", have[0])
 		}
 	}
-	return &PullError{Reason: "ErrImageNeverPull", Err: fmt.Errorf("image %s is not on this machine, and imagePullPolicy is Never%s", ref, elsewhere)}
+	return &imagepull.Error{Reason: "ErrImageNeverPull", Err: fmt.Errorf("image %s is not on this machine, and imagePullPolicy is Never%s", ref, elsewhere)}
 }
 
 func pullError(ref string, err error) error {
-	return &PullError{Reason: "ErrImagePull", Passing: !refusedForGood(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
+	return &imagepull.Error{Reason: "ErrImagePull", Passing: !refusedForGood(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
 }
 
 // refusedForGood tells whether it is in vain to ask for an image again: there is none,
@@ -179,7 +146,7 @@ func (i *Images) meaning(ctx context.Context, ref string) (spec object.ImageSpec
 
 // pull brings an image that is known to its registry. What the cluster knows
 // already does for a registry that cannot answer.
-func (i *Images) pull(ctx context.Context, ref string, spec object.ImageSpec, known bool, ask Ask) (object.ImageSpec, error) {
+func (i *Images) pull(ctx context.Context, ref string, spec object.ImageSpec, known bool, ask imagepull.Request) (object.ImageSpec, error) {
 	keys, err := keysOf(ask.Keys)
 	if err != nil {
 		return spec, err
@@ -220,7 +187,7 @@ func (i *Images) pull(ctx context.Context, ref string, spec object.ImageSpec, kn
 
 // pullAnew asks a registry what a name means now, as it has not what the cluster knows of
 // it any more.
-func (i *Images) pullAnew(ctx context.Context, ref string, spec object.ImageSpec, from Repository, ask Ask, gone error) (object.ImageSpec, error) {
+func (i *Images) pullAnew(ctx context.Context, ref string, spec object.ImageSpec, from Repository, ask imagepull.Request, gone error) (object.ImageSpec, error) {
 	desc, err := from.Resolve(ctx)
 	if err != nil {
 		return spec, err
@@ -289,7 +256,7 @@ func (i *Images) tellLeader(ctx context.Context, spec object.ImageSpec, moved bo
 
 // fetch brings an image here, from other machines as far as they have it, else
 // from its registry, if it has one.
-func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, from Repository, ask Ask) error {
+func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, from Repository, ask imagepull.Request) error {
 	var origin pull.Origin
 	if from != nil {
 		origin = registryOrigin{from}

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
@@ -152,7 +153,7 @@ func TestARevisionKeepsItsImage(t *testing.T) {
 				s.names["app:1"] = digest(tt.here)
 			}
 			w := &told{}
-			got, err := i.Ensure(t.Context(), Ask{Reference: "app:1", Digest: digest(tt.pin), Policy: tt.policy, Watch: w})
+			got, err := i.Ensure(t.Context(), imagepull.Request{Reference: "app:1", Digest: digest(tt.pin), Policy: tt.policy, Watch: w})
 			if got != digest(tt.want) || (err == nil) != (tt.want != "") {
 				t.Errorf("got %.9s, %v, want %q", got, err, tt.want)
 			}

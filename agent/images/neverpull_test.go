@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagepull"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -61,7 +62,7 @@ func TestAnImageThatIsNeverPulled(t *testing.T) {
 			t.Errorf("%.9s is kept: %t, want %t", digest, got, want)
 		}
 	}
-	if _, err := i.Ensure(t.Context(), Ask{Reference: "far", Policy: corev1.PullNever}); err == nil || !strings.Contains(err.Error(), "node n2 has it") {
+	if _, err := i.Ensure(t.Context(), imagepull.Request{Reference: "far", Policy: corev1.PullNever}); err == nil || !strings.Contains(err.Error(), "node n2 has it") {
 		t.Errorf("%v does not say which node has the image", err)
 	}
 }

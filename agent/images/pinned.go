@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 
@@ -18,7 +19,7 @@ func isGone(err error) bool {
 
 // ensureDigest brings the image that a Pod's Revision runs, whatever its name means by
 // now: the cluster's agreement on that stays as it is.
-func (i *Images) ensureDigest(ctx context.Context, ref string, ask Ask) (string, error) {
+func (i *Images) ensureDigest(ctx context.Context, ref string, ask imagepull.Request) (string, error) {
 	name := ref
 	spec, known, err := i.meaning(ctx, ref)
 	if err == nil && (!known || spec.Digest != ask.Digest) {
@@ -54,7 +55,7 @@ func (i *Images) ensureDigest(ctx context.Context, ref string, ask Ask) (string,
 // pullDigest brings one that is known to its registry. Who always asks there does so to
 // learn whether the image is still for them: that what the tag means has changed is
 // nothing to this Revision.
-func (i *Images) pullDigest(ctx context.Context, ref, name string, spec object.ImageSpec, here bool, ask Ask) error {
+func (i *Images) pullDigest(ctx context.Context, ref, name string, spec object.ImageSpec, here bool, ask imagepull.Request) error {
 	keys, err := keysOf(ask.Keys)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -228,7 +229,7 @@ func TestImagesComeWhileInitContainersRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, d := told(t, map[string]containertest.Process{"one": secondsLong(5, 0)})
 		asked := map[string]int{}
-		w.ensure = func(ask ImageAsk) error {
+		w.ensure = func(ask imagepull.Request) error {
 			w.mu.Lock()
 			asked[ask.Reference]++
 			w.mu.Unlock()

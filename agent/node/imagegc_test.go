@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/node/imagegc"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -19,7 +20,7 @@ import (
 func TestAnImageThatDoesNotFitMakesRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.absent["big"] = &PullError{Reason: "ErrImagePull", Err: &image.SpaceError{Need: 1 << 30}}
+		w.absent["big"] = &imagepull.Error{Reason: "ErrImagePull", Err: &image.SpaceError{Need: 1 << 30}}
 		s := &shelf{}
 		s.add("one", w.now().Add(-2*time.Hour))
 		s.add("two", w.now().Add(-time.Hour))

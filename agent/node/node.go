@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/usage"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/image"
@@ -47,8 +48,8 @@ type Replica interface {
 // Images is where root file systems come from.
 type Images interface {
 	// Ensure makes the image present on this node, from a peer if need be, and
-	// returns its digest. A *PullError tells why it cannot.
-	Ensure(ctx context.Context, ask ImageAsk) (digest string, err error)
+	// returns its digest. A *imagepull.Error tells why it cannot.
+	Ensure(ctx context.Context, ask imagepull.Request) (digest string, err error)
 	Config(ctx context.Context, digest string) (image.Config, error)
 	Mounts(ctx context.Context, key, digest string) ([]container.Mount, error)
 	Release(ctx context.Context, key string) error

@@ -19,6 +19,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagepull"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
@@ -308,7 +309,7 @@ func TestACrashingContainerIsRestartedLaterAndLater(t *testing.T) {
 func TestAnImageThatCannotBeHadIsSaidAndTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.absent["web"] = &PullError{Reason: "ErrImagePull", Err: errors.New("no machine has it")}
+		w.absent["web"] = &imagepull.Error{Reason: "ErrImagePull", Err: errors.New("no machine has it")}
 		defer w.run()()
 		w.putObject(newPod("a"))
 		pass(20 * time.Second)

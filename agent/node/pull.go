@@ -14,43 +14,10 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/image"
 )
-
-// ImageAsk is what a container asks of an image.
-type ImageAsk struct {
-	Reference string
-	// Digest is what it is to be whatever the reference means by now; "": what it means.
-	Digest string
-	Policy corev1.PullPolicy
-	Keys   [][]byte  // credentials for its registry, in docker's notation
-	Watch  PullWatch // nil: nobody is told
-}
-
-// A PullWatch is told how an image comes to this node.
-type PullWatch interface {
-	// Pulling says that it is being fetched; the progress tells how far that is.
-	Pulling(progress *image.Progress)
-	// Stale says that what the cluster knows of the image is used, for its registry
-	// was asked and does not answer.
-	Stale(err error)
-	// Gone says that nobody has the digest any more that it was to be, so that the one
-	// is used which the reference means now.
-	Gone(was, now string)
-}
-
-// A PullError says why an image is not there. Reason is Kubernetes' word for it.
-type PullError struct {
-	Reason string // ErrImagePull, ErrImageNeverPull, InvalidImageName
-	// Passing says that nobody has refused the image: its registry is away, say, or
-	// the disk is full. A rollout waits for that, and is given up for a refusal.
-	Passing bool
-	Err     error
-}
-
-func (e *PullError) Error() string { return e.Err.Error() }
-func (e *PullError) Unwrap() error { return e.Err }
 
 // A pull brings one image to this node, aside from the worker that waits for it.
 type pull struct {
@@ -131,7 +98,7 @@ func (w *podWorker) fetch(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 		defer cancel()
 		began := time.Now()
 		watch := &arrival{worker: w, pod: pod, image: c.Image}
-		digest, err := w.node.cfg.Images.Ensure(ctx, ImageAsk{
+		digest, err := w.node.cfg.Images.Ensure(ctx, imagepull.Request{
 			Reference: c.Image, Digest: object.PinnedImage(pod, c.Name), Policy: c.ImagePullPolicy, Keys: keys, Watch: watch,
 		})
 		watch.end(err)
@@ -192,7 +159,7 @@ func (p *pull) reason() *waitingReason {
 		return nil
 	}
 	reason := "ErrImagePull"
-	var pe *PullError
+	var pe *imagepull.Error
 	passing := errors.As(p.err, &pe) && pe.Passing
 	if pe != nil {
 		reason = pe.Reason

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/internal/imagepull"
 )
 
 // busy is a registry that asks to be left alone.
@@ -23,7 +25,7 @@ func TestARegistryThatAsksForTimeGetsIt(t *testing.T) {
 		{3, errors.New("gone"), 8 * time.Second},
 		{50, errors.New("gone"), pullMax},
 		{1, busy(time.Minute), time.Minute},
-		{1, &PullError{Err: fmt.Errorf("pull image: %w", busy(time.Minute))}, time.Minute},
+		{1, &imagepull.Error{Err: fmt.Errorf("pull image: %w", busy(time.Minute))}, time.Minute},
 		{6, busy(time.Second), 64 * time.Second},
 		{1, busy(time.Hour), pullMax},
 	}
@@ -41,12 +43,12 @@ func TestOnlyWhatWasRefusedIsToldAsSuch(t *testing.T) {
 		err   error
 		want  string
 	}{
-		"refused once":               {1, &PullError{Reason: "ErrImagePull", Err: away}, "ErrImagePull"},
-		"refused twice":              {2, &PullError{Reason: "ErrImagePull", Err: away}, "ImagePullBackOff"},
-		"away, however often":        {7, &PullError{Reason: "ErrImagePull", Passing: true, Err: away}, "ErrImagePull"},
-		"a name that is no name":     {7, &PullError{Reason: "InvalidImageName", Err: away}, "InvalidImageName"},
-		"never pulled, once":         {1, &PullError{Reason: "ErrImageNeverPull", Err: away}, "ErrImagePull"},
-		"never pulled, twice":        {2, &PullError{Reason: "ErrImageNeverPull", Err: away}, "ErrImageNeverPull"},
+		"refused once":               {1, &imagepull.Error{Reason: "ErrImagePull", Err: away}, "ErrImagePull"},
+		"refused twice":              {2, &imagepull.Error{Reason: "ErrImagePull", Err: away}, "ImagePullBackOff"},
+		"away, however often":        {7, &imagepull.Error{Reason: "ErrImagePull", Passing: true, Err: away}, "ErrImagePull"},
+		"a name that is no name":     {7, &imagepull.Error{Reason: "InvalidImageName", Err: away}, "InvalidImageName"},
+		"never pulled, once":         {1, &imagepull.Error{Reason: "ErrImageNeverPull", Err: away}, "ErrImagePull"},
+		"never pulled, twice":        {2, &imagepull.Error{Reason: "ErrImageNeverPull", Err: away}, "ErrImageNeverPull"},
 		"what nobody has a word for": {2, away, "ImagePullBackOff"},
 	} {
 		if got := (&pull{done: true, tries: tt.tries, err: tt.err}).reason().reason; got != tt.want {

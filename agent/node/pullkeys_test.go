@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/imagepull"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -37,7 +38,7 @@ func TestAnImageIsAskedForWithItsPodsCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		var asked []string
-		w.ensure = func(ask ImageAsk) error {
+		w.ensure = func(ask imagepull.Request) error {
 			asked = append(asked, fmt.Sprintf("%s", ask.Keys))
 			return nil
 		}
@@ -71,12 +72,12 @@ func TestANewPasswordIsTriedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		tries := 0
-		w.ensure = func(ask ImageAsk) error {
+		w.ensure = func(ask imagepull.Request) error {
 			tries++
 			if len(ask.Keys) == 1 && string(ask.Keys[0]) == "right" {
 				return nil
 			}
-			return &PullError{Reason: "ErrImagePull", Err: errors.New("unauthorized")}
+			return &imagepull.Error{Reason: "ErrImagePull", Err: errors.New("unauthorized")}
 		}
 		defer w.run()()
 		w.node.TakePodConfig(secretOf("login", corev1.SecretTypeDockerConfigJson, corev1.DockerConfigJsonKey, "wrong"))

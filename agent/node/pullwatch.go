@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/node/pulls"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/image"
 )
 
@@ -94,7 +95,7 @@ func (n *Node) Pull(ctx context.Context, ref string, tell func(pulls.Pull) error
 	done := make(chan error, 1)
 	began := time.Now()
 	n.gone.Go(func() {
-		_, err := n.cfg.Images.Ensure(ctx, ImageAsk{Reference: ref, Policy: corev1.PullAlways, Watch: o})
+		_, err := n.cfg.Images.Ensure(ctx, imagepull.Request{Reference: ref, Policy: corev1.PullAlways, Watch: o})
 		done <- err
 	})
 	tick := time.NewTicker(tellEvery)

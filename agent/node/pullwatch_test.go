@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -20,7 +21,7 @@ func TestAPullIsToldOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		come := make(chan struct{})
-		w.ensure = func(ask ImageAsk) error {
+		w.ensure = func(ask imagepull.Request) error {
 			ask.Watch.Pulling(&image.Progress{})
 			<-come
 			return nil
@@ -56,7 +57,7 @@ func TestAPullIsToldOf(t *testing.T) {
 func TestAStaleImageIsToldOf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.ensure = func(ask ImageAsk) error {
+		w.ensure = func(ask imagepull.Request) error {
 			ask.Watch.Stale(errors.New("connection refused"))
 			return nil
 		}

@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/node/startqueue"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -160,7 +161,7 @@ func TestASandboxIsPreparedAgainWhenSomethingOfItWasTakenAway(t *testing.T) {
 func TestAPodThatStartsAtOnceSaysSoAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.ensure = func(ask ImageAsk) error {
+		w.ensure = func(ask imagepull.Request) error {
 			if ask.Reference == "slow" {
 				time.Sleep(10 * time.Second)
 			}

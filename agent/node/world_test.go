@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagepull"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
@@ -44,10 +45,10 @@ type world struct {
 	mu      sync.Mutex
 	deaf    bool // no leader
 	reports []*skeinv1.ReportRequest
-	written map[string]int64         // bytes of disk, by root file system
-	absent  map[string]error         // images that cannot be had
-	ensure  func(ask ImageAsk) error // in place of that
-	node    *Node                    // as run runs it
+	written map[string]int64                  // bytes of disk, by root file system
+	absent  map[string]error                  // images that cannot be had
+	ensure  func(ask imagepull.Request) error // in place of that
+	node    *Node                             // as run runs it
 }
 
 func newWorld(t *testing.T, program containertest.Program) *world {
@@ -102,7 +103,7 @@ func (w *world) Synced() bool {
 
 // The images: each is its own digest.
 
-func (w *world) Ensure(_ context.Context, ask ImageAsk) (string, error) {
+func (w *world) Ensure(_ context.Context, ask imagepull.Request) (string, error) {
 	if w.ensure != nil {
 		return "sha256:" + ask.Reference, w.ensure(ask)
 	}

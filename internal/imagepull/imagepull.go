@@ -1,0 +1,41 @@
+// Package imagepull defines how a node requests an image. The requester (agent/node) and the
+// provider (agent/images) share these types because they may not import each other.
+package imagepull
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/runtime/image"
+)
+
+// A Request asks for an image to be present on this node.
+type Request struct {
+	Reference string
+	Digest    string // if set, overrides the digest that Reference resolves to
+	Policy    corev1.PullPolicy
+	Keys      [][]byte // registry credentials, in Docker's config format
+	Watch     Watcher  // may be nil
+}
+
+// A Watcher receives the events of a request.
+type Watcher interface {
+	// Pulling is called when a download starts.
+	Pulling(progress *image.Progress)
+	// Stale is called when the registry is unreachable and the last known digest is used.
+	Stale(err error)
+	// Gone is called when the requested digest is no longer available and the reference's
+	// current digest is used instead.
+	Gone(was, now string)
+}
+
+// An Error explains why an image is not present.
+type Error struct {
+	Reason string // as in Kubernetes: ErrImagePull, ErrImageNeverPull or InvalidImageName
+	// Passing is true for a temporary failure, such as an unreachable registry or a full disk.
+	// A rollout waits for a temporary failure to end, and fails on any other.
+	Passing bool
+	Err     error
+}
+
+func (e *Error) Error() string { return e.Err.Error() }
+func (e *Error) Unwrap() error { return e.Err }
