@@ -2,7 +2,6 @@ package cli
 
 import (
 	"archive/tar"
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -11,20 +10,8 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
-)
 
-// Limits of what is taken from a container, which may show what has no end.
-const (
-	maxEntries = 1 << 20
-	maxDepth   = 256
-	maxName    = 4095 // bytes
-)
-
-// The kernel makes up the files of /proc and /sys as they are read, and calls their size 0
-// or a page. What is called so small is read first, to know its size.
-const (
-	maxGuessed = 4 << 10
-	maxMade    = 1 << 20
+	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
 // readable says whether there is something to copy.
@@ -132,16 +119,12 @@ func (p *packer) add(at, name string) error {
 		return unreadable(err)
 	}
 	defer f.Close()
-	text := io.Reader(f)
-	if h.Size <= maxGuessed {
-		whole, err := io.ReadAll(io.LimitReader(f, maxMade))
-		if err != nil {
-			return unreadable(err)
-		}
-		if len(whole) == maxMade {
-			p.warn(name + " beyond its first MiB")
-		}
-		h.Size, text = int64(len(whole)), bytes.NewReader(whole)
+	text, truncated, err := tarcopy.Content(h, f)
+	if err != nil {
+		return unreadable(err)
+	}
+	if truncated {
+		p.warn(name + " beyond its first MiB")
 	}
 	if err := p.out.WriteHeader(h); err != nil {
 		return err
@@ -183,10 +166,10 @@ func unpack(r io.Reader, to string, contents bool, warn func(string)) (files int
 	}
 	defer func() { _ = root.Close() }() // nothing is left to write
 	u := &unpacker{root: root, first: first, warn: warn, in: tar.NewReader(r), made: map[string]bool{}}
-	for range maxEntries {
+	for range tarcopy.MaxEntries {
 		h, err := u.in.Next()
 		if errors.Is(err, io.EOF) {
-			return len(u.made) + len(u.links), u.loose(), u.settle()
+			return len(u.made) + len(u.links), u.loose(), u.dirs.Finish(root, root.Chmod)
 		}
 		if err != nil {
 			return 0, nil, err
@@ -195,35 +178,27 @@ func unpack(r io.Reader, to string, contents bool, warn func(string)) (files int
 			return 0, nil, err
 		}
 	}
-	return 0, nil, failed("copy parts of it", "the container sends more than %d files", maxEntries)
+	return 0, nil, failed("copy parts of it", "the container sends more than %d files", tarcopy.MaxEntries)
 }
 
 // An unpacker makes files below one folder, which os.Root sees to.
 type unpacker struct {
-	root    *os.Root
-	first   string // stands in the place of the first element of each name; empty: leave it
-	warn    func(string)
-	in      *tar.Reader
-	folders []tar.Header    // whose times are set last
-	made    map[string]bool // files
-	links   []string
+	root  *os.Root
+	first string // stands in the place of the first element of each name; empty: leave it
+	warn  func(string)
+	in    *tar.Reader
+	dirs  tarcopy.Dirs
+	made  map[string]bool // files
+	links []string
 }
-
-// recordLink is a PAX record of a file that is another name of one before: that one's
-// name. What the file holds follows all the same.
-const recordLink = "SKEIN.link"
 
 // place is where an entry goes, or an error where its name is no name.
 func (u *unpacker) place(name string) (string, error) {
 	clean := path.Clean(name)
-	if len(name) > maxName || path.IsAbs(name) || !filepath.IsLocal(filepath.FromSlash(clean)) || strings.Count(clean, "/") > maxDepth {
+	if len(name) > tarcopy.MaxName || path.IsAbs(name) || !filepath.IsLocal(filepath.FromSlash(clean)) || strings.Count(clean, "/") > tarcopy.MaxDepth {
 		return "", failed("", "the container sent a file of the name %.80q, which was not made", name)
 	}
-	if u.first != "" {
-		_, rest, _ := strings.Cut(clean, "/")
-		clean = path.Join(u.first, rest)
-	}
-	return filepath.FromSlash(clean), nil
+	return filepath.FromSlash(tarcopy.Rename(clean, u.first)), nil
 }
 
 func (u *unpacker) entry(h *tar.Header) error {
@@ -231,20 +206,11 @@ func (u *unpacker) entry(h *tar.Header) error {
 	if err != nil {
 		return err
 	}
-	mode := fs.FileMode(h.Mode & 0o777) //nolint:gosec // nine bits
 	switch h.Typeflag {
 	case tar.TypeDir:
-		if name == "." { // there already, and somebody else's
-			return nil
-		}
-		if err := u.root.Mkdir(name, 0o700|mode); err != nil && !errors.Is(err, fs.ErrExist) {
-			return err
-		}
-		h.Name = name
-		u.folders = append(u.folders, *h)
-		return nil
+		return u.dirs.Create(u.root, name, h)
 	case tar.TypeReg:
-		if first, err := u.place(h.PAXRecords[recordLink]); err == nil && u.made[first] {
+		if first, err := u.place(h.PAXRecords[tarcopy.RecordLink]); err == nil && u.made[first] {
 			if err := u.clear(name); err != nil {
 				return err
 			}
@@ -253,7 +219,7 @@ func (u *unpacker) entry(h *tar.Header) error {
 			}
 		}
 		u.made[name] = true
-		return u.file(h, name, mode)
+		return u.file(h, name)
 	case tar.TypeSymlink:
 		if !strings.Contains(path.Clean(h.Name), "/") { // all that was asked for: here it would lead nowhere, or elsewhere
 			return failed("copy what it leads to", "%s is a link to %s, and links are not followed", h.Name, h.Linkname)
@@ -298,7 +264,7 @@ func (u *unpacker) clear(name string) error {
 	return nil
 }
 
-func (u *unpacker) file(h *tar.Header, name string, mode fs.FileMode) error {
+func (u *unpacker) file(h *tar.Header, name string) error {
 	if info, err := u.root.Lstat(name); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
 		if err := u.clear(name); err != nil { // written to, a link would lead elsewhere, and a pipe wait
 			return err
@@ -308,34 +274,11 @@ func (u *unpacker) file(h *tar.Header, name string, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
-	err = copySparse(f, u.in)
-	if err = errors.Join(err, f.Chmod(mode), f.Close()); err != nil {
+	if err := tarcopy.WriteFile(f, h, u.in); err != nil {
 		return err
 	}
 	return u.root.Chtimes(name, h.ModTime, h.ModTime)
 }
-
-// copySparse writes to an empty file. Where there are only zeroes it leaves a hole.
-func copySparse(f *os.File, r io.Reader) error {
-	var size int64
-	part := make([]byte, 32<<10)
-	for {
-		n, err := io.ReadFull(r, part)
-		if size += int64(n); !bytes.Equal(part[:n], nothing[:n]) {
-			if _, err := f.WriteAt(part[:n], size-int64(n)); err != nil {
-				return err
-			}
-		}
-		if errors.Is(err, io.EOF) {
-			return f.Truncate(size)
-		}
-		if err != nil && (!errors.Is(err, io.ErrUnexpectedEOF) || n == 0) {
-			return err
-		}
-	}
-}
-
-var nothing [32 << 10]byte
 
 // linksRestored writes a tar of a container anew, in which files with several names are
 // links as every tar knows them.
@@ -349,9 +292,9 @@ func linksRestored(w io.Writer, r io.Reader) error {
 		if err != nil {
 			return err
 		}
-		if first := h.PAXRecords[recordLink]; first != "" {
+		if first := h.PAXRecords[tarcopy.RecordLink]; first != "" {
 			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, first, 0
-			delete(h.PAXRecords, recordLink)
+			delete(h.PAXRecords, tarcopy.RecordLink)
 		}
 		if err := out.WriteHeader(h); err != nil {
 			return err
@@ -362,15 +305,4 @@ func linksRestored(w io.Writer, r io.Reader) error {
 			}
 		}
 	}
-}
-
-// settle gives folders their modes and times, which what was put in them has
-// changed.
-func (u *unpacker) settle() error {
-	var errs []error
-	for i := len(u.folders) - 1; i >= 0; i-- {
-		h := u.folders[i]
-		errs = append(errs, u.root.Chmod(h.Name, fs.FileMode(h.Mode&0o777)), u.root.Chtimes(h.Name, h.ModTime, h.ModTime)) //nolint:gosec // nine bits
-	}
-	return errors.Join(errs...)
 }

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
 // sent is a tar as a container sends it: b is another name of a, and c claims to be one
@@ -20,7 +22,7 @@ func sent(t *testing.T) []byte {
 	for _, f := range []struct{ name, link string }{{"d/a", ""}, {"d/b", "d/a"}, {"d/c", "d/mine"}} {
 		h := &tar.Header{Typeflag: tar.TypeReg, Name: f.name, Size: 4, Mode: 0o644, Format: tar.FormatPAX}
 		if f.link != "" {
-			h.PAXRecords = map[string]string{recordLink: f.link}
+			h.PAXRecords = map[string]string{tarcopy.RecordLink: f.link}
 		}
 		err := w.WriteHeader(h)
 		if err == nil {
@@ -108,7 +110,7 @@ func TestOtherNamesOfAFileComeOutAsSuch(t *testing.T) {
 	in := tar.NewReader(&rewritten)
 	for _, want := range []string{"", "d/a", "d/mine"} {
 		h, err := in.Next()
-		if err != nil || h.Linkname != want || h.PAXRecords[recordLink] != "" {
+		if err != nil || h.Linkname != want || h.PAXRecords[tarcopy.RecordLink] != "" {
 			t.Fatalf("got %v, %v, want a link to %q", h, err, want)
 		}
 	}

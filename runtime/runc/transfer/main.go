@@ -14,15 +14,12 @@ import (
 	"runtime"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
-// Limits of one copy. What a container shows may have no end.
-const (
-	maxEntries = 1 << 20
-	maxBytes   = 1 << 40
-	maxDepth   = 256  // folders in each other
-	maxName    = 4095 // bytes, of a whole path
-)
+// maxBytes limits the size of one copy. A container can present an endless file.
+const maxBytes = 1 << 40
 
 // A Request is the last argument of the process.
 type Request struct {
@@ -84,14 +81,14 @@ func (c *copier) notice(format string, args ...any) {
 }
 
 var (
-	errTooMany = fmt.Errorf("more than %d files", maxEntries)
+	errTooMany = fmt.Errorf("more than %d files", tarcopy.MaxEntries)
 	errTooMuch = fmt.Errorf("more than %d bytes", int64(maxBytes))
 )
 
 // count bounds how much is copied.
 func (c *copier) count(size int64) error {
 	c.entries++
-	if c.entries > maxEntries {
+	if c.entries > tarcopy.MaxEntries {
 		return errTooMany
 	}
 	if size < 0 || size > maxBytes-c.bytes {

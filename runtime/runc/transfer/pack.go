@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"archive/tar"
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -13,17 +12,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-)
 
-// RecordLink is a PAX record of a file that is another name of one before: that one's
-// name. What the file holds follows all the same, for those who do not know the record.
-const RecordLink = "SKEIN.link"
-
-// The kernel makes up the files of /proc and /sys as they are read, and calls their size 0
-// or a page. What is called so small is read first, to know its size.
-const (
-	maxGuessed = 4 << 10
-	maxMade    = 1 << 20
+	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
 type inode struct{ dev, number uint64 }
@@ -59,7 +49,7 @@ func (c *copier) pack(w io.Writer, at string) error {
 // opened below the one before, so what is swapped meanwhile is seen as it was or
 // as it is, and never through a link.
 func (c *copier) add(out *tar.Writer, dir int, name, as string, depth int) error {
-	if depth > maxDepth || len(as) > maxName {
+	if depth > tarcopy.MaxDepth || len(as) > tarcopy.MaxName {
 		return fmt.Errorf("%.100s…: too deep, or too long a name", as)
 	}
 	var st unix.Stat_t
@@ -76,10 +66,10 @@ func (c *copier) add(out *tar.Writer, dir int, name, as string, depth int) error
 	case unix.S_IFDIR:
 		return c.addFolder(out, h, dir, name, depth)
 	case unix.S_IFLNK:
-		to := make([]byte, maxName+1)
+		to := make([]byte, tarcopy.MaxName+1)
 		n, err := unix.Readlinkat(dir, name, to)
-		if err != nil || n > maxName {
-			return &fs.PathError{Op: "readlink", Path: as, Err: errors.Join(err, errIf(n > maxName, "too long"))}
+		if err != nil || n > tarcopy.MaxName {
+			return &fs.PathError{Op: "readlink", Path: as, Err: errors.Join(err, errIf(n > tarcopy.MaxName, "too long"))}
 		}
 		h.Typeflag, h.Linkname = tar.TypeSymlink, string(to[:n])
 		if err := c.count(0); err != nil {
@@ -117,7 +107,7 @@ func (c *copier) addFolder(out *tar.Writer, h *tar.Header, dir int, name string,
 	var names []string
 	for {
 		some, err := f.Readdirnames(4096)
-		if names = append(names, some...); len(names) > maxEntries {
+		if names = append(names, some...); len(names) > tarcopy.MaxEntries {
 			return errTooMany
 		}
 		if errors.Is(err, io.EOF) {
@@ -164,21 +154,17 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 	if st.Nlink > 1 {
 		is := inode{uint64(st.Dev), st.Ino} //nolint:unconvert // not on every architecture
 		if first, seen := c.linked[is]; seen {
-			h.PAXRecords = map[string]string{RecordLink: first}
+			h.PAXRecords = map[string]string{tarcopy.RecordLink: first}
 		} else {
 			c.linked[is] = h.Name
 		}
 	}
-	text := io.Reader(f)
-	if h.Size <= maxGuessed {
-		whole, err := io.ReadAll(io.LimitReader(f, maxMade))
-		if err != nil {
-			return c.pass(h.Name, err, !strings.Contains(h.Name, "/"))
-		}
-		if len(whole) == maxMade {
-			c.notice("%s: all beyond its first MiB", h.Name)
-		}
-		h.Size, text = int64(len(whole)), bytes.NewReader(whole)
+	text, truncated, err := tarcopy.Content(h, f)
+	if err != nil {
+		return c.pass(h.Name, err, !strings.Contains(h.Name, "/"))
+	}
+	if truncated {
+		c.notice("%s: all beyond its first MiB", h.Name)
 	}
 	if err := c.count(h.Size); err != nil {
 		return err

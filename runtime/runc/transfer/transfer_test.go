@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
 // tree lists what is below a folder: names, modes, links, what files hold.
@@ -132,7 +134,7 @@ func FuzzUnpack(f *testing.F) {
 
 func TestCopiesAreBounded(t *testing.T) {
 	t.Parallel()
-	c := &copier{entries: maxEntries}
+	c := &copier{entries: tarcopy.MaxEntries}
 	if err := c.count(1); err == nil {
 		t.Error("no end of files")
 	}
@@ -182,7 +184,7 @@ func TestHolesAndOtherNamesOutliveACopy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		links[h.Name] = h.PAXRecords[RecordLink]
+		links[h.Name] = h.PAXRecords[tarcopy.RecordLink]
 	}
 	if links["from/a"] != "" || links["from/b"] != "from/a" {
 		t.Errorf("other names: %q", links)

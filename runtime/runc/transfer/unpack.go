@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"archive/tar"
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
 func timeOf(t unix.Timespec) time.Time { return time.Unix(t.Unix()) }
@@ -46,7 +47,7 @@ func (c *copier) unpack(r io.Reader, at string, archive bool) error {
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
-			return u.settle()
+			return u.dirs.Finish(root, u.mode)
 		}
 		if err != nil {
 			return fmt.Errorf("read the tar: %w", err)
@@ -65,7 +66,7 @@ type unpacker struct {
 	first   string // stands in the place of the first element of each name
 	archive bool
 	in      *tar.Reader
-	folders []*tar.Header // whose times and modes are set last
+	dirs    tarcopy.Dirs
 }
 
 // entry unpacks one entry.
@@ -82,20 +83,11 @@ func (u *unpacker) entry(h *tar.Header) error {
 			return err
 		}
 	}
-	mode := fs.FileMode(h.Mode & 0o777) //nolint:gosec // nine bits
 	switch h.Typeflag {
 	case tar.TypeReg:
-		return u.file(h, name, mode)
+		return u.file(h, name)
 	case tar.TypeDir:
-		if name != "." {
-			if err := u.root.Mkdir(name, 0o700|mode); err != nil && !errors.Is(err, fs.ErrExist) {
-				return err
-			}
-			folder := *h
-			folder.Name = name
-			u.folders = append(u.folders, &folder)
-		}
-		return nil
+		return u.dirs.Create(u.root, name, h)
 	case tar.TypeSymlink:
 		return u.link(name, func() error { return u.root.Symlink(h.Linkname, name) })
 	case tar.TypeLink:
@@ -111,7 +103,7 @@ func (u *unpacker) entry(h *tar.Header) error {
 
 // place is where an entry goes.
 func (u *unpacker) place(name string) (string, error) {
-	if len(name) > maxName {
+	if len(name) > tarcopy.MaxName {
 		return "", fmt.Errorf("%.100s…: too long a name", name)
 	}
 	if strings.ContainsRune(name, 0) {
@@ -121,27 +113,21 @@ func (u *unpacker) place(name string) (string, error) {
 	if clean == ".." || strings.HasPrefix(clean, "../") {
 		return "", fmt.Errorf("%q leads out of the folder", name)
 	}
-	if strings.Count(clean, "/") > maxDepth {
+	if strings.Count(clean, "/") > tarcopy.MaxDepth {
 		return "", fmt.Errorf("%.100s…: too deep", name)
 	}
-	if u.first == "" {
-		return clean, nil
-	}
-	_, rest, _ := strings.Cut(clean, "/")
-	return path.Join(u.first, rest), nil
+	return tarcopy.Rename(clean, u.first), nil
 }
 
 // file writes a new file aside the old one, if there is one, whose links and
 // open descriptors stay what they are.
-func (u *unpacker) file(h *tar.Header, name string, mode fs.FileMode) error {
+func (u *unpacker) file(h *tar.Header, name string) error {
 	aside := path.Join(path.Dir(name), fmt.Sprintf(".skein-cp-%d-%d", os.Getpid(), u.entries))
 	f, err := u.root.OpenFile(aside, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	err = copySparse(f, u.in)
-	// What was set for another user's program must not run as this one's.
-	err = errors.Join(err, f.Chmod(mode), f.Close())
+	err = tarcopy.WriteFile(f, h, u.in)
 	if err == nil {
 		err = u.root.Chtimes(aside, h.ModTime, h.ModTime)
 	}
@@ -154,28 +140,6 @@ func (u *unpacker) file(h *tar.Header, name string, mode fs.FileMode) error {
 	return nil
 }
 
-// copySparse writes to a new file. Where there are only zeroes it leaves a hole.
-func copySparse(f *os.File, r io.Reader) error {
-	var size int64
-	part := make([]byte, 32<<10)
-	for {
-		n, err := io.ReadFull(r, part)
-		if size += int64(n); !bytes.Equal(part[:n], nothing[:n]) {
-			if _, err := f.WriteAt(part[:n], size-int64(n)); err != nil {
-				return err
-			}
-		}
-		if errors.Is(err, io.EOF) {
-			return f.Truncate(size)
-		}
-		if err != nil && (!errors.Is(err, io.ErrUnexpectedEOF) || n == 0) {
-			return err
-		}
-	}
-}
-
-var nothing [32 << 10]byte
-
 // link makes a link in the place of what is there, unless that is a folder.
 func (u *unpacker) link(name string, put func() error) error {
 	err := put()
@@ -186,17 +150,6 @@ func (u *unpacker) link(name string, put func() error) error {
 		return err
 	}
 	return put()
-}
-
-// settle gives folders their modes and times, which what was put in them has
-// changed.
-func (u *unpacker) settle() error {
-	var errs []error
-	for i := len(u.folders) - 1; i >= 0; i-- {
-		h := u.folders[i]
-		errs = append(errs, u.mode(h.Name, fs.FileMode(h.Mode&0o777)), u.root.Chtimes(h.Name, h.ModTime, h.ModTime)) //nolint:gosec // nine bits
-	}
-	return errors.Join(errs...)
 }
 
 // mode sets that of a folder. It opens the folder: to do so by name without
