@@ -316,9 +316,6 @@ func setKeyring(keyring *memberlist.Keyring, keys [][]byte) error {
 	return nil
 }
 
-// UpdateMeta asks Config.Meta again soon instead of in a few seconds.
-func (g *Gossip) UpdateMeta() { g.tend.Notify() }
-
 // Refresh says that Known or Domain may answer differently from now on.
 func (g *Gossip) Refresh() {
 	g.mu.Lock()

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"strconv"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -113,9 +112,4 @@ func (n *Node) Usage(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 // to, by ID, and they are held to that where the file system can; nil: a person asks.
 func (n *Node) VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	return n.volumeMeter.Read(ctx, sizes)
-}
-
-// VolumeMeasured hears what a volume held, from who has walked through it anyway.
-func (n *Node) VolumeMeasured(id string, bytes, files int64, at time.Time) {
-	n.volumeMeter.Measured(id, bytes, files, at)
 }

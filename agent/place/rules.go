@@ -130,19 +130,3 @@ func (s *Shape) objections(n *Node) uint16 {
 	}
 	return uint16(min(sum, 0xffff)) //nolint:gosec // bounded
 }
-
-// Excluded says why Pods of a shape may never run on a node as that is labelled and tainted; empty
-// if they may. Whether it has room, is ready or cordoned does not matter.
-func (s *Shape) Excluded(n *Node) string {
-	switch taint := s.repelled(n); {
-	case s.Pin != "" && s.Pin != n.Name:
-		return "it is pinned to " + s.Pin
-	case taint != nil:
-		return n.Name + " keeps out what does not tolerate the taint " + taint.String()
-	case !s.selected(n):
-		return n.Name + " lacks a label: it needs " + labels(s.Selector)
-	case !s.Rules.attracted(n):
-		return n.Name + " is not what its node affinity asks for: " + s.Rules.affinityText()
-	}
-	return ""
-}

@@ -402,8 +402,8 @@ func TestTolerations(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &Shape{Rules: NewRules(Rules{Tolerations: tt.with})}
-			if why := s.Excluded(&n); (why == "") != tt.in {
-				t.Errorf("let in: %v (%s), want %v", why == "", why, tt.in)
+			if taint := s.repelled(&n); (taint == nil) != tt.in {
+				t.Errorf("untolerated taint: %v, want admitted = %v", taint, tt.in)
 			}
 			if got := s.Endures(n.Taints[0]); got != tt.stays {
 				t.Errorf("stays for %d s, want %d", got, tt.stays)

@@ -277,22 +277,8 @@ func (p *Namespaces) unwire(name string) error {
 	return nil
 }
 
-// Sweep removes the links of Pods that have no pinned network: what a machine's
-// end of a pair is left with where a namespace lives on that nobody knows.
-func (p *Namespaces) Sweep() error {
-	names, err := p.List()
-	if err != nil {
-		return err
-	}
-	return RemoveLinks(names...)
-}
-
-// RemoveLinks removes the links of all Pods but some.
-func RemoveLinks(but ...string) error {
-	keep := map[string]bool{}
-	for _, name := range but {
-		keep[LinkName(name)] = true
-	}
+// RemoveLinks removes the links of all Pods.
+func RemoveLinks() error {
 	host, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return fmt.Errorf("talk to the kernel: %w", err)
@@ -304,7 +290,7 @@ func RemoveLinks(but ...string) error {
 	}
 	var errs []error
 	for _, l := range links {
-		if l.Type() != "veth" || len(l.Attrs().Name) != len(LinkPrefix)+11 || l.Attrs().Name[:len(LinkPrefix)] != LinkPrefix || keep[l.Attrs().Name] {
+		if l.Type() != "veth" || len(l.Attrs().Name) != len(LinkPrefix)+11 || l.Attrs().Name[:len(LinkPrefix)] != LinkPrefix {
 			continue
 		}
 		if err := host.LinkDel(l); err != nil && !errors.Is(err, unix.ENODEV) {

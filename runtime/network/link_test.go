@@ -202,7 +202,7 @@ func TestAPodThatTakesAnotherAddressIsNotHeard(t *testing.T) {
 	})
 }
 
-func TestSweepRemovesLinksOfPodsThatAreGone(t *testing.T) {
+func TestRemoveLinksIncludesDeletedPods(t *testing.T) {
 	p := open(t)
 	onMachine(t, func() {
 		wired(t, p, "a", "10.64.0.1")
@@ -219,13 +219,14 @@ func TestSweepRemovesLinksOfPodsThatAreGone(t *testing.T) {
 		if routes, _ := netlink.RouteGet(net.IPv4(10, 64, 0, 2)); len(routes) > 0 {
 			t.Errorf("the address of a Pod that is gone still leads to %v", routes)
 		}
-		if err := p.Sweep(); err != nil {
+		if err := RemoveLinks(); err != nil {
 			t.Error(err)
 		}
-		if _, err := netlink.LinkByName(LinkName("b")); err == nil {
-			t.Error("the link of b is still there")
+		for _, pod := range []string{"a", "b"} {
+			if _, err := netlink.LinkByName(LinkName(pod)); err == nil {
+				t.Errorf("the link of %s still exists", pod)
+			}
 		}
-		link(t, "a")
 	})
 }
 

@@ -145,15 +145,3 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 	}
 	return out, nil
 }
-
-// Measured hears what a volume held, from who has walked through it anyway.
-func (m *VolumeMeter) Measured(id string, bytes, files int64, at time.Time) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s, known := m.last[id]
-	if !known || s.Limit > 0 || s.at.After(at) {
-		return // the file system knows better, and it costs nothing
-	}
-	s.Bytes, s.Files, s.at = bytes, files, at
-	m.last[id] = s
-}
