@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -19,6 +17,7 @@ import (
 )
 
 func TestGapsInTheRecordOfACronJob(t *testing.T) {
+	t.Parallel()
 	at := func(minute int) batch.CronRun {
 		return batch.CronRun{At: time.Unix(int64(minute)*60, 0), Job: "job"}
 	}
@@ -51,6 +50,7 @@ func TestGapsInTheRecordOfACronJob(t *testing.T) {
 
 // The line goes from the container's output by its node and the leader to the table of "skein runs".
 func TestRunsShowsTheLastLineOfARunThatSucceeded(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.apply(cronManifest(minutely, "schedule: '* * * * *'"))
 		due := time.Now().Truncate(time.Minute).Add(time.Minute)
@@ -78,6 +78,7 @@ func TestRunsShowsTheLastLineOfARunThatSucceeded(t *testing.T) {
 // The power goes around the moment at which the program ends, for a quick reboot or for longer than
 // the lease. Meanwhile oneOfEach looks that no two Pods of the Job act at once.
 func TestAJobWhoseNodeDiesAsItEndsSucceedsOnce(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "three vote", c.settled)
 		c.patchNode(c.leader(), `{"spec":{"unschedulable":true}}`)

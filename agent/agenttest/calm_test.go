@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -16,7 +14,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-var nodeHoursFlag = flag.Float64("nodehours", 0, "virtual hours, summed over all nodes, in which a false alarm is looked for; 0: some")
+var nodeHoursFlag = flag.Float64("nodehours", 0.5, "virtual hours, summed over all nodes, in which a false alarm is looked for")
 
 // stalls are for how long a machine stands still every half minute.
 var stalls = []time.Duration{300 * time.Millisecond, 600 * time.Millisecond, 1500 * time.Millisecond}
@@ -35,11 +33,9 @@ func (c *Cluster) placed() map[string]string {
 // TestWholeClustersRaiseNoFalseAlarm loses 5 % of all datagrams and lets machines
 // stall, the leader too: no Pod is moved or started again.
 func TestWholeClustersRaiseNoFalseAlarm(t *testing.T) {
+	t.Parallel()
 	const size = 5
 	hours := *nodeHoursFlag
-	if hours == 0 {
-		hours = hoursByDefault
-	}
 	inCluster(t, size, func(c *Cluster) {
 		c.user(func(ctx context.Context, p *person) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment("web", 2*size, 1)}))

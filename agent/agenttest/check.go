@@ -1,6 +1,7 @@
 package agenttest
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -32,9 +33,9 @@ func (c *Cluster) readyNodes() []string {
 	return out
 }
 
-// running lists what runs on a machine.
-func (m *Machine) running() []container.Status {
-	all, err := m.driver.List(m.cluster.t.Context())
+// running lists the running containers of a node: all of them, or those of the given Pods.
+func (m *Machine) running(pods ...string) []container.Status {
+	all, err := m.driver.List(m.cluster.t.Context(), pods...)
 	if err != nil {
 		return nil
 	}
@@ -57,7 +58,7 @@ func podOf(store *state.Store, uid string) *corev1.Pod {
 // stopping checks that a running container is stopped only where its Pod is to
 // go: neither the loss of a leader nor an old copy is a reason.
 func (c *Cluster) stopping(m *Machine, id container.ID) {
-	if !slices.ContainsFunc(m.running(), func(s container.Status) bool {
+	if !slices.ContainsFunc(m.running(id.Pod), func(s container.Status) bool {
 		return s.ID.Pod == id.Pod && (id.Name == "" || s.ID == id)
 	}) {
 		return
@@ -104,6 +105,12 @@ type check func(c *Cluster)
 
 // checks are made after every step.
 var checks = []check{onePlaceEach, neverTwice, inOrder, oneLeaderATerm, quorumOfTheLiving, oneOfEach, keptApart}
+
+func (c *Cluster) run(checks []check) {
+	for _, check := range checks {
+		check(c)
+	}
+}
 
 // onePlaceEach: a Pod is bound once, so its containers run on one machine.
 func onePlaceEach(c *Cluster) {
@@ -371,27 +378,27 @@ func (c *Cluster) copiesAgree() string {
 	if err != nil {
 		return err.Error()
 	}
-	var first *state.Store
-	from := ""
+	var first []*state.Row
+	from, at := "", uint64(0)
 	for _, m := range c.machines {
 		if m.run == nil || m.run.current() == nil || !slices.Contains(members, consensus.Member{Name: m.Name, Voter: true}) {
 			continue
 		}
-		s := m.run.current().Consensus().Store()
-		if first == nil {
-			first, from = s, m.Name
-			continue
-		}
-		if s.Index() != first.Index() {
-			return fmt.Sprintf("%s is at %d, %s at %d", from, first.Index(), m.Name, s.Index())
-		}
-		for _, kind := range []string{object.KindPod, object.KindDeployment, object.KindNode, object.KindToken} {
-			a, b := first.List(kind, "", ""), s.List(kind, "", "")
-			same := slices.EqualFunc(a, b, func(x, y *state.Row) bool { return x.Key == y.Key && x.Version == y.Version && x.UID == y.UID })
-			if !same {
-				c.fail("the copies of %s and %s at index %d differ in their %s", from, m.Name, s.Index(), kind)
-			}
+		var rows []*state.Row
+		var index uint64
+		m.run.current().Consensus().Store().Read(func(v state.View) { rows, index = v.List(state.AllKinds, "", ""), v.Index() })
+		switch {
+		case from == "":
+			first, from, at = rows, m.Name, index
+		case index != at:
+			return fmt.Sprintf("%s is at %d, %s at %d", from, at, m.Name, index)
+		case !slices.EqualFunc(first, rows, sameRow):
+			c.fail("the stores of %s and %s differ at index %d", from, m.Name, index)
 		}
 	}
 	return ""
+}
+
+func sameRow(a, b *state.Row) bool {
+	return a.Key == b.Key && a.Version == b.Version && a.UID == b.UID && bytes.Equal(a.Body, b.Body)
 }

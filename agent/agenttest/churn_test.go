@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -28,7 +26,8 @@ func goroutines() map[string]int {
 }
 
 // TestGoroutinesReturnToTheirCountAfterChurn makes and deletes Pods, abandons calls
-// and streams, and kills an agent: what runs then is what ran before.
+// and streams, and kills an agent: what runs then is what ran before. It counts the
+// goroutines of the whole process, so it is not parallel.
 func TestGoroutinesReturnToTheirCountAfterChurn(t *testing.T) {
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -9,6 +7,7 @@ import (
 
 // A board without a battery starts in the past, until somebody tells it the time.
 func TestAMachineWhoseClockIsYearsBehindTakesPart(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "three vote", c.settled)
 		m := c.follower()
@@ -30,6 +29,7 @@ func TestAMachineWhoseClockIsYearsBehindTakesPart(t *testing.T) {
 // One whose clock is so far ahead that all certificates have expired by it talks
 // to nobody, and is nobody's trouble; once it is right, it is back.
 func TestAMachineWhoseClockIsYearsAheadIsAloneUntilItIsRight(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "three vote", c.settled)
 		m := c.machines[1] // a user is served by the first

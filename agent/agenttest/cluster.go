@@ -52,7 +52,7 @@ type Cluster struct {
 	token    string // to join with
 	told     chan struct{}
 	admin    string // a person's token
-	problems []string
+	failures []failure
 	mounts   map[string]mount   // by uid of the Pod
 	onStop   func(container.ID) // called when one is told to end for the first time; nil: nobody asks
 }
@@ -180,34 +180,6 @@ func (c *Cluster) seed() string {
 func (m *Machine) joined() bool {
 	_, err := identity.Load(filepath.Join(m.dir, "identity"))
 	return err == nil
-}
-
-// fail notes a broken promise.
-func (c *Cluster) fail(format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
-	c.trace.add("CHECK", "%s", text)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.problems = append(c.problems, text)
-}
-
-func (c *Cluster) failed() []string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.problems
-}
-
-// eventually waits until a condition says "", which has to be within patience.
-func (c *Cluster) eventually(patience time.Duration, what string, why func() string) bool {
-	reason := ""
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		c.revive()
-		if reason = why(); reason == "" {
-			return true
-		}
-	}
-	c.fail("not after %s: %s: %s", patience, what, reason)
-	return false
 }
 
 // Kill ends an agent as SIGKILL does. The machine goes on, and its containers.

@@ -1,4 +1,4 @@
-//go:build !race
+//go:build kernel
 
 package agenttest
 
@@ -23,6 +23,7 @@ import (
 // What "skein apply" copies makes the volume before the manifest names it, so only both together
 // show whether a file can be applied again.
 func TestAComposeFileWithFilesBesideItIsAppliedAgain(t *testing.T) {
+	t.Parallel()
 	socket := realVolumes(t)
 	if code, out := skein(t, "--socket", socket, "wait", "node/n1", "--for", "condition=Ready"); code != 0 {
 		t.Fatalf("the node is not ready: %s", out)
@@ -68,6 +69,7 @@ services:
 // to whom the mounted files belong. What "skein convert" made of this file in released builds is in
 // testdata/compose.
 func TestAServiceThatHasRunOnceDoesNotRunAgainAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
 	socket := realVolumes(t)
 	folder := t.TempDir()
 	file := filepath.Join(folder, "compose.yaml")
@@ -122,7 +124,7 @@ services:
 func realVolumes(t *testing.T) string {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Skip("volumes need root")
+		t.Fatal("volumes need root")
 	}
 	c := emptyCluster(t, 1)
 	m := c.add(1, t.TempDir())

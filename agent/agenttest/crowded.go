@@ -65,7 +65,7 @@ func roomIsTaken() check {
 			return
 		}
 		for _, row := range store.List(object.KindPod, "", object.LabelIndex("app", urgent)) {
-			p, err := object.Decode[corev1.Pod](row)
+			p, err := read[corev1.Pod](row)
 			if err != nil || p.Status.NominatedNodeName == "" || p.Spec.NodeName != "" {
 				continue
 			}
@@ -73,10 +73,11 @@ func roomIsTaken() check {
 			if !known {
 				first = time.Now()
 			}
-			waits[row.UID+p.Status.NominatedNodeName] = first
 			if time.Since(first) > nominatedFor {
-				c.fail("room is kept for %s on %s since %s, and it does not run", p.Name, p.Status.NominatedNodeName, time.Since(first))
+				c.miss("room is kept for %s on %s since %s, and it does not run", p.Name, p.Status.NominatedNodeName, time.Since(first))
+				continue
 			}
+			waits[row.UID+p.Status.NominatedNodeName] = first
 		}
 		since = waits
 	}

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -27,8 +25,10 @@ func (c *Cluster) emptied(node string) {
 // TestADrainGoesOnWhenItsLeaderDies kills whoever leads at many moments of a drain, that
 // of the machine that is drained too.
 func TestADrainGoesOnWhenItsLeaderDies(t *testing.T) {
+	t.Parallel()
 	for _, after := range []int{0, 30, 100, 300, 700, 1500} {
 		t.Run(fmt.Sprint(after, "ms"), func(t *testing.T) {
+			t.Parallel()
 			inCluster(t, 5, func(c *Cluster) {
 				c.user(func(ctx context.Context, p *person) error {
 					return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: guardedManifest()}))
@@ -74,6 +74,7 @@ func TestADrainGoesOnWhenItsLeaderDies(t *testing.T) {
 
 // TestTheLeaderIsDrainedOnceAnotherLeads asks for it by the leader itself.
 func TestTheLeaderIsDrainedOnceAnotherLeads(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.user(func(ctx context.Context, p *person) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: guardedManifest()}))

@@ -76,9 +76,6 @@ const (
 // copies: by itself where its claims say so, and else by the word of a person, who looks first
 // whether the machine is off.
 func (c *Cluster) failOver(random *rand.Rand) {
-	if len(c.failed()) > 0 {
-		return
-	}
 	var victim *Machine
 	for _, m := range c.present() {
 		if len(c.volumesOf(m)) > 0 && (victim == nil || random.IntN(2) == 0) {
@@ -126,7 +123,7 @@ func (c *Cluster) failOver(random *rand.Rand) {
 // interrupt has data move, and ends the agent of somebody who takes part in it, or takes their power,
 // at some moment of that. The move has to come to its end, or to be given up.
 func (c *Cluster) interrupt(random *rand.Rand) {
-	if len(c.failed()) > 0 || len(c.present()) < len(c.machines) {
+	if len(c.present()) < len(c.machines) {
 		return
 	}
 	var moved *corev1.PersistentVolume

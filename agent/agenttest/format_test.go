@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -63,6 +61,7 @@ func (c *Cluster) write(name string) {
 }
 
 func TestBuildsOfTwoFormatsWorkTogetherUntilAllReadTheNewer(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		unraised := func(when string) {
 			time.Sleep(time.Minute)

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -17,6 +15,7 @@ import (
 // What the simulation has found, told again without chance.
 
 func TestAVoterThatLostItsVoteWhileItWasOffIsWellAgain(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		c.user(func(ctx context.Context, p *person) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment("web", 6, 1)}))
@@ -48,6 +47,7 @@ func TestAVoterThatLostItsVoteWhileItWasOffIsWellAgain(t *testing.T) {
 // nobody voted yet when they joined. When it was put out of raft meanwhile, it
 // had nobody left to ask.
 func TestTheFirstMachineRemembersTheVoters(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.eventually(time.Minute, "three vote", c.settled)
 		time.Sleep(10 * time.Second)
@@ -66,6 +66,7 @@ func TestTheFirstMachineRemembersTheVoters(t *testing.T) {
 // to a machine that was no member then, followed its own old copy for ever: it
 // refused the leader, and asked nobody, as it voted in its own eyes.
 func TestAVoterThatStoodStillWhileAllChangedIsWellAgain(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		c.eventually(time.Minute, "three vote", c.settled)
 		var old []*Machine
@@ -106,6 +107,7 @@ func (c *Cluster) others(still, _ *Machine) string {
 // anybody. Back again it needed that one's vote, had no address of it, and took
 // its greetings for a stranger's.
 func TestTheFirstMachineFindsAVoterThatOnlyItsLogKnows(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		first := c.machines[0]
 		if !c.eventually(time.Minute, "others are to vote", func() string {
@@ -132,6 +134,7 @@ func TestTheFirstMachineFindsAVoterThatOnlyItsLogKnows(t *testing.T) {
 // A member that was away refused a leader that had become one meanwhile: its own
 // log did not know it, and nobody else would bring that up to date.
 func TestAMemberThatWasAwayTakesALeaderThatItDoesNotKnow(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return
@@ -182,6 +185,7 @@ func TestAMemberThatWasAwayTakesALeaderThatItDoesNotKnow(t *testing.T) {
 // all of a new cluster is the first machine. When that one was lost they had
 // nobody left to ask who leads, and refused the vote that was to replace its.
 func TestWhoDoesNotVoteOutlivesTheVoterByWhichItJoined(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return
@@ -203,6 +207,7 @@ func TestWhoDoesNotVoteOutlivesTheVoterByWhichItJoined(t *testing.T) {
 // The first machine of a new cluster is lost as soon as others vote, of which those
 // that do not vote hear at once.
 func TestWhoDoesNotVoteOutlivesTheFirstMachineOfAYoungCluster(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return
@@ -218,6 +223,7 @@ func TestWhoDoesNotVoteOutlivesTheFirstMachineOfAYoungCluster(t *testing.T) {
 // A machine that takes no part in raft holds no tokens, and told whoever wanted to
 // join by it that theirs was unknown.
 func TestAMachineJoinsByOneThatDoesNotVote(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return

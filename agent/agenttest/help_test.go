@@ -10,6 +10,7 @@ import (
 // inCluster tests something on as many machines, in virtual time.
 func inCluster(t *testing.T, size int, test func(c *Cluster)) {
 	t.Helper()
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, size)
 		if len(c.failed()) == 0 {
@@ -20,6 +21,14 @@ func inCluster(t *testing.T, size int, test func(c *Cluster)) {
 			t.Error(p)
 		}
 	})
+}
+
+// skipIfShort skips a test of a whole cluster. With -short only the shortened seed runs one.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("a whole cluster is too slow for -short")
+	}
 }
 
 // user does one thing as a person.

@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/anishathalye/porcupine"
 )
@@ -76,15 +75,15 @@ var registers = porcupine.Model{
 	},
 }
 
-// check tells whether the history is that of registers, within patience.
-func (h *history) check(patience time.Duration) error {
+// check returns an error if the history is not linearizable. It has no timeout, which would let a
+// history pass unchecked on a busy machine.
+func (h *history) check() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	ops := bounded(h.ops)
-	if porcupine.CheckOperationsTimeout(registers, ops, patience) == porcupine.Illegal {
-		return fmt.Errorf("%d reads and writes do not fit together", len(ops))
+	if ops := bounded(h.ops); !porcupine.CheckOperations(registers, ops) {
+		return fmt.Errorf("the history of %d reads and writes is not linearizable", len(ops))
 	}
-	return nil // or too long to judge, which is no verdict
+	return nil
 }
 
 // bounded narrows down when the writes of unknown outcome may have happened, as

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -24,6 +22,7 @@ func (m *Machine) acts(app string) (n int) {
 }
 
 func TestAnIsolatedNodeStopsWhatIsToStopThereAndKeepsTheRest(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		stop := strings.Replace(string(deployment("stop", 3, 1)), "      labels: {", "      annotations: {skein.dev/when-isolated: stop}\n      labels: {", 1)
 		for _, manifest := range []string{stop, string(deployment("keep", 3, 1))} {

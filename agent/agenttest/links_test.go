@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -84,6 +82,7 @@ func (c *Cluster) elsewhere(gone *Machine) string {
 // A node whose agent was stopped in order said goodbye, was watched by nobody from
 // then on, and stayed ready for ever.
 func TestWhatRanWhereAnAgentStoppedInOrderRunsElsewhere(t *testing.T) {
+	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Quit(home)
 		c.within(5*time.Second, home.Name+" is not ready any more", func() string { return c.unready(home) })
@@ -103,8 +102,10 @@ func (c *Cluster) unready(m *Machine) string {
 
 // One dead link, to the leader, was never noticed: others reached the node.
 func TestWhatRanWhereTheLeaderDoesNotReachRunsElsewhere(t *testing.T) {
+	t.Parallel()
 	for way := range 3 {
 		t.Run(fmt.Sprint(way), func(t *testing.T) {
+			t.Parallel()
 			withExclusive(t, func(c *Cluster, home *Machine) {
 				lead := c.leader().addr.Addr()
 				switch way {
@@ -126,6 +127,7 @@ func TestWhatRanWhereTheLeaderDoesNotReachRunsElsewhere(t *testing.T) {
 
 // Datagrams still told that the node was there, and no call arrived.
 func TestWhatRanWhereNoStreamArrivesRunsElsewhere(t *testing.T) {
+	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.lose(home, gossiptest.Streams)
 		c.within(15*time.Second, home.Name+" is not ready any more", func() string { return c.unready(home) })
@@ -138,6 +140,7 @@ func TestWhatRanWhereNoStreamArrivesRunsElsewhere(t *testing.T) {
 // A node that hears no datagram was told to be without an agent, and another was
 // blamed with it.
 func TestANodeWithoutDatagramsKeepsItsPodsAndBlamesNobody(t *testing.T) {
+	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.lose(home, gossiptest.Datagrams)
 		c.pass(time.Minute, nobodyLost, func(c *Cluster) {
@@ -159,6 +162,7 @@ func TestANodeWithoutDatagramsKeepsItsPodsAndBlamesNobody(t *testing.T) {
 // An exclusive Pod was killed with its lease after 10 s where its agent stood still,
 // was called ready, and replaced after 30 s.
 func TestAnExclusivePodWhoseAgentStandsStillIsReplacedWithItsLease(t *testing.T) {
+	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Pause(home)
 		c.within(14*time.Second, "the exclusive Pod runs elsewhere", func() string {
@@ -175,6 +179,7 @@ func TestAnExclusivePodWhoseAgentStandsStillIsReplacedWithItsLease(t *testing.T)
 // Without a quorum nobody judges machines, and a dead one dropped out of the suspects
 // after some seconds: Services led to it again.
 func TestWithoutALeaderAServiceLeadsToNoDeadMachine(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -58,9 +56,11 @@ func (c *Cluster) heldBack(m *Machine) string {
 
 // A cluster of the first release is upgraded node by node. What is new waits for the last.
 func TestANewKindWaitsForTheLastNodeOfTheRelease(t *testing.T) {
+	t.Parallel()
 	if agent.DefaultFormat == object.FormatReleased {
 		t.Fatal("this build writes nothing that the release does not")
 	}
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := emptyCluster(t, 1)
 		root := t.TempDir()

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -81,6 +79,7 @@ spec:
 // No Pod of five hundred that go at once is told to end while any machine sends to it, as
 // there is another. That one has nobody beside it, and is sent to until it ends.
 func TestFiveHundredPodsGoAtOnce(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return
@@ -144,9 +143,15 @@ func TestFiveHundredPodsGoAtOnce(t *testing.T) {
 	})
 }
 
-// A machine was off for an hour, in which its Pods were replaced, a Service went and
-// another came.
-func TestAMachineThatWasOffForAnHourSendsNobodyAstray(t *testing.T) {
+func TestANodeThatWasOffHasNoStaleEndpoints(t *testing.T) {
+	t.Parallel()
+	testNoStaleEndpointsAfter(t, time.Minute)
+}
+
+// testNoStaleEndpointsAfter powers a node off while its Pods are replaced, one Service is deleted and
+// another is created.
+func testNoStaleEndpointsAfter(t *testing.T, downtime time.Duration) {
+	t.Helper()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return
@@ -168,7 +173,7 @@ func TestAMachineThatWasOffForAnHourSendsNobodyAstray(t *testing.T) {
 		c.user(func(ctx context.Context, p *person) error {
 			return errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "service", Namespace: "default", Name: "old"}}, GraceSeconds: -1}))
 		})
-		c.pass(time.Hour)
+		c.pass(downtime)
 		c.Start(away)
 		c.webEverywhere(10*time.Second, "it sends to those that are there now", 4, c.machines)
 		c.eventually(time.Second, "it knows the Services that there are", func() string {
@@ -186,6 +191,7 @@ func TestAMachineThatWasOffForAnHourSendsNobodyAstray(t *testing.T) {
 // Selectors that choose nothing or everything, and a name of a port that means another
 // number in some Pods.
 func TestServicesOfNobodyOfAllAndOfTwoPortsOfOneName(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return

@@ -112,12 +112,12 @@ func (c *Cluster) patchNode(m *Machine, change string) {
 func (c *Cluster) reserveOne() {
 	m := c.machines[len(c.machines)-1]
 	for _, change := range []string{bar, taint(corev1.TaintEffectNoSchedule), unbar, untaint} {
-		if len(c.failed()) > 0 {
+		if c.violated() {
 			return
 		}
 		c.patchNode(m, change)
 		time.Sleep(500 * time.Millisecond) // for a Pod to come that should not
-		c.eventually(time.Minute, "the daemonset heeds "+change, func() string { return daemonsSettled(c.stores.best()) })
+		c.converges("the DaemonSet honours "+change, func() string { return daemonsSettled(c.stores.best()) })
 	}
 }
 

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -22,6 +20,7 @@ import (
 // The leader is killed when it has written down that all data of a move is sent, and not yet that it
 // has a new owner: the next one has to hear it, too.
 func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.askForStateful(1)
 		if !c.eventually(time.Minute, "all is well", c.settled) {
@@ -87,6 +86,7 @@ func (c *Cluster) copyMoving(name string) time.Time {
 // A node without a vote is started again when none of the voters is left by which it joined. It has to
 // know those that have replaced them one by one.
 func TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 6, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return
@@ -124,6 +124,7 @@ func TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters(t *testing.T) {
 
 // Pods that stop for the sake of their data are made again at once, and have to wait for it.
 func TestAPodFollowsItsData(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		c.askForStateful(1)
 		if !c.eventually(time.Minute, "all is well", c.settled) {

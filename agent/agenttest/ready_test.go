@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -26,6 +24,7 @@ spec: {clusterIP: 10.96.7.7, selector: {app: web}, ports: [{port: 80}]}
 // Without a majority nothing is agreed on, and those who are left must still know of a
 // Pod that fails: its own node tells them.
 func TestWithoutALeaderAPodThatFailsIsSentNothing(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return

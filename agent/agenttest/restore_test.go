@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -46,6 +44,7 @@ func restoreFrom(ctx context.Context, p *person, file []byte) error {
 
 // All machines are lost, and new ones begin with what somebody kept of the old.
 func TestANewClusterRunsWhatASnapshotHolds(t *testing.T) {
+	t.Parallel()
 	var file []byte
 	inCluster(t, 3, func(c *Cluster) {
 		c.apply(string(deployment("web", 4, 1)), webService, exclusive())

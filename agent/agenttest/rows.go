@@ -1,6 +1,7 @@
 package agenttest
 
 import (
+	"fmt"
 	"sync"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -42,9 +43,11 @@ func read[T any](row *state.Row) (*T, error) {
 func decoded[T any](store *state.Store, kind string) []*T {
 	var out []*T
 	for _, row := range store.List(kind, "", "") {
-		if obj, err := read[T](row); err == nil {
-			out = append(out, obj)
+		obj, err := read[T](row)
+		if err != nil {
+			panic(fmt.Sprintf("decode %s: %v", row.Key, err)) // skipping it would hide it from every check
 		}
+		out = append(out, obj)
 	}
 	return out
 }

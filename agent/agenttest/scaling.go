@@ -233,7 +233,7 @@ const scaledCalm = 12 * time.Second
 // replicas fits a load that rests.
 func (c *Cluster) scalingRests() {
 	c.pass(heeded - c.load.Load().resting())
-	if len(c.failed()) > 0 || !c.eventually(healPatience, "the replicas fit the load that has lasted", c.scaledSettled) {
+	if !c.converges("the replicas fit the load that has lasted", c.scaledSettled) {
 		return
 	}
 	before := c.lastDecision()

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -23,6 +21,7 @@ func (c *Cluster) ends(m *Machine) error {
 // A machine that is to begin a cluster may have done so long ago, and have a new
 // disk since.
 func TestAMachineWithANewDiskBeginsNoSecondCluster(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		others := []string{"10.0.0.77:7373", c.machines[1].addr.String(), c.machines[2].addr.String()} // nobody is at the first
 		m := c.add(99, t.TempDir())
@@ -54,6 +53,7 @@ func TestAMachineWithANewDiskBeginsNoSecondCluster(t *testing.T) {
 }
 
 func TestAMachineThatNobodyWillLetInStopsAsking(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 1, func(c *Cluster) {
 		first := []string{c.machines[0].addr.String()}
 		for name, tt := range map[string]struct{ token, name, want string }{

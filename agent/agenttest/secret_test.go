@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -210,6 +208,7 @@ func (s seeker) reasons(ctx context.Context, p *person) error {
 // TestASecretIsFoundInNothingThatIsKept looks for a secret that a Pod uses in all
 // that is written and told, but where it belongs.
 func TestASecretIsFoundInNothingThatIsKept(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		c.eventually(time.Minute, "three vote", c.settled)
 		c.user(func(ctx context.Context, p *person) error {

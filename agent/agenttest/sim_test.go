@@ -1,9 +1,13 @@
 package agenttest
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
+	"math/rand/v2"
+	"os"
 	"path/filepath"
+	"runtime/debug"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,86 +15,111 @@ import (
 )
 
 var (
-	seedFlag  = flag.Uint64("seed", 0, "run this seed alone")
-	runsFlag  = flag.Int("runs", 0, "how many seeds to run, or how often the one")
-	fromFlag  = flag.Uint64("from", 1, "the first of many seeds")
-	oneFlag   = flag.Bool("one", false, "stop at the first failure")
-	againFlag = flag.Int("again", 0, "how often a seed that fails is run again: it counts once it fails a second time")
-	keepFlag  = flag.String("keep", "", "folder for the event traces of failures; empty: that of the test")
+	seedFlag = flag.Uint64("seed", 0, "run this seed alone")
+	runsFlag = flag.Int("runs", 0, "how many seeds to run (default 2), or how often to run -seed (default 1)")
+	fromFlag = flag.Uint64("from", 1, "the first of many seeds")
+	keepFlag = flag.String("keep", "", "folder for the event traces of failures; empty: that of the test")
 )
 
-func TestThreeMachinesFormACluster(t *testing.T) {
-	begin := time.Now()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, 3)
-		if f := c.failed(); len(f) > 0 {
-			t.Error(f)
-		}
-		time.Sleep(time.Minute)
-		c.Stop()
-	})
-	t.Logf("a virtual minute of three machines took %s", time.Since(begin))
+func TestMain(m *testing.M) {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400) // the agents allocate much and retain little
+	}
+	m.Run()
 }
 
-// TestSimulation runs a few dozen seeds; "make sim" runs hundreds.
+func TestThreeMachinesFormACluster(t *testing.T) {
+	t.Parallel()
+	inCluster(t, 3, func(c *Cluster) { c.pass(time.Minute) })
+}
+
+// TestSimulation runs two seeds, or one shortened seed with -short. "make sim" runs more.
 func TestSimulation(t *testing.T) {
-	runs, again := *runsFlag, *againFlag
-	switch {
-	case runs == 0 && *seedFlag == 0:
-		runs, again = seedsByDefault, max(again, 2)
-	case runs == 0:
-		runs = 1
+	t.Parallel()
+	runs := *runsFlag
+	if runs == 0 {
+		runs = 2
+		if *seedFlag != 0 || testing.Short() {
+			runs = 1
+		}
 	}
-	var hits, ran atomic.Int64
-	t.Cleanup(func() { t.Logf("%d of %d runs failed", hits.Load(), ran.Load()) })
+	var ran, failed, retried atomic.Int64
+	t.Cleanup(func() {
+		t.Logf("%d of %d failed; %d were run again after a missed deadline", failed.Load(), ran.Load(), retried.Load())
+	})
 	for i := range runs {
-		seed := *fromFlag + uint64(i) //nolint:gosec // small
-		if *seedFlag != 0 {
-			seed = *seedFlag
+		seed := cmp.Or(*seedFlag, *fromFlag+uint64(i))
+		s := fullScenario(seed)
+		if testing.Short() {
+			s = shortScenario(seed)
 		}
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			if t.Parallel(); *oneFlag && hits.Load() > 0 {
-				return
-			}
-			problems, events := simulate(t, seed)
+			t.Parallel()
 			ran.Add(1)
-			if len(problems) == 0 {
-				return
-			}
-			hits.Add(1)
-			tell := t.Errorf
-			for left := again; left > 0; left-- {
-				tell = t.Logf // unless it fails again: it may need the order of events of this one run
-				more, last := simulate(t, seed)
-				if ran.Add(1); len(more) > 0 {
-					hits.Add(1)
-					problems, events, tell = more, last, t.Errorf
-					break
+			runSeed(t, func(attempt int) []failure {
+				if attempt > 1 {
+					retried.Add(1)
 				}
+				failures, events := simulate(t, s)
+				if len(failures) > 0 {
+					keep(t, fmt.Sprintf("seed-%d-run-%d-attempt-%d.trace", seed, i+1, attempt), events)
+				}
+				return failures
+			})
+			if t.Failed() {
+				failed.Add(1)
+				t.Logf("to repeat it: make sim SEED=%d", seed)
 			}
-			for _, p := range problems {
-				tell("broken: %s", p)
-			}
-			keep(t, tell, seed, i, events)
 		})
 	}
 }
 
-// keep writes the events of a failure to a file, and tells which.
-func keep(t *testing.T, tell func(string, ...any), seed uint64, run int, events *trace) {
+// shortScenario is cheap enough for the race detector. It has the whole workload, so all of the
+// leader's controllers run together, a change of leader and a few faults.
+func shortScenario(seed uint64) scenario {
+	return scenario{seed: seed, faults: 3, trials: []trial{
+		(*Cluster).release,
+		func(c *Cluster, _ *rand.Rand, work *users) { c.handOver(work) },
+	}}
+}
+
+// A reporter is the part of testing.T that runSeed uses.
+type reporter interface {
+	Errorf(format string, args ...any)
+	Logf(format string, args ...any)
+}
+
+// runSeed applies the retry policy. A run whose only failures are missed deadlines is logged and
+// repeated once. A violation in either run, or a miss in the second, fails the test.
+func runSeed(t reporter, run func(attempt int) []failure) {
+	failures := run(1)
+	if len(failures) > 0 && !hasViolation(failures) {
+		for _, f := range failures {
+			t.Logf("RETRY after %s", f)
+		}
+		failures = run(2)
+	}
+	for _, f := range failures {
+		t.Errorf("%s", f)
+	}
+}
+
+// keep writes the trace of a failed run to a file.
+func keep(t *testing.T, name string, events *trace) {
 	t.Helper()
 	dir := *keepFlag
 	if dir == "" {
 		dir = t.ArtifactDir()
 	}
-	path := filepath.Join(dir, fmt.Sprintf("seed-%d-run-%d.trace", seed, run+1))
+	path := filepath.Join(dir, name)
 	if err := events.save(path); err != nil {
 		t.Error(err)
 	}
-	tell("its events are in %s; \"make sim SEED=%d\" runs it again", path, seed)
+	t.Logf("trace: %s", path)
 }
 
 func TestASimulationIsGivenUpOnlyWhenItStands(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Pointer[trace]
 		events, ended, stuck := newTrace(), make(chan struct{}), make(chan time.Time, 1)

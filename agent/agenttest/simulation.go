@@ -14,21 +14,52 @@ import (
 )
 
 const (
-	// steps is how many faults strike in one simulation.
-	steps = 20
 	// lookEvery is how often the invariants are checked meanwhile.
 	lookEvery = 200 * time.Millisecond
-	// healPatience is how long all may take to be well once all faults are over.
-	healPatience = 3 * time.Minute
 	// stuckAfter is when a simulation is given up that tells of nothing new: its clock
 	// stands. It is real time, and long for a busy machine, too.
 	stuckAfter = 5 * time.Minute
 )
 
-// simulate runs a cluster through the faults and the work of a seed. It returns
-// what was broken, and the trace.
-func simulate(t *testing.T, seed uint64) (problems []string, events *trace) {
+// A scenario is what one simulation does: first the trials, then random faults.
+type scenario struct {
+	seed   uint64
+	trials []trial
+	faults int
+}
+
+// A trial starts with a healthy cluster and leaves it healthy, unless a check fails.
+type trial func(c *Cluster, random *rand.Rand, work *users)
+
+func fullScenario(seed uint64) scenario {
+	return scenario{seed: seed, faults: 20, trials: []trial{
+		func(c *Cluster, _ *rand.Rand, _ *users) { c.pass(5*time.Second, nobodyLost, c.nobodySuspect()) },
+		func(c *Cluster, _ *rand.Rand, work *users) { c.contend(work) },
+		(*Cluster).release,
+		func(c *Cluster, r *rand.Rand, _ *users) { c.withoutDrains(func() { c.annoy(r) }) },
+		func(c *Cluster, r *rand.Rand, _ *users) { c.blink(r) },
+		// Before handOver: a node that looks for a new leader learns all voters, which hides bugs.
+		func(c *Cluster, r *rand.Rand, _ *users) { c.replaceOne(r) },
+		func(c *Cluster, _ *rand.Rand, work *users) { c.handOver(work) },
+		func(c *Cluster, r *rand.Rand, _ *users) {
+			c.withoutDrains(func() {
+				c.uncordonAll() // or nothing can run elsewhere
+				c.strand(r)
+			})
+		},
+		func(c *Cluster, r *rand.Rand, _ *users) { c.interrupt(r) },
+		func(c *Cluster, r *rand.Rand, _ *users) { c.failOver(r) },
+	}}
+}
+
+// simulate runs a scenario and returns its failures and its trace.
+//
+// A violation ends the run at once. A missed deadline ends only the trials and faults, whose checks
+// assume a healthy cluster and would report consequences of the miss as violations. The invariants,
+// the final state and the history are still checked, so a miss cannot hide a violation of those.
+func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 	t.Helper()
+	seed := s.seed
 	var work *users
 	var c *Cluster
 	var running atomic.Pointer[trace]
@@ -47,14 +78,18 @@ func simulate(t *testing.T, seed uint64) (problems []string, events *trace) {
 		if len(c.failed()) == 0 {
 			c.itself, c.night = seed%4 == 0, night
 			work = c.begin(seed)
-			c.suffer(random, work)
-			c.recover(work)
+			c.suffer(s, random, work)
+			if !c.violated() {
+				c.recover(work)
+			}
+			work.end()
 		}
+		t.Logf("%d nodes, %s of virtual time", size, time.Since(c.trace.begun).Round(time.Second))
 		c.trace.add("CHECK", "at most %.0f entries a second", c.mostWritten)
 		c.Stop()
 	})
 	if work != nil {
-		if err := work.history.check(20 * time.Second); err != nil {
+		if err := work.history.check(); err != nil {
 			c.fail("%v", err)
 		}
 	}
@@ -84,27 +119,21 @@ func giveUpWhenStuck(running *atomic.Pointer[trace], ended <-chan struct{}, give
 	}
 }
 
-// suffer lets faults strike.
-func (c *Cluster) suffer(random *rand.Rand, work *users) {
-	c.pass(5*time.Second, nobodyLost, c.nobodySuspect())
-	c.release(random, work)
-	c.withoutDrains(func() { c.annoy(random) })
-	c.blink(random)
-	c.replaceOne(random) // before others lead: who asks for another hears of all voters
-	c.handOver(work)
-	c.withoutDrains(func() {
-		c.uncordonAll() // or nothing can run elsewhere
-		c.strand(random)
-	})
-	c.interrupt(random)
-	c.failOver(random)
-	c.tried.Store(true)
-	for range steps {
-		c.strike(random)
-		c.pass(time.Duration(100+random.IntN(5000)) * time.Millisecond)
+// suffer runs the trials and injects the faults, until a check fails.
+func (c *Cluster) suffer(s scenario, random *rand.Rand, work *users) {
+	for _, trial := range s.trials {
 		if len(c.failed()) > 0 {
 			return
 		}
+		trial(c, random, work)
+	}
+	c.tried.Store(true)
+	for range s.faults {
+		if len(c.failed()) > 0 {
+			return
+		}
+		c.strike(random)
+		c.pass(time.Duration(100+random.IntN(5000)) * time.Millisecond)
 	}
 }
 
@@ -180,51 +209,38 @@ func (c *Cluster) votes(m *Machine) bool {
 	return err == nil && slices.Contains(members, consensus.Member{Name: m.Name, Voter: true})
 }
 
-// pass lets time go by, and looks.
+// pass advances time and checks the invariants. It returns early only after a violation.
 func (c *Cluster) pass(d time.Duration, more ...check) {
 	if c.kept == nil {
 		c.kept = []check{budgetKept(guarded, guardedLeast), budgetKept(crowded, crowdedLeast), scalesByLoad(), dataStays(), restful(), firesOnce(), withinQuota(), roomIsTaken()}
 	}
 	more = append(more, c.kept...)
-	for end := time.Now().Add(d); time.Now().Before(end); {
+	for end := time.Now().Add(d); time.Now().Before(end) && !c.violated(); {
 		time.Sleep(min(lookEvery, time.Until(end)))
 		c.revive()
-		for _, look := range slices.Concat(checks, more) {
-			look(c)
-		}
-		if len(c.failed()) > 0 {
-			return
-		}
+		synctest.Wait() // the checks read several nodes, which must not change meanwhile
+		c.run(checks)
+		c.run(more)
 	}
 }
 
-// recover ends all faults, and waits for all to be well.
+// recover ends all faults and checks the final state.
 func (c *Cluster) recover(work *users) {
 	c.restore()
 	c.pass(10 * time.Second)
 	work.stopWork()
 	c.load.Load().rest()
+	if !c.converges("the API answers", func() string { return c.serves(c.machines[0]) }) {
+		return
+	}
 	c.uncordonAll()
 	c.askForStateful(9) // whatever was asked for last may be bad
-	for _, last := range []struct {
-		what string
-		why  func() string
-	}{
-		{"the replicas fit the load", c.scaledSettled},
-		{"all is well", c.settled},
-		{"the CronJobs have run", c.cronSettled},
-		{"no bad version runs", c.onlyGood},
-		{"who watches knows all", func() string { return c.watchSettled(work.watched) }},
-		{"the copies agree", c.copiesAgree},
-	} {
-		if !c.eventually(healPatience, last.what, last.why) {
-			c.trace.goroutines()
-			break
-		}
-	}
-	if len(c.failed()) == 0 {
-		c.scalingRests()
-	}
+	c.converges("the replicas fit the load", c.scaledSettled)
+	c.converges("all is well", c.settled)
+	c.converges("the CronJobs have run", c.cronSettled)
+	c.converges("no bad version runs", c.onlyGood)
+	c.converges("the watcher has every change", func() string { return c.watchSettled(work.watched) })
+	c.converges("the voters' stores are equal", c.copiesAgree)
+	c.scalingRests()
 	c.reserveOne()
-	work.end()
 }

@@ -1,5 +1,3 @@
-//go:build !race
-
 package agenttest
 
 import (
@@ -29,6 +27,7 @@ spec:
 // In virtual time only what is waited for takes any: a container that starts, and the
 // network. A pause on the way to a Pod that is ready would show.
 func TestNothingPausesOnTheWayToAReadyPod(t *testing.T) {
+	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "three vote", c.settled) {
 			return

@@ -29,15 +29,17 @@ const (
 func (c *Cluster) strand(random *rand.Rand) {
 	lead := c.leader()
 	others := slices.DeleteFunc(c.present(), func(m *Machine) bool { return m == lead })
-	if lead == nil || len(others) < 2 || len(c.failed()) > 0 {
+	if lead == nil || len(others) < 2 {
 		return
 	}
 	m := others[random.IntN(len(others))]
+	parted := false // only the link to this leader is cut
 	switch random.IntN(4) {
 	case 0:
 		c.Quit(m)
 	case 1:
 		c.partLeader(m, random)
+		parted = true
 	case 2:
 		c.lose(m, gossiptest.Streams)
 	default:
@@ -46,7 +48,7 @@ func (c *Cluster) strand(random *rand.Rand) {
 	begun := time.Now()
 	asked := begun
 	c.within(strandedFor, "what ran on "+m.Name+" runs elsewhere", func() string {
-		if now := time.Now(); now.Sub(begun) > noticedIn && now.Sub(asked) > 5*time.Second {
+		if now := time.Now(); now.Sub(begun) > noticedIn && now.Sub(asked) > 5*time.Second && (!parted || c.leader() == lead) {
 			asked = now
 			c.honest(m)
 		}

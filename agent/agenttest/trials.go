@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skein-dev/skein/consensus"
@@ -21,20 +22,46 @@ func (c *Cluster) present() []*Machine {
 	return slices.DeleteFunc(slices.Clone(c.machines), func(m *Machine) bool { return m.run == nil })
 }
 
-// within waits until a condition says "", which has to be within patience, and
-// looks as pass does.
-func (c *Cluster) within(patience time.Duration, what string, why func() string) bool {
-	reason := ""
-	for end := time.Now().Add(patience); time.Now().Before(end); c.pass(lookEvery) {
-		if len(c.failed()) > 0 {
-			return false
-		}
-		if reason = why(); reason == "" {
-			return true
+// contend sends several writes at once that all expect the same version of a register. At most one
+// may succeed. The links are delayed so that the leader validates all of them before it commits the
+// first, which leaves the decision to the state machine.
+func (c *Cluster) contend(work *users) {
+	const first, writers = 32, 4 // user numbers
+	lead := c.leader()
+	if lead == nil {
+		return
+	}
+	c.trace.add("FATE", "delay what %s receives while %d users write one version", lead.Name, writers)
+	for _, m := range c.present() {
+		if m != lead {
+			c.net.SetLag(m.addr.Addr(), lead.addr.Addr(), lag/5)
 		}
 	}
-	c.fail("not after %s: %s: %s", patience, what, reason)
-	return false
+	defer c.heal()
+	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	defer cancel()
+	p := c.person(first, lead)
+	defer p.close()
+	for i := range registerCount {
+		register := fmt.Sprintf("reg-%d", i)
+		have, ok := work.read(ctx, p, first, register)
+		if !ok {
+			continue
+		}
+		var group sync.WaitGroup
+		var succeeded atomic.Int32
+		for number := first; number < first+writers; number++ {
+			group.Go(func() {
+				if work.write(ctx, p, number, register, fmt.Sprintf("%d-%d", number, i), have) {
+					succeeded.Add(1)
+				}
+			})
+		}
+		group.Wait()
+		if n := succeeded.Load(); n > 1 {
+			c.fail("%d writes that expected version %s of %s succeeded", n, have.ResourceVersion, register)
+		}
+	}
 }
 
 // blink cuts a machine off that does not lead, for longer than a verdict takes and
@@ -157,7 +184,9 @@ func (c *Cluster) replaceOne(random *rand.Rand) {
 			}
 		}
 	case 1:
-		next = c.leader()
+		if next = c.leader(); next == nil {
+			break
+		}
 		c.PowerOff(next)
 		c.within(20*time.Second, "another leads instead of "+next.Name, func() string {
 			if c.leader() == nil {

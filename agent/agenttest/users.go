@@ -27,6 +27,9 @@ type users struct {
 	stop    context.CancelFunc
 	rest    context.CancelFunc // of those
 	public  chan struct{}      // closed once others may publish, see release
+
+	mu      sync.Mutex
+	clients map[clientKey]*person
 }
 
 const (
@@ -40,7 +43,7 @@ const (
 func (c *Cluster) begin(seed uint64) *users {
 	ctx, stop := context.WithCancel(context.Background())
 	busy, rest := context.WithCancel(ctx)
-	u := &users{cluster: c, history: &history{}, watched: newWatched(), stop: stop, rest: rest, public: make(chan struct{})}
+	u := &users{cluster: c, history: &history{}, watched: newWatched(), stop: stop, rest: rest, public: make(chan struct{}), clients: map[clientKey]*person{}}
 	for i := range registerCount {
 		name := fmt.Sprintf("reg-%d", i)
 		c.eventually(time.Minute, "register "+name+" is made", func() string {
@@ -106,6 +109,9 @@ func (c *Cluster) begin(seed uint64) *users {
 func (u *users) stopWork() {
 	u.rest()
 	u.busy.Wait()
+	for _, p := range u.clients {
+		p.close()
+	}
 }
 
 // end returns when all have stopped.
@@ -168,11 +174,33 @@ func (u *users) with(ctx context.Context, random *rand.Rand, number int, do func
 		return
 	case <-pause.C:
 	}
-	p := u.cluster.person(number, u.cluster.machines[random.IntN(len(u.cluster.machines))])
-	defer p.close()
+	p := u.client(number, u.cluster.machines[random.IntN(len(u.cluster.machines))])
+	if random.IntN(callsPerConnection) == 0 {
+		defer p.close()
+	}
 	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), callPatience)
 	defer cancel()
 	do(call, p)
+}
+
+// callsPerConnection is the mean number of calls before a user reconnects. A TLS handshake for every
+// call would take an eighth of a seed's CPU time.
+const callsPerConnection = 16
+
+type clientKey struct {
+	user    int
+	machine *Machine
+}
+
+// client returns a user's client for a node. It stays connected between calls.
+func (u *users) client(number int, m *Machine) *person {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	key := clientKey{number, m}
+	if u.clients[key] == nil {
+		u.clients[key] = u.cluster.person(number, m)
+	}
+	return u.clients[key]
 }
 
 // refused tells whether an error says for sure that nothing was changed.
@@ -219,8 +247,9 @@ func (u *users) read(ctx context.Context, p *person, number int, register string
 	return &d, true
 }
 
-// write sets a register, if it is still as have says where that is not nil.
-func (u *users) write(ctx context.Context, p *person, number int, register, value string, have *appsv1.Deployment) {
+// write sets a register, if it is still as have says where that is not nil. It reports whether
+// the write was acknowledged.
+func (u *users) write(ctx context.Context, p *person, number int, register, value string, have *appsv1.Deployment) bool {
 	req := &skeinv1.PatchRequest{
 		Object:     &skeinv1.ObjectRef{Kind: "deployment", Name: register},
 		MergePatch: fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, registerNote, value),
@@ -235,9 +264,10 @@ func (u *users) write(ctx context.Context, p *person, number int, register, valu
 	_, err := p.Patch(ctx, req)
 	u.cluster.trace.add("user", "%d wrote %s = %q (expect %d): %v", number, register, value, req.GetExpectVersion(), err)
 	if err != nil && refused(err) {
-		return
+		return false
 	}
 	u.history.end(number, begun, in, answer{unknown: err != nil})
+	return err == nil
 }
 
 // deploy changes what runs.

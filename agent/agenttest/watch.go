@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
-
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -40,15 +38,17 @@ func (w *watched) take(msg *skeinv1.WatchResponse) error {
 		w.synced = false
 	}
 	if doc := msg.GetDocument(); len(doc) > 0 {
-		var d appsv1.Deployment
+		var d struct {
+			Metadata struct{ Namespace, Name, ResourceVersion string }
+		}
 		if err := json.Unmarshal(doc, &d); err != nil {
 			return err
 		}
-		version, err := strconv.ParseUint(d.ResourceVersion, 10, 64)
+		version, err := strconv.ParseUint(d.Metadata.ResourceVersion, 10, 64)
 		if err != nil {
 			return err
 		}
-		key := d.Namespace + "/" + d.Name
+		key := d.Metadata.Namespace + "/" + d.Metadata.Name
 		if have := w.versions[key]; version < have {
 			return fmt.Errorf("%s came with version %d after %d", key, version, have)
 		}

@@ -1,0 +1,116 @@
+package agenttest
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// A failure is a check that did not hold. Its kind decides whether the seed may be run again.
+type failure struct {
+	kind failureKind
+	text string
+}
+
+type failureKind int
+
+const (
+	// violation is a broken safety invariant or a wrong final state. It is never retried.
+	violation failureKind = iota
+	// missedDeadline is a failed check of the form "X happens within time T".
+	missedDeadline
+)
+
+func (f failure) String() string {
+	if f.kind == missedDeadline {
+		return "missed deadline: " + f.text
+	}
+	return "violation: " + f.text
+}
+
+func hasViolation(failures []failure) bool {
+	return slices.ContainsFunc(failures, func(f failure) bool { return f.kind == violation })
+}
+
+// fail records a violation. Every check uses it unless all it tests is how long something takes.
+func (c *Cluster) fail(format string, args ...any) {
+	c.record(failure{violation, fmt.Sprintf(format, args...)})
+}
+
+// miss records a missed deadline.
+func (c *Cluster) miss(format string, args ...any) {
+	c.record(failure{missedDeadline, fmt.Sprintf(format, args...)})
+}
+
+func (c *Cluster) record(f failure) {
+	c.trace.add("CHECK", "%s", f)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.failures = append(c.failures, f)
+}
+
+// failed returns the failures so far, of both kinds.
+func (c *Cluster) failed() []failure {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.failures)
+}
+
+func (c *Cluster) violated() bool { return hasViolation(c.failed()) }
+
+// The three functions below poll a condition, which returns "" if it holds and otherwise the reason
+// why not. A condition that sees a state that is wrong at any time must call fail itself.
+
+// eventually waits for a condition and records a missed deadline after the timeout. It polls even
+// if a check has failed, and before the cluster has formed.
+func (c *Cluster) eventually(timeout time.Duration, what string, why func() string) bool {
+	reason := ""
+	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		c.revive()
+		if !c.violated() {
+			c.run(checks)
+		}
+		if reason = why(); reason == "" {
+			return true
+		}
+	}
+	c.miss("not after %s: %s: %s", timeout, what, reason)
+	return false
+}
+
+// within is eventually for trials. It also runs the checks that keep state, and returns false as
+// soon as any check has failed, because the rest of a trial assumes that the earlier steps worked.
+func (c *Cluster) within(timeout time.Duration, what string, why func() string) bool {
+	reason := ""
+	for end := time.Now().Add(timeout); len(c.failed()) == 0; c.pass(lookEvery) {
+		if !time.Now().Before(end) {
+			c.miss("not after %s: %s: %s", timeout, what, reason)
+			break
+		}
+		if reason = why(); reason == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// convergeTimeout is far longer than any timeout or backoff that a healed cluster has to wait for.
+const convergeTimeout = 3 * time.Minute
+
+// converges checks the final state, after all faults have ended. A state that is still wrong after
+// convergeTimeout is not late: a lost update or an orphaned container looks like this. It is
+// therefore a violation.
+func (c *Cluster) converges(what string, why func() string) bool {
+	reason := ""
+	for end := time.Now().Add(convergeTimeout); !c.violated(); c.pass(lookEvery) {
+		if !time.Now().Before(end) {
+			c.fail("wrong final state: %s: %s", what, reason)
+			c.trace.goroutines()
+			break
+		}
+		if reason = why(); reason == "" {
+			return true
+		}
+	}
+	return false
+}

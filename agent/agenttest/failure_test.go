@@ -1,0 +1,136 @@
+package agenttest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+type recorder struct{ errors, logs []string }
+
+func (r *recorder) Errorf(format string, args ...any) {
+	r.errors = append(r.errors, fmt.Sprintf(format, args...))
+}
+
+func (r *recorder) Logf(format string, args ...any) {
+	r.logs = append(r.logs, fmt.Sprintf(format, args...))
+}
+
+func TestOnlyAMissedDeadlineIsRetried(t *testing.T) {
+	t.Parallel()
+	// The texts are swapped on purpose: only the kind may decide.
+	broken, late := failure{violation, "not after 10s"}, failure{missedDeadline, "two writers"}
+	retry := []string{"RETRY after " + late.String()}
+	for _, tt := range []struct {
+		name         string
+		runs         [][]failure // exactly these must take place
+		errors, logs []string
+	}{
+		{"success", [][]failure{nil}, nil, nil},
+		{"violation", [][]failure{{broken}}, []string{broken.String()}, nil},
+		{"violation after a miss", [][]failure{{late, broken}}, []string{late.String(), broken.String()}, nil},
+		{"miss after a violation", [][]failure{{broken, late}}, []string{broken.String(), late.String()}, nil},
+		{"one miss", [][]failure{{late}, nil}, nil, retry},
+		{"two misses", [][]failure{{late}, {late}}, []string{late.String()}, retry},
+		{"violation in the second run", [][]failure{{late}, {broken}}, []string{broken.String()}, retry},
+	} {
+		var got recorder
+		runs := 0
+		runSeed(&got, func(attempt int) []failure {
+			if runs++; attempt != runs || runs > len(tt.runs) {
+				t.Fatalf("%s: run %d is attempt %d, want %d runs", tt.name, runs, attempt, len(tt.runs))
+			}
+			return tt.runs[runs-1]
+		})
+		if runs != len(tt.runs) {
+			t.Errorf("%s: %d runs, want %d", tt.name, runs, len(tt.runs))
+		}
+		if diff := cmp.Diff(recorder{tt.errors, tt.logs}, got, cmp.AllowUnexported(got)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
+		}
+	}
+}
+
+func kinds(failures []failure) (out []failureKind) {
+	for _, f := range failures {
+		out = append(out, f.kind)
+	}
+	return out
+}
+
+func never() string { return "never" }
+
+func TestWaitsClassifyTheirFailures(t *testing.T) {
+	t.Parallel()
+	// twoLeaders breaks an invariant behind the back of the wait, which has to notice.
+	twoLeaders := func(c *Cluster) func() string {
+		return func() string {
+			c.trace.mu.Lock()
+			defer c.trace.mu.Unlock()
+			c.trace.leaders[1000] = []string{"a", "b"}
+			return "never"
+		}
+	}
+	for _, tt := range []struct {
+		name string
+		wait func(*Cluster) bool
+		want []failureKind
+	}{
+		{"eventually", func(c *Cluster) bool { return c.eventually(time.Second, "x", never) }, []failureKind{missedDeadline}},
+		{"within", func(c *Cluster) bool { return c.within(time.Second, "x", never) }, []failureKind{missedDeadline}},
+		{"converges", func(c *Cluster) bool { return c.converges("x", never) }, []failureKind{violation}},
+		{"violation during eventually", func(c *Cluster) bool { return c.eventually(time.Second, "x", twoLeaders(c)) }, []failureKind{violation, missedDeadline}},
+		{"violation during within", func(c *Cluster) bool { return c.within(time.Second, "x", twoLeaders(c)) }, []failureKind{violation}},
+		{"converges after a miss", func(c *Cluster) bool { c.miss("x"); return c.converges("x", never) }, []failureKind{missedDeadline, violation}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			inCluster(t, 1, func(c *Cluster) {
+				if tt.wait(c) {
+					t.Error("the wait succeeded")
+				}
+				if got := c.failed(); !cmp.Equal(kinds(got), tt.want) {
+					t.Errorf("failures are %v, want kinds %v", got, tt.want)
+				}
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				c.failures = nil
+			})
+		})
+	}
+}
+
+func TestAFailureEndsTheTrials(t *testing.T) {
+	t.Parallel()
+	skipIfShort(t)
+	for _, tt := range []struct {
+		name  string
+		first trial
+		want  []failureKind
+	}{
+		{"a violation ends the run", func(c *Cluster, _ *rand.Rand, _ *users) {
+			c.fail("first")
+			c.kept = []check{func(c *Cluster) { c.fail("second") }}
+		}, []failureKind{violation}},
+		{"invariants are checked after a miss", func(c *Cluster, _ *rand.Rand, _ *users) {
+			c.miss("first")
+			c.kept = []check{func(c *Cluster) { c.fail("second") }}
+		}, []failureKind{missedDeadline, violation}},
+		{"the history is checked after a miss", func(c *Cluster, _ *rand.Rand, work *users) {
+			c.miss("first")
+			work.history.end(0, work.history.begin(), request{register: "reg-0"}, answer{value: "never written"})
+			c.kept = []check{func(c *Cluster) { c.fail("end the run early") }}
+		}, []failureKind{missedDeadline, violation, violation}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			next := func(*Cluster, *rand.Rand, *users) { t.Error("the next trial ran") }
+			if got, _ := simulate(t, scenario{seed: 2, trials: []trial{tt.first, next}}); !cmp.Equal(kinds(got), tt.want) {
+				t.Errorf("failures are %v, want kinds %v", got, tt.want)
+			}
+		})
+	}
+}
