@@ -1,240 +1,320 @@
-//go:build !race
-
 package agenttest
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"go/parser"
+	"go/token"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"strconv"
 	"strings"
 	"testing"
-	"time"
 )
 
-// A bug is planted by replacing a text that must be there exactly once.
+// A bug is a deliberate defect that the simulation must find. All bugs are compiled into one test
+// binary, because a build costs more than the seeds that find a bug. The environment variable
+// bugVariable enables one of them.
 type bug struct {
 	name  string
+	seed  uint64 // tried before the search from seed 1; 0 for none
+	test  string // finds the bug instead of TestSimulation, if seeds rarely reach it
 	edits []edit
 }
 
-type edit struct{ file, old, planted string } // file from the root of the module
+// An edit replaces text that occurs exactly once in a file, whose path is relative to the module.
+// In the new text, BUG is true if this bug is enabled. If it is false the code must behave as before.
+type edit struct{ file, old, planted string }
+
+const bugVariable = "SKEIN_PLANTED_BUG"
+
+// switchSource is added to every edited package.
+const switchSource = `package %s
+
+import "os"
+
+var plantedBug = os.Getenv("` + bugVariable + `")
+
+func plantedIf[T any](enabled bool, planted, original T) T {
+	if enabled {
+		return planted
+	}
+	return original
+}
+`
 
 var bugs = []bug{
-	{"the log is acknowledged before it is synced", []edit{{
+	{name: "the log is acknowledged before it is synced", edits: []edit{{
 		"agent/agenttest/cluster.go", "	c.machines[0].start(true, nil, \"\")\n",
-		"	for _, m := range c.machines {\n		m.disk.Lazy()\n	}\n	c.machines[0].start(true, nil, \"\")\n",
+		"	for _, m := range c.machines {\n		if BUG {\n			m.disk.Lazy()\n		}\n	}\n	c.machines[0].start(true, nil, \"\")\n",
 	}}},
-	{"every twentieth change is not told to those who watch", []edit{{
+	{name: "every twentieth change is not told to those who watch", edits: []edit{{
 		"consensus/state/follow.go",
 		"		b.Puts, b.Deletes = merge(s.ring.from(at), f.watch.selectors)\n",
-		"		b.Puts, b.Deletes = merge(s.ring.from(at), f.watch.selectors)\n		if s.index%20 == 0 {\n			b.Puts = nil\n		}\n",
+		"		b.Puts, b.Deletes = merge(s.ring.from(at), f.watch.selectors)\n		if BUG && s.index%20 == 0 {\n			b.Puts = nil\n		}\n",
 	}}},
-	{"a suspicion is a verdict, without verification", []edit{{
+	{name: "a suspicion is a verdict, without verification", edits: []edit{{
 		"agent/leader/verdict/decide.go",
 		"	m.verify(now, n)\n	sooner(n.begun.Add(answerIn))\n",
-		"	if n.state != Lost {\n		m.declare(now, n, \"suspect\", nil)\n	}\n	m.verify(now, n)\n	sooner(n.begun.Add(answerIn))\n",
+		"	if BUG && n.state != Lost {\n		m.declare(now, n, \"suspect\", nil)\n	}\n	m.verify(now, n)\n	sooner(n.begun.Add(answerIn))\n",
 	}}},
-	{"a voter that is away for a moment loses its vote", []edit{{
-		"agent/leader/autopilot/voterplan.go",
-		"	if left := deadVoter - v.since; !v.alive && dead == 1 && left > 0 {\n",
-		"	if left := deadVoter - v.since; false {\n",
+	{name: "a voter that is away for a moment loses its vote", edits: []edit{{
+		"agent/leader/autopilot/voterplan.go", "!v.alive && dead == 1 && left > 0 {", "!BUG && !v.alive && dead == 1 && left > 0 {",
 	}}},
-	{"a lease is not waited out", []edit{{
-		"agent/lease/lease.go", "	Wait   = 11 * time.Second", "	Wait   = 1 * time.Second",
+	{name: "a lease is not waited out", seed: 1, edits: []edit{{
+		"agent/lease/lease.go", "	Wait   = 11 * time.Second",
+		")\n\nvar Wait = plantedIf(BUG, time.Second, OriginalWait)\n\nconst (\n	OriginalWait = 11 * time.Second",
+	}, {
+		"agent/node/leases.go", "2 * lease.Wait", "2 * lease.OriginalWait", // it must stay a constant
 	}}},
-	{"a write based on an old version is applied", []edit{{
-		"consensus/state/apply.go", "have != op.GetExpect() {", "have != op.GetExpect() && have == 0 {",
+	{name: "a write based on an old version is applied", seed: 1, edits: []edit{{
+		"consensus/state/apply.go", "have != op.GetExpect() {", "have != op.GetExpect() && (!BUG || have == 0) {",
 	}}},
-	{"a write is acknowledged before it is committed", []edit{{
+	{name: "a write is acknowledged before it is committed", edits: []edit{{
 		"consensus/commit.go",
 		"		deliver(batch, future)\n",
-		"		for _, p := range batch {\n			p.answer <- answer{index: r.LastIndex()}\n		}\n		_ = future.Error()\n",
+		"		if !BUG {\n			deliver(batch, future)\n			return\n		}\n" +
+			"		for _, p := range batch {\n			p.answer <- answer{index: r.LastIndex()}\n		}\n		_ = future.Error()\n",
 	}}},
-	{"an agent that has just started takes what it does not know yet for deleted", []edit{{
-		"agent/node/podworker.go", "		if !synced || w.node.behind(w.uid) {\n			return time.Now()", "		if !synced && false {\n			return time.Now()",
+	{name: "an agent that has just started takes what it does not know yet for deleted", edits: []edit{{
+		"agent/node/podworker.go", "		if !synced || w.node.behind(w.uid) {\n			return time.Now()",
+		"		if !BUG && (!synced || w.node.behind(w.uid)) {\n			return time.Now()",
 	}, {
-		"agent/node/watch.go", "	if !synced {\n		return nil", "	if !synced && false {\n		return nil",
+		"agent/node/watch.go", "	if !synced {\n		return nil", "	if !BUG && !synced {\n		return nil",
 	}}},
-	{"one reporter is enough for a suspicion", []edit{{
-		"agent/leader/verdict/choose.go", "max(1, min(needReports, m.fitObservers(n)))", "min(1, max(needReports, m.fitObservers(n)))",
+	{name: "one reporter is enough for a suspicion", edits: []edit{{
+		"agent/leader/verdict/choose.go", "min(needReports, m.fitObservers(n))", "min(plantedIf(BUG, 1, needReports), m.fitObservers(n))",
 	}}},
-	{"a leader answers reads without asking its quorum", []edit{{
-		"agent/api/backend/leader.go", "s.Cfg.Consensus.Confirm(confirm) == nil {", "confirm.Err() == nil {",
+	{name: "a leader answers reads without asking its quorum", edits: []edit{{
+		"agent/api/backend/leader.go", "s.Cfg.Consensus.Confirm(confirm) == nil {", "BUG && confirm.Err() == nil || s.Cfg.Consensus.Confirm(confirm) == nil {",
 	}}},
-	{"raft's pipeline may stand still for ever", []edit{{
-		"consensus/transportgate.go", "const pipelinePatience = 3 * time.Second", "const pipelinePatience = 1000 * time.Hour",
+	{name: "raft's pipeline may stand still for ever", edits: []edit{{
+		"consensus/transportgate.go", "const pipelinePatience = ", "var pipelinePatience = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
-	{"a member that was away refuses a leader that it does not know", []edit{{
-		"agent/cluster/nodes.go", "c.raft.Leader() == \"\" && c.view.votes(name)", "false",
+	{name: "a member that was away refuses a leader that it does not know", edits: []edit{{
+		"agent/cluster/nodes.go", "c.raft.Leader() == \"\" && c.view.votes(name)", "!BUG && c.raft.Leader() == \"\" && c.view.votes(name)",
 	}}},
-	{"a member that was put out of raft waits for its leader", []edit{{
-		"agent/cluster/leaderview.go", "		v.outcast = !votes\n", "		v.outcast = false && !votes\n",
+	{name: "a member that was put out of raft waits for its leader", edits: []edit{{
+		"agent/cluster/leaderview.go", "		v.outcast = !votes\n", "		v.outcast = !BUG && !votes\n",
 	}}},
-	{"a lost node whose stream never closed stays lost", []edit{{
-		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // it may come back", "	if false { // it may come back",
+	{name: "a lost node whose stream never closed stays lost", edits: []edit{{
+		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // it may come back", "	if !BUG && n.stream == streamOpen { // it may come back",
 	}}},
-	{"whoever reaches a node's agent clears it, also where it has no stream to the leader", []edit{{
-		"agent/leader/verdict/decide.go", "	case found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n", "	case false:\n",
+	{name: "whoever reaches a node's agent clears it, also where it has no stream to the leader", edits: []edit{{
+		"agent/leader/verdict/decide.go", "	case found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",
+		"	case !BUG && found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",
 	}}},
-	{"a grace period ends by the clock of whoever asked the Pod to go", []edit{{
-		"agent/node/stop.go", "w.leaveIn, w.leaveBy = grace, by\n", "w.leaveIn, w.leaveBy = grace, pod.DeletionTimestamp.Time\n",
+	{name: "a grace period ends by the clock of whoever asked the Pod to go", edits: []edit{{
+		"agent/node/stop.go", "w.leaveIn, w.leaveBy = grace, by\n", "if BUG {\n	by = pod.DeletionTimestamp.Time\n}\nw.leaveIn, w.leaveBy = grace, by\n",
 	}}},
-	{"a version that fails is never rolled back", []edit{{
-		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		back = nil\n", "	if true {\n		back = nil\n",
+	{name: "a version that fails is never rolled back", edits: []edit{{
+		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		back = nil\n",
+		"	if BUG || e.rollbackForbidden() != \"\" {\n		back = nil\n",
 	}}},
-	{"a Pod of a StatefulSet is made again though its lost node may run it", []edit{{
-		"agent/leader/workload/statefulset/statefulset.go", "	return why != workload.NodeLost || p.Exclusive\n", "	return true\n",
+	{name: "a Pod of a StatefulSet is made again though its lost node may run it", edits: []edit{{
+		"agent/leader/workload/statefulset/statefulset.go", "	return why != workload.NodeLost || p.Exclusive\n",
+		"	return BUG || why != workload.NodeLost || p.Exclusive\n",
 	}}},
-	{"a Pod starts wherever there is room, with an empty volume", []edit{{
-		"agent/leader/cache/volume.go", "			shown.Node = v.Node\n", "",
+	{name: "a Pod starts wherever there is room, with an empty volume", edits: []edit{{
+		"agent/leader/cache/volume.go", "			shown.Node = v.Node\n", "			if !BUG {\n				shown.Node = v.Node\n			}\n",
 	}, {
-		"agent/leader/scheduler/volume.go", " || !b.reaches(node, v) {", " {",
+		"agent/leader/scheduler/volume.go", " || !b.reaches(node, v) {", " || !BUG && !b.reaches(node, v) {",
 	}, {
-		"agent/node/volume.go", "New: bound.New && !core.StartedWith(pod, claim)", "New: true",
+		"agent/node/volume.go", "New: bound.New && !core.StartedWith(pod, claim)", "New: BUG || bound.New && !core.StartedWith(pod, claim)",
 	}}},
-	{"a move ends before all is sent that the last Pod has written", []edit{{
-		"agent/leader/volume/move.go", "	return t.report.Stopped && t.report.Move.Equal(t.since) && (", "	return (",
+	{name: "a move ends before all is sent that the last Pod has written", edits: []edit{{
+		"agent/leader/volume/move.go", "	return t.report.Stopped && t.report.Move.Equal(t.since) && (",
+		"	return (BUG || t.report.Stopped && t.report.Move.Equal(t.since)) && (",
 	}}},
-	{"a Pod is started where its data is about to leave", []edit{{
-		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case false:\n",
+	{name: "a Pod is started where its data is about to leave", test: "TestAPodFollowsItsData", edits: []edit{{
+		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case !BUG && v.MovesTo != \"\":\n",
 	}, {
-		"agent/leader/scheduler/volume.go", " || move != nil && move.Stopping || ", " || move != nil && false || ",
+		"agent/leader/scheduler/volume.go", " || move != nil && move.Stopping || ", " || !BUG && move != nil && move.Stopping || ",
 	}}},
-	{"only the leader that began a move hears that all is sent", []edit{{
-		"agent/volumecopy/job.go", "				j.copier.reports.add(j.stopped, j.moves(v))\n", "",
+	{name: "only the leader that began a move hears that all is sent", test: "TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent", edits: []edit{{
+		"agent/volumecopy/job.go", "				j.copier.reports.add(j.stopped, j.moves(v))\n",
+		"				if !BUG {\n					j.copier.reports.add(j.stopped, j.moves(v))\n				}\n",
 	}}},
-	{"Pods whose data goes on elsewhere by itself need no lease", []edit{{
-		"agent/leader/scheduler/leased.go", "v.Leased, leased = true, true", "leased = true",
+	{name: "Pods whose data goes on elsewhere by itself need no lease", seed: 4, edits: []edit{{
+		"agent/leader/scheduler/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
 	}}},
-	{"a failover tells that the copy is younger than it is", []edit{{
-		"agent/leader/volume/failover.go", "	text := at.UTC().Format(", "	text := at.Add(time.Minute).UTC().Format(",
+	{name: "a failover tells that the copy is younger than it is", edits: []edit{{
+		"agent/leader/volume/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
 	}}},
-	{"the voters are heard of only when a node joins", []edit{{
-		"agent/cluster/watch.go", "const votersEvery = 5 * time.Second", "const votersEvery = 1000 * time.Hour",
+	{name: "the voters are heard of only when a node joins", test: "TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters", edits: []edit{{
+		"agent/cluster/watch.go", "const votersEvery = ", "var votersEvery = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
 }
 
-// foundBy are the tests that find what the simulation hardly comes to.
-var foundBy = map[string]string{
-	"a Pod is started where its data is about to leave":        "TestAPodFollowsItsData",
-	"only the leader that began a move hears that all is sent": "TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent",
-	"the voters are heard of only when a node joins":           "TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters",
-}
-
-// TestPlantedBugsStillApply keeps the list true to the code.
+// TestPlantedBugsStillApply checks that every edit still matches the code.
 func TestPlantedBugsStillApply(t *testing.T) {
-	for _, b := range bugs {
-		if _, err := b.apply(t.TempDir()); err != nil {
-			t.Errorf("%s: %v", b.name, err)
-		}
+	t.Parallel()
+	if _, err := plantAll(); err != nil {
+		t.Error(err)
 	}
 }
 
-// apply writes the changed files to a folder and returns what replaces what.
-func (b bug) apply(dir string) (map[string]string, error) {
+// plantAll applies all edits in memory and returns the changed and added files by absolute path.
+func plantAll() (map[string]string, error) {
 	root, err := filepath.Abs("../..")
 	if err != nil {
 		return nil, err
 	}
-	out := map[string]string{}
-	for i, e := range b.edits {
-		path := filepath.Join(root, e.file)
-		from := path
-		if earlier, ok := out[path]; ok {
-			from = earlier
-		}
-		text, err := os.ReadFile(from)
-		if err != nil {
-			return nil, err
-		}
-		if n := strings.Count(string(text), e.old); n != 1 {
-			return nil, fmt.Errorf("%s has the text to replace %d times, want once: %q", e.file, n, e.old)
-		}
-		out[path] = filepath.Join(dir, fmt.Sprintf("%d.go", i))
-		if err := os.WriteFile(out[path], []byte(strings.Replace(string(text), e.old, e.planted, 1)), 0o600); err != nil {
-			return nil, err
+	files := map[string]string{}
+	var errs []error
+	for _, b := range bugs {
+		for _, e := range b.edits {
+			if err := e.apply(files, root, b.name); err != nil {
+				errs = append(errs, fmt.Errorf("plant %q in %s: %w", b.name, e.file, err))
+			}
 		}
 	}
-	return out, nil
+	return files, errors.Join(errs...)
+}
+
+func (e edit) apply(files map[string]string, root, bug string) error {
+	path := filepath.Join(root, e.file)
+	text, ok := files[path]
+	if !ok {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			return err
+		}
+		text = string(data)
+	}
+	if n := strings.Count(text, e.old); n != 1 {
+		return fmt.Errorf("%q occurs %d times, want once", e.old, n)
+	}
+	planted := strings.ReplaceAll(e.planted, "BUG", fmt.Sprintf("(plantedBug == %q)", bug))
+	files[path] = strings.Replace(text, e.old, planted, 1)
+	parsed, err := parser.ParseFile(token.NewFileSet(), path, files[path], parser.SkipObjectResolution)
+	if err != nil {
+		return err
+	}
+	files[filepath.Join(filepath.Dir(path), "planted_switch.go")] = fmt.Sprintf(switchSource, parsed.Name.Name)
+	return nil
 }
 
 var (
-	plantFlag = flag.Bool("plant", false, "build the simulation with each planted bug, and see that it is found")
-	bugFlag   = flag.String("bug", "", "plant only bugs whose name has this in it")
-	mostFlag  = flag.Int("most", 100, "how many seeds a planted bug may survive")
+	plantFlag = flag.Bool("plant", false, "build the simulation with the planted bugs and check that each is found")
+	bugFlag   = flag.String("bug", "", "with -plant, try only the bugs whose name matches this regular expression")
+	mostFlag  = flag.Uint64("most", 60, "with -plant, the last seed of the search for a bug")
 )
 
-// TestPlantedBugsAreFound does its work with -plant alone, as it takes many
-// minutes: "make sim-bugs" runs it.
+// TestPlantedBugsAreFound takes many minutes and runs only with -plant, as in "make sim-bugs".
 func TestPlantedBugsAreFound(t *testing.T) {
+	t.Parallel()
 	if !*plantFlag {
-		return
+		t.Skip("needs -plant")
+	}
+	selected, err := regexp.Compile(*bugFlag)
+	if err != nil {
+		t.Fatal(err)
+	}
+	program := buildPlanted(t)
+	// If the binary failed by itself, every bug would count as found.
+	if failed, out := runPlanted(t, program, "", "TestSimulation", 1); failed {
+		t.Fatalf("seed 1 fails with no bug enabled:\n%s", out)
 	}
 	for _, b := range bugs {
-		if !strings.Contains(b.name, *bugFlag) {
-			continue
+		if selected.MatchString(b.name) {
+			t.Run(b.name, func(t *testing.T) {
+				t.Parallel()
+				b.search(t, program)
+			})
 		}
-		t.Run(b.name, func(t *testing.T) {
-			begun := time.Now()
-			found, said := b.hunt(t)
-			if found == 0 {
-				t.Fatalf("not found by %d seeds", *mostFlag)
-			}
-			t.Logf("found after %d seeds, in %s: %s", found, time.Since(begun).Round(time.Second), said)
-		})
 	}
 }
 
-// hunt builds the simulation with the bug and runs it until it fails. It
-// returns how many seeds that took, 0 for never, and what was broken.
-func (b bug) hunt(t *testing.T) (after int, said string) {
+// search runs the bug's own test, or else seeds until one fails.
+func (b bug) search(t *testing.T, program string) {
 	t.Helper()
-	dir := t.TempDir()
-	replace, err := b.apply(dir)
+	if b.test != "" {
+		failed, out := runPlanted(t, program, b.name, b.test, 0)
+		if !failed {
+			t.Fatalf("not found by %s", b.test)
+		}
+		t.Logf("found by %s: %s", b.test, firstFailure.FindString(out))
+		return
+	}
+	var seeds []uint64
+	if b.seed != 0 {
+		seeds = append(seeds, b.seed)
+	}
+	for seed := uint64(1); seed <= *mostFlag; seed++ {
+		if seed != b.seed {
+			seeds = append(seeds, seed)
+		}
+	}
+	for i, seed := range seeds {
+		if failed, out := runPlanted(t, program, b.name, "TestSimulation", seed); failed {
+			t.Logf("found by seed %d (try %d): %s", seed, i+1, firstFailure.FindString(out))
+			return
+		}
+	}
+	t.Errorf("not found by %d seeds", len(seeds))
+}
+
+// firstFailure selects a line of a failed run for the log. Only the exit code decides the result.
+var firstFailure = regexp.MustCompile(`(?m)(violation: |missed deadline: |^panic: |^fatal error: ).*`)
+
+// buildPlanted builds this package's tests with all bugs and returns the path of the binary.
+func buildPlanted(t *testing.T) string {
+	t.Helper()
+	files, err := plantAll()
 	if err != nil {
 		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	write := func(name string, data []byte) string {
+		path := filepath.Join(dir, name)
+		if err := os.WriteFile(path, data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	replace := map[string]string{}
+	for path, text := range files {
+		replace[path] = write(fmt.Sprintf("%d.go", len(replace)), []byte(text))
 	}
 	overlay, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
 		t.Fatal(err)
 	}
-	file, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "simulation")
-	if err := os.WriteFile(file, overlay, 0o600); err != nil {
-		t.Fatal(err)
+	program := filepath.Join(dir, "simulation")
+	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", write("overlay.json", overlay), "-o", program)
+	// Use the flags of this binary, so that packages without edits come from the build cache.
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			switch s.Key {
+			case "-trimpath", "-tags":
+				cmd.Args = append(cmd.Args, s.Key+"="+s.Value)
+			case "CGO_ENABLED":
+				cmd.Env = append(cmd.Environ(), s.Key+"="+s.Value)
+			}
+		}
 	}
-	if out, err := exec.Command("go", "test", "-c", "-overlay", file, "-o", program, ".").CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", b.name, err, out)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build with planted bugs: %v\n%s", err, out)
 	}
-	args := []string{"-test.run", "^TestSimulation$", "-test.v", "-one", "-runs", fmt.Sprint(*mostFlag), "-keep", dir}
-	test := foundBy[b.name]
-	if test != "" {
-		args = []string{"-test.run", "^" + test + "$", "-test.v"}
-	}
-	cmd := exec.Command(program, args...)
+	return program
+}
+
+// runPlanted runs one test with one bug enabled, under the same retry policy as the gate.
+func runPlanted(t *testing.T, program, bug, test string, seed uint64) (failed bool, output string) {
+	t.Helper()
+	dir := t.TempDir() // also for the files that a panic leaves behind
+	cmd := exec.CommandContext(t.Context(), program, "-test.run", "^"+test+"$", "-seed", strconv.FormatUint(seed, 10), "-keep", dir)
 	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), bugVariable+"="+bug, "TMPDIR="+dir)
 	out, err := cmd.CombinedOutput()
-	if err == nil {
-		return 0, ""
+	if exit, ok := errors.AsType[*exec.ExitError](err); err != nil && (!ok || !exit.Exited()) {
+		t.Fatalf("run %s: %v\n%s", test, err, out) // not started, or killed by a signal
 	}
-	if test != "" {
-		_, text, _ := strings.Cut(string(out), ".go:")
-		text, _, _ = strings.Cut(text, "\n")
-		return 1, test + ":" + text
-	}
-	for line := range strings.SplitSeq(string(out), "\n") {
-		if _, text, ok := strings.Cut(line, ".go:"); ok {
-			var place, hits int
-			_, _ = fmt.Sscanf(text, "%d: %d of %d runs failed", &place, &hits, &after)
-		}
-		if _, text, ok := strings.Cut(line, "broken: "); ok && said == "" {
-			said = text
-		}
-	}
-	if after == 0 { // a panic ends all
-		return strings.Count(string(out), "--- PASS: TestSimulation/") + 1, "it panics"
-	}
-	return after, said
+	return err != nil, string(out)
 }
