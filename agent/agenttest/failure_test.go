@@ -1,12 +1,16 @@
 package agenttest
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 type recorder struct{ errors, logs []string }
@@ -133,4 +137,32 @@ func TestAFailureEndsTheTrials(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Three checks recognise log messages or output by their text. If that text changed, they would
+// never fail again.
+func TestChecksRecogniseTheAgentsMessages(t *testing.T) {
+	t.Parallel()
+	inCluster(t, 3, func(c *Cluster) {
+		if !c.eventually(time.Minute, "three nodes vote", c.settled) {
+			return
+		}
+		c.user(func(ctx context.Context, p *person) error {
+			res, err := p.Status(ctx, &skeinv1.StatusRequest{})
+			if err == nil && !strings.Contains(res.GetText(), statusHealthy) {
+				err = fmt.Errorf("status does not print %q:\n%s", statusHealthy, res.GetText())
+			}
+			return err
+		})
+		c.PowerOff(c.follower())
+		c.pass(5 * time.Second)
+		if c.trace.suspicions() == 0 {
+			t.Error("the trace counted no suspicion of a node without power")
+		}
+		c.trace.mu.Lock()
+		defer c.trace.mu.Unlock()
+		if len(c.trace.leaders) == 0 {
+			t.Error("the trace recorded no leader")
+		}
+	})
 }

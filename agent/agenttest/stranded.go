@@ -21,6 +21,8 @@ const (
 	strandedFor = 60 * time.Second
 	// noticedIn is how soon status has to say that something is wrong.
 	noticedIn = 15 * time.Second
+	// statusHealthy is what status prints if it finds no problem.
+	statusHealthy = "Everything is as wanted"
 )
 
 // strand takes a machine out of its leader's reach by one of the ways in which others
@@ -98,7 +100,7 @@ func (c *Cluster) honest(m *Machine) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
 	defer cancel()
 	res, err := p.Status(ctx, &skeinv1.StatusRequest{})
-	if err == nil && c.leader() == lead && strings.Contains(res.GetText(), "Everything is as wanted") {
+	if err == nil && c.leader() == lead && strings.Contains(res.GetText(), statusHealthy) {
 		c.fail("%s is out of its leader's reach, and status says:\n%s", m.Name, res.GetText())
 	}
 }
