@@ -1,14 +1,15 @@
-package api
+package api_test
 
 import (
 	"testing"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestReviewAccessTellsWhatARoleAllows(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, tt := range []struct{ verb, kind, below, needs string }{
 		{"get", "pods", "", "view"},
 		{"get", "pods", "log", "view"},
@@ -21,7 +22,7 @@ func TestReviewAccessTellsWhatARoleAllows(t *testing.T) {
 		{"*", "*", "", "admin"},
 	} {
 		for _, role := range []backend.Role{backend.RoleMetrics, backend.RoleView, backend.RoleEdit, backend.RoleAdmin} {
-			got, err := w.root.ReviewAccess(t.Context(), &skeinv1.ReviewAccessRequest{Verb: tt.verb, Kind: tt.kind, Subresource: tt.below, As: role.String()})
+			got, err := w.Root.ReviewAccess(t.Context(), &skeinv1.ReviewAccessRequest{Verb: tt.verb, Kind: tt.kind, Subresource: tt.below, As: role.String()})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -31,7 +32,7 @@ func TestReviewAccessTellsWhatARoleAllows(t *testing.T) {
 		}
 	}
 	for _, req := range []*skeinv1.ReviewAccessRequest{{Verb: "eat", Kind: "pods"}, {Verb: "get", Kind: "podz"}, {As: "nobody"}} {
-		if got, err := w.root.ReviewAccess(t.Context(), req); err == nil {
+		if got, err := w.Root.ReviewAccess(t.Context(), req); err == nil {
 			t.Errorf("%v is answered with %v", req, got)
 		}
 	}

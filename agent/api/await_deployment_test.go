@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/object"
@@ -18,38 +19,39 @@ import (
 )
 
 func TestAwaitTellsHowARolloutEnded(t *testing.T) {
+	t.Parallel()
 	output := "pod/web-x: last output of container web:\n  starting\n  no database"
 	probe := "pod/web-x: last answers to the probe of container web:\n  GET http://10.64.0.2:8080/: connection refused"
 	hint := `see why with "skein explain deploy/web"`
 	again := hint + `; try it again with "skein rollout undo deploy/web --to-revision 3"`
 	failed := "revision 3 was rolled back to revision 2: pod web-x, container web has ended twice, last with exit code 1 (Error)"
 	for name, tt := range map[string]struct {
-		past   func(p *past)
+		past   func(p *apitest.Rollout)
 		scaled bool
 		want   *skeinv1.AwaitResponse
 		lines  []string
 	}{
 		"rolled back": {
-			past: func(p *past) { p.rolledBack(object.ReasonRolledBack) },
+			past: func(p *apitest.Rollout) { p.RollBack(object.ReasonRolledBack) },
 			want: &skeinv1.AwaitResponse{ExitCode: 4, Error: failed, Hint: again}, lines: []string{output, probe},
 		},
 		"scaled after it was rolled back": {
-			past: func(p *past) { p.rolledBack(object.ReasonRolledBack) }, scaled: true,
+			past: func(p *apitest.Rollout) { p.RollBack(object.ReasonRolledBack) }, scaled: true,
 			want: &skeinv1.AwaitResponse{Summary: "3 of 3 ready"}, lines: []string{failed},
 		},
 		"failed, and nobody rolls it back": {
-			past: func(p *past) {
-				p.revision(3, "web:3", broken)
-				p.says(object.ReasonRevFailed, "container web has ended twice")
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(3, "web:3", apitest.Failed)
+				p.SetProgress(object.ReasonRevFailed, "container web has ended twice")
 			},
 			want:  &skeinv1.AwaitResponse{ExitCode: 3, Summary: "3 of 3 ready", Error: "container web has ended twice", Hint: hint},
 			lines: []string{output, probe},
 		},
 		"failed beside one that was well": {
-			past: func(p *past) {
-				p.revision(1, "web:1", healthy)
-				p.revision(2, "web:2", broken)
-				p.says(object.ReasonRevFailed, "container web has ended twice")
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(1, "web:1", apitest.Healthy)
+				p.AddRevision(2, "web:2", apitest.Failed)
+				p.SetProgress(object.ReasonRevFailed, "container web has ended twice")
 			},
 			want: &skeinv1.AwaitResponse{
 				ExitCode: 3, Summary: "3 of 3 ready", Error: "container web has ended twice",
@@ -58,28 +60,28 @@ func TestAwaitTellsHowARolloutEnded(t *testing.T) {
 			lines: []string{output, probe},
 		},
 		"too slow": {
-			past: func(p *past) {
-				p.revision(1, "web:1", nil)
-				p.says(object.ReasonTooSlow, "no progress for 10m0s")
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(1, "web:1", nil)
+				p.SetProgress(object.ReasonTooSlow, "no progress for 10m0s")
 			},
 			want: &skeinv1.AwaitResponse{ExitCode: 3, Summary: "3 of 3 ready", Error: "no progress for 10m0s", Hint: hint},
 		},
 		"another template, paused after a rollback": {
-			past: func(p *past) {
-				p.rolledBack(object.ReasonRolledBack)
-				p.web.Spec.Template.Spec.Containers[0].Image = "web:4"
-				p.web.Spec.Paused = true
-				said := p.web.Status.Conditions[0].Message
-				p.says(object.ReasonRolledBack, said)
-				p.web.Status.UpdatedReplicas = 0
-				p.put(p.web)
+			past: func(p *apitest.Rollout) {
+				p.RollBack(object.ReasonRolledBack)
+				p.Web.Spec.Template.Spec.Containers[0].Image = "web:4"
+				p.Web.Spec.Paused = true
+				said := p.Web.Status.Conditions[0].Message
+				p.SetProgress(object.ReasonRolledBack, said)
+				p.Web.Status.UpdatedReplicas = 0
+				p.Put(p.Web)
 			},
 			want: &skeinv1.AwaitResponse{}, lines: []string{`paused: the change waits for "skein rollout resume deploy/web"`},
 		},
 		"a canary": {
-			past: func(p *past) {
-				p.revision(1, "web:1", nil)
-				p.says(object.ReasonCanary, "1 Pod of revision 2 is available")
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(1, "web:1", nil)
+				p.SetProgress(object.ReasonCanary, "1 Pod of revision 2 is available")
 			},
 			want: &skeinv1.AwaitResponse{},
 			lines: []string{
@@ -88,12 +90,12 @@ func TestAwaitTellsHowARolloutEnded(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newPast(t)
+			p := apitest.NewRollout(t)
 			tt.past(p)
 			for i := range 3 {
-				p.putPod("web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = p.owner() })
+				putPod(p.World, "web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
 			}
-			last, lines := p.await(&skeinv1.AwaitRequest{Object: p.ref, TimeoutMs: 2000, Scaled: tt.scaled})
+			last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 2000, Scaled: tt.scaled})
 			last.Done = false
 			if got, want := last.String(), tt.want.String(); got != want {
 				t.Errorf("got  %s\nwant %s", got, want)
@@ -106,84 +108,85 @@ func TestAwaitTellsHowARolloutEnded(t *testing.T) {
 }
 
 // owner is that of the Pods that run.
-func (p *past) owner() []metav1.OwnerReference {
-	rollout, err := p.server.RolloutOf(p.read())
+func owner(p *apitest.Rollout) []metav1.OwnerReference {
+	rollout, err := p.Server.RolloutOf(p.Reload())
 	if err != nil {
-		p.t.Fatal(err)
+		p.T.Fatal(err)
 	}
 	return []metav1.OwnerReference{object.Controls(rollout.Current())}
 }
 
 func TestAwaitSaysThatOldPodsServeUntilNewOnesDo(t *testing.T) {
+	t.Parallel()
 	for old, want := range map[int]string{3: "1 of 3 replaced, 3 old ones serve", 1: "1 of 3 replaced, 1 old one serves"} {
-		awaitWithOldPods(t, old, want)
+		t.Run(want, func(t *testing.T) { awaitWithOldPods(t, old, want) })
 	}
 }
 
 func awaitWithOldPods(t *testing.T, old int, want string) {
 	t.Helper()
-	p := newPast(t)
-	p.revision(1, "web:1", nil)
-	before := p.owner()
-	p.revision(2, "web:2", func(r *object.Revision) { r.Status.AvailableReplicas = 1 })
+	p := apitest.NewRollout(t)
+	p.AddRevision(1, "web:1", nil)
+	before := owner(p)
+	p.AddRevision(2, "web:2", func(r *object.Revision) { r.Status.AvailableReplicas = 1 })
 	for i := range old {
-		p.putPod("old-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = before })
+		putPod(p.World, "old-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = before })
 	}
 	for i, on := range []bool{true, true, false} { // the second has only just begun
-		p.putPod("new-"+string(rune('a'+i)), 8080, on, func(pod *corev1.Pod) { pod.OwnerReferences = p.owner() })
+		putPod(p.World, "new-"+string(rune('a'+i)), 8080, on, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
 	}
-	last, _ := p.await(&skeinv1.AwaitRequest{Object: p.ref, TimeoutMs: 50})
+	last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50})
 	if last.GetSummary() != want {
 		t.Errorf("it says %q, want %q", last.GetSummary(), want)
 	}
 }
 
 func TestAnOldRollbackFailsNoLaterChange(t *testing.T) {
-	p := newPast(t)
-	p.rolledBack(object.ReasonRolledBack)
-	observed := p.web.Status
-	p.web.Generation++ // somebody applies another template, and the leader has not looked yet
-	p.web.Status = observed
-	p.put(p.web)
-	last, _ := p.await(&skeinv1.AwaitRequest{Object: p.ref, Generation: p.web.Generation, TimeoutMs: 50})
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRolledBack)
+	observed := p.Web.Status
+	p.Web.Generation++ // somebody applies another template, and the leader has not looked yet
+	p.Web.Status = observed
+	p.Put(p.Web)
+	last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, Generation: p.Web.Generation, TimeoutMs: 50})
 	if last.GetExitCode() != backend.ExitPending || strings.Contains(last.GetError(), "rolled back") {
 		t.Errorf("got %v, want that it is still waited for", last)
 	}
 }
 
 func TestAwaitWaitsUntilTheLeaderHasSeenAChangedConfigMap(t *testing.T) {
-	p := newPast(t)
-	p.web.Spec.Template.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "c"}}}}
+	p := apitest.NewRollout(t)
+	p.Web.Spec.Template.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "c"}}}}
 	config := func(value string) {
-		p.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": value}})
+		p.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": value}})
 	}
 	config("old")
-	p.revision(1, "web:1", func(r *object.Revision) { r.Labels[object.LabelTemplateHash] = p.server.WantedHash(p.web) })
+	p.AddRevision(1, "web:1", func(r *object.Revision) { r.Labels[object.LabelTemplateHash] = p.Server.WantedHash(p.Web) })
 	for i := range 3 {
-		p.putPod("web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = p.owner() })
+		putPod(p.World, "web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
 	}
 	for value, want := range map[string]int32{"old": 0, "new": backend.ExitPending} {
 		config(value)
-		if last, _ := p.await(&skeinv1.AwaitRequest{Object: p.ref, TimeoutMs: 50}); last.GetExitCode() != want {
+		if last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50}); last.GetExitCode() != want {
 			t.Errorf("with the %s one: %v, want exit code %d", value, last, want)
 		}
 	}
 }
 
 func TestARollbackIsOfWhatWasAskedForThen(t *testing.T) {
-	p := newPast(t)
-	p.rolledBack(object.ReasonRolledBack)
-	p.web.Spec.Template.Spec.Containers[0].Image = "web:1" // as if a ConfigMap were what it was with revision 1
-	p.put(p.web)
-	if last, _ := p.await(&skeinv1.AwaitRequest{Object: p.ref, TimeoutMs: 50}); last.GetExitCode() != backend.ExitPending {
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRolledBack)
+	p.Web.Spec.Template.Spec.Containers[0].Image = "web:1" // as if a ConfigMap were what it was with revision 1
+	p.Put(p.Web)
+	if last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50}); last.GetExitCode() != backend.ExitPending {
 		t.Errorf("got %v, want that the leader is waited for", last)
 	}
 }
 
 func TestAwaitTellsThatTheOldRevisionComesBack(t *testing.T) {
-	p := newPast(t)
-	p.rolledBack(object.ReasonRollingBack)
-	last, lines := p.await(&skeinv1.AwaitRequest{Object: p.ref, TimeoutMs: 50})
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRollingBack)
+	last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50})
 	want := "revision 3 has failed: container web has ended twice, last with exit code 1 (Error), going back to revision 2"
 	if len(lines) != 3 || lines[2] != want || last.GetExitCode() != backend.ExitPending {
 		t.Errorf("lines %q before %v, want the last to be %q", lines, last, want)
@@ -191,6 +194,7 @@ func TestAwaitTellsThatTheOldRevisionComesBack(t *testing.T) {
 }
 
 func TestAwaitShowsWhatAFailingPodWroteOnce(t *testing.T) {
+	t.Parallel()
 	var lines []string
 	told := &objects.Reporter{Seen: map[string]bool{}, Send: func(msg *skeinv1.AwaitResponse) error {
 		if msg.GetLine() != "" {
@@ -227,35 +231,35 @@ func (chatter) PodLogs(_ context.Context, _ *skeinv1.PodLogsRequest, send func(*
 }
 
 func TestAwaitShowsWhatAPodWritesThatIsNotWell(t *testing.T) {
-	w := newWorld(t)
-	w.server.Cfg.Pods = chatter{}
+	w := apitest.New(t)
+	w.Server.Cfg.Pods = chatter{}
 	why := "container c is not ready: GET http://10.64.0.2:8080/: 503 Service Unavailable"
 	probed := func(p *corev1.Pod) {
 		p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{
 			Type: corev1.ContainersReady, Status: corev1.ConditionFalse, Reason: object.ReasonProbeFailing, Message: why,
 		})
 	}
-	w.putPod("p", 8080, false, probed)
-	_, lines := w.await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}, TimeoutMs: 50})
+	putPod(w, "p", 8080, false, probed)
+	_, lines := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}, TimeoutMs: 50})
 	want := []string{"pod/p: " + why, "pod/p: last output:\n  waiting for the database", "last output of pod p:\n  waiting for the database"}
 	if diff := cmp.Diff(want, lines); diff != "" {
 		t.Errorf("lines (-want +got):\n%s", diff)
 	}
-	w.putPod("q", 8080, false, func(p *corev1.Pod) {
+	putPod(w, "q", 8080, false, func(p *corev1.Pod) {
 		probed(p)
 		p.Spec.InitContainers = []corev1.Container{{Name: "prepare"}}
 	})
-	_, lines = w.await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "q"}, TimeoutMs: 50})
+	_, lines = w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "q"}, TimeoutMs: 50})
 	if want := "pod/q: last output:\n  c | waiting for the database"; !slices.Contains(lines, want) {
 		t.Errorf("of several containers it says %q, want %q in it", lines, want)
 	}
 }
 
 func TestAnOldRollbackIsNotTheResultOfWhatLacksAConfigMap(t *testing.T) {
-	p := newPast(t)
-	p.rolledBack(object.ReasonRolledBack)
-	p.lacks(3)
-	last, _ := p.await(&skeinv1.AwaitRequest{Object: p.ref, Generation: p.web.Generation, TimeoutMs: 50})
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRolledBack)
+	lacks(p, 3)
+	last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, Generation: p.Web.Generation, TimeoutMs: 50})
 	if last.GetExitCode() != backend.ExitPending || strings.Contains(last.GetError(), "rolled back") || !strings.Contains(last.GetError(), missingMap) {
 		t.Errorf("got %v, want that it names the ConfigMap", last)
 	}
@@ -263,17 +267,17 @@ func TestAnOldRollbackIsNotTheResultOfWhatLacksAConfigMap(t *testing.T) {
 
 // What reads a ConfigMap that was deleted has no new revision, and its Pods are scaled all the same.
 func TestWhoScalesDoesNotWaitForAConfigMapThatIsMissing(t *testing.T) {
-	p := newPast(t)
-	p.revision(1, "web:1", healthy)
-	p.lacks(3)
+	p := apitest.NewRollout(t)
+	p.AddRevision(1, "web:1", apitest.Healthy)
+	lacks(p, 3)
 	for i := range 3 {
-		p.putPod("web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = p.owner() })
+		putPod(p.World, "web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
 	}
-	last, lines := p.await(&skeinv1.AwaitRequest{Object: p.ref, TimeoutMs: 50, Scaled: true})
+	last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50, Scaled: true})
 	if want := []string{"stuck: " + missingMap}; last.GetExitCode() != 0 || !slices.Equal(lines, want) {
 		t.Errorf("%v after %q, want success after %q", last, lines, want)
 	}
-	handler := &objects.ClusterHandler{Server: p.server.connectServer}
+	handler := clusterHandler(p.World)
 	for scaled, want := range map[bool]string{true: "", false: missingMap} {
 		s, err := handler.ProgressOf(*object.KindsByName[object.KindDeployment], &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.AwaitRequest{Scaled: scaled})
 		if err != nil || s.Lacks != want {
@@ -283,8 +287,8 @@ func TestWhoScalesDoesNotWaitForAConfigMapThatIsMissing(t *testing.T) {
 }
 
 func TestAwaitKnowsWhatAPodCannotBeginWithout(t *testing.T) {
-	w := newWorld(t)
-	w.putPod("p", 80, false, func(p *corev1.Pod) {
+	w := apitest.New(t)
+	putPod(w, "p", 80, false, func(p *corev1.Pod) {
 		no := true
 		from := func(name string, optional *bool) corev1.EnvFromSource {
 			return corev1.EnvFromSource{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: name}, Optional: optional}}
@@ -292,13 +296,13 @@ func TestAwaitKnowsWhatAPodCannotBeginWithout(t *testing.T) {
 		p.Spec.Containers = []corev1.Container{{Name: "c", EnvFrom: []corev1.EnvFromSource{from("may", &no), from("there", nil), from("must", nil)}}}
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CreateContainerConfigError"}}}}
 	})
-	w.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "there", Namespace: "default", UID: "there"}})
-	handler := &objects.ClusterHandler{Server: w.server.connectServer}
+	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "there", Namespace: "default", UID: "there"}})
+	handler := clusterHandler(w)
 	for _, want := range []string{`pod p waits for the ConfigMap "must", which is not there`, ""} {
 		s, err := handler.ProgressOf(*object.KindsByName[object.KindPod], &skeinv1.ObjectRef{Kind: "pod", Namespace: "default", Name: "p"}, &skeinv1.AwaitRequest{})
 		if err != nil || s.Lacks != want {
 			t.Errorf("it waits for %q (%v), want %q", s.Lacks, err, want)
 		}
-		w.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "must", Namespace: "default", UID: "must"}})
+		w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "must", Namespace: "default", UID: "must"}})
 	}
 }

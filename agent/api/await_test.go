@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"fmt"
@@ -7,8 +7,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	objects "github.com/skein-dev/skein/agent/api/connect"
+	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -17,11 +20,11 @@ import (
 
 // A Revision stands here for any kind that makes Pods.
 func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	owner := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u1"}}
-	w.put(owner)
+	w.Put(owner)
 	for i := range 2 {
-		w.putPod(fmt.Sprint("db-", i), 80, i == 0, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
+		putPod(w, fmt.Sprint("db-", i), 80, i == 0, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
 	}
 	k := *object.KindsByName[object.KindRevision]
 	k.Progress = func(_ object.Object, pods []*corev1.Pod) kind.Progress {
@@ -33,7 +36,7 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 		}
 		return kind.Progress{Summary: fmt.Sprintf("%d of %d ready", ready, len(pods)), Done: ready == len(pods)}
 	}
-	handler := &objects.ClusterHandler{Server: w.server.connectServer}
+	handler := clusterHandler(w)
 	look := func() objects.Progress {
 		t.Helper()
 		s, err := handler.ProgressOf(k, &skeinv1.ObjectRef{Kind: "revision", Namespace: "default", Name: "db"}, &skeinv1.AwaitRequest{})
@@ -45,7 +48,7 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 	if s := look(); s.Summary != "1 of 2 ready" || s.Done || len(s.Lines) == 0 {
 		t.Errorf("while a Pod is not ready: %+v", s)
 	}
-	w.putPod("db-1", 80, true, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
+	putPod(w, "db-1", 80, true, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
 	if s := look(); s.Summary != "2 of 2 ready" || !s.Done {
 		t.Errorf("once both are: %+v", s)
 	}
@@ -67,4 +70,9 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 	if last := said[len(said)-1]; last.GetExitCode() != 4 {
 		t.Errorf("of what was rolled back it says %v, want exit code 4", last)
 	}
+}
+
+// clusterHandler returns a handler on w's backend, for calls that bypass HTTP.
+func clusterHandler(w *apitest.World) *objects.ClusterHandler {
+	return &objects.ClusterHandler{Server: objects.New(w.Backend, streaming.New(w.Backend), images.New(w.Backend))}
 }

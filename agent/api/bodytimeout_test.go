@@ -49,6 +49,7 @@ func served(t *testing.T, h http.Handler) net.Conn {
 }
 
 func TestABodyThatComesTooSlowlyIsGivenUp(t *testing.T) {
+	t.Parallel()
 	for name, pause := range map[string]time.Duration{"in drops": time.Second, "not at all": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -85,6 +86,7 @@ func TestABodyThatComesTooSlowlyIsGivenUp(t *testing.T) {
 }
 
 func TestACallGoesOnAfterItsBodyHasCome(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		conn := served(t, withBodyTimeout(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, err := io.ReadAll(r.Body)
@@ -115,6 +117,7 @@ func TestACallGoesOnAfterItsBodyHasCome(t *testing.T) {
 }
 
 func TestAStreamOfAPersonMayPause(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		read := make(chan error, 1)
 		bounded := withBodyTimeout(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

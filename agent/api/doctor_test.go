@@ -1,14 +1,16 @@
-package api
+package api_test
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestTheDoctorSaysWhatDiffers(t *testing.T) {
+	t.Parallel()
 	well := func() *skeinv1.InspectResponse { return &skeinv1.InspectResponse{Index: 9, Names: "a", Services: 2} }
 	tests := map[string]struct {
 		spoil func(map[string]*skeinv1.InspectResponse)
@@ -42,9 +44,9 @@ func TestTheDoctorSaysWhatDiffers(t *testing.T) {
 }
 
 func TestAnInspectionTriesPodsAlone(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, addr := range []string{"192.0.2.1", "169.254.169.254", "no address", "10.96.0.1"} {
-		if _, err := w.server.Inspect(t.Context(), &skeinv1.InspectRequest{Pods: map[string]string{"n2": addr}}); err == nil || !strings.Contains(err.Error(), "is no address of a Pod") {
+		if _, err := w.Server.Inspect(t.Context(), &skeinv1.InspectRequest{Pods: map[string]string{"n2": addr}}); err == nil || !strings.Contains(err.Error(), "is no address of a Pod") {
 			t.Errorf("%s: %v", addr, err)
 		}
 	}

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"strings"
@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -19,12 +20,12 @@ import (
 )
 
 // inhabit puts a Pod of the Deployment web on node n2.
-func (w *world) inhabit(name string, change func(*corev1.Pod)) *corev1.Pod {
-	w.t.Helper()
-	if _, ok := w.agreed.store.Get(state.Key{Kind: object.KindNode, Name: "n2"}); !ok {
-		w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
+func inhabit(w *apitest.World, name string, change func(*corev1.Pod)) *corev1.Pod {
+	w.T.Helper()
+	if _, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: "n2"}); !ok {
+		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
 		one := int32(1)
-		w.put(&appsv1.Deployment{
+		w.Put(&appsv1.Deployment{
 			ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"},
 			Spec:       appsv1.DeploymentSpec{Replicas: &one}, Status: appsv1.DeploymentStatus{AvailableReplicas: 1},
 		})
@@ -36,7 +37,7 @@ func (w *world) inhabit(name string, change func(*corev1.Pod)) *corev1.Pod {
 	if change != nil {
 		change(p)
 	}
-	w.put(p)
+	w.Put(p)
 	return p
 }
 
@@ -50,19 +51,19 @@ func evictedFor(block core.EvictionBlock) func(*corev1.Pod) {
 	}
 }
 
-func (w *world) nodeNamed(name string) *corev1.Node {
-	w.t.Helper()
-	n, ok := w.server.Server.Node(name)
+func nodeNamed(w *apitest.World, name string) *corev1.Node {
+	w.T.Helper()
+	n, ok := w.Backend.Node(name)
 	if !ok {
-		w.t.Fatalf("node %s is gone", name)
+		w.T.Fatalf("node %s is gone", name)
 	}
 	return n
 }
 
 // drained follows a drain to its end; look is called once it has told what is there.
-func (w *world) drained(req *skeinv1.DrainRequest, look func()) (*skeinv1.AwaitResponse, string, error) {
-	w.t.Helper()
-	stream, err := w.root.Drain(w.t.Context(), req)
+func drained(w *apitest.World, req *skeinv1.DrainRequest, look func()) (*skeinv1.AwaitResponse, string, error) {
+	w.T.Helper()
+	stream, err := w.Root.Drain(w.T.Context(), req)
 	if err != nil {
 		return nil, "", err
 	}
@@ -85,36 +86,37 @@ func (w *world) drained(req *skeinv1.DrainRequest, look func()) (*skeinv1.AwaitR
 }
 
 func TestADrainWritesWhatIsWantedAndFollowsIt(t *testing.T) {
-	w := newWorld(t)
-	pod := w.inhabit("web-1", nil)
-	last, said, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
-		n := w.nodeNamed("n2")
+	w := apitest.New(t)
+	pod := inhabit(w, "web-1", nil)
+	last, said, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
+		n := nodeNamed(w, "n2")
 		if l, err := core.DrainRequestOf(n); err != nil || l == nil || l.Reason != object.ReasonDrain || !n.Spec.Unschedulable || time.Until(l.Until) < 50*time.Second {
 			t.Errorf("the node says %v", n.Annotations)
 		}
 		pod.Spec.NodeName = "n1"
-		w.put(pod)
+		w.Put(pod)
 	})
 	if err != nil || last.GetExitCode() != 0 || !strings.Contains(said, "pod/web-1 has left") {
 		t.Errorf("got %v, %v, having said\n%s", last, err, said)
 	}
-	if n := w.nodeNamed("n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
+	if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
 		t.Errorf("afterwards the node says %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
 	}
 }
 
 func TestADrainTellsThatPodsOfDaemonSetsStay(t *testing.T) {
-	w := newWorld(t)
-	w.inhabit("logs-1", func(p *corev1.Pod) {
+	w := apitest.New(t)
+	inhabit(w, "logs-1", func(p *corev1.Pod) {
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindDaemonSet, Name: "logs", UID: "ds"}}
 	})
-	last, _, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
 	if want := "node/n2 is empty but for 1 Pod of DaemonSets"; err != nil || last.GetSummary() != want {
 		t.Errorf("it ends with %q, %v; want %q", last.GetSummary(), err, want)
 	}
 }
 
 func TestADrainTellsWhatKeepsAPod(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		timeout int64
 		change  func(*corev1.Pod)
@@ -126,13 +128,13 @@ func TestADrainTellsWhatKeepsAPod(t *testing.T) {
 		"for good":    {60_000, evictedFor(core.BlockByBudgets([]string{"web"}, true)), backend.ExitUnsafe, "it can never leave: the budget web needs it"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.inhabit("web-1", tt.change)
-			last, _, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: tt.timeout}, nil)
+			w := apitest.New(t)
+			inhabit(w, "web-1", tt.change)
+			last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: tt.timeout}, nil)
 			if err != nil || last.GetExitCode() != tt.exit || !strings.Contains(last.GetError(), tt.says) {
 				t.Errorf("got %v, %v, want exit code %d and %q", last, err, tt.exit, tt.says)
 			}
-			if n := w.nodeNamed("n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
+			if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
 				t.Errorf("afterwards the node says %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
 			}
 		})
@@ -140,25 +142,25 @@ func TestADrainTellsWhatKeepsAPod(t *testing.T) {
 }
 
 func TestADrainTellsThatNoOtherNodeTakesTheReplacement(t *testing.T) {
-	w := newWorld(t)
-	w.inhabit("web-1", evictedFor(core.EvictionBlock{}))
-	w.inhabit("web-2", func(p *corev1.Pod) {
+	w := apitest.New(t)
+	inhabit(w, "web-1", evictedFor(core.EvictionBlock{}))
+	inhabit(w, "web-2", func(p *corev1.Pod) {
 		p.Spec.NodeName = ""
 		p.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "memory: 2"}}}
 	})
-	last, _, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: 50}, nil)
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 50}, nil)
 	if want := "no other node takes its replacement: memory: 2"; err != nil || last.GetExitCode() != backend.ExitPending || !strings.Contains(last.GetError(), want) {
 		t.Errorf("got %v, %v, want %q", last, err, want)
 	}
 }
 
 func TestADrainThatIsTakenBackEnds(t *testing.T) {
-	w := newWorld(t)
-	w.inhabit("web-1", evictedFor(core.EvictionBlock{}))
-	last, _, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
-		n := w.nodeNamed("n2")
+	w := apitest.New(t)
+	inhabit(w, "web-1", evictedFor(core.EvictionBlock{}))
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
+		n := nodeNamed(w, "n2")
 		n.Spec.Unschedulable = false
-		w.put(n)
+		w.Put(n)
 	})
 	if err != nil || last.GetExitCode() != backend.ExitFailed || !strings.Contains(last.GetError(), "was uncordoned meanwhile") {
 		t.Errorf("got %v, %v", last, err)
@@ -166,19 +168,19 @@ func TestADrainThatIsTakenBackEnds(t *testing.T) {
 }
 
 func TestPodsOfNobodyAreDrainedOnlyByForce(t *testing.T) {
-	w := newWorld(t)
-	pod := w.inhabit("lonely", func(p *corev1.Pod) { p.OwnerReferences = nil })
-	_, _, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
-	refused(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
-	if n := w.nodeNamed("n2"); n.Spec.Unschedulable || n.Annotations[object.AnnotationDrain] != "" {
+	w := apitest.New(t)
+	pod := inhabit(w, "lonely", func(p *corev1.Pod) { p.OwnerReferences = nil })
+	_, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
+	if n := nodeNamed(w, "n2"); n.Spec.Unschedulable || n.Annotations[object.AnnotationDrain] != "" {
 		t.Error("a drain that was refused has changed the node")
 	}
-	last, _, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Force: true}, func() {
-		if l, err := core.DrainRequestOf(w.nodeNamed("n2")); err != nil || !l.Force {
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Force: true}, func() {
+		if l, err := core.DrainRequestOf(nodeNamed(w, "n2")); err != nil || !l.Force {
 			t.Errorf("the node says %v, %v", l, err)
 		}
 		pod.Status.Phase = corev1.PodSucceeded // what it came to may be read on
-		w.put(pod)
+		w.Put(pod)
 	})
 	if err != nil || last.GetExitCode() != 0 {
 		t.Errorf("got %v, %v", last, err)

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"strings"
@@ -8,21 +8,22 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestEndpointsOfASelectorAreMadeWhenTheyAreRead(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply("{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}")
-	row, _ := w.agreed.store.Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
+	w := apitest.New(t)
+	w.MustApply("{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}")
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
 	svc, err := object.Decode[corev1.Service](row)
 	if err != nil {
 		t.Fatal(err)
 	}
 	port, name, node, ready, not := int32(8080), "", "n1", true, false
-	w.put(&discoveryv1.EndpointSlice{
+	w.Put(&discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.Controls(svc)}},
 		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Port: &port, Name: &name}},
 		Endpoints: []discoveryv1.Endpoint{
@@ -31,7 +32,7 @@ func TestEndpointsOfASelectorAreMadeWhenTheyAreRead(t *testing.T) {
 		},
 	})
 	for _, name := range []string{"", "web"} {
-		table, err := w.root.Get(t.Context(), &skeinv1.GetRequest{Kind: "endpoints", Name: name})
+		table, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "endpoints", Name: name})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -39,15 +40,15 @@ func TestEndpointsOfASelectorAreMadeWhenTheyAreRead(t *testing.T) {
 			t.Errorf("the table of %q is %v", name, rows)
 		}
 	}
-	doc, err := w.root.Get(t.Context(), &skeinv1.GetRequest{Kind: "ep", Name: "web", Format: skeinv1.Format_FORMAT_YAML})
+	doc, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "ep", Name: "web", Format: skeinv1.Format_FORMAT_YAML})
 	if err != nil || !strings.Contains(string(doc.GetDocument()), "notReadyAddresses:") || !strings.Contains(string(doc.GetDocument()), "name: web-a") {
 		t.Errorf("%v, the manifest is\n%s", err, doc.GetDocument())
 	}
-	text, err := w.root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "endpoints", Name: "web"}})
+	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "endpoints", Name: "web"}})
 	if err != nil || !strings.Contains(text.GetText(), "web-a") {
 		t.Errorf("%v, described as\n%s", err, text.GetText())
 	}
-	if n := len(w.agreed.store.List(object.KindEndpoints, "", "")); n != 0 {
+	if n := len(w.Consensus.Store().List(object.KindEndpoints, "", "")); n != 0 {
 		t.Errorf("%d Endpoints are stored", n)
 	}
 }

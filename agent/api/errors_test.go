@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/consensus"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -20,14 +21,14 @@ import (
 
 // A faulty agreement does something else when it is to commit.
 type faulty struct {
-	*agreement
+	*apitest.Consensus
 	commit func() error
 }
 
 func (f faulty) Commit(context.Context, *logv1.Txn) (uint64, error) { return 0, f.commit() }
 
 func TestWhatBecameOfAWriteIsToldAsFarAsItIsKnown(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for name, tt := range map[string]struct {
 		err  error
 		code connect.Code
@@ -38,10 +39,10 @@ func TestWhatBecameOfAWriteIsToldAsFarAsItIsKnown(t *testing.T) {
 		"too large":    {fmt.Errorf("%w: 5000000 bytes, at most 4194304 fit", consensus.ErrInvalid), connect.CodeInvalidArgument, backend.ExitUsage, "nothing was changed"},
 		"voters moved": {consensus.ErrMembersChanged, connect.CodeAborted, backend.ExitFailed, "nothing was changed"},
 	} {
-		w.server.Cfg.Consensus = faulty{w.agreed, func() error { return tt.err }}
-		w.server.Store = w.server.NewStore()
-		_, err := w.client(w.server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(webManifest)})
-		info := refused(t, err, tt.code, tt.exit)
+		w.Server.Cfg.Consensus = faulty{w.Consensus, func() error { return tt.err }}
+		w.Server.Store = w.Server.NewStore()
+		_, err := w.Client(w.Server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
+		info := apitest.WantError(t, err, tt.code, tt.exit)
 		if !strings.Contains(err.Error(), tt.want) || info.GetHint() == "" {
 			t.Errorf("%s: %v (hint %q), want %q in it", name, err, info.GetHint(), tt.want)
 		}
@@ -49,13 +50,13 @@ func TestWhatBecameOfAWriteIsToldAsFarAsItIsKnown(t *testing.T) {
 }
 
 func TestAPanicIsTheAgentsFaultAndLoggedAsSuch(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	var log bytes.Buffer
-	w.server.Log = slog.New(slog.NewTextHandler(&log, nil))
-	w.server.Cfg.Consensus = faulty{w.agreed, func() error { panic("a bug") }}
-	w.server.Store = w.server.NewStore()
-	_, err := w.client(w.server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(webManifest)})
-	refused(t, err, connect.CodeInternal, backend.ExitFailed)
+	w.Server.Log = slog.New(slog.NewTextHandler(&log, nil))
+	w.Server.Cfg.Consensus = faulty{w.Consensus, func() error { panic("a bug") }}
+	w.Server.Store = w.Server.NewStore()
+	_, err := w.Client(w.Server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
+	apitest.WantError(t, err, connect.CodeInternal, backend.ExitFailed)
 	if !strings.Contains(err.Error(), "the agent of node n1 is at fault") {
 		t.Errorf("the person reads %v", err)
 	}
@@ -74,5 +75,5 @@ func TestAPanicIsTheAgentsFaultAndLoggedAsSuch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.server.recovered(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("another") })).ServeHTTP(nil, r)
+	w.Server.Recovered(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("another") })).ServeHTTP(nil, r)
 }

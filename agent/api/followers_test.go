@@ -1,15 +1,16 @@
-package api
+package api_test
 
 import (
 	"testing"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestADeploymentThatLacksSomethingElseIsNotWaitedFor(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: mini}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}},
+	w := apitest.New(t)
+	w.MustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: mini}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}},
   spec: {containers: [{name: c, image: i, envFrom: [{configMapRef: {name: m1}}, {secretRef: {name: s1}}]}]}}}}`)
 	for _, step := range []struct {
 		manifest, action string
@@ -18,7 +19,7 @@ func TestADeploymentThatLacksSomethingElseIsNotWaitedFor(t *testing.T) {
 		{"{apiVersion: v1, kind: ConfigMap, metadata: {name: m1}, data: {a: b}}", `still lacks Secret "s1"`, false},
 		{"{apiVersion: v1, kind: Secret, metadata: {name: s1}, stringData: {a: b}}", store.Follows, true},
 	} {
-		out, err := w.root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(step.manifest), CreateOnly: true})
+		out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(step.manifest), CreateOnly: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,12 +30,12 @@ func TestADeploymentThatLacksSomethingElseIsNotWaitedFor(t *testing.T) {
 }
 
 func TestAPatchOfAConfigMapNamesTheDeploymentsThatFollow(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: m1}, data: {a: b}}")
-	w.mustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: mini}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}},
+	w := apitest.New(t)
+	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: m1}, data: {a: b}}")
+	w.MustApply(`{apiVersion: apps/v1, kind: Deployment, metadata: {name: mini}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}},
   spec: {containers: [{name: c, image: i, envFrom: [{configMapRef: {name: m1}}]}]}}}}`)
 	for patch, want := range map[string]int{`{"data":{"a":"c"}}`: 1, `{"metadata":{"labels":{"x":"y"}}}`: 0, `{}`: 0} {
-		out, err := w.root.Patch(t.Context(), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "cm", Name: "m1"}, MergePatch: []byte(patch)})
+		out, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "cm", Name: "m1"}, MergePatch: []byte(patch)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,18 +1,12 @@
-package api
+package api_test
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/images"
-	"github.com/skein-dev/skein/agent/object"
 
 	"connectrpc.com/connect/v2"
 	"github.com/google/go-cmp/cmp"
@@ -20,128 +14,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/object"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A shelf is the images of the one node there is.
-type shelf struct {
-	held  []*skeinv1.HeldImage
-	asked []*skeinv1.GiveUpImagesRequest
-	fails bool
-}
-
-func (s *shelf) Holds(context.Context) ([]*skeinv1.HeldImage, error) { return s.held, nil }
-
-func (s *shelf) BeginPush(_ context.Context, entries []*skeinv1.PushEntry) (backend.Push, error) {
-	if len(entries) == 0 {
-		return nil, errors.New("nothing in it")
-	}
-	return &pushed{shelf: s, entries: entries, took: map[int]string{}}, nil
-}
-
-func (s *shelf) Having(digest string) []string {
-	if digest == "sha256:elsewhere" {
-		return []string{"n2"}
-	}
-	return nil
-}
-
-func (s *shelf) ReadFrom(context.Context, string, string) (io.ReadCloser, error) {
-	return io.NopCloser(strings.NewReader("from n2")), nil
-}
-
-func (s *shelf) Touched() {}
-
-// pushed is an archive of which everything comes but what is "sha256:here".
-type pushed struct {
-	shelf   *shelf
-	entries []*skeinv1.PushEntry
-	took    map[int]string
-}
-
-func (p *pushed) Lacks() []int {
-	var out []int
-	for i, e := range p.entries {
-		if e.GetDigest() != "sha256:here" {
-			out = append(out, i)
-		}
-	}
-	return out
-}
-
-func (p *pushed) Take(i int, r io.Reader) error {
-	data, err := io.ReadAll(io.LimitReader(r, p.entries[i].GetSize()))
-	if err == nil && int64(len(data)) < p.entries[i].GetSize() {
-		err = io.ErrUnexpectedEOF
-	}
-	p.took[i] = string(data)
-	return err
-}
-
-func (p *pushed) Finish(ref string) ([]object.ImageSpec, error) {
-	return []object.ImageSpec{{Reference: ref, Digest: "sha256:1", MediaType: fmt.Sprint(p.took)}}, nil
-}
-
-func (p *pushed) Close() {}
-
-func (s *shelf) Familiar(ref string) (string, error) {
-	if !strings.Contains(ref, ":") {
-		ref += ":latest"
-	}
-	return strings.TrimPrefix(ref, "docker.io/library/"), nil
-}
-
-func (s *shelf) PullHere(_ context.Context, ref string, tell func(*skeinv1.ImagePull) error) error {
-	if s.fails {
-		return errors.New("no such image")
-	}
-	return errors.Join(tell(&skeinv1.ImagePull{Node: "n1", Image: ref}), tell(&skeinv1.ImagePull{Node: "n1", Image: ref, Done: true}))
-}
-
-func (s *shelf) GiveUp(_ context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
-	s.asked = append(s.asked, req)
-	var out []*skeinv1.ImageEntry
-	s.held = slices.DeleteFunc(slices.Clone(s.held), func(h *skeinv1.HeldImage) bool {
-		refs := h.GetImage().GetReferences()
-		goes := slices.ContainsFunc(refs, func(r string) bool { return slices.Contains(req.GetReferences(), r) }) ||
-			len(req.GetReferences()) == 0 && !slices.ContainsFunc(refs, func(r string) bool { return slices.Contains(req.GetKeep(), r) })
-		if goes {
-			out = append(out, h.GetImage())
-		}
-		return goes && !req.GetDryRun()
-	})
-	return out, nil
-}
-
-func imageCalls(t *testing.T) map[string]roleCall {
-	return map[string]roleCall{
-		"ListImages": {role: backend.RoleView, call: func(c callerOf) error {
-			return errOf(c.ListImages(t.Context(), &skeinv1.ListImagesRequest{}))
-		}},
-		"PullImage": {role: backend.RoleEdit, call: func(c callerOf) error {
-			return first(c.PullImage(t.Context(), &skeinv1.PullImageRequest{Reference: "web:1", Nodes: []string{"n1"}}))
-		}},
-		"PushImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-			stream, err := c.PushImage(t.Context())
-			if err == nil {
-				_ = stream.Send(&skeinv1.PushImageRequest{}) // the answer tells
-				_ = stream.CloseSend()
-			}
-			return first(stream, err)
-		}},
-		"RemoveImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-			return errOf(c.RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "web:1"}))
-		}},
-		"PruneImages": {role: backend.RoleEdit, call: func(c callerOf) error {
-			return errOf(c.PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}))
-		}},
-	}
-}
-
-func (w *world) images() skeinv1connect.ImageServiceClient {
-	return skeinv1connect.NewImageServiceClient(w.dial(w.server.Socket(), ""))
+func imageClient(w *apitest.World) skeinv1connect.ImageServiceClient {
+	return skeinv1connect.NewImageServiceClient(w.Dial(w.Server.Socket(), ""))
 }
 
 func held(ref, digest string, blobs ...string) *skeinv1.HeldImage {
@@ -153,6 +36,7 @@ func held(ref, digest string, blobs ...string) *skeinv1.HeldImage {
 }
 
 func TestJoinImages(t *testing.T) {
+	t.Parallel()
 	got := images.JoinImages(map[string][]*skeinv1.HeldImage{
 		"n1": {held("web:1", "sha256:1", "base", "one"), held("db:1", "sha256:2", "base", "two")},
 		"n2": {held("web:1", "sha256:1", "base", "one"), held("alone:1", "sha256:3", "three")},
@@ -173,6 +57,7 @@ func TestJoinImages(t *testing.T) {
 
 // What a name meant earlier is called by its digest, which need not fill the table.
 func TestEarlierImagesAreListedBriefly(t *testing.T) {
+	t.Parallel()
 	ref := "web:1@sha256:" + strings.Repeat("1", 64)
 	list := []*skeinv1.ImageEntry{{References: []string{ref}, Digest: strings.TrimPrefix(ref, "web:1@")}}
 	for wide, want := range map[bool]string{false: "web:1@sha256:111111111111 ", true: ref + " "} {
@@ -183,51 +68,51 @@ func TestEarlierImagesAreListedBriefly(t *testing.T) {
 }
 
 func TestImagesInUseAreNotRemoved(t *testing.T) {
-	w := newWorld(t)
-	w.put(&corev1.Pod{
+	w := apitest.New(t)
+	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "a", Namespace: "default", UID: "a"},
 		Spec: corev1.PodSpec{
 			InitContainers: []corev1.Container{{Name: "i", Image: "init:1"}}, Containers: []corev1.Container{{Name: "c", Image: "docker.io/library/web"}},
 		},
 	})
-	w.shelf.held = []*skeinv1.HeldImage{held("web:latest", "sha256:1"), held("init:1", "sha256:2"), held("old:1", "sha256:3")}
+	w.Images.Held = []*skeinv1.HeldImage{held("web:latest", "sha256:1"), held("init:1", "sha256:2"), held("old:1", "sha256:3")}
 	for _, ref := range []string{"web", "web:latest", "init:1"} {
-		_, err := w.images().RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: ref})
-		refused(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
+		_, err := imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: ref})
+		apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
 	}
-	if len(w.shelf.asked) > 0 {
-		t.Errorf("nodes were asked to give up %v", w.shelf.asked)
+	if len(w.Images.Removals) > 0 {
+		t.Errorf("nodes were asked to give up %v", w.Images.Removals)
 	}
-	if _, err := w.images().RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "init:1", Force: true}); err != nil {
+	if _, err := imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "init:1", Force: true}); err != nil {
 		t.Errorf("by force: %v", err)
 	}
-	out, err := w.images().PruneImages(t.Context(), &skeinv1.PruneImagesRequest{DryRun: true})
-	if err != nil || len(out.GetNodes()) != 1 || len(w.shelf.held) != 2 {
-		t.Fatalf("a dry run: %v, %v, left %d", out, err, len(w.shelf.held))
+	out, err := imageClient(w).PruneImages(t.Context(), &skeinv1.PruneImagesRequest{DryRun: true})
+	if err != nil || len(out.GetNodes()) != 1 || len(w.Images.Held) != 2 {
+		t.Fatalf("a dry run: %v, %v, left %d", out, err, len(w.Images.Held))
 	}
-	if _, err = w.images().PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}); err != nil || len(w.shelf.held) != 1 {
-		t.Errorf("prune left %v, %v; want the one in use", w.shelf.held, err)
+	if _, err = imageClient(w).PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}); err != nil || len(w.Images.Held) != 1 {
+		t.Errorf("prune left %v, %v; want the one in use", w.Images.Held, err)
 	}
-	_, err = w.images().RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "nobody:1"})
-	refused(t, err, connect.CodeNotFound, backend.ExitFailed)
+	_, err = imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "nobody:1"})
+	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
 
 // No registry has an image that somebody has pushed: what a Revision runs stays known when
 // its name comes to mean another, for as long as there is that Revision.
 func TestAPushedImageThatIsReplacedStaysKnownWhileItIsRun(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	digest := func(s string) string { return "sha256:" + strings.Repeat(s, 64) }
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{
 		Name: "app-1", Namespace: "default", UID: "r", Annotations: map[string]string{object.AnnotationImages: `{"c":"` + digest("1") + `"}`},
 	}}
-	w.put(rev)
+	w.Put(rev)
 	push := func(what string, want ...string) {
 		t.Helper()
-		if err := w.server.Name(t.Context(), object.ImageSpec{Reference: "app:v3", Digest: digest(what)}); err != nil {
+		if err := w.Server.Name(t.Context(), object.ImageSpec{Reference: "app:v3", Digest: digest(what)}); err != nil {
 			t.Fatal(err)
 		}
 		var got []string
-		for _, row := range w.agreed.Store().List(object.KindImage, "", "") {
+		for _, row := range w.Consensus.Store().List(object.KindImage, "", "") {
 			img, err := object.Decode[object.Image](row)
 			if err != nil {
 				t.Fatal(err)
@@ -241,20 +126,20 @@ func TestAPushedImageThatIsReplacedStaysKnownWhileItIsRun(t *testing.T) {
 	}
 	push("1", "app:v3 1")
 	push("2", "app:v3 2", "app:v3@"+digest("1")+" 1")
-	_, err := w.images().RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "app:v3@" + digest("1")})
-	refused(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
+	_, err := imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "app:v3@" + digest("1")})
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
 	push("3", "app:v3 3", "app:v3@"+digest("1")+" 1")
-	if _, err := w.agreed.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(object.KeyOf(rev), object.AnyVersion)}}); err != nil {
+	if _, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(object.KeyOf(rev), object.AnyVersion)}}); err != nil {
 		t.Fatal(err)
 	}
 	push("4", "app:v3 4")
 }
 
 func TestPullImageTellsHowItEnds(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, fails := range []bool{false, true} {
-		w.shelf.fails = fails
-		stream, err := w.images().PullImage(t.Context(), &skeinv1.PullImageRequest{Reference: "web:1", Nodes: []string{"n1"}})
+		w.Images.FailPulls = fails
+		stream, err := imageClient(w).PullImage(t.Context(), &skeinv1.PullImageRequest{Reference: "web:1", Nodes: []string{"n1"}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -274,12 +159,13 @@ func TestPullImageTellsHowItEnds(t *testing.T) {
 		}
 		_ = stream.Close()
 	}
-	stream, err := w.images().PullImage(t.Context(), &skeinv1.PullImageRequest{Reference: "web:1", Nodes: []string{"n9"}})
-	refused(t, first(stream, err), connect.CodeNotFound, backend.ExitFailed)
+	stream, err := imageClient(w).PullImage(t.Context(), &skeinv1.PullImageRequest{Reference: "web:1", Nodes: []string{"n9"}})
+	apitest.WantError(t, apitest.FirstError(stream, err), connect.CodeNotFound, backend.ExitFailed)
 }
 
 // Of an archive those parts alone are sent that neither this node has nor another.
 func TestPushImageTakesWhatIsLacking(t *testing.T) {
+	t.Parallel()
 	entry := func(name, digest string, size int) *skeinv1.PushEntry {
 		return &skeinv1.PushEntry{Name: name, Digest: "sha256:" + digest, Size: int64(size)}
 	}
@@ -302,8 +188,8 @@ func TestPushImageTakesWhatIsLacking(t *testing.T) {
 	}
 	for what, tt := range tests {
 		t.Run(what, func(t *testing.T) {
-			w := newWorld(t)
-			stream, err := w.images().PushImage(t.Context())
+			w := apitest.New(t)
+			stream, err := imageClient(w).PushImage(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"archive/tar"
@@ -25,6 +25,7 @@ func (e *ended) Receive() (*skeinv1.ImportImageRequest, error) {
 }
 
 func TestAnArchiveEndsWhereItsStreamDoes(t *testing.T) {
+	t.Parallel()
 	var buf bytes.Buffer
 	if err := tar.NewWriter(&buf).Close(); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"testing"
@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -14,22 +15,22 @@ import (
 )
 
 func TestWhatARevisionKeepsIsNotChangedOrDeleted(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
-	w.put(rev)
+	w.Put(rev)
 	yes := true
-	w.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
+	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
 	}, Immutable: &yes, Data: map[string]string{"mode": "fast"}})
 	ref := &skeinv1.ObjectRef{Kind: "configmap", Name: "app-1"}
 	remove := func() error {
-		_, err := w.root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}})
+		_, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}})
 		return err
 	}
-	refused(t, remove(), connect.CodeFailedPrecondition, backend.ExitFailed)
-	_, err := w.root.Patch(t.Context(), &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(`{"metadata":{"labels":{"a":"b"}}}`)})
-	refused(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
-	if _, err := w.agreed.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(object.KeyOf(rev), object.AnyVersion)}}); err != nil {
+	apitest.WantError(t, remove(), connect.CodeFailedPrecondition, backend.ExitFailed)
+	_, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(`{"metadata":{"labels":{"a":"b"}}}`)})
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	if _, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(object.KeyOf(rev), object.AnyVersion)}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := remove(); err != nil {
@@ -38,12 +39,12 @@ func TestWhatARevisionKeepsIsNotChangedOrDeleted(t *testing.T) {
 }
 
 func TestTablesLeaveOutWhatRevisionsKeepWhereThatIsAskedFor(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
 	yes := true
-	w.put(rev)
-	w.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "own"}})
-	w.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
+	w.Put(rev)
+	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "own"}})
+	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
 	}, Immutable: &yes})
 	for _, tt := range []struct {
@@ -54,7 +55,7 @@ func TestTablesLeaveOutWhatRevisionsKeepWhereThatIsAskedFor(t *testing.T) {
 		{&skeinv1.GetRequest{Kind: "cm", WithoutCopies: true}, 1, 1},
 		{&skeinv1.GetRequest{Kind: "cm", WithoutCopies: true, Name: "app-1"}, 1, 0},
 	} {
-		got, err := w.root.Get(t.Context(), tt.req)
+		got, err := w.Root.Get(t.Context(), tt.req)
 		if err != nil {
 			t.Fatal(err)
 		}

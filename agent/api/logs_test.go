@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -29,9 +30,9 @@ func (n silentNode) PodLogs(_ context.Context, req *skeinv1.PodLogsRequest, send
 }
 
 func TestLogsFailWhereNoneCanBeRead(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, name := range []string{"a", "b"} {
-		w.put(&corev1.Pod{
+		w.Put(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name), Labels: map[string]string{"app": "web"}},
 			Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 		})
@@ -41,8 +42,8 @@ func TestLogsFailWhereNoneCanBeRead(t *testing.T) {
 		fail bool
 	}{"of none": {"", true}, "of one": {"a", false}} {
 		t.Run(name, func(t *testing.T) {
-			w.server.Cfg.Pods = silentNode{has: c.has}
-			stream, err := w.root.Logs(t.Context(), &skeinv1.LogsRequest{LabelSelector: "app=web"})
+			w.Server.Cfg.Pods = silentNode{has: c.has}
+			stream, err := w.Root.Logs(t.Context(), &skeinv1.LogsRequest{LabelSelector: "app=web"})
 			for err == nil {
 				_, err = stream.Receive()
 			}
@@ -52,7 +53,7 @@ func TestLogsFailWhereNoneCanBeRead(t *testing.T) {
 				}
 				return
 			}
-			refused(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+			apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/object"
@@ -26,6 +27,7 @@ func (idle) PodExec(context.Context, backend.ExecRequest) (int, error) {
 }
 
 func TestExecTellsTheStateOfAContainerThatDoesNotRun(t *testing.T) {
+	t.Parallel()
 	died := &corev1.ContainerStateTerminated{ExitCode: 3, Reason: "Error"}
 	for name, c := range map[string]struct {
 		status     corev1.ContainerStatus
@@ -48,16 +50,16 @@ func TestExecTellsTheStateOfAContainerThatDoesNotRun(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.server.Cfg.Pods = idle{}
+			w := apitest.New(t)
+			w.Server.Cfg.Pods = idle{}
 			c.status.Name = "c"
-			w.put(&corev1.Pod{
+			w.Put(&corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "u"},
 				Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 				Status:     corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{c.status}},
 			})
-			_, err := w.exec(t.Context(), w.root, "web").Receive()
-			info := refused(t, err, connect.CodeNotFound, backend.ExitFailed)
+			_, err := w.Exec(t.Context(), w.Root, "web").Receive()
+			info := apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 			if !strings.HasSuffix(err.Error(), c.text) || !strings.Contains(info.GetHint(), c.hint) {
 				t.Errorf("got %v (%s)\nwant %s (%s)", err, info.GetHint(), c.text, c.hint)
 			}
@@ -77,19 +79,19 @@ func (a asked) PodExec(_ context.Context, req backend.ExecRequest) (int, error) 
 }
 
 func TestExecChoosesAPodByNumberAndAUser(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	pods := asked{got: make(chan backend.ExecRequest, 1)}
-	w.server.Cfg.Pods = pods
-	w.mustApply(webManifest)
-	row, _ := w.agreed.store.Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
+	w.Server.Cfg.Pods = pods
+	w.MustApply(apitest.WebManifest)
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
 	for _, name := range []string{"web-10", "web-2", "web-1"} {
-		w.put(&corev1.Pod{
+		w.Put(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("uid-" + name), OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "Deployment", Name: "web", UID: types.UID(row.UID), Controller: new(true)}}},
 			Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 		})
 	}
 	for index, want := range map[int32]string{1: "uid-web-1", 2: "uid-web-2", 3: "uid-web-10", 4: "", -1: ""} {
-		stream, err := w.root.Exec(t.Context())
+		stream, err := w.Root.Exec(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -117,27 +119,31 @@ func TestExecChoosesAPodByNumberAndAUser(t *testing.T) {
 type wire struct{ sent error }
 
 func (w wire) Send(*skeinv1.ExecRequest) error { return w.sent }
+
 func (wire) Receive() (*skeinv1.ExecResponse, error) {
 	return nil, connect.NewError(connect.CodeUnavailable, "unexpected EOF")
 }
+
 func (wire) CloseSend() error { return nil }
-func (wire) Close() error     { return nil }
+
+func (wire) Close() error { return nil }
 
 // A quiet client sends nothing.
 type quiet struct{}
 
 func (quiet) Receive() (*skeinv1.ExecRequest, error) { return nil, errors.New("gone") }
-func (quiet) Send(*skeinv1.ExecResponse) error       { return nil }
+
+func (quiet) Send(*skeinv1.ExecResponse) error { return nil }
 
 func TestAConnectionThatBreaksIsNotOneThatWasNeverMade(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for name, c := range map[string]struct {
 		sent error
 		exit int32
 	}{"it breaks": {nil, backend.ExitLost}, "it was never made": {errors.New("connection refused"), backend.ExitFailed}} {
 		t.Run(name, func(t *testing.T) {
 			var got *backend.Error
-			if err := streaming.Splice(w.server.streamServer, "n2", quiet{}, wire{c.sent}, &skeinv1.ExecRequest{}); !errors.As(err, &got) || got.Exit != c.exit {
+			if err := streaming.Splice(streaming.New(w.Backend), "n2", quiet{}, wire{c.sent}, &skeinv1.ExecRequest{}); !errors.As(err, &got) || got.Exit != c.exit {
 				t.Errorf("got %v, want exit code %d", err, c.exit)
 			}
 		})

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"io"
@@ -8,16 +8,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/api"
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // withPages gives a server a page for each role that there is, and one of the leader's.
-func (w *world) withPages() {
+func withPages(w *apitest.World) {
 	for _, role := range []backend.Role{backend.RoleMetrics, backend.RoleAdmin} {
-		w.server.pages = append(w.server.pages, Page{Path: "/" + role.String(), Role: role, Handler: says(w.server.Cfg.Name + " " + role.String())})
+		w.Server.AddPage(api.Page{Path: "/" + role.String(), Role: role, Handler: says(w.Server.Cfg.Name + " " + role.String())})
 	}
-	w.server.pages = append(w.server.pages, Page{Path: "/cluster", Role: backend.RoleMetrics, Leader: true, Handler: says("the leader")})
+	w.Server.AddPage(api.Page{Path: "/cluster", Role: backend.RoleMetrics, Leader: true, Handler: says("the leader")})
 }
 
 func says(text string) http.Handler {
@@ -35,26 +37,26 @@ func readPage(t *testing.T, h http.Handler, path, token string) (int, string) {
 	return w.Code, w.Body.String()
 }
 
-func (w *world) token(role string) *skeinv1.CreateTokenResponse {
-	w.t.Helper()
-	made, err := w.root.CreateToken(w.t.Context(), &skeinv1.CreateTokenRequest{Role: role})
+func createToken(w *apitest.World, role string) *skeinv1.CreateTokenResponse {
+	w.T.Helper()
+	made, err := w.Root.CreateToken(w.T.Context(), &skeinv1.CreateTokenRequest{Role: role})
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	return made
 }
 
 func TestPagesTakeTheirRole(t *testing.T) {
-	w := newWorld(t)
-	w.withPages()
-	people := w.server.People()
+	w := apitest.New(t)
+	withPages(w)
+	people := w.Server.People()
 	for role, want := range map[string]map[string]int{
 		"metrics": {"/metrics": 200, "/cluster": 200, "/admin": 403},
 		"edit":    {"/metrics": 200, "/cluster": 200, "/admin": 403},
 		"admin":   {"/metrics": 200, "/cluster": 200, "/admin": 200},
 		"":        {"/metrics": 401, "/cluster": 401, "/admin": 401}, // one to join with
 	} {
-		token := w.token(role).GetToken()
+		token := createToken(w, role).GetToken()
 		for path, code := range want {
 			if got, text := readPage(t, people, path, token); got != code {
 				t.Errorf("%s with a token of role %q: %d, want %d: %s", path, role, got, code, text)
@@ -71,22 +73,22 @@ func TestPagesTakeTheirRole(t *testing.T) {
 // A node without a vote has no tokens: the leader says whose one is, and for a while its
 // word holds also when nobody answers.
 func TestANodeWithoutAVoteAsksWhoseATokenIs(t *testing.T) {
-	leader, asked := newWorld(t), newWorld(t)
-	leader.withPages()
-	asked.server.Cfg.Name = "n9"
-	asked.withPages()
-	asked.agreed.lead("n1")
-	asLeader := leader.server
-	mux := http.NewServeMux() // as Node has it, but for the certificate of who asks
-	mux.Handle(pathCaller, asLeader.authenticated(asLeader.bearer, asLeader.classify, asLeader.forwarded(http.HandlerFunc(asLeader.tellCaller))))
+	leader, asked := apitest.New(t), apitest.Start(t)
+	withPages(leader)
+	asked.Server.Cfg.Name = "n9"
+	withPages(asked)
+	asked.Consensus.SetLeader("n1")
+	asLeader := leader.Server
+	mux := http.NewServeMux()
+	mux.Handle(api.PathCaller, asLeader.CallerHandler())
 	mux.Handle("/", asLeader.People())
 	srv := httptest.NewServer(mux)
 	t.Cleanup(srv.Close)
-	asked.server.Cfg.Peers = &others{handlers: map[string]*httptest.Server{"n1": srv}, base: http.DefaultTransport}
+	asked.Server.Cfg.Peers = &others{handlers: map[string]*httptest.Server{"n1": srv}, base: http.DefaultTransport}
 	now := time.Now()
-	asked.server.Cfg.Now = func() time.Time { return now }
-	scraper, nobody := leader.token("metrics"), leader.token("")
-	people := asked.server.People()
+	asked.Server.Cfg.Now = func() time.Time { return now }
+	scraper, nobody := createToken(leader, "metrics"), createToken(leader, "")
+	people := asked.Server.People()
 	check := func(when, path, token string, code int, text string) {
 		t.Helper()
 		if got, body := readPage(t, people, path, token); got != code || !strings.Contains(body, text) {
@@ -97,16 +99,16 @@ func TestANodeWithoutAVoteAsksWhoseATokenIs(t *testing.T) {
 	check("at first", "/cluster", scraper.GetToken(), 200, "the leader")
 	check("of a lesser role", "/admin", scraper.GetToken(), 403, "admin")
 	check("to join with", "/metrics", nobody.GetToken(), 401, "")
-	if _, err := leader.root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: scraper.GetId()}); err != nil {
+	if _, err := leader.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: scraper.GetId()}); err != nil {
 		t.Fatal(err)
 	}
-	now = now.Add(judgementFresh + time.Second)
+	now = now.Add(api.JudgementFresh + time.Second)
 	check("revoked", "/metrics", scraper.GetToken(), 401, "")
 
-	other := leader.token("metrics").GetToken()
+	other := createToken(leader, "metrics").GetToken()
 	check("before the leader is gone", "/metrics", other, 200, "n9 metrics")
 	srv.Close()
-	now = now.Add(judgementStale - time.Second)
+	now = now.Add(api.JudgementStale - time.Second)
 	check("while nobody answers", "/metrics", other, 200, "n9 metrics")
 	now = now.Add(2 * time.Second)
 	check("long after", "/metrics", other, 503, "no voter")

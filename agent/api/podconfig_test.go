@@ -1,7 +1,6 @@
-package api
+package api_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http/httptest"
@@ -14,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -70,11 +70,11 @@ func (l *listener) hear(msg *skeinv1.SourcesResponse) error {
 	return nil
 }
 
-func (w *world) told(node string, enough func(map[string]string) bool) *listener {
-	w.t.Helper()
+func followSources(w *apitest.World, node string, enough func(map[string]string) bool) *listener {
+	w.T.Helper()
 	l := &listener{have: map[string]string{}, enough: enough}
-	if l.stopped = w.server.SourcesOf(w.t.Context(), node, l.hear); !errors.Is(l.stopped, errEnough) {
-		w.t.Fatal(l.stopped)
+	if l.stopped = w.Server.SourcesOf(w.T.Context(), node, l.hear); !errors.Is(l.stopped, errEnough) {
+		w.T.Fatal(l.stopped)
 	}
 	return l
 }
@@ -89,31 +89,31 @@ func names(have map[string]string) string {
 }
 
 func TestANodeIsToldWhatItsOwnPodsNameAndNothingElse(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, name := range []string{"pull", "mounted", "projected", "all", "one", "other"} {
-		if _, err := w.apply(fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {k: %s}\n", name, canary+name)); err != nil {
+		if _, err := w.Apply(fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {k: %s}\n", name, apitest.SecretValue+name)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := w.apply("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {k: v}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: apart}\n---\napiVersion: v1\nkind: Secret\nmetadata: {name: mounted, namespace: apart}\nstringData: {k: apart}\n"); err != nil {
+	if _, err := w.Apply("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {k: v}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: apart}\n---\napiVersion: v1\nkind: Secret\nmetadata: {name: mounted, namespace: apart}\nstringData: {k: apart}\n"); err != nil {
 		t.Fatal(err)
 	}
-	w.put(namingPod("web", "n1"))
+	w.Put(namingPod("web", "n1"))
 	atOnce := func(map[string]string) bool { return true }
-	got := w.told("n1", atOnce)
-	if want := "ConfigMap/conf Secret/all Secret/mounted Secret/one Secret/projected Secret/pull"; names(got.have) != want || got.have["Secret/mounted"] != canary+"mounted" {
+	got := followSources(w, "n1", atOnce)
+	if want := "ConfigMap/conf Secret/all Secret/mounted Secret/one Secret/projected Secret/pull"; names(got.have) != want || got.have["Secret/mounted"] != apitest.SecretValue+"mounted" {
 		t.Errorf("n1 is told %v, want %s", got.have, want)
 	}
 	for _, liar := range []string{"n2", "", "n1 ", "n"} { // whatever it says, its certificate names it
-		if got := w.told(liar, atOnce); len(got.have) > 0 || got.said > 0 {
+		if got := followSources(w, liar, atOnce); len(got.have) > 0 || got.said > 0 {
 			t.Errorf("%q, which runs no Pod, is told %v", liar, got.have)
 		}
 	}
 	moved := false
-	last := w.told("n1", func(have map[string]string) bool {
+	last := followSources(w, "n1", func(have map[string]string) bool {
 		if !moved {
 			moved = true
-			go w.move(w.t.Context()) // it comes while the node listens
+			go movePod(w) // it comes while the node listens
 			return false
 		}
 		return len(have) == 0
@@ -121,27 +121,27 @@ func TestANodeIsToldWhatItsOwnPodsNameAndNothingElse(t *testing.T) {
 	if len(last.have) > 0 {
 		t.Errorf("n1, whose Pod has moved, holds %v", last.have)
 	}
-	if got := w.told("n2", atOnce); len(got.have) != 6 {
+	if got := followSources(w, "n2", atOnce); len(got.have) != 6 {
 		t.Errorf("n2, which has the Pod now, is told %v", got.have)
 	}
 }
 
-// move has the Pod run on another node.
-func (w *world) move(context.Context) { w.put(namingPod("web", "n2")) }
+// movePod has the Pod run on another node.
+func movePod(w *apitest.World) { w.Put(namingPod("web", "n2")) }
 
 func TestANodeForgetsWhatANamespaceAllowedOnceItHasNoPodThere(t *testing.T) {
-	w := newWorld(t)
-	w.put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns", Annotations: map[string]string{object.AnnotationHostPath: object.PolicyAllow}}})
-	w.put(namingPod("web", "n1"))
+	w := apitest.New(t)
+	w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns", Annotations: map[string]string{object.AnnotationHostPath: object.PolicyAllow}}})
+	w.Put(namingPod("web", "n1"))
 	var told [][]string
-	err := w.server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
+	err := w.Server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
 		if p := msg.GetPolicy(); p != nil {
 			told = append(told, p.GetAllows())
 		}
 		switch {
 		case !msg.GetSynced():
 		case len(told) == 1:
-			go w.move(t.Context())
+			go movePod(w)
 		default:
 			return errEnough
 		}
@@ -153,19 +153,20 @@ func TestANodeForgetsWhatANamespaceAllowedOnceItHasNoPodThere(t *testing.T) {
 }
 
 func TestASourceThatCannotBeOpenedHoldsUpNoOther(t *testing.T) {
-	w := newWorld(t)
-	if _, err := w.apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all}\nstringData: {k: v}\n---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {k: v}\n"); err != nil {
+	w := apitest.New(t)
+	if _, err := w.Apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all}\nstringData: {k: v}\n---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {k: v}\n"); err != nil {
 		t.Fatal(err)
 	}
-	w.put(namingPod("web", "n1"))
-	w.server.Cfg.Sealer = nil
-	if got := w.told("n1", func(map[string]string) bool { return true }); names(got.have) != "ConfigMap/conf" {
+	w.Put(namingPod("web", "n1"))
+	w.Server.Cfg.Sealer = nil
+	if got := followSources(w, "n1", func(map[string]string) bool { return true }); names(got.have) != "ConfigMap/conf" {
 		t.Errorf("told %v", got.have)
 	}
 }
 
 // The kinds that a follow stream gives are a list of their own: Secrets are none.
 func TestNoNodeFollowsSecrets(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []string{object.KindSecret, object.KindConfigMap} {
 		for _, index := range []string{"", object.NodeIndex("n1")} {
 			if err := peer.MayFollow("n1", &skeinv1.Selector{Kind: kind, Index: index}); err == nil {
@@ -177,11 +178,11 @@ func TestNoNodeFollowsSecrets(t *testing.T) {
 
 // What nodes are told is behind no door that people reach.
 func TestPeopleReachNoSources(t *testing.T) {
-	w := newWorld(t)
-	srv := httptest.NewServer(w.server.Socket())
+	w := apitest.New(t)
+	srv := httptest.NewServer(w.Server.Socket())
 	defer srv.Close()
 	stream, err := skeinv1connect.NewSourceServiceClient(connect.NewClient(connecthttp.NewTransport(srv.Client(), srv.URL))).Sources(t.Context(), &skeinv1.SourcesRequest{})
-	if err := first(stream, err); err == nil || connect.CodeOf(err) != connect.CodeUnimplemented {
+	if err := apitest.FirstError(stream, err); err == nil || connect.CodeOf(err) != connect.CodeUnimplemented {
 		t.Errorf("root, by the local socket: %v, want unimplemented", err)
 	}
 }

@@ -1,10 +1,11 @@
-package api
+package api_test
 
 import (
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -26,19 +27,20 @@ spec:
 `
 
 func TestAPortThatLeadsToNoPodIsToldOfAtApply(t *testing.T) {
+	t.Parallel()
 	for target, lacks := range map[string]string{
 		"8080": "", "http": "", "8000": "port 80 leads to the target port 8000, which no Pod has that it selects: they have 8080",
 		"web": "port 80 leads to the target port web, which no Pod has that it selects: they have http",
 	} {
-		w := newWorld(t)
-		out, err := w.root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(portsManifest, "TARGET", target, 1))})
+		w := apitest.Start(t)
+		out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(portsManifest, "TARGET", target, 1))})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if told := slices.Contains(out.GetWarnings(), "service/web: "+lacks); told != (lacks != "") || lacks == "" && len(out.GetWarnings()) > 0 {
 			t.Errorf("target port %s: warned of %q, want %q", target, out.GetWarnings(), lacks)
 		}
-		text, err := w.root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "service", Name: "web"}})
+		text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "service", Name: "web"}})
 		if err != nil || strings.Contains(text.GetText(), "Warnings:") != (lacks != "") || !strings.Contains(text.GetText(), lacks) {
 			t.Errorf("target port %s: %v, described as\n%s", target, err, text.GetText())
 		}
@@ -46,25 +48,25 @@ func TestAPortThatLeadsToNoPodIsToldOfAtApply(t *testing.T) {
 }
 
 func TestADeploymentThatTakesAPortAwayIsWarnedOf(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	good := strings.Replace(portsManifest, "TARGET", "http", 1)
-	w.mustApply(good)
+	w.MustApply(good)
 	_, deployment, _ := strings.Cut(good, "---\n")
-	out, err := w.root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(deployment, "name: http, ", "", 1))})
+	out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(deployment, "name: http, ", "", 1))})
 	if err != nil || len(out.GetWarnings()) != 1 || !strings.Contains(out.GetWarnings()[0], "service/web: port 80 leads to the target port http") {
 		t.Errorf("%v, warned of %q", err, out.GetWarnings())
 	}
 }
 
 func TestExplainTellsWhereAServiceLeads(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(strings.Replace(portsManifest, "TARGET", "8000", 1))
-	w.whyHas("service", "web", "selects 0 Pods", "no Pod has the labels that it selects")
+	w := apitest.New(t)
+	w.MustApply(strings.Replace(portsManifest, "TARGET", "8000", 1))
+	wantExplanation(w, "service", "web", "selects 0 Pods", "no Pod has the labels that it selects")
 }
 
 func TestExplainTellsWhoMayReachTheBackendsOfAService(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(strings.Replace(portsManifest, "TARGET", "8080", 1) + `---
+	w := apitest.New(t)
+	w.MustApply(strings.Replace(portsManifest, "TARGET", "8080", 1) + `---
 apiVersion: v1
 kind: Pod
 metadata: {name: web-1, labels: {app: web}}
@@ -80,8 +82,8 @@ kind: NetworkPolicy
 metadata: {name: others}
 spec: {podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress]}
 `)
-	w.whyHas("service", "web", "nobody, by networkpolicy/closed")
-	if text, _ := w.why("service", "web"); strings.Contains(text, "others") {
+	wantExplanation(w, "service", "web", "nobody, by networkpolicy/closed")
+	if text, _ := w.Explain("service", "web"); strings.Contains(text, "others") {
 		t.Errorf("a policy of other Pods is told:\n%s", text)
 	}
 }

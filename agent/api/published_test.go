@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -31,25 +32,25 @@ spec:
 // TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound has faults that the text shows, and
 // others that only the cluster knows of.
 func TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound(t *testing.T) {
-	w := newWorld(t)
-	before := w.agreed.store.Index()
-	_, _, err := w.applied(&skeinv1.ApplyRequest{}, monitorManifest)
-	refused(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
+	w := apitest.New(t)
+	before := w.Consensus.Store().Index()
+	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, monitorManifest)
+	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	for _, want := range []string{"spec.schedulerName", "the kind Widget of example.com/v1", `namespace "nowhere" not found`, "hostPath volumes (daemonset/monitor: spec.template.spec.volumes[0].hostPath)"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in:\n%v", want, err)
 		}
 	}
-	if now := w.agreed.store.Index(); now != before {
+	if now := w.Consensus.Store().Index(); now != before {
 		t.Error("something was changed")
 	}
 }
 
 func TestAPersonMayLeaveOutWhatIsNotSupported(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply("{apiVersion: v1, kind: Namespace, metadata: {name: default, annotations: {skein.dev/host-path: allow}}}")
+	w := apitest.New(t)
+	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: default, annotations: {skein.dev/host-path: allow}}}")
 	text := monitorManifest[:strings.LastIndex(monitorManifest, "---")]
-	did, out, err := w.applied(&skeinv1.ApplyRequest{AllowUnsupported: true}, text)
+	did, out, err := applyAll(w, &skeinv1.ApplyRequest{AllowUnsupported: true}, text)
 	if err != nil || did != "daemonset/monitor created" {
 		t.Fatalf("it did %q, %v", did, err)
 	}
@@ -62,17 +63,17 @@ func TestAPersonMayLeaveOutWhatIsNotSupported(t *testing.T) {
 }
 
 func TestOneBadFieldAmongAThousandObjectsChangesNothing(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	var text strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&text, "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: c%d}, data: {a: b}}\n", i)
 	}
-	before := w.agreed.store.Index()
-	_, _, err := w.applied(&skeinv1.ApplyRequest{}, strings.Replace(text.String(), "{name: c700}, data", "{name: c700}, dta", 1))
-	if err == nil || !strings.Contains(err.Error(), `t.yaml:1402: configmap "c700": dta: unknown field; did you mean data?`) || w.agreed.store.Index() != before {
-		t.Errorf("the store went from %d to %d, %v", before, w.agreed.store.Index(), err)
+	before := w.Consensus.Store().Index()
+	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(text.String(), "{name: c700}, data", "{name: c700}, dta", 1))
+	if err == nil || !strings.Contains(err.Error(), `t.yaml:1402: configmap "c700": dta: unknown field; did you mean data?`) || w.Consensus.Store().Index() != before {
+		t.Errorf("the store went from %d to %d, %v", before, w.Consensus.Store().Index(), err)
 	}
-	if _, out, err := w.applied(&skeinv1.ApplyRequest{}, text.String()); err != nil || len(out.GetApplied()) != 1000 {
+	if _, out, err := applyAll(w, &skeinv1.ApplyRequest{}, text.String()); err != nil || len(out.GetApplied()) != 1000 {
 		t.Errorf("without it %d were applied, %v", len(out.GetApplied()), err)
 	}
 }

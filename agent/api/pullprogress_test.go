@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -40,17 +41,17 @@ func (a *arrivals) set(list ...*skeinv1.ImagePull) {
 
 // Who waits for a Pod hears how its image gets on, and of no other's.
 func TestAwaitTellsHowImagesGetOn(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	node := &arrivals{changed: make(chan struct{})}
-	w.server.Cfg.Pulls = node.pulls
+	w.Server.Cfg.Pulls = node.pulls
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u1"},
 		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "web:1"}}},
 		Status:     corev1.PodStatus{Phase: corev1.PodPending},
 	}
-	w.put(pod)
+	w.Put(pod)
 	node.set(&skeinv1.ImagePull{Image: "web:1", Pods: []string{"u1"}, Layers: 2}, &skeinv1.ImagePull{Image: "secret:1", Pods: []string{"u2"}})
-	stream, err := w.root.Await(t.Context(), &skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}, TimeoutMs: 60_000})
+	stream, err := w.Root.Await(t.Context(), &skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}, TimeoutMs: 60_000})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,33 +77,33 @@ func TestAwaitTellsHowImagesGetOn(t *testing.T) {
 	}
 	pod.Status.Phase = corev1.PodRunning
 	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
-	w.put(pod)
+	w.Put(pod)
 	for msg := next(); !msg.GetDone(); msg = next() {
 	}
 }
 
 // A node is not asked for what nobody waits for.
 func TestAwaitOfWhatIsReadyAsksNoNode(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	node := &arrivals{changed: make(chan struct{})}
-	w.server.Cfg.Pulls = node.pulls
-	w.put(&corev1.Pod{
+	w.Server.Cfg.Pulls = node.pulls
+	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u1"},
 		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "web:1"}}},
 		Status: corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{
 			{Type: corev1.PodReady, Status: corev1.ConditionTrue},
 		}},
 	})
-	w.await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}})
+	w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}})
 	if node.asked != 0 {
 		t.Errorf("asked %d times for images", node.asked)
 	}
 }
 
 func TestOnlyAVoterHearsOfPulls(t *testing.T) {
-	w := newWorld(t)
-	w.server.Cfg.Pulls = (&arrivals{changed: make(chan struct{})}).pulls
-	err := (&images.LayerHandler{Server: w.server.imageServer}).FollowPulls(t.Context(), &skeinv1.FollowPullsRequest{}, skeinv1connect.LayerServiceFollowPullsServerStream{})
+	w := apitest.New(t)
+	w.Server.Cfg.Pulls = (&arrivals{changed: make(chan struct{})}).pulls
+	err := (&images.LayerHandler{Server: images.New(w.Backend)}).FollowPulls(t.Context(), &skeinv1.FollowPullsRequest{}, skeinv1connect.LayerServiceFollowPullsServerStream{})
 	var r *backend.Error
 	if !errors.As(err, &r) || r.Code != connect.CodePermissionDenied || r.Exit != backend.ExitDenied {
 		t.Errorf("somebody without a vote hears: %v", err)

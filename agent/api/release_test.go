@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"encoding/json"
@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -17,6 +18,7 @@ import (
 )
 
 func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
+	t.Parallel()
 	tests := map[string]struct {
 		addr string
 		host bool
@@ -36,8 +38,8 @@ func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			row, _ := w.agreed.store.Get(state.Key{Kind: object.KindNode, Name: "n1"})
+			w := apitest.New(t)
+			row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: "n1"})
 			n, err := object.Decode[corev1.Node](row)
 			if err != nil {
 				t.Fatal(err)
@@ -47,10 +49,10 @@ func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := w.agreed.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
+			if _, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
 				t.Fatal(err)
 			}
-			w.put(&corev1.Pod{
+			w.Put(&corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
 				Spec:       corev1.PodSpec{NodeName: "n1", HostNetwork: tt.host, Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 			})
@@ -61,7 +63,7 @@ func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				err = w.server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: body}}})
+				err = w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: body}}})
 				if tt.ok != (err == nil) || err != nil && !strings.Contains(err.Error(), fmt.Sprintf("%q of pod default/p is not node n1's", tt.addr)) {
 					t.Errorf("%s: %v", body, err)
 				}

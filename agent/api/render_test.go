@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"context"
@@ -8,12 +8,14 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestAChangeIsDrawnOnceForAllWhoWatchIt(t *testing.T) {
+	t.Parallel()
 	r := objects.NewRenderer()
 	var drawn, at, most atomic.Int32
 	var watchers sync.WaitGroup
@@ -50,8 +52,8 @@ func TestAChangeIsDrawnOnceForAllWhoWatchIt(t *testing.T) {
 
 // What one watcher wants beside the table is not in another's.
 func TestEachWatcherSeesWhatItAskedFor(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: big, labels: {app: web}}, data: {a: " + strings.Repeat("x", 100_000) + "}}")
+	w := apitest.New(t)
+	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: big, labels: {app: web}}, data: {a: " + strings.Repeat("x", 100_000) + "}}")
 	var watchers sync.WaitGroup
 	for i := range 12 {
 		watchers.Go(func() {
@@ -59,7 +61,7 @@ func TestEachWatcherSeesWhatItAskedFor(t *testing.T) {
 			if i%3 == 2 {
 				req.Format = skeinv1.Format_FORMAT_JSON
 			}
-			stream, err := w.root.Watch(t.Context(), req)
+			stream, err := w.Root.Watch(t.Context(), req)
 			if err != nil {
 				t.Error(err)
 				return

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"net/netip"
@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/object"
@@ -20,7 +21,7 @@ import (
 )
 
 // voteless is the agreement as a node sees it that takes no part in it.
-type voteless struct{ *agreement }
+type voteless struct{ *apitest.Consensus }
 
 func (voteless) Members() ([]consensus.Member, uint64, error) { return nil, 0, nil }
 
@@ -31,13 +32,14 @@ type kept struct {
 }
 
 func (k kept) Store() *state.Store { return k.store }
-func (k kept) Contact() time.Time  { return k.at }
+
+func (k kept) Contact() time.Time { return k.at }
 
 // outsider makes the world's node one without a vote that reaches nobody, and
 // whose copy has its own Node and one Pod.
-func outsider(t *testing.T, at time.Time) *world {
-	w := newWorld(t)
-	w.agreed.lead("")
+func outsider(t *testing.T, at time.Time) *apitest.World {
+	w := apitest.Start(t)
+	w.Consensus.SetLeader("")
 	store := state.New()
 	txn := &logv1.Txn{}
 	for _, obj := range []object.Object{
@@ -53,16 +55,17 @@ func outsider(t *testing.T, at time.Time) *world {
 	if err := store.Apply(1, txn); err != nil {
 		t.Fatal(err)
 	}
-	w.server.Cfg.Consensus = voteless{w.agreed}
-	w.server.Store = w.server.NewStore()
-	w.server.Cfg.Replica = kept{store, at}
-	w.root = w.client(w.server.Socket(), "")
+	w.Server.Cfg.Consensus = voteless{w.Consensus}
+	w.Server.Store = w.Server.NewStore()
+	w.Server.Cfg.Replica = kept{store, at}
+	w.Root = w.Client(w.Server.Socket(), "")
 	return w
 }
 
 func TestANodeWithoutAVoteAnswersFromItsCopyWhenNoVoterIsReached(t *testing.T) {
+	t.Parallel()
 	w := outsider(t, time.Now().Add(-90*time.Second))
-	out, err := w.root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
+	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,14 +75,14 @@ func TestANodeWithoutAVoteAnswersFromItsCopyWhenNoVoterIsReached(t *testing.T) {
 	if !strings.Contains(out.GetNote(), "only those that run here") {
 		t.Errorf("note %q does not say that the list is not whole", out.GetNote())
 	}
-	_, err = w.root.Get(t.Context(), &skeinv1.GetRequest{Kind: "deployments"})
-	refused(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
-	_, err = w.root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pod", Name: "elsewhere"})
-	refused(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
-	_, err = w.apply(webManifest)
-	refused(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
+	_, err = w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "deployments"})
+	apitest.WantError(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
+	_, err = w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pod", Name: "elsewhere"})
+	apitest.WantError(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
+	_, err = w.Apply(apitest.WebManifest)
+	apitest.WantError(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
 
-	status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,8 +94,9 @@ func TestANodeWithoutAVoteAnswersFromItsCopyWhenNoVoterIsReached(t *testing.T) {
 }
 
 func TestAnAnswerOfUnknownAgeSaysSo(t *testing.T) {
+	t.Parallel()
 	w := outsider(t, time.Time{})
-	out, err := w.root.Get(t.Context(), &skeinv1.GetRequest{Kind: "nodes"})
+	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "nodes"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,12 +106,12 @@ func TestAnAnswerOfUnknownAgeSaysSo(t *testing.T) {
 }
 
 func TestStatusTellsWhatIsHeldBackSinceWhenAndWhy(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	since := time.Date(2026, 1, 2, 10, 0, 0, 0, time.UTC)
-	w.server.Cfg.Throttles = func() []backend.Throttle {
+	w.Server.Cfg.Throttles = func() []backend.Throttle {
 		return []backend.Throttle{{Name: "moves", Since: since, Until: since.Add(time.Minute), Open: true, Why: "40 Pods of lost nodes wait"}}
 	}
-	out, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{Json: true})
+	out, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{Json: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,11 +124,11 @@ func TestStatusTellsWhatIsHeldBackSinceWhenAndWhy(t *testing.T) {
 }
 
 func TestStatusTellsOfADiskThatCouldNotWriteItDown(t *testing.T) {
-	w := newWorld(t)
-	w.server.Cfg.Pressure = func() map[string]string {
+	w := apitest.New(t)
+	w.Server.Cfg.Pressure = func() map[string]string {
 		return map[string]string{string(object.NodeDiskReadOnly): "the disk of /data is read-only"}
 	}
-	out, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+	out, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,18 +138,18 @@ func TestStatusTellsOfADiskThatCouldNotWriteItDown(t *testing.T) {
 }
 
 func TestWithoutALeaderSilentNodesAreNamed(t *testing.T) {
-	w := newWorld(t)
-	w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n9", UID: "n9"}})
+	w := apitest.New(t)
+	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n9", UID: "n9"}})
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "far", Namespace: "default", UID: "far"}, Spec: corev1.PodSpec{NodeName: "n9"}}
 	pod.Status.Phase, pod.Status.Conditions = corev1.PodRunning, []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
-	w.put(pod)
+	w.Put(pod)
 	for leader, ready := range map[string]string{"n1": "1 of 1 wanted", "": "0 of 1 wanted"} {
-		w.agreed.lead(leader)
-		status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+		w.Consensus.SetLeader(leader)
+		status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		pods, err := w.root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
+		pods, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 		if err != nil {
 			t.Fatal(err)
 		}

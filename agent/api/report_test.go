@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"encoding/json"
@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
@@ -15,8 +16,8 @@ import (
 
 // The status has the last end alone, and it is another one by then.
 func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
-	w := newWorld(t)
-	w.put(&corev1.Pod{
+	w := apitest.New(t)
+	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
 		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 	})
@@ -39,10 +40,10 @@ func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: status}}}); err != nil {
+		if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: status}}}); err != nil {
 			t.Fatal(err)
 		}
-		row, _ := w.agreed.store.Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "p"})
+		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "p"})
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			t.Fatal(err)

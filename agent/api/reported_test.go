@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
@@ -20,22 +21,22 @@ import (
 )
 
 func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	pod := func(name, node string) *corev1.Pod {
 		return &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "u-uid"},
 			Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 		}
 	}
-	w.put(pod("mine", "n1"))
-	w.put(pod("other", "n2"))
+	w.Put(pod("mine", "n1"))
+	w.Put(pod("other", "n2"))
 	evicted := corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue} // the leader's to say
 	status, err := json.Marshal(corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{evicted}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	report := func(name string) error {
-		return w.server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{
+		return w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{
 			Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: name, Uid: "u-uid", Status: status}},
 		})
 	}
@@ -46,7 +47,7 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 		t.Errorf("another node's Pod: got %v, want a refusal", err)
 	}
 	for name, want := range map[string]corev1.PodPhase{"mine": corev1.PodRunning, "other": ""} {
-		row, _ := w.agreed.store.Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: name})
+		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: name})
 		got, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			t.Fatal(err)
@@ -61,20 +62,20 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 }
 
 func TestAReportOnLargePodsIsWrittenInSeveralTransactions(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	report := &skeinv1.ReportRequest{}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
-		w.put(&corev1.Pod{
+		w.Put(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "u-uid"},
 			Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i", Args: []string{strings.Repeat("a", 900<<10)}}}},
 		})
 		report.Pods = append(report.Pods, &skeinv1.PodStatus{Namespace: "default", Name: name, Uid: "u-uid", Status: []byte(`{"phase":"Running"}`)})
 	}
-	if err := w.server.Reported(t.Context(), "n1", report); err != nil {
+	if err := w.Server.Reported(t.Context(), "n1", report); err != nil {
 		t.Fatal(err)
 	}
 	bytes := map[uint64]int{} // by the transaction that wrote them
-	for _, row := range w.agreed.store.List(object.KindPod, "", "") {
+	for _, row := range w.Consensus.Store().List(object.KindPod, "", "") {
 		if bytes[row.Version] += len(row.Body); bytes[row.Version] > consensus.MaxTxnBytes || !strings.Contains(string(row.Body), "Running") {
 			t.Errorf("%s does not run, or its transaction has %d bytes", row.Key, bytes[row.Version])
 		}
@@ -82,8 +83,8 @@ func TestAReportOnLargePodsIsWrittenInSeveralTransactions(t *testing.T) {
 }
 
 func TestAReportKeepsTheSchedulersConditionAndTellsEvents(t *testing.T) {
-	w := newWorld(t)
-	w.put(&corev1.Pod{
+	w := apitest.New(t)
+	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
 		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 		Status:     corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionTrue}}},
@@ -91,14 +92,14 @@ func TestAReportKeepsTheSchedulersConditionAndTellsEvents(t *testing.T) {
 	status, _ := json.Marshal(corev1.PodStatus{Phase: corev1.PodRunning})                                                                                             //nolint:errchkjson // a plain struct
 	event, _ := json.Marshal(corev1.Event{InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "p", UID: "u"}, Reason: "Started"})         //nolint:errchkjson // a plain struct
 	foreign, _ := json.Marshal(corev1.Event{InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "p", UID: "another"}, Reason: "Started"}) //nolint:errchkjson // a plain struct
-	err := w.server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{
+	err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{
 		Pods:   []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: status}},
 		Events: [][]byte{event, foreign, []byte("{")},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	row, _ := w.agreed.store.Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "p"})
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "p"})
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {
 		t.Fatal(err)
@@ -106,23 +107,23 @@ func TestAReportKeepsTheSchedulersConditionAndTellsEvents(t *testing.T) {
 	if len(pod.Status.Conditions) != 1 || pod.Status.Conditions[0].Type != corev1.PodScheduled {
 		t.Errorf("conditions %v, want the scheduler's kept", pod.Status.Conditions)
 	}
-	if len(w.ears.events) != 1 || len(w.ears.heard) != 1 {
-		t.Errorf("%d events and %d reports were heard, want 1 and 1", len(w.ears.events), len(w.ears.heard))
+	if len(w.Duties.Events) != 1 || len(w.Duties.HeardFrom) != 1 {
+		t.Errorf("%d events and %d reports were heard, want 1 and 1", len(w.Duties.Events), len(w.Duties.HeardFrom))
 	}
 }
 
 func TestANodeDoesNotJudgeWhetherItIsThere(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	status, err := json.Marshal(corev1.NodeStatus{Conditions: []corev1.NodeCondition{
 		{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue},
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := w.server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
+	if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
 		t.Fatal(err)
 	}
-	node, _ := w.server.Server.Node("n1")
+	node, _ := w.Backend.Node("n1")
 	got := map[corev1.NodeConditionType]corev1.ConditionStatus{}
 	for _, c := range node.Status.Conditions {
 		got[c.Type] = c.Status
@@ -134,16 +135,16 @@ func TestANodeDoesNotJudgeWhetherItIsThere(t *testing.T) {
 
 // A power cut that took the leader too leaves no other trace.
 func TestAMachineThatWasStartedAgainIsTold(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for i, boot := range []string{"a", "a", "b"} {
 		status, err := json.Marshal(corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{BootID: boot}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
+		if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
 			t.Fatal(err)
 		}
-		text, err := w.why("node", "n1")
+		text, err := w.Explain("node", "n1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +155,7 @@ func TestAMachineThatWasStartedAgainIsTold(t *testing.T) {
 }
 
 func TestATroubleThatIsOverIsForgotten(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, conditions := range [][]corev1.NodeCondition{
 		{{Type: object.NodeDiskSlow, Status: corev1.ConditionTrue}, {Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse}},
 		{{Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse}},
@@ -163,10 +164,10 @@ func TestATroubleThatIsOverIsForgotten(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := w.server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
+		if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{NodeStatus: status}); err != nil {
 			t.Fatal(err)
 		}
-		node, _ := w.server.Server.Node("n1")
+		node, _ := w.Backend.Node("n1")
 		var got []corev1.NodeConditionType
 		for _, c := range node.Status.Conditions {
 			if c.Type != corev1.NodeReady {
@@ -180,8 +181,8 @@ func TestATroubleThatIsOverIsForgotten(t *testing.T) {
 }
 
 func TestANodesTunnelKeyIsItsOwn(t *testing.T) {
-	w := newWorld(t)
-	w.put(peer.NewNode("n2", "f2", netip.MustParseAddrPort("192.0.2.2:7373"), "node2", time.Now()))
+	w := apitest.New(t)
+	w.Put(peer.NewNode("n2", "f2", netip.MustParseAddrPort("192.0.2.2:7373"), "node2", time.Now()))
 	status := []byte(`{"conditions":[]}`)
 	key, other := bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{8}, 32)
 	for _, tt := range []struct {
@@ -197,11 +198,11 @@ func TestANodesTunnelKeyIsItsOwn(t *testing.T) {
 		{"n1", nil, false, ""}, // its agent encrypts no more
 		{"n2", key, false, base64.StdEncoding.EncodeToString(key)},
 	} {
-		err := w.server.Reported(t.Context(), tt.node, &skeinv1.ReportRequest{NodeStatus: status, TunnelKey: tt.key})
+		err := w.Server.Reported(t.Context(), tt.node, &skeinv1.ReportRequest{NodeStatus: status, TunnelKey: tt.key})
 		if (err != nil) != tt.refused {
 			t.Errorf("%s says its key is %x: %v, want refused %t", tt.node, tt.key, err, tt.refused)
 		}
-		row, _ := w.agreed.store.Get(state.Key{Kind: object.KindNode, Name: tt.node})
+		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: tt.node})
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {
 			t.Fatal(err)

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"bytes"
@@ -9,59 +9,58 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect/v2"
+	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/skein-dev/skein/agent/manifest"
-	"github.com/skein-dev/skein/consensus/state"
-
-	"connectrpc.com/connect/v2"
-	"github.com/google/go-cmp/cmp"
-
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/snapshots"
+	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/snapshotfile"
 )
 
 // everyKind applies an object of each kind that people write, and changes some of
 // them by other verbs.
-func (w *world) everyKind() {
-	w.t.Helper()
-	writable(func(kind string) { w.applyMany(w.t, kind, "one-"+strings.ToLower(kind), 1, 1) })
-	w.mustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
-	w.mustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: till, namespace: shop, labels: {a: b}}, data: {a: b}}")
-	alone := &skeinv1.ApplyRequest{Manifest: []byte(strings.ReplaceAll(webManifest, "web", "alone")), CreateOnly: true} // as "skein run"
-	if _, err := w.root.Apply(w.t.Context(), alone); err != nil {
-		w.t.Fatal(err)
+func everyKind(w *apitest.World) {
+	w.T.Helper()
+	apitest.ForWritableKinds(func(kind string) { w.ApplyMany(w.T, kind, "one-"+strings.ToLower(kind), 1, 1) })
+	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: till, namespace: shop, labels: {a: b}}, data: {a: b}}")
+	alone := &skeinv1.ApplyRequest{Manifest: []byte(strings.ReplaceAll(apitest.WebManifest, "web", "alone")), CreateOnly: true} // as "skein run"
+	if _, err := w.Root.Apply(w.T.Context(), alone); err != nil {
+		w.T.Fatal(err)
 	}
-	w.patch("deployment", "alone", `{"metadata":{"labels":{"by":"hand"},"annotations":{"note":"x"}},"spec":{"paused":true}}`)
+	patchObject(w, "deployment", "alone", `{"metadata":{"labels":{"by":"hand"},"annotations":{"note":"x"}},"spec":{"paused":true}}`)
 }
 
-func (w *world) patch(kind, name, patch string) {
-	w.t.Helper()
+func patchObject(w *apitest.World, kind, name, patch string) {
+	w.T.Helper()
 	req := &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: kind, Name: name}, MergePatch: []byte(patch)}
-	if _, err := w.root.Patch(w.t.Context(), req); err != nil {
-		w.t.Fatal(err)
+	if _, err := w.Root.Patch(w.T.Context(), req); err != nil {
+		w.T.Fatal(err)
 	}
 }
 
 // wished is what people have written, in clear, by key.
-func (w *world) wished() map[string]any {
-	w.t.Helper()
+func wished(w *apitest.World) map[string]any {
+	w.T.Helper()
 	out := map[string]any{}
-	writable(func(kind string) {
-		for _, row := range w.agreed.store.List(kind, "", "") {
-			open, err := w.server.Store.Unsealed(row)
+	apitest.ForWritableKinds(func(kind string) {
+		for _, row := range w.Consensus.Store().List(kind, "", "") {
+			open, err := w.Server.Store.Unsealed(row)
 			if err != nil {
-				w.t.Fatal(err)
+				w.T.Fatal(err)
 			}
 			var doc map[string]any
 			if err := json.Unmarshal(open.Body, &doc); err != nil {
-				w.t.Fatal(err)
+				w.T.Fatal(err)
 			}
 			meta := doc["metadata"].(map[string]any)
 			for _, own := range []string{"uid", "creationTimestamp", "generation", "managedFields"} {
@@ -83,86 +82,86 @@ func actions(out *skeinv1.RestoreSnapshotResponse) map[string]int {
 
 // The leader of the other cluster has written no Service since it started.
 func TestASnapshotOfEveryKindIsRestoredWholeOnANewCluster(t *testing.T) {
-	w := newWorld(t)
-	w.everyKind()
-	want := w.wished()
-	other := newWorld(t)
-	if _, err := other.restore(w.snapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
+	w := apitest.New(t)
+	everyKind(w)
+	want := wished(w)
+	other := apitest.Start(t)
+	if _, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want, other.wished()); diff != "" {
+	if diff := cmp.Diff(want, wished(other)); diff != "" {
 		t.Errorf("(-before +restored):\n%s", diff)
 	}
 }
 
 func TestARestorationSpeaksOfWhatItChangesAlone(t *testing.T) {
-	w := newWorld(t)
-	w.everyKind()
-	want, file := w.wished(), w.snapshot()
-	before := w.agreed.store.Index()
-	out, err := w.restore(file, &skeinv1.RestoreSnapshotRequest{Prune: true})
+	w := apitest.New(t)
+	everyKind(w)
+	want, file := wished(w), w.SaveSnapshot()
+	before := w.Consensus.Store().Index()
+	out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Prune: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := actions(out); len(got) != 1 || got["unchanged"] != len(want) || w.agreed.store.Index() != before {
-		t.Errorf("nothing had changed: %v, and the log grew by %d", got, w.agreed.store.Index()-before)
+	if got := actions(out); len(got) != 1 || got["unchanged"] != len(want) || w.Consensus.Store().Index() != before {
+		t.Errorf("nothing had changed: %v, and the log grew by %d", got, w.Consensus.Store().Index()-before)
 	}
 
-	w.patch("deployment", "alone", `{"metadata":{"labels":{"by":null,"later":"x"}},"spec":{"paused":null,"replicas":7}}`)
-	w.patch("configmap", "one-configmap0", `{"data":{"more":"x"}}`)
-	if out, err = w.restore(file, &skeinv1.RestoreSnapshotRequest{}); err != nil {
+	patchObject(w, "deployment", "alone", `{"metadata":{"labels":{"by":null,"later":"x"}},"spec":{"paused":null,"replicas":7}}`)
+	patchObject(w, "configmap", "one-configmap0", `{"data":{"more":"x"}}`)
+	if out, err = w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	if got := actions(out); got["configured"] != 2 || got["unchanged"] != len(want)-2 {
 		t.Errorf("two objects had changed: %v", got)
 	}
-	if diff := cmp.Diff(want, w.wished()); diff != "" {
+	if diff := cmp.Diff(want, wished(w)); diff != "" {
 		t.Errorf("(-before +restored):\n%s", diff)
 	}
 }
 
-func (w *world) pod(name string) *corev1.Pod {
-	w.t.Helper()
-	row, ok := w.agreed.store.Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: name})
+func getPod(w *apitest.World, name string) *corev1.Pod {
+	w.T.Helper()
+	row, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: name})
 	if !ok {
-		w.t.Fatalf("there is no Pod %s", name)
+		w.T.Fatalf("there is no Pod %s", name)
 	}
 	p, err := object.Decode[corev1.Pod](row)
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	return p
 }
 
 func TestWhatHasRunToItsEndDoesNotRunAgainAfterARestoration(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for name, policy := range map[string]string{"migration": "OnFailure", "server": "Always"} {
-		w.mustApply(fmt.Sprintf("{apiVersion: v1, kind: Pod, metadata: {name: %s}, spec: {restartPolicy: %s, containers: [{name: c, image: i}]}}", name, policy))
-		p := w.pod(name)
+		w.MustApply(fmt.Sprintf("{apiVersion: v1, kind: Pod, metadata: {name: %s}, spec: {restartPolicy: %s, containers: [{name: c, image: i}]}}", name, policy))
+		p := getPod(w, name)
 		p.Status = corev1.PodStatus{Phase: corev1.PodSucceeded}
-		w.put(p)
+		w.Put(p)
 	}
-	other := newWorld(t)
-	if _, err := other.restore(w.snapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
+	other := apitest.Start(t)
+	if _, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	if done, runs := other.pod("migration"), other.pod("server"); done.Status.Phase != corev1.PodSucceeded || runs.Status.Phase == corev1.PodSucceeded {
+	if done, runs := getPod(other, "migration"), getPod(other, "server"); done.Status.Phase != corev1.PodSucceeded || runs.Status.Phase == corev1.PodSucceeded {
 		t.Errorf("the migration is %q and the server %q, want only the first to have ended", done.Status.Phase, runs.Status.Phase)
 	}
 }
 
 func TestAServiceGivesWayToOneThatHasItsAddressByNow(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(nodePortService("web", ""))
-	file, old := w.snapshot(), w.services()[0]
-	other := newWorld(t)
+	w := apitest.New(t)
+	w.MustApply(apitest.NodePortService("web", ""))
+	file, old := w.SaveSnapshot(), w.Services()[0]
+	other := apitest.Start(t)
 	taken := fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: first}, spec: {type: NodePort, clusterIP: %s, selector: {a: b}, ports: [{port: 80, nodePort: %d}]}}",
 		old.Spec.ClusterIP, old.Spec.Ports[0].NodePort)
-	other.mustApply(taken)
-	if _, err := other.restore(file, &skeinv1.RestoreSnapshotRequest{}); err != nil {
+	other.MustApply(taken)
+	if _, err := other.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	first, web := other.services()[0], other.services()[1]
+	first, web := other.Services()[0], other.Services()[1]
 	if web.Spec.ClusterIP == "" || web.Spec.ClusterIP == first.Spec.ClusterIP || web.Spec.Ports[0].NodePort == first.Spec.Ports[0].NodePort {
 		t.Errorf("both have %s and port %d", web.Spec.ClusterIP, web.Spec.Ports[0].NodePort)
 	}
@@ -172,12 +171,15 @@ func TestAServiceGivesWayToOneThatHasItsAddressByNow(t *testing.T) {
 }
 
 func TestOneTransactionRestoresNoMoreThanFits(t *testing.T) {
-	w := newWorld(t)
+	if testing.Short() {
+		t.Skip("slow; skipped with -short")
+	}
+	w := apitest.New(t)
 	for i := range 3 {
-		w.mustApply(fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: big%d}, data: {a: %s}}", i, bytes.Repeat([]byte("x"), 900_000)))
+		w.MustApply(fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: big%d}, data: {a: %s}}", i, bytes.Repeat([]byte("x"), 900_000)))
 	}
 	var large []*manifest.Saved
-	for _, row := range w.agreed.store.List(object.KindConfigMap, "", "") {
+	for _, row := range w.Consensus.Store().List(object.KindConfigMap, "", "") {
 		saved, err := manifest.FromSnapshot(row)
 		if err != nil {
 			t.Fatal(err)
@@ -194,21 +196,24 @@ func TestOneTransactionRestoresNoMoreThanFits(t *testing.T) {
 	if n := snapshots.NextBatch(small); n != snapshots.RestoreBatch {
 		t.Errorf("%d small objects go into one transaction, want %d", n, snapshots.RestoreBatch)
 	}
-	other := newWorld(t)
-	if _, err := other.restore(w.snapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil || len(other.agreed.store.List(object.KindConfigMap, "", "")) != 3 {
+	other := apitest.Start(t)
+	if _, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil || len(other.Consensus.Store().List(object.KindConfigMap, "", "")) != 3 {
 		t.Errorf("they are not restored: %v", err)
 	}
 }
 
 func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow; skipped with -short")
+	}
 	const passphrase = "correct horse battery"
-	w := newWorld(t)
-	w.everyKind()
-	want := w.wished()
+	w := apitest.New(t)
+	everyKind(w)
+	want := wished(w)
 	save := func(passphrase string) ([]byte, *skeinv1.SnapshotHeader) {
 		t.Helper()
 		file := new(bytes.Buffer)
-		header, err := w.server.WriteSnapshot(t.Context(), file, passphrase)
+		header, err := w.Server.WriteSnapshot(t.Context(), file, passphrase)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -219,45 +224,46 @@ func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
 	if header.GetFormat() != snapshotfile.FormatSealed {
 		t.Errorf("format %d: a build that knows no passphrase would leave the Secrets out", header.GetFormat())
 	}
-	if _, err := w.server.WriteSnapshot(t.Context(), io.Discard, "short"); err == nil {
+	if _, err := w.Server.WriteSnapshot(t.Context(), io.Discard, "short"); err == nil {
 		t.Error("a short passphrase is taken")
 	}
-	if out, err := w.restore(file, &skeinv1.RestoreSnapshotRequest{}); err != nil || actions(out)["unchanged"] != len(want) {
+	if out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{}); err != nil || actions(out)["unchanged"] != len(want) {
 		t.Errorf("its own cluster needs no passphrase: %v, %v", actions(out), err)
 	}
 
-	before := sealingKey
-	sealingKey = bytes.Repeat([]byte{8}, len(before)) // another cluster's
-	defer func() { sealingKey = before }()
-	other := newWorld(t)
+	before := apitest.SealingKey
+	apitest.SealingKey = bytes.Repeat([]byte{8}, len(before)) // another cluster's
+	defer func() { apitest.SealingKey = before }()
+	other := apitest.Start(t)
 	for _, wrong := range []string{"", "another passphrase"} {
-		_, err := other.restore(file, &skeinv1.RestoreSnapshotRequest{Passphrase: wrong})
-		refused(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
+		_, err := other.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Passphrase: wrong})
+		apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	}
-	if n := len(other.wished()); n != 1 {
+	if n := len(wished(other)); n != 1 {
 		t.Fatalf("%d objects after a refusal", n)
 	}
-	out, err := other.restore(file, &skeinv1.RestoreSnapshotRequest{Passphrase: passphrase})
+	out, err := other.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Passphrase: passphrase})
 	if err != nil || len(out.GetUnopened()) != 0 {
 		t.Fatal(out, err)
 	}
-	if diff := cmp.Diff(want, other.wished()); diff != "" {
+	if diff := cmp.Diff(want, wished(other)); diff != "" {
 		t.Errorf("(-before +restored):\n%s", diff)
 	}
 
 	// One that was saved without still opens, and says what is missing.
-	third := newWorld(t)
-	out, err = third.restore(plain, &skeinv1.RestoreSnapshotRequest{})
+	third := apitest.Start(t)
+	out, err = third.RestoreSnapshot(plain, &skeinv1.RestoreSnapshotRequest{})
 	if err != nil || len(out.GetUnopened()) != 1 || out.GetUnopened()[0].GetName() != "one-secret0" {
 		t.Fatalf("%v, %v", out.GetUnopened(), err)
 	}
-	if n := len(third.wished()); n != len(want)-1 {
+	if n := len(wished(third)); n != len(want)-1 {
 		t.Errorf("%d objects were restored, want %d", n, len(want)-1)
 	}
 }
 
 // The Pods of the revision before served while a rollout hung. A new cluster has none of them.
 func TestADeploymentBeginsWithTheRevisionThatServed(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		healthy map[int64]bool
 		failed  int64 // and rolled back
@@ -270,7 +276,7 @@ func TestADeploymentBeginsWithTheRevisionThatServed(t *testing.T) {
 		"none has ever been complete": {nil, 0, "web:3", "created"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := apitest.New(t)
 			d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
 			d.Spec.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}
 			template := func(n int64) corev1.PodTemplateSpec {
@@ -293,16 +299,16 @@ func TestADeploymentBeginsWithTheRevisionThatServed(t *testing.T) {
 					rev.Status.Failure = &object.RevisionFailure{Reason: "Unready"}
 					d.Annotations = map[string]string{object.AnnotationRollbackTarget: `{"wanted":"hash3","revision":"web-hash2","by":"rollback"}`}
 				}
-				w.put(rev)
+				w.Put(rev)
 			}
 			object.Default(d)
-			w.put(d)
-			other := newWorld(t)
-			out, err := other.restore(w.snapshot(), &skeinv1.RestoreSnapshotRequest{})
+			w.Put(d)
+			other := apitest.Start(t)
+			out, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			row, _ := other.agreed.store.Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
+			row, _ := other.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
 			now, err := object.Decode[appsv1.Deployment](row)
 			if err != nil || now.Spec.Template.Spec.Containers[0].Image != tt.want || now.Spec.Template.Labels[object.LabelTemplateHash] != "" {
 				t.Errorf("it begins with %+v, %v; want %s", now.Spec.Template, err, tt.want)

@@ -1,56 +1,55 @@
-package api
+package api_test
 
 import (
-	"errors"
 	"maps"
 	"testing"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/streaming"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 func TestRolesAllowWhatTheySay(t *testing.T) {
-	w := newWorld(t)
-	if _, err := w.apply(webManifest); err != nil {
+	w := apitest.New(t)
+	if _, err := w.Apply(apitest.WebManifest); err != nil {
 		t.Fatal(err)
 	}
 	web := &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}
 	none := "nothing has this name" // who may, hears this and no refusal
 	calls := map[string]roleCall{
-		"Version": {role: backend.RoleNone, call: func(c callerOf) error { return errOf(c.Version(t.Context(), &skeinv1.VersionRequest{})) }},
-		"Get":     {role: backend.RoleView, call: func(c callerOf) error { return errOf(c.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})) }},
-		"Status":  {role: backend.RoleView, call: func(c callerOf) error { return errOf(c.Status(t.Context(), &skeinv1.StatusRequest{})) }},
+		"Version": {role: backend.RoleNone, call: func(c callerOf) error { return apitest.ErrorOf(c.Version(t.Context(), &skeinv1.VersionRequest{})) }},
+		"Get":     {role: backend.RoleView, call: func(c callerOf) error { return apitest.ErrorOf(c.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})) }},
+		"Status":  {role: backend.RoleView, call: func(c callerOf) error { return apitest.ErrorOf(c.Status(t.Context(), &skeinv1.StatusRequest{})) }},
 		"Patch, dry": {role: backend.RoleEdit, call: func(c callerOf) error {
-			return errOf(c.Patch(t.Context(), &skeinv1.PatchRequest{DryRun: &skeinv1.PatchRequest{Object: web, MergePatch: []byte(`{"spec":{"replicas":2}}`)}}))
+			return apitest.ErrorOf(c.Patch(t.Context(), &skeinv1.PatchRequest{DryRun: &skeinv1.PatchRequest{Object: web, MergePatch: []byte(`{"spec":{"replicas":2}}`)}}))
 		}},
 		"Describe": {role: backend.RoleView, call: func(c callerOf) error {
-			return errOf(c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: web}))
+			return apitest.ErrorOf(c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: web}))
 		}},
 		"Watch": {role: backend.RoleView, call: func(c callerOf) error {
-			return first(c.Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"}))
+			return apitest.FirstError(c.Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"}))
 		}},
 		"Await": {role: backend.RoleView, fail: true, call: func(c callerOf) error {
-			return first(c.Await(t.Context(), &skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: none}}))
+			return apitest.FirstError(c.Await(t.Context(), &skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: none}}))
 		}},
 		"Logs": {role: backend.RoleView, fail: true, call: func(c callerOf) error {
-			return first(c.Logs(t.Context(), &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: none}}}))
+			return apitest.FirstError(c.Logs(t.Context(), &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: none}}}))
 		}},
 		"Apply": {role: backend.RoleEdit, call: func(c callerOf) error {
-			return errOf(c.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(webManifest), DryRun: true}))
+			return apitest.ErrorOf(c.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest), DryRun: true}))
 		}},
 		"Patch": {role: backend.RoleEdit, call: func(c callerOf) error {
-			return errOf(c.Patch(t.Context(), &skeinv1.PatchRequest{Object: web, MergePatch: []byte(`{"spec":{"replicas":2}}`)}))
+			return apitest.ErrorOf(c.Patch(t.Context(), &skeinv1.PatchRequest{Object: web, MergePatch: []byte(`{"spec":{"replicas":2}}`)}))
 		}},
 		"Patch of a node": {role: backend.RoleAdmin, call: func(c callerOf) error {
-			return errOf(c.Patch(t.Context(), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "node", Name: "n1"}, MergePatch: []byte(`{"spec":{"unschedulable":true}}`)}))
+			return apitest.ErrorOf(c.Patch(t.Context(), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "node", Name: "n1"}, MergePatch: []byte(`{"spec":{"unschedulable":true}}`)}))
 		}},
 		"Delete": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-			return errOf(c.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: none}}}))
+			return apitest.ErrorOf(c.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: none}}}))
 		}},
 		"Exec": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
 			stream, err := c.Exec(t.Context())
@@ -60,54 +59,58 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 				}}}) // the answer tells
 				_ = stream.CloseSend()
 			}
-			return first(stream, err)
+			return apitest.FirstError(stream, err)
 		}},
 		"ImportImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
 			stream, err := c.ImportImage(t.Context())
 			if err != nil {
 				return err
 			}
-			return errOf(stream.CloseAndReceive())
+			return apitest.ErrorOf(stream.CloseAndReceive())
 		}},
 		"Drain": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-			return first(c.Drain(t.Context(), &skeinv1.DrainRequest{Node: none}))
+			return apitest.FirstError(c.Drain(t.Context(), &skeinv1.DrainRequest{Node: none}))
 		}},
 		"RemoveNode": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-			return errOf(c.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: none}))
+			return apitest.ErrorOf(c.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: none}))
 		}},
 		"CreateToken": {role: backend.RoleAdmin, call: func(c callerOf) error {
-			return errOf(c.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{}))
+			return apitest.ErrorOf(c.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{}))
 		}},
-		"ListTokens": {role: backend.RoleAdmin, call: func(c callerOf) error { return errOf(c.ListTokens(t.Context(), &skeinv1.ListTokensRequest{})) }},
+		"ListTokens": {role: backend.RoleAdmin, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.ListTokens(t.Context(), &skeinv1.ListTokensRequest{}))
+		}},
 		"RevokeToken": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-			return errOf(c.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: none}))
+			return apitest.ErrorOf(c.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: none}))
 		}},
 		"ReviewAccess": {role: backend.RoleView, call: func(c callerOf) error {
-			return errOf(c.ReviewAccess(t.Context(), &skeinv1.ReviewAccessRequest{Verb: "create", Kind: "deploy"}))
+			return apitest.ErrorOf(c.ReviewAccess(t.Context(), &skeinv1.ReviewAccessRequest{Verb: "create", Kind: "deploy"}))
 		}},
 		"SaveSnapshot": {role: backend.RoleAdmin, call: func(c callerOf) error {
-			return first(c.SaveSnapshot(t.Context(), &skeinv1.SaveSnapshotRequest{}))
+			return apitest.FirstError(c.SaveSnapshot(t.Context(), &skeinv1.SaveSnapshotRequest{}))
 		}},
 		"RestoreSnapshot": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
 			stream, err := c.RestoreSnapshot(t.Context())
 			if err != nil {
 				return err
 			}
-			return errOf(stream.CloseAndReceive())
+			return apitest.ErrorOf(stream.CloseAndReceive())
 		}},
 	}
 	maps.Copy(calls, insideCalls(t))
 	maps.Copy(calls, imageCalls(t))
 	maps.Copy(calls, rolloutCalls(t))
-	calls["ListVolumes"] = roleCall{role: backend.RoleView, call: func(c callerOf) error { return errOf(c.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})) }}
+	calls["ListVolumes"] = roleCall{role: backend.RoleView, call: func(c callerOf) error {
+		return apitest.ErrorOf(c.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{}))
+	}}
 	calls["RemoveVolumes"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return errOf(c.RemoveVolumes(t.Context(), &skeinv1.RemoveVolumesRequest{Claims: []string{"nothing"}}))
+		return apitest.ErrorOf(c.RemoveVolumes(t.Context(), &skeinv1.RemoveVolumesRequest{Claims: []string{"nothing"}}))
 	}}
 	calls["RemoveRemains"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return errOf(c.RemoveRemains(t.Context(), &skeinv1.RemoveRemainsRequest{Claim: none, Node: "n2"}))
+		return apitest.ErrorOf(c.RemoveRemains(t.Context(), &skeinv1.RemoveRemainsRequest{Claim: none, Node: "n2"}))
 	}}
 	calls["SaveVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return first(c.SaveVolume(t.Context(), &skeinv1.SaveVolumeRequest{Claim: none}))
+		return apitest.FirstError(c.SaveVolume(t.Context(), &skeinv1.SaveVolumeRequest{Claim: none}))
 	}}
 	calls["RestoreVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
 		stream, err := c.RestoreVolume(t.Context())
@@ -115,26 +118,28 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 			return err
 		}
 		_ = stream.Send(&skeinv1.RestoreVolumeRequest{}) // the answer tells
-		return errOf(stream.CloseAndReceive())
+		return apitest.ErrorOf(stream.CloseAndReceive())
 	}}
 	calls["RunBackup"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return errOf(c.RunBackup(t.Context(), &skeinv1.RunBackupRequest{Claim: none}))
+		return apitest.ErrorOf(c.RunBackup(t.Context(), &skeinv1.RunBackupRequest{Claim: none}))
 	}}
 	calls["ListBackups"] = roleCall{role: backend.RoleView, fail: true, call: func(c callerOf) error {
-		return errOf(c.ListBackups(t.Context(), &skeinv1.ListBackupsRequest{Claim: none}))
+		return apitest.ErrorOf(c.ListBackups(t.Context(), &skeinv1.ListBackupsRequest{Claim: none}))
 	}}
 	calls["CopyVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return first(c.CopyVolume(t.Context(), &skeinv1.CopyVolumeRequest{Claim: none}))
+		return apitest.FirstError(c.CopyVolume(t.Context(), &skeinv1.CopyVolumeRequest{Claim: none}))
 	}}
 	calls["MoveVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-		return first(c.MoveVolume(t.Context(), &skeinv1.MoveVolumeRequest{Claim: none}))
+		return apitest.FirstError(c.MoveVolume(t.Context(), &skeinv1.MoveVolumeRequest{Claim: none}))
 	}}
 	calls["FailoverVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-		return errOf(c.FailoverVolume(t.Context(), &skeinv1.FailoverVolumeRequest{Claim: none}))
+		return apitest.ErrorOf(c.FailoverVolume(t.Context(), &skeinv1.FailoverVolumeRequest{Claim: none}))
 	}}
-	calls["Explain"] = roleCall{role: backend.RoleView, call: func(c callerOf) error { return errOf(c.Explain(t.Context(), &skeinv1.ExplainRequest{Object: web})) }}
+	calls["Explain"] = roleCall{role: backend.RoleView, call: func(c callerOf) error {
+		return apitest.ErrorOf(c.Explain(t.Context(), &skeinv1.ExplainRequest{Object: web}))
+	}}
 	calls["ExplainFields"] = roleCall{role: backend.RoleView, call: func(c callerOf) error {
-		return errOf(c.ExplainFields(t.Context(), &skeinv1.ExplainFieldsRequest{Path: "pod.spec"}))
+		return apitest.ErrorOf(c.ExplainFields(t.Context(), &skeinv1.ExplainFieldsRequest{Path: "pod.spec"}))
 	}}
 	for _, service := range []protoreflect.ServiceDescriptor{
 		skeinv1.File_skein_v1_cluster_proto.Services().ByName("ClusterService"), skeinv1.File_skein_v1_inside_proto.Services().ByName("InsideService"),
@@ -152,13 +157,13 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 	for _, role := range []backend.Role{backend.RoleNone, backend.RoleMetrics, backend.RoleView, backend.RoleEdit, backend.RoleAdmin} {
 		token := ""
 		if role > backend.RoleNone {
-			made, err := w.root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
+			made, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
 			if err != nil {
 				t.Fatal(err)
 			}
 			token = made.GetToken()
 		}
-		conn := w.dial(w.server.People(), token)
+		conn := w.Dial(w.Server.People(), token)
 		client := callerOf{
 			skeinv1connect.NewClusterServiceClient(conn), skeinv1connect.NewInsideServiceClient(conn), skeinv1connect.NewImageServiceClient(conn),
 			skeinv1connect.NewRolloutServiceClient(conn), skeinv1connect.NewExplainServiceClient(conn), skeinv1connect.NewStorageServiceClient(conn),
@@ -173,27 +178,13 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 				t.Errorf("%s of nobody: %v, want unauthenticated", name, err)
 			case role == backend.RoleNone:
 			case role < c.role:
-				refused(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+				apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 			case c.fail && (err == nil || code == connect.CodePermissionDenied || code == connect.CodeUnauthenticated),
 				!c.fail && err != nil:
 				t.Errorf("%s as %s: %v", name, role, err)
 			}
 		}
 	}
-}
-
-func errOf(_ any, err error) error { return err }
-
-// first is the error of the first message of a stream.
-func first[M any, S interface {
-	Receive() (M, error)
-	Close() error
-}](stream S, err error) error {
-	if err != nil {
-		return err
-	}
-	_, err = stream.Receive()
-	return errors.Join(err, stream.Close())
 }
 
 type callerOf struct {
@@ -225,10 +216,10 @@ func insideCalls(t *testing.T) map[string]roleCall {
 				_ = stream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Start{Start: &skeinv1.AttachStart{Pod: nobody}}}) // the answer tells
 				_ = stream.CloseSend()
 			}
-			return first(stream, err)
+			return apitest.FirstError(stream, err)
 		}},
 		"CopyOut": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-			return first(c.CopyOut(t.Context(), &skeinv1.CopyOutRequest{Pod: nobody, Path: "/"}))
+			return apitest.FirstError(c.CopyOut(t.Context(), &skeinv1.CopyOutRequest{Pod: nobody, Path: "/"}))
 		}},
 		"CopyIn": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
 			stream, err := c.CopyIn(t.Context())
@@ -236,7 +227,7 @@ func insideCalls(t *testing.T) map[string]roleCall {
 				return err
 			}
 			_ = stream.Send(&skeinv1.CopyInRequest{Start: &skeinv1.CopyInStart{Pod: nobody, Path: "/"}}) // the answer tells
-			return errOf(stream.CloseAndReceive())
+			return apitest.ErrorOf(stream.CloseAndReceive())
 		}},
 		"PortForward": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
 			stream, err := c.PortForward(t.Context())
@@ -244,46 +235,54 @@ func insideCalls(t *testing.T) map[string]roleCall {
 				_ = stream.Send(&skeinv1.PortForwardRequest{Pod: nobody, Port: 80}) // the answer tells
 				_ = stream.CloseSend()
 			}
-			return first(stream, err)
+			return apitest.FirstError(stream, err)
 		}},
 		"Doctor": {role: backend.RoleView, call: func(c callerOf) error {
-			return errOf(c.Doctor(t.Context(), &skeinv1.DoctorRequest{}))
+			return apitest.ErrorOf(c.Doctor(t.Context(), &skeinv1.DoctorRequest{}))
 		}},
 		"Top": {role: backend.RoleView, call: func(c callerOf) error {
-			return errOf(c.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"}))
+			return apitest.ErrorOf(c.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"}))
 		}},
 	}
 }
 
-// What a node without a vote asks of another's containers is refused.
-func TestOnlyVotersReachInside(t *testing.T) {
-	w := newWorld(t)
-	p := &streaming.InsidePeerHandler{Server: w.server.streamServer}
-	calls := map[string]func() error{
-		"PodAttach": func() error { return p.PodAttach(t.Context(), skeinv1connect.InsidePeerServicePodAttachServerStream{}) },
-		"PodCopyOut": func() error {
-			return p.PodCopyOut(t.Context(), nil, skeinv1connect.InsidePeerServicePodCopyOutServerStream{})
-		},
-		"PodCopyIn": func() error {
-			return errOf(p.PodCopyIn(t.Context(), skeinv1connect.InsidePeerServicePodCopyInServerStream{}))
-		},
-		"PodForward": func() error {
-			return p.PodForward(t.Context(), skeinv1connect.InsidePeerServicePodForwardServerStream{})
-		},
-		"NodeUsage":      func() error { return errOf(p.NodeUsage(t.Context(), nil)) },
-		"PodSamples":     func() error { return errOf(p.PodSamples(t.Context(), nil)) },
-		"ServiceTraffic": func() error { return errOf(p.ServiceTraffic(t.Context(), nil)) },
+func imageCalls(t *testing.T) map[string]roleCall {
+	return map[string]roleCall{
+		"ListImages": {role: backend.RoleView, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.ListImages(t.Context(), &skeinv1.ListImagesRequest{}))
+		}},
+		"PullImage": {role: backend.RoleEdit, call: func(c callerOf) error {
+			return apitest.FirstError(c.PullImage(t.Context(), &skeinv1.PullImageRequest{Reference: "web:1", Nodes: []string{"n1"}}))
+		}},
+		"PushImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+			stream, err := c.PushImage(t.Context())
+			if err == nil {
+				_ = stream.Send(&skeinv1.PushImageRequest{}) // the answer tells
+				_ = stream.CloseSend()
+			}
+			return apitest.FirstError(stream, err)
+		}},
+		"RemoveImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "web:1"}))
+		}},
+		"PruneImages": {role: backend.RoleEdit, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}))
+		}},
 	}
-	methods := skeinv1.File_skein_v1_inside_proto.Services().ByName("InsidePeerService").Methods()
-	for i := range methods.Len() {
-		name := string(methods.Get(i).Name())
-		if calls[name] == nil {
-			t.Errorf("%s is tried by nobody", name)
-			continue
-		}
-		var refusal *backend.Error
-		if err := calls[name](); !errors.As(err, &refusal) || refusal.Code != connect.CodePermissionDenied {
-			t.Errorf("%s of a node without a vote: %v", name, err)
-		}
+}
+
+// rolloutCalls are those of RolloutService.
+func rolloutCalls(t *testing.T) map[string]roleCall {
+	web := &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}
+	return map[string]roleCall{
+		"RolloutStatus": {role: backend.RoleView, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.RolloutStatus(t.Context(), &skeinv1.RolloutStatusRequest{Object: web}))
+		}},
+		"RolloutHistory": {role: backend.RoleView, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: web}))
+		}},
+		"ChangeRollout": {role: backend.RoleEdit, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.ChangeRollout(t.Context(), &skeinv1.ChangeRolloutRequest{Object: web, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE}))
+		}},
 	}
 }

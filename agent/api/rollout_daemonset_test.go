@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"strings"
@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -19,9 +20,9 @@ import (
 
 var logsRef = &skeinv1.ObjectRef{Kind: "ds", Name: "logs0"}
 
-func (w *world) daemonSet(t *testing.T) *appsv1.DaemonSet {
+func putDaemonSet(w *apitest.World, t *testing.T) *appsv1.DaemonSet {
 	t.Helper()
-	row, _ := w.agreed.store.Get(state.Key{Kind: object.KindDaemonSet, Namespace: "default", Name: logsRef.GetName()})
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDaemonSet, Namespace: "default", Name: logsRef.GetName()})
 	set, err := object.Decode[appsv1.DaemonSet](row)
 	if err != nil {
 		t.Fatal(err)
@@ -31,11 +32,11 @@ func (w *world) daemonSet(t *testing.T) *appsv1.DaemonSet {
 
 // rollingDaemonSet has a DaemonSet whose third revision has got to one of three nodes. Only the first
 // was healthy.
-func rollingDaemonSet(t *testing.T) (*world, skeinv1connect.RolloutServiceClient) {
+func rollingDaemonSet(t *testing.T) (*apitest.World, skeinv1connect.RolloutServiceClient) {
 	t.Helper()
-	w := newWorld(t)
-	w.applyMany(t, object.KindDaemonSet, "logs", 1, 1)
-	set, txn := w.daemonSet(t), &logv1.Txn{}
+	w := apitest.Start(t)
+	w.ApplyMany(t, object.KindDaemonSet, "logs", 1, 1)
+	set, txn := putDaemonSet(w, t), &logv1.Txn{}
 	put := func(obj object.Object, version uint64) {
 		op, err := object.Put(obj, version)
 		if err != nil {
@@ -57,13 +58,14 @@ func rollingDaemonSet(t *testing.T) (*world, skeinv1connect.RolloutServiceClient
 	}
 	set.Status = appsv1.DaemonSetStatus{ObservedGeneration: set.Generation, DesiredNumberScheduled: 3, NumberAvailable: 2, UpdatedNumberScheduled: 1}
 	put(set, object.Version(set))
-	if _, err := w.agreed.Commit(t.Context(), txn); err != nil {
+	if _, err := w.Consensus.Commit(t.Context(), txn); err != nil {
 		t.Fatal(err)
 	}
-	return w, skeinv1connect.NewRolloutServiceClient(w.dial(w.server.Socket(), ""))
+	return w, skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.Socket(), ""))
 }
 
 func TestADaemonSetTellsItsRolloutAndItsRevisions(t *testing.T) {
+	t.Parallel()
 	_, client := rollingDaemonSet(t)
 	status, err := client.RolloutStatus(t.Context(), &skeinv1.RolloutStatusRequest{Object: logsRef})
 	if want := "2 of 3 available, 1 of 3 updated"; err != nil || status.GetText() != want {
@@ -91,6 +93,7 @@ func TestADaemonSetTellsItsRolloutAndItsRevisions(t *testing.T) {
 }
 
 func TestADaemonSetGoesBackToAnEarlierRevision(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		change          skeinv1.RolloutChange
 		to              int64
@@ -104,12 +107,12 @@ func TestADaemonSetGoesBackToAnEarlierRevision(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, client := rollingDaemonSet(t)
-			want := w.daemonSet(t).Generation + tt.moreGenerations
+			want := putDaemonSet(w, t).Generation + tt.moreGenerations
 			_, err := client.ChangeRollout(t.Context(), &skeinv1.ChangeRolloutRequest{Object: logsRef, Change: tt.change, ToRevision: tt.to})
-			if (err != nil) != (tt.refusal != "") || err != nil && !strings.Contains(hintOf(err), tt.refusal) {
+			if (err != nil) != (tt.refusal != "") || err != nil && !strings.Contains(apitest.Hint(err), tt.refusal) {
 				t.Errorf("it answers %v, want a refusal with the hint %q", err, tt.refusal)
 			}
-			if set := w.daemonSet(t); set.Spec.Template.Spec.Containers[0].Image != tt.image || set.Generation != want {
+			if set := putDaemonSet(w, t); set.Spec.Template.Spec.Containers[0].Image != tt.image || set.Generation != want {
 				t.Errorf("it asks for %s in generation %d, want %s in %d", set.Spec.Template.Spec.Containers[0].Image, set.Generation, tt.image, want)
 			}
 		})

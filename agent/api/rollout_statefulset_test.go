@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"strings"
@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -16,11 +17,11 @@ import (
 )
 
 func TestAStatefulSetGoesBackToItsLastHealthyRevision(t *testing.T) {
-	w := newWorld(t)
-	w.applyMany(t, object.KindStatefulSet, "db", 1, 1)
+	w := apitest.New(t)
+	w.ApplyMany(t, object.KindStatefulSet, "db", 1, 1)
 	key := state.Key{Kind: object.KindStatefulSet, Namespace: "default", Name: "db0"}
 	read := func() *appsv1.StatefulSet {
-		row, _ := w.agreed.store.Get(key)
+		row, _ := w.Consensus.Store().Get(key)
 		set, err := object.Decode[appsv1.StatefulSet](row)
 		if err != nil {
 			t.Fatal(err)
@@ -41,10 +42,10 @@ func TestAStatefulSetGoesBackToItsLastHealthyRevision(t *testing.T) {
 		}
 		txn.Ops = append(txn.Ops, op)
 	}
-	if _, err := w.agreed.Commit(t.Context(), txn); err != nil {
+	if _, err := w.Consensus.Commit(t.Context(), txn); err != nil {
 		t.Fatal(err)
 	}
-	client, ref := skeinv1connect.NewRolloutServiceClient(w.dial(w.server.Socket(), "")), &skeinv1.ObjectRef{Kind: "sts", Name: "db0"}
+	client, ref := skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.Socket(), "")), &skeinv1.ObjectRef{Kind: "sts", Name: "db0"}
 	history, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: ref})
 	if err != nil || len(history.GetTable().GetRows()) != 3 {
 		t.Errorf("history: %v, %v", history, err)

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"bytes"
@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"connectrpc.com/connect/v2"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -17,38 +17,33 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-const (
-	canary         = "hunter2-canary-91d4"
-	secretManifest = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\nstringData: {password: " + canary + "}\n"
-)
+var canary64 = base64.StdEncoding.EncodeToString([]byte(apitest.SecretValue))
 
-var canary64 = base64.StdEncoding.EncodeToString([]byte(canary))
-
-// as is a caller of a role.
-func (w *world) as(role backend.Role) skeinv1connect.ClusterServiceClient {
-	w.t.Helper()
-	made, err := w.root.CreateToken(w.t.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
+// clientAs is a caller of a role.
+func clientAs(w *apitest.World, role backend.Role) skeinv1connect.ClusterServiceClient {
+	w.T.Helper()
+	made, err := w.Root.CreateToken(w.T.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
-	return w.client(w.server.People(), made.GetToken())
+	return w.Client(w.Server.People(), made.GetToken())
 }
 
 func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
-	w := newWorld(t)
-	if _, err := w.apply(secretManifest); err != nil {
+	w := apitest.New(t)
+	if _, err := w.Apply(apitest.SecretManifest); err != nil {
 		t.Fatal(err)
 	}
-	row, ok := w.agreed.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
-	if !ok || bytes.Contains(row.Body, []byte(canary)) || bytes.Contains(row.Body, []byte(canary64)) {
+	row, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
+	if !ok || bytes.Contains(row.Body, []byte(apitest.SecretValue)) || bytes.Contains(row.Body, []byte(canary64)) {
 		t.Fatalf("stored: %v %s", ok, row.Body)
 	}
-	again, err := w.apply(secretManifest)
+	again, err := w.Apply(apitest.SecretManifest)
 	if err != nil || again.GetApplied()[0].GetAction() != manifest.Unchanged {
 		t.Errorf("applied again: %v, %v; want unchanged", again, err)
 	}
 	for _, role := range []backend.Role{backend.RoleView, backend.RoleEdit, backend.RoleAdmin} {
-		c := w.as(role)
+		c := clientAs(w, role)
 		for _, f := range []skeinv1.Format{skeinv1.Format_FORMAT_JSON, skeinv1.Format_FORMAT_YAML} {
 			got, err := c.Get(t.Context(), &skeinv1.GetRequest{Kind: "secret", Name: "db", Format: f})
 			watch, werr := c.Watch(t.Context(), &skeinv1.GetRequest{Kind: "secrets", Format: f})
@@ -58,8 +53,8 @@ func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
 				_ = watch.Close()
 			}
 			if role == backend.RoleView {
-				refused(t, err, connect.CodePermissionDenied, backend.ExitDenied)
-				refused(t, werr, connect.CodePermissionDenied, backend.ExitDenied)
+				apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+				apitest.WantError(t, werr, connect.CodePermissionDenied, backend.ExitDenied)
 				continue
 			}
 			if err != nil || !strings.Contains(string(got.GetDocument()), canary64) {
@@ -70,135 +65,77 @@ func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
 			}
 		}
 		table, err := c.Get(t.Context(), &skeinv1.GetRequest{Kind: "secrets", Format: skeinv1.Format_FORMAT_WIDE})
-		if err != nil || strings.Contains(table.String(), canary) || len(table.GetTable().GetRows()) != 1 {
+		if err != nil || strings.Contains(table.String(), apitest.SecretValue) || len(table.GetTable().GetRows()) != 1 {
 			t.Errorf("table as %s: %v, %v", role, table, err)
 		}
 		told, err := c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}})
-		if err != nil || strings.Contains(told.GetText(), canary) || !strings.Contains(told.GetText(), "password: 19 bytes") {
+		if err != nil || strings.Contains(told.GetText(), apitest.SecretValue) || !strings.Contains(told.GetText(), "password: 19 bytes") {
 			t.Errorf("description as %s: %s, %v", role, told.GetText(), err)
 		}
 	}
 }
 
 func TestAPatchOfASecretIsSealed(t *testing.T) {
-	w := newWorld(t)
-	if _, err := w.apply(secretManifest); err != nil {
+	w := apitest.New(t)
+	if _, err := w.Apply(apitest.SecretManifest); err != nil {
 		t.Fatal(err)
 	}
 	const other = "hunter3-canary-62aa"
 	ref := &skeinv1.ObjectRef{Kind: "secret", Name: "db"}
-	if _, err := w.root.Patch(t.Context(), &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(`{"stringData":{"token":"` + other + `"}}`)}); err != nil {
+	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(`{"stringData":{"token":"` + other + `"}}`)}); err != nil {
 		t.Fatal(err)
 	}
-	row, _ := w.agreed.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
-	s, err := object.OpenSecret(row, vault{})
-	if err != nil || string(s.Data["token"]) != other || string(s.Data["password"]) != canary || bytes.Contains(row.Body, []byte(other)) {
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
+	s, err := object.OpenSecret(row, apitest.Vault{})
+	if err != nil || string(s.Data["token"]) != other || string(s.Data["password"]) != apitest.SecretValue || bytes.Contains(row.Body, []byte(other)) {
 		t.Errorf("got %v, %v", s, err)
 	}
 }
 
-func TestASnapshotKeepsSecretsSealedAndGivesThemBack(t *testing.T) {
-	w := newWorld(t)
-	if _, err := w.apply(secretManifest); err != nil {
-		t.Fatal(err)
-	}
-	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
-	row, _ := w.agreed.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
-	kept, err := object.CopyConfig(row, metav1.ObjectMeta{
-		Name: "db-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
-	}, vault{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.put(kept) // a revision's, which nobody restores
-	file := new(bytes.Buffer)
-	if _, err := w.server.WriteSnapshot(t.Context(), file, ""); err != nil {
-		t.Fatal(err)
-	}
-	restore := func() *skeinv1.RestoreSnapshotResponse {
-		t.Helper()
-		stream, err := w.root.RestoreSnapshot(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := stream.Send(&skeinv1.RestoreSnapshotRequest{Chunk: file.Bytes()}); err != nil {
-			t.Fatal(err)
-		}
-		out, err := stream.CloseAndReceive()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return out
-	}
-	if _, err := w.root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "secret", Name: "db"}}}); err != nil {
-		t.Fatal(err)
-	}
-	restore()
-	row, ok := w.agreed.Store().Get(row.Key)
-	if !ok {
-		t.Fatal("the secret did not come back")
-	}
-	if s, err := object.OpenSecret(row, vault{}); err != nil || string(s.Data["password"]) != canary {
-		t.Errorf("restored: %v, %v", s, err)
-	}
-	before := sealingKey
-	sealingKey = bytes.Repeat([]byte{8}, len(before))
-	defer func() { sealingKey = before }()
-	told := ""
-	for _, a := range restore().GetApplied() {
-		if a.GetObject().GetKind() == "secret" {
-			told += a.GetAction()
-		}
-	}
-	if told != "left out: another cluster has sealed it" {
-		t.Errorf("in another cluster the restoration says %q of it", told)
-	}
-}
-
 func TestPoliciesAreAdministrators(t *testing.T) {
-	w := newWorld(t)
-	edit := w.as(backend.RoleEdit)
+	w := apitest.New(t)
+	edit := clientAs(w, backend.RoleEdit)
 	const ns = "apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/host-path: allow}}\n"
 	_, err := edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(ns)})
-	refused(t, err, connect.CodePermissionDenied, backend.ExitDenied)
-	if _, err := w.apply(ns); err != nil {
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	if _, err := w.Apply(ns); err != nil {
 		t.Fatal(err)
 	}
 	_, err = edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops}\n")})
-	refused(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 	_, err = edit.Patch(t.Context(), &skeinv1.PatchRequest{
 		Object: &skeinv1.ObjectRef{Kind: "ns", Name: "default"}, MergePatch: []byte(`{"metadata":{"annotations":{"skein.dev/host-path":"allow"}}}`),
 	})
-	refused(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 	for _, value := range []string{"skein.dev/privileged: allow", "skein.dev/capabilities: NET_ADMIN"} {
 		_, err := edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {" + value + "}}\n")})
-		refused(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+		apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 	}
 	// Nor may what is allowed be widened.
-	if _, err := w.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {skein.dev/capabilities: NET_ADMIN}}\n"); err != nil {
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {skein.dev/capabilities: NET_ADMIN}}\n"); err != nil {
 		t.Fatal(err)
 	}
 	_, err = edit.Patch(t.Context(), &skeinv1.PatchRequest{
 		Object: &skeinv1.ObjectRef{Kind: "ns", Name: "more"}, MergePatch: []byte(`{"metadata":{"annotations":{"skein.dev/capabilities":"NET_ADMIN,SYS_TIME"}}}`),
 	})
-	refused(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 }
 
 func TestNamespacesAllowWhatCouldHarmTheirMachines(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	pod := func(ns, spec string) string {
 		return "apiVersion: v1\nkind: Pod\nmetadata: {name: p, namespace: " + ns + "}\nspec:\n  containers:\n  - name: c\n    image: web:1\n" + spec
 	}
 	const privileged = "    securityContext: {privileged: true}\n"
 	const both = privileged + "  volumes: [{name: v, hostPath: {path: /etc}}]\n"
-	if _, err := w.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/privileged: allow}}\n"); err != nil {
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/privileged: allow}}\n"); err != nil {
 		t.Fatal(err)
 	}
 	capability := func(add string) string { return "    securityContext: {capabilities: {add: [" + add + "]}}\n" }
-	if _, err := w.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: net, annotations: {skein.dev/capabilities: \"NET_ADMIN, SYS_NICE\"}}\n"); err != nil {
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: net, annotations: {skein.dev/capabilities: \"NET_ADMIN, SYS_NICE\"}}\n"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: bad, annotations: {skein.dev/capabilities: \"CAP_NET_ADMIN\"}}\n"); err == nil || !strings.Contains(err.Error(), "NET_ADMIN") {
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: bad, annotations: {skein.dev/capabilities: \"CAP_NET_ADMIN\"}}\n"); err == nil || !strings.Contains(err.Error(), "NET_ADMIN") {
 		t.Errorf("a capability that is written otherwise: %v", err)
 	}
 	for what, tt := range map[string]struct{ manifest, want string }{
@@ -213,7 +150,7 @@ func TestNamespacesAllowWhatCouldHarmTheirMachines(t *testing.T) {
 		"all of them":              {pod("net", capability("ALL")), "capabilities.add[0]"},
 		"as init containers":       {pod("default", "") + "  initContainers: [{name: i, image: \"web:1\", securityContext: {privileged: true}}]\n", "spec.initContainers[0].securityContext.privileged"},
 	} {
-		if _, err := w.apply(tt.manifest); err == nil || !strings.Contains(err.Error(), tt.want) {
+		if _, err := w.Apply(tt.manifest); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: got %v, want it refused for %s", what, err, tt.want)
 		}
 	}
@@ -223,24 +160,24 @@ func TestNamespacesAllowWhatCouldHarmTheirMachines(t *testing.T) {
 		strings.ReplaceAll(pod("default", "  shareProcessNamespace: true\n"), "name: p,", "name: p4,"),
 		pod("net", capability("NET_ADMIN, CHOWN")), pod("default", capability("NET_BIND_SERVICE")),
 	} {
-		if _, err := w.apply(manifest); err != nil {
+		if _, err := w.Apply(manifest); err != nil {
 			t.Errorf("where it is allowed: %v", err)
 		}
 	}
 }
 
 func TestNewKindsWaitForTheLastOldBuild(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	format := uint32(object.FormatReleased - 1)
-	w.server.Cfg.Format = func() uint32 { return format }
-	w.server.Store = w.server.NewStore()
-	_, err := w.apply(secretManifest)
-	told := refused(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	w.Server.Cfg.Format = func() uint32 { return format }
+	w.Server.Store = w.Server.NewStore()
+	_, err := w.Apply(apitest.SecretManifest)
+	told := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
 	if !strings.Contains(err.Error(), "the kind Secret") || told.GetHint() == "" {
 		t.Errorf("got %v (%s)", err, told.GetHint())
 	}
 	format = object.FormatReleased
-	if _, err := w.apply(secretManifest); err != nil {
+	if _, err := w.Apply(apitest.SecretManifest); err != nil {
 		t.Error(err)
 	}
 }

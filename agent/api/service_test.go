@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"fmt"
@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -32,8 +32,8 @@ spec:
 `
 
 // putPod makes a Pod of the Service web whose port http has a number.
-func (w *world) putPod(name string, number int32, on bool, change func(*corev1.Pod)) {
-	w.t.Helper()
+func putPod(w *apitest.World, name string, number int32, on bool, change func(*corev1.Pod)) {
+	w.T.Helper()
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("u-" + name), Labels: map[string]string{"app": "web"}}}
 	p.Spec = corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i", Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: number}}}}}
 	p.Status = corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse}}}
@@ -43,21 +43,14 @@ func (w *world) putPod(name string, number int32, on bool, change func(*corev1.P
 	if change != nil {
 		change(p)
 	}
-	w.put(p)
-}
-
-func (w *world) mustApply(manifest string) {
-	w.t.Helper()
-	if _, err := w.apply(manifest); err != nil {
-		w.t.Fatal(err)
-	}
+	w.Put(p)
 }
 
 func TestAConnectionToAServiceFindsAReadyPod(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(webService)
+	w := apitest.New(t)
+	w.MustApply(webService)
 	end := func(kind, name string, port uint32) (string, error) {
-		pod, at, err := w.server.ForwardTarget(t.Context(), &skeinv1.ObjectRef{Kind: kind, Namespace: "default", Name: name}, port)
+		pod, at, err := w.Server.ForwardTarget(t.Context(), &skeinv1.ObjectRef{Kind: kind, Namespace: "default", Name: name}, port)
 		if err != nil {
 			return "", err
 		}
@@ -66,17 +59,17 @@ func TestAConnectionToAServiceFindsAReadyPod(t *testing.T) {
 	refuses := func(name string, port uint32, code connect.Code, hint string) {
 		t.Helper()
 		_, err := end("svc", name, port)
-		if _, _, info := w.server.Explain(t.Context(), err); !backend.HasCode(err, code) || !strings.Contains(info.GetHint(), hint) {
+		if _, _, info := w.Server.Explain(t.Context(), err); !backend.HasCode(err, code) || !strings.Contains(info.GetHint(), hint) {
 			t.Errorf("%s, port %d: got %v, want code %s and the hint %q", name, port, err, code, hint)
 		}
 	}
 	refuses("web", 80, connect.CodeFailedPrecondition, "skein describe service/web")
-	w.putPod("old", 8080, true, nil)
-	w.putPod("new", 9090, true, nil)
-	w.putPod("starting", 8080, false, nil)
-	w.putPod("ending", 8080, true, func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: time.Now()} })
-	w.putPod("nameless", 8080, true, func(p *corev1.Pod) { p.Spec.Containers[0].Ports[0].Name = "other" })
-	w.putPod("stranger", 8080, true, func(p *corev1.Pod) { p.Labels["app"] = "db" })
+	putPod(w, "old", 8080, true, nil)
+	putPod(w, "new", 9090, true, nil)
+	putPod(w, "starting", 8080, false, nil)
+	putPod(w, "ending", 8080, true, func(p *corev1.Pod) { p.DeletionTimestamp = &metav1.Time{Time: time.Now()} })
+	putPod(w, "nameless", 8080, true, func(p *corev1.Pod) { p.Spec.Containers[0].Ports[0].Name = "other" })
+	putPod(w, "stranger", 8080, true, func(p *corev1.Pod) { p.Labels["app"] = "db" })
 	found := map[string]bool{}
 	for range 200 { // that chance leaves one of two out has a probability of 2^-199
 		got, err := end("svc", "web", 80)
@@ -99,12 +92,13 @@ func TestAConnectionToAServiceFindsAReadyPod(t *testing.T) {
 	refuses("web", 82, connect.CodeInvalidArgument, "it has 80, 81")
 	refuses("web", 53, connect.CodeInvalidArgument, "it has 80, 81")
 	refuses("wob", 80, connect.CodeNotFound, "did you mean web?")
-	w.mustApply(strings.Replace(strings.Replace(webService, "name: web", "name: bare", 1), "  clusterIP: 10.96.0.7\n  selector: {app: web}\n", "", 1))
+	w.MustApply(strings.Replace(strings.Replace(webService, "name: web", "name: bare", 1), "  clusterIP: 10.96.0.7\n  selector: {app: web}\n", "", 1))
 	refuses("bare", 81, connect.CodeFailedPrecondition, "")
 }
 
 // TestAwaitOfAService waits for its address, and for an endpoint if there are Pods.
 func TestAwaitOfAService(t *testing.T) {
+	t.Parallel()
 	endpoints := func(on ...bool) *discoveryv1.EndpointSlice {
 		s := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Name: "web-x", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}}}
 		for _, ready := range on {
@@ -128,16 +122,16 @@ func TestAwaitOfAService(t *testing.T) {
 		"no address, no Pods": {strings.Replace(webService, "  clusterIP: 10.96.0.7\n", "", 1), false, nil, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.mustApply(tt.manifest)
+			w := apitest.New(t)
+			w.MustApply(tt.manifest)
 			if tt.pods {
-				w.putPod("p", 80, true, nil)
+				putPod(w, "p", 80, true, nil)
 			}
 			if tt.slice != nil {
-				w.put(tt.slice)
+				w.Put(tt.slice)
 			}
-			c := &objects.ClusterHandler{Server: w.server.connectServer}
-			row, kind, err := w.server.Row(&skeinv1.ObjectRef{Kind: "svc", Name: "web"})
+			c := clusterHandler(w)
+			row, kind, err := w.Server.Row(&skeinv1.ObjectRef{Kind: "svc", Name: "web"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -153,16 +147,16 @@ func TestAwaitOfAService(t *testing.T) {
 }
 
 func TestAwaitOfAServiceSeesItsEndpoints(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(webService)
-	w.putPod("p", 80, false, nil)
+	w := apitest.New(t)
+	w.MustApply(webService)
+	putPod(w, "p", 80, false, nil)
 	done := make(chan *skeinv1.AwaitResponse, 1)
 	go func() {
-		last, _ := w.await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "svc", Name: "web"}, TimeoutMs: 60_000})
+		last, _ := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "svc", Name: "web"}, TimeoutMs: 60_000})
 		done <- last
 	}()
 	yes := true
-	w.put(&discoveryv1.EndpointSlice{
+	w.Put(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "web-x", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}},
 		Endpoints:  []discoveryv1.Endpoint{{Addresses: []string{"10.64.0.2"}, Conditions: discoveryv1.EndpointConditions{Ready: &yes}}},
 	})
@@ -172,14 +166,14 @@ func TestAwaitOfAServiceSeesItsEndpoints(t *testing.T) {
 }
 
 func TestDescribeOfAServiceHasItsEndpoints(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(webService)
+	w := apitest.New(t)
+	w.MustApply(webService)
 	name, port, tcp := "admin", int32(9000), corev1.ProtocolTCP
-	w.put(&discoveryv1.EndpointSlice{
+	w.Put(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "web-x", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}},
 		Ports:      []discoveryv1.EndpointPort{{Name: &name, Port: &port, Protocol: &tcp}}, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.64.0.2"}}},
 	})
-	out, err := w.root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "svc", Name: "web"}})
+	out, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "svc", Name: "web"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,10 +183,10 @@ func TestDescribeOfAServiceHasItsEndpoints(t *testing.T) {
 }
 
 func TestAwaitTheEndOfWhatNobodyHasDeleted(t *testing.T) {
-	w := newWorld(t)
-	w.mustApply(strings.Replace(portsManifest, "TARGET", "http", 1))
+	w := apitest.New(t)
+	w.MustApply(strings.Replace(portsManifest, "TARGET", "http", 1))
 	ref := &skeinv1.ObjectRef{Kind: "deployment", Name: "web"}
-	last, _ := w.await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 100})
+	last, _ := w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 100})
 	if last.GetError() != "deployment/web is still there after 100ms: nobody has deleted it" || last.GetSummary() != "not deleted" || last.GetExitCode() == 0 {
 		t.Errorf("it answers %v", last)
 	}

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"fmt"
@@ -10,36 +10,20 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func nodePortService(name, more string) string {
-	return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort%s, selector: {app: web}, ports: [{name: a, port: 80}, {name: b, port: 53, protocol: UDP}]}}\n", name, more)
-}
-
-func (w *world) services() []*corev1.Service {
-	w.t.Helper()
-	var out []*corev1.Service
-	for _, row := range w.agreed.store.List(object.KindService, "", "") {
-		s, err := object.Decode[corev1.Service](row)
-		if err != nil {
-			w.t.Fatal(err)
-		}
-		out = append(out, s)
-	}
-	return out
-}
-
 func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
-	w := newWorld(t)
-	both := nodePortService("one", "") + "---\n" + nodePortService("two", "")
-	w.mustApply(both)
+	w := apitest.New(t)
+	both := apitest.NodePortService("one", "") + "---\n" + apitest.NodePortService("two", "")
+	w.MustApply(both)
 	var calls sync.WaitGroup
 	for i := range 20 {
 		calls.Go(func() {
-			if _, err := w.apply(nodePortService(fmt.Sprint("s", i), "")); err != nil {
+			if _, err := w.Apply(apitest.NodePortService(fmt.Sprint("s", i), "")); err != nil {
 				t.Error(err)
 			}
 		})
@@ -47,7 +31,7 @@ func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
 	calls.Wait()
 	seen := map[string]string{}
 	before := map[string]string{}
-	for _, s := range w.services() {
+	for _, s := range w.Services() {
 		addr, err := netip.ParseAddr(s.Spec.ClusterIP)
 		if err != nil || !object.ServiceRange.Contains(addr) || len(s.Spec.ClusterIPs) != 1 {
 			t.Errorf("%s has the address %q", s.Name, s.Spec.ClusterIP)
@@ -70,35 +54,35 @@ func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
 	if len(before) != 22 {
 		t.Fatalf("%d Services", len(before))
 	}
-	w.mustApply(both) // what the cluster chose stays
-	for _, s := range w.services() {
+	w.MustApply(both) // what the cluster chose stays
+	for _, s := range w.Services() {
 		keys := []string{s.Spec.ClusterIP, fmt.Sprintf("%d/%s", s.Spec.Ports[0].NodePort, "TCP"), fmt.Sprintf("%d/%s", s.Spec.Ports[1].NodePort, "UDP")}
 		if before[s.Name] != fmt.Sprint(keys) {
 			t.Errorf("%s had %s and has %v", s.Name, before[s.Name], keys)
 		}
 	}
-	row, _ := w.agreed.store.Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "one"})
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "one"})
 	one, err := object.Decode[corev1.Service](row)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.apply(nodePortService("thief", ", clusterIP: "+one.Spec.ClusterIP)); err == nil || !strings.Contains(err.Error(), "is service default/one's") {
+	if _, err := w.Apply(apitest.NodePortService("thief", ", clusterIP: "+one.Spec.ClusterIP)); err == nil || !strings.Contains(err.Error(), "is service default/one's") {
 		t.Errorf("an address that another has: %v", err)
 	}
 }
 
 func TestNoServiceHasThePortOfAnAgent(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, name := range []string{"n2", "n3"} {
-		w.put(peer.NewNode(name, name, netip.MustParseAddrPort("192.0.2.9:30021"), name, time.Now()))
+		w.Put(peer.NewNode(name, name, netip.MustParseAddrPort("192.0.2.9:30021"), name, time.Now()))
 	}
 	asked := "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30021}]}}"
-	if _, err := w.apply(asked); err == nil || !strings.Contains(err.Error(), "the node port 30021/TCP is node n2's") {
+	if _, err := w.Apply(asked); err == nil || !strings.Contains(err.Error(), "the node port 30021/TCP is node n2's") {
 		t.Errorf("the port of two agents: %v", err)
 	}
 	for _, name := range []string{"n2", "n3"} {
-		w.forget(object.KindNode, name)
-		if _, err := w.apply(asked); (err == nil) != (name == "n3") {
+		forget(w, object.KindNode, name)
+		if _, err := w.Apply(asked); (err == nil) != (name == "n3") {
 			t.Errorf("after %s was removed: %v", name, err)
 		}
 	}

@@ -1,6 +1,7 @@
-package api
+package api_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -9,23 +10,24 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-func (w *world) status() string {
-	w.t.Helper()
-	out, err := w.root.Status(w.t.Context(), &skeinv1.StatusRequest{})
+func statusText(w *apitest.World) string {
+	w.T.Helper()
+	out, err := w.Root.Status(w.T.Context(), &skeinv1.StatusRequest{})
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	return out.GetText()
 }
 
 // podOf makes a Pod of a revision with one container, which waits for this reason; "" if
 // it is ready.
-func (w *world) podOf(rev *object.Revision, name, waits string) {
-	w.t.Helper()
+func podOf(w *apitest.World, rev *object.Revision, name, waits string) {
+	w.T.Helper()
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: rev.Namespace, UID: types.UID(name), OwnerReferences: []metav1.OwnerReference{object.Controls(rev)}},
 		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "web", Image: "web"}}},
@@ -42,26 +44,27 @@ func (w *world) podOf(rev *object.Revision, name, waits string) {
 		}
 		p.Status.ContainerStatuses[0].State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: waits, Message: "no luck"}}
 	}
-	w.put(p)
+	w.Put(p)
 }
 
 // The old Pods serve on, so as many are ready as are wanted.
 func TestStatusTellsOfARolloutThatIsStuck(t *testing.T) {
+	t.Parallel()
 	for reason, stuck := range map[string]bool{
 		"ErrImagePull": true, "RunContainerError": true, "CrashLoopBackOff": true,
 		"ContainerCreating": false, "PodInitializing": false, "": false,
 	} {
 		t.Run("waits for "+reason, func(t *testing.T) {
-			p := newPast(t)
-			old := p.revision(1, "web:1", healthy)
+			p := apitest.NewRollout(t)
+			old := p.AddRevision(1, "web:1", apitest.Healthy)
 			for _, name := range []string{"old-a", "old-b", "old-c"} {
-				p.podOf(old, name, "")
+				podOf(p.World, old, name, "")
 			}
-			p.podOf(p.revision(2, "web:2", nil), "new-a", reason)
-			p.says("RevisionUpdated", "3 of 3 available")
-			p.web.Status.UpdatedReplicas = 1
-			p.put(p.web)
-			got := p.status()
+			podOf(p.World, p.AddRevision(2, "web:2", nil), "new-a", reason)
+			p.SetProgress("RevisionUpdated", "3 of 3 available")
+			p.Web.Status.UpdatedReplicas = 1
+			p.Put(p.Web)
+			got := statusText(p.World)
 			want := "deployment default/web: its rollout does not get on; new-a: no luck (" + reason + ")"
 			if reason == "CrashLoopBackOff" {
 				want = "deployment default/web: its rollout does not get on; new-a: container web has ended once, last with exit code 1 (Error)"
@@ -74,27 +77,30 @@ func TestStatusTellsOfARolloutThatIsStuck(t *testing.T) {
 }
 
 // lacks has the leader say that no revision can be made.
-func (p *past) lacks(ready int32) {
-	p.web.Generation++
-	p.says(object.ReasonRolledBack, "revision 3 was rolled back to revision 2: it was bad")
-	p.web.Status.UpdatedReplicas, p.web.Status.ReadyReplicas = 0, ready
-	p.web.Status.Conditions = append(p.web.Status.Conditions, appsv1.DeploymentCondition{
+func lacks(p *apitest.Rollout, ready int32) {
+	p.Web.Generation++
+	p.SetProgress(object.ReasonRolledBack, "revision 3 was rolled back to revision 2: it was bad")
+	p.Web.Status.UpdatedReplicas, p.Web.Status.ReadyReplicas = 0, ready
+	p.Web.Status.Conditions = append(p.Web.Status.Conditions, appsv1.DeploymentCondition{
 		Type: object.ConfigMissing, Status: corev1.ConditionTrue, Message: missingMap,
 	})
-	p.put(p.web)
+	p.Put(p.Web)
 }
 
 const missingMap = `ConfigMap "c1" is not there, so no new revision can be made`
 
 func TestStatusNamesTheConfigMapThatIsMissing(t *testing.T) {
+	t.Parallel()
 	for ready, want := range map[int32]string{
 		0: "deployment default/web: 0 of 3 Pods ready; " + missingMap,
 		3: "deployment default/web: stuck: " + missingMap,
 	} {
-		p := newPast(t)
-		p.lacks(ready)
-		if got := p.status(); !strings.Contains(got, want) {
-			t.Errorf("with %d ready Pods, want %q:\n%s", ready, want, got)
-		}
+		t.Run(fmt.Sprint(ready, " ready"), func(t *testing.T) {
+			p := apitest.NewRollout(t)
+			lacks(p, ready)
+			if got := statusText(p.World); !strings.Contains(got, want) {
+				t.Errorf("with %d ready Pods, want %q:\n%s", ready, want, got)
+			}
+		})
 	}
 }

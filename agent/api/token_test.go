@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"encoding/json"
@@ -12,35 +12,36 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // published are the keys that programs get from any node.
-func (w *world) published() (keys jose.JSONWebKeySet) {
-	w.t.Helper()
+func published(w *apitest.World) (keys jose.JSONWebKeySet) {
+	w.T.Helper()
 	answer := httptest.NewRecorder()
-	w.server.Socket().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, peer.PathAccountKeys, nil))
+	w.Server.Socket().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, peer.PathAccountKeys, nil))
 	if err := json.Unmarshal(answer.Body.Bytes(), &keys); err != nil || len(keys.Keys) != 1 || !keys.Keys[0].IsPublic() {
-		w.t.Fatalf("%d %s: %v", answer.Code, answer.Body, err)
+		w.T.Fatalf("%d %s: %v", answer.Code, answer.Body, err)
 	}
 	return keys
 }
 
 func TestAPodHasAnotherTokenBeforeItsLastOneExpires(t *testing.T) {
-	w, passed := newWorld(t), time.Duration(0)
-	w.server.Cfg.Now = func() time.Time { return time.Now().Add(passed) }
+	w, passed := apitest.New(t), time.Duration(0)
+	w.Server.Cfg.Now = func() time.Time { return time.Now().Add(passed) }
 	pod := namingPod("web", "n1")
 	seconds := int64(1000)
 	pod.Spec.ServiceAccountName = "reader"
 	pod.Spec.Volumes[1].Projected.Sources = append(pod.Spec.Volumes[1].Projected.Sources, corev1.VolumeProjection{
 		ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Audience: "vault", ExpirationSeconds: &seconds, Path: "token"},
 	})
-	w.put(pod)
-	keys := w.published()
+	w.Put(pod)
+	keys := published(w)
 	var expires []time.Time
-	err := w.server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
+	err := w.Server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
 		text := msg.GetPut().GetData()[corev1.ServiceAccountTokenKey]
 		if msg.GetPut().GetKey().GetKind() != object.SourceToken || text == nil {
 			return nil
@@ -53,10 +54,10 @@ func TestAPodHasAnotherTokenBeforeItsLastOneExpires(t *testing.T) {
 		if err := token.Claims(keys, &claims); err != nil {
 			return err
 		}
-		if err := claims.Validate(jwt.Expected{Subject: "system:serviceaccount:default:reader", AnyAudience: jwt.Audience{"vault"}, Time: w.server.Cfg.Now()}); err != nil {
+		if err := claims.Validate(jwt.Expected{Subject: "system:serviceaccount:default:reader", AnyAudience: jwt.Audience{"vault"}, Time: w.Server.Cfg.Now()}); err != nil {
 			return err
 		}
-		if n := len(expires); n > 0 && !w.server.Cfg.Now().Before(expires[n-1]) {
+		if n := len(expires); n > 0 && !w.Server.Cfg.Now().Before(expires[n-1]) {
 			t.Error("the last one has expired")
 		}
 		if expires = append(expires, claims.Expiry.Time()); len(expires) == 3 {
@@ -71,13 +72,13 @@ func TestAPodHasAnotherTokenBeforeItsLastOneExpires(t *testing.T) {
 }
 
 func TestASecretForATokenHasOneForItsPodsAlone(t *testing.T) {
-	w := newWorld(t)
-	if _, err := w.apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all, annotations: {kubernetes.io/service-account.name: robot}}\ntype: kubernetes.io/service-account-token\n"); err != nil {
+	w := apitest.New(t)
+	if _, err := w.Apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all, annotations: {kubernetes.io/service-account.name: robot}}\ntype: kubernetes.io/service-account-token\n"); err != nil {
 		t.Fatal(err)
 	}
-	w.put(namingPod("web", "n1"))
+	w.Put(namingPod("web", "n1"))
 	text := ""
-	err := w.server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
+	err := w.Server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
 		if msg.GetPut().GetKey().GetName() == "all" {
 			text = string(msg.GetPut().GetData()[corev1.ServiceAccountTokenKey])
 			return errEnough
@@ -86,7 +87,7 @@ func TestASecretForATokenHasOneForItsPodsAlone(t *testing.T) {
 	})
 	token, wrong := jwt.ParseSigned(text, []jose.SignatureAlgorithm{jose.ES256})
 	var claims jwt.Claims
-	if !errors.Is(err, errEnough) || wrong != nil || token.Claims(w.published(), &claims) != nil || claims.Subject != "system:serviceaccount:default:robot" {
+	if !errors.Is(err, errEnough) || wrong != nil || token.Claims(published(w), &claims) != nil || claims.Subject != "system:serviceaccount:default:robot" {
 		t.Errorf("%v, %v: it is of %q", err, wrong, claims.Subject)
 	}
 }

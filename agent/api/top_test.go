@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -27,7 +28,7 @@ type busy struct {
 func (b busy) Usage(context.Context) ([]*skeinv1.ContainerUsage, error) { return b.usage, b.err }
 
 // lively are peers of whom gossip tells.
-type lively struct{ alone }
+type lively struct{ apitest.NoPeers }
 
 func (lively) Health() map[string]backend.Health {
 	return map[string]backend.Health{"n1": {State: "alive", CPU: 0.25, Memory: 0.5, Disk: 0.75}, "n2": {State: "dead"}}
@@ -46,20 +47,20 @@ func figures(t *testing.T, answer *skeinv1.TopResponse, err error) [][]string {
 }
 
 func TestTopTellsWhatIsUsed(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for name, node := range map[string]string{"web-1": "n1", "web-2": "n1", "late": ""} {
-		w.put(&corev1.Pod{
+		w.Put(&corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID("uid-" + name), Labels: map[string]string{"name": name}},
 			Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "c"}, {Name: "d"}}},
 		})
 	}
-	w.server.Cfg.Containers = busy{usage: []*skeinv1.ContainerUsage{
+	w.Server.Cfg.Containers = busy{usage: []*skeinv1.ContainerUsage{
 		{PodUid: "uid-web-1", Container: "c", CpuMilli: 10, MemoryBytes: 3 << 20},
 		{PodUid: "uid-web-1", Container: "d", CpuMilli: 5, MemoryBytes: 1 << 20, ThrottledPermille: 250},
 		{PodUid: "uid-web-2", Container: "c", CpuMilli: 20, MemoryBytes: 2 << 20},
 		{PodUid: "of-another-namespace", Container: "c", CpuMilli: 20, MemoryBytes: 2 << 20},
 	}}
-	client := skeinv1connect.NewInsideServiceClient(w.dial(w.server.Socket(), ""))
+	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), ""))
 	ask := func(req *skeinv1.TopRequest) [][]string {
 		t.Helper()
 		answer, err := client.Top(t.Context(), req)
@@ -95,7 +96,7 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
-	w.server.Cfg.Containers = busy{err: errors.New("no")}
+	w.Server.Cfg.Containers = busy{err: errors.New("no")}
 	answer, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "pods"})
 	if err != nil || len(answer.GetNotices()) != 1 || len(answer.GetTable().GetRows()) != 0 {
 		t.Errorf("of a node that does not tell: %v, %v", answer, err)
@@ -111,17 +112,17 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 }
 
 func TestTopTellsOfNodesWhatTheySay(t *testing.T) {
-	w := newWorld(t)
-	w.server.Cfg.Peers = lively{}
+	w := apitest.New(t)
+	w.Server.Cfg.Peers = lively{}
 	for _, name := range []string{"n1", "n2"} {
-		w.put(&corev1.Node{
+		w.Put(&corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)},
 			Status: corev1.NodeStatus{Capacity: corev1.ResourceList{
 				corev1.ResourceCPU: resource.MustParse("4"), corev1.ResourceMemory: resource.MustParse("2Gi"),
 			}},
 		})
 	}
-	client := skeinv1connect.NewInsideServiceClient(w.dial(w.server.Socket(), ""))
+	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), ""))
 	answer, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"})
 	want := [][]string{
 		{"NAME", "CPU(cores)", "CPU%", "MEMORY(bytes)", "MEMORY%"},

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"fmt"
@@ -6,14 +6,15 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/identity"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestEveryMachineCountsAsAUseOfItsToken(t *testing.T) {
-	w := newWorld(t)
-	made, err := w.root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{})
+	w := apitest.New(t)
+	made, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +25,7 @@ func TestEveryMachineCountsAsAUseOfItsToken(t *testing.T) {
 	admit := func(name string) {
 		var err error
 		for range peer.JoinTries {
-			if err = w.server.EnrollWithToken(t.Context(), token, name, "key of "+name, netip.MustParseAddrPort("192.0.2.9:7373")); err == nil {
+			if err = w.Server.EnrollWithToken(t.Context(), token, name, "key of "+name, netip.MustParseAddrPort("192.0.2.9:7373")); err == nil {
 				return
 			}
 		}
@@ -36,7 +37,7 @@ func TestEveryMachineCountsAsAUseOfItsToken(t *testing.T) {
 	}
 	all.Wait()
 	admit("m1") // it asks again, and is no other machine
-	list, err := w.root.ListTokens(t.Context(), &skeinv1.ListTokensRequest{})
+	list, err := w.Root.ListTokens(t.Context(), &skeinv1.ListTokensRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/volumes"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -15,16 +16,16 @@ import (
 
 // What a node without a vote asks of another's volumes is refused.
 func TestOnlyVotersReadAndFillVolumes(t *testing.T) {
-	w := newWorld(t)
-	p := &volumes.BackupPeerHandler{Server: w.server.volumeServer}
+	w := apitest.New(t)
+	p := &volumes.BackupPeerHandler{Server: volumes.New(w.Backend)}
 	calls := map[string]func() error{
 		"ArchiveVolume": func() error {
 			return p.ArchiveVolume(t.Context(), nil, skeinv1connect.VolumeBackupPeerServiceArchiveVolumeServerStream{})
 		},
 		"FillVolume": func() error {
-			return errOf(p.FillVolume(t.Context(), skeinv1connect.VolumeBackupPeerServiceFillVolumeServerStream{}))
+			return apitest.ErrorOf(p.FillVolume(t.Context(), skeinv1connect.VolumeBackupPeerServiceFillVolumeServerStream{}))
 		},
-		"StoreVolume": func() error { return errOf(p.StoreVolume(t.Context(), nil)) },
+		"StoreVolume": func() error { return apitest.ErrorOf(p.StoreVolume(t.Context(), nil)) },
 	}
 	methods := skeinv1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupPeerService").Methods()
 	for i := range methods.Len() {
@@ -52,11 +53,11 @@ func (s *storer) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*ske
 }
 
 func TestWhoMakesABackupGetsNoKeyThatOpensOthers(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	s := &storer{}
-	w.server.Cfg.Backups = s
+	w.Server.Cfg.Backups = s
 	req := &skeinv1.StoreVolumeRequest{Target: &skeinv1.BackupTarget{Bucket: "b", Recipients: []string{"age1x"}, Identity: "AGE-SECRET-KEY-1X"}}
-	if _, err := w.server.StoreVolume(t.Context(), w.server.Cfg.Name, req); err != nil {
+	if _, err := w.Server.StoreVolume(t.Context(), w.Server.Cfg.Name, req); err != nil {
 		t.Fatal(err)
 	}
 	if s.told.GetIdentity() != "" || len(s.told.GetRecipients()) != 1 {

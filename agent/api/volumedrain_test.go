@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"strings"
@@ -7,13 +7,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object/core"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // claimOn binds a claim to a volume whose data is on node n2.
-func (w *world) claimOn(name string, byHand bool) {
+func claimOn(w *apitest.World, name string, byHand bool) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "c"}}
 	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	v.Name = "pv-" + name
@@ -21,8 +22,8 @@ func (w *world) claimOn(name string, byHand bool) {
 		v.Spec.PersistentVolumeSource = corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/data"}}
 	}
 	core.BindClaim(claim, v)
-	w.put(v)
-	w.put(claim)
+	w.Put(v)
+	w.Put(claim)
 }
 
 func using(claim string) func(*corev1.Pod) {
@@ -34,6 +35,7 @@ func using(claim string) func(*corev1.Pod) {
 }
 
 func TestADrainTellsWhichPodsStayForTheirData(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		volumes     bool
 		byHand      bool
@@ -44,11 +46,11 @@ func TestADrainTellsWhichPodsStayForTheirData(t *testing.T) {
 		"made by hand, asked": {true, true, "the data of pod/web-1, pod/web-2 is on a PersistentVolume made by hand, which cannot move", "--move-volumes"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			w.claimOn("data", tt.byHand)
-			w.inhabit("web-1", using("data"))
-			w.inhabit("web-2", using("data"))
-			last, said, err := w.drained(&skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Volumes: tt.volumes}, nil)
+			w := apitest.New(t)
+			claimOn(w, "data", tt.byHand)
+			inhabit(w, "web-1", using("data"))
+			inhabit(w, "web-2", using("data"))
+			last, said, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Volumes: tt.volumes}, nil)
 			if err != nil || last.GetExitCode() != backend.ExitUnsafe || strings.Count(last.GetError(), tt.says) != 1 || strings.Contains(last.GetError()+said, tt.lacks) {
 				t.Errorf("got %v, %v, having said\n%swant %q", last, err, said, tt.says)
 			}

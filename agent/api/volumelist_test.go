@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object/core"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -28,7 +29,7 @@ func (f filled) VolumeUsage(context.Context, map[string]int64) (*skeinv1.VolumeU
 }
 
 func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	claim := func(name string) *corev1.PersistentVolumeClaim {
 		c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "c"}}
 		c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Ki")}
@@ -43,12 +44,12 @@ func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
 	core.BindClaim(data, v)
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
-	w.put(v)
-	w.put(data)
-	w.put(claim("later"))
-	w.put(pod)
-	w.server.Cfg.Volumes = filled{v.Name: 700}
-	people := skeinv1connect.NewStorageServiceClient(w.dial(w.server.Socket(), ""))
+	w.Put(v)
+	w.Put(data)
+	w.Put(claim("later"))
+	w.Put(pod)
+	w.Server.Cfg.Volumes = filled{v.Name: 700}
+	people := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
 	got, err := people.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"errors"
@@ -10,22 +10,23 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}}
-	w.put(rev)
-	w.inhabit("web-1", func(p *corev1.Pod) {
+	w.Put(rev)
+	inhabit(w, "web-1", func(p *corev1.Pod) {
 		p.OwnerReferences = []metav1.OwnerReference{object.Controls(rev)}
 		p.Spec.NodeName, p.Status.Phase = "", corev1.PodPending
 		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	})
-	w.node("n3", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 	delete(v.Annotations, core.AnnotationVolumeNew)
@@ -33,14 +34,14 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	core.BindClaim(claim, v)
-	w.put(v)
-	w.put(claim)
+	w.Put(v)
+	w.Put(claim)
 
-	explained, err := w.why("deployment", "web")
+	explained, err := w.Explain("deployment", "web")
 	if err != nil {
 		t.Fatal(err)
 	}
-	status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,9 +56,10 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 }
 
 func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
+	t.Parallel()
 	for files, want := range map[int64]bool{0: false, 1: true, 2: false} { // 0: nobody has counted
-		w := newWorld(t)
-		w.node("n3", corev1.ConditionUnknown, object.ReasonNodeLost)
+		w := apitest.Start(t)
+		putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 		v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 		delete(v.Annotations, core.AnnotationVolumeNew)
@@ -65,9 +67,9 @@ func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 			t.Fatal(err)
 		}
 		core.BindClaim(claim, v)
-		w.put(v)
-		w.put(claim)
-		status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+		w.Put(v)
+		w.Put(claim)
+		status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,17 +80,17 @@ func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 }
 
 func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
-	w := newWorld(t)
-	w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}})
+	w := apitest.New(t)
+	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 	if err := core.SetVolumeAsides(v, []core.VolumeAside{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
 		t.Fatal(err)
 	}
 	core.BindClaim(claim, v)
-	w.put(v)
-	w.put(claim)
-	status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+	w.Put(v)
+	w.Put(claim)
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,6 +104,7 @@ func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
 }
 
 func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
+	t.Parallel()
 	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for name, tt := range map[string]struct {
 		copies []core.VolumeCopy
@@ -123,20 +126,20 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 		"with nothing": {want: []string{"there is no whole copy of it"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := apitest.New(t)
 			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 			v := core.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
 			if err := errors.Join(core.SetVolumeCopies(v, tt.copies), core.SetVolumeAsides(v, tt.asides)); err != nil {
 				t.Fatal(err)
 			}
 			core.BindClaim(claim, v)
-			w.put(v)
-			w.put(claim)
-			status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+			w.Put(v)
+			w.Put(claim)
+			status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			explained, err := w.why("persistentvolumeclaim", "data")
+			explained, err := w.Explain("persistentvolumeclaim", "data")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -153,7 +156,7 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 }
 
 func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
@@ -161,33 +164,33 @@ func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
 		t.Fatal(err)
 	}
 	core.BindClaim(claim, v)
-	w.put(v)
-	w.put(claim)
+	w.Put(v)
+	w.Put(claim)
 	status := func() string {
 		t.Helper()
-		out, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+		out, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return strings.Join(strings.Fields(out.GetText()), " ")
 	}
-	w.node("n2", corev1.ConditionUnknown, object.ReasonNodeLost)
-	w.node("n3", corev1.ConditionUnknown, object.ReasonNodeLost)
-	w.node("n4", corev1.ConditionTrue, "")
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putNode(w, "n4", corev1.ConditionTrue, "")
 	if text := status(); !strings.Contains(text, "the copy on n4 is of 2026-03-01 11:00:00 UTC") || !strings.Contains(text, "skein volume failover data") {
 		t.Errorf("the older copy is not named, which is the one that is there:\n%s", text)
 	}
-	w.node("n4", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putNode(w, "n4", corev1.ConditionUnknown, object.ReasonNodeLost)
 	if text := status(); strings.Contains(text, "volume failover") || !strings.Contains(text, "bring back node n2 or n3 or n4, or restore a backup") {
 		t.Errorf("without any copy it says:\n%s", text)
 	}
 }
 
 func TestAWorkloadTellsWhatTheNodesOfItsPodsHave(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
-	w.put(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}})
-	w.inhabit("web-1", func(p *corev1.Pod) {
+	w.Put(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}})
+	inhabit(w, "web-1", func(p *corev1.Pod) {
 		p.Spec.NodeName = "n3"
 		p.OwnerReferences = []metav1.OwnerReference{object.Controls(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", UID: "r"}})}
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
@@ -198,8 +201,8 @@ func TestAWorkloadTellsWhatTheNodesOfItsPodsHave(t *testing.T) {
 		"its disk is read-only":             {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskReadOnly, Status: corev1.ConditionTrue}},
 		"it is not ready":                   {{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonAgentGone}},
 	} {
-		w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u"}, Status: corev1.NodeStatus{Conditions: conditions}})
-		text, err := w.why("deployment", "web")
+		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u"}, Status: corev1.NodeStatus{Conditions: conditions}})
+		text, err := w.Explain("deployment", "web")
 		if text = strings.Join(strings.Fields(text), " "); err != nil || !strings.Contains(text, want) {
 			t.Errorf("%v: %v, want %q in\n%s", conditions, err, want, text)
 		}

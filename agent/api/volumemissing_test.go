@@ -1,4 +1,4 @@
-package api
+package api_test
 
 import (
 	"strings"
@@ -9,23 +9,24 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object/core"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
-	old := newWorld(t)
+	old := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
 	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	core.BindClaim(claim, v)
-	old.put(v)
-	old.put(claim)
+	old.Put(v)
+	old.Put(claim)
 
-	w := newWorld(t)
-	out, err := w.restore(old.snapshot(), &skeinv1.RestoreSnapshotRequest{})
+	w := apitest.Start(t)
+	out, err := w.RestoreSnapshot(old.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,15 +36,15 @@ func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
 	}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
-	w.put(pod)
-	status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+	w.Put(pod)
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	told["status"] = status.GetText()
 	for _, ref := range []string{"pod/db", "persistentvolumeclaim/data"} {
 		kind, name, _ := strings.Cut(ref, "/")
-		if told[ref], err = w.why(kind, name); err != nil {
+		if told[ref], err = w.Explain(kind, name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -53,7 +54,7 @@ func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
 		}
 	}
 
-	people := skeinv1connect.NewStorageServiceClient(w.dial(w.server.Socket(), ""))
+	people := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
 	list, err := people.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{Claims: []string{"data"}})
 	if err != nil || len(list.GetVolumes()) != 1 || list.GetVolumes()[0].GetPhase() != "Lost" || !list.GetVolumes()[0].GetMine() {
 		t.Errorf("it is listed as %v, %v", list.GetVolumes(), err)
@@ -61,13 +62,13 @@ func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
 }
 
 func TestStatusTellsOnceOfManyClaimsWithoutData(t *testing.T) {
-	w := newWorld(t)
+	w := apitest.New(t)
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
 		claim.Spec.VolumeName = "pvc-elsewhere-" + name
-		w.put(claim)
+		w.Put(claim)
 	}
-	status, err := w.root.Status(t.Context(), &skeinv1.StatusRequest{})
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 )
 
 // hangs stands for the connections of a node that is asked for them in vain.
@@ -34,15 +36,15 @@ func (l *load) OpenByEndpoint(ctx context.Context, node string, addresses []stri
 
 // addressPods gives each Pod the address 10.64.N.2, by its node nN.
 func (l *load) addressPods() {
-	l.settle()
-	for _, p := range l.pods() {
+	l.Settle()
+	for _, p := range l.Pods() {
 		p.Status.PodIP = fmt.Sprintf("10.64.%s.2", p.Spec.NodeName[1:])
-		l.put(p)
+		l.Put(p)
 	}
 }
 
 func (l *load) nodesWithPods() (out []string) {
-	for _, p := range l.pods() {
+	for _, p := range l.Pods() {
 		out = append(out, p.Spec.NodeName)
 	}
 	slices.Sort(out)
@@ -50,6 +52,8 @@ func (l *load) nodesWithPods() (out []string) {
 }
 
 func TestThePodWithTheFewestConnectionsGoesFirst(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	t.Parallel()
 	type held = map[string]map[string]int64
 	for name, tt := range map[string]struct {
 		held   held
@@ -65,14 +69,14 @@ func TestThePodWithTheFewestConnectionsGoesFirst(t *testing.T) {
 		"what is known to be busy stays": {held: held{"n1": {"10.64.3.2": 1}, "n2": hangs, "n3": {}}, left: "n3"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			underLoad(t, three, func(l *load) {
+			underLoad(t, leadertest.ThreeNodes, func(l *load) {
 				l.held = tt.held
-				l.deploy("web", 3, "web:1", requests("200m", "1Gi"))
+				l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
 				l.addressPods()
-				for _, p := range l.pods() {
+				for _, p := range l.Pods() {
 					if p.Spec.NodeName == tt.costly {
 						metav1.SetMetaDataAnnotation(&p.ObjectMeta, corev1.PodDeletionCost, "1")
-						l.put(p)
+						l.Put(p)
 					}
 				}
 				l.autoscale("web", "web", 1, 10)
@@ -87,24 +91,25 @@ func TestThePodWithTheFewestConnectionsGoesFirst(t *testing.T) {
 
 // Whichever Pod was busy once, the same one goes when a person scales down later.
 func TestACountOfConnectionsIsSoonForgotten(t *testing.T) {
-	left := map[string]bool{}
-	for _, open := range []map[string]int64{{"10.64.1.2": 9, "10.64.2.2": 1}, {"10.64.1.2": 1, "10.64.2.2": 9}} {
-		underLoad(t, three, func(l *load) {
-			l.held = map[string]map[string]int64{"n1": open, "n2": {}, "n3": {}}
-			l.deploy("web", 3, "web:1", requests("200m", "1Gi"))
-			l.addressPods()
-			for _, p := range l.pods() { // the newest goes first
-				p.CreationTimestamp = metav1.Unix(int64(p.Spec.NodeName[1]), 0)
-				l.put(p)
-			}
-			l.autoscale("web", "web", 1, 2)
-			l.wantReplicas("web", 20*time.Second, 3, 2)
-			l.alter("web", scaled(1))
-			l.settle()
-			left[fmt.Sprint(l.nodesWithPods())] = true
+	t.Parallel()
+	for i, open := range []map[string]int64{{"10.64.1.2": 9, "10.64.2.2": 1}, {"10.64.1.2": 1, "10.64.2.2": 9}} {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			underLoad(t, leadertest.ThreeNodes, func(l *load) {
+				l.held = map[string]map[string]int64{"n1": open, "n2": {}, "n3": {}}
+				l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
+				l.addressPods()
+				for _, p := range l.Pods() { // the newest goes first
+					p.CreationTimestamp = metav1.Unix(int64(p.Spec.NodeName[1]), 0)
+					l.Put(p)
+				}
+				l.autoscale("web", "web", 1, 2)
+				l.wantReplicas("web", 20*time.Second, 3, 2)
+				l.EditDeployment("web", leadertest.Replicas(1))
+				l.Settle()
+				if left := fmt.Sprint(l.nodesWithPods()); left != "[n1]" {
+					t.Errorf("Pods are left on %s, want only the oldest, on n1", left)
+				}
+			})
 		})
-	}
-	if len(left) != 1 || !left["[n1]"] {
-		t.Errorf("Pods are left on %v, want the oldest, on n1, each time", left)
 	}
 }

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"context"
@@ -14,10 +14,11 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/consensus/state"
@@ -27,7 +28,7 @@ import (
 // A load is what the Pods of a world use: of each app so many cores, shared by those that
 // are ready, and what each uses by itself.
 type load struct {
-	*world
+	*leadertest.World
 
 	mu     sync.Mutex
 	cores  map[string]float64 // by app
@@ -70,7 +71,7 @@ func (l *load) Samples(_ context.Context, node string, uids []string) ([]*skeinv
 		return nil, errors.New("no answer")
 	}
 	ready := map[string]int{}
-	all := l.pods()
+	all := l.Pods()
 	for _, p := range all {
 		if isReady(p) {
 			ready[p.Labels["app"]]++
@@ -104,33 +105,26 @@ func (l *load) Samples(_ context.Context, node string, uids []string) ([]*skeinv
 // underLoad runs a test in a world whose Pods use something.
 func underLoad(t *testing.T, names []string, test func(*load)) {
 	t.Helper()
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, names[0])
+		w := leadertest.New(t, names[0])
 		l := &load{
-			world: w, cores: map[string]float64{}, memory: map[string]int64{}, silent: map[string]bool{}, used: map[string]time.Duration{}, asked: map[string]time.Time{},
+			World: w, cores: map[string]float64{}, memory: map[string]int64{}, silent: map[string]bool{}, used: map[string]time.Duration{}, asked: map[string]time.Time{},
 		}
-		w.lead.cfg.Sampler = l
+		w.Configure(func(cfg *leader.Config) { cfg.Sampler = l })
 		for _, name := range names {
-			w.join(name)
+			w.Join(name)
 		}
-		w.begin()
-		w.settle()
+		w.StartLeader()
+		w.Settle()
 		test(l)
-		w.end()
+		w.Close()
 	})
-}
-
-func requests(cpu, memory string) func(*appsv1.Deployment) {
-	return func(d *appsv1.Deployment) {
-		d.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{
-			corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
-		}
-	}
 }
 
 // autoscale has an autoscaler keep the CPU of a Deployment's Pods at half of their request.
 func (l *load) autoscale(name, target string, least, most int32, change ...func(*autoscalingv2.HorizontalPodAutoscaler)) {
-	l.t.Helper()
+	l.T.Helper()
 	percent := int32(50)
 	a := &autoscalingv2.HorizontalPodAutoscaler{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("hpa-" + name), Generation: 1, CreationTimestamp: metav1.Now()},
@@ -145,20 +139,20 @@ func (l *load) autoscale(name, target string, least, most int32, change ...func(
 	for _, c := range change {
 		c(a)
 	}
-	l.put(a)
+	l.Put(a)
 }
 
 func (l *load) autoscaler(name string) *autoscalingv2.HorizontalPodAutoscaler {
-	l.t.Helper()
-	row, ok := l.store.Get(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: "default", Name: name})
+	l.T.Helper()
+	row, ok := l.Store.Get(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: "default", Name: name})
 	if !ok {
-		l.t.Fatalf("autoscaler %s is gone", name)
+		l.T.Fatalf("autoscaler %s is gone", name)
 	}
-	return decode[autoscalingv2.HorizontalPodAutoscaler](l.world, row)
+	return leadertest.Decode[autoscalingv2.HorizontalPodAutoscaler](l.World, row)
 }
 
 func (l *load) condition(name string, t autoscalingv2.HorizontalPodAutoscalerConditionType) string {
-	l.t.Helper()
+	l.T.Helper()
 	for _, c := range l.autoscaler(name).Status.Conditions {
 		if c.Type == t {
 			return fmt.Sprintf("%s %s: %s", c.Status, c.Reason, c.Message)
@@ -170,10 +164,10 @@ func (l *load) condition(name string, t autoscalingv2.HorizontalPodAutoscalerCon
 // replicas lists the numbers that a Deployment is given while time passes, the present one
 // first.
 func (l *load) replicas(name string, d time.Duration) []int32 {
-	l.t.Helper()
-	got := []int32{*l.deployment(name).Spec.Replicas}
+	l.T.Helper()
+	got := []int32{*l.Deployment(name).Spec.Replicas}
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
-		if n := *l.deployment(name).Spec.Replicas; n != got[len(got)-1] {
+		if n := *l.Deployment(name).Spec.Replicas; n != got[len(got)-1] {
 			got = append(got, n)
 		}
 	}
@@ -181,20 +175,20 @@ func (l *load) replicas(name string, d time.Duration) []int32 {
 }
 
 func (l *load) wantReplicas(name string, d time.Duration, want ...int32) {
-	l.t.Helper()
+	l.T.Helper()
 	if got := l.replicas(name, d); !slices.Equal(got, want) {
-		l.t.Errorf("within %s the replicas of %s were %v, want %v\n%s", d, name, got, want, l.condition(name, autoscalingv2.AbleToScale))
+		l.T.Errorf("within %s the replicas of %s were %v, want %v\n%s", d, name, got, want, l.condition(name, autoscalingv2.AbleToScale))
 	}
 }
 
 func TestReplicasFollowTheLoad(t *testing.T) {
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
-		l.deploy("web", 1, "web:1", requests("200m", "1Gi"))
+		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
-		l.settle()
+		l.Settle()
 		l.set("web", 0.58)
 		l.wantReplicas("web", 8*time.Second, 1, 6)
-		l.wantComplete("web", 6)
+		l.WantComplete("web", 6)
 		l.set("web", 0.1)
 		l.wantReplicas("web", 50*time.Second, 6)
 		if got := l.replicas("web", time.Minute); got[len(got)-1] != 1 || !slices.IsSortedFunc(got, func(a, b int32) int { return int(b - a) }) {
@@ -214,7 +208,8 @@ func TestReplicasFollowTheLoad(t *testing.T) {
 
 // A container may take a whole core while it starts. That is no load.
 func TestTheStartOfAPodIsNoLoad(t *testing.T) {
-	for name, change := range map[string]func(*appsv1.Deployment){"probed": func(*appsv1.Deployment) {}, "unprobed": unprobed} {
+	t.Parallel()
+	for name, change := range map[string]func(*appsv1.Deployment){"probed": func(*appsv1.Deployment) {}, "unprobed": leadertest.NoProbe} {
 		t.Run(name, func(t *testing.T) {
 			underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
 				start := 30 * time.Second
@@ -227,10 +222,10 @@ func TestTheStartOfAPodIsNoLoad(t *testing.T) {
 					}
 					return 0.001
 				}
-				l.deploy("web", 1, "web:1", requests("100m", "1Gi"), change)
+				l.Deploy("web", 1, "web:1", leadertest.Requests("100m", "1Gi"), change)
 				l.autoscale("web", "web", 1, 10)
 				l.wantReplicas("web", 2*time.Minute, 1)
-				l.deploy("web", 2, "web:1", requests("100m", "1Gi"), change)
+				l.Deploy("web", 2, "web:1", leadertest.Requests("100m", "1Gi"), change)
 				l.wantReplicas("web", 30*time.Second, 2)
 			})
 		})
@@ -240,8 +235,8 @@ func TestTheStartOfAPodIsNoLoad(t *testing.T) {
 // The selector of a Deployment may find Pods of another one.
 func TestOnlyTheTargetsOwnPodsCount(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
-		l.deploy("web", 2, "web:1", requests("100m", "1Gi"))
-		l.deploy("worker", 3, "worker:1", requests("100m", "1Gi"), func(d *appsv1.Deployment) {
+		l.Deploy("web", 2, "web:1", leadertest.Requests("100m", "1Gi"))
+		l.Deploy("worker", 3, "worker:1", leadertest.Requests("100m", "1Gi"), func(d *appsv1.Deployment) {
 			d.Spec.Template.Labels["role"] = "worker"
 			d.Spec.Template.Labels["app"] = "web"
 			d.Spec.Selector.MatchLabels = map[string]string{"app": "web"}
@@ -259,19 +254,20 @@ func TestOnlyTheTargetsOwnPodsCount(t *testing.T) {
 
 // While a rollout has Pods in surplus, these use memory, too.
 func TestTheSurplusOfARolloutIsNotScaledTo(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
 		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 }
 		l.memory["web"] = 95 << 20
-		l.deploy("web", 8, "web:1", requests("100m", "100Mi"), slow)
+		l.Deploy("web", 8, "web:1", leadertest.Requests("100m", "100Mi"), slow)
 		percent := int32(100)
 		l.autoscale("web", "web", 1, 50, func(a *autoscalingv2.HorizontalPodAutoscaler) {
 			a.Spec.Metrics[0].Resource.Name, a.Spec.Metrics[0].Resource.Target.AverageUtilization = corev1.ResourceMemory, &percent
 		})
-		l.settle()
+		l.Settle()
 		for i := range 5 {
-			l.deploy("web", 8, fmt.Sprint("web:", i+2), requests("100m", "100Mi"), slow)
+			l.Deploy("web", 8, fmt.Sprint("web:", i+2), leadertest.Requests("100m", "100Mi"), slow)
 			l.wantReplicas("web", 3*time.Minute, 8)
-			l.wantComplete("web", 8)
+			l.WantComplete("web", 8)
 		}
 	})
 }
@@ -280,7 +276,7 @@ func TestTheSurplusOfARolloutIsNotScaledTo(t *testing.T) {
 func TestFilesAreNoMemory(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.memory["web"], l.files = 50<<20, 2<<30
-		l.deploy("web", 1, "web:1", requests("100m", "256Mi"))
+		l.Deploy("web", 1, "web:1", leadertest.Requests("100m", "256Mi"))
 		l.autoscale("web", "web", 1, 10, func(a *autoscalingv2.HorizontalPodAutoscaler) {
 			a.Spec.Metrics[0].Resource.Name = corev1.ResourceMemory
 		})
@@ -290,7 +286,7 @@ func TestFilesAreNoMemory(t *testing.T) {
 
 func TestUnknownIsNotZero(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
-		l.deploy("web", 6, "web:1", requests("200m", "1Gi"))
+		l.Deploy("web", 6, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
 		l.set("web", 0.6)
 		l.wantReplicas("web", 20*time.Second, 6)
@@ -315,9 +311,9 @@ func TestUnknownIsNotZero(t *testing.T) {
 
 func TestAPodThatReportsNothingHoldsTheNumber(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
-		l.deploy("web", 3, "web:1", requests("200m", "1Gi"))
-		l.settle()
-		l.silence(string(l.pods()[0].UID), true)
+		l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
+		l.Settle()
+		l.silence(string(l.Pods()[0].UID), true)
 		l.autoscale("web", "web", 1, 10)
 		l.wantReplicas("web", 3*time.Minute, 3)
 		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "no figures of one Pod") {
@@ -329,44 +325,44 @@ func TestAPodThatReportsNothingHoldsTheNumber(t *testing.T) {
 func TestATargetThatIsNotThereIsToldAndAwaited(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.autoscale("web", "web", 2, 10)
-		l.settle()
+		l.Settle()
 		if got, want := l.condition("web", autoscalingv2.AbleToScale), "False FailedGetScale: there is no deployment web"; got != want {
 			t.Errorf("AbleToScale is %q, want %q", got, want)
 		}
-		l.deploy("web", 1, "web:1")
+		l.Deploy("web", 1, "web:1")
 		l.wantReplicas("web", 10*time.Second, 1, 2)
 	})
 }
 
 func TestTheSecondAutoscalerOfAWorkloadRests(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
-		l.deploy("web", 1, "web:1")
+		l.Deploy("web", 1, "web:1")
 		l.autoscale("b", "web", 3, 3)
-		l.settle()
+		l.Settle()
 		l.autoscale("a", "web", 5, 5)
 		l.wantReplicas("web", time.Minute, 3)
 		if got := l.condition("a", autoscalingv2.AbleToScale); !strings.Contains(got, "horizontalpodautoscaler/b scales it, too") {
 			t.Errorf("AbleToScale of the second one is %q", got)
 		}
-		l.remove(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: "default", Name: "b"})
+		l.Delete(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: "default", Name: "b"})
 		l.wantReplicas("web", 10*time.Second, 3, 5)
 	})
 }
 
 func TestTheNextLeaderGoesOnScaling(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
-		l.deploy("web", 2, "web:1", requests("200m", "1Gi"))
+		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
-		l.settle()
+		l.Settle()
 		l.set("web", 0.78)
 		time.Sleep(2 * time.Second)
-		l.resign() // before it was sure
-		l.begin()
+		l.StopLeader() // before it was sure
+		l.StartLeader()
 		l.wantReplicas("web", 12*time.Second, 2, 8)
 		l.set("web", 0.1)
 		time.Sleep(40 * time.Second)
-		l.resign()
-		l.begin()
+		l.StopLeader()
+		l.StartLeader()
 		l.wantReplicas("web", 55*time.Second, 8) // it has not seen a minute of calm itself
 		l.wantReplicas("web", 20*time.Second, 8, 1)
 	})
@@ -374,13 +370,13 @@ func TestTheNextLeaderGoesOnScaling(t *testing.T) {
 
 func TestAWorkloadThatIsOffStaysOff(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
-		l.deploy("web", 0, "web:1")
+		l.Deploy("web", 0, "web:1")
 		l.autoscale("web", "web", 2, 10)
 		l.wantReplicas("web", time.Minute, 0)
 		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.Contains(got, "False ScalingDisabled: off since ") {
 			t.Errorf("ScalingActive is %q", got)
 		}
-		l.deploy("web", 1, "web:1")
+		l.Deploy("web", 1, "web:1")
 		l.wantReplicas("web", 10*time.Second, 1, 2)
 	})
 }
@@ -388,13 +384,13 @@ func TestAWorkloadThatIsOffStaysOff(t *testing.T) {
 // Pods that find no room carry nothing, and call for no more.
 func TestWithoutRoomTheNumberComesToRest(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) { // 4 cores
-		l.deploy("web", 2, "web:1", requests("1", "1Gi"))
+		l.Deploy("web", 2, "web:1", leadertest.Requests("1", "1Gi"))
 		l.autoscale("web", "web", 1, 20)
-		l.settle()
+		l.Settle()
 		l.set("web", 3.8)
 		l.wantReplicas("web", 10*time.Second, 2, 8)
 		l.wantReplicas("web", 10*time.Minute, 8)
-		if got := l.deployment("web").Status.ReadyReplicas; got != 4 {
+		if got := l.Deployment("web").Status.ReadyReplicas; got != 4 {
 			t.Errorf("%d Pods are ready, want 4", got)
 		}
 	})
@@ -402,17 +398,17 @@ func TestWithoutRoomTheNumberComesToRest(t *testing.T) {
 
 func TestAnAutoscalerWritesLittle(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
-		l.deploy("web", 2, "web:1", requests("200m", "1Gi"))
+		l.Deploy("web", 2, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 2, 10)
-		l.settle()
-		l.settle()
-		n, before := 0, len(l.changes())
+		l.Settle()
+		l.Settle()
+		n, before := 0, len(l.Transactions())
 		for range 300 {
 			n++
 			l.set("web", 0.12+0.02*float64(n%3))
 			time.Sleep(2 * time.Second)
 		}
-		if got := len(l.changes()) - before; got > 45 {
+		if got := len(l.Transactions()) - before; got > 45 {
 			t.Errorf("%d transactions in ten minutes of a load that hardly moves", got)
 		}
 	})
@@ -421,19 +417,19 @@ func TestAnAutoscalerWritesLittle(t *testing.T) {
 // A program that is in the middle of something says so by an annotation of its Pod.
 func TestThePodThatCostsLeastGoesFirst(t *testing.T) {
 	underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
-		l.deploy("web", 3, "web:1", requests("200m", "1Gi"))
+		l.Deploy("web", 3, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.set("web", 0.3)
-		l.settle()
-		busy := l.pods()[1]
+		l.Settle()
+		busy := l.Pods()[1]
 		if busy.Annotations == nil {
 			busy.Annotations = map[string]string{}
 		}
 		busy.Annotations[corev1.PodDeletionCost] = "100"
-		l.put(busy)
+		l.Put(busy)
 		l.autoscale("web", "web", 1, 10)
 		l.set("web", 0.01)
 		l.wantReplicas("web", 2*time.Minute, 3, 1)
-		if left := l.pods(); len(left) != 1 || left[0].Name != busy.Name {
+		if left := l.Pods(); len(left) != 1 || left[0].Name != busy.Name {
 			t.Errorf("%d Pods are left, the first is %s, want %s alone", len(left), left[0].Name, busy.Name)
 		}
 	})

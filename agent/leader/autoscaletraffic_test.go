@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"context"
@@ -51,7 +51,7 @@ func average(value string) autoscalingv2.MetricTarget {
 }
 
 func (l *load) serveWeb() {
-	l.put(&corev1.Service{
+	l.Put(&corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "svc-web"},
 		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.7", Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}}},
 	})
@@ -61,7 +61,7 @@ func TestReplicasFollowTheConnectionsOfAllNodes(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals = map[string]float64{"n1": 30, "n2": 10}
 		l.serveWeb()
-		l.deploy("web", 1, "web:1")
+		l.Deploy("web", 1, "web:1")
 		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.ConnectionsPerSecond, average("10")))
 		l.wantReplicas("web", 20*time.Second, 1, 4)
 		if d := autoscaling.Decisions(l.autoscaler("web")); len(d) != 1 || !strings.HasPrefix(d[0].Why, "connections_per_second of service/web: 40 per Pod (target 10), needs 4.0 Pods") {
@@ -75,7 +75,7 @@ func TestTheConnectionsOfASilentNodeAreNotZero(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals, l.open = map[string]float64{"n1": 0}, 10
 		l.serveWeb()
-		l.deploy("web", 4, "web:1")
+		l.Deploy("web", 4, "web:1")
 		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.OpenConnections, average("10")))
 		l.wantReplicas("web", 5*time.Minute, 4)
 		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "open_connections of service/web: no figures of n2") {
@@ -96,12 +96,12 @@ func TestTheSurplusOfARolloutIsNotScaledToByConnections(t *testing.T) {
 		l.arrivals, l.open = map[string]float64{"n1": 0, "n2": 0}, 50
 		l.serveWeb()
 		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 }
-		l.deploy("web", 8, "web:1", slow)
-		l.settle()
+		l.Deploy("web", 8, "web:1", slow)
+		l.Settle()
 		hundred := resource.MustParse("100")
 		l.autoscale("web", "web", 1, 20, byTraffic(autoscaling.OpenConnections, autoscalingv2.MetricTarget{Type: autoscalingv2.ValueMetricType, Value: &hundred}))
 		l.wantReplicas("web", 30*time.Second, 8)
-		l.deploy("web", 8, "web:2", slow)
+		l.Deploy("web", 8, "web:2", slow)
 		l.wantReplicas("web", 3*time.Minute, 8)
 	})
 }

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"encoding/json"
@@ -9,18 +9,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// undo is what the API writes.
-func (w *world) undo(image string) {
-	rev := w.revision(image)
-	w.alter("web", func(d *appsv1.Deployment) {
+// undoTo is what the API writes.
+func undoTo(w *leadertest.World, image string) {
+	rev := revisionOf(w, image)
+	w.EditDeployment("web", func(d *appsv1.Deployment) {
 		d.Spec.Template = *rev.Spec.Template.DeepCopy()
 		delete(d.Spec.Template.Labels, object.LabelTemplateHash)
 		delete(d.Annotations, object.AnnotationRollbackTarget)
-		wanted := object.WantRevision(d, w.store.Get, object.ContentHash(sealer{})).Hash
+		wanted := object.WantRevision(d, w.Store.Get, object.ContentHash(leadertest.Sealer{})).Hash
 		if wanted != rev.Hash() {
 			text, _ := json.Marshal(object.RollbackTarget{Wanted: wanted, Revision: rev.Name, By: object.ByUndo})
 			d.Annotations[object.AnnotationRollbackTarget] = string(text)
@@ -29,84 +30,84 @@ func (w *world) undo(image string) {
 }
 
 func TestAnUndoBringsItsConfigBackUntilThatChanges(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.setMode("slow")
-		w.setPassword("one")
-		w.deploy("web", 3, "web:v1", reads, rolling(1, 0))
-		w.settle()
-		w.setMode("fast")
-		w.deploy("web", 3, "web:v2", reads, rolling(1, 0))
-		w.settle()
-		w.settle()
-		w.undo("web:v1")
-		w.settle()
-		w.settle()
-		w.wantSeen("undone", "slow/one 3")
-		w.wantImages("undone", map[string]int{"web:v1": 3})
-		w.wantProgress("undone", object.ReasonComplete)
-		w.resign()
-		w.begin()
-		w.settle()
-		w.wantSeen("undone", "slow/one 3")
-		w.setMode("slow")
-		w.settle()
-		w.settle()
-		w.wantSeen("changed back", "slow/one 3")
-		w.wantProgress("changed back", object.ReasonComplete)
-		w.setMode("fast")
-		w.settle()
-		w.settle()
-		w.wantSeen("changed again", "fast/one 3")
-		w.wantProgress("changed again", object.ReasonComplete)
-		w.wantRevisions("with contents that there were", 3)
-		w.remove(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
-		w.settle()
-		w.undo("web:v2")
-		w.sleep(10 * time.Second)
-		w.wantImages("undone without", map[string]int{"web:v2": 3})
-		w.wantSeen("undone without", "fast/one 3")
-		w.setMode("fast")
-		w.sleep(10 * time.Second)
-		w.wantSeen("back", "fast/one 3")
-		w.wantRevisions("with contents that there were", 3)
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "slow")
+		setPassword(w, "one")
+		w.Deploy("web", 3, "web:v1", reads, leadertest.Rolling(1, 0))
+		w.Settle()
+		setMode(w, "fast")
+		w.Deploy("web", 3, "web:v2", reads, leadertest.Rolling(1, 0))
+		w.Settle()
+		w.Settle()
+		undoTo(w, "web:v1")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "undone", "slow/one 3")
+		wantImages(w, "undone", map[string]int{"web:v1": 3})
+		w.WantProgress("undone", object.ReasonComplete)
+		w.StopLeader()
+		w.StartLeader()
+		w.Settle()
+		wantSeen(w, "undone", "slow/one 3")
+		setMode(w, "slow")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "changed back", "slow/one 3")
+		w.WantProgress("changed back", object.ReasonComplete)
+		setMode(w, "fast")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "changed again", "fast/one 3")
+		w.WantProgress("changed again", object.ReasonComplete)
+		wantRevisions(w, "with contents that there were", 3)
+		w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
+		w.Settle()
+		undoTo(w, "web:v2")
+		w.Sleep(10 * time.Second)
+		wantImages(w, "undone without", map[string]int{"web:v2": 3})
+		wantSeen(w, "undone without", "fast/one 3")
+		setMode(w, "fast")
+		w.Sleep(10 * time.Second)
+		wantSeen(w, "back", "fast/one 3")
+		wantRevisions(w, "with contents that there were", 3)
 	})
 }
 
 func TestAnOptionalConfigMapComesAndGoes(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.setMode("slow")
-		w.setPassword("one")
-		w.deploy("web", 3, "web:v1", reads, rolling(1, 0))
-		w.settle()
-		w.put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "more", Namespace: "default", UID: "cm-more"}, Data: map[string]string{"a": "b"}})
-		w.settle()
-		w.settle()
-		w.wantRevisions("there", 2)
-		w.wantComplete("web", 3)
-		w.remove(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "more"})
-		w.settle()
-		w.settle()
-		w.wantComplete("web", 3)
-		w.wantRevisions("gone", 2)
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "slow")
+		setPassword(w, "one")
+		w.Deploy("web", 3, "web:v1", reads, leadertest.Rolling(1, 0))
+		w.Settle()
+		w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "more", Namespace: "default", UID: "cm-more"}, Data: map[string]string{"a": "b"}})
+		w.Settle()
+		w.Settle()
+		wantRevisions(w, "there", 2)
+		w.WantComplete("web", 3)
+		w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "more"})
+		w.Settle()
+		w.Settle()
+		w.WantComplete("web", 3)
+		wantRevisions(w, "gone", 2)
 	})
 }
 
 func TestARolloutEndsWhateverBecomesOfItsConfigMap(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.setMode("a")
-		w.setPassword("one")
-		w.deploy("web", 6, "web:v1", reads, rolling(1, 0))
-		w.settle()
-		w.inStep(7, 6)
-		w.deploy("web", 6, "web:v2", reads, rolling(1, 0))
-		w.sleep(500 * time.Millisecond)
-		w.setMode("b")
-		w.sleep(500 * time.Millisecond)
-		w.setMode("a")
-		w.sleep(300 * time.Millisecond)
-		w.remove(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
-		w.sleep(20 * time.Second)
-		w.wantComplete("web", 6)
-		w.wantSeen("in the end", "a/one 6")
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "a")
+		setPassword(w, "one")
+		w.Deploy("web", 6, "web:v1", reads, leadertest.Rolling(1, 0))
+		w.Settle()
+		w.EnforceBounds(7, 6)
+		w.Deploy("web", 6, "web:v2", reads, leadertest.Rolling(1, 0))
+		w.Sleep(500 * time.Millisecond)
+		setMode(w, "b")
+		w.Sleep(500 * time.Millisecond)
+		setMode(w, "a")
+		w.Sleep(300 * time.Millisecond)
+		w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
+		w.Sleep(20 * time.Second)
+		w.WantComplete("web", 6)
+		wantSeen(w, "in the end", "a/one 6")
 	})
 }

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/consensus/state"
@@ -21,26 +23,26 @@ import (
 )
 
 // runEvery makes a CronJob whose Pods do what the tag of the image says, see plays.
-func (w *world) runEvery(name, schedule, image string) {
-	w.t.Helper()
+func runEvery(w *leadertest.World, name, schedule, image string) {
+	w.T.Helper()
 	c := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{
 		Name: name, Namespace: "default", UID: types.UID("cron-" + name), Generation: 1, CreationTimestamp: metav1.Time{Time: time.Now().Truncate(time.Second)},
 	}}
 	c.Spec.Schedule, c.Spec.ConcurrencyPolicy = schedule, batchv1.ReplaceConcurrent
 	c.Spec.JobTemplate.Spec.Template.Spec = corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "main", Image: image}}}
 	object.Default(c)
-	w.put(c)
+	w.Put(c)
 }
 
-func (w *world) cronJob(name string) *batchv1.CronJob {
-	w.t.Helper()
-	return decode[batchv1.CronJob](w, must(w, state.Key{Kind: object.KindCronJob, Namespace: "default", Name: name}))
+func cronJob(w *leadertest.World, name string) *batchv1.CronJob {
+	w.T.Helper()
+	return leadertest.Decode[batchv1.CronJob](w, leadertest.MustGet(w, state.Key{Kind: object.KindCronJob, Namespace: "default", Name: name}))
 }
 
 // noteStarts notes when Jobs are made, by name.
-func (w *world) noteStarts() map[string]time.Time {
+func noteStarts(w *leadertest.World) map[string]time.Time {
 	starts := map[string]time.Time{}
-	w.watch(func(txn *logv1.Txn) {
+	w.Watch(func(txn *logv1.Txn) {
 		for _, op := range txn.GetOps() {
 			if name := op.GetKey().GetName(); op.GetKey().GetKind() == object.KindJob && op.GetPut() != nil && starts[name].IsZero() {
 				starts[name] = time.Now()
@@ -56,10 +58,10 @@ func untilNextMinute(less time.Duration) time.Duration {
 }
 
 func TestACronJobRunsOnTheMinute(t *testing.T) {
-	inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
-		starts := w.noteStarts()
-		w.runEvery("good", "* * * * *", "app:works")
-		w.runEvery("bad", "*/2 * * * *", "app:breaks")
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		starts := noteStarts(w)
+		runEvery(w, "good", "* * * * *", "app:works")
+		runEvery(w, "bad", "*/2 * * * *", "app:breaks")
 		time.Sleep(untilNextMinute(0) + 9*time.Minute + 30*time.Second)
 		synctest.Wait()
 		if len(starts) < 15 {
@@ -70,12 +72,12 @@ func TestACronJobRunsOnTheMinute(t *testing.T) {
 				t.Errorf("job %s was made %s after its time", name, late)
 			}
 		}
-		good, jobs := w.cronJob("good"), w.store.List(object.KindJob, "default", "")
+		good, jobs := cronJob(w, "good"), w.Store.List(object.KindJob, "default", "")
 		r := batch.CronRecordOf(good)
 		if len(r.Runs) != 10 || r.Runs[0].State != "Complete" || good.Status.LastSuccessfulTime == nil || len(good.Status.Active) != 0 {
 			t.Errorf("runs %+v, status %+v", r.Runs, good.Status)
 		}
-		if last := batch.CronRecordOf(w.cronJob("bad")).Runs[0]; last.State == "Complete" || last.Missed > 0 {
+		if last := batch.CronRecordOf(cronJob(w, "bad")).Runs[0]; last.State == "Complete" || last.Missed > 0 {
 			t.Errorf("the last run of what fails is %+v", last)
 		}
 		if len(jobs) > 3+1+2 {
@@ -86,26 +88,29 @@ func TestACronJobRunsOnTheMinute(t *testing.T) {
 
 // The next leader takes over before, on and after the full minute, by a clock of its own.
 func TestNoTimeRunsTwiceUnderTwoLeaders(t *testing.T) {
+	t.Parallel()
 	for _, behind := range []time.Duration{0, 90 * time.Second, -3 * time.Second} {
 		t.Run(fmt.Sprint("behind by ", behind), func(t *testing.T) {
-			inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
-				starts, skew := w.noteStarts(), time.Duration(0)
-				w.lead.cfg.Now = func() time.Time { return time.Now().Add(-skew) }
-				w.runEvery("b", "* * * * *", "app:works")
+			leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+				starts, skew := noteStarts(w), time.Duration(0)
+				w.Configure(func(cfg *leader.Config) {
+					cfg.Now = func() time.Time { return time.Now().Add(-skew) }
+				})
+				runEvery(w, "b", "* * * * *", "app:works")
 				for i := range 6 {
 					time.Sleep(untilNextMinute(time.Duration(i-3) * 100 * time.Millisecond))
-					w.resign()
+					w.StopLeader()
 					if skew == 0 {
 						skew = behind
 					} else {
 						skew = 0
 					}
-					w.begin()
+					w.StartLeader()
 					time.Sleep(20 * time.Second)
 				}
 				time.Sleep(5 * time.Minute)
 				synctest.Wait()
-				r := batch.CronRecordOf(w.cronJob("b"))
+				r := batch.CronRecordOf(cronJob(w, "b"))
 				seen := map[time.Time]bool{}
 				for _, run := range r.Runs {
 					if run.Job != "" && seen[run.At] {
@@ -127,14 +132,15 @@ func TestNoTimeRunsTwiceUnderTwoLeaders(t *testing.T) {
 }
 
 func TestManyCronJobsOnOneMinuteAreStartedTogether(t *testing.T) {
-	inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
+	leadertest.SkipIfShort(t)
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		const many = 200
 		for i := range many {
-			w.runEvery(fmt.Sprint("c", i), "0 * * * *", "app:works")
+			runEvery(w, fmt.Sprint("c", i), "0 * * * *", "app:works")
 		}
-		w.settle()
-		starts, txns := w.noteStarts(), 0
-		w.watch(func(txn *logv1.Txn) {
+		w.Settle()
+		starts, txns := noteStarts(w), 0
+		w.Watch(func(txn *logv1.Txn) {
 			for _, op := range txn.GetOps() {
 				if op.GetKey().GetKind() == object.KindCronJob {
 					txns++
@@ -151,20 +157,22 @@ func TestManyCronJobsOnOneMinuteAreStartedTogether(t *testing.T) {
 }
 
 func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		var back atomic.Int64
-		w.resign()
-		w.lead.cfg.Now = func() time.Time { return time.Now().Round(0).Add(-time.Duration(back.Load())) }
-		w.begin()
-		w.runEvery("b", "* * * * *", "app:works")
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) {
+			cfg.Now = func() time.Time { return time.Now().Round(0).Add(-time.Duration(back.Load())) }
+		})
+		w.StartLeader()
+		runEvery(w, "b", "* * * * *", "app:works")
 		time.Sleep(untilNextMinute(0) + 30*time.Second) // its run has ended: nothing else has it looked at
-		starts := w.noteStarts()
+		starts := noteStarts(w)
 		back.Store(int64(2 * time.Hour))
-		w.pass(10 * time.Second)
-		if got := w.events("b"); got["ClockWentBack"] != 1 {
+		w.Advance(10 * time.Second)
+		if got := w.Events("b"); got["ClockWentBack"] != 1 {
 			t.Errorf("its events are %v, want one that the clock went back", got)
 		}
-		w.pass(2 * time.Minute)
+		w.Advance(2 * time.Minute)
 		if len(starts) != 2 {
 			t.Errorf("in two minutes it started %v, want two Jobs", starts)
 		}
@@ -173,19 +181,19 @@ func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
 
 // All are due on one minute, so that one transaction has their Jobs.
 func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"count/jobs.batch": resource.MustParse("2")}}}
 		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
-		w.put(q)
+		w.Put(q)
 		names := []string{"a", "b", "c", "d", "e"}
 		for _, name := range names {
-			w.runEvery(name, "* * * * *", "app:works")
+			runEvery(w, name, "* * * * *", "app:works")
 		}
-		starts := w.noteStarts()
-		w.pass(untilNextMinute(0) + 10*time.Second)
+		starts := noteStarts(w)
+		w.Advance(untilNextMinute(0) + 10*time.Second)
 		missed := 0
 		for _, name := range names {
-			if runs := batch.CronRecordOf(w.cronJob(name)).Runs; len(runs) == 1 && runs[0].Missed == 1 && strings.Contains(runs[0].Why, `quota "team"`) {
+			if runs := batch.CronRecordOf(cronJob(w, name)).Runs; len(runs) == 1 && runs[0].Missed == 1 && strings.Contains(runs[0].Why, `quota "team"`) {
 				missed++
 			}
 		}
@@ -193,58 +201,59 @@ func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
 			t.Errorf("%d Jobs were made and %d runs are told as missed for the quota, want 2 and 3", len(starts), missed)
 		}
 		q.Spec.Hard["count/jobs.batch"] = resource.MustParse("7")
-		w.put(q)
-		if w.pass(time.Minute); len(starts) != 7 {
+		w.Put(q)
+		if w.Advance(time.Minute); len(starts) != 7 {
 			t.Errorf("%d Jobs were made once there is room for 7", len(starts))
 		}
 	})
 }
 
 func TestARunWithoutItsImageGivesWayOnceTheCronJobIsMended(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
-		w.runEvery("b", "* * * * *", "app:missing")
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		runEvery(w, "b", "* * * * *", "app:missing")
 		change := func(image string) {
-			c := w.cronJob("b")
+			c := cronJob(w, "b")
 			c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, image
-			w.put(c)
+			w.Put(c)
 		}
 		change("app:missing")
-		w.pass(untilNextMinute(0) + 80*time.Second)
-		if rows := batch.CronRunRows(w.cronJob("b"), w.pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Waiting" || rows[1][2] != "Pending" {
+		w.Advance(untilNextMinute(0) + 80*time.Second)
+		if rows := batch.CronRunRows(cronJob(w, "b"), w.Pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Waiting" || rows[1][2] != "Pending" {
 			t.Errorf("the runs are %q, want one Waiting for one Pending", rows)
 		}
 		change("app:works")
-		w.pass(20 * time.Second)
-		if rows := batch.CronRunRows(w.cronJob("b"), w.pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Complete" || rows[1][2] != "Deleted" {
+		w.Advance(20 * time.Second)
+		if rows := batch.CronRunRows(cronJob(w, "b"), w.Pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Complete" || rows[1][2] != "Deleted" {
 			t.Errorf("the runs are %q, want one Complete after one Deleted", rows)
 		}
 	})
 }
 
 func TestAJobThatHasRunDoesNotGiveWay(t *testing.T) {
-	for how, interrupt := range map[string]func(w *world, job string){
-		"its Pod is deleted": func(w *world, _ string) { w.remove(object.KeyOf(w.one())) },
-		"it is suspended and resumed": func(w *world, job string) {
+	t.Parallel()
+	for how, interrupt := range map[string]func(w *leadertest.World, job string){
+		"its Pod is deleted": func(w *leadertest.World, _ string) { w.Delete(object.KeyOf(w.OnlyPod())) },
+		"it is suspended and resumed": func(w *leadertest.World, job string) {
 			for _, suspend := range []bool{true, false} {
-				j := w.job(job)
+				j := w.Job(job)
 				j.Spec.Suspend = &suspend
-				w.put(j)
-				w.pass(5 * time.Second)
+				w.Put(j)
+				w.Advance(5 * time.Second)
 			}
 		},
 	} {
 		t.Run(how, func(t *testing.T) {
-			inWorld(t, []string{"n1"}, func(w *world) {
-				w.runEvery("b", "* * * * *", "app:works")
-				w.pass(untilNextMinute(0) + time.Second)
-				job := w.one().Labels[batchv1.JobNameLabel]
-				w.editNode("n1", func(n *corev1.Node) { n.Spec.Unschedulable = true })
+			leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+				runEvery(w, "b", "* * * * *", "app:works")
+				w.Advance(untilNextMinute(0) + time.Second)
+				job := w.OnlyPod().Labels[batchv1.JobNameLabel]
+				w.EditNode("n1", func(n *corev1.Node) { n.Spec.Unschedulable = true })
 				interrupt(w, job)
-				c := w.cronJob("b")
+				c := cronJob(w, "b")
 				c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, "other:works"
-				w.put(c)
-				w.pass(70 * time.Second)
-				if p := w.one(); p.Labels[batchv1.JobNameLabel] != job || p.Spec.NodeName != "" {
+				w.Put(c)
+				w.Advance(70 * time.Second)
+				if p := w.OnlyPod(); p.Labels[batchv1.JobNameLabel] != job || p.Spec.NodeName != "" {
 					t.Errorf("there is pod %s on %q, want one of %s that waits", p.Name, p.Spec.NodeName, job)
 				}
 			})

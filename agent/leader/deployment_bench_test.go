@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -25,23 +26,23 @@ import (
 // reports of the nodes.
 func BenchmarkDeployment(b *testing.B) {
 	const replicas = 1000
-	v := newVoters(b, 100)
-	v.runPods()
-	v.commit(&logv1.Txn{Ops: []*logv1.Op{v.op(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns"}})}})
-	v.put(benchDeployment("web:v1", 0))
-	v.await("web:v1", 0)
+	v := leadertest.NewRaftCluster(b, 100)
+	runPods(v)
+	v.Commit(&logv1.Txn{Ops: []*logv1.Op{v.CreateOp(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns"}})}})
+	putObject(v, benchDeployment("web:v1", 0))
+	awaitDeployment(v, "web:v1", 0)
 	began, busy := time.Now(), cpuTime()
 	var parts []time.Duration
 	lap := func() { parts = append(parts, cpuTime()) }
 	for b.Loop() {
-		v.put(benchDeployment("web:v1", replicas))
-		v.await("web:v1", replicas)
+		putObject(v, benchDeployment("web:v1", replicas))
+		awaitDeployment(v, "web:v1", replicas)
 		lap()
-		v.put(benchDeployment("web:v2", replicas))
-		v.await("web:v2", replicas)
+		putObject(v, benchDeployment("web:v2", replicas))
+		awaitDeployment(v, "web:v2", replicas)
 		lap()
-		v.commit(&logv1.Txn{Ops: []*logv1.Op{object.Delete(deployKey("web"), object.AnyVersion)}})
-		v.await("", 0)
+		v.Commit(&logv1.Txn{Ops: []*logv1.Op{object.Delete(leadertest.DeploymentKey("web"), object.AnyVersion)}})
+		awaitDeployment(v, "", 0)
 		lap()
 	}
 	each := func(d time.Duration, pods float64) float64 {
@@ -80,28 +81,28 @@ func benchDeployment(image string, replicas int32) *appsv1.Deployment {
 	}
 }
 
-func (v *voters) put(obj object.Object) {
+func putObject(v *leadertest.RaftCluster, obj object.Object) {
 	op, err := object.Put(obj, object.AnyVersion)
 	if err != nil {
-		v.b.Fatal(err)
+		v.B.Fatal(err)
 	}
-	v.commit(&logv1.Txn{Ops: []*logv1.Op{op}})
+	v.Commit(&logv1.Txn{Ops: []*logv1.Op{op}})
 }
 
-// await returns once all Pods are of an image, and as many as wanted are ready.
-func (v *voters) await(image string, want int32) {
-	watch := v.first.Store().Changed(state.Selector{Kind: object.KindDeployment}, state.Selector{Kind: object.KindRevision})
+// awaitDeployment returns once all Pods are of an image, and as many as wanted are ready.
+func awaitDeployment(v *leadertest.RaftCluster, image string, want int32) {
+	watch := v.Leader.Store().Changed(state.Selector{Kind: object.KindDeployment}, state.Selector{Kind: object.KindRevision})
 	defer watch.Close()
 	late := time.After(2 * time.Minute)
 	for {
-		row, ok := v.first.Store().Get(deployKey("web"))
-		if !ok && image == "" && len(v.first.Store().List(object.KindPod, "", "")) == 0 {
+		row, ok := v.Leader.Store().Get(leadertest.DeploymentKey("web"))
+		if !ok && image == "" && len(v.Leader.Store().List(object.KindPod, "", "")) == 0 {
 			return
 		}
 		if ok && image != "" {
 			d, err := object.Decode[appsv1.Deployment](row)
 			if err != nil {
-				v.b.Fatal(err)
+				v.B.Fatal(err)
 			}
 			s := d.Status
 			if d.Spec.Template.Spec.Containers[0].Image == image && s.ObservedGeneration == d.Generation && len(s.Conditions) > 0 &&
@@ -113,16 +114,16 @@ func (v *voters) await(image string, want int32) {
 		case <-watch.C():
 		case <-time.After(20 * time.Millisecond):
 		case <-late:
-			v.b.Fatalf("no %d Pods of %q after two minutes: %v", want, image, v.summary())
+			v.B.Fatalf("no %d Pods of %q after two minutes: %v", want, image, podSummary(v))
 		}
 	}
 }
 
 // runPods does what nodes do, and what merges their reports: each tells of its Pods
 // every 50 ms at most, first that they are being made, then that they are ready.
-func (v *voters) runPods() {
-	store := v.first.Store()
-	ctx := v.b.Context()
+func runPods(v *leadertest.RaftCluster) {
+	store := v.Leader.Store()
+	ctx := v.B.Context()
 	go func() {
 		for batch, err := range store.Follow(ctx, store.Index(), store.StoreID(), []state.Selector{{Kind: object.KindPod}}) {
 			if err != nil || ctx.Err() != nil {
@@ -138,7 +139,7 @@ func (v *voters) runPods() {
 			}
 			var telling sync.WaitGroup
 			for _, rows := range by {
-				telling.Go(func() { v.report(rows) })
+				telling.Go(func() { reportPods(v, rows) })
 			}
 			telling.Wait()
 			time.Sleep(50 * time.Millisecond)
@@ -146,29 +147,29 @@ func (v *voters) runPods() {
 	}()
 }
 
-// report tells of Pods as they are now. What comes in between is told of again.
-func (v *voters) report(rows []*state.Row) {
-	for v.b.Context().Err() == nil {
-		txn := v.reports(rows)
+// reportPods tells of Pods as they are now. What comes in between is told of again.
+func reportPods(v *leadertest.RaftCluster, rows []*state.Row) {
+	for v.B.Context().Err() == nil {
+		txn := statusTxn(v, rows)
 		if len(txn.GetOps()) == 0 {
 			return
 		}
-		if _, err := v.first.Commit(v.b.Context(), txn); err == nil {
+		if _, err := v.Leader.Commit(v.B.Context(), txn); err == nil {
 			return
 		}
 	}
 }
 
-func (v *voters) reports(rows []*state.Row) *logv1.Txn {
+func statusTxn(v *leadertest.RaftCluster, rows []*state.Row) *logv1.Txn {
 	txn := &logv1.Txn{}
 	for _, old := range rows {
-		row, ok := v.first.Store().Get(old.Key)
+		row, ok := v.Leader.Store().Get(old.Key)
 		if !ok {
 			continue
 		}
 		p, err := object.Decode[corev1.Pod](row)
 		if err != nil {
-			v.b.Error(err)
+			v.B.Error(err)
 			continue
 		}
 		switch {
@@ -186,7 +187,7 @@ func (v *voters) reports(rows []*state.Row) *logv1.Txn {
 		}
 		op, err := object.Put(p, row.Version)
 		if err != nil {
-			v.b.Error(err)
+			v.B.Error(err)
 			continue
 		}
 		txn.Ops = append(txn.Ops, op)
@@ -194,12 +195,12 @@ func (v *voters) reports(rows []*state.Row) *logv1.Txn {
 	return txn
 }
 
-func (v *voters) summary() map[string]int {
+func podSummary(v *leadertest.RaftCluster) map[string]int {
 	out := map[string]int{}
-	for _, row := range v.first.Store().List(object.KindPod, "", "") {
+	for _, row := range v.Leader.Store().List(object.KindPod, "", "") {
 		p, err := object.Decode[corev1.Pod](row)
 		if err != nil {
-			v.b.Fatal(err)
+			v.B.Fatal(err)
 		}
 		out[fmt.Sprintf("%s, placed: %t, going: %t", p.Status.Phase, p.Spec.NodeName != "", p.DeletionTimestamp != nil)]++
 	}

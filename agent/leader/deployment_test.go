@@ -1,7 +1,8 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -12,45 +13,50 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/disruption"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/leader/workload/deployment"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // Whatever the store holds, however it came to hold it, a leader makes of it
 // what the Deployments want.
 func TestDeploymentsConvergeFromAnyState(t *testing.T) {
-	for seed := range uint64(60) {
+	t.Parallel()
+	for seed := range leadertest.Seeds(60) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, 7))
-				w := newWorld(t, "n1")
+				w := leadertest.New(t, "n1")
 				for _, name := range []string{"n1", "n2", "n3", "n4"} {
-					w.join(name)
+					w.Join(name)
 				}
-				strategy := rolling(r.IntN(3), 1+r.IntN(2))
+				strategy := leadertest.Rolling(r.IntN(3), 1+r.IntN(2))
 				replicas := int32(r.IntN(7))
-				w.deploy("web", replicas, "web:v2", strategy)
-				w.litter(r)
-				w.begin()
+				w.Deploy("web", replicas, "web:v2", strategy)
+				litter(w, r)
+				w.StartLeader()
 				if r.IntN(2) == 0 {
 					time.Sleep(time.Duration(r.IntN(1000)) * time.Millisecond)
-					w.cut("n4")
+					w.PowerOff("n4")
 				}
 				time.Sleep(40 * time.Second)
 				synctest.Wait()
-				w.wantComplete("web", replicas)
-				w.wantTidy("web:v2")
-				w.end()
+				w.WantComplete("web", replicas)
+				w.WantOnlyImage("web:v2")
+				w.Close()
 			})
 		})
 	}
 }
 
 // litter leaves Revisions and Pods of all sorts, with owners and without.
-func (w *world) litter(r *rand.Rand) {
-	d := w.deployment("web")
+func litter(w *leadertest.World, r *rand.Rand) {
+	d := w.Deployment("web")
 	var owners []*object.Revision
 	for i, image := range []string{"web:v1", "web:v2", "web:v0", "gone:v1"} {
 		if r.IntN(3) == 0 {
@@ -64,7 +70,7 @@ func (w *world) litter(r *rand.Rand) {
 		rev := deployment.NewRevision(of, object.TemplateHash(&of.Spec.Template), int64(i+1), fmt.Sprintf("rev-%d", i), time.Now())
 		owners = append(owners, rev)
 		if r.IntN(6) > 0 {
-			w.put(rev)
+			w.Put(rev)
 		} // else its Pods are orphans
 	}
 	if len(owners) == 0 {
@@ -82,32 +88,7 @@ func (w *world) litter(r *rand.Rand) {
 			now := metav1.Now()
 			p.DeletionTimestamp = &now
 		}
-		w.put(p)
-	}
-}
-
-// wantTidy fails the test if a Pod runs what nobody wants, or nobody owns one.
-func (w *world) wantTidy(image string) {
-	w.t.Helper()
-	for _, p := range w.pods() {
-		owner := metav1.GetControllerOf(p)
-		row, ok := w.store.Get(state.Key{Kind: object.KindRevision, Namespace: p.Namespace, Name: owner.Name})
-		if !ok || row.UID != string(owner.UID) {
-			w.t.Errorf("pod %s has no owner", p.Name)
-		}
-		if got := p.Spec.Containers[0].Image; got != image {
-			w.t.Errorf("pod %s runs %s, want %s", p.Name, got, image)
-		}
-	}
-	for _, row := range w.store.List(object.KindRevision, "", "") {
-		rev := decode[object.Revision](w, row)
-		if owner := metav1.GetControllerOf(rev); owner.UID == "deploy-gone" {
-			w.t.Errorf("revision %s has no owner", rev.Name)
-		}
-		pods := w.store.List(object.KindPod, "", object.OwnerIndex(row.UID))
-		if int(rev.Status.Replicas) != len(pods) || rev.Status.AvailableReplicas != rev.Status.Replicas {
-			w.t.Errorf("revision %s says %+v, and has %d Pods", rev.Name, rev.Status, len(pods))
-		}
+		w.Put(p)
 	}
 }
 
@@ -116,25 +97,27 @@ func (w *world) wantTidy(image string) {
 func BenchmarkStep(b *testing.B) {
 	for _, n := range []int32{10, 100, 1000} {
 		b.Run(fmt.Sprintf("replicas=%d", n), func(b *testing.B) {
-			w := newWorld(b, "n1")
-			w.put(&corev1.Node{
+			w := leadertest.New(b, "n1")
+			w.Put(&corev1.Node{
 				ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1"},
 				Status: corev1.NodeStatus{
-					Allocatable: corev1.ResourceList{corev1.ResourcePods: *resourcePods(2000)},
+					Allocatable: corev1.ResourceList{corev1.ResourcePods: *leadertest.PodCount(2000)},
 					Conditions:  []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
 				},
 			})
-			w.deploy("web", n, "web:v1")
-			r := w.lead.newLeadership(w.lead.log)
-			go func() { _ = r.Cache.Follow(b.Context(), w.store) }()
+			w.Deploy("web", n, "web:v1")
+			r := controller.NewTerm(w.TermConfig(), slog.New(slog.DiscardHandler))
+			deployments := deployment.New(r, disruption.New(r, workload.Planners{}), controller.NewQueue()).Controller()
+			r.Cache.Subscribe(deployments.Watches)
+			go func() { _ = r.Cache.Follow(b.Context(), w.Store) }()
 			<-r.Cache.Synced
-			look := r.controllers[0].Reconcile // of Deployments
+			look := deployments.Reconcile
 			for range 10 {
-				if err := look(b.Context(), deployKey("web")); err != nil && !strings.Contains(err.Error(), "look again") {
+				if err := look(b.Context(), leadertest.DeploymentKey("web")); err != nil && !strings.Contains(err.Error(), "look again") {
 					b.Fatal(err)
 				}
 			}
-			pods := w.store.List(object.KindPod, "", "")
+			pods := w.Store.List(object.KindPod, "", "")
 			if len(pods) != int(n) {
 				b.Fatalf("%d Pods, want %d", len(pods), n)
 			}
@@ -153,7 +136,7 @@ func BenchmarkStep(b *testing.B) {
 				if err := r.Cache.Await(b.Context(), index); err != nil {
 					b.Fatal(err)
 				}
-				_ = look(b.Context(), deployKey("web"))
+				_ = look(b.Context(), leadertest.DeploymentKey("web"))
 				i++
 			}
 		})
@@ -163,17 +146,18 @@ func BenchmarkStep(b *testing.B) {
 // While many Pods start one after the other, their number is written now and then: not for each of
 // them, but at once when all are there.
 func TestTheCountOfReadyPodsIsWrittenNowAndThen(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "n1")
-		w.begin()
-		defer w.end()
+		w := leadertest.New(t, "n1")
+		w.StartLeader()
+		defer w.Close()
 		for _, name := range []string{"n1", "n2", "n3"} {
-			w.join(name)
+			w.Join(name)
 		}
-		w.settle()
+		w.Settle()
 		written := 0
 		var last, ready time.Time
-		w.watch(func(txn *logv1.Txn) {
+		w.Watch(func(txn *logv1.Txn) {
 			for _, op := range txn.GetOps() {
 				switch op.GetPut().GetKey().GetKind() {
 				case object.KindDeployment:
@@ -183,10 +167,10 @@ func TestTheCountOfReadyPodsIsWrittenNowAndThen(t *testing.T) {
 				}
 			}
 		})
-		w.deploy("web", 90, "v1") // each node makes one ready every 100 ms
+		w.Deploy("web", 90, "v1") // each node makes one ready every 100 ms
 		time.Sleep(4 * time.Second)
 		synctest.Wait()
-		w.wantComplete("web", 90)
+		w.WantComplete("web", 90)
 		if written > 3*5+3 {
 			t.Errorf("the Deployment was written %d times in 3 s, want 5 times a second", written)
 		}

@@ -1,18 +1,17 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -21,35 +20,32 @@ import (
 // Deployment has all its Pods, of what was asked for last or else of what was well, and
 // nothing more is written.
 func TestADeploymentComesToRestWhateverHappensToIt(t *testing.T) {
-	seeds := 40
-	if n, err := strconv.Atoi(os.Getenv("LEADER_WALKS")); err == nil {
-		seeds = n
-	}
+	t.Parallel()
 	strategies := map[string]func(*appsv1.Deployment){
-		"start first": rolling(1, 0), "stop first": rolling(0, 1), "many": rolling(2, 2), "recreate": recreated, "folder": writesTo(false), "port": onPort(8080),
-		"exclusive": exclusive, "full": func(d *appsv1.Deployment) { rolling(0, 1)(d); asking("3")(d) },
+		"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "many": leadertest.Rolling(2, 2), "recreate": leadertest.Recreate, "folder": writesTo(false), "port": onPort(8080),
+		"exclusive": leadertest.Exclusive, "full": func(d *appsv1.Deployment) { leadertest.Rolling(0, 1)(d); asking("3")(d) },
 	}
 	bounds := map[string][2]int{"start first": {4, 3}, "stop first": {3, 2}, "many": {5, 1}, "folder": {3, 2}, "full": {3, 2}, "exclusive": {1, 0}, "port": {4, 2}}
 	names := slices.Sorted(maps.Keys(strategies))
-	for seed := range seeds {
-		name := names[seed%len(names)]
+	for seed := range leadertest.Seeds(40) {
+		name := names[seed%uint64(len(names))]
 		t.Run(fmt.Sprint(seed, " ", name), func(t *testing.T) {
-			inWorld(t, three, func(w *world) {
-				r := rand.New(rand.NewPCG(uint64(seed), 3))
-				walk := &walk{world: w, r: r, strategy: strategies[name], n: 3, canary: r.IntN(2) == 0, reads: r.IntN(2) == 0 && name != "folder", calm: r.IntN(2) == 0}
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				r := rand.New(rand.NewPCG(seed, 3))
+				walk := &walk{World: w, r: r, strategy: strategies[name], n: 3, canary: r.IntN(2) == 0, reads: r.IntN(2) == 0 && name != "folder", calm: r.IntN(2) == 0}
 				if name == "exclusive" {
 					walk.n = 1
 				}
-				w.setMode("a")
-				w.setPassword("one")
+				setMode(w, "a")
+				setPassword(w, "one")
 				walk.deploy("v1")
-				w.settle()
+				w.Settle()
 				if b, ok := bounds[name]; ok && walk.calm {
-					w.inStep(b[0], b[1])
+					w.EnforceBounds(b[0], b[1])
 				}
 				for range 3 + r.IntN(8) {
 					walk.step()
-					w.sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
+					w.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
 				}
 				walk.rest()
 				if t.Failed() {
@@ -64,7 +60,7 @@ var badTags = []string{"crash", "missing", "bad"}
 
 // A walk does one thing after another to a Deployment.
 type walk struct {
-	*world
+	*leadertest.World
 	r        *rand.Rand
 	strategy func(*appsv1.Deployment)
 	canary   bool
@@ -77,7 +73,7 @@ type walk struct {
 }
 
 func (w *walk) deploy(tag string) {
-	change := []func(*appsv1.Deployment){w.strategy, within(60)}
+	change := []func(*appsv1.Deployment){w.strategy, leadertest.ProgressDeadline(60)}
 	if w.canary {
 		change = append(change, noted(object.AnnotationCanary, "1"))
 	}
@@ -85,43 +81,43 @@ func (w *walk) deploy(tag string) {
 		change = append(change, reads)
 	}
 	n := w.n
-	if row, ok := w.store.Get(deployKey("web")); ok {
-		n = *decode[appsv1.Deployment](w.world, row).Spec.Replicas
+	if row, ok := w.Store.Get(leadertest.DeploymentKey("web")); ok {
+		n = *leadertest.Decode[appsv1.Deployment](w.World, row).Spec.Replicas
 	}
 	w.asked = tag
-	w.world.deploy("web", n, "web:"+tag, change...)
+	w.World.Deploy("web", n, "web:"+tag, change...)
 }
 
 func (w *walk) step() {
-	node := three[1+w.r.IntN(2)]
+	node := leadertest.ThreeNodes[1+w.r.IntN(2)]
 	steps := map[string]func(){
 		"a version":     func() { w.deploy(fmt.Sprint("v", 1+w.r.IntN(4))) },
 		"a bad version": func() { w.deploy(badTags[w.r.IntN(len(badTags))]) },
-		"scale":         func() { w.alter("web", scaled(w.r.Int32N(w.n+1))) },
-		"drain":         func() { w.drain(node, time.Hour, false) },
-		"drain briefly": func() { w.drain(node, time.Duration(w.r.IntN(3000))*time.Millisecond, false) },
-		"uncordon":      func() { w.uncordon(node) },
-		"pause":         func() { w.alter("web", paused(true)) },
-		"resume":        func() { w.alter("web", paused(false)) },
-		"promote":       func() { w.promoteAll("web") },
-		"guard":         func() { w.guard("web", 2) },
+		"scale":         func() { w.EditDeployment("web", leadertest.Replicas(w.r.Int32N(w.n+1))) },
+		"drain":         func() { w.Drain(node, time.Hour, false) },
+		"drain briefly": func() { w.Drain(node, time.Duration(w.r.IntN(3000))*time.Millisecond, false) },
+		"uncordon":      func() { w.Uncordon(node) },
+		"pause":         func() { w.EditDeployment("web", paused(true)) },
+		"resume":        func() { w.EditDeployment("web", paused(false)) },
+		"promote":       func() { promoteAll(w.World, "web") },
+		"guard":         func() { w.PutBudget("web", 2) },
 		"unguard":       w.unguard,
-		"config":        func() { w.setMode([]string{"a", "b", "c"}[w.r.IntN(3)]) },
-		"no config":     func() { w.remove(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"}) },
+		"config":        func() { setMode(w.World, []string{"a", "b", "c"}[w.r.IntN(3)]) },
+		"no config":     func() { w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"}) },
 		"undo": func() {
-			if w.count(object.KindRevision) > 1 {
+			if w.Count(object.KindRevision) > 1 {
 				w.asked = "v1"
-				w.world.undo("web:v1")
+				undoTo(w.World, "web:v1")
 			}
 		},
 		"lead anew": w.leadAnew,
 		"power": func() {
 			if w.off == "" {
 				w.off = node
-				w.cut(node)
+				w.PowerOff(node)
 				return
 			}
-			w.restore(w.off)
+			w.Restore(w.off)
 			w.off = ""
 		},
 	}
@@ -139,52 +135,48 @@ func (w *walk) step() {
 
 // leadAnew ends the leader after one of its next transactions, or before.
 func (w *walk) leadAnew() {
-	before := w.look
-	w.dieAfter(1 + w.r.IntN(8))
-	w.sleep(time.Duration(w.r.IntN(500)) * time.Millisecond)
-	w.resign()
-	w.mu.Lock()
-	w.look = before
-	w.mu.Unlock()
-	w.begin()
+	w.StopLeaderAfter(1 + w.r.IntN(8))
+	w.Sleep(time.Duration(w.r.IntN(500)) * time.Millisecond)
+	w.StopLeader()
+	w.StartLeader()
 }
 
 func (w *walk) unguard() {
-	w.remove(state.Key{Kind: object.KindPodDisruptionBudget, Namespace: "default", Name: "web"})
+	w.Delete(state.Key{Kind: object.KindPodDisruptionBudget, Namespace: "default", Name: "web"})
 }
 
 // rest lets everything be, and looks how it ends.
 func (w *walk) rest() {
 	if !w.calm {
-		w.watch(nil)
+		w.Watch(nil)
 	}
 	if w.off != "" {
-		w.restore(w.off)
+		w.Restore(w.off)
 	}
-	w.uncordon("n2")
-	w.uncordon("n3")
+	w.Uncordon("n2")
+	w.Uncordon("n3")
 	w.unguard()
-	w.setMode("a")
-	w.alter("web", paused(false))
-	w.alter("web", scaled(w.n))
+	setMode(w.World, "a")
+	w.EditDeployment("web", paused(false))
+	w.EditDeployment("web", leadertest.Replicas(w.n))
 	if slices.Contains(badTags, w.asked) {
-		w.sleep(5 * time.Minute)
-		w.wantProgress("in the end", object.ReasonRolledBack)
+		w.Sleep(5 * time.Minute)
+		w.WantProgress("in the end", object.ReasonRolledBack)
 	} else {
-		w.sleep(10 * time.Second)
-		w.promoteAll("web")
-		w.sleep(5 * time.Minute)
-		w.wantImages("in the end", map[string]int{"web:" + w.asked: int(w.n)})
-		w.wantProgress("in the end", object.ReasonComplete)
+		w.Sleep(10 * time.Second)
+		promoteAll(w.World, "web")
+		w.Sleep(5 * time.Minute)
+		wantImages(w.World, "in the end", map[string]int{"web:" + w.asked: int(w.n)})
+		w.WantProgress("in the end", object.ReasonComplete)
 	}
 	for _, tag := range badTags {
-		if got := w.images(); got["web:"+tag] > 0 || w.deployment("web").Status.AvailableReplicas != w.n {
-			w.t.Errorf("in the end %v, %d available", got, w.deployment("web").Status.AvailableReplicas)
+		if got := podsByImage(w.World); got["web:"+tag] > 0 || w.Deployment("web").Status.AvailableReplicas != w.n {
+			w.T.Errorf("in the end %v, %d available", got, w.Deployment("web").Status.AvailableReplicas)
 		}
 	}
-	before := len(w.txns)
-	w.sleep(10 * time.Minute)
-	if n := len(w.txns) - before; n > 0 {
-		w.t.Errorf("%d transactions in ten minutes at rest", n)
+	before := len(w.Transactions())
+	w.Sleep(10 * time.Minute)
+	if n := len(w.Transactions()) - before; n > 0 {
+		w.T.Errorf("%d transactions in ten minutes at rest", n)
 	}
 }

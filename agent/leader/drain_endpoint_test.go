@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"testing"
@@ -9,21 +9,22 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 )
 
 func TestAPodBehindNoServiceIsToldToEndAtOnce(t *testing.T) {
-	inWorld(t, []string{"n1", "n2"}, func(w *world) {
-		w.crash("n2") // nobody ends the Pod under our eyes
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.CrashAgent("n2") // nobody ends the Pod under our eyes
 		gone := controller.Stamp(time.Now())
 		p := &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Name: "alone", Namespace: "default", UID: "alone", DeletionTimestamp: &gone},
 			Spec:       corev1.PodSpec{NodeName: "n2"}, Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.64.0.9"},
 		}
-		w.put(p)
+		w.Put(p)
 		synctest.Wait()
 		began := time.Now()
-		late, err := w.lead.DrainEndpoint(w.ctx, object.KeyOf(p), "alone")
+		late, err := w.Leader().DrainEndpoint(w.Ctx, object.KeyOf(p), "alone")
 		if took := time.Since(began); err != nil || late != nil || took > 50*time.Millisecond {
 			t.Errorf("released after %v, late are %v, %v", took, late, err)
 		}

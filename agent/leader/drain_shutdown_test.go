@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"testing"
@@ -6,63 +6,53 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// goDown has a node say that its machine is about to end.
-func (w *world) goDown(name string, within time.Duration) {
-	w.t.Helper()
-	w.editNode(name, func(n *corev1.Node) {
-		if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: object.ReasonShutdown, Until: time.Now().Add(within)}); err != nil {
-			w.t.Fatal(err)
-		}
-	})
-}
-
-func (w *world) said(name string) string {
-	w.t.Helper()
+func said(w *leadertest.World, name string) string {
+	w.T.Helper()
 	said := ""
-	w.editNode(name, func(n *corev1.Node) { said = n.Annotations[object.AnnotationDrain] })
+	w.EditNode(name, func(n *corev1.Node) { said = n.Annotations[object.AnnotationDrain] })
 	return said
 }
 
 func TestAMachineThatRebootsIsLeftFirstAndTakesPodsAgainOnceItIsBack(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 6, "web:v1", rolling(2, 0))
-		w.settle()
-		least := w.leastReady("web")
-		w.goDown("n2", 10*time.Minute)
-		w.settle()
-		w.settle()
-		if on := w.on(); on["n2"] != 0 || least() < 6 {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 6, "web:v1", leadertest.Rolling(2, 0))
+		w.Settle()
+		least := w.TrackMinReady("web")
+		w.AnnounceShutdown("n2", 10*time.Minute)
+		w.Settle()
+		w.Settle()
+		if on := w.PodsByNode(); on["n2"] != 0 || least() < 6 {
 			t.Fatalf("Pods by node: %v; at one time %d were ready", on, least())
 		}
-		w.cut("n2")
+		w.PowerOff("n2")
 		time.Sleep(20 * time.Second)
-		if w.said("n2") == "" {
+		if said(w, "n2") == "" {
 			t.Error("the mark is gone before the machine is back")
 		}
-		w.restore("n2")
+		w.Restore("n2")
 		time.Sleep(20 * time.Second)
-		if got := w.said("n2"); got != "" {
+		if got := said(w, "n2"); got != "" {
 			t.Errorf("the machine is back, and its node still says %s", got)
 		}
-		w.deploy("web", 9, "web:v1", rolling(2, 0))
-		w.settle()
-		if on := w.on(); on["n2"] == 0 {
+		w.Deploy("web", 9, "web:v1", leadertest.Rolling(2, 0))
+		w.Settle()
+		if on := w.PodsByNode(); on["n2"] == 0 {
 			t.Errorf("Pods by node: %v", on)
 		}
 	})
 }
 
 func TestANodeThatFailsIsLeftAfterAMinuteAndOneAfterTheOther(t *testing.T) {
-	inWorld(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *world) {
-		w.guard("web", 10)
-		w.deploy("web", 10, "web:v1", rolling(1, 0))
-		w.settle()
+	leadertest.Run(t, []string{"n1", "n2", "n3", "n4", "n5"}, func(w *leadertest.World) {
+		w.PutBudget("web", 10)
+		w.Deploy("web", 10, "web:v1", leadertest.Rolling(1, 0))
+		w.Settle()
 		fail := func(name string, status corev1.ConditionStatus) {
-			w.editNode(name, func(n *corev1.Node) {
+			w.EditNode(name, func(n *corev1.Node) {
 				for i := range n.Status.Conditions {
 					if n.Status.Conditions[i].Type == object.NodeDiskSlow {
 						n.Status.Conditions[i].Status = status
@@ -72,20 +62,20 @@ func TestANodeThatFailsIsLeftAfterAMinuteAndOneAfterTheOther(t *testing.T) {
 				n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: object.NodeDiskSlow, Status: status, Message: "a write took 9 s"})
 			})
 		}
-		least := w.leastReady("web")
+		least := w.TrackMinReady("web")
 		fail("n4", corev1.ConditionTrue)
 		time.Sleep(50 * time.Second)
 		fail("n4", corev1.ConditionFalse) // it was no more than a bad moment
 		time.Sleep(20 * time.Second)
-		if on := w.on(); on["n4"] != 2 || len(w.marked()) != 0 {
-			t.Fatalf("Pods by node: %v, marked: %v", on, w.marked())
+		if on := w.PodsByNode(); on["n4"] != 2 || len(w.Evictions()) != 0 {
+			t.Fatalf("Pods by node: %v, marked: %v", on, w.Evictions())
 		}
 		fail("n4", corev1.ConditionTrue)
 		time.Sleep(100 * time.Millisecond)
 		fail("n5", corev1.ConditionTrue)
 		time.Sleep(time.Minute - 200*time.Millisecond)
 		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
-			on := w.on()
+			on := w.PodsByNode()
 			if on["n4"] == 0 {
 				break
 			}
@@ -94,29 +84,29 @@ func TestANodeThatFailsIsLeftAfterAMinuteAndOneAfterTheOther(t *testing.T) {
 			}
 		}
 		time.Sleep(30 * time.Second)
-		if on := w.on(); on["n4"] != 0 || on["n5"] != 0 || least() < 10 {
+		if on := w.PodsByNode(); on["n4"] != 0 || on["n5"] != 0 || least() < 10 {
 			t.Errorf("in the end Pods by node: %v; at one time %d were ready", on, least())
 		}
-		w.wantComplete("web", 10)
+		w.WantComplete("web", 10)
 	})
 }
 
 func TestNobodyIsMovedWhileMostNodesFail(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 6, "web:v1", rolling(1, 0))
-		w.settle()
-		for _, name := range three[1:] {
-			w.editNode(name, func(n *corev1.Node) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 6, "web:v1", leadertest.Rolling(1, 0))
+		w.Settle()
+		for _, name := range leadertest.ThreeNodes[1:] {
+			w.EditNode(name, func(n *corev1.Node) {
 				n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: object.NodeDiskSlow, Status: corev1.ConditionTrue})
 			})
 		}
 		time.Sleep(5 * time.Minute)
-		if on := w.on(); on["n1"] != 2 || on["n2"] != 2 || len(w.marked()) != 0 {
-			t.Errorf("Pods by node: %v, marked: %v", on, w.marked())
+		if on := w.PodsByNode(); on["n1"] != 2 || on["n2"] != 2 || len(w.Evictions()) != 0 {
+			t.Errorf("Pods by node: %v, marked: %v", on, w.Evictions())
 		}
-		w.deploy("api", 3, "api:v1", rolling(1, 0))
-		w.settle()
-		if on := w.on(); on["n1"] != 3 || on["n2"] != 3 || on["n3"] != 3 {
+		w.Deploy("api", 3, "api:v1", leadertest.Rolling(1, 0))
+		w.Settle()
+		if on := w.PodsByNode(); on["n1"] != 3 || on["n2"] != 3 || on["n3"] != 3 {
 			t.Errorf("Pods by node: %v, want new ones on slow disks, too", on)
 		}
 	})

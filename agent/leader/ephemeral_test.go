@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"slices"
@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
@@ -28,12 +29,12 @@ func scratch(s *corev1.PodSpec) {
 }
 
 // claimNames are the claims that there are, and the volumes that are not about to be deleted.
-func (w *world) claimNames() (claims, volumes []string) {
-	for _, row := range w.store.List(object.KindPersistentVolumeClaim, "", "") {
+func claimNames(w *leadertest.World) (claims, volumes []string) {
+	for _, row := range w.Store.List(object.KindPersistentVolumeClaim, "", "") {
 		claims = append(claims, row.Key.Name)
 	}
-	for _, row := range w.store.List(object.KindPersistentVolume, "", "") {
-		if v := decode[corev1.PersistentVolume](w, row); v.DeletionTimestamp == nil {
+	for _, row := range w.Store.List(object.KindPersistentVolume, "", "") {
+		if v := leadertest.Decode[corev1.PersistentVolume](w, row); v.DeletionTimestamp == nil {
 			volumes = append(volumes, v.Spec.ClaimRef.Name)
 		}
 	}
@@ -43,63 +44,63 @@ func (w *world) claimNames() (claims, volumes []string) {
 }
 
 func TestAPodsOwnClaimComesAndGoesWithIt(t *testing.T) {
-	inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		same := func(when string) {
 			t.Helper()
 			var want []string
-			for _, p := range w.pods() {
+			for _, p := range w.Pods() {
 				want = append(want, p.Name+"-scratch")
 				if v, err := core.PodVolumeOf(p, p.Name+"-scratch"); err != nil || v.ID == "" {
 					t.Errorf("%s: pod %s is told of volume %+v, %v", when, p.Name, v, err)
 				}
 			}
 			slices.Sort(want)
-			if claims, volumes := w.claimNames(); !slices.Equal(claims, want) || !slices.Equal(volumes, want) {
+			if claims, volumes := claimNames(w); !slices.Equal(claims, want) || !slices.Equal(volumes, want) {
 				t.Errorf("%s: the claims are %v, those with a volume %v, want %v", when, claims, volumes, want)
 			}
 		}
-		w.deploy("web", 3, "web:v1", func(d *appsv1.Deployment) { scratch(&d.Spec.Template.Spec) })
-		w.settle()
-		w.wantComplete("web", 3)
-		if got := w.on(); len(got) != 3 {
+		w.Deploy("web", 3, "web:v1", func(d *appsv1.Deployment) { scratch(&d.Spec.Template.Spec) })
+		w.Settle()
+		w.WantComplete("web", 3)
+		if got := w.PodsByNode(); len(got) != 3 {
 			t.Errorf("the Pods are on %v: nothing ties them together", got)
 		}
 		same("at first")
 
-		before := w.pods()[0]
-		w.remove(object.KeyOf(before))
+		before := w.Pods()[0]
+		w.Delete(object.KeyOf(before))
 		time.Sleep(time.Minute)
-		w.wantComplete("web", 3)
+		w.WantComplete("web", 3)
 		same("after one was deleted")
 
-		w.resign()
-		w.remove(object.KeyOf(w.pods()[0]))
-		w.begin()
+		w.StopLeader()
+		w.Delete(object.KeyOf(w.Pods()[0]))
+		w.StartLeader()
 		time.Sleep(time.Minute)
-		w.wantComplete("web", 3)
+		w.WantComplete("web", 3)
 		same("after one was deleted while nobody led")
 	})
 }
 
 func TestAPodWaitsWhereAnotherHasTheNameOfItsClaim(t *testing.T) {
-	inWorld(t, []string{"n1", "n2"}, func(w *world) {
-		w.claim("job-scratch", corev1.ReadWriteOnce)
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("job-scratch", corev1.ReadWriteOnce)
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "job", Namespace: "default", UID: "job"}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Image: "job:v1"}}}}
 		scratch(&pod.Spec)
-		w.put(pod)
+		w.Put(pod)
 		time.Sleep(time.Minute)
-		if got := w.on(); got[""] != 1 {
+		if got := w.PodsByNode(); got[""] != 1 {
 			t.Errorf("the Pod is on %v, with the data of another", got)
 		}
-		if w.events("job")["FailedCreate"] == 0 {
-			t.Errorf("nobody tells why: %v", w.events("job"))
+		if w.Events("job")["FailedCreate"] == 0 {
+			t.Errorf("nobody tells why: %v", w.Events("job"))
 		}
-		if why, _ := w.lead.Refusal(object.KeyOf(pod)); why == nil || !strings.Contains(why.String(), "default/job-scratch, which is not the Pod's own") {
+		if why, _ := w.Leader().Refusal(object.KeyOf(pod)); why == nil || !strings.Contains(why.String(), "default/job-scratch, which is not the Pod's own") {
 			t.Errorf("it is said to wait because of %v", why)
 		}
-		w.remove(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "job-scratch"})
+		w.Delete(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "job-scratch"})
 		time.Sleep(time.Minute)
-		if got := w.on(); got[""] != 0 {
+		if got := w.PodsByNode(); got[""] != 0 {
 			t.Errorf("once the name is free the Pod is on %v", got)
 		}
 	})

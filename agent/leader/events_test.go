@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
@@ -11,14 +11,15 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
 func TestEventsThatRepeatAreCounted(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		record := func(by string) {
-			w.lead.RecordEvent(&corev1.Event{
+			w.Leader().RecordEvent(&corev1.Event{
 				InvolvedObject: corev1.ObjectReference{Kind: object.KindNode, APIVersion: "v1", Name: "x", UID: "x"},
 				Type:           corev1.EventTypeNormal, Reason: "Seen", Message: "seen by " + by,
 			})
@@ -26,16 +27,16 @@ func TestEventsThatRepeatAreCounted(t *testing.T) {
 		for range 5 {
 			record("somebody")
 		}
-		w.settle()
+		w.Settle()
 		record("somebody")
 		record("another")
-		w.settle()
-		if got := w.events("x"); got["Seen"] != 7 {
+		w.Settle()
+		if got := w.Events("x"); got["Seen"] != 7 {
 			t.Errorf("told %d times, want 7", got["Seen"])
 		}
 		n := 0
-		for _, row := range w.store.List(object.KindEvent, "", "") {
-			e := decode[corev1.Event](w, row)
+		for _, row := range w.Store.List(object.KindEvent, "", "") {
+			e := leadertest.Decode[corev1.Event](w, row)
 			if e.InvolvedObject.Name != "x" {
 				continue
 			}
@@ -52,18 +53,18 @@ func TestEventsThatRepeatAreCounted(t *testing.T) {
 
 // Their timestamps have whole seconds, and what is written together has one version.
 func TestEventsOfOneSecondAreSeenInOrder(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		want := []string{"Scheduled", "Pulled", "Created", "Started", "Unhealthy", "Killing", "Pulling"}
 		for _, reason := range append([]string{"Pulling"}, want...) { // the first is told again at the end
-			w.lead.RecordEvent(&corev1.Event{
+			w.Leader().RecordEvent(&corev1.Event{
 				InvolvedObject: corev1.ObjectReference{Kind: object.KindNode, APIVersion: "v1", Name: "x", UID: "x"},
 				Type:           corev1.EventTypeNormal, Reason: reason, Message: "it happened",
 			})
 		}
-		w.settle()
+		w.Settle()
 		var seen []*corev1.Event
-		for _, row := range w.store.List(object.KindEvent, "", "") {
-			if e := decode[corev1.Event](w, row); e.InvolvedObject.Name == "x" {
+		for _, row := range w.Store.List(object.KindEvent, "", "") {
+			if e := leadertest.Decode[corev1.Event](w, row); e.InvolvedObject.Name == "x" {
 				seen = append(seen, e)
 			}
 		}
@@ -79,9 +80,10 @@ func TestEventsOfOneSecondAreSeenInOrder(t *testing.T) {
 }
 
 func TestEventsAreTrimmed(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
+	leadertest.SkipIfShort(t)
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		event := func(i int, last time.Time) {
-			w.put(&corev1.Event{
+			w.Put(&corev1.Event{
 				ObjectMeta:     metav1.ObjectMeta{Name: fmt.Sprintf("e%d", i), Namespace: "default", UID: types.UID(fmt.Sprint(i))},
 				InvolvedObject: corev1.ObjectReference{Name: "old"}, LastTimestamp: metav1.Time{Time: last},
 			})
@@ -94,7 +96,7 @@ func TestEventsAreTrimmed(t *testing.T) {
 		}
 		time.Sleep(3 * time.Minute)
 		synctest.Wait()
-		rows := w.store.List(object.KindEvent, "", "")
+		rows := w.Store.List(object.KindEvent, "", "")
 		if len(rows) > 2000 {
 			t.Errorf("%d events, want %d at most", len(rows), 2000)
 		}
@@ -103,7 +105,7 @@ func TestEventsAreTrimmed(t *testing.T) {
 		}
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
-		if rows := w.store.List(object.KindEvent, "", ""); len(rows) > 0 {
+		if rows := w.Store.List(object.KindEvent, "", ""); len(rows) > 0 {
 			t.Errorf("%d events after two hours, want none", len(rows))
 		}
 	})

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"slices"
@@ -9,12 +9,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func (w *world) names(kind string) []string {
+func namesOf(w *leadertest.World, kind string) []string {
 	var out []string
-	for _, row := range w.store.List(kind, "", "") {
+	for _, row := range w.Store.List(kind, "", "") {
 		out = append(out, row.Key.Name)
 	}
 	slices.Sort(out)
@@ -22,40 +23,41 @@ func (w *world) names(kind string) []string {
 }
 
 func TestTokensThatHaveExpiredGo(t *testing.T) {
-	inWorld(t, three, func(w *world) {
+	leadertest.SkipIfShort(t)
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for name, in := range map[string]time.Duration{"old": -48 * time.Hour, "just": -time.Hour, "valid": time.Hour * 72} {
-			w.put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: object.TokenSpec{Expires: &metav1.Time{Time: time.Now().Add(in)}}})
+			w.Put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)}, Spec: object.TokenSpec{Expires: &metav1.Time{Time: time.Now().Add(in)}}})
 		}
-		w.put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: "ever", UID: "ever"}})
-		w.sleep(3 * time.Minute)
-		if got := w.names(object.KindToken); !slices.Equal(got, []string{"ever", "just", "valid"}) {
+		w.Put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: "ever", UID: "ever"}})
+		w.Sleep(3 * time.Minute)
+		if got := namesOf(w, object.KindToken); !slices.Equal(got, []string{"ever", "just", "valid"}) {
 			t.Errorf("after a while there are %v", got)
 		}
-		w.sleep(24 * time.Hour)
-		if got := w.names(object.KindToken); !slices.Equal(got, []string{"ever", "valid"}) {
+		w.Sleep(24 * time.Hour)
+		if got := namesOf(w, object.KindToken); !slices.Equal(got, []string{"ever", "valid"}) {
 			t.Errorf("a day later there are %v", got)
 		}
 	})
 }
 
 func TestNamesOfImagesThatAreNowhereGo(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 0, "docker.io/library/web:v1") // it has no Pod, and may have
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 0, "docker.io/library/web:v1") // it has no Pod, and may have
 		for _, ref := range []string{"web:v1", "held:v1", "renamed:v1", "gone:v1"} {
-			w.put(&object.Image{ObjectMeta: metav1.ObjectMeta{Name: object.ImageName(ref), UID: types.UID(ref)}, Spec: object.ImageSpec{Reference: ref, Digest: "sha256:" + ref}})
+			w.Put(&object.Image{ObjectMeta: metav1.ObjectMeta{Name: object.ImageName(ref), UID: types.UID(ref)}, Spec: object.ImageSpec{Reference: ref, Digest: "sha256:" + ref}})
 		}
-		w.editNode("n2", func(n *corev1.Node) {
+		w.EditNode("n2", func(n *corev1.Node) {
 			n.Status.Images = []corev1.ContainerImage{{Names: []string{"held:v1", "sha256:held:v1"}}, {Names: []string{"other:v1", "sha256:renamed:v1"}}}
 		})
 		want := []string{object.ImageName("web:v1"), object.ImageName("held:v1"), object.ImageName("renamed:v1"), object.ImageName("gone:v1")}
 		slices.Sort(want)
-		w.sleep(time.Hour / 2)
-		if got := w.names(object.KindImage); !slices.Equal(got, want) {
+		w.Sleep(time.Hour / 2)
+		if got := namesOf(w, object.KindImage); !slices.Equal(got, want) {
 			t.Errorf("too early there are only %v", got)
 		}
-		w.sleep(time.Hour)
+		w.Sleep(time.Hour)
 		want = slices.DeleteFunc(want, func(name string) bool { return name == object.ImageName("gone:v1") })
-		if got := w.names(object.KindImage); !slices.Equal(got, want) {
+		if got := namesOf(w, object.KindImage); !slices.Equal(got, want) {
 			t.Errorf("there are %v, want %v", got, want)
 		}
 	})

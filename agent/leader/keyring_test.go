@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
@@ -8,11 +8,14 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 func TestGossipKeysTurnInRounds(t *testing.T) {
+	t.Parallel()
 	made := byte(0)
 	fresh := func(now time.Time) object.SealKey {
 		made++
@@ -35,7 +38,7 @@ func TestGossipKeysTurnInRounds(t *testing.T) {
 	}
 	for i, s := range steps {
 		now = now.Add(s.after)
-		next, again := nextKeys(keys, now, fresh)
+		next, again := leader.NextKeys(keys, now, fresh)
 		got := ""
 		for _, k := range next {
 			got += fmt.Sprintf(" %d", k.Key[0])
@@ -43,7 +46,7 @@ func TestGossipKeysTurnInRounds(t *testing.T) {
 		if got = got[min(1, len(got)):]; got != s.want {
 			t.Fatalf("step %d: keys %q, want %q", i, got, s.want)
 		}
-		if again <= 0 || again > keyLife {
+		if again <= 0 || again > leader.KeyLife {
 			t.Fatalf("step %d: look again in %s", i, again)
 		}
 		if next != nil {
@@ -52,35 +55,54 @@ func TestGossipKeysTurnInRounds(t *testing.T) {
 	}
 }
 
-func (w *world) keys() []object.SealKey {
-	row, ok := w.store.Get(state.Key{Kind: object.KindKeyring, Name: object.KeyringName})
+func sealKeys(w *leadertest.World) []object.SealKey {
+	row, ok := w.Store.Get(state.Key{Kind: object.KindKeyring, Name: object.KeyringName})
 	if !ok {
-		w.t.Fatal("there is no keyring")
+		w.T.Fatal("there is no keyring")
 	}
-	return decode[object.Keyring](w, row).Spec.Keys
+	return leadertest.Decode[object.Keyring](w, row).Spec.Keys
 }
 
 func TestTheKeyringIsMadeAndTurned(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
-		first := w.keys()
-		if len(first) != 1 || len(first[0].Key) != keyBytes {
-			t.Fatalf("keyring %v, want one key of %d bytes", first, keyBytes)
+	leadertest.SkipIfShort(t)
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		first := sealKeys(w)
+		if len(first) != 1 || len(first[0].Key) != leader.KeyBytes {
+			t.Fatalf("keyring %v, want one key of %d bytes", first, leader.KeyBytes)
 		}
-		time.Sleep(keyLife)
+		time.Sleep(leader.KeyLife)
 		synctest.Wait()
-		both := w.keys()
+		both := sealKeys(w)
 		if len(both) != 2 || string(both[0].Key) != string(first[0].Key) {
 			t.Fatalf("after a day %d keys, want two of which the old one seals", len(both))
 		}
-		time.Sleep(keyRound + time.Minute)
+		time.Sleep(leader.KeyRound + time.Minute)
 		synctest.Wait()
-		if keys := w.keys(); string(keys[0].Key) != string(both[1].Key) {
+		if keys := sealKeys(w); string(keys[0].Key) != string(both[1].Key) {
 			t.Error("the new key does not seal")
 		}
-		time.Sleep(keyRound + time.Minute)
+		time.Sleep(leader.KeyRound + time.Minute)
 		synctest.Wait()
-		if keys := w.keys(); len(keys) != 1 || string(keys[0].Key) != string(both[1].Key) {
+		if keys := sealKeys(w); len(keys) != 1 || string(keys[0].Key) != string(both[1].Key) {
 			t.Errorf("%d keys in the end, want the new one alone", len(keys))
 		}
+	})
+}
+
+func TestALeaderWaitsForTheFirstKeyOfANewCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := leadertest.New(t, "n1")
+		w.StartLeader()
+		time.Sleep(10 * time.Second)
+		if rows := w.Store.List(object.KindKeyring, "", ""); len(rows) > 0 {
+			t.Error("a keyring was made before the cluster was")
+		}
+		w.Join("n1")
+		w.Settle()
+		if got := len(sealKeys(w)); got != 1 {
+			t.Errorf("%d keys, want 1", got)
+		}
+		w.Close()
 	})
 }

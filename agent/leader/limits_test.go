@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"strings"
@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/quota"
@@ -18,19 +19,19 @@ func memory(text string) corev1.ResourceList {
 	return corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(text)}
 }
 
-// limitRange says what containers of the namespace default get and may have.
-func (w *world) limitRange(item corev1.LimitRangeItem) {
-	w.t.Helper()
+// putLimitRange says what containers of the namespace default get and may have.
+func putLimitRange(w *leadertest.World, item corev1.LimitRangeItem) {
+	w.T.Helper()
 	r := &corev1.LimitRange{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{item}}}
 	r.Name, r.Namespace, r.UID, r.Spec.Limits[0].Type = "team", "default", "uid-of-range", corev1.LimitTypeContainer
 	object.Default(r)
-	w.put(r)
+	w.Put(r)
 }
 
 // limitsOf lists the limits of memory of all Pods, each once.
-func (w *world) limitsOf() string {
+func limitsOf(w *leadertest.World) string {
 	var out []string
-	for _, p := range w.pods() {
+	for _, p := range w.Pods() {
 		text := p.Spec.Containers[0].Resources.Limits.Memory().String()
 		if !strings.Contains(strings.Join(out, " "), text) {
 			out = append(out, text)
@@ -40,16 +41,16 @@ func (w *world) limitsOf() string {
 }
 
 func TestPodsOfEveryWorkloadGetWhatALimitRangeSays(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.limitRange(corev1.LimitRangeItem{Default: memory("256Mi"), DefaultRequest: memory("64Mi")})
-		w.deploy("web", 1, "v1")
-		w.statefulSet("db", 1, "v1")
-		w.daemonSet("logs", "v1")
-		w.replicaSet("set", 1, "v1")
-		w.runJob("once", "v1")
-		w.settle()
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		putLimitRange(w, corev1.LimitRangeItem{Default: memory("256Mi"), DefaultRequest: memory("64Mi")})
+		w.Deploy("web", 1, "v1")
+		w.PutStatefulSet("db", 1, "v1")
+		w.PutDaemonSet("logs", "v1")
+		w.PutReplicaSet("set", 1, "v1")
+		w.PutJob("once", "v1")
+		w.Settle()
 		owners := map[string]bool{}
-		for _, p := range w.pods() {
+		for _, p := range w.Pods() {
 			owners[p.OwnerReferences[0].Kind] = true
 			r := p.Spec.Containers[0].Resources
 			if r.Limits.Memory().String() != "256Mi" || r.Requests.Memory().String() != "64Mi" || quota.LimitedBy(p, "main", "limits.memory") != "team" {
@@ -63,115 +64,120 @@ func TestPodsOfEveryWorkloadGetWhatALimitRangeSays(t *testing.T) {
 }
 
 func TestALimitRangeReplacesNoPodThatRuns(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 3, "v1")
-		w.settle()
-		before := w.there()
-		w.limitRange(corev1.LimitRangeItem{Default: memory("256Mi")})
-		w.pass(time.Minute)
-		for uid := range w.there() {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 3, "v1")
+		w.Settle()
+		before := w.PodUIDs()
+		putLimitRange(w, corev1.LimitRangeItem{Default: memory("256Mi")})
+		w.Advance(time.Minute)
+		for uid := range w.PodUIDs() {
 			if !before[uid] {
 				t.Errorf("Pod %s was made for a LimitRange", uid)
 			}
 		}
-		w.drain("n2", time.Minute, false)
-		w.pass(10 * time.Second)
-		w.wantComplete("web", 3)
-		if got := w.limitsOf(); got != "0 256Mi" && got != "256Mi 0" {
+		w.Drain("n2", time.Minute, false)
+		w.Advance(10 * time.Second)
+		w.WantComplete("web", 3)
+		if got := limitsOf(w); got != "0 256Mi" && got != "256Mi 0" {
 			t.Errorf("after a drain Pods have the limits %q, want the new one's alone to be 256Mi", got)
 		}
-		if n := w.count(object.KindRevision); n != 1 {
+		if n := w.Count(object.KindRevision); n != 1 {
 			t.Errorf("there are %d revisions, want 1", n)
 		}
 	})
 }
 
 func TestPodsThatWaitForLimitsGetThoseOfALaterLimitRange(t *testing.T) {
-	inWorld(t, three, func(w *world) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceLimitsMemory: resource.MustParse("1Gi")}}}
 		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
-		w.put(q)
-		w.deploy("web", 2, "v1")
-		w.settle()
-		if got := w.refused(); !strings.Contains(got, "add resources.limits.memory") {
+		w.Put(q)
+		w.Deploy("web", 2, "v1")
+		w.Settle()
+		if got := w.UnschedulableMessage(); !strings.Contains(got, "add resources.limits.memory") {
 			t.Errorf("without limits Pods wait as %q", got)
 		}
-		w.limitRange(corev1.LimitRangeItem{Default: memory("256Mi")})
-		w.settle()
-		w.wantComplete("web", 2)
-		w.limitRange(corev1.LimitRangeItem{Default: memory("768Mi")})
-		w.deploy("web", 3, "v1")
-		w.settle()
-		if got := w.refused(); !strings.Contains(got, "it takes 768Mi") {
+		putLimitRange(w, corev1.LimitRangeItem{Default: memory("256Mi")})
+		w.Settle()
+		w.WantComplete("web", 2)
+		putLimitRange(w, corev1.LimitRangeItem{Default: memory("768Mi")})
+		w.Deploy("web", 3, "v1")
+		w.Settle()
+		if got := w.UnschedulableMessage(); !strings.Contains(got, "it takes 768Mi") {
 			t.Errorf("a third Pod waits as %q", got)
 		}
-		w.limitRange(corev1.LimitRangeItem{Default: memory("512Mi")})
-		w.settle()
-		w.wantComplete("web", 3)
+		putLimitRange(w, corev1.LimitRangeItem{Default: memory("512Mi")})
+		w.Settle()
+		w.WantComplete("web", 3)
 	})
 }
 
 func TestALimitRangeThatForbidsNewPodsCostsNoOldOne(t *testing.T) {
 	const want = `limitrange "team" of its namespace default allows a container at most 256Mi of memory, and container main takes 512Mi`
 	limited := func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Resources.Limits = memory("512Mi") }
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 3, "v1")
-		w.settle()
-		w.limitRange(corev1.LimitRangeItem{Max: memory("256Mi")})
-		w.inStep(5, 3)
-		w.deploy("web", 3, "v2", limited)
-		w.pass(time.Minute)
-		if got := w.refused(); got != want {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 3, "v1")
+		w.Settle()
+		putLimitRange(w, corev1.LimitRangeItem{Max: memory("256Mi")})
+		w.EnforceBounds(5, 3)
+		w.Deploy("web", 3, "v2", limited)
+		w.Advance(time.Minute)
+		if got := w.UnschedulableMessage(); got != want {
 			t.Errorf("Pods wait as %q, want %q", got, want)
 		}
-		if text := w.progress("web").Message; !strings.Contains(text, `limitrange "team"`) {
+		if text := w.Progressing("web").Message; !strings.Contains(text, `limitrange "team"`) {
 			t.Errorf("who waits for the rollout reads %q", text)
 		}
-		w.limitRange(corev1.LimitRangeItem{Max: memory("1Gi")})
-		w.pass(time.Minute)
-		w.wantComplete("web", 3)
-		w.limitRange(corev1.LimitRangeItem{Max: memory("256Mi")})
-		w.drain("n2", time.Minute, false)
-		w.pass(30 * time.Second)
-		if ready := w.readyOf("web"); ready != 3 {
+		putLimitRange(w, corev1.LimitRangeItem{Max: memory("1Gi")})
+		w.Advance(time.Minute)
+		w.WantComplete("web", 3)
+		putLimitRange(w, corev1.LimitRangeItem{Max: memory("256Mi")})
+		w.Drain("n2", time.Minute, false)
+		w.Advance(30 * time.Second)
+		if ready := w.ReadyPods("web"); ready != 3 {
 			t.Errorf("%d Pods are ready after a drain whose replacements are forbidden, want 3", ready)
 		}
 	})
 }
 
 func TestAStatefulSetWaitsForClaimsThatItsNamespaceDoesNotAllow(t *testing.T) {
-	bound := func(w *world, most string) {
+	t.Parallel()
+	bound := func(w *leadertest.World, most string) {
 		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsStorage: resource.MustParse(most)}}}
 		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
-		w.put(q)
+		w.Put(q)
 	}
-	inWorld(t, three, func(w *world) {
-		bound(w, "3Gi")
-		w.statefulSet("db", 2, "v1", storage("2Gi"))
-		w.pass(time.Minute)
-		if n := w.count(object.KindPersistentVolumeClaim); n != 1 {
-			t.Errorf("there are %d claims of 2Gi, and the quota allows 3Gi", n)
-		}
-		w.wantMembers("db", "db-0 v1 ready")
-		const want = `1 of 2 available, 1 of 2 updated; persistentvolumeclaim data-db-1 has to wait: quota "team" of namespace default bounds requests.storage at 3Gi, and this would make it 4Gi, from 2Gi`
-		if got := apps.StatefulSetText(decode[appsv1.StatefulSet](w, must(w, setKey("db")))); got != want {
-			t.Errorf("it says %q, want %q", got, want)
-		}
-		bound(w, "4Gi")
-		w.pass(time.Minute)
-		w.wantMembers("db", "db-0 v1 ready, db-1 v1 ready")
-		if got := apps.StatefulSetText(decode[appsv1.StatefulSet](w, must(w, setKey("db")))); got != "2 of 2 available" {
-			t.Errorf("with room again it says %q", got)
-		}
+	t.Run("ResourceQuota", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			bound(w, "3Gi")
+			w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("2Gi"))
+			w.Advance(time.Minute)
+			if n := w.Count(object.KindPersistentVolumeClaim); n != 1 {
+				t.Errorf("there are %d claims of 2Gi, and the quota allows 3Gi", n)
+			}
+			w.WantStatefulPods("db", "db-0 v1 ready")
+			const want = `1 of 2 available, 1 of 2 updated; persistentvolumeclaim data-db-1 has to wait: quota "team" of namespace default bounds requests.storage at 3Gi, and this would make it 4Gi, from 2Gi`
+			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); got != want {
+				t.Errorf("it says %q, want %q", got, want)
+			}
+			bound(w, "4Gi")
+			w.Advance(time.Minute)
+			w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready")
+			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); got != "2 of 2 available" {
+				t.Errorf("with room again it says %q", got)
+			}
+		})
 	})
-	inWorld(t, three, func(w *world) {
-		r := &corev1.LimitRange{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypePersistentVolumeClaim, Max: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}}}}}
-		r.Name, r.Namespace, r.UID = "team", "default", "uid-of-range"
-		w.put(r)
-		w.statefulSet("db", 1, "v1", storage("2Gi"))
-		w.pass(time.Minute)
-		if got := apps.StatefulSetText(decode[appsv1.StatefulSet](w, must(w, setKey("db")))); !strings.Contains(got, "allows a claim at most 1Gi, and it requests 2Gi") {
-			t.Errorf("it says %q", got)
-		}
+	t.Run("LimitRange", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			r := &corev1.LimitRange{Spec: corev1.LimitRangeSpec{Limits: []corev1.LimitRangeItem{{Type: corev1.LimitTypePersistentVolumeClaim, Max: corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}}}}}
+			r.Name, r.Namespace, r.UID = "team", "default", "uid-of-range"
+			w.Put(r)
+			w.PutStatefulSet("db", 1, "v1", leadertest.ClaimTemplate("2Gi"))
+			w.Advance(time.Minute)
+			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); !strings.Contains(got, "allows a claim at most 1Gi, and it requests 2Gi") {
+				t.Errorf("it says %q", got)
+			}
+		})
 	})
 }

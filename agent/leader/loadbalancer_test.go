@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
@@ -8,70 +8,71 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 // reached says at which addresses the Service web is reached from outside, and why not.
-func (w *world) reached() string {
-	row, _ := w.store.Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
+func reached(w *leadertest.World) string {
+	row, _ := w.Store.Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
 	s, err := object.Decode[corev1.Service](row)
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	return fmt.Sprint(networking.IngressAddresses(s), " ", networking.Unreached(s))
 }
 
-// address gives a node the address where its agent is reached.
-func (w *world) address(name, addr string, change ...func(*corev1.Node)) {
+// setAddress gives a node the address where its agent is reached.
+func setAddress(w *leadertest.World, name, addr string, change ...func(*corev1.Node)) {
 	key := state.Key{Kind: object.KindNode, Name: name}
-	row, _ := w.store.Get(key)
+	row, _ := w.Store.Get(key)
 	n, err := object.Decode[corev1.Node](row)
 	if err != nil {
-		w.t.Fatal(err)
+		w.T.Fatal(err)
 	}
 	n.Annotations = map[string]string{object.AnnotationAdvertise: addr + ":7373"}
 	for _, f := range change {
 		f(n)
 	}
-	w.put(n)
+	w.Put(n)
 }
 
 func TestAServiceNamesTheNodesThatLeadToIt(t *testing.T) {
-	inWorld(t, []string{"n1", "n2", "n3"}, func(w *world) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		for i, name := range []string{"n1", "n2", "n3"} {
-			w.address(name, fmt.Sprint("192.0.2.", i+1))
+			setAddress(w, name, fmt.Sprint("192.0.2.", i+1))
 		}
 		s := &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "web"},
 			Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Selector: map[string]string{"a": "b"}, Ports: []corev1.ServicePort{{Port: 80}}},
 		}
 		object.Default(s)
-		w.put(s)
+		w.Put(s)
 		check := func(what, want string) {
 			t.Helper()
-			if w.settle(); w.reached() != want {
-				t.Errorf("%s: %s, want %s", what, w.reached(), want)
+			if w.Settle(); reached(w) != want {
+				t.Errorf("%s: %s, want %s", what, reached(w), want)
 			}
 		}
 		check("at first", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
-		w.address("n2", "192.0.2.2", func(n *corev1.Node) {
+		setAddress(w, "n2", "192.0.2.2", func(n *corev1.Node) {
 			n.Status.Addresses = append(n.Status.Addresses, networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: "nginx"}.Address())
 		})
 		check("a program comes later", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
 		exclude := func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: "true"} }
-		w.address("n2", "192.0.2.2", exclude)
+		setAddress(w, "n2", "192.0.2.2", exclude)
 		check("a node is left out", "[192.0.2.1 192.0.2.3] ")
-		w.address("n1", "192.0.2.1", exclude)
-		w.address("n3", "192.0.2.3", exclude)
+		setAddress(w, "n1", "192.0.2.1", exclude)
+		setAddress(w, "n3", "192.0.2.3", exclude)
 		check("all nodes are", "[] each node that is ready has the label node.kubernetes.io/exclude-from-external-load-balancers: take it off one of them")
 	})
 }
 
 func TestAServiceGetsThePortOfAnotherThatGoes(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
-		w.address("n1", "192.0.2.1")
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		setAddress(w, "n1", "192.0.2.1")
 		balanced := func(name string) *corev1.Service {
 			s := &corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)},
@@ -81,15 +82,15 @@ func TestAServiceGetsThePortOfAnotherThatGoes(t *testing.T) {
 			return s
 		}
 		first, later := balanced("first"), balanced("web")
-		w.put(first)
+		w.Put(first)
 		networking.AwaitPorts(later, "service default/first has port 80/TCP of every node", metav1.Now())
-		w.put(later)
-		if w.settle(); w.reached() != "[] service default/first has port 80/TCP of every node: this one gets its address when that is gone" {
-			t.Errorf("while the other is there: %s", w.reached())
+		w.Put(later)
+		if w.Settle(); reached(w) != "[] service default/first has port 80/TCP of every node: this one gets its address when that is gone" {
+			t.Errorf("while the other is there: %s", reached(w))
 		}
-		w.remove(state.Key{Kind: object.KindService, Namespace: "default", Name: "first"})
-		if w.settle(); w.reached() != "[192.0.2.1] " {
-			t.Errorf("once it is gone: %s", w.reached())
+		w.Delete(state.Key{Kind: object.KindService, Namespace: "default", Name: "first"})
+		if w.Settle(); reached(w) != "[192.0.2.1] " {
+			t.Errorf("once it is gone: %s", reached(w))
 		}
 	})
 }

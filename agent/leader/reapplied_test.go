@@ -1,21 +1,23 @@
-package leader
+package leader_test
 
 import (
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 )
 
 func TestARevisionThatIsAskedForAgainSaysWhen(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		began := time.Now().Truncate(time.Second)
-		w.deploy("web", 1, "web:v1")
-		w.settle()
-		w.deploy("web", 1, "web:v2")
-		w.settle()
-		w.sleep(time.Hour)
-		w.undo("web:v1")
-		w.settle()
-		first, second := w.revision("web:v1"), w.revision("web:v2")
+		w.Deploy("web", 1, "web:v1")
+		w.Settle()
+		w.Deploy("web", 1, "web:v2")
+		w.Settle()
+		w.Sleep(time.Hour)
+		undoTo(w, "web:v1")
+		w.Settle()
+		first, second := revisionOf(w, "web:v1"), revisionOf(w, "web:v2")
 		if first.Spec.Number != 3 || first.Applied().Sub(began) < time.Hour || !first.CreationTimestamp.Time.Before(second.CreationTimestamp.Add(time.Second)) {
 			t.Errorf("revision %d was made at %v and asked for at %v, an hour after %v", first.Spec.Number, first.CreationTimestamp, first.Applied(), began)
 		}

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"strings"
@@ -6,15 +6,16 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 )
 
 func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 6, "web:v1")
-		w.settle()
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 6, "web:v1")
+		w.Settle()
 		gone := map[string]bool{}
-		for _, p := range w.pods() {
+		for _, p := range w.Pods() {
 			if p.Spec.NodeName == "n3" {
 				gone[p.Name] = true
 			}
@@ -22,10 +23,10 @@ func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
 				t.Errorf("pod %s replaces somebody from the start", p.Name)
 			}
 		}
-		w.cut("n3")
-		w.settle()
-		w.wantComplete("web", 6)
-		for _, p := range w.pods() {
+		w.PowerOff("n3")
+		w.Settle()
+		w.WantComplete("web", 6)
+		for _, p := range w.Pods() {
 			i := object.Replaces(p)
 			if i == nil {
 				continue
@@ -39,9 +40,9 @@ func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
 			t.Errorf("nobody says that it replaces %v", gone)
 		}
 
-		w.restore("n3")
-		w.settle()
-		row := w.ready("n3")
+		w.Restore("n3")
+		w.Settle()
+		row := w.ReadyCondition("n3")
 		if row.Status != corev1.ConditionTrue {
 			t.Fatalf("n3 is not back: %+v", row)
 		}
@@ -49,20 +50,20 @@ func TestAPodRemembersWhomItReplacesAndWhy(t *testing.T) {
 }
 
 func TestThePodThatReplacesAnEvictedOneSaysSo(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 3, "web:v1", rolling(1, 0))
-		w.settle()
-		out := w.pods()[:2]
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
+		w.Settle()
+		out := w.Pods()[:2]
 		for _, p := range out {
 			p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{
 				Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Message: "its node is drained",
 			})
-			w.put(p)
+			w.Put(p)
 		}
-		w.settle()
-		w.settle()
+		w.Settle()
+		w.Settle()
 		named := map[string]int{}
-		for _, p := range w.pods() {
+		for _, p := range w.Pods() {
 			if i := object.Replaces(p); i != nil && i.Why == "its node is drained" {
 				named[i.Pod]++
 			}

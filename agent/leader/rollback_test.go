@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
@@ -6,14 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/workload/deployment"
 	"github.com/skein-dev/skein/agent/object"
 )
@@ -28,19 +27,10 @@ func noted(key, value string) func(*appsv1.Deployment) {
 	}
 }
 
-func within(seconds int32) func(*appsv1.Deployment) {
-	return func(d *appsv1.Deployment) { d.Spec.ProgressDeadlineSeconds = &seconds }
-}
-
-func (w *world) sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
-}
-
-// Images counts the Pods that are not going, by what they run.
-func (w *world) images() map[string]int {
+// podsByImage counts the Pods that are not going, by what they run.
+func podsByImage(w *leadertest.World) map[string]int {
 	got := map[string]int{}
-	for _, p := range w.pods() {
+	for _, p := range w.Pods() {
 		if p.DeletionTimestamp == nil {
 			got[p.Spec.Containers[0].Image]++
 		}
@@ -48,78 +38,49 @@ func (w *world) images() map[string]int {
 	return got
 }
 
-func (w *world) wantImages(when string, want map[string]int) {
-	w.t.Helper()
-	if diff := cmp.Diff(want, w.images()); diff != "" {
-		w.t.Errorf("%s, Pods by image (-want +got):\n%s", when, diff)
+func wantImages(w *leadertest.World, when string, want map[string]int) {
+	w.T.Helper()
+	if diff := cmp.Diff(want, podsByImage(w)); diff != "" {
+		w.T.Errorf("%s, Pods by image (-want +got):\n%s", when, diff)
 	}
 }
 
-func (w *world) there() map[types.UID]bool {
-	out := map[types.UID]bool{}
-	for _, p := range w.pods() {
-		out[p.UID] = true
-	}
-	return out
-}
-
-func (w *world) progress(name string) appsv1.DeploymentCondition {
-	w.t.Helper()
-	c := deployment.ConditionOf(w.deployment(name).Status.Conditions, appsv1.DeploymentProgressing)
-	if c == nil {
-		w.t.Fatalf("%s has no condition Progressing", name)
-	}
-	return *c
-}
-
-func (w *world) wantProgress(when, reason string, words ...string) {
-	w.t.Helper()
-	c := w.progress("web")
-	if c.Reason != reason {
-		w.t.Errorf("%s, progress is %s (%s), want %s", when, c.Reason, c.Message, reason)
-	}
-	for _, word := range words {
-		if !strings.Contains(c.Message, word) {
-			w.t.Errorf("%s, progress says %q, want %q in it", when, c.Message, word)
-		}
-	}
-}
-
-// revision finds that which runs an image.
-func (w *world) revision(image string) *object.Revision {
-	w.t.Helper()
+// revisionOf finds that which runs an image.
+func revisionOf(w *leadertest.World, image string) *object.Revision {
+	w.T.Helper()
 	var first *object.Revision // there may be another, with other contents of a ConfigMap
-	for _, row := range w.store.List(object.KindRevision, "", "") {
-		rev := decode[object.Revision](w, row)
+	for _, row := range w.Store.List(object.KindRevision, "", "") {
+		rev := leadertest.Decode[object.Revision](w, row)
 		if rev.Spec.Template.Spec.Containers[0].Image == image && (first == nil || rev.Spec.Number < first.Spec.Number) {
 			first = rev
 		}
 	}
 	if first == nil {
-		w.t.Fatalf("no revision runs %s", image)
+		w.T.Fatalf("no revision runs %s", image)
 	}
 	return first
 }
 
 func TestAVersionThatKeepsEndingIsRolledBack(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name               string
 		surge, unavailable int
 	}{{"start first", 1, 0}, {"stop first", 0, 1}, {"both", 2, 2}} {
 		t.Run(tt.name, func(t *testing.T) {
-			inWorld(t, three, func(w *world) {
-				w.deploy("web", 4, "web:v1", rolling(tt.surge, tt.unavailable))
-				w.settle()
-				if w.revision("web:v1").Status.Healthy == nil {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.Deploy("web", 4, "web:v1", leadertest.Rolling(tt.surge, tt.unavailable))
+				w.Settle()
+				if revisionOf(w, "web:v1").Status.Healthy == nil {
 					t.Fatal("a revision whose Pods are all available is not healthy")
 				}
-				before := w.there()
-				w.inStep(4+tt.surge, 4-tt.unavailable)
-				w.deploy("web", 4, "web:crash", rolling(tt.surge, tt.unavailable))
-				w.sleep(4 * time.Second) // the second end comes after about 1 s
-				w.wantImages("after 4 s", map[string]int{"web:v1": 4})
+				before := w.PodUIDs()
+				w.EnforceBounds(4+tt.surge, 4-tt.unavailable)
+				w.Deploy("web", 4, "web:crash", leadertest.Rolling(tt.surge, tt.unavailable))
+				w.Sleep(4 * time.Second) // the second end comes after about 1 s
+				wantImages(w, "after 4 s", map[string]int{"web:v1": 4})
 				stayed := 0
-				for uid := range w.there() {
+				for uid := range w.PodUIDs() {
 					if before[uid] {
 						stayed++
 					}
@@ -128,29 +89,29 @@ func TestAVersionThatKeepsEndingIsRolledBack(t *testing.T) {
 					t.Errorf("%d of the 4 old Pods have stayed, want at least %d", stayed, 4-tt.unavailable)
 				}
 				const why = "container main has ended twice, last with exit code 1 (Error)"
-				w.wantProgress("after 4 s", object.ReasonRolledBack, "revision 2 was rolled back to revision 1: pod web-", why)
-				f := w.revision("web:crash").Status.Failure
+				w.WantProgress("after 4 s", object.ReasonRolledBack, "revision 2 was rolled back to revision 1: pod web-", why)
+				f := revisionOf(w, "web:crash").Status.Failure
 				if f == nil || f.Message != why || f.Reason != "CrashLoopBackOff" || f.Container != "main" || f.Node == "" ||
 					!slices.Equal(f.Output, []string{"cannot open the database", "giving up"}) {
 					t.Errorf("failure of the revision: %+v", f)
 				}
-				w.sleep(50 * time.Minute) // events stay for an hour
+				w.Sleep(50 * time.Minute) // events stay for an hour
 				told := 0
-				for _, row := range w.store.List(object.KindEvent, "", "") {
-					if e := decode[corev1.Event](w, row); e.InvolvedObject.Name == "web" && strings.Contains(e.Message, why) {
+				for _, row := range w.Store.List(object.KindEvent, "", "") {
+					if e := leadertest.Decode[corev1.Event](w, row); e.InvolvedObject.Name == "web" && strings.Contains(e.Message, why) {
 						told++
 					}
 				}
 				if told > 0 {
 					t.Errorf("%d events repeat what the condition says", told)
 				}
-				got := w.events("web")
+				got := w.Events("web")
 				for _, reason := range []string{"RevisionFailed", object.ReasonRollingBack, object.ReasonRolledBack} {
 					if got[reason] != 1 {
 						t.Errorf("%d events %s, want one", got[reason], reason)
 					}
 				}
-				if d := w.deployment("web"); d.Spec.Template.Spec.Containers[0].Image != "web:crash" || d.Status.UpdatedReplicas != 0 {
+				if d := w.Deployment("web"); d.Spec.Template.Spec.Containers[0].Image != "web:crash" || d.Status.UpdatedReplicas != 0 {
 					t.Errorf("the template has %s, and %d Pods are of it; want what was asked for, and none", d.Spec.Template.Spec.Containers[0].Image, d.Status.UpdatedReplicas)
 				}
 			})
@@ -159,6 +120,7 @@ func TestAVersionThatKeepsEndingIsRolledBack(t *testing.T) {
 }
 
 func TestWhatElseMakesAVersionFail(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		tag           string
 		after, before time.Duration // when it is found out
@@ -172,23 +134,23 @@ func TestWhatElseMakesAVersionFail(t *testing.T) {
 		{"minute", 2 * time.Minute, 2*time.Minute + 5*time.Second, "CrashLoopBackOff", "has ended twice"},
 	} {
 		t.Run(tt.tag, func(t *testing.T) {
-			inWorld(t, three, func(w *world) {
-				w.deploy("web", 4, "web:v1", rolling(1, 0), within(60))
-				w.settle()
-				w.deploy("web", 4, "web:"+tt.tag, rolling(1, 0), within(60))
-				w.sleep(tt.after)
-				if f := w.revision("web:" + tt.tag).Status.Failure; f != nil {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
+				w.Settle()
+				w.Deploy("web", 4, "web:"+tt.tag, leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
+				w.Sleep(tt.after)
+				if f := revisionOf(w, "web:"+tt.tag).Status.Failure; f != nil {
 					t.Errorf("after %s it has failed already: %+v", tt.after, f)
 				}
-				w.sleep(tt.before - tt.after)
-				f := w.revision("web:" + tt.tag).Status.Failure
+				w.Sleep(tt.before - tt.after)
+				f := revisionOf(w, "web:"+tt.tag).Status.Failure
 				if f == nil || tt.reason != "" && f.Reason != tt.reason || !strings.Contains(f.Message, tt.words) {
 					t.Fatalf("after %s its failure is %+v, want %s with %q", tt.before, f, tt.reason, tt.words)
 				}
-				w.settle()
-				w.wantProgress("at once", object.ReasonRolledBack)
-				w.sleep(10 * time.Second)
-				w.wantImages("in the end", map[string]int{"web:v1": 4})
+				w.Settle()
+				w.WantProgress("at once", object.ReasonRolledBack)
+				w.Sleep(10 * time.Second)
+				wantImages(w, "in the end", map[string]int{"web:v1": 4})
 			})
 		})
 	}
@@ -197,72 +159,74 @@ func TestWhatElseMakesAVersionFail(t *testing.T) {
 // Readiness that comes and goes is judged by the deadline alone, and only if the
 // rollout does not get on.
 func TestAnInitContainerIsRetriedUntilTheDeadline(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 2, "web:waits", rolling(1, 0), within(60))
-		w.sleep(30 * time.Second)
-		w.wantProgress("at a first start that waits", deployment.ReasonProgress, "container wait-for-db has ended ")
-		w.sleep(20 * time.Second)
-		w.wantComplete("web", 2)
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 2, "web:waits", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
+		w.Sleep(30 * time.Second)
+		w.WantProgress("at a first start that waits", deployment.ReasonProgress, "container wait-for-db has ended ")
+		w.Sleep(20 * time.Second)
+		w.WantComplete("web", 2)
 
-		w.deploy("web", 2, "web:waiting", rolling(1, 0), within(60))
-		w.sleep(55 * time.Second)
-		if f := w.revision("web:waiting").Status.Failure; f != nil {
+		w.Deploy("web", 2, "web:waiting", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
+		w.Sleep(55 * time.Second)
+		if f := revisionOf(w, "web:waiting").Status.Failure; f != nil {
 			t.Errorf("it has failed before its deadline: %+v", f)
 		}
-		w.sleep(10 * time.Second)
-		w.wantProgress("after the deadline", object.ReasonRolledBack, "no progress for 1m0s: container wait-for-db has ended ")
+		w.Sleep(10 * time.Second)
+		w.WantProgress("after the deadline", object.ReasonRolledBack, "no progress for 1m0s: container wait-for-db has ended ")
 	})
 }
 
 func TestReadinessThatFlapsDoesNotFailAVersionAtOnce(t *testing.T) {
-	inWorld(t, three, func(w *world) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		steady := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 2 }
-		w.deploy("web", 2, "web:v1", rolling(1, 0), within(120), steady)
-		w.sleep(10 * time.Second)
-		w.inStep(3, 2)
-		w.deploy("web", 2, "web:flaps", rolling(1, 0), within(120), steady)
-		w.sleep(time.Minute)
-		w.wantProgress("after a minute", deployment.ReasonProgress)
-		w.sleep(2 * time.Minute)
-		w.wantProgress("after three minutes", object.ReasonRolledBack, "no progress for 2m0s")
+		w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(120), steady)
+		w.Sleep(10 * time.Second)
+		w.EnforceBounds(3, 2)
+		w.Deploy("web", 2, "web:flaps", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(120), steady)
+		w.Sleep(time.Minute)
+		w.WantProgress("after a minute", deployment.ReasonProgress)
+		w.Sleep(2 * time.Minute)
+		w.WantProgress("after three minutes", object.ReasonRolledBack, "no progress for 2m0s")
 	})
 }
 
 func TestWhatPeopleDoToAVersionThatWasRolledBack(t *testing.T) {
-	scale := func(w *world, n int32) {
-		d := w.deployment("web")
+	leadertest.SkipIfShort(t)
+	t.Parallel()
+	scale := func(w *leadertest.World, n int32) {
+		d := w.Deployment("web")
 		d.Spec.Replicas, d.Generation = &n, d.Generation+1
-		w.put(d)
+		w.Put(d)
 	}
 	for name, tt := range map[string]struct {
-		do     func(*world)
+		do     func(*leadertest.World)
 		images map[string]int
 		reason string
 	}{
-		"the same again stays rolled back": {func(w *world) { w.deploy("web", 3, "web:crash") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
-		"a scale is of what runs":          {func(w *world) { scale(w, 5) }, map[string]int{"web:v1": 5}, object.ReasonRolledBack},
-		"another version wins":             {func(w *world) { w.deploy("web", 3, "web:v3") }, map[string]int{"web:v3": 3}, object.ReasonComplete},
-		"the old version is as good":       {func(w *world) { w.deploy("web", 3, "web:v1") }, map[string]int{"web:v1": 3}, object.ReasonComplete},
-		"another bad one goes back too":    {func(w *world) { w.deploy("web", 3, "web:missing") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
-		"asked for anew it is tried again": {func(w *world) {
-			w.deploy("web", 3, "web:v1")
-			w.settle()
-			w.deploy("web", 3, "web:crash")
-			w.sleep(500 * time.Millisecond)
-			w.wantProgress("for a while", deployment.ReasonProgress)
+		"the same again stays rolled back": {func(w *leadertest.World) { w.Deploy("web", 3, "web:crash") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
+		"a scale is of what runs":          {func(w *leadertest.World) { scale(w, 5) }, map[string]int{"web:v1": 5}, object.ReasonRolledBack},
+		"another version wins":             {func(w *leadertest.World) { w.Deploy("web", 3, "web:v3") }, map[string]int{"web:v3": 3}, object.ReasonComplete},
+		"the old version is as good":       {func(w *leadertest.World) { w.Deploy("web", 3, "web:v1") }, map[string]int{"web:v1": 3}, object.ReasonComplete},
+		"another bad one goes back too":    {func(w *leadertest.World) { w.Deploy("web", 3, "web:missing") }, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
+		"asked for anew it is tried again": {func(w *leadertest.World) {
+			w.Deploy("web", 3, "web:v1")
+			w.Settle()
+			w.Deploy("web", 3, "web:crash")
+			w.Sleep(500 * time.Millisecond)
+			w.WantProgress("for a while", deployment.ReasonProgress)
 		}, map[string]int{"web:v1": 3}, object.ReasonRolledBack},
 	} {
 		for _, when := range []time.Duration{300 * time.Millisecond, 1100 * time.Millisecond, 10 * time.Second} {
 			t.Run(fmt.Sprint(name, " after ", when), func(t *testing.T) {
-				inWorld(t, three, func(w *world) {
-					w.deploy("web", 3, "web:v1")
-					w.settle()
-					w.deploy("web", 3, "web:crash")
-					w.sleep(when)
+				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+					w.Deploy("web", 3, "web:v1")
+					w.Settle()
+					w.Deploy("web", 3, "web:crash")
+					w.Sleep(when)
 					tt.do(w)
-					w.sleep(20 * time.Second)
-					w.wantImages("in the end", tt.images)
-					w.wantProgress("in the end", tt.reason)
+					w.Sleep(20 * time.Second)
+					wantImages(w, "in the end", tt.images)
+					w.WantProgress("in the end", tt.reason)
 				})
 			})
 		}
@@ -270,60 +234,62 @@ func TestWhatPeopleDoToAVersionThatWasRolledBack(t *testing.T) {
 }
 
 func TestAVersionThatFailsStaysIfNobodyMayGoBack(t *testing.T) {
+	t.Parallel()
 	t.Run("by hand", func(t *testing.T) {
-		inWorld(t, three, func(w *world) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			manual := noted(object.AnnotationRollback, object.RollbackManual)
-			w.deploy("web", 3, "web:v1", rolling(1, 0), manual)
-			w.settle()
-			w.deploy("web", 3, "web:minute", rolling(1, 0), manual, func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 50 })
-			w.sleep(10 * time.Minute)
-			w.wantProgress("after ten minutes", object.ReasonRevFailed, "skein.dev/rollback is manual")
-			if got := w.images()["web:v1"]; got == 0 {
+			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), manual)
+			w.Settle()
+			w.Deploy("web", 3, "web:minute", leadertest.Rolling(1, 0), manual, func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 50 })
+			w.Sleep(10 * time.Minute)
+			w.WantProgress("after ten minutes", object.ReasonRevFailed, "skein.dev/rollback is manual")
+			if got := podsByImage(w)["web:v1"]; got == 0 {
 				t.Error("no old Pod is left")
 			}
-			if got := w.events("web")["RevisionFailed"]; got != 1 {
+			if got := w.Events("web")["RevisionFailed"]; got != 1 {
 				t.Errorf("told %d times that it failed, want once", got)
 			}
-			w.deploy("web", 3, "web:minute", rolling(1, 0), noted(object.AnnotationRollback, ""), func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 50 })
-			w.settle()
-			w.settle()
-			w.wantImages("once it is allowed", map[string]int{"web:v1": 3})
+			w.Deploy("web", 3, "web:minute", leadertest.Rolling(1, 0), noted(object.AnnotationRollback, ""), func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 50 })
+			w.Settle()
+			w.Settle()
+			wantImages(w, "once it is allowed", map[string]int{"web:v1": 3})
 		})
 	})
 	t.Run("the first, which gets well in the end", func(t *testing.T) {
-		inWorld(t, three, func(w *world) {
-			w.deploy("web", 3, "web:late")
-			w.sleep(1200 * time.Millisecond)
-			w.wantProgress("at first", object.ReasonRevFailed, "0 of 3 available; pod web-", "no revision before it was ever healthy")
-			w.sleep(20 * time.Second)
-			w.wantProgress("in the end", object.ReasonComplete)
-			w.wantComplete("web", 3)
-			w.sleep(2*time.Minute + 5*time.Second)
-			if s := w.revision("web:late").Status; s.Healthy == nil || s.Failure != nil {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			w.Deploy("web", 3, "web:late")
+			w.Sleep(1200 * time.Millisecond)
+			w.WantProgress("at first", object.ReasonRevFailed, "0 of 3 available; pod web-", "no revision before it was ever healthy")
+			w.Sleep(20 * time.Second)
+			w.WantProgress("in the end", object.ReasonComplete)
+			w.WantComplete("web", 3)
+			w.Sleep(2*time.Minute + 5*time.Second)
+			if s := revisionOf(w, "web:late").Status; s.Healthy == nil || s.Failure != nil {
 				t.Errorf("well for two minutes, its revision is %+v, want it healthy", s)
 			}
-			w.sleep(5 * time.Minute)
-			w.wantImages("and for good", map[string]int{"web:late": 3})
+			w.Sleep(5 * time.Minute)
+			wantImages(w, "and for good", map[string]int{"web:late": 3})
 		})
 	})
 }
 
 func TestARollbackGoesOnWhoeverLeads(t *testing.T) {
-	for at := 50 * time.Millisecond; at < 2*time.Second; at += 50 * time.Millisecond {
+	t.Parallel()
+	for at := 50 * time.Millisecond; at < 2*time.Second; at += leadertest.Stride(50 * time.Millisecond) {
 		t.Run(at.String(), func(t *testing.T) {
-			inWorld(t, three, func(w *world) {
-				w.deploy("web", 3, "web:v1", rolling(1, 0))
-				w.settle()
-				before := w.there()
-				w.inStep(4, 3)
-				w.deploy("web", 3, "web:crash", rolling(1, 0))
-				w.sleep(at)
-				w.resign()
-				w.sleep(time.Second)
-				w.begin()
-				w.sleep(5 * time.Second)
-				w.wantProgress("in the end", object.ReasonRolledBack)
-				if got := w.there(); !maps.Equal(got, before) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
+				w.Settle()
+				before := w.PodUIDs()
+				w.EnforceBounds(4, 3)
+				w.Deploy("web", 3, "web:crash", leadertest.Rolling(1, 0))
+				w.Sleep(at)
+				w.StopLeader()
+				w.Sleep(time.Second)
+				w.StartLeader()
+				w.Sleep(5 * time.Second)
+				w.WantProgress("in the end", object.ReasonRolledBack)
+				if got := w.PodUIDs(); !maps.Equal(got, before) {
 					t.Errorf("Pods %v are there, want those of before, %v", got, before)
 				}
 			})
@@ -332,20 +298,20 @@ func TestARollbackGoesOnWhoeverLeads(t *testing.T) {
 }
 
 func TestTheRevisionToGoBackToIsNeverTrimmed(t *testing.T) {
-	inWorld(t, three, func(w *world) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		none := func(d *appsv1.Deployment) { d.Spec.RevisionHistoryLimit = new(int32) }
-		w.deploy("web", 2, "web:v1", none)
-		w.settle()
-		w.deploy("web", 2, "web:minute", none)
-		w.settle()
-		w.wantImages("at first", map[string]int{"web:minute": 2})
-		w.sleep(3 * time.Minute)
-		w.wantImages("after three minutes", map[string]int{"web:v1": 2})
-		w.deploy("web", 2, "web:v3", none)
-		w.settle()
-		w.deploy("web", 2, "web:v4", none)
-		w.settle()
-		if got := len(w.store.List(object.KindRevision, "", "")); got != 2 {
+		w.Deploy("web", 2, "web:v1", none)
+		w.Settle()
+		w.Deploy("web", 2, "web:minute", none)
+		w.Settle()
+		wantImages(w, "at first", map[string]int{"web:minute": 2})
+		w.Sleep(3 * time.Minute)
+		wantImages(w, "after three minutes", map[string]int{"web:v1": 2})
+		w.Deploy("web", 2, "web:v3", none)
+		w.Settle()
+		w.Deploy("web", 2, "web:v4", none)
+		w.Settle()
+		if got := len(w.Store.List(object.KindRevision, "", "")); got != 2 {
 			t.Errorf("%d revisions are kept, want the one that runs and the one before", got)
 		}
 	})
@@ -353,33 +319,35 @@ func TestTheRevisionToGoBackToIsNeverTrimmed(t *testing.T) {
 
 // What was healthy for a moment only may be as bad as what came after it.
 func TestARollbackGoesFurtherBackFromWhatWasNewItself(t *testing.T) {
-	for name, change := range map[string]func(*appsv1.Deployment){"start first": rolling(1, 0), "recreate": recreated} {
+	leadertest.SkipIfShort(t)
+	t.Parallel()
+	for name, change := range map[string]func(*appsv1.Deployment){"start first": leadertest.Rolling(1, 0), "recreate": leadertest.Recreate} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, three, func(w *world) {
-				w.deploy("web", 3, "web:v1", change)
-				w.sleep(time.Hour)
-				w.deploy("web", 3, "web:minute", change)
-				w.sleep(10 * time.Second)
-				w.wantProgress("at first", object.ReasonComplete)
-				w.deploy("web", 3, "web:crash", change)
-				w.sleep(10 * time.Second)
-				w.wantImages("then", map[string]int{"web:minute": 3})
-				w.wantProgress("then", object.ReasonRolledBack, "revision 3 was rolled back to revision 2")
-				w.sleep(5 * time.Minute)
-				w.wantImages("in the end", map[string]int{"web:v1": 3})
-				w.wantProgress("in the end", object.ReasonRolledBack, "revision 3 was rolled back to revision 1: pod web-", "has ended twice")
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.Deploy("web", 3, "web:v1", change)
+				w.Sleep(time.Hour)
+				w.Deploy("web", 3, "web:minute", change)
+				w.Sleep(10 * time.Second)
+				w.WantProgress("at first", object.ReasonComplete)
+				w.Deploy("web", 3, "web:crash", change)
+				w.Sleep(10 * time.Second)
+				wantImages(w, "then", map[string]int{"web:minute": 3})
+				w.WantProgress("then", object.ReasonRolledBack, "revision 3 was rolled back to revision 2")
+				w.Sleep(5 * time.Minute)
+				wantImages(w, "in the end", map[string]int{"web:v1": 3})
+				w.WantProgress("in the end", object.ReasonRolledBack, "revision 3 was rolled back to revision 1: pod web-", "has ended twice")
 			})
 		})
 	}
 	t.Run("never from what had lasted", func(t *testing.T) {
-		inWorld(t, three, func(w *world) {
-			w.deploy("web", 2, "web:v1", recreated)
-			w.settle()
-			w.deploy("web", 2, "web:spoils", recreated)
-			w.sleep(time.Hour)
-			w.deploy("web", 2, "web:crash", recreated)
-			w.sleep(10 * time.Minute)
-			w.wantImages("in the end", map[string]int{"web:spoils": 2})
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			w.Deploy("web", 2, "web:v1", leadertest.Recreate)
+			w.Settle()
+			w.Deploy("web", 2, "web:spoils", leadertest.Recreate)
+			w.Sleep(time.Hour)
+			w.Deploy("web", 2, "web:crash", leadertest.Recreate)
+			w.Sleep(10 * time.Minute)
+			wantImages(w, "in the end", map[string]int{"web:spoils": 2})
 		})
 	})
 }

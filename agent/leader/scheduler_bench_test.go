@@ -1,17 +1,9 @@
-package leader
+package leader_test
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"log/slog"
-	"math/rand/v2"
-	"net"
-	"os"
 	"slices"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,11 +12,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // BenchmarkBound measures what it takes to bind Pods on a thousand nodes through
@@ -33,30 +24,30 @@ import (
 // create it to its node's hearing of it.
 func BenchmarkBound(b *testing.B) {
 	b.Run("nodes=1000/at-once=5000", func(b *testing.B) {
-		v := newVoters(b, 1000)
+		v := leadertest.NewRaftCluster(b, 1000)
 		const n = 5000
 		for i := 0; b.Loop(); i++ {
 			names := make([]string, n)
 			for j := range names {
 				names[j] = fmt.Sprintf("p-%d-%d", i, j)
 			}
-			bound := v.awaitBound(names)
-			v.create(names, 250)
+			bound := awaitBound(v, names)
+			createPods(v, names, 250)
 			<-bound
 			b.StopTimer()
-			v.remove(names)
+			deletePods(v, names)
 			b.StartTimer()
 		}
 		b.ReportMetric(float64(n*b.N)/b.Elapsed().Seconds(), "Pods/s")
 	})
 	b.Run("nodes=1000/one-by-one", func(b *testing.B) {
-		v := newVoters(b, 1000)
+		v := leadertest.NewRaftCluster(b, 1000)
 		var took []time.Duration
 		for i := 0; b.Loop(); i++ {
 			name := fmt.Sprintf("p-%d", i)
-			bound := v.awaitBound([]string{name})
+			bound := awaitBound(v, []string{name})
 			begin := time.Now()
-			v.create([]string{name}, 1)
+			createPods(v, []string{name}, 1)
 			<-bound
 			took = append(took, time.Since(begin))
 		}
@@ -66,155 +57,14 @@ func BenchmarkBound(b *testing.B) {
 	})
 }
 
-// voters are three nodes that agree, of which one leads, and many that only
-// exist as objects.
-type voters struct {
-	b     *testing.B
-	first *consensus.Node
-}
-
-func newVoters(b *testing.B, nodes int) *voters {
-	b.Helper()
-	names := []string{"n1", "n2", "n3"}
-	listeners := map[string]net.Listener{}
-	for _, name := range names {
-		l, err := new(net.ListenConfig).Listen(b.Context(), "tcp", "127.0.0.1:0")
-		if err != nil {
-			b.Fatal(err)
-		}
-		listeners[name] = l
-	}
-	dial := func(ctx context.Context, name string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", listeners[name].Addr().String())
-	}
-	ctx, stop := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	v := &voters{b: b}
-	for _, name := range names {
-		n := bootVoter(b, name, listeners[name], dial, name == "n1")
-		running.Go(func() {
-			if err := n.Run(ctx); err != nil {
-				b.Error(err)
-			}
-		})
-		if v.first == nil {
-			v.first = n
-		}
-	}
-	b.Cleanup(func() { stop(); running.Wait() })
-	for changed := v.first.LeaderChanged(); !v.first.IsLeader(); changed = v.first.LeaderChanged() {
-		select {
-		case <-changed:
-		case <-time.After(10 * time.Second):
-			b.Fatal("nobody leads")
-		}
-	}
-	txn := &logv1.Txn{}
-	for i := range nodes {
-		name := fmt.Sprintf("node-%04d", i)
-		if i < len(names) {
-			name = names[i]
-		}
-		txn.Ops = append(txn.Ops, v.op(benchNode(name)))
-	}
-	v.commit(txn)
-	for _, name := range names[1:] {
-		for {
-			_, index, err := v.first.Members()
-			if err != nil {
-				b.Fatal(err)
-			}
-			if err = v.first.AddVoter(b.Context(), name, index); err == nil {
-				break
-			} else if !errors.Is(err, consensus.ErrMembersChanged) {
-				b.Fatal(err)
-			}
-		}
-	}
-	return v
-}
-
-func bootVoter(b *testing.B, name string, l net.Listener, dial func(context.Context, string) (net.Conn, error), alone bool) *consensus.Node {
-	b.Helper()
-	log := slog.New(slog.DiscardHandler)
-	dir, err := os.MkdirTemp(".", "bound-") // on a real disk, where syncing costs something
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { _ = os.RemoveAll(dir) })
-	stores, err := consensus.OpenStores(dir, log)
-	if err != nil {
-		b.Fatal(err)
-	}
-	b.Cleanup(func() { _ = stores.Close() })
-	n, err := consensus.Open(consensus.Config{
-		Name: name, Log: stores.Log, Stable: stores.Stable, Snapshots: stores.Snapshots, Bootstrap: alone,
-		Transport: consensus.NewTransport(consensus.TransportConfig{Name: name, Listener: l, Dial: dial, Logger: log}),
-	})
-	if err != nil {
-		b.Fatal(err)
-	}
-	var uids atomic.Int64
-	n.Lead(New(Config{
-		Name: name, Consensus: n, Voting: n, Prober: everybodyLives{}, Preparer: everybodyLives{},
-		UID:    func() string { return fmt.Sprint(name, "-", uids.Add(1)) },
-		Random: rand.Uint64,
-	}).Run)
-	return n
-}
-
-// everybodyLives answers every probe, and prepares at once.
-type everybodyLives struct{}
-
-func (everybodyLives) Prepare(context.Context, string) error { return nil }
-
-func (everybodyLives) Probe(context.Context, string, string, uint64) (skeinv1.ProbeResult, error) {
-	return skeinv1.ProbeResult_PROBE_RESULT_ALIVE, nil
-}
-
-func (everybodyLives) ProbeSelf(context.Context, string, uint64) skeinv1.ProbeResult {
-	return skeinv1.ProbeResult_PROBE_RESULT_ALIVE
-}
-
-func benchNode(name string) *corev1.Node {
-	have := corev1.ResourceList{
-		corev1.ResourceCPU: resource.MustParse("32"), corev1.ResourceMemory: resource.MustParse("128Gi"), corev1.ResourcePods: resource.MustParse("250"),
-	}
-	n := &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID("uid-" + name), Labels: map[string]string{}},
-		Status: corev1.NodeStatus{
-			Capacity: have, Allocatable: have,
-			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
-		},
-	}
-	if strings.HasPrefix(name, "node-") {
-		n.Labels[object.LabelVoter] = "never"
-	}
-	return n
-}
-
-func (v *voters) op(obj object.Object) *logv1.Op {
-	op, err := object.Put(obj, 0)
-	if err != nil {
-		v.b.Fatal(err)
-	}
-	return op
-}
-
-func (v *voters) commit(txn *logv1.Txn) {
-	if _, err := v.first.Commit(v.b.Context(), txn); err != nil {
-		v.b.Fatal(err)
-	}
-}
-
-// create asks for Pods, so many in each transaction and several of these at once.
-func (v *voters) create(names []string, each int) {
+// createPods asks for Pods, so many in each transaction and several of these at once.
+func createPods(v *leadertest.RaftCluster, names []string, each int) {
 	var asking sync.WaitGroup
 	for some := range slices.Chunk(names, each) {
 		asking.Go(func() {
 			txn := &logv1.Txn{}
 			for _, name := range some {
-				txn.Ops = append(txn.Ops, v.op(&corev1.Pod{
+				txn.Ops = append(txn.Ops, v.CreateOp(&corev1.Pod{
 					ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("uid-" + name)},
 					Spec: corev1.PodSpec{Containers: []corev1.Container{{
 						Name: "c", Image: "skein/demo:v1", Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
@@ -223,24 +73,24 @@ func (v *voters) create(names []string, each int) {
 					}}},
 				}))
 			}
-			v.commit(txn)
+			v.Commit(txn)
 		})
 	}
 	asking.Wait()
 }
 
-// remove takes the Pods away and waits until a node would not hear of them.
-func (v *voters) remove(names []string) {
+// deletePods takes the Pods away and waits until a node would not hear of them.
+func deletePods(v *leadertest.RaftCluster, names []string) {
 	txn := &logv1.Txn{}
 	for _, name := range names {
 		txn.Ops = append(txn.Ops, object.Delete(state.Key{Kind: object.KindPod, Namespace: "default", Name: name}, object.AnyVersion))
 	}
-	v.commit(txn)
+	v.Commit(txn)
 }
 
 // awaitBound tells when all of the Pods have a node, by the stream that nodes
 // follow.
-func (v *voters) awaitBound(names []string) <-chan struct{} {
+func awaitBound(v *leadertest.RaftCluster, names []string) <-chan struct{} {
 	done := make(chan struct{})
 	ready := make(chan struct{})
 	missing := make(map[string]bool, len(names))
@@ -250,7 +100,7 @@ func (v *voters) awaitBound(names []string) <-chan struct{} {
 	go func() {
 		defer close(done)
 		first := true
-		for batch, err := range v.first.Store().Follow(v.b.Context(), v.first.Store().Index(), v.first.Store().StoreID(), []state.Selector{{Kind: object.KindPod}}) {
+		for batch, err := range v.Leader.Store().Follow(v.B.Context(), v.Leader.Store().Index(), v.Leader.Store().StoreID(), []state.Selector{{Kind: object.KindPod}}) {
 			if err != nil {
 				return
 			}

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -16,23 +17,25 @@ import (
 // Machines go and come back while a StatefulSet is changed and scaled: no Pod gives its ordinal
 // away while its machine may still run it.
 func TestNoTwoPodsOfAnOrdinalWhileMachinesGoAndComeBack(t *testing.T) {
+	t.Parallel()
 	names := []string{"n1", "n2", "n3", "n4"}
-	for seed := range uint64(15) {
+	for seed := range leadertest.Seeds(15) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			inWorld(t, names, func(w *world) {
+			leadertest.Run(t, names, func(w *leadertest.World) {
 				r := rand.New(rand.NewPCG(seed, 3))
 				placed := map[string]string{} // node, by name of the Pod
-				w.watch(func(txn *logv1.Txn) {
+				w.Watch(func(txn *logv1.Txn) {
 					for _, op := range txn.GetOps() {
 						key := state.KeyOf(op.GetKey())
 						if key.Kind != object.KindPod || op.GetCheck() {
 							continue
 						}
-						if m := w.machines[placed[key.Name]]; m != nil && !m.power && op.GetDelete() {
-							t.Errorf("pod %s is taken from %s, which may run it", key.Name, m.name)
+						node := placed[key.Name]
+						if power, _ := w.NodeState(node); node != "" && !power && op.GetDelete() {
+							t.Errorf("pod %s is taken from %s, which may run it", key.Name, node)
 						}
 						delete(placed, key.Name)
-						if row, ok := w.store.Get(key); ok {
+						if row, ok := w.Store.Get(key); ok {
 							if p, err := object.Decode[corev1.Pod](row); err == nil {
 								placed[key.Name] = p.Spec.NodeName
 							}
@@ -40,25 +43,25 @@ func TestNoTwoPodsOfAnOrdinalWhileMachinesGoAndComeBack(t *testing.T) {
 					}
 				})
 				for i := range 8 {
-					w.statefulSet("db", int32(2+r.IntN(3)), []string{"v1", "v2", "bad"}[r.IntN(3)])
-					w.pass(time.Duration(r.IntN(6)) * time.Second)
+					w.PutStatefulSet("db", int32(2+r.IntN(3)), []string{"v1", "v2", "bad"}[r.IntN(3)])
+					w.Advance(time.Duration(r.IntN(6)) * time.Second)
 					name := names[1+i%3]
-					w.cut(name)
-					w.pass(time.Duration(r.IntN(20)) * time.Second)
-					w.restore(name)
-					w.settle()
-					for _, p := range w.pods() { // the machine has come up, and starts what it has again
+					w.PowerOff(name)
+					w.Advance(time.Duration(r.IntN(20)) * time.Second)
+					w.Restore(name)
+					w.Settle()
+					for _, p := range w.Pods() { // the machine has come up, and starts what it has again
 						if p.Spec.NodeName == name && p.Status.Reason == object.ReasonNodeLost {
 							p.Status = corev1.PodStatus{Phase: corev1.PodPending}
-							w.put(p)
+							w.Put(p)
 						}
 					}
-					w.pass(time.Duration(r.IntN(6)) * time.Second)
+					w.Advance(time.Duration(r.IntN(6)) * time.Second)
 				}
-				w.statefulSet("db", 3, "v3")
-				w.pass(time.Minute)
-				w.wantMembers("db", "db-0 v3 ready, db-1 v3 ready, db-2 v3 ready")
-				w.watch(nil)
+				w.PutStatefulSet("db", 3, "v3")
+				w.Advance(time.Minute)
+				w.WantStatefulPods("db", "db-0 v3 ready, db-1 v3 ready, db-2 v3 ready")
+				w.Watch(nil)
 			})
 		})
 	}

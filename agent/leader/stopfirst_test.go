@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"testing"
@@ -7,6 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -27,83 +28,83 @@ func onPort(number int32) func(*appsv1.Deployment) {
 }
 
 func TestPodsThatWriteToTheirMachineFollowOneAnother(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("db", 2, "db:v1", rolling(1, 0), writesTo(false))
-		w.settle()
-		w.watch(func(*logv1.Txn) {
-			if got := len(w.store.List(object.KindPod, "default", "")); got > 2 {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("db", 2, "db:v1", leadertest.Rolling(1, 0), writesTo(false))
+		w.Settle()
+		w.Watch(func(*logv1.Txn) {
+			if got := len(w.Store.List(object.KindPod, "default", "")); got > 2 {
 				t.Errorf("%d Pods at a time, those that stop counted; want 2 at most", got)
 			}
 		})
-		w.deploy("db", 2, "db:v2", rolling(1, 0), writesTo(false))
+		w.Deploy("db", 2, "db:v2", leadertest.Rolling(1, 0), writesTo(false))
 		for range 5 {
-			w.settle()
+			w.Settle()
 		}
-		w.wantComplete("db", 2)
-		w.wantTidy("db:v2")
-		if got := w.events("db"); got["StopFirst"] != 1 {
+		w.WantComplete("db", 2)
+		w.WantOnlyImage("db:v2")
+		if got := w.Events("db"); got["StopFirst"] != 1 {
 			t.Errorf("events %v, want one of StopFirst", got)
 		}
 	})
 }
 
 func TestPodsThatOnlyReadTheirMachineBeginFirst(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 2, "web:v1", rolling(1, 0), writesTo(true))
-		w.settle()
-		w.inStep(3, 2)
-		w.deploy("web", 2, "web:v2", rolling(1, 0), writesTo(true))
-		w.settle()
-		w.settle()
-		w.wantComplete("web", 2)
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), writesTo(true))
+		w.Settle()
+		w.EnforceBounds(3, 2)
+		w.Deploy("web", 2, "web:v2", leadertest.Rolling(1, 0), writesTo(true))
+		w.Settle()
+		w.Settle()
+		w.WantComplete("web", 2)
 	})
 }
 
 func TestARolloutWithAPortOfEveryMachineEnds(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("web", 3, "web:v1", rolling(1, 0), onPort(8080))
-		w.settle()
-		w.wantComplete("web", 3)
-		w.inStep(4, 2)
-		w.deploy("web", 3, "web:v2", rolling(1, 0), onPort(8080))
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), onPort(8080))
+		w.Settle()
+		w.WantComplete("web", 3)
+		w.EnforceBounds(4, 2)
+		w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), onPort(8080))
 		for range 10 {
-			w.settle()
+			w.Settle()
 		}
-		w.wantComplete("web", 3)
-		w.wantTidy("web:v2")
+		w.WantComplete("web", 3)
+		w.WantOnlyImage("web:v2")
 	})
 }
 
 func TestACanaryGetsAPortOfAMachine(t *testing.T) {
-	inWorld(t, three, func(w *world) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		canary := noted(object.AnnotationCanary, "1")
-		w.deploy("web", 3, "web:v1", rolling(1, 0), onPort(8080), canary)
-		w.settle()
-		w.inStep(4, 2)
-		w.deploy("web", 3, "web:v2", rolling(1, 0), onPort(8080), canary)
-		w.sleep(10 * time.Second)
-		w.wantImages("at first", map[string]int{"web:v1": 2, "web:v2": 1})
-		w.wantProgress("at first", object.ReasonCanary)
-		w.deploy("web", 3, "web:v3", rolling(1, 0), onPort(8080), canary)
-		w.sleep(10 * time.Second)
-		w.wantImages("then", map[string]int{"web:v1": 2, "web:v3": 1})
-		w.promote("web")
-		w.sleep(10 * time.Second)
-		w.wantImages("in the end", map[string]int{"web:v3": 3})
+		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), onPort(8080), canary)
+		w.Settle()
+		w.EnforceBounds(4, 2)
+		w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), onPort(8080), canary)
+		w.Sleep(10 * time.Second)
+		wantImages(w, "at first", map[string]int{"web:v1": 2, "web:v2": 1})
+		w.WantProgress("at first", object.ReasonCanary)
+		w.Deploy("web", 3, "web:v3", leadertest.Rolling(1, 0), onPort(8080), canary)
+		w.Sleep(10 * time.Second)
+		wantImages(w, "then", map[string]int{"web:v1": 2, "web:v3": 1})
+		promote(w, "web")
+		w.Sleep(10 * time.Second)
+		wantImages(w, "in the end", map[string]int{"web:v3": 3})
 	})
 }
 
 func TestNoPodGoesForAPortThatAnotherDeploymentHas(t *testing.T) {
-	inWorld(t, three, func(w *world) {
-		w.deploy("other", 3, "other:v1", onPort(9090))
-		w.deploy("web", 3, "web:v1", rolling(1, 0), onPort(8080))
-		w.settle()
-		w.inStep(7, 6)
-		w.deploy("web", 3, "web:v2", rolling(1, 0), onPort(9090))
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("other", 3, "other:v1", onPort(9090))
+		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), onPort(8080))
+		w.Settle()
+		w.EnforceBounds(7, 6)
+		w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), onPort(9090))
 		for range 5 {
-			w.settle()
+			w.Settle()
 		}
-		if s := w.deployment("web").Status; s.AvailableReplicas != 3 {
+		if s := w.Deployment("web").Status; s.AvailableReplicas != 3 {
 			t.Errorf("%d Pods are available, want the 3 old ones", s.AvailableReplicas)
 		}
 	})

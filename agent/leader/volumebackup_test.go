@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"context"
@@ -13,6 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/backup"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -71,25 +73,25 @@ func (b *backedUp) now() time.Time {
 }
 
 func TestBackupsAreMadeOnSchedule(t *testing.T) {
-	inWorld(t, []string{"n1", "n2"}, func(w *world) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		b := &backedUp{takes: 10 * time.Minute}
-		w.resign()
-		w.lead.cfg.Backups, w.lead.cfg.Now = b, b.now
-		w.begin()
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.Backups, cfg.Now = b, b.now })
+		w.StartLeader()
 		secret, err := object.SealSecret(&corev1.Secret{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "volume-backup", UID: "s"},
 			Data:       map[string][]byte{"AWS_ACCESS_KEY_ID": []byte("id"), "AWS_SECRET_ACCESS_KEY": []byte("hidden")},
-		}, nil, sealer{})
+		}, nil, leadertest.Sealer{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.put(secret)
-		w.claim("data", corev1.ReadWriteOnce)
+		w.Put(secret)
+		w.PutClaim("data", corev1.ReadWriteOnce)
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
-		claim := decode[corev1.PersistentVolumeClaim](w, found(w.store.Get(key)))
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(key)))
 		claim.Annotations = map[string]string{backup.AnnotationSchedule: "0 3 * * *", backup.AnnotationTo: "s3://bucket"}
-		w.put(claim)
-		w.deploy("db", 1, "db:v1", keeps("data"))
+		w.Put(claim)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		until := func(day, hour int) {
 			t.Helper()
 			time.Sleep(time.Until(time.Date(2000, 1, day, hour, 0, 0, 0, time.UTC)))
@@ -97,7 +99,7 @@ func TestBackupsAreMadeOnSchedule(t *testing.T) {
 		}
 		condition := func() corev1.PersistentVolumeClaimCondition {
 			t.Helper()
-			claim := decode[corev1.PersistentVolumeClaim](w, found(w.store.Get(key)))
+			claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(key)))
 			at := slices.IndexFunc(claim.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == backup.BackedUp })
 			if at < 0 {
 				t.Fatalf("the claim tells of no backup: %+v", claim.Status)
@@ -108,9 +110,12 @@ func TestBackupsAreMadeOnSchedule(t *testing.T) {
 		if got := strings.Fields(b.made()); len(got) != 1 || !strings.HasPrefix(got[0], "01-01T00") {
 			t.Fatalf("made %v, want the first one at once", got)
 		}
+		if testing.Short() {
+			return // the rest simulates five days
+		}
 		time.Sleep(time.Hour + time.Minute) // it is being made
-		w.resign()
-		w.begin()
+		w.StopLeader()
+		w.StartLeader()
 		until(2, 4)
 		if got, want := b.made()[13:], " 01-01T0300 01-02T0300"; !strings.HasSuffix(" "+got, want) || strings.Count(got, "01-01T0300") != 1 {
 			t.Errorf("with another leader in between made %q, want%s", got, want)
@@ -118,7 +123,7 @@ func TestBackupsAreMadeOnSchedule(t *testing.T) {
 
 		b.set(func() { b.fail = errors.New("access denied") })
 		until(3, 4)
-		failed := w.events("data")["BackupFailed"]
+		failed := w.Events("data")["BackupFailed"]
 		if c := condition(); c.Status != corev1.ConditionFalse || !strings.Contains(c.Message, "access denied") || !strings.Contains(c.Message, "2000-01-02T0300") || failed < 2 {
 			t.Errorf("a bucket that refuses is told as %+v, by %d events", c, failed)
 		}
@@ -131,8 +136,8 @@ func TestBackupsAreMadeOnSchedule(t *testing.T) {
 		b.set(func() { b.clocks = 5 * 24 * time.Hour })
 		time.Sleep(30 * time.Minute)
 		synctest.Wait()
-		if !strings.HasSuffix(b.made(), "01-03T0300 01-08T0300") || w.events("data")["BackupMissed"] != 1 {
-			t.Errorf("after a clock that jumped ahead made %s, events %v", b.made(), w.events("data"))
+		if !strings.HasSuffix(b.made(), "01-03T0300 01-08T0300") || w.Events("data")["BackupMissed"] != 1 {
+			t.Errorf("after a clock that jumped ahead made %s, events %v", b.made(), w.Events("data"))
 		}
 		b.set(func() { b.clocks = 0 })
 		until(5, 8)
@@ -143,7 +148,7 @@ func TestBackupsAreMadeOnSchedule(t *testing.T) {
 		if len(b.wrong) > 0 {
 			t.Errorf("nodes were asked for %q", b.wrong)
 		}
-		if v := w.volumeOf("data"); strings.Contains(v.Annotations[backup.AnnotationStatus], "hidden") || core.VolumeNode(v) == "" {
+		if v := w.VolumeOf("data"); strings.Contains(v.Annotations[backup.AnnotationStatus], "hidden") || core.VolumeNode(v) == "" {
 			t.Errorf("the volume says %v", v.Annotations)
 		}
 	})

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
@@ -17,24 +19,26 @@ import (
 
 // A machine without a battery, or a bad time server, may set the clock years ahead.
 func TestAClockThatJumpsTakesNoDeletedDataEarly(t *testing.T) {
-	inWorld(t, []string{"n1", "n2"}, func(w *world) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		var ahead atomic.Int64
-		w.resign()
-		w.lead.cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-		w.begin()
-		w.claim("data", corev1.ReadWriteOnce)
-		w.deploy("db", 1, "db:v1", keeps("data"))
-		w.settle()
-		claim := decode[corev1.PersistentVolumeClaim](w, found(w.store.Get(claimKey("data"))))
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) {
+			cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+		})
+		w.StartLeader()
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
 		key := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
-		w.deploy("db", 0, "db:v1", keeps("data"))
-		w.settle()
-		w.remove(claimKey("data"))
-		w.settle()
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
+		w.Settle()
 		ahead.Store(int64(400 * 24 * time.Hour))
 		time.Sleep(2 * time.Minute)
-		v := decode[corev1.PersistentVolume](w, found(w.store.Get(key)))
-		node := decode[corev1.Node](w, found(w.store.Get(state.Key{Kind: object.KindNode, Name: core.VolumeNode(v)})))
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key)))
+		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: core.VolumeNode(v)})))
 		if v.DeletionTimestamp != nil || !strings.Contains(node.Annotations[core.AnnotationDeletedVolumes], `"9999-`) {
 			t.Errorf("the data goes after two minutes: %v, its node is told %s", v.DeletionTimestamp, node.Annotations[core.AnnotationDeletedVolumes])
 		}
@@ -53,34 +57,34 @@ func (d *nodeDisk) VolumeUsage(context.Context, string, map[string]int64) (*skei
 }
 
 func TestAVolumeIsListedUntilItsNodeHasRemovedIt(t *testing.T) {
-	inWorld(t, []string{"n1"}, func(w *world) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		disk := &nodeDisk{}
-		w.resign()
-		w.lead.cfg.VolumeAsker = disk
-		w.begin()
-		w.claim("data", corev1.ReadWriteOnce)
-		w.deploy("db", 1, "db:v1", keeps("data"))
-		w.settle()
-		id := decode[corev1.PersistentVolumeClaim](w, found(w.store.Get(claimKey("data")))).Spec.VolumeName
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.VolumeAsker = disk })
+		w.StartLeader()
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		id := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data")))).Spec.VolumeName
 		key := state.Key{Kind: object.KindPersistentVolume, Name: id}
-		w.deploy("db", 0, "db:v1", keeps("data"))
-		w.settle()
-		w.remove(claimKey("data"))
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
 		time.Sleep(5 * time.Minute)
-		v := decode[corev1.PersistentVolume](w, found(w.store.Get(key))) // though its node does not list it: the disk may be away
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key))) // though its node does not list it: the disk may be away
 		disk.has.Store(&id)
 		core.EndVolume(v, time.Now())
-		w.put(v)
+		w.Put(v)
 		time.Sleep(2 * time.Hour) // a Pod may have it mounted, or its disk be slow
-		if _, there := w.store.Get(key); !there {
+		if _, there := w.Store.Get(key); !there {
 			t.Error("it is forgotten while its node has the data")
 		}
 		disk.has.Store(nil)
 		time.Sleep(2 * time.Minute)
-		if _, there := w.store.Get(key); there {
+		if _, there := w.Store.Get(key); there {
 			t.Error("it is still listed two minutes after its node has removed it")
 		}
-		node := decode[corev1.Node](w, found(w.store.Get(state.Key{Kind: object.KindNode, Name: "n1"})))
+		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: "n1"})))
 		if told := node.Annotations[core.AnnotationDeletedVolumes]; told != "" {
 			t.Errorf("its node is still told %s", told)
 		}

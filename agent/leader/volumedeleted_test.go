@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"slices"
@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
@@ -14,26 +15,27 @@ import (
 
 // deleteData deletes a claim with the Deployment that uses it, and returns the name of its volume.
 func (d *disks) deleteData(claim, deployment string) string {
-	d.t.Helper()
-	name := d.volumeOf(claim).Name
-	d.remove(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: deployment})
+	d.T.Helper()
+	name := d.VolumeOf(claim).Name
+	d.Delete(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: deployment})
 	time.Sleep(10 * time.Second)
-	d.remove(claimKey(claim))
+	d.Delete(leadertest.ClaimKey(claim))
 	time.Sleep(5 * time.Second)
 	return name
 }
 
 func (d *disks) volumeNamed(name string) *corev1.PersistentVolume {
-	d.t.Helper()
-	row, there := d.store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
+	d.T.Helper()
+	row, there := d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
 	if !there {
-		d.t.Fatalf("persistentvolume %s is gone", name)
+		d.T.Fatalf("persistentvolume %s is gone", name)
 	}
-	return decode[corev1.PersistentVolume](d.world, row)
+	return leadertest.Decode[corev1.PersistentVolume](d.World, row)
 }
 
 // What is kept for a while has to outlive the node that is drained to be removed.
 func TestADrainTakesDeletedDataAlong(t *testing.T) {
+	t.Parallel()
 	for name, tt := range map[string]struct {
 		reason string
 		leaves bool
@@ -43,12 +45,12 @@ func TestADrainTakesDeletedDataAlong(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
-				d.claim("data", corev1.ReadWriteOnce)
-				d.deploy("db", 1, "db:v1", keeps("data"))
+				d.PutClaim("data", corev1.ReadWriteOnce)
+				d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				time.Sleep(time.Minute)
-				home, before := d.home("data"), d.lines("data")
+				home, before := d.VolumeNode("data"), d.lines("data")
 				id := d.deleteData("data", "db")
-				d.editNode(home, func(n *corev1.Node) {
+				d.EditNode(home, func(n *corev1.Node) {
 					n.Spec.Unschedulable = true
 					if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: tt.reason, Until: time.Now().Add(time.Hour), Volumes: true}); err != nil {
 						t.Fatal(err)
@@ -77,11 +79,12 @@ func TestADrainTakesDeletedDataAlong(t *testing.T) {
 }
 
 func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
-		d.claim("data", corev1.ReadWriteOnce)
-		d.deploy("db", 1, "db:v1", keeps("data"))
+		d.PutClaim("data", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(10 * time.Second)
-		home := d.home("data")
+		home := d.VolumeNode("data")
 		id := d.deleteData("data", "db")
 		v := d.volumeNamed(id)
 		planned, err := core.VolumeCopies(v)
@@ -91,21 +94,21 @@ func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
 		if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: planned[0].Node}}); err != nil { // as if the first was still to come
 			t.Fatal(err)
 		}
-		d.put(v)
+		d.Put(v)
 		time.Sleep(10 * time.Minute)
 		copies, err := core.VolumeCopies(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() {
 			t.Fatalf("the copies are %+v, %v", copies, err)
 		}
-		row, _ := d.store.Get(state.Key{Kind: object.KindNode, Name: home})
-		told, err := core.NodeVolumes(decode[corev1.Node](d.world, row))
+		row, _ := d.Store.Get(state.Key{Kind: object.KindNode, Name: home})
+		told, err := core.NodeVolumes(leadertest.Decode[corev1.Node](d.World, row))
 		if err != nil || len(told[id].Copies) > 0 {
 			t.Errorf("the data changes no more, and %s still sends it: %+v, %v", home, told[id], err)
 		}
 
 		gone := copies[0].Node
-		d.machines[gone].end()
-		d.remove(state.Key{Kind: object.KindNode, Name: gone})
+		d.Freeze(gone)
+		d.Delete(state.Key{Kind: object.KindNode, Name: gone})
 		time.Sleep(10 * time.Minute)
 		copies, err = core.VolumeCopies(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() || copies[0].Node == gone {
@@ -116,16 +119,16 @@ func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
 
 func TestAVolumeKnowsTheSettingsOfItsClaim(t *testing.T) {
 	withDisks(t, []string{"n1", "n2"}, func(d *disks) {
-		d.claim("data", corev1.ReadWriteOnce)
-		d.deploy("db", 1, "db:v1", keeps("data"))
+		d.PutClaim("data", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(10 * time.Second)
-		if text := d.volumeOf("data").Annotations[core.AnnotationVolumeClaim]; text != "" {
+		if text := d.VolumeOf("data").Annotations[core.AnnotationVolumeClaim]; text != "" {
 			t.Errorf("the claim has no settings, and the volume says %s", text)
 		}
-		row, _ := d.store.Get(claimKey("data"))
-		claim := decode[corev1.PersistentVolumeClaim](d.world, row)
+		row, _ := d.Store.Get(leadertest.ClaimKey("data"))
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, row)
 		claim.Annotations = map[string]string{core.AnnotationCopies: "1", "example.com/other": "x"}
-		d.put(claim)
+		d.Put(claim)
 		time.Sleep(15 * time.Second)
 		id := d.deleteData("data", "db")
 		if text, want := d.volumeNamed(id).Annotations[core.AnnotationVolumeClaim], `{"annotations":{"skein.dev/copies":"1"}}`; text != want {

@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume"
 	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
@@ -22,7 +23,7 @@ import (
 // Disks are what the machines of a world have of volumes. Each Pod that runs writes a numbered
 // line into its volume ten times a second; copies are made as the leader says.
 type disks struct {
-	*world
+	*leadertest.World
 	mu   sync.Mutex
 	of   map[string]*disk
 	line int // the last that was written
@@ -41,6 +42,11 @@ type disk struct {
 	cutOff  atomic.Bool // it runs on, and nobody reaches it
 	copied  time.Time
 	counted time.Time // when the leader was last told what is here
+
+	// Rows are decoded only when they change, not on every tick.
+	podRows []*state.Row // the source of pods
+	nodeRow *state.Row   // the source of volumes
+	volumes map[string]core.NodeVolume
 }
 
 // A folder is one version of a volume.
@@ -61,8 +67,8 @@ func (f *folder) copy() *folder {
 // writers at a time.
 func withDisks(t *testing.T, names []string, test func(*disks)) {
 	t.Helper()
-	inWorld(t, names, func(w *world) {
-		d := &disks{world: w, of: map[string]*disk{}}
+	leadertest.Run(t, names, func(w *leadertest.World) {
+		d := &disks{World: w, of: map[string]*disk{}}
 		for _, name := range names {
 			d.of[name] = &disk{own: map[string]*folder{}, copies: map[string]*folder{}, left: map[string]*folder{}}
 		}
@@ -93,26 +99,24 @@ func (d *disks) tick() {
 	of := maps.Clone(d.of)
 	d.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(of)) {
-		d.world.mu.Lock()
-		m := machine{} // its disk may be there before it joins
-		if joined := d.machines[name]; joined != nil {
-			m = *joined
-		}
-		d.world.mu.Unlock()
+		power, agent := d.NodeState(name) // a disk may exist before its node joins
 		disk := of[name]
-		if !m.power && !disk.cutOff.Load() {
+		if !power && !disk.cutOff.Load() {
 			continue
 		}
-		if m.power && m.agent {
-			disk.pods, disk.heard = nil, time.Now()
-			for _, row := range d.store.List(object.KindPod, "", object.NodeIndex(name)) {
-				disk.pods = append(disk.pods, decode[corev1.Pod](d.world, row))
+		if power && agent {
+			disk.heard = time.Now()
+			if rows := d.Store.List(object.KindPod, "", object.NodeIndex(name)); !slices.Equal(rows, disk.podRows) {
+				disk.podRows, disk.pods = rows, nil
+				for _, row := range rows {
+					disk.pods = append(disk.pods, leadertest.Decode[corev1.Pod](d.World, row))
+				}
 			}
 		}
 		d.mu.Lock()
 		d.write(name, disk, writers)
 		d.mu.Unlock()
-		if m.power && m.agent {
+		if power && agent {
 			d.send(name, disk)
 		}
 	}
@@ -190,14 +194,18 @@ func (disk *disk) yield(name, id string, generation int64) {
 
 // send copies what a machine owns, and tells the leader of that and of what is on its disk.
 func (d *disks) send(name string, disk *disk) {
-	row, there := d.store.Get(state.Key{Kind: object.KindNode, Name: name})
+	row, there := d.Store.Get(state.Key{Kind: object.KindNode, Name: name})
 	if !there {
 		return
 	}
-	volumes, err := core.NodeVolumes(decode[corev1.Node](d.world, row))
-	if err != nil {
-		d.t.Fatal(err)
+	if row != disk.nodeRow {
+		volumes, err := core.NodeVolumes(leadertest.Decode[corev1.Node](d.World, row))
+		if err != nil {
+			d.T.Fatal(err)
+		}
+		disk.nodeRow, disk.volumes = row, volumes
 	}
+	volumes := disk.volumes
 	every := 5 * time.Minute
 	for _, v := range volumes {
 		if v.Move != nil {
@@ -211,8 +219,8 @@ func (d *disks) send(name string, disk *disk) {
 			reports = append(reports, d.copyOne(disk, id, volumes[id])...)
 		}
 		if len(reports) > 0 {
-			ctx, cancel := context.WithTimeout(d.ctx, 2*time.Second) // who led may lead no more
-			_ = d.lead.ReportVolumes(ctx, name, reports)             // it is told again
+			ctx, cancel := context.WithTimeout(d.Ctx, 2*time.Second) // who led may lead no more
+			_ = d.Leader().ReportVolumes(ctx, name, reports)         // it is told again
 			cancel()
 		}
 	}
@@ -223,7 +231,7 @@ func (d *disks) send(name string, disk *disk) {
 	for id, f := range disk.own {
 		has.Own[id] = f.generation
 	}
-	others, err := d.lead.PlaceVolumes(name, has)
+	others, err := d.Leader().PlaceVolumes(name, has)
 	if err != nil {
 		return
 	}
@@ -253,9 +261,8 @@ func (d *disks) copyOne(disk *disk, id string, v core.NodeVolume) (out []volume.
 			}
 			continue
 		}
-		d.world.mu.Lock()
-		there := d.machines[to].power && d.machines[to].agent
-		d.world.mu.Unlock()
+		power, agent := d.NodeState(to)
+		there := power && agent
 		d.mu.Lock()
 		switch {
 		case own.generation != v.Generation:
@@ -277,13 +284,13 @@ func (d *disks) copyOne(disk *disk, id string, v core.NodeVolume) (out []volume.
 
 // lines are those that the volume of a claim has where it is.
 func (d *disks) lines(claim string) []int {
-	d.t.Helper()
-	v := d.volumeOf(claim)
+	d.T.Helper()
+	v := d.VolumeOf(claim)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f := d.of[core.VolumeNode(v)].own[v.Name]
 	if f == nil {
-		d.t.Fatalf("node %s does not have the data of %s", core.VolumeNode(v), claim)
+		d.T.Fatalf("node %s does not have the data of %s", core.VolumeNode(v), claim)
 	}
 	return slices.Clone(f.lines)
 }
@@ -293,7 +300,7 @@ func (d *disks) isolate(name string) {
 	d.mu.Lock()
 	d.of[name].cutOff.Store(true)
 	d.mu.Unlock()
-	d.cut(name)
+	d.PowerOff(name)
 }
 
 // reconnect brings a machine back, cut off or without power.
@@ -301,5 +308,5 @@ func (d *disks) reconnect(name string) {
 	d.mu.Lock()
 	d.of[name].cutOff.Store(false)
 	d.mu.Unlock()
-	d.restore(name)
+	d.Restore(name)
 }

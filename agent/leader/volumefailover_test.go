@@ -1,4 +1,4 @@
-package leader
+package leader_test
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/store"
@@ -17,48 +19,49 @@ import (
 
 // aDatabase makes a claim with a writer, and returns the node that has the data, which does not lead.
 func (d *disks) aDatabase(onNodeLoss string) (home string) {
-	d.t.Helper()
-	d.editNode(d.self, func(n *corev1.Node) { n.Spec.Unschedulable = true }) // nothing is there that is cut off
-	d.claim("data", corev1.ReadWriteOnce)
+	d.T.Helper()
+	d.EditNode(d.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true }) // nothing is there that is cut off
+	d.PutClaim("data", corev1.ReadWriteOnce)
 	if onNodeLoss != "" {
-		c := decode[corev1.PersistentVolumeClaim](d.world, found(d.store.Get(claimKey("data"))))
+		c := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, leadertest.Found(d.Store.Get(leadertest.ClaimKey("data"))))
 		c.Annotations = map[string]string{core.AnnotationOnNodeLoss: onNodeLoss}
-		d.put(c)
+		d.Put(c)
 	}
-	d.settle()
-	d.deploy("db", 1, "db:v1", keeps("data"))
+	d.Settle()
+	d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 	time.Sleep(12 * time.Minute) // with copies every five
-	return d.home("data")
+	return d.VolumeNode("data")
 }
 
 // lostSince counts the lines that are not there any more, and fails the test if others are lost
 // than those after a moment.
 func (d *disks) lost(before []int, most time.Duration) int {
-	d.t.Helper()
+	d.T.Helper()
 	now := d.lines("data")
 	lost := slices.DeleteFunc(slices.Clone(before), func(n int) bool { return slices.Contains(now, n) })
 	if len(lost) > 0 && (lost[0] <= before[len(before)-1]-len(lost) || len(lost) > int(most/(100*time.Millisecond))+10) {
-		d.t.Errorf("%d lines are lost, from %d on, of which the last was %d", len(lost), lost[0], before[len(before)-1])
+		d.T.Errorf("%d lines are lost, from %d on, of which the last was %d", len(lost), lost[0], before[len(before)-1])
 	}
 	return len(lost)
 }
 
 func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("")
-		if _, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true); err == nil || !strings.Contains(err.Error(), "is there") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err == nil || !strings.Contains(err.Error(), "is there") {
 			t.Errorf("with its node alive: %v", err)
 		}
 		before := d.lines("data")
-		d.cut(home)
+		d.PowerOff(home)
 		time.Sleep(time.Hour)
-		if now := d.home("data"); now != home || d.on()[""] != 1 {
-			t.Fatalf("by itself the data went from %s to %s, the Pods are on %v", home, now, d.on())
+		if now := d.VolumeNode("data"); now != home || d.PodsByNode()[""] != 1 {
+			t.Fatalf("by itself the data went from %s to %s, the Pods are on %v", home, now, d.PodsByNode())
 		}
-		if _, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), false); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), false); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
 			t.Errorf("without a person's word: %v", err)
 		}
-		said, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true)
+		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
 		if err != nil || !strings.Contains(said, "before the node was lost") {
 			t.Fatalf("it answers %q, %v", said, err)
 		}
@@ -69,11 +72,11 @@ func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 		d.whole("data", nil)
 		d.reconnect(home)
 		time.Sleep(time.Minute)
-		asides, err := core.VolumeAsides(d.volumeOf("data"))
+		asides, err := core.VolumeAsides(d.VolumeOf("data"))
 		if err != nil || len(asides) != 1 || asides[0].Node != home || asides[0].Generation != 1 {
 			t.Errorf("of the old owner's data the cluster knows %+v, %v", asides, err)
 		}
-		if f := d.of[home].left[d.volumeOf("data").Name]; f == nil || len(f.lines) < len(before) {
+		if f := d.of[home].left[d.VolumeOf("data").Name]; f == nil || len(f.lines) < len(before) {
 			t.Errorf("the old owner's data is gone")
 		}
 		d.whole("data", nil)
@@ -81,6 +84,7 @@ func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 }
 
 func TestADatabaseGoesOnFromItsCopyByItselfWithOneWriter(t *testing.T) {
+	t.Parallel()
 	for name, lose := range map[string]func(*disks, string){"no power": (*disks).losePower, "cut off": (*disks).isolate} {
 		t.Run(name, func(t *testing.T) {
 			withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
@@ -88,12 +92,12 @@ func TestADatabaseGoesOnFromItsCopyByItselfWithOneWriter(t *testing.T) {
 				before := d.lines("data")
 				lose(d, home)
 				time.Sleep(110 * time.Second)
-				if now := d.home("data"); now != home {
+				if now := d.VolumeNode("data"); now != home {
 					t.Errorf("it went on elsewhere too early")
 				}
 				time.Sleep(15 * time.Second) // its leases have run out meanwhile
-				if now := d.home("data"); now == home {
-					t.Fatalf("it does not go on: events %v, the volume %v", d.events("data"), d.volumeOf("data").Annotations)
+				if now := d.VolumeNode("data"); now == home {
+					t.Fatalf("it does not go on: events %v, the volume %v", d.Events("data"), d.VolumeOf("data").Annotations)
 				}
 				d.lost(before, 5*time.Minute)
 				d.whole("data", nil)
@@ -105,50 +109,52 @@ func TestADatabaseGoesOnFromItsCopyByItselfWithOneWriter(t *testing.T) {
 	}
 }
 
-func (d *disks) losePower(name string) { d.cut(name) }
+func (d *disks) losePower(name string) { d.PowerOff(name) }
 
 func TestAClaimThatChangedItsMindIsNotLeasedYet(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("")
-		c := decode[corev1.PersistentVolumeClaim](d.world, found(d.store.Get(claimKey("data"))))
+		c := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, leadertest.Found(d.Store.Get(leadertest.ClaimKey("data"))))
 		c.Annotations = map[string]string{core.AnnotationOnNodeLoss: "copy-after=1m"}
-		d.put(c)
-		d.settle()
+		d.Put(c)
+		d.Settle()
 		d.isolate(home) // its Pod has no lease, and writes on
 		time.Sleep(10 * time.Minute)
-		if d.home("data") != home || d.events("data")["FailoverImpossible"] == 0 {
-			t.Errorf("the data is on %s, was on %s, events %v", d.home("data"), home, d.events("data"))
+		if d.VolumeNode("data") != home || d.Events("data")["FailoverImpossible"] == 0 {
+			t.Errorf("the data is on %s, was on %s, events %v", d.VolumeNode("data"), home, d.Events("data"))
 		}
 	})
 }
 
 func TestItGoesOnOnceACopyIsThereAgain(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4", "n5", "n6"}, func(d *disks) {
 		home := d.aDatabase("copy-after=1m")
-		at := d.copies("data")[0].Node
-		d.cut(home) // both die
+		at := copiesOf(d.World, "data")[0].Node
+		d.PowerOff(home) // both die
 		time.Sleep(30 * time.Second)
-		d.cut(at)
+		d.PowerOff(at)
 		time.Sleep(10 * time.Minute)
-		if d.home("data") != home || d.events("data")["FailoverImpossible"] == 0 {
-			t.Errorf("without a copy the data is on %s, events %v", d.home("data"), d.events("data"))
+		if d.VolumeNode("data") != home || d.Events("data")["FailoverImpossible"] == 0 {
+			t.Errorf("without a copy the data is on %s, events %v", d.VolumeNode("data"), d.Events("data"))
 		}
-		if _, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true); err == nil || !strings.Contains(err.Error(), "not there either") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err == nil || !strings.Contains(err.Error(), "not there either") {
 			t.Errorf("a person is told %v", err)
 		} else if refused := (*store.Error)(nil); !errors.As(err, &refused) || !strings.Contains(refused.Hint, "bring back node "+home+" or "+at) || strings.Contains(refused.Hint, "together") {
 			t.Errorf("a person is advised %+v", err)
 		}
 		d.reconnect(at)
 		time.Sleep(time.Minute)
-		if now := d.home("data"); now != at {
-			t.Fatalf("the copy's node is back, and the data on %s: %v", now, d.events("data"))
+		if now := d.VolumeNode("data"); now != at {
+			t.Fatalf("the copy's node is back, and the data on %s: %v", now, d.Events("data"))
 		}
 		d.whole("data", nil)
 		taken := d.lines("data")
-		d.cut(at) // during the takeover: the old owner comes back
+		d.PowerOff(at) // during the takeover: the old owner comes back
 		d.reconnect(home)
 		time.Sleep(5 * time.Minute)
-		if d.home("data") == home {
+		if d.VolumeNode("data") == home {
 			t.Error("the data of an earlier owner is used")
 		}
 		d.reconnect(at)
@@ -159,13 +165,14 @@ func TestItGoesOnOnceACopyIsThereAgain(t *testing.T) {
 }
 
 func TestNobodyIsSentFromOneStuckDiskToTheNextWait(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("")
-		d.editNode(home, func(n *corev1.Node) {
+		d.EditNode(home, func(n *corev1.Node) {
 			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: core.ReasonDiskHangs})
 		})
-		_, moved := d.lead.MoveVolume(d.ctx, claimKey("data"), "")
-		_, gone := d.lead.FailoverVolume(d.ctx, claimKey("data"), true)
+		_, moved := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
+		_, gone := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
 		for verb, err := range map[string]error{"move": moved, "failover": gone} {
 			var refused *store.Error
 			if !errors.As(err, &refused) || !strings.Contains(refused.Message+refused.Hint, "the disk of node "+home+" hangs") || !strings.Contains(refused.Hint, "cut the power of node "+home) {
@@ -177,51 +184,53 @@ func TestNobodyIsSentFromOneStuckDiskToTheNextWait(t *testing.T) {
 
 // A claim that was added a moment ago has no copy yet.
 func TestOneClaimWithoutACopyHoldsOthersBackOnlyWhilePodsUseItWithThem(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("")
-		d.claim("added", corev1.ReadWriteOnce)
-		d.settle()
-		d.deploy("db", 1, "db:v2", keeps("data", "added"))
+		d.PutClaim("added", corev1.ReadWriteOnce)
+		d.Settle()
+		d.Deploy("db", 1, "db:v2", leadertest.MountClaims("data", "added"))
 		time.Sleep(20 * time.Second)
-		if now := d.home("added"); now != home || len(d.lines("added")) == 0 || !d.copies("added")[0].At.IsZero() {
-			t.Fatalf("the test is wrong: the other claim is on %s, with copies %+v", now, d.copies("added"))
+		if now := d.VolumeNode("added"); now != home || len(d.lines("added")) == 0 || !copiesOf(d.World, "added")[0].At.IsZero() {
+			t.Fatalf("the test is wrong: the other claim is on %s, with copies %+v", now, copiesOf(d.World, "added"))
 		}
-		d.cut(home)
+		d.PowerOff(home)
 		time.Sleep(time.Minute)
-		_, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true)
+		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "there is no whole copy of default/added, which its Pods use, too") ||
 			!strings.Contains(refused.Hint, "start node "+home+" again") || !strings.Contains(refused.Hint, "stop the Pods that use them together") {
 			t.Fatalf("a person is told %+v", err)
 		}
-		d.deploy("db", 0, "db:v2", keeps("data", "added"))
+		d.Deploy("db", 0, "db:v2", leadertest.MountClaims("data", "added"))
 		time.Sleep(time.Minute)
-		said, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true)
+		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
 		if err != nil || !strings.Contains(said, "default/added stays on "+home) {
 			t.Fatalf("once no Pod uses them it answers %q, %v", said, err)
 		}
-		if data, added := d.home("data"), d.home("added"); data == home || added != home {
+		if data, added := d.VolumeNode("data"), d.VolumeNode("added"); data == home || added != home {
 			t.Errorf("the data is on %s, and what has no copy on %s", data, added)
 		}
-		d.deploy("db", 1, "db:v1", keeps("data"))
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(time.Minute)
 		d.whole("data", nil)
 	})
 }
 
 func TestAClaimThatWaitsKeepsNoOtherFromGoingOnByItself(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("copy-after=2m")
-		d.claim("waits", corev1.ReadWriteOnce)
-		d.settle()
-		d.deploy("db", 1, "db:v2", keeps("data", "waits"))
+		d.PutClaim("waits", corev1.ReadWriteOnce)
+		d.Settle()
+		d.Deploy("db", 1, "db:v2", leadertest.MountClaims("data", "waits"))
 		time.Sleep(12 * time.Minute)
-		d.deploy("db", 0, "db:v2", keeps("data", "waits"))
+		d.Deploy("db", 0, "db:v2", leadertest.MountClaims("data", "waits"))
 		time.Sleep(time.Minute)
-		d.cut(home)
+		d.PowerOff(home)
 		time.Sleep(5 * time.Minute)
-		if data, waits := d.home("data"), d.home("waits"); data == home || waits != home {
-			t.Errorf("the data is on %s, and that which waits for its node on %s; events %v", data, waits, d.events("data"))
+		if data, waits := d.VolumeNode("data"), d.VolumeNode("waits"); data == home || waits != home {
+			t.Errorf("the data is on %s, and that which waits for its node on %s; events %v", data, waits, d.Events("data"))
 		}
 	})
 }
@@ -231,49 +240,50 @@ const longLostNode = 31 * time.Minute
 
 // Two nodes are lost, one after the other, and the second before it has made a copy.
 func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
 		first := d.aDatabase("")
 		before := d.lines("data")
-		d.cut(first)
+		d.PowerOff(first)
 		time.Sleep(time.Minute)
-		if _, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true); err != nil {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(15 * time.Second)
-		second := d.home("data")
+		second := d.VolumeNode("data")
 		d.reconnect(first)
 		time.Sleep(20 * time.Second)
-		if _, err := d.lead.FailoverRemains(d.ctx, claimKey("data"), first, true); err == nil || !strings.Contains(err.Error(), "is there") {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, true); err == nil || !strings.Contains(err.Error(), "is there") {
 			t.Errorf("while the second owner is there: %v", err)
 		}
-		d.cut(second)
+		d.PowerOff(second)
 		time.Sleep(time.Minute)
-		_, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true)
+		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" has what it held when it was lost") ||
 			!strings.Contains(refused.Hint, "--remains "+first+" --node-is-off") || !strings.Contains(refused.Hint, "volume backup data FILE") {
 			t.Fatalf("a person is told %+v", err)
 		}
-		if _, err := d.lead.FailoverRemains(d.ctx, claimKey("data"), first, false); err == nil || !strings.Contains(err.Error(), "what was written on "+second+" since is lost") {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, false); err == nil || !strings.Contains(err.Error(), "what was written on "+second+" since is lost") {
 			t.Errorf("without a person's word: %v", err)
 		}
 		time.Sleep(longLostNode)
-		told, err := core.NodeVolumes(decode[corev1.Node](d.world, found(d.store.Get(state.Key{Kind: object.KindNode, Name: first}))))
-		if err != nil || !told[d.volumeOf("data").Name].KeepAside {
+		told, err := core.NodeVolumes(leadertest.Decode[corev1.Node](d.World, leadertest.Found(d.Store.Get(state.Key{Kind: object.KindNode, Name: first}))))
+		if err != nil || !told[d.VolumeOf("data").Name].KeepAside {
 			t.Errorf("node %s is told %+v, %v, and removes what may be all that there is", first, told, err)
 		}
-		if _, err := d.lead.FailoverRemains(d.ctx, claimKey("data"), first, true); err != nil {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, true); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Second)
-		if now := d.home("data"); now != first {
+		if now := d.VolumeNode("data"); now != first {
 			t.Fatalf("the data is on %s, not on %s", now, first)
 		}
 		d.whole("data", before)
 		d.reconnect(second)
 		time.Sleep(15 * time.Minute)
 		d.whole("data", before)
-		if asides, err := core.VolumeAsides(d.volumeOf("data")); err != nil || len(asides) != 1 || asides[0].Node != second {
+		if asides, err := core.VolumeAsides(d.VolumeOf("data")); err != nil || len(asides) != 1 || asides[0].Node != second {
 			t.Errorf("of the second owner's data the cluster knows %+v, %v", asides, err)
 		}
 	})
@@ -281,34 +291,38 @@ func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
 
 // After a failover the log is taken back to a snapshot of the time before, or has lost the volume.
 func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	t.Parallel()
 	for name, restore := range map[string]func(*disks, *state.Row){
-		"an older volume": func(d *disks, old *state.Row) { d.put(decode[corev1.PersistentVolume](d.world, old)) },
-		"no volume":       func(d *disks, old *state.Row) { d.remove(old.Key) },
+		"an older volume": func(d *disks, old *state.Row) { d.Put(leadertest.Decode[corev1.PersistentVolume](d.World, old)) },
+		"no volume":       func(d *disks, old *state.Row) { d.Delete(old.Key) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 				home := d.aDatabase("")
-				old := found(d.store.Get(state.Key{Kind: object.KindPersistentVolume, Name: d.volumeOf("data").Name}))
-				d.cut(home)
+				old := leadertest.Found(d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: d.VolumeOf("data").Name}))
+				d.PowerOff(home)
 				time.Sleep(time.Minute)
-				if _, err := d.lead.FailoverVolume(d.ctx, claimKey("data"), true); err != nil {
+				if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)
-				owner, before := d.home("data"), d.lines("data")
-				d.resign()
-				d.deploy("db", 0, "db:v1", keeps("data"))
-				for _, row := range d.store.List(object.KindPod, "", "") {
-					d.remove(row.Key)
+				owner, before := d.VolumeNode("data"), d.lines("data")
+				d.StopLeader()
+				d.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+				for _, row := range d.Store.List(object.KindPod, "", "") {
+					d.Delete(row.Key)
 				}
 				restore(d, old)
-				d.lead.cfg.Recovered = func() bool { return true }
+				d.Configure(func(cfg *leader.Config) {
+					cfg.Recovered = func() bool { return true }
+				})
 				d.reconnect(home)
-				d.begin()
+				d.StartLeader()
 				time.Sleep(2 * time.Minute)
-				d.deploy("db", 1, "db:v1", keeps("data"))
+				d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				time.Sleep(time.Minute)
-				if now := d.home("data"); now != owner {
+				if now := d.VolumeNode("data"); now != owner {
 					t.Fatalf("the data is on %s, the last owner was %s", now, owner)
 				}
 				d.whole("data", before)
@@ -319,18 +333,19 @@ func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
 
 // A node without a vote may be anybody's.
 func TestANodeTakesNoVolumeThatItWasNotGiven(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("")
-		v := d.volumeOf("data")
-		thief := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4"}, func(n string) bool { return n == home || n == d.self || n == d.copies("data")[0].Node })[0]
+		v := d.VolumeOf("data")
+		thief := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4"}, func(n string) bool { return n == home || n == d.Self || n == copiesOf(d.World, "data")[0].Node })[0]
 		d.mu.Lock()
 		d.of[thief].own[v.Name] = &folder{generation: core.VolumeGeneration(v) + 7}
 		d.mu.Unlock()
 		time.Sleep(time.Minute)
-		if now := d.home("data"); now != home {
+		if now := d.VolumeNode("data"); now != home {
 			t.Errorf("the data went from %s to %s, which says that it has it", home, now)
 		}
-		if _, is := d.told(thief, "data"); is {
+		if _, is := nodeVolume(d.World, thief, "data"); is {
 			t.Error("the thief is told of the volume")
 		}
 		d.whole("data", nil)
@@ -339,17 +354,18 @@ func TestANodeTakesNoVolumeThatItWasNotGiven(t *testing.T) {
 
 // A machine is installed anew under another name; its data disk is the old one.
 func TestAVolumeIsFoundOnARenamedNode(t *testing.T) {
+	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("")
 		before := d.lines("data")
-		d.cut(home)
+		d.PowerOff(home)
 		time.Sleep(time.Minute)
-		d.remove(state.Key{Kind: object.KindNode, Name: home})
+		d.Delete(state.Key{Kind: object.KindNode, Name: home})
 		d.mu.Lock()
 		d.of["new"] = &disk{own: d.of[home].own, copies: map[string]*folder{}, left: map[string]*folder{}}
 		delete(d.of, home)
 		d.mu.Unlock()
-		d.join("new")
+		d.Join("new")
 		time.Sleep(2 * time.Minute)
 		d.moved("data", home, before)
 	})

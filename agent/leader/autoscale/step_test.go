@@ -28,6 +28,7 @@ func settled(spec *autoscalingv2.HorizontalPodAutoscalerSpec, replicas int32, re
 var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
 func TestStep(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name     string
 		spec     *autoscalingv2.HorizontalPodAutoscalerSpec
@@ -57,6 +58,7 @@ func TestStep(t *testing.T) {
 
 // A load beyond the bounds is never quite the same, and nothing but they hold the number.
 func TestAtItsBoundsNothingElseHoldsTheNumber(t *testing.T) {
+	t.Parallel()
 	for limited, at := range map[Reason]struct {
 		replicas int32
 		loads    [2]float64
@@ -72,6 +74,7 @@ func TestAtItsBoundsNothingElseHoldsTheNumber(t *testing.T) {
 }
 
 func TestDownAfterAMinuteOfCalm(t *testing.T) {
+	t.Parallel()
 	var s Scaler
 	replicas := int32(8)
 	for after := time.Duration(0); after < 3*time.Minute; after += 2 * time.Second {
@@ -95,6 +98,7 @@ func TestDownAfterAMinuteOfCalm(t *testing.T) {
 }
 
 func TestPolicies(t *testing.T) {
+	t.Parallel()
 	spec := between(1, 100)
 	minimal, disabled := autoscalingv2.MinChangePolicySelect, autoscalingv2.DisabledPolicySelect
 	atOnce := int32(0)
@@ -129,6 +133,7 @@ func TestPolicies(t *testing.T) {
 }
 
 func TestTolerance(t *testing.T) {
+	t.Parallel()
 	spec := between(1, 10)
 	none := resource.MustParse("0")
 	spec.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleUp: &autoscalingv2.HPAScalingRules{Tolerance: &none}}
@@ -140,7 +145,8 @@ func TestTolerance(t *testing.T) {
 // TestNeverAgainstTheFigures holds for any window: the count does not rise while
 // the present figure asks for fewer, and does not fall while it asks for more.
 func TestNeverAgainstTheFigures(t *testing.T) {
-	for seed := range uint64(200) {
+	t.Parallel()
+	for seed := range seeds(200) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		spec := between(1, 50)
 		up, down := random.Int32N(600), random.Int32N(600)
@@ -164,7 +170,8 @@ func TestNeverAgainstTheFigures(t *testing.T) {
 // TestNoFlappingUnderANoisySine runs an hour of a load that rises and falls every
 // ten minutes with a fifth of noise: the count follows each wave up and down once.
 func TestNoFlappingUnderANoisySine(t *testing.T) {
-	for seed := range uint64(20) {
+	t.Parallel()
+	for seed := range seeds(20) {
 		random := rand.New(rand.NewPCG(seed, 2))
 		var s Scaler
 		replicas, turns, direction := int32(5), 0, 0
@@ -191,6 +198,7 @@ func TestNoFlappingUnderANoisySine(t *testing.T) {
 // TestAShortPeakAddsNothingAndKeepsNothing holds for work that each container does now and
 // then, like a collection of garbage.
 func TestAShortPeakAddsNothingAndKeepsNothing(t *testing.T) {
+	t.Parallel()
 	var s Scaler
 	replicas := int32(4)
 	for at := time.Duration(0); at < 10*time.Minute; at += 2 * time.Second {
@@ -212,6 +220,7 @@ func TestAShortPeakAddsNothingAndKeepsNothing(t *testing.T) {
 // TestASurplusOfARolloutIsNoLoad reads a load that is between what the wanted replicas would
 // carry and what all Pods do.
 func TestASurplusOfARolloutIsNoLoad(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		load, most float64
 		want       int32
@@ -224,6 +233,7 @@ func TestASurplusOfARolloutIsNoLoad(t *testing.T) {
 
 // The load comes back each time that replicas were removed.
 func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
+	t.Parallel()
 	minute := int32(60)
 	fixed := between(1, 10)
 	fixed.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleDown: &autoscalingv2.HPAScalingRules{StabilizationWindowSeconds: &minute}}
@@ -263,4 +273,12 @@ func TestEachRemovalThatCameTooSoonDoublesTheWindow(t *testing.T) {
 			}
 		})
 	}
+}
+
+// seeds returns how many seeds a randomized test tries: n, or a tenth of it with -short.
+func seeds(n uint64) uint64 {
+	if testing.Short() {
+		return n / 10
+	}
+	return n
 }

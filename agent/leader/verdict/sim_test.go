@@ -355,8 +355,9 @@ func (w *world) powerOff(name string) {
 }
 
 func TestNobodyIsLostToLossAndStalls(t *testing.T) {
+	t.Parallel()
 	steps, gone := 0, 0
-	for seed := range uint64(20) {
+	for seed := range seeds(20) {
 		size := []int{3, 4, 5, 9, 20}[seed%5]
 		w := newWorld(seed, size, 0.05)
 		for range 300 {
@@ -380,8 +381,9 @@ func TestNobodyIsLostToLossAndStalls(t *testing.T) {
 }
 
 func TestEveryDeathIsFoundInTime(t *testing.T) {
+	t.Parallel()
 	worst := map[int]time.Duration{}
-	for seed := range uint64(60) {
+	for seed := range seeds(60) {
 		size := []int{3, 4, 5, 9, 20}[seed%5]
 		w := newWorld(seed, size, 0.05)
 		w.run(10*time.Second + time.Duration(w.rng.Int64N(int64(time.Second))))
@@ -402,7 +404,8 @@ func TestEveryDeathIsFoundInTime(t *testing.T) {
 }
 
 func TestTheDeathOfTheLeaderWithAnotherIsFound(t *testing.T) {
-	for seed := range uint64(30) {
+	t.Parallel()
+	for seed := range seeds(30) {
 		w := newWorld(seed, 7, 0.02)
 		w.run(10 * time.Second)
 		victim := w.names[2+w.rng.IntN(5)]
@@ -433,7 +436,8 @@ func TestTheDeathOfTheLeaderWithAnotherIsFound(t *testing.T) {
 }
 
 func TestACrashedAgentIsNotALostMachine(t *testing.T) {
-	for seed := range uint64(30) {
+	t.Parallel()
+	for seed := range seeds(30) {
 		w := newWorld(seed, 5, 0.05)
 		w.run(10 * time.Second)
 		victim := w.names[1+w.rng.IntN(4)]
@@ -470,4 +474,12 @@ func keys(m map[string]time.Time) []string {
 		names = append(names, name)
 	}
 	return names
+}
+
+// seeds returns how many seeds a randomized test tries: n, or a tenth of it with -short.
+func seeds(n uint64) uint64 {
+	if testing.Short() {
+		return n / 10
+	}
+	return n
 }

@@ -1,0 +1,104 @@
+package apitest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Images is a fake image store.
+type Images struct {
+	Held      []*skeinv1.HeldImage
+	Removals  []*skeinv1.GiveUpImagesRequest
+	FailPulls bool
+}
+
+func (s *Images) Holds(context.Context) ([]*skeinv1.HeldImage, error) { return s.Held, nil }
+
+func (s *Images) BeginPush(_ context.Context, entries []*skeinv1.PushEntry) (backend.Push, error) {
+	if len(entries) == 0 {
+		return nil, errors.New("nothing in it")
+	}
+	return &push{shelf: s, entries: entries, took: map[int]string{}}, nil
+}
+
+func (s *Images) Having(digest string) []string {
+	if digest == "sha256:elsewhere" {
+		return []string{"n2"}
+	}
+	return nil
+}
+
+func (s *Images) ReadFrom(context.Context, string, string) (io.ReadCloser, error) {
+	return io.NopCloser(strings.NewReader("from n2")), nil
+}
+
+func (s *Images) Touched() {}
+
+// push is an upload that lacks every entry except "sha256:here".
+type push struct {
+	shelf   *Images
+	entries []*skeinv1.PushEntry
+	took    map[int]string
+}
+
+func (p *push) Lacks() []int {
+	var out []int
+	for i, e := range p.entries {
+		if e.GetDigest() != "sha256:here" {
+			out = append(out, i)
+		}
+	}
+	return out
+}
+
+func (p *push) Take(i int, r io.Reader) error {
+	data, err := io.ReadAll(io.LimitReader(r, p.entries[i].GetSize()))
+	if err == nil && int64(len(data)) < p.entries[i].GetSize() {
+		err = io.ErrUnexpectedEOF
+	}
+	p.took[i] = string(data)
+	return err
+}
+
+func (p *push) Finish(ref string) ([]object.ImageSpec, error) {
+	return []object.ImageSpec{{Reference: ref, Digest: "sha256:1", MediaType: fmt.Sprint(p.took)}}, nil
+}
+
+func (p *push) Close() {}
+
+func (s *Images) Familiar(ref string) (string, error) {
+	if !strings.Contains(ref, ":") {
+		ref += ":latest"
+	}
+	return strings.TrimPrefix(ref, "docker.io/library/"), nil
+}
+
+func (s *Images) PullHere(_ context.Context, ref string, tell func(*skeinv1.ImagePull) error) error {
+	if s.FailPulls {
+		return errors.New("no such image")
+	}
+	return errors.Join(tell(&skeinv1.ImagePull{Node: "n1", Image: ref}), tell(&skeinv1.ImagePull{Node: "n1", Image: ref, Done: true}))
+}
+
+func (s *Images) GiveUp(_ context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
+	s.Removals = append(s.Removals, req)
+	var out []*skeinv1.ImageEntry
+	s.Held = slices.DeleteFunc(slices.Clone(s.Held), func(h *skeinv1.HeldImage) bool {
+		refs := h.GetImage().GetReferences()
+		goes := slices.ContainsFunc(refs, func(r string) bool { return slices.Contains(req.GetReferences(), r) }) ||
+			len(req.GetReferences()) == 0 && !slices.ContainsFunc(refs, func(r string) bool { return slices.Contains(req.GetKeep(), r) })
+		if goes {
+			out = append(out, h.GetImage())
+		}
+		return goes && !req.GetDryRun()
+	})
+	return out, nil
+}

@@ -1,0 +1,127 @@
+// Package apitest runs an API server on a fake one-node cluster, for tests of its handlers.
+//
+// No controllers run: a test writes the objects that they would with [World.Put], and calls the
+// server through a real client over loopback.
+package apitest
+
+import (
+	"crypto/rand"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+	"github.com/google/uuid"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/peer"
+	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/object"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// World is the API server of node n1, the leader, and the fakes behind it.
+type World struct {
+	T         testing.TB
+	Consensus *Consensus
+	Duties    *Duties
+	Images    *Images
+	Server    *api.Server
+	Backend   *backend.Server // the state that all handlers of Server share
+	CA        *identity.Authority
+	Root      skeinv1connect.ClusterServiceClient // a client of the local socket
+}
+
+// New marks t as parallel and returns the result of Start. Call it at most once per test or subtest.
+func New(t *testing.T) *World {
+	t.Helper()
+	t.Parallel()
+	return Start(t)
+}
+
+// Start returns a World with the default namespace and node n1. Unlike New it does not mark the
+// test as parallel: it is for benchmarks and for further servers of one test.
+func Start(t testing.TB) *World {
+	t.Helper()
+	ca, err := identity.NewAuthority("c1", time.Now(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := &World{T: t, CA: ca, Duties: &Duties{}, Images: &Images{}, Consensus: NewConsensus()}
+	w.Server = api.New(backend.Config{
+		Name: "n1", Version: "test", Versions: &skeinv1.VersionResponse{Version: "test"},
+		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, Holdings: w.Images, Voting: Vault{ca}, Sealer: Vault{},
+		UID: uuid.NewString, Random: rand.Reader, Logger: slog.New(slog.DiscardHandler),
+		Cluster: backend.Cluster{
+			ID: "c1", CA: ca.Certificate(), GossipKeys: func() [][]byte { return [][]byte{make([]byte, 32)} },
+			Advertise: func() netip.AddrPort { return netip.MustParseAddrPort("192.0.2.1:7373") },
+		},
+	})
+	w.Backend = w.Server.Server
+	w.Root = w.Client(w.Server.Socket(), "")
+	w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns"}})
+	w.Put(peer.NewNode("n1", "f1", netip.MustParseAddrPort("192.0.2.1:7373"), "node1", time.Now()))
+	return w
+}
+
+// StopClock stops the server's wall clock, by which tokens expire, and returns a function that
+// advances it. Call it before the first request.
+func (w *World) StopClock() (advance func(time.Duration)) {
+	start := time.Now()
+	var elapsed atomic.Int64
+	w.Server.Cfg.Now = func() time.Time { return start.Add(time.Duration(elapsed.Load())) }
+	return func(d time.Duration) { elapsed.Add(int64(d)) }
+}
+
+// Client serves h and returns a client of it, which sends token unless it is empty.
+func (w *World) Client(h http.Handler, token string) skeinv1connect.ClusterServiceClient {
+	return skeinv1connect.NewClusterServiceClient(w.Dial(h, token))
+}
+
+// Dial is like Client, but returns a connection for any service.
+func (w *World) Dial(h http.Handler, token string) *connect.Client {
+	srv := httptest.NewUnstartedServer(h)
+	srv.Config.Protocols = new(http.Protocols)
+	srv.Config.Protocols.SetUnencryptedHTTP2(true) // bidirectional streams need HTTP/2
+	srv.Start()
+	w.T.Cleanup(srv.Close)
+	base := &http.Transport{Protocols: srv.Config.Protocols}
+	w.T.Cleanup(base.CloseIdleConnections)
+	transport := &bearerTransport{token: token, base: base}
+	return connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, srv.URL))
+}
+
+type bearerTransport struct {
+	token string
+	base  http.RoundTripper
+}
+
+func (b *bearerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if b.token != "" {
+		r = r.Clone(r.Context())
+		r.Header.Set("Authorization", "Bearer "+b.token)
+	}
+	return b.base.RoundTrip(r)
+}
+
+// Put writes an object directly to the store, overwriting any previous version.
+func (w *World) Put(obj object.Object) {
+	w.T.Helper()
+	op, err := object.Put(obj, object.AnyVersion)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	if _, err := w.Consensus.Commit(w.T.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
+		w.T.Fatal(err)
+	}
+}

@@ -1,0 +1,47 @@
+package api
+
+import (
+	"net/http"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+)
+
+const (
+	JudgementFresh = judgementFresh
+	JudgementStale = judgementStale
+	MaxCalls       = maxCalls
+	MaxMessage     = maxMessage
+	MaxTunnels     = maxTunnels
+	PathCaller     = pathCaller
+)
+
+type CallLimit = callLimit
+
+func (l *callLimit) Acquire(name string) bool { return l.acquire(name) }
+func (l *callLimit) Release(name string)      { l.release(name) }
+
+// Identities returns the number of callers that l tracks.
+func (l *callLimit) Identities() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.open)
+}
+
+func (s *Server) CallLimit() *CallLimit   { return s.calls }
+func (s *Server) StreamLimit() *CallLimit { return s.streams }
+func (s *Server) TunnelLimit() *CallLimit { return s.tunnels }
+
+// LimitOf returns the limit against which calls of a procedure count.
+func (s *Server) LimitOf(procedure string) *CallLimit {
+	limit, _ := s.limitOf(connectCalls[procedure])
+	return limit
+}
+
+func (s *Server) AddPage(p Page)                                   { s.pages = append(s.pages, p) }
+func (s *Server) Recovered(h http.Handler) http.Handler            { return s.recovered(h) }
+func (s *Server) TokenCaller(token string) (backend.Caller, error) { return s.tokenCaller(token) }
+
+// CallerHandler is the handler of PathCaller in Node, without the check of the node's certificate.
+func (s *Server) CallerHandler() http.Handler {
+	return s.authenticated(s.bearer, s.classify, s.forwarded(http.HandlerFunc(s.tellCaller)))
+}

@@ -1,0 +1,5 @@
+//go:build long
+
+package leadertest
+
+const long = true
