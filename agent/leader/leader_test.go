@@ -1,255 +1,75 @@
 package leader_test
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/leader/workload/deployment"
 	"github.com/skein-dev/skein/agent/object"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-func TestDeploymentBecomesPodsSpreadOverNodes(t *testing.T) {
+func TestEveryWorkloadHasAPlanner(t *testing.T) {
+	t.Parallel()
+	w := leadertest.New(t, "n1")
+	owners := w.Leader().Planners()
+	for name, k := range object.KindsByName {
+		if wants := k.OnDrain == kind.DrainReplaces || k.OnDrain == kind.DrainLeaves; wants != (owners[name] != nil) {
+			t.Errorf("%s: it has a planner: %t; a drain does %d with its Pods. newLeadership names the planner of each kind that controls Pods", name, owners[name] != nil, k.OnDrain)
+		}
+	}
+}
+
+func TestADeploymentThatIsGoneIsHeldByNoBudget(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.PutBudget("web", 3)
+		w.Deploy("web", 3, "web:v1", leadertest.Rolling(0, 1))
+		w.Settle()
+		w.Deploy("web", 3, "web:v2", leadertest.Rolling(0, 1))
+		w.Settle()
+		held := w.Leader().Disruptions().Held
+		if len(held) != 1 {
+			t.Fatalf("held: %v", held)
+		}
+		w.Delete(leadertest.DeploymentKey("web"))
+		w.Settle()
+		if len(held) != 0 {
+			t.Errorf("held: %v", held)
+		}
+	})
+}
+
+func TestAnIdleLeaderWritesNothing(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
+		time.Sleep(20 * time.Second)
+		synctest.Wait()
+		before := len(w.Transactions())
+		time.Sleep(30 * time.Minute)
+		synctest.Wait()
+		if n := len(w.Transactions()) - before; n > 0 {
+			t.Errorf("%d transactions in half an hour in which nothing happened: last %v", n, w.Transactions()[before+n-1])
+		}
+	})
+}
+
+func TestNothingNewGoesToASuspect(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		r := w.Leader().Term()
+		r.Cache.MarkSuspect("n3", true)
+		w.Deploy("web", 4, "web:v1")
 		w.Settle()
-		w.WantComplete("web", 6)
-		if diff := cmp.Diff(map[string]int{"n1": 2, "n2": 2, "n3": 2}, w.PodsByNode()); diff != "" {
+		if diff := cmp.Diff(map[string]int{"n1": 2, "n2": 2}, w.PodsByNode()); diff != "" {
 			t.Errorf("Pods on nodes (-want +got):\n%s", diff)
 		}
-		for _, p := range w.Pods() {
-			owner := metav1.GetControllerOf(p)
-			if owner == nil || owner.Kind != object.KindRevision || !strings.HasPrefix(p.Name, owner.Name+"-") {
-				t.Errorf("pod %s is owned by %v, want its Revision", p.Name, owner)
-			}
-			if p.Labels["app"] != "web" || p.Labels[object.LabelTemplateHash] == "" {
-				t.Errorf("pod %s has labels %v", p.Name, p.Labels)
-			}
-		}
-		d := w.Deployment("web")
-		for _, c := range d.Status.Conditions {
-			if c.Status != corev1.ConditionTrue {
-				t.Errorf("condition %s is %s (%s), want True", c.Type, c.Status, c.Reason)
-			}
-		}
-		if d.Annotations[object.AnnotationRevision] != "1" {
-			t.Errorf("revision %q, want 1", d.Annotations[object.AnnotationRevision])
-		}
-		if got := w.Events("web"); got["ScaledUp"] == 0 || got["NewRevision"] != 1 {
-			t.Errorf("events about web: %v, want ScaledUp and one NewRevision", got)
-		}
-	})
-}
-
-func TestNewPodsArePlacedInTheTransactionThatMakesThem(t *testing.T) {
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		var made, waiting int
-		w.Watch(func(txn *logv1.Txn) {
-			for _, op := range txn.GetOps() {
-				if op.GetKey().GetKind() == object.KindPod && op.GetPut() != nil && op.GetExpect() == 0 {
-					made++
-					if strings.Contains(strings.Join(op.GetPut().GetIndex(), " ")+" ", object.NodeIndex("")+" ") {
-						waiting++
-					}
-				}
-			}
-		})
-		w.Deploy("web", 3, "web:v1")
+		r.Cache.MarkSuspect("n3", false)
+		w.Deploy("web", 6, "web:v1")
 		w.Settle()
-		if made != 3 || waiting != 0 {
-			t.Errorf("%d Pods made, %d of them without a node; want 3 and 0", made, waiting)
-		}
-	})
-}
-
-func TestDeploymentScales(t *testing.T) {
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		for _, replicas := range []int32{2, 7, 3, 0, 4} {
-			w.Deploy("web", replicas, "web:v1")
-			w.Settle()
-			w.WantComplete("web", replicas)
-			if got := len(w.Pods()); got != int(replicas) {
-				t.Errorf("%d Pods after scaling to %d", got, replicas)
-			}
-		}
-		if got := len(w.Store.List(object.KindRevision, "", "")); got != 1 {
-			t.Errorf("%d revisions after scaling alone, want 1", got)
-		}
-	})
-}
-
-func TestRollingUpdateKeepsWithinItsBounds(t *testing.T) {
-	t.Parallel()
-	for _, tt := range []struct{ surge, unavailable int }{{1, 0}, {0, 1}, {2, 2}, {5, 0}, {0, 5}} {
-		t.Run(fmt.Sprintf("surge %d, unavailable %d", tt.surge, tt.unavailable), func(t *testing.T) {
-			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-				w.Deploy("web", 5, "web:v1", leadertest.Rolling(tt.surge, tt.unavailable))
-				w.Settle()
-				w.EnforceBounds(5+tt.surge, 5-tt.unavailable)
-				w.Deploy("web", 5, "web:v2", leadertest.Rolling(tt.surge, tt.unavailable))
-				time.Sleep(10 * time.Second)
-				synctest.Wait()
-				w.WantComplete("web", 5)
-				for _, p := range w.Pods() {
-					if got := p.Spec.Containers[0].Image; got != "web:v2" {
-						t.Errorf("pod %s runs %s, want web:v2", p.Name, got)
-					}
-				}
-			})
-		})
-	}
-}
-
-func TestABadVersionThatNobodyRollsBackLeavesTheOldOneAvailable(t *testing.T) {
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0))
-		w.Settle()
-		w.EnforceBounds(5, 4)
-		w.Deploy("web", 4, "web:bad", leadertest.Rolling(1, 0), noted(object.AnnotationRollback, object.RollbackManual))
-		time.Sleep(time.Minute)
-		synctest.Wait()
-		s := w.Deployment("web").Status
-		if s.AvailableReplicas != 4 || s.UpdatedReplicas != 1 {
-			t.Errorf("%d available and %d updated, want 4 and 1", s.AvailableReplicas, s.UpdatedReplicas)
-		}
-		time.Sleep(10 * time.Minute)
-		synctest.Wait()
-		if c := deployment.ConditionOf(w.Deployment("web").Status.Conditions, appsv1.DeploymentProgressing); c.Reason != object.ReasonTooSlow {
-			t.Errorf("after eleven minutes progress is %s since %s (now %s), want %s", c.Reason, c.LastUpdateTime, time.Now(), object.ReasonTooSlow)
-		}
-		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 0)) // back again
-		w.Settle()
-		w.WantComplete("web", 4)
-		if got := w.Deployment("web").Annotations[object.AnnotationRevision]; got != "3" {
-			t.Errorf("going back is revision %s, want 3", got)
-		}
-		if got := len(w.Store.List(object.KindRevision, "", "")); got != 2 {
-			t.Errorf("%d revisions, want 2", got)
-		}
-	})
-}
-
-func TestRecreateHasNoTwoVersionsAtOnce(t *testing.T) {
-	recreate := func(d *appsv1.Deployment) { d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType }
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Deploy("web", 3, "web:v1", recreate)
-		w.Settle()
-		w.Watch(func(*logv1.Txn) {
-			images := map[string]bool{}
-			for _, row := range w.Store.List(object.KindPod, "default", "") {
-				images[leadertest.Decode[corev1.Pod](w, row).Spec.Containers[0].Image] = true
-			}
-			if len(images) > 1 {
-				t.Errorf("images %v at once", images)
-			}
-		})
-		w.Deploy("web", 3, "web:v2", recreate)
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
-		w.WantComplete("web", 3)
-	})
-}
-
-func TestMinReadySecondsDelaysAvailability(t *testing.T) {
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Deploy("web", 2, "web:v1", func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 })
-		time.Sleep(10 * time.Second)
-		synctest.Wait()
-		if s := w.Deployment("web").Status; s.ReadyReplicas != 2 || s.AvailableReplicas != 0 {
-			t.Errorf("after 10 s %d ready and %d available, want 2 and 0", s.ReadyReplicas, s.AvailableReplicas)
-		}
-		time.Sleep(15 * time.Second)
-		synctest.Wait()
-		w.WantComplete("web", 2)
-	})
-}
-
-func TestPodsThatEndOrGoAreReplaced(t *testing.T) {
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		w.Deploy("web", 3, "web:v1")
-		w.Settle()
-		time.Sleep(10 * time.Second)
-		pods := w.Pods()
-		pods[0].Status.Phase = corev1.PodFailed
-		w.Put(pods[0])
-		w.Delete(object.KeyOf(pods[1]))
-		now := metav1.Now()
-		pods[2].DeletionTimestamp = &now
-		w.Put(pods[2])
-		w.Settle()
-		w.WantComplete("web", 3)
-		for _, p := range w.Pods() {
-			for _, old := range pods {
-				if p.Name == old.Name {
-					t.Errorf("pod %s is still there", p.Name)
-				}
-			}
-		}
-	})
-}
-
-func TestAPodThatFailsAtOnceIsNotMadeAgainAtOnce(t *testing.T) {
-	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
-		made := 0
-		w.Watch(func(txn *logv1.Txn) {
-			for _, op := range txn.GetOps() {
-				if op.GetKey().GetKind() == object.KindPod && op.GetPut() != nil && op.Expect != nil && op.GetExpect() == 0 {
-					made++
-				}
-			}
-		})
-		for _, name := range leadertest.ThreeNodes { // nobody runs Pods but the test
-			w.Freeze(name)
-		}
-		w.Deploy("web", 1, "web:v1")
-		for range 60 {
-			time.Sleep(500 * time.Millisecond)
-			for _, p := range w.Pods() {
-				if p.Status.Phase != corev1.PodFailed {
-					p.Status.Phase = corev1.PodFailed
-					w.Put(p)
-				}
-			}
-		}
-		synctest.Wait()
-		if made < 2 || made > 4 {
-			t.Errorf("made %d Pods in 30 s of failing at once, want about 3", made)
-		}
-	})
-}
-
-func TestAThousandReplicasTakeFewTransactions(t *testing.T) {
-	leadertest.SkipIfShort(t)
-	var nodes []string
-	for i := range 20 {
-		nodes = append(nodes, fmt.Sprintf("n%02d", i))
-	}
-	leadertest.Run(t, nodes, func(w *leadertest.World) {
-		for _, name := range nodes { // the machines would add theirs
-			w.Freeze(name)
-		}
-		before := len(w.Transactions())
-		w.Deploy("web", 1000, "web:v1")
-		w.Settle()
-		if got := len(w.Pods()); got != 1000 {
-			t.Fatalf("%d Pods, want 1000", got)
-		}
-		for name, n := range w.PodsByNode() {
-			if n != 50 {
-				t.Errorf("%d Pods on %q, want 50", n, name)
-			}
-		}
-		if n := len(w.Transactions()) - before; n > 30 {
-			t.Errorf("a thousand Pods took %d transactions", n)
+		if got := w.PodsByNode()["n3"]; got != 2 {
+			t.Errorf("%d Pods on n3, want 2", got)
 		}
 	})
 }

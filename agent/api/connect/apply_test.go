@@ -1,0 +1,414 @@
+package connect_test
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// by is the context of a command.
+func by(t testing.TB, verb string) context.Context {
+	t.Helper()
+	ctx, info := connect.NewClientContext(t.Context())
+	info.RequestHeader().Set(backend.HeaderVerb, verb)
+	return ctx
+}
+
+// applyAll sends a manifest and returns what is said of each object.
+func applyAll(w *apitest.World, req *skeinv1.ApplyRequest, manifest string) (string, *skeinv1.ApplyResponse, error) {
+	w.T.Helper()
+	req.Manifest, req.Filename = []byte(manifest), "t.yaml"
+	out, err := w.Root.Apply(by(w.T, "skein apply"), req)
+	var lines []string
+	for _, a := range out.GetApplied() {
+		lines = append(lines, fmt.Sprintf("%s/%s %s", a.GetObject().GetKind(), a.GetObject().GetName(), a.GetAction()))
+	}
+	return strings.Join(lines, ", "), out, err
+}
+
+func scaleTo(w *apitest.World, name string, replicas int) {
+	w.T.Helper()
+	_, err := w.Root.Patch(by(w.T, "skein scale"), &skeinv1.PatchRequest{
+		Object: &skeinv1.ObjectRef{Kind: "deploy", Name: name}, MergePatch: fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, replicas),
+	})
+	if err != nil {
+		w.T.Fatal(err)
+	}
+}
+
+func TestADryRunOfAPatchChangesNothing(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest)
+	before := w.Consensus.Store().Index()
+	req := &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}, MergePatch: []byte(`{"spec":{"replicas":7}}`), Format: skeinv1.Format_FORMAT_YAML}
+	out, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject(), DryRun: req})
+	if err != nil || out.GetApplied().GetAction() != "configured" || !strings.Contains(string(out.GetDocument()), "\n  replicas: 7\n") {
+		t.Errorf("got %v, %v", out, err)
+	}
+	req.MergePatch = []byte(`{"spec":{"replicsa":7}}`)
+	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject(), DryRun: req}); err == nil || !strings.Contains(err.Error(), "did you mean replicas?") {
+		t.Errorf("a wrong one: %v", err)
+	}
+	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject()}); err == nil { // what an older build makes of it
+		t.Error("a request without a patch was taken")
+	}
+	if after := w.Consensus.Store().Index(); after != before {
+		t.Errorf("the log went from %d to %d", before, after)
+	}
+}
+
+func TestWhatPodsReadIsDeletedAfterThem(t *testing.T) {
+	w := apitest.New(t)
+	text := []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n---\n" + apitest.WebManifest)
+	w.MustApply(string(text))
+	out, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Manifest: text})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, d := range out.GetDeleted() {
+		got = append(got, d.GetObject().GetKind())
+	}
+	if want := []string{"deployment", "configmap", "namespace"}; !slices.Equal(got, want) {
+		t.Errorf("deleted in the order %v, want %v", got, want)
+	}
+}
+
+func TestWhatSomebodyScaledIsNotSilentlyOverwritten(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest)
+	scaleTo(w, "web", 5)
+	before := w.Consensus.Store().Index()
+	for _, dry := range []bool{true, false} {
+		_, _, err := applyAll(w, &skeinv1.ApplyRequest{DryRun: dry}, apitest.WebManifest)
+		info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+		want := `t.yaml:6: deployment "web": spec.replicas: is 5 since root@n1 (skein scale) set it 0s ago, the manifest says 2; nothing was changed`
+		if connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.HasSuffix(justNow(err), want) || !strings.Contains(info.GetHint(), "--force") {
+			t.Errorf("got %v (%s)\nwant %s", err, info.GetHint(), want)
+		}
+	}
+	if now := w.Consensus.Store().Index(); now != before || w.Replicas("web") != 5 {
+		t.Errorf("%d replicas at %d, want 5 at %d still", w.Replicas("web"), now, before)
+	}
+
+	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "  replicas: 2\n", "", 1)); err != nil || got != "deployment/web unchanged" || w.Replicas("web") != 5 {
+		t.Errorf("without the field: %s, %v, %d replicas", got, err, w.Replicas("web"))
+	}
+	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{Force: true}, apitest.WebManifest); err != nil || got != "deployment/web configured" || w.Replicas("web") != 2 {
+		t.Errorf("by force: %s, %v, %d replicas", got, err, w.Replicas("web"))
+	}
+	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: 4", 1)); err != nil || got != "deployment/web configured" {
+		t.Errorf("after it: %s, %v", got, err)
+	}
+}
+
+func TestApplyWarnsOfCurlyQuotesThatAreKept(t *testing.T) {
+	w := apitest.New(t)
+	_, out, err := applyAll(w, &skeinv1.ApplyRequest{Filename: "x.yaml"}, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata: {a: “b”}\n")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if all := out.GetWarnings(); len(all) != 1 || !strings.Contains(all[0], "data.a: keeps its curly quotes") {
+		t.Errorf("warnings: %q", all)
+	}
+}
+
+func TestAManifestThatCatchesUpMayGoOn(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest)
+	scaleTo(w, "web", 5)
+	for _, step := range []struct{ replicas, want string }{
+		{"5", "deployment/web unchanged"}, {"5", "deployment/web unchanged"}, {"3", "deployment/web configured"},
+	} {
+		got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: "+step.replicas, 1))
+		if err != nil || got != step.want {
+			t.Errorf("replicas %s: %s, %v; want %s", step.replicas, got, err, step.want)
+		}
+	}
+	index := w.Consensus.Store().Index()
+	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: 3", 1)); err != nil || w.Consensus.Store().Index() != index {
+		t.Errorf("the same again: %v, and something was written: %t", err, w.Consensus.Store().Index() != index)
+	}
+}
+
+func TestManagedFieldsAreShownWhereAskedFor(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest)
+	for _, show := range []bool{false, true} {
+		got, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "deploy", Name: "web", Format: skeinv1.Format_FORMAT_YAML, ManagedFields: show})
+		if err != nil || strings.Contains(string(got.GetDocument()), "managedFields") != show {
+			t.Errorf("asked for: %t, %v\n%s", show, err, got.GetDocument())
+		}
+	}
+}
+
+func TestDiffChangesNothingAndTellsAll(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest + "---\n" + apitest.SecretManifest)
+	scaleTo(w, "web", 5)
+	index := w.Consensus.Store().Index()
+	text := strings.Replace(apitest.WebManifest, "demo:v1", "demo:v2", 1) + "---\n" + strings.Replace(apitest.SecretManifest, apitest.SecretValue, "another-canary-77", 1)
+	_, out, err := applyAll(w, &skeinv1.ApplyRequest{Diff: true}, text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	web, secret := out.GetApplied()[0], out.GetApplied()[1]
+	for _, want := range []string{"-  replicas: 5\n+  replicas: 2\n", "-      - image: skein/demo:v1\n+      - image: skein/demo:v2\n"} {
+		if !strings.Contains(web.GetDiff(), want) {
+			t.Errorf("the diff lacks %q:\n%s", want, web.GetDiff())
+		}
+	}
+	if len(web.GetConflicts()) != 1 || !strings.Contains(web.GetConflicts()[0], "spec.replicas: is 5 since root@n1 (skein scale)") {
+		t.Errorf("conflicts: %q", web.GetConflicts())
+	}
+	if got := secret.GetDiff(); !strings.Contains(got, "-  password: (19 bytes)\n+  password: (changed, 17 bytes)\n") || strings.Contains(got, "canary") {
+		t.Errorf("of the Secret:\n%s", got)
+	}
+	if w.Consensus.Store().Index() != index {
+		t.Error("something was written")
+	}
+}
+
+func TestDiffOfAWorkloadShowsOnlyWhatChanges(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ kind, from, to, want string }{
+		{object.KindJob, "spec: {template", "spec: {completions: 1, parallelism: 2, template", "- parallelism: 1 + parallelism: 2"},
+		{object.KindCronJob, "0 3 * * *", "0 4 * * *", "- schedule: 0 3 * * * + schedule: 0 4 * * *"},
+		{object.KindDaemonSet, "image: i", "image: j", "- - image: i + - image: j"},
+		{object.KindReplicaSet, "spec: {selector", "spec: {replicas: 3, selector", "- replicas: 1 + replicas: 3"},
+	} {
+		t.Run(tt.kind, func(t *testing.T) {
+			w, text := apitest.New(t), fmt.Sprintf(apitest.MinimalManifests[tt.kind], "one")
+			w.MustApply(text)
+			index := w.Consensus.Store().Index()
+			for manifest, want := range map[string]string{text: "", strings.Replace(text, tt.from, tt.to, 1): tt.want} {
+				_, out, err := applyAll(w, &skeinv1.ApplyRequest{Diff: true}, manifest)
+				if err != nil {
+					t.Fatal(err)
+				}
+				var changed []string
+				diff := out.GetApplied()[0].GetDiff()
+				for line := range strings.Lines(diff) {
+					if strings.HasPrefix(line, "- ") || strings.HasPrefix(line, "+ ") {
+						changed = append(changed, strings.Fields(line)...)
+					}
+				}
+				if got := strings.Join(changed, " "); got != want {
+					t.Errorf("the diff changes %q, want %q:\n%s", got, want, diff)
+				}
+			}
+			if w.Consensus.Store().Index() != index {
+				t.Error("something was written")
+			}
+		})
+	}
+}
+
+func TestAConflictTellsNoValueOfASecret(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.SecretManifest)
+	_, err := w.Root.Patch(by(t, "curl"), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}, MergePatch: []byte(`{"stringData":{"password":"another-canary-77"}}`)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _, err = applyAll(w, &skeinv1.ApplyRequest{}, apitest.SecretManifest)
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	if want := `secret "db": data.password: is a value of 17 bytes since root@n1 (curl) set it 0s ago, the manifest says a value of 19 bytes`; !strings.Contains(justNow(err), want) || strings.Contains(err.Error(), "canary") {
+		t.Errorf("got %v\nwant %s", err, want)
+	}
+}
+
+func TestADryRunShowsObjectsAsTheyWouldBe(t *testing.T) {
+	w := apitest.New(t)
+	index := w.Consensus.Store().Index()
+	got, out, err := applyAll(w, &skeinv1.ApplyRequest{DryRun: true, Format: skeinv1.Format_FORMAT_YAML}, apitest.WebManifest+"---\n"+apitest.SecretManifest)
+	if err != nil || got != "deployment/web created, secret/db created" {
+		t.Fatalf("%s, %v", got, err)
+	}
+	for _, want := range []string{"kind: List", "progressDeadlineSeconds: 600", canary64} {
+		if !strings.Contains(string(out.GetDocument()), want) {
+			t.Errorf("it lacks %q:\n%s", want, out.GetDocument())
+		}
+	}
+	if strings.Contains(string(out.GetDocument()), "resourceVersion") || w.Consensus.Store().Index() != index {
+		t.Errorf("it was written, or looks so:\n%s", out.GetDocument())
+	}
+	for name, bad := range map[string]string{
+		"no such namespace": "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: nowhere}\n",
+		"not allowed there": "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {hostPID: true, containers: [{name: a, image: a}]}\n",
+	} {
+		if _, _, err := applyAll(w, &skeinv1.ApplyRequest{DryRun: true}, apitest.WebManifest+"---\n"+bad); err == nil {
+			t.Errorf("%s: it would be taken", name)
+		}
+	}
+}
+
+const shop = `apiVersion: v1
+kind: ConfigMap
+metadata: {name: %s, labels: {app: %s}}
+`
+
+func TestPruneDeletesWhatTheSetNoLongerNames(t *testing.T) {
+	w := apitest.New(t)
+	one := func(name, app string) string { return fmt.Sprintf(shop, name, app) }
+	w.MustApply(one("stays", "shop") + "---\n" + one("goes", "shop") + "---\n" + one("other", "blog") +
+		"---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {app: shop}}\n" +
+		"---\n" + strings.Replace(one("elsewhere", "shop"), "name:", "namespace: shop, name:", 1) +
+		"---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: labelled}\n")
+	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "cm", Name: "labelled"}, MergePatch: []byte(`{"metadata":{"labels":{"app":"shop"}}}`)}); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{CreateOnly: true}, one("alone", "shop")); err != nil {
+		t.Fatal(err)
+	}
+	left := func() string {
+		var out []string
+		for _, row := range w.Consensus.Store().List(object.KindConfigMap, "", "") {
+			out = append(out, row.Key.Name)
+		}
+		slices.Sort(out)
+		return strings.Join(out, " ")
+	}
+	all := left()
+	for _, req := range []*skeinv1.ApplyRequest{{DryRun: true}, {}} {
+		req.PruneSelector = "app=shop"
+		got, out, err := applyAll(w, req, one("stays", "shop"))
+		if err != nil || got != "configmap/stays unchanged, configmap/goes pruned" || !out.GetApplied()[1].GetAwaitable() {
+			t.Errorf("%s, %v", got, err)
+		}
+		if req.GetDryRun() && left() != all {
+			t.Errorf("a dry run left %s", left())
+		}
+	}
+	if got := left(); got != "alone elsewhere labelled other stays" {
+		t.Errorf("left are %s", got)
+	}
+	if _, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: "shop"}); !ok {
+		t.Error("a namespace was pruned")
+	}
+	for _, selector := range []string{"app!=blog", "!app"} {
+		_, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: selector}, one("stays", "shop"))
+		apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
+	}
+}
+
+func TestPruneDeletesNothingIfTheSetIsRefused(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest + "---\n" + fmt.Sprintf(shop, "goes", "shop"))
+	scaleTo(w, "web", 5)
+	_, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, apitest.WebManifest)
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	if len(w.Consensus.Store().List(object.KindConfigMap, "", "")) != 1 {
+		t.Error("it is gone")
+	}
+}
+
+func TestASetTakesItsObjectsInAnyOrder(t *testing.T) {
+	w := apitest.New(t)
+	got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(fmt.Sprintf(shop, "a", "shop"), "name:", "namespace: late, name:", 1)+
+		"---\napiVersion: v1\nkind: Namespace\nmetadata: {name: late}\n")
+	if err != nil || got != "configmap/a created, namespace/late created" {
+		t.Errorf("%s, %v", got, err)
+	}
+}
+
+func TestANamespaceIsDeletedAfterWhatIsInIt(t *testing.T) {
+	w := apitest.New(t)
+	text := strings.Replace(fmt.Sprintf(shop, "a", "shop"), "name:", "namespace: late, name:", 1) + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: late}\n"
+	w.MustApply(text)
+	out, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Manifest: []byte(text)})
+	if err != nil || len(out.GetDeleted()) != 2 || out.GetDeleted()[1].GetObject().GetKind() != "namespace" {
+		t.Errorf("%v, %v", out, err)
+	}
+}
+
+func TestWhoAppliesAConfigMapHearsOfTheDeploymentsThatReadIt(t *testing.T) {
+	w := apitest.New(t)
+	config := func(value, label string) string {
+		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c, labels: {l: " + label + "}}\ndata: {k: " + value + "}\n"
+	}
+	reader := strings.Replace(apitest.WebManifest, "image: skein/demo:v1", "image: skein/demo:v1\n        envFrom: [{configMapRef: {name: c}}]", 1)
+	other := strings.Replace(apitest.WebManifest, "name: web", "name: other", 1)
+	for _, tt := range []struct{ text, want string }{
+		{config("a", "x") + "---\n" + reader + "---\n" + other, "configmap created, deployment created, deployment created"},
+		{config("b", "x"), "configmap configured, deployment follows"},
+		{config("b", "y"), "configmap configured"}, // its Pods find the same in it
+		{config("c", "y") + "---\n" + reader, "configmap configured, deployment unchanged"},
+	} {
+		out, err := w.Apply(tt.text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, a := range out.GetApplied() {
+			got = append(got, a.GetObject().GetKind()+" "+a.GetAction())
+		}
+		if text := strings.Join(got, ", "); text != tt.want {
+			t.Errorf("got %s, want %s", text, tt.want)
+		}
+	}
+}
+
+func TestWhatPeopleSignWithIsBounded(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"skein scale":                 "skein scale",
+		"a\x1b[31m\nb\u202ec":         "a[31mbc",
+		strings.Repeat("x", 60<<10):   strings.Repeat("x", backend.MaxPrintable),
+		strings.Repeat("x", 49) + "é": strings.Repeat("x", 49),
+		"\xff":                        "\ufffd",
+	} {
+		if got := backend.Printable(text); got != want {
+			t.Errorf("%.60q is told as %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestAPersonIsKnownByTheDescriptionOfTheToken(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest)
+	made, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit", Description: "anna\x1b"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = w.Client(w.Server.People(), made.GetToken()).Patch(by(t, "skein scale"), &skeinv1.PatchRequest{
+		Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}, MergePatch: []byte(`{"spec":{"replicas":5}}`),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	told, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}})
+	if err != nil || !strings.Contains(told.GetText(), " by anna (skein scale)\n") {
+		t.Errorf("%v\n%s", err, told.GetText())
+	}
+}
+
+// justNow is an error as a quick machine has it: a busy one is some seconds late.
+func justNow(err error) string {
+	return regexp.MustCompile(`set it \d+s ago`).ReplaceAllString(err.Error(), "set it 0s ago")
+}
+
+func TestADryRunOfACronJobNamesItsTimesAndWarnsOfAStepThatMisleads(t *testing.T) {
+	text := strings.Replace(fmt.Sprintf(apitest.MinimalManifests[object.KindCronJob], "one"), "0 3 * * *", "0 */36 * * *", 1)
+	_, out, err := applyAll(apitest.New(t), &skeinv1.ApplyRequest{DryRun: true}, text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(out.GetNotes(), "; "); !strings.HasPrefix(got, "cronjob/one would run next ") || strings.Count(got, " 00:00") != 3 {
+		t.Errorf("the notes are %q, want three midnights", got)
+	}
+	if got := strings.Join(out.GetWarnings(), "; "); !strings.Contains(got, "is not every 36 hours") {
+		t.Errorf("the warnings are %q, want one of the step", got)
+	}
+}

@@ -1,0 +1,308 @@
+package connect_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	objects "github.com/skein-dev/skein/agent/api/connect"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestAwaitTellsHowARolloutEnded(t *testing.T) {
+	t.Parallel()
+	output := "pod/web-x: last output of container web:\n  starting\n  no database"
+	probe := "pod/web-x: last answers to the probe of container web:\n  GET http://10.64.0.2:8080/: connection refused"
+	hint := `see why with "skein explain deploy/web"`
+	again := hint + `; try it again with "skein rollout undo deploy/web --to-revision 3"`
+	failed := "revision 3 was rolled back to revision 2: pod web-x, container web has ended twice, last with exit code 1 (Error)"
+	for name, tt := range map[string]struct {
+		past   func(p *apitest.Rollout)
+		scaled bool
+		want   *skeinv1.AwaitResponse
+		lines  []string
+	}{
+		"rolled back": {
+			past: func(p *apitest.Rollout) { p.RollBack(object.ReasonRolledBack) },
+			want: &skeinv1.AwaitResponse{ExitCode: 4, Error: failed, Hint: again}, lines: []string{output, probe},
+		},
+		"scaled after it was rolled back": {
+			past: func(p *apitest.Rollout) { p.RollBack(object.ReasonRolledBack) }, scaled: true,
+			want: &skeinv1.AwaitResponse{Summary: "3 of 3 ready"}, lines: []string{failed},
+		},
+		"failed, and nobody rolls it back": {
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(3, "web:3", apitest.Failed)
+				p.SetProgress(object.ReasonRevFailed, "container web has ended twice")
+			},
+			want:  &skeinv1.AwaitResponse{ExitCode: 3, Summary: "3 of 3 ready", Error: "container web has ended twice", Hint: hint},
+			lines: []string{output, probe},
+		},
+		"failed beside one that was well": {
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(1, "web:1", apitest.Healthy)
+				p.AddRevision(2, "web:2", apitest.Failed)
+				p.SetProgress(object.ReasonRevFailed, "container web has ended twice")
+			},
+			want: &skeinv1.AwaitResponse{
+				ExitCode: 3, Summary: "3 of 3 ready", Error: "container web has ended twice",
+				Hint: hint + `, or go back with "skein rollout undo deploy/web"`,
+			},
+			lines: []string{output, probe},
+		},
+		"too slow": {
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(1, "web:1", nil)
+				p.SetProgress(object.ReasonTooSlow, "no progress for 10m0s")
+			},
+			want: &skeinv1.AwaitResponse{ExitCode: 3, Summary: "3 of 3 ready", Error: "no progress for 10m0s", Hint: hint},
+		},
+		"another template, paused after a rollback": {
+			past: func(p *apitest.Rollout) {
+				p.RollBack(object.ReasonRolledBack)
+				p.Web.Spec.Template.Spec.Containers[0].Image = "web:4"
+				p.Web.Spec.Paused = true
+				said := p.Web.Status.Conditions[0].Message
+				p.SetProgress(object.ReasonRolledBack, said)
+				p.Web.Status.UpdatedReplicas = 0
+				p.Put(p.Web)
+			},
+			want: &skeinv1.AwaitResponse{}, lines: []string{`paused: the change waits for "skein rollout resume deploy/web"`},
+		},
+		"a canary": {
+			past: func(p *apitest.Rollout) {
+				p.AddRevision(1, "web:1", nil)
+				p.SetProgress(object.ReasonCanary, "1 Pod of revision 2 is available")
+			},
+			want: &skeinv1.AwaitResponse{},
+			lines: []string{
+				`1 Pod of revision 2 is available; go on with "skein rollout promote deploy/web", or back with "skein rollout abort deploy/web"`,
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := apitest.NewRollout(t)
+			tt.past(p)
+			for i := range 3 {
+				putPod(p.World, "web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
+			}
+			last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 2000, Scaled: tt.scaled})
+			last.Done = false
+			if got, want := last.String(), tt.want.String(); got != want {
+				t.Errorf("got  %s\nwant %s", got, want)
+			}
+			if diff := cmp.Diff(tt.lines, lines); diff != "" {
+				t.Errorf("lines before (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// owner is that of the Pods that run.
+func owner(p *apitest.Rollout) []metav1.OwnerReference {
+	rollout, err := p.Server.RolloutOf(p.Reload())
+	if err != nil {
+		p.T.Fatal(err)
+	}
+	return []metav1.OwnerReference{object.Controls(rollout.Current())}
+}
+
+func TestAwaitSaysThatOldPodsServeUntilNewOnesDo(t *testing.T) {
+	t.Parallel()
+	for old, want := range map[int]string{3: "1 of 3 replaced, 3 old ones serve", 1: "1 of 3 replaced, 1 old one serves"} {
+		t.Run(want, func(t *testing.T) { awaitWithOldPods(t, old, want) })
+	}
+}
+
+func awaitWithOldPods(t *testing.T, old int, want string) {
+	t.Helper()
+	p := apitest.NewRollout(t)
+	p.AddRevision(1, "web:1", nil)
+	before := owner(p)
+	p.AddRevision(2, "web:2", func(r *object.Revision) { r.Status.AvailableReplicas = 1 })
+	for i := range old {
+		putPod(p.World, "old-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = before })
+	}
+	for i, on := range []bool{true, true, false} { // the second has only just begun
+		putPod(p.World, "new-"+string(rune('a'+i)), 8080, on, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
+	}
+	last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50})
+	if last.GetSummary() != want {
+		t.Errorf("it says %q, want %q", last.GetSummary(), want)
+	}
+}
+
+func TestAnOldRollbackFailsNoLaterChange(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRolledBack)
+	observed := p.Web.Status
+	p.Web.Generation++ // somebody applies another template, and the leader has not looked yet
+	p.Web.Status = observed
+	p.Put(p.Web)
+	last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, Generation: p.Web.Generation, TimeoutMs: 50})
+	if last.GetExitCode() != backend.ExitPending || strings.Contains(last.GetError(), "rolled back") {
+		t.Errorf("got %v, want that it is still waited for", last)
+	}
+}
+
+func TestAwaitWaitsUntilTheLeaderHasSeenAChangedConfigMap(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.Web.Spec.Template.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "c"}}}}
+	config := func(value string) {
+		p.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": value}})
+	}
+	config("old")
+	p.AddRevision(1, "web:1", func(r *object.Revision) { r.Labels[object.LabelTemplateHash] = p.Server.WantedHash(p.Web) })
+	for i := range 3 {
+		putPod(p.World, "web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
+	}
+	for value, want := range map[string]int32{"old": 0, "new": backend.ExitPending} {
+		config(value)
+		if last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50}); last.GetExitCode() != want {
+			t.Errorf("with the %s one: %v, want exit code %d", value, last, want)
+		}
+	}
+}
+
+func TestARollbackIsOfWhatWasAskedForThen(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRolledBack)
+	p.Web.Spec.Template.Spec.Containers[0].Image = "web:1" // as if a ConfigMap were what it was with revision 1
+	p.Put(p.Web)
+	if last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50}); last.GetExitCode() != backend.ExitPending {
+		t.Errorf("got %v, want that the leader is waited for", last)
+	}
+}
+
+func TestAwaitTellsThatTheOldRevisionComesBack(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRollingBack)
+	last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50})
+	want := "revision 3 has failed: container web has ended twice, last with exit code 1 (Error), going back to revision 2"
+	if len(lines) != 3 || lines[2] != want || last.GetExitCode() != backend.ExitPending {
+		t.Errorf("lines %q before %v, want the last to be %q", lines, last, want)
+	}
+}
+
+func TestAwaitShowsWhatAFailingPodWroteOnce(t *testing.T) {
+	t.Parallel()
+	var lines []string
+	told := &objects.Reporter{Seen: map[string]bool{}, Send: func(msg *skeinv1.AwaitResponse) error {
+		if msg.GetLine() != "" {
+			lines = append(lines, msg.GetLine())
+		}
+		return nil
+	}}
+	for _, wrote := range []string{"a\nb\n", "a\nc\n"} {
+		err := told.Report(objects.PodProgress(&corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
+			Status: corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{
+				Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
+				LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error", Message: wrote}},
+			}}},
+		}))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := told.Report(objects.Progress{Lines: []string{apps.LastOutput("q", "c", []string{"a", "b"})}}); err != nil { // another fails alike
+		t.Fatal(err)
+	}
+	want := []string{"pod/p: container c has ended with exit code 1 (Error)", "pod/p: last output of container c:\n  a\n  b"}
+	if diff := cmp.Diff(want, lines); diff != "" {
+		t.Errorf("lines (-want +got):\n%s", diff)
+	}
+}
+
+// chatter is a machine whose Pods all write the same.
+type chatter struct{ backend.Pods }
+
+func (chatter) PodLogs(_ context.Context, _ *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
+	return send(&skeinv1.LogsResponse{Container: "c", Line: []byte("waiting for the database")})
+}
+
+func TestAwaitShowsWhatAPodWritesThatIsNotWell(t *testing.T) {
+	w := apitest.New(t)
+	w.Server.Cfg.Pods = chatter{}
+	why := "container c is not ready: GET http://10.64.0.2:8080/: 503 Service Unavailable"
+	probed := func(p *corev1.Pod) {
+		p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{
+			Type: corev1.ContainersReady, Status: corev1.ConditionFalse, Reason: object.ReasonProbeFailing, Message: why,
+		})
+	}
+	putPod(w, "p", 8080, false, probed)
+	_, lines := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}, TimeoutMs: 50})
+	want := []string{"pod/p: " + why, "pod/p: last output:\n  waiting for the database", "last output of pod p:\n  waiting for the database"}
+	if diff := cmp.Diff(want, lines); diff != "" {
+		t.Errorf("lines (-want +got):\n%s", diff)
+	}
+	putPod(w, "q", 8080, false, func(p *corev1.Pod) {
+		probed(p)
+		p.Spec.InitContainers = []corev1.Container{{Name: "prepare"}}
+	})
+	_, lines = w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "q"}, TimeoutMs: 50})
+	if want := "pod/q: last output:\n  c | waiting for the database"; !slices.Contains(lines, want) {
+		t.Errorf("of several containers it says %q, want %q in it", lines, want)
+	}
+}
+
+func TestAnOldRollbackIsNotTheResultOfWhatLacksAConfigMap(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.RollBack(object.ReasonRolledBack)
+	lacks(p, 3)
+	last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, Generation: p.Web.Generation, TimeoutMs: 50})
+	if last.GetExitCode() != backend.ExitPending || strings.Contains(last.GetError(), "rolled back") || !strings.Contains(last.GetError(), missingMap) {
+		t.Errorf("got %v, want that it names the ConfigMap", last)
+	}
+}
+
+// What reads a ConfigMap that was deleted has no new revision, and its Pods are scaled all the same.
+func TestWhoScalesDoesNotWaitForAConfigMapThatIsMissing(t *testing.T) {
+	p := apitest.NewRollout(t)
+	p.AddRevision(1, "web:1", apitest.Healthy)
+	lacks(p, 3)
+	for i := range 3 {
+		putPod(p.World, "web-"+string(rune('a'+i)), 8080, true, func(pod *corev1.Pod) { pod.OwnerReferences = owner(p) })
+	}
+	last, lines := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50, Scaled: true})
+	if want := []string{"stuck: " + missingMap}; last.GetExitCode() != 0 || !slices.Equal(lines, want) {
+		t.Errorf("%v after %q, want success after %q", last, lines, want)
+	}
+	handler := clusterHandler(p.World)
+	for scaled, want := range map[bool]string{true: "", false: missingMap} {
+		s, err := handler.ProgressOf(*object.KindsByName[object.KindDeployment], &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.AwaitRequest{Scaled: scaled})
+		if err != nil || s.Lacks != want {
+			t.Errorf("scaled %t: it waits for %q (%v), want %q", scaled, s.Lacks, err, want)
+		}
+	}
+}
+
+func TestAwaitKnowsWhatAPodCannotBeginWithout(t *testing.T) {
+	w := apitest.New(t)
+	putPod(w, "p", 80, false, func(p *corev1.Pod) {
+		no := true
+		from := func(name string, optional *bool) corev1.EnvFromSource {
+			return corev1.EnvFromSource{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: name}, Optional: optional}}
+		}
+		p.Spec.Containers = []corev1.Container{{Name: "c", EnvFrom: []corev1.EnvFromSource{from("may", &no), from("there", nil), from("must", nil)}}}
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CreateContainerConfigError"}}}}
+	})
+	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "there", Namespace: "default", UID: "there"}})
+	handler := clusterHandler(w)
+	for _, want := range []string{`pod p waits for the ConfigMap "must", which is not there`, ""} {
+		s, err := handler.ProgressOf(*object.KindsByName[object.KindPod], &skeinv1.ObjectRef{Kind: "pod", Namespace: "default", Name: "p"}, &skeinv1.AwaitRequest{})
+		if err != nil || s.Lacks != want {
+			t.Errorf("it waits for %q (%v), want %q", s.Lacks, err, want)
+		}
+		w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "must", Namespace: "default", UID: "must"}})
+	}
+}

@@ -1,0 +1,78 @@
+package connect_test
+
+import (
+	"fmt"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	objects "github.com/skein-dev/skein/agent/api/connect"
+	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A Revision stands here for any kind that makes Pods.
+func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
+	w := apitest.New(t)
+	owner := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u1"}}
+	w.Put(owner)
+	for i := range 2 {
+		putPod(w, fmt.Sprint("db-", i), 80, i == 0, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
+	}
+	k := *object.KindsByName[object.KindRevision]
+	k.Progress = func(_ object.Object, pods []*corev1.Pod) kind.Progress {
+		ready := 0
+		for _, p := range pods {
+			if core.PodReady(p) {
+				ready++
+			}
+		}
+		return kind.Progress{Summary: fmt.Sprintf("%d of %d ready", ready, len(pods)), Done: ready == len(pods)}
+	}
+	handler := clusterHandler(w)
+	look := func() objects.Progress {
+		t.Helper()
+		s, err := handler.ProgressOf(k, &skeinv1.ObjectRef{Kind: "revision", Namespace: "default", Name: "db"}, &skeinv1.AwaitRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	if s := look(); s.Summary != "1 of 2 ready" || s.Done || len(s.Lines) == 0 {
+		t.Errorf("while a Pod is not ready: %+v", s)
+	}
+	putPod(w, "db-1", 80, true, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
+	if s := look(); s.Summary != "2 of 2 ready" || !s.Done {
+		t.Errorf("once both are: %+v", s)
+	}
+	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress { return kind.Progress{Failure: "it gave up"} }
+	var said []*skeinv1.AwaitResponse
+	reporter := &objects.Reporter{Seen: map[string]bool{}, Send: func(r *skeinv1.AwaitResponse) error { said = append(said, r); return nil }}
+	if err := reporter.Report(look()); err != nil {
+		t.Fatal(err)
+	}
+	if last := said[len(said)-1]; !last.GetDone() || last.GetExitCode() != backend.ExitFailed || last.GetError() != "revision/db has failed: it gave up" {
+		t.Errorf("of what has failed it says %v", last)
+	}
+	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress {
+		return kind.Progress{Failure: "it went back", RolledBack: true}
+	}
+	if err := reporter.Report(look()); err != nil {
+		t.Fatal(err)
+	}
+	if last := said[len(said)-1]; last.GetExitCode() != 4 {
+		t.Errorf("of what was rolled back it says %v, want exit code 4", last)
+	}
+}
+
+// clusterHandler returns a handler on w's backend, for calls that bypass HTTP.
+func clusterHandler(w *apitest.World) *objects.ClusterHandler {
+	return &objects.ClusterHandler{Server: objects.New(w.Backend, streaming.New(w.Backend), images.New(w.Backend))}
+}

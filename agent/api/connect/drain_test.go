@@ -1,0 +1,188 @@
+package connect_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// inhabit puts a Pod of the Deployment web on node n2.
+func inhabit(w *apitest.World, name string, change func(*corev1.Pod)) *corev1.Pod {
+	w.T.Helper()
+	if _, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: "n2"}); !ok {
+		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
+		one := int32(1)
+		w.Put(&appsv1.Deployment{
+			ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"},
+			Spec:       appsv1.DeploymentSpec{Replicas: &one}, Status: appsv1.DeploymentStatus{AvailableReplicas: 1},
+		})
+	}
+	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("u-" + name), Labels: map[string]string{object.LabelTemplateHash: "hash"}}}
+	p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: "web-hash", UID: "r"}}
+	p.Spec = corev1.PodSpec{NodeName: "n2", Containers: []corev1.Container{{Name: "c", Image: "i"}}}
+	p.Status.Phase = corev1.PodRunning
+	if change != nil {
+		change(p)
+	}
+	w.Put(p)
+	return p
+}
+
+func evictedFor(block core.EvictionBlock) func(*corev1.Pod) {
+	return func(p *corev1.Pod) {
+		c := corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: object.ReasonDrain, Message: "node n2 is drained"}
+		p.Status.Conditions = []corev1.PodCondition{c}
+		if block.Reason != "" {
+			core.SetEvictionBlock(p, block)
+		}
+	}
+}
+
+func nodeNamed(w *apitest.World, name string) *corev1.Node {
+	w.T.Helper()
+	n, ok := w.Backend.Node(name)
+	if !ok {
+		w.T.Fatalf("node %s is gone", name)
+	}
+	return n
+}
+
+// drained follows a drain to its end; look is called once it has told what is there.
+func drained(w *apitest.World, req *skeinv1.DrainRequest, look func()) (*skeinv1.AwaitResponse, string, error) {
+	w.T.Helper()
+	stream, err := w.Root.Drain(w.T.Context(), req)
+	if err != nil {
+		return nil, "", err
+	}
+	defer func() { _ = stream.Close() }()
+	var said strings.Builder
+	for {
+		message, err := stream.Receive()
+		if err != nil {
+			return nil, said.String(), err
+		}
+		said.WriteString(message.GetLine() + "\n")
+		if message.GetDone() {
+			return message, said.String(), nil
+		}
+		if look != nil && message.GetSummary() != "" {
+			look()
+			look = nil
+		}
+	}
+}
+
+func TestADrainWritesWhatIsWantedAndFollowsIt(t *testing.T) {
+	w := apitest.New(t)
+	pod := inhabit(w, "web-1", nil)
+	last, said, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
+		n := nodeNamed(w, "n2")
+		if l, err := core.DrainRequestOf(n); err != nil || l == nil || l.Reason != object.ReasonDrain || !n.Spec.Unschedulable || time.Until(l.Until) < 50*time.Second {
+			t.Errorf("the node says %v", n.Annotations)
+		}
+		pod.Spec.NodeName = "n1"
+		w.Put(pod)
+	})
+	if err != nil || last.GetExitCode() != 0 || !strings.Contains(said, "pod/web-1 has left") {
+		t.Errorf("got %v, %v, having said\n%s", last, err, said)
+	}
+	if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
+		t.Errorf("afterwards the node says %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
+	}
+}
+
+func TestADrainTellsThatPodsOfDaemonSetsStay(t *testing.T) {
+	w := apitest.New(t)
+	inhabit(w, "logs-1", func(p *corev1.Pod) {
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindDaemonSet, Name: "logs", UID: "ds"}}
+	})
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
+	if want := "node/n2 is empty but for 1 Pod of DaemonSets"; err != nil || last.GetSummary() != want {
+		t.Errorf("it ends with %q, %v; want %q", last.GetSummary(), err, want)
+	}
+}
+
+func TestADrainTellsWhatKeepsAPod(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		timeout int64
+		change  func(*corev1.Pod)
+		exit    int32
+		says    string
+	}{
+		"nothing yet": {50, evictedFor(core.EvictionBlock{}), backend.ExitPending, "1 of 1 Pod still on n2 after"},
+		"a budget":    {50, evictedFor(core.BlockByBudgets([]string{"web"}, false)), backend.ExitPending, "pod/web-1 stays: the budget web needs it"},
+		"for good":    {60_000, evictedFor(core.BlockByBudgets([]string{"web"}, true)), backend.ExitUnsafe, "it can never leave: the budget web needs it"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := apitest.New(t)
+			inhabit(w, "web-1", tt.change)
+			last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: tt.timeout}, nil)
+			if err != nil || last.GetExitCode() != tt.exit || !strings.Contains(last.GetError(), tt.says) {
+				t.Errorf("got %v, %v, want exit code %d and %q", last, err, tt.exit, tt.says)
+			}
+			if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
+				t.Errorf("afterwards the node says %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
+			}
+		})
+	}
+}
+
+func TestADrainTellsThatNoOtherNodeTakesTheReplacement(t *testing.T) {
+	w := apitest.New(t)
+	inhabit(w, "web-1", evictedFor(core.EvictionBlock{}))
+	inhabit(w, "web-2", func(p *corev1.Pod) {
+		p.Spec.NodeName = ""
+		p.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "memory: 2"}}}
+	})
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 50}, nil)
+	if want := "no other node takes its replacement: memory: 2"; err != nil || last.GetExitCode() != backend.ExitPending || !strings.Contains(last.GetError(), want) {
+		t.Errorf("got %v, %v, want %q", last, err, want)
+	}
+}
+
+func TestADrainThatIsTakenBackEnds(t *testing.T) {
+	w := apitest.New(t)
+	inhabit(w, "web-1", evictedFor(core.EvictionBlock{}))
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
+		n := nodeNamed(w, "n2")
+		n.Spec.Unschedulable = false
+		w.Put(n)
+	})
+	if err != nil || last.GetExitCode() != backend.ExitFailed || !strings.Contains(last.GetError(), "was uncordoned meanwhile") {
+		t.Errorf("got %v, %v", last, err)
+	}
+}
+
+func TestPodsOfNobodyAreDrainedOnlyByForce(t *testing.T) {
+	w := apitest.New(t)
+	pod := inhabit(w, "lonely", func(p *corev1.Pod) { p.OwnerReferences = nil })
+	_, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
+	if n := nodeNamed(w, "n2"); n.Spec.Unschedulable || n.Annotations[object.AnnotationDrain] != "" {
+		t.Error("a drain that was refused has changed the node")
+	}
+	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Force: true}, func() {
+		if l, err := core.DrainRequestOf(nodeNamed(w, "n2")); err != nil || !l.Force {
+			t.Errorf("the node says %v, %v", l, err)
+		}
+		pod.Status.Phase = corev1.PodSucceeded // what it came to may be read on
+		w.Put(pod)
+	})
+	if err != nil || last.GetExitCode() != 0 {
+		t.Errorf("got %v, %v", last, err)
+	}
+}

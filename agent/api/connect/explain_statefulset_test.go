@@ -1,0 +1,38 @@
+package connect_test
+
+import (
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+func TestExplainTellsTheWayOutOfAFailedUpdateOfAStatefulSet(t *testing.T) {
+	w := apitest.New(t)
+	w.ApplyMany(t, object.KindStatefulSet, "db", 1, 1)
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindStatefulSet, Namespace: "default", Name: "db0"})
+	set, err := object.Decode[appsv1.StatefulSet](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	set.Status = appsv1.StatefulSetStatus{ObservedGeneration: set.Generation, CurrentRevision: "db0-one", UpdateRevision: "db0-two"}
+	w.Put(set)
+	putPod(w, "db0-0", 80, false, func(p *corev1.Pod) {
+		p.OwnerReferences, p.Labels = []metav1.OwnerReference{object.Controls(set)}, map[string]string{appsv1.ControllerRevisionHashLabelKey: "db0-two"}
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{
+			Name: "c", RestartCount: 2, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
+			LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error"}},
+		}}
+	})
+	wantExplanation(w, "sts", "db0", "pod/db0-0, the first of the new version", "skein rollout undo sts/db0", "may have changed the data")
+
+	set.Status.Conditions = []appsv1.StatefulSetCondition{{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: object.ReasonRolledBack, Message: "revision 2 was rolled back"}}
+	w.Put(set)
+	wantExplanation(w, "sts", "db0", "revision 2 was rolled back", "skein restart sts/db0")
+}

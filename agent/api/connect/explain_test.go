@@ -1,0 +1,151 @@
+package connect_test
+
+import (
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	objects "github.com/skein-dev/skein/agent/api/connect"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// diary is what this machine has written down, by uid.
+type diary map[string]string
+
+func (d diary) PodRecord(uid string) ([]byte, error) {
+	if text, there := d[uid]; there {
+		return []byte(text), nil
+	}
+	return nil, backend.NotFound{Err: errors.New("no such Pod")}
+}
+
+func wantExplanation(w *apitest.World, kind, name string, words ...string) {
+	w.T.Helper()
+	text, err := w.Explain(kind, name)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	for _, word := range words {
+		if !strings.Contains(text, word) {
+			w.T.Errorf("explain %s/%s: got\n%s\nwant %q in it", kind, name, text, word)
+		}
+	}
+}
+
+func TestExplainTakesTheNodesWordOfAPod(t *testing.T) {
+	w := apitest.New(t)
+	w.Server.Cfg.Records = diary{"u-web": `{"runs":{"c":[{"attempt":0,"create":5,"started":"2026-01-01T00:00:00Z","ended":"2026-01-01T00:00:03Z","exitCode":3,"reason":"Error","output":["out of ideas"]}]}}`}
+	putPod(w, "web", 80, false, func(p *corev1.Pod) {
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", RestartCount: 1}}
+	})
+	putPod(w, "unwritten", 80, true, nil)
+	wantExplanation(w, "pod", "web", "ended 2 times, last with exit code 3 (Error)", "after 3.0s", "| out of ideas")
+	wantExplanation(w, "pod", "unwritten", "pod/unwritten runs on n1")
+}
+
+// What a machine says of its Pods is not believed at any length.
+func TestARecordWithoutEndIsLeftOut(t *testing.T) {
+	w := apitest.New(t)
+	w.Server.Cfg.Records = diary{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", objects.MaxRecord) + `"]}]}}`}
+	putPod(w, "web", 80, true, nil)
+	wantExplanation(w, "pod", "web", "pod/web runs on n1", "is missing here", "it is more than 1 MB")
+}
+
+func TestExplainAsksTheLeaderWhyAPodWaits(t *testing.T) {
+	w := apitest.New(t)
+	putPod(w, "web", 80, false, func(p *corev1.Pod) { p.Spec.NodeName = "" })
+	w.Server.Cfg.Refusal = func(key state.Key) (*place.Refusal, bool) {
+		if key.Name != "web" {
+			t.Errorf("asked of %v", key)
+		}
+		return &place.Refusal{Nodes: 2, Reasons: []place.Reason{{Filter: place.Cordoned, Nodes: 2}}, Change: "uncordon n1 to make it fit"}, true
+	}
+	wantExplanation(w, "pod", "web", "0 of 2 nodes can take it", "2 nodes  cordoned", "uncordon n1")
+	w.Server.Cfg.Refusal = func(state.Key) (*place.Refusal, bool) {
+		return &place.Refusal{Reasons: []place.Reason{{Filter: place.OverQuota, Detail: "its quota is used up"}}, Change: "raise it"}, true
+	}
+	wantExplanation(w, "pod", "web", "Why it waits: its quota is used up", "The smallest change: raise it")
+}
+
+func TestAPodThatIsGoneIsExplainedByTheOneThatRunsInstead(t *testing.T) {
+	w := apitest.New(t)
+	putPod(w, "new", 80, true, func(p *corev1.Pod) {
+		object.NoteReplacedPod(p, object.ReplacedPod{Pod: "old", Node: "n2", Reason: object.ReasonNodeLost, Why: "n1 missed its beats", At: time.Now()})
+	})
+	wantExplanation(w, "pod", "old", "pod/new runs on n1", "It runs instead of pod/old", "n1 missed its beats")
+	_, err := w.Explain("pod", "never")
+	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
+}
+
+func TestExplainPicksThePodOfADeploymentThatNeedsAPerson(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(apitest.WebManifest)
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
+	d, err := object.DecodeAny(row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "r1", OwnerReferences: []metav1.OwnerReference{object.Controls(d)}}}
+	w.Put(rev)
+	owned := func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(rev)} }
+	putPod(w, "fine", 80, true, owned)
+	putPod(w, "ill", 80, false, func(p *corev1.Pod) {
+		owned(p)
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImagePull", Message: "no such image"}}}}
+	})
+	wantExplanation(w, "deploy", "web", "pod/ill is on n1", "container c does not run: ErrImagePull", "no such image")
+}
+
+func TestExplainTellsWhatTheLeaderHoldsBackOfANode(t *testing.T) {
+	w := apitest.New(t)
+	w.Server.Cfg.Throttles = func() []backend.Throttle {
+		return []backend.Throttle{{Name: "node", Node: "n1", Until: time.Now().Add(time.Minute), Why: "n1 came and went"}, {Name: "node", Node: "n2", Why: "n2 came and went"}}
+	}
+	wantExplanation(w, "node", "n1", "What the leader holds back", "n1 came and went")
+	if text, _ := w.Explain("node", "n1"); strings.Contains(text, "n2 came") {
+		t.Errorf("it tells of another node:\n%s", text)
+	}
+}
+
+func TestExplainCallsNoNodeReadyWithoutALeader(t *testing.T) {
+	w := apitest.New(t)
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: "n1"})
+	n, err := object.Decode[corev1.Node](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.Name, n.UID = "n2", "n2"
+	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}}
+	w.Put(n)
+	wantExplanation(w, "node", "n2", "node/n2 is ready, since")
+	w.Consensus.SetLeader("")
+	wantExplanation(w, "node", "n2", "node/n2 was last known ready, since", "no leader", "it does not answer n1")
+}
+
+func TestExplainAnswersProgramsTooAndRefusesWhatItDoesNotKnow(t *testing.T) {
+	w := apitest.New(t)
+	client := skeinv1connect.NewExplainServiceClient(w.Dial(w.Server.Socket(), ""))
+	out, err := client.Explain(t.Context(), &skeinv1.ExplainRequest{Object: &skeinv1.ObjectRef{Kind: "node", Name: "n1"}, Json: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var story printer.Explanation
+	if err := json.Unmarshal(out.GetJson(), &story); err != nil || story.Object != "node/n1" {
+		t.Errorf("%s: %v", out.GetJson(), err)
+	}
+	_, err = w.Explain("namespace", "default")
+	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
+}

@@ -1,0 +1,89 @@
+package connect_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// shopMap is a manifest of a set.
+func shopMap(name string) string {
+	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: " + name + ", labels: {app: shop}}\n"
+}
+
+func TestAMailBesideManifestsPrunesNothing(t *testing.T) {
+	w := apitest.New(t)
+	files := []string{shopMap("a"), shopMap("b"), "Hi Anna,\n\n```yaml\n" + shopMap("mail") + "```\nbye\n"}
+	text, starts := strings.Join(files[:2], "---\n"), []int32{1, 5}
+	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, text); err != nil {
+		t.Fatal(err)
+	}
+	text, starts = text+"---\n"+files[2], append(starts, 9)
+	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, text); err == nil {
+		t.Errorf("sent as one file: %s", got)
+	}
+	got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop", FileLines: starts}, text)
+	if want := "configmap/a unchanged, configmap/b unchanged, configmap/mail created"; err != nil || got != want {
+		t.Errorf("got %s, %v\nwant %s", got, err, want)
+	}
+	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop", FileLines: append(starts, 17)}, text+"---\n"+"kind: {\n"); err == nil {
+		t.Errorf("with a broken file: %s", got)
+	}
+}
+
+func TestANamespaceThatIsAskedForMustBeTheManifests(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply("apiVersion: v1\nkind: Namespace\nmetadata: {name: staging}\n")
+	named := strings.Replace(shopMap("prod"), "{", "{namespace: default, ", 1)
+	w.MustApply(named)
+	const want = `the namespace from the provided object "default" does not match the namespace "staging"`
+	_, _, err := applyAll(w, &skeinv1.ApplyRequest{Namespace: "staging", EnforceNamespace: true}, shopMap("a")+"---\n"+named)
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("apply: got %v", err)
+	}
+	_, err = w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Manifest: []byte(named), Namespace: "staging", EnforceNamespace: true, KeepGoing: true})
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("delete: got %v", err)
+	}
+	for text, namespace := range map[string]string{named: "default", shopMap("a") + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: staging}\n": "staging"} {
+		if _, _, err := applyAll(w, &skeinv1.ApplyRequest{Namespace: namespace, EnforceNamespace: true}, text); err != nil {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{Namespace: "staging"}, named); err != nil {
+		t.Errorf("a context's own namespace is no contradiction: %v", err)
+	}
+}
+
+func TestDeleteGoesOnPastWhatCannotBeDeleted(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(shopMap("a") + "---\n" + shopMap("b"))
+	refs := func(names ...string) (out []*skeinv1.ObjectRef) {
+		for _, name := range names {
+			kind, name, _ := strings.Cut(name, "/")
+			out = append(out, &skeinv1.ObjectRef{Kind: kind, Name: name})
+		}
+		return out
+	}
+	out, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: refs("cm/a", "cm/ghost", "ns/default", "cm/b"), KeepGoing: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, d := range out.GetDeleted() {
+		got = append(got, d.GetObject().GetName())
+	}
+	for _, f := range out.GetFailures() {
+		got = append(got, f.GetMessage())
+	}
+	want := `a, b, configmap "ghost" not found in namespace default, the namespace "default" is always there`
+	if strings.Join(got, ", ") != want {
+		t.Errorf("got %q\nwant %s", got, want)
+	}
+	w.MustApply(shopMap("a"))
+	if _, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: refs("cm/ghost", "cm/a")}); err == nil {
+		t.Error("a client that reads no failures was told of none")
+	}
+}

@@ -1,0 +1,169 @@
+package connect_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestAVoterThatCannotWriteIsMissing(t *testing.T) {
+	w := apitest.New(t)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		putNode(w, name, corev1.ConditionTrue, "")
+	}
+	n := nodeNamed(w, "n1") // the only voter here
+	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskReadOnly, Status: corev1.ConditionTrue})
+	w.Put(n)
+	if text := statusText(w); !strings.Contains(text, "survives no further failure now; n1: its disk is read-only") {
+		t.Errorf("the status is:\n%s", text)
+	}
+}
+
+// threeUp are the peers of a cluster whose three voters all gossip.
+type threeUp struct{ apitest.NoPeers }
+
+func (threeUp) Health() map[string]backend.Health {
+	up := backend.Health{State: "alive", Voter: true}
+	return map[string]backend.Health{"n1": up, "n2": up, "n3": up}
+}
+
+func (threeUp) Votes(string) bool { return true }
+
+// threeVoters makes a cluster whose n3 answered the leader last at a time, and has DiskSlow for a
+// reason, if one is given.
+func threeVoters(t *testing.T, answered time.Time, reason string) *apitest.World {
+	t.Helper()
+	w := apitest.Start(t)
+	w.Server.Cfg.Peers = threeUp{}
+	w.Consensus.OtherVoters = map[string]time.Time{"n2": time.Now().Add(time.Hour), "n3": answered}
+	for _, name := range []string{"n1", "n2", "n3"} {
+		putNode(w, name, corev1.ConditionTrue, "")
+	}
+	if reason != "" {
+		slowDisk(w, "n3", reason)
+	}
+	return w
+}
+
+func slowDisk(w *apitest.World, node, reason string) {
+	n := nodeNamed(w, node)
+	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: reason})
+	w.Put(n)
+}
+
+func TestAVoterCountsOnlyWhileItAnswersTheLeader(t *testing.T) {
+	t.Parallel()
+	const (
+		sound = "(survives the loss of 1 machine)"
+		mute  = "(survives no further failure now; n3: it does not answer the leader)"
+	)
+	always, stale := time.Now().Add(time.Hour), time.Now().Add(-13*time.Second)
+	for name, tt := range map[string]struct {
+		answered     time.Time
+		reason, want string
+	}{
+		"a sound voter":                  {always, "", sound},
+		"a slow disk":                    {always, "DiskTrouble", sound},
+		"a hanging disk without the log": {always, core.ReasonDiskHangs, sound},
+		"a hanging disk with the log":    {stale, core.ReasonDiskHangs, "(survives no further failure now; n3: its disk hangs)"},
+		"no known cause":                 {stale, "", mute},
+		"no answer to this leader":       {time.Time{}, "", mute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := threeVoters(t, tt.answered, tt.reason)
+			text := statusText(w)
+			if !strings.Contains(text, tt.want) || strings.Contains(text, "node n3 is a voter and does not answer") != (tt.want == mute) {
+				t.Errorf("want %q; the status is:\n%s", tt.want, text)
+			}
+			_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
+			if tt.want != sound {
+				apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
+			} else if err != nil {
+				t.Errorf("n2 is not removed, though n1 and n3 are a quorum: %v", err)
+			}
+		})
+	}
+}
+
+func TestWithoutALeaderAVoterWithAHangingDiskIsNamed(t *testing.T) {
+	t.Parallel()
+	w := threeVoters(t, time.Time{}, core.ReasonDiskHangs)
+	w.Consensus.SetLeader("")
+	if text := statusText(w); !strings.Contains(text, "(too few of them can be reached and write; n3: its disk hangs)") {
+		t.Errorf("the status is:\n%s", text)
+	}
+}
+
+func TestTheOnlyVoterIsNotRemoved(t *testing.T) {
+	w := apitest.New(t)
+	putNode(w, "n1", corev1.ConditionTrue, "")
+	remove := func(want, hint string) {
+		t.Helper()
+		_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n1", Force: true})
+		if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), want) || !strings.Contains(info.GetHint(), hint) {
+			t.Errorf("it is refused as %v, with the hint %q", err, info.GetHint())
+		}
+	}
+	remove("the whole cluster", "skeind cleanup")
+	putNode(w, "n2", corev1.ConditionTrue, "")
+	remove("the only voter", "skein label node n1 skein.dev/voter=never")
+}
+
+func TestAPodThatIsDeletedOnALostNodeTellsWhatEndsThat(t *testing.T) {
+	w := apitest.New(t)
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	now := metav1.Now()
+	inhabit(w, "db-0", func(p *corev1.Pod) { p.Spec.NodeName, p.DeletionTimestamp = "n2", &now })
+	if text := statusText(w); !strings.Contains(text, "pod default/db-0 is being stopped: its node n2 is lost") {
+		t.Errorf("the status is:\n%s", text)
+	}
+	_, lines := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "db-0"}, Gone: true, TimeoutMs: 50})
+	if text := strings.Join(lines, "\n"); !strings.Contains(text, "pod/db-0 is still there: its node n2 is lost") {
+		t.Errorf("who waits for its end is told %q", text)
+	}
+}
+
+func TestStatusTellsOfWhatAnEarlierOwnerHasLeft(t *testing.T) {
+	w := apitest.New(t)
+	putNode(w, "n2", corev1.ConditionTrue, "")
+	putNode(w, "n3", corev1.ConditionTrue, "")
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	if err := core.SetVolumeAsides(v, []core.VolumeAside{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
+		t.Fatal(err)
+	}
+	core.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+	if text := statusText(w); !strings.Contains(text, `"skein volume backup data FILE -n default --remains n2" saves that`) {
+		t.Errorf("the status is:\n%s", text)
+	}
+}
+
+func TestAPodNamesTheNodeThatKeepsItFromItsData(t *testing.T) {
+	w := apitest.New(t)
+	putNode(w, "n3", corev1.ConditionTrue, "")
+	n := nodeNamed(w, "n3")
+	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue})
+	w.Put(n)
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data-db-0", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	core.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+	inhabit(w, "db-0", func(p *corev1.Pod) {
+		p.Spec.NodeName, p.Status = "", corev1.PodStatus{Phase: corev1.PodPending}
+		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-db-0"}}}}
+	})
+	wantExplanation(w, "pod", "db-0", "takes no Pods now: its", "skein volume move data-db-0")
+}

@@ -1,0 +1,89 @@
+package connect_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const portsManifest = `apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  selector: {app: web}
+  ports: [{port: 80, targetPort: TARGET}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: web, image: "skein/demo:v1", ports: [{name: http, containerPort: 8080}]}]}
+`
+
+func TestAPortThatLeadsToNoPodIsToldOfAtApply(t *testing.T) {
+	t.Parallel()
+	for target, lacks := range map[string]string{
+		"8080": "", "http": "", "8000": "port 80 leads to the target port 8000, which no Pod has that it selects: they have 8080",
+		"web": "port 80 leads to the target port web, which no Pod has that it selects: they have http",
+	} {
+		w := apitest.Start(t)
+		out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(portsManifest, "TARGET", target, 1))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if told := slices.Contains(out.GetWarnings(), "service/web: "+lacks); told != (lacks != "") || lacks == "" && len(out.GetWarnings()) > 0 {
+			t.Errorf("target port %s: warned of %q, want %q", target, out.GetWarnings(), lacks)
+		}
+		text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "service", Name: "web"}})
+		if err != nil || strings.Contains(text.GetText(), "Warnings:") != (lacks != "") || !strings.Contains(text.GetText(), lacks) {
+			t.Errorf("target port %s: %v, described as\n%s", target, err, text.GetText())
+		}
+	}
+}
+
+func TestADeploymentThatTakesAPortAwayIsWarnedOf(t *testing.T) {
+	w := apitest.New(t)
+	good := strings.Replace(portsManifest, "TARGET", "http", 1)
+	w.MustApply(good)
+	_, deployment, _ := strings.Cut(good, "---\n")
+	out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(deployment, "name: http, ", "", 1))})
+	if err != nil || len(out.GetWarnings()) != 1 || !strings.Contains(out.GetWarnings()[0], "service/web: port 80 leads to the target port http") {
+		t.Errorf("%v, warned of %q", err, out.GetWarnings())
+	}
+}
+
+func TestExplainTellsWhereAServiceLeads(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(strings.Replace(portsManifest, "TARGET", "8000", 1))
+	wantExplanation(w, "service", "web", "selects 0 Pods", "no Pod has the labels that it selects")
+}
+
+func TestExplainTellsWhoMayReachTheBackendsOfAService(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(strings.Replace(portsManifest, "TARGET", "8080", 1) + `---
+apiVersion: v1
+kind: Pod
+metadata: {name: web-1, labels: {app: web}}
+spec: {containers: [{name: web, image: "skein/demo:v1"}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: closed}
+spec: {podSelector: {}, policyTypes: [Ingress]}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: others}
+spec: {podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress]}
+`)
+	wantExplanation(w, "service", "web", "nobody, by networkpolicy/closed")
+	if text, _ := w.Explain("service", "web"); strings.Contains(text, "others") {
+		t.Errorf("a policy of other Pods is told:\n%s", text)
+	}
+}

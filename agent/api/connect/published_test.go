@@ -1,0 +1,79 @@
+package connect_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const monitorManifest = `apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: monitor}
+spec:
+  selector: {matchLabels: {app: monitor}}
+  template:
+    metadata: {labels: {app: monitor}}
+    spec:
+      schedulerName: mine
+      volumes: [{name: v, hostPath: {path: /proc}}]
+      containers: [{name: c, image: "i:1"}]
+---
+{apiVersion: example.com/v1, kind: Widget, metadata: {name: m}}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: nowhere}}
+`
+
+// TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound has faults that the text shows, and
+// others that only the cluster knows of.
+func TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound(t *testing.T) {
+	w := apitest.New(t)
+	before := w.Consensus.Store().Index()
+	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, monitorManifest)
+	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
+	for _, want := range []string{"spec.schedulerName", "the kind Widget of example.com/v1", `namespace "nowhere" not found`, "hostPath volumes (daemonset/monitor: spec.template.spec.volumes[0].hostPath)"} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("%q is not in:\n%v", want, err)
+		}
+	}
+	if now := w.Consensus.Store().Index(); now != before {
+		t.Error("something was changed")
+	}
+}
+
+func TestAPersonMayLeaveOutWhatIsNotSupported(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: default, annotations: {skein.dev/host-path: allow}}}")
+	text := monitorManifest[:strings.LastIndex(monitorManifest, "---")]
+	did, out, err := applyAll(w, &skeinv1.ApplyRequest{AllowUnsupported: true}, text)
+	if err != nil || did != "daemonset/monitor created" {
+		t.Fatalf("it did %q, %v", did, err)
+	}
+	told := strings.Join(out.GetWarnings(), "\n")
+	for _, want := range []string{"m is left out", "spec.schedulerName: is not supported, and left out"} {
+		if !strings.Contains(told, want) {
+			t.Errorf("%q is not in:\n%s", want, told)
+		}
+	}
+}
+
+func TestOneBadFieldAmongAThousandObjectsChangesNothing(t *testing.T) {
+	w := apitest.New(t)
+	var text strings.Builder
+	for i := range 1000 {
+		fmt.Fprintf(&text, "---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: c%d}, data: {a: b}}\n", i)
+	}
+	before := w.Consensus.Store().Index()
+	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(text.String(), "{name: c700}, data", "{name: c700}, dta", 1))
+	if err == nil || !strings.Contains(err.Error(), `t.yaml:1402: configmap "c700": dta: unknown field; did you mean data?`) || w.Consensus.Store().Index() != before {
+		t.Errorf("the store went from %d to %d, %v", before, w.Consensus.Store().Index(), err)
+	}
+	if _, out, err := applyAll(w, &skeinv1.ApplyRequest{}, text.String()); err != nil || len(out.GetApplied()) != 1000 {
+		t.Errorf("without it %d were applied, %v", len(out.GetApplied()), err)
+	}
+}

@@ -1,0 +1,183 @@
+package connect_test
+
+import (
+	"bytes"
+	"encoding/base64"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+var canary64 = base64.StdEncoding.EncodeToString([]byte(apitest.SecretValue))
+
+// clientAs is a caller of a role.
+func clientAs(w *apitest.World, role backend.Role) skeinv1connect.ClusterServiceClient {
+	w.T.Helper()
+	made, err := w.Root.CreateToken(w.T.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return w.Client(w.Server.People(), made.GetToken())
+}
+
+func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
+	w := apitest.New(t)
+	if _, err := w.Apply(apitest.SecretManifest); err != nil {
+		t.Fatal(err)
+	}
+	row, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
+	if !ok || bytes.Contains(row.Body, []byte(apitest.SecretValue)) || bytes.Contains(row.Body, []byte(canary64)) {
+		t.Fatalf("stored: %v %s", ok, row.Body)
+	}
+	again, err := w.Apply(apitest.SecretManifest)
+	if err != nil || again.GetApplied()[0].GetAction() != manifest.Unchanged {
+		t.Errorf("applied again: %v, %v; want unchanged", again, err)
+	}
+	for _, role := range []backend.Role{backend.RoleView, backend.RoleEdit, backend.RoleAdmin} {
+		c := clientAs(w, role)
+		for _, f := range []skeinv1.Format{skeinv1.Format_FORMAT_JSON, skeinv1.Format_FORMAT_YAML} {
+			got, err := c.Get(t.Context(), &skeinv1.GetRequest{Kind: "secret", Name: "db", Format: f})
+			watch, werr := c.Watch(t.Context(), &skeinv1.GetRequest{Kind: "secrets", Format: f})
+			var seen *skeinv1.WatchResponse
+			if werr == nil {
+				seen, werr = watch.Receive()
+				_ = watch.Close()
+			}
+			if role == backend.RoleView {
+				apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+				apitest.WantError(t, werr, connect.CodePermissionDenied, backend.ExitDenied)
+				continue
+			}
+			if err != nil || !strings.Contains(string(got.GetDocument()), canary64) {
+				t.Errorf("%s as %s: %s, %v", f, role, got.GetDocument(), err)
+			}
+			if werr != nil || !strings.Contains(string(seen.GetDocument()), canary64) {
+				t.Errorf("watch of %s as %s: %s, %v", f, role, seen.GetDocument(), werr)
+			}
+		}
+		table, err := c.Get(t.Context(), &skeinv1.GetRequest{Kind: "secrets", Format: skeinv1.Format_FORMAT_WIDE})
+		if err != nil || strings.Contains(table.String(), apitest.SecretValue) || len(table.GetTable().GetRows()) != 1 {
+			t.Errorf("table as %s: %v, %v", role, table, err)
+		}
+		told, err := c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}})
+		if err != nil || strings.Contains(told.GetText(), apitest.SecretValue) || !strings.Contains(told.GetText(), "password: 19 bytes") {
+			t.Errorf("description as %s: %s, %v", role, told.GetText(), err)
+		}
+	}
+}
+
+func TestAPatchOfASecretIsSealed(t *testing.T) {
+	w := apitest.New(t)
+	if _, err := w.Apply(apitest.SecretManifest); err != nil {
+		t.Fatal(err)
+	}
+	const other = "hunter3-canary-62aa"
+	ref := &skeinv1.ObjectRef{Kind: "secret", Name: "db"}
+	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(`{"stringData":{"token":"` + other + `"}}`)}); err != nil {
+		t.Fatal(err)
+	}
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
+	s, err := object.OpenSecret(row, apitest.Vault{})
+	if err != nil || string(s.Data["token"]) != other || string(s.Data["password"]) != apitest.SecretValue || bytes.Contains(row.Body, []byte(other)) {
+		t.Errorf("got %v, %v", s, err)
+	}
+}
+
+func TestPoliciesAreAdministrators(t *testing.T) {
+	w := apitest.New(t)
+	edit := clientAs(w, backend.RoleEdit)
+	const ns = "apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/host-path: allow}}\n"
+	_, err := edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(ns)})
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	if _, err := w.Apply(ns); err != nil {
+		t.Fatal(err)
+	}
+	_, err = edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops}\n")})
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	_, err = edit.Patch(t.Context(), &skeinv1.PatchRequest{
+		Object: &skeinv1.ObjectRef{Kind: "ns", Name: "default"}, MergePatch: []byte(`{"metadata":{"annotations":{"skein.dev/host-path":"allow"}}}`),
+	})
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	for _, value := range []string{"skein.dev/privileged: allow", "skein.dev/capabilities: NET_ADMIN"} {
+		_, err := edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {" + value + "}}\n")})
+		apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	}
+	// Nor may what is allowed be widened.
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {skein.dev/capabilities: NET_ADMIN}}\n"); err != nil {
+		t.Fatal(err)
+	}
+	_, err = edit.Patch(t.Context(), &skeinv1.PatchRequest{
+		Object: &skeinv1.ObjectRef{Kind: "ns", Name: "more"}, MergePatch: []byte(`{"metadata":{"annotations":{"skein.dev/capabilities":"NET_ADMIN,SYS_TIME"}}}`),
+	})
+	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+}
+
+func TestNamespacesAllowWhatCouldHarmTheirMachines(t *testing.T) {
+	w := apitest.New(t)
+	pod := func(ns, spec string) string {
+		return "apiVersion: v1\nkind: Pod\nmetadata: {name: p, namespace: " + ns + "}\nspec:\n  containers:\n  - name: c\n    image: web:1\n" + spec
+	}
+	const privileged = "    securityContext: {privileged: true}\n"
+	const both = privileged + "  volumes: [{name: v, hostPath: {path: /etc}}]\n"
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/privileged: allow}}\n"); err != nil {
+		t.Fatal(err)
+	}
+	capability := func(add string) string { return "    securityContext: {capabilities: {add: [" + add + "]}}\n" }
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: net, annotations: {skein.dev/capabilities: \"NET_ADMIN, SYS_NICE\"}}\n"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: bad, annotations: {skein.dev/capabilities: \"CAP_NET_ADMIN\"}}\n"); err == nil || !strings.Contains(err.Error(), "NET_ADMIN") {
+		t.Errorf("a capability that is written otherwise: %v", err)
+	}
+	for what, tt := range map[string]struct{ manifest, want string }{
+		"elsewhere":                {pod("default", privileged), "spec.containers[0].securityContext.privileged"},
+		"one of two":               {pod("ops", both), "spec.volumes[0].hostPath"},
+		"a contradiction":          {pod("ops", "    securityContext: {privileged: true, allowPrivilegeEscalation: false}\n"), "cannot be false"},
+		"processes of the machine": {pod("net", "  hostPID: true\n"), "spec.hostPID"},
+		"its IPC":                  {pod("net", "  hostIPC: true\n"), "spec.hostIPC"},
+		"both kinds of processes":  {pod("ops", "  hostPID: true\n  shareProcessNamespace: true\n"), "spec.shareProcessNamespace: cannot be true"},
+		"a capability":             {pod("default", capability("CHOWN, SYS_TIME")), "spec.containers[0].securityContext.capabilities.add[1]"},
+		"a capability not listed":  {pod("net", capability("SYS_TIME")), "spec.containers[0].securityContext.capabilities.add[0]"},
+		"all of them":              {pod("net", capability("ALL")), "capabilities.add[0]"},
+		"as init containers":       {pod("default", "") + "  initContainers: [{name: i, image: \"web:1\", securityContext: {privileged: true}}]\n", "spec.initContainers[0].securityContext.privileged"},
+	} {
+		if _, err := w.Apply(tt.manifest); err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s: got %v, want it refused for %s", what, err, tt.want)
+		}
+	}
+	for _, manifest := range []string{
+		pod("ops", privileged), strings.ReplaceAll(pod("ops", capability("SYS_ADMIN")), "name: p,", "name: p2,"), // who may all may this
+		strings.ReplaceAll(pod("ops", "  hostPID: true\n  hostIPC: true\n"), "name: p,", "name: p3,"),
+		strings.ReplaceAll(pod("default", "  shareProcessNamespace: true\n"), "name: p,", "name: p4,"),
+		pod("net", capability("NET_ADMIN, CHOWN")), pod("default", capability("NET_BIND_SERVICE")),
+	} {
+		if _, err := w.Apply(manifest); err != nil {
+			t.Errorf("where it is allowed: %v", err)
+		}
+	}
+}
+
+func TestNewKindsWaitForTheLastOldBuild(t *testing.T) {
+	w := apitest.New(t)
+	format := uint32(object.FormatReleased - 1)
+	w.Server.Cfg.Format = func() uint32 { return format }
+	w.Server.Store = w.Server.NewStore()
+	_, err := w.Apply(apitest.SecretManifest)
+	told := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	if !strings.Contains(err.Error(), "the kind Secret") || told.GetHint() == "" {
+		t.Errorf("got %v (%s)", err, told.GetHint())
+	}
+	format = object.FormatReleased
+	if _, err := w.Apply(apitest.SecretManifest); err != nil {
+		t.Error(err)
+	}
+}

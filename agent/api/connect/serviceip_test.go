@@ -1,0 +1,89 @@
+package connect_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/peer"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
+	w := apitest.New(t)
+	both := apitest.NodePortService("one", "") + "---\n" + apitest.NodePortService("two", "")
+	w.MustApply(both)
+	var calls sync.WaitGroup
+	for i := range 20 {
+		calls.Go(func() {
+			if _, err := w.Apply(apitest.NodePortService(fmt.Sprint("s", i), "")); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	calls.Wait()
+	seen := map[string]string{}
+	before := map[string]string{}
+	for _, s := range w.Services() {
+		addr, err := netip.ParseAddr(s.Spec.ClusterIP)
+		if err != nil || !object.ServiceRange.Contains(addr) || len(s.Spec.ClusterIPs) != 1 {
+			t.Errorf("%s has the address %q", s.Name, s.Spec.ClusterIP)
+		}
+		keys := []string{s.Spec.ClusterIP}
+		for _, p := range s.Spec.Ports {
+			if p.NodePort < object.NodePortFirst || p.NodePort > object.NodePortLast {
+				t.Errorf("%s has the node port %d", s.Name, p.NodePort)
+			}
+			keys = append(keys, fmt.Sprintf("%d/%s", p.NodePort, p.Protocol))
+		}
+		before[s.Name] = fmt.Sprint(keys)
+		for _, key := range keys {
+			if other := seen[key]; other != "" {
+				t.Errorf("%s is %s's and %s's", key, other, s.Name)
+			}
+			seen[key] = s.Name
+		}
+	}
+	if len(before) != 22 {
+		t.Fatalf("%d Services", len(before))
+	}
+	w.MustApply(both) // what the cluster chose stays
+	for _, s := range w.Services() {
+		keys := []string{s.Spec.ClusterIP, fmt.Sprintf("%d/%s", s.Spec.Ports[0].NodePort, "TCP"), fmt.Sprintf("%d/%s", s.Spec.Ports[1].NodePort, "UDP")}
+		if before[s.Name] != fmt.Sprint(keys) {
+			t.Errorf("%s had %s and has %v", s.Name, before[s.Name], keys)
+		}
+	}
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "one"})
+	one, err := object.Decode[corev1.Service](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := w.Apply(apitest.NodePortService("thief", ", clusterIP: "+one.Spec.ClusterIP)); err == nil || !strings.Contains(err.Error(), "is service default/one's") {
+		t.Errorf("an address that another has: %v", err)
+	}
+}
+
+func TestNoServiceHasThePortOfAnAgent(t *testing.T) {
+	w := apitest.New(t)
+	for _, name := range []string{"n2", "n3"} {
+		w.Put(peer.NewNode(name, name, netip.MustParseAddrPort("192.0.2.9:30021"), name, time.Now()))
+	}
+	asked := "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30021}]}}"
+	if _, err := w.Apply(asked); err == nil || !strings.Contains(err.Error(), "the node port 30021/TCP is node n2's") {
+		t.Errorf("the port of two agents: %v", err)
+	}
+	for _, name := range []string{"n2", "n3"} {
+		forget(w, object.KindNode, name)
+		if _, err := w.Apply(asked); (err == nil) != (name == "n3") {
+			t.Errorf("after %s was removed: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,85 @@
+package connect_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestANodeWithTheOnlyCopyOfAVolumeStays(t *testing.T) {
+	w := apitest.New(t)
+	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	core.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+	_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
+	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "default/data") || !strings.Contains(info.GetHint(), "--volumes") {
+		t.Errorf("refused as %v, with the hint %q", err, info.GetHint())
+	}
+	if _, there := w.Consensus.Store().Get(object.KeyOf(v)); !there {
+		t.Fatal("a refusal took the volume")
+	}
+	done, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Volumes: true})
+	if err != nil || !strings.Contains(done.GetMessage(), "default/data") {
+		t.Fatalf("got %v, %v", done, err)
+	}
+	row, _ := w.Consensus.Store().Get(object.KeyOf(claim))
+	if claim, err = object.Decode[corev1.PersistentVolumeClaim](row); err != nil || claim.Status.Phase != corev1.ClaimLost || claim.Spec.VolumeName == "" {
+		t.Errorf("the claim is %s, its volume %q, %v", claim.Status.Phase, claim.Spec.VolumeName, err)
+	}
+	if _, there := w.Consensus.Store().Get(object.KeyOf(v)); there {
+		t.Error("the volume is still listed")
+	}
+}
+
+func TestLostDataOfClaimsThatAreThereIsNamedFirst(t *testing.T) {
+	w := apitest.New(t)
+	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
+	for i, claim := range []string{"diary", "diary", "diary", "diary", "diary", "old", "shop"} {
+		c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: claim, Namespace: "default", UID: "c"}}
+		v := core.ProvisionedVolume{Claim: c, Node: "n2", UID: "v"}.Object()
+		v.Name = fmt.Sprintf("pvc-%d", i)
+		if claim != "shop" {
+			core.ReleaseVolume(v, time.Unix(1_800_000_000, 0))
+		}
+		w.Put(v)
+	}
+	_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
+	if want := "persistentvolumeclaim default/shop, default/diary (deleted, 5 volumes), default/old (deleted);"; !strings.Contains(err.Error(), want) {
+		t.Errorf("refused as %v, want %q", err, want)
+	}
+}
+
+func TestADeletedPersistentVolumeTellsHowItsDataComesBack(t *testing.T) {
+	w := apitest.New(t)
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	core.ReleaseVolume(v, time.Now().Add(time.Hour))
+	w.Put(v)
+	request := &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pv", Name: v.Name}}, GraceSeconds: -1}
+	done, err := w.Root.Delete(t.Context(), request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if told := strings.Join(done.GetWarnings(), "\n"); !strings.Contains(told, "skein volume undelete data -n default --volume "+v.Name) {
+		t.Errorf("it tells %q", told)
+	}
+	request.GraceSeconds = 0
+	if done, err = w.Root.Delete(t.Context(), request); err != nil || len(done.GetWarnings()) > 0 {
+		t.Errorf("by force it tells %q, %v", done.GetWarnings(), err)
+	}
+}

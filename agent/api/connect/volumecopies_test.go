@@ -1,0 +1,131 @@
+package connect_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// putNode makes a Node, ready or lost.
+func putNode(w *apitest.World, name string, ready corev1.ConditionStatus, reason string) {
+	w.Put(&corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: name, UID: "u"},
+		Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready, Reason: reason}}},
+	})
+}
+
+func TestCopiesCountWhenANodeIsRemoved(t *testing.T) {
+	w := apitest.New(t)
+	putNode(w, "n2", corev1.ConditionTrue, "")
+	putNode(w, "n3", corev1.ConditionTrue, "")
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	delete(v.Annotations, core.AnnotationVolumeNew)
+	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
+		t.Fatal(err)
+	}
+	core.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+	remove := func(node string) (*skeinv1.RemoveNodeResponse, error) {
+		return w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: node, Force: true})
+	}
+
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+	if err != nil || !strings.Contains(status.GetText(), "default/data (the last one is 120m old: it failed)") {
+		t.Errorf("the status is %v, %v", status.GetText(), err)
+	}
+	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "pvc", Name: "data"}})
+	if err != nil || !strings.Contains(text.GetText(), "n3: 120m old") {
+		t.Errorf("the claim is described as %v, %v", text.GetText(), err)
+	}
+
+	_, err = remove("n2")
+	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "newer data of persistentvolumeclaim default/data") || !strings.Contains(info.GetHint(), "--move-volumes") {
+		t.Errorf("that with the newest data is refused as %v, with the hint %q", err, info.GetHint())
+	}
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	_, err = remove("n3")
+	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "only copy of the data of persistentvolumeclaim default/data") ||
+		!strings.Contains(info.GetHint(), "if node n2 is off for good, \"skein volume failover data -n default --node-is-off\"") {
+		t.Errorf("that with the last copy is refused as %v, with the hint %q", err, info.GetHint())
+	}
+	done, err := remove("n2")
+	if err != nil || !strings.Contains(done.GetMessage(), "skein volume failover data -n default --node-is-off") || !strings.Contains(done.GetMessage(), "the copy on n3 is of ") {
+		t.Errorf("the lost one is removed with %v, %v", done.GetMessage(), err)
+	}
+	if _, there := w.Consensus.Store().Get(object.KeyOf(v)); !there {
+		t.Error("the volume went with its node, though there is a copy")
+	}
+}
+
+func TestDeletedDataHoldsUpNoRemovalOfALostNode(t *testing.T) {
+	w := apitest.New(t)
+	putNode(w, "n2", corev1.ConditionTrue, "")
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "old", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	core.ReleaseVolume(v, time.Now().Add(time.Hour))
+	w.Put(v)
+	remove := func() (*skeinv1.RemoveNodeResponse, error) {
+		return w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
+	}
+	_, err := remove()
+	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(info.GetHint(), "skein volume undelete") {
+		t.Errorf("while the node is there: %v, with the hint %q", err, info.GetHint())
+	}
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	done, err := remove()
+	if err != nil || !strings.Contains(done.GetMessage(), "lost with it: the data of persistentvolumeclaim default/old (deleted)") {
+		t.Errorf("once it is lost: %v, %v", done.GetMessage(), err)
+	}
+}
+
+func TestDataThatAPodUsesTogetherGoesOnByOneCommand(t *testing.T) {
+	w := apitest.New(t)
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putNode(w, "n3", corev1.ConditionTrue, "")
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db-0", Namespace: "default", UID: "p"}, Spec: corev1.PodSpec{NodeName: "n2"}}
+	for _, name := range []string{"data", "log", "other"} {
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
+		v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
+		if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n3", At: time.Now()}}); err != nil {
+			t.Fatal(err)
+		}
+		core.BindClaim(claim, v)
+		w.Put(v)
+		w.Put(claim)
+		if name != "other" {
+			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}})
+		}
+	}
+	w.Put(pod)
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Count(text, "skein volume failover") != 2 || !strings.Contains(text, "it goes on together with persistentvolumeclaim/") {
+		t.Errorf("the status is: %s", text)
+	}
+	done, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := done.GetMessage()
+	if !strings.Contains(text, "default/data, default/log goes on") || strings.Count(text, "skein volume failover") != 2 {
+		t.Errorf("it tells %q", text)
+	}
+	if !strings.Contains(text, "survives no failure of a voter") {
+		t.Errorf("it does not tell that few nodes are left: %q", text)
+	}
+}

@@ -1,0 +1,210 @@
+package connect_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
+	w := apitest.New(t)
+	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
+	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}}
+	w.Put(rev)
+	inhabit(w, "web-1", func(p *corev1.Pod) {
+		p.OwnerReferences = []metav1.OwnerReference{object.Controls(rev)}
+		p.Spec.NodeName, p.Status.Phase = "", corev1.PodPending
+		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
+	})
+	putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	delete(v.Annotations, core.AnnotationVolumeNew)
+	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
+		t.Fatal(err)
+	}
+	core.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+
+	explained, err := w.Explain("deployment", "web")
+	if err != nil {
+		t.Fatal(err)
+	}
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for from, text := range map[string]string{"explain": explained, "status": status.GetText()} {
+		text = strings.Join(strings.Fields(text), " ") // lines are broken between words
+		for _, want := range []string{"the copy on n2 is of 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`} {
+			if strings.Count(text, want) != 1 {
+				t.Errorf("%s does not say %q once:\n%s", from, want, text)
+			}
+		}
+	}
+}
+
+func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
+	t.Parallel()
+	for files, want := range map[int64]bool{0: false, 1: true, 2: false} { // 0: nobody has counted
+		w := apitest.Start(t)
+		putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+		v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+		delete(v.Annotations, core.AnnotationVolumeNew)
+		if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
+			t.Fatal(err)
+		}
+		core.BindClaim(claim, v)
+		w.Put(v)
+		w.Put(claim)
+		status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Contains(strings.Join(strings.Fields(status.GetText()), " "), "when the volume was empty"); got != want {
+			t.Errorf("of a copy with %d files it is said to be empty: %t, want %t:\n%s", files, got, want, status.GetText())
+		}
+	}
+}
+
+func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
+	w := apitest.New(t)
+	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}})
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	if err := core.SetVolumeAsides(v, []core.VolumeAside{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
+		t.Fatal(err)
+	}
+	core.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, node := range []string{"n1", "n2"} {
+		for _, want := range []string{"node " + node + " has what it held", `"skein volume rm data -n default --remains ` + node + `" removes it`} {
+			if n := strings.Count(status.GetText(), want); n != 1 {
+				t.Errorf("status says %q %d times:\n%s", want, n, status.GetText())
+			}
+		}
+	}
+}
+
+func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
+	t.Parallel()
+	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	for name, tt := range map[string]struct {
+		copies []core.VolumeCopy
+		asides []core.VolumeAside
+		want   []string
+	}{
+		"with a copy": {
+			copies: []core.VolumeCopy{{Node: "n2", At: moment}},
+			want:   []string{"n9, which was removed from the cluster", "the copy on n2 is of 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`},
+		},
+		"with what an earlier owner left": {
+			copies: []core.VolumeCopy{{Node: "n2"}},
+			asides: []core.VolumeAside{{Node: "n1", Name: "owner-1", Generation: 1, Since: moment.Add(time.Hour), Written: moment}, {Node: "n2", Name: "owner-0"}},
+			want: []string{
+				"there is no whole copy of it", "node n1 has what it held when it was lost, last written to at 2026-03-01 12:00:00 UTC",
+				`"skein volume failover data -n default --remains n1 --node-is-off"`, `"skein volume backup data FILE -n default --remains n1"`,
+			},
+		},
+		"with nothing": {want: []string{"there is no whole copy of it"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := apitest.New(t)
+			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+			v := core.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
+			if err := errors.Join(core.SetVolumeCopies(v, tt.copies), core.SetVolumeAsides(v, tt.asides)); err != nil {
+				t.Fatal(err)
+			}
+			core.BindClaim(claim, v)
+			w.Put(v)
+			w.Put(claim)
+			status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			explained, err := w.Explain("persistentvolumeclaim", "data")
+			if err != nil {
+				t.Fatal(err)
+			}
+			for from, text := range map[string]string{"explain": explained, "status": status.GetText()} {
+				text = strings.Join(strings.Fields(text), " ")
+				for _, want := range tt.want {
+					if !strings.Contains(text, want) {
+						t.Errorf("%s does not say %q:\n%s", from, want, text)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
+	w := apitest.New(t)
+	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n3", At: moment}, {Node: "n4", At: moment.Add(-time.Hour)}}); err != nil {
+		t.Fatal(err)
+	}
+	core.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+	status := func() string {
+		t.Helper()
+		out, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Join(strings.Fields(out.GetText()), " ")
+	}
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putNode(w, "n4", corev1.ConditionTrue, "")
+	if text := status(); !strings.Contains(text, "the copy on n4 is of 2026-03-01 11:00:00 UTC") || !strings.Contains(text, "skein volume failover data") {
+		t.Errorf("the older copy is not named, which is the one that is there:\n%s", text)
+	}
+	putNode(w, "n4", corev1.ConditionUnknown, object.ReasonNodeLost)
+	if text := status(); strings.Contains(text, "volume failover") || !strings.Contains(text, "bring back node n2 or n3 or n4, or restore a backup") {
+		t.Errorf("without any copy it says:\n%s", text)
+	}
+}
+
+func TestAWorkloadTellsWhatTheNodesOfItsPodsHave(t *testing.T) {
+	w := apitest.New(t)
+	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
+	w.Put(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}})
+	inhabit(w, "web-1", func(p *corev1.Pod) {
+		p.Spec.NodeName = "n3"
+		p.OwnerReferences = []metav1.OwnerReference{object.Controls(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", UID: "r"}})}
+		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+	})
+	for want, conditions := range map[string][]corev1.NodeCondition{
+		"Nothing about it wants explaining": {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskSlow, Status: corev1.ConditionFalse}},
+		"its disk hangs":                    {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: core.ReasonDiskHangs}},
+		"its disk is read-only":             {{Type: corev1.NodeReady, Status: corev1.ConditionTrue}, {Type: core.NodeDiskReadOnly, Status: corev1.ConditionTrue}},
+		"it is not ready":                   {{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonAgentGone}},
+	} {
+		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u"}, Status: corev1.NodeStatus{Conditions: conditions}})
+		text, err := w.Explain("deployment", "web")
+		if text = strings.Join(strings.Fields(text), " "); err != nil || !strings.Contains(text, want) {
+			t.Errorf("%v: %v, want %q in\n%s", conditions, err, want, text)
+		}
+	}
+}

@@ -1,0 +1,22 @@
+package peer_test
+
+import (
+	"errors"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/peer"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestOnlyVotersReadRecords(t *testing.T) {
+	w := apitest.New(t)
+	_, err := (&peer.ExplainPeerHandler{Server: peerServer(w)}).PodRecord(t.Context(), &skeinv1.PodRecordRequest{Uid: "u"})
+	var no *backend.Error
+	if !errors.As(err, &no) || no.Code != connect.CodePermissionDenied {
+		t.Errorf("a node without a vote: %v", err)
+	}
+}

@@ -1,0 +1,55 @@
+package peer_test
+
+import (
+	"encoding/json"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// The status has the last end alone, and it is another one by then.
+func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
+	w := apitest.New(t)
+	w.Put(&corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
+		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
+	})
+	for _, step := range []struct {
+		what, reason string
+		restarts     int32
+		want         int
+	}{
+		{"it has crashed", "Error", 1, 1},
+		{"its machine has lost its power", "Unknown", 2, 0},
+		{"it has crashed once since", "Error", 3, 1},
+		{"and again", "Error", 4, 2},
+		{"its lease has run out", "LeaseLost", 5, 0},
+		{"it has crashed after that", "OOMKilled", 6, 1},
+	} {
+		status, err := json.Marshal(corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{
+			Name: "c", RestartCount: step.restarts, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
+			LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Reason: step.reason, ExitCode: 255}},
+		}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: status}}}); err != nil {
+			t.Fatal(err)
+		}
+		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "p"})
+		pod, err := object.Decode[corev1.Pod](row)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := core.OwnExits(pod, &pod.Status.ContainerStatuses[0]); got != step.want {
+			t.Errorf("%s: %d ends count, want %d", step.what, got, step.want)
+		}
+	}
+}

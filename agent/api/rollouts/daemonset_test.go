@@ -1,0 +1,120 @@
+package rollouts_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+var logsRef = &skeinv1.ObjectRef{Kind: "ds", Name: "logs0"}
+
+func putDaemonSet(w *apitest.World, t *testing.T) *appsv1.DaemonSet {
+	t.Helper()
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDaemonSet, Namespace: "default", Name: logsRef.GetName()})
+	set, err := object.Decode[appsv1.DaemonSet](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return set
+}
+
+// rollingDaemonSet has a DaemonSet whose third revision has got to one of three nodes. Only the first
+// was healthy.
+func rollingDaemonSet(t *testing.T) (*apitest.World, skeinv1connect.RolloutServiceClient) {
+	t.Helper()
+	w := apitest.Start(t)
+	w.ApplyMany(t, object.KindDaemonSet, "logs", 1, 1)
+	set, txn := putDaemonSet(w, t), &logv1.Txn{}
+	put := func(obj object.Object, version uint64) {
+		op, err := object.Put(obj, version)
+		if err != nil {
+			t.Fatal(err)
+		}
+		txn.Ops = append(txn.Ops, op)
+	}
+	for i, image := range []string{"one", "two", "three"} {
+		set.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c", Image: image}}
+		rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{
+			Name: set.Name + "-" + image, Namespace: "default", UID: types.UID(image), CreationTimestamp: metav1.Now(),
+			OwnerReferences: []metav1.OwnerReference{object.Controls(set)},
+		}}
+		rev.Spec.Number, rev.Spec.Template = int64(i+1), *set.Spec.Template.DeepCopy()
+		if i == 0 {
+			rev.Status.Healthy = &rev.CreationTimestamp
+		}
+		put(rev, 0)
+	}
+	set.Status = appsv1.DaemonSetStatus{ObservedGeneration: set.Generation, DesiredNumberScheduled: 3, NumberAvailable: 2, UpdatedNumberScheduled: 1}
+	put(set, object.Version(set))
+	if _, err := w.Consensus.Commit(t.Context(), txn); err != nil {
+		t.Fatal(err)
+	}
+	return w, skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.Socket(), ""))
+}
+
+func TestADaemonSetTellsItsRolloutAndItsRevisions(t *testing.T) {
+	t.Parallel()
+	_, client := rollingDaemonSet(t)
+	status, err := client.RolloutStatus(t.Context(), &skeinv1.RolloutStatusRequest{Object: logsRef})
+	if want := "2 of 3 available, 1 of 3 updated"; err != nil || status.GetText() != want {
+		t.Errorf("status: %q, %v, want %q", status.GetText(), err, want)
+	}
+	history, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, row := range history.GetTable().GetRows() {
+		cells := row.GetCells()
+		got = append(got, cells[0]+" "+cells[2]+" "+cells[4])
+	}
+	if diff := cmp.Diff([]string{"3 three rolling out", "2 two replaced", "1 one healthy"}, got); diff != "" {
+		t.Errorf("history (-want +got):\n%s", diff)
+	}
+	one, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef, Revision: 2})
+	if err != nil || !strings.Contains(one.GetText(), "logs0-two") {
+		t.Errorf("revision 2: %q, %v", one.GetText(), err)
+	}
+	if _, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef, Revision: 9}); err == nil || !strings.Contains(err.Error(), "has no revision 9") {
+		t.Errorf("a revision that is not there: %v", err)
+	}
+}
+
+func TestADaemonSetGoesBackToAnEarlierRevision(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		change          skeinv1.RolloutChange
+		to              int64
+		image, refusal  string
+		moreGenerations int64
+	}{
+		"the last healthy one":  {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 0, "one", "", 1},
+		"one by its number":     {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 2, "two", "", 1},
+		"one that is not there": {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 9, "three", "skein rollout history ds/logs0", 0},
+		"a pause":               {skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE, 0, "three", "OnDelete", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, client := rollingDaemonSet(t)
+			want := putDaemonSet(w, t).Generation + tt.moreGenerations
+			_, err := client.ChangeRollout(t.Context(), &skeinv1.ChangeRolloutRequest{Object: logsRef, Change: tt.change, ToRevision: tt.to})
+			if (err != nil) != (tt.refusal != "") || err != nil && !strings.Contains(apitest.Hint(err), tt.refusal) {
+				t.Errorf("it answers %v, want a refusal with the hint %q", err, tt.refusal)
+			}
+			if set := putDaemonSet(w, t); set.Spec.Template.Spec.Containers[0].Image != tt.image || set.Generation != want {
+				t.Errorf("it asks for %s in generation %d, want %s in %d", set.Spec.Template.Spec.Containers[0].Image, set.Generation, tt.image, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,56 @@
+package streaming_test
+
+import (
+	"context"
+	"io"
+	"testing"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// attachments end with the call.
+type attachments struct{ backend.Containers }
+
+func (attachments) PodAttach(ctx context.Context, req backend.AttachRequest) (int, error) {
+	if _, err := io.WriteString(req.Stdout, "hello"); err != nil {
+		return 0, err
+	}
+	<-ctx.Done()
+	return 0, ctx.Err()
+}
+
+// The terminal of "run --rm" may be closed, and nobody is left to delete its Pod.
+func TestAPodThatWasMadeForACallGoesWithIt(t *testing.T) {
+	w := apitest.New(t)
+	w.Server.Cfg.Containers = attachments{}
+	for _, remove := range []bool{false, true} {
+		w.RunPod("shell")
+		gone := w.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
+		ctx, cancel := context.WithCancel(t.Context())
+		stream, err := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), "")).Attach(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		start := &skeinv1.AttachStart{Pod: &skeinv1.ObjectRef{Kind: "pod", Name: "shell"}, Remove: remove}
+		if err := stream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Start{Start: start}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := stream.Receive(); err != nil {
+			t.Fatal(err)
+		}
+		cancel()
+		_ = stream.Close() // as the end of a process does
+		if remove {
+			<-gone.C()
+		}
+		gone.Close()
+		if _, there := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "shell"}); there == remove {
+			t.Errorf("to be removed %t: it is there %t", remove, there)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package autoscale_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Traffic is what a node answers: connections come at a steady rate.
+func (l *load) Traffic(_ context.Context, node string, services []string) ([]*skeinv1.ServiceTraffic, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	rate, counts := l.arrivals[node]
+	if l.silent[node] || !counts {
+		return nil, errors.New("no answer")
+	}
+	var out []*skeinv1.ServiceTraffic
+	for _, s := range services {
+		namespace, name, _ := strings.Cut(s, "/")
+		begun := rate * float64(time.Now().UnixMilli()%1e9) / 1000
+		out = append(out, &skeinv1.ServiceTraffic{Namespace: namespace, Name: name, Begun: int64(begun), Open: l.open})
+	}
+	return out, nil
+}
+
+// byTraffic has an autoscaler go by a metric of the Service web.
+func byTraffic(metric string, target autoscalingv2.MetricTarget) func(*autoscalingv2.HorizontalPodAutoscaler) {
+	return func(a *autoscalingv2.HorizontalPodAutoscaler) {
+		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Type: autoscalingv2.ObjectMetricSourceType, Object: &autoscalingv2.ObjectMetricSource{
+			DescribedObject: autoscalingv2.CrossVersionObjectReference{APIVersion: "v1", Kind: object.KindService, Name: "web"},
+			Metric:          autoscalingv2.MetricIdentifier{Name: metric}, Target: target,
+		}}}
+	}
+}
+
+func average(value string) autoscalingv2.MetricTarget {
+	q := resource.MustParse(value)
+	return autoscalingv2.MetricTarget{Type: autoscalingv2.AverageValueMetricType, AverageValue: &q}
+}
+
+func (l *load) serveWeb() {
+	l.Put(&corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "svc-web"},
+		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.7", Selector: map[string]string{"app": "web"}, Ports: []corev1.ServicePort{{Port: 80}}},
+	})
+}
+
+func TestReplicasFollowTheConnectionsOfAllNodes(t *testing.T) {
+	underLoad(t, []string{"n1", "n2"}, func(l *load) {
+		l.arrivals = map[string]float64{"n1": 30, "n2": 10}
+		l.serveWeb()
+		l.Deploy("web", 1, "web:1")
+		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.ConnectionsPerSecond, average("10")))
+		l.wantReplicas("web", 20*time.Second, 1, 4)
+		if d := autoscaling.Decisions(l.autoscaler("web")); len(d) != 1 || !strings.HasPrefix(d[0].Why, "connections_per_second of service/web: 40 per Pod (target 10), needs 4.0 Pods") {
+			t.Errorf("decisions %+v", d)
+		}
+	})
+}
+
+// A node that does not answer, or whose build does not count, may carry anything.
+func TestTheConnectionsOfASilentNodeAreNotZero(t *testing.T) {
+	underLoad(t, []string{"n1", "n2"}, func(l *load) {
+		l.arrivals, l.open = map[string]float64{"n1": 0}, 10
+		l.serveWeb()
+		l.Deploy("web", 4, "web:1")
+		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.OpenConnections, average("10")))
+		l.wantReplicas("web", 5*time.Minute, 4)
+		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "open_connections of service/web: no figures of n2") {
+			t.Errorf("it says %q", got)
+		}
+		l.mu.Lock()
+		l.arrivals["n2"] = 0
+		l.mu.Unlock()
+		if got := l.replicas("web", 3*time.Minute); got[len(got)-1] != 2 {
+			t.Errorf("once both tell, the replicas were %v, want 2 in the end", got)
+		}
+	})
+}
+
+// A value is what all Pods carry together: those that a rollout has in surplus do not count.
+func TestTheSurplusOfARolloutIsNotScaledToByConnections(t *testing.T) {
+	underLoad(t, []string{"n1", "n2"}, func(l *load) {
+		l.arrivals, l.open = map[string]float64{"n1": 0, "n2": 0}, 50
+		l.serveWeb()
+		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 }
+		l.Deploy("web", 8, "web:1", slow)
+		l.Settle()
+		hundred := resource.MustParse("100")
+		l.autoscale("web", "web", 1, 20, byTraffic(autoscaling.OpenConnections, autoscalingv2.MetricTarget{Type: autoscalingv2.ValueMetricType, Value: &hundred}))
+		l.wantReplicas("web", 30*time.Second, 8)
+		l.Deploy("web", 8, "web:2", slow)
+		l.wantReplicas("web", 3*time.Minute, 8)
+	})
+}

@@ -1,0 +1,262 @@
+package cronjob_test
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/batch"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// runEvery makes a CronJob whose Pods do what the tag of the image says, see plays.
+func runEvery(w *leadertest.World, name, schedule, image string) {
+	w.T.Helper()
+	c := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{
+		Name: name, Namespace: "default", UID: types.UID("cron-" + name), Generation: 1, CreationTimestamp: metav1.Time{Time: time.Now().Truncate(time.Second)},
+	}}
+	c.Spec.Schedule, c.Spec.ConcurrencyPolicy = schedule, batchv1.ReplaceConcurrent
+	c.Spec.JobTemplate.Spec.Template.Spec = corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "main", Image: image}}}
+	object.Default(c)
+	w.Put(c)
+}
+
+func cronJob(w *leadertest.World, name string) *batchv1.CronJob {
+	w.T.Helper()
+	return leadertest.Decode[batchv1.CronJob](w, leadertest.MustGet(w, state.Key{Kind: object.KindCronJob, Namespace: "default", Name: name}))
+}
+
+// noteStarts notes when Jobs are made, by name.
+func noteStarts(w *leadertest.World) map[string]time.Time {
+	starts := map[string]time.Time{}
+	w.Watch(func(txn *logv1.Txn) {
+		for _, op := range txn.GetOps() {
+			if name := op.GetKey().GetName(); op.GetKey().GetKind() == object.KindJob && op.GetPut() != nil && starts[name].IsZero() {
+				starts[name] = time.Now()
+			}
+		}
+	})
+	return starts
+}
+
+func untilNextMinute(less time.Duration) time.Duration {
+	now := time.Now()
+	return now.Truncate(time.Minute).Add(time.Minute - less).Sub(now)
+}
+
+func TestACronJobRunsOnTheMinute(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		starts := noteStarts(w)
+		runEvery(w, "good", "* * * * *", "app:works")
+		runEvery(w, "bad", "*/2 * * * *", "app:breaks")
+		time.Sleep(untilNextMinute(0) + 9*time.Minute + 30*time.Second)
+		synctest.Wait()
+		if len(starts) < 15 {
+			t.Errorf("%d Jobs were made, want those of ten minutes", len(starts))
+		}
+		for name, at := range starts {
+			if late := at.Sub(at.Truncate(time.Minute)); late > 50*time.Millisecond {
+				t.Errorf("job %s was made %s after its time", name, late)
+			}
+		}
+		good, jobs := cronJob(w, "good"), w.Store.List(object.KindJob, "default", "")
+		r := batch.CronRecordOf(good)
+		if len(r.Runs) != 10 || r.Runs[0].State != "Complete" || good.Status.LastSuccessfulTime == nil || len(good.Status.Active) != 0 {
+			t.Errorf("runs %+v, status %+v", r.Runs, good.Status)
+		}
+		if last := batch.CronRecordOf(cronJob(w, "bad")).Runs[0]; last.State == "Complete" || last.Missed > 0 {
+			t.Errorf("the last run of what fails is %+v", last)
+		}
+		if len(jobs) > 3+1+2 {
+			t.Errorf("%d Jobs are kept", len(jobs))
+		}
+	})
+}
+
+// The next leader takes over before, on and after the full minute, by a clock of its own.
+func TestNoTimeRunsTwiceUnderTwoLeaders(t *testing.T) {
+	t.Parallel()
+	for _, behind := range []time.Duration{0, 90 * time.Second, -3 * time.Second} {
+		t.Run(fmt.Sprint("behind by ", behind), func(t *testing.T) {
+			leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+				starts, skew := noteStarts(w), time.Duration(0)
+				w.Configure(func(cfg *leader.Config) {
+					cfg.Now = func() time.Time { return time.Now().Add(-skew) }
+				})
+				runEvery(w, "b", "* * * * *", "app:works")
+				for i := range 6 {
+					time.Sleep(untilNextMinute(time.Duration(i-3) * 100 * time.Millisecond))
+					w.StopLeader()
+					if skew == 0 {
+						skew = behind
+					} else {
+						skew = 0
+					}
+					w.StartLeader()
+					time.Sleep(20 * time.Second)
+				}
+				time.Sleep(5 * time.Minute)
+				synctest.Wait()
+				r := batch.CronRecordOf(cronJob(w, "b"))
+				seen := map[time.Time]bool{}
+				for _, run := range r.Runs {
+					if run.Job != "" && seen[run.At] {
+						t.Errorf("%s ran twice: %+v", run.At, r.Runs)
+					}
+					seen[run.At] = true
+				}
+				for name := range starts {
+					if strings.Count(name, "-") != 1 {
+						t.Errorf("job %s repeats a time", name)
+					}
+				}
+				if len(starts) < 9 {
+					t.Errorf("%d runs in more than ten minutes: %v", len(starts), starts)
+				}
+			})
+		})
+	}
+}
+
+func TestManyCronJobsOnOneMinuteAreStartedTogether(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		const many = 200
+		for i := range many {
+			runEvery(w, fmt.Sprint("c", i), "0 * * * *", "app:works")
+		}
+		w.Settle()
+		starts, txns := noteStarts(w), 0
+		w.Watch(func(txn *logv1.Txn) {
+			for _, op := range txn.GetOps() {
+				if op.GetKey().GetKind() == object.KindCronJob {
+					txns++
+					return
+				}
+			}
+		})
+		time.Sleep(time.Until(time.Now().Truncate(time.Hour).Add(time.Hour + 2*time.Second)))
+		synctest.Wait()
+		if len(starts) != many || txns > many/8 {
+			t.Errorf("%d of %d were started, in %d transactions", len(starts), many, txns)
+		}
+	})
+}
+
+func TestASittingLeaderNoticesThatItsClockWentBack(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		var back atomic.Int64
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) {
+			cfg.Now = func() time.Time { return time.Now().Round(0).Add(-time.Duration(back.Load())) }
+		})
+		w.StartLeader()
+		runEvery(w, "b", "* * * * *", "app:works")
+		time.Sleep(untilNextMinute(0) + 30*time.Second) // its run has ended: nothing else has it looked at
+		starts := noteStarts(w)
+		back.Store(int64(2 * time.Hour))
+		w.Advance(10 * time.Second)
+		if got := w.Events("b"); got["ClockWentBack"] != 1 {
+			t.Errorf("its events are %v, want one that the clock went back", got)
+		}
+		w.Advance(2 * time.Minute)
+		if len(starts) != 2 {
+			t.Errorf("in two minutes it started %v, want two Jobs", starts)
+		}
+	})
+}
+
+// All are due on one minute, so that one transaction has their Jobs.
+func TestTheJobsOfCronJobsStayWithinTheirQuota(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{"count/jobs.batch": resource.MustParse("2")}}}
+		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		w.Put(q)
+		names := []string{"a", "b", "c", "d", "e"}
+		for _, name := range names {
+			runEvery(w, name, "* * * * *", "app:works")
+		}
+		starts := noteStarts(w)
+		w.Advance(untilNextMinute(0) + 10*time.Second)
+		missed := 0
+		for _, name := range names {
+			if runs := batch.CronRecordOf(cronJob(w, name)).Runs; len(runs) == 1 && runs[0].Missed == 1 && strings.Contains(runs[0].Why, `quota "team"`) {
+				missed++
+			}
+		}
+		if len(starts) != 2 || missed != 3 {
+			t.Errorf("%d Jobs were made and %d runs are told as missed for the quota, want 2 and 3", len(starts), missed)
+		}
+		q.Spec.Hard["count/jobs.batch"] = resource.MustParse("7")
+		w.Put(q)
+		if w.Advance(time.Minute); len(starts) != 7 {
+			t.Errorf("%d Jobs were made once there is room for 7", len(starts))
+		}
+	})
+}
+
+func TestARunWithoutItsImageGivesWayOnceTheCronJobIsMended(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		runEvery(w, "b", "* * * * *", "app:missing")
+		change := func(image string) {
+			c := cronJob(w, "b")
+			c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, image
+			w.Put(c)
+		}
+		change("app:missing")
+		w.Advance(untilNextMinute(0) + 80*time.Second)
+		if rows := batch.CronRunRows(cronJob(w, "b"), w.Pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Waiting" || rows[1][2] != "Pending" {
+			t.Errorf("the runs are %q, want one Waiting for one Pending", rows)
+		}
+		change("app:works")
+		w.Advance(20 * time.Second)
+		if rows := batch.CronRunRows(cronJob(w, "b"), w.Pods(), time.Now()); len(rows) != 2 || rows[0][2] != "Complete" || rows[1][2] != "Deleted" {
+			t.Errorf("the runs are %q, want one Complete after one Deleted", rows)
+		}
+	})
+}
+
+func TestAJobThatHasRunDoesNotGiveWay(t *testing.T) {
+	t.Parallel()
+	for how, interrupt := range map[string]func(w *leadertest.World, job string){
+		"its Pod is deleted": func(w *leadertest.World, _ string) { w.Delete(object.KeyOf(w.OnlyPod())) },
+		"it is suspended and resumed": func(w *leadertest.World, job string) {
+			for _, suspend := range []bool{true, false} {
+				j := w.Job(job)
+				j.Spec.Suspend = &suspend
+				w.Put(j)
+				w.Advance(5 * time.Second)
+			}
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+				runEvery(w, "b", "* * * * *", "app:works")
+				w.Advance(untilNextMinute(0) + time.Second)
+				job := w.OnlyPod().Labels[batchv1.JobNameLabel]
+				w.EditNode("n1", func(n *corev1.Node) { n.Spec.Unschedulable = true })
+				interrupt(w, job)
+				c := cronJob(w, "b")
+				c.Spec.ConcurrencyPolicy, c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = batchv1.ForbidConcurrent, "other:works"
+				w.Put(c)
+				w.Advance(70 * time.Second)
+				if p := w.OnlyPod(); p.Labels[batchv1.JobNameLabel] != job || p.Spec.NodeName != "" {
+					t.Errorf("there is pod %s on %q, want one of %s that waits", p.Name, p.Spec.NodeName, job)
+				}
+			})
+		})
+	}
+}

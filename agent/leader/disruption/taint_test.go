@@ -1,0 +1,67 @@
+package disruption_test
+
+import (
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+)
+
+func setTaint(w *leadertest.World, node string, taints ...corev1.Taint) {
+	w.EditNode(node, func(n *corev1.Node) { n.Spec.Taints = taints })
+}
+
+func TestPodsLeaveANodeForATaintTheyDoNotTolerate(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		patience := int64(60)
+		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
+		w.Deploy("data", 3, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "team", Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute, TolerationSeconds: &patience}}
+		})
+		w.Settle()
+		least := w.TrackMinReady("web")
+		setTaint(w, "n2", corev1.Taint{Key: "team", Value: "data", Effect: corev1.TaintEffectNoExecute})
+		for range 5 {
+			w.Settle()
+		}
+		if on := w.AppPodsByNode("web"); on["n2"] != 0 || least() < 3 {
+			t.Errorf("Pods run on %v, and at one time %d were ready", on, least())
+		}
+		if on := w.AppPodsByNode("data"); on["n2"] != 1 {
+			t.Errorf("who tolerates it for a minute runs on %v", on)
+		}
+		time.Sleep(time.Minute)
+		w.Settle()
+		if on := w.AppPodsByNode("data"); on["n2"] != 0 || on[""] != 0 {
+			t.Errorf("a minute later it runs on %v", on)
+		}
+		w.WantComplete("web", 3)
+		w.WantComplete("data", 3)
+	})
+}
+
+func TestAPodStaysWhereEveryNodeHasATaint(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
+		w.Settle()
+		for _, n := range leadertest.ThreeNodes {
+			setTaint(w, n, corev1.Taint{Key: "full", Effect: corev1.TaintEffectNoExecute})
+		}
+		for range 5 {
+			w.Settle()
+		}
+		if ready := w.ReadyPods("web"); ready < 3 {
+			t.Errorf("%d Pods are ready, want the 3 that nobody else would run", ready)
+		}
+		setTaint(w, "n1")
+		for range 5 {
+			w.Settle()
+		}
+		if on := w.AppPodsByNode("web"); on["n1"] != 3 {
+			t.Errorf("Pods run on %v, want all on the node without a taint", on)
+		}
+	})
+}

@@ -1,0 +1,32 @@
+package service_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+)
+
+func TestAPodBehindNoServiceIsToldToEndAtOnce(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.CrashAgent("n2") // nobody ends the Pod under our eyes
+		gone := controller.Stamp(time.Now())
+		p := &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: "alone", Namespace: "default", UID: "alone", DeletionTimestamp: &gone},
+			Spec:       corev1.PodSpec{NodeName: "n2"}, Status: corev1.PodStatus{Phase: corev1.PodRunning, PodIP: "10.64.0.9"},
+		}
+		w.Put(p)
+		synctest.Wait()
+		began := time.Now()
+		late, err := w.Leader().DrainEndpoint(w.Ctx, object.KeyOf(p), "alone")
+		if took := time.Since(began); err != nil || late != nil || took > 50*time.Millisecond {
+			t.Errorf("released after %v, late are %v, %v", took, late, err)
+		}
+	})
+}

@@ -1,0 +1,96 @@
+package service_test
+
+import (
+	"fmt"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// reached says at which addresses the Service web is reached from outside, and why not.
+func reached(w *leadertest.World) string {
+	row, _ := w.Store.Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})
+	s, err := object.Decode[corev1.Service](row)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return fmt.Sprint(networking.IngressAddresses(s), " ", networking.Unreached(s))
+}
+
+// setAddress gives a node the address where its agent is reached.
+func setAddress(w *leadertest.World, name, addr string, change ...func(*corev1.Node)) {
+	key := state.Key{Kind: object.KindNode, Name: name}
+	row, _ := w.Store.Get(key)
+	n, err := object.Decode[corev1.Node](row)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	n.Annotations = map[string]string{object.AnnotationAdvertise: addr + ":7373"}
+	for _, f := range change {
+		f(n)
+	}
+	w.Put(n)
+}
+
+func TestAServiceNamesTheNodesThatLeadToIt(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		for i, name := range []string{"n1", "n2", "n3"} {
+			setAddress(w, name, fmt.Sprint("192.0.2.", i+1))
+		}
+		s := &corev1.Service{
+			ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "web"},
+			Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Selector: map[string]string{"a": "b"}, Ports: []corev1.ServicePort{{Port: 80}}},
+		}
+		object.Default(s)
+		w.Put(s)
+		check := func(what, want string) {
+			t.Helper()
+			if w.Settle(); reached(w) != want {
+				t.Errorf("%s: %s, want %s", what, reached(w), want)
+			}
+		}
+		check("at first", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
+		setAddress(w, "n2", "192.0.2.2", func(n *corev1.Node) {
+			n.Status.Addresses = append(n.Status.Addresses, networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: "nginx"}.Address())
+		})
+		check("a program comes later", "[192.0.2.1 192.0.2.2 192.0.2.3] ")
+		exclude := func(n *corev1.Node) { n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: "true"} }
+		setAddress(w, "n2", "192.0.2.2", exclude)
+		check("a node is left out", "[192.0.2.1 192.0.2.3] ")
+		setAddress(w, "n1", "192.0.2.1", exclude)
+		setAddress(w, "n3", "192.0.2.3", exclude)
+		check("all nodes are", "[] each node that is ready has the label node.kubernetes.io/exclude-from-external-load-balancers: take it off one of them")
+	})
+}
+
+func TestAServiceGetsThePortOfAnotherThatGoes(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		setAddress(w, "n1", "192.0.2.1")
+		balanced := func(name string) *corev1.Service {
+			s := &corev1.Service{
+				ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)},
+				Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Selector: map[string]string{"a": "b"}, Ports: []corev1.ServicePort{{Port: 80}}},
+			}
+			object.Default(s)
+			return s
+		}
+		first, later := balanced("first"), balanced("web")
+		w.Put(first)
+		networking.AwaitPorts(later, "service default/first has port 80/TCP of every node", metav1.Now())
+		w.Put(later)
+		if w.Settle(); reached(w) != "[] service default/first has port 80/TCP of every node: this one gets its address when that is gone" {
+			t.Errorf("while the other is there: %s", reached(w))
+		}
+		w.Delete(state.Key{Kind: object.KindService, Namespace: "default", Name: "first"})
+		if w.Settle(); reached(w) != "[192.0.2.1] " {
+			t.Errorf("once it is gone: %s", reached(w))
+		}
+	})
+}

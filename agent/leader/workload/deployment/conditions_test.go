@@ -1,0 +1,223 @@
+package deployment_test
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// onDisk has Pods run where there is a fast disk.
+func onDisk(d *appsv1.Deployment) {
+	d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "fast"}
+}
+
+func asking(cpu string) func(*appsv1.Deployment) {
+	return func(d *appsv1.Deployment) {
+		d.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}
+	}
+}
+
+// What happens to machines after a rollout is no fault of what was rolled out.
+func TestARevisionThatIsWholeIsNotJudgedByItsMachines(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	t.Parallel()
+	fast := func(w *leadertest.World) {
+		w.EditNode("n2", func(n *corev1.Node) { n.Labels = map[string]string{"disk": "fast"} })
+	}
+	for name, tt := range map[string]struct {
+		change []func(*appsv1.Deployment)
+		before func(*leadertest.World)
+		after  func(*leadertest.World)
+	}{
+		"a drain that a budget holds":             {[]func(*appsv1.Deployment){leadertest.Rolling(0, 1)}, nil, func(w *leadertest.World) { w.PutBudget("web", 3); w.Drain("n2", time.Hour, false) }},
+		"a drain of Recreate that a budget holds": {[]func(*appsv1.Deployment){leadertest.Recreate}, nil, func(w *leadertest.World) { w.PutBudget("web", 3); w.Drain("n2", time.Hour, false) }},
+		"a drain that nothing else fits":          {[]func(*appsv1.Deployment){leadertest.Rolling(1, 0), onDisk}, fast, func(w *leadertest.World) { w.Drain("n2", time.Hour, false) }},
+		"a machine lost, and no room":             {[]func(*appsv1.Deployment){leadertest.Rolling(0, 1), asking("3")}, nil, func(w *leadertest.World) { w.PowerOff("n3") }},
+		"all cordoned, and scaled": {[]func(*appsv1.Deployment){leadertest.Rolling(1, 0)}, nil, func(w *leadertest.World) {
+			for _, name := range leadertest.ThreeNodes {
+				w.EditNode(name, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+			}
+			w.EditDeployment("web", leadertest.Replicas(5))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				if tt.before != nil {
+					tt.before(w)
+				}
+				change := append([]func(*appsv1.Deployment){leadertest.ProgressDeadline(60)}, tt.change...)
+				w.Deploy("web", 3, "web:v1", change...)
+				w.Settle()
+				w.Settle()
+				w.Deploy("web", 3, "web:v2", change...)
+				for range 10 {
+					w.Settle()
+				}
+				wantImages(w, "at first", map[string]int{"web:v2": 3})
+				tt.after(w)
+				w.Sleep(10 * time.Minute)
+				if got := podsByImage(w)["web:v1"]; got > 0 {
+					t.Errorf("%d Pods of the old version are back", got)
+				}
+				if s := revisionOf(w, "web:v2").Status; s.Healthy == nil || s.Failure != nil {
+					t.Errorf("its revision is %+v", s)
+				}
+				if c := w.Progressing("web"); c.Status != corev1.ConditionTrue {
+					t.Errorf("progress is %s: %s", c.Reason, c.Message)
+				}
+			})
+		})
+	}
+}
+
+// Its Pods are all there, and not yet available for as long as they have to be.
+func TestARolloutIsNotJudgedByADrain(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	t.Parallel()
+	for name, change := range map[string]func(*appsv1.Deployment){
+		"start first": leadertest.Rolling(1, 0), "stop first": leadertest.Rolling(0, 1), "recreate": leadertest.Recreate,
+	} {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.EditNode("n2", func(n *corev1.Node) { n.Labels = map[string]string{"disk": "fast"} })
+				steady := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 10 }
+				w.Deploy("web", 2, "web:v1", change, onDisk, leadertest.ProgressDeadline(60), steady)
+				w.Sleep(time.Minute)
+				w.Deploy("web", 2, "web:v2", change, onDisk, leadertest.ProgressDeadline(60), steady)
+				for range 1000 {
+					w.Sleep(100 * time.Millisecond)
+					if podsByImage(w)["web:v2"] == 2 && podsByImage(w)["web:v1"] == 0 {
+						break
+					}
+				}
+				w.Sleep(time.Second)
+				w.Drain("n2", time.Hour, false)
+				w.Sleep(10 * time.Minute)
+				if got := podsByImage(w); got["web:v1"] > 0 || got["web:v2"] < 2 {
+					t.Errorf("Pods %v", got)
+				}
+				if s := revisionOf(w, "web:v2").Status; s.Healthy == nil || s.Failure != nil {
+					t.Errorf("its revision is %+v", s)
+				}
+			})
+		})
+	}
+}
+
+func TestARolloutThatWaitedGoesOn(t *testing.T) {
+	t.Parallel()
+	t.Run("once its budget lets it", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			w.PutBudget("web", 3)
+			w.Deploy("web", 3, "web:v1", leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
+			w.Settle()
+			w.Deploy("web", 3, "web:v2", leadertest.Rolling(0, 1), leadertest.ProgressDeadline(60))
+			w.Sleep(10 * time.Minute)
+			wantImages(w, "held", map[string]int{"web:v1": 3})
+			w.WantProgress("held", "RevisionUpdated", "the budget web needs them")
+			before := len(w.Transactions())
+			w.Sleep(10 * time.Minute)
+			if n := len(w.Transactions()) - before; n > 30 {
+				t.Errorf("%d transactions in ten minutes without anything to do", n)
+			}
+			w.Delete(state.Key{Kind: object.KindPodDisruptionBudget, Namespace: "default", Name: "web"})
+			w.Sleep(10 * time.Second)
+			wantImages(w, "in the end", map[string]int{"web:v2": 3})
+			w.WantProgress("in the end", object.ReasonComplete)
+		})
+	})
+	t.Run("once there is room", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), asking("3"), leadertest.ProgressDeadline(60))
+			w.Settle()
+			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), asking("3"), leadertest.ProgressDeadline(60))
+			w.Sleep(10 * time.Minute)
+			w.WantProgress("full", "RevisionUpdated", "too little cpu")
+			w.Join("n4")
+			w.Sleep(10 * time.Second)
+			wantImages(w, "in the end", map[string]int{"web:v2": 3})
+		})
+	})
+	t.Run("once somebody leads again", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
+			w.Settle()
+			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
+			w.Sleep(50 * time.Millisecond) // its first Pod begins
+			w.StopLeader()
+			for _, name := range leadertest.ThreeNodes {
+				w.CrashAgent(name)
+			}
+			w.Sleep(time.Hour)
+			w.StartLeader()
+			for _, name := range leadertest.ThreeNodes {
+				w.Restore(name)
+			}
+			w.Sleep(time.Minute)
+			wantImages(w, "in the end", map[string]int{"web:v2": 3})
+		})
+	})
+	t.Run("not if it asks for more than there is", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), leadertest.ProgressDeadline(60))
+			w.Settle()
+			w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), asking("30"), leadertest.ProgressDeadline(60))
+			w.Sleep(2 * time.Minute)
+			wantImages(w, "in the end", map[string]int{"web:v1": 3})
+			w.WantProgress("in the end", object.ReasonRolledBack, "too little cpu")
+		})
+	})
+}
+
+// The wall clock of whoever leads may jump in the middle of a rollout, or be another's.
+func TestTheDeadlineOfARolloutGoesByNoWallClock(t *testing.T) {
+	t.Parallel()
+	for _, jump := range []time.Duration{time.Hour, -time.Hour} {
+		for _, anew := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, another leader: %t", jump, anew), func(t *testing.T) {
+				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+					var ahead atomic.Int64
+					w.StopLeader()
+					w.Configure(func(cfg *leader.Config) {
+						cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+					})
+					w.StartLeader()
+					slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 }
+					turn := func() {
+						w.Sleep(10 * time.Second)
+						ahead.Add(int64(jump))
+						if anew {
+							w.StopLeader()
+							w.StartLeader()
+						}
+						p := w.Pods()[0]
+						p.Status.Message = "something is told of it"
+						w.Put(p)
+					}
+					w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0), slow, leadertest.ProgressDeadline(60))
+					w.Sleep(time.Minute)
+					w.Deploy("web", 3, "web:v2", leadertest.Rolling(1, 0), slow, leadertest.ProgressDeadline(60))
+					turn()
+					w.Sleep(2 * time.Minute)
+					wantImages(w, "a good one", map[string]int{"web:v2": 3})
+					w.WantProgress("a good one", object.ReasonComplete)
+					w.Deploy("web", 3, "web:bad", leadertest.Rolling(1, 0), slow, leadertest.ProgressDeadline(60))
+					turn()
+					w.Sleep(2*time.Minute + 10*time.Second)
+					wantImages(w, "a bad one", map[string]int{"web:v2": 3})
+					w.WantProgress("a bad one", object.ReasonRolledBack)
+				})
+			})
+		}
+	}
+}

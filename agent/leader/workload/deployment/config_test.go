@@ -1,0 +1,275 @@
+package deployment_test
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// setMode writes the ConfigMap "app", which has one key.
+func setMode(w *leadertest.World, mode string) {
+	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "cm-app"}, Data: map[string]string{"mode": mode}})
+}
+
+// setPassword writes the Secret "db", sealed anew.
+func setPassword(w *leadertest.World, value string) {
+	w.T.Helper()
+	s, err := object.SealSecret(&corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: types.UID("secret-" + value)},
+		Type:       corev1.SecretTypeOpaque, Data: map[string][]byte{"password": []byte(value)},
+	}, nil, leadertest.Sealer{})
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	w.Put(s)
+}
+
+// reads has the Pods of a Deployment read both, and a ConfigMap that may be missing.
+func reads(d *appsv1.Deployment) {
+	yes := true
+	spec := &d.Spec.Template.Spec
+	spec.Volumes = []corev1.Volume{{Name: "conf", VolumeSource: corev1.VolumeSource{
+		ConfigMap: &corev1.ConfigMapVolumeSource{LocalObjectReference: corev1.LocalObjectReference{Name: "app"}},
+	}}}
+	spec.Containers[0].EnvFrom = []corev1.EnvFromSource{
+		{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "db"}}},
+		{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "more"}, Optional: &yes}},
+	}
+}
+
+// configSeen tells what the Pods read: "fast/secret1 2" are two Pods with these.
+func configSeen(w *leadertest.World) string {
+	w.T.Helper()
+	got := map[string]int{}
+	for _, p := range w.Pods() {
+		if p.DeletionTimestamp != nil {
+			continue
+		}
+		mode, password := "none", "none"
+		if row, ok := w.Store.Get(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: p.Spec.Volumes[0].ConfigMap.Name}); ok {
+			mode = leadertest.Decode[corev1.ConfigMap](w, row).Data["mode"]
+		}
+		if row, ok := w.Store.Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: p.Spec.Containers[0].EnvFrom[0].SecretRef.Name}); ok {
+			s, err := object.OpenSecret(row, leadertest.Sealer{})
+			if err != nil {
+				w.T.Fatal(err)
+			}
+			password = string(s.Data["password"])
+		}
+		got[mode+"/"+password]++
+	}
+	var out []string
+	for _, what := range slices.Sorted(maps.Keys(got)) {
+		out = append(out, fmt.Sprintf("%s %d", what, got[what]))
+	}
+	return strings.Join(out, ", ")
+}
+
+func wantSeen(w *leadertest.World, when, want string) {
+	w.T.Helper()
+	if got := configSeen(w); got != want {
+		w.T.Errorf("%s, Pods read %q, want %q", when, got, want)
+	}
+}
+
+func wantRevisions(w *leadertest.World, when string, want int) {
+	w.T.Helper()
+	if got := w.Count(object.KindRevision); got != want {
+		w.T.Errorf("%s there are %d revisions, want %d", when, got, want)
+	}
+}
+
+func TestAChangedConfigMapOrSecretIsANewRevision(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "slow")
+		setPassword(w, "one")
+		w.Deploy("web", 3, "web:v1", reads)
+		w.Settle()
+		w.WantComplete("web", 3)
+		wantSeen(w, "at first", "slow/one 3")
+		w.EnforceBounds(4, 3)
+		setMode(w, "fast")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "after a change of the ConfigMap", "fast/one 3")
+		setPassword(w, "two")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "after a change of the Secret", "fast/two 3")
+		wantRevisions(w, "after two changes", 3)
+		w.WantComplete("web", 3)
+		setMode(w, "slow")
+		setPassword(w, "one")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "with both as at first", "slow/one 3")
+		w.WantComplete("web", 3)
+	})
+}
+
+func TestEqualContentsRollNothing(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "slow")
+		setPassword(w, "one")
+		w.Deploy("web", 2, "web:v1", reads)
+		w.Settle()
+		before := w.Pods()
+		w.Delete(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
+		setPassword(w, "one") // sealed with another nonce
+		setMode(w, "slow")
+		w.Settle()
+		wantRevisions(w, "after the same again", 1)
+		for i, p := range w.Pods() {
+			if p.UID != before[i].UID {
+				t.Errorf("pod %s was replaced by %s", before[i].Name, p.Name)
+			}
+		}
+	})
+}
+
+func TestPodsGoOnWithoutTheConfigMapThatTheyWereMadeWith(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "slow")
+		setPassword(w, "one")
+		w.Deploy("web", 2, "web:v1", reads)
+		w.Settle()
+		w.Delete(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "app"})
+		w.Settle()
+		w.Deploy("web", 4, "web:v1", reads)
+		w.Settle()
+		wantSeen(w, "scaled without the ConfigMap", "slow/one 4")
+		w.WantComplete("web", 4)
+		w.Deploy("web", 3, "web:v2", reads)
+		w.Settle()
+		wantSeen(w, "with another template", "slow/one 3")
+		wantRevisions(w, "while one cannot be made", 1)
+		d := w.Deployment("web")
+		if !slices.ContainsFunc(d.Status.Conditions, func(c appsv1.DeploymentCondition) bool {
+			return c.Type == object.ConfigMissing && strings.Contains(c.Message, `ConfigMap "app" is not there`)
+		}) {
+			t.Errorf("conditions %v, want one that names the ConfigMap", d.Status.Conditions)
+		}
+		if d.Status.UpdatedReplicas != 0 {
+			t.Errorf("%d replicas are updated, want 0", d.Status.UpdatedReplicas)
+		}
+		setMode(w, "fast")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "once it is there", "fast/one 3")
+		w.WantComplete("web", 3)
+		if c := apps.Condition(w.Deployment("web"), object.ConfigMissing); c.Type != "" {
+			t.Errorf("condition %v is left", c)
+		}
+	})
+}
+
+func TestADeploymentWaitsForItsFirstConfigMap(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setPassword(w, "one")
+		w.Deploy("web", 2, "web:v1", reads)
+		w.Settle()
+		if got := len(w.Pods()) + w.Count(object.KindRevision); got != 0 {
+			t.Errorf("%d Pods and revisions without the ConfigMap", got)
+		}
+		if got := w.Events("web"); got["ConfigMissing"] != 1 {
+			t.Errorf("events %v, want one of ConfigMissing", got)
+		}
+		setMode(w, "slow")
+		w.Settle()
+		w.WantComplete("web", 2)
+	})
+}
+
+func TestCopiesGoWithTheirRevision(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setPassword(w, "one")
+		for _, mode := range []string{"a", "b", "c", "d", "e"} {
+			setMode(w, mode)
+			w.Deploy("web", 1, "web:v1", reads, func(d *appsv1.Deployment) {
+				keep := int32(1)
+				d.Spec.RevisionHistoryLimit = &keep
+			})
+			w.Settle()
+			w.Settle()
+		}
+		wantRevisions(w, "with a history of one", 2)
+		if maps, secrets := w.Count(object.KindConfigMap), w.Count(object.KindSecret); maps != 3 || secrets != 3 {
+			t.Errorf("%d ConfigMaps and %d Secrets, want 3 of each: the own one, and that of each revision", maps, secrets)
+		}
+		w.Delete(leadertest.DeploymentKey("web"))
+		w.Settle()
+		w.Settle()
+		if maps, secrets := w.Count(object.KindConfigMap), w.Count(object.KindSecret); maps != 1 || secrets != 1 {
+			t.Errorf("%d ConfigMaps and %d Secrets without the Deployment, want 1 of each", maps, secrets)
+		}
+	})
+}
+
+func TestLiveConfigIsNoRevision(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "slow")
+		setPassword(w, "one")
+		live := func(d *appsv1.Deployment) {
+			d.Annotations = map[string]string{object.AnnotationConfig: object.ConfigLive}
+		}
+		w.Deploy("web", 2, "web:v1", reads, live)
+		w.Settle()
+		setMode(w, "fast")
+		w.Settle()
+		wantRevisions(w, "after a change", 1)
+		wantSeen(w, "after a change", "fast/one 2")
+		if got := w.Count(object.KindConfigMap); got != 1 {
+			t.Errorf("%d ConfigMaps, want no copy", got)
+		}
+	})
+}
+
+// A bad ConfigMap is gone back from as a bad image is: what it was before comes back,
+// though the object itself stays as it was written.
+func TestABadConfigMapIsRolledBack(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		setMode(w, "good")
+		setPassword(w, "one")
+		w.Deploy("web", 3, "web:v1", reads, leadertest.Rolling(1, 0))
+		w.Settle()
+		wantSeen(w, "at first", "good/one 3")
+		before := w.PodUIDs()
+		setMode(w, "bad")
+		w.Sleep(50 * time.Millisecond)
+		hurt := 0
+		for _, p := range w.Pods() {
+			if before[p.UID] {
+				continue
+			}
+			hurt++
+			status := leadertest.CrashLoopStatus(2)
+			p.Status.Phase, p.Status.ContainerStatuses = corev1.PodRunning, []corev1.ContainerStatus{status}
+			w.Put(p)
+		}
+		if hurt != 1 {
+			t.Fatalf("%d Pods read the bad one, want the surge", hurt)
+		}
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "after it failed", "good/one 3")
+		w.WantProgress("after it failed", object.ReasonRolledBack, "revision 2 was rolled back to revision 1")
+		setMode(w, "better")
+		w.Settle()
+		w.Settle()
+		wantSeen(w, "with another", "better/one 3")
+		w.WantComplete("web", 3)
+	})
+}

@@ -1,0 +1,326 @@
+package deployment_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/workload/deployment"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// putQuota bounds the Pods of the namespace default.
+func putQuota(w *leadertest.World, pods string) {
+	w.T.Helper()
+	q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourcePods: resource.MustParse(pods)}}}
+	q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+	w.Put(q)
+}
+
+// withinQuota fails the test when more Pods have a node than the quota allows; those that leave it do
+// not count.
+func withinQuota(w *leadertest.World, most int) {
+	w.Watch(func(*logv1.Txn) {
+		placed := 0
+		for _, row := range w.Store.List(object.KindPod, "default", "") {
+			p := leadertest.Decode[corev1.Pod](w, row)
+			leaves := false
+			for _, c := range p.Status.Conditions {
+				leaves = leaves || c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue
+			}
+			if p.Spec.NodeName != "" && p.DeletionTimestamp == nil && !leaves {
+				placed++
+			}
+		}
+		if placed > most {
+			w.T.Errorf("%d Pods have a node, and the quota allows %d", placed, most)
+		}
+	})
+}
+
+func unavailable(most string) func(*appsv1.Deployment) {
+	return func(d *appsv1.Deployment) {
+		leadertest.Rolling(1, 0)(d)
+		d.Spec.Strategy.RollingUpdate.MaxUnavailable = new(intstr.Parse(most))
+	}
+}
+
+// stoppingFirst are strategies by which one of two or three Pods goes first under a full quota.
+var stoppingFirst = map[string]func(*appsv1.Deployment){
+	"the default": func(*appsv1.Deployment) {}, "10%": unavailable("10%"), "one unavailable": leadertest.Rolling(1, 1), "no surge": leadertest.Rolling(0, 1),
+}
+
+func TestARolloutUnderAFullQuotaEnds(t *testing.T) {
+	t.Parallel()
+	for name, strategy := range stoppingFirst {
+		for _, n := range []int{1, 2, 3} {
+			if n == 1 && (name == "the default" || name == "10%") {
+				continue // the only Pod stays
+			}
+			t.Run(fmt.Sprint(name, " of ", n), func(t *testing.T) {
+				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+					putQuota(w, fmt.Sprint(n))
+					w.Deploy("web", int32(n), "web:v1", strategy)
+					w.Settle()
+					w.WantComplete("web", int32(n))
+					withinQuota(w, n)
+					w.EnforceBounds(n+1, n-1)
+					w.Deploy("web", int32(n), "web:v2", strategy)
+					w.Advance(20 * time.Second)
+					w.WantComplete("web", int32(n))
+					w.WantOnlyImage("web:v2")
+				})
+			})
+		}
+	}
+}
+
+func TestAFullQuotaDoesNotStopTheOnlyPod(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"the default", "10%"} {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				putQuota(w, "1")
+				w.Deploy("web", 1, "web:v1", stoppingFirst[name])
+				w.Settle()
+				w.EnforceBounds(2, 1)
+				w.Deploy("web", 1, "web:v2", stoppingFirst[name])
+				w.Advance(20 * time.Second)
+				wantImages(w, "under a full quota", map[string]int{"web:v1": 1, "web:v2": 1})
+				w.WantProgress("under a full quota", deployment.ReasonProgress, `quota "team"`, "maxUnavailable: 1")
+				putQuota(w, "2")
+				w.Advance(20 * time.Second)
+				w.WantComplete("web", 1)
+				w.WantOnlyImage("web:v2")
+			})
+		})
+	}
+}
+
+func TestARolloutSaysThatOldPodsGoFirstForTheQuota(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		slow := func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 10 }
+		putQuota(w, "3")
+		w.Deploy("web", 3, "web:v1", slow)
+		w.Advance(time.Minute)
+		w.Deploy("web", 3, "web:v2", slow)
+		for _, when := range []string{"with one new Pod", "with two"} {
+			w.Advance(5 * time.Second)
+			w.WantProgress(when, deployment.ReasonProgress, "one old Pod at a time goes first", `quota "team"`)
+			if text := w.Progressing("web").Message; strings.Contains(text, "maxUnavailable") {
+				t.Errorf("%s, a rollout that goes on asks for another strategy: %s", when, text)
+			}
+			time.Sleep(3 * time.Second)
+		}
+	})
+}
+
+// An old Pod that goes first leaves its part of the quota to a new one of its Deployment, and a bad one
+// to the Pod that it is rolled back to.
+func TestNoOtherPodTakesTheQuotaOfARollout(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	t.Parallel()
+	for name, strategy := range stoppingFirst {
+		for image, want := range map[string]string{"web:v2": "web:v2", "web:crash": "web:v1"} {
+			t.Run(name+" to "+image, func(t *testing.T) {
+				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+					putQuota(w, "4")
+					w.Deploy("web", 3, "web:v1", strategy, leadertest.ProgressDeadline(60))
+					w.Settle()
+					w.Deploy("other", 4, "other:v1") // three of them wait
+					w.Settle()
+					withinQuota(w, 4)
+					w.Deploy("web", 3, image, strategy, leadertest.ProgressDeadline(60))
+					w.Advance(2 * time.Minute)
+					wantImages(w, "in the end", map[string]int{want: 3, "other:v1": 4})
+					if web, other := w.Deployment("web").Status.AvailableReplicas, w.Deployment("other").Status.AvailableReplicas; web != 3 || other != 1 {
+						t.Errorf("%d Pods are available and %d of the other Deployment, want 3 and 1 as before", web, other)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestAFullQuotaStopsNoPodThatMayNotBeMissing(t *testing.T) {
+	t.Parallel()
+	for _, none := range []string{"0", "0%"} {
+		t.Run(none, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				putQuota(w, "2")
+				w.Deploy("web", 2, "web:v1", unavailable(none))
+				w.Settle()
+				w.EnforceBounds(3, 2)
+				w.Deploy("web", 2, "web:v2", unavailable(none))
+				w.Advance(10 * time.Second)
+				wantImages(w, "under a full quota", map[string]int{"web:v1": 2, "web:v2": 1})
+				w.WantProgress("under a full quota", deployment.ReasonProgress, `quota "team"`, "maxUnavailable: 1")
+				putQuota(w, "3")
+				w.Settle()
+				w.Settle()
+				w.WantComplete("web", 2)
+				w.WantOnlyImage("web:v2")
+			})
+		})
+	}
+}
+
+func TestNoPodGoesFirstForAQuotaThatItsSuccessorWouldNotGet(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		quota  string
+		change func(*appsv1.Deployment)
+	}{
+		"the quota is exceeded": {"2", func(*appsv1.Deployment) {}},
+		"no node takes the new Pod": {"3", func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "none"}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.Deploy("web", 3, "web:v1")
+				w.Settle()
+				putQuota(w, tt.quota)
+				w.EnforceBounds(4, 3)
+				w.Deploy("web", 3, "web:v2", tt.change)
+				w.Advance(20 * time.Second)
+				wantImages(w, "under the quota", map[string]int{"web:v1": 3, "web:v2": 1})
+				w.WantProgress("under the quota", deployment.ReasonProgress, `quota "team"`)
+			})
+		})
+	}
+}
+
+func TestNoPodGoesFirstThatLeavesTooLittleOfAQuota(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		q := &corev1.ResourceQuota{Spec: corev1.ResourceQuotaSpec{Hard: corev1.ResourceList{corev1.ResourceRequestsCPU: resource.MustParse("300m")}}}
+		q.Name, q.Namespace, q.UID = "team", "default", "uid-of-team"
+		w.Put(q)
+		w.Deploy("web", 3, "web:v1", leadertest.Requests("100m", "1Mi"))
+		w.Settle()
+		w.Deploy("web", 3, "web:v2", leadertest.Requests("150m", "1Mi"))
+		w.Advance(20 * time.Second)
+		wantImages(w, "with larger Pods", map[string]int{"web:v1": 3, "web:v2": 1})
+		w.WantProgress("with larger Pods", deployment.ReasonProgress, "3 of 3 available", `quota "team"`)
+		w.Deploy("web", 3, "web:v3", leadertest.Requests("100m", "1Mi"))
+		w.Advance(20 * time.Second)
+		wantImages(w, "with Pods as large as before", map[string]int{"web:v3": 3})
+		w.WantComplete("web", 3)
+	})
+}
+
+func TestPodsBeyondAQuotaWaitForIt(t *testing.T) {
+	t.Parallel()
+	t.Run("quota is reported", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			putQuota(w, "2")
+			withinQuota(w, 2)
+			w.Deploy("web", 4, "web:v1")
+			w.Settle()
+			if got, want := w.UnschedulableMessage(), `its namespace default has used up quota "team": 2 of 2 Pods`; got != want {
+				t.Errorf("Pods wait as %q, want %q", got, want)
+			}
+			if text := w.Progressing("web").Message; !strings.Contains(text, `quota "team"`) {
+				t.Errorf("who waits for the rollout reads %q, and nothing of the quota", text)
+			}
+		})
+	})
+	t.Run("quota is raised", func(t *testing.T) {
+		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+			putQuota(w, "2")
+			w.Deploy("web", 4, "web:v1")
+			w.Settle()
+			putQuota(w, "4")
+			w.Settle()
+			w.WantComplete("web", 4)
+		})
+	})
+}
+
+func TestADrainedNodeMakesNoRoomInAFullQuota(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		putQuota(w, "3")
+		w.Deploy("web", 4, "web:v1") // one waits
+		w.Settle()
+		time.Sleep(time.Minute)
+		w.Drain("n2", time.Minute, false)
+		for range 5 {
+			w.Settle()
+		}
+		on := w.PodsByNode()
+		if on["n2"] != 0 || on["n1"]+on["n3"] != 3 {
+			t.Errorf("after a drain of n2 under a quota of 3 Pods the nodes have %v", on)
+		}
+	})
+}
+
+// The replacement of a Pod on a drained node passes the quota. It goes if that Pod stays after all.
+func TestADrainThatIsGivenUpLeavesNoPodBeyondTheQuota(t *testing.T) {
+	t.Parallel()
+	for name, create := range map[string]func(w *leadertest.World, replicas int32){
+		"of a Deployment": func(w *leadertest.World, replicas int32) {
+			w.Deploy("web", replicas, "web:v1", func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 })
+		},
+		"of a ReplicaSet": func(w *leadertest.World, replicas int32) {
+			w.PutReplicaSet("web", replicas, "web:v1")
+			row, _ := w.Store.Get(state.Key{Kind: object.KindReplicaSet, Namespace: "default", Name: "web"})
+			s := leadertest.Decode[appsv1.ReplicaSet](w, row)
+			s.Spec.MinReadySeconds = 20
+			w.Put(s)
+		},
+	} {
+		for _, later := range []int32{3, 4, 6} { // replicas, changed while the node is drained
+			t.Run(fmt.Sprintf("%s with %d replicas", name, later), func(t *testing.T) {
+				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+					putQuota(w, "3")
+					create(w, 4)
+					w.Settle()
+					time.Sleep(time.Minute)
+					before := w.PodsByNode()
+					w.Drain("n2", 8*time.Second, false)
+					w.Settle()
+					if got := w.PodsByNode(); got["n1"]+got["n2"]+got["n3"] != 4 {
+						t.Fatalf("nothing stands in for the Pod on n2 yet: %v", got)
+					}
+					create(w, later)
+					w.Advance(time.Minute)
+					w.Uncordon("n2")
+					w.Advance(time.Minute)
+					on := w.PodsByNode()
+					if on["n1"]+on["n2"]+on["n3"] != 3 || on[""] != int(later)-3 || on["n2"] != before["n2"] {
+						t.Errorf("under a quota of 3 Pods the nodes have %v after a drain that was given up, %v before", on, before)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestAFullQuotaHoldsUpNeitherADrainNorAFailover(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		putQuota(w, "3")
+		w.Deploy("web", 3, "web:v1")
+		w.Settle()
+		w.Drain("n2", time.Minute, false)
+		for range 5 {
+			w.Settle()
+		}
+		if left := w.PodsByNode()["n2"]; left != 0 {
+			t.Errorf("%d Pods stay on a drained node", left)
+		}
+		w.CrashAgent("n3")
+		for range 5 {
+			w.Settle()
+		}
+		w.WantComplete("web", 3)
+	})
+}

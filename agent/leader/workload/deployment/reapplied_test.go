@@ -1,0 +1,28 @@
+package deployment_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+)
+
+func TestARevisionThatIsAskedForAgainSaysWhen(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		began := time.Now().Truncate(time.Second)
+		w.Deploy("web", 1, "web:v1")
+		w.Settle()
+		w.Deploy("web", 1, "web:v2")
+		w.Settle()
+		w.Sleep(time.Hour)
+		undoTo(w, "web:v1")
+		w.Settle()
+		first, second := revisionOf(w, "web:v1"), revisionOf(w, "web:v2")
+		if first.Spec.Number != 3 || first.Applied().Sub(began) < time.Hour || !first.CreationTimestamp.Time.Before(second.CreationTimestamp.Add(time.Second)) {
+			t.Errorf("revision %d was made at %v and asked for at %v, an hour after %v", first.Spec.Number, first.CreationTimestamp, first.Applied(), began)
+		}
+		if !second.Applied().Equal(second.CreationTimestamp.Time) {
+			t.Errorf("the other was asked for at %v, want when it was made: %v", second.Applied(), second.CreationTimestamp)
+		}
+	})
+}

@@ -1,0 +1,76 @@
+package deployment_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+)
+
+func TestAPodThatLosesTheLabelsOfItsSelectorIsReplaced(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 2, "v1")
+		w.PutReplicaSet("cache", 2, "v1")
+		w.PutDaemonSet("logs", "v1")
+		w.Settle()
+		for _, c := range []struct {
+			app  string
+			want int
+		}{{"web", 2}, {"cache", 2}, {"logs", 3}} {
+			p := w.Relabel(c.app, "debug")
+			w.Advance(10 * time.Second)
+			w.WantReleased(p)
+			if got := strings.Count(w.DaemonPods(c.app), "ready"); got != c.want {
+				t.Errorf("%s has the Pods %s, want %d", c.app, w.DaemonPods(c.app), c.want)
+			}
+		}
+		w.WantComplete("web", 2)
+	})
+}
+
+// A Pod that has its labels again is a replica as before, and what is too many then is removed.
+func TestAReleasedPodThatHasItsLabelsAgainIsOneOfTheReplicas(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 2, "v1")
+		w.PutReplicaSet("cache", 2, "v1")
+		w.PutDaemonSet("logs", "v1")
+		w.Settle()
+		for _, c := range []struct {
+			app  string
+			want int
+		}{{"web", 2}, {"cache", 2}, {"logs", 3}} {
+			p := w.Relabel(c.app, "debug")
+			w.Advance(10 * time.Second)
+			w.Relabel("debug", c.app)
+			w.Advance(time.Minute)
+			if got := strings.Count(w.DaemonPods(c.app), "ready"); got != c.want || w.Events(p.Name)["Adopted"] != 1 {
+				t.Errorf("%s has the Pods %s, want %d; events of the released one: %v", c.app, w.DaemonPods(c.app), c.want, w.Events(p.Name))
+			}
+			for _, pod := range w.Pods() {
+				if pod.Labels["app"] == c.app && len(pod.OwnerReferences) != 1 {
+					t.Errorf("pod %s has the owners %v", pod.Name, pod.OwnerReferences)
+				}
+			}
+		}
+		w.WantComplete("web", 2)
+	})
+}
+
+// An exclusive Pod may run only once, whatever its labels say.
+func TestAnExclusivePodIsNotReleased(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("ledger", 1, "v1", func(d *appsv1.Deployment) {
+			d.Spec.Template.Annotations = map[string]string{object.AnnotationExclusive: "true"}
+		})
+		w.Settle()
+		p := w.Relabel("ledger", "debug")
+		w.Advance(10 * time.Second)
+		if all := w.Pods(); len(all) != 1 || all[0].UID != p.UID || len(all[0].OwnerReferences) != 1 {
+			t.Errorf("there are %d Pods, the first is %+v", len(all), all[0].ObjectMeta)
+		}
+	})
+}

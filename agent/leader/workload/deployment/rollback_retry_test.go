@@ -1,0 +1,40 @@
+package deployment_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/workload/deployment"
+	"github.com/skein-dev/skein/agent/object"
+)
+
+func TestAVersionThatWasRolledBackIsTriedAgain(t *testing.T) {
+	t.Parallel()
+	for _, after := range []time.Duration{1100 * time.Millisecond, 10 * time.Second, 2 * time.Minute} {
+		t.Run(fmt.Sprint("after ", after), func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
+				w.Settle()
+				w.Deploy("web", 3, "web:mends", leadertest.Rolling(1, 0))
+				w.Sleep(after)
+				wantImages(w, "at first", map[string]int{"web:v1": 3})
+				undoTo(w, "web:mends")
+				w.Sleep(50 * time.Millisecond)
+				w.WantProgress("at once", deployment.ReasonProgress)
+				if f := revisionOf(w, "web:mends").Status.Failure; f != nil {
+					t.Errorf("while it is tried again it has failed: %+v", f)
+				}
+				w.Sleep(20 * time.Second)
+				if after < time.Minute {
+					wantImages(w, "in the end", map[string]int{"web:v1": 3})
+					w.WantProgress("in the end", object.ReasonRolledBack)
+					return
+				}
+				wantImages(w, "in the end", map[string]int{"web:mends": 3})
+				w.WantProgress("in the end", object.ReasonComplete)
+			})
+		})
+	}
+}

@@ -1,0 +1,144 @@
+package replicaset_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// debugPod makes a Pod by hand that has the labels of another.
+func debugPod(w *leadertest.World, name, app string) {
+	w.T.Helper()
+	w.Put(&corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name), Labels: map[string]string{"app": app}, CreationTimestamp: metav1.Now()},
+		Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "debug", ReadinessProbe: &corev1.Probe{}}}},
+		Status:     corev1.PodStatus{Phase: corev1.PodPending},
+	})
+}
+
+func TestAReplicaSetKeepsAsManyPodsAsItAsksFor(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.PutReplicaSet("web", 3, "v1")
+		w.Settle()
+		w.WantDaemonPods("web", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
+		w.PowerOff("n3")
+		w.Advance(5 * time.Second)
+		if on := w.PodsByNode(); on["n1"]+on["n2"] != 3 || on["n3"] != 0 {
+			t.Errorf("Pods by node after n3 was lost: %v", on)
+		}
+		w.PutReplicaSet("web", 1, "v2")
+		w.Settle()
+		if got := w.DaemonPods("web"); !strings.Contains(got, "v1 ready") || strings.Contains(got, "v2") {
+			t.Errorf("a changed template replaces Pods: %s", got)
+		}
+		w.PutReplicaSet("web", 2, "v2")
+		w.Settle()
+		if got := w.DaemonPods("web"); !strings.Contains(got, "v1 ready") || !strings.Contains(got, "v2 ready") {
+			t.Errorf("the Pods are %s, want one of each template", got)
+		}
+	})
+}
+
+func TestAReplicationControllerIsAReplicaSet(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		two := int32(2)
+		c := &corev1.ReplicationController{ObjectMeta: metav1.ObjectMeta{Name: "old", Namespace: "default", UID: "rc-old", Generation: 1}}
+		c.Spec.Replicas = &two
+		c.Spec.Template = &corev1.PodTemplateSpec{
+			ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "old"}},
+			Spec:       corev1.PodSpec{Containers: []corev1.Container{{Name: "main", Image: "v1", ReadinessProbe: &corev1.Probe{}}}},
+		}
+		object.KindsByName[object.KindReplicationController].Default(c)
+		w.Put(c)
+		w.Settle()
+		row := leadertest.MustGet(w, object.KeyOf(c))
+		if s := leadertest.Decode[corev1.ReplicationController](w, row).Status; s.Replicas != 2 || s.ReadyReplicas != 2 || s.AvailableReplicas != 2 {
+			t.Errorf("the status is %+v", s)
+		}
+		w.Delete(row.Key)
+		w.Settle()
+		if left := w.DaemonPods("old"); left != "" {
+			t.Errorf("%s is left of it", left)
+		}
+	})
+}
+
+// A drain has the new Pod start before the old one goes.
+func TestADrainReplacesThePodsOfAReplicaSet(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.PutReplicaSet("web", 3, "v1")
+		w.Settle()
+		w.AnnounceShutdown("n2", time.Minute)
+		for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+			if got := strings.Count(w.DaemonPods("web"), "ready"); got < 3 {
+				t.Fatalf("%d Pods are ready: %s", got, w.DaemonPods("web"))
+			}
+		}
+		if on := w.PodsByNode(); on["n2"] != 0 {
+			t.Errorf("Pods by node: %v", on)
+		}
+	})
+}
+
+// What a person has made is never ended as one too many, and both hear that their labels clash.
+func TestAReplicaSetEndsNoPodThatAPersonMade(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.PutReplicaSet("web", 2, "v1")
+		w.Settle()
+		debugPod(w, "debug", "web")
+		w.Advance(time.Minute)
+		row := leadertest.MustGet(w, state.Key{Kind: object.KindPod, Namespace: "default", Name: "debug"})
+		if p := leadertest.Decode[corev1.Pod](w, row); p.DeletionTimestamp != nil || len(p.OwnerReferences) > 0 {
+			t.Errorf("the Pod is %+v", p.ObjectMeta)
+		}
+		if a, b := w.Events("web")["LabelsClash"], w.Events("debug")["LabelsClash"]; a != 1 || b != 1 {
+			t.Errorf("the ReplicaSet was told %d times that labels clash, the Pod %d times", a, b)
+		}
+		w.PutReplicaSet("web", 4, "v1") // it takes the Pod over, and lets it go again
+		w.Settle()
+		if got := strings.Count(w.DaemonPods("web"), "ready"); got != 4 || w.Events("debug")["Adopted"] != 1 {
+			t.Errorf("Pods: %s, events of the Pod: %v", w.DaemonPods("web"), w.Events("debug"))
+		}
+		w.PutReplicaSet("web", 0, "v1")
+		w.Settle()
+		if got := w.DaemonPods("web"); !strings.HasSuffix(got, "debug ready") || strings.Contains(got, ",") {
+			t.Errorf("there is %q, want the Pod that a person made", got)
+		}
+	})
+}
+
+// A selector that finds the Pods of another workload takes none of them.
+func TestAReplicaSetTakesNoPodOfOthers(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 3, "v1")
+		w.Settle()
+		w.PutReplicaSet("web", 2, "v2")
+		w.Advance(time.Minute)
+		if got := w.DaemonPods("web"); strings.Count(got, "v1 ready") != 3 || strings.Count(got, "v2 ready") != 2 {
+			t.Errorf("the Pods are %s", got)
+		}
+		w.WantComplete("web", 3)
+	})
+}
+
+func TestPodsOfAReplicaSetAreKeptAwayByOthers(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("orders", 1, "db:v1", leadertest.AntiAffinity("stock"))
+		w.Settle()
+		w.PutReplicaSet("stock", 4, "v1")
+		w.Settle()
+		for node := range w.AppPodsByNode("orders") {
+			if stock := w.AppPodsByNode("stock"); node == "" || stock[node] > 0 || stock[""] > 0 {
+				t.Errorf("orders runs on %q, stock on %v", node, stock)
+			}
+		}
+	})
+}

@@ -1,0 +1,203 @@
+package statefulset_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+func TestAStatefulSetMakesItsPodsInOrder(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 3, "v1")
+		time.Sleep(150 * time.Millisecond)
+		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1")
+		w.Advance(time.Second)
+		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
+		for i, p := range w.Pods() {
+			name := fmt.Sprint("db-", i)
+			got := []string{p.Spec.Hostname, p.Spec.Subdomain, p.Labels["statefulset.kubernetes.io/pod-name"], p.Labels["apps.kubernetes.io/pod-index"]}
+			if want := []string{name, "db", name, fmt.Sprint(i)}; !slices.Equal(got, want) {
+				t.Errorf("pod %s has host name, subdomain and labels %q, want %q", p.Name, got, want)
+			}
+		}
+		s := leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db"))).Status
+		if got := []int32{s.Replicas, s.ReadyReplicas, s.AvailableReplicas, s.UpdatedReplicas, s.CurrentReplicas}; !slices.Equal(got, []int32{3, 3, 3, 3, 3}) {
+			t.Errorf("the status counts %v", got)
+		}
+	})
+}
+
+// A misspelt image stops at the first Pod, and the right one goes on from there.
+func TestABadUpdateOfAStatefulSetStopsAtItsFirstPod(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 3, "v1")
+		w.Advance(3 * time.Second)
+		w.PutStatefulSet("db", 3, "bad")
+		w.Advance(time.Minute)
+		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 bad")
+		w.PutStatefulSet("db", 3, "v2")
+		w.Advance(10 * time.Second)
+		w.WantStatefulPods("db", "db-0 v2 ready, db-1 v2 ready, db-2 v2 ready")
+	})
+}
+
+func TestAStatefulSetThatBeganWithABadImageIsMendedByTheRightOne(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 2, "bad")
+		w.Advance(10 * time.Second)
+		w.WantStatefulPods("db", "db-0 bad")
+		w.PutStatefulSet("db", 2, "v1")
+		w.Advance(10 * time.Second)
+		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready")
+	})
+}
+
+// A node that is lost may still run its Pods: none of an ordinal is made twice.
+func TestAPodOfAStatefulSetStaysWithItsLostNode(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 3, "v1")
+		w.Advance(3 * time.Second)
+		const way = "\"skein node rm n3\""
+		var lost *corev1.Pod
+		for _, p := range w.Pods() {
+			if p.Spec.NodeName == "n3" {
+				lost = p
+			}
+		}
+		w.PowerOff("n3")
+		w.Advance(time.Minute)
+		now := leadertest.Decode[corev1.Pod](w, leadertest.MustGet(w, object.KeyOf(lost)))
+		if now.UID != lost.UID || now.Spec.NodeName != "n3" || now.Status.Reason != object.ReasonNodeLost || !strings.Contains(now.Status.Message, way) {
+			t.Errorf("pod %s is %s on %s for the reason %q: %s", lost.Name, now.UID, now.Spec.NodeName, now.Status.Reason, now.Status.Message)
+		}
+		w.Delete(state.Key{Kind: object.KindNode, Name: "n3"}) // a person says that it is off
+		w.Advance(5 * time.Second)
+		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
+	})
+}
+
+func TestAnExclusivePodOfAStatefulSetMovesWithItsLease(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 3, "v1", func(s *appsv1.StatefulSet) {
+			s.Spec.Template.Annotations = map[string]string{object.AnnotationExclusive: "true"}
+		})
+		w.Advance(3 * time.Second)
+		w.PowerOff("n3")
+		w.Advance(time.Minute)
+		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
+		if on := w.PodsByNode(); on["n3"] > 0 {
+			t.Errorf("%d Pods are on the lost node", on["n3"])
+		}
+	})
+}
+
+// Each ordinal has a claim of its own, which its Pods find again.
+func TestThePodsOfAStatefulSetKeepTheirClaims(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 3, "v1", leadertest.ClaimTemplate("1Gi"))
+		w.Advance(5 * time.Second)
+		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
+		home := map[string]string{}
+		for _, p := range w.Pods() {
+			if home[p.Name] = w.VolumeNode("data-" + p.Name); home[p.Name] != p.Spec.NodeName {
+				t.Errorf("pod %s runs on %s, and its data is on %s", p.Name, p.Spec.NodeName, home[p.Name])
+			}
+		}
+		w.PutStatefulSet("db", 1, "v2", leadertest.ClaimTemplate("2Gi"))
+		w.Advance(10 * time.Second)
+		w.WantStatefulPods("db", "db-0 v2 ready")
+		w.PutStatefulSet("db", 3, "v2", leadertest.ClaimTemplate("2Gi"))
+		w.Advance(10 * time.Second)
+		w.WantStatefulPods("db", "db-0 v2 ready, db-1 v2 ready, db-2 v2 ready")
+		for _, p := range w.Pods() {
+			if p.Spec.NodeName != home[p.Name] {
+				t.Errorf("pod %s came back on %s, and its data is on %s", p.Name, p.Spec.NodeName, home[p.Name])
+			}
+			c := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.MustGet(w, leadertest.ClaimKey("data-"+p.Name)))
+			if size := c.Spec.Resources.Requests.Storage().String(); size != "2Gi" {
+				t.Errorf("claim %s asks for %s, want 2Gi", c.Name, size)
+			}
+		}
+	})
+}
+
+// A Pod that runs is worth more than a replacement that waits.
+func TestAHealthyPodStaysWhileNoNodeTakesItsReplacement(t *testing.T) {
+	asks := func(cpu string) func(*appsv1.StatefulSet) {
+		return func(s *appsv1.StatefulSet) {
+			s.Spec.Template.Spec.Containers[0].Resources.Requests = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse(cpu)}
+		}
+	}
+	disk := func(w *leadertest.World, full corev1.ConditionStatus) {
+		for _, name := range []string{"n1", "n2"} {
+			w.EditNode(name, func(n *corev1.Node) {
+				n.Status.Conditions = slices.DeleteFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeDiskPressure })
+				n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: full})
+			})
+		}
+	}
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		held := func(want string) {
+			t.Helper()
+			s := leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))
+			if why := apps.HeldUpdate(s); want == "" && why != "" || !strings.Contains(why, want) {
+				t.Errorf("the update is held as %q, want %q", why, want)
+			}
+		}
+		w.PutStatefulSet("db", 1, "v1")
+		w.Advance(3 * time.Second)
+		w.PutStatefulSet("db", 1, "v2", asks("200"))
+		w.Advance(time.Minute)
+		w.WantStatefulPods("db", "db-0 v1 ready")
+		held("too little cpu")
+
+		disk(w, corev1.ConditionTrue)
+		w.PutStatefulSet("db", 1, "v2")
+		w.Advance(time.Minute)
+		w.WantStatefulPods("db", "db-0 v1 ready")
+		held("n1: its disk is full")
+
+		disk(w, corev1.ConditionFalse)
+		w.Advance(10 * time.Second)
+		w.WantStatefulPods("db", "db-0 v2 ready")
+		held("")
+	})
+}
+
+// The name of a StatefulSet's Pod is taken until the released one is deleted.
+func TestAStatefulSetWaitsForTheNameOfAReleasedPod(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 1, "v1")
+		w.Settle()
+		p := w.Relabel("db", "debug")
+		w.Advance(20 * time.Second)
+		w.WantReleased(p)
+		if w.Events("db")["FailedCreate"] == 0 {
+			t.Error("nothing says that the name is taken")
+		}
+		w.Relabel("debug", "db")
+		w.Advance(20 * time.Second)
+		if back := w.Pods()[0]; back.UID != p.UID || len(back.OwnerReferences) != 1 {
+			t.Errorf("with its labels again the Pod is %+v", back.ObjectMeta)
+		}
+		p = w.Relabel("db", "debug")
+		w.Advance(20 * time.Second)
+		w.Delete(object.KeyOf(p))
+		w.Advance(20 * time.Second)
+		if next := w.Pods()[0]; next.UID == p.UID || next.Labels["app"] != "db" || !core.PodReady(next) {
+			t.Errorf("the Pod is %+v", next.ObjectMeta)
+		}
+	})
+}
