@@ -166,26 +166,29 @@ func (NoPeers) Probe(context.Context, string, netip.AddrPort, uint64) skeinv1.Pr
 	return skeinv1.ProbeResult_PROBE_RESULT_SILENT
 }
 
-// Vault holds an unencrypted CA and seals Secrets with SealingKey.
-type Vault struct{ ca *identity.Authority }
+// Vault holds an unencrypted CA and seals Secrets with a fixed key. The zero Vault has the key
+// of a new World.
+type Vault struct {
+	ca    *identity.Authority
+	keyID byte
+}
 
 func (Vault) Accept([]byte) error { return nil }
 
 func (v Vault) Authority(context.Context) (*identity.Authority, error) { return v.ca, nil }
 
-// SealingKey is the key with which Vault seals Secrets.
-var SealingKey = bytes.Repeat([]byte{7}, identity.SealingKeySize)
+func (v Vault) key() []byte { return bytes.Repeat([]byte{7 + v.keyID}, identity.SealingKeySize) }
 
-func (Vault) Seal(secret []byte, purpose string) ([]byte, error) {
-	return identity.Seal(SealingKey, secret, purpose, rand.Reader)
+func (v Vault) Seal(secret []byte, purpose string) ([]byte, error) {
+	return identity.Seal(v.key(), secret, purpose, rand.Reader)
 }
 
-func (Vault) Unseal(sealed []byte, purpose string) ([]byte, error) {
-	return identity.Unseal(SealingKey, sealed, purpose)
+func (v Vault) Unseal(sealed []byte, purpose string) ([]byte, error) {
+	return identity.Unseal(v.key(), sealed, purpose)
 }
 
-func (Vault) Mark(secret []byte, purpose string) ([]byte, error) {
-	return identity.Mark(SealingKey, secret, purpose)
+func (v Vault) Mark(secret []byte, purpose string) ([]byte, error) {
+	return identity.Mark(v.key(), secret, purpose)
 }
 
 // echoPods runs commands that print "hello", echo one byte and then wait for the call to end.

@@ -60,7 +60,7 @@ func Start(t testing.TB) *World {
 	w := &World{T: t, CA: ca, Duties: &Duties{}, Images: &Images{}, Consensus: NewConsensus()}
 	w.Server = api.New(backend.Config{
 		Name: "n1", Version: "test", Versions: &skeinv1.VersionResponse{Version: "test"},
-		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, Holdings: w.Images, Voting: Vault{ca}, Sealer: Vault{},
+		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, Holdings: w.Images, Voting: Vault{ca: ca}, Sealer: Vault{},
 		UID: uuid.NewString, Random: rand.Reader, Logger: slog.New(slog.DiscardHandler),
 		Cluster: backend.Cluster{
 			ID: "c1", CA: ca.Certificate(), GossipKeys: func() [][]byte { return [][]byte{make([]byte, 32)} },
@@ -72,6 +72,13 @@ func Start(t testing.TB) *World {
 	w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns"}})
 	w.Put(peer.NewNode("n1", "f1", netip.MustParseAddrPort("192.0.2.1:7373"), "node1", time.Now()))
 	return w
+}
+
+// UseOtherSealingKey gives the server the sealing key of another cluster. No request may be in
+// progress.
+func (w *World) UseOtherSealingKey() {
+	w.Backend.Cfg.Sealer = Vault{keyID: 1}
+	w.Backend.Store = w.Backend.NewStore()
 }
 
 // StopClock stops the server's wall clock, by which tokens expire, and returns a function that

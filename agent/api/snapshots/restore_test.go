@@ -231,10 +231,8 @@ func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
 		t.Errorf("its own cluster needs no passphrase: %v, %v", actions(out), err)
 	}
 
-	before := apitest.SealingKey
-	apitest.SealingKey = bytes.Repeat([]byte{8}, len(before)) // another cluster's
-	defer func() { apitest.SealingKey = before }()
 	other := apitest.Start(t)
+	other.UseOtherSealingKey()
 	for _, wrong := range []string{"", "another passphrase"} {
 		_, err := other.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Passphrase: wrong})
 		apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
@@ -252,6 +250,7 @@ func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
 
 	// One that was saved without still opens, and says what is missing.
 	third := apitest.Start(t)
+	third.UseOtherSealingKey()
 	out, err = third.RestoreSnapshot(plain, &skeinv1.RestoreSnapshotRequest{})
 	if err != nil || len(out.GetUnopened()) != 1 || out.GetUnopened()[0].GetName() != "one-secret0" {
 		t.Fatalf("%v, %v", out.GetUnopened(), err)

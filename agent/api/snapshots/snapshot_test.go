@@ -233,9 +233,7 @@ func TestASnapshotKeepsSecretsSealedAndGivesThemBack(t *testing.T) {
 	if s, err := object.OpenSecret(row, apitest.Vault{}); err != nil || string(s.Data["password"]) != apitest.SecretValue {
 		t.Errorf("restored: %v, %v", s, err)
 	}
-	before := apitest.SealingKey
-	apitest.SealingKey = bytes.Repeat([]byte{8}, len(before))
-	defer func() { apitest.SealingKey = before }()
+	w.UseOtherSealingKey()
 	told := ""
 	for _, a := range restore().GetApplied() {
 		if a.GetObject().GetKind() == "secret" {
