@@ -11,7 +11,6 @@ import (
 	"testing"
 )
 
-
 func TestADataDirectoryOfANewerFormatIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
 		fmt.Sprintln(DefaultFormat + 1): fmt.Sprintf("has format %d, and this build reads up to %d", DefaultFormat+1, DefaultFormat),
