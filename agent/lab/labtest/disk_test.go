@@ -200,7 +200,7 @@ func TestABadDiskCostsNoWriteAndNoNode(t *testing.T) {
 			for i, f := range diskFaults {
 				leader, victim := l.leader()
 				if role == "leader" {
-					leader, victim = victim, leader
+					victim = leader
 				}
 				names := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == victim })
 				w := l.write(names[0])

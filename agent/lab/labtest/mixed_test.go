@@ -16,10 +16,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/object"
 )
 
-const nextFormat = agent.DefaultFormat + 1
+const nextFormat = object.FormatNewest + 1
 
 // built is a build of skeind of another version, which reads one more format.
 func built(t *testing.T) string {

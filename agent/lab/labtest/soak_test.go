@@ -206,11 +206,11 @@ func (l *lab) disk(node string, add func(string, int)) {
 	top := filepath.Join(l.dir, node)
 	err := filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
-			return nil // it went away meanwhile
+			return nil //nolint:nilerr // deleted during the walk
 		}
 		info, err := entry.Info()
 		if err != nil || entry.Name() == "agent.log" {
-			return nil
+			return nil //nolint:nilerr // deleted during the walk
 		}
 		add("files", 1)
 		if strings.Contains(path, "/data/raft/") {

@@ -112,11 +112,11 @@ func finds(t *testing.T, dir string, words ...string) (out []string) {
 	}
 	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() {
-			return nil // it came and went
+			return nil //nolint:nilerr // deleted during the walk
 		}
 		body, err := os.ReadFile(path)
 		if err != nil {
-			return nil
+			return nil //nolint:nilerr // deleted during the walk
 		}
 		for _, w := range all {
 			if bytes.Contains(body, w) {
