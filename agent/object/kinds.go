@@ -84,7 +84,8 @@ const (
 //	   metrics of programs in HorizontalPodAutoscalers;
 //	   leases of addresses that end within a second
 //	11 hosts that probes and hooks name; tokens of ServiceAccounts; PersistentVolumes of other drivers of CSI
-const FormatNewest = 11
+//	12 backup schedules that end a week with Sunday (7, fri-sun) or spell a descriptor freely (@Daily)
+const FormatNewest = 12
 
 // kinds lists the kinds, in the order in which people see them. DESIGN.md
 // says how to add one.

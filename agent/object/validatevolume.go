@@ -1,6 +1,7 @@
 package object
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object/backup"
@@ -40,6 +41,11 @@ func refuseBackupSettings(p *schema.Problems, annotations map[string]string, pat
 // volumeSettingsFormat returns the least format whose builds take the settings of volumes that an
 // object has, 0 if it has none, and which it is.
 func volumeSettingsFormat(sets ...map[string]string) (format uint32, because string) {
+	for _, set := range sets {
+		if text := set[backup.AnnotationSchedule]; backup.UsesExtendedSyntax(text) {
+			return backup.FormatExtendedSyntax, fmt.Sprintf("the backup schedule %q", text)
+		}
+	}
 	for _, set := range sets {
 		for _, key := range []string{core.AnnotationImageFiles, networking.AnnotationNames} {
 			if _, given := set[key]; given {
