@@ -53,6 +53,7 @@ func (b *bench) weigh(ctx context.Context, l *lab, leader string) error {
 	follow := figure{name: "agent, idle, 10 Pods a node: CPU, the others", unit: "%", goal: "0.5 % of a core"}
 	pss := figure{name: "agent, idle, 10 Pods a node: memory, PSS", unit: "MB", goal: "40 MB"}
 	anon := figure{name: "agent, idle, 10 Pods a node: memory, anonymous", unit: "MB", goal: "25 MB"}
+	rss := figure{name: "agent, idle, 10 Pods a node: memory, RSS", unit: "MB"} // the agents of a lab share their binary
 	for range b.runs {
 		before := map[string]time.Duration{}
 		for node, pid := range pids {
@@ -80,9 +81,10 @@ func (b *bench) weigh(ctx context.Context, l *lab, leader string) error {
 				return err
 			}
 			pss.values, anon.values = append(pss.values, m["Pss"]), append(anon.values, m["Anonymous"])
+			rss.values = append(rss.values, m["Rss"])
 		}
 	}
-	for _, f := range []figure{lead, follow, pss, anon} {
+	for _, f := range []figure{lead, follow, pss, anon, rss} {
 		b.tell(f)
 	}
 	return nil
