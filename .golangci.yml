@@ -142,6 +142,7 @@ linters:
             - "**/agent/leader/ipam/**"
             - "**/agent/leader/scheduler/**"
             - "**/agent/leader/service/**"
+            - "!$test"
           allow:
             - github.com/skein-dev/skein/agent/leader/cache
             - github.com/skein-dev/skein/agent/leader/controller

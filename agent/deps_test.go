@@ -132,7 +132,7 @@ func TestControllersMeetOnlyInTheLeader(t *testing.T) {
 	const leader = module + "agent/leader/"
 	for _, p := range list(t, "./agent/leader/...") {
 		own, below := strings.CutPrefix(p.ImportPath, leader)
-		if !below {
+		if !below || own == "leadertest" { // the fixture runs a whole leader
 			continue
 		}
 		may, known := leaderImports[own]

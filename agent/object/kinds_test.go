@@ -29,6 +29,8 @@ var mayNameKinds = map[string]string{
 	"printer":                 "describe has a layout for each kind",
 	"metrics":                 "kube-state-metrics has names for each kind",
 	"manifest/oldversions.go": "it lists the versions of kinds that Kubernetes has given up",
+	"api/apitest":             "test fixture",
+	"leader/leadertest":       "test fixture",
 	"agenttest":               "the simulation checks what each kind promises",
 }
 
