@@ -75,6 +75,7 @@ func speak(t *testing.T, p *Namespaces, from, to, addr string) string {
 }
 
 func TestPodsOfOneMachineReachEachOtherByTheirOwnAddresses(t *testing.T) {
+	t.Parallel()
 	p := open(t)
 	onMachine(t, func() {
 		wired(t, p, "a", "10.64.0.1")
@@ -95,6 +96,7 @@ func link(t *testing.T, pod string) netlink.Link {
 }
 
 func TestWiringAgainLeavesTheLinkAsItIs(t *testing.T) {
+	t.Parallel()
 	p := open(t)
 	onMachine(t, func() {
 		wired(t, p, "a", "10.64.0.1")
@@ -107,6 +109,7 @@ func TestWiringAgainLeavesTheLinkAsItIs(t *testing.T) {
 }
 
 func TestAnotherMTUKeepsTheLink(t *testing.T) {
+	t.Parallel()
 	p := open(t)
 	onMachine(t, func() {
 		wired(t, p, "a", "10.64.0.1")
@@ -128,6 +131,7 @@ func TestAnotherMTUKeepsTheLink(t *testing.T) {
 }
 
 func TestWhatSomebodyRemovedIsMadeAgain(t *testing.T) {
+	t.Parallel()
 	var theirs *Namespaces
 	breaks := map[string]func(t *testing.T){
 		"the link": func(t *testing.T) {
@@ -178,6 +182,7 @@ func TestWhatSomebodyRemovedIsMadeAgain(t *testing.T) {
 }
 
 func TestAPodThatTakesAnotherAddressIsNotHeard(t *testing.T) {
+	t.Parallel()
 	p := open(t)
 	onMachine(t, func() {
 		wired(t, p, "a", "10.64.0.1")
@@ -203,6 +208,7 @@ func TestAPodThatTakesAnotherAddressIsNotHeard(t *testing.T) {
 }
 
 func TestRemoveLinksIncludesDeletedPods(t *testing.T) {
+	t.Parallel()
 	p := open(t)
 	onMachine(t, func() {
 		wired(t, p, "a", "10.64.0.1")

@@ -5,7 +5,6 @@ package network
 import (
 	"context"
 	"net/netip"
-	"runtime"
 	"testing"
 	"time"
 
@@ -27,12 +26,12 @@ func TestWhatIsTornIsTold(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		told, done := make(chan string, 1024), make(chan error, 1)
 		go func() {
-			runtime.LockOSThread() // and ends with it
-			if err := netns.Set(ns); err != nil {
-				done <- err
-				return
-			}
-			done <- WatchLinks(ctx, func(link string, addr netip.Addr) { told <- link + addr.String() })
+			done <- onThrowawayThread(func() error {
+				if err := netns.Set(ns); err != nil {
+					return err
+				}
+				return WatchLinks(ctx, func(link string, addr netip.Addr) { told <- link + addr.String() })
+			})
 		}()
 		for what, tt := range map[string]struct {
 			ruin func() error

@@ -10,7 +10,9 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -260,10 +262,10 @@ func TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := make(chan struct{})
-	swaps := 0
+	var swaps atomic.Int64
 	var swapper sync.WaitGroup
 	swapper.Go(func() {
-		for a, link := filepath.Join(dir, "a"), filepath.Join(dir, "link"); ; swaps++ {
+		for a, link := filepath.Join(dir, "a"), filepath.Join(dir, "link"); ; swaps.Add(1) {
 			select {
 			case <-done:
 				return
@@ -276,7 +278,10 @@ func TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere(t *testing.T) {
 		}
 	})
 	mounted, refused := 0, 0
-	for i := range 5000 {
+	// On a busy machine the swapper can be descheduled for most of the minimum number of turns.
+	raced := func() bool { return mounted >= 100 && refused >= 100 && swaps.Load() >= 1000 }
+	deadline := time.Now().Add(time.Minute)
+	for i := 0; i < 5000 || !raced() && time.Now().Before(deadline); i++ {
 		for _, sub := range []string{"a/b", "a", "a/new"} {
 			at, err := s.Sub("p1", "c.0", 0, dir, sub)
 			if err != nil {
@@ -294,9 +299,9 @@ func TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere(t *testing.T) {
 	if list := must(os.ReadDir(prey))(t); len(list) != 1 {
 		t.Errorf("something was made outside: %v", list)
 	}
-	t.Logf("%d swaps; %d mounts in the volume, %d refusals", swaps, mounted, refused)
-	if mounted < 100 || refused < 100 || swaps < 1000 {
-		t.Errorf("the race was not run: %d mounts, %d refusals, %d swaps", mounted, refused, swaps)
+	t.Logf("%d swaps; %d mounts in the volume, %d refusals", swaps.Load(), mounted, refused)
+	if !raced() {
+		t.Errorf("the race was not run: %d mounts, %d refusals, %d swaps", mounted, refused, swaps.Load())
 	}
 }
 
