@@ -37,6 +37,10 @@ func tests(t *testing.T, folder string) []string {
 }
 
 func TestPagesNameTestsThatExist(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	there := map[string][]string{} // by folder
 	for page, least := range map[string]int{"security.md": 50, "guarantees.md": 1} {
 		text, err := os.ReadFile(filepath.Join("../docs", page))
@@ -85,6 +89,10 @@ func anchor(heading string) string {
 // Relative links of Markdown files lead to files and headings that exist, and
 // so does each docs/PAGE.md that code, scripts and messages name.
 func TestPagesThatAreNamedExist(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	pages := 0
 	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -193,6 +193,10 @@ func voterDir(t *testing.T) string {
 }
 
 func TestARecoveryOutlivesAPowerCutAtEverySync(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	from := powerFrom + "=" + voterDir(t)
 	var moments atomic.Int64
 	_, wrong, err := power.Survives(powerLife(t, nil, from), 2, func(dir, said string) error {

@@ -354,6 +354,10 @@ func TestALivenessProbeHasAGraceOfItsOwn(t *testing.T) {
 
 // What exits at once forever takes no more and no more of the machine.
 func TestWhatExitsAtOnceForever(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w, d := told(t, map[string]containertest.Process{"c": secondsLong(0, 1), "one": secondsLong(0, 0)})
 		defer w.run()()

@@ -109,6 +109,10 @@ func TestAFullDiskGivesUpImages(t *testing.T) {
 }
 
 func TestImagesThatNobodyUsesGoInTime(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("too slow under the race detector")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		s := &shelf{}

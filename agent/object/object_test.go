@@ -14,6 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func TestEncodeThenDecodeGivesTheSame(t *testing.T) {
@@ -173,7 +174,7 @@ func TestNames(t *testing.T) {
 	if got := PodName("w", math.MaxUint64); len(got) != len("w-xxxxx") {
 		t.Errorf("got %s", got)
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		ref := rapid.String().Draw(t, "reference")
 		name := ImageName(ref)
 		p := &schema.Problems{}

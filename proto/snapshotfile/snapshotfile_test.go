@@ -44,6 +44,10 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 }
 
 func TestAFileThatIsCutOrAlteredIsRefused(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+	}
 	whole := sample(t, 60)
 	for i := range whole {
 		if _, err := Read(bytes.NewReader(whole[:i]), nil); !errors.Is(err, ErrCut) && !errors.Is(err, ErrNoSnapshot) {
