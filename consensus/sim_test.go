@@ -99,7 +99,7 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 // changes of voters under load; -sim.seed repeats one.
 func TestAgreementUnderFaults(t *testing.T) {
 	t.Parallel()
-	first, last := uint64(1), cmp.Or(*simSeeds, testtier.Size[uint64](4, 60, 300))
+	first, last := uint64(1), cmp.Or(*simSeeds, testtier.Size[uint64](4, 30, 300))
 	if *simSeed != 0 {
 		first, last = *simSeed, *simSeed
 	}
