@@ -39,6 +39,9 @@ var messageSearches = map[string]string{
 	"(*agent/agenttest.trace).note":            "the simulation observes agents by their logs",
 	"(*agent/agenttest.Cluster).declareOff":    "the simulation compares the age that people are told with that of the copy",
 
+	// Test fixtures that check the wording of a message.
+	"(*agent/leader/leadertest.World).WantProgress": "the words are given by the test",
+
 	// Nothing depends on these but how a message is laid out.
 	"agent/object/schema.Terse":                   "leaves out examples",
 	"runtime/image/registry.shorten":              "leaves out what wraps a cause",
