@@ -106,9 +106,13 @@ func (s *samples) take(list []*skeinv1.ContainerSample, uids []string, now time.
 		next := sample{c, now.Add(-time.Duration(c.GetAgeNs()))}
 		before, known := s.last[c.GetPodUid()][c.GetContainer()]
 		known = known && before.GetAttempt() == c.GetAttempt()
-		if have, is := s.usage[c.GetPodUid()][c.GetContainer()]; is && known && next.at.Sub(before.at) < windowLeast {
-			next, used[c.GetPodUid()][c.GetContainer()] = before, have
-		} else if known {
+		switch {
+		case known && next.at.Sub(before.at) < windowLeast:
+			next = before // too close to compare, even if the container has no usage yet
+			if have, ok := s.usage[c.GetPodUid()][c.GetContainer()]; ok {
+				used[c.GetPodUid()][c.GetContainer()] = have
+			}
+		case known:
 			used[c.GetPodUid()][c.GetContainer()] = usedBetween(before, next)
 		}
 		last[c.GetPodUid()][c.GetContainer()] = next

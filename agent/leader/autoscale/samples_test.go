@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/consensus/state"
@@ -34,5 +35,27 @@ func TestNothingIsKeptOfPodsThatAreGone(t *testing.T) {
 	got := slices.Concat(slices.Collect(maps.Keys(s.containers)), slices.Collect(maps.Keys(s.last)), slices.Collect(maps.Keys(s.usage)))
 	if want := []string{"c", "c", "c"}; !slices.Equal(got, want) {
 		t.Errorf("containers, samples and usage are kept of %v, want %v", got, want)
+	}
+}
+
+// A reconcile can follow another at once. The two samples of a new container then show no CPU time,
+// which must not be read as an idle container.
+func TestTheFirstUsageNeedsAFullWindow(t *testing.T) {
+	t.Parallel()
+	s, start := newSamples(), time.Now()
+	take := func(after, cpu time.Duration) (usage, bool) {
+		s.take([]*skeinv1.ContainerSample{{PodUid: "a", Container: "main", CpuNs: cpu.Nanoseconds()}}, []string{"a"}, start.Add(after))
+		u, ok := s.usage["a"]["main"]
+		return u, ok
+	}
+	for _, after := range []time.Duration{0, 0, windowLeast - time.Millisecond} {
+		if u, ok := take(after, 0); ok {
+			t.Fatalf("usage after %s is %v cores, want none yet", after, u.cpu)
+		}
+	}
+	for range 2 { // a sample that follows at once keeps the result
+		if u, ok := take(windowLeast, windowLeast/2); !ok || u.cpu != 0.5 || !u.from.Equal(start) {
+			t.Errorf("usage is %+v (known: %t), want 0.5 cores since the first sample", u, ok)
+		}
 	}
 }
