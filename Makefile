@@ -36,7 +36,7 @@ build: deps payload ## Build bin/skeind and bin/skein (default)
 
 .PHONY: deps
 deps: ## Install the Debian packages that the build and the tests need
-	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables jq procps zstd
+	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables e2fsprogs jq procps zstd
 
 PACKAGE_ARCHES ?= amd64 arm64
 CROSS_amd64 := gcc-x86-64-linux-gnu libc6-dev-amd64-cross
@@ -98,7 +98,7 @@ PROMTOOL := $(CACHE)/promtool/usr/bin
 $(PROMTOOL)/promtool:
 	rm -rf $(CACHE)/promtool && mkdir -p $(CACHE)/promtool
 	cd $(CACHE)/promtool; \
-	download() { apt-get -qq download promtool 2>/dev/null || apt-get -qq download prometheus; }; \
+	download() { apt-get -qq download promtool 2>/dev/null || apt-get -qq download prometheus 2>/dev/null; }; \
 	download || { apt-get -qq update && download; }; \
 	dpkg-deb --fsys-tarfile *.deb | tar -x ./usr/bin/promtool; rm *.deb
 

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/skein-dev/skein/internal/testtier"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -85,7 +86,7 @@ func TestCellsCannotMoveTheCursor(t *testing.T) {
 
 func TestColumnsStartAtTheSamePlaceInEveryRow(t *testing.T) {
 	left, right := rapid.StringMatching(`[a-z日é🦢]{0,6}`), rapid.StringMatching(`[A-Z]{1,6}`)
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		var rows [][]string
 		for range rapid.IntRange(1, 5).Draw(t, "rows") {
 			rows = append(rows, []string{left.Draw(t, "left"), right.Draw(t, "right")})
@@ -105,7 +106,7 @@ func TestColumnsStartAtTheSamePlaceInEveryRow(t *testing.T) {
 }
 
 func TestCutFitsTheTerminal(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		text := rapid.StringMatching(`[a-z日🦢é ]{0,30}`).Draw(t, "text")
 		columns := rapid.IntRange(2, 20).Draw(t, "columns")
 		got := cut(text, columns)

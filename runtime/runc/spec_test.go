@@ -14,6 +14,7 @@ import (
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"pgregory.net/rapid"
 
+	"github.com/skein-dev/skein/internal/testtier"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -160,7 +161,7 @@ func TestCheckSpecRefuses(t *testing.T) {
 // and nobody has more than asked for.
 func TestSpecsPassPolicy(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainFrame()
 		names := rapid.SliceOfN(rapid.SampledFrom(append([]string{"ALL", "net_admin", "CAP_CHOWN"}, allCapabilities...)), 0, 4)
 		c.Security = container.Security{
@@ -194,7 +195,7 @@ func TestSpecsPassPolicy(t *testing.T) {
 // last look has no capability and no privilege that its namespace does not allow.
 func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainFrame()
 		bare := func(list []string) []string {
 			var out []string
@@ -244,7 +245,7 @@ func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
 // does not allow them, or they were not asked for.
 func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		c, f := plainSpec(), plainFrame()
 		rarely := func(what string) bool { return rapid.IntRange(0, 3).Draw(t, what) == 0 }
 		c.Sandbox.HostPIDs, c.Sandbox.HostIPC = rarely("host pids"), rarely("host ipc")

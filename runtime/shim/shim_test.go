@@ -12,6 +12,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func newDir(t *testing.T) Dir {
@@ -116,7 +118,7 @@ func TestStatReadsAnyName(t *testing.T) {
 
 func TestHeaderIsReadAsWritten(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		want := Header{
 			Stream: rapid.SampledFrom([]byte{Stdout, Stderr, Lost}).Draw(t, "stream"),
 			Len:    rapid.IntRange(0, MaxFrame).Draw(t, "len"),
@@ -137,7 +139,7 @@ func TestHeaderIsReadAsWritten(t *testing.T) {
 // Whatever the frames, the lines put together are what was written.
 func TestLinesHoldAllThatWasWritten(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		var want, got [2]strings.Builder
 		a := newAssembler(func(l Line) error {
 			if len(l.Text) > MaxLine {

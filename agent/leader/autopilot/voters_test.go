@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // parse reads a membership: members as "a+ b+ c" (+ votes), seats as
@@ -129,7 +130,7 @@ func TestWantedVotersAreOddAndNoMoreThanMay(t *testing.T) {
 // number of voters where enough nodes live, and no change it makes takes away a
 // quorum that was there.
 func TestVoterChangesKeepTheQuorumAndComeToRest(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		a := parse("n0", "n0+", "n0")
 		next := 1
 		t.Repeat(map[string]func(*rapid.T){

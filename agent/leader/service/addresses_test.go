@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func poolAddr(n int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(50 + n)}) }
@@ -73,7 +74,7 @@ func (h *history) change(t *rapid.T) {
 }
 
 func TestWhoHasAnAddressKeepsIt(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		h := someHistory(t)
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			before := map[netip.Addr]object.AddressUse{}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func TestAllowance(t *testing.T) {
@@ -29,7 +31,7 @@ func TestAllowance(t *testing.T) {
 // TestTheBudgetIsKept spends as much as it may at any times, and looks at every
 // minute of it.
 func TestTheBudgetIsKept(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		type spending struct {
 			at time.Time
 			n  int

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 // flap makes n2 die and return, and tells how long its loss took.
@@ -71,7 +73,7 @@ func TestSomebodyIsTrustedWhateverHappens(t *testing.T) {
 }
 
 func TestFlapsAreBoundedAndForgotten(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		var f flaps
 		now := time.Unix(1000, 0)
 		for range rapid.IntRange(0, 60).Draw(t, "times") {

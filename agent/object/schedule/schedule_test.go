@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 func mustParse(t testing.TB, text, zone string) *Schedule {
@@ -170,7 +172,7 @@ func TestNextIsWhatTheClocksShow(t *testing.T) {
 			return fmt.Sprintf("%d,%d", n.Draw(t, name), n.Draw(t, name))
 		}
 	}
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		zone, _ := Zone(rapid.SampledFrom(names).Draw(t, "zone"))
 		text := part(t, "minute", 0, 59) + " " + part(t, "hour", 0, 23) + " " + rapid.SampledFrom([]string{"* * *", "* * 0", "*/2 * *", "1-15 * 6"}).Draw(t, "days")
 		s, err := Parse(text, zone)

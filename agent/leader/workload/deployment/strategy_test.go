@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/testtier"
 )
 
 var noon = time.Date(2000, 1, 1, 12, 0, 0, 0, time.UTC)
@@ -153,7 +154,7 @@ func TestPlanSaysWhenTimeAloneChangesSomething(t *testing.T) {
 // Whatever there is, one step keeps within the bounds, and steps end where
 // nothing is left to do, as long as what is new gets ready.
 func TestRolloutPlanKeepsItsBoundsAndEnds(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		w := strategy{
 			replicas: rapid.IntRange(0, 6).Draw(t, "replicas"), surge: rapid.IntRange(0, 3).Draw(t, "surge"),
 			unavailable: rapid.IntRange(0, 3).Draw(t, "unavailable"), recreate: rapid.IntRange(0, 4).Draw(t, "recreate") == 0,
@@ -328,7 +329,7 @@ func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
 // Whatever there is, a canary and a pause keep within the bounds, and come to rest
 // with the Pods of two revisions, as many of each as there are to be.
 func TestCanaryPlanKeepsItsBoundsAndEnds(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		w := strategy{
 			replicas: rapid.IntRange(0, 6).Draw(t, "replicas"), surge: rapid.IntRange(0, 3).Draw(t, "surge"),
 			unavailable: rapid.IntRange(0, 3).Draw(t, "unavailable"), canary: rapid.IntRange(1, 4).Draw(t, "canary"),
@@ -381,7 +382,7 @@ func TestCanaryPlanKeepsItsBoundsAndEnds(t *testing.T) {
 // where each machine has one port, all are replaced in the end, one missing at most.
 func TestOnlyOneHoldsWhatOnlyOneMayHold(t *testing.T) {
 	shape := &place.Shape{Ports: []place.Port{{Protocol: "TCP", Number: 80}}}
-	rapid.Check(t, func(t *rapid.T) {
+	testtier.Check(t, func(t *rapid.T) {
 		replicas := rapid.IntRange(1, 5).Draw(t, "replicas")
 		w := strategy{replicas: replicas, surge: rapid.IntRange(1, 3).Draw(t, "surge")}
 		most := replicas + w.surge
