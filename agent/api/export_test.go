@@ -17,11 +17,11 @@ const (
 
 type CallLimit = callLimit
 
-func (l *callLimit) Acquire(name string) bool { return l.acquire(name) }
-func (l *callLimit) Release(name string)      { l.release(name) }
+func (c *callLimit) Acquire(name string) bool { return c.acquire(name) }
+func (c *callLimit) Release(name string)      { c.release(name) }
 
 // Identities returns the number of callers that l tracks.
-func (l *callLimit) Identities() int {
+func (c *callLimit) Identities() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.open)
