@@ -20,11 +20,11 @@ type CallLimit = callLimit
 func (c *callLimit) Acquire(name string) bool { return c.acquire(name) }
 func (c *callLimit) Release(name string)      { c.release(name) }
 
-// Identities returns the number of callers that l tracks.
+// Identities returns the number of callers that c tracks.
 func (c *callLimit) Identities() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.open)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.open)
 }
 
 func (s *Server) CallLimit() *CallLimit   { return s.calls }
