@@ -70,7 +70,7 @@ func newDemand(c *Cluster, seed uint64) *demand {
 
 // pods is for how many Pods the load is at a time, without noise: a wave of 40 s.
 func (d *demand) pods(at time.Time) float64 {
-	if !d.rested.IsZero() {
+	if !d.rested.IsZero() && !at.Before(d.rested) {
 		return scaledRest
 	}
 	return 5 + 4*math.Sin(2*math.Pi*at.Sub(d.began).Seconds()/40)
