@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"cmp"
-	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -88,7 +87,7 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 		}
 		time.Sleep(time.Minute) // what waits for nobody gives up
 	})
-	if err := s.history.Check(20 * time.Second); err != nil && !errors.Is(err, history.ErrTooLong) {
+	if err := s.history.Check(5 * time.Minute); err != nil {
 		s.fail("%v", err)
 	}
 	return s
