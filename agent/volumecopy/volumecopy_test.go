@@ -72,6 +72,7 @@ func inWorld(t *testing.T, test func(*world)) {
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- w.copier.Run(ctx) }()
+		synctest.Wait() // Tests set fields without the lock, so the copier must be idle.
 		test(w)
 		stop()
 		if err := <-done; err != nil {
