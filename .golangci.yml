@@ -175,7 +175,6 @@ linters:
 
   exclusions:
     generated: strict
-    warn-unused: true
     rules:
       # Outside the state machine clocks and chance are handed in by habit, not
       # by rule.

@@ -127,7 +127,7 @@ func dial(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	return conn.File()
 }
 

@@ -66,7 +66,7 @@ func (r *request) parse() error {
 
 // handle runs a request and sends its replies.
 func (s *server) handle(r *request) {
-	defer r.conn.Close()
+	defer func() { _ = r.conn.Close() }()
 	p, err := s.dispatch(r)
 	if err != nil {
 		fmt.Fprintln(r.stdio[2], err) // as runc does

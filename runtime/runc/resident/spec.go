@@ -35,8 +35,8 @@ func convert(id, bundle string, spec *specs.Spec) (*configs.Config, error) {
 	for i, d := range devices {
 		devices[i] = new(*d)
 	}
-	specconv.AllowedDevices = devices                     //nolint:reassign // there is no other way to pass them
-	defer func() { specconv.AllowedDevices = defaults }() //nolint:reassign // restores the original
+	specconv.AllowedDevices = devices
+	defer func() { specconv.AllowedDevices = defaults }()
 
 	rootless := os.Geteuid() != 0
 	config, err := specconv.CreateLibcontainerConfig(&specconv.CreateOpts{
