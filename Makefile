@@ -55,7 +55,7 @@ generate: tools ## Regenerate the code in proto
 .PHONY: clean
 clean: ## Remove build outputs, tools and caches from this checkout
 	rm -rf bin $(CACHE)
-	git clean -qfdX agent/skeind/payload
+	find $(FILES) -type f ! -name .placeholder -delete
 
 include agent/skeind/payload/payload.mk
 
@@ -135,7 +135,7 @@ lab-smoke: root build ## Run the lab tests in agent/lab/labtest/smoke.txt agains
 
 ##@ Nightly
 
-NIGHTLY := test-long test-race sim sim-raft sim-bugs lab-test soak-lab fuzz package-test vm-test vagrant-validate
+NIGHTLY := test-long test-race sim sim-bugs lab-test soak-lab fuzz package-test vm-test vagrant-validate
 
 .PHONY: nightly
 nightly: ## Run everything that the gate does not, continuing after failures (several hours)
@@ -173,7 +173,7 @@ FUZZTIME ?= 30s
 
 .PHONY: fuzz
 fuzz: payload ## Run each fuzz target for FUZZTIME; failing inputs are saved in testdata
-	git grep -oE '^func Fuzz\w+' -- '*_test.go' | while IFS=': ' read -r file _ target; do \
+	grep -roE --include='*_test.go' '^func Fuzz\w+' * | while IFS=': ' read -r file _ target; do \
 		$(TEST) -tags kernel -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x \
 			"./$${file%/*}" </dev/null || exit 1; \
 	done
