@@ -61,7 +61,7 @@ func (c *Cache) put(row *state.Row) error {
 		if ns.DeletionTimestamp != nil || ns.Status.Phase == corev1.NamespaceTerminating {
 			c.Terminating[row.Key.Name] = true
 		}
-		c.setProject(row.Key.Name, core.IsComposeProject(ns))
+		c.setProject(row.Key.Name, object.IsProject(ns))
 		labels := ns.Labels
 		if labels == nil {
 			labels = map[string]string{}

@@ -15,8 +15,8 @@ const AnnotationDefaultSize = "compose.skein.dev/default-size"
 const defaultSizeReservation = 1 << 30
 
 // ReservedBytes returns how much disk space the scheduler reserves for a claim: its requested
-// size, or less while it still requests a default size. inProject is the result of
-// [IsComposeProject] for the claim's namespace.
+// size, or less while it still requests a default size. inProject reports whether the
+// claim's namespace was created from a Compose file.
 func ReservedBytes(c *corev1.PersistentVolumeClaim, inProject bool) int64 {
 	size := c.Spec.Resources.Requests.Storage()
 	text, annotated := c.Annotations[AnnotationDefaultSize]
@@ -27,12 +27,6 @@ func ReservedBytes(c *corev1.PersistentVolumeClaim, inProject bool) int64 {
 		return min(size.Value(), defaultSizeReservation)
 	}
 	return size.Value()
-}
-
-// IsComposeProject reports whether a namespace was created from a Compose file.
-func IsComposeProject(ns *corev1.Namespace) bool {
-	_, ok := ns.Annotations["com.docker.compose.project.config_files"]
-	return ok
 }
 
 // legacyDefaultSize is the default size of converters that do not set AnnotationDefaultSize.
