@@ -66,7 +66,7 @@ func (d *Driver) command(ctx context.Context, logFile string, args ...string) *e
 	return cmd
 }
 
-// complained gives the words of a resident runc as those of any other.
+// complained gives the words of a resident process as those of any other.
 func complained(err error) error {
 	var refused *server.RefusedError
 	if errors.As(err, &refused) {

@@ -30,10 +30,10 @@ type Config struct {
 	Step    func(string) // told of each step of [Call.End]; tests fail there
 }
 
-// A Client has at most one resident runc. It starts one when it is needed, and has it end
+// A Client has at most one resident process. It starts one when it is needed, and has it end
 // when it had nothing to do for a while.
 //
-// What a resident runc starts is its child, and stays a zombie until its end is written
+// What a resident process starts is its child, and stays a zombie until its end is written
 // down, as the shim does. What it leaves when it ends is the shim's.
 type Client struct {
 	cfg Config
@@ -47,7 +47,7 @@ type Client struct {
 // New returns a Client that has started nothing.
 func New(cfg Config) *Client { return &Client{cfg: cfg, log: cfg.Logger} }
 
-// A process is a resident runc.
+// A process is a running instance of the resident program.
 type process struct {
 	requests *net.UnixConn
 	handle   *os.Process
@@ -156,7 +156,7 @@ func (c *Client) start() error {
 	return nil
 }
 
-// Ensure returns the process ID of the resident runc. It starts one if there is none, also
+// Ensure returns the process ID of the resident process. It starts one if there is none, also
 // when one has just failed.
 func (c *Client) Ensure() (pid int, err error) {
 	c.mu.Lock()
@@ -170,7 +170,7 @@ func (c *Client) Ensure() (pid int, err error) {
 	return c.now.handle.Pid, nil
 }
 
-// Calls counts what the resident runc has not answered yet.
+// Calls counts what the resident process has not answered yet.
 func (c *Client) Calls() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -242,7 +242,7 @@ func (c *Client) Close() {
 	}
 }
 
-// A Call is a request that a resident runc has taken.
+// A Call is a request that a resident process has taken.
 type Call struct {
 	client  *Client
 	process *process
@@ -295,7 +295,7 @@ func (c *Call) giveUp() {
 // Close gives up what is still to be heard of the call.
 func (c *Call) Close() error { return c.conn.Close() }
 
-// A RefusedError is what a resident runc complained of.
+// A RefusedError is what a resident process complained of.
 type RefusedError struct{ Text string }
 
 func (e *RefusedError) Error() string { return "runc: " + e.Text }
