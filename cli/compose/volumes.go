@@ -5,6 +5,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +17,8 @@ import (
 const claimSize = "10Gi"
 
 // defaultSizeAnnotation marks a claim that requests claimSize by default. The scheduler reserves
-// only part of that size.
+// only part of that size. A claim with an explicit size has the value "none", which distinguishes
+// it from a default-sized claim of an older converter.
 const defaultSizeAnnotation = "compose.skein.dev/default-size"
 
 // mounts are the volumes of a service in its container.
@@ -73,14 +75,16 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 	return out
 }
 
-// sizeOf writes a size of mount(8) as Kubernetes does.
+var sizeWithUnit = regexp.MustCompile(`^([0-9.]+) ?([kmgtpe])i?b?$`)
+
+// sizeOf converts a size of mount(8) or Docker, whose units are binary, to a Kubernetes quantity.
 func sizeOf(text string) string {
 	text = strings.ToLower(text)
 	if text == "" || strings.HasSuffix(text, "%") {
 		return ""
 	}
-	if unit := text[len(text)-1]; unit >= 'a' {
-		return text[:len(text)-1] + strings.ToUpper(string(unit)) + "i"
+	if m := sizeWithUnit.FindStringSubmatch(text); m != nil {
+		return m[1] + strings.ToUpper(m[2]) + "i"
 	}
 	return text
 }
@@ -186,8 +190,12 @@ func (c *converter) claim(volume, source, at string, external bool) string { //n
 func (c *converter) putClaim(at, name, size string, spec object) {
 	spec["resources"] = object{"requests": object{"storage": cmp.Or(size, claimSize)}}
 	claim := c.put(at, "v1", "PersistentVolumeClaim", name, c.data(), object{"spec": spec})
-	if meta, ok := claim["metadata"].(object); ok && size == "" {
-		meta["annotations"] = object{defaultSizeAnnotation: claimSize}
+	if meta, ok := claim["metadata"].(object); ok {
+		defaulted := claimSize
+		if size != "" {
+			defaulted = "none"
+		}
+		meta["annotations"] = object{defaultSizeAnnotation: defaulted}
 	}
 }
 

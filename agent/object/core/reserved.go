@@ -6,8 +6,8 @@ import (
 )
 
 // AnnotationDefaultSize marks a claim whose size the Compose converter chose because the Compose
-// file specifies none. Its value is that size. It is outside the skein.dev prefix because older
-// builds reject unknown annotations there.
+// file specifies none. Its value is that size, or "none" if the file specifies one. It is outside
+// the skein.dev prefix because older builds reject unknown annotations there.
 const AnnotationDefaultSize = "compose.skein.dev/default-size"
 
 // defaultSizeReservation is the number of bytes reserved for a claim with a default size. A

@@ -24,6 +24,7 @@ func TestReservedBytes(t *testing.T) {
 		"default size, then resized":    {labels, "10Gi", true, "50G", "50G"},
 		"default below the reservation": {nil, "1Mi", false, "1Mi", "1Mi"},
 		"invalid annotation":            {nil, "large", false, "10Gi", "10Gi"},
+		"explicit size":                 {labels, "none", true, "10Gi", "10Gi"},
 		"older converter":               {labels, "", true, "10Gi", "1Gi"},
 		"older converter, given size":   {labels, "", true, "50G", "50G"},
 		"same labels outside a project": {labels, "", false, "10Gi", "10Gi"},
