@@ -226,7 +226,7 @@ func TestSelectors(t *testing.T) {
 		}
 	}
 	for selector, want := range map[string]string{
-		"spec.nodename=n1": "did you mean spec.nodeName?", "spec.nodeName": "invalid selector", "involvedObject.name=x": "cannot be selected by",
+		"spec.nodename=n1": "did you mean spec.nodeName?", "spec.nodeName": "use FIELD=VALUE", "metadata.name=a=b": "escape", "involvedObject.name=x": "cannot be selected by",
 	} {
 		if _, err := MatchFields(KindPod, selector); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v", selector, err)

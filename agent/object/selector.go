@@ -85,18 +85,22 @@ func parseFields(kind, selector string) (fields.Selector, error) {
 	}
 	known := append([]string{"metadata.name", "metadata.namespace"}, selectable...)
 	// Unlike Kubernetes, skein allows spaces around fields and values.
+	var unknown error
 	sel, err := fields.ParseAndTransformSelector(strings.TrimSpace(selector), func(field, value string) (string, string, error) {
 		if field = strings.TrimSpace(field); slices.Contains(known, field) {
 			return field, strings.TrimSpace(value), nil
 		}
-		err := fmt.Errorf("%s of a %s cannot be selected by; these can: %s", field, strings.ToLower(kind), strings.Join(known, ", "))
+		unknown = fmt.Errorf("%s of a %s cannot be selected by; these can: %s", field, strings.ToLower(kind), strings.Join(known, ", "))
 		if near := schema.NearestName(field, known); near != "" {
-			err = fmt.Errorf("%w; did you mean %s?", err, near)
+			unknown = fmt.Errorf("%w; did you mean %s?", unknown, near)
 		}
-		return "", "", err
+		return "", "", unknown
 	})
-	if err != nil {
-		return nil, fmt.Errorf("field selector: %w", err)
+	if unknown != nil {
+		return nil, fmt.Errorf("field selector: %w", unknown)
+	}
+	if err != nil { // The library's messages do not describe the syntax.
+		return nil, fmt.Errorf(`invalid field selector %q: use FIELD=VALUE or FIELD!=VALUE, separated by commas; escape "=", "," and "\" in a value with "\"`, selector)
 	}
 	return sel, nil
 }
