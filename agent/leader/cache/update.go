@@ -8,7 +8,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/place/usage"
 	"github.com/skein-dev/skein/consensus/state"
