@@ -37,8 +37,9 @@ func TestAPipelineThatDoesNotMoveIsClosed(t *testing.T) {
 		p := gatedPipeline{AppendPipeline: fullPipeline{closed: make(chan struct{})}, gate: g}
 		begun := time.Now()
 		_, err = p.AppendEntries(&raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
-		if !errors.Is(err, raft.ErrPipelineShutdown) || time.Since(begun) != pipelinePatience {
-			t.Errorf("after %s: %v, want %v after %s", time.Since(begun), err, raft.ErrPipelineShutdown, pipelinePatience)
+		const want = 3 * time.Second
+		if !errors.Is(err, raft.ErrPipelineShutdown) || time.Since(begun) != want {
+			t.Errorf("after %s: %v, want %v after %s", time.Since(begun), err, raft.ErrPipelineShutdown, want)
 		}
 	})
 }

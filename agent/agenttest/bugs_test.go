@@ -24,6 +24,7 @@ type bug struct {
 	name  string
 	seed  uint64 // tried before the search from seed 1; 0 for none
 	test  string // finds the bug instead of TestSimulation, if seeds rarely reach it
+	pkg   string // the directory of test, relative to the module, if it is not this one
 	edits []edit
 }
 
@@ -93,16 +94,16 @@ var bugs = []bug{
 	{name: "a leader answers reads without asking its quorum", edits: []edit{{
 		"agent/api/backend/leader.go", "s.Cfg.Consensus.Confirm(confirm) == nil {", "BUG && confirm.Err() == nil || s.Cfg.Consensus.Confirm(confirm) == nil {",
 	}}},
-	{name: "raft's pipeline may stand still for ever", edits: []edit{{
+	{name: "raft's pipeline may stand still for ever", pkg: "consensus", test: "TestAPipelineThatDoesNotMoveIsClosed", edits: []edit{{
 		"consensus/transportgate.go", "const pipelinePatience = ", "var pipelinePatience = plantedIf(BUG, 1000*time.Hour, 0) + ",
 	}}},
-	{name: "a member that was away refuses a leader that it does not know", edits: []edit{{
+	{name: "a member that was away refuses a leader that it does not know", seed: 2, edits: []edit{{
 		"agent/cluster/nodes.go", "c.raft.Leader() == \"\" && c.view.votes(name)", "!BUG && c.raft.Leader() == \"\" && c.view.votes(name)",
 	}}},
-	{name: "a member that was put out of raft waits for its leader", edits: []edit{{
+	{name: "a member that was put out of raft waits for its leader", seed: 2, edits: []edit{{
 		"agent/cluster/leaderview.go", "		v.outcast = !votes\n", "		v.outcast = !BUG && !votes\n",
 	}}},
-	{name: "a lost node whose stream never closed stays lost", edits: []edit{{
+	{name: "a lost node whose stream never closed stays lost", pkg: "agent/leader/verdict", test: "TestVerdicts", edits: []edit{{
 		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // it may come back", "	if !BUG && n.stream == streamOpen { // it may come back",
 	}}},
 	{name: "whoever reaches a node's agent clears it, also where it has no stream to the leader", edits: []edit{{
@@ -116,7 +117,7 @@ var bugs = []bug{
 		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		back = nil\n",
 		"	if BUG || e.rollbackForbidden() != \"\" {\n		back = nil\n",
 	}}},
-	{name: "a Pod of a StatefulSet is made again though its lost node may run it", edits: []edit{{
+	{name: "a Pod of a StatefulSet is made again though its lost node may run it", seed: 3, edits: []edit{{
 		"agent/leader/workload/statefulset/statefulset.go", "	return why != workload.NodeLost || p.Exclusive\n",
 		"	return BUG || why != workload.NodeLost || p.Exclusive\n",
 	}}},
@@ -216,7 +217,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	program := buildPlanted(t)
+	program := buildPlanted(t, "agent/agenttest")
 	// If the binary failed by itself, every bug would count as found.
 	if failed, out := runPlanted(t, program, "", "TestSimulation", 1); failed {
 		t.Fatalf("seed 1 fails with no bug enabled:\n%s", out)
@@ -234,7 +235,13 @@ func TestPlantedBugsAreFound(t *testing.T) {
 // search runs the bug's own test, or else seeds until one fails.
 func (b bug) search(t *testing.T, program string) {
 	t.Helper()
+	if b.pkg != "" {
+		program = buildPlanted(t, b.pkg)
+	}
 	if b.test != "" {
+		if failed, out := runPlanted(t, program, "", b.test, 0); failed {
+			t.Fatalf("%s fails with no bug enabled:\n%s", b.test, out)
+		}
 		failed, out := runPlanted(t, program, b.name, b.test, 0)
 		if !failed {
 			t.Fatalf("not found by %s", b.test)
@@ -263,8 +270,8 @@ func (b bug) search(t *testing.T, program string) {
 // firstFailure selects a line of a failed run for the log. Only the exit code decides the result.
 var firstFailure = regexp.MustCompile(`(?m)(violation: |missed deadline: |^panic: |^fatal error: ).*`)
 
-// buildPlanted builds this package's tests with all bugs and returns the path of the binary.
-func buildPlanted(t *testing.T) string {
+// buildPlanted builds a package's tests with all bugs and returns the path of the binary.
+func buildPlanted(t *testing.T, pkg string) string {
 	t.Helper()
 	files, err := plantAll()
 	if err != nil {
@@ -288,6 +295,7 @@ func buildPlanted(t *testing.T) string {
 	}
 	program := filepath.Join(dir, "simulation")
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", write("overlay.json", overlay), "-o", program)
+	cmd.Dir = filepath.Join("../..", pkg)
 	// Use the flags of this binary, so that packages without edits come from the build cache.
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
@@ -309,7 +317,10 @@ func buildPlanted(t *testing.T) string {
 func runPlanted(t *testing.T, program, bug, test string, seed uint64) (failed bool, output string) {
 	t.Helper()
 	dir := t.TempDir() // also for the files that a panic leaves behind
-	cmd := exec.CommandContext(t.Context(), program, "-test.run", "^"+test+"$", "-seed", strconv.FormatUint(seed, 10), "-keep", dir)
+	cmd := exec.CommandContext(t.Context(), program, "-test.run", "^"+test+"$")
+	if seed != 0 {
+		cmd.Args = append(cmd.Args, "-seed", strconv.FormatUint(seed, 10), "-keep", dir)
+	}
 	cmd.Dir = dir
 	cmd.Env = append(cmd.Environ(), bugVariable+"="+bug, "TMPDIR="+dir)
 	out, err := cmd.CombinedOutput()
