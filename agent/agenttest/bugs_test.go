@@ -67,7 +67,7 @@ var bugs = []bug{
 	{name: "a voter that is away for a moment loses its vote", edits: []edit{{
 		"agent/leader/autopilot/voterplan.go", "!v.alive && dead == 1 && left > 0 {", "!BUG && !v.alive && dead == 1 && left > 0 {",
 	}}},
-	{name: "a lease is not waited out", seed: 1, edits: []edit{{
+	{name: "a lease is not waited out", seed: 3, edits: []edit{{
 		"agent/lease/lease.go", "	Wait   = 11 * time.Second",
 		")\n\nvar Wait = plantedIf(BUG, time.Second, OriginalWait)\n\nconst (\n	OriginalWait = 11 * time.Second",
 	}, {
