@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -20,6 +21,7 @@ func Command() *cli.Command {
 skeind lab status                  how they are
 skeind lab kill n2                 take the power from one
 skeind lab partition n1,n2 n3      cut the network in two
+skeind lab firewall n1 ufw         turn on a host firewall
 skeind lab heal                    undo all of that
 skeind lab disk n2 hang            make a disk bad, of a lab raised with --disk 2G
 skeind lab exec n1 -- ss -tn       a command inside a node's network
@@ -30,6 +32,7 @@ skeind lab down                    nothing stays behind`,
 			onNode("stop", "NODE", "end a node's agent alone, as a crash would; its containers run on", (*Lab).Stop),
 			onNode("start", "NODE", "let a stopped agent run again, or a node join again that was removed from the cluster", (*Lab).Start),
 			partitionCommand(), healCommand(), renumberCommand(), slowCommand(), diskCommand(), execCommand(), forwardCommand(), serveDiskCommand(),
+			filterCommand(), firewallCommand(), mtuCommand(), blackHoleCommand(),
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
@@ -56,6 +59,9 @@ func operands(c *cli.Context, least, most int, usage string) ([]string, error) {
 			i = len(args)
 		case len(arg) > 1 && arg[0] == '-':
 			name, value, inline := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+			if !inline && isBoolFlag(c.Command, name) {
+				value, inline = "true", true
+			}
 			if !inline && i+1 < len(args) {
 				i++
 				value, inline = args[i], true
@@ -76,27 +82,37 @@ func operands(c *cli.Context, least, most int, usage string) ([]string, error) {
 	return out, nil
 }
 
+func isBoolFlag(cmd *cli.Command, name string) bool {
+	return slices.ContainsFunc(cmd.Flags, func(f cli.Flag) bool {
+		b, ok := f.(*cli.BoolFlag)
+		return ok && b != cli.HelpFlag && b.Name == name
+	})
+}
+
 func upCommand() *cli.Command {
 	return &cli.Command{
 		Name: "up", Usage: "raise a lab, or make one that is there whole again",
-		Flags: flags(
+		Flags: append(flags(
 			&cli.IntFlag{Name: "nodes", Usage: "how `MANY` machines (default: 3, or as many as there are)"},
 			&cli.IntFlag{Name: "port", Usage: "the API's `PORT` on 127.0.0.1 (default: 7380, or as it is)"},
 			&cli.StringFlag{Name: "pod-network", Usage: "as of \"skeind run\": `MODE`"},
 			&cli.BoolFlag{Name: "encrypt-pods", Usage: "as of \"skeind run\""},
 			&cli.IntFlag{Name: "max-pods", Usage: "as of \"skeind run\": how `MANY`"},
 			&cli.StringFlag{Name: "disk", Usage: "give each node a disk of its own of this `SIZE`, like 2G, that can be made bad"},
-		),
+		), environmentFlags()...),
 		Action: func(c *cli.Context) error {
 			if _, err := operands(c, 0, 0, "[--nodes 3] [--name default] [--port 7380] [--disk 2G] [--pod-network tunnel] [--encrypt-pods]"); err != nil {
 				return err
 			}
-			o := Order{Name: c.String("name"), Nodes: c.Int("nodes"), Port: c.Int("port"), Out: os.Stderr}
+			o := Order{Name: c.String("name"), Nodes: c.Int("nodes"), Port: c.Int("port"), NAT: c.Bool("nat"), Out: os.Stderr}
 			if c.IsSet("nodes") && o.Nodes < 1 || c.IsSet("port") && o.Port < 1 {
 				return misuse("", "--nodes and --port begin at 1")
 			}
 			var err error
 			if o.Disk, err = parseSize(c.String("disk")); err != nil {
+				return err
+			}
+			if o.Environment, err = environmentOf(c); err != nil {
 				return err
 			}
 			if mode := c.String("pod-network"); mode != "" {
@@ -198,7 +214,7 @@ func partitionCommand() *cli.Command {
 
 func healCommand() *cli.Command {
 	return &cli.Command{
-		Name: "heal", Usage: "undo partition, slow, disk and kill",
+		Name: "heal", Usage: "undo partition, slow, disk and kill, and reset filter, firewall, mtu and blackhole to what \"up\" set",
 		Flags: flags(),
 		Action: func(c *cli.Context) error {
 			if _, err := operands(c, 0, 0, "[--name default]"); err != nil {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -288,7 +289,7 @@ func (p *pass) dial(ctx context.Context, l *Lab) (net.Conn, *node, error) {
 func (p *pass) dialNode(ctx context.Context, l *Lab, n *node) (c net.Conn, err error) {
 	err = inside(l.namespace(n), func() error {
 		d := net.Dialer{Timeout: dialWait, Control: impatient, KeepAliveConfig: keepalive} // an address needs no other goroutine
-		at := n.advertise()
+		at := netip.AddrPortFrom(n.addr(), apiPort).String()
 		if p.to != nil {
 			at = p.to(n)
 		}

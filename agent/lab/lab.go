@@ -258,7 +258,3 @@ func (n *node) addr() netip.Addr {
 	}
 	return netip.AddrFrom4([4]byte{10, 213, 0, last})
 }
-
-func (n *node) advertise() string {
-	return netip.AddrPortFrom(n.addr(), apiPort).String()
-}

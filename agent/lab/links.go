@@ -51,14 +51,17 @@ func (l *Lab) Slow(name string, loss float64, delay time.Duration) error {
 }
 
 func (l *Lab) apply() error {
+	if err := l.setOffload(); err != nil {
+		return err
+	}
 	if err := l.setRules(); err != nil {
 		return err
 	}
 	return l.save()
 }
 
-// Heal undoes partitions, slow links, bad disks and kills. Killed nodes start with the
-// data that they had, and answer when it returns.
+// Heal undoes partitions, slow links, bad disks and kills, and restores the environment that Up
+// set. Killed nodes start with the data that they had, and answer when it returns.
 func (l *Lab) Heal(ctx context.Context) error {
 	if err := l.healDisks(ctx); err != nil {
 		return err
@@ -77,7 +80,7 @@ func (l *Lab) Heal(ctx context.Context) error {
 			killed = append(killed, n)
 		}
 	}
-	if err := l.apply(); err != nil {
+	if err := l.SetEnvironment(ctx, nil, func(e *Environment) { *e = l.Baseline }); err != nil {
 		return err
 	}
 	return l.powerOn(ctx, killed...)
@@ -125,7 +128,10 @@ func (l *Lab) link(n *node) string {
 	if n.Delay > 0 {
 		out = append(out, "delays "+n.Delay.String())
 	}
-	return strings.Join(out, ", ")
+	if l.NAT {
+		out = append(out, "NAT to "+n.addr().String())
+	}
+	return strings.Join(append(out, n.Env.describe()...), ", ")
 }
 
 // reach says with how many nodes a node can talk, itself included: those that

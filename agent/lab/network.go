@@ -53,6 +53,11 @@ func (l *Lab) wire() error {
 	if err := within(l.switchName(), setBridge); err != nil {
 		return fmt.Errorf("set up the switch: %w", err)
 	}
+	if l.NAT {
+		if err := l.enableRouting(); err != nil {
+			return err
+		}
+	}
 	for _, n := range l.Nodes {
 		if err := l.plug(n); err != nil {
 			return err

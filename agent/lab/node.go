@@ -40,7 +40,7 @@ func (l *Lab) start(n *node, how ...string) (*launch, error) {
 	defer func() { _ = log.Close() }()
 	args := []string{
 		"run", "--name", n.Name, "--data-dir", l.dataDir(n), "--socket", l.socket(n),
-		"--listen", fmt.Sprintf("0.0.0.0:%d", apiPort), "--advertise", n.advertise(),
+		"--listen", fmt.Sprintf("0.0.0.0:%d", apiPort), "--advertise", l.advertise(n),
 		"--cgroup-parent", l.cgroup(n), "--demo-images", "--way-out", l.egress(),
 	}
 	cmd := exec.Command(l.exe, slices.Concat(args, l.Agent, how)...) //nolint:gosec // this very program

@@ -23,3 +23,33 @@ func TestUnescape(t *testing.T) {
 		}
 	}
 }
+
+func FuzzParseFirewalls(f *testing.F) {
+	for _, seed := range []string{"ufw", "none", "docker,ufw,firewalld", "", "ufw,", "ufw,none"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		got, err := parseFirewalls(text)
+		if err != nil {
+			return
+		}
+		if (got == Firewalls{}) != (text == "none") {
+			t.Errorf("parseFirewalls(%q) = %v", text, got)
+		}
+		if again, err := parseFirewalls(got.String()); err != nil || again != got {
+			t.Errorf("parseFirewalls(%q) = %v, %v", got, again, err)
+		}
+	})
+}
+
+func TestParseMTU(t *testing.T) {
+	for text, want := range map[string]int{"off": 0, "576": 576, "1500": 1500, "575": -1, "1501": -1, "0": -1, "1k": -1, "": -1} {
+		got, err := parseMTU(text)
+		if err != nil {
+			got = -1
+		}
+		if got != want {
+			t.Errorf("parseMTU(%q) = %d, want %d", text, got, want)
+		}
+	}
+}

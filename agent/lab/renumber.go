@@ -58,7 +58,7 @@ func (l *Lab) Renumber(ctx context.Context) error {
 		if i == 0 {
 			other = l.Nodes[1]
 		}
-		w, err := l.start(n, "--join", other.advertise())
+		w, err := l.start(n, "--join", l.advertise(other))
 		if err != nil {
 			return errors.Join(err, g.Wait())
 		}

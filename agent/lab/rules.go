@@ -1,79 +1,169 @@
 package lab
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"github.com/mdlayher/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 )
 
-// ruleTable is in the switch's namespace, where frames pass from node to node: a
-// frame that is dropped there was sent without an error, and nobody hears of it.
+// ruleTable names the lab's tables in the switch's namespace. The sender of a frame that is dropped
+// there gets no error.
 const ruleTable = "skein_lab"
 
-// setRules makes the switch drop what the state says, in one transaction.
+// Offsets in the IPv4 and TCP headers.
+const (
+	ipLength       = 2
+	ipProtocol     = 9
+	ipSource       = 12
+	ipDestination  = 16
+	tcpSource      = 0
+	tcpDestination = 2
+)
+
+// A chain is a base chain with its rules.
+type chain struct {
+	name     string
+	kind     nftables.ChainType
+	hook     *nftables.ChainHook
+	priority *nftables.ChainPriority
+	rules    [][]expr.Any
+}
+
+func filterChain(name string, hook *nftables.ChainHook) chain {
+	return chain{name: name, kind: nftables.ChainTypeFilter, hook: hook, priority: nftables.ChainPriorityFilter}
+}
+
+func (c *chain) add(parts ...[]expr.Any) { c.rules = append(c.rules, slices.Concat(parts...)) }
+
+// setRules replaces the switch's rules with those for the lab's state, in one transaction.
 func (l *Lab) setRules() error {
 	ns, err := netns.GetFromPath(netnsPath(l.switchName()))
 	if err != nil {
 		return fmt.Errorf("open the switch: %w", err)
 	}
 	defer func() { _ = ns.Close() }()
-	c, err := nftables.New(nftables.WithNetNSFd(int(ns)))
+	c, err := nftables.New(nftables.WithNetNSFd(int(ns)), nftables.WithSockOptions(largeBuffers))
 	if err != nil {
 		return fmt.Errorf("open nftables of the switch: %w", err)
 	}
-	table := &nftables.Table{Family: nftables.TableFamilyBridge, Name: ruleTable}
-	c.AddTable(table) // so that there is one to delete
-	c.DelTable(table)
-	if rules := l.rules(); len(rules) > 0 {
-		c.AddTable(table)
-		chain := c.AddChain(&nftables.Chain{
-			Name: "forward", Table: table, Type: nftables.ChainTypeFilter,
-			Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
-		})
-		for _, exprs := range rules {
-			c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: exprs})
-		}
-	}
+	replaceTable(c, nftables.TableFamilyBridge, l.bridgeChains())
+	replaceTable(c, nftables.TableFamilyIPv4, l.natChains())
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("set the rules of the switch: %w", err)
 	}
 	return nil
 }
 
-func (l *Lab) rules() [][]expr.Any {
-	var out [][]expr.Any
-	for i, group := range l.Cuts {
-		for j, other := range l.Cuts {
-			if i == j {
-				continue
-			}
-			for _, from := range group {
-				for _, to := range other {
-					out = append(out, join(is(expr.MetaKeyIIFNAME, from), is(expr.MetaKeyOIFNAME, to), drop()))
-				}
+// largeBuffers makes room for the transaction of a lab with maxNodes nodes, and for the kernel's
+// reply to each of its rules.
+func largeBuffers(c *netlink.Conn) error {
+	const size = 32 << 20
+	return errors.Join(c.SetReadBuffer(size), c.SetWriteBuffer(size))
+}
+
+func replaceTable(c *nftables.Conn, family nftables.TableFamily, chains []chain) {
+	table := &nftables.Table{Family: family, Name: ruleTable}
+	c.AddTable(table) // so that there is one to delete
+	c.DelTable(table)
+	for _, ch := range chains {
+		if len(ch.rules) == 0 {
+			continue
+		}
+		c.AddTable(table)
+		added := c.AddChain(&nftables.Chain{Name: ch.name, Table: table, Type: ch.kind, Hooknum: ch.hook, Priority: ch.priority})
+		for _, exprs := range ch.rules {
+			c.AddRule(&nftables.Rule{Table: table, Chain: added, Exprs: exprs})
+		}
+	}
+}
+
+// bridgeChains drop frames. Those that the switch routes, as it does with NAT, pass only through
+// ingress and egress.
+func (l *Lab) bridgeChains() []chain {
+	ingress := filterChain("from_node", nftables.ChainHookPrerouting)
+	forward := filterChain("forward", nftables.ChainHookForward)
+	egress := filterChain("to_node", nftables.ChainHookPostrouting)
+	if l.NAT {
+		forward.add(drop()) // The private addresses are on separate networks.
+	}
+	for _, from := range l.Nodes {
+		for _, to := range l.Nodes {
+			switch {
+			case !l.separated(from, to):
+			case l.NAT:
+				egress.add(is(expr.MetaKeyOIFNAME, to.Name), ipv4(), ipAddr(ipSource, expr.CmpOpEq, l.public(from)), drop())
+			default:
+				forward.add(is(expr.MetaKeyIIFNAME, from.Name), is(expr.MetaKeyOIFNAME, to.Name), drop())
 			}
 		}
 	}
 	for _, n := range l.Nodes {
-		if n.Loss > 0 {
-			out = append(out,
-				join(is(expr.MetaKeyIIFNAME, n.Name), sometimes(n.Loss), drop()),
-				join(is(expr.MetaKeyOIFNAME, n.Name), sometimes(n.Loss), drop()))
-		}
+		l.addPortRules(&ingress, n, is(expr.MetaKeyIIFNAME, n.Name), ipSource)
+		l.addPortRules(&egress, n, is(expr.MetaKeyOIFNAME, n.Name), ipDestination)
 	}
-	return out
+	return []chain{ingress, forward, egress}
 }
 
-func join(parts ...[]expr.Any) []expr.Any {
-	var out []expr.Any
-	for _, p := range parts {
-		out = append(out, p...)
+// separated reports whether a and b are on different sides of the partition.
+func (l *Lab) separated(a, b *node) bool {
+	side := func(n *node) int {
+		return slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
 	}
-	return out
+	i, j := side(a), side(b)
+	return i >= 0 && j >= 0 && i != j
+}
+
+// addPortRules adds the rules for one direction of n's port. ownAddr is the offset of the IP
+// header's field that has n's address in that direction.
+func (l *Lab) addPortRules(c *chain, n *node, port []expr.Any, ownAddr uint32) {
+	if n.Loss > 0 {
+		c.add(port, sometimes(n.Loss), drop())
+	}
+	if n.Env.Filter || l.NAT {
+		c.add(port, ipv4(), ipAddr(ownAddr, expr.CmpOpNeq, n.addr()), drop())
+	}
+	if hole := n.Env.BlackHole; hole.Above > 0 {
+		if !hole.Agents {
+			c.add(port, ipv4(), agentPort(tcpSource), accept())
+			c.add(port, ipv4(), agentPort(tcpDestination), accept())
+		}
+		size := binaryutil.BigEndian.PutUint16(uint16(hole.Above)) //nolint:gosec // at most defaultMTU
+		c.add(port, ipv4(), field(expr.PayloadBaseNetworkHeader, ipLength, expr.CmpOpGt, size), drop())
+	}
+}
+
+func ipv4() []expr.Any {
+	return []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyPROTOCOL, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(unix.ETH_P_IP)},
+	}
+}
+
+// field compares a header field with value.
+func field(base expr.PayloadBase, offset uint32, op expr.CmpOp, value []byte) []expr.Any {
+	return []expr.Any{
+		&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(value))}, //nolint:gosec // a few bytes
+		&expr.Cmp{Op: op, Register: 1, Data: value},
+	}
+}
+
+func ipAddr(offset uint32, op expr.CmpOp, addr netip.Addr) []expr.Any {
+	return field(expr.PayloadBaseNetworkHeader, offset, op, addr.AsSlice())
+}
+
+// agentPort matches TCP segments that have the agents' port at the given offset.
+func agentPort(offset uint32) []expr.Any {
+	return slices.Concat(
+		field(expr.PayloadBaseNetworkHeader, ipProtocol, expr.CmpOpEq, []byte{unix.IPPROTO_TCP}),
+		field(expr.PayloadBaseTransportHeader, offset, expr.CmpOpEq, binaryutil.BigEndian.PutUint16(apiPort)))
 }
 
 // is matches frames that come from or go to the port of a node.
@@ -98,3 +188,5 @@ func sometimes(share float64) []expr.Any {
 }
 
 func drop() []expr.Any { return []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}} }
+
+func accept() []expr.Any { return []expr.Any{&expr.Verdict{Kind: expr.VerdictAccept}} }

@@ -25,6 +25,9 @@ type state struct {
 	Nodes []*node    `json:"nodes"`
 	Cuts  [][]string `json:"cuts,omitempty"` // groups that cannot reach each other
 
+	NAT      bool        `json:"nat,omitempty"`     // every node is behind 1:1 NAT
+	Baseline Environment `json:"baseline,omitzero"` // set by Up, restored by Heal
+
 	// What `down` undoes in the person's contexts.
 	ConfigPath string `json:"configPath,omitempty"`
 	Context    string `json:"context,omitempty"`
@@ -39,6 +42,9 @@ type node struct {
 	Moved  bool          `json:"moved,omitempty"`  // has its other address
 	Loss   float64       `json:"loss,omitempty"`   // of packets, 0…1, each way
 	Delay  time.Duration `json:"delay,omitempty"`  // each way
+
+	Env       Environment `json:"env,omitzero"`
+	NoOffload bool        `json:"noOffload,omitempty"` // see setOffload
 }
 
 func newNode(number int) *node { return &node{Name: "n" + strconv.Itoa(number)} }

@@ -25,7 +25,7 @@ type Row struct {
 func (l *Lab) Status() []Row {
 	var out []Row
 	for _, n := range l.Nodes {
-		r := Row{Node: n.Name, Address: n.addr().String(), Link: l.link(n)}
+		r := Row{Node: n.Name, Address: l.public(n).String(), Link: l.link(n)}
 		if l.diskHangs(n) { // what tells of its processes is on that disk
 			r.State = "disk-hangs"
 			out = append(out, r)

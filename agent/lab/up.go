@@ -30,6 +30,9 @@ type Order struct {
 	Disk  int64     // bytes of a disk of its own for each node; 0: none, or as it is
 	Agent []string  // flags of every agent; none: none, or as they are
 	Out   io.Writer // progress
+
+	NAT         bool               // put the nodes of a new lab behind 1:1 NAT
+	Environment func(*Environment) // edits the environment of all nodes; may be nil
 }
 
 // Up raises a lab, or makes one that is there whole: what runs is adopted, what
@@ -100,6 +103,16 @@ func (l *Lab) shape(o Order) error {
 	}
 	if len(o.Agent) > 0 {
 		l.Agent = o.Agent
+	}
+	if o.NAT && !l.NAT && len(l.Nodes) > 0 {
+		return misuse("take it down first: \"skeind lab down"+l.flag()+"\"", "lab %q already exists without NAT", l.Name)
+	}
+	l.NAT = l.NAT || o.NAT
+	if o.Environment != nil {
+		o.Environment(&l.Baseline)
+	}
+	if err := l.Baseline.Firewalls.checkPrograms(); err != nil {
+		return err
 	}
 	for i := len(l.Nodes); i < nodes; i++ {
 		l.Nodes = append(l.Nodes, newNode(i+1))
@@ -193,7 +206,7 @@ func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
 	how := []string{"--token-file", file}
 	old, _ := l.split()
 	for _, n := range old[:min(len(old), 3)] {
-		how = append(how, "--join", n.advertise())
+		how = append(how, "--join", l.advertise(n))
 	}
 	errs := make([]error, len(nodes))
 	var g errgroup.Group
