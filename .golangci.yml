@@ -146,6 +146,7 @@ linters:
           allow:
             - github.com/skein-dev/skein/agent/leader/cache
             - github.com/skein-dev/skein/agent/leader/controller
+            - github.com/skein-dev/skein/agent/leader/volume/binding
           deny:
             - { pkg: github.com/skein-dev/skein/agent/leader, desc: "controllers meet only in leader" }
         cli:

@@ -32,7 +32,7 @@ import (
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/readiness"
-	"github.com/skein-dev/skein/agent/volumecopy"
+	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -12,8 +12,8 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/volumebackup"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/backup"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/replication"
@@ -28,7 +28,7 @@ func (a *Agent) volumeBackups() backend.Backups {
 	if err := store.DropUnfilled(); err != nil {
 		a.log.Warn("what is left of a volume that was being restored stays on the disk", "err", err)
 	}
-	backups := volumebackup.New(volumebackup.Config{
+	backups := backup.New(backup.Config{
 		Volumes: &savedVolumes{agent: a, store: store, local: store.Copies.Local()}, Dir: filepath.Join(a.cfg.DataDir, "backups"), Logger: a.log,
 	})
 	kept, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
@@ -81,11 +81,11 @@ type savedVolumes struct {
 
 // Moment makes a copy beside the volume, with the Pods that use it frozen for its last pass. The
 // copy goes when use returns.
-func (v *savedVolumes) Moment(ctx context.Context, id string, generation int64, use func(context.Context, volumebackup.Moment) error) (err error) {
+func (v *savedVolumes) Moment(ctx context.Context, id string, generation int64, use func(context.Context, backup.Moment) error) (err error) {
 	node := v.agent.node
-	prepared, err := node.VolumeHook(ctx, id, core.AnnotationBeforeCopy)
+	prepared, err := node.VolumeHook(ctx, id, storage.AnnotationBeforeCopy)
 	if err != nil {
-		return fmt.Errorf("%s: %w", core.AnnotationBeforeCopy, err)
+		return fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err)
 	}
 	defer func() { err = errors.Join(err, v.local.Remove(context.WithoutCancel(ctx), id)) }()
 	src := replication.Source{ID: id, Generation: generation, Freeze: func(ctx context.Context, work func(context.Context) error) error {
@@ -95,7 +95,7 @@ func (v *savedVolumes) Moment(ctx context.Context, id string, generation int64, 
 		src.Freeze = nil // the command has seen to it that the files can be read while the Pod runs
 		_, err = v.local.CopyFrom(ctx, v.store.Copies, src)
 	}
-	if _, after := node.VolumeHook(ctx, id, core.AnnotationAfterCopy); after != nil && err == nil {
+	if _, after := node.VolumeHook(ctx, id, storage.AnnotationAfterCopy); after != nil && err == nil {
 		v.agent.log.Warn("a volume was saved, but the command after it fails", "volume", id, "err", after)
 	}
 	if errors.Is(err, replication.ErrNoVolume) {
@@ -105,18 +105,18 @@ func (v *savedVolumes) Moment(ctx context.Context, id string, generation int64, 
 		return err
 	}
 	return v.local.Read(ctx, id, func(ctx context.Context, dir string, c replication.Copy) error {
-		return use(ctx, volumebackup.Moment{Dir: dir, At: c.At, Bytes: c.Bytes})
+		return use(ctx, backup.Moment{Dir: dir, At: c.At, Bytes: c.Bytes})
 	})
 }
 
 // Aside reads what nobody writes to any more.
-func (v *savedVolumes) Aside(ctx context.Context, id, name string, use func(context.Context, volumebackup.Moment) error) error {
+func (v *savedVolumes) Aside(ctx context.Context, id, name string, use func(context.Context, backup.Moment) error) error {
 	return v.store.Copies.ReadAside(ctx, id, name, func(ctx context.Context, a replication.Aside) error {
 		at := a.Written
 		if at.IsZero() {
 			at = a.Since
 		}
-		return use(ctx, volumebackup.Moment{Dir: a.Dir, At: at})
+		return use(ctx, backup.Moment{Dir: a.Dir, At: at})
 	})
 }
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/gossip"
-	"github.com/skein-dev/skein/agent/leader/volume"
-	"github.com/skein-dev/skein/agent/volumecopy"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
 	"github.com/skein-dev/skein/internal/streamconn"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	store "github.com/skein-dev/skein/runtime/volume"
@@ -135,9 +135,9 @@ func (v volumeCopies) Take(ctx context.Context, from, id string, generation int6
 }
 
 func (v volumeCopies) Reported(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
-	reports := make([]volume.Report, len(copies))
+	reports := make([]replica.Report, len(copies))
 	for i, c := range copies {
-		reports[i] = volume.Report{
+		reports[i] = replica.Report{
 			Volume: c.GetVolume(), Generation: c.GetGeneration(), Node: c.GetNode(), Bytes: c.GetBytes(), Files: c.GetFiles(),
 			Problem: c.GetProblem(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
 		}

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/cluster"
-	"github.com/skein-dev/skein/agent/leader/volume"
-	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/volumeplace"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -23,25 +23,25 @@ func (v volumeCopies) FailoverVolume(ctx context.Context, claim state.Key, off b
 }
 
 func (v volumeCopies) PlaceVolumes(_ context.Context, node string, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
-	places := volume.Places{Own: has.GetVolumes()}
+	places := replica.Places{Own: has.GetVolumes()}
 	for _, a := range has.GetAsides() {
-		aside := core.VolumeAside{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
+		aside := storage.VolumeAside{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
 		if at := a.GetWrittenUnix(); at != 0 {
 			aside.Written = time.Unix(at, 0).UTC()
 		}
 		places.Asides = append(places.Asides, aside)
 	}
 	for _, o := range has.GetOrigins() {
-		places.Origins = append(places.Origins, volume.Origin{ID: o.GetVolume(), Generation: o.GetGeneration(), At: time.UnixMilli(o.GetAtUnixMs())})
+		places.Origins = append(places.Origins, replica.Origin{ID: o.GetVolume(), Generation: o.GetGeneration(), At: time.UnixMilli(o.GetAtUnixMs())})
 	}
 	return v.agent.duties.PlaceVolumes(node, places)
 }
 
 // placeVolumes keeps the volumes on this machine's disk in line with their owners, until ctx ends.
 func (a *Agent) placeVolumes(ctx context.Context) error {
-	return volumeplace.New(volumeplace.Config{
+	return reconcile.New(reconcile.Config{
 		Name: a.cfg.Name, Volumes: placedVolumes{a.copyStore()}, Store: a.replica.Store(), Synced: a.replica.SyncedC(), Tell: a.tellPlaces,
-		Keep: core.KeepDeleted, Now: a.cfg.Host.Now, Logger: a.log,
+		Keep: storage.KeepDeleted, Now: a.cfg.Host.Now, Logger: a.log,
 	}).Run(ctx)
 }
 

@@ -124,28 +124,28 @@ var bugs = []bug{
 	{name: "a Pod starts wherever there is room, with an empty volume", edits: []edit{{
 		"agent/leader/cache/volume.go", "			shown.Node = v.Node\n", "			if !BUG {\n				shown.Node = v.Node\n			}\n",
 	}, {
-		"agent/leader/scheduler/volume.go", " || !b.reaches(node, v) {", " || !BUG && !b.reaches(node, v) {",
+		"agent/leader/volume/binding/binding.go", " || !b.reaches(node, v) {", " || !BUG && !b.reaches(node, v) {",
 	}, {
 		"agent/node/volume.go", "New: bound.New && !core.StartedWith(pod, claim)", "New: BUG || bound.New && !core.StartedWith(pod, claim)",
 	}}},
 	{name: "a move ends before all is sent that the last Pod has written", edits: []edit{{
-		"agent/leader/volume/move.go", "	return t.report.Stopped && t.report.Move.Equal(t.since) && (",
+		"agent/leader/volume/replica/move.go", "	return t.report.Stopped && t.report.Move.Equal(t.since) && (",
 		"	return (BUG || t.report.Stopped && t.report.Move.Equal(t.since)) && (",
 	}}},
 	{name: "a Pod is started where its data is about to leave", test: "TestAPodFollowsItsData", edits: []edit{{
 		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case !BUG && v.MovesTo != \"\":\n",
 	}, {
-		"agent/leader/scheduler/volume.go", " || move != nil && move.Stopping || ", " || !BUG && move != nil && move.Stopping || ",
+		"agent/leader/volume/binding/binding.go", " || move != nil && move.Stopping || ", " || !BUG && move != nil && move.Stopping || ",
 	}}},
 	{name: "only the leader that began a move hears that all is sent", test: "TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent", edits: []edit{{
-		"agent/volumecopy/job.go", "				j.copier.reports.add(j.stopped, j.moves(v))\n",
+		"agent/volume/copy/job.go", "				j.copier.reports.add(j.stopped, j.moves(v))\n",
 		"				if !BUG {\n					j.copier.reports.add(j.stopped, j.moves(v))\n				}\n",
 	}}},
 	{name: "Pods whose data goes on elsewhere by itself need no lease", seed: 4, edits: []edit{{
 		"agent/leader/scheduler/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
 	}}},
 	{name: "a failover tells that the copy is younger than it is", edits: []edit{{
-		"agent/leader/volume/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
+		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
 	}}},
 	{name: "the voters are heard of only when a node joins", test: "TestWhoDoesNotVoteRemembersWhoHasReplacedTheVoters", edits: []edit{{
 		"agent/cluster/watch.go", "const votersEvery = ", "var votersEvery = plantedIf(BUG, 1000*time.Hour, 0) + ",

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -56,8 +56,8 @@ func moveVolume(ctx context.Context, p *person, claim string) (last *skeinv1.Awa
 func (c *Cluster) volumesOf(m *Machine) []*corev1.PersistentVolume {
 	ready := c.readyNodes()
 	return slices.DeleteFunc(decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume), func(v *corev1.PersistentVolume) bool {
-		copies, err := core.VolumeCopies(v)
-		return err != nil || core.VolumeNode(v) != m.Name || !slices.ContainsFunc(copies, func(has core.VolumeCopy) bool {
+		copies, err := storage.VolumeCopies(v)
+		return err != nil || storage.VolumeNode(v) != m.Name || !slices.ContainsFunc(copies, func(has storage.VolumeCopy) bool {
 			return !has.At.IsZero() && has.Node != m.Name && slices.Contains(ready, has.Node)
 		})
 	})
@@ -135,7 +135,7 @@ func (c *Cluster) interrupt(random *rand.Rand) {
 	if moved == nil {
 		return
 	}
-	from := core.VolumeNode(moved)
+	from := storage.VolumeNode(moved)
 	ctx, stop := context.WithTimeout(c.t.Context(), callPatience)
 	defer stop()
 	done, at := make(chan struct{}), c.machines[random.IntN(len(c.machines))]
@@ -173,10 +173,10 @@ func (c *Cluster) interrupt(random *rand.Rand) {
 }
 
 // moveOf is the move of a volume, nil if it stays.
-func (c *Cluster) moveOf(name string) *core.VolumeMove {
+func (c *Cluster) moveOf(name string) *storage.VolumeMove {
 	for _, v := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
 		if v.Name == name {
-			move, _ := core.VolumeMoveOf(v) // one that cannot be read is none
+			move, _ := storage.VolumeMoveOf(v) // one that cannot be read is none
 			return move
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
@@ -49,7 +50,7 @@ type saying struct {
 	owner  string
 	there  bool                 // the owner is ready
 	copies map[string]time.Time // by node
-	move   core.VolumeMove
+	move   storage.VolumeMove
 }
 
 func newLedger(events *trace) *ledger {
@@ -119,15 +120,15 @@ func (l *ledger) hear(store *state.Store) {
 
 // note takes what is said of one volume. It is called with mu held.
 func (l *ledger) note(v *corev1.PersistentVolume, ready map[string]bool) {
-	said := saying{owner: core.VolumeNode(v), there: ready[core.VolumeNode(v)], copies: map[string]time.Time{}}
-	copies, _ := core.VolumeCopies(v) // what cannot be read tells of none
+	said := saying{owner: storage.VolumeNode(v), there: ready[storage.VolumeNode(v)], copies: map[string]time.Time{}}
+	copies, _ := storage.VolumeCopies(v) // what cannot be read tells of none
 	for _, c := range copies {
 		said.copies[c.Node] = c.At
 	}
-	if move, err := core.VolumeMoveOf(v); err == nil && move != nil {
-		said.move = core.VolumeMove{To: move.To, Stopping: move.Stopping}
+	if move, err := storage.VolumeMoveOf(v); err == nil && move != nil {
+		said.move = storage.VolumeMove{To: move.To, Stopping: move.Stopping}
 	}
-	a, generation := l.account(v.Name), core.VolumeGeneration(v)
+	a, generation := l.account(v.Name), storage.VolumeGeneration(v)
 	if before, known := a.said[generation-1]; known && a.said[generation].owner == "" {
 		before.there = before.there && ready[before.owner] // it may have been lost since
 		a.said[generation-1] = before
@@ -223,8 +224,8 @@ func (m *Machine) writeData() {
 // volumesSettled says "" once no volume is on its way any more.
 func volumesSettled(store *state.Store) string {
 	for _, v := range decoded[corev1.PersistentVolume](store, object.KindPersistentVolume) {
-		if move, err := core.VolumeMoveOf(v); err != nil || move != nil {
-			return fmt.Sprintf("the data of %s is on its way from %s, by %+v (%v)", v.Spec.ClaimRef.Name, core.VolumeNode(v), move, err)
+		if move, err := storage.VolumeMoveOf(v); err != nil || move != nil {
+			return fmt.Sprintf("the data of %s is on its way from %s, by %+v (%v)", v.Spec.ClaimRef.Name, storage.VolumeNode(v), move, err)
 		}
 	}
 	return ""

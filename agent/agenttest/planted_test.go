@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 // What chance hardly brings about. Each of these tests finds a planted bug, see bugs.
@@ -28,7 +28,7 @@ func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
 		}
 		lead := c.leader()
 		volumes := decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume)
-		v := volumes[slices.IndexFunc(volumes, func(v *corev1.PersistentVolume) bool { return core.VolumeNode(v) != lead.Name })]
+		v := volumes[slices.IndexFunc(volumes, func(v *corev1.PersistentVolume) bool { return storage.VolumeNode(v) != lead.Name })]
 		ctx, stop := context.WithCancel(c.t.Context())
 		done := make(chan struct{})
 		go func() {
@@ -71,12 +71,12 @@ func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
 // copyMoving is the moment of the copy on the node that a volume moves to.
 func (c *Cluster) copyMoving(name string) time.Time {
 	for _, v := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
-		move, _ := core.VolumeMoveOf(v)
-		copies, _ := core.VolumeCopies(v)
+		move, _ := storage.VolumeMoveOf(v)
+		copies, _ := storage.VolumeCopies(v)
 		if v.Name != name || move == nil {
 			continue
 		}
-		if one := core.CopyOn(copies, move.To); one != nil {
+		if one := storage.CopyOn(copies, move.To); one != nil {
 			return one.At
 		}
 	}
@@ -137,7 +137,7 @@ func TestAPodFollowsItsData(t *testing.T) {
 			})
 			c.eventually(10*time.Second, "the data has a new owner", func() string {
 				for _, now := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
-					if now.Name == v.Name && core.VolumeNode(now) == core.VolumeNode(v) {
+					if now.Name == v.Name && storage.VolumeNode(now) == storage.VolumeNode(v) {
 						return "it is where it was"
 					}
 				}

@@ -30,19 +30,19 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/autopilot"
 	"github.com/skein-dev/skein/agent/leader/autoscale"
-	"github.com/skein-dev/skein/agent/leader/backup"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/cronjob"
 	"github.com/skein-dev/skein/agent/leader/disruption"
-	"github.com/skein-dev/skein/agent/leader/ephemeral"
 	"github.com/skein-dev/skein/agent/leader/gc"
 	"github.com/skein-dev/skein/agent/leader/ipam"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
 	"github.com/skein-dev/skein/agent/leader/preemption"
 	"github.com/skein-dev/skein/agent/leader/scheduler"
 	"github.com/skein-dev/skein/agent/leader/service"
-	"github.com/skein-dev/skein/agent/leader/volume"
-	"github.com/skein-dev/skein/agent/leader/volumesize"
+	"github.com/skein-dev/skein/agent/leader/volume/backup"
+	"github.com/skein-dev/skein/agent/leader/volume/ephemeral"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/size"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/leader/workload/daemonset"
 	"github.com/skein-dev/skein/agent/leader/workload/deployment"
@@ -74,7 +74,7 @@ type Config struct {
 	// Sampler asks nodes what their Pods use; nil: no workload is scaled by its load.
 	Sampler autoscale.Sampler
 	// VolumeAsker asks nodes how full their volumes are; nil: nobody is warned.
-	VolumeAsker volumesize.Asker
+	VolumeAsker size.Asker
 	// Backups has nodes back up their volumes; nil: none is backed up by itself.
 	Backups backup.Runner
 	// Load tells how busy a node is, 0 to 1, and whether that is known; nil: it never is.
@@ -126,7 +126,7 @@ type leadership struct {
 	*controller.Term
 	health      *nodehealth.Monitor
 	services    *service.Controller
-	volumes     *volume.Controller
+	volumes     *replica.Controller
 	disruptions *disruption.Controller
 	preemption  *preemption.Controller
 	owners      workload.Planners
@@ -151,7 +151,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	health := nodehealth.New(t, nodehealth.Config{
 		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers, AgentGrace: l.cfg.AgentGrace,
 	}, owners)
-	services, volumes := service.New(t, l.acks), volume.New(t, volume.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Recovered: l.cfg.Recovered})
+	services, volumes := service.New(t, l.acks), replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Recovered: l.cfg.Recovered})
 	r := &leadership{Term: t, health: health, services: services, volumes: volumes, disruptions: disruptions, preemption: preemption.New(t, disruptions), owners: owners, controllers: []*controller.Controller{
 		daemons.Controller(), replicas.Controller(),
 		deployments.Controller(), sets.Controller(), jobs.Controller(), cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
@@ -163,7 +163,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		r.controllers = append(r.controllers, autoscale.New(t, l.cfg.Sampler, owners).Controller())
 	}
 	if l.cfg.VolumeAsker != nil {
-		r.controllers = append(r.controllers, volumesize.New(t, l.cfg.VolumeAsker).Controller())
+		r.controllers = append(r.controllers, size.New(t, l.cfg.VolumeAsker).Controller())
 	}
 	t.Cache.Subscribe(t.Cache.Quotas())
 	subscribe(t.Cache, r.controllers)
@@ -313,7 +313,7 @@ func (l *Leader) LeaseAddresses(ctx context.Context, node string, claims []*skei
 
 // ReportVolumes hears what a node says of the copies of its volumes. It returns once that is in
 // the log.
-func (l *Leader) ReportVolumes(ctx context.Context, node string, reports []volume.Report) error {
+func (l *Leader) ReportVolumes(ctx context.Context, node string, reports []replica.Report) error {
 	r := l.leads()
 	if r == nil {
 		return consensus.ErrNotLeader

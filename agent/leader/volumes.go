@@ -3,7 +3,7 @@ package leader
 import (
 	"context"
 
-	"github.com/skein-dev/skein/agent/leader/volume"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -40,7 +40,7 @@ func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node stri
 
 // PlaceVolumes hears which volumes a node has on its disk, and returns the generations of those
 // that others own.
-func (l *Leader) PlaceVolumes(node string, has volume.Places) (map[string]int64, error) {
+func (l *Leader) PlaceVolumes(node string, has replica.Places) (map[string]int64, error) {
 	r := l.leads()
 	if r == nil {
 		return nil, consensus.ErrNotLeader

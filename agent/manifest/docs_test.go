@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 const docsPath = "../../docs/kubernetes.md"
@@ -267,7 +268,7 @@ const docsTail = `## Labels and annotations
 | ~` + object.AnnotationCapabilities + `~ | Namespace | ~NET_ADMIN,SYS_TIME~, or ~ALL~: capabilities that its containers may add to the default set. Role ~admin~ |
 | ~` + object.AnnotationPublish + `~ | Service | ~8080~, or ~8080:http,8443:443~: ports on 127.0.0.1 of a lab's host that lead to ports of the Service (default: its first TCP port) |
 | ~` + networking.AnnotationNames + `~ | Service | ~api_server,db1~: further names in DNS, which may have underscores and dots |
-| ~` + core.AnnotationImageFiles + `~ | Pod, template | ~data,www~: claims, by their own names or those of the volumes, that begin with the files that the image has at their paths, as Docker's do |
+| ~` + storage.AnnotationImageFiles + `~ | Pod, template | ~data,www~: claims, by their own names or those of the volumes, that begin with the files that the image has at their paths, as Docker's do |
 | ~` + object.AnnotationTunnelKey + `~ | Node | its public WireGuard key |
 | ~` + podspec.AnnotationUser + `CONTAINER~ | Pod, template | ~redis~ or ~www-data:www-data~: the user and group that the container runs as, by the names that its image has. Immutable on a Pod |
 | ~` + podspec.AnnotationUlimit + `NAME~ | Pod, template | ~SOFT:HARD~, or one number for both, -1 for none: a [ulimit](workloads.md#ulimits) of its containers' processes. Immutable on a Pod |

@@ -22,7 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -200,7 +200,7 @@ func everything() []object.Object {
 			Status:     corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimBound},
 		},
 		&corev1.PersistentVolume{
-			ObjectMeta: metav1.ObjectMeta{Name: "pvc-c", UID: "v", Annotations: map[string]string{core.AnnotationVolumeCopies: `[{"node":"n2","at":"2026-01-01T00:00:00Z"},{"node":"n3"}]`}},
+			ObjectMeta: metav1.ObjectMeta{Name: "pvc-c", UID: "v", Annotations: map[string]string{storage.AnnotationVolumeCopies: `[{"node":"n2","at":"2026-01-01T00:00:00Z"},{"node":"n3"}]`}},
 			Spec:       corev1.PersistentVolumeSpec{ClaimRef: &corev1.ObjectReference{Namespace: "default", Name: "data"}},
 			Status:     corev1.PersistentVolumeStatus{Phase: corev1.VolumeBound},
 		},

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -181,11 +182,11 @@ var volumePhases = []string{
 }
 
 func (s *sink) copies(v *corev1.PersistentVolume) {
-	copies, err := core.VolumeCopies(v)
+	copies, err := storage.VolumeCopies(v)
 	if err != nil {
 		s.fail(err)
 	}
-	if _, released := core.KeptUntil(v); released || v.Spec.ClaimRef == nil {
+	if _, released := storage.KeptUntil(v); released || v.Spec.ClaimRef == nil {
 		return
 	}
 	for _, c := range copies {

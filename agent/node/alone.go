@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -74,7 +75,7 @@ func (n *Node) copiedClaim(pod *corev1.Pod) string {
 	if err != nil {
 		return ""
 	}
-	told, err := core.NodeVolumes(self)
+	told, err := storage.NodeVolumes(self)
 	if err != nil || told == nil {
 		return "" // a leader that tells nothing moves no data
 	}

@@ -9,19 +9,19 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/internal/testtier"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
 // tellVolumes has the leader tell the node of its volumes.
-func (w *world) tellVolumes(volumes map[string]core.NodeVolume) {
+func (w *world) tellVolumes(volumes map[string]storage.NodeVolume) {
 	w.t.Helper()
 	body, err := json.Marshal(volumes)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.putObject(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "node-1", Annotations: map[string]string{core.AnnotationNodeVolumes: string(body)}}})
+	w.putObject(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "node-1", Annotations: map[string]string{storage.AnnotationNodeVolumes: string(body)}}})
 }
 
 func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *testing.T) {
@@ -30,9 +30,9 @@ func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *test
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
 		w.synced = make(chan struct{})
-		w.tellVolumes(map[string]core.NodeVolume{
+		w.tellVolumes(map[string]storage.NodeVolume{
 			"copied": {Generation: 1, Copies: []string{"n2"}},
-			"moves":  {Generation: 1, Move: &core.VolumeMove{To: "n2"}},
+			"moves":  {Generation: 1, Move: &storage.VolumeMove{To: "n2"}},
 			"given":  {Generation: 2, Owner: "n2"},
 			"single": {Generation: 1},
 		})
@@ -66,7 +66,7 @@ func TestAReturningMachineThatHearsNobodyWritesToNoDataThatMayHaveGoneOn(t *test
 func TestARestartedAgentThatHearsNobodyLeavesPodsWithDataRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.tellVolumes(map[string]core.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
+		w.tellVolumes(map[string]storage.NodeVolume{"v1": {Generation: 1, Copies: []string{"n2"}}})
 		w.putObject(newPod("a", having("v1", nil)))
 		stop := w.run()
 		pass(time.Second)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -46,11 +47,11 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 		return nil
 	}
 	self, err := object.Decode[corev1.Node](row)
-	if err != nil || self.Annotations[core.AnnotationDeletedVolumes] == "" {
+	if err != nil || self.Annotations[storage.AnnotationDeletedVolumes] == "" {
 		return err
 	}
 	var deleted map[string]time.Time
-	if err := json.Unmarshal([]byte(self.Annotations[core.AnnotationDeletedVolumes]), &deleted); err != nil {
+	if err := json.Unmarshal([]byte(self.Annotations[storage.AnnotationDeletedVolumes]), &deleted); err != nil {
 		return err
 	}
 	for _, row := range store.List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
@@ -62,7 +63,7 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 			maps.DeleteFunc(deleted, func(id string, _ time.Time) bool { return core.UsesVolume(pod, id) })
 		}
 	}
-	here, err := core.NodeVolumes(self)
+	here, err := storage.NodeVolumes(self)
 	if err != nil {
 		return err
 	}
@@ -74,7 +75,7 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 }
 
 // adoptDeleted makes volumes of the copies here whose deleted data has moved to this node: no Pod will.
-func (n *Node) adoptDeleted(ctx context.Context, deleted map[string]time.Time, here map[string]core.NodeVolume) error {
+func (n *Node) adoptDeleted(ctx context.Context, deleted map[string]time.Time, here map[string]storage.NodeVolume) error {
 	there, err := n.cfg.Volumes.Volumes()
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 	"github.com/skein-dev/skein/runtime/volume"
 )
@@ -30,7 +31,7 @@ func TestDeletedDataStaysWhileAPodRunsWithIt(t *testing.T) {
 			}))
 		}
 		w.putObject(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "uid-n1", Annotations: map[string]string{
-			core.AnnotationDeletedVolumes: `{"running":"1970-01-01T00:00:00Z","finished":"1970-01-01T00:00:00Z"}`,
+			storage.AnnotationDeletedVolumes: `{"running":"1970-01-01T00:00:00Z","finished":"1970-01-01T00:00:00Z"}`,
 		}}})
 		defer w.run()()
 		pass(2 * time.Minute)
@@ -51,8 +52,8 @@ func TestDeletedDataGoesIntoTheBinOnceItIsCopied(t *testing.T) {
 			}
 		}
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "uid-n1", Annotations: map[string]string{
-			core.AnnotationDeletedVolumes: `{"copied":"9999-01-01T00:00:00Z","kept":"9999-01-01T00:00:00Z"}`,
-			core.AnnotationNodeVolumes:    `{"copied":{"claim":"default/a","generation":1,"copies":["n2"]},"kept":{"claim":"default/b","generation":1}}`,
+			storage.AnnotationDeletedVolumes: `{"copied":"9999-01-01T00:00:00Z","kept":"9999-01-01T00:00:00Z"}`,
+			storage.AnnotationNodeVolumes:    `{"copied":{"claim":"default/a","generation":1,"copies":["n2"]},"kept":{"claim":"default/b","generation":1}}`,
 		}}}
 		w.putObject(node)
 		defer w.run()()
@@ -61,7 +62,7 @@ func TestDeletedDataGoesIntoTheBinOnceItIsCopied(t *testing.T) {
 			t.Errorf("in the bin are %v, %v", in, err)
 		}
 		node = node.DeepCopy()
-		node.Annotations[core.AnnotationNodeVolumes] = `{"copied":{"claim":"default/a","generation":1}}`
+		node.Annotations[storage.AnnotationNodeVolumes] = `{"copied":{"claim":"default/a","generation":1}}`
 		w.putObject(node)
 		pass(2 * time.Minute)
 		if in, err := w.volumes.Volumes(); err != nil || !in["copied"] {

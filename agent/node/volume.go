@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/volume"
@@ -165,7 +166,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		default:
 			// One that a container has been started with is there, or lost.
 			keep := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Aside: bound.Aside, Owner: containerspec.OwnerOf(pod)}
-			if sub == "" && core.BeginsWithImage(pod, v) {
+			if sub == "" && storage.BeginsWithImage(pod, v) {
 				keep.Begin = func(ctx context.Context) (volume.ImageFolder, error) {
 					root, err := w.node.cfg.Images.Mounts(ctx, spec.ID.String(), spec.Labels[labelImage])
 					return volume.ImageFolder{Root: root, Path: m.MountPath}, err

@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -182,7 +183,7 @@ func (n *Node) VolumeHook(ctx context.Context, id, annotation string) (ran bool,
 		if !given || finished(pod) || pod.DeletionTimestamp != nil {
 			continue
 		}
-		args, err := core.CopyCommand(text)
+		args, err := storage.CopyCommand(text)
 		if err != nil {
 			return true, err
 		}

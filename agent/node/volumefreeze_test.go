@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -72,15 +73,15 @@ func TestTheCommandBeforeACopyRunsInThePod(t *testing.T) {
 			}}
 		})
 		defer w.run()()
-		w.putObject(newPod("a", having("v1", map[string]string{core.AnnotationBeforeCopy: "dump"})))
+		w.putObject(newPod("a", having("v1", map[string]string{storage.AnnotationBeforeCopy: "dump"})))
 		time.Sleep(time.Second)
-		if did, err := w.node.VolumeHook(t.Context(), "v1", core.AnnotationBeforeCopy); !did || err != nil || len(ran) != 1 || ran[0] != "/bin/sh -c dump" {
+		if did, err := w.node.VolumeHook(t.Context(), "v1", storage.AnnotationBeforeCopy); !did || err != nil || len(ran) != 1 || ran[0] != "/bin/sh -c dump" {
 			t.Errorf("%q ran, %v, %v", ran, did, err)
 		}
-		if _, err := w.node.VolumeHook(t.Context(), "v1", core.AnnotationBeforeCopy); err == nil || !strings.HasSuffix(err.Error(), "ended with 1: password refused") {
+		if _, err := w.node.VolumeHook(t.Context(), "v1", storage.AnnotationBeforeCopy); err == nil || !strings.HasSuffix(err.Error(), "ended with 1: password refused") {
 			t.Errorf("the second fails with %v", err)
 		}
-		if did, err := w.node.VolumeHook(t.Context(), "v1", core.AnnotationAfterCopy); did || err != nil {
+		if did, err := w.node.VolumeHook(t.Context(), "v1", storage.AnnotationAfterCopy); did || err != nil {
 			t.Errorf("there is none after: %v, %v", did, err)
 		}
 	})

@@ -10,9 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/object/backup"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -55,7 +55,7 @@ func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespac
 // BackupSource names a volume to the node that is to save it.
 func BackupSource(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) (*skeinv1.BackupSource, error) {
 	size := claim.Spec.Resources.Requests[corev1.ResourceStorage]
-	out := &skeinv1.BackupSource{Volume: volume.Spec.CSI.VolumeHandle, Generation: core.VolumeGeneration(volume), Claim: claim.Namespace + "/" + claim.Name, Size: size.String()}
+	out := &skeinv1.BackupSource{Volume: volume.Spec.CSI.VolumeHandle, Generation: storage.VolumeGeneration(volume), Claim: claim.Namespace + "/" + claim.Name, Size: size.String()}
 	if claim.Spec.StorageClassName != nil {
 		out.StorageClass = *claim.Spec.StorageClassName
 	}
@@ -103,15 +103,15 @@ func NoteClaim(volume *corev1.PersistentVolume, claim *corev1.PersistentVolumeCl
 		text = string(body)
 	}
 	switch {
-	case volume.Annotations[core.AnnotationVolumeClaim] == text:
+	case volume.Annotations[storage.AnnotationVolumeClaim] == text:
 		return false, nil
 	case text == "":
-		delete(volume.Annotations, core.AnnotationVolumeClaim)
+		delete(volume.Annotations, storage.AnnotationVolumeClaim)
 		return true, nil
 	case volume.Annotations == nil:
 		volume.Annotations = map[string]string{}
 	}
-	volume.Annotations[core.AnnotationVolumeClaim] = text
+	volume.Annotations[storage.AnnotationVolumeClaim] = text
 	return true, nil
 }
 

@@ -5,7 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -26,10 +26,10 @@ func DiscardClaim(get func(state.Key) (*state.Row, bool), claim *state.Row, now 
 	if err != nil {
 		return nil, err
 	}
-	if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != c.Namespace || ref.Name != c.Name || !core.IsOwnVolume(v) {
+	if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != c.Namespace || ref.Name != c.Name || !storage.IsOwnVolume(v) {
 		return ops, nil // it is another's, or nothing of skein's own
 	}
-	core.DiscardVolume(v, now.Add(core.KeepDeleted))
+	storage.DiscardVolume(v, now.Add(storage.KeepDeleted))
 	op, err := Put(v, row.Version)
 	return append(ops, op), err
 }

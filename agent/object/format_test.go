@@ -6,14 +6,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/object/backup"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 func TestFormatOfBackupSchedules(t *testing.T) {
 	t.Parallel()
 	for schedule, want := range map[string]uint32{
-		"0 3 * * 0": core.FormatVolumeCopies,
+		"0 3 * * 0": storage.FormatVolumeCopies,
 		"0 3 * * 7": backup.FormatExtendedSyntax,
 	} {
 		meta := metav1.ObjectMeta{Name: "data", Annotations: map[string]string{backup.AnnotationSchedule: schedule}}

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -42,7 +43,7 @@ type Hint string
 const (
 	HintPodFinished Hint = "finished"   // a Pod that has succeeded or failed
 	HintPullNever   Hint = "pull-never" // a Pod or template with imagePullPolicy Never
-	HintNodeVolumes Hint = "volumes"    // a Node with core.AnnotationNodeVolumes
+	HintNodeVolumes Hint = "volumes"    // a Node with storage.AnnotationNodeVolumes
 )
 
 // hinted marks the rows that were written with all hints. A build that adds a hint must change
@@ -73,7 +74,7 @@ func hintsOf(obj Object) []string {
 	template, hasTemplate := PodTemplateOf(obj)
 	switch o := obj.(type) {
 	case *corev1.Node:
-		_, ok := o.Annotations[core.AnnotationNodeVolumes]
+		_, ok := o.Annotations[storage.AnnotationNodeVolumes]
 		add(HintNodeVolumes, ok)
 	case *corev1.Pod:
 		add(HintPodFinished, core.PodFinished(o))

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 func TestMayHave(t *testing.T) {
@@ -39,7 +39,7 @@ func TestMayHave(t *testing.T) {
 		},
 		"Node": {&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u"}}, nil},
 		"Node with volumes": {
-			&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", Annotations: map[string]string{core.AnnotationNodeVolumes: "{}"}}},
+			&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", Annotations: map[string]string{storage.AnnotationNodeVolumes: "{}"}}},
 			[]Hint{HintNodeVolumes},
 		},
 	} {

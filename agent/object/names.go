@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 // DefaultNamespace is where objects are that name none. It always exists.
@@ -196,8 +197,8 @@ func ValidName(name string) error {
 // manifest it is left over from reading an object, and without effect.
 func IsClusterAnnotation(key string) bool {
 	switch key {
-	case AnnotationApplied, AnnotationRevision, AnnotationRollbackTarget, AnnotationPromoted, AnnotationKey, AnnotationAdvertise, AnnotationTunnelKey, AnnotationDrain, core.AnnotationVolumes, core.AnnotationVolumeNew, core.AnnotationKeptUntil, core.AnnotationDeletedVolumes,
-		core.AnnotationVolumeUnused, core.AnnotationVolumeDiscarded, core.AnnotationNodeVolumes, core.AnnotationVolumeGeneration, core.AnnotationVolumeCopies, core.AnnotationVolumeMove, batch.AnnotationRecord, quota.AnnotationLimits, networking.AnnotationPodAddresses:
+	case AnnotationApplied, AnnotationRevision, AnnotationRollbackTarget, AnnotationPromoted, AnnotationKey, AnnotationAdvertise, AnnotationTunnelKey, AnnotationDrain, core.AnnotationVolumes, storage.AnnotationVolumeNew, storage.AnnotationKeptUntil, storage.AnnotationDeletedVolumes,
+		storage.AnnotationVolumeUnused, storage.AnnotationVolumeDiscarded, storage.AnnotationNodeVolumes, storage.AnnotationVolumeGeneration, storage.AnnotationVolumeCopies, storage.AnnotationVolumeMove, batch.AnnotationRecord, quota.AnnotationLimits, networking.AnnotationPodAddresses:
 		return true
 	}
 	return IsHistoryAnnotation(key)

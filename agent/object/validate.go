@@ -9,13 +9,14 @@ import (
 	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/skein-dev/skein/agent/object/backup"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 const (
@@ -122,7 +123,7 @@ func validateMetadata(p *schema.Problems, obj Object) {
 }
 
 // ours are the annotations of skein.dev that objects may carry.
-var ours = append([]string{AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationRestarted, AnnotationRevision, AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig, batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits, networking.AnnotationPodAddresses}, slices.Concat(core.VolumeSettings, backup.Settings)...)
+var ours = append([]string{AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationRestarted, AnnotationRevision, AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig, batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits, networking.AnnotationPodAddresses}, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 
 func validateAnnotations(p *schema.Problems, set map[string]string, path string) {
 	total := 0
@@ -151,8 +152,8 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 			if err := podspec.CheckUser(set[key]); err != nil {
 				p.Add(at, "%q: %v", schema.Clip(set[key]), err)
 			}
-		case slices.Contains(core.VolumeSettings, key):
-			if err := core.CheckVolumeSetting(key, set[key]); err != nil {
+		case slices.Contains(storage.VolumeSettings, key):
+			if err := storage.CheckVolumeSetting(key, set[key]); err != nil {
 				p.Add(at, "%q: %v", schema.Clip(set[key]), err)
 			}
 		case slices.Contains(backup.Settings, key):
@@ -160,7 +161,7 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 				p.Add(at, "%q: %v", schema.Clip(set[key]), err)
 			}
 		case IsHistoryAnnotation(key):
-		case path == "metadata.annotations" && slices.Contains(slices.Concat(core.VolumeAnnotations, core.VolumeFacts), key): // people cannot change it, see package store
+		case path == "metadata.annotations" && slices.Contains(slices.Concat(storage.VolumeAnnotations, storage.VolumeFacts), key): // people cannot change it, see package store
 		case strings.HasPrefix(key, annotationPrefix) && !slices.Contains(ours, key):
 			if near := schema.NearestName(key, ours); near != "" {
 				p.Add(at, "unknown annotation of skein.dev; did you mean %s?", near)

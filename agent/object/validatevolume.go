@@ -4,19 +4,19 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/skein-dev/skein/agent/object/backup"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
-// claimSettings are those of core.VolumeSettings that claims have. The others are of Pods.
-var claimSettings = []string{core.AnnotationCopies, core.AnnotationOnNodeLoss}
+// claimSettings are those of storage.VolumeSettings that claims have. The others are of Pods.
+var claimSettings = []string{storage.AnnotationCopies, storage.AnnotationOnNodeLoss}
 
 // validateVolumeSettings says where the settings of volumes belong that an object, or the template
 // of its Pods, has without effect.
 func validateVolumeSettings(p *schema.Problems, annotations map[string]string, path string, ofClaim, ofPod bool) {
-	for _, key := range core.VolumeSettings {
+	for _, key := range storage.VolumeSettings {
 		if _, given := annotations[key]; !given {
 			continue
 		}
@@ -47,16 +47,16 @@ func volumeSettingsFormat(sets ...map[string]string) (format uint32, because str
 		}
 	}
 	for _, set := range sets {
-		for _, key := range []string{core.AnnotationImageFiles, networking.AnnotationNames} {
+		for _, key := range []string{storage.AnnotationImageFiles, networking.AnnotationNames} {
 			if _, given := set[key]; given {
-				return core.FormatImageFiles, "the annotation " + key
+				return storage.FormatImageFiles, "the annotation " + key
 			}
 		}
 	}
 	for _, set := range sets {
-		for _, key := range slices.Concat(core.VolumeSettings, backup.Settings) {
+		for _, key := range slices.Concat(storage.VolumeSettings, backup.Settings) {
 			if _, given := set[key]; given {
-				return core.FormatVolumeCopies, "the annotation " + key
+				return storage.FormatVolumeCopies, "the annotation " + key
 			}
 		}
 	}

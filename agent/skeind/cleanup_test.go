@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -75,10 +75,10 @@ func TestCleanupKnowsWhatOtherNodesHave(t *testing.T) {
 // remember writes the log of node n1, which has had a volume since its last copy went to n2.
 func remember(t *testing.T, dir string, at time.Time, change func(*corev1.PersistentVolume)) {
 	t.Helper()
-	v := core.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "1"}}, Node: "n1", UID: "2"}.Object()
+	v := storage.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "1"}}, Node: "n1", UID: "2"}.Object()
 	v.Name = "pvc-1"
-	v.Annotations = map[string]string{core.AnnotationVolumeUnused: at.Add(-time.Hour).UTC().Format(time.RFC3339)}
-	err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n2", At: at}})
+	v.Annotations = map[string]string{storage.AnnotationVolumeUnused: at.Add(-time.Hour).UTC().Format(time.RFC3339)}
+	err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: at}})
 	change(v)
 	txn := &logv1.Txn{}
 	ready := corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}
@@ -109,12 +109,12 @@ func TestCleanupKnowsWhatItsStoppedAgentKnew(t *testing.T) {
 		"copied since its last use": {age: time.Minute, change: same},
 		"long ago":                  {age: 3 * 24 * time.Hour, change: same, want: "but that was 3d ago"},
 		"by a clock that was ahead": {age: -time.Hour, change: same, want: "other nodes had all data"},
-		"in use":                    {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, core.AnnotationVolumeUnused) }, want: "default/data (newer than the copy on n2"},
-		"never copied":              {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, core.AnnotationVolumeCopies) }, want: "no other node has a copy"},
-		"moved":                     {age: time.Minute, change: func(v *corev1.PersistentVolume) { core.SetVolumeNode(v, "n2") }},
+		"in use":                    {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeUnused) }, want: "default/data (newer than the copy on n2"},
+		"never copied":              {age: time.Minute, change: func(v *corev1.PersistentVolume) { delete(v.Annotations, storage.AnnotationVolumeCopies) }, want: "no other node has a copy"},
+		"moved":                     {age: time.Minute, change: func(v *corev1.PersistentVolume) { storage.SetVolumeNode(v, "n2") }},
 		"moved to a node that went": {age: time.Minute, change: func(v *corev1.PersistentVolume) {
-			core.SetVolumeNode(v, "n3")
-			delete(v.Annotations, core.AnnotationVolumeCopies)
+			storage.SetVolumeNode(v, "n3")
+			delete(v.Annotations, storage.AnnotationVolumeCopies)
 		}, want: "node n3, which had it, is removed"},
 	} {
 		dir := t.TempDir()

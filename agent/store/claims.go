@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -59,7 +59,7 @@ func (s *Store) tellOldData(all *applySet, i int) ([]string, error) {
 			return nil, err
 		}
 		return []string{fmt.Sprintf("persistentvolumeclaim/%s takes up the data of the deleted claim of that name, %s; to begin empty: \"skein volume rm %s%s\", and apply again",
-			key.Name, core.LastUsedText(v, s.cfg.Now()), key.Name, option(key.Namespace))}, nil
+			key.Name, storage.LastUsedText(v, s.cfg.Now()), key.Name, option(key.Namespace))}, nil
 	}
 	return nil, nil
 }
@@ -85,7 +85,7 @@ func (s *Store) takenUp(set *appsv1.StatefulSet, from int, back string) ([]strin
 	var claims []string
 	var newest *corev1.PersistentVolume
 	lastUsed := func(v *corev1.PersistentVolume) time.Time {
-		if at, unused := core.VolumeLastUsed(v); unused {
+		if at, unused := storage.VolumeLastUsed(v); unused {
 			return at
 		}
 		return s.cfg.Now()
@@ -97,7 +97,7 @@ func (s *Store) takenUp(set *appsv1.StatefulSet, from int, back string) ([]strin
 			if err != nil {
 				return nil, err
 			}
-			if v == nil || v.Annotations[core.AnnotationVolumeNew] != "" {
+			if v == nil || v.Annotations[storage.AnnotationVolumeNew] != "" {
 				continue
 			}
 			claims = append(claims, name)
@@ -119,7 +119,7 @@ func (s *Store) takenUp(set *appsv1.StatefulSet, from int, back string) ([]strin
 		undo = fmt.Sprintf("\"skein scale sts/%s%s%s\"", set.Name, back, space)
 	}
 	return []string{fmt.Sprintf("statefulset/%s takes up %s, %s; to begin empty: %s, \"skein volume rm %s%s\", and again",
-		set.Name, named, core.LastUsedText(newest, s.cfg.Now()), undo, strings.Join(claims, " "), space)}, nil
+		set.Name, named, storage.LastUsedText(newest, s.cfg.Now()), undo, strings.Join(claims, " "), space)}, nil
 }
 
 // volumeFor returns the volume whose data a claim has, or gets when it is made; nil if it begins empty.
@@ -143,7 +143,7 @@ func (s *Store) volumeFor(claim state.Key) (*corev1.PersistentVolume, error) {
 		case ref == nil || ref.Namespace != claim.Namespace || ref.Name != claim.Name || v.DeletionTimestamp != nil:
 		case v.Name == name:
 			return v, nil
-		case name == "" && !core.Discarded(v):
+		case name == "" && !storage.Discarded(v):
 			kept = append(kept, v)
 		}
 	}
@@ -151,7 +151,7 @@ func (s *Store) volumeFor(claim state.Key) (*corev1.PersistentVolume, error) {
 		return nil, nil
 	}
 	return slices.MaxFunc(kept, func(a, b *corev1.PersistentVolume) int {
-		return cmp.Compare(a.Annotations[core.AnnotationKeptUntil], b.Annotations[core.AnnotationKeptUntil])
+		return cmp.Compare(a.Annotations[storage.AnnotationKeptUntil], b.Annotations[storage.AnnotationKeptUntil])
 	}), nil
 }
 
@@ -185,9 +185,9 @@ func (*Store) tellImageFiles(all *applySet, i int) ([]string, error) {
 		}
 	}
 	var out []string
-	for _, name := range core.ImageFiles(template.Meta.Annotations) {
+	for _, name := range storage.ImageFiles(template.Meta.Annotations) {
 		if !slices.Contains(claims, name) {
-			out = append(out, fmt.Sprintf("%s %q: the annotation %s names %q, and its Pods have no such claim", object.KindOf(obj).Singular, obj.GetName(), core.AnnotationImageFiles, name))
+			out = append(out, fmt.Sprintf("%s %q: the annotation %s names %q, and its Pods have no such claim", object.KindOf(obj).Singular, obj.GetName(), storage.AnnotationImageFiles, name))
 		}
 	}
 	return out, nil

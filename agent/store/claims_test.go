@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -25,11 +25,11 @@ func withData(t *testing.T, s *Store, name string) *corev1.PersistentVolume {
 	t.Helper()
 	claim := &corev1.PersistentVolumeClaim{}
 	claim.Name, claim.Namespace, claim.UID = name, DefaultNamespace, "uid-of-"+"claim"
-	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	v.Name = "pvc-" + name
-	delete(v.Annotations, core.AnnotationVolumeNew)
-	core.NoteVolumeUse(v, false, s.cfg.Now().Add(-73*time.Hour))
-	core.BindClaim(claim, v)
+	delete(v.Annotations, storage.AnnotationVolumeNew)
+	storage.NoteVolumeUse(v, false, s.cfg.Now().Add(-73*time.Hour))
+	storage.BindClaim(claim, v)
 	put(t, s, v, 0)
 	put(t, s, claim, 0)
 	return v
@@ -66,7 +66,7 @@ func TestAClaimThatIsMadeAgainSaysThatItHasData(t *testing.T) {
 	for _, discarded := range []bool{false, true} {
 		if discarded {
 			row, _ := s.state().Get(object.KeyOf(v))
-			core.DiscardVolume(v, s.cfg.Now().Add(core.KeepDeleted))
+			storage.DiscardVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
 			put(t, s, v, row.Version)
 		}
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, again), ApplyOptions{DryRun: true})
@@ -95,8 +95,8 @@ func TestClaimsGoWithAStatefulSetThatAsksForIt(t *testing.T) {
 			t.Errorf("%s: the claim is there: %v, another's %v, the data %v", when, there, others, kept)
 			continue
 		}
-		if now, err := object.Decode[corev1.PersistentVolume](row); err != nil || core.Discarded(now) != goes {
-			t.Errorf("%s: the data was given up: %v, %v", when, core.Discarded(now), err)
+		if now, err := object.Decode[corev1.PersistentVolume](row); err != nil || storage.Discarded(now) != goes {
+			t.Errorf("%s: the data was given up: %v, %v", when, storage.Discarded(now), err)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -67,8 +67,8 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, spaces []manifest.M
 		if saved.Begin != nil {
 			out.Action += saved.Begin.Text()
 		}
-		if claim, is := next.(*corev1.PersistentVolumeClaim); is && core.Provisioned(claim.Spec.VolumeName) && !s.hasVolume(claim) {
-			out.Action += " without its data: " + core.RestoreCommand(claim.Namespace, claim.Name)
+		if claim, is := next.(*corev1.PersistentVolumeClaim); is && storage.Provisioned(claim.Spec.VolumeName) && !s.hasVolume(claim) {
+			out.Action += " without its data: " + storage.RestoreCommand(claim.Namespace, claim.Name)
 		}
 	}
 	if svc, ok := next.(*corev1.Service); ok {

@@ -230,7 +230,7 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	}
 	v := stock.Volumes[old.Spec.VolumeName]
 	if v != nil && !storage.ByHand(v) {
-		return in(at, s.checkDisk(c, core.VolumeNode(v)))
+		return in(at, s.checkDisk(c, storage.VolumeNode(v)))
 	}
 	if v == nil || v.Spec.Capacity.Storage().Cmp(size) >= 0 {
 		return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -29,7 +30,7 @@ func TestOnlyAVolumeWithoutAClaimIsDeleted(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{}
 	claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, "c"
-	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	put(t, s, v, 0)
 	kind, _ := object.Lookup("pv")
 	var refused *Error
@@ -37,7 +38,7 @@ func TestOnlyAVolumeWithoutAClaimIsDeleted(t *testing.T) {
 		t.Fatalf("a volume with a claim: %v", err)
 	}
 	row, _ := s.state().Get(object.KeyOf(v))
-	core.ReleaseVolume(v, s.cfg.Now().Add(core.KeepDeleted))
+	storage.ReleaseVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
 	put(t, s, v, row.Version)
 	read := func() *corev1.PersistentVolume {
 		t.Helper()
@@ -53,7 +54,7 @@ func TestOnlyAVolumeWithoutAClaimIsDeleted(t *testing.T) {
 			t.Fatal(err)
 		}
 		now := read()
-		if until, _ := core.KeptUntil(now); now.DeletionTimestamp != nil || !core.Discarded(now) || until.Sub(s.cfg.Now()) < core.KeepDeleted-time.Hour {
+		if until, _ := storage.KeptUntil(now); now.DeletionTimestamp != nil || !storage.Discarded(now) || until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
 			t.Errorf("deleted, its data is kept until %s, deletion %v, %v", until, now.DeletionTimestamp, now.Annotations)
 		}
 	}
@@ -69,9 +70,9 @@ func TestARetainedVolumeThatIsDeletedIsKeptForAWhile(t *testing.T) {
 	s := newStore()
 	claim := &corev1.PersistentVolumeClaim{}
 	claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, "c"
-	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
-	core.ReleaseVolume(v, core.KeepUntil(v, s.cfg.Now()))
+	storage.ReleaseVolume(v, storage.KeepUntil(v, s.cfg.Now()))
 	put(t, s, v, 0)
 	kind, _ := object.Lookup("pv")
 	if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); err != nil {
@@ -82,8 +83,8 @@ func TestARetainedVolumeThatIsDeletedIsKeptForAWhile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until, _ := core.KeptUntil(now)
-	if left := until.Sub(s.cfg.Now()); now.DeletionTimestamp != nil || left < core.KeepDeleted-time.Hour || left > core.KeepDeleted+time.Hour || now.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+	until, _ := storage.KeptUntil(now)
+	if left := until.Sub(s.cfg.Now()); now.DeletionTimestamp != nil || left < storage.KeepDeleted-time.Hour || left > storage.KeepDeleted+time.Hour || now.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
 		t.Errorf("its data is kept until %s, by the policy %s", until, now.Spec.PersistentVolumeReclaimPolicy)
 	}
 }

@@ -41,21 +41,21 @@ func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bo
 			if err != nil {
 				return nil, err
 			}
-			_, released := core.KeptUntil(v)
-			if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != namespace || ref.Name != name || !core.IsOwnVolume(v) || v.DeletionTimestamp != nil || core.Discarded(v) && !now {
+			_, released := storage.KeptUntil(v)
+			if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != namespace || ref.Name != name || !storage.IsOwnVolume(v) || v.DeletionTimestamp != nil || storage.Discarded(v) && !now {
 				continue
 			}
-			if until, _ := core.KeptUntil(v); out.Volume == "" || !released || out.Until.Before(until) && !there {
+			if until, _ := storage.KeptUntil(v); out.Volume == "" || !released || out.Until.Before(until) && !there {
 				out.Volume, out.Until = v.Name, until
 			}
 			switch {
 			case now:
-				core.EndVolume(v, s.cfg.Now())
+				storage.EndVolume(v, s.cfg.Now())
 			case released: // of an earlier claim, or from before a restore: it goes when it would have
-				v.Annotations[core.AnnotationVolumeDiscarded] = "true"
+				v.Annotations[storage.AnnotationVolumeDiscarded] = "true"
 			default:
-				core.DiscardVolume(v, s.cfg.Now().Add(core.KeepDeleted))
-				out.Until, _ = core.KeptUntil(v)
+				storage.DiscardVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
+				out.Until, _ = storage.KeptUntil(v)
 			}
 			op, err := object.Put(v, row.Version)
 			if err != nil {
@@ -100,7 +100,7 @@ func (s *Store) deleteVolume(row *state.Row, grace int64) (*logv1.Op, error) {
 	if storage.ByHand(v) {
 		return s.deleteManual(v, row)
 	}
-	if _, released := core.KeptUntil(v); !released {
+	if _, released := storage.KeptUntil(v); !released {
 		hint := ""
 		if ref := v.Spec.ClaimRef; ref != nil {
 			hint = "delete the claim first: \"skein delete pvc " + ref.Name + " -n " + ref.Namespace + "\""
@@ -110,12 +110,12 @@ func (s *Store) deleteVolume(row *state.Row, grace int64) (*logv1.Op, error) {
 	retained := v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 	switch {
 	case grace == 0:
-		core.EndVolume(v, s.cfg.Now())
-	case core.Discarded(v) && !retained:
+		storage.EndVolume(v, s.cfg.Now())
+	case storage.Discarded(v) && !retained:
 		return nil, nil // it goes when it would have
 	default:
 		v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete // Retain has kept it until now
-		core.DiscardVolume(v, s.cfg.Now().Add(core.KeepDeleted))
+		storage.DiscardVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
 	}
 	return object.Put(v, row.Version)
 }
@@ -126,9 +126,9 @@ func keepVolumeAnnotations(obj object.Object, before *state.Row) error {
 	var kept []string
 	switch object.KeyOf(obj).Kind {
 	case object.KindPod, object.KindNode:
-		kept = core.VolumeAnnotations
+		kept = storage.VolumeAnnotations
 	case object.KindPersistentVolume:
-		kept = core.VolumeFacts
+		kept = storage.VolumeFacts
 	default:
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -19,8 +19,8 @@ func TestAVolumeIsRemovedWithItsClaim(t *testing.T) {
 	volume := func(uid string) state.Key {
 		claim := &corev1.PersistentVolumeClaim{}
 		claim.Name, claim.Namespace, claim.UID = "data", DefaultNamespace, types.UID(uid)
-		v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: uid}.Object()
-		core.BindClaim(claim, v)
+		v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: uid}.Object()
+		storage.BindClaim(claim, v)
 		put(t, s, v, 0)
 		put(t, s, claim, 0)
 		return object.KeyOf(v)
@@ -58,10 +58,10 @@ func TestAVolumeIsRemovedWithItsClaim(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false)
-	if err != nil || got.Volume != first.Name || got.Until.Sub(s.cfg.Now()) < core.KeepDeleted-time.Hour {
+	if err != nil || got.Volume != first.Name || got.Until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
 		t.Fatalf("removed %+v, %v", got, err)
 	}
-	if v := read(first); !core.Discarded(v) || v.DeletionTimestamp != nil {
+	if v := read(first); !storage.Discarded(v) || v.DeletionTimestamp != nil {
 		t.Errorf("its data is %v", v.Annotations)
 	}
 	if _, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false); !errors.As(err, &refused) || refused.Reason != NotFound {

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -64,7 +65,7 @@ func (s *Store) replaceable(v *RestoredVolume) error {
 		return nil
 	}
 	volume, err := object.Decode[corev1.PersistentVolume](row)
-	if err == nil && (!core.IsOwnVolume(volume)) {
+	if err == nil && (!storage.IsOwnVolume(volume)) {
 		err = errorf(Refused, "restore into a claim of another name, and copy from there what you need", "persistentvolumeclaim %q has persistentvolume %q, which was made by hand and is not replaced; nothing was changed", v.Claim, volume.Name)
 	}
 	return err
@@ -94,9 +95,9 @@ func (s *Store) GiveVolume(ctx context.Context, v RestoredVolume) (out ReplacedV
 			out.Old = claim.Spec.VolumeName
 		}
 		now := metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()
-		pv := core.ProvisionedVolume{Claim: claim, Node: v.Node, UID: s.cfg.UID(), Now: now}.Object()
+		pv := storage.ProvisionedVolume{Claim: claim, Node: v.Node, UID: s.cfg.UID(), Now: now}.Object()
 		pv.Name, pv.Spec.CSI.VolumeHandle = v.ID, v.ID
-		delete(pv.Annotations, core.AnnotationVolumeNew) // its data is there: no empty folder stands for it
+		delete(pv.Annotations, storage.AnnotationVolumeNew) // its data is there: no empty folder stands for it
 		stock, err := s.stock(nil)
 		if err != nil {
 			return nil, err
@@ -104,7 +105,7 @@ func (s *Store) GiveVolume(ctx context.Context, v RestoredVolume) (out ReplacedV
 		if class := stock.Classes[stock.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
 			pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
 		}
-		core.BindClaim(claim, pv)
+		storage.BindClaim(claim, pv)
 		for _, one := range []struct {
 			obj     object.Object
 			version uint64

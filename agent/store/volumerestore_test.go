@@ -13,7 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -36,8 +36,8 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: "pvc-1"})
 	v, err := object.Decode[corev1.PersistentVolume](row)
-	if err != nil || core.VolumeNode(v) != "n2" || v.Annotations[core.AnnotationVolumeNew] != "" {
-		t.Errorf("the volume is on %s, annotations %v, %v", core.VolumeNode(v), v.Annotations, err)
+	if err != nil || storage.VolumeNode(v) != "n2" || v.Annotations[storage.AnnotationVolumeNew] != "" {
+		t.Errorf("the volume is on %s, annotations %v, %v", storage.VolumeNode(v), v.Annotations, err)
 	}
 
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "db", UID: "db"}}
@@ -75,13 +75,13 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	s.remove(t, object.KeyOf(pod))
 	old := s.volume(t, "pvc-1")
 	row, _ = s.state().Get(object.KeyOf(old))
-	core.ReleaseVolume(old, s.cfg.Now().Add(core.KeepDeleted)) // as the leader does
+	storage.ReleaseVolume(old, s.cfg.Now().Add(storage.KeepDeleted)) // as the leader does
 	put(t, s, old, row.Version)
 	if _, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"pvc-1", "pvc-2"} {
-		if v := s.volume(t, name); !core.Discarded(v) || v.DeletionTimestamp != nil {
+		if v := s.volume(t, name); !storage.Discarded(v) || v.DeletionTimestamp != nil {
 			t.Errorf("%s: %v, want that it is kept for who names it", name, v.Annotations)
 		}
 	}
@@ -91,12 +91,12 @@ func TestARestoredClaimIsAsItWas(t *testing.T) {
 	class := "kept"
 	was := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
 		Namespace: "prod", Name: "pgdata", UID: "old", Labels: map[string]string{"app": "pg"},
-		Annotations: map[string]string{"skein.dev/copies": "2", core.AnnotationVolumeUnused: "x", "kubectl.kubernetes.io/last-applied-configuration": "{}"},
+		Annotations: map[string]string{"skein.dev/copies": "2", storage.AnnotationVolumeUnused: "x", "kubectl.kubernetes.io/last-applied-configuration": "{}"},
 	}}
 	was.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}
 	was.Spec.StorageClassName, was.Spec.VolumeName = &class, "pvc-old"
 	was.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("3Gi")}
-	volume := core.ProvisionedVolume{Claim: was, Node: "n1", UID: "v"}.Object()
+	volume := storage.ProvisionedVolume{Claim: was, Node: "n1", UID: "v"}.Object()
 	saved, err := object.BackupSource(was, volume)
 	if err != nil {
 		t.Fatal(err)

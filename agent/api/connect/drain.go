@@ -45,7 +45,7 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 	if req.GetShutdown() && !c.elsewhere(name) {
 		return stream.Send(&skeinv1.AwaitResponse{Summary: "no other node takes Pods: those of node/" + name + " end with its machine", Done: true})
 	}
-	if req.GetVolumes() && c.Cfg.Format != nil && c.Cfg.Format() < core.FormatVolumeCopies {
+	if req.GetVolumes() && c.Cfg.Format != nil && c.Cfg.Format() < storage.FormatVolumeCopies {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade every node first, or drain without --move-volumes",
 			"a node has an older build, which knows nothing of moves; nothing was changed")
 	}

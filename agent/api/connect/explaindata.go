@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -35,7 +35,7 @@ func (f *facts) keepsDataOf(claim state.Key) bool {
 		if !is || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || claimOf(v) != claim {
 			continue
 		}
-		if _, kept := core.KeptUntil(v); kept {
+		if _, kept := storage.KeptUntil(v); kept {
 			return true
 		}
 	}

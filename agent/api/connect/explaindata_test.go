@@ -10,17 +10,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 func TestAClaimIsExplainedWithItsCopies(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}); err != nil {
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}); err != nil {
 		t.Fatal(err)
 	}
-	core.BindClaim(claim, v)
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 	wantExplanation(w, "pvc", "data", "What other nodes have of it", "n2: 120m old, 500B in 3 files")
@@ -29,7 +29,7 @@ func TestAClaimIsExplainedWithItsCopies(t *testing.T) {
 func TestTheDataOfADeletedClaimIsToldWhereItLacks(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "d"}}
@@ -40,7 +40,7 @@ func TestTheDataOfADeletedClaimIsToldWhereItLacks(t *testing.T) {
 	if text, err := w.Explain("pod", "db"); err != nil || strings.Contains(text, "undelete") {
 		t.Errorf("without data: %s, %v", text, err)
 	}
-	metav1.SetMetaDataAnnotation(&v.ObjectMeta, core.AnnotationKeptUntil, time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
+	metav1.SetMetaDataAnnotation(&v.ObjectMeta, storage.AnnotationKeptUntil, time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
 	w.Put(v)
 	for _, kind := range []string{"pod", "deployment"} {
 		text, err := w.Explain(kind, "db")

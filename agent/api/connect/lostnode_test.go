@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -138,11 +139,11 @@ func TestStatusTellsOfWhatAnEarlierOwnerHasLeft(t *testing.T) {
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := core.SetVolumeAsides(v, []core.VolumeAside{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	if err := storage.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
 		t.Fatal(err)
 	}
-	core.BindClaim(claim, v)
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 	if text := statusText(w); !strings.Contains(text, `"skein volume backup data FILE -n default --remains n2" saves that`) {
@@ -157,8 +158,8 @@ func TestAPodNamesTheNodeThatKeepsItFromItsData(t *testing.T) {
 	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue})
 	w.Put(n)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data-db-0", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	core.BindClaim(claim, v)
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 	inhabit(w, "db-0", func(p *corev1.Pod) {

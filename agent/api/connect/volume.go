@@ -39,7 +39,7 @@ func (c *ClusterHandler) keptData(key state.Key) string {
 	if err != nil {
 		return ""
 	}
-	kept := "until " + core.KeepUntil(v, c.Cfg.Now()).UTC().Format("2006-01-02 15:04 MST")
+	kept := "until " + storage.KeepUntil(v, c.Cfg.Now()).UTC().Format("2006-01-02 15:04 MST")
 	switch {
 	case storage.ByHand(v) && v.DeletionTimestamp != nil:
 		return fmt.Sprintf("persistentvolume/%s was deleted, and goes with it; its files stay", v.Name)
@@ -70,7 +70,7 @@ func (c *ClusterHandler) volumesOn(node string) ([]*corev1.PersistentVolume, err
 		if err != nil {
 			return nil, err
 		}
-		if core.VolumeNode(v) == node && v.Spec.ClaimRef != nil && !storage.ByHand(v) && v.DeletionTimestamp == nil {
+		if storage.VolumeNode(v) == node && v.Spec.ClaimRef != nil && !storage.ByHand(v) && v.DeletionTimestamp == nil {
 			out = append(out, v)
 		}
 	}
@@ -85,7 +85,7 @@ func claimNames(volumes []*corev1.PersistentVolume) string {
 	kept := map[string]int{}
 	for _, v := range volumes {
 		name := v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
-		if _, released := core.KeptUntil(v); !released {
+		if _, released := storage.KeptUntil(v); !released {
 			names = append(names, name)
 			continue
 		}

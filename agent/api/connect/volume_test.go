@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -21,8 +21,8 @@ func TestANodeWithTheOnlyCopyOfAVolumeStays(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	core.BindClaim(claim, v)
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 	_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
@@ -50,10 +50,10 @@ func TestLostDataOfClaimsThatAreThereIsNamedFirst(t *testing.T) {
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
 	for i, claim := range []string{"diary", "diary", "diary", "diary", "diary", "old", "shop"} {
 		c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: claim, Namespace: "default", UID: "c"}}
-		v := core.ProvisionedVolume{Claim: c, Node: "n2", UID: "v"}.Object()
+		v := storage.ProvisionedVolume{Claim: c, Node: "n2", UID: "v"}.Object()
 		v.Name = fmt.Sprintf("pvc-%d", i)
 		if claim != "shop" {
-			core.ReleaseVolume(v, time.Unix(1_800_000_000, 0))
+			storage.ReleaseVolume(v, time.Unix(1_800_000_000, 0))
 		}
 		w.Put(v)
 	}
@@ -67,8 +67,8 @@ func TestLostDataOfClaimsThatAreThereIsNamedFirst(t *testing.T) {
 func TestADeletedPersistentVolumeTellsHowItsDataComesBack(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	core.ReleaseVolume(v, time.Now().Add(time.Hour))
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	storage.ReleaseVolume(v, time.Now().Add(time.Hour))
 	w.Put(v)
 	request := &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pv", Name: v.Name}}, GraceSeconds: -1}
 	done, err := w.Root.Delete(t.Context(), request)

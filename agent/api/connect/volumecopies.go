@@ -25,10 +25,10 @@ func (s *Server) copyTroubles(others int) (string, error) {
 			return "", err
 		}
 		volume := s.volumeOf(claim.Namespace, claim.Name)
-		if volume == nil || volume.Annotations[core.AnnotationVolumeNew] != "" {
+		if volume == nil || volume.Annotations[storage.AnnotationVolumeNew] != "" {
 			continue // there is nothing to copy yet
 		}
-		if node, there := s.Node(core.VolumeNode(volume)); !there || core.NodeStatus(node) != "Ready" {
+		if node, there := s.Node(storage.VolumeNode(volume)); !there || core.NodeStatus(node) != "Ready" {
 			continue
 		}
 		one, err := storage.CopyStateOf(claim, volume)
@@ -39,7 +39,7 @@ func (s *Server) copyTroubles(others int) (string, error) {
 			all = append(all, one)
 		}
 	}
-	if s.Cfg.Format != nil && s.Cfg.Format() < core.FormatVolumeCopies {
+	if s.Cfg.Format != nil && s.Cfg.Format() < storage.FormatVolumeCopies {
 		return "", nil // an older build is there, of which the status tells
 	}
 	return storage.CopyTroubles(all, others, s.Cfg.Now()), nil
@@ -60,7 +60,7 @@ func (s *Server) copiesOf(row *state.Row) []string {
 			return nil
 		}
 	}
-	copies, err := core.VolumeCopies(volume)
+	copies, err := storage.VolumeCopies(volume)
 	if err != nil {
 		return []string{err.Error()}
 	}
@@ -84,15 +84,15 @@ func (s *Server) holdingOf(name string) (h holding, err error) {
 		if err != nil {
 			return h, err
 		}
-		copies, err := core.VolumeCopies(v)
+		copies, err := storage.VolumeCopies(v)
 		if err != nil {
 			return h, err
 		}
 		if v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 			continue
 		}
-		owner, own := core.VolumeNode(v), core.CopyOn(copies, name)
-		others := slices.ContainsFunc(copies, func(c core.VolumeCopy) bool { return !c.At.IsZero() && there(c.Node) })
+		owner, own := storage.VolumeNode(v), storage.CopyOn(copies, name)
+		others := slices.ContainsFunc(copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() && there(c.Node) })
 		switch {
 		case owner == name && others:
 			h.copied = append(h.copied, v)
@@ -115,7 +115,7 @@ func (h holding) keep(node *corev1.Node) error {
 	case waitsForAnother(last, node.Name) != nil:
 		v := waitsForAnother(last, node.Name)
 		hint = fmt.Sprintf("if node %s is off for good, \"skein volume failover %s -n %s --node-is-off\" has the work go on from this copy, and then it can be moved; --volumes gives the data up",
-			core.VolumeNode(v), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+			storage.VolumeNode(v), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	case !slices.ContainsFunc(last, func(v *corev1.PersistentVolume) bool { return !deleted(v) }):
 		hint = "\"skein volume undelete\" brings back what you need; --volumes gives the data up for good"
 	}
@@ -134,7 +134,7 @@ func (h holding) keep(node *corev1.Node) error {
 // is lost: such a copy cannot be taken elsewhere.
 func waitsForAnother(volumes []*corev1.PersistentVolume, node string) *corev1.PersistentVolume {
 	for _, v := range volumes {
-		if !deleted(v) && core.VolumeNode(v) != node {
+		if !deleted(v) && storage.VolumeNode(v) != node {
 			return v
 		}
 	}
@@ -143,13 +143,13 @@ func waitsForAnother(volumes []*corev1.PersistentVolume, node string) *corev1.Pe
 
 // deleted tells whether the data of a volume is kept for a while only, as its claim was deleted.
 func deleted(v *corev1.PersistentVolume) bool {
-	_, released := core.KeptUntil(v)
+	_, released := storage.KeptUntil(v)
 	return released && v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain
 }
 
 // owned are the volumes that are lost with a node.
 func (h holding) owned(node string) []*corev1.PersistentVolume {
-	return slices.DeleteFunc(slices.Clone(h.last), func(v *corev1.PersistentVolume) bool { return core.VolumeNode(v) != node })
+	return slices.DeleteFunc(slices.Clone(h.last), func(v *corev1.PersistentVolume) bool { return storage.VolumeNode(v) != node })
 }
 
 // next says how the work on data goes on whose node was removed. What its Pods used together goes on
@@ -158,13 +158,13 @@ func (h holding) next(node *corev1.Node, pods []*corev1.Pod) string {
 	var out strings.Builder
 	said := map[state.Key]bool{}
 	for _, v := range h.copied {
-		if _, released := core.KeptUntil(v); released || said[claimOf(v)] {
+		if _, released := storage.KeptUntil(v); released || said[claimOf(v)] {
 			continue
 		}
 		names := claimOf(v).Namespace + "/" + claimOf(v).Name
 		said[claimOf(v)] = true
 		for _, other := range h.copied {
-			if _, released := core.KeptUntil(other); !released && !said[claimOf(other)] && usedTogether(pods, claimOf(v), claimOf(other)) {
+			if _, released := storage.KeptUntil(other); !released && !said[claimOf(other)] && usedTogether(pods, claimOf(v), claimOf(other)) {
 				said[claimOf(other)] = true
 				names += ", " + claimOf(other).Namespace + "/" + claimOf(other).Name
 			}

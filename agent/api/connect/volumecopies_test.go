@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -30,12 +30,12 @@ func TestCopiesCountWhenANodeIsRemoved(t *testing.T) {
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	delete(v.Annotations, core.AnnotationVolumeNew)
-	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	delete(v.Annotations, storage.AnnotationVolumeNew)
+	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
 		t.Fatal(err)
 	}
-	core.BindClaim(claim, v)
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 	remove := func(node string) (*skeinv1.RemoveNodeResponse, error) {
@@ -74,8 +74,8 @@ func TestDeletedDataHoldsUpNoRemovalOfALostNode(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "old", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	core.ReleaseVolume(v, time.Now().Add(time.Hour))
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	storage.ReleaseVolume(v, time.Now().Add(time.Hour))
 	w.Put(v)
 	remove := func() (*skeinv1.RemoveNodeResponse, error) {
 		return w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
@@ -98,11 +98,11 @@ func TestDataThatAPodUsesTogetherGoesOnByOneCommand(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db-0", Namespace: "default", UID: "p"}, Spec: corev1.PodSpec{NodeName: "n2"}}
 	for _, name := range []string{"data", "log", "other"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
-		v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
-		if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n3", At: time.Now()}}); err != nil {
+		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
+		if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now()}}); err != nil {
 			t.Fatal(err)
 		}
-		core.BindClaim(claim, v)
+		storage.BindClaim(claim, v)
 		w.Put(v)
 		w.Put(claim)
 		if name != "other" {

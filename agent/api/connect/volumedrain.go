@@ -40,7 +40,7 @@ func (s *Server) volumeOf(namespace, claim string) *corev1.PersistentVolume {
 func (s *Server) dataHere(p *corev1.Pod) (here *corev1.PersistentVolume) {
 	for _, claim := range podspec.Claims(&p.Spec) {
 		v := s.volumeOf(p.Namespace, claim)
-		if v == nil || core.VolumeNode(v) != p.Spec.NodeName {
+		if v == nil || storage.VolumeNode(v) != p.Spec.NodeName {
 			continue
 		}
 		if storage.ByHand(v) {
@@ -102,7 +102,7 @@ func someOf(names []string) string {
 // does.
 func (d *drain) dataLeaves(p *corev1.Pod, v *corev1.PersistentVolume) (text string, coming bool) {
 	claim := "persistentvolumeclaim/" + v.Spec.ClaimRef.Name
-	move, err := core.VolumeMoveOf(v)
+	move, err := storage.VolumeMoveOf(v)
 	switch {
 	case err != nil || move == nil:
 		return "", true
@@ -127,10 +127,10 @@ func (d *drain) volumesLeft() (string, error) {
 	}
 	var left []*corev1.PersistentVolume
 	for _, v := range there {
-		if _, released := core.KeptUntil(v); released && !d.takesDeleted(v) {
+		if _, released := storage.KeptUntil(v); released && !d.takesDeleted(v) {
 			continue
 		}
-		if core.IsOwnVolume(v) && v.Annotations[core.AnnotationVolumeNew] == "" && !d.tied(v) {
+		if storage.IsOwnVolume(v) && v.Annotations[storage.AnnotationVolumeNew] == "" && !d.tied(v) {
 			left = append(left, v)
 		}
 	}
@@ -144,7 +144,7 @@ func (d *drain) volumesLeft() (string, error) {
 // that goes down it waits, as on one that is off already, and where no other node has room.
 func (d *drain) takesDeleted(v *corev1.PersistentVolume) bool {
 	node, there := d.ClusterHandler.Node(d.node)
-	move, err := core.VolumeMoveOf(v)
+	move, err := storage.VolumeMoveOf(v)
 	return there && core.NodeStatus(node) != "Lost" && d.leaving.Reason == object.ReasonDrain && v.DeletionTimestamp == nil && err == nil && (move == nil || move.To != "")
 }
 

@@ -9,19 +9,19 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // claimOn binds a claim to a volume whose data is on node n2.
 func claimOn(w *apitest.World, name string, byHand bool) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	v.Name = "pv-" + name
 	if byHand {
 		v.Spec.PersistentVolumeSource = corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/data"}}
 	}
-	core.BindClaim(claim, v)
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 }

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -45,8 +44,8 @@ func (c *ClusterHandler) keptVolume(key state.Key, grace int64) string {
 	if err != nil || storage.ByHand(v) || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil {
 		return ""
 	}
-	until := c.Cfg.Now().Add(core.KeepDeleted)
-	if before, released := core.KeptUntil(v); released && core.Discarded(v) && before.Before(until) {
+	until := c.Cfg.Now().Add(storage.KeepDeleted)
+	if before, released := storage.KeptUntil(v); released && storage.Discarded(v) && before.Before(until) {
 		until = before
 	}
 	return fmt.Sprintf("the data of persistentvolume/%s is kept until %s, and no new claim gets it; \"skein volume undelete %s -n %s --volume %s\" brings it back, \"skein delete pv %s --force\" removes it now",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -18,8 +19,8 @@ import (
 // lostData says of a volume whose node is lost, or was removed, how old its copy is, and how the work
 // goes on from that. It is empty of a volume whose node is there, or whose claim is gone.
 func (s *Server) lostData(v *corev1.PersistentVolume) string {
-	name := core.VolumeNode(v)
-	if _, released := core.KeptUntil(v); name == "" || released || !core.IsOwnVolume(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
+	name := storage.VolumeNode(v)
+	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 		return ""
 	}
 	node, there := s.Node(name)
@@ -41,10 +42,10 @@ func (s *Server) lostData(v *corev1.PersistentVolume) string {
 		if node != nil {
 			nodes = append([]string{name}, away...)
 		}
-		return text + copyText(newest, node) + ", and no node with a copy is there either: " + core.BringBack(v, nodes) + remains(v)
+		return text + copyText(newest, node) + ", and no node with a copy is there either: " + storage.BringBack(v, nodes) + remains(v)
 	}
 	text += copyText(newest, node)
-	if after, itself := s.copyAfter(v); there && itself && core.VolumeLeased(v) {
+	if after, itself := s.copyAfter(v); there && itself && storage.VolumeLeased(v) {
 		return text + "; the work goes on from it by itself " + FormatDuration(after) + " after the loss"
 	}
 	return text + failoverOf(v)
@@ -80,23 +81,23 @@ func (s *Server) missingData(claim state.Key) string {
 		return ""
 	}
 	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
-	if err != nil || c.DeletionTimestamp != nil || !core.Provisioned(c.Spec.VolumeName) {
+	if err != nil || c.DeletionTimestamp != nil || !storage.Provisioned(c.Spec.VolumeName) {
 		return ""
 	}
 	if _, there := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); there {
 		return ""
 	}
-	return fmt.Sprintf("persistentvolumeclaim/%s has no data in this cluster, as its volume %s is missing: %s", c.Name, c.Spec.VolumeName, core.RestoreCommand(c.Namespace, c.Name))
+	return fmt.Sprintf("persistentvolumeclaim/%s has no data in this cluster, as its volume %s is missing: %s", c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
 }
 
 // remains tells what an earlier owner of a volume has left, and what can be done with it.
 func remains(v *corev1.PersistentVolume) string {
-	asides, err := core.VolumeAsides(v)
-	last := core.AsideOn(asides, "")
+	asides, err := storage.VolumeAsides(v)
+	last := storage.AsideOn(asides, "")
 	if err != nil || last == nil {
 		return ""
 	}
-	return "; " + last.Text() + ": " + core.RemainsCommands(v, last)
+	return "; " + last.Text() + ": " + storage.RemainsCommands(v, last)
 }
 
 // remainsNotes tells what earlier owners have left of volumes that go on elsewhere: it may have data that
@@ -107,14 +108,14 @@ func (s *Server) remainsNotes() (out []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		asides, err := core.VolumeAsides(v)
-		if _, released := core.KeptUntil(v); err != nil || len(asides) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || s.lostData(v) != "" {
+		asides, err := storage.VolumeAsides(v)
+		if _, released := storage.KeptUntil(v); err != nil || len(asides) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || s.lostData(v) != "" {
 			continue // who describes a volume that cannot be read is told
 		}
 		claim := claimOf(v)
 		for i := range asides {
 			left := &asides[i]
-			if core.AsideOn(asides, left.Node) != left {
+			if storage.AsideOn(asides, left.Node) != left {
 				continue // once the later one is removed it can be reached
 			}
 			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s went on from a copy, and %s: \"skein volume backup %s FILE -n %s --remains %s\" saves that, \"skein volume rm %s -n %s --remains %s\" removes it",
@@ -125,8 +126,8 @@ func (s *Server) remainsNotes() (out []string, err error) {
 }
 
 // newestCopy returns the newest copy of a volume; its moment is zero where none is whole.
-func newestCopy(v *corev1.PersistentVolume) (newest core.VolumeCopy) {
-	copies, err := core.VolumeCopies(v)
+func newestCopy(v *corev1.PersistentVolume) (newest storage.VolumeCopy) {
+	copies, err := storage.VolumeCopies(v)
 	if err != nil {
 		return newest // who describes the volume is told
 	}
@@ -140,7 +141,7 @@ func newestCopy(v *corev1.PersistentVolume) (newest core.VolumeCopy) {
 
 // copiesAway lists the nodes with whole copies of a volume that are not there.
 func (s *Server) copiesAway(v *corev1.PersistentVolume) (out []string) {
-	copies, err := core.VolumeCopies(v)
+	copies, err := storage.VolumeCopies(v)
 	if err != nil {
 		return nil // who describes the volume is told
 	}
@@ -157,8 +158,8 @@ func (s *Server) copiesAway(v *corev1.PersistentVolume) (out []string) {
 }
 
 // reachable returns the newest copy of a volume on a node that is there; its moment is zero where none is.
-func reachable(v *corev1.PersistentVolume, away []string) (newest core.VolumeCopy) {
-	copies, err := core.VolumeCopies(v)
+func reachable(v *corev1.PersistentVolume, away []string) (newest storage.VolumeCopy) {
+	copies, err := storage.VolumeCopies(v)
 	if err != nil {
 		return newest
 	}
@@ -172,7 +173,7 @@ func reachable(v *corev1.PersistentVolume, away []string) (newest core.VolumeCop
 
 // copyText says of which moment a copy is, and how long before the loss of the data's node that was;
 // nil: nobody knows when that was.
-func copyText(c core.VolumeCopy, node *corev1.Node) string {
+func copyText(c storage.VolumeCopy, node *corev1.Node) string {
 	text := "the copy on " + c.Node + " is of " + c.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	if c.Empty() {
 		text += ", when the volume was empty"
@@ -196,7 +197,7 @@ func (s *Server) copyAfter(v *corev1.PersistentVolume) (after time.Duration, its
 	if err != nil {
 		return 0, false
 	}
-	return core.CopyAfter(claim)
+	return storage.CopyAfter(claim)
 }
 
 // lostVolumes says so of all volumes whose nodes are lost, and of claims whose volumes are missing.
@@ -293,12 +294,12 @@ func (s *Server) awaitedData(pods ...*corev1.Pod) (lines []string) {
 // heldData says of a Pod that waits for a node that the one with its data takes no Pods now, and how the
 // data gets to another. It is empty of any other.
 func (s *Server) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
-	node, there := s.Node(core.VolumeNode(v))
-	if pod.Spec.NodeName != "" || !there || !core.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
+	node, there := s.Node(storage.VolumeNode(v))
+	if pod.Spec.NodeName != "" || !there || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
 		return ""
 	}
 	if disk := core.StuckDisk(node); disk != "" {
-		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, core.PastStuckDisk(v, disk))
+		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.PastStuckDisk(v, disk))
 	}
 	for _, c := range node.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && core.Short(c.Type) {

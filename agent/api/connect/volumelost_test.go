@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -28,12 +29,12 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 	})
 	putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	delete(v.Annotations, core.AnnotationVolumeNew)
-	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	delete(v.Annotations, storage.AnnotationVolumeNew)
+	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
 		t.Fatal(err)
 	}
-	core.BindClaim(claim, v)
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 
@@ -61,12 +62,12 @@ func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 		w := apitest.Start(t)
 		putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-		v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-		delete(v.Annotations, core.AnnotationVolumeNew)
-		if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
+		v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+		delete(v.Annotations, storage.AnnotationVolumeNew)
+		if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
 			t.Fatal(err)
 		}
-		core.BindClaim(claim, v)
+		storage.BindClaim(claim, v)
 		w.Put(v)
 		w.Put(claim)
 		status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
@@ -83,11 +84,11 @@ func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := core.SetVolumeAsides(v, []core.VolumeAside{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
+	if err := storage.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
 		t.Fatal(err)
 	}
-	core.BindClaim(claim, v)
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
@@ -107,17 +108,17 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 	t.Parallel()
 	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for name, tt := range map[string]struct {
-		copies []core.VolumeCopy
-		asides []core.VolumeAside
+		copies []storage.VolumeCopy
+		asides []storage.VolumeAside
 		want   []string
 	}{
 		"with a copy": {
-			copies: []core.VolumeCopy{{Node: "n2", At: moment}},
+			copies: []storage.VolumeCopy{{Node: "n2", At: moment}},
 			want:   []string{"n9, which was removed from the cluster", "the copy on n2 is of 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`},
 		},
 		"with what an earlier owner left": {
-			copies: []core.VolumeCopy{{Node: "n2"}},
-			asides: []core.VolumeAside{{Node: "n1", Name: "owner-1", Generation: 1, Since: moment.Add(time.Hour), Written: moment}, {Node: "n2", Name: "owner-0"}},
+			copies: []storage.VolumeCopy{{Node: "n2"}},
+			asides: []storage.VolumeAside{{Node: "n1", Name: "owner-1", Generation: 1, Since: moment.Add(time.Hour), Written: moment}, {Node: "n2", Name: "owner-0"}},
 			want: []string{
 				"there is no whole copy of it", "node n1 has what it held when it was lost, last written to at 2026-03-01 12:00:00 UTC",
 				`"skein volume failover data -n default --remains n1 --node-is-off"`, `"skein volume backup data FILE -n default --remains n1"`,
@@ -128,11 +129,11 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
 			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-			v := core.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
-			if err := errors.Join(core.SetVolumeCopies(v, tt.copies), core.SetVolumeAsides(v, tt.asides)); err != nil {
+			v := storage.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
+			if err := errors.Join(storage.SetVolumeCopies(v, tt.copies), storage.SetVolumeAsides(v, tt.asides)); err != nil {
 				t.Fatal(err)
 			}
-			core.BindClaim(claim, v)
+			storage.BindClaim(claim, v)
 			w.Put(v)
 			w.Put(claim)
 			status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
@@ -159,11 +160,11 @@ func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
 	w := apitest.New(t)
 	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n3", At: moment}, {Node: "n4", At: moment.Add(-time.Hour)}}); err != nil {
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
+	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: moment}, {Node: "n4", At: moment.Add(-time.Hour)}}); err != nil {
 		t.Fatal(err)
 	}
-	core.BindClaim(claim, v)
+	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
 	status := func() string {

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -20,8 +20,8 @@ func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
-	v := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	core.BindClaim(claim, v)
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	storage.BindClaim(claim, v)
 	old.Put(v)
 	old.Put(claim)
 

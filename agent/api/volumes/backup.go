@@ -15,8 +15,9 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/backup"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -80,7 +81,7 @@ func (s *Server) source(namespace, name string) (*skeinv1.BackupSource, string, 
 	if err != nil {
 		return nil, "", err
 	}
-	return src, core.VolumeNode(volume), nil
+	return src, storage.VolumeNode(volume), nil
 }
 
 // toSave returns the volume of a claim that is to be saved, also as its node is told of it.
@@ -96,7 +97,7 @@ func (s *Server) toSave(namespace, name string) (*skeinv1.BackupSource, *corev1.
 		return nil, nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
 	case h.volume == nil: // of one that a Pod has just begun to use, its node knows
 		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "persistentvolumeclaim %q has no data yet: no Pod has used it", name)
-	case !core.IsOwnVolume(h.volume) || core.VolumeNode(h.volume) == "":
+	case !storage.IsOwnVolume(h.volume) || storage.VolumeNode(h.volume) == "":
 		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "save it where it is", "volume %s of persistentvolumeclaim %q was made by hand, and its data is not skein's", h.volume.Name, name)
 	}
 	src, err := object.BackupSource(h.claim, h.volume)
@@ -122,7 +123,7 @@ func (b *backups) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest
 	if err != nil {
 		return err
 	}
-	node := core.VolumeNode(volume)
+	node := storage.VolumeNode(volume)
 	if req.GetRemains() != "" {
 		if node, err = b.remains(src, req.GetRemains()); err != nil {
 			return err
@@ -215,7 +216,7 @@ func (b *backups) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) 
 	if err != nil {
 		return nil, err
 	}
-	node := core.VolumeNode(volume)
+	node := storage.VolumeNode(volume)
 	if err := b.there(node, req.GetClaim()); err != nil {
 		return nil, err
 	}

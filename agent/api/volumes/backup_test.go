@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -23,8 +23,8 @@ func (a agreed) Store() *state.Store { return a.store }
 
 func TestAVolumeIsSavedAsSoonAsAPodHasIt(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "c"}}
-	volume := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object() // the leader has yet to hear that it is used
-	core.BindClaim(claim, volume)
+	volume := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object() // the leader has yet to hear that it is used
+	storage.BindClaim(claim, volume)
 	txn := &logv1.Txn{}
 	for _, obj := range []object.Object{claim, volume} {
 		op, err := object.Put(obj, 0)

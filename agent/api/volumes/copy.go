@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -44,20 +44,20 @@ func (c *copier) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest,
 	if err != nil {
 		return err
 	}
-	copies, err := core.VolumeCopies(volume)
+	copies, err := storage.VolumeCopies(volume)
 	switch {
 	case err != nil:
 		return err
-	case !core.IsOwnVolume(volume):
+	case !storage.IsOwnVolume(volume):
 		return cannot("", "its volume was made by hand, and skein copies only its own")
-	case core.CopiesWanted(claim) == 0:
-		return cannot("remove the annotation, and another node keeps one", "its annotation "+core.AnnotationCopies+" says 0")
+	case storage.CopiesWanted(claim) == 0:
+		return cannot("remove the annotation, and another node keeps one", "its annotation "+storage.AnnotationCopies+" says 0")
 	case len(copies) == 0 && len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")) < 2:
 		return cannot("copies are on other nodes: add one with \"skeind run --join\"", "there is no other node")
 	case len(copies) == 0:
 		return cannot("\"skein get nodes\" shows who is ready and takes something new", "no other node can keep one now")
 	}
-	node := core.VolumeNode(volume)
+	node := storage.VolumeNode(volume)
 	return c.whileDiskAnswers(ctx, volume, copyBears, func(ctx context.Context, g *gate) error {
 		send := func(m *skeinv1.CopyVolumeResponse) error { return g.pass(func() error { return stream.Send(m) }) }
 		if err := c.Cfg.Copies.CopyNow(ctx, node, volume.Spec.CSI.VolumeHandle, send); err != nil {

@@ -4,7 +4,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 // replaced names the kept volumes whose claims have got others from backups. Their claims were not
@@ -16,14 +16,14 @@ func replaced(volumes []*corev1.PersistentVolume) map[string]bool {
 			continue
 		}
 		// Two of one second tell nothing, and one that its claim has is not kept.
-		_, kept := core.KeptUntil(v)
+		_, kept := storage.KeptUntil(v)
 		if l := last[v.Spec.ClaimRef.UID]; l == nil || !kept || v.CreationTimestamp.After(l.CreationTimestamp.Time) {
 			last[v.Spec.ClaimRef.UID] = v
 		}
 	}
 	out := map[string]bool{}
 	for _, v := range volumes {
-		if _, kept := core.KeptUntil(v); kept && !core.Discarded(v) && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "" {
+		if _, kept := storage.KeptUntil(v); kept && !storage.Discarded(v) && v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "" {
 			out[v.Name] = last[v.Spec.ClaimRef.UID] != v
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 func TestKeptDataTellsWhetherItsClaimWasDeletedOrRestored(t *testing.T) {
@@ -18,17 +18,17 @@ func TestKeptDataTellsWhetherItsClaimWasDeletedOrRestored(t *testing.T) {
 		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Unix(now.Unix()+int64(second), 0)}}
 		v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "default", Name: "data", UID: claim}
 		if kept != nil {
-			kept(v, now.Add(core.KeepDeleted))
+			kept(v, now.Add(storage.KeepDeleted))
 		}
 		return v
 	}
 	got := replaced([]*corev1.PersistentVolume{
-		volume("first", "there", 0, core.ReleaseVolume),
-		volume("second", "there", 9, core.ReleaseVolume), // restored twice within the second
-		volume("given-up", "there", 1, core.DiscardVolume),
+		volume("first", "there", 0, storage.ReleaseVolume),
+		volume("second", "there", 9, storage.ReleaseVolume), // restored twice within the second
+		volume("given-up", "there", 1, storage.DiscardVolume),
 		volume("has-it", "there", 9, nil),
-		volume("older", "gone", 0, core.ReleaseVolume),
-		volume("deleted", "gone", 5, core.ReleaseVolume),
+		volume("older", "gone", 0, storage.ReleaseVolume),
+		volume("deleted", "gone", 5, storage.ReleaseVolume),
 	})
 	maps.DeleteFunc(got, func(_ string, is bool) bool { return !is })
 	if want := map[string]bool{"first": true, "second": true, "older": true}; !maps.Equal(got, want) {

@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -37,11 +37,11 @@ func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
 		return c
 	}
 	data, moment := claim("data"), time.Unix(1_800_000_000, 0)
-	v := core.ProvisionedVolume{Claim: data, Node: "n1", UID: "v"}.Object()
-	if err := core.SetVolumeCopies(v, []core.VolumeCopy{{Node: "n2", At: moment, Bytes: 500}}); err != nil {
+	v := storage.ProvisionedVolume{Claim: data, Node: "n1", UID: "v"}.Object()
+	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: moment, Bytes: 500}}); err != nil {
 		t.Fatal(err)
 	}
-	core.BindClaim(data, v)
+	storage.BindClaim(data, v)
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	w.Put(v)

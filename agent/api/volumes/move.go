@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -98,8 +99,8 @@ func (c *copier) movement(claim state.Key, to string) (*skeinv1.AwaitResponse, e
 	if err != nil {
 		return nil, err
 	}
-	move, err := core.VolumeMoveOf(v)
-	at, disk := core.VolumeNode(v), ""
+	move, err := storage.VolumeMoveOf(v)
+	at, disk := storage.VolumeNode(v), ""
 	if node, there := c.Node(at); there {
 		disk = core.StuckDisk(node)
 	}
@@ -108,7 +109,7 @@ func (c *copier) movement(claim state.Key, to string) (*skeinv1.AwaitResponse, e
 		return nil, err
 	case move != nil && disk != "":
 		return &skeinv1.AwaitResponse{
-			Done: true, ExitCode: backend.ExitFailed, Hint: core.PastStuckDisk(v, disk),
+			Done: true, ExitCode: backend.ExitFailed, Hint: storage.PastStuckDisk(v, disk),
 			Error: fmt.Sprintf("the disk of node %s %s, and the data cannot leave it; the move goes on if the disk does", at, disk),
 		}, nil
 	case move != nil && move.Problem != "":

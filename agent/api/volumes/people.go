@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -67,7 +68,7 @@ func (p *people) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesReques
 		}
 		_, has := store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
 		if claim.Spec.VolumeName != "" && !has {
-			one.Volume, one.Phase, one.Mine = claim.Spec.VolumeName, string(corev1.ClaimLost), core.Provisioned(claim.Spec.VolumeName)
+			one.Volume, one.Phase, one.Mine = claim.Spec.VolumeName, string(corev1.ClaimLost), storage.Provisioned(claim.Spec.VolumeName)
 		}
 		if !has && wanted(claim.Namespace, claim.Name) {
 			out.Volumes = append(out.Volumes, one)
@@ -117,8 +118,8 @@ func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 
 func infoOf(v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 	info := &skeinv1.VolumeInfo{
-		Volume: v.Name, Node: core.VolumeNode(v), Phase: string(v.Status.Phase), StorageClass: v.Spec.StorageClassName, SizeBytes: v.Spec.Capacity.Storage().Value(),
-		Mine: core.IsOwnVolume(v), Removing: v.DeletionTimestamp != nil, Discarded: core.Discarded(v),
+		Volume: v.Name, Node: storage.VolumeNode(v), Phase: string(v.Status.Phase), StorageClass: v.Spec.StorageClassName, SizeBytes: v.Spec.Capacity.Storage().Value(),
+		Mine: storage.IsOwnVolume(v), Removing: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v),
 	}
 	if ref := v.Spec.ClaimRef; ref != nil {
 		info.Namespace, info.Claim = ref.Namespace, ref.Name
@@ -126,13 +127,13 @@ func infoOf(v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 	if !v.CreationTimestamp.IsZero() {
 		info.Made = v.CreationTimestamp.Unix()
 	}
-	if until, released := core.KeptUntil(v); released {
+	if until, released := storage.KeptUntil(v); released {
 		info.KeptUntil = until.Unix()
 	}
-	if at, unused := core.VolumeLastUsed(v); unused {
+	if at, unused := storage.VolumeLastUsed(v); unused {
 		info.UnusedSince = at.Unix()
 	}
-	copies, err := core.VolumeCopies(v)
+	copies, err := storage.VolumeCopies(v)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +144,7 @@ func infoOf(v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 		}
 		info.Copies = append(info.Copies, one)
 	}
-	asides, err := core.VolumeAsides(v)
+	asides, err := storage.VolumeAsides(v)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +155,7 @@ func infoOf(v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 		}
 		info.Remains = append(info.Remains, left)
 	}
-	move, err := core.VolumeMoveOf(v)
+	move, err := storage.VolumeMoveOf(v)
 	if move != nil {
 		info.MovingTo = move.To
 	}

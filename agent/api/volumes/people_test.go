@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -29,8 +29,8 @@ func TestAClaimThatGoesWithItsPodsIsMarked(t *testing.T) {
 	txn := &logv1.Txn{}
 	for _, name := range []string{"data", "going"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: types.UID(name)}}
-		volume := core.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v-" + name}.Object()
-		core.BindClaim(claim, volume)
+		volume := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v-" + name}.Object()
+		storage.BindClaim(claim, volume)
 		if name == "going" {
 			claim.DeletionTimestamp = &metav1.Time{Time: time.Unix(1e9, 0)}
 		}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -56,11 +56,11 @@ func (s *Server) remains(src *skeinv1.BackupSource, node string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	asides, err := core.VolumeAsides(v)
+	asides, err := storage.VolumeAsides(v)
 	if err != nil {
 		return "", err
 	}
-	left := core.AsideOn(asides, node)
+	left := storage.AsideOn(asides, node)
 	if left == nil {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume describe "+v.Spec.ClaimRef.Name+"\" tells who has what",
 			"an earlier owner has left nothing of %s on node %s", src.GetClaim(), node)

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -100,7 +101,7 @@ func (b *backups) nodeFor(ctx context.Context, namespace string, start *skeinv1.
 	}
 	has := ""
 	if h.volume != nil {
-		has = core.VolumeNode(h.volume)
+		has = storage.VolumeNode(h.volume)
 	}
 	var open []*corev1.Node
 	for _, row := range b.Cfg.Consensus.Store().List(object.KindNode, "", "") {

@@ -9,13 +9,14 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 // stuckDisk says that the disk with a volume lets its data not be read or sent, and how the work goes
 // on; nil: it does. bears tells what the disk may have without harm.
 func (s *Server) stuckDisk(v *corev1.PersistentVolume, bears func(disk string) bool) error {
-	node, there := s.Node(core.VolumeNode(v))
+	node, there := s.Node(storage.VolumeNode(v))
 	if !there {
 		return nil
 	}
@@ -23,7 +24,7 @@ func (s *Server) stuckDisk(v *corev1.PersistentVolume, bears func(disk string) b
 	if disk == "" || bears(disk) {
 		return nil
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, core.PastStuckDisk(v, disk),
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, storage.PastStuckDisk(v, disk),
 		"the disk of node %s %s, which has the data of persistentvolumeclaim %q", node.Name, disk, v.Spec.ClaimRef.Name)
 }
 

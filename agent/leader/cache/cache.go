@@ -33,29 +33,29 @@ type Cache struct {
 	wall   func() time.Time
 	Synced chan struct{} // closed once the first step is in
 
-	Index       uint64        // all up to here is in
-	Changed     chan struct{} // closed when index moves on
-	Pods        Pods
-	ByNode      map[string]Pods
-	ByOwner     map[string]Pods // by uid of the controller
-	Unowned     Pods            // without a controller
-	ByNamespace map[string]Pods
-	Exclusive   map[string]Pods // exclusive Pods by what they may be in only once
-	Nodes       map[string]*Node
-	suspect     map[string]bool      // nodes whose verdict is pending: nothing new goes there
-	flapping    map[string]bool      // nodes that come and go: nothing new goes there
-	Losses      map[string]Loss      // of nodes that this leader has declared lost
-	Images      map[state.Key]string // what Images are called
-	Claims      map[state.Key]*Claim
-	Volumes     map[string]*Volume
-	VolumeNews  uint64 // counts the changes of both
-	stock       stock
-	limits      map[string][]*corev1.LimitRange // by namespace
-	LimitNews   uint64                          // counts their changes
-	Terminating map[string]bool                 // namespaces that are being deleted
-	projects    map[string]bool                 // namespaces that are Compose projects
-	classes     map[string]*schedulingv1.PriorityClass
-	View        *place.View
+	Index            uint64        // all up to here is in
+	Changed          chan struct{} // closed when index moves on
+	Pods             Pods
+	ByNode           map[string]Pods
+	ByOwner          map[string]Pods // by uid of the controller
+	Unowned          Pods            // without a controller
+	ByNamespace      map[string]Pods
+	Exclusive        map[string]Pods // exclusive Pods by what they may be in only once
+	Nodes            map[string]*Node
+	suspect          map[string]bool      // nodes whose verdict is pending: nothing new goes there
+	flapping         map[string]bool      // nodes that come and go: nothing new goes there
+	Losses           map[string]Loss      // of nodes that this leader has declared lost
+	Images           map[state.Key]string // what Images are called
+	Claims           map[state.Key]*Claim
+	Volumes          map[string]*Volume
+	VolumeGeneration uint64 // counts the changes of both
+	stock            stock
+	limits           map[string][]*corev1.LimitRange // by namespace
+	LimitNews        uint64                          // counts their changes
+	Terminating      map[string]bool                 // namespaces that are being deleted
+	projects         map[string]bool                 // namespaces that are Compose projects
+	classes          map[string]*schedulingv1.PriorityClass
+	View             *place.View
 
 	watches []Watches
 	rank    map[string]int // of kinds

@@ -7,7 +7,6 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/consensus/state"
@@ -69,7 +68,7 @@ func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) place.Claim {
 	case len(offer.Volumes) == 0 && offer.Early && offer.Found != nil:
 		return place.Claim{Waits: "is about to get a new volume"}
 	case len(offer.Volumes) == 0:
-		return place.Claim{Size: core.ReservedBytes(claim, c.projects[claim.Namespace])}
+		return place.Claim{Size: storage.ReservedBytes(claim, c.projects[claim.Namespace])}
 	}
 	return place.Claim{Reach: reachOf(offer.Volumes...)}
 }

@@ -105,7 +105,7 @@ func (c *Cache) putClaim(row *state.Row) error {
 	out := &Claim{
 		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.GoesWithPod(claim),
 		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
-		sizeInProject: core.ReservedBytes(claim, true), sizeElsewhere: core.ReservedBytes(claim, false),
+		sizeInProject: storage.ReservedBytes(claim, true), sizeElsewhere: storage.ReservedBytes(claim, false),
 	}
 	c.Claims[row.Key] = out
 	c.reserve(out)
@@ -143,8 +143,8 @@ func (c *Cache) putVolume(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	out := &Volume{Name: v.Name, Node: core.VolumeNode(v), New: v.Annotations[core.AnnotationVolumeNew] != "", Gone: v.DeletionTimestamp != nil, Discarded: core.Discarded(v)}
-	if move, err := core.VolumeMoveOf(v); err != nil {
+	out := &Volume{Name: v.Name, Node: storage.VolumeNode(v), New: v.Annotations[storage.AnnotationVolumeNew] != "", Gone: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v)}
+	if move, err := storage.VolumeMoveOf(v); err != nil {
 		return err
 	} else if move != nil && move.Stopping {
 		out.MovesTo = move.To
@@ -197,7 +197,7 @@ func (c *Cache) kept(key state.Key) *Volume {
 
 // showClaim tells the view where the data of a claim is.
 func (c *Cache) showClaim(key state.Key) {
-	c.VolumeNews++
+	c.VolumeGeneration++
 	name := key.Namespace + "/" + key.Name
 	claim := c.Claims[key]
 	if claim == nil || claim.Own {

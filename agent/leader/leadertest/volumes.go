@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -67,7 +67,7 @@ func (w *World) VolumeNode(claim string) string {
 	if !ok || c.Status.Phase != corev1.ClaimBound {
 		w.T.Fatalf("claim %s is %s, its volume %q there: %v", claim, c.Status.Phase, c.Spec.VolumeName, ok)
 	}
-	return core.VolumeNode(Decode[corev1.PersistentVolume](w, row))
+	return storage.VolumeNode(Decode[corev1.PersistentVolume](w, row))
 }
 
 // VolumeOf returns the PersistentVolume of a claim.

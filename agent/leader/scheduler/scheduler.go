@@ -1,4 +1,4 @@
-// Package scheduler owns binding: it gives Pods that have no node one. Which node fits
+// Package scheduler assigns nodes to pending Pods. Which node fits
 // best it leaves to package place.
 package scheduler
 
@@ -10,10 +10,10 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/volume/binding"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/reconcile"
@@ -38,10 +38,7 @@ type Scheduler struct {
 	renewed map[*cache.Pod]bool // Pods that have what LimitRanges gave when these were at limits
 	limits  uint64
 
-	settled   uint64 // the news of claims and volumes that were last acted on
-	settledAt time.Time
-	bin       bin
-	waits     map[types.UID]controller.Event // what claims were last told that have no volume
+	volumes *binding.Lifecycle
 
 	// With the cache's lock held.
 	waiting cache.Pods
@@ -50,7 +47,7 @@ type Scheduler struct {
 }
 
 func New(t *controller.Term) *Scheduler {
-	return &Scheduler{Term: t, queue: controller.NewQueue(), waiting: cache.Pods{}, waits: map[types.UID]controller.Event{}}
+	return &Scheduler{Term: t, queue: controller.NewQueue(), waiting: cache.Pods{}, volumes: binding.NewLifecycle(t)}
 }
 
 func (p *Scheduler) Controller() *controller.Controller {
@@ -67,8 +64,8 @@ func (p *Scheduler) Controller() *controller.Controller {
 				}
 			},
 			OnUpdate: func() {
-				if gained := p.Cache.View.Gained(); len(p.waiting) > 0 || gained != p.seen || p.Cache.VolumeNews != p.heard {
-					p.seen, p.heard = gained, p.Cache.VolumeNews
+				if gained := p.Cache.View.Gained(); len(p.waiting) > 0 || gained != p.seen || p.Cache.VolumeGeneration != p.heard {
+					p.seen, p.heard = gained, p.Cache.VolumeGeneration
 					p.queue.Add(controller.Everything)
 				}
 			},
@@ -80,7 +77,7 @@ func (p *Scheduler) Controller() *controller.Controller {
 // those that are about to be bound. One that cannot be read holds up no Pod.
 func (p *Scheduler) reconcile(ctx context.Context, _ state.Key) error {
 	for {
-		unsettled := p.settleVolumes(ctx)
+		unsettled := p.volumes.Sync(ctx)
 		more, err := p.batch(ctx)
 		if controller.IsConflict(unsettled) || controller.IsConflict(err) {
 			p.Cache.AwaitChange(ctx)
@@ -157,7 +154,7 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []place.Choice, more
 // bind proposes what was chosen. A Pod that has changed meanwhile is left out: the
 // change wakes this loop again.
 func (p *Scheduler) bind(pods []*cache.Pod, choices []place.Choice, now time.Time) (ops []*logv1.Op, events []controller.Event, err error) {
-	volumes := newBinding(p.Term, now)
+	volumes := binding.NewTransaction(p.Term, now)
 	for i, one := range pods {
 		c := choices[i]
 		if c.Refused != nil && one.Refused != "" && (one.Refused == c.Refused.String() || now.Sub(one.RefusedAt) < retellAfter) {
@@ -178,15 +175,12 @@ func (p *Scheduler) bind(pods []*cache.Pod, choices []place.Choice, now time.Tim
 			continue
 		}
 		if c.Refused == nil {
-			ready, err := volumes.bind(full, c.Node)
+			ready, err := volumes.Bind(full, c.Node)
 			if err != nil {
 				return nil, nil, err
 			}
 			if !ready {
 				continue
-			}
-			if err := volumes.lease(full); err != nil {
-				return nil, nil, err
 			}
 		}
 		object.NotePlaced(full, c)
@@ -201,5 +195,5 @@ func (p *Scheduler) bind(pods []*cache.Pod, choices []place.Choice, now time.Tim
 		}
 		events = append(events, t)
 	}
-	return append(ops, volumes.ops...), append(events, volumes.events...), nil
+	return append(ops, volumes.Ops...), append(events, volumes.NewEvents...), nil
 }

@@ -7,10 +7,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/skein-dev/skein/agent/object/backup"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 var claimTemplateRules = slices.Concat(
@@ -63,9 +63,9 @@ func validateClaimTemplates(p *schema.Problems, s *appsv1.StatefulSet) {
 		}
 		seen[c.Name] = true
 		p.Labels(c.Labels, at+".metadata.labels")
-		for _, key := range core.VolumeSettings {
+		for _, key := range storage.VolumeSettings {
 			if value, given := c.Annotations[key]; given {
-				if err := core.CheckVolumeSetting(key, value); err != nil {
+				if err := storage.CheckVolumeSetting(key, value); err != nil {
 					p.Add(schema.Keyed(at+".metadata.annotations", key), "%q: %v", schema.Clip(value), err)
 				}
 			}

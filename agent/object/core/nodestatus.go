@@ -1,8 +1,6 @@
 package core
 
 import (
-	"fmt"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -97,21 +95,6 @@ func StuckDisk(n *corev1.Node) (why string) {
 
 // DiskHangs is StuckDisk of a disk from which not even a copy can be made.
 const DiskHangs = "hangs"
-
-// PastStuckDisk says how the work on a volume goes on whose node has a stuck disk.
-func PastStuckDisk(v *corev1.PersistentVolume, disk string) string {
-	claim, node := v.Spec.ClaimRef.Name+" -n "+v.Spec.ClaimRef.Namespace, VolumeNode(v)
-	copies, err := VolumeCopies(v)
-	whole := err == nil && slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
-	off := fmt.Sprintf("cut the power of node %s, and \"skein volume failover %s --node-is-off\" goes on from the copy", node, claim)
-	switch {
-	case disk != DiskHangs:
-		return fmt.Sprintf("\"skein volume copy %s\" still saves what can be read; then %s", claim, off)
-	case whole:
-		return off
-	}
-	return fmt.Sprintf("there is no whole copy of it: repair the disk of node %s and start that again, or bring back a backup by \"skein volume restore\"", node)
-}
 
 // Faulty tells whether a node's Pods leave it when such a condition lasts.
 func Faulty(t corev1.NodeConditionType) bool {

@@ -7,8 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
-
-	"github.com/skein-dev/skein/agent/object/core"
 )
 
 var operators = map[corev1.NodeSelectorOperator]selection.Operator{
@@ -32,7 +30,7 @@ func Reaches(v *corev1.PersistentVolume, name string, node map[string]string) bo
 	if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
 		return true
 	}
-	if home := core.VolumeNode(v); home != "" {
+	if home := VolumeNode(v); home != "" {
 		return home == name
 	}
 	for _, term := range v.Spec.NodeAffinity.Required.NodeSelectorTerms {

@@ -93,8 +93,8 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	case c.Spec.VolumeName != "":
 		out.Waits = "names persistentvolume " + c.Spec.VolumeName + ", which is missing"
 		out.Remedy = "apply that volume; or delete the claim, and apply it without volumeName to get a new one"
-		if core.Provisioned(c.Spec.VolumeName) {
-			out.Remedy = core.RestoreCommand(c.Namespace, c.Name) + "; or delete the claim, and apply it without volumeName to get a new one"
+		if Provisioned(c.Spec.VolumeName) {
+			out.Remedy = RestoreCommand(c.Namespace, c.Name) + "; or delete the claim, and apply it without volumeName to get a new one"
 		}
 		if s.Volumes[c.Spec.VolumeName] != nil {
 			out.Waits, out.Remedy = "names "+misfits[0], "change the volume; or delete the claim, and apply it with another volumeName, or without"
@@ -250,22 +250,22 @@ func Returns(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 func (m Match) Bind() {
 	v, c := m.Volume, m.Claim
 	v.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: c.Namespace, Name: c.Name}
-	core.ReclaimVolume(v, c)
-	core.BindClaim(c, v)
+	ReclaimVolume(v, c)
+	BindClaim(c, v)
 }
 
 // Release notes that the claim of a volume that people made is gone. One that is to be deleted
 // with it is kept for a while: for a claim of the same name.
 func Release(v *corev1.PersistentVolume, now time.Time) {
 	if v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
-		core.ReleaseVolume(v, now.Add(core.KeepDeleted))
+		ReleaseVolume(v, now.Add(KeepDeleted))
 	}
 	v.Status.Phase = corev1.VolumeReleased
 }
 
 // Free notes that any claim may have a volume: a person has removed the one that it had.
 func Free(v *corev1.PersistentVolume) {
-	delete(v.Annotations, core.AnnotationKeptUntil)
+	delete(v.Annotations, AnnotationKeptUntil)
 	v.Status.Phase = corev1.VolumeAvailable
 }
 
@@ -292,6 +292,6 @@ func Pin(v *corev1.PersistentVolume, node string) bool {
 	if v.Spec.HostPath == nil || v.Spec.NodeAffinity != nil {
 		return false
 	}
-	v.Spec.NodeAffinity = core.OnNode(node)
+	v.Spec.NodeAffinity = OnNode(node)
 	return true
 }

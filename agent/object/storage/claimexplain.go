@@ -6,9 +6,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
-	"github.com/skein-dev/skein/agent/object/backup"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 // stockFrom is what claims can get, as facts tell it.
@@ -34,7 +34,7 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, from kin
 		return
 	case v != nil && !Unbound(c, v):
 		e.State = fmt.Sprintf("%s has persistentvolume %s of %s", e.Object, v.Name, v.Spec.Capacity.Storage())
-		if where := core.VolumeNode(v); where != "" {
+		if where := VolumeNode(v); where != "" {
 			e.State += " on " + where
 		}
 	default:
@@ -55,7 +55,7 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, from kin
 func explainWaiting(e *kind.Explanation, c *corev1.PersistentVolumeClaim, offer Offer, users int) {
 	switch {
 	case c.Status.Phase == corev1.ClaimLost:
-		e.Add("waiting", e.Now, "Why it waits: the node with its data was removed", core.RestoreCommand(c.Namespace, c.Name)+". To begin empty, delete it and apply it again.")
+		e.Add("waiting", e.Now, "Why it waits: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+". To begin empty, delete it and apply it again.")
 	case offer.Waits != "":
 		e.Add("waiting", e.Now, "Why it waits: it "+offer.Waits, offer.Remedy)
 	case users == 0:

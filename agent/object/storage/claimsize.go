@@ -5,9 +5,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/backup"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
 // claimHealth tells that a claim's volume, or its disk by it, is nearly full, and that its backups
@@ -15,7 +14,7 @@ import (
 func claimHealth(c *corev1.PersistentVolumeClaim, _ func() []*corev1.Pod) kind.Health {
 	var out []string
 	for _, one := range c.Status.Conditions {
-		full := (one.Type == core.ClaimNearlyFull || one.Type == core.ClaimFillsDisk) && one.Status == corev1.ConditionTrue
+		full := (one.Type == ClaimNearlyFull || one.Type == ClaimFillsDisk) && one.Status == corev1.ConditionTrue
 		if full || one.Type == backup.BackedUp && one.Status == corev1.ConditionFalse {
 			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s: %s", c.Namespace, c.Name, one.Message))
 		}

@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/internal/bytesize"
 )
@@ -23,17 +22,17 @@ const copyOverdue = 45 * time.Minute
 type CopyState struct {
 	Claim  string // NAMESPACE/NAME
 	Wanted int
-	Copies []core.VolumeCopy // the newest first
+	Copies []VolumeCopy // the newest first
 }
 
 // CopyStateOf reads how the copies of a claim's volume are; nil where skein keeps none.
 func CopyStateOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) (*CopyState, error) {
-	if !core.IsOwnVolume(v) || core.VolumeNode(v) == "" {
+	if !IsOwnVolume(v) || VolumeNode(v) == "" {
 		return nil, nil
 	}
-	copies, err := core.VolumeCopies(v)
-	slices.SortStableFunc(copies, func(a, b core.VolumeCopy) int { return b.At.Compare(a.At) })
-	return &CopyState{Claim: c.Namespace + "/" + c.Name, Wanted: core.CopiesWanted(c), Copies: copies}, err
+	copies, err := VolumeCopies(v)
+	slices.SortStableFunc(copies, func(a, b VolumeCopy) int { return b.At.Compare(a.At) })
+	return &CopyState{Claim: c.Namespace + "/" + c.Name, Wanted: CopiesWanted(c), Copies: copies}, err
 }
 
 // Trouble says what is wrong with the copies, empty if nothing is. others is how many other nodes
@@ -86,7 +85,7 @@ func CopyTroubles(all []*CopyState, others int, now time.Time) string {
 }
 
 // CopyLines tells of each copy of a volume in a few words.
-func CopyLines(copies []core.VolumeCopy, now time.Time) []string {
+func CopyLines(copies []VolumeCopy, now time.Time) []string {
 	out := make([]string, len(copies))
 	for i, c := range copies {
 		out[i] = c.Node + ": none yet"
@@ -109,7 +108,7 @@ func ExplainCopies(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *core
 	case state == nil:
 		e.Add("copies", e.Now, "It has no copy: skein keeps copies of the volumes that it makes itself.")
 	case state.Wanted == 0:
-		e.Add("copies", e.Now, "It has no copy: its annotation "+core.AnnotationCopies+" says 0.")
+		e.Add("copies", e.Now, "It has no copy: its annotation "+AnnotationCopies+" says 0.")
 	case len(state.Copies) == 0:
 		e.Add("copies", e.Now, "It has no copy: there is no other node, or none takes one.")
 	default:

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -181,7 +180,7 @@ func validateAffinity(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 }
 
 // ByHand tells whether a person says where the data of a volume is, and not the cluster.
-func ByHand(v *corev1.PersistentVolume) bool { return !core.IsOwnVolume(v) }
+func ByHand(v *corev1.PersistentVolume) bool { return !IsOwnVolume(v) }
 
 // keepVolume takes over what the cluster has written: the status, and what it added to a spec
 // that says nothing of it.

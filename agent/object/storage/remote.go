@@ -3,7 +3,6 @@ package storage
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
@@ -22,7 +21,7 @@ const formatDrivers = kind.FormatReleased + 7
 // Remote names the source of a volume that no node can mount, or its driver of CSI, and is empty of others.
 func Remote(s *corev1.PersistentVolumeSpec) string {
 	v := &s.PersistentVolumeSource
-	if v.CSI != nil && !core.IsOwnVolume(&corev1.PersistentVolume{Spec: *s}) {
+	if v.CSI != nil && !IsOwnVolume(&corev1.PersistentVolume{Spec: *s}) {
 		return v.CSI.Driver
 	}
 	for name, is := range map[string]bool{

@@ -4,12 +4,10 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/skein-dev/skein/agent/object/core"
 )
 
 func TestAVolumeOfAnotherDriverIsNoneOfTheClusters(t *testing.T) {
-	for driver, own := range map[string]bool{core.VolumeDriver: true, "": true, "efs.csi.aws.com": false} {
+	for driver, own := range map[string]bool{VolumeDriver: true, "": true, "efs.csi.aws.com": false} {
 		v := &corev1.PersistentVolume{}
 		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: "v"}
 		format, because := newInVolume(v)

@@ -3,7 +3,6 @@ package storage
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
@@ -33,7 +32,7 @@ var volumeColumns = []kind.ColumnOf[corev1.PersistentVolume]{
 	{Name: "STORAGECLASS", Cell: func(v *corev1.PersistentVolume, _ *kind.TableOptions) string {
 		return kind.OrNone(v.Spec.StorageClassName)
 	}},
-	{Name: "NODE", Cell: func(v *corev1.PersistentVolume, _ *kind.TableOptions) string { return kind.OrNone(core.VolumeNode(v)) }},
+	{Name: "NODE", Cell: func(v *corev1.PersistentVolume, _ *kind.TableOptions) string { return kind.OrNone(VolumeNode(v)) }},
 	{Name: kind.ColumnAge, Cell: func(v *corev1.PersistentVolume, _ *kind.TableOptions) string {
 		return kind.Stamp(v.CreationTimestamp.Time)
 	}},

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
-	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/quota"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -122,8 +122,8 @@ func (u *update) tellAge(ordinal int) error {
 		if v == nil {
 			continue
 		}
-		if at, unused := core.VolumeLastUsed(v); unused && u.now.Sub(at) > oldAfter {
-			u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "OldData", "pod %s takes up the data of persistentvolumeclaim %s, %s", podName(u.set, ordinal), name, core.LastUsedText(v, u.now))
+		if at, unused := storage.VolumeLastUsed(v); unused && u.now.Sub(at) > oldAfter {
+			u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "OldData", "pod %s takes up the data of persistentvolumeclaim %s, %s", podName(u.set, ordinal), name, storage.LastUsedText(v, u.now))
 		}
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -35,7 +35,7 @@ func TestClaimsGoWithThePodsOfAScalingThatDeletesThem(t *testing.T) {
 			t.Error("the claim of the Pod that went is still there")
 		}
 		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: old})))
-		if until, released := core.KeptUntil(v); !released || time.Until(until) < 6*24*time.Hour {
+		if until, released := storage.KeptUntil(v); !released || time.Until(until) < 6*24*time.Hour {
 			t.Errorf("its data is kept until %s, %v; want a week", until, released)
 		}
 		w.PutStatefulSet("db", 3, "v1", leadertest.ClaimTemplate("1Gi"), dropsScaled)

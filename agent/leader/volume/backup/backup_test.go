@@ -1,0 +1,155 @@
+package backup_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// backedUp are the backups that nodes were asked for.
+type backedUp struct {
+	mu     sync.Mutex
+	ids    []string
+	fail   error
+	takes  time.Duration
+	clocks time.Duration // that the wall clock is ahead
+	wrong  []string
+}
+
+func (b *backedUp) RunBackup(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	b.mu.Lock()
+	fail, takes := b.fail, b.takes
+	if req.GetTarget().GetSecretKey() != "hidden" || node == "" || req.GetSource().GetClaim() != "default/data" {
+		b.wrong = append(b.wrong, node+" "+req.GetSource().String())
+	}
+	b.mu.Unlock()
+	select {
+	case <-time.After(takes):
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if fail != nil {
+		return nil, fail
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.ids = append(b.ids, strings.TrimSuffix(req.GetId()[5:], "00Z"))
+	return &skeinv1.StoreVolumeResponse{Backup: &skeinv1.StoredBackup{Id: req.GetId(), Size: 7}}, nil
+}
+
+func (b *backedUp) made() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return strings.Join(b.ids, " ")
+}
+
+// set changes what the nodes answer and what the clock says.
+func (b *backedUp) set(change func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change()
+}
+
+func (b *backedUp) now() time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return time.Now().Add(b.clocks)
+}
+
+func TestBackupsAreMadeOnSchedule(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		b := &backedUp{takes: 10 * time.Minute}
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.Backups, cfg.Now = b, b.now })
+		w.StartLeader()
+		secret, err := object.SealSecret(&corev1.Secret{
+			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "volume-backup", UID: "s"},
+			Data:       map[string][]byte{"AWS_ACCESS_KEY_ID": []byte("id"), "AWS_SECRET_ACCESS_KEY": []byte("hidden")},
+		}, nil, leadertest.Sealer{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.Put(secret)
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(key)))
+		claim.Annotations = map[string]string{backup.AnnotationSchedule: "0 3 * * *", backup.AnnotationTo: "s3://bucket"}
+		w.Put(claim)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		until := func(day, hour int) {
+			t.Helper()
+			time.Sleep(time.Until(time.Date(2000, 1, day, hour, 0, 0, 0, time.UTC)))
+			synctest.Wait()
+		}
+		condition := func() corev1.PersistentVolumeClaimCondition {
+			t.Helper()
+			claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(key)))
+			at := slices.IndexFunc(claim.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == backup.BackedUp })
+			if at < 0 {
+				t.Fatalf("the claim tells of no backup: %+v", claim.Status)
+			}
+			return claim.Status.Conditions[at]
+		}
+		until(1, 2)
+		if got := strings.Fields(b.made()); len(got) != 1 || !strings.HasPrefix(got[0], "01-01T00") {
+			t.Fatalf("made %v, want the first one at once", got)
+		}
+		if testing.Short() {
+			return // the rest simulates five days
+		}
+		time.Sleep(time.Hour + time.Minute) // it is being made
+		w.StopLeader()
+		w.StartLeader()
+		until(2, 4)
+		if got, want := b.made()[13:], " 01-01T0300 01-02T0300"; !strings.HasSuffix(" "+got, want) || strings.Count(got, "01-01T0300") != 1 {
+			t.Errorf("with another leader in between made %q, want%s", got, want)
+		}
+
+		b.set(func() { b.fail = errors.New("access denied") })
+		until(3, 4)
+		failed := w.Events("data")["BackupFailed"]
+		if c := condition(); c.Status != corev1.ConditionFalse || !strings.Contains(c.Message, "access denied") || !strings.Contains(c.Message, "2000-01-02T0300") || failed < 2 {
+			t.Errorf("a bucket that refuses is told as %+v, by %d events", c, failed)
+		}
+		b.set(func() { b.fail = nil })
+		until(3, 6)
+		if c := condition(); c.Status != corev1.ConditionTrue || !strings.HasSuffix(b.made(), "01-02T0300 01-03T0300") {
+			t.Errorf("once it takes backups again: %+v, made %s", c, b.made())
+		}
+
+		b.set(func() { b.clocks = 5 * 24 * time.Hour })
+		time.Sleep(30 * time.Minute)
+		synctest.Wait()
+		if !strings.HasSuffix(b.made(), "01-03T0300 01-08T0300") || w.Events("data")["BackupMissed"] != 1 {
+			t.Errorf("after a clock that jumped ahead made %s, events %v", b.made(), w.Events("data"))
+		}
+		b.set(func() { b.clocks = 0 })
+		until(5, 8)
+		// The bucket has that of the third day already, and its node makes no other.
+		if !strings.HasSuffix(b.made(), "01-08T0300 01-03T0300 01-04T0300 01-05T0300") {
+			t.Errorf("after it went back made %s", b.made())
+		}
+		if len(b.wrong) > 0 {
+			t.Errorf("nodes were asked for %q", b.wrong)
+		}
+		if v := w.VolumeOf("data"); strings.Contains(v.Annotations[backup.AnnotationStatus], "hidden") || storage.VolumeNode(v) == "" {
+			t.Errorf("the volume says %v", v.Annotations)
+		}
+	})
+}

@@ -1,0 +1,42 @@
+package binding
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+func TestDeletedDataIsKeptForSevenDaysWhateverTheWallClockAndTheLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := &corev1.PersistentVolume{}
+		v.Name = "v"
+		storage.ReleaseVolume(v, time.Now().Add(storage.KeepDeleted))
+		released := time.Now()
+		var b bin
+		written := 0
+		for n := 0; ; n++ {
+			if n%300 == 0 {
+				b = bin{} // another leader
+			}
+			wall := time.Now().Add(time.Duration(n%7-3) * 1000 * time.Hour)
+			over, news := b.keep(v, b.tick(), wall)
+			if news {
+				written++
+			}
+			if over {
+				break
+			}
+			if until, _ := storage.KeptUntil(v); news && until.Sub(wall) > storage.KeepDeleted {
+				t.Fatalf("at %s it is said to be kept until %s", wall, until)
+			}
+			time.Sleep(10 * time.Minute)
+		}
+		if kept := time.Since(released); kept < storage.KeepDeleted || kept > storage.KeepDeleted+6*time.Hour || written > 7*24 {
+			t.Errorf("it was kept for %s, and written %d times", kept, written)
+		}
+	})
+}

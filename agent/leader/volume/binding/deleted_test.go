@@ -1,0 +1,92 @@
+package binding_test
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A machine without a battery, or a bad time server, may set the clock years ahead.
+func TestAClockThatJumpsTakesNoDeletedDataEarly(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		var ahead atomic.Int64
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) {
+			cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+		})
+		w.StartLeader()
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
+		key := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
+		w.Settle()
+		ahead.Store(int64(400 * 24 * time.Hour))
+		time.Sleep(2 * time.Minute)
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key)))
+		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: storage.VolumeNode(v)})))
+		if v.DeletionTimestamp != nil || !strings.Contains(node.Annotations[storage.AnnotationDeletedVolumes], `"9999-`) {
+			t.Errorf("the data goes after two minutes: %v, its node is told %s", v.DeletionTimestamp, node.Annotations[storage.AnnotationDeletedVolumes])
+		}
+	})
+}
+
+// A nodeDisk answers for the disks of all nodes. They have one volume, or none.
+type nodeDisk struct{ has atomic.Pointer[string] }
+
+func (d *nodeDisk) VolumeUsage(context.Context, string, map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
+	out := &skeinv1.VolumeUsageResponse{DiskBytes: 100, FreeBytes: 50}
+	if id := d.has.Load(); id != nil {
+		out.Volumes = append(out.Volumes, &skeinv1.VolumeUsage{Id: *id, Deleted: true})
+	}
+	return out, nil
+}
+
+func TestAVolumeIsListedUntilItsNodeHasRemovedIt(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		disk := &nodeDisk{}
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.VolumeAsker = disk })
+		w.StartLeader()
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		id := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data")))).Spec.VolumeName
+		key := state.Key{Kind: object.KindPersistentVolume, Name: id}
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
+		time.Sleep(5 * time.Minute)
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key))) // though its node does not list it: the disk may be away
+		disk.has.Store(&id)
+		storage.EndVolume(v, time.Now())
+		w.Put(v)
+		time.Sleep(2 * time.Hour) // a Pod may have it mounted, or its disk be slow
+		if _, there := w.Store.Get(key); !there {
+			t.Error("it is forgotten while its node has the data")
+		}
+		disk.has.Store(nil)
+		time.Sleep(2 * time.Minute)
+		if _, there := w.Store.Get(key); there {
+			t.Error("it is still listed two minutes after its node has removed it")
+		}
+		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: "n1"})))
+		if told := node.Annotations[storage.AnnotationDeletedVolumes]; told != "" {
+			t.Errorf("its node is still told %s", told)
+		}
+	})
+}

@@ -1,0 +1,236 @@
+package binding_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	storageof "github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// putDisk makes a PersistentVolume of a folder, on a node if one is named.
+func putDisk(w *leadertest.World, name, size, class, node string) {
+	w.T.Helper()
+	v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "uid-disk"}}
+	v.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+	v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(size)}
+	v.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/mnt/" + name}
+	if v.Spec.StorageClassName = class; node != "" {
+		v.Spec.NodeAffinity = storage.OnNode(node)
+	}
+	object.Default(v)
+	w.Put(v)
+}
+
+func getVolume(w *leadertest.World, name string) *corev1.PersistentVolume {
+	w.T.Helper()
+	row, there := w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
+	if !there {
+		w.T.Fatalf("persistentvolume %s is gone", name)
+	}
+	return leadertest.Decode[corev1.PersistentVolume](w, row)
+}
+
+func claimNamed(w *leadertest.World, name string) *corev1.PersistentVolumeClaim {
+	w.T.Helper()
+	return leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey(name))))
+}
+
+// claimOf makes a claim of a class.
+func claimOf(w *leadertest.World, name, class string) {
+	w.T.Helper()
+	w.PutClaim(name, corev1.ReadWriteOnce)
+	c := claimNamed(w, name)
+	c.Spec.StorageClassName = &class
+	w.Put(c)
+}
+
+func TestAClaimGetsTheVolumeThatPeopleMade(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		putDisk(w, "large", "10Gi", "", "n2")
+		putDisk(w, "small", "1Gi", "", "n3")
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Settle()
+		if c := claimNamed(w, "data"); c.Spec.VolumeName != "small" || c.Status.Phase != corev1.ClaimBound || getVolume(w, "small").Status.Phase != corev1.VolumeBound {
+			t.Fatalf("before a Pod uses it the claim has %q, %s", c.Spec.VolumeName, c.Status.Phase)
+		}
+		w.Deploy("db", 2, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		if got := w.PodsByNode(); got["n3"] != 2 {
+			t.Errorf("the volume is on n3, the Pods on %v", got)
+		}
+		for _, p := range w.Pods() {
+			if v, err := core.PodVolumeOf(p, "data"); err != nil || v.Manual == nil || v.Manual.Path != "/mnt/small" {
+				t.Errorf("its node is told %+v, %v", v, err)
+			}
+		}
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
+		claimOf(w, "other", "")
+		w.Settle()
+		if v := getVolume(w, "small"); v.Status.Phase != corev1.VolumeReleased || claimNamed(w, "other").Spec.VolumeName != "large" {
+			t.Errorf("without its claim it is %s, and another claim has %q", v.Status.Phase, claimNamed(w, "other").Spec.VolumeName)
+		}
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Settle()
+		if claimNamed(w, "data").Spec.VolumeName != "small" || getVolume(w, "small").Status.Phase != corev1.VolumeBound {
+			t.Errorf("a claim of the same name has %q", claimNamed(w, "data").Spec.VolumeName)
+		}
+	})
+}
+
+// Its data is elsewhere: an empty folder would look as if all were lost.
+func TestPodsWaitForADiskThatNoNodeCanMount(t *testing.T) {
+	t.Parallel()
+	for class, made := range map[string]*storagev1.StorageClass{
+		"":     nil,
+		"fast": {ObjectMeta: metav1.ObjectMeta{Name: "fast", UID: "uid-fast"}, Provisioner: "example.com/disks"}, // which would make a new volume with the first Pod
+	} {
+		t.Run("of class "+class, func(t *testing.T) {
+			leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+				if made != nil {
+					object.Default(made)
+					w.Put(made)
+				}
+				putDisk(w, "ebs", "1Gi", class, "")
+				v := getVolume(w, "ebs")
+				v.Spec.HostPath, v.Spec.AWSElasticBlockStore = nil, &corev1.AWSElasticBlockStoreVolumeSource{VolumeID: "vol-1"}
+				w.Put(v)
+				claimOf(w, "data", class)
+				w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+				w.Settle()
+				if c := claimNamed(w, "data"); c.Spec.VolumeName != "ebs" {
+					t.Errorf("the claim has %q", c.Spec.VolumeName)
+				}
+				const want = "is on persistentvolume ebs: no node has a driver for awsElasticBlockStore"
+				for _, p := range w.Pods() {
+					if c := core.PodCondition(p, corev1.PodScheduled); p.Spec.NodeName != "" || !strings.Contains(c.Message, want) {
+						t.Errorf("the Pod is on %q, and says %q", p.Spec.NodeName, c.Message)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestAFolderStaysOnTheNodeOfItsFirstPod(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		putDisk(w, "any", "1Gi", "manual", "")
+		claimOf(w, "data", "manual")
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		home := storage.VolumeNode(getVolume(w, "any"))
+		if home == "" || w.PodsByNode()[home] != 1 {
+			t.Fatalf("the folder is on %q, the Pods on %v", home, w.PodsByNode())
+		}
+		w.Deploy("db", 3, "db:v2", leadertest.MountClaims("data"))
+		w.Settle()
+		if got := w.PodsByNode(); got[home] != 3 {
+			t.Errorf("the folder is on %s, the Pods on %v", home, got)
+		}
+	})
+}
+
+func TestAClaimWaitsForAVolumeOfItsClass(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		mode := storagev1.VolumeBindingWaitForFirstConsumer
+		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", UID: "c"}, Provisioner: storageof.NoProvisioner, VolumeBindingMode: &mode}
+		object.Default(class)
+		w.Put(class)
+		for i := range 3 {
+			claimOf(w, fmt.Sprint("data-", i), "local")
+			w.Deploy(fmt.Sprint("db-", i), 1, "db:v1", leadertest.MountClaims(fmt.Sprint("data-", i)))
+		}
+		w.Settle()
+		if why := w.UnschedulableMessage(); w.PodsByNode()[""] != 3 || !strings.Contains(why, "waits for a persistentvolume of storageClassName local") {
+			t.Errorf("the Pods are on %v, as %q", w.PodsByNode(), why)
+		}
+		if w.Events("data-0")["FailedBinding"] != 1 {
+			t.Errorf("of the claim is told %v", w.Events("data-0"))
+		}
+		putDisk(w, "d1", "1Gi", "local", "n1")
+		putDisk(w, "d2", "1Gi", "local", "n2")
+		w.Settle()
+		if got := w.PodsByNode(); got["n1"] != 1 || got["n2"] != 1 || got[""] != 1 {
+			t.Errorf("there are volumes on n1 and n2, and Pods on %v: %s", got, w.UnschedulableMessage())
+		}
+	})
+}
+
+func TestAClassMakesAVolumeWithoutAPod(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		mode, retain := storagev1.VolumeBindingImmediate, corev1.PersistentVolumeReclaimRetain
+		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "c", Annotations: map[string]string{storageof.AnnotationDefaultClass: "true"}}, Provisioner: "x", VolumeBindingMode: &mode, ReclaimPolicy: &retain}
+		object.Default(class)
+		w.Put(class)
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Settle()
+		home := w.VolumeNode("data")
+		v := getVolume(w, claimNamed(w, "data").Spec.VolumeName)
+		if home == "" || v.Spec.StorageClassName != "now" || v.Spec.PersistentVolumeReclaimPolicy != retain {
+			t.Errorf("the volume is on %q, of class %q, %s", home, v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy)
+		}
+		if class := claimNamed(w, "data").Spec.StorageClassName; class == nil || *class != "now" {
+			t.Errorf("the claim says that it is of class %v", class)
+		}
+		w.Delete(leadertest.ClaimKey("data"))
+		w.Settle()
+		if until, _ := storage.KeptUntil(getVolume(w, v.Name)); until.Year() != 9999 {
+			t.Errorf("what is to be retained is kept until %s", until)
+		}
+	})
+}
+
+func TestADeletedClaimGoesWithTheLastPodThatUsesIt(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		c := claimNamed(w, "data")
+		now := metav1.Now()
+		c.DeletionTimestamp = &now // as package store does it
+		w.Put(c)
+		time.Sleep(time.Minute)
+		if v := getVolume(w, claimNamed(w, "data").Spec.VolumeName); v.Status.Phase != corev1.VolumeBound {
+			t.Errorf("while a Pod uses it the volume is %s", v.Status.Phase)
+		}
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		if _, there := w.Store.Get(leadertest.ClaimKey("data")); there {
+			t.Error("the claim is there without a Pod")
+		}
+	})
+}
+
+func TestAClaimOfManyNodesDoesNotTakeUpTheDataOfOne(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
+		w.Settle()
+		putDisk(w, "nas", "1Gi", "", "")
+		v := getVolume(w, "nas")
+		v.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteMany}
+		w.Put(v)
+		w.PutClaim("data", corev1.ReadWriteMany)
+		w.Settle()
+		if got := claimNamed(w, "data").Spec.VolumeName; got != "nas" {
+			t.Errorf("it has volume %q", got)
+		}
+	})
+}

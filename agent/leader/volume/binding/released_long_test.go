@@ -1,0 +1,102 @@
+//go:build long
+
+package binding_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		home := w.VolumeNode("data")
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
+		volume := state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}
+		w.Delete(leadertest.ClaimKey("data"))
+		w.Settle()
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume)))
+		if _, kept := storage.KeptUntil(v); !kept || v.Status.Phase != corev1.VolumeReleased {
+			t.Errorf("without its claim the volume is %s, with %v", v.Status.Phase, v.Annotations)
+		}
+		node := func() string {
+			return leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: home}))).Annotations[storage.AnnotationDeletedVolumes]
+		}
+		if !strings.Contains(node(), v.Name) {
+			t.Errorf("its node is told %q", node())
+		}
+		time.Sleep(storage.KeepDeleted + time.Hour) // its Pod runs on
+		if v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume))); v.DeletionTimestamp != nil {
+			t.Error("data is given up that a Pod uses")
+		}
+		w.PutClaim("data", corev1.ReadWriteOnce) // applied again
+		w.Settle()
+		v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume)))
+		if _, kept := storage.KeptUntil(v); kept || v.Status.Phase != corev1.VolumeBound || w.VolumeNode("data") != home || strings.Contains(node(), v.Name) {
+			t.Errorf("a claim of the same name did not get the volume back: %s, %v, %q", v.Status.Phase, v.Annotations, node())
+		}
+		if w.Events("data")["DataIsBack"] != 1 {
+			t.Errorf("nobody is told of the old data: %v", w.Events("data"))
+		}
+		w.Deploy("db", 1, "db:v2", leadertest.MountClaims("data"))
+		w.Settle()
+		if got := w.PodsByNode(); got[home] != 1 {
+			t.Errorf("the data is on %s, the Pods on %v", home, got)
+		}
+		w.Deploy("db", 0, "db:v2", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
+		time.Sleep(storage.KeepDeleted + time.Minute)
+		v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume)))
+		if v.DeletionTimestamp == nil {
+			t.Errorf("it is kept for ever: %v", v.Annotations)
+		}
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v3", leadertest.MountClaims("data"))
+		w.Settle()
+		if now := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data")))); now.Spec.VolumeName == "" || now.Spec.VolumeName == v.Name {
+			t.Errorf("after the data was removed a claim has volume %q", now.Spec.VolumeName)
+		}
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) {
+			cfg.VolumeAsker = &nodeDisk{} // which has removed it
+		})
+		w.StartLeader()
+		time.Sleep(5 * time.Minute)
+		if _, there := w.Store.Get(volume); there {
+			t.Error("it is listed for ever")
+		}
+	})
+}
+
+func TestScalingUpTellsHowOldTheDataIs(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("1Gi"))
+		w.Advance(20 * time.Second)
+		w.PutStatefulSet("db", 1, "v1", leadertest.ClaimTemplate("1Gi"))
+		w.Advance(7*24*time.Hour + time.Hour)
+		if n := w.Events("db")["OldData"]; n != 0 {
+			t.Errorf("%d Pods took up old data before", n)
+		}
+		w.PutStatefulSet("db", 2, "v1", leadertest.ClaimTemplate("1Gi"))
+		w.Advance(10 * time.Second)
+		for _, row := range w.Store.List(object.KindEvent, "", "") {
+			const want = "pod db-1 takes up the data of persistentvolumeclaim data-db-1, last used 7 days ago"
+			if e := leadertest.Decode[corev1.Event](w, row); e.Reason == "OldData" && e.Message == want {
+				return
+			}
+		}
+		t.Errorf("nobody is told how old the data is: %v", w.Events("db"))
+	})
+}

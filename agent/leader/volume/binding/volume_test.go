@@ -1,0 +1,118 @@
+package binding_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+func TestAPodRunsWhereItsDataIs(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.Deploy("db", 3, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		if why := w.UnschedulableMessage(); !strings.Contains(why, "there is no persistentvolumeclaim default/data") {
+			t.Errorf("without its claim a Pod waits, as %q", why)
+		}
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Settle()
+		home := w.VolumeNode("data")
+		if got := w.PodsByNode(); got[home] != 3 {
+			t.Fatalf("the data is on %s, the Pods on %v", home, got)
+		}
+		w.Deploy("db", 3, "db:v2", leadertest.MountClaims("data"))
+		w.Settle()
+		w.WantComplete("db", 3)
+		if got := w.PodsByNode(); got[home] != 3 {
+			t.Errorf("after a rollout the Pods are on %v, the data on %s", got, home)
+		}
+	})
+}
+
+func TestAPodWaitsForTheNodeWithItsData(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		home := w.VolumeNode("data")
+		if home == w.Self {
+			t.Fatalf("the data is on the leader, %s", home)
+		}
+		w.PowerOff(home)
+		time.Sleep(time.Minute)
+		if got := w.PodsByNode(); got[""] != 1 || !strings.Contains(w.UnschedulableMessage(), "default/data has it on "+home) {
+			t.Errorf("with its node gone the Pod is on %v, as %q", got, w.UnschedulableMessage())
+		}
+		if now := w.VolumeNode("data"); now != home {
+			t.Errorf("the claim got another volume, on %s", now)
+		}
+	})
+}
+
+func TestAPodSaysThatItsDataIsLost(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		volume := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data")))).Spec.VolumeName
+		w.PowerOff(w.VolumeNode("data"))
+		for w.UnschedulableMessage() == "" {
+			time.Sleep(time.Second)
+		}
+		w.Delete(state.Key{Kind: object.KindPersistentVolume, Name: volume}) // as when its node is removed
+		time.Sleep(time.Minute)
+		if why := w.UnschedulableMessage(); !strings.Contains(why, volume+", which is missing") {
+			t.Errorf("the Pods are on %v, as %q", w.PodsByNode(), why)
+		}
+	})
+}
+
+func TestOnePodAtATimeUsesAClaimOfOnePod(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOncePod)
+		w.Deploy("db", 2, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		if got := w.PodsByNode(); got[""] != 1 || !strings.Contains(w.UnschedulableMessage(), "is ReadWriteOncePod") {
+			t.Errorf("the Pods are on %v, one waits, as %q", got, w.UnschedulableMessage())
+		}
+	})
+}
+
+func TestAClaimGrows(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
+		claim.Spec.Resources.Requests[corev1.ResourceStorage] = resource.MustParse("2Gi")
+		w.Put(claim)
+		w.Settle()
+		claim = leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})))
+		if claim.Status.Capacity.Storage().String() != "2Gi" || v.Spec.Capacity.Storage().String() != "2Gi" {
+			t.Errorf("the claim has %v, its volume %v", claim.Status.Capacity, v.Spec.Capacity)
+		}
+	})
+}
+
+func TestAClaimDoesNotGetTheVolumeOfAnother(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		thief := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data"))))
+		thief.Name, thief.UID = "thief", "claim-thief"
+		w.Put(thief)
+		w.Deploy("spy", 1, "spy:v1", leadertest.MountClaims("thief"))
+		w.Settle()
+		if why := w.UnschedulableMessage(); !strings.Contains(why, "which belongs to default/data") {
+			t.Errorf("the Pods are on %v, as %q", w.PodsByNode(), why)
+		}
+	})
+}

@@ -1,0 +1,50 @@
+package binding_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestAClaimThatNoDiskHasRoomForSaysSo(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.VolumeAsker = emptyDisks(6 << 30) })
+		w.StartLeader()
+		// The leader measures only disks that have a volume. Each of these reserves 1 GiB.
+		for _, node := range []string{"n1", "n2"} {
+			w.PutClaim(node, corev1.ReadWriteOnce)
+			w.Deploy(node, 1, "db:v1", leadertest.MountClaims(node), func(d *appsv1.Deployment) {
+				d.Spec.Template.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node}
+			})
+		}
+		w.Advance(2 * time.Minute)
+
+		c := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+		c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+		c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1000Ti")}
+		w.Put(c)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		if why := w.UnschedulableMessage(); !strings.Contains(why, "default/data asks for 1000Ti, most free 5Gi on n1") {
+			t.Errorf("the Pod waits, as %q", why)
+		}
+	})
+}
+
+// emptyDisks reports an empty disk of this many bytes for every node.
+type emptyDisks int64
+
+func (size emptyDisks) VolumeUsage(context.Context, string, map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
+	return &skeinv1.VolumeUsageResponse{DiskBytes: int64(size), FreeBytes: int64(size)}, nil
+}

@@ -1,0 +1,34 @@
+package binding_test
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+func TestAVolumeKnowsWhenItWasLastUsed(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Advance(20 * time.Second)
+		if at, unused := storage.VolumeLastUsed(w.VolumeOf("data")); unused {
+			t.Errorf("a volume that a Pod uses was last used at %s", at)
+		}
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
+		ended := time.Now()
+		w.Advance(time.Hour)
+		at, unused := storage.VolumeLastUsed(w.VolumeOf("data"))
+		if late := at.Sub(ended); !unused || late < -time.Second || late > time.Minute {
+			t.Errorf("its Pod ended at %s, the volume says %s, %v", ended, at, unused)
+		}
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Advance(20 * time.Second)
+		if at, unused := storage.VolumeLastUsed(w.VolumeOf("data")); unused {
+			t.Errorf("used again, it was last used at %s", at)
+		}
+	})
+}

@@ -1,0 +1,139 @@
+package replica_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// deleteData deletes a claim with the Deployment that uses it, and returns the name of its volume.
+func (d *disks) deleteData(claim, deployment string) string {
+	d.T.Helper()
+	name := d.VolumeOf(claim).Name
+	d.Delete(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: deployment})
+	time.Sleep(10 * time.Second)
+	d.Delete(leadertest.ClaimKey(claim))
+	time.Sleep(5 * time.Second)
+	return name
+}
+
+func (d *disks) volumeNamed(name string) *corev1.PersistentVolume {
+	d.T.Helper()
+	row, there := d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
+	if !there {
+		d.T.Fatalf("persistentvolume %s is gone", name)
+	}
+	return leadertest.Decode[corev1.PersistentVolume](d.World, row)
+}
+
+// What is kept for a while has to outlive the node that is drained to be removed.
+func TestADrainTakesDeletedDataAlong(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		reason string
+		leaves bool
+	}{
+		"drained by a person":    {object.ReasonDrain, true},
+		"its machine shuts down": {object.ReasonShutdown, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
+				d.PutClaim("data", corev1.ReadWriteOnce)
+				d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+				time.Sleep(time.Minute)
+				home, before := d.VolumeNode("data"), d.lines("data")
+				id := d.deleteData("data", "db")
+				d.EditNode(home, func(n *corev1.Node) {
+					n.Spec.Unschedulable = true
+					if err := core.SetDrainRequest(n, &object.DrainRequest{Reason: tt.reason, Until: time.Now().Add(time.Hour), Volumes: true}); err != nil {
+						t.Fatal(err)
+					}
+				})
+				time.Sleep(time.Minute)
+				v := d.volumeNamed(id)
+				if now := storage.VolumeNode(v); (now != home) != tt.leaves {
+					t.Fatalf("the data was on %s and is on %s: %v", home, now, v.Annotations)
+				}
+				if _, released := storage.KeptUntil(v); !released || v.Annotations[storage.AnnotationVolumeMove] != "" {
+					t.Errorf("it is left as %v", v.Annotations)
+				}
+				if !tt.leaves {
+					return
+				}
+				d.mu.Lock()
+				defer d.mu.Unlock()
+				kept := d.of[storage.VolumeNode(v)].copies[id]
+				if kept == nil || !slices.Equal(kept.lines[:len(before)], before) || !slices.Equal(kept.lines, d.of[home].copies[id].lines) {
+					t.Errorf("node %s has %+v, and %d lines were written before", storage.VolumeNode(v), kept, len(before))
+				}
+			})
+		})
+	}
+}
+
+func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
+		d.PutClaim("data", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		time.Sleep(10 * time.Second)
+		home := d.VolumeNode("data")
+		id := d.deleteData("data", "db")
+		v := d.volumeNamed(id)
+		planned, err := storage.VolumeCopies(v)
+		if err != nil || len(planned) != 1 {
+			t.Fatalf("the copies are %+v, %v", planned, err)
+		}
+		if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: planned[0].Node}}); err != nil { // as if the first was still to come
+			t.Fatal(err)
+		}
+		d.Put(v)
+		time.Sleep(10 * time.Minute)
+		copies, err := storage.VolumeCopies(d.volumeNamed(id))
+		if err != nil || len(copies) != 1 || copies[0].At.IsZero() {
+			t.Fatalf("the copies are %+v, %v", copies, err)
+		}
+		row, _ := d.Store.Get(state.Key{Kind: object.KindNode, Name: home})
+		told, err := storage.NodeVolumes(leadertest.Decode[corev1.Node](d.World, row))
+		if err != nil || len(told[id].Copies) > 0 {
+			t.Errorf("the data changes no more, and %s still sends it: %+v, %v", home, told[id], err)
+		}
+
+		gone := copies[0].Node
+		d.Freeze(gone)
+		d.Delete(state.Key{Kind: object.KindNode, Name: gone})
+		time.Sleep(10 * time.Minute)
+		copies, err = storage.VolumeCopies(d.volumeNamed(id))
+		if err != nil || len(copies) != 1 || copies[0].At.IsZero() || copies[0].Node == gone {
+			t.Errorf("after node %s was removed the copies are %+v, %v", gone, copies, err)
+		}
+	})
+}
+
+func TestAVolumeKnowsTheSettingsOfItsClaim(t *testing.T) {
+	withDisks(t, []string{"n1", "n2"}, func(d *disks) {
+		d.PutClaim("data", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		time.Sleep(10 * time.Second)
+		if text := d.VolumeOf("data").Annotations[storage.AnnotationVolumeClaim]; text != "" {
+			t.Errorf("the claim has no settings, and the volume says %s", text)
+		}
+		row, _ := d.Store.Get(leadertest.ClaimKey("data"))
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, row)
+		claim.Annotations = map[string]string{storage.AnnotationCopies: "1", "example.com/other": "x"}
+		d.Put(claim)
+		time.Sleep(15 * time.Second)
+		id := d.deleteData("data", "db")
+		if text, want := d.volumeNamed(id).Annotations[storage.AnnotationVolumeClaim], `{"annotations":{"skein.dev/copies":"1"}}`; text != want {
+			t.Errorf("once the claim is deleted its volume says %s, want %s", text, want)
+		}
+	})
+}

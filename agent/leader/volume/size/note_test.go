@@ -1,0 +1,83 @@
+package size
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+const gi = 1 << 30
+
+func TestAClaimSaysThatItsVolumeIsNearlyFullAndThatItIsOver(t *testing.T) {
+	claim := &corev1.PersistentVolumeClaim{}
+	for _, step := range []struct {
+		used    int64 // of 100 GiB
+		reason  string
+		changed bool
+		worse   string
+	}{
+		{50, "", false, ""},
+		{80, "Above80Percent", true, "holds more than 80% of the 100Gi"},
+		{76, "Above80Percent", false, ""},
+		{96, "Above95Percent", true, "95%"},
+		{91, "Above95Percent", false, ""},
+		{85, "Above80Percent", true, ""},
+		{101, "Above100Percent", true, "bounded by the disk of n1 alone"},
+		{10, "", true, ""},
+	} {
+		changed, worse := note(claim, look{node: "n1", size: 100 * gi, used: step.used * gi}, time.Unix(0, 0))
+		reason := ""
+		for _, c := range claim.Status.Conditions {
+			reason += c.Reason
+		}
+		if reason != step.reason || changed != step.changed || (step.worse == "") != (len(worse) == 0) || !strings.Contains(strings.Join(worse, "\n"), step.worse) {
+			t.Errorf("at %d%%: %q, changed %v, %q", step.used, reason, changed, worse)
+		}
+	}
+	if _, worse := note(claim, look{node: "n1", size: 10 * gi, used: 10 * gi, held: true, disk: 85, most: true}, time.Unix(0, 0)); len(worse) != 2 ||
+		!strings.Contains(worse[0], "nothing more can be written; raise") || !strings.Contains(worse[1], "the disk of n1 is more than 80% full, and no volume holds more of it than this one, 10Gi") {
+		t.Errorf("a full volume on a disk that it fills: %q", worse)
+	}
+}
+
+func TestTheOldestDeletedDataMakesRoomFirst(t *testing.T) {
+	volume := func(id string, until int64) *corev1.PersistentVolume {
+		v := &corev1.PersistentVolume{}
+		v.Name = id
+		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{VolumeHandle: id}
+		v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "a", Name: id}
+		storage.ReleaseVolume(v, time.Unix(until, 0))
+		return v
+	}
+	bin := []*corev1.PersistentVolume{volume("new", 3), volume("old", 1), volume("mounted", 0), volume("middle", 2), volume("tiny", 0)}
+	first := func(free int64) string {
+		d := &disk{usage: &skeinv1.VolumeUsageResponse{DiskBytes: 100 * gi, FreeBytes: free * gi}, used: map[string]*skeinv1.VolumeUsage{}}
+		for _, v := range bin {
+			d.used[v.Name] = &skeinv1.VolumeUsage{Id: v.Name, Bytes: gi, Deleted: v.Name != "mounted"}
+		}
+		d.used["tiny"].Bytes = 8 << 10 // its end would make no room
+		if v := d.goesFirst(bin); v != nil {
+			return v.Name
+		}
+		return ""
+	}
+	if got := first(11); got != "" {
+		t.Errorf("with enough room %s goes", got)
+	}
+	if got := first(10); got != "old" {
+		t.Errorf("%q goes first", got)
+	}
+	storage.EndVolume(bin[1], time.Unix(1, 0))
+	if got := first(10); got != "" {
+		t.Errorf("%s goes while another is being removed", got)
+	}
+	if bin = bin[4:]; first(1) != "" {
+		t.Error("8Ki go from a full disk of 100Gi")
+	}
+}

@@ -1,0 +1,48 @@
+package storage
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestSettingsOfVolumesAreChecked(t *testing.T) {
+	for key, values := range map[string]struct{ good, bad []string }{
+		AnnotationCopies:     {good: []string{"0", "1", "2"}, bad: []string{"3", "-1", "01", "one", "+1"}},
+		AnnotationOnNodeLoss: {good: []string{"wait", "copy-after=10m", "copy-after=1h30m"}, bad: []string{"10m", "copy-after=", "copy-after=5s", "copy"}},
+		AnnotationBeforeCopy: {good: []string{"pg_dump -f /backup/all", `["/bin/dump","--all"]`}, bad: []string{" ", "[]", `["a",1]`, "[ -f /x ]"}},
+	} {
+		for _, v := range values.good {
+			if err := CheckVolumeSetting(key, v); err != nil {
+				t.Errorf("%s %q: %v", key, v, err)
+			}
+		}
+		for _, v := range values.bad {
+			if err := CheckVolumeSetting(key, v); err == nil {
+				t.Errorf("%s %q is taken", key, v)
+			}
+		}
+	}
+}
+
+func TestSettingsOfVolumesAreRead(t *testing.T) {
+	claim := &corev1.PersistentVolumeClaim{}
+	if n := CopiesWanted(claim); n != 1 {
+		t.Errorf("%d copies by default, want 1", n)
+	}
+	claim.Annotations = map[string]string{AnnotationCopies: "0", AnnotationOnNodeLoss: "copy-after=10m"}
+	if n := CopiesWanted(claim); n != 0 {
+		t.Errorf("%d copies, want 0", n)
+	}
+	if after, itself := CopyAfter(claim); after != 10*time.Minute || !itself {
+		t.Errorf("copy after %v, by itself: %v", after, itself)
+	}
+	if args, err := CopyCommand("dump > /b"); err != nil || !slices.Equal(args, []string{"/bin/sh", "-c", "dump > /b"}) {
+		t.Errorf("%q, %v", args, err)
+	}
+	if args, err := CopyCommand(` ["dump","a b"]`); err != nil || !slices.Equal(args, []string{"dump", "a b"}) {
+		t.Errorf("%q, %v", args, err)
+	}
+}

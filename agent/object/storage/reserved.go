@@ -1,0 +1,41 @@
+package storage
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+)
+
+// AnnotationDefaultSize marks a claim whose size the Compose converter chose because the Compose
+// file specifies none. Its value is that size, or "none" if the file specifies one. It is outside
+// the skein.dev prefix because older builds reject unknown annotations there.
+const AnnotationDefaultSize = "compose.skein.dev/default-size"
+
+// defaultSizeReservation is the number of bytes reserved for a claim with a default size. A
+// project has several volumes, and a small node could not reserve the full size for each.
+const defaultSizeReservation = 1 << 30
+
+// ReservedBytes returns how much disk space the scheduler reserves for a claim: its requested
+// size, or less while it still requests a default size. inProject reports whether the
+// claim's namespace was created from a Compose file.
+func ReservedBytes(c *corev1.PersistentVolumeClaim, inProject bool) int64 {
+	size := c.Spec.Resources.Requests.Storage()
+	text, annotated := c.Annotations[AnnotationDefaultSize]
+	if !annotated && inProject && isLegacyComposeClaim(c) {
+		text = legacyDefaultSize
+	}
+	if defaulted, err := resource.ParseQuantity(text); err == nil && size.Cmp(defaulted) == 0 {
+		return min(size.Value(), defaultSizeReservation)
+	}
+	return size.Value()
+}
+
+// legacyDefaultSize is the default size of converters that do not set AnnotationDefaultSize.
+const legacyDefaultSize = "10Gi"
+
+// isLegacyComposeClaim reports whether a claim has the labels that those converters set. Charts
+// use the same labels, so the caller must also check the namespace.
+func isLegacyComposeClaim(c *corev1.PersistentVolumeClaim) bool {
+	return c.Labels["app.kubernetes.io/part-of"] == c.Namespace &&
+		c.Labels["app.kubernetes.io/component"] == "data" &&
+		c.Labels["app.kubernetes.io/managed-by"] != "Helm"
+}

@@ -1,0 +1,150 @@
+// Package backup saves volumes of this machine and brings them back: to a stream, which a
+// person keeps, and to a bucket of an S3 store. When the next backup is due, who may ask for one
+// and which volume a claim has is decided elsewhere.
+//
+// In a bucket each backup is one file that is whole or not there,
+//
+//	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-20T030000Z-full.tar.zst
+//	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-21T030000Z-changes-of-2026-12-20T030000Z.tar.zst
+//
+// with .age at its end where a key was given. It counts once it was read back: then its sum is
+// beside it, for "sha256sum -c". Names say all that is needed to go on from a bucket alone.
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/volume/archive"
+)
+
+// A Moment is a volume as it was at one time, in a folder that nobody changes.
+type Moment struct {
+	Dir   string
+	At    time.Time
+	Bytes int64 // of its files, as far as it is known
+}
+
+// Volumes are the persistent volumes of this machine.
+type Volumes interface {
+	// Moment calls use with a volume as it is now, while its Pods go on.
+	Moment(ctx context.Context, id string, generation int64, use func(context.Context, Moment) error) error
+	// Aside calls use with what an earlier owner of a volume has left under a name.
+	Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error
+	// Fill makes a volume of what fill puts into an empty folder: whole, or not at all. fill is
+	// told how many bytes the disk takes.
+	Fill(id string, fill func(dir string, room int64) error) error
+}
+
+// Config is what Backups need.
+type Config struct {
+	Volumes Volumes
+	// Dir keeps what was in the last full backup of each volume.
+	Dir string
+	// Transport reaches buckets; nil: as this machine reaches others, and never itself.
+	Transport http.RoundTripper
+	Logger    *slog.Logger
+}
+
+// Backups saves volumes of this machine and brings them back.
+type Backups struct {
+	cfg Config
+	log *slog.Logger
+
+	transport http.RoundTripper
+
+	mu   sync.Mutex
+	busy map[string]bool // volumes that are being stored
+}
+
+// New returns the backups of this machine.
+func New(cfg Config) *Backups {
+	b := &Backups{cfg: cfg, log: cfg.Logger.With("component", "volumebackup"), transport: cfg.Transport, busy: map[string]bool{}}
+	if b.transport == nil {
+		b.transport = outward()
+	}
+	return b
+}
+
+// ErrBusy says that a backup of the volume is being made already.
+var ErrBusy = errors.New("a backup of it is being made already")
+
+// Archive writes a volume as one archive.
+func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer) (*skeinv1.SavedVolume, error) {
+	var out *skeinv1.SavedVolume
+	read := func(use func(context.Context, Moment) error) error {
+		if src.GetAside() != "" {
+			return b.cfg.Volumes.Aside(ctx, src.GetVolume(), src.GetAside(), use)
+		}
+		return b.cfg.Volumes.Moment(ctx, src.GetVolume(), src.GetGeneration(), use)
+	}
+	err := read(func(ctx context.Context, m Moment) error {
+		hash := sha256.New()
+		res, _, err := archive.Write(ctx, io.MultiWriter(w, hash), m.Dir, about(src, nameOf(m.At), m.At), nil)
+		if err != nil {
+			return err
+		}
+		out = &skeinv1.SavedVolume{MomentUnixMs: m.At.UnixMilli(), Files: res.Files, Bytes: res.Bytes, Sha256: hash.Sum(nil), Notices: res.Notices}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("save volume %s: %w", src.GetVolume(), err)
+	}
+	return out, nil
+}
+
+func about(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
+	return archive.About{ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: src.GetAside(), Size: src.GetSize(), Class: src.GetStorageClass(), Manifest: src.GetManifest()}
+}
+
+// Fill makes a volume with the data of archives, or of a backup in a bucket.
+func (b *Backups) Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
+	if start.GetTarget() != nil {
+		from, err := b.open(start.GetTarget())
+		if err != nil {
+			return nil, err
+		}
+		opened, end, err := from.read(ctx, start.GetFrom())
+		if err != nil {
+			return nil, err
+		}
+		defer end()
+		archives = opened
+	}
+	var res *archive.Result
+	err := b.cfg.Volumes.Fill(start.GetVolume(), func(dir string, room int64) (err error) {
+		res, err = archive.Unpack(ctx, dir, room, archives...)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	b.log.Info("volume restored", "volume", start.GetVolume(), "claim", res.Claim, "of", res.Moment, "files", res.Files)
+	return &skeinv1.FilledVolume{
+		MomentUnixMs: res.Moment.UnixMilli(), Files: res.Files, Bytes: res.Bytes,
+		Claim: res.Claim, Size: res.Size, StorageClass: res.Class, Manifest: res.Manifest, Notices: res.Notices,
+	}, nil
+}
+
+// take keeps two backups of one volume from being made at once.
+func (b *Backups) take(volume string) (release func(), err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.busy[volume] {
+		return nil, ErrBusy
+	}
+	b.busy[volume] = true
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.busy, volume)
+	}, nil
+}

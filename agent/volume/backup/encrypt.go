@@ -1,0 +1,93 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// workFactor makes trying a passphrase cost 2^15 rounds of scrypt, and 32 MB of memory: the
+// usual one takes 256 MB, which a small machine does not have for this.
+const workFactor = 15
+
+// maxWorkFactor bounds what a file can make this machine spend, at 256 MB.
+const maxWorkFactor = 18
+
+// A witness is a recipient that remembers the key of a file, so that what was encrypted for
+// somebody else's key can be read back once, to see that it is whole.
+type witness struct {
+	age.Recipient
+	key []byte
+}
+
+func (w *witness) Wrap(key []byte) ([]*age.Stanza, error) {
+	w.key = slices.Clone(key)
+	return w.Recipient.Wrap(key)
+}
+
+// WrapWithLabels passes on what a recipient says of itself, so that none is weakened.
+func (w *witness) WrapWithLabels(key []byte) ([]*age.Stanza, []string, error) {
+	w.key = slices.Clone(key)
+	if r, ok := w.Recipient.(age.RecipientWithLabels); ok {
+		return r.WrapWithLabels(key)
+	}
+	stanzas, err := w.Recipient.Wrap(key)
+	return stanzas, nil, err
+}
+
+// recipients are for whom a target wants its backups encrypted, none if it does not.
+func recipients(t *skeinv1.BackupTarget) ([]age.Recipient, error) {
+	if t.GetPassphrase() != "" {
+		r, err := age.NewScryptRecipient(t.GetPassphrase())
+		if err != nil {
+			return nil, fmt.Errorf("the passphrase for backups: %w", err)
+		}
+		r.SetWorkFactor(workFactor)
+		return []age.Recipient{r}, nil
+	}
+	if len(t.GetRecipients()) == 0 {
+		return nil, nil
+	}
+	list, err := age.ParseRecipients(strings.NewReader(strings.Join(t.GetRecipients(), "\n")))
+	if err != nil {
+		return nil, errors.New("a recipient for backups is no public key of age, which begins with age1")
+	}
+	return list, nil
+}
+
+// ErrKey says that a backup does not open with the keys that are there.
+var ErrKey = errors.New("the backup is encrypted, and its key is missing or another")
+
+// decrypt opens what was encrypted for a target.
+func decrypt(t *skeinv1.BackupTarget, r io.Reader) (io.Reader, error) {
+	var keys []age.Identity
+	if t.GetPassphrase() != "" {
+		key, err := age.NewScryptIdentity(t.GetPassphrase())
+		if err != nil {
+			return nil, err
+		}
+		key.SetMaxWorkFactor(maxWorkFactor)
+		keys = append(keys, key)
+	}
+	if t.GetIdentity() != "" {
+		list, err := age.ParseIdentities(strings.NewReader(t.GetIdentity()))
+		if err != nil {
+			return nil, errors.New("the identity is no secret key of age, which begins with AGE-SECRET-KEY-")
+		}
+		keys = append(keys, list...)
+	}
+	if len(keys) == 0 {
+		return nil, ErrKey
+	}
+	out, err := age.Decrypt(r, keys...)
+	if wrong := (*age.NoIdentityMatchError)(nil); errors.As(err, &wrong) {
+		return nil, ErrKey
+	}
+	return out, err
+}
