@@ -145,7 +145,7 @@ func newApp(s *session) *cli.App {
 			s.doctorCommand(),
 			s.execCommand(), s.attachCommand(), s.copyCommand(), s.forwardCommand(),
 			s.nodeCommand(), s.drainCommand("skein"), s.cordonCommand("skein"), s.uncordonCommand("skein"), s.taintCommand(), s.tokenCommand(), s.authCommand(),
-			s.imageCommand(), s.volumeCommand(), s.snapshotCommand(),
+			s.imageCommand(), s.volumeCommand(), s.backupCommand(), s.snapshotCommand(),
 			s.ctxCommand(), s.versionCommand(), s.completionCommand(), s.completeCommand(),
 		},
 	}
