@@ -126,6 +126,14 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 	calls["ListBackups"] = roleCall{role: backend.RoleView, fail: true, call: func(c callerOf) error {
 		return apitest.ErrorOf(c.ListBackups(t.Context(), &skeinv1.ListBackupsRequest{Claim: none}))
 	}}
+	calls["VerifyBackup"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		stream, err := c.VerifyBackup(t.Context())
+		if err != nil {
+			return err
+		}
+		_ = stream.Send(&skeinv1.VerifyBackupRequest{}) // CloseAndReceive returns the error
+		return apitest.ErrorOf(stream.CloseAndReceive())
+	}}
 	calls["CopyVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
 		return apitest.FirstError(c.CopyVolume(t.Context(), &skeinv1.CopyVolumeRequest{Claim: none}))
 	}}

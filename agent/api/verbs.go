@@ -58,6 +58,7 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeBackupServiceSaveVolumeProcedure:    {verb: enter},
 	skeinv1connect.VolumeBackupServiceRestoreVolumeProcedure: {upload: true},
 	skeinv1connect.VolumeBackupServiceRunBackupProcedure:     {upload: true},
+	skeinv1connect.VolumeBackupServiceVerifyBackupProcedure:  {upload: true},
 
 	skeinv1connect.ClusterServiceImportImageProcedure:     {upload: true},
 	skeinv1connect.ImageServicePushImageProcedure:         {upload: true},

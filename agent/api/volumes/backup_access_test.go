@@ -25,7 +25,8 @@ func TestOnlyVotersReadAndFillVolumes(t *testing.T) {
 		"FillVolume": func() error {
 			return apitest.ErrorOf(p.FillVolume(t.Context(), skeinv1connect.VolumeBackupPeerServiceFillVolumeServerStream{}))
 		},
-		"StoreVolume": func() error { return apitest.ErrorOf(p.StoreVolume(t.Context(), nil)) },
+		"StoreVolume":  func() error { return apitest.ErrorOf(p.StoreVolume(t.Context(), nil)) },
+		"VerifyStored": func() error { return apitest.ErrorOf(p.VerifyStored(t.Context(), nil)) },
 	}
 	methods := skeinv1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupPeerService").Methods()
 	for i := range methods.Len() {

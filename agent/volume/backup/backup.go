@@ -22,6 +22,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
@@ -69,7 +70,7 @@ type Backups struct {
 func New(cfg Config) *Backups {
 	b := &Backups{cfg: cfg, log: cfg.Logger.With("component", "volumebackup"), transport: cfg.Transport, busy: map[string]bool{}}
 	if b.transport == nil {
-		b.transport = outward()
+		b.transport = s3bucket.RemoteTransport()
 	}
 	return b
 }

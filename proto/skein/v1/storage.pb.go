@@ -150,6 +150,7 @@ type VolumeInfo struct {
 	UnusedSince   int64                  `protobuf:"varint,21,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"` // in seconds since 1970: since when no Pod has used it; 0: one does, or nobody knows
 	Replaced      bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                          // its claim was not deleted: it has got another volume, from a backup
 	Made          int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                  // in seconds since 1970
+	Backup        *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent if the volume has no backups in a bucket and none has failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -345,6 +346,98 @@ func (x *VolumeInfo) GetMade() int64 {
 	return 0
 }
 
+func (x *VolumeInfo) GetBackup() *VolumeBackupInfo {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+// VolumeBackupInfo describes the last backup of a volume in its bucket.
+type VolumeBackupInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`       // empty if there is none
+	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`      // the time of its data, in seconds since 1970
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // failed, overdue, damaged or unverified; empty if there is no problem
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	VerifiedAt    int64                  `protobuf:"varint,5,opt,name=verified_at,json=verifiedAt,proto3" json:"verified_at,omitempty"`          // when a backup last passed verification, in seconds since 1970
+	RestoreTested bool                   `protobuf:"varint,6,opt,name=restore_tested,json=restoreTested,proto3" json:"restore_tested,omitempty"` // that verification included a restore
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeBackupInfo) Reset() {
+	*x = VolumeBackupInfo{}
+	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeBackupInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeBackupInfo) ProtoMessage() {}
+
+func (x *VolumeBackupInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeBackupInfo.ProtoReflect.Descriptor instead.
+func (*VolumeBackupInfo) Descriptor() ([]byte, []int) {
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *VolumeBackupInfo) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *VolumeBackupInfo) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *VolumeBackupInfo) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *VolumeBackupInfo) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *VolumeBackupInfo) GetVerifiedAt() int64 {
+	if x != nil {
+		return x.VerifiedAt
+	}
+	return 0
+}
+
+func (x *VolumeBackupInfo) GetRestoreTested() bool {
+	if x != nil {
+		return x.RestoreTested
+	}
+	return false
+}
+
 // VolumeRemains is the data of a node that was lost and came back after the work went on
 // elsewhere.
 type VolumeRemains struct {
@@ -359,7 +452,7 @@ type VolumeRemains struct {
 
 func (x *VolumeRemains) Reset() {
 	*x = VolumeRemains{}
-	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	mi := &file_skein_v1_storage_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -371,7 +464,7 @@ func (x *VolumeRemains) String() string {
 func (*VolumeRemains) ProtoMessage() {}
 
 func (x *VolumeRemains) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	mi := &file_skein_v1_storage_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -384,7 +477,7 @@ func (x *VolumeRemains) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeRemains.ProtoReflect.Descriptor instead.
 func (*VolumeRemains) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *VolumeRemains) GetNode() string {
@@ -428,7 +521,7 @@ type VolumeCopyInfo struct {
 
 func (x *VolumeCopyInfo) Reset() {
 	*x = VolumeCopyInfo{}
-	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	mi := &file_skein_v1_storage_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -440,7 +533,7 @@ func (x *VolumeCopyInfo) String() string {
 func (*VolumeCopyInfo) ProtoMessage() {}
 
 func (x *VolumeCopyInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	mi := &file_skein_v1_storage_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -453,7 +546,7 @@ func (x *VolumeCopyInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeCopyInfo.ProtoReflect.Descriptor instead.
 func (*VolumeCopyInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *VolumeCopyInfo) GetNode() string {
@@ -502,7 +595,7 @@ type RemoveVolumesRequest struct {
 
 func (x *RemoveVolumesRequest) Reset() {
 	*x = RemoveVolumesRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[5]
+	mi := &file_skein_v1_storage_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +607,7 @@ func (x *RemoveVolumesRequest) String() string {
 func (*RemoveVolumesRequest) ProtoMessage() {}
 
 func (x *RemoveVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[5]
+	mi := &file_skein_v1_storage_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +620,7 @@ func (x *RemoveVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumesRequest.ProtoReflect.Descriptor instead.
 func (*RemoveVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RemoveVolumesRequest) GetNamespace() string {
@@ -561,7 +654,7 @@ type RemoveVolumesResponse struct {
 
 func (x *RemoveVolumesResponse) Reset() {
 	*x = RemoveVolumesResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[6]
+	mi := &file_skein_v1_storage_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -573,7 +666,7 @@ func (x *RemoveVolumesResponse) String() string {
 func (*RemoveVolumesResponse) ProtoMessage() {}
 
 func (x *RemoveVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[6]
+	mi := &file_skein_v1_storage_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -586,7 +679,7 @@ func (x *RemoveVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumesResponse.ProtoReflect.Descriptor instead.
 func (*RemoveVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RemoveVolumesResponse) GetRemoved() []*RemovedVolume {
@@ -614,7 +707,7 @@ type RemoveRemainsRequest struct {
 
 func (x *RemoveRemainsRequest) Reset() {
 	*x = RemoveRemainsRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[7]
+	mi := &file_skein_v1_storage_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -626,7 +719,7 @@ func (x *RemoveRemainsRequest) String() string {
 func (*RemoveRemainsRequest) ProtoMessage() {}
 
 func (x *RemoveRemainsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[7]
+	mi := &file_skein_v1_storage_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +732,7 @@ func (x *RemoveRemainsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemainsRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemainsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RemoveRemainsRequest) GetNamespace() string {
@@ -671,7 +764,7 @@ type RemoveRemainsResponse struct {
 
 func (x *RemoveRemainsResponse) Reset() {
 	*x = RemoveRemainsResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[8]
+	mi := &file_skein_v1_storage_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -683,7 +776,7 @@ func (x *RemoveRemainsResponse) String() string {
 func (*RemoveRemainsResponse) ProtoMessage() {}
 
 func (x *RemoveRemainsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[8]
+	mi := &file_skein_v1_storage_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -696,7 +789,7 @@ func (x *RemoveRemainsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemainsResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemainsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{9}
 }
 
 type RemoveAsideRequest struct {
@@ -709,7 +802,7 @@ type RemoveAsideRequest struct {
 
 func (x *RemoveAsideRequest) Reset() {
 	*x = RemoveAsideRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[9]
+	mi := &file_skein_v1_storage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +814,7 @@ func (x *RemoveAsideRequest) String() string {
 func (*RemoveAsideRequest) ProtoMessage() {}
 
 func (x *RemoveAsideRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[9]
+	mi := &file_skein_v1_storage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +827,7 @@ func (x *RemoveAsideRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAsideRequest.ProtoReflect.Descriptor instead.
 func (*RemoveAsideRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveAsideRequest) GetVolume() string {
@@ -759,7 +852,7 @@ type RemoveAsideResponse struct {
 
 func (x *RemoveAsideResponse) Reset() {
 	*x = RemoveAsideResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[10]
+	mi := &file_skein_v1_storage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +864,7 @@ func (x *RemoveAsideResponse) String() string {
 func (*RemoveAsideResponse) ProtoMessage() {}
 
 func (x *RemoveAsideResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[10]
+	mi := &file_skein_v1_storage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +877,7 @@ func (x *RemoveAsideResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAsideResponse.ProtoReflect.Descriptor instead.
 func (*RemoveAsideResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{11}
 }
 
 type RemovedVolume struct {
@@ -798,7 +891,7 @@ type RemovedVolume struct {
 
 func (x *RemovedVolume) Reset() {
 	*x = RemovedVolume{}
-	mi := &file_skein_v1_storage_proto_msgTypes[11]
+	mi := &file_skein_v1_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +903,7 @@ func (x *RemovedVolume) String() string {
 func (*RemovedVolume) ProtoMessage() {}
 
 func (x *RemovedVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[11]
+	mi := &file_skein_v1_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -823,7 +916,7 @@ func (x *RemovedVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedVolume.ProtoReflect.Descriptor instead.
 func (*RemovedVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RemovedVolume) GetClaim() string {
@@ -858,7 +951,7 @@ type VolumeUsageRequest struct {
 
 func (x *VolumeUsageRequest) Reset() {
 	*x = VolumeUsageRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[12]
+	mi := &file_skein_v1_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -870,7 +963,7 @@ func (x *VolumeUsageRequest) String() string {
 func (*VolumeUsageRequest) ProtoMessage() {}
 
 func (x *VolumeUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[12]
+	mi := &file_skein_v1_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -883,7 +976,7 @@ func (x *VolumeUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsageRequest.ProtoReflect.Descriptor instead.
 func (*VolumeUsageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VolumeUsageRequest) GetSizes() map[string]int64 {
@@ -904,7 +997,7 @@ type VolumeUsageResponse struct {
 
 func (x *VolumeUsageResponse) Reset() {
 	*x = VolumeUsageResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[13]
+	mi := &file_skein_v1_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1009,7 @@ func (x *VolumeUsageResponse) String() string {
 func (*VolumeUsageResponse) ProtoMessage() {}
 
 func (x *VolumeUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[13]
+	mi := &file_skein_v1_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1022,7 @@ func (x *VolumeUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsageResponse.ProtoReflect.Descriptor instead.
 func (*VolumeUsageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *VolumeUsageResponse) GetVolumes() []*VolumeUsage {
@@ -967,7 +1060,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_skein_v1_storage_proto_msgTypes[14]
+	mi := &file_skein_v1_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1072,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[14]
+	mi := &file_skein_v1_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1085,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VolumeUsage) GetId() string {
@@ -1047,7 +1140,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\"_\n" +
 	"\x13ListVolumesResponse\x12.\n" +
 	"\avolumes\x18\x01 \x03(\v2\x14.skein.v1.VolumeInfoR\avolumes\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\xaf\x05\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\xe3\x05\n" +
 	"\n" +
 	"VolumeInfo\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1c\n" +
@@ -1078,7 +1171,16 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"nodeStatus\x12!\n" +
 	"\funused_since\x18\x15 \x01(\x03R\vunusedSince\x12\x1a\n" +
 	"\breplaced\x18\x16 \x01(\bR\breplaced\x12\x12\n" +
-	"\x04made\x18\x17 \x01(\x03R\x04made\"g\n" +
+	"\x04made\x18\x17 \x01(\x03R\x04made\x122\n" +
+	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\"\xaa\x01\n" +
+	"\x10VolumeBackupInfo\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
+	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x1f\n" +
+	"\vverified_at\x18\x05 \x01(\x03R\n" +
+	"verifiedAt\x12%\n" +
+	"\x0erestore_tested\x18\x06 \x01(\bR\rrestoreTested\"g\n" +
 	"\rVolumeRemains\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1153,47 +1255,49 @@ func file_skein_v1_storage_proto_rawDescGZIP() []byte {
 	return file_skein_v1_storage_proto_rawDescData
 }
 
-var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_skein_v1_storage_proto_goTypes = []any{
 	(*ListVolumesRequest)(nil),    // 0: skein.v1.ListVolumesRequest
 	(*ListVolumesResponse)(nil),   // 1: skein.v1.ListVolumesResponse
 	(*VolumeInfo)(nil),            // 2: skein.v1.VolumeInfo
-	(*VolumeRemains)(nil),         // 3: skein.v1.VolumeRemains
-	(*VolumeCopyInfo)(nil),        // 4: skein.v1.VolumeCopyInfo
-	(*RemoveVolumesRequest)(nil),  // 5: skein.v1.RemoveVolumesRequest
-	(*RemoveVolumesResponse)(nil), // 6: skein.v1.RemoveVolumesResponse
-	(*RemoveRemainsRequest)(nil),  // 7: skein.v1.RemoveRemainsRequest
-	(*RemoveRemainsResponse)(nil), // 8: skein.v1.RemoveRemainsResponse
-	(*RemoveAsideRequest)(nil),    // 9: skein.v1.RemoveAsideRequest
-	(*RemoveAsideResponse)(nil),   // 10: skein.v1.RemoveAsideResponse
-	(*RemovedVolume)(nil),         // 11: skein.v1.RemovedVolume
-	(*VolumeUsageRequest)(nil),    // 12: skein.v1.VolumeUsageRequest
-	(*VolumeUsageResponse)(nil),   // 13: skein.v1.VolumeUsageResponse
-	(*VolumeUsage)(nil),           // 14: skein.v1.VolumeUsage
-	nil,                           // 15: skein.v1.VolumeUsageRequest.SizesEntry
+	(*VolumeBackupInfo)(nil),      // 3: skein.v1.VolumeBackupInfo
+	(*VolumeRemains)(nil),         // 4: skein.v1.VolumeRemains
+	(*VolumeCopyInfo)(nil),        // 5: skein.v1.VolumeCopyInfo
+	(*RemoveVolumesRequest)(nil),  // 6: skein.v1.RemoveVolumesRequest
+	(*RemoveVolumesResponse)(nil), // 7: skein.v1.RemoveVolumesResponse
+	(*RemoveRemainsRequest)(nil),  // 8: skein.v1.RemoveRemainsRequest
+	(*RemoveRemainsResponse)(nil), // 9: skein.v1.RemoveRemainsResponse
+	(*RemoveAsideRequest)(nil),    // 10: skein.v1.RemoveAsideRequest
+	(*RemoveAsideResponse)(nil),   // 11: skein.v1.RemoveAsideResponse
+	(*RemovedVolume)(nil),         // 12: skein.v1.RemovedVolume
+	(*VolumeUsageRequest)(nil),    // 13: skein.v1.VolumeUsageRequest
+	(*VolumeUsageResponse)(nil),   // 14: skein.v1.VolumeUsageResponse
+	(*VolumeUsage)(nil),           // 15: skein.v1.VolumeUsage
+	nil,                           // 16: skein.v1.VolumeUsageRequest.SizesEntry
 }
 var file_skein_v1_storage_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListVolumesResponse.volumes:type_name -> skein.v1.VolumeInfo
-	4,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
-	3,  // 2: skein.v1.VolumeInfo.remains:type_name -> skein.v1.VolumeRemains
-	11, // 3: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
-	15, // 4: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
-	14, // 5: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
-	0,  // 6: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
-	5,  // 7: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
-	7,  // 8: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
-	12, // 9: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
-	9,  // 10: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
-	1,  // 11: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
-	6,  // 12: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
-	8,  // 13: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
-	13, // 14: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
-	10, // 15: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
-	11, // [11:16] is the sub-list for method output_type
-	6,  // [6:11] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	5,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
+	4,  // 2: skein.v1.VolumeInfo.remains:type_name -> skein.v1.VolumeRemains
+	3,  // 3: skein.v1.VolumeInfo.backup:type_name -> skein.v1.VolumeBackupInfo
+	12, // 4: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
+	16, // 5: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
+	15, // 6: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
+	0,  // 7: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
+	6,  // 8: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
+	8,  // 9: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
+	13, // 10: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
+	10, // 11: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
+	1,  // 12: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
+	7,  // 13: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
+	9,  // 14: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
+	14, // 15: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
+	11, // 16: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
+	12, // [12:17] is the sub-list for method output_type
+	7,  // [7:12] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_storage_proto_init() }
@@ -1207,7 +1311,7 @@ func file_skein_v1_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_storage_proto_rawDesc), len(file_skein_v1_storage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -514,9 +514,10 @@ func (x *RunBackupRequest) GetFull() bool {
 }
 
 type RunBackupResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Backup        *StoredBackup          `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
-	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"`
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Backup        *StoredBackup            `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	Notices       []string                 `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"`
+	Others        map[string]*StoredBackup `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the other claims of the consistency group, by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -561,6 +562,13 @@ func (x *RunBackupResponse) GetBackup() *StoredBackup {
 func (x *RunBackupResponse) GetNotices() []string {
 	if x != nil {
 		return x.Notices
+	}
+	return nil
+}
+
+func (x *RunBackupResponse) GetOthers() map[string]*StoredBackup {
+	if x != nil {
+		return x.Others
 	}
 	return nil
 }
@@ -677,6 +685,9 @@ type StoredBackup struct {
 	MomentUnixMs  int64                  `protobuf:"varint,3,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"`
 	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"` // of the archive, in bytes
 	Volume        string                 `protobuf:"bytes,5,opt,name=volume,proto3" json:"volume,omitempty"`
+	Group         []string               `protobuf:"bytes,6,rep,name=group,proto3" json:"group,omitempty"`          // the other claims of the namespace that have a backup with this ID from the same freeze
+	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`      // why the backup cannot be restored; empty if no problem is known
+	Unchecked     bool                   `protobuf:"varint,8,opt,name=unchecked,proto3" json:"unchecked,omitempty"` // the listing could not establish that the archives are unchanged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -746,6 +757,323 @@ func (x *StoredBackup) GetVolume() string {
 	return ""
 }
 
+func (x *StoredBackup) GetGroup() []string {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+func (x *StoredBackup) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *StoredBackup) GetUnchecked() bool {
+	if x != nil {
+		return x.Unchecked
+	}
+	return false
+}
+
+type VerifyBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Start         *VerifyBackupStart     `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // in the first message
+	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
+	Next          bool                   `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"` // this chunk starts the next archive
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyBackupRequest) Reset() {
+	*x = VerifyBackupRequest{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyBackupRequest) ProtoMessage() {}
+
+func (x *VerifyBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyBackupRequest.ProtoReflect.Descriptor instead.
+func (*VerifyBackupRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *VerifyBackupRequest) GetStart() *VerifyBackupStart {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *VerifyBackupRequest) GetChunk() []byte {
+	if x != nil {
+		return x.Chunk
+	}
+	return nil
+}
+
+func (x *VerifyBackupRequest) GetNext() bool {
+	if x != nil {
+		return x.Next
+	}
+	return false
+}
+
+type VerifyBackupStart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`           // empty if archives follow
+	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`             // the ID of a backup; empty for the newest
+	Identity      string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`     // replaces the key in the claim's Secret
+	Passphrase    string                 `protobuf:"bytes,5,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // replaces the key in the claim's Secret
+	Archives      int32                  `protobuf:"varint,6,opt,name=archives,proto3" json:"archives,omitempty"`    // how many unencrypted archives follow
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyBackupStart) Reset() {
+	*x = VerifyBackupStart{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyBackupStart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyBackupStart) ProtoMessage() {}
+
+func (x *VerifyBackupStart) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyBackupStart.ProtoReflect.Descriptor instead.
+func (*VerifyBackupStart) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *VerifyBackupStart) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *VerifyBackupStart) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *VerifyBackupStart) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *VerifyBackupStart) GetIdentity() string {
+	if x != nil {
+		return x.Identity
+	}
+	return ""
+}
+
+func (x *VerifyBackupStart) GetPassphrase() string {
+	if x != nil {
+		return x.Passphrase
+	}
+	return ""
+}
+
+func (x *VerifyBackupStart) GetArchives() int32 {
+	if x != nil {
+		return x.Archives
+	}
+	return 0
+}
+
+type VerifyStoredRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        *BackupTarget          `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyStoredRequest) Reset() {
+	*x = VerifyStoredRequest{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyStoredRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyStoredRequest) ProtoMessage() {}
+
+func (x *VerifyStoredRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyStoredRequest.ProtoReflect.Descriptor instead.
+func (*VerifyStoredRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *VerifyStoredRequest) GetTarget() *BackupTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *VerifyStoredRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type VerifyBackupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Backup        *StoredBackup          `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
+	Problem       string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`                            // why the backup cannot be restored; empty if it passed
+	NotRestored   string                 `protobuf:"bytes,3,opt,name=not_restored,json=notRestored,proto3" json:"not_restored,omitempty"` // why only checksums were compared; empty if a restore was tested
+	NoKey         bool                   `protobuf:"varint,4,opt,name=no_key,json=noKey,proto3" json:"no_key,omitempty"`                  // the backup could not be decrypted
+	Files         int64                  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"` // of the files
+	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`    // that verified it
+	Notices       []string               `protobuf:"bytes,8,rep,name=notices,proto3" json:"notices,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyBackupResponse) Reset() {
+	*x = VerifyBackupResponse{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyBackupResponse) ProtoMessage() {}
+
+func (x *VerifyBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyBackupResponse.ProtoReflect.Descriptor instead.
+func (*VerifyBackupResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *VerifyBackupResponse) GetBackup() *StoredBackup {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+func (x *VerifyBackupResponse) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *VerifyBackupResponse) GetNotRestored() string {
+	if x != nil {
+		return x.NotRestored
+	}
+	return ""
+}
+
+func (x *VerifyBackupResponse) GetNoKey() bool {
+	if x != nil {
+		return x.NoKey
+	}
+	return false
+}
+
+func (x *VerifyBackupResponse) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *VerifyBackupResponse) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *VerifyBackupResponse) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *VerifyBackupResponse) GetNotices() []string {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
+}
+
 type ArchiveVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -755,7 +1083,7 @@ type ArchiveVolumeRequest struct {
 
 func (x *ArchiveVolumeRequest) Reset() {
 	*x = ArchiveVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -767,7 +1095,7 @@ func (x *ArchiveVolumeRequest) String() string {
 func (*ArchiveVolumeRequest) ProtoMessage() {}
 
 func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -780,7 +1108,7 @@ func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ArchiveVolumeRequest) GetSource() *BackupSource {
@@ -806,7 +1134,7 @@ type BackupSource struct {
 
 func (x *BackupSource) Reset() {
 	*x = BackupSource{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +1146,7 @@ func (x *BackupSource) String() string {
 func (*BackupSource) ProtoMessage() {}
 
 func (x *BackupSource) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +1159,7 @@ func (x *BackupSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSource.ProtoReflect.Descriptor instead.
 func (*BackupSource) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BackupSource) GetVolume() string {
@@ -894,7 +1222,7 @@ type FillVolumeRequest struct {
 
 func (x *FillVolumeRequest) Reset() {
 	*x = FillVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -906,7 +1234,7 @@ func (x *FillVolumeRequest) String() string {
 func (*FillVolumeRequest) ProtoMessage() {}
 
 func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -919,7 +1247,7 @@ func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FillVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FillVolumeRequest) GetStart() *FillVolumeStart {
@@ -955,7 +1283,7 @@ type FillVolumeStart struct {
 
 func (x *FillVolumeStart) Reset() {
 	*x = FillVolumeStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -967,7 +1295,7 @@ func (x *FillVolumeStart) String() string {
 func (*FillVolumeStart) ProtoMessage() {}
 
 func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -980,7 +1308,7 @@ func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeStart.ProtoReflect.Descriptor instead.
 func (*FillVolumeStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FillVolumeStart) GetVolume() string {
@@ -1020,7 +1348,7 @@ type FillVolumeResponse struct {
 
 func (x *FillVolumeResponse) Reset() {
 	*x = FillVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1360,7 @@ func (x *FillVolumeResponse) String() string {
 func (*FillVolumeResponse) ProtoMessage() {}
 
 func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1373,7 @@ func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FillVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FillVolumeResponse) GetFilled() *FilledVolume {
@@ -1072,7 +1400,7 @@ type FilledVolume struct {
 
 func (x *FilledVolume) Reset() {
 	*x = FilledVolume{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1412,7 @@ func (x *FilledVolume) String() string {
 func (*FilledVolume) ProtoMessage() {}
 
 func (x *FilledVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1425,7 @@ func (x *FilledVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilledVolume.ProtoReflect.Descriptor instead.
 func (*FilledVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FilledVolume) GetMomentUnixMs() int64 {
@@ -1157,19 +1485,25 @@ func (x *FilledVolume) GetManifest() []byte {
 }
 
 type StoreVolumeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Source        *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Target        *BackupTarget          `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
-	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"` // of the backup; one that is there already is not made again
-	Full          bool                   `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
-	KeepMs        int64                  `protobuf:"varint,5,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // older ones are removed, and never the last; 0: none are
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Source *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Target *BackupTarget          `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// The time at which the backup was due. A repeated request returns the existing backup. The ID of
+	// the backup is the time of its data; older builds use this value instead.
+	Id     string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	Full   bool   `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
+	KeepMs int64  `protobuf:"varint,5,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // older ones are removed, and never the last; 0: none are
+	// The other volumes of the consistency group. Only source and target are used. Older builds ignore
+	// this field, and return no others.
+	Others        []*StoreVolumeRequest `protobuf:"bytes,6,rep,name=others,proto3" json:"others,omitempty"`
+	OnDemand      bool                  `protobuf:"varint,7,opt,name=on_demand,json=onDemand,proto3" json:"on_demand,omitempty"` // create a backup even if one exists for id
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreVolumeRequest) Reset() {
 	*x = StoreVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1181,7 +1515,7 @@ func (x *StoreVolumeRequest) String() string {
 func (*StoreVolumeRequest) ProtoMessage() {}
 
 func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1194,7 +1528,7 @@ func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeRequest.ProtoReflect.Descriptor instead.
 func (*StoreVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StoreVolumeRequest) GetSource() *BackupSource {
@@ -1232,17 +1566,33 @@ func (x *StoreVolumeRequest) GetKeepMs() int64 {
 	return 0
 }
 
+func (x *StoreVolumeRequest) GetOthers() []*StoreVolumeRequest {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
+func (x *StoreVolumeRequest) GetOnDemand() bool {
+	if x != nil {
+		return x.OnDemand
+	}
+	return false
+}
+
 type StoreVolumeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backup        *StoredBackup          `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"`
+	Others        []*StoreVolumeResponse `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty"` // in the order of the request
+	Damage        string                 `protobuf:"bytes,4,opt,name=damage,proto3" json:"damage,omitempty"` // set if the previous chain was found damaged, and a new one was started
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreVolumeResponse) Reset() {
 	*x = StoreVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1604,7 @@ func (x *StoreVolumeResponse) String() string {
 func (*StoreVolumeResponse) ProtoMessage() {}
 
 func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1617,7 @@ func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeResponse.ProtoReflect.Descriptor instead.
 func (*StoreVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StoreVolumeResponse) GetBackup() *StoredBackup {
@@ -1282,6 +1632,20 @@ func (x *StoreVolumeResponse) GetNotices() []string {
 		return x.Notices
 	}
 	return nil
+}
+
+func (x *StoreVolumeResponse) GetOthers() []*StoreVolumeResponse {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
+func (x *StoreVolumeResponse) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
 }
 
 // A BackupTarget is a place for backups with what opens it. It is never logged or stored.
@@ -1303,7 +1667,7 @@ type BackupTarget struct {
 
 func (x *BackupTarget) Reset() {
 	*x = BackupTarget{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1679,7 @@ func (x *BackupTarget) String() string {
 func (*BackupTarget) ProtoMessage() {}
 
 func (x *BackupTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1692,7 @@ func (x *BackupTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTarget.ProtoReflect.Descriptor instead.
 func (*BackupTarget) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BackupTarget) GetBucket() string {
@@ -1442,22 +1806,54 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x10RunBackupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
-	"\x04full\x18\x03 \x01(\bR\x04full\"]\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\"\xf1\x01\n" +
 	"\x11RunBackupResponse\x12.\n" +
 	"\x06backup\x18\x01 \x01(\v2\x16.skein.v1.StoredBackupR\x06backup\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"H\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\x12?\n" +
+	"\x06others\x18\x03 \x03(\v2'.skein.v1.RunBackupResponse.OthersEntryR\x06others\x1aQ\n" +
+	"\vOthersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.skein.v1.StoredBackupR\x05value:\x028\x01\"H\n" +
 	"\x12ListBackupsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\"_\n" +
 	"\x13ListBackupsResponse\x120\n" +
 	"\abackups\x18\x01 \x03(\v2\x16.skein.v1.StoredBackupR\abackups\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"\x84\x01\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\"\xd2\x01\n" +
 	"\fStoredBackup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12$\n" +
 	"\x0emoment_unix_ms\x18\x03 \x01(\x03R\fmomentUnixMs\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x16\n" +
-	"\x06volume\x18\x05 \x01(\tR\x06volume\"F\n" +
+	"\x06volume\x18\x05 \x01(\tR\x06volume\x12\x14\n" +
+	"\x05group\x18\x06 \x03(\tR\x05group\x12\x18\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\x12\x1c\n" +
+	"\tunchecked\x18\b \x01(\bR\tunchecked\"r\n" +
+	"\x13VerifyBackupRequest\x121\n" +
+	"\x05start\x18\x01 \x01(\v2\x1b.skein.v1.VerifyBackupStartR\x05start\x12\x14\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
+	"\x04next\x18\x03 \x01(\bR\x04next\"\xb3\x01\n" +
+	"\x11VerifyBackupStart\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\tR\x04from\x12\x1a\n" +
+	"\bidentity\x18\x04 \x01(\tR\bidentity\x12\x1e\n" +
+	"\n" +
+	"passphrase\x18\x05 \x01(\tR\n" +
+	"passphrase\x12\x1a\n" +
+	"\barchives\x18\x06 \x01(\x05R\barchives\"U\n" +
+	"\x13VerifyStoredRequest\x12.\n" +
+	"\x06target\x18\x01 \x01(\v2\x16.skein.v1.BackupTargetR\x06target\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xf4\x01\n" +
+	"\x14VerifyBackupResponse\x12.\n" +
+	"\x06backup\x18\x01 \x01(\v2\x16.skein.v1.StoredBackupR\x06backup\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\x12!\n" +
+	"\fnot_restored\x18\x03 \x01(\tR\vnotRestored\x12\x15\n" +
+	"\x06no_key\x18\x04 \x01(\bR\x05noKey\x12\x14\n" +
+	"\x05files\x18\x05 \x01(\x03R\x05files\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x12\n" +
+	"\x04node\x18\a \x01(\tR\x04node\x12\x18\n" +
+	"\anotices\x18\b \x03(\tR\anotices\"F\n" +
 	"\x14ArchiveVolumeRequest\x12.\n" +
 	"\x06source\x18\x01 \x01(\v2\x16.skein.v1.BackupSourceR\x06source\"\xc7\x01\n" +
 	"\fBackupSource\x12\x16\n" +
@@ -1489,16 +1885,20 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x04size\x18\x05 \x01(\tR\x04size\x12#\n" +
 	"\rstorage_class\x18\x06 \x01(\tR\fstorageClass\x12\x18\n" +
 	"\anotices\x18\a \x03(\tR\anotices\x12\x1a\n" +
-	"\bmanifest\x18\b \x01(\fR\bmanifest\"\xb1\x01\n" +
+	"\bmanifest\x18\b \x01(\fR\bmanifest\"\x84\x02\n" +
 	"\x12StoreVolumeRequest\x12.\n" +
 	"\x06source\x18\x01 \x01(\v2\x16.skein.v1.BackupSourceR\x06source\x12.\n" +
 	"\x06target\x18\x02 \x01(\v2\x16.skein.v1.BackupTargetR\x06target\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x12\n" +
 	"\x04full\x18\x04 \x01(\bR\x04full\x12\x17\n" +
-	"\akeep_ms\x18\x05 \x01(\x03R\x06keepMs\"_\n" +
+	"\akeep_ms\x18\x05 \x01(\x03R\x06keepMs\x124\n" +
+	"\x06others\x18\x06 \x03(\v2\x1c.skein.v1.StoreVolumeRequestR\x06others\x12\x1b\n" +
+	"\ton_demand\x18\a \x01(\bR\bonDemand\"\xae\x01\n" +
 	"\x13StoreVolumeResponse\x12.\n" +
 	"\x06backup\x18\x01 \x01(\v2\x16.skein.v1.StoredBackupR\x06backup\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\xb1\x02\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\x125\n" +
+	"\x06others\x18\x03 \x03(\v2\x1d.skein.v1.StoreVolumeResponseR\x06others\x12\x16\n" +
+	"\x06damage\x18\x04 \x01(\tR\x06damage\"\xb1\x02\n" +
 	"\fBackupTarget\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1a\n" +
@@ -1516,18 +1916,20 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"passphrase\x18\t \x01(\tR\n" +
 	"passphrase\x12\x1a\n" +
 	"\bidentity\x18\n" +
-	" \x01(\tR\bidentity2\xc6\x02\n" +
+	" \x01(\tR\bidentity2\x97\x03\n" +
 	"\x13VolumeBackupService\x12I\n" +
 	"\n" +
 	"SaveVolume\x12\x1b.skein.v1.SaveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12R\n" +
 	"\rRestoreVolume\x12\x1e.skein.v1.RestoreVolumeRequest\x1a\x1f.skein.v1.RestoreVolumeResponse(\x01\x12D\n" +
 	"\tRunBackup\x12\x1a.skein.v1.RunBackupRequest\x1a\x1b.skein.v1.RunBackupResponse\x12J\n" +
-	"\vListBackups\x12\x1c.skein.v1.ListBackupsRequest\x1a\x1d.skein.v1.ListBackupsResponse2\x81\x02\n" +
+	"\vListBackups\x12\x1c.skein.v1.ListBackupsRequest\x1a\x1d.skein.v1.ListBackupsResponse\x12O\n" +
+	"\fVerifyBackup\x12\x1d.skein.v1.VerifyBackupRequest\x1a\x1e.skein.v1.VerifyBackupResponse(\x012\xd0\x02\n" +
 	"\x17VolumeBackupPeerService\x12O\n" +
 	"\rArchiveVolume\x12\x1e.skein.v1.ArchiveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12I\n" +
 	"\n" +
 	"FillVolume\x12\x1b.skein.v1.FillVolumeRequest\x1a\x1c.skein.v1.FillVolumeResponse(\x01\x12J\n" +
-	"\vStoreVolume\x12\x1c.skein.v1.StoreVolumeRequest\x1a\x1d.skein.v1.StoreVolumeResponseB\x95\x01\n" +
+	"\vStoreVolume\x12\x1c.skein.v1.StoreVolumeRequest\x1a\x1d.skein.v1.StoreVolumeResponse\x12M\n" +
+	"\fVerifyStored\x12\x1d.skein.v1.VerifyStoredRequest\x1a\x1e.skein.v1.VerifyBackupResponseB\x95\x01\n" +
 	"\fcom.skein.v1B\x11VolumebackupProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -1542,7 +1944,7 @@ func file_skein_v1_volumebackup_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumebackup_proto_rawDescData
 }
 
-var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*SaveVolumeRequest)(nil),     // 0: skein.v1.SaveVolumeRequest
 	(*SaveVolumeResponse)(nil),    // 1: skein.v1.SaveVolumeResponse
@@ -1555,48 +1957,64 @@ var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*ListBackupsRequest)(nil),    // 8: skein.v1.ListBackupsRequest
 	(*ListBackupsResponse)(nil),   // 9: skein.v1.ListBackupsResponse
 	(*StoredBackup)(nil),          // 10: skein.v1.StoredBackup
-	(*ArchiveVolumeRequest)(nil),  // 11: skein.v1.ArchiveVolumeRequest
-	(*BackupSource)(nil),          // 12: skein.v1.BackupSource
-	(*FillVolumeRequest)(nil),     // 13: skein.v1.FillVolumeRequest
-	(*FillVolumeStart)(nil),       // 14: skein.v1.FillVolumeStart
-	(*FillVolumeResponse)(nil),    // 15: skein.v1.FillVolumeResponse
-	(*FilledVolume)(nil),          // 16: skein.v1.FilledVolume
-	(*StoreVolumeRequest)(nil),    // 17: skein.v1.StoreVolumeRequest
-	(*StoreVolumeResponse)(nil),   // 18: skein.v1.StoreVolumeResponse
-	(*BackupTarget)(nil),          // 19: skein.v1.BackupTarget
+	(*VerifyBackupRequest)(nil),   // 11: skein.v1.VerifyBackupRequest
+	(*VerifyBackupStart)(nil),     // 12: skein.v1.VerifyBackupStart
+	(*VerifyStoredRequest)(nil),   // 13: skein.v1.VerifyStoredRequest
+	(*VerifyBackupResponse)(nil),  // 14: skein.v1.VerifyBackupResponse
+	(*ArchiveVolumeRequest)(nil),  // 15: skein.v1.ArchiveVolumeRequest
+	(*BackupSource)(nil),          // 16: skein.v1.BackupSource
+	(*FillVolumeRequest)(nil),     // 17: skein.v1.FillVolumeRequest
+	(*FillVolumeStart)(nil),       // 18: skein.v1.FillVolumeStart
+	(*FillVolumeResponse)(nil),    // 19: skein.v1.FillVolumeResponse
+	(*FilledVolume)(nil),          // 20: skein.v1.FilledVolume
+	(*StoreVolumeRequest)(nil),    // 21: skein.v1.StoreVolumeRequest
+	(*StoreVolumeResponse)(nil),   // 22: skein.v1.StoreVolumeResponse
+	(*BackupTarget)(nil),          // 23: skein.v1.BackupTarget
+	nil,                           // 24: skein.v1.RunBackupResponse.OthersEntry
 }
 var file_skein_v1_volumebackup_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.SaveVolumeResponse.saved:type_name -> skein.v1.SavedVolume
 	4,  // 1: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
-	16, // 2: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	20, // 2: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
 	10, // 3: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	10, // 4: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
-	12, // 5: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
-	14, // 6: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
-	19, // 7: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
-	16, // 8: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	12, // 9: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
-	19, // 10: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
-	10, // 11: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
-	0,  // 12: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
-	3,  // 13: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
-	6,  // 14: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
-	8,  // 15: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
-	11, // 16: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
-	13, // 17: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
-	17, // 18: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
-	1,  // 19: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
-	5,  // 20: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
-	7,  // 21: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
-	9,  // 22: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
-	1,  // 23: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
-	15, // 24: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
-	18, // 25: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
-	19, // [19:26] is the sub-list for method output_type
-	12, // [12:19] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	24, // 4: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
+	10, // 5: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
+	12, // 6: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
+	23, // 7: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
+	10, // 8: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	16, // 9: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
+	18, // 10: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
+	23, // 11: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
+	20, // 12: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	16, // 13: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
+	23, // 14: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
+	21, // 15: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
+	10, // 16: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
+	22, // 17: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
+	10, // 18: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
+	0,  // 19: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
+	3,  // 20: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
+	6,  // 21: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
+	8,  // 22: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
+	11, // 23: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
+	15, // 24: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
+	17, // 25: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
+	21, // 26: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
+	13, // 27: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
+	1,  // 28: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
+	5,  // 29: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
+	7,  // 30: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
+	9,  // 31: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
+	14, // 32: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
+	1,  // 33: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
+	19, // 34: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
+	22, // 35: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
+	14, // 36: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
+	28, // [28:37] is the sub-list for method output_type
+	19, // [19:28] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumebackup_proto_init() }
@@ -1610,7 +2028,7 @@ func file_skein_v1_volumebackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumebackup_proto_rawDesc), len(file_skein_v1_volumebackup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

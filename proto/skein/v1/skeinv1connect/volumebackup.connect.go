@@ -38,6 +38,9 @@ const (
 	// VolumeBackupServiceListBackupsProcedure is the procedure name of the VolumeBackupService's
 	// ListBackups RPC.
 	VolumeBackupServiceListBackupsProcedure = "/skein.v1.VolumeBackupService/ListBackups"
+	// VolumeBackupServiceVerifyBackupProcedure is the procedure name of the VolumeBackupService's
+	// VerifyBackup RPC.
+	VolumeBackupServiceVerifyBackupProcedure = "/skein.v1.VolumeBackupService/VerifyBackup"
 	// VolumeBackupPeerServiceArchiveVolumeProcedure is the procedure name of the
 	// VolumeBackupPeerService's ArchiveVolume RPC.
 	VolumeBackupPeerServiceArchiveVolumeProcedure = "/skein.v1.VolumeBackupPeerService/ArchiveVolume"
@@ -47,6 +50,9 @@ const (
 	// VolumeBackupPeerServiceStoreVolumeProcedure is the procedure name of the
 	// VolumeBackupPeerService's StoreVolume RPC.
 	VolumeBackupPeerServiceStoreVolumeProcedure = "/skein.v1.VolumeBackupPeerService/StoreVolume"
+	// VolumeBackupPeerServiceVerifyStoredProcedure is the procedure name of the
+	// VolumeBackupPeerService's VerifyStored RPC.
+	VolumeBackupPeerServiceVerifyStoredProcedure = "/skein.v1.VolumeBackupPeerService/VerifyStored"
 )
 
 var (
@@ -78,6 +84,13 @@ var (
 			Procedure:  VolumeBackupServiceListBackupsProcedure,
 		}
 	})
+	volumeBackupServiceVerifyBackupSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeClient,
+			Schema:     v1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupService").Methods().ByName("VerifyBackup"),
+			Procedure:  VolumeBackupServiceVerifyBackupProcedure,
+		}
+	})
 )
 
 // VolumeBackupServiceClient is a client for the skein.v1.VolumeBackupService service.
@@ -91,6 +104,9 @@ type VolumeBackupServiceClient interface {
 	RunBackup(context.Context, *v1.RunBackupRequest) (*v1.RunBackupResponse, error)
 	// ListBackups lists what is there of a claim, also of one that is gone.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
+	// VerifyBackup restores a backup into scratch space and compares its files with their checksums.
+	// A damaged backup is a result, not an error.
+	VerifyBackup(context.Context) (VolumeBackupServiceVerifyBackupClientStream, error)
 }
 
 // NewVolumeBackupServiceClient constructs a client for the skein.v1.VolumeBackupService service.
@@ -150,6 +166,36 @@ func (s VolumeBackupServiceRestoreVolumeClientStream) CloseAndReceive() (*v1.Res
 	return &res, nil
 }
 
+// VolumeBackupServiceVerifyBackupClientStream is the client stream for the VolumeBackupService's
+// VerifyBackup RPC.
+type VolumeBackupServiceVerifyBackupClientStream struct {
+	stream connect.ClientStream
+}
+
+// SendHeaders opens the stream and flushes the request headers without a message. The first Send or
+// Receive does this implicitly.
+func (s VolumeBackupServiceVerifyBackupClientStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a request message to the server.
+func (s VolumeBackupServiceVerifyBackupClientStream) Send(req *v1.VerifyBackupRequest) error {
+	return s.stream.Send(req)
+}
+
+// CloseAndReceive closes the request side of the stream and returns the single response message. It
+// reads the stream to completion to release its resources.
+func (s VolumeBackupServiceVerifyBackupClientStream) CloseAndReceive() (*v1.VerifyBackupResponse, error) {
+	if err := s.stream.CloseSend(); err != nil {
+		return nil, err
+	}
+	var res v1.VerifyBackupResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
 // VolumeBackupServiceHandler is an implementation of the skein.v1.VolumeBackupService service.
 type VolumeBackupServiceHandler interface {
 	// SaveVolume streams the data of a claim as an archive, as it was at one moment.
@@ -161,6 +207,9 @@ type VolumeBackupServiceHandler interface {
 	RunBackup(context.Context, *v1.RunBackupRequest) (*v1.RunBackupResponse, error)
 	// ListBackups lists what is there of a claim, also of one that is gone.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
+	// VerifyBackup restores a backup into scratch space and compares its files with their checksums.
+	// A damaged backup is a result, not an error.
+	VerifyBackup(context.Context, VolumeBackupServiceVerifyBackupServerStream) (*v1.VerifyBackupResponse, error)
 }
 
 // RegisterVolumeBackupServiceHandler registers svc as the skein.v1.VolumeBackupService
@@ -172,6 +221,7 @@ func RegisterVolumeBackupServiceHandler(server *connect.Server, svc VolumeBackup
 		connect.Method{Spec: volumeBackupServiceRestoreVolumeSpec(), Handler: adapter.restoreVolume},
 		connect.Method{Spec: volumeBackupServiceRunBackupSpec(), Handler: adapter.runBackup},
 		connect.Method{Spec: volumeBackupServiceListBackupsSpec(), Handler: adapter.listBackups},
+		connect.Method{Spec: volumeBackupServiceVerifyBackupSpec(), Handler: adapter.verifyBackup},
 	)
 }
 
@@ -206,6 +256,21 @@ func (s VolumeBackupServiceRestoreVolumeServerStream) Receive() (*v1.RestoreVolu
 	return &req, nil
 }
 
+// VolumeBackupServiceVerifyBackupServerStream is the server stream for the VolumeBackupService's
+// VerifyBackup RPC.
+type VolumeBackupServiceVerifyBackupServerStream struct {
+	stream connect.ServerStream
+}
+
+// Receive returns the next request message from the client.
+func (s VolumeBackupServiceVerifyBackupServerStream) Receive() (*v1.VerifyBackupRequest, error) {
+	var req v1.VerifyBackupRequest
+	if err := s.stream.Receive(&req); err != nil {
+		return nil, err
+	}
+	return &req, nil
+}
+
 // UnimplementedVolumeBackupServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedVolumeBackupServiceHandler struct{}
 
@@ -223,6 +288,10 @@ func (UnimplementedVolumeBackupServiceHandler) RunBackup(context.Context, *v1.Ru
 
 func (UnimplementedVolumeBackupServiceHandler) ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupService.ListBackups is not implemented")
+}
+
+func (UnimplementedVolumeBackupServiceHandler) VerifyBackup(context.Context, VolumeBackupServiceVerifyBackupServerStream) (*v1.VerifyBackupResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupService.VerifyBackup is not implemented")
 }
 
 type volumeBackupServiceClient struct {
@@ -259,6 +328,14 @@ func (c *volumeBackupServiceClient) ListBackups(ctx context.Context, req *v1.Lis
 		return nil, err
 	}
 	return &res, nil
+}
+
+func (c *volumeBackupServiceClient) VerifyBackup(ctx context.Context) (VolumeBackupServiceVerifyBackupClientStream, error) {
+	stream, err := c.client.CallClientStream(ctx, volumeBackupServiceVerifyBackupSpec())
+	if err != nil {
+		return VolumeBackupServiceVerifyBackupClientStream{}, err
+	}
+	return VolumeBackupServiceVerifyBackupClientStream{stream: stream}, nil
 }
 
 type volumeBackupServiceHandler struct{ svc VolumeBackupServiceHandler }
@@ -303,6 +380,14 @@ func (h volumeBackupServiceHandler) listBackups(ctx context.Context, _ connect.S
 	return stream.Send(res)
 }
 
+func (h volumeBackupServiceHandler) verifyBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	res, err := h.svc.VerifyBackup(ctx, VolumeBackupServiceVerifyBackupServerStream{stream: stream})
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
 var (
 	volumeBackupPeerServiceArchiveVolumeSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
@@ -325,6 +410,13 @@ var (
 			Procedure:  VolumeBackupPeerServiceStoreVolumeProcedure,
 		}
 	})
+	volumeBackupPeerServiceVerifyStoredSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupPeerService").Methods().ByName("VerifyStored"),
+			Procedure:  VolumeBackupPeerServiceVerifyStoredProcedure,
+		}
+	})
 )
 
 // VolumeBackupPeerServiceClient is a client for the skein.v1.VolumeBackupPeerService service.
@@ -333,6 +425,8 @@ type VolumeBackupPeerServiceClient interface {
 	// FillVolume makes a volume with the data of a backup: whole, or not at all.
 	FillVolume(context.Context) (VolumeBackupPeerServiceFillVolumeClientStream, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
+	// VerifyStored verifies a backup in a bucket, using scratch space on the callee.
+	VerifyStored(context.Context, *v1.VerifyStoredRequest) (*v1.VerifyBackupResponse, error)
 }
 
 // NewVolumeBackupPeerServiceClient constructs a client for the skein.v1.VolumeBackupPeerService
@@ -399,6 +493,8 @@ type VolumeBackupPeerServiceHandler interface {
 	// FillVolume makes a volume with the data of a backup: whole, or not at all.
 	FillVolume(context.Context, VolumeBackupPeerServiceFillVolumeServerStream) (*v1.FillVolumeResponse, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
+	// VerifyStored verifies a backup in a bucket, using scratch space on the callee.
+	VerifyStored(context.Context, *v1.VerifyStoredRequest) (*v1.VerifyBackupResponse, error)
 }
 
 // RegisterVolumeBackupPeerServiceHandler registers svc as the skein.v1.VolumeBackupPeerService
@@ -409,6 +505,7 @@ func RegisterVolumeBackupPeerServiceHandler(server *connect.Server, svc VolumeBa
 		connect.Method{Spec: volumeBackupPeerServiceArchiveVolumeSpec(), Handler: adapter.archiveVolume},
 		connect.Method{Spec: volumeBackupPeerServiceFillVolumeSpec(), Handler: adapter.fillVolume},
 		connect.Method{Spec: volumeBackupPeerServiceStoreVolumeSpec(), Handler: adapter.storeVolume},
+		connect.Method{Spec: volumeBackupPeerServiceVerifyStoredSpec(), Handler: adapter.verifyStored},
 	)
 }
 
@@ -458,6 +555,10 @@ func (UnimplementedVolumeBackupPeerServiceHandler) StoreVolume(context.Context, 
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.StoreVolume is not implemented")
 }
 
+func (UnimplementedVolumeBackupPeerServiceHandler) VerifyStored(context.Context, *v1.VerifyStoredRequest) (*v1.VerifyBackupResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.VerifyStored is not implemented")
+}
+
 type volumeBackupPeerServiceClient struct {
 	client *connect.Client
 }
@@ -481,6 +582,14 @@ func (c *volumeBackupPeerServiceClient) FillVolume(ctx context.Context) (VolumeB
 func (c *volumeBackupPeerServiceClient) StoreVolume(ctx context.Context, req *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error) {
 	var res v1.StoreVolumeResponse
 	if err := c.client.CallUnary(ctx, volumeBackupPeerServiceStoreVolumeSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumeBackupPeerServiceClient) VerifyStored(ctx context.Context, req *v1.VerifyStoredRequest) (*v1.VerifyBackupResponse, error) {
+	var res v1.VerifyBackupResponse
+	if err := c.client.CallUnary(ctx, volumeBackupPeerServiceVerifyStoredSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -512,6 +621,18 @@ func (h volumeBackupPeerServiceHandler) storeVolume(ctx context.Context, _ conne
 		return err
 	}
 	res, err := h.svc.StoreVolume(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumeBackupPeerServiceHandler) verifyStored(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.VerifyStoredRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.VerifyStored(ctx, &req)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,72 @@
+package s3bucket
+
+import (
+	"errors"
+	"io/fs"
+
+	"github.com/minio/minio-go/v7"
+)
+
+var (
+	// ErrStalled indicates that a request made no progress within its deadline.
+	ErrStalled = errors.New("the transfer stalled")
+	// ErrLocked indicates that a retention rule or legal hold protects an object.
+	ErrLocked = errors.New("the object is locked")
+)
+
+// An Error is a failed request. It never contains credentials.
+type Error struct {
+	Op   string
+	URL  string // s3://bucket/key
+	Code string // the store's error code, if it sent one
+	Err  error
+}
+
+func (e *Error) Error() string { return e.Op + " " + e.URL + ": " + e.Err.Error() }
+
+// Unwrap returns Err.
+func (e *Error) Unwrap() error { return e.Err }
+
+// Is matches fs.ErrNotExist and ErrLocked by the store's error code.
+func (e *Error) Is(target error) bool {
+	switch e.Code {
+	case minio.NoSuchKey, "NoSuchVersion", minio.NoSuchUpload:
+		return target == fs.ErrNotExist
+	case "ObjectLocked", "RetentionPolicyNotMet", "ObjectUnderActiveHold", "ObjectLockedByBucketPolicy":
+		return target == ErrLocked
+	}
+	return false
+}
+
+// Remedy returns a hint for the user, or "".
+func (e *Error) Remedy() string {
+	switch e.Code {
+	case minio.AccessDenied:
+		return "the access key needs permission to list, read, write and delete there"
+	case "InvalidAccessKeyId":
+		return "check AWS_ACCESS_KEY_ID"
+	case "SignatureDoesNotMatch":
+		return "check AWS_SECRET_ACCESS_KEY"
+	case minio.NoSuchBucket:
+		return "create the bucket, or check its name and AWS_ENDPOINT_URL"
+	case "QuotaExceeded", "XMinioStorageFull":
+		return "make room in the bucket, or keep backups for fewer days"
+	}
+	if errors.Is(e.Err, ErrStalled) {
+		return "check the store and any proxy in front of it"
+	}
+	return ""
+}
+
+func (b *Bucket) wrap(op, key string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &Error{Op: op, URL: "s3://" + b.name + "/" + key, Code: minio.ToErrorResponse(err).Code, Err: err}
+}
+
+// refused reports whether the store responded with an error, as opposed to not responding.
+func refused(err error) bool {
+	var response minio.ErrorResponse
+	return errors.As(err, &response)
+}

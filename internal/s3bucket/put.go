@@ -1,0 +1,140 @@
+package s3bucket
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"io"
+	"io/fs"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+const (
+	minPartSize = 16 << 20
+	// Stores accept 10,000 parts. Some require them to have equal size, so the size grows only
+	// after plannedParts, when the size hint has turned out too small.
+	plannedParts  = 8000
+	partsPerSize  = 500
+	firstReadSize = 64 << 10
+	abortTimeout  = 10 * time.Second
+)
+
+// Put stores the contents of r under key, completely or not at all. sizeHint is an estimate of the
+// length, or 0; without it the limit is 360 GiB. Put holds one part in memory, which is 16 MiB for
+// objects of up to 125 GiB. An error from r is returned as it is.
+//
+// Each request has a known length and a Content-MD5 header. Buckets with Object Lock require a
+// checksum, and Google's endpoint rejects streaming signatures and trailing checksums.
+func (b *Bucket) Put(ctx context.Context, key string, r io.Reader, sizeHint int64) error {
+	partSize := int(max(minPartSize, sizeHint/plannedParts))
+	part, err := readPart(r, nil, partSize)
+	if err != nil {
+		return err
+	}
+	if len(part) < partSize {
+		md5Sum, shaSum := checksums(part)
+		_, err := b.core.PutObject(ctx, b.name, key, bytes.NewReader(part), int64(len(part)), md5Sum, shaSum,
+			minio.PutObjectOptions{DisableContentSha256: true})
+		return b.wrap("write", key, err)
+	}
+	upload, err := b.core.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{})
+	if err != nil {
+		return b.wrap("write", key, err)
+	}
+	if err := b.putParts(ctx, key, upload, part, r); err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+		defer cancel()
+		_ = b.core.AbortMultipartUpload(ctx, b.name, key, upload) // AbortUploads tries again later
+		return err
+	}
+	return nil
+}
+
+// putParts uploads part, which is full, followed by the rest of r, and completes the upload.
+func (b *Bucket) putParts(ctx context.Context, key, upload string, part []byte, r io.Reader) error {
+	var parts []minio.CompletePart
+	for size := len(part); len(part) > 0; {
+		number := len(parts) + 1
+		md5Sum, shaSum := checksums(part)
+		done, err := b.core.PutObjectPart(ctx, b.name, key, upload, number, bytes.NewReader(part), int64(len(part)),
+			minio.PutObjectPartOptions{Md5Base64: md5Sum, Sha256Hex: shaSum, DisableContentSha256: true})
+		if err != nil {
+			return b.wrap("write", key, err)
+		}
+		parts = append(parts, minio.CompletePart{PartNumber: number, ETag: done.ETag})
+		if len(part) < size {
+			break
+		}
+		if number >= plannedParts && number%partsPerSize == 0 {
+			size *= 2
+		}
+		if part, err = readPart(r, part, size); err != nil {
+			return err
+		}
+	}
+	_, err := b.core.CompleteMultipartUpload(ctx, b.name, key, upload, parts, minio.PutObjectOptions{})
+	return b.wrap("write", key, err)
+}
+
+// readPart reads size bytes, or fewer at the end of r, reusing buf. Unlike io.ReadFull it does not
+// confuse a reader that fails with io.ErrUnexpectedEOF with one that has ended.
+func readPart(r io.Reader, buf []byte, size int) ([]byte, error) {
+	if buf == nil {
+		buf = make([]byte, 0, firstReadSize) // most objects are small
+	}
+	for buf = buf[:0]; len(buf) < size; {
+		if len(buf) == cap(buf) {
+			buf = append(make([]byte, 0, size), buf...)
+		}
+		n, err := r.Read(buf[len(buf):min(cap(buf), size)])
+		buf = buf[:len(buf)+n]
+		if err == io.EOF { //nolint:errorlint // a wrapped EOF is a failure of the source
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return buf, nil
+}
+
+func checksums(data []byte) (md5Base64, sha256Hex string) {
+	m, s := md5.Sum(data), sha256.Sum256(data)
+	return base64.StdEncoding.EncodeToString(m[:]), hex.EncodeToString(s[:])
+}
+
+// AbortUploads aborts the unfinished multipart uploads under prefix for which stale returns true.
+// Stores charge for their parts but do not list them as objects. It does nothing if the store does
+// not support or permit listing uploads.
+func (b *Bucket) AbortUploads(ctx context.Context, prefix string, stale func(key string, started time.Time) bool) error {
+	const pageSize = 1000
+	for keyMarker, idMarker := "", ""; ; {
+		page, err := b.core.ListMultipartUploads(ctx, b.name, prefix, keyMarker, idMarker, "", pageSize)
+		if refused(err) {
+			return nil
+		}
+		if err != nil {
+			return b.wrap("list uploads in", prefix, err)
+		}
+		for _, u := range page.Uploads {
+			if !strings.HasPrefix(u.Key, prefix) || !stale(u.Key, u.Initiated) {
+				continue
+			}
+			err := b.wrap("abort the upload of", u.Key, b.core.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID))
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+		if !page.IsTruncated || page.NextKeyMarker == keyMarker && page.NextUploadIDMarker == idMarker {
+			return nil
+		}
+		keyMarker, idMarker = page.NextKeyMarker, page.NextUploadIDMarker
+	}
+}

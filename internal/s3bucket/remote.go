@@ -1,0 +1,38 @@
+package s3bucket
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"net/netip"
+	"syscall"
+	"time"
+)
+
+var errLocalAddress = errors.New("the bucket has a loopback or link-local address: use an address that other nodes can reach too")
+
+func checkRemote(address string) error {
+	at, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return err
+	}
+	if ip := at.Addr().Unmap(); ip.IsLoopback() || ip.IsLinkLocalUnicast() || ip.IsUnspecified() || ip.IsMulticast() {
+		return errLocalAddress
+	}
+	return nil
+}
+
+// RemoteTransport returns a transport that refuses loopback and link-local addresses. An endpoint
+// from a user's Secret must not let an agent reach services of its own host, or a cloud's metadata
+// service.
+func RemoteTransport() http.RoundTripper {
+	const dialTimeout = 15 * time.Second
+	dialer := &net.Dialer{Timeout: dialTimeout, Control: func(_, address string, _ syscall.RawConn) error { return checkRemote(address) }}
+	return &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, TLSHandshakeTimeout: dialTimeout,
+		MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute, ForceAttemptHTTP2: true,
+		DisableCompression: true, // objects must arrive as they were written
+		// Without pings, retries would reuse an HTTP/2 connection that is dead.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: 30 * time.Second, PingTimeout: 25 * time.Second},
+	}
+}

@@ -1,0 +1,97 @@
+package s3bucket
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// Remove deletes an object with all its versions. A missing object is not an error.
+//
+// If Object Lock or the key's permissions protect a version, Remove hides the object behind a delete
+// marker, and Purge can free it later. If the store does not allow that either because the object is
+// locked, the error matches ErrLocked.
+func (b *Bucket) Remove(ctx context.Context, key string) error {
+	if versions := b.versions(ctx, key)[key]; len(versions) > 0 {
+		if removed, err := b.removeVersions(ctx, versions); removed || err != nil {
+			return err
+		}
+	}
+	return b.removeVersion(ctx, key, "")
+}
+
+// maxRefusals limits the requests that one Purge spends on objects that are still locked.
+const maxRefusals = 16
+
+// Purge frees the versions of deleted objects under prefix for which expired returns true. It skips
+// versions that are still locked, and does nothing in a bucket without versioning.
+func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key string) bool) error {
+	all := b.versions(ctx, prefix)
+	// Oldest first, because locks expire in that order.
+	keys := slices.SortedFunc(maps.Keys(all), func(x, y string) int {
+		return all[x][len(all[x])-1].LastModified.Compare(all[y][len(all[y])-1].LastModified)
+	})
+	refusals := 0
+	for _, key := range keys {
+		deleted := slices.ContainsFunc(all[key], func(v minio.ObjectInfo) bool { return v.IsLatest && v.IsDeleteMarker })
+		if !deleted || !expired(key) {
+			continue
+		}
+		removed, err := b.removeVersions(ctx, all[key])
+		if err != nil {
+			return err
+		}
+		if !removed {
+			if refusals++; refusals == maxRefusals {
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// versions returns the versions under prefix by key, newest first. It returns nil if they cannot be
+// listed: many stores and access keys do not support that.
+func (b *Bucket) versions(ctx context.Context, prefix string) map[string][]minio.ObjectInfo {
+	all := map[string][]minio.ObjectInfo{}
+	for v := range b.core.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: true, WithVersions: true}) {
+		if v.Err != nil {
+			return nil
+		}
+		if v.VersionID != "" && strings.HasPrefix(v.Key, prefix) {
+			all[v.Key] = append(all[v.Key], v)
+		}
+	}
+	return all
+}
+
+// removeVersions deletes the versions of one object, and reports false if the store refuses one. It
+// deletes the current version last, so that no older one becomes visible.
+func (b *Bucket) removeVersions(ctx context.Context, versions []minio.ObjectInfo) (removed bool, err error) {
+	for _, latest := range []bool{false, true} {
+		for _, v := range versions {
+			if v.IsLatest != latest {
+				continue
+			}
+			if err := b.removeVersion(ctx, v.Key, v.VersionID); refused(err) {
+				return false, nil
+			} else if err != nil {
+				return false, err
+			}
+		}
+	}
+	return true, nil
+}
+
+func (b *Bucket) removeVersion(ctx context.Context, key, version string) error {
+	err := b.wrap("delete", key, b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{VersionID: version}))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
