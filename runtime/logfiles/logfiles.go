@@ -24,7 +24,10 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // Root is where the files are, as on Kubernetes' nodes.
@@ -177,10 +180,11 @@ func (f *Files) sweep(root *os.Root, wanted []Source) error {
 // sweepPod removes the files of containers that are gone from a Pod that is not.
 func (f *Files) sweepPod(root *os.Root, dir string, wanted map[string]bool) error {
 	var errs []error
-	err := fs.WalkDir(root.FS(), dir, func(name string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
-			return err
+	err := disk.Walk(filepath.Join(root.Name(), dir), func(e *disk.Entry) error {
+		if e.Type() == unix.S_IFDIR {
+			return nil
 		}
+		name := path.Join(dir, e.Path())
 		if first, _, rotated := strings.Cut(name, ".log."); !wanted[name] && !(rotated && wanted[first+".log"]) {
 			errs = append(errs, root.Remove(name))
 		}

@@ -1,14 +1,14 @@
 package runc
 
 import (
-	"errors"
 	"io/fs"
 	"os"
-	"syscall"
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
+	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // handOver gives the files of mounts that name an owner to the user of a container, as far as not
@@ -30,40 +30,22 @@ func handOver(mounts []container.Mount, user specs.User) error {
 }
 
 func handOverAll(source string, to container.Owner) error {
-	info, err := os.Lstat(source)
-	if err != nil {
-		return err
+	var st unix.Stat_t
+	if err := unix.Lstat(source, &st); err != nil {
+		return &fs.PathError{Op: "lstat", Path: source, Err: err}
 	}
-	if !info.IsDir() {
-		return handOverOne(source, info, to, os.Lchown)
+	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		return handOverOne(source, &st, to)
 	}
-	root, err := os.OpenRoot(source)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = root.Close() }() // nothing was written to it
-	return fs.WalkDir(root.FS(), ".", func(path string, e fs.DirEntry, err error) error {
-		if err != nil || !e.Type().IsRegular() {
-			return err
-		}
-		info, err := e.Info()
-		if err != nil {
-			return err
-		}
-		return handOverOne(path, info, to, root.Lchown)
-	})
+	return disk.Walk(source, func(e *disk.Entry) error { return handOverOne(disk.PathAt(e.Dir, e.Name), &e.Stat, to) })
 }
 
-func handOverOne(path string, info fs.FileInfo, to container.Owner, chown func(string, int, int) error) error {
-	st, ok := info.Sys().(*syscall.Stat_t)
-	if !ok {
-		return errors.ErrUnsupported
-	}
-	if !info.Mode().IsRegular() || info.Mode()&0o004 != 0 || st.Uid != 0 {
+func handOverOne(path string, st *unix.Stat_t, to container.Owner) error {
+	if st.Mode&unix.S_IFMT != unix.S_IFREG || st.Mode&0o004 != 0 || st.Uid != 0 {
 		return nil
 	}
 	if st.Gid != 0 { // the fsGroup of the Pod, whose other containers read by that
-		return chown(path, int(to.UID), -1)
+		return os.Lchown(path, int(to.UID), -1)
 	}
-	return chown(path, int(to.UID), int(to.GID))
+	return os.Lchown(path, int(to.UID), int(to.GID))
 }

@@ -1,0 +1,149 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// maxDepth bounds the nesting of directories, because Walk holds one descriptor per level.
+const maxDepth = 10_000
+
+// ErrTooDeep is returned by Walk for a tree that is nested too deeply.
+var ErrTooDeep = fmt.Errorf("more than %d nested directories", maxDepth)
+
+// An Entry is a file that Walk visits. It is valid until the visit returns.
+type Entry struct {
+	Dir  int    // descriptor of the directory that contains the file
+	Name string // relative to Dir; "." for the root
+	Stat unix.Stat_t
+
+	parent *Entry
+}
+
+// Type returns the S_IFMT bits of the file's mode.
+func (e *Entry) Type() uint32 { return e.Stat.Mode & unix.S_IFMT }
+
+// IsRoot reports whether e is the directory that Walk was called with.
+func (e *Entry) IsRoot() bool { return e.parent == nil }
+
+// Path returns the path relative to the root, which is ".". It can be longer than PATH_MAX.
+func (e *Entry) Path() string {
+	if e.IsRoot() {
+		return "."
+	}
+	var names []string
+	for ; !e.IsRoot(); e = e.parent {
+		names = append(names, e.Name)
+	}
+	slices.Reverse(names)
+	return strings.Join(names, "/")
+}
+
+// Open opens the file for reading. It does not follow a symlink or block on a FIFO.
+func (e *Entry) Open() (*os.File, error) { return e.open(0) }
+
+func (e *Entry) open(flags int) (*os.File, error) {
+	fd, err := unix.Openat(e.Dir, e.Name, flags|unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("open", err)
+	}
+	return os.NewFile(uintptr(fd), QuotePath(e.Name)), nil
+}
+
+// Walk visits dir and every file below it, each directory before its sorted contents. visit may
+// return fs.SkipAll to stop. Other errors are returned with the path of the file.
+//
+// Use Walk instead of fs.WalkDir or filepath.WalkDir for trees that containers write. It accepts
+// names that are not UTF-8 and paths beyond PATH_MAX, follows no symlink below dir, and skips
+// files that are removed or replaced during the walk.
+func Walk(dir string, visit func(*Entry) error) error {
+	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return &fs.PathError{Op: "open", Path: dir, Err: err}
+	}
+	defer unix.Close(fd)
+	if err := walk(&Entry{Dir: fd, Name: "."}, 0, visit); !errors.Is(err, fs.SkipAll) {
+		return err
+	}
+	return nil
+}
+
+func walk(e *Entry, depth int, visit func(*Entry) error) error {
+	fail := func(err error) error {
+		if err == nil || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR) {
+			return nil
+		}
+		return fmt.Errorf("%s: %w", QuotePath(e.Path()), err)
+	}
+	if err := unix.Fstatat(e.Dir, e.Name, &e.Stat, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		return fail(err)
+	}
+	if err := visit(e); err != nil || e.Type() != unix.S_IFDIR {
+		return fail(err)
+	}
+	if depth == maxDepth {
+		return fail(ErrTooDeep)
+	}
+	dir, err := e.open(unix.O_DIRECTORY)
+	if err != nil {
+		return fail(err)
+	}
+	defer dir.Close()
+	names, err := dir.Readdirnames(-1)
+	if err != nil {
+		return fail(err)
+	}
+	slices.Sort(names)
+	fd := int(dir.Fd())
+	for _, name := range names {
+		if err := walk(&Entry{Dir: fd, Name: name, parent: e}, depth+1, visit); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// OpenBeneath opens a path of any length below the directory root, without following symlinks.
+func OpenBeneath(root int, path string, flags uint64) (int, error) {
+	for from := root; ; {
+		part, rest := path, ""
+		how := unix.OpenHow{Flags: flags | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS}
+		if len(path) >= unix.PathMax {
+			if cut := strings.LastIndexByte(path[:unix.PathMax], '/'); cut > 0 {
+				part, rest = path[:cut], path[cut+1:]
+				how.Flags = unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC
+			}
+		}
+		fd, err := unix.Openat2(from, part, &how)
+		if from != root {
+			_ = unix.Close(from)
+		}
+		if err != nil || rest == "" {
+			return fd, err
+		}
+		from, path = fd, rest
+	}
+}
+
+// PathAt returns a short path for a name in an open directory, for calls without an "at" variant.
+func PathAt(dir int, name string) string { return "/proc/self/fd/" + strconv.Itoa(dir) + "/" + name }
+
+// QuotePath formats a user's file name for a message. The result is short, printable UTF-8, as the
+// API requires: an unusual name is quoted, and the middle of a long path is left out.
+func QuotePath(path string) string {
+	const head, tail = 50, 110
+	if len(path) > head+tail+3 {
+		path = path[:head] + "..." + path[len(path)-tail:]
+	}
+	if quoted := strconv.Quote(path); quoted[1:len(quoted)-1] != path {
+		return quoted
+	}
+	return path
+}
