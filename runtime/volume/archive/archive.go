@@ -2,18 +2,19 @@
 // tar compressed by zstd, so that it can be read without skein:
 //
 //	volume.json   what it is a backup of, and of which moment
-//	deleted       of changes alone: what was deleted since the full backup, one name a line
+//	deleted       in an incremental archive: what to remove first, one name per line
 //	data/         the files, with owners, modes, extended attributes and holes
-//	SHA256SUMS    the sums of all files of the volume, for "sha256sum -c"
+//	SPARSESUMS    checksums of files with very large holes, if there are any
+//	SHA256SUMS    checksums of all other files of the volume, for "sha256sum -c"
 //
-// An archive of changes belongs to one full archive. By hand: unpack the full one, remove what
-// the other lists as deleted, and unpack that upon it.
+// An incremental archive belongs to one full archive. To restore both by hand:
 //
 //	tar --xattrs --xattrs-include='*' -xpf full.tar.zst
 //	tar -xf changes.tar.zst deleted && xargs -rd '\n' rm -rf -- <deleted
 //	tar --xattrs --xattrs-include='*' -xpf changes.tar.zst
 //
-// As sha256sum does it, a line that begins with a backslash has backslashes and newlines escaped.
+// In all lists, a line that begins with a backslash has backslashes and newlines escaped, as
+// sha256sum does it. The deleted list avoids such lines; see plan.findDeleted.
 //
 // Where archives are kept, who encrypts them and when they are made is not known here.
 package archive
@@ -27,17 +28,25 @@ import (
 
 // The names at the top of an archive.
 const (
-	aboutFile   = "volume.json"
-	deletedFile = "deleted"
-	dataDir     = "data"
-	sumsFile    = "SHA256SUMS"
+	aboutFile      = "volume.json"
+	deletedFile    = "deleted"
+	dataDir        = "data"
+	sumsFile       = "SHA256SUMS"
+	sparseSumsFile = "SPARSESUMS"
 )
 
-// format is the version of the layout above. A reader refuses a newer one.
-const format = 1
+// Versions of the layout. A reader refuses a newer one, so Write uses the oldest that is enough.
+const (
+	// CompatibleFormat is read by every release.
+	CompatibleFormat = 1
+	// format adds SPARSESUMS, paths beyond PATH_MAX, and "data" itself in the deleted list.
+	format = 2
+)
 
 // About says what an archive is of.
 type About struct {
+	// Format is set by Write. A caller that passes CompatibleFormat gets an archive that older
+	// releases can read, unless a path exceeds PATH_MAX. All holes are hashed then.
 	Format int    `json:"format"`
 	ID     string `json:"id"`             // of this backup
 	Base   string `json:"base,omitempty"` // the ID of the full one that these are changes of

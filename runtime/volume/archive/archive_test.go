@@ -114,7 +114,7 @@ func FuzzNames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, name, list string) {
 		if below, err := inData(dataDir + "/" + name); err == nil && len(name) < 4096 {
 			var got []string
-			do(t, readDeleted(strings.NewReader(nameLine("", dataDir+"/"+name)), func(n string) error { got = append(got, n); return nil }))
+			do(t, readDeleted(strings.NewReader(deletedLine(below)), func(n string) error { got = append(got, n); return nil }))
 			do(t, readSums(strings.NewReader(nameLine(sumOf(nil)+"  ", dataDir+"/"+name)), func(n string, _ sum) error { got = append(got, n); return nil }))
 			if len(got) != 2 || got[0] != below || got[1] != below {
 				t.Errorf("%q was read as %q", name, got)

@@ -1,10 +1,12 @@
 package archive
 
 import (
-	"errors"
+	"archive/tar"
+	"maps"
+	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
+	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
 // attributePrefix is how tar names extended attributes. What would end a name is escaped as
@@ -16,41 +18,23 @@ var (
 	unescapeAttribute = strings.NewReplacer("%25", "%", "%3D", "=")
 )
 
-// attributes reads the extended attributes of a file, ACLs and capabilities among them.
+// attributes returns the extended attributes of a file as PAX records.
 func attributes(path string) (map[string]string, error) {
-	names, err := grow(func(b []byte) (int, error) { return unix.Listxattr(path, b) })
-	if errors.Is(err, unix.EOPNOTSUPP) || err == nil && len(names) == 0 {
-		return nil, nil
+	attrs, err := xattr.List(path)
+	records := make(map[string]string, len(attrs))
+	for _, a := range attrs {
+		records[attributePrefix+escapeAttribute.Replace(a.Name)] = a.Value
 	}
-	if err != nil {
-		return nil, err
-	}
-	out := map[string]string{}
-	for name := range strings.SplitSeq(strings.TrimSuffix(string(names), "\x00"), "\x00") {
-		value, err := grow(func(b []byte) (int, error) { return unix.Getxattr(path, name, b) })
-		if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EOPNOTSUPP) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		out[attributePrefix+escapeAttribute.Replace(name)] = string(value)
-	}
-	return out, nil
+	return records, err
 }
 
-// grow calls read with room for what it says that it has.
-func grow(read func([]byte) (int, error)) ([]byte, error) {
-	for {
-		n, err := read(nil)
-		if err != nil || n == 0 {
-			return nil, err
+// attributesOf returns the extended attributes in a header, in the order in which to set them.
+func attributesOf(h *tar.Header) []xattr.Attr {
+	var attrs []xattr.Attr
+	for _, key := range slices.Sorted(maps.Keys(h.PAXRecords)) {
+		if name, ok := strings.CutPrefix(key, attributePrefix); ok {
+			attrs = append(attrs, xattr.Attr{Name: unescapeAttribute.Replace(name), Value: h.PAXRecords[key]})
 		}
-		b := make([]byte, n)
-		n, err = read(b)
-		if errors.Is(err, unix.ERANGE) {
-			continue // it has grown
-		}
-		return b[:max(n, 0)], err
 	}
+	return xattr.EssentialFirst(attrs)
 }

@@ -19,6 +19,9 @@ type entry struct {
 	// meta is a sum of all but the content: type, mode, owner, size, time, attributes, target.
 	meta sum
 	data sum // of a regular file
+	// sparse is set if data is a sparseChecksum. It is not stored: sums of different kinds never
+	// match, so a file whose kind changes is written again.
+	sparse bool
 }
 
 // An Index is what a full archive holds, to find by it what has changed since.
@@ -35,6 +38,8 @@ type indexLine struct {
 	Data []byte `json:"d,omitempty"`
 }
 
+const indexFormat = 1
+
 type indexHead struct {
 	Format int    `json:"format"`
 	ID     string `json:"id"`
@@ -48,7 +53,7 @@ func (x *Index) Write(w io.Writer) error {
 		return err
 	}
 	out := json.NewEncoder(packed)
-	err = out.Encode(indexHead{format, x.ID, len(x.entries)})
+	err = out.Encode(indexHead{indexFormat, x.ID, len(x.entries)})
 	for name, e := range x.entries {
 		if err != nil {
 			break
@@ -74,7 +79,7 @@ func ReadIndex(r io.Reader) (*Index, error) {
 	if err := in.Decode(&head); err != nil {
 		return nil, fmt.Errorf("read the index of a backup: %w", err)
 	}
-	if head.Format != format || head.ID == "" {
+	if head.Format != indexFormat || head.ID == "" {
 		return nil, errors.New("the index of a backup is of another build")
 	}
 	x := &Index{ID: head.ID, entries: map[string]entry{}}

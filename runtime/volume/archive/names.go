@@ -2,8 +2,8 @@ package archive
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/hex"
-	"errors"
 	"io"
 	"path"
 	"path/filepath"
@@ -24,34 +24,45 @@ func nameLine(before, name string) string {
 	return before + name + "\n"
 }
 
-// maxLine is more than a path and its sum can have, escaped.
-const maxLine = 16 << 10
+// deletedLine returns the line for a name in the deleted list. Backslashes are not escaped, because
+// xargs would not unescape them.
+func deletedLine(name string) string {
+	if name = path.Join(dataDir, name); strings.Contains(name, "\n") {
+		return nameLine("", name)
+	}
+	return name + "\n"
+}
 
-// lines calls each with the lines of a list, without the mark and the end, until one fails.
+// maxLine is more than the longest escaped path and its checksum.
+const maxLine = 3 * maxHeader
+
+// lines calls each with the lines of a list, without the escape mark and the newline.
 func lines(r io.Reader, each func(line string, escaped bool) error) error {
-	in := bufio.NewReaderSize(r, maxLine)
-	for {
-		line, err := in.ReadSlice('\n')
-		switch {
-		case errors.Is(err, io.EOF) && len(line) == 0:
-			return nil
-		case errors.Is(err, io.EOF), errors.Is(err, bufio.ErrBufferFull):
-			return damaged("a line without an end in a list of names")
-		case err != nil:
-			return err
+	in := bufio.NewScanner(r)
+	in.Buffer(nil, maxLine)
+	in.Split(func(data []byte, atEOF bool) (int, []byte, error) {
+		// Unlike bufio.ScanLines, keep carriage returns.
+		if line, _, ok := bytes.Cut(data, []byte{'\n'}); ok {
+			return len(line) + 1, line, nil
 		}
-		text, escaped := strings.CutPrefix(string(line[:len(line)-1]), `\`)
-		if err := each(text, escaped); err != nil {
+		if atEOF && len(data) > 0 {
+			return 0, nil, damaged("unterminated line in a list of names")
+		}
+		return 0, nil, nil
+	})
+	for in.Scan() {
+		if err := each(strings.CutPrefix(in.Text(), `\`)); err != nil {
 			return err
 		}
 	}
+	return in.Err()
 }
 
 // inData returns the name below data of what a list or a header names.
 func inData(name string) (string, error) {
 	below, ok := strings.CutPrefix(name, dataDir+"/")
 	if !ok || below != path.Clean(below) || !filepath.IsLocal(below) || below == "." || strings.Contains(below, "\x00") {
-		return "", damaged("%q is no name of a file in a volume", name)
+		return "", damaged("%.200q is no name of a file in a volume", name)
 	}
 	return below, nil
 }
@@ -61,6 +72,9 @@ func readDeleted(r io.Reader, gone func(name string) error) error {
 	return lines(r, func(line string, escaped bool) error {
 		if escaped {
 			line = unescapes.Replace(line)
+		}
+		if line == dataDir {
+			return gone(".")
 		}
 		name, err := inData(line)
 		if err != nil {
@@ -80,6 +94,9 @@ func readSums(r io.Reader, each func(name string, s sum) error) error {
 		}
 		if escaped {
 			name = unescapes.Replace(name)
+		}
+		if name == sparseSumsFile {
+			return nil // listed for sha256sum; each of its lines is compared with a file
 		}
 		name, err := inData(name)
 		if err != nil {

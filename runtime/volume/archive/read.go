@@ -4,13 +4,14 @@ import (
 	"archive/tar"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"path"
+	"maps"
 	"strings"
+
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // Unpack puts the data of a full archive, and of changes upon it, into an empty folder that
@@ -23,6 +24,7 @@ func Unpack(ctx context.Context, dir string, limit int64, archives ...io.Reader)
 	}
 	defer t.close()
 	r := &reader{ctx: ctx, tree: t, sums: map[string]sum{}}
+	t.notice = func(format string, args ...any) { r.result.notice(format, args...) }
 	for _, a := range archives {
 		if err := r.archive(a); err != nil {
 			return nil, err
@@ -60,7 +62,9 @@ type reader struct {
 	result  *Result
 	sums    map[string]sum // of the regular files that are there now
 	partial bool           // the full archive was not read
-	source  error          // why an archive could not be read to its end
+	listed  int            // checksums that the current archive has listed so far
+	buf     []byte
+	source  error // why an archive could not be read to its end
 }
 
 func (r *reader) archive(from io.Reader) error {
@@ -78,8 +82,8 @@ func (r *reader) archive(from io.Reader) error {
 		return err
 	}
 	defer packed.Close()
-	in := tar.NewReader(packed)
-	about, err := readAbout(in)
+	in := newTarReader(packed)
+	about, err := readAbout(in.Reader)
 	if err != nil {
 		return cmp.Or(r.source, err)
 	}
@@ -89,7 +93,7 @@ func (r *reader) archive(from io.Reader) error {
 	if r.result == nil {
 		r.result = &Result{}
 	}
-	r.result.About = about
+	r.result.About, r.listed = about, 0
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -103,14 +107,19 @@ func (r *reader) archive(from io.Reader) error {
 			if err := r.compare(in); err != nil {
 				return r.unreadable(err)
 			}
-			return r.rest(in, packed)
+			if r.listed < len(r.sums) {
+				return damaged("%d files have no sum", len(r.sums)-r.listed)
+			}
+			return r.rest(in.Reader, packed)
+		case h.Name == sparseSumsFile:
+			err = r.compare(in)
 		case h.Name == deletedFile && about.Base != "":
 			err = r.delete(in)
 		default:
 			err = r.file(h, in)
 		}
 		if err != nil {
-			return r.unreadable(fmt.Errorf("%s: %w", h.Name, err))
+			return r.unreadable(fmt.Errorf("%s: %w", disk.QuotePath(h.Name), err))
 		}
 	}
 }
@@ -176,7 +185,7 @@ func (e *localError) Unwrap() error { return e.error }
 // rest demands that nothing follows, and has the sums of the compressed data checked.
 func (r *reader) rest(in *tar.Reader, packed io.Reader) error {
 	if h, err := in.Next(); err == nil {
-		return damaged("%s follows the sums", h.Name)
+		return damaged("%s follows the sums", disk.QuotePath(h.Name))
 	} else if !errors.Is(err, io.EOF) {
 		return r.unreadable(err)
 	}
@@ -199,14 +208,7 @@ func (r *reader) delete(in io.Reader) error {
 	if err != nil || len(gone) == 0 {
 		return err
 	}
-	for name := range r.sums {
-		for at := name; at != "."; at = path.Dir(at) {
-			if gone[at] {
-				delete(r.sums, name)
-				break
-			}
-		}
-	}
+	maps.DeleteFunc(r.sums, func(name string, _ sum) bool { return covers(gone, name) })
 	return nil
 }
 
@@ -215,7 +217,7 @@ func (r *reader) delete(in io.Reader) error {
 const entrySize = 512
 
 // file takes one file of the volume.
-func (r *reader) file(h *tar.Header, in io.Reader) error {
+func (r *reader) file(h *tar.Header, in *tarReader) error {
 	name := "."
 	if h.Name != dataDir+"/" {
 		var err error
@@ -232,13 +234,9 @@ func (r *reader) file(h *tar.Header, in io.Reader) error {
 	}
 	r.result.Files++
 	delete(r.sums, name)
-	hash := sha256.New()
 	switch h.Typeflag {
 	case tar.TypeReg:
-		if err := r.regular(name, h, io.TeeReader(in, hash)); err != nil {
-			return err
-		}
-		r.sums[name] = sum(hash.Sum(nil))
+		return in.regular(h, func(c *content) error { return r.regular(name, h, c) })
 	case tar.TypeLink:
 		target, err := inData(h.Linkname)
 		if err != nil {
@@ -248,7 +246,7 @@ func (r *reader) file(h *tar.Header, in io.Reader) error {
 		if there {
 			r.sums[name] = data
 		} else if !r.partial {
-			return damaged("it is a link to %s, which is not there", target)
+			return damaged("it is a link to %s, which is not there", disk.QuotePath(target))
 		}
 		if r.tree != nil {
 			return r.tree.link(name, target)
@@ -260,40 +258,37 @@ func (r *reader) file(h *tar.Header, in io.Reader) error {
 	default:
 		return damaged("%q is no type of a file", h.Typeflag)
 	}
-	if r.tree != nil && r.tree.lost != "" {
-		r.result.notice("%s", r.tree.lost)
-		r.tree.lost = ""
-	}
 	return nil
 }
 
-// regular reads a regular file to its end.
-func (r *reader) regular(name string, h *tar.Header, in io.Reader) error {
-	if r.tree == nil {
-		n, err := io.Copy(io.Discard, in)
-		r.result.Bytes += n
+// regular reads a regular file to its end and records its checksum.
+func (r *reader) regular(name string, h *tar.Header, c *content) error {
+	if r.buf == nil {
+		r.buf = make([]byte, 256<<10)
+	}
+	fill := func(write func([]byte, int64) error) (err error) {
+		r.sums[name], err = c.copy(r.ctx, r.buf, write)
 		return err
 	}
+	if r.tree == nil {
+		r.result.Bytes += dataBytes(c.parts)
+		return fill(nil)
+	}
 	left := r.tree.left
-	err := r.tree.regular(name, h, in)
+	err := r.tree.regular(name, h, fill)
 	r.result.Bytes += left - r.tree.left
 	return err
 }
 
-// compare compares the files that were read with the sums of the whole volume.
+// compare compares the files that were read with a list of checksums.
 func (r *reader) compare(in io.Reader) error {
-	listed := 0
-	err := readSums(in, func(name string, want sum) error {
-		listed++
+	return readSums(in, func(name string, want sum) error {
+		r.listed++
 		if have, there := r.sums[name]; !there && !r.partial {
-			return damaged("%s is missing", name)
+			return damaged("%s is missing", disk.QuotePath(name))
 		} else if there && have != want {
-			return damaged("%s is not as it was when it was saved", name)
+			return damaged("%s is not as it was when it was saved", disk.QuotePath(name))
 		}
 		return nil
 	})
-	if err == nil && listed < len(r.sums) {
-		return damaged("%d files have no sum", len(r.sums)-listed)
-	}
-	return err
 }

@@ -148,7 +148,6 @@ func TestTarReadsItBack(t *testing.T) {
 	changes, _, _ := save(t, dir, "two", index)
 	unpackByHand(t, by, changes, "deleted")
 	run(t, by, "sh", "-c", `xargs -rd '\n' rm -rf -- <deleted`)
-	do(t, os.Remove(filepath.Join(by, `data/\begins`))) // its line is escaped
 	unpackByHand(t, by, changes)
 	if diff := cmp.Diff(look(t, dir), look(t, filepath.Join(by, "data"))); diff != "" {
 		t.Errorf("with the changes (-was +is):\n%s", diff)
@@ -161,7 +160,7 @@ func unpackByHand(t *testing.T, dir string, archive []byte, names ...string) {
 	packed, err := decompress(bytes.NewReader(archive))
 	do(t, err)
 	defer packed.Close()
-	cmd := exec.Command("tar", append([]string{"--xattrs", "--xattrs-include=*", "-xpf", "-"}, names...)...)
+	cmd := exec.Command("tar", append([]string{"--warning=no-timestamp", "--xattrs", "--xattrs-include=*", "-xpf", "-"}, names...)...)
 	cmd.Dir, cmd.Stdin = dir, packed
 	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Fatalf("tar: %v\n%s", err, out)

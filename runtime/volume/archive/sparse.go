@@ -2,6 +2,7 @@ package archive
 
 import (
 	"archive/tar"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -39,9 +41,56 @@ func dataParts(f *os.File, size int64) ([]part, error) {
 		to = min(to, size)
 		out, at = append(out, part{from, to - from}), to
 	}
-	_, err := f.Seek(0, io.SeekStart)
-	return out, err
+	return out, nil
 }
+
+func dataBytes(parts []part) (n int64) {
+	for _, p := range parts {
+		n += p.length
+	}
+	return n
+}
+
+const (
+	// maxHeader is the limit of package tar for the PAX records of an entry, and for a sparse map.
+	maxHeader = 1 << 20
+	// maxParts keeps a sparse map below maxHeader: a part takes at most 40 bytes.
+	maxParts = 25_000
+)
+
+// joinParts merges parts across the smallest holes until at most limit are left.
+func joinParts(parts []part, limit int) []part {
+	if len(parts) <= limit {
+		return parts
+	}
+	gap := func(i int) int64 { return parts[i].offset - parts[i-1].offset - parts[i-1].length }
+	starts := make([]int, len(parts)-1) // the parts that follow a hole
+	for i := range starts {
+		starts[i] = i + 1
+	}
+	slices.SortStableFunc(starts, func(a, b int) int { return cmp.Compare(gap(b), gap(a)) })
+	starts = starts[:limit-1]
+	slices.Sort(starts)
+	joined, first := make([]part, 0, limit), 0
+	for _, next := range append(starts, len(parts)) {
+		last := parts[next-1]
+		joined, first = append(joined, part{parts[first].offset, last.offset + last.length - parts[first].offset}), next
+	}
+	return joined
+}
+
+// A file with a sparseChecksum has this PAX record. GNU tar warns about custom keywords, but
+// ignores comments.
+const (
+	commentRecord = "comment"
+	sparseComment = "checksum in " + sparseSumsFile
+)
+
+// Every header block has this magic.
+const (
+	magic       = "ustar"
+	magicOffset = 257
+)
 
 // blockSize is what all in a tar is padded to.
 const blockSize = 512
@@ -51,31 +100,37 @@ func padding(size int64) int64 { return -size & (blockSize - 1) }
 // writeSparseHeader writes what comes before the data of a file with holes, which package tar
 // reads and does not write: GNU's sparse format 1.0, within PAX. It returns the size of what is
 // between this header and the padding.
-func writeSparseHeader(w io.Writer, h *tar.Header, parts []part) (int64, error) {
+func writeSparseHeader(w io.Writer, h *tar.Header, c *content) (int64, error) {
 	stored := int64(0)
-	list := append(slices.Clone(parts), part{h.Size, 0}) // the end, for GNU tar
-	chart := strconv.Itoa(len(list)) + "\n"
+	list := append(slices.Clone(c.parts), part{h.Size, 0}) // the end, for GNU tar
+	chart := fmt.Appendln(nil, len(list))
 	for _, p := range list {
-		chart += fmt.Sprintf("%d\n%d\n", p.offset, p.length)
+		chart = fmt.Appendf(chart, "%d\n%d\n", p.offset, p.length)
 		stored += p.length
 	}
-	chart += strings.Repeat("\x00", int(padding(int64(len(chart)))))
+	chart = append(chart, zeros[:padding(int64(len(chart)))]...)
 	stored += int64(len(chart))
 	records := map[string]string{
 		"GNU.sparse.major": "1", "GNU.sparse.minor": "0", "GNU.sparse.name": h.Name, "GNU.sparse.realsize": strconv.FormatInt(h.Size, 10),
 		"size": strconv.FormatInt(stored, 10), "uid": strconv.Itoa(h.Uid), "gid": strconv.Itoa(h.Gid),
-		"mtime": fmt.Sprintf("%d.%09d", h.ModTime.Unix(), h.ModTime.Nanosecond()),
+		"mtime": paxTime(h.ModTime),
+	}
+	if c.sparse {
+		records[commentRecord] = sparseComment
 	}
 	maps.Copy(records, h.PAXRecords)
 	var body strings.Builder
 	for _, key := range slices.Sorted(maps.Keys(records)) {
 		body.WriteString(paxRecord(key, records[key]))
 	}
+	if body.Len() > maxHeader {
+		return 0, tar.ErrFieldTooLong
+	}
 	body.WriteString(strings.Repeat("\x00", int(padding(int64(body.Len())))))
 	length := int64(body.Len())
 	for _, text := range []string{
 		plainHeader("PaxHeaders/GNUSparseFile", tar.TypeXHeader, length-trailing(body.String()), 0o600), body.String(),
-		plainHeader("GNUSparseFile", tar.TypeReg, min(stored, 1<<33-1), h.Mode), chart,
+		plainHeader("GNUSparseFile", tar.TypeReg, min(stored, 1<<33-1), h.Mode), string(chart),
 	} {
 		if _, err := io.WriteString(w, text); err != nil {
 			return 0, err
@@ -85,6 +140,14 @@ func writeSparseHeader(w io.Writer, h *tar.Header, parts []part) (int64, error) 
 }
 
 func trailing(s string) int64 { return int64(len(s) - len(strings.TrimRight(s, "\x00"))) }
+
+// paxTime formats a time as a decimal number of seconds. The sign applies to the fraction, too.
+func paxTime(t time.Time) string {
+	if t.Unix() < 0 && t.Nanosecond() > 0 {
+		return fmt.Sprintf("-%d.%09d", -(t.Unix() + 1), 1e9-t.Nanosecond())
+	}
+	return fmt.Sprintf("%d.%09d", t.Unix(), t.Nanosecond())
+}
 
 // paxRecord writes "LENGTH KEY=VALUE", where the length counts itself.
 func paxRecord(key, value string) string {
@@ -107,7 +170,7 @@ func plainHeader(name string, kind byte, size, mode int64) string {
 	copy(b[136:], "00000000000")
 	copy(b[148:], "        ")
 	b[156] = kind
-	copy(b[257:], "ustar\x0000")
+	copy(b[magicOffset:], magic+"\x0000")
 	total := 0
 	for _, c := range b {
 		total += int(c)

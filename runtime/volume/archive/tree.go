@@ -4,48 +4,43 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
-	"fmt"
-	"io"
 	"io/fs"
+	"maps"
+	"math"
 	"os"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
 // A tree is a folder that archives are unpacked in. Names are never followed through links, so
 // that none in an archive leads out of it.
 type tree struct {
-	root    *os.Root
 	fd      int
 	in      int    // the folder that was written to last
 	inName  string // of it
 	left    int64  // bytes that may still be written
 	folders map[string]*tar.Header
-	lost    string // a notice about what could not be kept
-	part    []byte
+	notice  func(format string, args ...any) // reports metadata that could not be restored
 }
 
 func openTree(dir string, limit int64) (*tree, error) {
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return nil, err
-	}
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 	if err != nil {
-		_ = root.Close() // nothing was written
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
-	return &tree{root: root, fd: fd, in: -1, left: limit, folders: map[string]*tar.Header{}, part: make([]byte, 256<<10)}, nil
+	return &tree{fd: fd, in: -1, left: limit, folders: map[string]*tar.Header{}}, nil
 }
 
 func (t *tree) close() {
 	t.leave()
 	_ = unix.Close(t.fd)
-	_ = t.root.Close()
 }
 
 func (t *tree) leave() {
@@ -62,11 +57,9 @@ func (t *tree) parent(name string) (int, string, error) {
 		return t.in, base, nil
 	}
 	t.leave()
-	fd, err := unix.Openat2(t.fd, dir, &unix.OpenHow{
-		Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
-	})
+	fd, err := disk.OpenBeneath(t.fd, dir, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
-		return -1, "", damaged("%s is in no folder: %w", name, err)
+		return -1, "", damaged("%s is in no folder: %w", disk.QuotePath(name), err)
 	}
 	t.in, t.inName = fd, dir
 	return fd, base, nil
@@ -76,21 +69,32 @@ func here(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &localError{&fs.PathError{Op: op, Path: name, Err: err}}
+	return &localError{&fs.PathError{Op: op, Path: disk.QuotePath(name), Err: err}}
 }
 
-// remove removes a file, or a folder with all in it. What is not there is no error.
+// remove removes a file or a directory tree, if it exists. For "." it empties the root.
 func (t *tree) remove(name string) error {
-	t.leave()
-	for dir := range t.folders {
-		if dir == name || strings.HasPrefix(dir, name+"/") {
-			delete(t.folders, dir)
-		}
+	defer t.leave()
+	if t.folders[name] != nil {
+		maps.DeleteFunc(t.folders, func(dir string, _ *tar.Header) bool {
+			return name == "." || dir == name || strings.HasPrefix(dir, name+"/")
+		})
 	}
-	if err := t.root.RemoveAll(name); err != nil {
-		return &localError{err}
+	in, base, err := t.parent(name)
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
+		return nil
 	}
-	return nil
+	if err != nil {
+		return err
+	}
+	if name != "." {
+		return here("remove", name, os.RemoveAll(disk.PathAt(in, base)))
+	}
+	list, err := os.ReadDir(disk.PathAt(in, "."))
+	for _, e := range list {
+		err = errors.Join(err, os.RemoveAll(disk.PathAt(in, e.Name())))
+	}
+	return here("remove", name, err)
 }
 
 // place prepares the place of a new file. One that is there gives way, a folder does not.
@@ -101,7 +105,7 @@ func (t *tree) place(name string) (int, string, error) {
 	}
 	err = unix.Unlinkat(in, base, 0)
 	if errors.Is(err, unix.EISDIR) {
-		return -1, "", damaged("%s is a folder and a file", name)
+		return -1, "", damaged("%s is a folder and a file", disk.QuotePath(name))
 	}
 	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return -1, "", here("replace", name, err)
@@ -109,7 +113,8 @@ func (t *tree) place(name string) (int, string, error) {
 	return in, base, nil
 }
 
-func (t *tree) regular(name string, h *tar.Header, r io.Reader) error {
+// regular creates a regular file. fill passes its data to write.
+func (t *tree) regular(name string, h *tar.Header, fill func(write func(b []byte, offset int64) error) error) error {
 	in, base, err := t.place(name)
 	if err != nil {
 		return err
@@ -118,8 +123,8 @@ func (t *tree) regular(name string, h *tar.Header, r io.Reader) error {
 	if err != nil {
 		return here("create", name, err)
 	}
-	f := os.NewFile(uintptr(fd), name)
-	err = t.write(f, r)
+	f := os.NewFile(uintptr(fd), disk.QuotePath(name))
+	err = fill(func(b []byte, offset int64) error { return t.write(f, b, offset) })
 	if err == nil {
 		err = here("write", name, f.Truncate(h.Size))
 	}
@@ -132,55 +137,43 @@ func (t *tree) regular(name string, h *tar.Header, r io.Reader) error {
 // holeSize is how much has to be zero to become a hole.
 const holeSize = 4 << 10
 
-var nothing [holeSize]byte
-
-// write writes a file and leaves holes where there are only zeros.
-func (t *tree) write(f *os.File, r io.Reader) error {
-	for at := int64(0); ; {
-		n, err := io.ReadFull(r, t.part)
-		for rest := t.part[:n]; len(rest) > 0; {
-			hole := 0
-			for hole < len(rest) && bytes.Equal(rest[hole:min(hole+holeSize, len(rest))], nothing[:min(holeSize, len(rest)-hole)]) {
-				hole = min(hole+holeSize, len(rest))
+// write writes b at an offset of a new file, and leaves holes for blocks of zeros.
+func (t *tree) write(f *os.File, b []byte, offset int64) error {
+	// skip returns the end of the run of zero or non-zero blocks that starts at from.
+	skip := func(from int, zero bool) int {
+		for from < len(b) {
+			block := b[from:min(from+holeSize, len(b))]
+			if bytes.Equal(block, zeros[:len(block)]) != zero {
+				break
 			}
-			data := hole
-			for data < len(rest) {
-				end := min(data+holeSize, len(rest))
-				if bytes.Equal(rest[data:end], nothing[:end-data]) {
-					break
-				}
-				data = end
-			}
-			if t.left -= int64(data - hole); t.left < 0 {
-				return &localError{ErrNoRoom}
-			}
-			if _, err := f.WriteAt(rest[hole:data], at+int64(hole)); err != nil && data > hole {
-				return &localError{err}
-			}
-			rest, at = rest[data:], at+int64(data)
+			from += len(block)
 		}
-		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) && n > 0 {
-			return nil // tar says so itself if the file is shorter than its header
-		}
-		if err != nil {
-			return err
-		}
+		return from
 	}
+	for start := skip(0, true); start < len(b); {
+		end := skip(start, false)
+		if t.left -= int64(end - start); t.left < 0 {
+			return &localError{ErrNoRoom}
+		}
+		if _, err := f.WriteAt(b[start:end], offset+int64(start)); err != nil {
+			return &localError{err}
+		}
+		start = skip(end, true)
+	}
+	return nil
 }
 
 // ErrNoRoom says that an archive holds more than the limit.
 var ErrNoRoom = errors.New("there is not enough room for the data")
 
 func (t *tree) link(name, target string) error {
-	from, err := unix.Openat2(t.fd, path.Dir(target), &unix.OpenHow{
-		Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
-	})
+	from, err := disk.OpenBeneath(t.fd, path.Dir(target), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
-		return damaged("%s is a link to %s, which is not there", name, target)
+		return damaged("%s is a link to %s, which is not there", disk.QuotePath(name), disk.QuotePath(target))
 	}
 	defer unix.Close(from)
 	if name == target {
-		return damaged("%s is a link to itself", name)
+		return damaged("%s is a link to itself", disk.QuotePath(name))
 	}
 	in, base, err := t.place(name)
 	if err != nil {
@@ -205,7 +198,7 @@ func (t *tree) other(name string, h *tar.Header) error {
 		if errors.Is(err, unix.EEXIST) {
 			var st unix.Stat_t
 			if err := unix.Fstatat(in, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
-				return damaged("%s is a file and a folder", name)
+				return damaged("%s is a file and a folder", disk.QuotePath(name))
 			}
 			return nil
 		}
@@ -240,21 +233,37 @@ func (t *tree) finish(in int, base, name string, h *tar.Header) error {
 			return here("chmod", name, err)
 		}
 	}
-	at := "/proc/self/fd/" + strconv.Itoa(in) + "/" + base
-	for key, value := range h.PAXRecords {
-		attribute, is := strings.CutPrefix(key, attributePrefix)
-		if !is {
-			continue
-		}
-		attribute = unescapeAttribute.Replace(attribute)
-		if err := unix.Lsetxattr(at, attribute, []byte(value), 0); errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EPERM) {
-			t.lost = fmt.Sprintf("%s: the disk does not take its attribute %q", name, attribute)
-		} else if err != nil {
-			return here("set the attribute "+strconv.Quote(attribute)+" of", name, err)
+	for _, a := range attributesOf(h) {
+		err := xattr.Set(disk.PathAt(in, base), a)
+		if unsupported := (*xattr.UnsupportedError)(nil); !errors.As(err, &unsupported) {
+			if err != nil {
+				return here("restore", name, err)
+			}
+		} else if a.Name != xattr.FSGroup {
+			t.notice("%s: %v", disk.QuotePath(name), err)
 		}
 	}
-	when := unix.NsecToTimespec(h.ModTime.UnixNano())
-	return here("set the time of", name, unix.UtimesNanoAt(in, base, []unix.Timespec{when, when}, unix.AT_SYMLINK_NOFOLLOW))
+	return here("set the time of", name, t.setTime(in, base, name, h.ModTime))
+}
+
+// setTime sets the modification time, and reports one that is outside the file system's range.
+func (t *tree) setTime(in int, base, name string, mtime time.Time) error {
+	// Not UnixNano, which only covers the years 1678 to 2262.
+	when, err := unix.TimeToTimespec(mtime)
+	if err == nil {
+		err = unix.UtimesNanoAt(in, base, []unix.Timespec{when, when}, unix.AT_SYMLINK_NOFOLLOW)
+	}
+	if err != nil || math.MinInt32 <= when.Sec && when.Sec <= math.MaxInt32 {
+		return err
+	}
+	var st unix.Stat_t
+	if err := unix.Fstatat(in, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		return err
+	}
+	if st.Mtim.Sec != when.Sec {
+		t.notice("%s: the file system cannot store its modification time %s", disk.QuotePath(name), mtime.UTC().Format(time.DateOnly))
+	}
+	return nil
 }
 
 // settle gives folders what is theirs, as all in them is there: the innermost first.

@@ -12,19 +12,25 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // Write writes the files in dir, which nobody may change meanwhile. With a base it leaves out
 // what is as it was then; nil: it writes all. The Index is what later changes are found by.
 func Write(ctx context.Context, w io.Writer, dir string, about About, base *Index) (*Result, *Index, error) {
-	about.Format, about.Base = format, ""
+	p, err := newPlan(ctx, dir, base, about.Format == CompatibleFormat)
+	if err != nil {
+		return nil, nil, err
+	}
+	about.Format, about.Base = p.format, ""
 	if base != nil {
 		about.Base = base.ID
 	}
@@ -38,7 +44,7 @@ func Write(ctx context.Context, w io.Writer, dir string, about About, base *Inde
 		return nil, nil, err
 	}
 	a := &writer{
-		ctx: ctx, packed: packed, tar: tar.NewWriter(packed), root: root, base: base, result: &Result{About: about},
+		ctx: ctx, packed: packed, tar: tar.NewWriter(packed), root: root, plan: p, base: base, result: &Result{About: about},
 		index: &Index{ID: about.ID, entries: map[string]entry{}}, first: map[inode]first{}, part: make([]byte, 256<<10),
 	}
 	err = a.all()
@@ -50,8 +56,6 @@ func Write(ctx context.Context, w io.Writer, dir string, about About, base *Inde
 	}
 	return a.result, a.index, nil
 }
-
-type inode struct{ dev, ino uint64 }
 
 // first is the first name of a file that has several.
 type first struct {
@@ -65,6 +69,7 @@ type writer struct {
 	packed io.Writer // that tar writes to, for the entries that package tar cannot write
 	tar    *tar.Writer
 	root   int
+	plan   *plan
 	base   *Index
 	result *Result
 	index  *Index
@@ -80,24 +85,35 @@ func (a *writer) all() error {
 	if err := a.small(aboutFile, append(about, '\n')); err != nil {
 		return err
 	}
-	names, kinds, err := a.list()
-	if err != nil {
-		return err
-	}
 	if a.base != nil {
-		if err := a.small(deletedFile, a.deleted(kinds)); err != nil {
+		var list bytes.Buffer
+		for _, name := range slices.Sorted(maps.Keys(a.plan.deleted)) {
+			list.WriteString(deletedLine(name))
+		}
+		if err := a.small(deletedFile, list.Bytes()); err != nil {
 			return err
 		}
 	}
-	for _, name := range names {
+	for _, name := range a.plan.sockets {
+		a.result.notice("%s is a socket and was left out", disk.QuotePath(name))
+	}
+	for _, name := range a.plan.names {
 		if err := a.ctx.Err(); err != nil {
 			return err
 		}
 		if err := a.file(name); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
+			return fmt.Errorf("%s: %w", disk.QuotePath(name), err)
 		}
 	}
-	return a.small(sumsFile, a.sums())
+	plain, sparse := a.sums()
+	if len(sparse) > 0 {
+		if err := a.small(sparseSumsFile, sparse); err != nil {
+			return err
+		}
+		// Also keeps the list from being empty, which sha256sum refuses.
+		plain = fmt.Appendf(plain, "%x  %s\n", sha256.Sum256(sparse), sparseSumsFile)
+	}
+	return a.small(sumsFile, plain)
 }
 
 // small writes a file that is no part of the volume.
@@ -112,79 +128,31 @@ func (a *writer) small(name string, body []byte) error {
 	return err
 }
 
-// list walks the volume. Folders come before what is in them.
-func (a *writer) list() (names []string, isDir map[string]bool, err error) {
-	isDir = map[string]bool{}
-	var walk func(name string) error
-	walk = func(name string) error {
-		if err := a.ctx.Err(); err != nil {
-			return err
-		}
-		names, isDir[name] = append(names, name), true
-		fd, err := a.open(name, unix.O_RDONLY|unix.O_DIRECTORY)
-		if err != nil {
-			return err
-		}
-		dir := os.NewFile(uintptr(fd), name)
-		defer dir.Close()
-		list, err := dir.ReadDir(-1)
-		if err != nil {
-			return err
-		}
-		slices.SortFunc(list, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
-		for _, e := range list {
-			below := e.Name()
-			if name != "." {
-				below = name + "/" + below
-			}
-			if e.IsDir() {
-				if err := walk(below); err != nil {
-					return err
-				}
-				continue
-			}
-			names, isDir[below] = append(names, below), false
-		}
-		return nil
-	}
-	return names, isDir, walk(".")
-}
-
-// open opens a file of the volume, and never through a link.
-func (a *writer) open(name string, flags uint64) (int, error) {
-	return unix.Openat2(a.root, name, &unix.OpenHow{Flags: flags | unix.O_CLOEXEC | unix.O_NOFOLLOW, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS})
-}
-
-// deleted lists what has to go before these changes are unpacked. What is in a folder that
-// goes is not named.
-func (a *writer) deleted(isDir map[string]bool) []byte {
-	var out bytes.Buffer
-	gone := ""
-	for _, name := range slices.Sorted(maps.Keys(a.base.entries)) {
-		dir, there := isDir[name]
-		if there && dir == (a.base.entries[name].kind == tar.TypeDir) || gone != "" && strings.HasPrefix(name, gone) {
+// sums lists the checksums of all regular files of the volume, by their kind.
+func (a *writer) sums() (plain, sparse []byte) {
+	for _, name := range slices.Sorted(maps.Keys(a.index.entries)) {
+		e := a.index.entries[name]
+		if e.kind != tar.TypeReg && e.kind != tar.TypeLink {
 			continue
 		}
-		gone = name + "/"
-		out.WriteString(nameLine("", dataDir+"/"+name))
-	}
-	return out.Bytes()
-}
-
-// sums lists the sums of all regular files of the volume.
-func (a *writer) sums() []byte {
-	var out bytes.Buffer
-	for _, name := range slices.Sorted(maps.Keys(a.index.entries)) {
-		if e := a.index.entries[name]; e.kind == tar.TypeReg || e.kind == tar.TypeLink {
-			out.WriteString(nameLine(fmt.Sprintf("%x  ", e.data), dataDir+"/"+name))
+		line := nameLine(fmt.Sprintf("%x  ", e.data), dataDir+"/"+name)
+		if e.sparse {
+			sparse = append(sparse, line...)
+		} else {
+			plain = append(plain, line...)
 		}
 	}
-	return out.Bytes()
+	return plain, sparse
 }
 
-// file writes one file, unless it is as it was.
+// file writes one file, unless the base has it unchanged.
 func (a *writer) file(name string) error {
-	fd, err := a.open(name, unix.O_PATH)
+	dir, err := disk.OpenBeneath(a.root, path.Dir(name), unix.O_PATH|unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir)
+	fd, err := unix.Openat(dir, path.Base(name), unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
@@ -193,14 +161,9 @@ func (a *writer) file(name string) error {
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
-	path := "/proc/self/fd/" + strconv.Itoa(fd)
 	h, err := header(fd, &st)
 	if err != nil {
 		return err
-	}
-	if h == nil {
-		a.result.notice("%s is a socket and was left out", name)
-		return nil
 	}
 	h.Name = dataDir + "/" + name
 	if name == "." {
@@ -209,34 +172,25 @@ func (a *writer) file(name string) error {
 	if h.Typeflag == tar.TypeDir {
 		h.Name += "/"
 	}
-	if h.PAXRecords, err = attributes(path); err != nil {
-		return fmt.Errorf("read the extended attributes: %w", err)
+	if h.PAXRecords, err = attributes(disk.PathAt(dir, path.Base(name))); err != nil {
+		return err
 	}
 	key := inode{st.Dev, st.Ino}
 	target, linked := a.first[key]
 	if linked {
 		h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, dataDir+"/"+target.name, 0, nil
 	}
-	e := entry{kind: h.Typeflag, meta: metaOf(h), data: target.data}
+	e := entry{kind: h.Typeflag, meta: metaOf(h), data: target.data, sparse: a.plan.sparse[key]}
 	was, known := entry{}, false
-	if a.base != nil {
+	if a.base != nil && !a.plan.isDeleted(name) {
 		was, known = a.base.entries[name]
 	}
 	same := known && was.kind == e.kind && was.meta == e.meta
 	written := false
 	switch h.Typeflag {
 	case tar.TypeReg:
-		if same { // as far as the times tell, which a program can set
-			if e.data, err = a.hash(path, h.Size); err != nil {
-				return err
-			}
-			same = e.data == was.data
-		}
-		if !same {
-			written = true
-			if e.data, err = a.content(path, h); err != nil {
-				return err
-			}
+		if written, err = a.regular(fd, h, &e, same, was.data); err != nil {
+			return err
 		}
 		if st.Nlink > 1 {
 			a.first[key] = first{name, e.data, written}
@@ -259,7 +213,7 @@ func (a *writer) file(name string) error {
 	return err
 }
 
-// header says what tar is told of a file, nil of a socket.
+// header returns the tar header of a file, without its name and extended attributes.
 func header(fd int, st *unix.Stat_t) (*tar.Header, error) {
 	h := &tar.Header{
 		Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid), ModTime: time.Unix(st.Mtim.Unix()), Format: tar.FormatPAX,
@@ -286,11 +240,12 @@ func header(fd int, st *unix.Stat_t) (*tar.Header, error) {
 		}
 		h.Devmajor, h.Devminor = int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev))
 	default:
-		return nil, nil
+		return nil, errChanged
 	}
 	return h, nil
 }
 
+// metaOf hashes the metadata of a file. Its text is fixed, because stored indexes have the result.
 func metaOf(h *tar.Header) sum {
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "%c %o %d %d %d %d %d %d %q", h.Typeflag, h.Mode, h.Uid, h.Gid, h.Size, h.ModTime.UnixNano(), h.Devmajor, h.Devminor, h.Linkname)
@@ -303,91 +258,60 @@ func metaOf(h *tar.Header) sum {
 // errChanged says that the source was not left alone.
 var errChanged = errors.New("it changed while it was read")
 
-// content writes a regular file, with its holes as holes.
-func (a *writer) content(path string, h *tar.Header) (sum, error) {
-	f, err := os.Open(path)
+// regular sets e.data, and writes the file unless the base has the same metadata and checksum. The
+// metadata alone proves nothing, since programs can set the modification time.
+func (a *writer) regular(fd int, h *tar.Header, e *entry, sameMeta bool, baseData sum) (written bool, err error) {
+	f, err := os.Open("/proc/self/fd/" + strconv.Itoa(fd))
 	if err != nil {
-		return sum{}, err
+		return false, err
 	}
 	defer f.Close()
-	parts, err := dataParts(f, h.Size)
-	if err != nil {
-		return sum{}, err
+	c := &content{size: h.Size, sparse: e.sparse, read: func(b []byte, offset int64) (int, error) {
+		n, err := f.ReadAt(b, offset)
+		if errors.Is(err, io.EOF) {
+			err = errChanged
+		}
+		return n, err
+	}}
+	if c.parts, err = dataParts(f, h.Size); err != nil {
+		return false, err
 	}
-	hash := sha256.New()
-	if len(parts) == 1 && parts[0].length == h.Size || h.Size == 0 {
+	if sameMeta {
+		if e.data, err = c.copy(a.ctx, a.part, nil); err != nil || e.data == baseData {
+			return false, err
+		}
+	}
+	c.parts = joinParts(c.parts, maxParts)
+	e.data, err = a.content(h, c)
+	return true, err
+}
+
+// content writes the header and data of a regular file, and returns its checksum.
+func (a *writer) content(h *tar.Header, c *content) (sum, error) {
+	var out io.Writer = a.tar
+	var pad int64
+	if dataBytes(c.parts) == h.Size && !c.sparse {
 		if err := a.tar.WriteHeader(h); err != nil {
 			return sum{}, err
 		}
-		if err := a.copy(io.MultiWriter(a.tar, hash), f, h.Size); err != nil {
+	} else {
+		// Package tar cannot write sparse files. Finish its last entry and bypass it.
+		if err := a.tar.Flush(); err != nil {
 			return sum{}, err
 		}
-		a.result.Bytes += h.Size
-		return sum(hash.Sum(nil)), nil
-	}
-	if err := a.tar.Flush(); err != nil { // it knows nothing of what is written past it
-		return sum{}, err
-	}
-	size, err := writeSparseHeader(a.packed, h, parts)
-	if err != nil {
-		return sum{}, err
-	}
-	at := int64(0)
-	for _, p := range parts {
-		if _, err := f.Seek(p.offset, io.SeekStart); err != nil {
+		size, err := writeSparseHeader(a.packed, h, c)
+		if err != nil {
 			return sum{}, err
 		}
-		if err := a.copy(hash, zeros{}, p.offset-at); err != nil {
-			return sum{}, err
-		}
-		if err := a.copy(io.MultiWriter(a.packed, hash), f, p.length); err != nil {
-			return sum{}, err
-		}
-		at = p.offset + p.length
-		a.result.Bytes += p.length
+		out, pad = a.packed, padding(size)
 	}
-	if err := a.copy(hash, zeros{}, h.Size-at); err != nil {
-		return sum{}, err
+	data, err := c.copy(a.ctx, a.part, func(b []byte, _ int64) error {
+		n, err := out.Write(b)
+		a.result.Bytes += int64(n)
+		return err
+	})
+	if err == nil && pad > 0 {
+		_, err = out.Write(zeros[:pad])
 	}
-	_, err = a.packed.Write(make([]byte, padding(size)))
-	return sum(hash.Sum(nil)), err
-}
-
-// hash reads a file for its sum alone.
-func (a *writer) hash(path string, size int64) (sum, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return sum{}, err
-	}
-	defer f.Close()
-	hash := sha256.New()
-	err = a.copy(hash, f, size)
-	return sum(hash.Sum(nil)), err
-}
-
-// copy copies exactly n bytes.
-func (a *writer) copy(w io.Writer, r io.Reader, n int64) error {
-	for n > 0 {
-		if err := a.ctx.Err(); err != nil {
-			return err
-		}
-		part := a.part[:min(n, int64(len(a.part)))]
-		if _, err := io.ReadFull(r, part); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return errChanged
-		} else if err != nil {
-			return err
-		}
-		if _, err := w.Write(part); err != nil {
-			return err
-		}
-		n -= int64(len(part))
-	}
-	return nil
-}
-
-type zeros struct{}
-
-func (zeros) Read(b []byte) (int, error) {
-	clear(b)
-	return len(b), nil
+	return data, err
 }

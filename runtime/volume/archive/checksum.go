@@ -1,0 +1,129 @@
+package archive
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"hash"
+	"io"
+)
+
+// A checksum computes the sum of a file from its data, which is added in ascending order.
+type checksum interface {
+	add(offset int64, data []byte) error
+	finish(size int64) (sum, error)
+}
+
+func newChecksum(ctx context.Context, sparse bool) checksum {
+	if sparse {
+		c := &sparseChecksum{hash: sha256.New()}
+		c.hash.Write([]byte(sparseSumsFile))
+		return c
+	}
+	return &plainChecksum{ctx: ctx, hash: sha256.New()}
+}
+
+var zeros [64 << 10]byte
+
+// A plainChecksum is what sha256sum prints. It has to hash holes as zeros.
+type plainChecksum struct {
+	ctx  context.Context
+	hash hash.Hash
+	next int64
+}
+
+func (c *plainChecksum) add(offset int64, data []byte) error {
+	for c.next < offset {
+		if err := c.ctx.Err(); err != nil {
+			return err
+		}
+		n := min(offset-c.next, int64(len(zeros)))
+		c.hash.Write(zeros[:n])
+		c.next += n
+	}
+	c.hash.Write(data)
+	c.next += int64(len(data))
+	return nil
+}
+
+func (c *plainChecksum) finish(size int64) (sum, error) {
+	err := c.add(size, nil)
+	return sum(c.hash.Sum(nil)), err
+}
+
+// sparseBlock is the unit of a sparseChecksum. It is part of the archive format.
+const sparseBlock = 4 << 10
+
+// A sparseChecksum is the SHA-256 of "SPARSESUMS", the offset and content of each block that is not
+// all zeros, and the file's size. Numbers are 64-bit big-endian, and the last block is padded. The
+// sum depends only on the content, not on where a file system has put the holes.
+type sparseChecksum struct {
+	hash   hash.Hash
+	offset int64 // of block
+	block  [sparseBlock]byte
+}
+
+func (c *sparseChecksum) add(offset int64, data []byte) error {
+	for len(data) > 0 {
+		if start := offset - offset%sparseBlock; start != c.offset {
+			c.flush()
+			c.offset = start
+		}
+		n := copy(c.block[offset-c.offset:], data)
+		offset, data = offset+int64(n), data[n:]
+	}
+	return nil
+}
+
+func (c *sparseChecksum) flush() {
+	if c.block != [sparseBlock]byte{} {
+		c.hash.Write(binary.BigEndian.AppendUint64(nil, uint64(c.offset)))
+		c.hash.Write(c.block[:])
+		clear(c.block[:])
+	}
+}
+
+func (c *sparseChecksum) finish(size int64) (sum, error) {
+	c.flush()
+	c.hash.Write(binary.BigEndian.AppendUint64(nil, uint64(size)))
+	return sum(c.hash.Sum(nil)), nil
+}
+
+// A content is the data of a regular file, without its holes.
+type content struct {
+	size   int64
+	parts  []part
+	sparse bool // it has a sparseChecksum
+	// read fills b with the data at offset. It is called in ascending order.
+	read func(b []byte, offset int64) (int, error)
+}
+
+// copy passes the data to write, which may be nil, and returns the checksum. It returns
+// io.ErrUnexpectedEOF if data is missing.
+func (c *content) copy(ctx context.Context, buf []byte, write func(b []byte, offset int64) error) (sum, error) {
+	check := newChecksum(ctx, c.sparse)
+	for _, p := range c.parts {
+		for offset, end := p.offset, p.offset+p.length; offset < end; {
+			if err := ctx.Err(); err != nil {
+				return sum{}, err
+			}
+			b := buf[:min(end-offset, int64(len(buf)))]
+			_, err := c.read(b, offset)
+			if errors.Is(err, io.EOF) {
+				err = io.ErrUnexpectedEOF
+			}
+			if err == nil {
+				err = check.add(offset, b)
+			}
+			if err == nil && write != nil {
+				err = write(b, offset)
+			}
+			if err != nil {
+				return sum{}, err
+			}
+			offset += int64(len(b))
+		}
+	}
+	return check.finish(c.size)
+}

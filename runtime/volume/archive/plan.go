@@ -1,0 +1,130 @@
+package archive
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
+)
+
+const (
+	// holeBudget is how many bytes of holes one archive hashes, so that sha256sum can check
+	// moderately sparse files. The files with the largest holes beyond it get a sparseChecksum.
+	holeBudget = 512 << 20
+	// minSparseSize is the size below which a file is not examined for the budget.
+	minSparseSize = 64 << 10
+)
+
+type inode struct{ dev, ino uint64 }
+
+// A plan is what must be known about a volume before its archive is written.
+type plan struct {
+	format  int
+	names   []string        // in archive order, starting with "."
+	isDir   map[string]bool // has every name
+	sparse  map[inode]bool  // files that get a sparseChecksum
+	deleted map[string]bool // names to remove before unpacking; one that still exists is rewritten
+	sockets []string        // which are left out
+}
+
+// newPlan lists the volume in dir and chooses the oldest format that can hold it. If compatible is
+// set, it avoids format 2 wherever format 1 is merely slower or less convenient.
+func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*plan, error) {
+	p := &plan{format: CompatibleFormat, isDir: map[string]bool{}, sparse: map[inode]bool{}, deleted: map[string]bool{}}
+	holes, longPaths := map[inode]int64{}, false
+	var order []inode
+	err := disk.Walk(dir, func(e *disk.Entry) error {
+		name := e.Path()
+		if e.Type() == unix.S_IFSOCK {
+			p.sockets = append(p.sockets, name)
+			return nil
+		}
+		p.names, p.isDir[name] = append(p.names, name), e.Type() == unix.S_IFDIR
+		longPaths = longPaths || len(name) >= unix.PathMax
+		id := inode{e.Stat.Dev, e.Stat.Ino}
+		if e.Type() == unix.S_IFREG && e.Stat.Size >= minSparseSize && !compatible && holes[id] == 0 {
+			n, err := holeBytes(e)
+			if err != nil {
+				return err
+			}
+			if n > 0 {
+				holes[id], order = n, append(order, id)
+			}
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(order, func(a, b inode) int { return cmp.Compare(holes[a], holes[b]) })
+	left := int64(holeBudget)
+	for _, id := range order {
+		if holes[id] > left {
+			p.sparse[id] = true
+		} else {
+			left -= holes[id]
+		}
+	}
+	if base != nil {
+		p.findDeleted(base, compatible)
+	}
+	if longPaths || len(p.sparse) > 0 || p.deleted["."] {
+		p.format = format
+	}
+	return p, nil
+}
+
+func holeBytes(e *disk.Entry) (int64, error) {
+	f, err := e.Open()
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	parts, err := dataParts(f, e.Stat.Size)
+	return e.Stat.Size - dataBytes(parts), err
+}
+
+// findDeleted fills p.deleted. The list is read by "xargs -d '\n'", which cannot express a name with
+// a newline. Such a name is deleted together with its directory, which is then written again.
+func (p *plan) findDeleted(base *Index, compatible bool) {
+	// A directory sorts before its contents.
+	for _, name := range slices.Sorted(maps.Keys(base.entries)) {
+		isDir, exists := p.isDir[name]
+		if exists && isDir == (base.entries[name].kind == tar.TypeDir) || p.isDeleted(name) {
+			continue
+		}
+		listed := name
+		for strings.Contains(listed, "\n") {
+			listed = path.Dir(listed)
+		}
+		if listed == "." && compatible {
+			listed = name
+		}
+		p.deleted[listed] = true
+	}
+}
+
+// isDeleted reports whether name, or a directory above it, is on the list of deleted files.
+func (p *plan) isDeleted(name string) bool { return covers(p.deleted, name) }
+
+// covers reports whether set has name or a directory above it.
+func covers(set map[string]bool, name string) bool {
+	if len(set) == 0 {
+		return false
+	}
+	for !set[name] {
+		cut := strings.LastIndexByte(name, '/')
+		if cut < 0 {
+			return set["."]
+		}
+		name = name[:cut]
+	}
+	return true
+}

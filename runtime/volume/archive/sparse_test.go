@@ -1,0 +1,147 @@
+package archive
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// hugeSize is far more than a test could read or hash before it times out.
+const hugeSize = 8 << 40
+
+func writeAt(t *testing.T, path string, size, offset int64, text string) {
+	t.Helper()
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
+	do(t, err)
+	_, err = f.WriteAt([]byte(text), offset)
+	do(t, err, f.Truncate(size), f.Close(), os.Chtimes(path, time.Unix(1e9, 0), time.Unix(1e9, 0)))
+}
+
+func wantAt(t *testing.T, path string, size, offset int64, want string) {
+	t.Helper()
+	f, err := os.Open(path)
+	do(t, err)
+	defer f.Close()
+	got := make([]byte, len(want))
+	_, err = f.ReadAt(got, offset)
+	do(t, err)
+	if end, _ := f.Seek(0, io.SeekEnd); end != size || string(got) != want {
+		t.Errorf("%s has %d bytes and %q at %d, want %d and %q", path, end, got, offset, size, want)
+	}
+}
+
+func TestHugeHolesAreSkipped(t *testing.T) {
+	t.Parallel()
+	dir, back := t.TempDir(), t.TempDir()
+	file := filepath.Join(dir, "disk.img")
+	writeAt(t, file, hugeSize, hugeSize/2, "first")
+	do(t, os.Link(file, filepath.Join(dir, "link")), os.WriteFile(filepath.Join(dir, "plain"), []byte("plain"), 0o600))
+	full, index, res := save(t, dir, "one", nil)
+	if res.Format != 2 {
+		t.Errorf("format %d, want 2", res.Format)
+	}
+	if _, _, res := save(t, dir, "same", index); res.Bytes != 0 {
+		t.Errorf("an unchanged volume has %d bytes of changes", res.Bytes)
+	}
+	writeAt(t, file, hugeSize, hugeSize/2, "other") // same size and mtime
+	changes, _, _ := save(t, dir, "two", index)
+	_, err := Check(t.Context(), bytes.NewReader(changes))
+	do(t, err)
+	_, err = Unpack(t.Context(), back, 1<<20, bytes.NewReader(full), bytes.NewReader(changes))
+	do(t, err)
+	wantAt(t, filepath.Join(back, "link"), hugeSize, hugeSize/2, "other")
+	wantAt(t, filepath.Join(back, "plain"), 5, 0, "plain")
+
+	packed, err := decompress(bytes.NewReader(full))
+	do(t, err)
+	defer packed.Close()
+	plain, err := io.ReadAll(packed)
+	do(t, err)
+	for from, to := range map[string]string{"first": "fir5t", "4398046511104\n": "4398046515200\n"} {
+		bad := bytes.Replace(plain, []byte(from), []byte(to), 1)
+		if _, err := Check(t.Context(), bytes.NewReader(compressed(t, bad))); !errors.Is(err, ErrDamaged) {
+			t.Errorf("with %q for %q: %v, want ErrDamaged", to, from, err)
+		}
+	}
+}
+
+func TestPlanPrefersTheCompatibleFormat(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		size       int64
+		compatible bool
+		want       int
+	}{{holeBudget / 2, false, 1}, {holeBudget, false, 2}, {hugeSize, true, 1}} {
+		dir := t.TempDir()
+		writeAt(t, dir+"/a", tt.size, 0, "a")
+		writeAt(t, dir+"/b", tt.size, 0, "b")
+		p, err := newPlan(t.Context(), dir, nil, tt.compatible)
+		if do(t, err); p.format != tt.want {
+			t.Errorf("two files of %d bytes, compatible %v: format %d, want %d", tt.size, tt.compatible, p.format, tt.want)
+		}
+	}
+}
+
+func TestSparseChecksumIgnoresTheLayout(t *testing.T) {
+	t.Parallel()
+	dense, split := newChecksum(t.Context(), true), newChecksum(t.Context(), true)
+	data := make([]byte, 5*sparseBlock)
+	copy(data[2*sparseBlock-2:], "data")
+	do(t, dense.add(0, data), split.add(2*sparseBlock-2, []byte("d")), split.add(2*sparseBlock-1, []byte("ata")))
+	a, _ := dense.finish(int64(len(data)))
+	b, _ := split.finish(int64(len(data)))
+	if a != b {
+		t.Errorf("the same content has the sums %x and %x", a, b)
+	}
+}
+
+func TestJoinParts(t *testing.T) {
+	t.Parallel()
+	got := joinParts([]part{{0, 1}, {2, 1}, {50, 5}, {57, 1}, {90, 1}}, 3)
+	if diff := cmp.Diff([]part{{0, 3}, {50, 8}, {90, 1}}, got, cmp.AllowUnexported(part{})); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestLargestSparseMapIsReadable(t *testing.T) {
+	t.Parallel()
+	c := &content{}
+	for i := range int64(maxParts) {
+		c.parts = append(c.parts, part{1<<62 + i<<47, 1 << 46})
+	}
+	want := &tar.Header{Name: "data/f", Size: 1<<63 - 1, ModTime: time.Unix(-13e9, 25e7)}
+	var out bytes.Buffer
+	_, err := writeSparseHeader(&out, want, c)
+	do(t, err)
+	in := newTarReader(&out)
+	h, err := in.Next()
+	do(t, err)
+	parts, err := parseSparseMap(in.headers, h.Size)
+	if do(t, err); len(parts) != maxParts+1 || !h.ModTime.Equal(want.ModTime) {
+		t.Errorf("read %d parts and mtime %v, want %d and %v", len(parts), h.ModTime, maxParts+1, want.ModTime)
+	}
+}
+
+func FuzzSparseMap(f *testing.F) {
+	f.Add("2\n0\n10\n100\n0\n", int64(100))
+	f.Add("2\n50\n10\n0\n10\n", int64(100))
+	f.Fuzz(func(t *testing.T, text string, size int64) {
+		blocks := plainHeader("f", tar.TypeReg, 0, 0) + text + strings.Repeat("\x00", int(padding(int64(len(text)))))
+		parts, _ := parseSparseMap([]byte(blocks), size)
+		end := int64(0)
+		for _, p := range parts {
+			if p.offset < end || p.offset+p.length < p.offset || p.offset+p.length > size {
+				t.Fatalf("parts %v in a file of %d bytes", parts, size)
+			}
+			end = p.offset + p.length
+		}
+	})
+}

@@ -1,0 +1,96 @@
+package archive
+
+import (
+	"archive/tar"
+	"io"
+	"strconv"
+	"strings"
+)
+
+// A tarReader is a tar.Reader that can read sparse files without expanding their holes.
+//
+// Package tar parses the map of a sparse file but does not expose it. It reads exactly the blocks
+// that it needs, so after Next the map is the last thing that it read, and the data follows in the
+// underlying stream.
+type tarReader struct {
+	*tar.Reader
+	raw     io.Reader
+	inNext  bool
+	headers []byte // the end of what the last Next read
+}
+
+func newTarReader(raw io.Reader) *tarReader {
+	r := &tarReader{raw: raw}
+	r.Reader = tar.NewReader(readerFunc(r.record))
+	return r
+}
+
+func (r *tarReader) record(b []byte) (int, error) {
+	n, err := r.raw.Read(b)
+	if r.inNext {
+		const keep = maxHeader + blockSize
+		if r.headers = append(r.headers, b[:n]...); len(r.headers) > 2*keep {
+			r.headers = append(r.headers[:0], r.headers[len(r.headers)-keep:]...)
+		}
+	}
+	return n, err
+}
+
+// Next advances to the next entry.
+func (r *tarReader) Next() (*tar.Header, error) {
+	r.inNext, r.headers = true, r.headers[:0]
+	defer func() { r.inNext = false }()
+	return r.Reader.Next()
+}
+
+// regular calls use with the content of the current entry. use must read all of it.
+func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
+	c := &content{size: h.Size, sparse: h.PAXRecords[commentRecord] == sparseComment}
+	if h.PAXRecords["GNU.sparse.major"] != "1" || h.PAXRecords["GNU.sparse.minor"] != "0" {
+		c.parts, c.read = []part{{0, h.Size}}, func(b []byte, _ int64) (int, error) { return io.ReadFull(r.Reader, b) }
+		return use(c)
+	}
+	var err error
+	if c.parts, err = parseSparseMap(r.headers, h.Size); err != nil {
+		return err
+	}
+	c.read = func(b []byte, _ int64) (int, error) { return io.ReadFull(r.raw, b) }
+	if err := use(c); err != nil {
+		return err
+	}
+	// The tar.Reader has not seen the data go by. Continue with a new one at the next header.
+	r.Reader = tar.NewReader(readerFunc(r.record))
+	_, err = io.CopyN(io.Discard, r.raw, padding(dataBytes(c.parts)))
+	return err
+}
+
+// parseSparseMap parses the blocks that follow the last header block in headers.
+func parseSparseMap(headers []byte, size int64) ([]part, error) {
+	invalid := damaged("invalid map of a sparse file")
+	start := len(headers)
+	for ; start >= blockSize && string(headers[start-blockSize+magicOffset:][:len(magic)]) != magic; start -= blockSize {
+	}
+	if start < blockSize {
+		return nil, invalid
+	}
+	var numbers []int64
+	for field := range strings.FieldsSeq(strings.TrimRight(string(headers[start:]), "\x00")) {
+		n, err := strconv.ParseInt(field, 10, 64)
+		if err != nil || n < 0 {
+			return nil, invalid
+		}
+		numbers = append(numbers, n)
+	}
+	if len(numbers)%2 != 1 || numbers[0] != int64(len(numbers)/2) {
+		return nil, invalid
+	}
+	var parts []part
+	for i, end := 1, int64(0); i < len(numbers); i += 2 {
+		p := part{numbers[i], numbers[i+1]}
+		if p.offset < end || p.offset > size || p.length > size-p.offset {
+			return nil, invalid
+		}
+		parts, end = append(parts, p), p.offset+p.length
+	}
+	return parts, nil
+}
