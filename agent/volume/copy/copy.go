@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -230,5 +231,5 @@ func explain(node string, err error) string {
 	if len(text) > maxProblem {
 		text = text[:maxProblem] + "…"
 	}
-	return text
+	return strings.ToValidUTF8(text, "?") // protobuf refuses the whole report otherwise
 }

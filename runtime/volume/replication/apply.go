@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // finish brings a copy that was committed into its place, if there is one, and returns the
@@ -242,7 +243,7 @@ func (b *build) verify(ctx context.Context, now *index, touched map[string]bool,
 		if err := verifyFile(ctx, name, e, b.base.get(e.path), buf); err != nil {
 			return named(e.path, err)
 		}
-		e.trusted = e.seen.ctime.before(began.Add(-settled))
+		e.trusted = e.seen.settledAt(began)
 	}
 	return nil
 }
@@ -259,7 +260,7 @@ func verifyFile(ctx context.Context, name string, e, old *entry, buf []byte) err
 		return err
 	}
 	if st.size != e.size {
-		return fmt.Errorf("%s has %d bytes on disk, and not %d", e.path, st.size, e.size)
+		return fmt.Errorf("%s has %d bytes on disk, and not %d", disk.QuotePath(e.path), st.size, e.size)
 	}
 	e.seen = st.stamp
 	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // so that it comes from the disk
@@ -290,7 +291,7 @@ func verifyFile(ctx context.Context, name string, e, old *entry, buf []byte) err
 			return err
 		}
 		if sumOf(b) != want {
-			return fmt.Errorf("the disk of this node gives back something else than was written to %s", e.path)
+			return fmt.Errorf("the disk of this node gives back something else than was written to %s", disk.QuotePath(e.path))
 		}
 	}
 	return nil
@@ -316,8 +317,14 @@ func (s *Store) Verify(ctx context.Context, id string) (Copy, error) {
 		return c, err
 	}
 	have, err := (&scan{}).run(ctx, s.copy(id, dataDir))
-	if err != nil || have.digest() == c.Index {
+	if err != nil {
 		return c, err
+	}
+	for _, e := range have.entries {
+		e.ignoreLimits(want.get(e.path))
+	}
+	if have.digest() == c.Index {
+		return c, nil
 	}
 	c.Damaged = 0
 	for _, e := range have.entries {
@@ -333,4 +340,18 @@ func (s *Store) Verify(ctx context.Context, id string) (Copy, error) {
 		}
 	}
 	return c, s.record(&c, have)
+}
+
+// ignoreLimits makes an entry that was read from a replica equal to the one that was sent, where
+// the difference is a limit of the replica's file system rather than damage.
+func (e *entry) ignoreLimits(sent *entry) {
+	if sent == nil {
+		return
+	}
+	if sent.mtime.storedAs(e.mtime) {
+		e.mtime = sent.mtime
+	}
+	if sent.dropped != 0 && sent.dropped.without(e.xattrs, sent.xattrs) {
+		e.xattrs, e.dropped = sent.xattrs, sent.dropped
+	}
 }

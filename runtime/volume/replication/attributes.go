@@ -1,58 +1,132 @@
 package replication
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
-// readAttributes reads the extended attributes of a file, of a link's own: ACLs and file
-// capabilities are among them.
+// readAttributes returns the extended attributes of a file, sorted and encoded.
 func readAttributes(name string) (string, error) {
-	list, err := attribute(func(b []byte) (int, error) { return unix.Llistxattr(name, b) })
-	if err != nil || len(list) == 0 {
-		return "", err
-	}
-	names := strings.Split(strings.TrimRight(string(list), "\x00"), "\x00")
-	slices.Sort(names)
+	attrs, err := xattr.List(name)
 	var out []byte
-	for _, n := range names {
-		if n == "security.selinux" { // a container gets its label where it runs
-			continue
+	for _, a := range attrs {
+		if a.Name != "security.selinux" { // a container gets its label where it runs
+			out = appendString(appendString(out, a.Name), a.Value)
 		}
-		value, err := attribute(func(b []byte) (int, error) { return unix.Lgetxattr(name, n, b) })
-		if errors.Is(err, unix.ENODATA) {
-			continue
-		}
-		if err != nil {
-			return "", fmt.Errorf("its attribute %s: %w", n, err)
-		}
-		out = appendString(appendString(out, n), string(value))
 	}
-	return string(out), nil
+	return string(out), err
 }
 
-// attribute calls read with a buffer that is large enough.
-func attribute(read func([]byte) (int, error)) ([]byte, error) {
-	var small [256]byte
-	n, err := read(small[:])
-	if err == nil {
-		return slices.Clone(small[:n]), nil
+func decodeAttributes(encoded string) []xattr.Attr {
+	var attrs []xattr.Attr
+	for p := (&parser{b: []byte(encoded)}); len(p.b) > 0 && !p.failed; {
+		attrs = append(attrs, xattr.Attr{Name: p.string(), Value: p.string()})
 	}
-	for errors.Is(err, unix.ERANGE) {
-		if n, err = read(nil); err != nil {
-			break
+	return attrs
+}
+
+// An attrSet selects attributes of one file by position. The last bit stands for all from there on.
+type attrSet uint64
+
+func attrBit(position int) attrSet { return 1 << min(position, 63-flagBits) }
+
+// without reports whether the encoded attributes stored are those in sent, except for some in s.
+func (s attrSet) without(stored, sent string) bool {
+	have := decodeAttributes(stored)
+	for i, a := range decodeAttributes(sent) {
+		if len(have) > 0 && have[0] == a {
+			have = have[1:]
+		} else if s&attrBit(i) == 0 {
+			return false
 		}
-		buf := make([]byte, n+64)
-		if n, err = read(buf); err == nil {
-			return buf[:n], nil
+	}
+	return len(have) == 0
+}
+
+// writeAttributes gives a file exactly the encoded attributes, and returns those that the file
+// system cannot store. That is no error, because a committed replica must always be applicable;
+// probeAttributes refuses the loss of essential attributes before the commit.
+func writeAttributes(name, encoded string) (dropped attrSet, err error) {
+	current, err := readAttributes(name)
+	if err != nil || current == encoded {
+		return 0, err
+	}
+	// Start from none, so that the outcome does not depend on the room that old values take.
+	have, want := decodeAttributes(current), decodeAttributes(encoded)
+	for _, a := range have {
+		if xattr.Essential(a.Name) && slices.Contains(want, a) {
+			continue
+		}
+		if err := unix.Lremovexattr(name, a.Name); err != nil && !errors.Is(err, unix.ENODATA) {
+			return 0, fmt.Errorf("remove extended attribute %q: %w", a.Name, err)
 		}
 	}
-	if errors.Is(err, unix.ENOTSUP) {
-		return nil, nil
+	for _, a := range xattr.EssentialFirst(want) {
+		err := xattr.Set(name, a)
+		if unsupported := (*xattr.UnsupportedError)(nil); errors.As(err, &unsupported) {
+			dropped |= attrBit(slices.Index(want, a))
+		} else if err != nil {
+			return 0, err
+		}
 	}
-	return nil, err
+	return dropped, nil
+}
+
+// probeAttributes fails if the file system of dir cannot store the essential attributes of the
+// entries that were sent. It tries each distinct set on a scratch directory.
+func (b *build) probeAttributes(dir string) error {
+	tried, scratch := map[string]bool{"": true}, filepath.Join(dir, "probe")
+	for _, e := range b.set {
+		essential := slices.DeleteFunc(decodeAttributes(e.xattrs), func(a xattr.Attr) bool { return !xattr.Essential(a.Name) })
+		var key []byte
+		for _, a := range essential {
+			key = appendString(appendString(key, a.Name), a.Value)
+		}
+		if tried[string(key)] {
+			continue
+		}
+		tried[string(key)] = true
+		if err := errors.Join(os.RemoveAll(scratch), os.Mkdir(scratch, 0o700)); err != nil {
+			return err
+		}
+		var errs []error
+		for _, a := range essential {
+			errs = append(errs, xattr.Set(scratch, a))
+		}
+		if err := errors.Join(cmp.Or(errs...), os.Remove(scratch)); err != nil {
+			return pathError("replicate", e.path, err)
+		}
+	}
+	return nil
+}
+
+// droppedWarning describes the attributes that a replica lacks, or returns "" if it has them all.
+func (x *index) droppedWarning() string {
+	first, count := "", 0
+	for _, e := range x.entries {
+		if e.dropped == 0 {
+			continue
+		}
+		for i, a := range decodeAttributes(e.xattrs) {
+			if e.dropped&attrBit(i) == 0 || a.Name == xattr.FSGroup { // Copy.Group has the same fact
+				continue
+			}
+			if count++; count == 1 {
+				first = fmt.Sprintf("its file system cannot store extended attribute %q of %s", a.Name, disk.QuotePath(e.path))
+			}
+		}
+	}
+	if count > 1 {
+		return fmt.Sprintf("%s, and %d more", first, count-1)
+	}
+	return first
 }

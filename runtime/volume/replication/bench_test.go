@@ -114,7 +114,7 @@ func BenchmarkUnchangedFiles(b *testing.B) {
 		if _, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
-		time.Sleep(2 * settled)
+		time.Sleep(2 * clockTick)
 	}
 	before := processor()
 	copied(b, a, to, "", func() { b.Fatal("it was frozen") })
@@ -169,7 +169,7 @@ func BenchmarkLastCopy(b *testing.B) {
 		if _, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
-		time.Sleep(2 * settled)
+		time.Sleep(2 * clockTick)
 	}
 	var spent time.Duration
 	for b.Loop() {

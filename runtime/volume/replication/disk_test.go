@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// disk mounts a file system of its own.
-func disk(t *testing.T, kind, source, options string) string {
+// mountDisk mounts a file system of its own.
+func mountDisk(t *testing.T, kind, source, options string) string {
 	t.Helper()
 	dir := t.TempDir()
 	if out, err := exec.Command("mount", "-t", kind, "-o", options, source, dir).CombinedOutput(); err != nil {
@@ -28,7 +28,7 @@ func disk(t *testing.T, kind, source, options string) string {
 func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
 	t.Parallel()
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
-	b := Open(disk(t, "tmpfs", "skein", "size=8m"))
+	b := Open(mountDisk(t, "tmpfs", "skein", "size=8m"))
 	first := strings.Repeat("0123456789abcdef", 10<<16) // 10 MiB
 	write(t, a.volume("v1", dataDir, "big"), first)
 	if _, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
@@ -74,7 +74,7 @@ func TestACopyOutlivesALossOfPower(t *testing.T) {
 			t.Fatal(err)
 		}
 		image = next
-		dir := disk(t, "ext4", image, "loop")
+		dir := mountDisk(t, "ext4", image, "loop")
 		b := Open(dir)
 		c, err := b.finish(t.Context(), "v1")
 		if err != nil {

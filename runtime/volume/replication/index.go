@@ -34,14 +34,15 @@ type entry struct {
 	uid     uint32
 	gid     uint32
 	mtime   moment
-	size    int64  // of a regular file
-	device  uint64 // of a device
-	target  string // of a symlink
-	xattrs  string // names and values, encoded
-	link    string // the first name of the same file, if this is another one. The rest is unset then.
-	blocks  []sum  // of a regular file
-	seen    stamp  // on this machine
-	trusted bool   // a file with the same stamp has not changed
+	size    int64   // of a regular file
+	device  uint64  // of a device
+	target  string  // of a symlink
+	xattrs  string  // names and values, encoded
+	link    string  // the first name of the same file, if this is another one. The rest is unset then.
+	blocks  []sum   // of a regular file
+	seen    stamp   // on this machine
+	trusted bool    // a file with the same stamp has not changed
+	dropped attrSet // the xattrs that this node's file system could not store
 }
 
 type moment struct {
@@ -271,6 +272,21 @@ func (p *parser) entry(blocks bool) *entry {
 // The file of an index begins with this, and ends with a sum of all before.
 const indexMagic = "skein volume index 1\n"
 
+// The last number of a stored entry has these flags, and entry.dropped above them. Older builds
+// trust an entry only if the number is 1.
+const (
+	flagTrusted       = 1
+	flagTrustedCoarse = 2 // older builds set flagTrusted on racily clean stamps of whole seconds
+	flagBits          = 2
+)
+
+func (e *entry) trustedFlag() uint64 {
+	if e.seen.ctime.coarse() {
+		return flagTrustedCoarse
+	}
+	return flagTrusted
+}
+
 // load reads the index that save wrote. Where there is none, or it is damaged, it is nil: what
 // a tree holds can always be read again.
 func load(path string) (*index, error) {
@@ -293,7 +309,8 @@ func load(path string) (*index, error) {
 	for len(p.b) > 0 {
 		e := p.entry(true)
 		e.seen = stamp{inode: p.uvarint(), ctime: p.moment(), mtime: p.moment(), size: int64(p.uvarint())} //nolint:gosec // as it was written
-		e.trusted = p.uvarint() == 1 && known
+		flags := p.uvarint()
+		e.trusted, e.dropped = known && flags&e.trustedFlag() != 0, attrSet(flags>>flagBits)
 		entries = append(entries, e)
 	}
 	if p.failed {
@@ -317,11 +334,11 @@ func (x *index) save(path string, promise atomicfile.Promise) error {
 		b = binary.AppendUvarint(b, e.seen.inode)
 		b = appendMoment(appendMoment(b, e.seen.ctime), e.seen.mtime)
 		b = binary.AppendUvarint(b, uint64(e.seen.size)) //nolint:gosec // not negative
-		trusted := uint64(0)
+		flags := uint64(e.dropped) << flagBits
 		if e.trusted {
-			trusted = 1
+			flags |= e.trustedFlag()
 		}
-		b = binary.AppendUvarint(b, trusted)
+		b = binary.AppendUvarint(b, flags)
 	}
 	all := xxh3.Hash128(b).Bytes()
 	b = append(b, all[:]...)

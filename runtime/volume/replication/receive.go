@@ -214,6 +214,7 @@ func (x *index) looksLike(dir string) bool {
 func (s *Store) record(c *Copy, x *index) error {
 	c.Index = x.digest()
 	c.Bytes, c.Files = x.size()
+	c.Warning = x.droppedWarning()
 	s.step("write the index")
 	if err := x.save(s.copy(c.ID, indexFile), atomicfile.Synced); err != nil {
 		return err
@@ -302,6 +303,7 @@ func (b *build) take(kind byte, body []byte) error {
 // same writes down that the volume was as before at a later moment.
 func (r *reception) same(c Copy) (Copy, error) {
 	c.ID, c.Number, c.Index, c.Bytes, c.Files = r.id, r.last.Number+1, r.last.Index, r.last.Bytes, r.last.Files
+	c.Warning = r.last.Warning
 	return c, writeJSON(r.store.copy(r.id, copyFile), c)
 }
 
@@ -346,6 +348,9 @@ func (r *reception) end(ctx context.Context, end ending, whole []byte) (Copy, er
 	if end.Sum != digest(r.sum.Sum(nil)) || end.Index != now.digest() {
 		// Whatever the reason is, what is known of this copy cannot be relied on.
 		return Copy{}, errors.Join(errors.New("the copy is not what was sent"), ignoreMissing(os.Remove(r.store.copy(r.id, indexFile))))
+	}
+	if err := r.build.probeAttributes(r.store.copy(r.id)); err != nil {
+		return Copy{}, err
 	}
 	end.Copy.ID, end.Copy.Number = r.id, r.last.Number+1
 	if r.part == nil {

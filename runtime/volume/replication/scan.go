@@ -2,7 +2,6 @@ package replication
 
 import (
 	"context"
-	"fmt"
 	"io/fs"
 	"os"
 	"slices"
@@ -35,7 +34,7 @@ type scan struct {
 
 	ctx     context.Context // of run
 	entries []*entry
-	links   map[uint64]string // by inode, the first name
+	links   map[fileID]string // the first name of each file that has several
 	device  uint64
 	buf     []byte
 	looked  bool // something is not as it was, or was read again; if not, the index is the last one
@@ -45,9 +44,8 @@ type scan struct {
 	waited time.Duration // for the sink, and for the disk to write back
 }
 
-// settled is how much older than its reading a change must be for the next one to show in the
-// times of the file: their clock ticks.
-const settled = 20 * time.Millisecond
+// A fileID identifies a file. Inode numbers repeat between btrfs subvolumes.
+type fileID struct{ device, inode uint64 }
 
 // run walks over the tree in a folder.
 func (s *scan) run(ctx context.Context, dir string) (*index, error) {
@@ -55,7 +53,7 @@ func (s *scan) run(ctx context.Context, dir string) (*index, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
-	s.ctx, s.links, s.entries = ctx, map[uint64]string{}, nil
+	s.ctx, s.links, s.entries = ctx, map[fileID]string{}, nil
 	if s.last != nil {
 		s.entries = make([]*entry, 0, len(s.last.entries)+16)
 	}
@@ -96,7 +94,7 @@ func (s *scan) folder(fd int, at string) error {
 	now := time.Now()
 	names, err := dir.Readdirnames(-1)
 	if err != nil {
-		return fmt.Errorf("read the folder %q: %w", at, err)
+		return named(at, err)
 	}
 	slices.Sort(names)
 	for _, name := range names {
@@ -117,7 +115,7 @@ func (s *scan) folder(fd int, at string) error {
 func (s *scan) name(fd int, name, full string, now time.Time) error {
 	st, err := statAt(fd, name, 0)
 	if err != nil {
-		return &fs.PathError{Op: "stat", Path: full, Err: err}
+		return pathError("stat", full, err)
 	}
 	if st.mode&unix.S_IFMT == unix.S_IFSOCK {
 		return nil // of a process: it makes it anew
@@ -126,13 +124,15 @@ func (s *scan) name(fd int, name, full string, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if !e.folder() || st.device != s.device { // what is mounted in a volume is not of it
+	// Another file system that is mounted in a volume is not part of it. A btrfs subvolume is,
+	// although it has a device number of its own.
+	if !e.folder() || st.mountRoot && st.device != s.device {
 		s.entries = append(s.entries, e)
 		return nil
 	}
 	in, err := unix.Openat(fd, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return &fs.PathError{Op: "open", Path: full, Err: err}
+		return pathError("open", full, err)
 	}
 	s.entries = append(s.entries, e)
 	return s.folder(in, full)
@@ -142,14 +142,14 @@ func (s *scan) name(fd int, name, full string, now time.Time) error {
 func (s *scan) entry(fd int, name, full string, st status, now time.Time) (*entry, error) {
 	old := s.last.get(full)
 	if st.mode&unix.S_IFMT == unix.S_IFREG && st.links > 1 {
-		if first, ok := s.links[st.inode]; ok {
+		if first, ok := s.links[fileID{st.device, st.inode}]; ok {
 			if old != nil && old.link == first {
 				return old, nil
 			}
 			s.looked, s.differ = true, true
 			return &entry{path: full, mode: unix.S_IFREG, link: first}, nil
 		}
-		s.links[st.inode] = full
+		s.links[fileID{st.device, st.inode}] = full
 	}
 	if old != nil && old.link == "" && old.trusted && old.seen == st.stamp && (!old.regular() || s.to == nil || old.sameContent(s.have.get(full))) {
 		return old, nil
@@ -170,9 +170,9 @@ func (s *scan) entry(fd int, name, full string, st status, now time.Time) (*entr
 		e.xattrs, err = readAttributes(inFolder(fd, name))
 	}
 	if err != nil {
-		return nil, &fs.PathError{Op: "read", Path: full, Err: err}
+		return nil, pathError("read", full, err)
 	}
-	e.trusted = e.seen.ctime.before(now.Add(-settled)) && (!s.frozen || !e.regular())
+	e.trusted = e.seen.settledAt(now) && (!s.frozen || !e.regular())
 	s.differ = s.differ || !e.same(old)
 	return e, nil
 }

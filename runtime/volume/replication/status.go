@@ -1,11 +1,16 @@
 package replication
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
+	"math"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // A status is what the kernel says of a file.
@@ -14,6 +19,7 @@ type status struct {
 	mode, uid, gid, links uint32
 	special, device       uint64
 	sparse                bool
+	mountRoot             bool // true if the kernel does not report it
 }
 
 func statAt(fd int, name string, flags int) (status, error) {
@@ -33,7 +39,8 @@ func statAt(fd int, name string, flags int) (status, error) {
 			},
 			mode: uint32(st.Mode), uid: st.Uid, gid: st.Gid, links: st.Nlink,
 			special: unix.Mkdev(st.Rdev_major, st.Rdev_minor), device: unix.Mkdev(st.Dev_major, st.Dev_minor),
-			sparse: st.Blocks*512 < st.Size,
+			sparse:    st.Blocks*512 < st.Size,
+			mountRoot: st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 || st.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT == 0,
 		}, nil
 	}
 }
@@ -43,7 +50,33 @@ func gone(err error) bool {
 	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENXIO)
 }
 
-func (m moment) before(t time.Time) bool { return time.Unix(m.sec, int64(m.nsec)).Before(t) }
+// clockTick is an upper bound for the step of the kernel's clock for file times.
+const clockTick = 20 * time.Millisecond
+
+// coarse reports whether the time may come from a file system that stores whole seconds, such as
+// ext4 with 128-byte inodes.
+func (m moment) coarse() bool { return m.nsec == 0 }
+
+// settledAt reports whether every change after t gives the file another stamp. Otherwise the stamp
+// is what git calls racily clean: a second write within the same timestamp would not show.
+func (s stamp) settledAt(t time.Time) bool {
+	granularity := clockTick
+	if s.ctime.coarse() {
+		granularity += time.Second
+	}
+	return time.Unix(s.ctime.sec, int64(s.ctime.nsec)).Add(granularity).Before(t)
+}
+
+// storedAs reports whether a file system with less precision or range may store m as stored.
+func (m moment) storedAs(stored moment) bool {
+	clamped := math.MaxInt32 <= stored.sec && stored.sec < m.sec || m.sec < stored.sec && stored.sec <= math.MinInt32
+	return m == stored || stored.coarse() && (stored.sec == m.sec || clamped)
+}
+
+// pathError returns an error for a path in a volume that is safe to send through the API.
+func pathError(op, path string, err error) error {
+	return &fs.PathError{Op: op, Path: disk.QuotePath(cmp.Or(path, ".")), Err: err}
+}
 
 // inFolder names a file for calls that take no descriptor of its folder.
 func inFolder(fd int, name string) string {

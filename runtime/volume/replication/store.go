@@ -91,6 +91,8 @@ type Copy struct {
 	// Damaged is how many files Verify has found to be other than they were sent. The next copy
 	// mends them.
 	Damaged int64 `json:"damaged,omitempty"`
+	// Warning describes the extended attributes that this node's file system could not store.
+	Warning string `json:"warning,omitempty"`
 	// Index is the digest of the index that was written with it.
 	Index digest `json:"index,omitzero"`
 }

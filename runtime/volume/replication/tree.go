@@ -7,9 +7,10 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // A tree writes the files of a copy. All it does can be done once more, from the beginning,
@@ -61,24 +62,7 @@ func (t *tree) done() error {
 
 // folder opens a folder below the top, however long its path is.
 func (t *tree) folder(p string) (int, error) {
-	from := t.root
-	for {
-		part, rest := p, ""
-		if len(p) > 2048 {
-			cut := strings.LastIndexByte(p[:2048], '/')
-			part, rest = p[:cut], p[cut+1:]
-		}
-		fd, err := unix.Openat2(from, part, &unix.OpenHow{
-			Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS,
-		})
-		if from != t.root {
-			_ = unix.Close(from)
-		}
-		if err != nil || rest == "" {
-			return fd, err
-		}
-		from, p = fd, rest
-	}
+	return disk.OpenBeneath(t.root, p, unix.O_PATH|unix.O_DIRECTORY)
 }
 
 // name returns a name for a path by which the kernel finds it through no link. The folder is
@@ -99,7 +83,7 @@ func (t *tree) name(p string) (string, error) {
 		}
 	}
 	if err != nil {
-		return "", &fs.PathError{Op: "open", Path: dir, Err: err}
+		return "", pathError("open", dir, err)
 	}
 	t.leave() // where folders were made
 	t.in, t.at = fd, dir
@@ -133,7 +117,7 @@ func (t *tree) remove(p string) error {
 	}
 	err = os.RemoveAll(name)
 	t.leave() // it may have been in there
-	return err
+	return named(p, err)
 }
 
 // file begins a file, whose data comes next.
@@ -187,7 +171,7 @@ func (t *tree) zero(at, n int64) error {
 func named(p string, err error) error {
 	var at *fs.PathError
 	if errors.As(err, &at) {
-		return &fs.PathError{Op: at.Op, Path: p, Err: at.Err}
+		return pathError(at.Op, p, at.Err)
 	}
 	return err
 }
@@ -201,7 +185,7 @@ func (t *tree) place(e *entry) error {
 	}
 	st, err := statAt(unix.AT_FDCWD, name, 0)
 	if err != nil && !errors.Is(err, unix.ENOENT) {
-		return &fs.PathError{Op: "stat", Path: e.path, Err: err}
+		return pathError("stat", e.path, err)
 	}
 	there := err == nil
 	if there && st.mode&unix.S_IFMT == e.kind() {
@@ -237,7 +221,7 @@ func (t *tree) place(e *entry) error {
 		err = fmt.Errorf("its content is missing: %w", errMalformed)
 	}
 	if err != nil {
-		return &fs.PathError{Op: "make", Path: e.path, Err: err}
+		return pathError("make", e.path, err)
 	}
 	return nil
 }
@@ -247,7 +231,7 @@ func (t *tree) join(e *entry) error {
 	t.step("link " + e.path)
 	to, err := t.folder(path.Dir(e.link))
 	if err != nil {
-		return &fs.PathError{Op: "open", Path: path.Dir(e.link), Err: err}
+		return pathError("open", path.Dir(e.link), err)
 	}
 	defer unix.Close(to)
 	name, err := t.name(e.path)
@@ -256,10 +240,10 @@ func (t *tree) join(e *entry) error {
 	}
 	first, err := statAt(to, path.Base(e.link), 0)
 	if err != nil {
-		return &fs.PathError{Op: "stat", Path: e.link, Err: err}
+		return pathError("stat", e.link, err)
 	}
 	st, err := statAt(unix.AT_FDCWD, name, 0)
-	if err == nil && st.inode == first.inode {
+	if err == nil && st.inode == first.inode && st.device == first.device {
 		return nil
 	}
 	if err == nil {
@@ -271,7 +255,7 @@ func (t *tree) join(e *entry) error {
 		}
 	}
 	if err := unix.Linkat(to, path.Base(e.link), unix.AT_FDCWD, name, 0); err != nil {
-		return &fs.PathError{Op: "link", Path: e.path, Err: err}
+		return pathError("link", e.path, err)
 	}
 	return nil
 }
@@ -289,11 +273,11 @@ func (t *tree) dress(e *entry) error {
 	}
 	if e.kind() != unix.S_IFLNK {
 		if err := unix.Fchmodat(unix.AT_FDCWD, name, e.mode&0o7777, 0); err != nil {
-			return &fs.PathError{Op: "chmod", Path: e.path, Err: err}
+			return pathError("chmod", e.path, err)
 		}
 	}
-	if err := writeAttributes(name, e.xattrs); err != nil {
-		return &fs.PathError{Op: "set the attributes of", Path: e.path, Err: err}
+	if e.dropped, err = writeAttributes(name, e.xattrs); err != nil {
+		return pathError("set the attributes of", e.path, err)
 	}
 	return t.age(e)
 }
@@ -306,41 +290,9 @@ func (t *tree) age(e *entry) error {
 	}
 	when := unix.Timespec{Sec: e.mtime.sec, Nsec: int64(e.mtime.nsec)}
 	if err := unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{when, when}, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return &fs.PathError{Op: "set the time of", Path: e.path, Err: err}
+		return pathError("set the time of", e.path, err)
 	}
 	return nil
-}
-
-func writeAttributes(name, want string) error {
-	have, err := readAttributes(name)
-	if err != nil || have == want {
-		return err
-	}
-	wanted := attributesOf(want)
-	for n, old := range attributesOf(have) {
-		if value, ok := wanted[n]; ok && value == old {
-			delete(wanted, n)
-		} else if !ok {
-			if err := unix.Lremovexattr(name, n); err != nil && !errors.Is(err, unix.ENODATA) {
-				return fmt.Errorf("%s: %w", n, err)
-			}
-		}
-	}
-	for n, value := range wanted {
-		if err := unix.Lsetxattr(name, n, []byte(value), 0); err != nil {
-			return fmt.Errorf("%s: %w", n, err)
-		}
-	}
-	return nil
-}
-
-func attributesOf(encoded string) map[string]string {
-	out := map[string]string{}
-	for p := (&parser{b: []byte(encoded)}); len(p.b) > 0 && !p.failed; {
-		n := p.string()
-		out[n] = p.string()
-	}
-	return out
 }
 
 // inOrder sorts paths as a walk meets them.

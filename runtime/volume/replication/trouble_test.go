@@ -106,7 +106,7 @@ func TestWhatWouldFreezeForTooLongIsNotFrozen(t *testing.T) {
 func TestAVolumeThatRestsIsNotFrozen(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
 	b := Open(memoryDir(t))
-	time.Sleep(2 * settled) // the times of files tick by the wall clock
+	time.Sleep(2 * clockTick) // the times of files tick by the wall clock
 	freeze := func(ctx context.Context, work func(context.Context) error) error {
 		t.Error("it was frozen")
 		return work(ctx)
