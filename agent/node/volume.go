@@ -151,7 +151,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		readOnly = readOnly || v.NFS.ReadOnly
 		// The name of no PersistentVolume has an underscore.
 		export := volume.Manual{Name: "_" + v.Name, Path: v.NFS.Path, NFS: &volume.NFS{Server: v.NFS.Server, ReadOnly: v.NFS.ReadOnly}}
-		out.Source, err = made.Manual(ctx, uid, box, number, export, sub)
+		out.Source, err = w.mountManual(ctx, box, number, export, sub)
 		sub = ""
 	case core.ClaimOf(pod, v) != "":
 		claim := core.ClaimOf(pod, v)
@@ -162,7 +162,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		case err != nil:
 		case bound.Manual != nil:
 			readOnly = readOnly || bound.Manual.ReadOnly
-			out.Source, err = made.Manual(ctx, uid, box, number, containerspec.ManualOf(pod, &bound), sub)
+			out.Source, err = w.mountManual(ctx, box, number, containerspec.ManualOf(pod, &bound), sub)
 		default:
 			// One that a container has been started with is there, or lost.
 			keep := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Aside: bound.Aside, Owner: containerspec.OwnerOf(pod)}

@@ -67,5 +67,12 @@ func (s *Store) mountNFS(ctx context.Context, pod string, v Manual) (string, err
 	if err := os.Mkdir(at, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
-	return at, v.NFS.mount(ctx, v.Path, at)
+	key := fmt.Sprintf("%s:%s %q", v.NFS.Server, v.Path, v.NFS.Options)
+	err := s.network.mount(ctx, key, at, func(ctx context.Context, dir string) error {
+		return v.NFS.mount(ctx, v.Path, dir, unix.Mount)
+	})
+	if errors.Is(err, errMountTimeout) {
+		err = v.NFS.explain(v.Path, err)
+	}
+	return at, err
 }

@@ -50,6 +50,8 @@ func (n *NFS) split() (flags uintptr, version, port string, rest []string) {
 			case "", "retry", "addr", "clientaddr":
 			case "vers", "nfsvers":
 				version = value
+			case "v2", "v3", "v4", "v4.0", "v4.1", "v4.2":
+				version = name[1:]
 			case "port":
 				port = value
 				rest = append(rest, one)
@@ -64,8 +66,29 @@ func (n *NFS) split() (flags uintptr, version, port string, rest []string) {
 	return flags | unix.MS_NODEV, version, port, rest
 }
 
-// mount mounts an export of the server in the kernel.
-func (n *NFS) mount(ctx context.Context, export, at string) error {
+// nfsVersions returns the protocol versions to try, in order. The kernel does not negotiate: it
+// reads "vers=4" as 4.0, which many servers have disabled.
+func nfsVersions(version string, options []string) []string {
+	if version != "" && version != "4" {
+		return []string{version}
+	}
+	if slices.ContainsFunc(options, func(o string) bool { return strings.HasPrefix(o, "minorversion=") }) {
+		return []string{"4"}
+	}
+	return []string{"4.2", "4.1", "4.0"}
+}
+
+// versionRefused reports whether a lower minor version may succeed. A kernel without support for a
+// version returns EINVAL, and some servers answer one with EACCES.
+func versionRefused(err error) bool {
+	return errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EACCES)
+}
+
+// A mountFunc is unix.Mount.
+type mountFunc func(source, target, fstype string, flags uintptr, data string) error
+
+// mount mounts an export with the highest version that both sides support. It can block forever.
+func (n *NFS) mount(ctx context.Context, export, at string, mount mountFunc) error {
 	flags, version, port, rest := n.split()
 	server, client, err := n.reach(ctx, port)
 	if err != nil {
@@ -75,21 +98,25 @@ func (n *NFS) mount(ctx context.Context, export, at string) error {
 	if server.Is6() {
 		host = "[" + host + "]"
 	}
-	versions := []string{version}
-	if version == "" {
-		versions = []string{"4.2", "4.1", "4.0"}
-	}
-	for _, v := range versions {
+	var failure error
+	for _, v := range nfsVersions(version, rest) {
 		data := append([]string{"vers=" + v, "addr=" + server.String(), "clientaddr=" + client.String()}, rest...)
 		if strings.HasPrefix(v, "3") {
 			data = slices.Delete(data, 2, 3) // of version 4 alone
 		}
-		err = unix.Mount(host+":"+export, at, "nfs", flags, strings.Join(data, ","))
-		if !errors.Is(err, unix.EPROTONOSUPPORT) {
+		err := mount(host+":"+export, at, "nfs", flags, strings.Join(data, ","))
+		if !versionRefused(err) {
+			return n.explain(export, err)
+		}
+		// Keep "access denied" from 4.2 when the server then refuses 4.0 as a version.
+		if !errors.Is(failure, unix.EACCES) && (failure == nil || !errors.Is(err, unix.EPROTONOSUPPORT)) {
+			failure = err
+		}
+		if ctx.Err() != nil {
 			break
 		}
 	}
-	return n.explain(export, err)
+	return n.explain(export, failure)
 }
 
 // reach finds the address of the server, and the own one by which it is reached.
@@ -112,6 +139,8 @@ func (n *NFS) explain(export string, err error) error {
 	switch {
 	case err == nil:
 		return nil
+	case errors.Is(err, errMountTimeout):
+		hint = ": the server accepts connections but does not respond"
 	case errors.Is(err, unix.ENODEV):
 		hint = ": the kernel of this node has no NFS client: \"modprobe nfs\" loads it"
 	case errors.Is(err, unix.EPROTONOSUPPORT):

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -34,12 +35,52 @@ func TestASilentServerIsToldAtOnce(t *testing.T) {
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	l.Close()
 	n := NFS{Server: "127.0.0.1", Options: []string{"port=" + port}}
-	if err := n.mount(t.Context(), "/data", t.TempDir()); err == nil || !strings.Contains(err.Error(), "nfs server 127.0.0.1 does not answer") {
+	if err := n.mount(t.Context(), "/data", t.TempDir(), unix.Mount); err == nil || !strings.Contains(err.Error(), "nfs server 127.0.0.1 does not answer") {
 		t.Errorf("got %v", err)
 	}
 	for cause, want := range map[error]string{unix.ENODEV: "modprobe nfs", unix.EPROTONOSUPPORT: "nfsvers=3", unix.EACCES: "let this node in"} {
 		if err := n.explain("/data", cause); !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestNFSVersionNegotiation(t *testing.T) {
+	t.Parallel()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	for _, tt := range []struct {
+		options string
+		answers map[string]error // by version; others are not supported
+		tried   string
+		want    error
+	}{
+		{"", map[string]error{"4.2": nil}, "4.2", nil},
+		{"nfsvers=4", map[string]error{"4.1": nil}, "4.2 4.1", nil},
+		{"vers=4", map[string]error{"4.2": unix.EINVAL, "4.0": nil}, "4.2 4.1 4.0", nil},
+		{"v4", map[string]error{"4.2": unix.ENOENT}, "4.2", unix.ENOENT},
+		{"vers=4", map[string]error{"4.2": unix.EACCES}, "4.2 4.1 4.0", unix.EACCES},
+		{"", nil, "4.2 4.1 4.0", unix.EPROTONOSUPPORT},
+		{"nfsvers=4.1", nil, "4.1", unix.EPROTONOSUPPORT},
+		{"vers=4,minorversion=1", map[string]error{"4": nil}, "4", nil},
+		{"nfsvers=3", map[string]error{"3": nil}, "3", nil},
+	} {
+		var tried []string
+		n := NFS{Server: "127.0.0.1", Options: []string{tt.options, "port=" + port}}
+		err := n.mount(t.Context(), "/data", "/mnt", func(_, _, _ string, _ uintptr, data string) error {
+			version, _, _ := strings.Cut(strings.TrimPrefix(data, "vers="), ",")
+			tried = append(tried, version)
+			if err, ok := tt.answers[version]; ok {
+				return err
+			}
+			return unix.EPROTONOSUPPORT
+		})
+		if got := strings.Join(tried, " "); got != tt.tried || !errors.Is(err, tt.want) {
+			t.Errorf("%q: tried %s, got %v; want %s, %v", tt.options, got, err, tt.tried, tt.want)
 		}
 	}
 }

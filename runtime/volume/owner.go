@@ -2,13 +2,15 @@ package volume
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
-
-	"github.com/skein-dev/skein/runtime/disk"
+	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
 // What a group may do to the files of a volume, and to its folders beside.
@@ -18,8 +20,8 @@ const (
 	folderBits   = fs.ModeSetgid | 0o110
 )
 
-// own gives all of a volume to a group, and lets what is made in it later be the
-// group's too. Links are not followed: a container may have made them.
+// own applies an fsGroup: it gives the group access to all files of a volume, and makes new files
+// inherit the group. It follows no symlinks, since a container may have created them.
 func own(dir string, o Owner, bits fs.FileMode) error {
 	if o.Group <= 0 {
 		return nil
@@ -30,35 +32,25 @@ func own(dir string, o Owner, bits fs.FileMode) error {
 			return nil
 		}
 	}
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return err
+	if err := disk.Walk(dir, func(e *disk.Entry) error { return ownOne(e, int(o.Group), bits) }); err != nil {
+		return fmt.Errorf("apply fsGroup %d: %w", o.Group, err)
 	}
-	defer func() { _ = root.Close() }() // nothing was written to it
-	return fs.WalkDir(root.FS(), ".", func(path string, e fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // a container has removed it meanwhile
-		}
-		if err != nil {
-			return err
-		}
-		return ignoreGone(ownOne(root, filepath.FromSlash(path), e.Type(), o.Group, bits))
-	})
+	return nil
 }
 
-func ownOne(root *os.Root, path string, kind fs.FileMode, group int64, bits fs.FileMode) error {
-	if kind&fs.ModeSymlink != 0 {
-		return root.Lchown(path, -1, int(group))
+func ownOne(e *disk.Entry, group int, bits fs.FileMode) error {
+	if e.Type() == unix.S_IFLNK {
+		return unix.Fchownat(e.Dir, e.Name, -1, group, unix.AT_SYMLINK_NOFOLLOW)
 	}
-	if !kind.IsDir() && !kind.IsRegular() {
-		return nil // a socket or a pipe, of whoever made it
+	if e.Type() != unix.S_IFDIR && e.Type() != unix.S_IFREG {
+		return nil // sockets, FIFOs and devices keep their owner
 	}
-	f, err := root.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	f, err := e.Open()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := f.Chown(-1, int(group)); err != nil {
+	if err := f.Chown(-1, group); err != nil {
 		return err
 	}
 	info, err := f.Stat()
@@ -70,6 +62,61 @@ func ownOne(root *os.Root, path string, kind fs.FileMode, group int64, bits fs.F
 		mode |= folderBits
 	}
 	return f.Chmod(mode)
+}
+
+// applyGroup applies a Pod's fsGroup to a persistent volume, unless it was applied to the same data
+// before. Applying it again would undo the application's own modes: PostgreSQL refuses a data
+// directory whose mode has changed from 0700 to 2770.
+func (s *Store) applyGroup(who identity, o Owner) error {
+	dir := s.persistent(who.ID, dataDir)
+	applied := who.Group
+	if applied == 0 { // also after a restore, which writes a new volume.json
+		applied = appliedGroup(dir)
+	}
+	if o.Group > 0 && applied != o.Group {
+		if err := own(dir, o, writableBits); err != nil {
+			return err
+		}
+		applied = o.Group
+	}
+	markGroup(dir, applied)
+	if who.Group == applied {
+		return nil
+	}
+	who.Group = applied
+	return s.writeIdentity(s.persistent(who.ID), who)
+}
+
+// appliedGroup returns the fsGroup that was last applied to the files in dir, or 0. Data of older
+// builds has no mark, but own leaves its group and the setgid bit on the root.
+func appliedGroup(dir string) int64 {
+	if group, ok := markedGroup(dir); ok {
+		return group
+	}
+	var st unix.Stat_t
+	if unix.Lstat(dir, &st) == nil && st.Mode&unix.S_ISGID != 0 {
+		return int64(st.Gid)
+	}
+	return 0
+}
+
+func markedGroup(dir string) (group int64, ok bool) {
+	value, err := xattr.Get(dir, xattr.FSGroup)
+	if err == nil {
+		group, err = strconv.ParseInt(value, 10, 64)
+	}
+	return group, err == nil
+}
+
+// markGroup records the applied fsGroup in the data itself, so that it is part of every replica and
+// backup. If the file system cannot store the mark, appliedGroup infers the group.
+func markGroup(dir string, group int64) {
+	if marked, ok := markedGroup(dir); ok && marked == group {
+		return
+	}
+	if xattr.Set(dir, xattr.Attr{Name: xattr.FSGroup, Value: strconv.FormatInt(group, 10)}) != nil {
+		_ = unix.Lremovexattr(dir, xattr.FSGroup) // a stale mark is worse than none
+	}
 }
 
 // ignoreGone passes over what a container has removed or swapped for a link

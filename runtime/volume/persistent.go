@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -70,16 +71,13 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	if err := s.stay(v.ID); err != nil {
 		return "", err
 	}
-	dir := s.persistent(v.ID, dataDir)
-	if v.Owner.Group > 0 && who.Group != v.Owner.Group {
-		if err := own(dir, v.Owner, writableBits); err != nil {
-			return "", err
-		}
-		who.Group = v.Owner.Group
-		if err := s.writeIdentity(s.persistent(v.ID), who); err != nil {
-			return "", err
-		}
+	defer s.lockVolume(v.ID)()
+	if err := s.applyGroup(who, v.Owner); err != nil {
+		return "", err
 	}
+	// A quota problem must not keep the Pod from starting. Limit reports it, and the next mount retries.
+	_ = s.enroll(v.ID)
+	dir := s.persistent(v.ID, dataDir)
 	if sub != "" {
 		return s.Sub(pod, container, number, dir, sub)
 	}
@@ -89,6 +87,14 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	}
 	defer unix.Close(fd)
 	return s.mountAt(fd, pod, subDir, container, number)
+}
+
+// lockVolume serializes the preparation and mounting of one volume.
+func (s *Store) lockVolume(id string) (unlock func()) {
+	value, _ := s.locks.LoadOrStore(id, new(sync.Mutex))
+	mu := value.(*sync.Mutex)
+	mu.Lock()
+	return mu.Unlock
 }
 
 // identify reads who a volume is. What is not there does not exist; what is damaged is
@@ -139,6 +145,7 @@ func (s *Store) make(ctx context.Context, id string, generation int64, begin fun
 			return who, errors.Join(fmt.Errorf("copy the image's files: %w", err), os.RemoveAll(part))
 		}
 	}
+	markGroup(data, 0) // the setgid bit of an image's directory is not a sign of an fsGroup
 	if err := s.writeIdentity(part, who); err != nil {
 		return who, err
 	}

@@ -3,11 +3,12 @@ package volume
 import (
 	"io/fs"
 	"os"
-	"path/filepath"
 	"runtime"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/disk"
 )
 
 // A quota is a file system's limits by project: what is made in a folder belongs to the
@@ -17,8 +18,8 @@ type quota interface {
 	Enforced(dir string) bool
 	// Project tells to which project a folder belongs; 0: to none.
 	Project(dir string) (uint32, error)
-	// Assign gives a folder, and all that is in it or will be made there, to a project. The
-	// folder itself comes last: one that belongs to a project is whole.
+	// Assign puts a directory, the directories and regular files below it, and all future files
+	// into a project. The directory itself comes last, so its project shows that Assign finished.
 	Assign(dir string, project uint32) error
 	// Limit lets a project have so many bytes.
 	Limit(dir string, project uint32, bytes int64) error
@@ -116,31 +117,28 @@ func (projects) Project(dir string) (uint32, error) {
 	return attr.Project, err
 }
 
-func (p projects) Assign(dir string, project uint32) error {
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = root.Close() }()
-	set := func(name string, folder bool) error {
-		f, err := root.OpenFile(filepath.FromSlash(name), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+func (projects) Assign(dir string, project uint32) error {
+	// Directories come before their contents, so files that are created meanwhile inherit.
+	err := disk.Walk(dir, func(e *disk.Entry) error {
+		if e.IsRoot() || e.Type() != unix.S_IFDIR && e.Type() != unix.S_IFREG {
+			return nil
+		}
+		f, err := e.Open()
 		if err != nil {
-			return ignoreGone(err)
+			return err
 		}
 		defer f.Close()
-		return assign(f, project, folder)
-	}
-	// What is made meanwhile inherits the project from its folder, which comes first.
-	err = fs.WalkDir(root.FS(), ".", func(name string, e fs.DirEntry, err error) error {
-		if err != nil || name == "." || !e.IsDir() && !e.Type().IsRegular() {
-			return ignoreGone(err)
-		}
-		return set(name, e.IsDir())
+		return assign(f, project, e.Type() == unix.S_IFDIR)
 	})
 	if err != nil {
 		return err
 	}
-	return set(".", true)
+	root, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	return assign(root, project, true)
 }
 
 func assign(f *os.File, project uint32, folder bool) error {

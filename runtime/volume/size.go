@@ -121,17 +121,24 @@ func (s *Store) FreeCopies() error {
 
 func ours(project uint32) bool { return project >= firstProject && project-firstProject < projectCount }
 
-// freeProject chooses a project for a volume that no other folder of the store has. Nothing
-// is written down: what belongs to a project says so itself.
+// freeProject chooses a project for a volume that no other directory of the store has. The choice
+// is remembered, because Assign marks the volume's directory last and Limit can race with enroll.
 func (s *Store) freeProject(id string) (uint32, error) {
+	s.projectsMu.Lock()
+	defer s.projectsMu.Unlock()
 	taken := map[uint32]bool{}
+	for other, project := range s.projects {
+		if other != id {
+			taken[project] = true
+		}
+	}
 	for _, pattern := range []string{"*", ".*/*"} { // volumes; their copies, which may have been volumes here
 		found, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, pattern))
 		if err != nil {
 			return 0, err
 		}
 		for _, dir := range found {
-			if project, err := s.quota.Project(dir); err == nil {
+			if project, err := s.quota.Project(dir); err == nil && dir != s.persistent(id) {
 				taken[project] = true
 			}
 		}
@@ -140,6 +147,7 @@ func (s *Store) freeProject(id string) (uint32, error) {
 	_, _ = sum.Write([]byte(id)) // it does not fail
 	for i := range uint32(projectCount) {
 		if project := firstProject + (sum.Sum32()+i)%projectCount; !taken[project] {
+			s.projects[id] = project
 			return project, nil
 		}
 	}

@@ -43,6 +43,11 @@ type Store struct {
 	cfg     Config
 	quota   quota
 	marking sync.Mutex // held by who marks the folder of persistent volumes
+	locks   sync.Map   // *sync.Mutex by volume ID
+	network *slowMounts
+
+	projectsMu sync.Mutex
+	projects   map[string]uint32 // chosen by freeProject, by volume ID
 }
 
 // The folders of one Pod in RunDir. That of a Pod in StateDir holds its volumes.
@@ -75,7 +80,11 @@ func Open(cfg Config) (*Store, error) {
 	if err := unix.Mount("", cfg.RunDir, "", unix.MS_PRIVATE, ""); err != nil {
 		return nil, &fs.PathError{Op: "make private", Path: cfg.RunDir, Err: err}
 	}
-	s := &Store{cfg: cfg, quota: projects{}, Copies: replication.Open(cfg.KeepDir)}
+	network, err := openSlowMounts(filepath.Join(cfg.RunDir, stagingDir))
+	if err != nil {
+		return nil, err
+	}
+	s := &Store{cfg: cfg, quota: projects{}, Copies: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
 	s.Copies.Present = s.Present
 	return s, errors.Join(s.mark(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
@@ -102,7 +111,7 @@ func MountMemory(dir, options string) error {
 
 func mountPoint(path string) bool {
 	var st unix.Statx_t
-	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
+	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_STATX_DONT_SYNC, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
 // Dirs are the folders in which every mount of a volume is, below the Pod's uid.
@@ -169,8 +178,15 @@ func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 		}
 	}
 	owner := e.Owner
-	owner.OnMismatch = owner.OnMismatch || !made // it was done when the Pod began
-	return dir, own(dir, owner, writableBits)
+	if marked, _ := markedGroup(dir); owner.Group <= 0 || marked == owner.Group {
+		return dir, nil
+	}
+	owner.OnMismatch = owner.OnMismatch || !made // an unmarked volume may be in use already
+	if err := own(dir, owner, writableBits); err != nil {
+		return "", err
+	}
+	markGroup(dir, owner.Group)
+	return dir, nil
 }
 
 // makeDir makes a folder and those around it, and tells whether it was not there.
