@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -88,6 +89,11 @@ func (s *session) copy(c *cli.Context) error {
 	cluster, err := s.connect(c)
 	if err != nil {
 		return err
+	}
+	for _, p := range []place{from, to} {
+		if p.pod != "" && !utf8.ValidString(p.path) {
+			return failed("copy the directory that contains it", "the path %q in the container is not UTF-8", p.path)
+		}
 	}
 	if from.namespace+to.namespace == "" {
 		s.enterProject(c, cluster, from.pod+to.pod) // one of them has one

@@ -277,7 +277,7 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 	if err := tarcopy.WriteFile(f, h, u.in); err != nil {
 		return err
 	}
-	return u.root.Chtimes(name, h.ModTime, h.ModTime)
+	return tarcopy.SetModTime(u.root, name, h.ModTime)
 }
 
 // linksRestored writes a tar of a container anew, in which files with several names are

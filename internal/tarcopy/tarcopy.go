@@ -111,7 +111,7 @@ func (d *Dirs) Create(root *os.Root, name string, h *tar.Header) error {
 func (d *Dirs) Finish(root *os.Root, chmod func(name string, mode fs.FileMode) error) error {
 	var errs []error
 	for _, h := range slices.Backward(d.created) {
-		errs = append(errs, chmod(h.Name, perm(&h)), root.Chtimes(h.Name, h.ModTime, h.ModTime))
+		errs = append(errs, chmod(h.Name, perm(&h)), SetModTime(root, h.Name, h.ModTime))
 	}
 	return errors.Join(errs...)
 }

@@ -129,7 +129,7 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 	}
 	err = tarcopy.WriteFile(f, h, u.in)
 	if err == nil {
-		err = u.root.Chtimes(aside, h.ModTime, h.ModTime)
+		err = tarcopy.SetModTime(u.root, aside, h.ModTime)
 	}
 	if err == nil {
 		err = u.root.Rename(aside, name)

@@ -1,0 +1,18 @@
+//go:build !unix
+
+package tarcopy
+
+import (
+	"math"
+	"os"
+	"time"
+)
+
+// setDistantModTime sets the closest time that package os can.
+func setDistantModTime(root *os.Root, name string, t time.Time) error {
+	closest := time.Unix(0, math.MaxInt64)
+	if t.Unix() < 0 {
+		closest = time.Unix(0, math.MinInt64)
+	}
+	return root.Chtimes(name, closest, closest)
+}
