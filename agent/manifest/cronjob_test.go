@@ -14,8 +14,7 @@ import (
 func TestCronJobErrors(t *testing.T) {
 	faulty(t, "cronjob_errors.txt", objecttest.CronJob, []fault{
 		{"30 2 * * mon-fri", `"* */15 * * * *"`},
-		{"30 2 * * mon-fri", `"0 0 31 2 *"`},
-		{"30 2 * * mon-fri", `"@every 5m"`},
+		{"30 2 * * mon-fri", `"@every 1d"`},
 		{"30 2 * * mon-fri", `"CRON_TZ=Asia/Tokyo 0 3 * * *"`},
 		{"  schedule: 30 2 * * mon-fri\n", ""},
 		{"Europe/Berlin", "Europe/Berln"},

@@ -85,6 +85,7 @@ const (
 //	   leases of addresses that end within a second
 //	11 hosts that probes and hooks name; tokens of ServiceAccounts; PersistentVolumes of other drivers of CSI
 //	12 backup schedules that end a week with Sunday (7, fri-sun) or spell a descriptor freely (@Daily)
+//	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims
 const FormatNewest = 12
 
 // kinds lists the kinds, in the order in which people see them. DESIGN.md

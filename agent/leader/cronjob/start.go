@@ -302,7 +302,11 @@ func (p *plan) makeRoom(create *logv1.Op) (why string, err error) {
 // newJob returns the Job of a time. Its name is made of that.
 func (p *plan) newJob(at time.Time) *batchv1.Job {
 	template := p.cron.Spec.JobTemplate.DeepCopy()
-	name, note, value := fmt.Sprintf("%s-%d", p.cron.Name, at.Unix()/60), batch.AnnotationScheduledAt, at.Format(time.RFC3339)
+	stamp := at.Unix() / 60
+	if every := p.schedule.Interval(); every > 0 && every < time.Minute {
+		stamp = at.Unix()
+	}
+	name, note, value := fmt.Sprintf("%s-%d", p.cron.Name, stamp), batch.AnnotationScheduledAt, at.Format(time.RFC3339)
 	if p.extra {
 		name, note, value = fmt.Sprintf("%s-x%d", p.cron.Name, at.Unix()/60), batch.AnnotationExtraRun, "true"
 	}

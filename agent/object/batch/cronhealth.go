@@ -108,6 +108,8 @@ func cronJobProgress(c *batchv1.CronJob, _ []*corev1.Pod) kind.Progress {
 		return kind.Progress{}
 	case r.Suspended:
 		return kind.Progress{Done: true, Summary: "suspended"}
+	case len(r.Next) == 0:
+		return kind.Progress{Done: true, Summary: "never due"}
 	}
 	return kind.Progress{Done: true, Summary: "next " + NextText(InZone(c, r.Next))}
 }
@@ -132,6 +134,9 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, from kind.Facts) {
 		e.State = e.Object + ": " + err.Error()
 	case Suspended(c):
 		e.State = e.Object + " is suspended, and starts nothing"
+	case s.Never():
+		e.State = e.Object + " is never due"
+		e.Add("schedule", e.Now, fmt.Sprintf("Why it never runs: the schedule %q names a day that does not exist", c.Spec.Schedule))
 	default:
 		e.State = e.Object + " is due next on " + NextText(s.Upcoming(e.Now, 1))
 	}

@@ -41,8 +41,8 @@ func CronJobKind() *kind.Kind {
 		Runs: func(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) ([]string, [][]string) {
 			return CronRunColumns, CronRunRows(c, pods, now)
 		},
-		TellCreated: func(c *batchv1.CronJob, _ []*corev1.Event) []string { return tellSteps(c) },
-		TellChanged: tellCronJobChanged, Preview: previewCronJob,
+		TellCreated: func(c *batchv1.CronJob, _ []*corev1.Event) []string { return append(tellSteps(c), warnNeverDue(c)...) },
+		TellChanged: tellCronJobChanged, Preview: previewCronJob, NewIn: cronJobFormat,
 	})
 }
 
@@ -114,22 +114,38 @@ func ScheduleOf(c *batchv1.CronJob) (*schedule.Schedule, error) {
 	if !known {
 		return nil, fmt.Errorf("there is no time zone %q", name)
 	}
-	return schedule.Parse(c.Spec.Schedule, zone)
+	s, err := schedule.Parse(c.Spec.Schedule, zone)
+	if err != nil {
+		return nil, err
+	}
+	return s.StartingAt(c.CreationTimestamp.Time), nil
+}
+
+// formatIntervals is the first stored format whose builds parse "@every" and schedules that are
+// never due.
+const formatIntervals = 12
+
+func cronJobFormat(c *batchv1.CronJob) (format uint32, because string) {
+	if s, err := schedule.Parse(c.Spec.Schedule, time.UTC); err == nil && (s.Interval() > 0 || s.Never()) {
+		return formatIntervals, "spec.schedule"
+	}
+	return 0, ""
 }
 
 // Suspended tells whether a CronJob starts nothing for now.
 func Suspended(c *batchv1.CronJob) bool { return c.Spec.Suspend != nil && *c.Spec.Suspend }
 
-// NextText names some times, with their weekday: by it one sees that "0 4 13 * 5" is not only
-// Friday the 13th.
+// NextText lists times, or returns "never" for none. The weekdays show the user that "0 4 13 * 5"
+// is not only Friday the 13th.
 func NextText(times []time.Time) string {
+	if len(times) == 0 {
+		return "never"
+	}
 	out := make([]string, len(times))
 	for i, t := range times {
 		out[i] = t.Format("Mon 2006-01-02 15:04")
 	}
-	if len(times) > 0 {
-		out[len(out)-1] += " " + zoneText(times[0])
-	}
+	out[len(out)-1] += " " + zoneText(times[0])
 	return strings.Join(out, ", ")
 }
 

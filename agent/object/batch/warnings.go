@@ -36,10 +36,22 @@ func tellSteps(c *batchv1.CronJob) (out []string) {
 	return out
 }
 
+// warnNeverDue warns about a schedule that is never due. It is common on a suspended CronJob that
+// only serves as a template for "create job --from".
+func warnNeverDue(c *batchv1.CronJob) []string {
+	if s, err := ScheduleOf(c); err != nil || !s.Never() || Suspended(c) {
+		return nil
+	}
+	return []string{fmt.Sprintf("cronjob/%s will never run: the schedule %q names a day that does not exist", c.Name, c.Spec.Schedule)}
+}
+
 func tellCronJobChanged(c, was *batchv1.CronJob, now time.Time) ([]string, error) {
 	out, err := tellResumed(c, was, now)
 	if c.Spec.Schedule != was.Spec.Schedule {
 		out = append(out, tellSteps(c)...)
+	}
+	if c.Spec.Schedule != was.Spec.Schedule || Suspended(was) {
+		out = append(out, warnNeverDue(c)...)
 	}
 	return out, err
 }
@@ -47,7 +59,7 @@ func tellCronJobChanged(c, was *batchv1.CronJob, now time.Time) ([]string, error
 // previewCronJob names the next times of a CronJob that is not stored yet.
 func previewCronJob(c *batchv1.CronJob, now time.Time) string {
 	s, err := ScheduleOf(c)
-	if err != nil || Suspended(c) {
+	if err != nil || Suspended(c) || s.Never() {
 		return ""
 	}
 	return "cronjob/" + c.Name + " would run next " + NextText(s.Upcoming(now, 3))

@@ -6,14 +6,19 @@ import (
 	"time"
 )
 
-// ParseBackup parses a backup schedule. It differs from [Parse] in two ways, on which stored
-// schedules rely. It ignores empty list items, plus signs and the end of a range that starts
+// ParseBackup parses a backup schedule. It rejects "@every" and schedules that are never due, and
+// differs from [Parse] in two more ways, on which stored schedules rely.
+//
+// It ignores empty list items, plus signs and the end of a range that starts
 // with "*". And the schedule always follows elapsed time: when clocks change, a skipped time is
 // not due and a repeated time is due twice.
 func ParseBackup(text string, zone *time.Location) (*Schedule, error) {
 	s, err := parse(text, zone, (*field).parseLenient)
 	if err != nil {
 		return nil, err
+	}
+	if s.Never() {
+		return nil, &Error{"there is no such day", "no month that it names has the day"}
 	}
 	if s.minute == 0 {
 		return nil, &Error{Msg: "the list of minutes is empty"}

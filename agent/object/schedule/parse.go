@@ -38,9 +38,12 @@ var short = map[string]string{
 	"@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@hourly": "0 * * * *",
 }
 
-// Parse reads a schedule as cron has it: "30 3 * * mon-fri", "*/15 * * * *", "@daily". Its times are
-// those of a zone. What it refuses it tells by an *Error.
+// Parse parses a schedule such as "30 3 * * mon-fri", "@daily" or "@every 90m", with its times in
+// zone. The schedule may be one that is never due. Errors are of type *Error.
 func Parse(text string, zone *time.Location) (*Schedule, error) {
+	if words := strings.Fields(text); len(words) > 0 && strings.EqualFold(words[0], "@every") {
+		return parseInterval(words[1:], zone)
+	}
 	return parse(text, zone, (*field).parse)
 }
 
@@ -76,9 +79,6 @@ func parse(text string, zone *time.Location, parseField fieldParser) (*Schedule,
 	}
 	s.either = !every[2] && !every[4]
 	s.elapsed = written[0][0] == '*' || written[1][0] == '*' || written[0][0] == '?' || written[1][0] == '?'
-	if _, ever := s.match(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)); !ever {
-		return nil, &Error{"there is no such day", "no month that it names has the day"}
-	}
 	return s, nil
 }
 

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/robfig/cron/v3"
 )
 
 func TestWhatIsRefusedSaysWhatWasMeant(t *testing.T) {
@@ -26,9 +28,9 @@ func TestWhatIsRefusedSaysWhatWasMeant(t *testing.T) {
 		"+1 * * * *":                         "no number",
 		"1,,2 * * * *":                       "no number",
 		"0 0 L * *":                          "no number",
-		"0 0 31 2 *":                         "there is no such day",
-		"0 0 31 4,6,9,11 *":                  "there is no such day",
-		"@every 5m":                          "there is no @every 5m",
+		"@every":                             "takes one duration",
+		"@every 1d":                          "not a positive duration",
+		"@every -5m":                         "not a positive duration",
 		"@reboot":                            "there is no @reboot",
 		"CRON_TZ=Asia/Tokyo 0 3 * * *":       "timeZone: Asia/Tokyo",
 		strings.Repeat("9", 99) + " * * * *": "no number",
@@ -58,8 +60,49 @@ func TestParseEdgeCases(t *testing.T) {
 	}
 }
 
+func TestScheduleThatIsNeverDue(t *testing.T) {
+	t.Parallel()
+	for text, never := range map[string]bool{"0 0 31 2 *": true, "0 0 31 4,6,9,11 *": true, "0 0 29 2 *": false, "0 0 31 2 mon": false, "@every 1h": false} {
+		s, err := Parse(text, time.UTC)
+		if err != nil {
+			t.Fatalf("%q: %v", text, err)
+		}
+		if next := s.Next(time.Unix(1_800_000_000, 0)); s.Never() != never || next.IsZero() != never {
+			t.Errorf("%q: Never() = %v and next is %v, want never = %v", text, s.Never(), next, never)
+		}
+		if _, err := ParseBackup(text, time.UTC); never && err == nil {
+			t.Errorf("%q is accepted as a backup schedule", text)
+		}
+	}
+}
+
+// Kubernetes applies robfig/cron's schedule to the creation time, and then to each result.
+func TestIntervalsMatchKubernetes(t *testing.T) {
+	t.Parallel()
+	created := time.Date(2026, 3, 28, 22, 17, 41, 0, time.UTC)
+	berlin, _ := Zone("Europe/Berlin") // its clocks change that night
+	for _, text := range []string{"@every 90m", "@every 1h30m10s", "@every 1.9s", "@every 1ms", "@every 168h"} {
+		reference, err := cron.ParseStandard(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s, err := Parse(text, berlin)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = s.StartingAt(created)
+		for last, i := created, 0; i < 5; i++ {
+			want := reference.Next(last)
+			if got, late := s.Next(last), s.Next(want.Add(-1)); !got.Equal(want) || !late.Equal(want) {
+				t.Fatalf("%q after %v: got %v and %v, want %v", text, last, got, late, want)
+			}
+			last = want
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
-	for _, text := range []string{"*/15 0-5,7 1/3 jan-mar mon", "@daily", "0 0 29 2 *", "* */15 * * * *", "TZ=UTC 0 0 * * *"} {
+	for _, text := range []string{"*/15 0-5,7 1/3 jan-mar mon", "@daily", "0 0 29 2 *", "* */15 * * * *", "TZ=UTC 0 0 * * *", "@every 90m", "0 0 31 2 *"} {
 		f.Add(text, int64(1_800_000_000))
 	}
 	f.Fuzz(func(t *testing.T, text string, unix int64) {
@@ -69,7 +112,7 @@ func FuzzParse(f *testing.F) {
 		}
 		after := time.Unix(unix%(1<<33), 0)
 		next := s.Next(after)
-		if !next.After(after) || next.Second() != 0 {
+		if next.IsZero() != s.Never() || !s.Never() && !next.After(after) || s.Interval() == 0 && next.Second() != 0 {
 			t.Errorf("%q: after %v comes %v", text, after, next)
 		}
 	})

@@ -12,12 +12,16 @@ import (
 	"time"
 )
 
-// A Schedule is the times at which something is due, each on a whole minute.
+// A Schedule is the times at which something is due: whole minutes that match five fields, or
+// fixed intervals.
 type Schedule struct {
 	minute, hour, day, month, weekday set
 	either                            bool // day of the month and weekday are both given: one suffices
 	elapsed                           bool // it goes by the time that has elapsed
 	zone                              *time.Location
+
+	interval time.Duration // whole seconds; if not 0, the fields are unused
+	start    int64         // Unix time from which intervals count
 }
 
 // A set has a bit for each number of a field.
@@ -42,6 +46,9 @@ const (
 
 // Next returns the first time that is due after a moment, the zero time if there is none.
 func (s *Schedule) Next(after time.Time) time.Time {
+	if s.interval > 0 {
+		return s.nextInterval(after)
+	}
 	if s.elapsed {
 		return s.nextElapsed(after.Add(1))
 	}
@@ -55,6 +62,12 @@ func (s *Schedule) Next(after time.Time) time.Time {
 			return at
 		}
 	}
+}
+
+// Never reports whether the schedule names only days that do not exist, such as February 31.
+func (s *Schedule) Never() bool {
+	_, due := s.match(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
+	return !due && s.interval == 0
 }
 
 // nextElapsed returns the first moment from t on at which the clocks show a time of the schedule.
