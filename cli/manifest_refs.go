@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"slices"
 	"sync"
 
 	"github.com/urfave/cli/v2"
@@ -44,8 +45,15 @@ func (s *session) refsOf(m *manifest, namespace string) ([]*skeinv1.ObjectRef, e
 	text := bytes.ReplaceAll(m.data, []byte("\n\ufeff"), []byte("\n---\n")) // another file was joined to the first
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for {
-		var one header
-		err := decoder.Decode(&one)
+		var (
+			one      header
+			document yaml.Node
+		)
+		err := decoder.Decode(&document)
+		if err == nil {
+			dropRepeatedKeys(&document)
+			err = document.Decode(&one)
+		}
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -79,4 +87,24 @@ func (s *session) refsOf(m *manifest, namespace string) ([]*skeinv1.ObjectRef, e
 		return nil, usageError("", "%s holds no object", m.name)
 	}
 	return refs, nil
+}
+
+// dropRepeatedKeys keeps only the last value of each key in n's mappings, as the server does.
+func dropRepeatedKeys(n *yaml.Node) {
+	if n.Kind == yaml.MappingNode {
+		var kept []*yaml.Node
+		index := map[string]int{}
+		for pair := range slices.Chunk(n.Content, 2) {
+			if i, repeated := index[pair[0].Value]; repeated {
+				copy(kept[i:], pair)
+				continue
+			}
+			index[pair[0].Value] = len(kept)
+			kept = append(kept, pair...)
+		}
+		n.Content = kept
+	}
+	for _, child := range n.Content {
+		dropRepeatedKeys(child)
+	}
 }

@@ -81,7 +81,7 @@ func TestNoErrorTellsAValue(t *testing.T) {
 		"too large":     head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + strings.Repeat("x", 1<<20) + "}\n",
 		"twice":         head + "kind: ConfigMap\ndata: {a: " + objecttest.SecretValue + "}\nbinaryData: {a: ''}\n",
 		"YAML":          head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + "\n",
-		"key twice":     head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + ", a: " + objecttest.SecretValue + "}\n",
+		"key twice":     head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + ", a: [" + objecttest.SecretValue + "]}\n",
 	} {
 		_, err := Parse("s.yaml", []byte(text), "")
 		if err == nil {

@@ -79,7 +79,15 @@ func within(path, field string) bool {
 func (d *decoder) read(kind *object.Kind, v *value) {
 	d.lines = make(map[string]int)
 	hush(kind.Name, v)
+	coerce(v, kind.Type)
 	d.value(v, kind.Type, object.Schemas()[kind.Name], "")
+	for _, r := range repeatedKeys(v, "") {
+		d.lines[r.path] = r.line
+		if r.path == "kind" && len(d.Problems.List) > 0 { // the likely cause of the other errors
+			d.Problems.List = append(d.Problems.List, r.problem())
+		}
+		d.doubts = append(d.doubts, r.problem())
+	}
 }
 
 // value writes v, which is not null.

@@ -64,8 +64,12 @@ Fields that the cluster sets (~status~, ~uid~, ~resourceVersion~ …) may be pre
 ~skein get -o yaml~ can be edited and applied. Of a printed List, apply also skips what Deployments make by themselves:
 Pods that are gone, Revisions, and the ConfigMaps and Secrets kept with them.
 
-Limits: 4 MB and 5,000 documents a file; 2 MB, 20,000 values and 50 levels a document. Duplicate keys and custom YAML tags
-are refused; aliases and merge keys count as often as they are used.
+Limits: 4 MB and 5,000 documents a file; 2 MB, 20,000 values and 50 levels a document; 512 KiB of JSON for the
+~spec~ of a workload. Aliases and merge keys count as often as they are used. Custom YAML tags are refused.
+
+As in kubectl, a boolean may be written ~yes~, ~no~, ~on~, ~off~, ~y~ or ~n~, and a whole number ~1e+06~. The last value of a
+repeated key is used, with a warning; in ~patch~ and ~edit~ a repeated key is an error. Unlike in kubectl, an unquoted ~yes~
+in a key or a string field stays that string, and a mapping's own keys always override those of a merge key.
 
 ## Kinds
 
@@ -230,8 +234,8 @@ volumes of one ~apply~ are matched in one step. A volume with the data of anothe
 * If no StorageClass has the name that a claim gives, it gets a new volume all the same, and ~apply~ says so; unless
   PersistentVolumes have that ~storageClassName~: then it waits for one of them.
 * With ~storageClassName: ""~, a ~selector~ or a ~volumeName~ it waits for a PersistentVolume.
-* ~ReadWriteMany~ and ~ReadOnlyMany~ take a PersistentVolume with that mode. Without one the claim is refused: write ~ReadWriteOnce~, as all
-  Pods that use the claim run on the node that has its data.
+* ~ReadWriteMany~ and ~ReadOnlyMany~ bind to a PersistentVolume with that mode. Without one the claim gets a local volume, with
+  a warning, and all Pods that use it run on one node.
 * A claim that a Pod uses is ~Terminating~ until the last such Pod has ended.`
 
 const volumeText = `A folder of a node, or of an NFS server, that people have made; see also [PersistentVolumeClaim](#persistentvolumeclaim). Volumes

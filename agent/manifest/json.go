@@ -8,8 +8,6 @@ import (
 	"io"
 	"strconv"
 	"strings"
-
-	"github.com/skein-dev/skein/agent/object/schema"
 )
 
 // readJSON reads any number of JSON values.
@@ -122,7 +120,7 @@ func (r *jsonReader) list(v *value, depth int) error {
 }
 
 func (r *jsonReader) object(v *value, depth int) error {
-	lines := make(map[string]int)
+	index := make(map[string]int)
 	for r.dec.More() {
 		token, err := r.dec.Token()
 		if err != nil {
@@ -130,15 +128,11 @@ func (r *jsonReader) object(v *value, depth int) error {
 		}
 		name, _ := token.(string) // the decoder takes no other
 		line := r.here()
-		if before, twice := lines[name]; twice {
-			return &treeError{line: line, msg: fmt.Sprintf("%q is given twice, first on line %d", schema.Clip(name), before)}
-		}
-		lines[name] = line
 		val, err := r.next(depth + 1)
 		if err != nil {
 			return err
 		}
-		v.fields = append(v.fields, pair{name: name, line: line, val: val})
+		v.set(index, pair{name: name, line: line, val: val})
 	}
 	_, err := r.dec.Token()
 	return early(err)

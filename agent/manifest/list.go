@@ -28,7 +28,11 @@ func (p *parser) items(doc, items *value) {
 	}
 	for _, f := range doc.fields {
 		switch f.name {
-		case "apiVersion", "kind", "metadata", "items":
+		case "apiVersion", "kind", "metadata":
+		case "items":
+			if f.replaces != 0 { // the last value would silently drop whole objects
+				p.fault(f.line, "", "separate Lists with a line of ---", "%s", f.twice())
+			}
 		default:
 			p.fault(f.line, f.name, "", "unknown field of a List")
 		}

@@ -20,13 +20,14 @@ const maxOperations = 10_000
 
 // json reads a patch, which people write as JSON or as YAML, and returns its JSON.
 func (p *patcher) json(patch []byte, want shape, what string) ([]byte, error) {
-	docs, err := read(patch)
+	docs, err := readUnique(patch)
 	if err != nil {
 		return nil, textError("", err)
 	}
 	if len(patch) > maxDocument || len(docs) != 1 || docs[0].shape != want {
 		return nil, &Error{Object: p.row.Key.String(), Msg: "want " + what}
 	}
+	coerce(docs[0], p.kind.Type)
 	var r decoder
 	r.copy(docs[0])
 	if !json.Valid(r.out) { // YAML has other ways to write numbers
@@ -110,7 +111,7 @@ func (p *patcher) like() any { return reflect.Zero(p.kind.Type).Interface() }
 func (p *patcher) edited(edit *skeinv1.Edit) ([]byte, error) {
 	var sides [2][]byte
 	for i, text := range [][]byte{edit.GetBefore(), edit.GetAfter()} {
-		docs, err := read(text)
+		docs, err := readUnique(text)
 		if err != nil {
 			return nil, textError(edit.GetFilename(), err)
 		}

@@ -44,12 +44,32 @@ type value struct {
 	fields []pair // of an object, no name twice
 	quiet  bool   // it is not told in errors
 	curly  bool   // text without quotes of YAML that stands between those of a word processor
+	plain  bool   // a YAML string without quotes or a tag
 }
 
 type pair struct {
 	name string
 	line int
 	val  *value
+	// replaces is the line of an earlier value for the same key, or 0.
+	replaces int
+}
+
+// twice describes a repeated key where that is an error.
+func (p pair) twice() string {
+	return fmt.Sprintf("%q is given twice, first on line %d", schema.Clip(p.name), p.replaces)
+}
+
+// set adds a field to a mapping. The last value of a repeated key wins, as in kubectl. index holds
+// the position of each field.
+func (v *value) set(index map[string]int, p pair) {
+	if i, repeated := index[p.name]; repeated {
+		p.replaces = v.fields[i].line
+		v.fields[i] = p
+		return
+	}
+	index[p.name] = len(v.fields)
+	v.fields = append(v.fields, p)
 }
 
 // at returns the field of an object, nil if it has none of that name.
@@ -172,12 +192,13 @@ func (c *converter) scalar(v *value, n *yaml.Node) error {
 	case "!!str", "!!timestamp", "!!merge", "!": // a date is a string, as in JSON
 		v.shape = text
 		v.curly = n.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) == 0 && inCurlyQuotes(n.Value)
+		v.plain = n.Style == 0
 	case "!!null":
 		v.shape = nothing
 	case "!!bool":
 		v.shape = boolean
-		var b bool
-		if err := n.Decode(&b); err != nil {
+		b, ok := yaml11Booleans[n.Value]
+		if !ok && n.Decode(&b) != nil {
 			return &treeError{line: v.line, msg: fmt.Sprintf("%q is neither true nor false", schema.Clip(n.Value))}
 		}
 		v.text = strconv.FormatBool(b)
@@ -192,7 +213,7 @@ func (c *converter) scalar(v *value, n *yaml.Node) error {
 }
 
 func (c *converter) mapping(v *value, n *yaml.Node, depth int) error {
-	lines := make(map[string]int, len(n.Content)/2)
+	index := make(map[string]int, len(n.Content)/2)
 	var merges []*yaml.Node
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		key, val := n.Content[i], n.Content[i+1]
@@ -207,18 +228,14 @@ func (c *converter) mapping(v *value, n *yaml.Node, depth int) error {
 			merges = append(merges, val)
 			continue
 		}
-		if before, twice := lines[key.Value]; twice {
-			return &treeError{line: line, msg: fmt.Sprintf("%q is given twice, first on line %d", schema.Clip(key.Value), before)}
-		}
-		lines[key.Value] = line
 		child, err := c.value(val, depth+1)
 		if err != nil {
 			return err
 		}
-		v.fields = append(v.fields, pair{name: key.Value, line: line, val: child})
+		v.set(index, pair{name: key.Value, line: line, val: child})
 	}
 	for _, m := range merges {
-		if err := c.merge(v, m, lines, depth+1); err != nil {
+		if err := c.merge(v, m, index, depth+1); err != nil {
 			return err
 		}
 	}
@@ -226,7 +243,7 @@ func (c *converter) mapping(v *value, n *yaml.Node, depth int) error {
 }
 
 // merge adds the fields of `<<: *anchor` that v does not have itself.
-func (c *converter) merge(v *value, n *yaml.Node, lines map[string]int, depth int) error {
+func (c *converter) merge(v *value, n *yaml.Node, index map[string]int, depth int) error {
 	from, err := c.value(n, depth)
 	if err != nil {
 		return err
@@ -240,9 +257,8 @@ func (c *converter) merge(v *value, n *yaml.Node, lines map[string]int, depth in
 			return &treeError{line: n.Line + c.offset, msg: "<< takes a mapping, or a list of them"}
 		}
 		for _, f := range s.fields {
-			if _, own := lines[f.name]; !own {
-				lines[f.name] = f.line
-				v.fields = append(v.fields, f)
+			if _, own := index[f.name]; !own {
+				v.set(index, f)
 			}
 		}
 	}

@@ -1,0 +1,11 @@
+package cli
+
+import "testing"
+
+func TestReferencesUseTheLastOfARepeatedKey(t *testing.T) {
+	t.Parallel()
+	refs, err := (&session{}).refsOf(&manifest{data: []byte("kind: Pod\nmetadata:\n  name: a\n  name: b\n---\n")}, "default")
+	if err != nil || len(refs) != 1 || refs[0].GetName() != "b" {
+		t.Errorf("got %v, %v, want pod/b", refs, err)
+	}
+}
