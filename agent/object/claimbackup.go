@@ -125,11 +125,6 @@ func ClaimFromBackup(manifest []byte, namespace, name string) *corev1.Persistent
 	}
 	out := savedClaim(&said) // an archive may have been written by anything
 	out.Namespace, out.Name = namespace, name
-	for _, mode := range out.Spec.AccessModes {
-		if mode != corev1.ReadWriteOnce && mode != corev1.ReadWriteOncePod {
-			return nil
-		}
-	}
 	var p schema.Problems
 	Default(out)
 	if Validate(out, &p); len(p.List) > 0 {

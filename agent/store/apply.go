@@ -122,7 +122,7 @@ func (s *Store) planApply(set *applySet) error {
 		return err
 	}
 	for i := range set.out.Objects {
-		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass} {
+		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass, s.warnTwoWriters} {
 			told, err := tell(set, i)
 			if err != nil {
 				return err
@@ -214,6 +214,9 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		out.result.Version = row.Version
 	}
 	if action != manifest.Unchanged || claimed {
+		if err := checkSize(out.is, row); err != nil {
+			return nil, err
+		}
 		if err := s.checkStated(out.is, row); err != nil {
 			return nil, err
 		}

@@ -58,6 +58,9 @@ func (s *Store) tellOldData(all *applySet, i int) ([]string, error) {
 		if v == nil || err != nil || obj.Spec.VolumeName != "" {
 			return nil, err
 		}
+		if stock, err := s.stock(all.out.Objects); err != nil || stock.SkipsRetained(obj) {
+			return nil, err
+		}
 		return []string{fmt.Sprintf("persistentvolumeclaim/%s takes up the data of the deleted claim of that name, %s; to begin empty: \"skein volume rm %s%s\", and apply again",
 			key.Name, storage.LastUsedText(v, s.cfg.Now()), key.Name, option(key.Namespace))}, nil
 	}

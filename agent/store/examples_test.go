@@ -59,7 +59,8 @@ func TestExamplesAreAppliedAsTheySay(t *testing.T) {
 			}
 			for _, r := range done.Results {
 				warnings := slices.DeleteFunc(r.Warnings, func(w string) bool {
-					return strings.Contains(w, "of every node to everybody") || strings.Contains(w, "waits for the Secret")
+					return strings.Contains(w, "of every node to everybody") || strings.Contains(w, "waits for the Secret") ||
+						strings.Contains(w, "two writers") && strings.Contains(head, "two Pods can write")
 				})
 				if r.Action != manifest.Created || len(warnings) > 0 {
 					t.Errorf("%s: %s, with the warnings %q", r.Key, r.Action, warnings)

@@ -2,8 +2,8 @@ package store
 
 import (
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -13,7 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/bytesize"
@@ -86,27 +85,22 @@ func (s *Store) stock(set []object.Object) (*storage.Stock, error) {
 	return out, nil
 }
 
-// tellStorage says what of a new claim, volume or class may not be as the person means, and
-// refuses a claim that nothing can serve.
+// tellStorage warns about a new claim, volume or class that may not work as the user expects.
 func (s *Store) tellStorage(all *applySet, i int) ([]string, error) {
 	obj, set := all.out.Objects[i], all.out.Objects
 	if all.out.Results[i].Action != manifest.Created {
 		return nil, nil
 	}
-	given := func() *manifest.Manifest {
-		key := object.KeyOf(obj)
-		return &all.manifests[slices.IndexFunc(all.manifests, func(m manifest.Manifest) bool { return m.Key() == key })]
-	}
 	switch o := obj.(type) {
 	case *corev1.PersistentVolumeClaim:
 		if kept, err := s.volumeFor(object.KeyOf(o)); err != nil || kept != nil && !storage.Shared(o) {
-			return nil, err // it takes up old data, as is told
+			return nil, err // tellOldData warns that it gets the old data
 		}
 		stock, err := s.stock(set)
 		if err != nil {
 			return nil, err
 		}
-		return tellClaim(given(), o, stock, "spec", "persistentvolumeclaim/"+o.Name)
+		return s.claimWarnings(o, stock, "persistentvolumeclaim/"+o.Name)
 	case *appsv1.StatefulSet:
 		if len(o.Spec.VolumeClaimTemplates) == 0 {
 			return nil, nil
@@ -116,10 +110,9 @@ func (s *Store) tellStorage(all *applySet, i int) ([]string, error) {
 			return nil, err
 		}
 		var out []string
-		m := given()
 		for i := range o.Spec.VolumeClaimTemplates {
 			c := o.Spec.VolumeClaimTemplates[i].DeepCopy()
-			told, err := tellClaim(m, c, stock, schema.Indexed("spec.volumeClaimTemplates", i)+".spec", "statefulset/"+o.Name+": claims "+c.Name)
+			told, err := s.claimWarnings(c, stock, "statefulset/"+o.Name+": claims "+c.Name)
 			if err != nil {
 				return nil, err
 			}
@@ -134,22 +127,29 @@ func (s *Store) tellStorage(all *applySet, i int) ([]string, error) {
 	return nil, nil
 }
 
-func tellClaim(m *manifest.Manifest, c *corev1.PersistentVolumeClaim, stock *storage.Stock, at, who string) ([]string, error) {
+// claimWarnings explains what a new claim gets if that is not a matching volume. who names it.
+func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.Stock, who string) ([]string, error) {
 	offer := stock.Offer(c)
 	switch {
 	case len(offer.Volumes) > 0:
 		return nil, nil
-	case offer.Waits != "" && storage.Shared(c) && c.Spec.VolumeName == "":
-		i := slices.IndexFunc(c.Spec.AccessModes, func(mode corev1.PersistentVolumeAccessMode) bool {
-			return mode == corev1.ReadWriteMany || mode == corev1.ReadOnlyMany
-		})
-		return nil, m.Refuse(schema.Indexed(at+".accessModes", i),
-			"write ReadWriteOnce: all Pods that use the claim run on the node that has its data; or apply a PersistentVolume of nfs with it",
-			fmt.Sprintf("%s takes a PersistentVolume that nodes share, and none suits the claim%s", c.Spec.AccessModes[i], strings.TrimPrefix(offer.Waits, "waits for a volume that nodes share")))
 	case offer.Waits != "":
 		return []string{who + " " + offer.Waits + "; " + offer.Remedy}, nil
 	}
 	var out []string
+	if storage.Shared(c) {
+		if s.cfg.Format != nil && s.cfg.Format() < storage.FormatLocalShared {
+			return nil, in("spec.accessModes", errorf(Refused, "upgrade every node, write ReadWriteOnce, or apply an nfs PersistentVolume with the claim",
+				"%s: a local volume for ReadWriteMany or ReadOnlyMany needs format %d, and the cluster has %d; nothing was changed",
+				who, storage.FormatLocalShared, s.cfg.Format()))
+		}
+		out = append(out, who+": "+storage.LocalSharedWarning(c))
+		for _, name := range slices.Sorted(maps.Keys(stock.Volumes)) {
+			if v := stock.Volumes[name]; v.Spec.NFS != nil && v.Spec.ClaimRef == nil {
+				return append(out, fmt.Sprintf("%s does not match persistentvolume %s, which %s", who, name, storage.Misfit(v, c, offer.Class))), nil
+			}
+		}
+	}
 	if offer.Class != "" && offer.Found == nil {
 		out = append(out, fmt.Sprintf("%s: there is no StorageClass %q: it gets a volume of the cluster's own, on the node of its first Pod", who, offer.Class))
 	}

@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -18,15 +17,16 @@ const (
 )
 
 func TestClaimsAreToldWhatTheyGet(t *testing.T) {
-	for name, tt := range map[string]struct{ text, told, refused string }{
+	for name, tt := range map[string]struct{ text, told string }{
 		"nothing to tell":           {text: ask},
 		"no such class":             {text: strings.Replace(ask, "spec: {", "spec: {storageClassName: gp2, ", 1), told: `there is no StorageClass "gp2"`},
 		"of an old manifest":        {text: strings.Replace(ask, "name: data", "name: data, annotations: {volume.beta.kubernetes.io/storage-class: slow}", 1), told: `there is no StorageClass "slow"`},
 		"a volume without a class":  {text: strings.Replace(ask, "spec: {", "spec: {storageClassName: gp2, ", 1) + strings.NewReplacer("Many", "Once", "name: nas", "name: data-disk").Replace(share), told: `and not persistentvolume data-disk: to take that, write storageClassName: ""`},
 		"no such volume":            {text: strings.Replace(ask, "spec: {", "spec: {volumeName: disk, ", 1), told: "names persistentvolume disk, which is missing"},
-		"ReadWriteMany":             {text: strings.Replace(ask, "Once", "Many", 1), refused: "spec.accessModes[0]: ReadWriteMany takes a PersistentVolume that nodes share"},
+		"ReadWriteMany":             {text: strings.Replace(ask, "Once", "Many", 1), told: "offers it ReadWriteMany, so it gets a local volume"},
+		"ReadOnlyMany":              {text: strings.Replace(ask, "WriteOnce", "OnlyMany", 1), told: "offers it ReadOnlyMany, so it gets a local volume"},
 		"ReadWriteMany, with one":   {text: strings.Replace(ask, "Once", "Many", 1) + share},
-		"ReadWriteMany, too large":  {text: strings.Replace(strings.Replace(ask, "Once", "Many", 1), "1Gi", "9Gi", 1) + share, refused: "none suits the claim"},
+		"ReadWriteMany, too large":  {text: strings.Replace(strings.Replace(ask, "Once", "Many", 1), "1Gi", "9Gi", 1) + share, told: "does not match persistentvolume nas, which holds 5Gi, and not 9Gi"},
 		"the provisioner of others": {text: "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: gp2}, provisioner: ebs.csi.aws.com, parameters: {type: gp2}}", told: "none of ebs.csi.aws.com"},
 		"a node that is not there":  {text: "{apiVersion: v1, kind: PersistentVolume, metadata: {name: d}, spec: {capacity: {storage: 5Gi}, accessModes: [ReadWriteOnce], local: {path: /d}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [minikube]}]}]}}}}", told: "is for nodes with kubernetes.io/hostname in (minikube), and no node is one"},
 	} {
@@ -36,13 +36,6 @@ func TestClaimsAreToldWhatTheyGet(t *testing.T) {
 			node.Name, node.UID = "n1", "n1"
 			put(t, s, node, 0)
 			done, err := s.Apply(t.Context(), Writer{}, manifests(t, tt.text), ApplyOptions{})
-			if tt.refused != "" {
-				var wrong *manifest.Error
-				if !errors.As(err, &wrong) || !strings.Contains(err.Error(), tt.refused) || !strings.Contains(wrong.Hint, "write ReadWriteOnce") {
-					t.Fatalf("got %v, want %s", err, tt.refused)
-				}
-				return
-			}
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -54,6 +47,23 @@ func TestClaimsAreToldWhatTheyGet(t *testing.T) {
 				t.Errorf("told %q, want %q", all, tt.told)
 			}
 		})
+	}
+}
+
+func TestOlderLeadersAreSparedNewSchedulesAndLocalSharedClaims(t *testing.T) {
+	t.Parallel()
+	many := strings.Replace(ask, "Once", "Many", 1)
+	cron := func(schedule string) string {
+		return "{apiVersion: batch/v1, kind: CronJob, metadata: {name: a}, spec: {schedule: '" + schedule +
+			"', jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}}}"
+	}
+	for text, refused := range map[string]bool{many: true, many + share: false, cron("@every 90m"): true, cron("0 0 31 2 *"): true, cron("@daily"): false} {
+		s := newStore()
+		s.cfg.Format = func() uint32 { return 11 }
+		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "needs format 12") {
+			t.Errorf("%s: got %v, want refused = %v", text, err, refused)
+		}
 	}
 }
 

@@ -67,7 +67,11 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err != nil {
 			return nil, err
 		}
-		out.Warnings = slices.Concat(out.Warnings, old, ofKind, defaults)
+		writers, err := s.newTwoWriters(was, next)
+		if err != nil {
+			return nil, err
+		}
+		out.Warnings = slices.Concat(out.Warnings, old, ofKind, defaults, writers)
 		if template, makes := object.PodTemplateOf(next); makes && template.Path != "" {
 			wait, err := s.podsWait(next, nil)
 			if err != nil {
@@ -85,6 +89,9 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 				return nil, err
 			}
 			out.Warnings = append(out.Warnings, restarts...)
+		}
+		if err := checkSize(next, row); err != nil {
+			return nil, err
 		}
 		if err := s.checkStated(next, row); err != nil {
 			return nil, err

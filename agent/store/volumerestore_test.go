@@ -110,9 +110,9 @@ func TestARestoredClaimIsAsItWas(t *testing.T) {
 		notes    map[string]string
 		guessed  bool
 	}{
-		"the backup tells":          {manifest: saved.GetManifest(), want: was.Spec, notes: map[string]string{"skein.dev/copies": "2"}},
-		"it is of an older build":   {want: unknown, guessed: true},
-		"it tells of shared volume": {manifest: []byte(`{"spec":{"accessModes":["ReadWriteMany"],"resources":{"requests":{"storage":"3Gi"}}}}`), want: unknown, guessed: true},
+		"the backup tells":        {manifest: saved.GetManifest(), want: was.Spec, notes: map[string]string{"skein.dev/copies": "2"}},
+		"it is of an older build": {want: unknown, guessed: true},
+		"it has an invalid mode":  {manifest: []byte(`{"spec":{"accessModes":["RWX"],"resources":{"requests":{"storage":"3Gi"}}}}`), want: unknown, guessed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()

@@ -216,7 +216,7 @@ func (c *Cache) showClaim(key state.Key) {
 	if unbound := c.stock.unbound[key]; claim.Ending {
 		shown.Waits = "is being deleted"
 	} else if unbound != nil {
-		if v := c.kept(key); v != nil && claim.Volume == "" && !storage.Shared(unbound) {
+		if v := c.kept(key); v != nil && claim.Volume == "" && !c.stock.SkipsRetained(unbound) {
 			shown.Waits = "is about to get volume " + v.Name + " back"
 		} else {
 			shown = c.offered(unbound)

@@ -100,9 +100,6 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 			out.Waits, out.Remedy = "names "+misfits[0], "change the volume; or delete the claim, and apply it with another volumeName, or without"
 		}
 		return out
-	case Shared(c):
-		out.Waits = "waits for a volume that nodes share"
-		out.Remedy = "apply a PersistentVolume of nfs; or delete the claim, and apply it as ReadWriteOnce: all Pods that use it run on the node that has its data"
 	case c.Spec.Selector != nil:
 		out.Waits, out.Remedy = "waits for a persistentvolume with the labels of its selector", "apply or label one; or delete the claim, and apply it without selector to get a new volume"
 	case c.Spec.StorageClassName != nil && *c.Spec.StorageClassName == "":
@@ -122,6 +119,16 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 		out.Waits += ": " + strings.Join(misfits, ", ")
 	}
 	return out
+}
+
+// SkipsRetained reports whether a claim ignores the data of a deleted claim with its name. A shared
+// claim does so if it gets or waits for another volume, so that it can move to an NFS server.
+func (s *Stock) SkipsRetained(c *corev1.PersistentVolumeClaim) bool {
+	if !Shared(c) {
+		return false
+	}
+	offer := s.Offer(c)
+	return len(offer.Volumes) > 0 || offer.Waits != ""
 }
 
 // Misfit says why a claim does not get a volume, empty if it may. class is the one that the claim

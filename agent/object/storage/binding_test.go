@@ -137,7 +137,7 @@ func TestAClaimSaysWhatItWaitsFor(t *testing.T) {
 		"volumeName: c":                   "names persistentvolume c, which is missing",
 		"volumeName: a":                   "names persistentvolume a holds 1Gi, and not 2Gi",
 		"selector: {matchLabels: {a: b}}": "waits for a persistentvolume with the labels of its selector",
-		"accessModes: [ReadWriteMany]":    "waits for a volume that nodes share",
+		"accessModes: [ReadWriteMany]":    "new",
 	} {
 		text := "resources: {requests: {storage: 2Gi}}"
 		if spec != "" {

@@ -45,7 +45,21 @@ func NewIn(obj kind.Object) string {
 	return ""
 }
 
-// Shared tells whether a claim asks for a volume that nodes share.
+// FormatLocalShared is the first stored format whose leaders provision a local volume for a shared
+// claim. Older ones leave it Pending.
+const FormatLocalShared = 12
+
+// LocalSharedWarning describes what a shared claim gets if no PersistentVolume matches it.
+func LocalSharedWarning(c *corev1.PersistentVolumeClaim) string {
+	mode := corev1.ReadWriteMany
+	if !slices.Contains(c.Spec.AccessModes, mode) {
+		mode = corev1.ReadOnlyMany
+	}
+	return "no PersistentVolume offers it " + string(mode) + ", so it gets a local volume, and all Pods that use it run on one node; " +
+		"to share it between nodes, apply an nfs PersistentVolume with the claim"
+}
+
+// Shared reports whether a claim asks for access from several nodes.
 func Shared(c *corev1.PersistentVolumeClaim) bool {
 	return slices.Contains(c.Spec.AccessModes, corev1.ReadWriteMany) || slices.Contains(c.Spec.AccessModes, corev1.ReadOnlyMany)
 }

@@ -155,8 +155,14 @@ func (b *Transaction) put(obj object.Object, version uint64) error {
 // data is gone.
 func keptVolume(t *controller.Term, claim state.Key) (last *corev1.PersistentVolume, err error) {
 	if row, there := t.Store.Get(claim); there {
-		if c, err := object.Decode[corev1.PersistentVolumeClaim](row); err != nil || storage.Shared(c) {
-			return nil, err // it is for one that nodes share
+		c, err := object.Decode[corev1.PersistentVolumeClaim](row)
+		if err != nil {
+			return nil, err
+		}
+		if storage.Shared(c) {
+			if stock, err := stockOf(t.Store); err != nil || stock.SkipsRetained(c) {
+				return nil, err
+			}
 		}
 	}
 	for _, row := range t.Store.List(object.KindPersistentVolume, "", "") {

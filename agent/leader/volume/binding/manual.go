@@ -55,6 +55,10 @@ func newVolume(t *controller.Term, stock *storage.Stock, c *corev1.PersistentVol
 		c.Spec.StorageClassName = &class.Name
 	}
 	storage.BindClaim(c, v)
+	if storage.Shared(c) {
+		return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeWarning, "ProvisionedLocally",
+			"created volume "+v.Name+" on "+node+": "+storage.LocalSharedWarning(c))
+	}
 	return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeNormal, "ProvisioningSucceeded", "made volume "+v.Name+" on "+node)
 }
 
@@ -151,7 +155,7 @@ func (s *settling) manual(p *Lifecycle) error {
 			if !s.inUse[c.Namespace+"/"+c.Name] {
 				s.ops = append(s.ops, object.Delete(row.Key, row.Version))
 			}
-		case (!kept[row.Key] || storage.Shared(c)) && storage.Unbound(c, stock.Volumes[c.Spec.VolumeName]):
+		case (!kept[row.Key] || stock.SkipsRetained(c)) && storage.Unbound(c, stock.Volumes[c.Spec.VolumeName]):
 			unbound = append(unbound, c)
 		}
 	}

@@ -234,3 +234,28 @@ func TestAClaimOfManyNodesDoesNotTakeUpTheDataOfOne(t *testing.T) {
 		}
 	})
 }
+
+func TestSharedClaimGetsALocalVolumeAndKeepsItsData(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteMany)
+		w.Deploy("web", 3, "web:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.WantComplete("web", 3)
+		if got := w.PodsByNode(); got[w.VolumeNode("data")] != 3 {
+			t.Errorf("Pods by node: %v, want all on %s", got, w.VolumeNode("data"))
+		}
+		if got := w.Events("data"); got["ProvisionedLocally"] != 1 {
+			t.Errorf("events %v, want a warning", got)
+		}
+		volume := claimNamed(w, "data").Spec.VolumeName
+		w.Deploy("web", 0, "web:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		w.Delete(leadertest.ClaimKey("data"))
+		w.Settle()
+		w.PutClaim("data", corev1.ReadWriteMany)
+		w.Settle()
+		if got := claimNamed(w, "data").Spec.VolumeName; got != volume {
+			t.Errorf("the new claim has volume %q, want %q", got, volume)
+		}
+	})
+}

@@ -1,0 +1,54 @@
+package store
+
+import (
+	"encoding/json"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// Limits on the JSON of a spec, in bytes.
+const (
+	// maxWorkloadSpec lets one step of a rollout fit into a transaction. A step can write the
+	// template seven times: the workload, three Revisions and three Pods.
+	maxWorkloadSpec = consensus.MaxTxnBytes / 8
+	// maxPodSpec leaves room for the status, and for other Pods in the same transaction.
+	maxPodSpec = consensus.MaxTxnBytes / 2
+)
+
+// checkSize rejects a workload that is too large to roll out. before is nil for a new object. An
+// oversized workload from an earlier release can still be changed if its template does not grow.
+func checkSize(obj object.Object, before *state.Row) error {
+	template, ok := object.PodTemplateOf(obj)
+	if !ok {
+		return nil
+	}
+	kind, limit := object.KindOf(obj), maxWorkloadSpec
+	if template.Path == "" {
+		limit = maxPodSpec
+	}
+	spec, err := json.Marshal(kind.Spec(obj))
+	if err != nil || len(spec) <= limit {
+		return err
+	}
+	if before != nil {
+		if grows, err := templateGrows(template, before); err != nil || !grows {
+			return err
+		}
+	}
+	return in("spec", errorf(Invalid, "move large values into a ConfigMap or Secret and mount it",
+		"%s %q is too large: its spec is %d KiB as JSON, and the limit is %d KiB; nothing was changed",
+		kind.Singular, obj.GetName(), (len(spec)+1023)>>10, limit>>10))
+}
+
+func templateGrows(next object.PodTemplate, before *state.Row) (bool, error) {
+	old, err := object.DecodeAny(before)
+	if err != nil {
+		return false, err
+	}
+	object.Default(old)
+	previous, _ := object.PodTemplateOf(old)
+	size := func(t object.PodTemplate) int { return t.Meta.Size() + t.Spec.Size() }
+	return size(next) > size(previous), nil
+}

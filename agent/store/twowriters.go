@@ -1,0 +1,105 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// ReadWriteOnce means one node, not one Pod. A rolling update therefore runs the old and the new Pod
+// on the same files, even with maxSurge 0 while the old one terminates. That corrupts most databases.
+
+// warnTwoWriters returns the warnings for a changed Deployment of a set, or for a new claim that a
+// stored Deployment uses.
+func (s *Store) warnTwoWriters(set *applySet, i int) (out []string, err error) {
+	if set.out.Results[i].Action == manifest.Unchanged {
+		return nil, nil
+	}
+	switch obj := set.out.Objects[i].(type) {
+	case *appsv1.Deployment:
+		return s.twoWriters(obj, set.out.Objects)
+	case *corev1.PersistentVolumeClaim:
+		if set.out.Results[i].Action != manifest.Created {
+			return nil, nil
+		}
+		for _, row := range s.state().List(object.KindDeployment, obj.Namespace, "") {
+			d, err := object.Decode[appsv1.Deployment](row)
+			if err != nil {
+				return nil, err
+			}
+			if slices.Contains(overlappingClaims(d), obj.Name) && !set.names(row.Key) {
+				out = append(out, twoWritersWarning(d, obj)...)
+			}
+		}
+	}
+	return out, nil
+}
+
+// newTwoWriters returns the warnings that a change of one object introduces.
+func (s *Store) newTwoWriters(old, next object.Object) ([]string, error) {
+	before, ok := old.(*appsv1.Deployment)
+	after, _ := next.(*appsv1.Deployment)
+	if !ok || slices.Equal(overlappingClaims(before), overlappingClaims(after)) {
+		return nil, nil
+	}
+	return s.twoWriters(after, nil)
+}
+
+// twoWriters returns the warnings for a Deployment. Claims in set take precedence over stored ones.
+func (s *Store) twoWriters(d *appsv1.Deployment, set []object.Object) (out []string, err error) {
+	for _, name := range overlappingClaims(d) {
+		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: d.Namespace, Name: name}
+		var claim *corev1.PersistentVolumeClaim
+		if i := slices.IndexFunc(set, func(obj object.Object) bool { return object.KeyOf(obj) == key }); i >= 0 {
+			claim, _ = set[i].(*corev1.PersistentVolumeClaim)
+		} else if row, ok := s.state().Get(key); ok {
+			if claim, err = object.Decode[corev1.PersistentVolumeClaim](row); err != nil {
+				return nil, err
+			}
+		}
+		if claim != nil {
+			out = append(out, twoWritersWarning(d, claim)...)
+		}
+	}
+	return out, nil
+}
+
+func twoWritersWarning(d *appsv1.Deployment, c *corev1.PersistentVolumeClaim) []string {
+	if !slices.Contains(c.Spec.AccessModes, corev1.ReadWriteOnce) || storage.Shared(c) {
+		return nil
+	}
+	remedy := `"strategy: {type: Recreate}"`
+	if *d.Spec.Replicas > 1 {
+		remedy = `"replicas: 1" and ` + remedy
+	}
+	return []string{fmt.Sprintf("deployment/%s: in a rolling update, the old and the new Pod both write to the ReadWriteOnce claim %s; "+
+		"if the application does not support two writers, set %s", d.Name, c.Name, remedy)}
+}
+
+// overlappingClaims returns the claims that old and new Pods write to at the same time in a rollout.
+func overlappingClaims(d *appsv1.Deployment) (names []string) {
+	if d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || core.Exclusive(d.Spec.Template.Annotations) {
+		return nil
+	}
+	spec := &d.Spec.Template.Spec
+	written := map[string]bool{}
+	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+		for _, m := range c.VolumeMounts {
+			written[m.Name] = written[m.Name] || !m.ReadOnly
+		}
+	}
+	for _, v := range spec.Volumes {
+		if c := v.PersistentVolumeClaim; c != nil && !c.ReadOnly && written[v.Name] && !slices.Contains(names, c.ClaimName) {
+			names = append(names, c.ClaimName)
+		}
+	}
+	return names
+}
