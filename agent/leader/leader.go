@@ -184,6 +184,7 @@ func (l *Leader) Run(ctx context.Context, number uint64) error {
 	case <-ctx.Done():
 	case <-r.Cache.Synced:
 		for _, c := range r.controllers {
+			r.ReportFailures(c)
 			group.Go(func() error { c.Run(ctx, log); return nil })
 		}
 		group.Go(func() error { return r.health.Run(ctx) })

@@ -114,6 +114,12 @@ type laterError struct{ in time.Duration }
 
 func (e *laterError) Error() string { return fmt.Sprintf("look again in %s", e.in) }
 
+// Failed reports whether a reconciler's result is a failure, and not nil or the result of [After].
+func Failed(err error) bool {
+	_, later := err.(*laterError) //nolint:errorlint // one that is joined to a failure is a failure
+	return err != nil && !later
+}
+
 // After lets Do say that something falls due in d: the loop looks again then,
 // or earlier when woken.
 func After(d time.Duration) error { return &laterError{in: d} }

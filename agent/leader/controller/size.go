@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -15,15 +16,37 @@ const (
 	MaxPodBytes = consensus.MaxTxnBytes / 4
 )
 
-// PodsAtOnce is how many Pods of a workload one transaction makes, and how many it removes. A new one
-// is about as large as the workload, which has its template. The cache is locked.
+// One step of a rollout writes the workload, its Revisions, and batches of Pods. Each of these
+// objects contains the template.
+const (
+	stepObjects = 4                               // the workload, and the new, the last healthy and the previous Revision
+	stepBatches = 3                               // new Pods, restored Pods of the last healthy Revision, and removed Pods
+	stepBytes   = consensus.MaxTxnBytes - 128<<10 // the rest is for keys, indexes and statuses
+)
+
+// PodsAtOnce returns how many Pods of a workload one transaction may create, and how many it may
+// remove. The caller holds the cache's lock.
 func (t *Term) PodsAtOnce(workload *state.Row) int {
-	largest := len(workload.Body)
-	for _, p := range t.Cache.ByOwner[workload.UID] {
-		largest = max(largest, p.Size)
-	}
-	return min(MaxPods, max(1, MaxPodBytes/max(largest, 1)))
+	return PodsPerStep(LargestOf(len(workload.Body), t.Cache.ByOwner[workload.UID]), 0)
 }
+
+// LargestOf returns the size in bytes of the largest Pod, or size if that is more.
+func LargestOf(size int, pods cache.Pods) int {
+	for _, p := range pods {
+		size = max(size, p.Size)
+	}
+	return size
+}
+
+// PodsPerStep returns how many Pods of a size fit into each batch of a step that also writes extra
+// bytes. It is at least 1.
+func PodsPerStep(size, extra int) int {
+	batch := min(MaxPodBytes, (stepBytes-extra-stepObjects*size)/stepBatches)
+	return min(MaxPods, max(1, batch/max(size, 1)))
+}
+
+// SpareBytes returns how many extra bytes fit into the smallest step for objects of a size.
+func SpareBytes(size int) int { return max(0, stepBytes-(stepObjects+stepBatches)*size) }
 
 // Full tells whether a transaction takes no further Pod.
 func Full(ops []*logv1.Op) bool { return len(ops) >= MaxPods || Bytes(ops) >= MaxPodBytes }

@@ -78,3 +78,11 @@ func FirstSeen(e *corev1.Event) time.Time {
 	}
 	return LastSeen(e)
 }
+
+// Reasons of the Events about a controller's errors.
+const (
+	// ReasonReconcileFailed is repeated with each retry while an error blocks a controller.
+	ReasonReconcileFailed = "ReconcileFailed"
+	// ReasonReconcileRecovered follows when the controller succeeds again.
+	ReasonReconcileRecovered = "ReconcileRecovered"
+)

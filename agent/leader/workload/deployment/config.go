@@ -167,10 +167,35 @@ func (e *rollout) hashWanted() {
 // lacksConfig tells whether no Revision can be made for what is wanted.
 func (e *rollout) lacksConfig() bool { return len(e.missing) > 0 }
 
+// largestObject returns the size in bytes of the Deployment or its largest Pod.
+func (e *rollout) largestObject() int {
+	size := len(e.row.Body)
+	for _, rev := range e.revisions {
+		size = controller.LargestOf(size, e.Cache.ByOwner[rev.uid])
+	}
+	return size
+}
+
+// copyLimit returns how many bytes of copies fit into a transaction with the rest of the step.
+func (e *rollout) copyLimit() int { return min(maxCopies, controller.SpareBytes(e.largestObject())) }
+
+// copyBytes returns an upper bound for the size of the copies that this step writes.
+func (e *rollout) copyBytes() (size int) {
+	if e.current != nil && e.current != e.adopts {
+		return 0
+	}
+	for _, c := range e.config {
+		if row, ok := e.Store.Get(state.Key{Kind: c.Kind, Namespace: e.d.Namespace, Name: c.Name}); ok {
+			size += len(row.Body)
+		}
+	}
+	return min(size, e.copyLimit())
+}
+
 // copyConfig proposes the copies of what a new Revision reads.
 func (e *rollout) copyConfig(rev *object.Revision) error {
 	rev.Spec.Config = slices.Clone(e.config)
-	size := 0
+	size, limit := 0, e.copyLimit()
 	for i := range rev.Spec.Config {
 		c := &rev.Spec.Config[i]
 		key := state.Key{Kind: c.Kind, Namespace: rev.Namespace, Name: c.Name}
@@ -180,7 +205,7 @@ func (e *rollout) copyConfig(rev *object.Revision) error {
 			e.out.Ops = append(e.out.Ops, object.Check(key, 0))
 			continue
 		}
-		if size += len(row.Body); size > maxCopies {
+		if size += len(row.Body); size > limit {
 			size -= len(row.Body)
 			c.Copy = c.Name
 			e.out.AddEvent(e.out.About, corev1.EventTypeWarning, "ConfigNotKept", "%s %s is too large to be kept with revision %d: its Pods follow it",

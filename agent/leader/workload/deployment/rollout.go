@@ -124,7 +124,7 @@ func (e *rollout) write() error {
 	e.applyEvictions()
 	e.keepQuota()
 	e.out.Again = e.step.again
-	if most := e.PodsAtOnce(e.row); max(e.step.create, e.step.restore, len(e.step.remove)) > most {
+	if most := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > most {
 		e.out.Again = time.Nanosecond
 		e.step.create, e.step.restore = min(e.step.create, most), min(e.step.restore, most)
 		e.step.remove = e.step.remove[:min(len(e.step.remove), most)]
