@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/internal/printable"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -28,7 +29,7 @@ func (g *grid) fit(header bool, rows [][]string) {
 			if i == len(g.widths) {
 				g.widths = append(g.widths, 0)
 			}
-			g.widths[i] = max(g.widths[i], width(cell))
+			g.widths[i] = max(g.widths[i], width(printable.Escape(cell)))
 		}
 	}
 }
@@ -36,6 +37,7 @@ func (g *grid) fit(header bool, rows [][]string) {
 func (g *grid) line(cells []string) string {
 	var b strings.Builder
 	for i, cell := range cells {
+		cell = printable.Escape(cell)
 		b.WriteString(cell)
 		if i < len(cells)-1 {
 			pad := 0

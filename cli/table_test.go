@@ -118,3 +118,12 @@ func TestCutFitsTheTerminal(t *testing.T) {
 		}
 	})
 }
+
+func TestControlCharactersDoNotBreakRows(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	err := (&grid{columns: []string{"A", "B"}}).write(&out, true, [][]string{{"x\ny", "1\t2"}})
+	if want := "A     B\nx\\ny  1\\t2\n"; err != nil || out.String() != want {
+		t.Errorf("got %q, %v, want %q", out.String(), err, want)
+	}
+}

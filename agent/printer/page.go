@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/internal/printable"
 )
 
 // A page is text in blocks of "key: value", indented below titles, with the
@@ -55,7 +56,13 @@ func (p *page) line(format string, args ...any) {
 	p.raw(fmt.Sprintf(format, args...))
 }
 
+// raw writes one line. It escapes control characters except tabs, which indent the lines of files.
 func (p *page) raw(text string) {
+	parts := strings.Split(text, "\t")
+	for i := range parts {
+		parts[i] = printable.Escape(parts[i])
+	}
+	text = strings.Join(parts, "\t")
 	p.out.WriteString(strings.Repeat(" ", p.indent) + strings.TrimRight(text, " ") + "\n")
 }
 

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	placement "github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/internal/printable"
 )
 
 // Facts is where a kind asks for what explains an object beside the object itself.
@@ -108,6 +109,7 @@ func (e *Explanation) String() string {
 
 // wrap writes a line with its own indent and more, broken between words.
 func wrap(b *strings.Builder, line string, indent int) {
+	line = printable.Escape(line)
 	text := strings.TrimLeft(line, " ")
 	indent += len(line) - len(text)
 	pad := strings.Repeat(" ", indent)
@@ -191,7 +193,7 @@ func Count(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// Rows puts cells under each other, two spaces between them.
+// Rows aligns cells in columns, two spaces apart. It escapes control characters.
 func Rows(rows [][]string) []string {
 	var widths []int
 	for _, row := range rows {
@@ -199,13 +201,14 @@ func Rows(rows [][]string) []string {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+			widths[i] = max(widths[i], utf8.RuneCountInString(printable.Escape(cell)))
 		}
 	}
 	out := make([]string, 0, len(rows))
 	for _, row := range rows {
 		var b strings.Builder
 		for i, cell := range row {
+			cell = printable.Escape(cell)
 			b.WriteString(cell + strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell)+2))
 		}
 		out = append(out, strings.TrimRight(b.String(), " "))
