@@ -75,7 +75,13 @@ func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, s
 		backend.Rest(ctx, took)
 		if err := pulls.Until(ctx, watch.C(), timer.C, look.unready, look.recheck, stream.Send); err != nil {
 			if errors.Is(err, images.ErrTimedOut) {
-				return told.Send(c.timedOut(ctx, look, ref, timeout, told.shown))
+				outcome := c.timedOut(ctx, look, ref, timeout, told.shown)
+				if row, ok := store.Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}); ok {
+					if why := c.controllerFailure(row.UID); why != "" {
+						outcome.Error += "; " + why
+					}
+				}
+				return told.Send(outcome)
 			}
 			return err
 		}

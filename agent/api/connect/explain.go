@@ -69,6 +69,8 @@ func (x *explainHandler) explanation(ctx context.Context, ref *skeinv1.ObjectRef
 	if story := from.Explain(obj); story != nil {
 		x.explainLostData(story, obj)
 		from.explainDeletedClaims(story, obj)
+		from.explainThrottling(story, obj)
+		x.explainControllerFailure(story, obj)
 		return story, from.err
 	}
 	return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "see it with \"skein describe "+kind.Singular+"/"+row.Key.Name+"\"",

@@ -155,13 +155,23 @@ func (s *Server) tableOptions(sel *selection) object.TableOptions {
 	opt := object.TableOptions{
 		Wide: sel.req.GetFormat() == skeinv1.Format_FORMAT_WIDE, Now: s.Cfg.Now(),
 		Namespaces: sel.kind.Namespaced && sel.ns == "",
-		PodsOn:     s.podsOn,
+		PodsOn:     s.podsOn, RevisionSpec: s.revisionSpec,
 	}
 	if sel.kind.Name == object.KindImage {
 		holders := s.imageHolders()
 		opt.Holders = func(digest string) int { return holders[digest] }
 	}
 	return opt
+}
+
+// revisionSpec returns the Pod spec of a Revision, or nil if it is missing or unreadable.
+func (s *Server) revisionSpec(namespace, name string) *corev1.PodSpec {
+	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindRevision, Namespace: namespace, Name: name})
+	if !ok {
+		return nil
+	}
+	spec, _ := object.PodSpec(row) // listing Revisions reports the error
+	return spec
 }
 
 // podsOn counts the Pods of a node that have not ended.

@@ -285,6 +285,9 @@ func (s *Server) Tail(ctx context.Context, pod *corev1.Pod, lines int64) []strin
 	defer cancel()
 	var out []string
 	keep := func(msg *skeinv1.LogsResponse) error {
+		if msg.GetNotice() != "" {
+			return nil
+		}
 		line := string(msg.GetLine())
 		if len(pod.Spec.InitContainers)+len(pod.Spec.Containers) > 1 && msg.GetContainer() != "" {
 			line = msg.GetContainer() + " | " + line

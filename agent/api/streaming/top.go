@@ -178,7 +178,7 @@ func (c *insideHandler) topPods(ctx context.Context, req *skeinv1.TopRequest, ma
 	)
 	for node, pods := range byNode {
 		wait.Go(func() {
-			usage, err := c.usageOf(ctx, node)
+			usage, err := c.UsageOf(ctx, node)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -225,13 +225,14 @@ func (c *insideHandler) topMeant(req *skeinv1.TopRequest, match func(map[string]
 	return out, nil
 }
 
-func (c *insideHandler) usageOf(ctx context.Context, node string) ([]*skeinv1.ContainerUsage, error) {
-	if node == c.Cfg.Name {
-		return c.Cfg.Containers.Usage(ctx)
+// UsageOf returns the recent resource usage of the containers on a node.
+func (s *Server) UsageOf(ctx context.Context, node string) ([]*skeinv1.ContainerUsage, error) {
+	if node == s.Cfg.Name {
+		return s.Cfg.Containers.Usage(ctx)
 	}
-	answer, err := c.Cfg.Peers.Inside(node).NodeUsage(ctx, &skeinv1.NodeUsageRequest{})
+	answer, err := s.Cfg.Peers.Inside(node).NodeUsage(ctx, &skeinv1.NodeUsageRequest{})
 	if err != nil {
-		return nil, c.Unreachable(node, err)
+		return nil, s.Unreachable(node, err)
 	}
 	return answer.GetContainers(), nil
 }

@@ -131,10 +131,12 @@ var daemonSetColumns = []kind.ColumnOf[appsv1.DaemonSet]{
 		return kind.OrNone(metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: d.Spec.Template.Spec.NodeSelector}))
 	}},
 	{Name: kind.ColumnAge, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return kind.Stamp(d.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
-		return kind.Containers(&d.Spec.Template.Spec, func(c *corev1.Container) string { return c.Name })
+	{Name: "CONTAINERS", Wide: true, Cell: func(d *appsv1.DaemonSet, opt *kind.TableOptions) string {
+		return kind.Containers(runningSpec(d, &d.Spec.Template, opt), func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return kind.Images(&d.Spec.Template.Spec) }},
+	{Name: "IMAGES", Wide: true, Cell: func(d *appsv1.DaemonSet, opt *kind.TableOptions) string {
+		return kind.Images(runningSpec(d, &d.Spec.Template, opt))
+	}},
 	{Name: "SELECTOR", Wide: true, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(d.Spec.Selector)
 	}},

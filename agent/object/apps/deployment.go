@@ -79,10 +79,12 @@ var deploymentColumns = []kind.ColumnOf[appsv1.Deployment]{
 	{Name: "UP-TO-DATE", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Itoa(d.Status.UpdatedReplicas) }},
 	{Name: "AVAILABLE", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Itoa(d.Status.AvailableReplicas) }},
 	{Name: kind.ColumnAge, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Stamp(d.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
-		return kind.Containers(&d.Spec.Template.Spec, func(c *corev1.Container) string { return c.Name })
+	{Name: "CONTAINERS", Wide: true, Cell: func(d *appsv1.Deployment, opt *kind.TableOptions) string {
+		return kind.Containers(runningSpec(d, &d.Spec.Template, opt), func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Images(&d.Spec.Template.Spec) }},
+	{Name: "IMAGES", Wide: true, Cell: func(d *appsv1.Deployment, opt *kind.TableOptions) string {
+		return kind.Images(runningSpec(d, &d.Spec.Template, opt))
+	}},
 	{Name: "SELECTOR", Wide: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(d.Spec.Selector)
 	}},

@@ -2,6 +2,7 @@ package apps
 
 import (
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
 )
@@ -41,4 +42,15 @@ func ForbiddenClaim(s *appsv1.StatefulSet) string {
 		}
 	}
 	return ""
+}
+
+// runningSpec returns the Pod spec that a workload runs: that of the Revision it was rolled back
+// to, or else its template's.
+func runningSpec(workload kind.Object, template *corev1.PodTemplateSpec, opt *kind.TableOptions) *corev1.PodSpec {
+	if target := kind.Noted[RollbackTarget](workload, AnnotationRollbackTarget); target != nil && opt.RevisionSpec != nil {
+		if spec := opt.RevisionSpec(workload.GetNamespace(), target.Revision); spec != nil {
+			return spec
+		}
+	}
+	return &template.Spec
 }

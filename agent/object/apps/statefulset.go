@@ -179,10 +179,12 @@ var statefulSetColumns = []kind.ColumnOf[appsv1.StatefulSet]{
 		return fmt.Sprintf("%d/%d", s.Status.ReadyReplicas, kind.Deref(s.Spec.Replicas))
 	}},
 	{Name: kind.ColumnAge, Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string { return kind.Stamp(s.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string {
-		return kind.Containers(&s.Spec.Template.Spec, func(c *corev1.Container) string { return c.Name })
+	{Name: "CONTAINERS", Wide: true, Cell: func(s *appsv1.StatefulSet, opt *kind.TableOptions) string {
+		return kind.Containers(runningSpec(s, &s.Spec.Template, opt), func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string { return kind.Images(&s.Spec.Template.Spec) }},
+	{Name: "IMAGES", Wide: true, Cell: func(s *appsv1.StatefulSet, opt *kind.TableOptions) string {
+		return kind.Images(runningSpec(s, &s.Spec.Template, opt))
+	}},
 	{Name: "SELECTOR", Wide: true, Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(s.Spec.Selector)
 	}},

@@ -28,6 +28,9 @@ type TableOptions struct {
 	// Holders counts the nodes that have an image. Without it the column shows
 	// nothing.
 	Holders func(digest string) int
+	// RevisionSpec returns the Pod spec of a Revision, or nil. Without it, a workload that was
+	// rolled back shows its own template.
+	RevisionSpec func(namespace, name string) *corev1.PodSpec
 }
 
 // Columns whose cells are times in RFC 3339, which the client shows as an age.

@@ -1,0 +1,48 @@
+package connect
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/reconcile"
+)
+
+// failureExpiry is how long a controller's failure counts as current. Each retry renews its Event,
+// so an older one is left over from an earlier leader.
+const failureExpiry = 4 * reconcile.LastPause
+
+// controllerFailure returns the error that currently blocks a controller from acting on the object
+// with this UID, or "".
+func (s *Server) controllerFailure(uid string) string {
+	var last *corev1.Event
+	for _, row := range s.about(uid) {
+		e, err := object.Decode[corev1.Event](row)
+		if err != nil || e.Reason != core.ReasonReconcileFailed && e.Reason != core.ReasonReconcileRecovered {
+			continue
+		}
+		if last == nil || core.CompareEvents(last, e) < 0 {
+			last = e
+		}
+	}
+	if last == nil || last.Reason != core.ReasonReconcileFailed || s.Cfg.Now().Sub(core.LastSeen(last)) > failureExpiry {
+		return ""
+	}
+	return kind.OneLine(last.Message)
+}
+
+func (s *Server) explainControllerFailure(e *kind.Explanation, obj object.Object) {
+	if why := s.controllerFailure(string(obj.GetUID())); why != "" {
+		addProblems(e, kind.Matter{About: "controller", At: e.Now, Title: "Why the leader cannot act on it", Lines: []string{why}})
+	}
+}
+
+// addProblems puts problems first in an explanation, and removes its statement that there are none.
+func addProblems(e *kind.Explanation, problems ...kind.Matter) {
+	if len(problems) > 0 {
+		e.Matters = slices.Concat(problems, slices.DeleteFunc(e.Matters, func(m kind.Matter) bool { return m.About == "fine" }))
+	}
+}

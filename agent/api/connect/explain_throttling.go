@@ -1,0 +1,99 @@
+package connect
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	// throttledPermille is the share of throttled CPU periods from which a container is reported.
+	throttledPermille = 250
+	// usageTimeout allows a node to take two samples, a second apart.
+	usageTimeout = 3 * time.Second
+)
+
+// explainThrottling reports the container of a Pod or workload that its CPU limit throttles most.
+// It samples nodes only for running Pods that have a limit.
+func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
+	if _, ok := object.PodTemplateOf(obj); !ok {
+		return
+	}
+	var pods []*corev1.Pod
+	if pod, ok := obj.(*corev1.Pod); ok {
+		pods = append(pods, pod)
+	} else {
+		pods = f.Pods(obj)
+	}
+	byUID, nodes := map[string]*corev1.Pod{}, map[string]bool{}
+	for _, p := range pods {
+		if core.Started(p) && !core.PodFinished(p) && len(cpuLimits(p)) > 0 {
+			byUID[string(p.UID)], nodes[p.Spec.NodeName] = p, true
+		}
+	}
+	throttled := slices.DeleteFunc(f.usageOn(nodes), func(u *skeinv1.ContainerUsage) bool {
+		p := byUID[u.GetPodUid()]
+		// Idle periods are not counted, so one short burst can have a high share.
+		return p == nil || u.GetThrottledPermille() < throttledPermille || u.GetCpuMilli() < cpuLimits(p)[u.GetContainer()]/4
+	})
+	if len(throttled) == 0 {
+		return
+	}
+	worst := slices.MaxFunc(throttled, func(a, b *skeinv1.ContainerUsage) int {
+		return cmp.Or(cmp.Compare(a.GetThrottledPermille(), b.GetThrottledPermille()), cmp.Compare(a.GetPodUid(), b.GetPodUid()))
+	})
+	pod := byUID[worst.GetPodUid()]
+	lines := []string{
+		fmt.Sprintf("It was throttled in %d%% of its recent CPU periods, and used %dm.", worst.GetThrottledPermille()/10, worst.GetCpuMilli()),
+		"Raise or remove its resources.limits.cpu.",
+	}
+	if len(throttled) > 1 {
+		lines = append(lines, fmt.Sprintf("%d containers are throttled; \"skein top pods -o wide\" lists them.", len(throttled)))
+	}
+	addProblems(e, kind.Matter{About: "throttled", At: e.Now, Lines: lines, Title: fmt.Sprintf(
+		"Why it may be slow: container %s of pod/%s is throttled by its CPU limit of %dm",
+		worst.GetContainer(), pod.Name, cpuLimits(pod)[worst.GetContainer()])})
+}
+
+// cpuLimits returns a Pod's CPU limits in millicores, by container name.
+func cpuLimits(p *corev1.Pod) map[string]int64 {
+	out := map[string]int64{}
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		if limit := c.Resources.Limits.Cpu().MilliValue(); limit > 0 {
+			out[c.Name] = limit
+		}
+	}
+	return out
+}
+
+// usageOn samples the containers of nodes in parallel. It skips nodes that do not respond, which
+// the rest of an explanation covers.
+func (f *facts) usageOn(nodes map[string]bool) (all []*skeinv1.ContainerUsage) {
+	ctx, cancel := context.WithTimeout(f.ctx, usageTimeout)
+	defer cancel()
+	var (
+		mu    sync.Mutex
+		calls sync.WaitGroup
+	)
+	for node := range nodes {
+		calls.Go(func() {
+			if usage, err := f.UsageOf(ctx, node); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				all = append(all, usage...)
+			}
+		})
+	}
+	calls.Wait()
+	return all
+}
