@@ -71,12 +71,14 @@ func (d *Driver) stop(ctx context.Context, b *instance, grace time.Duration) err
 		return nil
 	}
 	if grace > 0 {
-		if err := b.signal(d.stopSignal(b.id)); err != nil {
+		stopResending, err := sendStopSignal(ctx, b, d.stopSignal(b.id))
+		if err != nil {
 			return err
 		}
 		patient, cancel := context.WithTimeout(ctx, grace)
-		err := d.awaitEnd(patient, b)
+		err = d.awaitEnd(patient, b)
 		cancel()
+		stopResending()
 		if err == nil || !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 			return err
 		}

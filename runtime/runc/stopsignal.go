@@ -1,0 +1,94 @@
+package runc
+
+import (
+	"context"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// The kernel discards a signal to the first process of a PID namespace unless that process handles
+// it. A container that is stopped while it starts would therefore miss its stop signal and wait out
+// its grace period. Repeating the signal blindly is no solution, because many programs abort their
+// graceful shutdown on a second one.
+
+// signalPollInterval is how often a process is checked for a new signal handler.
+const signalPollInterval = 100 * time.Millisecond
+
+// A disposition is how a process would receive a signal.
+type disposition int
+
+const (
+	// signalUnknown means that the process is running without a handler. It may have just been woken
+	// from sigtimedwait.
+	signalUnknown disposition = iota
+	signalDiscarded
+	// signalAwaited means that the signal is blocked or awaited with sigtimedwait, as init programs
+	// do. Shells also block signals briefly while they fork.
+	signalAwaited
+	signalCaught
+)
+
+// sendStopSignal sends sig to a container's first process. If the process has no handler yet, the
+// signal is sent again when it installs one, until ctx ends or the returned function is called.
+func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop func(), err error) {
+	read := func() disposition { return dispositionOf(b.proc.PID, sig) }
+	first := read()
+	if err := b.signal(sig); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		// After an error the process is killed at the end of its grace period.
+		resendWhenHandled(ctx, first, read, func() { _ = b.signal(sig) })
+	}()
+	return func() { cancel(); <-done }, nil
+}
+
+// resendWhenHandled calls send each time a process that may have discarded the signal becomes able
+// to receive it. last is the disposition at the time of the first signal.
+func resendWhenHandled(ctx context.Context, last disposition, read func() disposition, send func()) {
+	for last != signalCaught && pause(ctx, signalPollInterval) == nil {
+		now := read()
+		if now == signalCaught && last != signalAwaited || now == signalAwaited && last == signalDiscarded {
+			send()
+		}
+		if now != signalUnknown {
+			last = now
+		}
+	}
+}
+
+func dispositionOf(pid int, sig syscall.Signal) disposition {
+	dir := "/proc/" + strconv.Itoa(pid)
+	// The system call is read before and after the masks, because sigtimedwait unblocks the signals
+	// that it waits for. Two equal reads show that the process slept in between.
+	before, _ := os.ReadFile(dir + "/syscall")
+	status, _ := os.ReadFile(dir + "/status")
+	after, _ := os.ReadFile(dir + "/syscall")
+	word, _, _ := strings.Cut(string(after), " ")
+	call, err := strconv.Atoi(word)
+	switch {
+	case inMask(string(status), "SigCgt", sig):
+		return signalCaught
+	case inMask(string(status), "SigBlk", sig), call == unix.SYS_RT_SIGTIMEDWAIT && err == nil:
+		return signalAwaited
+	case err != nil || string(before) != string(after):
+		return signalUnknown
+	}
+	return signalDiscarded
+}
+
+// inMask reports whether a signal mask in the text of /proc/PID/status contains sig.
+func inMask(status, name string, sig syscall.Signal) bool {
+	_, rest, _ := strings.Cut(status, "\n"+name+":\t")
+	text, _, _ := strings.Cut(rest, "\n")
+	mask, err := strconv.ParseUint(text, 16, 64)
+	return err == nil && mask>>(sig-1)&1 == 1
+}

@@ -1,0 +1,71 @@
+package runc
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestStopSignalIsResentOnlyIfItMayHaveBeenDiscarded(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		states  []disposition // the first is that at the time of the first signal
+		resends int
+	}{
+		"has a handler":            {[]disposition{signalCaught}, 0},
+		"never handles it":         {[]disposition{signalDiscarded, signalUnknown, signalDiscarded}, 0},
+		"installs a handler":       {[]disposition{signalDiscarded, signalDiscarded, signalCaught}, 1},
+		"is busy starting":         {[]disposition{signalUnknown, signalUnknown, signalCaught}, 1},
+		"is an init program":       {[]disposition{signalAwaited, signalUnknown, signalAwaited}, 0},
+		"executes an init program": {[]disposition{signalDiscarded, signalUnknown, signalAwaited}, 1},
+		"was forking":              {[]disposition{signalAwaited, signalDiscarded, signalCaught}, 1},
+		"has it pending":           {[]disposition{signalAwaited, signalCaught}, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			defer cancel()
+			reads, resends := 0, 0
+			read := func() disposition { reads++; return tt.states[min(reads, len(tt.states)-1)] }
+			resendWhenHandled(ctx, tt.states[0], read, func() { resends++ })
+			if resends != tt.resends {
+				t.Errorf("%s: %d resends, want %d", name, resends, tt.resends)
+			}
+		})
+	}
+}
+
+func TestStopSignalReachesALateHandler(t *testing.T) {
+	t.Parallel()
+	// An ignored signal is discarded, like one that the first process of a namespace does not handle.
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", `trap "" TERM; echo started; read line; trap "exit 7" TERM; for i in $(seq 300); do sleep 0.1; done`)
+	in, _ := cmd.StdinPipe()
+	out, _ := cmd.StdoutPipe()
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	fd, err := unix.PidfdOpen(cmd.Process.Pid, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := &instance{pidfd: os.NewFile(uintptr(fd), "pidfd")}
+	b.proc.PID = cmd.Process.Pid
+	defer b.close()
+	bufio.NewReader(out).ReadString('\n')
+	stop, err := sendStopSignal(t.Context(), b, syscall.SIGTERM)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop()
+	io.WriteString(in, "\n")
+	if cmd.Wait(); cmd.ProcessState.ExitCode() != 7 {
+		t.Errorf("%v, want exit status 7 from the handler", cmd.ProcessState)
+	}
+}
