@@ -27,7 +27,8 @@ var (
 	memoryCache       = containerFamilies.gauge("container_memory_cache", "Pages of files that the container has in memory.", "namespace", "pod", "container", "image")
 	memoryUnreclaimed = containerFamilies.gauge("skein_container_memory_unreclaimable_bytes", "Memory of the container that the kernel cannot take back.", "namespace", "pod", "container", "image")
 	memoryLimit       = containerFamilies.gauge("container_spec_memory_limit_bytes", "Memory limit of the container.", "namespace", "pod", "container", "image")
-	processes         = containerFamilies.gauge("container_processes", "Processes and threads in the container.", "namespace", "pod", "container", "image")
+	processes         = containerFamilies.gauge("container_processes", "Processes in the container.", "namespace", "pod", "container", "image")
+	threads           = containerFamilies.gauge("container_threads", "Threads of all processes in the container.", "namespace", "pod", "container", "image")
 
 	networkReceived        = containerFamilies.counter("container_network_receive_bytes_total", "Bytes that the Pod received.", "namespace", "pod", "interface")
 	networkReceivedPackets = containerFamilies.counter("container_network_receive_packets_total", "Packets that the Pod received.", "namespace", "pod", "interface")
@@ -111,7 +112,8 @@ func (s *sink) usage(p *podSpec, u *skeinv1.ContainerSample) {
 	s.tell(memoryAnonymous, float64(u.GetAnonymousBytes()), labels...)
 	s.tell(memoryCache, float64(u.GetFileBytes()), labels...)
 	s.tell(memoryUnreclaimed, float64(u.GetUnreclaimedBytes()), labels...)
-	s.tell(processes, float64(u.GetPids()), labels...)
+	s.tell(processes, float64(u.GetProcesses()), labels...)
+	s.tell(threads, float64(u.GetPids()), labels...)
 }
 
 // network tells of the machine's end of a Pod's link, which receives what the Pod sends.

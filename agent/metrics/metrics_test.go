@@ -98,7 +98,7 @@ func samples(pods ...*corev1.Pod) func(context.Context) ([]*skeinv1.ContainerSam
 		for _, p := range pods {
 			out = append(out, &skeinv1.ContainerSample{
 				PodUid: string(p.UID), Container: p.Spec.Containers[0].Name, Attempt: 1, CpuNs: 2.5e9, Periods: 100, Throttled: 40, ThrottledNs: 1.5e9,
-				WorkingSetBytes: 3 << 20, ChargedBytes: 5 << 20, AnonymousBytes: 1 << 20, FileBytes: 4 << 20, UnreclaimedBytes: 1 << 20, Pids: 3,
+				WorkingSetBytes: 3 << 20, ChargedBytes: 5 << 20, AnonymousBytes: 1 << 20, FileBytes: 4 << 20, UnreclaimedBytes: 1 << 20, Pids: 3, Processes: 1,
 			})
 		}
 		return out, nil

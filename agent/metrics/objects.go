@@ -13,6 +13,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -52,7 +53,7 @@ var (
 	serviceInfo      = objectFamilies.gauge("kube_service_info", "Address of a Service. Always 1.", "namespace", "service", "uid", "cluster_ip", "external_name", "load_balancer_ip")
 	serviceCreated   = objectFamilies.gauge("kube_service_created", "Unix time at which the Service was created.", "namespace", "service", "uid")
 	serviceType      = objectFamilies.gauge("kube_service_spec_type", "Type of the Service. Always 1.", "namespace", "service", "uid", "type")
-	serviceEndpoints = objectFamilies.gauge("skein_service_endpoints", "Endpoints of a Service: those that are ready, and the others.", "namespace", "service", "ready")
+	serviceEndpoints = objectFamilies.gauge("skein_service_endpoints", "Endpoints of a Service, by readiness. Selected Pods that have no address yet count as not ready.", "namespace", "service", "ready")
 
 	budgetHealthy  = objectFamilies.gauge("kube_poddisruptionbudget_status_current_healthy", "Healthy Pods of the PodDisruptionBudget.", "namespace", "poddisruptionbudget")
 	budgetDesired  = objectFamilies.gauge("kube_poddisruptionbudget_status_desired_healthy", "Healthy Pods that must stay.", "namespace", "poddisruptionbudget")
@@ -99,6 +100,7 @@ func (o *objects) collect(to *sink) {
 			to.object(obj)
 		}
 	}
+	countPendingEndpoints(endpoints, all)
 	to.requested(all)
 	to.quotas(store, all)
 	for key, n := range endpoints {
@@ -327,5 +329,28 @@ func countEndpoints(to map[state.Key]*[2]int, namespace, service string, endpoin
 			ready = 1
 		}
 		to[key][ready]++
+	}
+}
+
+// countPendingEndpoints counts selected Pods that no EndpointSlice lists yet as unready endpoints.
+// Without them, a Service whose Pods are all Pending looks like one that is scaled to zero.
+func countPendingEndpoints(to map[state.Key]*[2]int, all map[string][]object.Object) {
+	pending := map[string][]*corev1.Pod{} // by namespace
+	for _, obj := range all[object.KindPod] {
+		if p, ok := obj.(*corev1.Pod); ok && p.Status.PodIP == "" && p.DeletionTimestamp == nil && !core.PodFinished(p) {
+			pending[p.Namespace] = append(pending[p.Namespace], p)
+		}
+	}
+	for _, obj := range all[object.KindService] {
+		svc, ok := obj.(*corev1.Service)
+		if !ok || len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
+			continue
+		}
+		selector := labels.SelectorFromValidatedSet(svc.Spec.Selector)
+		for _, p := range pending[svc.Namespace] {
+			if selector.Matches(labels.Set(p.Labels)) {
+				to[state.Key{Namespace: svc.Namespace, Name: svc.Name}][0]++
+			}
+		}
 	}
 }

@@ -340,5 +340,7 @@ type Usage struct {
 	FileBytes        int64 // pages of files, with those of a tmpfs
 	UnreclaimedBytes int64 // what the kernel cannot take back: all but pages of files that are on a disk
 
-	PIDs int64 // processes and threads; not counted where some Pods are named
+	// These are only counted in the usage of all Pods.
+	PIDs      int64 // threads of all processes
+	Processes int64
 }

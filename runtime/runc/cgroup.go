@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -139,26 +140,35 @@ func (c *cgroups) kill(group string) {
 	}
 }
 
-// processes lists the pids in a group and below it.
+// processes lists the processes in a group and its subgroups, in any hierarchy.
 func (c *cgroups) processes(group string) []int {
-	seen := map[int]bool{}
-	var out []int
+	pids := map[int]bool{}
 	for _, root := range c.roots {
-		_ = filepath.WalkDir(filepath.Join(root, group), func(path string, e fs.DirEntry, err error) error {
-			if err != nil || !e.IsDir() {
-				return nil //nolint:nilerr // what is gone has no processes
-			}
-			text, _ := os.ReadFile(filepath.Join(path, "cgroup.procs"))
-			for _, f := range strings.Fields(string(text)) {
-				if pid, err := strconv.Atoi(f); err == nil && pid > 0 && !seen[pid] {
-					seen[pid] = true
-					out = append(out, pid)
-				}
-			}
-			return nil
-		})
+		addProcesses(pids, filepath.Join(root, group))
 	}
-	return out
+	return slices.Sorted(maps.Keys(pids))
+}
+
+// countProcesses counts the processes in a group and its subgroups. pids.current counts threads.
+func (c *cgroups) countProcesses(group string) int64 {
+	pids := map[int]bool{}
+	addProcesses(pids, c.file(group, "pids", ""))
+	return int64(len(pids))
+}
+
+func addProcesses(pids map[int]bool, dir string) {
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.IsDir() {
+			return nil //nolint:nilerr // a deleted group has no processes
+		}
+		text, _ := os.ReadFile(filepath.Join(path, "cgroup.procs"))
+		for _, f := range strings.Fields(string(text)) {
+			if pid, err := strconv.Atoi(f); err == nil && pid > 0 {
+				pids[pid] = true
+			}
+		}
+		return nil
+	})
 }
 
 // remove removes a group from all hierarchies, and kills what is still in it.

@@ -168,6 +168,9 @@ func (d *Driver) Usage(ctx context.Context, pods ...string) ([]container.Usage, 
 		u, err := d.usage(b, files)
 		if err == nil {
 			u.ID = b.id
+			if len(pods) == 0 {
+				u.Processes = d.groups.countProcesses(d.cgroup(b.id))
+			}
 			out = append(out, u)
 		}
 	}

@@ -49,7 +49,7 @@ func (m *Meter) Samples(ctx context.Context, pods ...string) ([]*skeinv1.Contain
 			PodUid: u.ID.Pod, Container: u.ID.Name, Attempt: int32(u.ID.Attempt), AgeNs: time.Since(u.At).Nanoseconds(), //nolint:gosec // small
 			CpuNs: u.CPU.Nanoseconds(), Periods: u.Periods, Throttled: u.Throttled, ThrottledNs: u.ThrottledTime.Nanoseconds(),
 			WorkingSetBytes: u.MemoryBytes, ChargedBytes: u.ChargedBytes, AnonymousBytes: u.AnonymousBytes,
-			FileBytes: u.FileBytes, UnreclaimedBytes: u.UnreclaimedBytes, Pids: u.PIDs,
+			FileBytes: u.FileBytes, UnreclaimedBytes: u.UnreclaimedBytes, Pids: u.PIDs, Processes: u.Processes,
 		})
 	}
 	return out, nil

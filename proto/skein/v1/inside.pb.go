@@ -1015,7 +1015,8 @@ type ContainerSample struct {
 	AnonymousBytes   int64                  `protobuf:"varint,11,opt,name=anonymous_bytes,json=anonymousBytes,proto3" json:"anonymous_bytes,omitempty"`
 	FileBytes        int64                  `protobuf:"varint,12,opt,name=file_bytes,json=fileBytes,proto3" json:"file_bytes,omitempty"`
 	UnreclaimedBytes int64                  `protobuf:"varint,13,opt,name=unreclaimed_bytes,json=unreclaimedBytes,proto3" json:"unreclaimed_bytes,omitempty"` // what the kernel cannot take back
-	Pids             int64                  `protobuf:"varint,14,opt,name=pids,proto3" json:"pids,omitempty"`
+	Pids             int64                  `protobuf:"varint,14,opt,name=pids,proto3" json:"pids,omitempty"`                                                 // threads of all processes
+	Processes        int64                  `protobuf:"varint,15,opt,name=processes,proto3" json:"processes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1144,6 +1145,13 @@ func (x *ContainerSample) GetUnreclaimedBytes() int64 {
 func (x *ContainerSample) GetPids() int64 {
 	if x != nil {
 		return x.Pids
+	}
+	return 0
+}
+
+func (x *ContainerSample) GetProcesses() int64 {
+	if x != nil {
+		return x.Processes
 	}
 	return 0
 }
@@ -1397,7 +1405,7 @@ const file_skein_v1_inside_proto_rawDesc = "" +
 	"\x12PodSamplesResponse\x129\n" +
 	"\n" +
 	"containers\x18\x01 \x03(\v2\x19.skein.v1.ContainerSampleR\n" +
-	"containers\"\xc5\x03\n" +
+	"containers\"\xe3\x03\n" +
 	"\x0fContainerSample\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x1c\n" +
 	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12\x18\n" +
@@ -1414,7 +1422,8 @@ const file_skein_v1_inside_proto_rawDesc = "" +
 	"\n" +
 	"file_bytes\x18\f \x01(\x03R\tfileBytes\x12+\n" +
 	"\x11unreclaimed_bytes\x18\r \x01(\x03R\x10unreclaimedBytes\x12\x12\n" +
-	"\x04pids\x18\x0e \x01(\x03R\x04pids\"Q\n" +
+	"\x04pids\x18\x0e \x01(\x03R\x04pids\x12\x1c\n" +
+	"\tprocesses\x18\x0f \x01(\x03R\tprocesses\"Q\n" +
 	"\x15ServiceTrafficRequest\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x03(\tR\tendpoints\"\xf1\x01\n" +

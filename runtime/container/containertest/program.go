@@ -34,7 +34,7 @@ import (
 //	exit N         ends with exit code N
 func Words(spec container.Spec) Process {
 	p := Process{Exec: func(ctx context.Context, e container.ExecSpec) (int, error) { return execWords(ctx, spec, e) }}
-	p.Usage = container.Usage{MemoryBytes: 1, PIDs: 1}
+	p.Usage = container.Usage{MemoryBytes: 1, PIDs: 1, Processes: 1}
 	for _, w := range split(spec.Args) {
 		switch text := strings.Join(w[1:], " "); w[0] {
 		case "serve":

@@ -178,7 +178,7 @@ func testPod(p *play) {
 	p.exited(second)
 	usage, err := p.Driver.Usage(p.ctx)
 	p.must(err)
-	if len(usage) != 1 || usage[0].ID != first || usage[0].PIDs < 1 || usage[0].MemoryBytes <= 0 {
+	if len(usage) != 1 || usage[0].ID != first || usage[0].PIDs < 1 || usage[0].Processes != 1 || usage[0].MemoryBytes <= 0 {
 		p.t.Errorf("usage %s, want that of %s alone", fmt.Sprint(usage), first)
 	}
 	named, err := p.Driver.Usage(p.ctx, "another", first.Pod)
