@@ -22,6 +22,12 @@ import (
 // PodLogs sends what a Pod that runs here has written, its containers merged
 // where none is named, until all was sent, or ctx ends when following.
 func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
+	notice := n.logNotice()
+	if notice != "" { // before reading, which may block on the same disk
+		if err := send(&skeinv1.LogsResponse{Pod: req.Pod, Notice: notice}); err != nil {
+			return err
+		}
+	}
 	ids, err := n.runs(ctx, req.Uid, req.Container, req.Previous)
 	if err != nil {
 		return err
@@ -37,6 +43,7 @@ func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send fu
 		lines.Begin()
 		go func() { lines.End(n.readLogs(ctx, id, opt, req, lines)) }()
 	}
+	go n.watchLogNotices(ctx, req.Pod, notice, lines.Put)
 	stop := context.AfterFunc(ctx, lines.Close)
 	defer stop()
 	return lines.Send(ctx, cancel, req.Batches, send)

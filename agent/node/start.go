@@ -180,15 +180,19 @@ func (w *podWorker) start(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 			w.log.Warn("cannot remove an old container", "container", id.String(), "err", err)
 		}
 	}
+	// The driver does not list a container that never ran, so the Pod's cleanup would not find the
+	// root file system and mounts of a failed start. They are removed here.
+	id := container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
 	reason, err := w.startOnce(ctx, pod, c, s, digest)
 	switch {
 	case err == nil:
-		out.started, out.id = true, container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
-	case errors.Is(err, errUnwanted): // no container is listed by which its mounts would be found later
-		out.unwanted, out.err = true, w.remove(ctx, container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt})
+		out.started, out.id = true, id
+	case errors.Is(err, errUnwanted):
+		out.unwanted, out.err = true, w.remove(ctx, id)
 	case ctx.Err() != nil:
 		out.err = ctx.Err()
 	default:
+		out.err = w.remove(ctx, id)
 		out.note, out.hopeless = &waitingReason{reason, err.Error()}, hopeless(err)
 		var program *container.ProgramError
 		if errors.As(err, &program) { // whoever wrote the command needs no more

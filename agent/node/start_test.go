@@ -137,3 +137,18 @@ func TestAPodThatEndsWhileItsStartBlocksIsNotStarted(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedStartReleasesItsRootFileSystem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Err: errors.New("no cgroup")} })
+		disk := &hangingDisk{Driver: w.driver}
+		defer w.runNode(w.newNode(func(c *Config) { c.Driver, c.Images = disk, hangingImages{w, disk} }))()
+		w.putObject(newPod("a"))
+		pass(20 * time.Second)
+		w.delete("a", 30)
+		pass(time.Minute)
+		if starts, roots := disk.starts.Load(), disk.roots.Load(); starts == 0 || roots != 0 {
+			t.Errorf("%d root file systems are left after %d starts, want none", roots, starts)
+		}
+	})
+}

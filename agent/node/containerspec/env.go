@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -96,6 +97,9 @@ func (v *Variables) setAll(pod *corev1.Pod, c *corev1.Container, from *corev1.En
 		if strings.ContainsRune(value, 0) {
 			why = "it holds a NUL character; mount it as a file"
 		} else if len(validation.IsRelaxedEnvVarName(from.Prefix+key)) == 0 {
+			if !utf8.ValidString(value) {
+				return fmt.Errorf("envFrom: %w", notUTF8(pod, kind, name, key))
+			}
 			v.set(from.Prefix+key, value)
 			continue
 		}
@@ -122,10 +126,20 @@ func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, 
 		kind, name, key, optional = object.KindSecret, from.SecretKeyRef.Name, from.SecretKeyRef.Key, from.SecretKeyRef.Optional
 	}
 	body, there, err := at.from().valueOf(pod, kind, name, key, optional)
-	if err == nil && slices.Contains(body, 0) {
+	switch {
+	case err != nil:
+	case slices.Contains(body, 0):
 		err = fmt.Errorf("the key %q of %s %q holds a NUL character: mount it as a file", key, kind, writtenName(pod, name))
+	case !utf8.Valid(body):
+		err = notUTF8(pod, kind, name, key)
 	}
 	return string(body), there, err
+}
+
+// notUTF8 is the error for a value that cannot be a variable. runc receives the environment as
+// JSON, which would replace each invalid byte with U+FFFD.
+func notUTF8(pod *corev1.Pod, kind, name, key string) error {
+	return fmt.Errorf("the key %q of %s %q is not valid UTF-8: mount it as a file, or encode it", key, kind, writtenName(pod, name))
 }
 
 // resourceField is what a container may use or asks for, in units of the divisor,

@@ -21,6 +21,7 @@ func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
 	for _, msg := range []*skeinv1.SourcesResponse{
 		source(object.KindConfigMap, "app", map[string]string{"mode": "fast", "a b": "no variable", "zero": "a\x00b"}),
 		source(object.KindSecret, "db", map[string]string{"password": "p$(X)w"}),
+		source(object.KindSecret, "binary", map[string]string{"key": "a\xffb"}),
 		{Synced: true},
 	} {
 		src.Take(msg)
@@ -45,6 +46,8 @@ func TestTheEnvironmentTakesValuesOfSources(t *testing.T) {
 		"no such Secret":      {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("Secret", "none", "k", nil)}}, fault: `Secret "none" in namespace "default": not found`},
 		"optional":            {env: []corev1.EnvVar{{Name: "M", ValueFrom: key("Secret", "none", "k", &yes)}, {Name: "N", ValueFrom: key("Secret", "db", "k", &yes)}}},
 		"with a NUL":          {env: []corev1.EnvVar{{Name: "Z", ValueFrom: key("ConfigMap", "app", "zero", nil)}}, fault: "NUL"},
+		"not UTF-8":           {env: []corev1.EnvVar{{Name: "K", ValueFrom: key("Secret", "binary", "key", nil)}}, fault: `"key" of Secret "binary" is not valid UTF-8`},
+		"all, not UTF-8":      {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "binary"}}}}, fault: "not valid UTF-8"},
 		"all of one":          {from: []corev1.EnvFromSource{{Prefix: "C_", ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "app"}}}}, want: "C_a b=no variable C_mode=fast"},
 		"all of none":         {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}}}}, fault: "not found"},
 		"all of none, if any": {from: []corev1.EnvFromSource{{SecretRef: &corev1.SecretEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "none"}, Optional: &yes}}}},

@@ -1,0 +1,41 @@
+package node
+
+import (
+	"context"
+
+	"github.com/skein-dev/skein/agent/object"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// logNotice returns a warning if the disk keeps the shim from storing output, or "".
+func (n *Node) logNotice() string {
+	trouble, pressure := "", n.cfg.Pressure()
+	switch {
+	case n.cfg.DiskHangs != nil && n.cfg.DiskHangs():
+		trouble = "hangs"
+	case pressure[string(object.NodeDiskReadOnly)] != "":
+		trouble = "is read-only"
+	case pressure[string(object.NodeDiskFailing)] != "":
+		trouble = "is failing"
+	default:
+		return ""
+	}
+	return "the disk of node " + n.cfg.Name + " " + trouble + ", so the logs may be stale and lack recent output"
+}
+
+// watchLogNotices passes each new warning to put until ctx ends. last is the one already sent.
+func (n *Node) watchLogNotices(ctx context.Context, pod, last string, put func(*skeinv1.LogsResponse) bool) {
+	for {
+		changed := n.cfg.PressureChanged()
+		if notice := n.logNotice(); notice != last {
+			if last = notice; notice != "" {
+				put(&skeinv1.LogsResponse{Pod: pod, Notice: notice})
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		}
+	}
+}
