@@ -83,34 +83,59 @@ func (s *session) columns() int {
 	return 80
 }
 
-// all waits for every object that has something to wait for, all at once. Their
-// failures are told together.
+// maxWaits is how many objects one command waits for at a time. A node allows each user 256 open
+// streams.
+const maxWaits = 100
+
+// A wait that gets its turn after the deadline still has lastCheck to see whether its object is
+// ready, unless the deadline has passed by maxOverrun.
+const (
+	lastCheck  = time.Second
+	maxOverrun = 30 * time.Second
+)
+
+// each calls wait for the indexes from 0 to n-1, at most maxWaits at a time, and returns the
+// results. All waits share one timeout.
+func (w *waiting) each(n int, wait func(i int, deadline time.Time) error) []error {
+	errs := make([]error, n)
+	deadline := w.session.now().Add(w.timeout)
+	var group errgroup.Group
+	group.SetLimit(maxWaits)
+	for i := range n {
+		group.Go(func() error {
+			own := deadline
+			if i >= maxWaits {
+				own = own.Add(min(max(w.session.now().Add(lastCheck).Sub(deadline), 0), maxOverrun))
+			}
+			errs[i] = wait(i, own)
+			return nil
+		})
+	}
+	_ = group.Wait() // the errors are in errs
+	return errs
+}
+
+// all waits for every awaitable object, and returns all failures together.
 func (w *waiting) all(ctx context.Context, objects []*skeinv1.Applied, gone bool) error {
 	if w.off {
 		return nil
 	}
 	w.namespaces, w.gone = map[string]string{}, gone
+	var awaited []*skeinv1.Applied
 	for _, object := range objects {
 		w.namespaces[shown(object.GetObject())] = object.GetObject().GetNamespace()
-	}
-	errs := make([]error, len(objects))
-	var group errgroup.Group
-	deadline := w.session.now().Add(w.timeout)
-	for i, object := range objects {
-		if !object.GetAwaitable() {
-			continue
+		if object.GetAwaitable() {
+			awaited = append(awaited, object)
 		}
-		group.Go(func() error {
-			errs[i] = w.follow(ctx, shown(object.GetObject()), deadline, func(ctx context.Context, left time.Duration) (awaitStream, error) {
-				return w.cluster.Await(ctx, &skeinv1.AwaitRequest{
-					Object: object.GetObject(), Generation: object.GetGeneration(), Gone: gone, TimeoutMs: left.Milliseconds(), Scaled: w.scaled, Uid: object.GetUid(),
-				})
-			})
-			return nil
-		})
 	}
-	_ = group.Wait()
-	return joinFailures(errs)
+	return joinFailures(w.each(len(awaited), func(i int, deadline time.Time) error {
+		object := awaited[i]
+		return w.follow(ctx, shown(object.GetObject()), deadline, func(ctx context.Context, left time.Duration) (awaitStream, error) {
+			return w.cluster.Await(ctx, &skeinv1.AwaitRequest{
+				Object: object.GetObject(), Generation: object.GetGeneration(), Gone: gone, TimeoutMs: left.Milliseconds(), Scaled: w.scaled, Uid: object.GetUid(),
+			})
+		})
+	}))
 }
 
 // next is how to see how far it is what is no longer waited for.
@@ -175,10 +200,15 @@ func (w *waiting) follow(ctx context.Context, subject string, deadline time.Time
 		if ctx.Err() != nil {
 			return &failure{message: "no longer waiting for " + subject + "; the change itself goes on", hint: w.here(subject, w.next(subject)), code: exitCancelled}
 		}
-		if !passing(err) {
+		switch {
+		case made && connect.CodeOf(err) == connect.CodeResourceExhausted && w.session.now().Before(deadline):
+			// Other commands of this user hold the node's streams.
+			w.progress.tell(subject, "waiting for a free connection: "+explain(err).message, "waiting for a connection")
+		case passing(err):
+			w.progress.tell(subject, "waiting for a leader: "+explain(err).message, "waiting for a leader")
+		default:
 			return err
 		}
-		w.progress.tell(subject, "waiting for a leader: "+explain(err).message, "waiting for a leader")
 		if !sleep(ctx, pause) {
 			continue // and say why above
 		}

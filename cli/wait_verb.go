@@ -11,7 +11,6 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
-	"golang.org/x/sync/errgroup"
 	"k8s.io/client-go/util/jsonpath"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -86,17 +85,11 @@ func (s *session) waitFor(c *cli.Context) error {
 		}
 		return wait.all(c.Context, leaving, true)
 	}
-	ctx, cancel := context.WithTimeoutCause(c.Context, wait.timeout, errLate)
-	defer cancel()
-	errs := make([]error, len(refs))
-	var group errgroup.Group
-	for i, ref := range refs {
-		group.Go(func() error {
-			errs[i] = want.await(ctx, s, cluster, ref, wait.timeout)
-			return nil
-		})
-	}
-	_ = group.Wait()
+	errs := wait.each(len(refs), func(i int, deadline time.Time) error {
+		ctx, cancel := context.WithTimeoutCause(c.Context, deadline.Sub(s.now()), errLate)
+		defer cancel()
+		return want.await(ctx, s, cluster, refs[i], wait.timeout)
+	})
 	for i, ref := range refs {
 		if errs[i] == nil {
 			fmt.Fprintf(s.stdout, "%s condition met\n", clean(shown(ref)))
