@@ -224,9 +224,7 @@ func (u *unpacker) entry(h *tar.Header) error {
 		if !strings.Contains(path.Clean(h.Name), "/") { // all that was asked for: here it would lead nowhere, or elsewhere
 			return failed("copy what it leads to", "%s is a link to %s, and links are not followed", h.Name, h.Linkname)
 		}
-		// One that leads out would have a later program write there.
-		to := path.Join(path.Dir(filepath.ToSlash(name)), h.Linkname)
-		if path.IsAbs(h.Linkname) || !filepath.IsLocal(filepath.FromSlash(to)) || u.leaves(to) {
+		if u.escapes(name, h.Linkname) {
 			u.warn(fmt.Sprintf("%s is a link that leads out of the folder: %s", h.Name, h.Linkname))
 			return nil
 		}
@@ -251,10 +249,32 @@ func (u *unpacker) loose() []string {
 	return out
 }
 
-// leaves says whether a link to a path would lead out of what is copied, to what
-// else lies in the folder.
-func (u *unpacker) leaves(to string) bool {
-	return u.first != "" && to != u.first && !strings.HasPrefix(to, u.first+"/")
+// escapes reports whether a symbolic link could point outside the copied tree. os.Root keeps this
+// program from following such a link, but a later one could write through it.
+//
+// The check is lexical, so it also rejects the two ways in which another link could change the
+// meaning of "..": as a parent directory of the link, and before ".." in its target.
+func (u *unpacker) escapes(name, target string) bool {
+	to := path.Join(path.Dir(filepath.ToSlash(name)), target)
+	if path.IsAbs(target) || !filepath.IsLocal(filepath.FromSlash(to)) {
+		return true
+	}
+	if u.first != "" && u.first != "." && to != u.first && !strings.HasPrefix(to, u.first+"/") {
+		return true
+	}
+	descended := false
+	for element := range strings.SplitSeq(filepath.ToSlash(target), "/") {
+		if element == ".." && descended {
+			return true
+		}
+		descended = descended || element != ".." && element != "." && element != ""
+	}
+	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
+		if info, err := u.root.Lstat(dir); err == nil && !info.IsDir() {
+			return true
+		}
+	}
+	return false
 }
 
 func (u *unpacker) clear(name string) error {

@@ -127,3 +127,39 @@ func TestAFileWithTwoNamesIsSentOnce(t *testing.T) {
 		t.Errorf("%d bytes are sent, %v", out.Len(), err)
 	}
 }
+
+func TestOnlyLinksWithinTheCopyAreCreated(t *testing.T) {
+	t.Parallel()
+	links := []struct {
+		name, target string
+		created      bool
+	}{
+		{"sibling", "file", true},
+		{"sub/up", "../file", true},
+		{"sub/top", "..", true},
+		{"absolute", "/etc/passwd", false},
+		{"out", "../x", false},
+		{"through", "sub/top/../x", false},
+		{"sub/top/inside", "../../x", false},
+	}
+	var sent bytes.Buffer
+	w := tar.NewWriter(&sent)
+	w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "d/", Mode: 0o755})
+	w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "d/sub/", Mode: 0o755})
+	for _, l := range links {
+		w.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: "d/" + l.name, Linkname: l.target})
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for name, to := range map[string]string{"existing directory": t.TempDir(), "new directory": filepath.Join(t.TempDir(), "out")} {
+		if _, _, err := unpack(bytes.NewReader(sent.Bytes()), to, true, func(string) {}); err != nil {
+			t.Fatal(err)
+		}
+		for _, l := range links {
+			if _, err := os.Readlink(filepath.Join(to, l.name)); (err == nil) != l.created {
+				t.Errorf("%s: %s -> %s: %v, want created = %v", name, l.name, l.target, err, l.created)
+			}
+		}
+	}
+}
