@@ -34,6 +34,10 @@ func fromDocker(args []string) string {
 	ours := slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--image") }) // with one word of docker's
 	flags, words := map[string][]string{}, []string{}
 	for left := args[at+1:]; len(left) > 0; left = left[1:] {
+		if left[0] == "--" {
+			words = append(words, left[1:]...)
+			break
+		}
 		name, value, given := strings.Cut(strings.TrimLeft(left[0], "-"), "=")
 		takes, known := dockerFlags[name]
 		if !known {
@@ -95,7 +99,6 @@ func translated(flags map[string][]string, words []string) string {
 	image, name := words[0], ""
 	if given := has("image"); len(given) > 0 {
 		name, image = words[0], given[0]
-		words = words[:1]
 	}
 	if given := has("name"); len(given) > 0 {
 		name = given[0]
@@ -125,16 +128,90 @@ func translated(flags map[string][]string, words []string) string {
 	if len(has("mount")) > 0 {
 		then += "; in place of --mount write --volume NAME:PATH"
 	}
-	if len(has("it", "ti", "i", "t", "interactive", "tty")) > 0 {
+	for _, flag := range [][]string{{"memory", "m"}, {"cpu", "cpus"}, {"replicas"}, {"labels", "label"}} {
+		for _, value := range has(flag...) {
+			if flag[0] == "memory" {
+				value = dockerSize(value)
+			}
+			line += " --" + flag[0] + " " + quoted(value)
+		}
+	}
+	command := words[1:]
+	if entrypoint := has("entrypoint"); len(entrypoint) > 0 {
+		line, command = line+" --command", slices.Concat(entrypoint[:1], command)
+	}
+	fields, allow := manifestFields(flags)
+	switch {
+	case len(fields) > 0:
+		line += " --dry-run -o yaml"
+		then = " > " + name + ".yaml; add " + strings.Join(fields, ", ") + "; then: skein apply" + allow + " -f " + name + ".yaml" + then
+	case len(has("it", "ti", "i", "t", "interactive", "tty")) > 0:
 		line, then = line+" -it --rm", ""
 	}
-	if len(words) > 1 {
+	if len(command) > 0 {
 		line += " --"
-		for _, word := range words[1:] {
+		for _, word := range command {
 			line += " " + quoted(word)
 		}
 	}
-	return "here that is: " + line + then
+	return "here that is: " + line + then + unsupportedFlags(flags)
+}
+
+// manifestOnly lists the flags of "docker run" whose equivalent is a field of a manifest.
+var manifestOnly = []struct {
+	flags []string // the long name first
+	field string
+	allow bool // the namespace may have to allow it
+}{
+	{[]string{"privileged"}, "securityContext.privileged: true", true},
+	{[]string{"cap-add"}, "securityContext.capabilities.add", true},
+	{[]string{"cap-drop"}, "securityContext.capabilities.drop", false},
+	{[]string{"user", "u"}, "securityContext.runAsUser", false},
+	{[]string{"workdir", "w"}, "workingDir", false},
+	{[]string{"hostname", "h"}, "hostname", false},
+	{[]string{"add-host"}, "hostAliases", false},
+	{[]string{"device"}, "a hostPath volume", true},
+	{[]string{"env-file"}, "envFrom", false},
+	{[]string{"pull"}, "imagePullPolicy", false},
+	{[]string{"init"}, "shareProcessNamespace: true", false},
+	{[]string{"platform"}, "a nodeSelector with kubernetes.io/arch", false},
+}
+
+// manifestFields names the fields that replace flags which "skein run" lacks. allow is the flag
+// that apply then needs, if any.
+func manifestFields(flags map[string][]string) (fields []string, allow string) {
+	for _, m := range manifestOnly {
+		if slices.ContainsFunc(m.flags, func(name string) bool { return len(flags[name]) > 0 }) {
+			fields = append(fields, m.field+" for --"+m.flags[0])
+			if m.allow {
+				allow = " --allow"
+			}
+		}
+	}
+	if slices.Contains(slices.Concat(flags["network"], flags["net"]), "host") {
+		fields, allow = append(fields, "hostNetwork: true for --network host"), " --allow"
+	}
+	return fields, allow
+}
+
+// unsupportedFlags names the flags of "docker run" that have no equivalent, as the end of a hint.
+func unsupportedFlags(flags map[string][]string) (text string) {
+	if len(flags["gpus"]) > 0 {
+		text += "; --gpus is not supported"
+	}
+	if len(flags["link"])+len(flags["P"])+len(flags["publish-all"]) > 0 {
+		text += "; a Service replaces --link and --publish-all: see \"skein expose --help\""
+	}
+	return text
+}
+
+// dockerSize converts a size such as 512m or 1GB to a Kubernetes quantity. There, m means milli.
+func dockerSize(size string) string {
+	lower := strings.TrimSuffix(strings.ToLower(size), "b")
+	if number := strings.TrimRight(lower, "kmg"); len(number) == len(lower)-1 {
+		return number + strings.ToUpper(lower[len(number):]) + "i"
+	}
+	return size
 }
 
 // publishing is the command that publishes a port of a Deployment as docker does by [ADDRESS:][PORT:]PORT.

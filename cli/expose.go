@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
@@ -121,7 +122,7 @@ func (t *cluster) publishable(c *cli.Context, document []byte) error {
 	}
 	me := cmp.Or(asked.Metadata.Namespace, t.namespace) + "/" + asked.Metadata.Name
 	at, err := url.Parse(t.server)
-	here := err == nil && at.Hostname() == "127.0.0.1"
+	here := err == nil && (at.Hostname() == "localhost" || net.ParseIP(at.Hostname()).IsLoopback())
 	response, err := t.Get(c.Context, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return err
@@ -150,13 +151,23 @@ func publishedBy(first map[string]string, host, me string) error {
 	return nil
 }
 
-// isTaken tells whether a program listens on a port of this machine's loopback address.
+// isTaken reports whether a program listens on a port of this host's loopback address.
 func isTaken(port string) bool {
-	l, err := net.Listen("tcp4", "127.0.0.1:"+port) //nolint:noctx // it is closed at once
-	if err == nil {
+	address := net.JoinHostPort("127.0.0.1", port)
+	l, err := net.Listen("tcp4", address) //nolint:noctx // it is closed at once
+	switch {
+	case err == nil:
 		_ = l.Close() // nothing was connected
+		return false
+	case errors.Is(err, syscall.EADDRINUSE):
+		return true
 	}
-	return errors.Is(err, syscall.EADDRINUSE)
+	// A user other than root cannot listen on a port below 1024, whether or not it is taken.
+	conn, err := net.DialTimeout("tcp4", address, time.Second) //nolint:noctx // it has a timeout
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+	}
+	return err == nil
 }
 
 // exposed creates the Service, waits for it and tells where it is.

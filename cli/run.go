@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
@@ -330,9 +331,20 @@ func parseEnv(texts []string) ([]variable, error) {
 		if name == "" || !given {
 			return nil, usageError("", "--env %q: want NAME=VALUE, or the NAME of a variable that is set here", text)
 		}
+		if err := checkUTF8(name, value); err != nil {
+			return nil, err
+		}
 		variables = append(variables, variable{Name: name, Value: value})
 	}
 	return variables, nil
+}
+
+// checkUTF8 rejects a variable that JSON would silently alter.
+func checkUTF8(name, value string) error {
+	if utf8.ValidString(name) && utf8.ValidString(value) {
+		return nil
+	}
+	return usageError("put the value into a Secret and mount that as a file", "the variable %q is not valid UTF-8", name)
 }
 
 // printManifest prints what run would send.

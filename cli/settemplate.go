@@ -171,6 +171,9 @@ func (s *session) variableChanges(texts []string) ([]variableChange, error) {
 			lines := bufio.NewScanner(s.stdin)
 			for lines.Scan() {
 				if name, value, ok := strings.Cut(lines.Text(), "="); ok && !strings.HasPrefix(name, "#") {
+					if err := checkUTF8(name, value); err != nil {
+						return nil, err
+					}
 					changes = append(changes, variableChange{name, map[string]any{"name": name, "value": value}})
 				}
 			}
@@ -178,6 +181,9 @@ func (s *session) variableChanges(texts []string) ([]variableChange, error) {
 				return nil, unreadable(err)
 			}
 		case given && name != "":
+			if err := checkUTF8(name, value); err != nil {
+				return nil, err
+			}
 			changes = append(changes, variableChange{name, map[string]any{"name": name, "value": value}})
 		case !given && removes:
 			changes = append(changes, variableChange{name: without})
