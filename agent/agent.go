@@ -203,6 +203,7 @@ func (a *Agent) openConsensus() error {
 			{Kind: object.KindResolvedNetworkPolicy},
 			{Kind: object.KindAddressPool},
 			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
+			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
 		},
 	})
 	return nil

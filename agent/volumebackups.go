@@ -1,19 +1,21 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/backup"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/replication"
@@ -29,7 +31,7 @@ func (a *Agent) volumeBackups() backend.Backups {
 		a.log.Warn("what is left of a volume that was being restored stays on the disk", "err", err)
 	}
 	backups := backup.New(backup.Config{
-		Volumes: &savedVolumes{agent: a, store: store, local: store.Copies.Local()}, Dir: filepath.Join(a.cfg.DataDir, "backups"), Logger: a.log,
+		Volumes: &savedVolumes{agent: a, store: store, local: store.Copies.Local(), reserved: map[string]chan struct{}{}}, Dir: filepath.Join(a.cfg.DataDir, "backups"), Logger: a.log,
 	})
 	kept, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
 	if err == nil {
@@ -77,26 +79,33 @@ type savedVolumes struct {
 	agent *Agent
 	store *volume.Store
 	local *replication.Store
+
+	mu       sync.Mutex
+	reserved map[string]chan struct{} // by volume; closed when its backup ends
 }
 
-// Moment makes a copy beside the volume, with the Pods that use it frozen for its last pass. The
-// copy goes when use returns.
-func (v *savedVolumes) Moment(ctx context.Context, id string, generation int64, use func(context.Context, backup.Moment) error) (err error) {
-	node := v.agent.node
-	prepared, err := node.VolumeHook(ctx, id, storage.AnnotationBeforeCopy)
-	if err != nil {
-		return fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err)
+// Moment replicates a group of volumes to the local disk and calls use with the replicas, which
+// are removed afterwards.
+func (v *savedVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []backup.Moment) error) (err error) {
+	ids := make([]string, len(volumes))
+	for i, m := range volumes {
+		ids[i] = m.ID
 	}
-	defer func() { err = errors.Join(err, v.local.Remove(context.WithoutCancel(ctx), id)) }()
-	src := replication.Source{ID: id, Generation: generation, Freeze: func(ctx context.Context, work func(context.Context) error) error {
-		return node.FreezeVolume(ctx, id, replication.DefaultMaxFreeze, work)
-	}}
-	if _, err = v.local.CopyFrom(ctx, v.store.Copies, src); errors.Is(err, replication.ErrFreeze) && prepared {
-		src.Freeze = nil // the command has seen to it that the files can be read while the Pod runs
-		_, err = v.local.CopyFrom(ctx, v.store.Copies, src)
+	if err := v.reserve(ctx, ids); err != nil {
+		return err
 	}
-	if _, after := node.VolumeHook(ctx, id, storage.AnnotationAfterCopy); after != nil && err == nil {
-		v.agent.log.Warn("a volume was saved, but the command after it fails", "volume", id, "err", after)
+	defer func() {
+		for _, id := range ids {
+			err = errors.Join(err, v.local.Remove(context.WithoutCancel(ctx), id))
+		}
+		v.release(ids)
+	}()
+	hooks, err := freeze.Run(ctx, v.agent.node, ids, func(freezer replication.Freezer) error {
+		_, err := v.local.CopyFrom(ctx, v.store.Copies, replication.Group{Members: volumes, Freeze: freezer})
+		return err
+	})
+	if hooks.AfterErr != nil {
+		v.agent.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
 	}
 	if errors.Is(err, replication.ErrNoVolume) {
 		return errors.New("it has no data yet: no Pod has used it")
@@ -104,9 +113,52 @@ func (v *savedVolumes) Moment(ctx context.Context, id string, generation int64, 
 	if err != nil {
 		return err
 	}
-	return v.local.Read(ctx, id, func(ctx context.Context, dir string, c replication.Copy) error {
-		return use(ctx, backup.Moment{Dir: dir, At: c.At, Bytes: c.Bytes})
+	return v.read(ctx, ids, nil, use)
+}
+
+// read calls use while it holds the local replicas of all volumes.
+func (v *savedVolumes) read(ctx context.Context, ids []string, held []backup.Moment, use func(context.Context, []backup.Moment) error) error {
+	if len(ids) == 0 {
+		return use(ctx, held)
+	}
+	return v.local.Read(ctx, ids[0], func(ctx context.Context, dir string, c replication.Copy) error {
+		return v.read(ctx, ids[1:], append(held, backup.Moment{Dir: dir, At: c.At, Bytes: c.Bytes}), use)
 	})
+}
+
+// reserve waits until no other backup uses any of the volumes. A volume has one local replica,
+// and the backup that ends first would remove it under the other.
+func (v *savedVolumes) reserve(ctx context.Context, ids []string) error {
+	for {
+		v.mu.Lock()
+		var busy chan struct{}
+		for _, id := range ids {
+			busy = cmp.Or(busy, v.reserved[id])
+		}
+		if busy == nil {
+			done := make(chan struct{})
+			for _, id := range ids {
+				v.reserved[id] = done
+			}
+			v.mu.Unlock()
+			return nil
+		}
+		v.mu.Unlock()
+		select {
+		case <-busy:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for another backup of the volume: %w", context.Cause(ctx))
+		}
+	}
+}
+
+func (v *savedVolumes) release(ids []string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	close(v.reserved[ids[0]])
+	for _, id := range ids {
+		delete(v.reserved, id)
+	}
 }
 
 // Aside reads what nobody writes to any more.

@@ -21,6 +21,8 @@ import (
 // A CopyStore is a VolumeStore whose machine keeps copies of others' volumes, and has its own copied.
 type CopyStore interface {
 	volumecopy.Volumes
+	// Volumes lists the volumes on the disk, and whether the claim of each was deleted.
+	Volumes() (deleted map[string]bool, err error)
 	// Yield gives way to the owner of a generation.
 	Yield(ctx context.Context, id string, generation int64) error
 	// Replicas are what is kept beside the machine's own volumes.

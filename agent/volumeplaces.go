@@ -18,12 +18,25 @@ func (v volumeCopies) MoveVolume(ctx context.Context, claim state.Key, to string
 	return v.agent.duties.MoveVolume(ctx, claim, to)
 }
 
-func (v volumeCopies) FailoverVolume(ctx context.Context, claim state.Key, off bool) (string, error) { //nolint:revive // off is a person's word
-	return v.agent.duties.FailoverVolume(ctx, claim, off)
+func (v volumeCopies) FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error) {
+	consent := replica.Preview
+	if req.GetNodeIsOff() {
+		consent = replica.NodeIsOff
+		if req.GetForce() {
+			consent = replica.Force
+		}
+	}
+	if node := req.GetRemains(); node != "" {
+		return v.agent.duties.FailoverRemains(ctx, claim, node, consent)
+	}
+	return v.agent.duties.FailoverVolume(ctx, claim, consent)
 }
 
 func (v volumeCopies) PlaceVolumes(_ context.Context, node string, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
 	places := replica.Places{Own: has.GetVolumes()}
+	if inventory := has.GetInventory(); inventory != nil {
+		places.Inventory = &replica.Inventory{Replicas: inventory.GetReplicas(), Deleted: inventory.GetDeleted()}
+	}
 	for _, a := range has.GetAsides() {
 		aside := storage.VolumeAside{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
 		if at := a.GetWrittenUnix(); at != 0 {
@@ -54,6 +67,9 @@ func (a *Agent) tellPlaces(ctx context.Context, has *skeinv1.PlaceVolumesRequest
 		return nil, err
 	}
 	has.Origins = origins
+	if has.Inventory, err = (placedVolumes{a.copyStore()}).inventory(); err != nil {
+		a.log.Warn("cannot list the replicas on this node", "err", err) // the rest of the report is valid
+	}
 	switch leads := a.cluster.Leader(); leads {
 	case "":
 		return nil, cluster.ErrNoLeader
@@ -67,6 +83,30 @@ func (a *Agent) tellPlaces(ctx context.Context, has *skeinv1.PlaceVolumesRequest
 
 // placedVolumes are the volumes of this machine, as package volumeplace wants them.
 type placedVolumes struct{ CopyStore }
+
+// inventory lists the complete replicas and the volumes of deleted claims.
+func (v placedVolumes) inventory() (*skeinv1.VolumeInventory, error) {
+	replicas, err := v.Replicas().Copies()
+	if err != nil {
+		return nil, err
+	}
+	volumes, err := v.Volumes()
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.VolumeInventory{}
+	for _, c := range replicas {
+		if c.Number > 0 {
+			out.Replicas = append(out.Replicas, c.ID)
+		}
+	}
+	for id, deleted := range volumes {
+		if deleted {
+			out.Deleted = append(out.Deleted, id)
+		}
+	}
+	return out, nil
+}
 
 // origins tells which copies volumes have gone on from.
 func (v placedVolumes) origins(own map[string]int64) (out []*skeinv1.VolumeOrigin, err error) {

@@ -4,13 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
-
-func (v volumeCopies) FailoverRemains(ctx context.Context, claim state.Key, node string, off bool) (string, error) { //nolint:revive // off is a person's word
-	return v.agent.duties.FailoverRemains(ctx, claim, node, off)
-}
 
 // RemoveAside removes what an earlier owner of a volume has left on this machine, and has the leader know.
 func (v volumeCopies) RemoveAside(ctx context.Context, id, name string) error {

@@ -30,6 +30,7 @@ skein volume failover data --remains n1      from what an earlier node has kept,
 		Description: "What was written after the copy is lost. If the old node comes back, its data is kept there for seven days, and longer while there may be nothing newer.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "node-is-off", Usage: "you have made sure that the node is off: one that is only cut off still writes"},
+			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off: fail over even if the replicas of a Pod's claims are from different times"},
 			&cli.StringFlag{Name: "remains", Usage: "go on from what the `NODE` has kept since it was lost, as \"skein volume describe\" shows it"},
 		},
 		Action: s.failoverVolume,
@@ -85,7 +86,7 @@ func (s *session) failoverVolume(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := cluster.FailoverVolume(c.Context, &skeinv1.FailoverVolumeRequest{Namespace: cluster.namespace, Claim: claim, NodeIsOff: c.Bool("node-is-off"), Remains: c.String("remains")})
+	answer, err := cluster.FailoverVolume(c.Context, &skeinv1.FailoverVolumeRequest{Namespace: cluster.namespace, Claim: claim, NodeIsOff: c.Bool("node-is-off"), Remains: c.String("remains"), Force: c.Bool("force")})
 	if err != nil {
 		return err
 	}

@@ -135,14 +135,14 @@ var bugs = []bug{
 	{name: "a Pod is started where its data is about to leave", test: "TestAPodFollowsItsData", edits: []edit{{
 		"agent/leader/cache/volume.go", "		case v.MovesTo != \"\":\n", "		case !BUG && v.MovesTo != \"\":\n",
 	}, {
-		"agent/leader/volume/binding/binding.go", " || move != nil && move.Stopping || ", " || !BUG && move != nil && move.Stopping || ",
+		"agent/leader/volume/binding/binding.go", " || s.Move != nil && s.Move.Stopping || ", " || !BUG && s.Move != nil && s.Move.Stopping || ",
 	}}},
 	{name: "only the leader that began a move hears that all is sent", test: "TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent", edits: []edit{{
-		"agent/volume/copy/job.go", "				j.copier.reports.add(j.stopped, j.moves(v))\n",
-		"				if !BUG {\n					j.copier.reports.add(j.stopped, j.moves(v))\n				}\n",
+		"agent/volume/copy/job.go", "				j.copier.reports.add(true, j.stopped...)\n",
+		"				if !BUG {\n					j.copier.reports.add(true, j.stopped...)\n				}\n",
 	}}},
 	{name: "Pods whose data goes on elsewhere by itself need no lease", seed: 4, edits: []edit{{
-		"agent/leader/scheduler/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
+		"agent/leader/volume/binding/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
 	}}},
 	{name: "a failover tells that the copy is younger than it is", edits: []edit{{
 		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",

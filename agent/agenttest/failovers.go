@@ -53,14 +53,16 @@ func moveVolume(ctx context.Context, p *person, claim string) (last *skeinv1.Awa
 
 // volumesOf lists the volumes that a machine owns and of which another one that is there has a
 // copy.
-func (c *Cluster) volumesOf(m *Machine) []*corev1.PersistentVolume {
+func (c *Cluster) volumesOf(m *Machine) (out []*corev1.PersistentVolume) {
 	ready := c.readyNodes()
-	return slices.DeleteFunc(decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume), func(v *corev1.PersistentVolume) bool {
-		copies, err := storage.VolumeCopies(v)
-		return err != nil || storage.VolumeNode(v) != m.Name || !slices.ContainsFunc(copies, func(has storage.VolumeCopy) bool {
+	for _, v := range allVolumes(c.stores.best()) {
+		if storage.VolumeNode(v.PersistentVolume) == m.Name && slices.ContainsFunc(v.state.Copies, func(has storage.VolumeCopy) bool {
 			return !has.At.IsZero() && has.Node != m.Name && slices.Contains(ready, has.Node)
-		})
-	})
+		}) {
+			out = append(out, v.PersistentVolume)
+		}
+	}
+	return out
 }
 
 const (
@@ -174,10 +176,9 @@ func (c *Cluster) interrupt(random *rand.Rand) {
 
 // moveOf is the move of a volume, nil if it stays.
 func (c *Cluster) moveOf(name string) *storage.VolumeMove {
-	for _, v := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
+	for _, v := range allVolumes(c.stores.best()) {
 		if v.Name == name {
-			move, _ := storage.VolumeMoveOf(v) // one that cannot be read is none
-			return move
+			return v.state.Move
 		}
 	}
 	return nil

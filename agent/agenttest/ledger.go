@@ -79,7 +79,7 @@ func (l *ledger) sealed(id string, at time.Time, data volumetest.Data) {
 // follow hears all that one copy of the log says of volumes and their nodes, until ctx ends: a node may be lost for
 // a moment only.
 func (l *ledger) follow(ctx context.Context, store *state.Store) {
-	changed := store.Changed(state.Selector{Kind: object.KindPersistentVolume}, state.Selector{Kind: object.KindNode})
+	changed := store.Changed(state.Selector{Kind: object.KindPersistentVolume}, state.Selector{Kind: object.KindVolumeState}, state.Selector{Kind: object.KindNode})
 	defer changed.Close()
 	for {
 		select {
@@ -98,11 +98,12 @@ func (l *ledger) hear(store *state.Store) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var volumes, nodes []*state.Row
+	var nodes []*state.Row
+	var volumes []volumeWithState
 	store.Read(func(v state.View) {
 		if v.Index() > l.index {
 			l.index = v.Index()
-			volumes, nodes = v.List(object.KindPersistentVolume, "", ""), v.List(object.KindNode, "", "")
+			volumes, nodes = volumesIn(v), v.List(object.KindNode, "", "")
 		}
 	})
 	ready := map[string]bool{}
@@ -111,21 +112,19 @@ func (l *ledger) hear(store *state.Store) {
 			ready[n.Name] = core.NodeCondition(n, corev1.NodeReady).Status == corev1.ConditionTrue
 		}
 	}
-	for _, row := range volumes {
-		if v, err := read[corev1.PersistentVolume](row); err == nil {
-			l.note(v, ready)
-		}
+	for _, v := range volumes {
+		l.note(v, ready)
 	}
 }
 
 // note takes what is said of one volume. It is called with mu held.
-func (l *ledger) note(v *corev1.PersistentVolume, ready map[string]bool) {
+func (l *ledger) note(full volumeWithState, ready map[string]bool) {
+	v := full.PersistentVolume
 	said := saying{owner: storage.VolumeNode(v), there: ready[storage.VolumeNode(v)], copies: map[string]time.Time{}}
-	copies, _ := storage.VolumeCopies(v) // what cannot be read tells of none
-	for _, c := range copies {
+	for _, c := range full.state.Copies {
 		said.copies[c.Node] = c.At
 	}
-	if move, err := storage.VolumeMoveOf(v); err == nil && move != nil {
+	if move := full.state.Move; move != nil {
 		said.move = storage.VolumeMove{To: move.To, Stopping: move.Stopping}
 	}
 	a, generation := l.account(v.Name), storage.VolumeGeneration(v)
@@ -223,9 +222,9 @@ func (m *Machine) writeData() {
 
 // volumesSettled says "" once no volume is on its way any more.
 func volumesSettled(store *state.Store) string {
-	for _, v := range decoded[corev1.PersistentVolume](store, object.KindPersistentVolume) {
-		if move, err := storage.VolumeMoveOf(v); err != nil || move != nil {
-			return fmt.Sprintf("the data of %s is on its way from %s, by %+v (%v)", v.Spec.ClaimRef.Name, storage.VolumeNode(v), move, err)
+	for _, v := range allVolumes(store) {
+		if move := v.state.Move; move != nil {
+			return fmt.Sprintf("the data of %s is on its way from %s, by %+v", v.Spec.ClaimRef.Name, storage.VolumeNode(v.PersistentVolume), move)
 		}
 	}
 	return ""

@@ -70,9 +70,8 @@ func TestAMoveEndsThoughItsLeaderDiesOnceAllIsSent(t *testing.T) {
 
 // copyMoving is the moment of the copy on the node that a volume moves to.
 func (c *Cluster) copyMoving(name string) time.Time {
-	for _, v := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
-		move, _ := storage.VolumeMoveOf(v)
-		copies, _ := storage.VolumeCopies(v)
+	for _, v := range allVolumes(c.stores.best()) {
+		move, copies := v.state.Move, v.state.Copies
 		if v.Name != name || move == nil {
 			continue
 		}

@@ -117,7 +117,7 @@ var networkKinds = []string{object.KindService, object.KindEndpointSlice, object
 
 // newerKinds are left out of what is asked for, the newest first, until the other agent knows the
 // rest.
-var newerKinds = [][]string{{object.KindAddressPool}, networkKinds}
+var newerKinds = [][]string{{object.KindVolumeAssignment}, {object.KindAddressPool}, networkKinds}
 
 func (r remote) follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
 	return func(yield func(state.Batch, error) bool) {

@@ -18,24 +18,23 @@ func (l *Leader) MoveVolume(ctx context.Context, claim state.Key, to string) (st
 	return r.volumes.Move(ctx, claim, to)
 }
 
-// FailoverVolume has the work on a claim go on from its copy, if a person says that the node with
-// the data is off. It answers what that loses.
-func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, off bool) (string, error) { //nolint:revive // off is a person's word
+// FailoverVolume fails a claim over to its replica, and returns a description of what is lost.
+func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent replica.Consent) (string, error) {
 	r := l.leads()
 	if r == nil {
 		return "", consensus.ErrNotLeader
 	}
-	return r.volumes.Failover(ctx, claim, off)
+	return r.volumes.Failover(ctx, claim, consent)
 }
 
-// FailoverRemains has the work on a claim go on from what an earlier owner has left on a node, if a
-// person says that the node with the data is off. It answers what that loses.
-func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node string, off bool) (string, error) { //nolint:revive // off is a person's word
+// FailoverRemains fails a claim over to the data that an earlier owner has left on a node, and
+// returns a description of what is lost.
+func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node string, consent replica.Consent) (string, error) {
 	r := l.leads()
 	if r == nil {
 		return "", consensus.ErrNotLeader
 	}
-	return r.volumes.FailoverRemains(ctx, claim, node, off)
+	return r.volumes.FailoverRemains(ctx, claim, node, consent)
 }
 
 // PlaceVolumes hears which volumes a node has on its disk, and returns the generations of those

@@ -96,6 +96,8 @@ func (o *objects) collect(to *sink) {
 				continue
 			case *corev1.Service:
 				countEndpoints(endpoints, o.Namespace, o.Name, nil)
+			case *corev1.PersistentVolume:
+				to.copies(store, o)
 			}
 			to.object(obj)
 		}
@@ -173,7 +175,6 @@ func (s *sink) object(obj object.Object) {
 		s.claim(o)
 	case *corev1.PersistentVolume:
 		s.oneOf(volumePhase, string(o.Status.Phase), volumePhases, o.Name)
-		s.copies(o)
 	case *object.Image:
 		s.tell(imageSize, float64(o.Spec.Size), o.Spec.Reference, o.Spec.Digest)
 	}
@@ -183,15 +184,15 @@ var volumePhases = []string{
 	string(corev1.VolumePending), string(corev1.VolumeAvailable), string(corev1.VolumeBound), string(corev1.VolumeReleased), string(corev1.VolumeFailed),
 }
 
-func (s *sink) copies(v *corev1.PersistentVolume) {
-	copies, err := storage.VolumeCopies(v)
+func (s *sink) copies(store *state.Store, v *corev1.PersistentVolume) {
+	recorded, err := object.VolumeStateOf(store, v)
 	if err != nil {
 		s.fail(err)
 	}
 	if _, released := storage.KeptUntil(v); released || v.Spec.ClaimRef == nil {
 		return
 	}
-	for _, c := range copies {
+	for _, c := range recorded.Copies {
 		at := 0.0
 		if !c.At.IsZero() {
 			at = unixTime(c.At)

@@ -11,8 +11,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -67,17 +65,9 @@ func (n *Node) runsNewer() bool {
 // copiedClaim names a claim of a Pod whose data is elsewhere, too, as far as this node
 // was told; empty if there is none.
 func (n *Node) copiedClaim(pod *corev1.Pod) string {
-	row, there := n.cfg.Replica.Store().Get(state.Key{Kind: object.KindNode, Name: n.cfg.Name})
-	if !there {
-		return ""
-	}
-	self, err := object.Decode[corev1.Node](row)
+	assigned, err := object.VolumeAssignmentOf(n.cfg.Replica.Store(), n.cfg.Name)
 	if err != nil {
 		return ""
-	}
-	told, err := storage.NodeVolumes(self)
-	if err != nil || told == nil {
-		return "" // a leader that tells nothing moves no data
 	}
 	for i := range pod.Spec.Volumes {
 		claim := pod.Spec.Volumes[i].PersistentVolumeClaim
@@ -88,7 +78,7 @@ func (n *Node) copiedClaim(pod *corev1.Pod) string {
 		if err != nil || bound.Manual != nil {
 			continue // it has no data that moves
 		}
-		if v, here := told[bound.ID]; here && (v.Owner != "" || len(v.Copies) > 0 || v.Move != nil) {
+		if v, here := assigned.Volumes[bound.ID]; here && (v.Owner != "" || len(v.Copies) > 0 || v.Move != nil) {
 			return claim.ClaimName
 		}
 	}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"maps"
 	"time"
@@ -12,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/consensus/state"
 )
 
 // keepDeletedVolumes puts volumes whose claims were deleted into the bin, and removes them
@@ -42,18 +40,11 @@ func (n *Node) keepDeletedVolumes(ctx context.Context) error {
 
 func (n *Node) sweepVolumes(ctx context.Context) error {
 	store := n.cfg.Replica.Store()
-	row, there := store.Get(state.Key{Kind: object.KindNode, Name: n.cfg.Name})
-	if !there {
-		return nil
-	}
-	self, err := object.Decode[corev1.Node](row)
-	if err != nil || self.Annotations[storage.AnnotationDeletedVolumes] == "" {
+	assigned, err := object.VolumeAssignmentOf(store, n.cfg.Name)
+	if err != nil || len(assigned.Deleted) == 0 {
 		return err
 	}
-	var deleted map[string]time.Time
-	if err := json.Unmarshal([]byte(self.Annotations[storage.AnnotationDeletedVolumes]), &deleted); err != nil {
-		return err
-	}
+	deleted, here := assigned.Deleted, assigned.Volumes
 	for _, row := range store.List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
@@ -62,10 +53,6 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 		if !core.PodFinished(pod) { // as the leader counts them
 			maps.DeleteFunc(deleted, func(id string, _ time.Time) bool { return core.UsesVolume(pod, id) })
 		}
-	}
-	here, err := storage.NodeVolumes(self)
-	if err != nil {
-		return err
 	}
 	now := n.cfg.Now()
 	maps.DeleteFunc(deleted, func(id string, until time.Time) bool { // it is being copied, and goes into the bin afterwards

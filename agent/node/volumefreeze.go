@@ -24,15 +24,15 @@ import (
 // ErrVolumeTaken says that a Pod has begun to use a volume while its last changes were read.
 var ErrVolumeTaken = errors.New("a Pod has begun to use it meanwhile")
 
-// volumePods lists the Pods of this node that have a volume, in the order of their names.
-func (n *Node) volumePods(id string) ([]*corev1.Pod, error) {
+// volumePods returns the Pods of this node that use any of the volumes, sorted by name.
+func (n *Node) volumePods(ids ...string) ([]*corev1.Pod, error) {
 	var out []*corev1.Pod
 	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
 			return nil, err
 		}
-		if core.UsesVolume(pod, id) {
+		if slices.ContainsFunc(ids, func(id string) bool { return core.UsesVolume(pod, id) }) {
 			out = append(out, pod)
 		}
 	}
@@ -63,7 +63,7 @@ func (n *Node) VolumeImages(id string) (map[string]string, error) {
 
 // volumeUsers lists the Pods of which containers run that may write to a volume, by uid. One
 // that the cluster has forgotten may have any volume.
-func (n *Node) volumeUsers(ctx context.Context, id string) ([]string, error) {
+func (n *Node) volumeUsers(ctx context.Context, ids ...string) ([]string, error) {
 	have, err := n.cfg.Driver.List(ctx)
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (n *Node) volumeUsers(ctx context.Context, id string) ([]string, error) {
 	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
 		other[row.UID] = true
 	}
-	users, err := n.volumePods(id)
+	users, err := n.volumePods(ids...)
 	if err != nil {
 		return nil, err
 	}
@@ -127,10 +127,10 @@ func (n *Node) startsWith(id string) bool {
 	return false
 }
 
-// FreezeVolume has all Pods that use a volume stand still, calls work and lets them go on, after
-// most at the latest. It fails if another Pod has begun to use the volume meanwhile.
-func (n *Node) FreezeVolume(ctx context.Context, id string, most time.Duration, work func(context.Context) error) error {
-	users, err := n.volumeUsers(ctx, id)
+// FreezeVolumes pauses all Pods that use any of the volumes, calls work, and resumes them, at the
+// latest after most. It fails if another Pod starts to use one of the volumes meanwhile.
+func (n *Node) FreezeVolumes(ctx context.Context, ids []string, most time.Duration, work func(context.Context) error) error {
+	users, err := n.volumeUsers(ctx, ids...)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (n *Node) FreezeVolume(ctx context.Context, id string, most time.Duration, 
 	if err != nil {
 		return err
 	}
-	now, err := n.volumeUsers(ctx, id)
+	now, err := n.volumeUsers(ctx, ids...)
 	if err == nil && slices.ContainsFunc(now, func(uid string) bool { return !slices.Contains(users, uid) }) {
 		return ErrVolumeTaken
 	}
@@ -171,29 +171,32 @@ func (w *podWorker) stoodStill(since time.Time) bool {
 // hookPatience is how long a command before or after a copy may take: it may dump a database.
 const hookPatience = 30 * time.Minute
 
-// VolumeHook runs the command that a Pod which uses a volume has in an annotation, in its first
-// container that mounts the volume. It tells whether there is one.
-func (n *Node) VolumeHook(ctx context.Context, id, annotation string) (ran bool, err error) {
-	pods, err := n.volumePods(id)
+// VolumeHook runs the command in an annotation for each volume: in the first running Pod that uses
+// the volume and has the annotation, in its first container that mounts the volume. A Pod with
+// several of the volumes runs it once. VolumeHook reports whether there was a command.
+func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) (ran bool, err error) {
+	pods, err := n.volumePods(ids...)
 	if err != nil {
 		return false, err
 	}
+	var errs []error
 	for _, pod := range pods {
 		text, given := pod.Annotations[annotation]
-		if !given || finished(pod) || pod.DeletionTimestamp != nil {
+		name := mountingContainer(pod, ids)
+		if !given || name == "" || finished(pod) || pod.DeletionTimestamp != nil {
 			continue
 		}
-		args, err := storage.CopyCommand(text)
-		if err != nil {
-			return true, err
-		}
-		name := mountingContainer(pod, id)
 		if _, err := n.runningIn(string(pod.UID), name); errors.Is(err, container.ErrNotFound) {
-			continue // it is about to start, or waits to be started again
+			continue // it is about to start, or in backoff
 		}
-		return true, n.runHook(ctx, pod, name, args)
+		args, err := storage.CopyCommand(text)
+		if err == nil {
+			err = n.runHook(ctx, pod, name, args)
+		}
+		ran, errs = true, append(errs, err)
+		ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return core.UsesVolume(pod, id) })
 	}
-	return false, nil
+	return ran, errors.Join(errs...)
 }
 
 func (n *Node) runHook(ctx context.Context, pod *corev1.Pod, name string, args []string) error {
@@ -202,6 +205,8 @@ func (n *Node) runHook(ctx context.Context, pod *corev1.Pod, name string, args [
 	var out tail
 	code, err := n.PodExec(ctx, string(pod.UID), name, container.ExecSpec{Args: args, Stdout: &out, Stderr: &out})
 	switch {
+	case errors.Is(ctx.Err(), context.Canceled):
+		return context.Cause(ctx)
 	case ctx.Err() != nil:
 		return fmt.Errorf("the command in pod/%s has not ended within %v", pod.Name, hookPatience)
 	case err != nil:
@@ -212,20 +217,18 @@ func (n *Node) runHook(ctx context.Context, pod *corev1.Pod, name string, args [
 	return nil
 }
 
-// mountingContainer names the first container of a Pod that mounts a volume.
-func mountingContainer(pod *corev1.Pod, id string) string {
+// mountingContainer returns the first container of a Pod that mounts any of the volumes.
+func mountingContainer(pod *corev1.Pod, ids []string) string {
+	names := map[string]bool{}
 	for i := range pod.Spec.Volumes {
-		claim := core.ClaimOf(pod, &pod.Spec.Volumes[i])
-		if claim == "" {
-			continue
+		if claim := core.ClaimOf(pod, &pod.Spec.Volumes[i]); claim != "" {
+			v, err := core.PodVolumeOf(pod, claim)
+			names[pod.Spec.Volumes[i].Name] = err == nil && slices.Contains(ids, v.ID)
 		}
-		if v, err := core.PodVolumeOf(pod, claim); err != nil || v.ID != id {
-			continue
-		}
-		for _, m := range containerspec.MembersOf(pod) {
-			if m.Role != containerspec.RoleInit && slices.ContainsFunc(m.VolumeMounts, func(v corev1.VolumeMount) bool { return v.Name == pod.Spec.Volumes[i].Name }) {
-				return m.Name
-			}
+	}
+	for _, m := range containerspec.MembersOf(pod) {
+		if m.Role != containerspec.RoleInit && slices.ContainsFunc(m.VolumeMounts, func(v corev1.VolumeMount) bool { return names[v.Name] }) {
+			return m.Name
 		}
 	}
 	return ""

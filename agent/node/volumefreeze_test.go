@@ -41,13 +41,13 @@ func TestOnlyThePodsOfAVolumeAreFrozen(t *testing.T) {
 		w.putObject(newPod("b", having("v2", nil)))
 		time.Sleep(time.Second)
 		frozen := ""
-		if err := w.node.FreezeVolume(t.Context(), "v1", time.Second, func(context.Context) error {
+		if err := w.node.FreezeVolumes(t.Context(), []string{"v1"}, time.Second, func(context.Context) error {
 			frozen = fmt.Sprint(w.driver.Frozen("uid-a"), w.driver.Frozen("uid-b"))
 			return nil
 		}); err != nil || frozen != "true false" {
 			t.Errorf("frozen are %s, %v", frozen, err)
 		}
-		if err := w.node.FreezeVolume(t.Context(), "v3", time.Second, func(context.Context) error {
+		if err := w.node.FreezeVolumes(t.Context(), []string{"v3"}, time.Second, func(context.Context) error {
 			w.putObject(newPod("c", having("v3", nil)))
 			time.Sleep(time.Second)
 			return nil
@@ -75,13 +75,13 @@ func TestTheCommandBeforeACopyRunsInThePod(t *testing.T) {
 		defer w.run()()
 		w.putObject(newPod("a", having("v1", map[string]string{storage.AnnotationBeforeCopy: "dump"})))
 		time.Sleep(time.Second)
-		if did, err := w.node.VolumeHook(t.Context(), "v1", storage.AnnotationBeforeCopy); !did || err != nil || len(ran) != 1 || ran[0] != "/bin/sh -c dump" {
+		if did, err := w.node.VolumeHook(t.Context(), []string{"v1"}, storage.AnnotationBeforeCopy); !did || err != nil || len(ran) != 1 || ran[0] != "/bin/sh -c dump" {
 			t.Errorf("%q ran, %v, %v", ran, did, err)
 		}
-		if _, err := w.node.VolumeHook(t.Context(), "v1", storage.AnnotationBeforeCopy); err == nil || !strings.HasSuffix(err.Error(), "ended with 1: password refused") {
+		if _, err := w.node.VolumeHook(t.Context(), []string{"v1"}, storage.AnnotationBeforeCopy); err == nil || !strings.HasSuffix(err.Error(), "ended with 1: password refused") {
 			t.Errorf("the second fails with %v", err)
 		}
-		if did, err := w.node.VolumeHook(t.Context(), "v1", storage.AnnotationAfterCopy); did || err != nil {
+		if did, err := w.node.VolumeHook(t.Context(), []string{"v1"}, storage.AnnotationAfterCopy); did || err != nil {
 			t.Errorf("there is none after: %v, %v", did, err)
 		}
 	})
@@ -105,7 +105,7 @@ func TestProbesForgiveAFreeze(t *testing.T) {
 		}))
 		time.Sleep(5 * time.Second)
 		before := w.running("a")
-		_ = w.node.FreezeVolume(t.Context(), "v1", 10*time.Second, func(context.Context) error {
+		_ = w.node.FreezeVolumes(t.Context(), []string{"v1"}, 10*time.Second, func(context.Context) error {
 			still.Store(true)
 			time.Sleep(5 * time.Second)
 			still.Store(false)

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -78,7 +79,7 @@ func remember(t *testing.T, dir string, at time.Time, change func(*corev1.Persis
 	v := storage.ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "1"}}, Node: "n1", UID: "2"}.Object()
 	v.Name = "pvc-1"
 	v.Annotations = map[string]string{storage.AnnotationVolumeUnused: at.Add(-time.Hour).UTC().Format(time.RFC3339)}
-	err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: at}})
+	err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: at}})
 	change(v)
 	txn := &logv1.Txn{}
 	ready := corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}

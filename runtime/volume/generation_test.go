@@ -55,7 +55,7 @@ func (m *machine) copyTo(to *machine) error {
 	if err != nil {
 		return err
 	}
-	_, err = to.Copies.CopyFrom(m.t.Context(), m.Copies, replication.Source{ID: "v1", Generation: owned["v1"]})
+	_, err = to.Copies.CopyFrom(m.t.Context(), m.Copies, replication.Group{Members: []replication.Member{{ID: "v1", Generation: owned["v1"]}}})
 	return err
 }
 

@@ -12,11 +12,9 @@ type VolumeMoves interface {
 	// MoveVolume has the data of a claim go to a node; empty: where it fits best. It answers with
 	// the node.
 	MoveVolume(ctx context.Context, claim state.Key, to string) (string, error)
-	// FailoverVolume has the work on a claim go on from its copy, if a person says that the node
-	// with the data is off. It answers what that loses.
-	FailoverVolume(ctx context.Context, claim state.Key, off bool) (string, error)
-	// FailoverRemains has it go on from what an earlier owner has left on a node.
-	FailoverRemains(ctx context.Context, claim state.Key, node string, off bool) (string, error)
+	// FailoverVolume fails a claim over to its replica, or to the data of an earlier owner. It
+	// returns a description of what is lost.
+	FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error)
 	// PlaceVolumes hears what a node has on its disk, and returns the generations of those volumes
 	// that others own.
 	PlaceVolumes(ctx context.Context, node string, has *skeinv1.PlaceVolumesRequest) (others map[string]int64, err error)

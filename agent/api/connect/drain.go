@@ -161,7 +161,7 @@ type readDeployment struct {
 }
 
 func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
-	watch := d.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod}, state.Selector{Kind: object.KindDeployment}, state.Selector{Kind: object.KindNode})
+	watch := d.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod}, state.Selector{Kind: object.KindDeployment}, state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeState})
 	defer watch.Close()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()

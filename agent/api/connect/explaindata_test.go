@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -17,7 +18,7 @@ func TestAClaimIsExplainedWithItsCopies(t *testing.T) {
 	w := apitest.New(t)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now().Add(-2 * time.Hour), Bytes: 500, Files: 3}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -140,7 +141,7 @@ func TestStatusTellsOfWhatAnEarlierOwnerHasLeft(t *testing.T) {
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := storage.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
+	if err := objecttest.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n2", Name: "1", Generation: 1, Since: time.Now()}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)

@@ -161,7 +161,11 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Notes = append(o.Notes, remains...)
+	failovers, err := s.failoverNotes()
+	if err != nil {
+		return nil, err
+	}
+	o.Notes = append(append(o.Notes, remains...), failovers...)
 	if o.Leader == "" {
 		if why := silence(silent); why != "" {
 			o.Troubles = append([]string{why}, o.Troubles...)

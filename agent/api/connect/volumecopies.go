@@ -31,11 +31,11 @@ func (s *Server) copyTroubles(others int) (string, error) {
 		if node, there := s.Node(storage.VolumeNode(volume)); !there || core.NodeStatus(node) != "Ready" {
 			continue
 		}
-		one, err := storage.CopyStateOf(claim, volume)
+		recorded, err := object.VolumeStateOf(s.Cfg.Consensus.Store(), volume)
 		if err != nil {
 			return "", err
 		}
-		if one != nil {
+		if one := storage.CopyStateOf(claim, volume, recorded); one != nil && !recorded.Missing() {
 			all = append(all, one)
 		}
 	}
@@ -60,21 +60,23 @@ func (s *Server) copiesOf(row *state.Row) []string {
 			return nil
 		}
 	}
-	copies, err := storage.VolumeCopies(volume)
+	recorded, err := object.VolumeStateOf(s.Cfg.Consensus.Store(), volume)
 	if err != nil {
 		return []string{err.Error()}
 	}
-	return storage.CopyLines(copies, s.Cfg.Now())
+	return storage.CopyLines(recorded.Copies, s.Cfg.Now())
 }
 
 // A holding is what a node has of the data of volumes.
 type holding struct {
-	last   []*corev1.PersistentVolume // nobody else has it
-	copied []*corev1.PersistentVolume // it owns them, and another node has a copy
+	last   []*corev1.PersistentVolume    // nobody else has it
+	copied []*corev1.PersistentVolume    // it owns them, and another node has a copy
+	newest map[string]storage.VolumeCopy // of each of copied, by name
 }
 
 // holdingOf sorts the volumes of which a node has the data, or a copy.
 func (s *Server) holdingOf(name string) (h holding, err error) {
+	h.newest = map[string]storage.VolumeCopy{}
 	there := func(node string) bool {
 		n, is := s.Node(node)
 		return is && node != name && core.NodeStatus(n) != "Lost"
@@ -84,10 +86,11 @@ func (s *Server) holdingOf(name string) (h holding, err error) {
 		if err != nil {
 			return h, err
 		}
-		copies, err := storage.VolumeCopies(v)
+		recorded, err := object.VolumeStateOf(s.Cfg.Consensus.Store(), v)
 		if err != nil {
 			return h, err
 		}
+		copies := recorded.Copies
 		if v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 			continue
 		}
@@ -95,8 +98,8 @@ func (s *Server) holdingOf(name string) (h holding, err error) {
 		others := slices.ContainsFunc(copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() && there(c.Node) })
 		switch {
 		case owner == name && others:
-			h.copied = append(h.copied, v)
-		case owner == name, own != nil && !own.At.IsZero() && !there(owner) && !others:
+			h.copied, h.newest[v.Name] = append(h.copied, v), newestCopy(copies, nil)
+		case owner == name, own != nil && !own.At.IsZero() && (!there(owner) || recorded.Missing()) && !others:
 			h.last = append(h.last, v)
 		}
 	}
@@ -170,7 +173,7 @@ func (h holding) next(node *corev1.Node, pods []*corev1.Pod) string {
 			}
 		}
 		fmt.Fprintf(&out, "\nthe data of %s goes on from its copy by \"skein volume failover %s -n %s --node-is-off\": %s",
-			names, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, copyText(newestCopy(v), node))
+			names, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, copyText(h.newest[v.Name], node))
 	}
 	return out.String()
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -32,7 +33,7 @@ func TestCopiesCountWhenANodeIsRemoved(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	delete(v.Annotations, storage.AnnotationVolumeNew)
-	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now().Add(-2 * time.Hour), Problem: "it failed"}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -99,7 +100,7 @@ func TestDataThatAPodUsesTogetherGoesOnByOneCommand(t *testing.T) {
 	for _, name := range []string{"data", "log", "other"} {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
-		if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now()}}); err != nil {
+		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: time.Now()}}); err != nil {
 			t.Fatal(err)
 		}
 		storage.BindClaim(claim, v)

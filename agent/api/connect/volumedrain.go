@@ -102,9 +102,9 @@ func someOf(names []string) string {
 // does.
 func (d *drain) dataLeaves(p *corev1.Pod, v *corev1.PersistentVolume) (text string, coming bool) {
 	claim := "persistentvolumeclaim/" + v.Spec.ClaimRef.Name
-	move, err := storage.VolumeMoveOf(v)
+	move := d.VolumeState(v).Move
 	switch {
-	case err != nil || move == nil:
+	case move == nil:
 		return "", true
 	case move.To == "":
 		return "pod/" + p.Name + " stays: no other node takes it and the data of " + claim + ": " + move.Problem, false
@@ -144,8 +144,8 @@ func (d *drain) volumesLeft() (string, error) {
 // that goes down it waits, as on one that is off already, and where no other node has room.
 func (d *drain) takesDeleted(v *corev1.PersistentVolume) bool {
 	node, there := d.ClusterHandler.Node(d.node)
-	move, err := storage.VolumeMoveOf(v)
-	return there && core.NodeStatus(node) != "Lost" && d.leaving.Reason == object.ReasonDrain && v.DeletionTimestamp == nil && err == nil && (move == nil || move.To != "")
+	move := d.VolumeState(v).Move
+	return there && core.NodeStatus(node) != "Lost" && d.leaving.Reason == object.ReasonDrain && v.DeletionTimestamp == nil && (move == nil || move.To != "")
 }
 
 // tied tells whether a Pod uses a volume that stays for the sake of another one.

@@ -24,28 +24,34 @@ func (s *Server) lostData(v *corev1.PersistentVolume) string {
 		return ""
 	}
 	node, there := s.Node(name)
+	recorded := s.VolumeState(v)
 	text := fmt.Sprintf("persistentvolumeclaim/%s waits for node %s, which was removed from the cluster with its data: ", v.Spec.ClaimRef.Name, name)
-	if there {
-		if core.NodeStatus(node) != "Lost" {
-			return ""
-		}
+	var startable []string // nodes that have the data and could be started again
+	switch {
+	case recorded.Missing():
+		text = fmt.Sprintf("persistentvolumeclaim/%s has no data on node %s, which was reinstalled or has lost it: ", v.Spec.ClaimRef.Name, name)
+	case there && core.NodeStatus(node) != "Lost":
+		return ""
+	case there:
 		text = fmt.Sprintf("persistentvolumeclaim/%s waits for node %s, which is lost and has its data: ", v.Spec.ClaimRef.Name, name)
+		startable = []string{name}
 	}
-	newest, away := newestCopy(v), s.copiesAway(v)
+	newest, away := newestCopy(recorded.Copies, nil), s.copiesAway(recorded.Copies)
 	if newest.At.IsZero() {
-		return text + "there is no whole copy of it" + remains(v)
-	}
-	if there := reachable(v, away); !there.At.IsZero() {
-		newest = there
-	} else {
-		nodes := away
-		if node != nil {
-			nodes = append([]string{name}, away...)
+		if recorded.Missing() {
+			return text + "there is no whole copy of it; " + storage.BringBack(v, nil) + remains(v, recorded)
 		}
-		return text + copyText(newest, node) + ", and no node with a copy is there either: " + storage.BringBack(v, nodes) + remains(v)
+		return text + "there is no whole copy of it" + remains(v, recorded)
 	}
-	text += copyText(newest, node)
-	if after, itself := s.copyAfter(v); there && itself && storage.VolumeLeased(v) {
+	reachable := newestCopy(recorded.Copies, away)
+	if reachable.At.IsZero() {
+		return text + copyText(newest, node) + ", and no node with a copy is there either: " + storage.BringBack(v, append(startable, away...)) + remains(v, recorded)
+	}
+	text += copyText(reachable, node)
+	if recorded.FailoverProblem != "" {
+		return fmt.Sprintf("%s, but %s; \"skein volume failover %s -n %s\" shows the options", text, recorded.FailoverProblem, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+	}
+	if after, automatic := s.automaticFailover(v); there && automatic {
 		return text + "; the work goes on from it by itself " + FormatDuration(after) + " after the loss"
 	}
 	return text + failoverOf(v)
@@ -91,10 +97,9 @@ func (s *Server) missingData(claim state.Key) string {
 }
 
 // remains tells what an earlier owner of a volume has left, and what can be done with it.
-func remains(v *corev1.PersistentVolume) string {
-	asides, err := storage.VolumeAsides(v)
-	last := storage.AsideOn(asides, "")
-	if err != nil || last == nil {
+func remains(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
+	last := storage.AsideOn(recorded.Asides, "")
+	if last == nil {
 		return ""
 	}
 	return "; " + last.Text() + ": " + storage.RemainsCommands(v, last)
@@ -108,9 +113,9 @@ func (s *Server) remainsNotes() (out []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		asides, err := storage.VolumeAsides(v)
-		if _, released := storage.KeptUntil(v); err != nil || len(asides) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || s.lostData(v) != "" {
-			continue // who describes a volume that cannot be read is told
+		asides := s.VolumeState(v).Asides
+		if _, released := storage.KeptUntil(v); len(asides) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || s.lostData(v) != "" {
+			continue
 		}
 		claim := claimOf(v)
 		for i := range asides {
@@ -125,26 +130,19 @@ func (s *Server) remainsNotes() (out []string, err error) {
 	return out, nil
 }
 
-// newestCopy returns the newest copy of a volume; its moment is zero where none is whole.
-func newestCopy(v *corev1.PersistentVolume) (newest storage.VolumeCopy) {
-	copies, err := storage.VolumeCopies(v)
-	if err != nil {
-		return newest // who describes the volume is told
-	}
+// newestCopy returns the newest replica that is not on one of the excluded nodes. Its time is zero
+// if none is complete.
+func newestCopy(copies []storage.VolumeCopy, excluded []string) (newest storage.VolumeCopy) {
 	for _, c := range copies {
-		if c.At.After(newest.At) {
+		if c.At.After(newest.At) && !slices.Contains(excluded, c.Node) {
 			newest = c
 		}
 	}
 	return newest
 }
 
-// copiesAway lists the nodes with whole copies of a volume that are not there.
-func (s *Server) copiesAway(v *corev1.PersistentVolume) (out []string) {
-	copies, err := storage.VolumeCopies(v)
-	if err != nil {
-		return nil // who describes the volume is told
-	}
+// copiesAway returns the nodes that have a complete replica and are down.
+func (s *Server) copiesAway(copies []storage.VolumeCopy) (out []string) {
 	for _, c := range copies {
 		n, there := s.Node(c.Node)
 		if !there || c.At.IsZero() {
@@ -155,20 +153,6 @@ func (s *Server) copiesAway(v *corev1.PersistentVolume) (out []string) {
 		}
 	}
 	return out
-}
-
-// reachable returns the newest copy of a volume on a node that is there; its moment is zero where none is.
-func reachable(v *corev1.PersistentVolume, away []string) (newest storage.VolumeCopy) {
-	copies, err := storage.VolumeCopies(v)
-	if err != nil {
-		return newest
-	}
-	for _, c := range copies {
-		if c.At.After(newest.At) && !slices.Contains(away, c.Node) {
-			newest = c
-		}
-	}
-	return newest
 }
 
 // copyText says of which moment a copy is, and how long before the loss of the data's node that was;
@@ -299,7 +283,7 @@ func (s *Server) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
 		return ""
 	}
 	if disk := core.StuckDisk(node); disk != "" {
-		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.PastStuckDisk(v, disk))
+		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.PastStuckDisk(v, s.VolumeState(v), disk))
 	}
 	for _, c := range node.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && core.Short(c.Type) {

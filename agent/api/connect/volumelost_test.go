@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -31,7 +32,7 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 	delete(v.Annotations, storage.AnnotationVolumeNew)
-	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -64,7 +65,7 @@ func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
 		delete(v.Annotations, storage.AnnotationVolumeNew)
-		if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
+		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Now(), Files: files}}); err != nil {
 			t.Fatal(err)
 		}
 		storage.BindClaim(claim, v)
@@ -85,7 +86,7 @@ func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
 	w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "n3"}})
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
-	if err := storage.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
+	if err := objecttest.SetVolumeAsides(v, []storage.VolumeAside{{Node: "n1", Name: "owner-3", Generation: 3}, {Node: "n2", Name: "owner-1", Generation: 1}, {Node: "n2", Name: "owner-0"}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -130,7 +131,7 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 			w := apitest.New(t)
 			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 			v := storage.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
-			if err := errors.Join(storage.SetVolumeCopies(v, tt.copies), storage.SetVolumeAsides(v, tt.asides)); err != nil {
+			if err := errors.Join(objecttest.SetVolumeCopies(v, tt.copies), objecttest.SetVolumeAsides(v, tt.asides)); err != nil {
 				t.Fatal(err)
 			}
 			storage.BindClaim(claim, v)
@@ -161,7 +162,7 @@ func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
 	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: moment}, {Node: "n4", At: moment.Add(-time.Hour)}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: moment}, {Node: "n4", At: moment.Add(-time.Hour)}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)

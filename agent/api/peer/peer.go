@@ -74,12 +74,12 @@ func (p *peerHandler) batchDelay() <-chan time.Time {
 	return time.After(min(time.Duration(p.followers.Load())*laterEach, latest))
 }
 
-// MayFollow lets a node read what every node must know, and its own Pods.
+// MayFollow lets a node read what every node must know, and its own Pods and volumes.
 func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
 	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool:
 		return nil
-	case object.KindPod:
+	case object.KindPod, object.KindVolumeAssignment:
 		if sel.GetIndex() == object.NodeIndex(node) {
 			return nil
 		}

@@ -44,8 +44,8 @@ func (c *copier) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest,
 	if err != nil {
 		return err
 	}
-	copies, err := storage.VolumeCopies(volume)
-	switch {
+	recorded, err := object.VolumeStateOf(c.Cfg.Consensus.Store(), volume)
+	switch copies := recorded.Copies; {
 	case err != nil:
 		return err
 	case !storage.IsOwnVolume(volume):

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -38,7 +39,7 @@ func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
 	}
 	data, moment := claim("data"), time.Unix(1_800_000_000, 0)
 	v := storage.ProvisionedVolume{Claim: data, Node: "n1", UID: "v"}.Object()
-	if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: moment, Bytes: 500}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: moment, Bytes: 500}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(data, v)

@@ -43,7 +43,8 @@ func (c *copier) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeRequest,
 	if err != nil {
 		return err
 	}
-	watch := c.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPersistentVolume}, state.Selector{Kind: object.KindPod, Namespace: key.Namespace}, state.Selector{Kind: object.KindNode})
+	watch := c.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPersistentVolume}, state.Selector{Kind: object.KindVolumeState},
+		state.Selector{Kind: object.KindPod, Namespace: key.Namespace}, state.Selector{Kind: object.KindNode})
 	defer watch.Close()
 	to, err := c.Cfg.Copies.MoveVolume(ctx, key, req.GetTo())
 	if err != nil {
@@ -92,24 +93,29 @@ func (c *copier) movement(claim state.Key, to string) (*skeinv1.AwaitResponse, e
 	if err != nil {
 		return nil, err
 	}
-	if row, there = c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: full.Spec.VolumeName}); !there {
+	var v *corev1.PersistentVolume
+	var recorded *storage.VolumeState
+	c.Cfg.Consensus.Store().Read(func(view state.View) { // the owner and the move change together
+		if row, there = view.Get(state.Key{Kind: object.KindPersistentVolume, Name: full.Spec.VolumeName}); there {
+			if v, err = object.Decode[corev1.PersistentVolume](row); err == nil {
+				recorded, err = object.VolumeStateOf(view, v)
+			}
+		}
+	})
+	if !there {
 		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the volume is gone"}, nil
 	}
-	v, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil {
 		return nil, err
 	}
-	move, err := storage.VolumeMoveOf(v)
 	at, disk := storage.VolumeNode(v), ""
 	if node, there := c.Node(at); there {
 		disk = core.StuckDisk(node)
 	}
-	switch {
-	case err != nil:
-		return nil, err
+	switch move := recorded.Move; {
 	case move != nil && disk != "":
 		return &skeinv1.AwaitResponse{
-			Done: true, ExitCode: backend.ExitFailed, Hint: storage.PastStuckDisk(v, disk),
+			Done: true, ExitCode: backend.ExitFailed, Hint: storage.PastStuckDisk(v, recorded, disk),
 			Error: fmt.Sprintf("the disk of node %s %s, and the data cannot leave it; the move goes on if the disk does", at, disk),
 		}, nil
 	case move != nil && move.Problem != "":
@@ -151,11 +157,7 @@ func (c *copier) FailoverVolume(ctx context.Context, req *skeinv1.FailoverVolume
 	if err != nil {
 		return nil, err
 	}
-	if from := req.GetRemains(); from != "" {
-		said, err := c.Cfg.Copies.FailoverRemains(ctx, key, from, req.GetNodeIsOff())
-		return &skeinv1.FailoverVolumeResponse{Message: said}, err
-	}
-	said, err := c.Cfg.Copies.FailoverVolume(ctx, key, req.GetNodeIsOff())
+	said, err := c.Cfg.Copies.FailoverVolume(ctx, key, req)
 	return &skeinv1.FailoverVolumeResponse{Message: said}, err
 }
 

@@ -102,7 +102,7 @@ func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 		if err != nil {
 			return nil, err
 		}
-		info, err := infoOf(v)
+		info, err := infoOf(store, v)
 		if err != nil {
 			return nil, err
 		}
@@ -116,7 +116,7 @@ func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 	return out, nil
 }
 
-func infoOf(v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
+func infoOf(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 	info := &skeinv1.VolumeInfo{
 		Volume: v.Name, Node: storage.VolumeNode(v), Phase: string(v.Status.Phase), StorageClass: v.Spec.StorageClassName, SizeBytes: v.Spec.Capacity.Storage().Value(),
 		Mine: storage.IsOwnVolume(v), Removing: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v),
@@ -133,33 +133,28 @@ func infoOf(v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 	if at, unused := storage.VolumeLastUsed(v); unused {
 		info.UnusedSince = at.Unix()
 	}
-	copies, err := storage.VolumeCopies(v)
+	recorded, err := object.VolumeStateOf(store, v)
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range copies {
+	for _, c := range recorded.Copies {
 		one := &skeinv1.VolumeCopyInfo{Node: c.Node, Bytes: c.Bytes, Problem: c.Problem}
 		if !c.At.IsZero() {
 			one.At = c.At.Unix()
 		}
 		info.Copies = append(info.Copies, one)
 	}
-	asides, err := storage.VolumeAsides(v)
-	if err != nil {
-		return nil, err
-	}
-	for _, a := range asides {
+	for _, a := range recorded.Asides {
 		left := &skeinv1.VolumeRemains{Node: a.Node, Name: a.Name, Since: a.Since.Unix()}
 		if !a.Written.IsZero() {
 			left.Written = a.Written.Unix()
 		}
 		info.Remains = append(info.Remains, left)
 	}
-	move, err := storage.VolumeMoveOf(v)
-	if move != nil {
-		info.MovingTo = move.To
+	if recorded.Move != nil {
+		info.MovingTo = recorded.Move.To
 	}
-	return info, err
+	return info, nil
 }
 
 // addNodes tells which nodes of volumes and of their copies are not there.

@@ -56,11 +56,11 @@ func (s *Server) remains(src *skeinv1.BackupSource, node string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	asides, err := storage.VolumeAsides(v)
+	recorded, err := object.VolumeStateOf(s.Cfg.Consensus.Store(), v)
 	if err != nil {
 		return "", err
 	}
-	left := storage.AsideOn(asides, node)
+	left := storage.AsideOn(recorded.Asides, node)
 	if left == nil {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume describe "+v.Spec.ClaimRef.Name+"\" tells who has what",
 			"an earlier owner has left nothing of %s on node %s", src.GetClaim(), node)

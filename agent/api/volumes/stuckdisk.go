@@ -24,7 +24,7 @@ func (s *Server) stuckDisk(v *corev1.PersistentVolume, bears func(disk string) b
 	if disk == "" || bears(disk) {
 		return nil
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, storage.PastStuckDisk(v, disk),
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, storage.PastStuckDisk(v, s.VolumeState(v), disk),
 		"the disk of node %s %s, which has the data of persistentvolumeclaim %q", node.Name, disk, v.Spec.ClaimRef.Name)
 }
 

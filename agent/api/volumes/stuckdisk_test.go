@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -45,7 +46,7 @@ func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.N
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1"}}
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
-	if err := errors.Join(storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Unix(1, 0)}}), storage.SetVolumeMove(v, &storage.VolumeMove{To: "n2"})); err != nil {
+	if err := errors.Join(objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: time.Unix(1, 0)}}), objecttest.SetVolumeMove(v, &storage.VolumeMove{To: "n2"})); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)

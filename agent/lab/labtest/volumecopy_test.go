@@ -3,9 +3,9 @@
 package labtest
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -37,11 +37,11 @@ func (l *lab) copied() (volume, owner, keeper string) {
 	l.Helper()
 	var list struct{ Items []corev1.PersistentVolume }
 	l.object(&list, "pv")
-	var copies []struct{ Node string }
-	if len(list.Items) != 1 || json.Unmarshal([]byte(list.Items[0].Annotations["skein.dev/volume-copies"]), &copies) != nil || len(copies) != 1 {
-		l.Fatalf("want one volume with one copy, got %v", list.Items)
+	row := regexp.MustCompile(` (n\d+): `).FindStringSubmatch(l.skein("volume", "ls"))
+	if len(list.Items) != 1 || row == nil {
+		l.Fatalf("want one volume with a replica, got %s", l.skein("volume", "ls"))
 	}
-	return list.Items[0].Name, l.pod("writer").Spec.NodeName, copies[0].Node
+	return list.Items[0].Name, l.pod("writer").Spec.NodeName, row[1]
 }
 
 // tree reads all files below a folder of a node's agent.

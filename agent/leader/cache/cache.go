@@ -14,13 +14,14 @@ import (
 	schedulingv1 "k8s.io/api/scheduling/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 // cachedKinds are those that every controller needs, in the order in which the rows of
 // one step are taken in. Those of subscribers come between Nodes and Pods.
-var cachedKinds = []string{object.KindPriorityClass, object.KindNamespace, object.KindImage, object.KindNode, object.KindStorageClass, object.KindPersistentVolume, object.KindPersistentVolumeClaim}
+var cachedKinds = []string{object.KindPriorityClass, object.KindNamespace, object.KindImage, object.KindNode, object.KindStorageClass, object.KindVolumeState, object.KindPersistentVolume, object.KindPersistentVolumeClaim}
 
 type Pods map[state.Key]*Pod
 
@@ -48,7 +49,8 @@ type Cache struct {
 	Images           map[state.Key]string // what Images are called
 	Claims           map[state.Key]*Claim
 	Volumes          map[string]*Volume
-	VolumeGeneration uint64 // counts the changes of both
+	volumeStates     map[string]*storage.VolumeState // by name
+	VolumeGeneration uint64                          // counts the changes of both
 	stock            stock
 	limits           map[string][]*corev1.LimitRange // by namespace
 	LimitNews        uint64                          // counts their changes
@@ -105,6 +107,7 @@ func (c *Cache) clear() {
 	c.Unowned = Pods{}
 	c.ByNode, c.ByOwner, c.ByNamespace, c.Exclusive = map[string]Pods{}, map[string]Pods{}, map[string]Pods{}, map[string]Pods{}
 	c.Claims, c.Volumes, c.stock = map[state.Key]*Claim{}, map[string]*Volume{}, newStock()
+	c.volumeStates = map[string]*storage.VolumeState{}
 	c.Terminating, c.View = map[string]bool{}, place.NewView()
 	c.projects = map[string]bool{}
 	c.limits = map[string][]*corev1.LimitRange{}

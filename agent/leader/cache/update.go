@@ -86,6 +86,8 @@ func (c *Cache) put(row *state.Row) error {
 		return c.putClaim(row)
 	case object.KindPersistentVolume:
 		return c.putVolume(row)
+	case object.KindVolumeState:
+		return c.putVolumeState(row)
 	case object.KindStorageClass:
 		return c.putClass(row)
 	case object.KindPod:
@@ -128,6 +130,8 @@ func (c *Cache) remove(key state.Key) {
 		c.showClaim(key)
 	case object.KindPersistentVolume:
 		c.removeVolume(key.Name)
+	case object.KindVolumeState:
+		delete(c.volumeStates, key.Name) // only that of a deleted volume is removed
 	case object.KindStorageClass:
 		c.removeClass(key.Name)
 	case object.KindPod:

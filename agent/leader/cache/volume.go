@@ -40,6 +40,7 @@ type Volume struct {
 	// MovesTo is the node that it is about to go on from: no Pod that uses it is started until
 	// it is there. Empty: it stays.
 	MovesTo   string
+	Missing   bool // its node is running but does not have the data
 	Discarded bool // only a claim that names it gets it
 }
 
@@ -143,11 +144,32 @@ func (c *Cache) putVolume(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	out := &Volume{Name: v.Name, Node: storage.VolumeNode(v), New: v.Annotations[storage.AnnotationVolumeNew] != "", Gone: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v)}
-	if move, err := storage.VolumeMoveOf(v); err != nil {
+	return c.setVolume(v)
+}
+
+func (c *Cache) putVolumeState(row *state.Row) error {
+	s, err := object.Decode[storage.VolumeState](row)
+	if err != nil {
 		return err
-	} else if move != nil && move.Stopping {
-		out.MovesTo = move.To
+	}
+	c.volumeStates[s.Name] = s
+	if v := c.stock.Volumes[s.Name]; v != nil {
+		return c.setVolume(v)
+	}
+	return nil
+}
+
+func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
+	s := c.volumeStates[v.Name]
+	if s == nil || s.VolumeUID != v.UID {
+		s = &storage.VolumeState{}
+		if err := s.ReadAnnotations(v); err != nil {
+			return err
+		}
+	}
+	out := &Volume{Missing: s.Missing(), Name: v.Name, Node: storage.VolumeNode(v), New: v.Annotations[storage.AnnotationVolumeNew] != "", Gone: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v)}
+	if s.Move != nil && s.Move.Stopping {
+		out.MovesTo = s.Move.To
 	}
 	if ref := v.Spec.ClaimRef; ref != nil {
 		out.Claim = state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: ref.Namespace, Name: ref.Name}
@@ -232,6 +254,8 @@ func (c *Cache) showClaim(key state.Key) {
 			shown.Waits = "names persistentvolume " + claim.Volume + ", whose data was deleted"
 		case storage.Remote(&c.stock.Volumes[v.Name].Spec) != "":
 			shown.Waits = "is on persistentvolume " + v.Name + ": no node has a driver for " + storage.Remote(&c.stock.Volumes[v.Name].Spec) + "; a ReadWriteOnce claim without that volume gets one of the cluster's own"
+		case v.Missing:
+			shown.Waits = "has no data on node " + v.Node + " any more"
 		case v.MovesTo != "":
 			shown.Waits = "is on its way from " + v.Node + " to " + v.MovesTo
 		case v.Node == "":

@@ -76,3 +76,23 @@ func (w *World) VolumeOf(claim string) *corev1.PersistentVolume {
 	c := Decode[corev1.PersistentVolumeClaim](w, Found(w.Store.Get(ClaimKey(claim))))
 	return Decode[corev1.PersistentVolume](w, Found(w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName})))
 }
+
+// VolumeStateOf returns the state of a claim's volume.
+func (w *World) VolumeStateOf(claim string) *storage.VolumeState {
+	w.T.Helper()
+	s, err := object.VolumeStateOf(w.Store, w.VolumeOf(claim))
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return s
+}
+
+// AssignmentOf returns the volumes that are assigned to a node.
+func (w *World) AssignmentOf(node string) *storage.VolumeAssignment {
+	w.T.Helper()
+	a, err := object.VolumeAssignmentOf(w.Store, node)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return a
+}

@@ -42,7 +42,7 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, from kin
 		explainWaiting(e, c, stock.Offer(c), len(users))
 	}
 	if v != nil {
-		ExplainCopies(e, c, v)
+		explainCopies(e, c, v, from)
 	}
 	explainConditions(e, c)
 	if len(users) > 0 {

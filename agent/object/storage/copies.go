@@ -26,13 +26,13 @@ type CopyState struct {
 }
 
 // CopyStateOf reads how the copies of a claim's volume are; nil where skein keeps none.
-func CopyStateOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) (*CopyState, error) {
+func CopyStateOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, s *VolumeState) *CopyState {
 	if !IsOwnVolume(v) || VolumeNode(v) == "" {
-		return nil, nil
+		return nil
 	}
-	copies, err := VolumeCopies(v)
+	copies := slices.Clone(s.Copies)
 	slices.SortStableFunc(copies, func(a, b VolumeCopy) int { return b.At.Compare(a.At) })
-	return &CopyState{Claim: c.Namespace + "/" + c.Name, Wanted: CopiesWanted(c), Copies: copies}, err
+	return &CopyState{Claim: c.Namespace + "/" + c.Name, Wanted: CopiesWanted(c), Copies: copies}
 }
 
 // Trouble says what is wrong with the copies, empty if nothing is. others is how many other nodes
@@ -99,10 +99,19 @@ func CopyLines(copies []VolumeCopy, now time.Time) []string {
 	return out
 }
 
-// ExplainCopies tells what other nodes have of the data of a claim.
-func ExplainCopies(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
-	state, err := CopyStateOf(c, v)
-	switch {
+// explainCopies describes the replicas of a claim's volume.
+func explainCopies(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, from kind.Facts) {
+	s := &VolumeState{}
+	err := s.ReadAnnotations(v)
+	for _, obj := range from.All("VolumeState") {
+		if stored, ok := obj.(*VolumeState); ok && stored.Name == v.Name && stored.VolumeUID == v.UID {
+			s, err = stored, nil
+		}
+	}
+	if s.FailoverProblem != "" {
+		e.Add("failover", e.Now, "It cannot fail over: "+s.FailoverProblem+".")
+	}
+	switch state := CopyStateOf(c, v, s); {
 	case err != nil:
 		e.Missing = err.Error()
 	case state == nil:

@@ -28,13 +28,9 @@ const AnnotationVolumeNew = "skein.dev/volume-new"
 // KeepDeleted is how long the data of a claim that was deleted is kept.
 const KeepDeleted = 7 * 24 * time.Hour
 
-const (
-	// AnnotationKeptUntil is on a PersistentVolume whose claim was deleted: when its data
-	// may go.
-	AnnotationKeptUntil = "skein.dev/kept-until"
-	// AnnotationDeletedVolumes is on a Node, and lists those of its volumes by ID.
-	AnnotationDeletedVolumes = "skein.dev/deleted-volumes"
-)
+// AnnotationKeptUntil is on a PersistentVolume whose claim was deleted, and says when its data
+// may be removed.
+const AnnotationKeptUntil = "skein.dev/kept-until"
 
 // VolumeAnnotations are those that the cluster alone writes on Pods and Nodes.
 var VolumeAnnotations = []string{core.AnnotationVolumes, AnnotationDeletedVolumes, AnnotationNodeVolumes}

@@ -15,11 +15,6 @@ const (
 	// AnnotationVolumeLeased is "true" where every Pod that may write to the volume runs under a
 	// lease: only then the work goes on from a copy without a person's word.
 	AnnotationVolumeLeased = "skein.dev/volume-leased"
-	// AnnotationVolumePods holds the Pods that are to be made again where the volume is then, as
-	// no workload makes them.
-	AnnotationVolumePods = "skein.dev/volume-pods"
-	// AnnotationVolumeAsides lists what earlier owners have left, as JSON of []VolumeAside.
-	AnnotationVolumeAsides = "skein.dev/volume-asides"
 	// AnnotationVolumeFrom names the VolumeAside on its node that the volume goes on from.
 	AnnotationVolumeFrom = "skein.dev/volume-from-aside"
 )
@@ -52,34 +47,6 @@ func SetVolumeLeased(v *corev1.PersistentVolume, leased bool) { //nolint:revive 
 		return
 	}
 	annotate(v, AnnotationVolumeLeased, "true")
-}
-
-// VolumePods returns the Pods that are to be made again for a volume.
-func VolumePods(v *corev1.PersistentVolume) (pods []*corev1.Pod, err error) {
-	return pods, readAnnotation(v, AnnotationVolumePods, &pods)
-}
-
-// SetVolumePods writes them.
-func SetVolumePods(v *corev1.PersistentVolume, pods []*corev1.Pod) error {
-	return annotateList(v, AnnotationVolumePods, pods)
-}
-
-// VolumeAsides returns what earlier owners of a volume have left.
-func VolumeAsides(v *corev1.PersistentVolume) (asides []VolumeAside, err error) {
-	return asides, readAnnotation(v, AnnotationVolumeAsides, &asides)
-}
-
-// SetVolumeAsides writes it.
-func SetVolumeAsides(v *corev1.PersistentVolume, asides []VolumeAside) error {
-	return annotateList(v, AnnotationVolumeAsides, asides)
-}
-
-func annotateList[T any](v *corev1.PersistentVolume, name string, list []T) error {
-	if len(list) == 0 {
-		delete(v.Annotations, name)
-		return nil
-	}
-	return annotateJSON(v, name, list)
 }
 
 // AsideOn returns what the last of the earlier owners has left on a node, nil if there is nothing;
@@ -121,10 +88,9 @@ func SetVolumeFrom(v *corev1.PersistentVolume, aside string) {
 }
 
 // PastStuckDisk says how the work on a volume goes on whose node has a stuck disk.
-func PastStuckDisk(v *corev1.PersistentVolume, disk string) string {
+func PastStuckDisk(v *corev1.PersistentVolume, s *VolumeState, disk string) string {
 	claim, node := v.Spec.ClaimRef.Name+" -n "+v.Spec.ClaimRef.Namespace, VolumeNode(v)
-	copies, err := VolumeCopies(v)
-	whole := err == nil && slices.ContainsFunc(copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
+	whole := slices.ContainsFunc(s.Copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
 	off := fmt.Sprintf("cut the power of node %s, and \"skein volume failover %s --node-is-off\" goes on from the copy", node, claim)
 	switch {
 	case disk != core.DiskHangs:

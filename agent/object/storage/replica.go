@@ -118,43 +118,14 @@ func CopyCommand(text string) ([]string, error) {
 	return args, nil
 }
 
-// What the leader writes on a PersistentVolume.
-const (
-	// AnnotationVolumeGeneration counts how often the data has got another owner. The node
-	// with a lower one on disk has the data of an earlier owner.
-	AnnotationVolumeGeneration = "skein.dev/volume-generation"
-	// AnnotationVolumeCopies lists the copies, as JSON of []VolumeCopy.
-	AnnotationVolumeCopies = "skein.dev/volume-copies"
-	// AnnotationVolumeMove is a move that was asked for, as JSON of VolumeMove.
-	AnnotationVolumeMove = "skein.dev/volume-move"
-)
+// AnnotationVolumeGeneration is on a PersistentVolume, and counts the owners that its data has
+// had. A node with a lower generation on disk has the data of an earlier owner.
+const AnnotationVolumeGeneration = "skein.dev/volume-generation"
 
 // VolumeFacts are the annotations of a PersistentVolume that the cluster alone writes.
 var VolumeFacts = []string{
 	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
 	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeAsides, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
-}
-
-// AnnotationNodeVolumes is on a Node, and tells it of its volumes and of the copies that it
-// keeps, as JSON of map[string]NodeVolume by the ID of the volume. The leader writes it: nodes
-// do not follow PersistentVolumes, as voters of older builds would refuse them those.
-const AnnotationNodeVolumes = "skein.dev/volumes-here"
-
-// A NodeVolume is what a node has to know of a volume that it owns or keeps a copy of.
-type NodeVolume struct {
-	Claim      string `json:"claim"` // namespace/name
-	Generation int64  `json:"generation"`
-	Size       int64  `json:"size,omitempty"`  // in bytes, that its claim asks for
-	Owner      string `json:"owner,omitempty"` // the node whose data this one copies; empty: its own
-	Aside      string `json:"aside,omitempty"` // the name under which its data was set aside here, until a Pod uses it
-	// Remove says that the data was given up: the node removes its copy at once.
-	Remove bool `json:"remove,omitempty"`
-	// KeepAside has what an earlier owner left on the node stay however old it is: there may be
-	// nothing newer.
-	KeepAside bool `json:"keepAside,omitempty"`
-	// Of an owner:
-	Copies []string    `json:"copies,omitempty"` // the nodes that it sends copies to
-	Move   *VolumeMove `json:"move,omitempty"`
 }
 
 // A VolumeCopy is the copy of a volume's data on another node.
@@ -168,6 +139,8 @@ type VolumeCopy struct {
 	// Problem is why there is no newer one, and Since when that began.
 	Problem string    `json:"problem,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
+	// Lost is true from when the node reports that it no longer has the replica until the next one.
+	Lost bool `json:"lost,omitempty"`
 }
 
 // Empty tells whether the volume had nothing in it at the moment of its copy. The folder itself
@@ -185,20 +158,6 @@ type VolumeMove struct {
 	// Stopping is true once the bulk of the data is there: no Pod that uses the volume is
 	// started any more, and what the last one leaves is sent after it.
 	Stopping bool `json:"stopping,omitempty"`
-}
-
-// NodeVolumes returns what a Node is told of its volumes. It is nil, and not empty, while the leader
-// has told it nothing yet.
-func NodeVolumes(n *corev1.Node) (map[string]NodeVolume, error) {
-	text := n.Annotations[AnnotationNodeVolumes]
-	if text == "" {
-		return nil, nil
-	}
-	out := map[string]NodeVolume{}
-	if err := json.Unmarshal([]byte(text), &out); err != nil {
-		return nil, fmt.Errorf("node %s: read the annotation %s: %w", n.Name, AnnotationNodeVolumes, err)
-	}
-	return out, nil
 }
 
 // CopyOn returns the copy of a volume on a node, nil if there is none.
@@ -223,57 +182,9 @@ func SetVolumeGeneration(v *corev1.PersistentVolume, n int64) {
 	annotate(v, AnnotationVolumeGeneration, strconv.FormatInt(n, 10))
 }
 
-// VolumeCopies returns the copies of a volume.
-func VolumeCopies(v *corev1.PersistentVolume) ([]VolumeCopy, error) {
-	var out []VolumeCopy
-	return out, readAnnotation(v, AnnotationVolumeCopies, &out)
-}
-
-// SetVolumeCopies writes the copies of a volume.
-func SetVolumeCopies(v *corev1.PersistentVolume, copies []VolumeCopy) error {
-	if len(copies) == 0 {
-		delete(v.Annotations, AnnotationVolumeCopies)
-		return nil
-	}
-	return annotateJSON(v, AnnotationVolumeCopies, copies)
-}
-
-// VolumeMoveOf returns where a volume is moving to, nil if it stays.
-func VolumeMoveOf(v *corev1.PersistentVolume) (move *VolumeMove, err error) {
-	return move, readAnnotation(v, AnnotationVolumeMove, &move)
-}
-
-// SetVolumeMove writes where a volume is moving to; nil: it stays.
-func SetVolumeMove(v *corev1.PersistentVolume, move *VolumeMove) error {
-	if move == nil {
-		delete(v.Annotations, AnnotationVolumeMove)
-		return nil
-	}
-	return annotateJSON(v, AnnotationVolumeMove, move)
-}
-
 func annotate(v *corev1.PersistentVolume, name, text string) {
 	if v.Annotations == nil {
 		v.Annotations = map[string]string{}
 	}
 	v.Annotations[name] = text
-}
-
-func annotateJSON(v *corev1.PersistentVolume, name string, value any) error {
-	body, err := json.Marshal(value)
-	if err == nil {
-		annotate(v, name, string(body))
-	}
-	return err
-}
-
-func readAnnotation(v *corev1.PersistentVolume, name string, into any) error {
-	text := v.Annotations[name]
-	if text == "" {
-		return nil
-	}
-	if err := json.Unmarshal([]byte(text), into); err != nil {
-		return fmt.Errorf("persistentvolume %s: read the annotation %s: %w", v.Name, name, err)
-	}
-	return nil
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 // A Moment is a volume as it was at one time, in a folder that nobody changes.
@@ -36,13 +37,22 @@ type Moment struct {
 
 // Volumes are the persistent volumes of this machine.
 type Volumes interface {
-	// Moment calls use with a volume as it is now, while its Pods go on.
-	Moment(ctx context.Context, id string, generation int64, use func(context.Context, Moment) error) error
+	// Moment calls use with the volumes of a group as of one point in time, in the order given,
+	// while their Pods keep running.
+	Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error
 	// Aside calls use with what an earlier owner of a volume has left under a name.
 	Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error
 	// Fill makes a volume of what fill puts into an empty folder: whole, or not at all. fill is
 	// told how many bytes the disk takes.
 	Fill(id string, fill func(dir string, room int64) error) error
+}
+
+func members(sources ...*skeinv1.BackupSource) []replication.Member {
+	out := make([]replication.Member, len(sources))
+	for i, src := range sources {
+		out[i] = replication.Member{ID: src.GetVolume(), Generation: src.GetGeneration()}
+	}
+	return out
 }
 
 // Config is what Backups need.
@@ -85,7 +95,7 @@ func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.W
 		if src.GetAside() != "" {
 			return b.cfg.Volumes.Aside(ctx, src.GetVolume(), src.GetAside(), use)
 		}
-		return b.cfg.Volumes.Moment(ctx, src.GetVolume(), src.GetGeneration(), use)
+		return b.cfg.Volumes.Moment(ctx, members(src), func(ctx context.Context, m []Moment) error { return use(ctx, m[0]) })
 	}
 	err := read(func(ctx context.Context, m Moment) error {
 		hash := sha256.New()

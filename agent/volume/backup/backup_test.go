@@ -21,6 +21,7 @@ import (
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 // A machine has volumes in a folder.
@@ -29,7 +30,11 @@ type machine struct {
 	at  time.Time
 }
 
-func (m *machine) Moment(ctx context.Context, id string, _ int64, use func(context.Context, Moment) error) error {
+func (m *machine) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
+	return m.moment(ctx, volumes[0].ID, func(ctx context.Context, one Moment) error { return use(ctx, []Moment{one}) })
+}
+
+func (m *machine) moment(ctx context.Context, id string, use func(context.Context, Moment) error) error {
 	return use(ctx, Moment{Dir: filepath.Join(m.dir, id), At: m.at})
 }
 

@@ -51,8 +51,8 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 		r.base = b.base(src.GetVolume(), list, req.GetId())
 	}
 	var made *stored
-	err = b.cfg.Volumes.Moment(ctx, src.GetVolume(), src.GetGeneration(), func(ctx context.Context, m Moment) (err error) {
-		made, err = r.make(ctx, m)
+	err = b.cfg.Volumes.Moment(ctx, members(src), func(ctx context.Context, m []Moment) (err error) {
+		made, err = r.make(ctx, m[0])
 		return err
 	})
 	if err != nil {

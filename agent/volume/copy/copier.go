@@ -1,21 +1,25 @@
-// Package copy owns when the copies of this node's volumes are made on other nodes, and
-// which copies of other nodes' volumes are taken and kept here. Who keeps copies is for the leader
-// to say, on the Node; how one is made is known to package runtime/volume/replication.
+// Package copy schedules the replication of this node's volumes, and receives and keeps replicas
+// of other nodes' volumes. The leader decides which nodes keep replicas, and package
+// runtime/volume/replication transfers the data.
 package copy
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
 	"maps"
+	"reflect"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/replication"
@@ -30,7 +34,7 @@ type Replica interface {
 
 // Copies makes, takes and keeps copies; replication.Store is the real one.
 type Copies interface {
-	Send(ctx context.Context, conn io.ReadWriteCloser, src replication.Source) (replication.Report, error)
+	Send(ctx context.Context, conns []io.ReadWriteCloser, g replication.Group) ([]replication.Report, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Copy, error)
 	Copies() ([]replication.Copy, error)
 	Remove(ctx context.Context, id string) error
@@ -53,16 +57,11 @@ type Volumes interface {
 
 // Pods are those of this machine that use volumes.
 type Pods interface {
+	freeze.Pods
 	// VolumeUsed tells whether a container that runs may write to a volume.
 	VolumeUsed(ctx context.Context, id string) (bool, error)
 	// VolumesFreed receives when VolumeUsed may answer differently, as containers have ended.
 	VolumesFreed() <-chan struct{}
-	// FreezeVolume has all Pods that use a volume stand still, calls work and lets them go on,
-	// after most at the latest. Where no Pod uses it, none may begin to while work runs.
-	FreezeVolume(ctx context.Context, id string, most time.Duration, work func(context.Context) error) error
-	// VolumeHook runs the command that a Pod which uses a volume has in an annotation, and tells
-	// whether there is one.
-	VolumeHook(ctx context.Context, id, annotation string) (ran bool, err error)
 	// VolumeImages are those of the Pods that use a volume: the digest by the reference, "" where
 	// a Pod runs what the reference means.
 	VolumeImages(id string) (map[string]string, error)
@@ -103,7 +102,7 @@ type Copier struct {
 	mu    sync.Mutex
 	here  map[string]storage.NodeVolume // as the leader has told; nil: it has not
 	ended map[string]bool               // whose data was given up since this agent runs, by ID
-	jobs  map[copyKey]*job
+	jobs  map[jobKey]*job
 	// assigned is closed, and made anew, when the leader has told of volumes.
 	assigned chan struct{}
 }
@@ -111,13 +110,17 @@ type Copier struct {
 // A copyKey names a copy of a volume of this node.
 type copyKey struct{ volume, node string }
 
+// A jobKey identifies a job by its target node and the IDs of its members. A job is replaced when
+// the members of its group change.
+type jobKey struct{ node, members string }
+
 // New returns a Copier that does nothing yet.
 func New(cfg Config) *Copier {
 	if cfg.Rate == 0 {
 		cfg.Rate = DefaultRate
 	}
 	return &Copier{
-		cfg: cfg, log: cfg.Logger.With("component", "volumecopy"), reports: newReports(cfg.Report), jobs: map[copyKey]*job{}, ended: map[string]bool{},
+		cfg: cfg, log: cfg.Logger.With("component", "volumecopy"), reports: newReports(cfg.Report), jobs: map[jobKey]*job{}, ended: map[string]bool{},
 		first: make(chan struct{}, 1), newer: make(chan struct{}, 1), assigned: make(chan struct{}),
 	}
 }
@@ -136,29 +139,20 @@ func (c *Copier) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// follow has a job for each copy that the leader wants of this node's volumes.
+// follow keeps one job running for each group and target node in this node's assignment.
 func (c *Copier) follow(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	store := c.cfg.Replica.Store()
-	nodes := store.Changed(state.Selector{Kind: object.KindNode})
+	nodes := store.Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeAssignment})
 	defer nodes.Close()
-	told := ""
-	stops := map[copyKey]context.CancelFunc{}
+	var current map[string]storage.NodeVolume
 	for {
-		row, there := store.Get(state.Key{Kind: object.KindNode, Name: c.cfg.Name})
-		if there {
-			self, err := object.Decode[corev1.Node](row)
-			if err == nil && self.Annotations[storage.AnnotationNodeVolumes] != told {
-				told = self.Annotations[storage.AnnotationNodeVolumes]
-				var here map[string]storage.NodeVolume
-				if here, err = storage.NodeVolumes(self); err == nil {
-					c.assign(ctx, here, stops, &work)
-				}
-			}
-			if err != nil {
-				c.log.Warn("copies of volumes stay as they are", "err", err)
-			}
+		if a, err := object.VolumeAssignmentOf(store, c.cfg.Name); err != nil {
+			c.log.Warn("cannot read the volume assignment", "err", err)
+		} else if !reflect.DeepEqual(a.Volumes, current) {
+			current = a.Volumes
+			c.assign(ctx, current, &work)
 		}
 		select {
 		case <-ctx.Done():
@@ -179,41 +173,37 @@ func (c *Copier) freed() {
 	}
 }
 
-// assign takes what the leader has told of this node's volumes.
-func (c *Copier) assign(ctx context.Context, here map[string]storage.NodeVolume, stops map[copyKey]context.CancelFunc, work *sync.WaitGroup) {
+// assign starts, updates and stops jobs for a new assignment.
+func (c *Copier) assign(ctx context.Context, here map[string]storage.NodeVolume, work *sync.WaitGroup) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.here = here
-	wanted := map[copyKey]storage.NodeVolume{}
 	for id, v := range here {
-		if v.Remove {
+		if delete(c.ended, id); v.Remove {
 			c.ended[id] = true
-			continue
-		}
-		delete(c.ended, id)
-		if v.Owner != "" {
-			continue
-		}
-		for _, node := range v.Copies {
-			wanted[copyKey{id, node}] = v
 		}
 	}
-	for key, v := range wanted {
-		if j := c.jobs[key]; j != nil {
-			j.tell(v)
-			continue
-		}
-		j := newJob(c, key, v)
-		mine, stop := context.WithCancel(ctx)
-		c.jobs[key], stops[key] = j, stop
-		work.Go(func() { j.run(mine) })
-	}
-	for key := range maps.Clone(c.jobs) {
-		if _, is := wanted[key]; !is {
-			stops[key]()
-			delete(stops, key)
+	desired := desiredJobs(here)
+	var stopping []*job
+	for key, j := range c.jobs {
+		if desired[key] == nil {
+			j.stop()
 			delete(c.jobs, key)
+			stopping = append(stopping, j)
 		}
+	}
+	for key, members := range desired {
+		if j := c.jobs[key]; j != nil {
+			j.update(members)
+			continue
+		}
+		jobCtx, stop := context.WithCancel(ctx)
+		j := newJob(c, key.node, members, stop)
+		c.jobs[key] = j
+		for _, old := range stopping {
+			j.inherit(old)
+		}
+		work.Go(func() { j.run(jobCtx) })
 	}
 	close(c.assigned)
 	c.assigned = make(chan struct{})
@@ -225,4 +215,23 @@ func (c *Copier) volume(id string) (v storage.NodeVolume, is bool) {
 	defer c.mu.Unlock()
 	v, is = c.here[id]
 	return v, is
+}
+
+// desiredJobs returns the members of each job that an assignment calls for, sorted by ID.
+func desiredJobs(here map[string]storage.NodeVolume) map[jobKey][]member {
+	type target struct{ group, node string }
+	groups := map[target][]member{}
+	for _, id := range slices.Sorted(maps.Keys(here)) {
+		if v := here[id]; v.Owner == "" && !v.Remove {
+			for _, node := range v.Copies {
+				t := target{cmp.Or(v.Group, id), node}
+				groups[t] = append(groups[t], member{id, v})
+			}
+		}
+	}
+	out := map[jobKey][]member{}
+	for t, members := range groups {
+		out[jobKey{t.node, strings.Join(idsOf(members), " ")}] = members
+	}
+	return out
 }

@@ -2,7 +2,6 @@ package copy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,7 +16,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -84,11 +82,7 @@ func inWorld(t *testing.T, test func(*world)) {
 // tell has the leader tell node n1 of volumes.
 func (w *world) tell(here map[string]storage.NodeVolume) {
 	w.t.Helper()
-	body, err := json.Marshal(here)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	op, err := object.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "1", Annotations: map[string]string{storage.AnnotationNodeVolumes: string(body)}}}, object.AnyVersion)
+	op, err := object.Put(&storage.VolumeAssignment{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "1"}, Volumes: here}, object.AnyVersion)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -128,13 +122,14 @@ type link struct {
 
 func (l *link) Close() error { return errors.Join(l.Conn.Close(), l.far.Close()) }
 
-func (w *world) Send(ctx context.Context, conn io.ReadWriteCloser, src replication.Source) (r replication.Report, err error) {
+func (w *world) Send(ctx context.Context, conns []io.ReadWriteCloser, src replication.Group) (r []replication.Report, err error) {
+	var at time.Time
 	if src.Await != nil {
 		if err := src.Await(ctx); err != nil {
 			return r, err
 		}
 	}
-	work := func(context.Context) error { r.Copy.At = time.Now(); return nil }
+	work := func(context.Context) error { at = time.Now(); return nil }
 	if src.Freeze != nil {
 		err = src.Freeze(ctx, work)
 	} else {
@@ -154,8 +149,12 @@ func (w *world) Send(ctx context.Context, conn io.ReadWriteCloser, src replicati
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.sent = append(w.sent, fmt.Sprintf("%s %s", src.ID, conn.(*link).node))
-	r.Copy.ID, r.Copy.Generation, r.Copy.Number, r.Copy.Files, r.Copy.Bytes = src.ID, src.Generation, int64(len(w.sent)), w.files, 7
+	var ids []string
+	for _, m := range src.Members {
+		ids = append(ids, m.ID)
+		r = append(r, replication.Report{Copy: replication.Copy{ID: m.ID, Generation: m.Generation, Number: 1, At: at, Files: w.files, Bytes: 7}})
+	}
+	w.sent = append(w.sent, fmt.Sprintf("%s %s", strings.Join(ids, "+"), conns[0].(*link).node))
 	return r, nil
 }
 
@@ -219,11 +218,11 @@ func (w *world) VolumeUsed(context.Context, string) (bool, error) {
 
 func (w *world) VolumesFreed() <-chan struct{} { return w.freed }
 
-func (w *world) FreezeVolume(ctx context.Context, _ string, _ time.Duration, work func(context.Context) error) error {
+func (w *world) FreezeVolumes(ctx context.Context, _ []string, _ time.Duration, work func(context.Context) error) error {
 	return work(ctx)
 }
 
-func (w *world) VolumeHook(_ context.Context, _, annotation string) (bool, error) {
+func (w *world) VolumeHook(_ context.Context, _ []string, annotation string) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.hooks = append(w.hooks, annotation)

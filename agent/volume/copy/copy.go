@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
@@ -27,23 +29,15 @@ var (
 // disk meanwhile.
 const stall = 15 * time.Minute
 
-// copy makes the copy once. One that is urgent waits for no other.
-func (j *job) copy(ctx context.Context, v storage.NodeVolume, urgent bool) outcome {
-	c := j.copier
-	last := j.moves(v) && v.Move.Stopping
-	// It may have come here, and no Pod has used it since.
-	if err := c.cfg.Volumes.Adopt(ctx, j.key.volume, v.Generation, v.Aside); err != nil {
+// copy replicates the members once. An urgent transfer does not wait for other jobs.
+func (j *job) copy(ctx context.Context, members []member, urgent bool) outcome {
+	c, p := j.copier, j.phaseOf(members)
+	present, err := j.present(ctx, members, p)
+	if err != nil {
 		return j.failed(err)
 	}
-	owned, err := c.cfg.Volumes.Owned()
-	generation, here := owned[j.key.volume]
-	if last && !here && err == nil {
-		if used, err := c.used(ctx, j.key.volume); err == nil && !used {
-			return outcome{stopped: true} // no Pod has ever used it: there is nothing to send
-		}
-	}
-	if !here || generation != v.Generation {
-		return j.failed(errors.Join(errAbsent, err))
+	if len(present) == 0 {
+		return outcome{stopped: true} // the move has nothing to send
 	}
 	if !urgent {
 		lane := c.newer
@@ -58,46 +52,87 @@ func (j *job) copy(ctx context.Context, v storage.NodeVolume, urgent bool) outco
 		}
 	}
 	j.setProgress(replication.Progress{})
-	began := time.Now()
-	hook := false
-	if !last {
-		if hook, err = c.cfg.Pods.VolumeHook(ctx, j.key.volume, storage.AnnotationBeforeCopy); err != nil {
-			return j.failed(fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err))
-		}
+	if p.stopping {
+		return j.sendFinal(ctx, present, p)
 	}
-	took := time.Since(began)
-	o := j.send(ctx, v, last, !last)
-	if errors.Is(o.err, replication.ErrFreeze) && hook {
-		// The command has seen to it that the files can be read while the Pod runs.
-		o = j.send(ctx, v, last, false)
-	}
-	if !last {
-		began = time.Now()
-		if _, err := c.cfg.Pods.VolumeHook(ctx, j.key.volume, storage.AnnotationAfterCopy); err != nil && o.err == nil {
-			o.problem = fmt.Sprintf("%s: %v", storage.AnnotationAfterCopy, err) // the copy counts all the same
-		}
-		took += time.Since(began)
-	}
-	o.hooks = took
-	if o.err == nil && last {
-		if used, err := c.used(ctx, j.key.volume); err != nil || used {
-			return j.failed(errors.Join(errUsed, err))
-		}
-		o.stopped = true
-		if err := c.cfg.Volumes.Moved(j.key.volume, v.Generation, o.Copy.At); err != nil {
-			return j.failed(err)
-		}
+	var reports map[string]replication.Report
+	hooks, err := freeze.Run(ctx, c.cfg.Pods, j.ids, func(freezer replication.Freezer) (err error) {
+		reports, err = j.send(ctx, present, replication.Group{Freeze: freezer, Rate: c.cfg.Rate})
+		return err
+	})
+	o := outcome{reports: reports, err: err, hooks: hooks.Took}
+	if err != nil {
+		o.problem = explain(j.node, err)
+	} else if hooks.AfterErr != nil {
+		o.problem = hooks.AfterErr.Error() // the replicas are valid
 	}
 	return o
 }
 
-// used tells whether anything can still write to a volume. A Pod that was deleted without a grace
-// period is forgotten before its containers have ended.
-func (c *Copier) used(ctx context.Context, id string) (bool, error) {
-	if used, err := c.cfg.Pods.VolumeUsed(ctx, id); err != nil || used {
-		return true, err
+// present returns the members that have data. Those that no Pod has used yet are left out. If any
+// other is absent it fails, because replicating the rest would make the replicas inconsistent. The
+// result is empty only for the final transfer of a move.
+func (j *job) present(ctx context.Context, members []member, p phase) (present []replication.Member, err error) {
+	c := j.copier
+	for _, m := range members {
+		// The volume may have moved here and still be a replica, if no Pod has used it since.
+		if err := c.cfg.Volumes.Adopt(ctx, m.id, m.Generation, m.Aside); err != nil {
+			return nil, err
+		}
 	}
-	return c.cfg.Volumes.Mounted(id)
+	owned, listErr := c.cfg.Volumes.Owned()
+	for _, m := range members {
+		generation, here := owned[m.id]
+		switch {
+		case here && generation == m.Generation:
+			present = append(present, replication.Member{ID: m.id, Generation: m.Generation})
+		case here || listErr != nil:
+			return nil, errors.Join(errAbsent, listErr)
+		case p.stopping:
+			// The leader completes the move only if the volume is known to be new.
+			if used, err := c.used(ctx, m.id); err != nil || used {
+				return nil, errors.Join(errUsed, err)
+			}
+		case !m.New:
+			return nil, errAbsent
+		}
+	}
+	if len(present) == 0 && !p.stopping {
+		return nil, errAbsent
+	}
+	return present, nil
+}
+
+// sendFinal sends what the last Pod has left, for a move.
+func (j *job) sendFinal(ctx context.Context, present []replication.Member, p phase) outcome {
+	c := j.copier
+	reports, err := j.send(ctx, present, replication.Group{Await: func(ctx context.Context) error { return j.awaitEnd(ctx, p) }})
+	if err != nil {
+		return outcome{reports: reports, err: err, problem: explain(j.node, err)}
+	}
+	if used, err := c.used(ctx, j.ids...); err != nil || used {
+		return j.failed(errors.Join(errUsed, err))
+	}
+	for _, m := range present {
+		if err := c.cfg.Volumes.Moved(m.ID, m.Generation, reports[m.ID].Copy.At); err != nil {
+			return j.failed(err)
+		}
+	}
+	return outcome{reports: reports, stopped: true}
+}
+
+// used reports whether anything can still write to any of the volumes. A Pod that is deleted
+// without a grace period leaves the log before its containers exit.
+func (c *Copier) used(ctx context.Context, ids ...string) (bool, error) {
+	for _, id := range ids {
+		if used, err := c.cfg.Pods.VolumeUsed(ctx, id); err != nil || used {
+			return true, err
+		}
+		if mounted, err := c.cfg.Volumes.Mounted(id); err != nil || mounted {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 const (
@@ -107,19 +142,19 @@ const (
 	endLook = 200 * time.Millisecond
 )
 
-// awaitEnd returns once no container has a volume that moves.
-func (j *job) awaitEnd(ctx context.Context, v storage.NodeVolume) error {
+// awaitEnd returns when no container has any of the moving volumes.
+func (j *job) awaitEnd(ctx context.Context, p phase) error {
 	ctx, cancel := context.WithTimeout(ctx, endMost)
 	defer cancel()
 	for {
-		used, err := j.copier.used(ctx, j.key.volume)
+		used, err := j.copier.used(ctx, j.ids...)
 		if err == nil && !used {
 			return nil
 		}
 		j.mu.Lock()
-		now := j.wanted
+		now := j.phaseOf(j.members)
 		j.mu.Unlock()
-		if err != nil || !j.moves(now) || !now.Move.Since.Equal(v.Move.Since) {
+		if err != nil || now != p {
 			return errors.Join(errUsed, err)
 		}
 		timer := time.NewTimer(endLook)
@@ -134,50 +169,50 @@ func (j *job) awaitEnd(ctx context.Context, v storage.NodeVolume) error {
 	}
 }
 
-// send has the other node take a copy.
-func (j *job) send(ctx context.Context, v storage.NodeVolume, last, freeze bool) outcome { //nolint:revive // they are facts of one call
+// send connects to the target node once per member, and replicates the members as group g.
+func (j *job) send(ctx context.Context, members []replication.Member, g replication.Group) (map[string]replication.Report, error) {
 	c := j.copier
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watch := time.AfterFunc(stall, func() { cancel(errStalled) })
 	defer watch.Stop()
-	var images map[string]string
-	if !last { // the Pods that have stopped wait for nothing else
-		var err error
-		if images, err = c.cfg.Pods.VolumeImages(j.key.volume); err != nil {
-			return j.failed(err)
+	var conns []io.ReadWriteCloser
+	defer func() {
+		for _, conn := range conns {
+			_ = conn.Close() // a second Close after Send has no effect
 		}
+	}()
+	for _, m := range members {
+		var images map[string]string
+		var err error
+		if g.Await == nil { // stopped Pods must not wait for images
+			if images, err = c.cfg.Pods.VolumeImages(m.ID); err != nil {
+				return nil, err
+			}
+		}
+		conn, err := c.cfg.Connect(ctx, j.node, m.ID, m.Generation, images)
+		if err != nil {
+			return nil, err
+		}
+		conns = append(conns, conn)
 	}
-	conn, err := c.cfg.Connect(ctx, j.key.node, j.key.volume, v.Generation, images)
-	if err != nil {
-		return j.failed(err)
-	}
-	defer conn.Close()
-	src := replication.Source{ID: j.key.volume, Generation: v.Generation, Rate: c.cfg.Rate, Progress: func(p replication.Progress) {
+	g.Members = members
+	g.Progress = func(p replication.Progress) {
 		watch.Reset(stall)
 		j.setProgress(p)
-	}}
-	if last {
-		src.Await, src.Rate = func(ctx context.Context) error { return j.awaitEnd(ctx, v) }, 0 // its Pods wait
 	}
-	if freeze {
-		src.Freeze = func(ctx context.Context, work func(context.Context) error) error {
-			return c.cfg.Pods.FreezeVolume(ctx, j.key.volume, replication.DefaultMaxFreeze, work)
-		}
-	}
-	report, err := c.cfg.Copies.Send(ctx, conn, src)
+	reports, err := c.cfg.Copies.Send(ctx, conns, g)
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errStalled) {
 		err = cause
 	}
-	if err != nil {
-		o := j.failed(err)
-		o.Report = report
-		return o
+	out := map[string]replication.Report{}
+	for i, r := range reports {
+		out[members[i].ID] = r
 	}
-	return outcome{Report: report}
+	return out, err
 }
 
-func (j *job) failed(err error) outcome { return outcome{err: err, problem: explain(j.key.node, err)} }
+func (j *job) failed(err error) outcome { return outcome{err: err, problem: explain(j.node, err)} }
 
 // passes tells whether an error heals by itself as a rule: nodes restart, and hear of changes at
 // different times.

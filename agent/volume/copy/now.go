@@ -29,16 +29,11 @@ func (c *Copier) Now(ctx context.Context, id string, tell func(*skeinv1.CopyVolu
 		return ErrNoCopies
 	}
 	for node, j := range left {
-		answer := make(chan outcome, 1)
-		j.ask(answer)
 		go func() {
+			o := c.request(ctx, j, id)
+			o.awaitLeader(ctx)
 			select {
-			case o := <-answer:
-				o.awaitLeader(ctx)
-				select {
-				case ends <- ended{node, o}:
-				case <-ctx.Done():
-				}
+			case ends <- ended{node, o}:
 			case <-ctx.Done():
 			}
 		}()
@@ -51,7 +46,7 @@ func (c *Copier) Now(ctx context.Context, id string, tell func(*skeinv1.CopyVolu
 			return ctx.Err()
 		case e := <-ends:
 			delete(left, e.node)
-			if err := tell(e.message(e.node)); err != nil {
+			if err := tell(e.message(id, e.node)); err != nil {
 				return err
 			}
 		case <-ticker.C:
@@ -66,6 +61,27 @@ func (c *Copier) Now(ctx context.Context, id string, tell func(*skeinv1.CopyVolu
 	return nil
 }
 
+// request runs a job now and returns the outcome. If the job is replaced meanwhile, because its
+// group has changed, request asks the job that has volume id from then on.
+func (c *Copier) request(ctx context.Context, j *job, id string) outcome {
+	for {
+		answer := make(chan outcome, 1)
+		j.ask(answer)
+		select {
+		case o := <-answer:
+			return o
+		case <-ctx.Done():
+			return j.failed(ctx.Err())
+		case <-j.ended:
+		}
+		next := c.jobsOf(ctx, id)[j.node]
+		if next == nil || next == j {
+			return j.failed(errors.New("node " + j.node + " no longer keeps a replica of it"))
+		}
+		j = next
+	}
+}
+
 // jobsOf returns the copies of a volume, by node. An agent that has just started, or whose volume is
 // new, hears of them a moment later than who asks.
 func (c *Copier) jobsOf(ctx context.Context, id string) map[string]*job {
@@ -76,7 +92,7 @@ func (c *Copier) jobsOf(ctx context.Context, id string) map[string]*job {
 		c.mu.Lock()
 		assigned := c.assigned
 		for key, j := range c.jobs {
-			if key.volume == id {
+			if j.has(id) {
 				out[key.node] = j
 			}
 		}
@@ -109,11 +125,16 @@ func (o *outcome) awaitLeader(ctx context.Context) {
 	}
 }
 
-// message tells people what came of a copy.
-func (o outcome) message(node string) *skeinv1.CopyVolumeResponse {
-	out := &skeinv1.CopyVolumeResponse{Node: node, Done: true, Problem: o.problem, BytesSent: o.Sent}
-	if o.err == nil {
-		out.TimeMs, out.Bytes, out.Files, out.FrozenUs = o.Copy.At.UnixMilli(), o.Copy.Bytes, o.Copy.Files, o.Frozen.Microseconds()
+// message describes the outcome for one volume.
+func (o outcome) message(id, node string) *skeinv1.CopyVolumeResponse {
+	r, sent := o.reports[id]
+	out := &skeinv1.CopyVolumeResponse{Node: node, Done: true, Problem: o.problem, BytesSent: r.Sent}
+	switch {
+	case o.err != nil:
+	case !sent:
+		out.Problem = explain(node, errAbsent)
+	default:
+		out.TimeMs, out.Bytes, out.Files, out.FrozenUs = r.Copy.At.UnixMilli(), r.Copy.Bytes, r.Copy.Files, r.Frozen.Microseconds()
 	}
 	return out
 }

@@ -36,32 +36,34 @@ func newReports(send func(context.Context, []*skeinv1.CopyReport) error) *report
 	return &reports{send: send, woken: notify.New(), waiting: map[copyKey]*skeinv1.CopyReport{}, said: map[copyKey]*skeinv1.CopyReport{}}
 }
 
-// add has the leader told. One that is urgent is told at once, and again though the leader has
-// heard it.
-func (r *reports) add(c *skeinv1.CopyReport, urgent bool) { //nolint:revive // a fact of the report
+// add queues reports, which reach the leader in one call. Urgent reports are sent at once, even if
+// the leader already has them.
+func (r *reports) add(urgent bool, reports ...*skeinv1.CopyReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.put(c, urgent)
+	r.put(urgent, reports)
 }
 
-// tell has the leader told at once. What it returns is closed when the leader has written that down.
-func (r *reports) tell(c *skeinv1.CopyReport) <-chan struct{} {
+// tell queues urgent reports. The channel is closed when the leader has recorded them.
+func (r *reports) tell(reports ...*skeinv1.CopyReport) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	heard := make(chan struct{})
 	r.hearing = append(r.hearing, heard)
-	r.put(c, true)
+	r.put(true, reports)
 	return heard
 }
 
-func (r *reports) put(c *skeinv1.CopyReport, urgent bool) { //nolint:revive // a fact of the report
-	key := copyKey{c.GetVolume(), c.GetNode()}
-	if !urgent && proto.Equal(c, r.said[key]) {
-		return // it fails as before
+func (r *reports) put(urgent bool, reports []*skeinv1.CopyReport) {
+	for _, c := range reports {
+		key := copyKey{c.GetVolume(), c.GetNode()}
+		if !urgent && proto.Equal(c, r.said[key]) {
+			continue // the same failure as before
+		}
+		r.waiting[key] = c
+		r.urgent = r.urgent || urgent
+		r.woken.Notify()
 	}
-	r.waiting[key] = c
-	r.urgent = r.urgent || urgent
-	r.woken.Notify()
 }
 
 // run tells the leader until ctx ends.

@@ -5,14 +5,12 @@ package reconcile
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -43,7 +41,7 @@ type Volumes interface {
 type Config struct {
 	Name    string // of this node
 	Volumes Volumes
-	// Store is this node's copy of the cluster's objects: when its Node changes the leader may have
+	// Store is this node's copy of the cluster's objects: when its assignment changes the leader may have
 	// decided about its volumes.
 	Store  *state.Store
 	Synced <-chan struct{}
@@ -73,14 +71,20 @@ func (p *Places) Run(ctx context.Context) error {
 		return nil
 	case <-p.cfg.Synced:
 	}
-	changed := p.cfg.Store.Changed(state.Selector{Kind: object.KindNode})
+	changed := p.cfg.Store.Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeAssignment})
 	defer changed.Close()
 	var said string
+	var confirmed map[string]storage.NodeVolume // the assignment at the previous report
 	for {
 		next := tellEvery
+		assigned, _ := p.assigned() // an unreadable assignment counts as empty
 		moved, err := p.look(ctx)
-		if moved {
-			next = retry // the leader hears of that, too
+		if moved || !reflect.DeepEqual(assigned, confirmed) {
+			// The leader needs two consecutive reports to conclude that data is missing.
+			next = retry
+		}
+		if err == nil {
+			confirmed = assigned
 		}
 		if err != nil {
 			next = retry
@@ -91,17 +95,16 @@ func (p *Places) Run(ctx context.Context) error {
 		} else {
 			said = ""
 		}
-		if err := p.await(ctx, changed, next); err != nil {
+		if err := p.await(ctx, changed, assigned, next); err != nil {
 			return nil
 		}
 	}
 }
 
-// await returns when the leader says something else of this node's volumes, or after a while.
-func (p *Places) await(ctx context.Context, changed *state.Watch, next time.Duration) error {
+// await returns when this node's assignment differs from before, or after next.
+func (p *Places) await(ctx context.Context, changed *state.Watch, before map[string]storage.NodeVolume, next time.Duration) error {
 	timer := time.NewTimer(next)
 	defer timer.Stop()
-	before := p.told()
 	for {
 		select {
 		case <-ctx.Done():
@@ -109,39 +112,28 @@ func (p *Places) await(ctx context.Context, changed *state.Watch, next time.Dura
 		case <-timer.C:
 			return nil
 		case <-changed.C():
-			if p.told() != before {
+			if now, _ := p.assigned(); !reflect.DeepEqual(now, before) {
 				return nil
 			}
 		}
 	}
 }
 
-// keepsAll tells whether the leader wants something to stay that an earlier owner has left, however
-// old it is. All the rest stays with it.
+// keepsAll reports whether the leader wants data of an earlier owner kept regardless of its age.
+// All such data is kept then.
 func (p *Places) keepsAll() bool {
-	var told map[string]storage.NodeVolume
-	if text := p.told(); text != "" && json.Unmarshal([]byte(text), &told) != nil {
-		return true // nothing is removed that is not understood
-	}
-	for _, v := range told {
+	assigned, err := p.assigned()
+	for _, v := range assigned {
 		if v.KeepAside {
 			return true
 		}
 	}
-	return false
+	return err != nil
 }
 
-// told is what the leader says of this node's volumes.
-func (p *Places) told() string {
-	row, there := p.cfg.Store.Get(state.Key{Kind: object.KindNode, Name: p.cfg.Name})
-	if !there {
-		return ""
-	}
-	node, err := object.Decode[corev1.Node](row)
-	if err != nil {
-		return ""
-	}
-	return node.Annotations[storage.AnnotationNodeVolumes]
+func (p *Places) assigned() (map[string]storage.NodeVolume, error) {
+	a, err := object.VolumeAssignmentOf(p.cfg.Store, p.cfg.Name)
+	return a.Volumes, err
 }
 
 // look tells the leader what is here, and gives way to later owners. It tells whether that has

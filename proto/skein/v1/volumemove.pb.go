@@ -98,7 +98,9 @@ type FailoverVolumeRequest struct {
 	NodeIsOff bool `protobuf:"varint,3,opt,name=node_is_off,json=nodeIsOff,proto3" json:"node_is_off,omitempty"`
 	// The node with what an earlier owner has left: the work goes on from that, and not from a
 	// copy. Empty: from the newest copy.
-	Remains       string `protobuf:"bytes,4,opt,name=remains,proto3" json:"remains,omitempty"`
+	Remains string `protobuf:"bytes,4,opt,name=remains,proto3" json:"remains,omitempty"`
+	// Fail over even if the replicas of a consistency group are from different times.
+	Force         bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,6 +163,13 @@ func (x *FailoverVolumeRequest) GetRemains() string {
 	return ""
 }
 
+func (x *FailoverVolumeRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type FailoverVolumeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Message       string                 `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
@@ -209,7 +218,8 @@ type PlaceVolumesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volumes       map[string]int64       `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the generation of their owner, by ID
 	Asides        []*VolumeAside         `protobuf:"bytes,2,rep,name=asides,proto3" json:"asides,omitempty"`
-	Origins       []*VolumeOrigin        `protobuf:"bytes,3,rep,name=origins,proto3" json:"origins,omitempty"` // of volumes that began as copies
+	Origins       []*VolumeOrigin        `protobuf:"bytes,3,rep,name=origins,proto3" json:"origins,omitempty"`     // of volumes that began as copies
+	Inventory     *VolumeInventory       `protobuf:"bytes,4,opt,name=inventory,proto3" json:"inventory,omitempty"` // not set by builds of format 11 and earlier
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -265,6 +275,66 @@ func (x *PlaceVolumesRequest) GetOrigins() []*VolumeOrigin {
 	return nil
 }
 
+func (x *PlaceVolumesRequest) GetInventory() *VolumeInventory {
+	if x != nil {
+		return x.Inventory
+	}
+	return nil
+}
+
+// VolumeInventory lists the rest of the data on a node's disk, by volume ID.
+type VolumeInventory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Replicas      []string               `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"` // complete ones only
+	Deleted       []string               `protobuf:"bytes,2,rep,name=deleted,proto3" json:"deleted,omitempty"`   // volumes of deleted claims that are still kept
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeInventory) Reset() {
+	*x = VolumeInventory{}
+	mi := &file_skein_v1_volumemove_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeInventory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeInventory) ProtoMessage() {}
+
+func (x *VolumeInventory) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemove_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeInventory.ProtoReflect.Descriptor instead.
+func (*VolumeInventory) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemove_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *VolumeInventory) GetReplicas() []string {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+func (x *VolumeInventory) GetDeleted() []string {
+	if x != nil {
+		return x.Deleted
+	}
+	return nil
+}
+
 // VolumeOrigin is the copy that an owner of a volume has gone on from.
 type VolumeOrigin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -277,7 +347,7 @@ type VolumeOrigin struct {
 
 func (x *VolumeOrigin) Reset() {
 	*x = VolumeOrigin{}
-	mi := &file_skein_v1_volumemove_proto_msgTypes[4]
+	mi := &file_skein_v1_volumemove_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -289,7 +359,7 @@ func (x *VolumeOrigin) String() string {
 func (*VolumeOrigin) ProtoMessage() {}
 
 func (x *VolumeOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemove_proto_msgTypes[4]
+	mi := &file_skein_v1_volumemove_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -302,7 +372,7 @@ func (x *VolumeOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeOrigin.ProtoReflect.Descriptor instead.
 func (*VolumeOrigin) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemove_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_volumemove_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *VolumeOrigin) GetVolume() string {
@@ -340,7 +410,7 @@ type VolumeAside struct {
 
 func (x *VolumeAside) Reset() {
 	*x = VolumeAside{}
-	mi := &file_skein_v1_volumemove_proto_msgTypes[5]
+	mi := &file_skein_v1_volumemove_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -352,7 +422,7 @@ func (x *VolumeAside) String() string {
 func (*VolumeAside) ProtoMessage() {}
 
 func (x *VolumeAside) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemove_proto_msgTypes[5]
+	mi := &file_skein_v1_volumemove_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -365,7 +435,7 @@ func (x *VolumeAside) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeAside.ProtoReflect.Descriptor instead.
 func (*VolumeAside) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemove_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_volumemove_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *VolumeAside) GetVolume() string {
@@ -413,7 +483,7 @@ type PlaceVolumesResponse struct {
 
 func (x *PlaceVolumesResponse) Reset() {
 	*x = PlaceVolumesResponse{}
-	mi := &file_skein_v1_volumemove_proto_msgTypes[6]
+	mi := &file_skein_v1_volumemove_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -425,7 +495,7 @@ func (x *PlaceVolumesResponse) String() string {
 func (*PlaceVolumesResponse) ProtoMessage() {}
 
 func (x *PlaceVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumemove_proto_msgTypes[6]
+	mi := &file_skein_v1_volumemove_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -438,7 +508,7 @@ func (x *PlaceVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceVolumesResponse.ProtoReflect.Descriptor instead.
 func (*PlaceVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumemove_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_volumemove_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PlaceVolumesResponse) GetOthers() map[string]int64 {
@@ -458,21 +528,26 @@ const file_skein_v1_volumemove_proto_rawDesc = "" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\tR\x02to\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x04 \x01(\x03R\ttimeoutMs\"\x85\x01\n" +
+	"timeout_ms\x18\x04 \x01(\x03R\ttimeoutMs\"\x9b\x01\n" +
 	"\x15FailoverVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x1e\n" +
 	"\vnode_is_off\x18\x03 \x01(\bR\tnodeIsOff\x12\x18\n" +
-	"\aremains\x18\x04 \x01(\tR\aremains\"2\n" +
+	"\aremains\x18\x04 \x01(\tR\aremains\x12\x14\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\"2\n" +
 	"\x16FailoverVolumeResponse\x12\x18\n" +
-	"\amessage\x18\x01 \x01(\tR\amessage\"\xf8\x01\n" +
+	"\amessage\x18\x01 \x01(\tR\amessage\"\xb1\x02\n" +
 	"\x13PlaceVolumesRequest\x12D\n" +
 	"\avolumes\x18\x01 \x03(\v2*.skein.v1.PlaceVolumesRequest.VolumesEntryR\avolumes\x12-\n" +
 	"\x06asides\x18\x02 \x03(\v2\x15.skein.v1.VolumeAsideR\x06asides\x120\n" +
-	"\aorigins\x18\x03 \x03(\v2\x16.skein.v1.VolumeOriginR\aorigins\x1a:\n" +
+	"\aorigins\x18\x03 \x03(\v2\x16.skein.v1.VolumeOriginR\aorigins\x127\n" +
+	"\tinventory\x18\x04 \x01(\v2\x19.skein.v1.VolumeInventoryR\tinventory\x1a:\n" +
 	"\fVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"d\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"G\n" +
+	"\x0fVolumeInventory\x12\x1a\n" +
+	"\breplicas\x18\x01 \x03(\tR\breplicas\x12\x18\n" +
+	"\adeleted\x18\x02 \x03(\tR\adeleted\"d\n" +
 	"\fVolumeOrigin\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +
 	"\n" +
@@ -508,28 +583,30 @@ func file_skein_v1_volumemove_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumemove_proto_rawDescData
 }
 
-var file_skein_v1_volumemove_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_skein_v1_volumemove_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_skein_v1_volumemove_proto_goTypes = []any{
 	(*MoveVolumeRequest)(nil),      // 0: skein.v1.MoveVolumeRequest
 	(*FailoverVolumeRequest)(nil),  // 1: skein.v1.FailoverVolumeRequest
 	(*FailoverVolumeResponse)(nil), // 2: skein.v1.FailoverVolumeResponse
 	(*PlaceVolumesRequest)(nil),    // 3: skein.v1.PlaceVolumesRequest
-	(*VolumeOrigin)(nil),           // 4: skein.v1.VolumeOrigin
-	(*VolumeAside)(nil),            // 5: skein.v1.VolumeAside
-	(*PlaceVolumesResponse)(nil),   // 6: skein.v1.PlaceVolumesResponse
-	nil,                            // 7: skein.v1.PlaceVolumesRequest.VolumesEntry
-	nil,                            // 8: skein.v1.PlaceVolumesResponse.OthersEntry
+	(*VolumeInventory)(nil),        // 4: skein.v1.VolumeInventory
+	(*VolumeOrigin)(nil),           // 5: skein.v1.VolumeOrigin
+	(*VolumeAside)(nil),            // 6: skein.v1.VolumeAside
+	(*PlaceVolumesResponse)(nil),   // 7: skein.v1.PlaceVolumesResponse
+	nil,                            // 8: skein.v1.PlaceVolumesRequest.VolumesEntry
+	nil,                            // 9: skein.v1.PlaceVolumesResponse.OthersEntry
 }
 var file_skein_v1_volumemove_proto_depIdxs = []int32{
-	7, // 0: skein.v1.PlaceVolumesRequest.volumes:type_name -> skein.v1.PlaceVolumesRequest.VolumesEntry
-	5, // 1: skein.v1.PlaceVolumesRequest.asides:type_name -> skein.v1.VolumeAside
-	4, // 2: skein.v1.PlaceVolumesRequest.origins:type_name -> skein.v1.VolumeOrigin
-	8, // 3: skein.v1.PlaceVolumesResponse.others:type_name -> skein.v1.PlaceVolumesResponse.OthersEntry
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	8, // 0: skein.v1.PlaceVolumesRequest.volumes:type_name -> skein.v1.PlaceVolumesRequest.VolumesEntry
+	6, // 1: skein.v1.PlaceVolumesRequest.asides:type_name -> skein.v1.VolumeAside
+	5, // 2: skein.v1.PlaceVolumesRequest.origins:type_name -> skein.v1.VolumeOrigin
+	4, // 3: skein.v1.PlaceVolumesRequest.inventory:type_name -> skein.v1.VolumeInventory
+	9, // 4: skein.v1.PlaceVolumesResponse.others:type_name -> skein.v1.PlaceVolumesResponse.OthersEntry
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumemove_proto_init() }
@@ -543,7 +620,7 @@ func file_skein_v1_volumemove_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumemove_proto_rawDesc), len(file_skein_v1_volumemove_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -13,7 +13,7 @@ type answer struct {
 }
 
 // told are the errors that the other side can branch on. Their order is a part of the protocol.
-var told = []error{nil, ErrNoCopy, ErrNoVolume, ErrGeneration, ErrOwned, ErrBusy, ErrFreeze, ErrFull}
+var told = []error{nil, ErrNoCopy, ErrNoVolume, ErrGeneration, ErrOwned, ErrBusy, ErrFreeze, ErrFull, errAborted}
 
 func answerOf(c Copy, err error) answer {
 	if err == nil {

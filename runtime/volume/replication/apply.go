@@ -26,6 +26,9 @@ func (s *Store) finish(ctx context.Context, id string) (Copy, error) {
 
 // finishUpon is finish for who knows what the data of the copy holds; nil: nobody does.
 func (s *Store) finishUpon(ctx context.Context, id string, base *index) (Copy, error) {
+	if err := s.resolve(id); err != nil {
+		return Copy{}, err
+	}
 	last, err := s.state(id)
 	if errors.Is(err, ErrNoCopy) {
 		return Copy{}, nil

@@ -59,7 +59,7 @@ func copied(b *testing.B, a, to *Store, busy string, change func()) {
 			}
 		}
 		write(Progress{})
-		r, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1, Progress: write, Freeze: func(ctx context.Context, work func(context.Context) error) error {
+		r, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1, Progress: write, Freeze: func(ctx context.Context, work func(context.Context) error) error {
 			change()
 			began, used := time.Now(), processor()
 			defer func() {
@@ -88,7 +88,7 @@ func BenchmarkFrozenFiles(b *testing.B) {
 	a := volumeWith(b, "v1", 1, nil)
 	files := many(b, a.volume("v1", dataDir))
 	to := Open(b.TempDir())
-	if _, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
+	if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 		b.Fatal(err)
 	}
 	r := rand.New(rand.NewPCG(2, 2))
@@ -111,7 +111,7 @@ func BenchmarkUnchangedFiles(b *testing.B) {
 	many(b, a.volume("v1", dataDir))
 	to := Open(b.TempDir())
 	for range 2 { // the second one finds all files at rest
-		if _, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
+		if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
 		time.Sleep(2 * clockTick)
@@ -142,7 +142,7 @@ func BenchmarkFrozenDatabase(b *testing.B) {
 		}
 	}
 	to := Open(b.TempDir())
-	if _, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
+	if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 		b.Fatal(err)
 	}
 	stir := func() {
@@ -166,7 +166,7 @@ func BenchmarkLastCopy(b *testing.B) {
 	to := Open(memoryDir(b))
 	r := rand.New(rand.NewPCG(4, 4))
 	for range 2 { // the second one finds all files at rest
-		if _, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
+		if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
 		time.Sleep(2 * clockTick)
@@ -177,7 +177,7 @@ func BenchmarkLastCopy(b *testing.B) {
 			b.Fatal(err)
 		}
 		before := processor()
-		if _, err := to.CopyFrom(b.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
+		if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
 		spent += processor() - before

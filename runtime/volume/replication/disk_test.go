@@ -31,7 +31,7 @@ func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
 	b := Open(mountDisk(t, "tmpfs", "skein", "size=8m"))
 	first := strings.Repeat("0123456789abcdef", 10<<16) // 10 MiB
 	write(t, a.volume("v1", dataDir, "big"), first)
-	if _, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
+	if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
 		t.Errorf("the first copy onto a small disk: got %v, want ErrFull", err)
 	}
 	if list, err := b.Copies(); err != nil || len(list) != 0 {
@@ -41,7 +41,7 @@ func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
 	copyOnce(t, b, a)
 	write(t, a.volume("v1", dataDir, "big"), first)
 	write(t, a.volume("v1", dataDir, "a"), "two")
-	if _, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
+	if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
 		t.Errorf("the next copy: got %v, want ErrFull", err)
 	}
 	if c, err := b.Copy("v1"); err != nil || c.Number != 1 {

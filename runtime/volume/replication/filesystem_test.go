@@ -44,7 +44,7 @@ func TestBtrfsSubvolumesAreReplicated(t *testing.T) {
 	mounted := a.volume("v1", dataDir, "mounted")
 	noErrors(t, os.Mkdir(mounted, 0o700), unix.Mount("test", mounted, "tmpfs", 0, ""))
 	write(t, mounted+"/f", "not part of the volume")
-	_, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1})
+	_, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1})
 	noErrors(t, err)
 	for _, name := range []string{"one/f", "one/g", "two/f", "two/g"} {
 		wantText(t, b.copy("v1", dataDir, name), name[:3])
@@ -70,7 +70,7 @@ func TestSecondWriteInTheSameSecondIsReplicated(t *testing.T) {
 func TestReceiverWithSmallInodes(t *testing.T) {
 	t.Parallel()
 	a, b := volumeIn(t, mountDisk(t, "tmpfs", "skein", "size=8m")), Open(disktest.Mount(t, "ext4", "-I", "128"))
-	file, src := a.volume("v1", dataDir, "caf\xe9"), Source{ID: "v1", Generation: 1}
+	file, src := a.volume("v1", dataDir, "caf\xe9"), single{ID: "v1", Generation: 1}
 	write(t, file, "data")
 	large := make([]byte, 20_000)
 	noErrors(
@@ -81,7 +81,7 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 		if step == "another file changes" {
 			write(t, a.volume("v1", dataDir, "other"), "x")
 		}
-		r, err := b.CopyFrom(t.Context(), a, src)
+		r, err := b.copyOne(t.Context(), a, src)
 		if err != nil || !strings.Contains(r.Copy.Warning, `"trusted.large" of "caf\xe9"`) {
 			t.Fatalf("%s: warning %q, %v", step, r.Copy.Warning, err)
 		}
@@ -95,12 +95,12 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 	}
 
 	noErrors(t, unix.Removexattr(file, "trusted.large"))
-	if r, err := b.CopyFrom(t.Context(), a, src); err != nil || r.Copy.Warning != "" {
+	if r, err := b.copyOne(t.Context(), a, src); err != nil || r.Copy.Warning != "" {
 		t.Errorf("without the attribute: warning %q, %v", r.Copy.Warning, err)
 	}
 
 	noErrors(t, unix.Setxattr(file, "trusted.overlay.redirect", large, 0))
-	_, err := b.CopyFrom(t.Context(), a, src)
+	_, err := b.copyOne(t.Context(), a, src)
 	if err == nil || errors.Is(err, ErrFull) || !strings.Contains(err.Error(), "trusted.overlay.redirect") || !strings.Contains(err.Error(), `caf\xe9`) {
 		t.Errorf("with an essential attribute: %v, want an error that names it and the file", err)
 	}
@@ -121,7 +121,7 @@ func TestLongPathsAndDistantTimesAreReplicated(t *testing.T) {
 	for name, sec := range times {
 		noErrors(t, from.WriteFile(name, nil, 0o600), unix.UtimesNano(from.Name()+"/"+name, []unix.Timespec{{}, {Sec: sec}}))
 	}
-	_, err = b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1})
+	_, err = b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1})
 	noErrors(t, err)
 	to, err := os.OpenRoot(b.copy("v1", dataDir))
 	noErrors(t, err)

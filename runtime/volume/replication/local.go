@@ -1,26 +1,28 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"sync"
 )
 
-// CopyFrom makes or renews the copy of one of this machine's own volumes in this store, as
-// that of from.Local() is.
-func (s *Store) CopyFrom(ctx context.Context, from *Store, src Source) (Report, error) {
-	here, there := pipe()
-	received := make(chan error, 1)
-	go func() {
-		defer func() { _ = there.Close() }()
-		_, err := s.Receive(ctx, there, Target{ID: src.ID, Generation: src.Generation})
-		received <- err
-	}()
-	r, err := from.Send(ctx, here, src)
-	if other := <-received; err == nil {
-		err = other
+// CopyFrom replicates a group of volumes from another store of this process into s.
+func (s *Store) CopyFrom(ctx context.Context, from *Store, g Group) ([]Report, error) {
+	conns, errs := make([]io.ReadWriteCloser, len(g.Members)), make([]error, len(g.Members))
+	var wg sync.WaitGroup
+	for i, m := range g.Members {
+		here, there := pipe()
+		conns[i] = here
+		wg.Go(func() {
+			defer func() { _ = there.Close() }()
+			_, errs[i] = s.Receive(ctx, there, Target(m))
+		})
 	}
-	return r, err
+	reports, err := from.Send(ctx, conns, g)
+	wg.Wait()
+	return reports, cmp.Or(err, cmp.Or(errs...))
 }
 
 // A duplex is one end of a connection within the process.

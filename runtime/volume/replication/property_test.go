@@ -34,8 +34,8 @@ func (g *garden) grow(n int) {
 }
 
 // source changes the volume during the copy as well.
-func (g *garden) source() Source {
-	return Source{
+func (g *garden) source() single {
+	return single{
 		ID: "v1", Generation: 1,
 		Progress: func(Progress) { g.grow(1) },
 		Freeze: func(ctx context.Context, work func(context.Context) error) error {
@@ -67,7 +67,7 @@ func TestACopyIsOneMomentOfAVolumeThatChangesMeanwhile(t *testing.T) {
 			b := Open(memoryDir(t))
 			last := 0
 			for n := range 6 {
-				if _, err := b.CopyFrom(t.Context(), g.store, g.source()); err != nil {
+				if _, err := b.copyOne(t.Context(), g.store, g.source()); err != nil {
 					t.Fatal(err)
 				}
 				last = g.has(fmt.Sprintf("copy %d", n), b.copy("v1", dataDir), last)
@@ -100,7 +100,7 @@ func (g *garden) crashing(b *Store, nth int) (crashed bool) {
 		_, err := b.Receive(g.t.Context(), there, Target{ID: "v1", Generation: 1})
 		received <- err
 	}()
-	_, sent := g.store.Send(g.t.Context(), here, g.source())
+	_, sent := g.store.sendOne(g.t.Context(), here, g.source())
 	err := <-received
 	if errors.Is(err, errCrash) {
 		return true

@@ -67,6 +67,13 @@ func (s *Store) receive(ctx context.Context, in inbox, out io.Writer, t Target) 
 	if err != nil {
 		return r.last, err
 	}
+	if hello.Commit != nil {
+		var leave func()
+		if r.commit, leave, err = s.join(*hello.Commit); err != nil {
+			return r.last, err
+		}
+		defer leave()
+	}
 	if err := greet(out, same, r.base); err != nil { // others may use the copy: a node that was lost keeps this waiting
 		return r.last, err
 	}
@@ -237,6 +244,7 @@ type reception struct {
 	build      *build
 	part       *os.File // nil: straight to its place
 	sum        hash.Hash
+	commit     *groupCommit // nil for a single volume
 }
 
 func (r *reception) run(ctx context.Context, in inbox) (Copy, error) {
@@ -255,7 +263,7 @@ func (r *reception) run(ctx context.Context, in inbox) (Copy, error) {
 			}
 			if r.build == nil && r.last.Number > 0 && end.Index == r.last.Index {
 				r.early.Wait() // it may write down what it finds
-				return r.same(end.Copy)
+				return r.same(ctx, end.Copy)
 			}
 			if err := r.begin(ctx); err != nil {
 				return Copy{}, err
@@ -301,7 +309,10 @@ func (b *build) take(kind byte, body []byte) error {
 }
 
 // same writes down that the volume was as before at a later moment.
-func (r *reception) same(c Copy) (Copy, error) {
+func (r *reception) same(ctx context.Context, c Copy) (Copy, error) {
+	if err := r.awaitGroup(ctx); err != nil {
+		return Copy{}, err
+	}
 	c.ID, c.Number, c.Index, c.Bytes, c.Files = r.id, r.last.Number+1, r.last.Index, r.last.Bytes, r.last.Files
 	c.Warning = r.last.Warning
 	return c, writeJSON(r.store.copy(r.id, copyFile), c)
@@ -354,10 +365,13 @@ func (r *reception) end(ctx context.Context, end ending, whole []byte) (Copy, er
 	}
 	end.Copy.ID, end.Copy.Number = r.id, r.last.Number+1
 	if r.part == nil {
+		if err := r.awaitGroup(ctx); err != nil {
+			return Copy{}, err
+		}
 		return r.store.complete(ctx, r.build, now, end.Copy)
 	}
 	if now.digest() == r.base.digest() { // it was changed and changed back
-		return r.same(end.Copy)
+		return r.same(ctx, end.Copy)
 	}
 	if _, err := r.part.Write(whole); err != nil {
 		return Copy{}, err
@@ -369,14 +383,34 @@ func (r *reception) end(ctx context.Context, end ending, whole []byte) (Copy, er
 		return Copy{}, err
 	}
 	r.store.step("commit")
-	if err := os.Rename(r.store.copy(r.id, partFile), r.store.copy(r.id, redoFile)); err != nil {
+	name := redoFile
+	if r.commit != nil {
+		name = preparedPrefix + r.commit.token
+	}
+	if err := os.Rename(r.store.copy(r.id, partFile), r.store.copy(r.id, name)); err != nil {
 		return Copy{}, err
 	}
 	if err := atomicfile.SyncDir(r.store.copy(r.id)); err != nil {
 		return Copy{}, err
 	}
+	if r.commit != nil {
+		if err := r.commit.prepared(ctx); err != nil {
+			return Copy{}, errors.Join(err, r.store.resolve(r.id))
+		}
+	}
 	r.store.step("committed")
 	return r.store.finishUpon(ctx, r.id, r.base)
+}
+
+// awaitGroup waits for the commit of the group, for a member that has no prepared file.
+func (r *reception) awaitGroup(ctx context.Context) error {
+	if r.commit == nil {
+		return nil
+	}
+	if err := r.commit.prepared(ctx); err != nil {
+		return err
+	}
+	return r.store.dropRecord(r.commit.token)
 }
 
 // readBack compares what the disk has with what was sent.

@@ -51,7 +51,7 @@ func TestAVolumeGoesOnFromItsCopyAndBack(t *testing.T) {
 		t.Errorf("promote without a copy: got %v, want ErrNoCopy", err)
 	}
 	for n := int64(1); n <= 2; n++ {
-		r, err := b.CopyFrom(ctx, a, Source{ID: "v1", Generation: 1})
+		r, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1})
 		if err != nil || r.Copy.Number != n || r.Copy.Bytes != 6 || r.Copy.At.IsZero() {
 			t.Fatalf("copy %d: got %+v, %v", n, r, err)
 		}
@@ -63,14 +63,14 @@ func TestAVolumeGoesOnFromItsCopyAndBack(t *testing.T) {
 	}
 	wantText(t, b.volume("v1", dataDir, "b/c"), "two")
 
-	if _, err := a.CopyFrom(ctx, b, Source{ID: "v1", Generation: 2}); !errors.Is(err, ErrOwned) {
+	if _, err := a.copyOne(ctx, b, single{ID: "v1", Generation: 2}); !errors.Is(err, ErrOwned) {
 		t.Errorf("copy over an owner: got %v, want ErrOwned", err)
 	}
 	if err := a.Demote(ctx, "v1", time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	write(t, b.volume("v1", dataDir, "a"), "changed")
-	if _, err := a.CopyFrom(ctx, b, Source{ID: "v1", Generation: 2}); err != nil {
+	if _, err := a.copyOne(ctx, b, single{ID: "v1", Generation: 2}); err != nil {
 		t.Fatal(err)
 	}
 	wantText(t, a.copy("v1", dataDir, "a"), "changed")
@@ -81,10 +81,10 @@ func TestDataOfALaterOwnerIsNeverOverwritten(t *testing.T) {
 	later := volumeWith(t, "v1", 3, map[string]string{"a": "new"})
 	earlier := volumeWith(t, "v1", 2, map[string]string{"a": "old"})
 	c := Open(memoryDir(t))
-	if _, err := c.CopyFrom(ctx, later, Source{ID: "v1", Generation: 3}); err != nil {
+	if _, err := c.copyOne(ctx, later, single{ID: "v1", Generation: 3}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.CopyFrom(ctx, earlier, Source{ID: "v1", Generation: 2}); !errors.Is(err, ErrGeneration) {
+	if _, err := c.copyOne(ctx, earlier, single{ID: "v1", Generation: 2}); !errors.Is(err, ErrGeneration) {
 		t.Errorf("copy of an earlier owner: got %v, want ErrGeneration", err)
 	}
 	wantText(t, c.copy("v1", dataDir, "a"), "new")
@@ -109,7 +109,7 @@ func TestAnEarlierOwnerReplacesNoLaterCopy(t *testing.T) {
 	ctx := t.Context()
 	later := volumeWith(t, "v1", 3, map[string]string{"a": "new"})
 	b := Open(memoryDir(t))
-	if _, err := b.CopyFrom(ctx, later, Source{ID: "v1", Generation: 3}); err != nil {
+	if _, err := b.copyOne(ctx, later, single{ID: "v1", Generation: 3}); err != nil {
 		t.Fatal(err)
 	}
 	// It was in the bin while the copy came in.
@@ -129,17 +129,17 @@ func TestTheLastCopyOfAMoveIsMadeInOnePass(t *testing.T) {
 	ctx := t.Context()
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b/c": "two", "d": "three"})
 	b := Open(memoryDir(t))
-	if _, err := b.CopyFrom(ctx, a, Source{ID: "v1", Generation: 1}); err != nil {
+	if _, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1}); err != nil {
 		t.Fatal(err)
 	}
-	last := Source{ID: "v1", Generation: 1, Await: rested, Freeze: func(context.Context, func(context.Context) error) error {
+	last := single{ID: "v1", Generation: 1, Await: rested, Freeze: func(context.Context, func(context.Context) error) error {
 		return errors.New("it was frozen, and nothing writes")
 	}}
 	for n := range 3 { // the third finds it unchanged
 		if n < 2 {
 			write(t, a.volume("v1", dataDir, "a"), fmt.Sprint("changed ", n))
 		}
-		r, err := b.CopyFrom(ctx, a, last)
+		r, err := b.copyOne(ctx, a, last)
 		if err != nil || r.Passes != 1 || r.Copy.Number != int64(n)+2 {
 			t.Fatalf("copy %d: got %+v, %v", n, r, err)
 		}
@@ -155,13 +155,13 @@ func TestWhatSomebodyHasWrittenToACopyIsMendedByTheLast(t *testing.T) {
 	ctx := t.Context()
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b": "two"})
 	b := Open(memoryDir(t))
-	if _, err := b.CopyFrom(ctx, a, Source{ID: "v1", Generation: 1}); err != nil {
+	if _, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1}); err != nil {
 		t.Fatal(err)
 	}
 	write(t, b.copy("v1", dataDir, "b"), "written to the copy")
 	write(t, a.volume("v1", dataDir, "a"), "changed")
 	for range 2 { // the first finds out
-		if _, err := b.CopyFrom(ctx, a, Source{ID: "v1", Generation: 1, Await: rested}); err == nil {
+		if _, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1, Await: rested}); err == nil {
 			break
 		}
 	}

@@ -67,11 +67,12 @@ type Store struct {
 	busy map[string]*use // by volume
 	// checked is when the files of a copy were last compared with its index, by volume.
 	checked map[string]time.Time
+	commits map[string]*groupCommit // by token
 }
 
 // Open returns the store of a folder, which need not be there yet. It touches no disk.
 func Open(dir string) *Store {
-	return &Store{dir: dir, step: func(string) {}, busy: map[string]*use{}, checked: map[string]time.Time{}}
+	return &Store{dir: dir, step: func(string) {}, busy: map[string]*use{}, checked: map[string]time.Time{}, commits: map[string]*groupCommit{}}
 }
 
 // Local returns a store for copies of this machine's own volumes, beside them. It is another

@@ -12,7 +12,7 @@ import (
 
 func copyOnce(t *testing.T, to, from *Store) Report {
 	t.Helper()
-	r, err := to.CopyFrom(t.Context(), from, Source{ID: "v1", Generation: 1})
+	r, err := to.copyOne(t.Context(), from, single{ID: "v1", Generation: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestAVolumeWhoseDiskIsMissingErasesNoCopy(t *testing.T) {
 			b := Open(memoryDir(t))
 			copyOnce(t, b, a)
 			write(t, a.volume("v1", dataDir, "a"), "two")
-			_, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1, Progress: func(Progress) {
+			_, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1, Progress: func(Progress) {
 				if err := lose(a); err != nil {
 					t.Fatal(err)
 				}
@@ -81,7 +81,7 @@ func TestAVolumeWhoseDiskIsMissingErasesNoCopy(t *testing.T) {
 			if err == nil {
 				t.Error("a copy was made of nothing")
 			}
-			if _, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1}); !errors.Is(err, ErrNoVolume) {
+			if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); !errors.Is(err, ErrNoVolume) {
 				t.Errorf("the next copy: got %v, want ErrNoVolume", err)
 			}
 			wantText(t, b.copy("v1", dataDir, "a"), "one")
@@ -97,7 +97,7 @@ func TestWhatWouldFreezeForTooLongIsNotFrozen(t *testing.T) {
 		t.Error("it was frozen")
 		return work(ctx)
 	}
-	_, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1, Progress: busy, Freeze: freeze, MaxFreeze: time.Nanosecond})
+	_, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1, Progress: busy, Freeze: freeze, MaxFreeze: time.Nanosecond})
 	if !errors.Is(err, ErrFreeze) {
 		t.Errorf("got %v, want ErrFreeze", err)
 	}
@@ -111,7 +111,7 @@ func TestAVolumeThatRestsIsNotFrozen(t *testing.T) {
 		t.Error("it was frozen")
 		return work(ctx)
 	}
-	r, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1, Freeze: freeze})
+	r, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1, Freeze: freeze})
 	if err != nil || r.Passes != 2 {
 		t.Errorf("got %+v, %v; want 2 passes", r, err)
 	}
@@ -195,7 +195,7 @@ func TestACommittedCopyOutlivesADamagedIndex(t *testing.T) {
 				defer func() { ended <- recover(); _ = there.Close() }()
 				_, _ = b.Receive(t.Context(), there, Target{ID: "v1", Generation: 1})
 			}()
-			if _, err := a.Send(t.Context(), here, Source{ID: "v1", Generation: 1}); err == nil {
+			if _, err := a.sendOne(t.Context(), here, single{ID: "v1", Generation: 1}); err == nil {
 				t.Fatal("it was copied")
 			}
 			if how, _ := (<-ended).(error); !errors.Is(how, errCrash) {
@@ -244,7 +244,7 @@ func TestACommittedCopyIsAppliedOnceMore(t *testing.T) {
 				_, _ = b.Receive(t.Context(), there, Target{ID: "v1", Generation: 1})
 			}()
 			changed, greeting := false, int64(0)
-			_, _ = a.Send(t.Context(), here, Source{
+			_, _ = a.sendOne(t.Context(), here, single{
 				ID: "v1", Generation: 1,
 				Progress: func(p Progress) {
 					if p.Pass == 0 {

@@ -39,6 +39,9 @@ type greeting struct {
 	// Awaits says that the volume is read once its Pods have ended, and that they wait for the copy: what
 	// the receiver has is looked at before.
 	Awaits bool `json:"awaits,omitempty"`
+	// Commit is set if the volume is one of several in a group. Builds of format 11 ignore it and
+	// commit each volume separately.
+	Commit *commitRef `json:"commit,omitempty"`
 }
 
 // A welcome answers it. Unless both have the same index that of the receiver follows.

@@ -34,7 +34,7 @@ func TestAFileThatIsAllHoleTakesNoMemory(t *testing.T) {
 		t.Skip(err) // not on this file system
 	}
 	b := Open(memoryDir(t))
-	if _, err := b.CopyFrom(t.Context(), a, Source{ID: "v1", Generation: 1}); err == nil {
+	if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); err == nil {
 		t.Error("it was copied")
 	}
 	if err := os.Truncate(path, 1<<30); err != nil {
@@ -59,7 +59,7 @@ func FuzzReceive(f *testing.F) {
 	f.Add([]byte{frameRecords, 0xff, 0xff, 0xff, 0xff})
 	a := volumeWith(f, "v1", 1, map[string]string{"a": "one"})
 	b := Open(memoryDir(f))
-	if _, err := b.CopyFrom(f.Context(), a, Source{ID: "v1", Generation: 1}); err != nil {
+	if _, err := b.copyOne(f.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, sent []byte) {

@@ -27,18 +27,24 @@ type Replicator struct {
 // What goes over the connection: who sends says which volume it is, hears what the other one has,
 // and sends the rest.
 type (
-	greeting struct{ ID string }
-	welcome  struct {
+	greeting struct {
+		ID    string
+		First bool // the ending follows on this connection
+	}
+	welcome struct {
 		Has   Data
+		Base  int64 // the number of the replica
 		Error *failure
 	}
-	ending struct {
+	ending     struct{ Members []sealedCopy }
+	sealedCopy struct {
 		Copy replication.Copy
 		Data Data
+		Base int64
 	}
 	answer struct {
-		Copy  replication.Copy
-		Error *failure
+		Copies []replication.Copy
+		Error  *failure
 	}
 )
 
@@ -70,58 +76,89 @@ func (f *failure) err() error {
 	return fmt.Errorf("%s: %w", f.Text, kinds[f.Kind])
 }
 
-// Send makes a copy on the other side: the bulk while Pods write, and the rest while they stand
-// still, or once they have ended.
-func (r *Replicator) Send(ctx context.Context, conn io.ReadWriteCloser, src replication.Source) (out replication.Report, err error) {
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	first, err := r.source(src)
-	if err != nil {
-		return out, err
-	}
-	in, to := json.NewDecoder(conn), json.NewEncoder(conn)
-	var hello welcome
-	if err := errors.Join(to.Encode(greeting{src.ID}), in.Decode(&hello), hello.Error.err()); err != nil {
-		return out, err
-	}
-	out.Sent = (first.Len() - first.Until(hello.Has.Last()).Len()) * writeBytes
-	if err := sleep(ctx, readTime+time.Duration(out.Sent)*time.Second/copyRate); err != nil {
-		return out, err
-	}
-	if src.Await != nil {
-		if err := src.Await(ctx); err != nil {
-			return out, err
+// Send replicates a group: the bulk while the Pods write, and the rest while they are frozen or
+// after they have exited. The data of all members goes over the first connection, which makes the
+// commit atomic.
+func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g replication.Group) ([]replication.Report, error) {
+	closeAll := func() {
+		for _, conn := range conns {
+			_ = conn.Close()
 		}
 	}
-	var end ending
-	read := func(context.Context) error {
-		end.Copy.At = r.now()
-		end.Data, err = r.source(src)
-		return errors.Join(err, sleep(ctx, readTime))
+	defer closeAll()
+	defer context.AfterFunc(ctx, closeAll)()
+	out := make([]replication.Report, len(g.Members))
+	first := make([]Data, len(g.Members))
+	in := make([]*json.Decoder, len(conns))
+	end := ending{Members: make([]sealedCopy, len(g.Members))}
+	var bulk int64
+	for i, m := range g.Members {
+		var err error
+		if first[i], err = r.source(m); err != nil {
+			return out, err
+		}
+		var hello welcome
+		in[i] = json.NewDecoder(conns[i])
+		if err := errors.Join(json.NewEncoder(conns[i]).Encode(greeting{m.ID, i == 0}), in[i].Decode(&hello), hello.Error.err()); err != nil {
+			return out, err
+		}
+		end.Members[i].Base = hello.Base
+		out[i].Sent = (first[i].Len() - first[i].Until(hello.Has.Last()).Len()) * writeBytes
+		bulk += out[i].Sent
 	}
-	if src.Freeze == nil {
-		err = read(ctx)
-	} else {
-		began := time.Now()
-		err = src.Freeze(ctx, read)
-		out.Frozen = time.Since(began)
+	if err := sleep(ctx, readTime+time.Duration(bulk)*time.Second/copyRate); err != nil {
+		return out, err
 	}
+	frozen, err := r.seal(ctx, g, end.Members)
 	if err != nil {
 		return out, err
 	}
-	rest := (end.Data.Len() - first.Len()) * writeBytes
-	out.Sent += rest
+	var rest int64
+	for i, m := range end.Members {
+		more := (m.Data.Len() - first[i].Len()) * writeBytes
+		out[i].Sent, out[i].Frozen, rest = out[i].Sent+more, frozen, rest+more
+	}
 	if err := errors.Join(sleep(ctx, time.Duration(rest)*time.Second/copyRate), r.Alive()); err != nil {
 		return out, err
 	}
-	if r.sealed != nil {
-		r.sealed(src.ID, end.Copy.At, end.Data)
+	for _, m := range end.Members {
+		if r.sealed != nil {
+			r.sealed(m.Copy.ID, m.Copy.At, m.Data)
+		}
 	}
-	end.Copy.ID, end.Copy.Generation, end.Copy.Files, end.Copy.Bytes = src.ID, src.Generation, 1, end.Data.Len()*writeBytes
 	var said answer
-	err = errors.Join(to.Encode(end), in.Decode(&said), said.Error.err())
-	out.Copy = said.Copy
+	err = errors.Join(json.NewEncoder(conns[0]).Encode(end), in[0].Decode(&said), said.Error.err())
+	for i, c := range said.Copies {
+		out[i].Copy = c
+	}
 	return out, err
+}
+
+// seal reads the final state of each member. Reading takes time, so without a freeze the members
+// are from different times.
+func (r *Replicator) seal(ctx context.Context, g replication.Group, into []sealedCopy) (frozen time.Duration, err error) {
+	if g.Await != nil {
+		if err := g.Await(ctx); err != nil {
+			return 0, err
+		}
+	}
+	read := func(context.Context) error {
+		at := r.now()
+		for i, m := range g.Members {
+			data, err := r.source(m)
+			if err := errors.Join(err, sleep(ctx, readTime)); err != nil {
+				return err
+			}
+			into[i].Data, into[i].Copy = data, replication.Copy{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}
+		}
+		return nil
+	}
+	if g.Freeze == nil {
+		return 0, read(ctx)
+	}
+	began := time.Now()
+	err = g.Freeze(ctx, read)
+	return time.Since(began), err
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -136,7 +173,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // source reads a volume that may be sent.
-func (r *Replicator) source(src replication.Source) (Data, error) {
+func (r *Replicator) source(src replication.Member) (Data, error) {
 	if err := r.Alive(); err != nil {
 		return nil, err
 	}
@@ -161,16 +198,19 @@ func (r *Replicator) Receive(ctx context.Context, conn io.ReadWriteCloser, t rep
 		return replication.Copy{}, err
 	}
 	base, err := r.usable(t, t.Generation)
-	if err := errors.Join(to.Encode(welcome{base.data, failed(err)}), err); err != nil {
+	if err := errors.Join(to.Encode(welcome{base.data, base.Number, failed(err)}), err); err != nil || !hello.First {
 		return base.Copy, err
 	}
 	var end ending
 	if err := in.Decode(&end); err != nil {
 		return base.Copy, err
 	}
-	c, err := r.commit(t, base, end)
-	_ = to.Encode(answer{c, failed(err)}) // whole, whether the other side learns it or not
-	return c, err
+	copies, err := r.commit(end)
+	_ = to.Encode(answer{copies, failed(err)}) // committed, whether or not the sender learns it
+	if err != nil {
+		return base.Copy, err
+	}
+	return copies[0], nil
 }
 
 // usable returns the copy that one of a generation may go on from.
@@ -196,23 +236,27 @@ func (r *Replicator) base(t replication.Target, generation int64) (last folder, 
 	return last, nil
 }
 
-// commit makes what was sent the copy.
-func (r *Replicator) commit(t replication.Target, base folder, end ending) (replication.Copy, error) {
+// commit replaces the replicas of all members, or none.
+func (r *Replicator) commit(end ending) (copies []replication.Copy, err error) {
 	if err := r.Alive(); err != nil {
-		return base.Copy, err
+		return nil, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	last, err := r.base(t, end.Copy.Generation)
-	if err != nil {
-		return last.Copy, err
+	for _, m := range end.Members {
+		last, err := r.base(replication.Target{ID: m.Copy.ID, Generation: m.Copy.Generation}, m.Copy.Generation)
+		if err != nil {
+			return nil, err
+		}
+		if last.Number != m.Base {
+			return nil, fmt.Errorf("the replica of volume %s has changed meanwhile: %w", m.Copy.ID, replication.ErrBusy)
+		}
 	}
-	if last.Copy != base.Copy {
-		return last.Copy, fmt.Errorf("the copy of volume %s has changed meanwhile: %w", t.ID, replication.ErrBusy)
+	for _, m := range end.Members {
+		m.Copy.Number = m.Base + 1
+		r.copies[m.Copy.ID], copies = &folder{Copy: m.Copy, data: m.Data}, append(copies, m.Copy)
 	}
-	end.Copy.Number = last.Number + 1
-	r.copies[t.ID] = &folder{Copy: end.Copy, data: end.Data}
-	return end.Copy, nil
+	return copies, nil
 }
 
 // Copies lists the copies of other machines' volumes.

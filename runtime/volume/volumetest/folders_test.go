@@ -3,6 +3,7 @@ package volumetest
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"slices"
 	"testing"
@@ -48,7 +49,7 @@ func (s *side) copyTo(other *side, generation int64) error {
 		_ = there.Close()
 		done <- err
 	}()
-	_, err := s.Send(s.t.Context(), here, replication.Source{ID: "v", Generation: generation, Freeze: func(ctx context.Context, work func(context.Context) error) error { return work(ctx) }})
+	_, err := s.Send(s.t.Context(), []io.ReadWriteCloser{here}, replication.Group{Members: []replication.Member{{ID: "v", Generation: generation}}, Freeze: func(ctx context.Context, work func(context.Context) error) error { return work(ctx) }})
 	if got := <-done; (got == nil) != (err == nil) {
 		s.t.Errorf("who sends says %v, who receives %v", err, got)
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -125,10 +124,11 @@ func (s *Scheduler) due(key state.Key) (*job, error) {
 	if j.source, err = object.BackupSource(claim, volume); err != nil {
 		return nil, err
 	}
-	last, err := backup.StatusOf(volume.Annotations)
+	recorded, err := object.VolumeStateOf(s.Store, volume)
 	if err != nil {
 		return nil, err
 	}
+	last := recorded.Backup
 	now := s.Now()
 	if broken != nil {
 		j.due = now
@@ -220,7 +220,7 @@ func (s *Scheduler) note(ctx context.Context, j *job, made *skeinv1.StoredBackup
 }
 
 func (s *Scheduler) write(ctx context.Context, j *job, made *skeinv1.StoredBackup, failure error) error {
-	volume, at, err := read[corev1.PersistentVolume](s, state.Key{Kind: object.KindPersistentVolume, Name: j.source.GetVolume()})
+	volume, _, err := read[corev1.PersistentVolume](s, state.Key{Kind: object.KindPersistentVolume, Name: j.source.GetVolume()})
 	if err != nil || volume == nil {
 		return err
 	}
@@ -228,10 +228,11 @@ func (s *Scheduler) write(ctx context.Context, j *job, made *skeinv1.StoredBacku
 	if err != nil || claim == nil || claim.Spec.VolumeName != volume.Name {
 		return err
 	}
-	status, err := backup.StatusOf(volume.Annotations)
+	recorded, err := object.VolumeStateOf(s.Store, volume)
 	if err != nil {
 		return err
 	}
+	status := &recorded.Backup
 	var events []controller.Event
 	tell := func(kind, reason, text string) {
 		events = append(events, controller.NewEvent(controller.AboutObject(claim), kind, reason, text))
@@ -244,16 +245,10 @@ func (s *Scheduler) write(ctx context.Context, j *job, made *skeinv1.StoredBacku
 			tell(corev1.EventTypeWarning, "BackupMissed", fmt.Sprintf("%d times for a backup have passed without one; the data is of now", j.missed))
 		}
 		tell(corev1.EventTypeNormal, "BackedUp", "made backup "+made.GetId())
-		status = backup.Status{Due: j.due, ID: made.GetId(), Bytes: made.GetSize()}
-	}
-	if volume.Annotations == nil {
-		volume.Annotations = map[string]string{}
-	}
-	if volume.Annotations[backup.AnnotationStatus], err = status.Text(); err != nil {
-		return err
+		*status = backup.Status{Due: j.due, ID: made.GetId(), Bytes: made.GetSize()}
 	}
 	status.Tell(claim, s.Now())
-	put, err := object.Put(volume, at)
+	ops, err := object.PutVolumeState(s.Store, s.Format(), volume, recorded)
 	if err != nil {
 		return err
 	}
@@ -261,7 +256,7 @@ func (s *Scheduler) write(ctx context.Context, j *job, made *skeinv1.StoredBacku
 	if err != nil {
 		return err
 	}
-	if _, err := s.Commit(ctx, []*logv1.Op{put, told}); err != nil {
+	if _, err := s.Commit(ctx, append(ops, told)); err != nil {
 		return err
 	}
 	s.Events.Add(events...)

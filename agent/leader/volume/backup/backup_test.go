@@ -3,6 +3,7 @@ package backup_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +17,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -148,8 +148,8 @@ func TestBackupsAreMadeOnSchedule(t *testing.T) {
 		if len(b.wrong) > 0 {
 			t.Errorf("nodes were asked for %q", b.wrong)
 		}
-		if v := w.VolumeOf("data"); strings.Contains(v.Annotations[backup.AnnotationStatus], "hidden") || storage.VolumeNode(v) == "" {
-			t.Errorf("the volume says %v", v.Annotations)
+		if s := w.VolumeStateOf("data").Backup; strings.Contains(fmt.Sprint(s), "hidden") || s.ID == "" {
+			t.Errorf("the volume says %+v", s)
 		}
 	})
 }

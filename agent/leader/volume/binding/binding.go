@@ -58,8 +58,8 @@ func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error)
 			}
 			continue
 		}
-		move, err := storage.VolumeMoveOf(v)
-		if err != nil || move != nil && move.Stopping || !b.reaches(node, v) {
+		s, err := object.VolumeStateOf(b.Store, v)
+		if err != nil || s.Missing() || s.Move != nil && s.Move.Stopping || !b.reaches(node, v) {
 			return false, err
 		}
 	}

@@ -2,7 +2,6 @@ package binding_test
 
 import (
 	"context"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -39,8 +38,8 @@ func TestAClockThatJumpsTakesNoDeletedDataEarly(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key)))
 		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: storage.VolumeNode(v)})))
-		if v.DeletionTimestamp != nil || !strings.Contains(node.Annotations[storage.AnnotationDeletedVolumes], `"9999-`) {
-			t.Errorf("the data goes after two minutes: %v, its node is told %s", v.DeletionTimestamp, node.Annotations[storage.AnnotationDeletedVolumes])
+		if v.DeletionTimestamp != nil || w.AssignmentOf(node.Name).Deleted[v.Name].Year() != 9999 {
+			t.Errorf("the data goes after two minutes: %v, its node is told %v", v.DeletionTimestamp, w.AssignmentOf(node.Name).Deleted)
 		}
 	})
 }
@@ -85,8 +84,8 @@ func TestAVolumeIsListedUntilItsNodeHasRemovedIt(t *testing.T) {
 			t.Error("it is still listed two minutes after its node has removed it")
 		}
 		node := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: "n1"})))
-		if told := node.Annotations[storage.AnnotationDeletedVolumes]; told != "" {
-			t.Errorf("its node is still told %s", told)
+		if told := w.AssignmentOf(node.Name).Deleted; len(told) > 0 {
+			t.Errorf("its node is still told %v", told)
 		}
 	})
 }

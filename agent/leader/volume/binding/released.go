@@ -2,7 +2,6 @@ package binding
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"time"
 
@@ -234,38 +233,14 @@ func (s *settling) used(v *corev1.PersistentVolume) (bool, error) {
 	return false, nil
 }
 
-// tellNodes writes on each node which of its volumes were deleted, and until when they are
-// kept.
+// tellNodes records for each node which of its volumes were deleted, and until when to keep them.
 func (s *settling) tellNodes() error {
 	for name, volumes := range s.deleted {
-		row, there := s.Store.Get(state.Key{Kind: object.KindNode, Name: name})
-		if !there {
-			continue
-		}
-		node, err := object.Decode[corev1.Node](row)
+		ops, err := object.UpdateVolumeAssignment(s.Store, s.Format(), name, func(a *storage.VolumeAssignment) { a.Deleted = volumes })
 		if err != nil {
 			return err
 		}
-		body, err := json.Marshal(volumes)
-		if err != nil {
-			return err
-		}
-		want := string(body)
-		if len(volumes) == 0 {
-			want = ""
-		}
-		if node.Annotations[storage.AnnotationDeletedVolumes] == want {
-			continue
-		}
-		if delete(node.Annotations, storage.AnnotationDeletedVolumes); want != "" {
-			if node.Annotations == nil {
-				node.Annotations = map[string]string{}
-			}
-			node.Annotations[storage.AnnotationDeletedVolumes] = want
-		}
-		if err := s.put(node, row.Version); err != nil {
-			return err
-		}
+		s.ops = append(s.ops, ops...)
 	}
 	return nil
 }

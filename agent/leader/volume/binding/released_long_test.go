@@ -3,6 +3,7 @@
 package binding_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -31,7 +32,7 @@ func TestADeletedClaimLeavesItsDataForAWhile(t *testing.T) {
 			t.Errorf("without its claim the volume is %s, with %v", v.Status.Phase, v.Annotations)
 		}
 		node := func() string {
-			return leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: home}))).Annotations[storage.AnnotationDeletedVolumes]
+			return fmt.Sprint(w.AssignmentOf(home).Deleted)
 		}
 		if !strings.Contains(node(), v.Name) {
 			t.Errorf("its node is told %q", node())

@@ -20,7 +20,7 @@ import (
 // kept with that, and made again where the data is then.
 
 // keepPods notes the Pods that nobody else makes again with the first volume of their group.
-func (p *pass) keepPods(g *group, stopping []*cache.Pod) error {
+func (p *pass) keepPods(g *group, stopping []*cache.Pod) {
 	v := g.volumes[0]
 	var kept []*corev1.Pod
 	for _, pod := range stopping {
@@ -35,21 +35,19 @@ func (p *pass) keepPods(g *group, stopping []*cache.Pod) error {
 		again.Spec.NodeName = ""
 		kept = append(kept, again)
 	}
-	if len(kept) == 0 {
-		return nil
+	if len(kept) > 0 {
+		v.state.Pods = kept
 	}
-	return storage.SetVolumePods(v.PersistentVolume, kept)
 }
 
 // remakePods makes the Pods again that were kept with a volume, once it is where it stays and
 // their names are free.
 func (p *pass) remakePods(v *volume) error {
-	kept, err := storage.VolumePods(v.PersistentVolume)
-	if err != nil || len(kept) == 0 || v.Move != nil && v.Move.Stopping {
-		return err
+	if v.Move != nil && v.Move.Stopping {
+		return nil
 	}
 	var waiting []*corev1.Pod
-	for _, pod := range kept {
+	for _, pod := range v.state.Pods {
 		if _, taken := p.Store.Get(object.KeyOf(pod)); taken {
 			waiting = append(waiting, pod)
 			continue
@@ -66,5 +64,6 @@ func (p *pass) remakePods(v *volume) error {
 	if len(waiting) > 0 {
 		p.after(time.Second)
 	}
-	return storage.SetVolumePods(v.PersistentVolume, waiting)
+	v.state.Pods = waiting
+	return nil
 }

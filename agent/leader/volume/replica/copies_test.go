@@ -80,7 +80,8 @@ func TestWhichNodesKeepCopies(t *testing.T) {
 			if tt.copies != "" {
 				claim.Annotations = map[string]string{storage.AnnotationCopies: tt.copies}
 			}
-			v := &volume{PersistentVolume: storage.ProvisionedVolume{Claim: claim, Node: "a"}.Object(), Claim: claim, Copies: tt.have}
+			v := &volume{PersistentVolume: storage.ProvisionedVolume{Claim: claim, Node: "a"}.Object(), Claim: claim, Copies: tt.have, state: &storage.VolumeState{}}
+			v.group = &group{volumes: []*volume{v}}
 			if tt.move != "" {
 				v.Move = &storage.VolumeMove{To: tt.move}
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -88,30 +89,30 @@ func TestDeletedDataGetsItsFirstCopyAndTheNext(t *testing.T) {
 		home := d.VolumeNode("data")
 		id := d.deleteData("data", "db")
 		v := d.volumeNamed(id)
-		planned, err := storage.VolumeCopies(v)
+		planned, err := d.copiesOfVolume(v)
 		if err != nil || len(planned) != 1 {
 			t.Fatalf("the copies are %+v, %v", planned, err)
 		}
-		if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: planned[0].Node}}); err != nil { // as if the first was still to come
+		if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: planned[0].Node}}); err != nil { // as if the first was still to come
 			t.Fatal(err)
 		}
 		d.Put(v)
 		time.Sleep(10 * time.Minute)
-		copies, err := storage.VolumeCopies(d.volumeNamed(id))
+		copies, err := d.copiesOfVolume(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() {
 			t.Fatalf("the copies are %+v, %v", copies, err)
 		}
 		row, _ := d.Store.Get(state.Key{Kind: object.KindNode, Name: home})
-		told, err := storage.NodeVolumes(leadertest.Decode[corev1.Node](d.World, row))
-		if err != nil || len(told[id].Copies) > 0 {
-			t.Errorf("the data changes no more, and %s still sends it: %+v, %v", home, told[id], err)
+		told := d.AssignmentOf(row.Key.Name).Volumes
+		if len(told[id].Copies) > 0 {
+			t.Errorf("the data changes no more, and %s still sends it: %+v", home, told[id])
 		}
 
 		gone := copies[0].Node
 		d.Freeze(gone)
 		d.Delete(state.Key{Kind: object.KindNode, Name: gone})
 		time.Sleep(10 * time.Minute)
-		copies, err = storage.VolumeCopies(d.volumeNamed(id))
+		copies, err = d.copiesOfVolume(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() || copies[0].Node == gone {
 			t.Errorf("after node %s was removed the copies are %+v, %v", gone, copies, err)
 		}
@@ -136,4 +137,9 @@ func TestAVolumeKnowsTheSettingsOfItsClaim(t *testing.T) {
 			t.Errorf("once the claim is deleted its volume says %s, want %s", text, want)
 		}
 	})
+}
+
+func (d *disks) copiesOfVolume(v *corev1.PersistentVolume) ([]storage.VolumeCopy, error) {
+	s, err := object.VolumeStateOf(d.Store, v)
+	return s.Copies, err
 }

@@ -38,6 +38,8 @@ type disk struct {
 	asides      []storage.VolumeAside
 	left        map[string]*folder // of asides, by ID
 
+	refusesToStart bool // a Pod without its data does not start, which is no error of the leader
+
 	pods    []*corev1.Pod // as its agent last heard
 	heard   time.Time
 	cutOff  atomic.Bool // it runs on, and nobody reaches it
@@ -139,6 +141,9 @@ func (d *disks) write(name string, disk *disk, writers map[string]string) {
 				continue
 			}
 			f := d.mount(name, disk, bound)
+			if f == nil && disk.refusesToStart {
+				continue
+			}
 			if f == nil {
 				d.wrong = append(d.wrong, fmt.Sprintf("%s: pod %s runs on %s without its data", time.Now(), pod.Name, name))
 				continue
@@ -199,12 +204,11 @@ func (d *disks) send(name string, disk *disk) {
 	if !there {
 		return
 	}
+	if typed, ok := d.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: name}); ok {
+		row = typed
+	}
 	if row != disk.nodeRow {
-		volumes, err := storage.NodeVolumes(leadertest.Decode[corev1.Node](d.World, row))
-		if err != nil {
-			d.T.Fatal(err)
-		}
-		disk.nodeRow, disk.volumes = row, volumes
+		disk.nodeRow, disk.volumes = row, d.AssignmentOf(name).Volumes
 	}
 	volumes := disk.volumes
 	every := 5 * time.Minute
@@ -229,6 +233,7 @@ func (d *disks) send(name string, disk *disk) {
 		return
 	}
 	has := replica.Places{Own: map[string]int64{}, Asides: slices.Clone(disk.asides)}
+	has.Inventory = &replica.Inventory{Replicas: slices.Collect(maps.Keys(disk.copies))}
 	for id, f := range disk.own {
 		has.Own[id] = f.generation
 	}
@@ -246,10 +251,12 @@ func (d *disks) send(name string, disk *disk) {
 
 // copyOne makes the copies of a volume.
 func (d *disks) copyOne(disk *disk, id string, v storage.NodeVolume) (out []replica.Report) {
-	own := disk.own[id]
 	if v.Owner != "" {
 		return nil
 	}
+	d.mu.Lock()
+	own := d.mount("", disk, core.PodVolume{ID: id, Generation: v.Generation, Aside: v.Aside}) // as Adopt does
+	d.mu.Unlock()
 	stopped := v.Move != nil && v.Move.Stopping && !slices.ContainsFunc(disk.pods, func(p *corev1.Pod) bool { return core.UsesVolume(p, id) })
 	for _, to := range v.Copies {
 		r := replica.Report{Volume: id, Generation: v.Generation, Node: to}

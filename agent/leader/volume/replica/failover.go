@@ -3,8 +3,8 @@ package replica
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -17,30 +17,40 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A failover goes on from the copy of a volume whose node is lost. That may still run the Pods
-// that write to it: either a person says that it is off, or they ran under leases, which have run
-// out.
+// A failover makes the replicas of a group its volumes, after their node was lost. That node may
+// still run the Pods, so either the user confirms that it is off, or the Pods' leases must expire.
 
-// failover has the work on a volume go on from its copy, where its claim wants that to happen by
-// itself.
+// Consent is what the user has confirmed for a failover.
+type Consent int
+
+const (
+	// Preview changes nothing. The failover returns an error that describes what would be lost.
+	Preview Consent = iota
+	// NodeIsOff confirms that the old owner no longer runs the Pods.
+	NodeIsOff
+	// Force also accepts replicas of one consistency group that are from different times.
+	Force
+)
+
+// failover starts an automatic failover if the claim asks for it and the delay has passed.
 func (p *pass) failover(v *volume) error {
 	if v.Claim == nil {
 		return nil
 	}
-	after, itself := storage.CopyAfter(v.Claim)
-	owner := p.cached(v.owner())
-	if !itself || owner != nil && owner.Place.Ready {
+	after, automatic := storage.CopyAfter(v.Claim)
+	owner, missing := p.cached(v.owner()), v.group.missing()
+	if !automatic || missing == nil && owner != nil && owner.Place.Ready {
 		p.forget(v)
-		return p.noteLeased(v, itself)
+		return p.noteLeased(v, automatic)
 	}
-	if owner == nil || !owner.Lost() && !owner.Away() {
+	if owner == nil || missing == nil && !owner.Lost() && !owner.Away() {
 		return nil
 	}
 	if !storage.VolumeLeased(v.PersistentVolume) {
 		p.once(v, "FailoverImpossible", "it does not go on from its copy by itself: its Pods were started before the claim said so, and may still run on "+v.owner())
 		return nil
 	}
-	g := p.goingOn(p.together(v), v, func(other *volume) bool {
+	g := p.failingOver(p.together(v), v, func(other *volume) bool {
 		_, also := storage.CopyAfter(other.Claim)
 		return also && storage.VolumeLeased(other.PersistentVolume) && other.copied()
 	})
@@ -48,42 +58,56 @@ func (p *pass) failover(v *volume) error {
 		return nil
 	}
 	for _, other := range g.volumes {
-		if more, also := storage.CopyAfter(other.Claim); !also || !storage.VolumeLeased(other.PersistentVolume) {
+		more, also := storage.CopyAfter(other.Claim)
+		if !also || !storage.VolumeLeased(other.PersistentVolume) {
 			p.once(v, "FailoverImpossible", "it does not go on from its copy by itself: its Pods use "+other.claimName()+", too, which waits for its node")
 			return nil
-		} else if more > after {
-			after = more
 		}
+		after = max(after, more)
 	}
 	here, free := g.here(), time.Duration(0)
 	if len(here) == 0 {
-		free = p.freeFor(v) // from the loss on, so that the leases run out meanwhile
+		free = p.freeFor(v) // from the loss on, so that the leases expire meanwhile
 	}
-	if left := after - time.Since(owner.Since); left > 0 {
+	lostFor := time.Since(owner.Since)
+	if missing != nil {
+		lostFor = p.now.Sub(missing.state.MissingSince)
+	}
+	if left := after - lostFor; left > 0 {
 		p.after(left)
 		return nil
 	}
-	to, problem := p.freshest(g)
-	if to == "" {
+	plan := p.plan(g)
+	if p.needsForce(plan) {
+		plan.to, plan.problem = "", mixedProblem
+	}
+	if plan.to == "" {
 		if left, hint := p.remains(g, time.Time{}); left != "" {
-			problem += "; " + left + "; " + hint
+			plan.problem += "; " + left + "; " + hint
 		}
-		p.once(v, "FailoverImpossible", "it cannot go on from its copy: "+problem)
+		p.once(v, "FailoverImpossible", "it cannot go on from its copy: "+plan.problem)
 		p.after(lookForRoom)
 		return nil
 	}
-	// Whom the log does not have gets no lease any more.
+	// A Pod that is not in the log gets no further lease.
 	if len(here) > 0 {
 		p.forget(v)
 		p.after(lease.Wait)
-		return p.dropPods(g, here)
+		p.dropPods(g, here)
+		return nil
 	}
 	if left := lease.Wait - free; left > 0 {
 		p.after(left)
 		return nil
 	}
-	p.goOn(g, to)
+	p.promote(g, plan)
 	return nil
+}
+
+// needsForce reports whether a plan would combine data from different times. While a node runs a
+// build that replicates each volume separately, that is the normal case and only gets a warning.
+func (p *pass) needsForce(plan plan) bool {
+	return plan.mixed && p.Format() >= storage.FormatVolumeState
 }
 
 func (p *pass) cached(node string) *cache.Node {
@@ -96,6 +120,9 @@ func (p *pass) cached(node string) *cache.Node {
 // away nobody can tell.
 func (p *pass) noteLeased(v *volume, wanted bool) error { //nolint:revive // wanted is a fact, not a mode
 	leased := wanted
+	if wanted && !storage.VolumeLeased(v.PersistentVolume) && p.lacks(v) {
+		return nil // the machine that ran its Pods is not the one that has this name now
+	}
 	for _, row := range p.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(v.owner())) {
 		if !leased {
 			break
@@ -110,69 +137,15 @@ func (p *pass) noteLeased(v *volume, wanted bool) error { //nolint:revive // wan
 	return nil
 }
 
-// goingOn returns the volumes of a group that go on elsewhere with one of them. What Pods use
-// together does so together, or not at all. What no Pod uses stays together where it can, for
-// one that may use it; but what may not go on, or has no copy there, keeps nothing else from it.
-func (p *pass) goingOn(g *group, v *volume, may func(*volume) bool) *group {
-	if len(g.pods) > 0 {
-		return g
-	}
-	out := &group{volumes: slices.DeleteFunc(slices.Clone(g.volumes), func(other *volume) bool { return other != v && !may(other) })}
-	if to, _ := p.freshest(out); to == "" {
-		out.volumes = []*volume{v}
-	}
-	return out
-}
-
-// copied tells whether there is a whole copy of a volume.
-func (v *volume) copied() bool {
-	return slices.ContainsFunc(v.Copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() })
-}
-
-// freshest returns the node that has the newest copies of a group, and takes its Pods.
-func (p *pass) freshest(g *group) (best, problem string) {
-	problem = "there is no whole copy"
-	if len(g.volumes) > 1 {
-		problem = "no node has whole copies of " + g.names() + ", which its Pods use together"
-	}
-	for _, v := range g.volumes {
-		if len(g.volumes) > 1 && !v.copied() {
-			problem = "there is no whole copy of " + v.claimName() + ", which its Pods use, too"
-		}
-	}
-	var newest time.Time
-	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
-		oldest, all := p.now.Add(time.Hour), true
-		for _, v := range g.volumes {
-			c := storage.CopyOn(v.Copies, name)
-			if all = all && c != nil && !c.At.IsZero(); all && c.At.Before(oldest) {
-				oldest = c.At
-			}
-		}
-		switch {
-		case !all || !oldest.After(newest):
-		case !p.nodes[name].ready:
-			problem = "node " + name + " has the copy, and is not there either"
-		default:
-			if why := p.fits(g, name); why != "" {
-				problem = "node " + name + " has the copy, and does not take its Pods: " + why
-				continue
-			}
-			best, newest = name, oldest
-		}
-	}
-	return best, problem
-}
-
 // wayBack says what helps a volume that cannot go on from a copy now, with the others of its group.
 func (p *pass) wayBack(g *group, v *volume) string {
 	if len(g.volumes) > 1 && len(g.pods) > 0 {
-		if alone, _ := p.freshest(&group{volumes: []*volume{v}}); alone != "" {
+		if p.plan(&group{volumes: []*volume{v}}).to != "" {
 			return "start node " + v.owner() + " again; if it is off for good, stop the Pods that use them together, and " + v.claimName() + " can go on without the others"
 		}
 	}
 	var away []string
-	if p.nodes[v.owner()] != nil {
+	if p.nodes[v.owner()] != nil && !v.state.Missing() {
 		away = append(away, v.owner())
 	}
 	for _, c := range v.Copies {
@@ -192,23 +165,24 @@ func (p *pass) stuckDisk(v *volume) string {
 }
 
 // dropPods takes the Pods of a lost node out of the log, so that others are made.
-func (p *pass) dropPods(g *group, here []*cache.Pod) error {
-	if err := p.keepPods(g, here); err != nil {
-		return err
-	}
+func (p *pass) dropPods(g *group, here []*cache.Pod) {
+	p.keepPods(g, here)
 	for _, pod := range here {
 		p.ops = append(p.ops, object.Delete(pod.Key, pod.Version))
 	}
-	return nil
 }
 
-// goOn makes the copies of a group on a node its volumes.
-func (p *pass) goOn(g *group, to string) {
+// promote makes the replicas of a group its volumes.
+func (p *pass) promote(g *group, plan plan) {
+	to := plan.to
 	for _, v := range g.volumes {
 		from, copied := v.owner(), storage.CopyOn(v.Copies, to)
 		text := fmt.Sprintf("it goes on from the copy on %s, as %s is lost: the copy is of %s", to, from, p.lossOf(v, copied))
 		p.own(v, to)
 		p.event(v, corev1.EventTypeWarning, "FailedOver", text)
+	}
+	if plan.onward != "" {
+		p.startMove(g, storage.VolumeMove{To: plan.onward})
 	}
 }
 
@@ -224,7 +198,7 @@ func (p *pass) lossOf(v *volume, c *storage.VolumeCopy) string {
 			text += ", " + ready.LastTransitionTime.Sub(at).Round(time.Second).String() + " before the node was lost"
 		}
 	}
-	return text + ", and has nothing that was written later"
+	return text + "; later writes are lost"
 }
 
 func (p *pass) nodeObject(name string) *corev1.Node {
@@ -243,44 +217,66 @@ func failoverCommand(v *volume) string {
 	return fmt.Sprintf("\"skein volume failover %s -n %s --node-is-off\" goes on from the copy, if the node is off for good", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 }
 
-// Failover has the work on the volume of a claim go on from its copy, and on those that its Pods
-// use with it. off is a person's word that the node which has the data is off: it may be cut off,
-// and still write. It answers what was lost.
-func (c *Controller) Failover(ctx context.Context, claim state.Key, off bool) (said string, err error) { //nolint:revive // off is a person's word
-	err = c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
+// Failover fails the volume of a claim over to its replica, together with its group. It returns a
+// description of what was lost.
+func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Consent) (said string, err error) {
+	err = c.change(ctx, claim, func(p *pass, v *volume, all *group) error {
 		instead := fmt.Sprintf("\"skein volume move %s -n %s\" loses nothing", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 		if disk := p.stuckDisk(v); disk != "" {
-			instead = "the disk of node " + v.owner() + " " + disk + ": " + storage.PastStuckDisk(v.PersistentVolume, disk)
+			instead = "the disk of node " + v.owner() + " " + disk + ": " + storage.PastStuckDisk(v.PersistentVolume, v.state, disk)
 		}
 		if err := p.mayFailOver(v, instead); err != nil {
 			return err
 		}
-		all := g
-		g = p.goingOn(all, v, (*volume).copied)
-		to, problem := p.freshest(g)
-		if to == "" {
+		g := p.failingOver(all, v, func(other *volume) bool { return other.copied() && p.mayFailOver(other, "") == nil })
+		plan := p.plan(g)
+		if plan.to == "" {
 			hint := p.wayBack(g, v)
 			if left, older := p.remains(g, time.Time{}); left != "" {
-				problem, hint = problem+"; "+left, hint+"; "+older
+				plan.problem, hint = plan.problem+"; "+left, hint+"; "+older
 			}
-			return refuse(hint, "%s cannot go on: %s", v.claimName(), problem)
+			return refuse(hint, "%s cannot go on: %s", v.claimName(), plan.problem)
 		}
-		its := storage.CopyOn(v.Copies, to)
-		if !off {
+		if p.needsForce(plan) && consent != Force {
+			return refuse(fmt.Sprintf("restore a backup, or accept that the claims may not match each other: \"skein volume failover %s -n %s --node-is-off --force\"", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace),
+				"%s cannot fail over: %s (%s)", v.claimName(), mixedProblem, g.times(plan.to))
+		}
+		its := storage.CopyOn(v.Copies, plan.to)
+		if consent == Preview {
 			hint, newer := failoverCommand(v), ""
 			if left, instead := p.remains(g, its.At); left != "" {
 				hint, newer = hint+"; "+instead, "; newer than that, "+left
 			}
-			return refuse(hint, "the copy of %s on node %s is of %s%s; if %s is only cut off, its Pods still write there", v.claimName(), to, p.lossOf(v, its), newer, v.owner())
+			return refuse(hint, "the copy of %s on node %s is of %s%s%s; if %s is only cut off, its Pods still write there", v.claimName(), plan.to, p.lossOf(v, its), plan.remarks(g), newer, v.owner())
 		}
-		said = fmt.Sprintf("%s goes on from the copy on node %s, which is of %s", g.names(), to, p.lossOf(v, its))
-		left := &group{volumes: slices.DeleteFunc(slices.Clone(all.volumes), func(other *volume) bool { return slices.Contains(g.volumes, other) })}
-		if len(left.volumes) > 0 {
-			said += fmt.Sprintf("; %s stays on %s, as node %s has no whole copy of it", left.names(), v.owner(), to)
+		said = fmt.Sprintf("%s goes on from the copy on node %s, which is of %s%s", g.names(), plan.to, p.lossOf(v, its), plan.remarks(g))
+		if left := all.only(func(other *volume) bool { return !slices.Contains(g.volumes, other) }); len(left.volumes) > 0 {
+			said += fmt.Sprintf("; %s stays on %s, as node %s has no whole copy of it", left.names(), v.owner(), plan.to)
 		}
 		here := g.here()
-		p.goOn(g, to)
-		return p.dropPods(g, here)
+		p.promote(g, plan)
+		p.dropPods(g, here)
+		return nil
 	})
 	return said, err
+}
+
+// remarks describes what is unusual about a plan, as a continuation of a message.
+func (plan plan) remarks(g *group) (text string) {
+	if plan.mixed {
+		text += "; warning: " + mixedProblem + " (" + g.times(plan.to) + ")"
+	}
+	if plan.onward != "" {
+		text += "; its Pods cannot run on " + plan.to + ", so the data then moves to " + plan.onward
+	}
+	return text
+}
+
+// times lists the time of each replica of a group on a node.
+func (g *group) times(node string) string {
+	var out []string
+	for _, v := range g.volumes {
+		out = append(out, v.claimName()+": "+storage.CopyOn(v.Copies, node).At.UTC().Format("2006-01-02 15:04:05.000 UTC"))
+	}
+	return strings.Join(out, ", ")
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -50,7 +51,7 @@ func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		home := d.aDatabase("")
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err == nil || !strings.Contains(err.Error(), "is there") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is there") {
 			t.Errorf("with its node alive: %v", err)
 		}
 		before := d.lines("data")
@@ -59,10 +60,10 @@ func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 		if now := d.VolumeNode("data"); now != home || d.PodsByNode()[""] != 1 {
 			t.Fatalf("by itself the data went from %s to %s, the Pods are on %v", home, now, d.PodsByNode())
 		}
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), false); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.Preview); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
 			t.Errorf("without a person's word: %v", err)
 		}
-		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
+		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		if err != nil || !strings.Contains(said, "before the node was lost") {
 			t.Fatalf("it answers %q, %v", said, err)
 		}
@@ -73,9 +74,9 @@ func TestADatabaseWaitsForItsNodeUntilAPersonSaysThatItIsOff(t *testing.T) {
 		d.whole("data", nil)
 		d.reconnect(home)
 		time.Sleep(time.Minute)
-		asides, err := storage.VolumeAsides(d.VolumeOf("data"))
-		if err != nil || len(asides) != 1 || asides[0].Node != home || asides[0].Generation != 1 {
-			t.Errorf("of the old owner's data the cluster knows %+v, %v", asides, err)
+		asides := d.VolumeStateOf("data").Asides
+		if len(asides) != 1 || asides[0].Node != home || asides[0].Generation != 1 {
+			t.Errorf("of the old owner's data the cluster knows %+v", asides)
 		}
 		if f := d.of[home].left[d.VolumeOf("data").Name]; f == nil || len(f.lines) < len(before) {
 			t.Errorf("the old owner's data is gone")
@@ -140,7 +141,7 @@ func TestItGoesOnOnceACopyIsThereAgain(t *testing.T) {
 		if d.VolumeNode("data") != home || d.Events("data")["FailoverImpossible"] == 0 {
 			t.Errorf("without a copy the data is on %s, events %v", d.VolumeNode("data"), d.Events("data"))
 		}
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err == nil || !strings.Contains(err.Error(), "not there either") {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "not there either") {
 			t.Errorf("a person is told %v", err)
 		} else if refused := (*store.Error)(nil); !errors.As(err, &refused) || !strings.Contains(refused.Hint, "bring back node "+home+" or "+at) || strings.Contains(refused.Hint, "together") {
 			t.Errorf("a person is advised %+v", err)
@@ -173,7 +174,7 @@ func TestNobodyIsSentFromOneStuckDiskToTheNextWait(t *testing.T) {
 			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskSlow, Status: corev1.ConditionTrue, Reason: core.ReasonDiskHangs})
 		})
 		_, moved := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), "")
-		_, gone := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
+		_, gone := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		for verb, err := range map[string]error{"move": moved, "failover": gone} {
 			var refused *store.Error
 			if !errors.As(err, &refused) || !strings.Contains(refused.Message+refused.Hint, "the disk of node "+home+" hangs") || !strings.Contains(refused.Hint, "cut the power of node "+home) {
@@ -197,7 +198,7 @@ func TestOneClaimWithoutACopyHoldsOthersBackOnlyWhilePodsUseItWithThem(t *testin
 		}
 		d.PowerOff(home)
 		time.Sleep(time.Minute)
-		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
+		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "there is no whole copy of default/added, which its Pods use, too") ||
 			!strings.Contains(refused.Hint, "start node "+home+" again") || !strings.Contains(refused.Hint, "stop the Pods that use them together") {
@@ -205,7 +206,7 @@ func TestOneClaimWithoutACopyHoldsOthersBackOnlyWhilePodsUseItWithThem(t *testin
 		}
 		d.Deploy("db", 0, "db:v2", leadertest.MountClaims("data", "added"))
 		time.Sleep(time.Minute)
-		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
+		said, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		if err != nil || !strings.Contains(said, "default/added stays on "+home) {
 			t.Fatalf("once no Pod uses them it answers %q, %v", said, err)
 		}
@@ -247,33 +248,33 @@ func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
 		before := d.lines("data")
 		d.PowerOff(first)
 		time.Sleep(time.Minute)
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err != nil {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(15 * time.Second)
 		second := d.VolumeNode("data")
 		d.reconnect(first)
 		time.Sleep(20 * time.Second)
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, true); err == nil || !strings.Contains(err.Error(), "is there") {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is there") {
 			t.Errorf("while the second owner is there: %v", err)
 		}
 		d.PowerOff(second)
 		time.Sleep(time.Minute)
-		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true)
+		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" has what it held when it was lost") ||
 			!strings.Contains(refused.Hint, "--remains "+first+" --node-is-off") || !strings.Contains(refused.Hint, "volume backup data FILE") {
 			t.Fatalf("a person is told %+v", err)
 		}
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, false); err == nil || !strings.Contains(err.Error(), "what was written on "+second+" since is lost") {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.Preview); err == nil || !strings.Contains(err.Error(), "what was written on "+second+" since is lost") {
 			t.Errorf("without a person's word: %v", err)
 		}
 		time.Sleep(longLostNode)
-		told, err := storage.NodeVolumes(leadertest.Decode[corev1.Node](d.World, leadertest.Found(d.Store.Get(state.Key{Kind: object.KindNode, Name: first}))))
-		if err != nil || !told[d.VolumeOf("data").Name].KeepAside {
-			t.Errorf("node %s is told %+v, %v, and removes what may be all that there is", first, told, err)
+		told := d.AssignmentOf(first).Volumes
+		if !told[d.VolumeOf("data").Name].KeepAside {
+			t.Errorf("node %s is told %+v, and removes what may be all that there is", first, told)
 		}
-		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, true); err != nil {
+		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(30 * time.Second)
@@ -284,8 +285,8 @@ func TestWhatTheFirstOwnerLeftIsOfferedOnceTheSecondIsLost(t *testing.T) {
 		d.reconnect(second)
 		time.Sleep(15 * time.Minute)
 		d.whole("data", before)
-		if asides, err := storage.VolumeAsides(d.VolumeOf("data")); err != nil || len(asides) != 1 || asides[0].Node != second {
-			t.Errorf("of the second owner's data the cluster knows %+v, %v", asides, err)
+		if asides := d.VolumeStateOf("data").Asides; len(asides) != 1 || asides[0].Node != second {
+			t.Errorf("of the second owner's data the cluster knows %+v", asides)
 		}
 	})
 }
@@ -304,7 +305,7 @@ func TestTheNewestDataWinsOverARestoredLog(t *testing.T) {
 				old := leadertest.Found(d.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: d.VolumeOf("data").Name}))
 				d.PowerOff(home)
 				time.Sleep(time.Minute)
-				if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err != nil {
+				if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)

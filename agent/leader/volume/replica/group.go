@@ -2,20 +2,20 @@ package replica
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// Volumes that one Pod uses go together: their data has to be on one node.
-
-// A group is volumes with one owner that go together, and the Pods that use them, wherever those
-// are.
+// A group is a set of volumes with one owner, and the Pods that use them, wherever those are.
+//
+// A consistency group has the volumes that Pods use together, directly or through other Pods. Its
+// members are replicated from one freeze to the same nodes. A volume that no Pod uses stays in its
+// group, so that scaling to zero or the end of a Job does not dissolve the group.
 type group struct {
-	volumes []*volume
+	volumes []*volume // sorted by name
 	pods    []*cache.Pod
 }
 
@@ -23,53 +23,121 @@ func (v *volume) claimName() string {
 	return v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
 }
 
-// together returns the group of a volume. Those that no Pod uses now are one group for each
-// namespace and node: some Pod may use them together again.
-func (p *pass) together(v *volume) *group {
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
-	users := map[string][]*cache.Pod{} // by claim
-	for _, pod := range p.Cache.ByNamespace[v.Spec.ClaimRef.Namespace].Sorted() {
-		if pod.Finished() && pod.Node == "" {
-			continue
-		}
-		for _, claim := range pod.Lasting() {
-			users[claim] = append(users[claim], pod)
+// formGroups computes the consistency groups and records them in the volumes' states.
+func (p *pass) formGroups() {
+	byClaim, byName := map[string]*volume{}, map[string]*volume{}
+	for _, v := range p.volumes {
+		v.group = &group{volumes: []*volume{v}}
+		if v.Claim != nil {
+			byClaim[v.claimName()], byName[v.Name] = v, v
 		}
 	}
-	claims, seen := []string{v.claimName()}, map[*cache.Pod]bool{}
-	g := &group{}
-	for i := 0; i < len(claims); i++ {
-		for _, pod := range users[claims[i]] {
-			if seen[pod] {
+	for _, pod := range p.podsWithClaims() {
+		first := map[string]*volume{} // by owner
+		for _, claim := range pod.Lasting() {
+			v := byClaim[claim]
+			if v == nil {
 				continue
 			}
-			seen[pod] = true
-			g.pods = append(g.pods, pod)
-			for _, also := range pod.Lasting() {
-				if !slices.Contains(claims, also) {
-					claims = append(claims, also)
+			v.used = true
+			if other := first[v.owner()]; other != nil {
+				merge(other.group, v.group)
+				continue
+			}
+			first[v.owner()], v.group.pods = v, append(v.group.pods, pod)
+		}
+	}
+	for _, v := range p.volumes {
+		if v.Claim != nil && !v.used {
+			merge(v.formerPeer(byName).group, v.group)
+		}
+	}
+	for _, v := range p.volumes {
+		if v.state.Group = nil; len(v.group.volumes) > 1 {
+			for _, member := range v.group.volumes {
+				v.state.Group = append(v.state.Group, member.Name)
+			}
+		}
+	}
+}
+
+// podsWithClaims returns the Pods that use or wait for persistent claims.
+func (p *pass) podsWithClaims() (pods []*cache.Pod) {
+	p.Cache.Lock()
+	defer p.Cache.Unlock()
+	seen := map[string]bool{}
+	for _, v := range p.volumes {
+		if namespace := v.Spec.ClaimRef.Namespace; !seen[namespace] {
+			seen[namespace] = true
+			for _, pod := range p.Cache.ByNamespace[namespace].Sorted() {
+				if len(pod.Lasting()) > 0 && (!pod.Finished() || pod.Node != "") {
+					pods = append(pods, pod)
 				}
 			}
 		}
 	}
-	for _, other := range p.volumes {
-		if other.owner() != v.owner() || other.Claim == nil || other.Spec.ClaimRef.Namespace != v.Spec.ClaimRef.Namespace {
+	return pods
+}
+
+// formerPeer returns the member of an unused volume's recorded group that it stays with: the first
+// that is in use, or else the first. Joining only one member keeps the volume from tying together
+// groups that have separated.
+func (v *volume) formerPeer(byName map[string]*volume) *volume {
+	var first *volume
+	for _, name := range v.state.Group {
+		peer := byName[name]
+		if peer == nil || peer.owner() != v.owner() {
 			continue
 		}
-		if slices.Contains(claims, other.claimName()) || len(g.pods) == 0 && len(users[other.claimName()]) == 0 {
+		if peer.used {
+			return peer
+		}
+		first = cmp.Or(first, peer)
+	}
+	return cmp.Or(first, v)
+}
+
+// merge moves the volumes and Pods of from into g.
+func merge(g, from *group) {
+	if g == from {
+		return
+	}
+	for _, v := range from.volumes {
+		v.group = g
+	}
+	g.volumes, g.pods = append(g.volumes, from.volumes...), append(g.pods, from.pods...)
+	slices.SortFunc(g.volumes, func(a, b *volume) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// together returns the volumes that change their owner with v. If Pods use v's consistency group,
+// that is the group. Otherwise it is all unused volumes of the namespace and node, because a Pod
+// may use them together again.
+func (p *pass) together(v *volume) *group {
+	candidates := v.group.volumes
+	if len(v.group.pods) == 0 {
+		candidates = p.volumes
+	}
+	g := &group{pods: v.group.pods}
+	for _, other := range candidates {
+		related := other.group == v.group || len(other.group.pods) == 0 && other.Spec.ClaimRef.Namespace == v.Spec.ClaimRef.Namespace
+		if related && other.Claim != nil && other.owner() == v.owner() {
 			g.volumes = append(g.volumes, other)
 		}
 	}
 	return g
 }
 
-// here lists the Pods of a group that the log has on its owner.
+// only returns the group with the volumes for which keep is true.
+func (g *group) only(keep func(*volume) bool) *group {
+	return &group{volumes: slices.DeleteFunc(slices.Clone(g.volumes), func(v *volume) bool { return !keep(v) }), pods: g.pods}
+}
+
+// here returns the Pods of a group that are bound to its owner.
 func (g *group) here() []*cache.Pod {
 	return slices.DeleteFunc(slices.Clone(g.pods), func(p *cache.Pod) bool { return p.Node != g.volumes[0].owner() })
 }
 
-// names are the claims of a group, for people.
+// names lists the claims of a group, for messages.
 func (g *group) names() string {
 	var out []string
 	for _, v := range g.volumes {
@@ -78,76 +146,26 @@ func (g *group) names() string {
 	return strings.Join(out, ", ")
 }
 
-// siblings counts the other Pods of the same workloads on each node: the loss of one node should not
-// stop several of them.
-func (p *pass) siblings(g *group) map[string]int {
-	out := map[string]int{}
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
-	for _, pod := range g.pods {
-		for _, other := range p.Cache.ByOwner[pod.Owner] {
-			if other.Holds() && !slices.Contains(g.pods, other) {
-				out[other.Node]++
-			}
+// mixed reports whether a node's replicas of one consistency group are from different times. All
+// volumes of g must have a replica on the node.
+func (g *group) mixed(node string) bool {
+	first := map[*group]*storage.VolumeCopy{}
+	for _, v := range g.volumes {
+		c := storage.CopyOn(v.Copies, node)
+		if other := first[v.group]; other != nil && !other.At.Equal(c.At) {
+			return true
 		}
+		first[v.group] = c
 	}
-	return out
+	return false
 }
 
-// target returns the node that a group goes to best: one that takes its Pods, with few others of their
-// workload, and as many of its copies as possible, so that little is left to send. refused says why there is none.
-func (p *pass) target(g *group) (best, refused string) {
-	most, siblings := -1, p.siblings(g)
-	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
-		n := p.nodes[name]
-		if name == g.volumes[0].owner() || !n.ready || n.taken {
-			continue
+// missing returns a volume of the group whose owner has lost its data, or nil.
+func (g *group) missing() *volume {
+	for _, v := range g.volumes {
+		if v.state.Missing() {
+			return v
 		}
-		score, broken := 0, false
-		for _, v := range g.volumes {
-			for _, c := range v.Copies {
-				if c.Node == name && !c.At.IsZero() {
-					score++
-				}
-				broken = broken || c.Node == name && c.Problem != ""
-			}
-		}
-		if broken || best != "" && cmp.Or(cmp.Compare(siblings[best], siblings[name]), cmp.Compare(score, most)) <= 0 {
-			continue
-		}
-		if why := p.fits(g, name); why != "" {
-			refused = why
-			continue
-		}
-		best, most = name, score
 	}
-	if best == "" && refused == "" {
-		refused = "there is no other node that takes volumes"
-	}
-	return best, refused
-}
-
-// fits says why a node does not take the Pods of a group; empty if it does.
-func (p *pass) fits(g *group, node string) (why string) {
-	var asked []place.Pod
-	var moved []string
-	p.Cache.Lock()
-	defer p.Cache.Unlock()
-	for _, pod := range g.pods {
-		if pod.Finished() || pod.Deleting {
-			continue
-		}
-		shape := *p.Replacement(pod).Shape
-		shape.Claims, shape.Pin = nil, node
-		asked = append(asked, place.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbour})
-		moved = append(moved, pod.Placed().Key)
-	}
-	p.Cache.View.Without(moved, func() {
-		for _, c := range place.Choose(p.Cache.View, asked) {
-			if c.Refused != nil && why == "" {
-				why = c.Refused.String()
-			}
-		}
-	})
-	return why
+	return nil
 }

@@ -116,6 +116,10 @@ func (p *pass) move(v *volume) error {
 	if g.volumes[0] != v {
 		return nil // the first of them speaks for all
 	}
+	if gone := g.missing(); gone != nil {
+		p.stay(g, "node "+v.owner()+" no longer has the data of "+gone.claimName())
+		return nil
+	}
 	if v.Move == nil || v.Move.To == "" {
 		if at := p.nodes[v.owner()]; !drained || at == nil || !at.ready { // who is lost sends nothing
 			p.stay(g, "")
@@ -247,9 +251,7 @@ func (p *pass) stopPods(g *group) error {
 		p.after(lookForRoom)
 		return nil
 	}
-	if err := p.keepPods(g, here); err != nil {
-		return err
-	}
+	p.keepPods(g, here)
 	for _, pod := range here {
 		op, err := controller.StopPod(p.Store, pod, p.now)
 		if err != nil {
@@ -284,7 +286,7 @@ func (p *pass) own(v *volume, node string) {
 	storage.SetVolumeNode(v.PersistentVolume, node)
 	storage.SetVolumeGeneration(v.PersistentVolume, storage.VolumeGeneration(v.PersistentVolume)+1)
 	storage.SetVolumeFrom(v.PersistentVolume, "")
-	v.Move = nil
+	v.Move, v.state.MissingSince = nil, time.Time{}
 	v.Copies = without(v.Copies, node)
 }
 
@@ -294,10 +296,12 @@ func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (stri
 	err := c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
 		from, disk := p.nodes[v.owner()], p.stuckDisk(v)
 		switch {
+		case g.missing() != nil:
+			return refuse(failoverCommand(g.missing()), "node %s no longer has the data of %s", v.owner(), g.missing().claimName())
 		case to == v.owner():
 			return refuse("", "the data of %s is on %s already", v.claimName(), to)
 		case from != nil && from.ready && disk != "":
-			return refuse(storage.PastStuckDisk(v.PersistentVolume, disk), "the disk of node %s %s, and the data of %s cannot leave it", v.owner(), disk, v.claimName())
+			return refuse(storage.PastStuckDisk(v.PersistentVolume, v.state, disk), "the disk of node %s %s, and the data of %s cannot leave it", v.owner(), disk, v.claimName())
 		case v.Move != nil && v.Move.To != "" && (to == "" || to == v.Move.To):
 			to = v.Move.To
 			return nil

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -88,7 +89,7 @@ func TestAVolumeMovesWithItsPodsAndLosesNothing(t *testing.T) {
 				}
 				time.Sleep(15 * time.Second)
 				d.moved("data", home, before)
-				if asides, _ := storage.VolumeAsides(d.VolumeOf("data")); len(asides) > 0 {
+				if asides := d.VolumeStateOf("data").Asides; len(asides) > 0 {
 					t.Errorf("the old owner has set %v aside", asides)
 				}
 				time.Sleep(10 * time.Minute)
@@ -113,8 +114,8 @@ func TestOnlyTheOwnerEndsAMove(t *testing.T) {
 			t.Fatal(err)
 		}
 		for d.VolumeNode("data") == home {
-			move, err := storage.VolumeMoveOf(d.VolumeOf("data"))
-			if err == nil && move != nil {
+			var err error
+			if move := d.VolumeStateOf("data").Move; move != nil {
 				err = d.Leader().ReportVolumes(d.Ctx, to, []replica.Report{{
 					Volume: v.Name, Generation: storage.VolumeGeneration(v), Node: to, At: time.Now(), Stopped: true, Move: move.Since,
 				}})
@@ -126,7 +127,7 @@ func TestOnlyTheOwnerEndsAMove(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		d.moved("data", home, before)
-		if asides, _ := storage.VolumeAsides(d.VolumeOf("data")); len(asides) > 0 {
+		if asides := d.VolumeStateOf("data").Asides; len(asides) > 0 {
 			t.Errorf("the old owner has data that was not sent: %v", asides)
 		}
 	})
@@ -151,7 +152,7 @@ func TestWhatAPodUsesTogetherStaysTogether(t *testing.T) {
 		home = d.VolumeNode("data")
 		d.PowerOff(home)
 		time.Sleep(time.Minute)
-		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err != nil {
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(15 * time.Second)
@@ -252,7 +253,7 @@ func TestAMoveSurvivesFailuresAtEveryStep(t *testing.T) {
 						return
 					}
 					if d.VolumeNode("data") == to { // it had arrived: what the old owner has is a copy with everything
-						if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), true); err != nil {
+						if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
 							t.Fatal(err)
 						}
 						time.Sleep(15 * time.Second)
@@ -298,7 +299,7 @@ func TestADrainBringsNoPodOfAStatefulSetToAnother(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for range 3 {
 			v := d.VolumeOf("data-db-0") // its copy is where the other Pod runs
-			if err := storage.SetVolumeCopies(v, []storage.VolumeCopy{{Node: d.VolumeNode("data-db-1")}}); err != nil {
+			if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: d.VolumeNode("data-db-1")}}); err != nil {
 				t.Fatal(err)
 			}
 			op, err := object.Put(v, leadertest.Found(d.Store.Get(object.KeyOf(v))).Version)

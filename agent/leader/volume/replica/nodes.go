@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"encoding/json"
 	"maps"
 	"slices"
 	"time"
@@ -53,10 +52,9 @@ func (p *pass) readNodes() {
 	}
 }
 
-// tellNodes writes on each node which volumes it owns, and whose copies it keeps. While there are
-// volumes every node is told, if only that it has none: what a node has on its disk and is not
-// told of, it removes.
-func (p *pass) tellNodes() error {
+// assign updates the assignment of each node. While there are volumes every node gets one, even if
+// it is empty, because only then does a node remove replicas that are not listed.
+func (p *pass) assign() error {
 	here := map[string]map[string]storage.NodeVolume{}
 	tell := func(node, id string, v storage.NodeVolume) {
 		if here[node] == nil {
@@ -76,13 +74,17 @@ func (p *pass) tellNodes() error {
 			if v.sends(c) {
 				known.Copies = append(known.Copies, c.Node)
 			}
+			if c.Lost {
+				known.Lost = append(known.Lost, c.Node)
+			}
+		}
+		if len(v.state.Group) > 0 {
+			known.Group, known.New = v.state.Group[0], v.Annotations[storage.AnnotationVolumeNew] != ""
 		}
 		if v.Move != nil && v.Move.To != "" {
 			known.Move = v.Move
 		}
-		if err := p.keepAsides(v, here, kept, tell); err != nil {
-			return err
-		}
+		p.keepAsides(v, here, kept, tell)
 		known.Aside = v.Annotations[storage.AnnotationVolumeFrom]
 		tell(v.owner(), v.id(), known)
 	}
@@ -90,50 +92,39 @@ func (p *pass) tellNodes() error {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
-		row, there := p.Store.Get(state.Key{Kind: object.KindNode, Name: name})
-		if !there || len(p.volumes) == 0 && !object.MayHave(row, object.HintNodeVolumes) {
+		if len(p.volumes) == 0 && !p.mayHaveAssignment(name) {
 			continue
 		}
-		n, err := object.Decode[corev1.Node](row)
+		ops, err := object.UpdateVolumeAssignment(p.Store, p.Format(), name, func(a *storage.VolumeAssignment) {
+			if len(p.volumes) > 0 || a.Volumes != nil {
+				a.Volumes = map[string]storage.NodeVolume{}
+				maps.Copy(a.Volumes, here[name])
+			}
+		})
 		if err != nil {
 			return err
 		}
-		if _, annotated := n.Annotations[storage.AnnotationNodeVolumes]; len(p.volumes) == 0 && !annotated {
-			continue
-		}
-		volumes := here[name]
-		if volumes == nil {
-			volumes = map[string]storage.NodeVolume{}
-		}
-		body, err := json.Marshal(volumes)
-		if err != nil {
-			return err
-		}
-		if n.Annotations[storage.AnnotationNodeVolumes] == string(body) {
-			continue
-		}
-		n.Annotations = maps.Clone(n.Annotations)
-		if n.Annotations == nil {
-			n.Annotations = map[string]string{}
-		}
-		n.Annotations[storage.AnnotationNodeVolumes] = string(body)
-		op, err := object.Put(n, row.Version)
-		if err != nil {
-			return err
-		}
-		p.ops = append(p.ops, op)
+		p.ops = append(p.ops, ops...)
 	}
 	return nil
 }
 
+// mayHaveAssignment saves decoding every Node in a cluster that never had volumes.
+func (p *pass) mayHaveAssignment(node string) bool {
+	if _, ok := p.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: node}); ok {
+		return true
+	}
+	row, ok := p.Store.Get(state.Key{Kind: object.KindNode, Name: node})
+	return ok && object.MayHave(row, object.HintNodeVolumes)
+}
+
 // keepAsides tells the nodes with what earlier owners of a volume have left to keep that, while its
 // owner is away for long.
-func (p *pass) keepAsides(v *volume, here map[string]map[string]storage.NodeVolume, kept storage.NodeVolume, tell func(node, id string, v storage.NodeVolume)) error {
+func (p *pass) keepAsides(v *volume, here map[string]map[string]storage.NodeVolume, kept storage.NodeVolume, tell func(node, id string, v storage.NodeVolume)) {
 	if !p.stranded(v) {
-		return nil
+		return
 	}
-	asides, err := storage.VolumeAsides(v.PersistentVolume)
-	for _, a := range asides {
+	for _, a := range v.state.Asides {
 		if a.Node == v.owner() {
 			continue
 		}
@@ -143,7 +134,6 @@ func (p *pass) keepAsides(v *volume, here map[string]map[string]storage.NodeVolu
 		kept.KeepAside = true
 		tell(a.Node, v.id(), kept)
 	}
-	return err
 }
 
 // removeCopies tells nodes to remove the copies of data that is being removed.
@@ -156,11 +146,11 @@ func (p *pass) removeCopies(tell func(node, id string, v storage.NodeVolume)) er
 		if v.DeletionTimestamp == nil || !storage.IsOwnVolume(v) {
 			continue
 		}
-		copies, err := storage.VolumeCopies(v)
+		recorded, err := object.VolumeStateOf(p.Store, v)
 		if err != nil {
 			return err
 		}
-		for _, c := range copies {
+		for _, c := range recorded.Copies {
 			tell(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.VolumeGeneration(v), Remove: true})
 		}
 	}

@@ -28,6 +28,8 @@ type Places struct {
 	Asides []storage.VolumeAside
 	// Origins are the copies that own folders have gone on from.
 	Origins []Origin
+	// Inventory is nil if the node has not reported one.
+	Inventory *Inventory
 }
 
 // An Origin is the copy that an owner of a volume has gone on from.
@@ -48,21 +50,29 @@ type memory struct {
 	began time.Time
 	free  map[string]time.Time // since when no Pod of a lost owner is in the log, by ID
 	told  map[string]string    // what was last said of a volume that cannot go on, by ID
+
+	suitable      map[suitabilityKey]suitability
+	suitableSince time.Time
 }
 
 func newMemory() memory {
-	return memory{time.Now(), map[string]time.Time{}, map[string]string{}}
+	return memory{began: time.Now(), free: map[string]time.Time{}, told: map[string]string{}}
 }
 
 // Placed hears what a node has on its disk, and answers with the generations of the owners that
 // these volumes have now.
 func (c *Controller) Placed(node string, has Places) map[string]int64 {
+	absent := c.absences(node, has)
 	c.mu.Lock()
+	for key := range absent {
+		_, absent[key] = c.absent[node][key]
+	}
 	old, heard := c.places[node]
-	c.places[node] = has
+	absentBefore := c.absent[node]
+	c.places[node], c.absent[node] = has, absent
 	c.mu.Unlock()
 	news := !heard || !maps.Equal(old.Own, has.Own) || !slices.Equal(old.Asides, has.Asides) || !slices.Equal(old.Origins, has.Origins)
-	if news {
+	if news || !maps.Equal(absent, absentBefore) {
 		c.queue.Add(controller.Everything)
 	}
 	out := map[string]int64{}
@@ -99,7 +109,7 @@ func (p *pass) place(v *volume) error {
 	var asides []storage.VolumeAside
 	for _, name := range slices.Sorted(maps.Keys(p.places)) {
 		has := p.places[name]
-		if g := has.Own[v.id()]; g > most && p.mayBeNewer(v, name) || g == most && p.nodes[v.owner()] == nil && p.nodes[name] != nil {
+		if g := has.Own[v.id()]; g > most && p.mayBeNewer(v, name) || g == most && (p.nodes[v.owner()] == nil || v.state.Missing() && name != v.owner()) && p.nodes[name] != nil {
 			best, most = name, g
 		}
 		for _, a := range has.Asides {
@@ -110,12 +120,12 @@ func (p *pass) place(v *volume) error {
 		}
 	}
 	if best == "" {
-		if !p.heardAll() {
-			return nil
+		if p.heardAll() {
+			v.state.Asides = asides
 		}
-		return storage.SetVolumeAsides(v.PersistentVolume, asides)
+		return nil
 	}
-	text := "the data is on " + best + " now, which has it on its disk: " + v.owner() + " is not in the cluster"
+	text := "the data is on " + best + " now, which has it on its disk: " + v.owner() + " is not in the cluster or has lost it"
 	if most > generation {
 		text = "the cluster's log was older than the data on " + best + ": it goes on from there"
 	}
@@ -124,7 +134,7 @@ func (p *pass) place(v *volume) error {
 		storage.SetVolumeNode(v.PersistentVolume, best)
 		v.Copies = without(v.Copies, best)
 	}
-	v.Move = nil
+	v.Move, v.state.MissingSince = nil, time.Time{}
 	storage.SetVolumeGeneration(v.PersistentVolume, most)
 	return nil
 }

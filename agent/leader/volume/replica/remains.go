@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -19,11 +18,7 @@ import (
 func (p *pass) remains(g *group, than time.Time) (text, hint string) {
 	var found []string
 	for _, v := range g.volumes {
-		asides, err := storage.VolumeAsides(v.PersistentVolume)
-		if err != nil {
-			continue // whoever changes the volume says so
-		}
-		last := storage.AsideOn(asides, "")
+		last := storage.AsideOn(v.state.Asides, "")
 		if last == nil || !last.Written.After(than) && !than.IsZero() {
 			continue
 		}
@@ -50,15 +45,11 @@ type source struct {
 }
 
 // sourceOn returns the newest data of a volume on a node that is not its owner.
-func (v *volume) sourceOn(node string) (source, error) {
-	asides, err := storage.VolumeAsides(v.PersistentVolume)
-	if err != nil {
-		return source{}, err
-	}
+func (v *volume) sourceOn(node string) source {
 	if c := storage.CopyOn(v.Copies, node); c != nil && !c.At.IsZero() { // it is of a later owner
-		return source{copied: c}, nil
+		return source{copied: c}
 	}
-	return source{aside: storage.AsideOn(asides, node)}, nil
+	return source{aside: storage.AsideOn(v.state.Asides, node)}
 }
 
 func (s source) text() string {
@@ -69,9 +60,8 @@ func (s source) text() string {
 }
 
 // FailoverRemains has the work on the volume of a claim go on from what an earlier owner has left on
-// a node, and on those that its Pods use with it. off is a person's word that the node which has the
-// data is off. It answers what was lost.
-func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node string, off bool) (said string, err error) { //nolint:revive // off is a person's word
+// a node, and on those that its Pods use with it. It returns a description of what was lost.
+func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node string, consent Consent) (said string, err error) {
 	err = c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
 		if err := p.mayFailOver(v, fmt.Sprintf("\"skein volume backup %s FILE -n %s --remains %s\" saves what is there", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, node)); err != nil {
 			return err
@@ -79,18 +69,10 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 		if n := p.nodes[node]; n == nil || !n.ready {
 			return refuse("see \"skein node ls\"", "node %s is not there", node)
 		}
-		if len(g.pods) == 0 { // what no Pod uses with it may stay
-			g.volumes = slices.DeleteFunc(g.volumes, func(other *volume) bool {
-				from, err := other.sourceOn(node)
-				return other != v && err == nil && from == source{}
-			})
-		}
+		g = g.only(func(other *volume) bool { return other == v || other.used || other.sourceOn(node) != source{} })
 		sources, texts := make([]source, len(g.volumes)), make([]string, len(g.volumes))
 		for i, one := range g.volumes {
-			from, err := one.sourceOn(node)
-			if err != nil {
-				return err
-			}
+			from := one.sourceOn(node)
 			if from.copied == nil && from.aside == nil {
 				return refuse("\"skein volume describe "+one.Spec.ClaimRef.Name+"\" tells who has what", "an earlier owner has left nothing of %s on node %s", one.claimName(), node)
 			}
@@ -100,7 +82,7 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 			return refuse("", "node %s does not take the Pods that use %s: %s", node, g.names(), why)
 		}
 		what := strings.Join(texts, ", ")
-		if !off {
+		if consent == Preview {
 			return refuse(fmt.Sprintf("\"skein volume failover %s -n %s --remains %s --node-is-off\" goes on from it, if node %s is off for good", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, node, v.owner()),
 				"%s; what was written on %s since is lost then", what, v.owner())
 		}
@@ -114,13 +96,17 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 			}
 			p.event(one, "Warning", "FailedOver", text)
 		}
-		return p.dropPods(g, here)
+		p.dropPods(g, here)
+		return nil
 	})
 	return said, err
 }
 
 // mayFailOver refuses to go on elsewhere while the node that has the data is there.
 func (p *pass) mayFailOver(v *volume, hint string) error {
+	if v.group.missing() != nil {
+		return nil
+	}
 	owner := p.cached(v.owner())
 	if owner != nil && owner.Place.Ready {
 		return refuse(hint, "node %s has the data of %s and is there", v.owner(), v.claimName())
@@ -135,5 +121,5 @@ func (p *pass) mayFailOver(v *volume, hint string) error {
 // all that there is.
 func (p *pass) stranded(v *volume) bool {
 	at := p.nodes[v.owner()]
-	return at == nil || at.lost >= longLost
+	return at == nil || at.lost >= longLost || v.state.Missing()
 }

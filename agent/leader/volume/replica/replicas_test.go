@@ -19,21 +19,13 @@ import (
 // copiesOf are those of a claim's volume.
 func copiesOf(w *leadertest.World, claim string) []storage.VolumeCopy {
 	w.T.Helper()
-	copies, err := storage.VolumeCopies(w.VolumeOf(claim))
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	return copies
+	return w.VolumeStateOf(claim).Copies
 }
 
 // nodeVolume is what a node is told of the volume of a claim.
 func nodeVolume(w *leadertest.World, node, claim string) (v storage.NodeVolume, is bool) {
 	w.T.Helper()
-	all, err := storage.NodeVolumes(leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: node}))))
-	if err != nil {
-		w.T.Fatal(err)
-	}
-	v, is = all[w.VolumeOf(claim).Name]
+	v, is = w.AssignmentOf(node).Volumes[w.VolumeOf(claim).Name]
 	return v, is
 }
 

@@ -88,10 +88,7 @@ func (c *Controller) report(ctx context.Context, node string, reports []Report) 
 		if v == nil {
 			continue
 		}
-		if err := storage.SetVolumeCopies(v.PersistentVolume, v.Copies); err != nil {
-			return err
-		}
-		if err := p.put(v.PersistentVolume, v.row); err != nil {
+		if err := p.put(v); err != nil {
 			return err
 		}
 	}
@@ -113,7 +110,7 @@ func (p *pass) take(v *volume, have *storage.VolumeCopy, r Report) {
 		if have.At.IsZero() {
 			p.event(v, corev1.EventTypeNormal, "CopyMade", "node "+r.Node+" has a copy of the data")
 		}
-		have.At, have.Bytes, have.Files = r.At.UTC().Truncate(time.Millisecond), r.Bytes, r.Files
+		have.At, have.Bytes, have.Files, have.Lost = r.At.UTC().Truncate(time.Millisecond), r.Bytes, r.Files, false
 	}
 	switch {
 	case r.Problem == "":

@@ -1,8 +1,6 @@
 package backup
 
 import (
-	"encoding/json"
-	"fmt"
 	"slices"
 	"time"
 
@@ -10,8 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// AnnotationStatus is on a PersistentVolume, and says what came of its backups, as JSON of Status.
-// The leader writes it.
+// AnnotationStatus holds a Status as JSON on a PersistentVolume, in stored formats before 12.
 const AnnotationStatus = "skein.dev/volume-backup"
 
 // BackedUp is the condition of a PersistentVolumeClaim that tells people the same.
@@ -26,22 +23,6 @@ type Status struct {
 	// Problem is why there is no newer one, and Since when that began.
 	Problem string    `json:"problem,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
-}
-
-// StatusOf reads the status of a volume from its annotations.
-func StatusOf(annotations map[string]string) (s Status, err error) {
-	if text := annotations[AnnotationStatus]; text != "" {
-		if err = json.Unmarshal([]byte(text), &s); err != nil {
-			err = fmt.Errorf("read the annotation %s: %w", AnnotationStatus, err)
-		}
-	}
-	return s, err
-}
-
-// Text is how a status is written.
-func (s *Status) Text() (string, error) {
-	body, err := json.Marshal(s)
-	return string(body), err
 }
 
 // maxProblem bounds what is kept of a failure, in bytes.

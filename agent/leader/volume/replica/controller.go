@@ -1,14 +1,14 @@
-// Package replica owns where the data of volumes is: which nodes keep copies of it, and what each
-// node is told of that. Making the copies it leaves to the nodes, binding claims to package
-// scheduler.
+// Package replica decides where the data of volumes is: which volumes form consistency groups,
+// which nodes keep replicas, and when volumes move or fail over. The nodes transfer the data.
 package replica
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -49,11 +49,15 @@ type Controller struct {
 	mu      sync.Mutex         // guards what nodes have said
 	reports map[copyKey]Report // the last of each copy, since this leader leads
 	places  map[string]Places  // by node
+	// absent has what each node lacked in its last report: true if it did in the one before too.
+	absent map[string]map[absence]bool
+
+	nodesChanged atomic.Bool // since the suitabilities were computed
 }
 
 // New returns a controller for one term.
 func New(t *controller.Term, cfg Config) *Controller {
-	return &Controller{Term: t, cfg: cfg, queue: controller.NewQueue(), reports: map[copyKey]Report{}, places: map[string]Places{}, memory: newMemory()}
+	return &Controller{Term: t, cfg: cfg, queue: controller.NewQueue(), reports: map[copyKey]Report{}, places: map[string]Places{}, absent: map[string]map[absence]bool{}, memory: newMemory()}
 }
 
 // Controller returns how to run it.
@@ -62,7 +66,9 @@ func (c *Controller) Controller() *controller.Controller {
 		Name: "volumes", Queue: c.queue, Reconcile: c.reconcile, Resync: lookEvery,
 		Watches: cache.Watches{
 			OnNode: func(old, now *cache.Node) {
-				if old == nil || now == nil || !old.SameHealth(now) || old.Place.Cordoned != now.Place.Cordoned || old.Place.Unfit != now.Place.Unfit || takesVolumes(old) != takesVolumes(now) {
+				if old == nil || now == nil || !old.SameHealth(now) || old.Place.Cordoned != now.Place.Cordoned || old.Place.Unfit != now.Place.Unfit || takesVolumes(old) != takesVolumes(now) ||
+					!maps.Equal(old.Place.Labels, now.Place.Labels) {
+					c.nodesChanged.Store(true)
 					c.queue.Add(controller.Everything)
 				}
 			},
@@ -122,18 +128,21 @@ func (c *Controller) look(ctx context.Context) (time.Duration, error) {
 // has left it, changes its fields, and may add operations and events to the pass. A step that has
 // to look again in a while says so with [pass.after].
 var steps = []func(*pass, *volume) error{
-	(*pass).place, (*pass).failover, (*pass).moveAny, (*pass).chooseCopies, (*pass).remakePods,
+	(*pass).place, (*pass).checkInventory, (*pass).failover, (*pass).moveAny, (*pass).chooseCopies, (*pass).remakePods,
+	(*pass).noteFailoverProblem,
 }
 
-// A volume is a PersistentVolume in a pass. Its Copies and Move are written into it at the end of
-// the pass, if they or the object have changed.
+// A volume is a PersistentVolume in a pass. Changes are written at the end of the pass.
 type volume struct {
 	*corev1.PersistentVolume
 	Claim  *corev1.PersistentVolumeClaim // nil if that was deleted
-	Copies []storage.VolumeCopy
-	Move   *storage.VolumeMove
+	Copies []storage.VolumeCopy          // replaces state.Copies
+	Move   *storage.VolumeMove           // replaces state.Move
+	state  *storage.VolumeState
 
-	row *state.Row
+	group  *group // its consistency group
+	used   bool   // a Pod uses it or waits for it
+	placed bool   // this pass has chosen the nodes for its replicas
 }
 
 // id names the directory of a volume.
@@ -177,6 +186,9 @@ func (p *pass) event(v *volume, kind, reason, text string) {
 func (c *Controller) begin() (*pass, error) {
 	p := &pass{Controller: c, now: c.Now()}
 	p.readNodes()
+	if c.nodesChanged.Swap(false) || time.Since(c.suitableSince) > suitabilityTTL {
+		c.suitable, c.suitableSince = map[suitabilityKey]suitability{}, time.Now()
+	}
 	for _, row := range c.Store.List(object.KindPersistentVolume, "", "") {
 		v, err := c.read(row)
 		if err != nil {
@@ -192,6 +204,7 @@ func (c *Controller) begin() (*pass, error) {
 			}
 		}
 	}
+	p.formGroups()
 	return p, nil
 }
 
@@ -202,16 +215,14 @@ func (c *Controller) read(row *state.Row) (*volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &volume{PersistentVolume: pv, row: row}
+	v := &volume{PersistentVolume: pv}
 	if !storage.IsOwnVolume(pv) || pv.Spec.ClaimRef == nil || v.owner() == "" || pv.DeletionTimestamp != nil {
 		return nil, nil
 	}
-	if v.Copies, err = storage.VolumeCopies(pv); err != nil {
+	if v.state, err = object.VolumeStateOf(c.Store, pv); err != nil {
 		return nil, err
 	}
-	if v.Move, err = storage.VolumeMoveOf(pv); err != nil {
-		return nil, err
-	}
+	v.Copies, v.Move = v.state.Copies, v.state.Move
 	if _, released := storage.KeptUntil(pv); released {
 		return v, nil
 	}
@@ -227,34 +238,30 @@ func (c *Controller) read(row *state.Row) (*volume, error) {
 	return v, nil
 }
 
-// write adds what has changed of the volumes, and what the nodes have to know of them.
+// write adds the operations for all changes to the volumes and to the nodes' assignments.
 func (p *pass) write() error {
 	for _, v := range p.volumes {
-		if err := errors.Join(storage.SetVolumeCopies(v.PersistentVolume, v.Copies), storage.SetVolumeMove(v.PersistentVolume, v.Move)); err != nil {
-			return err
-		}
-		if err := p.put(v.PersistentVolume, v.row); err != nil {
+		if err := p.put(v); err != nil {
 			return err
 		}
 	}
-	return p.tellNodes()
+	p.deleteOrphans(object.KindVolumeState, object.KindPersistentVolume)
+	p.deleteOrphans(object.KindVolumeAssignment, object.KindNode)
+	return p.assign()
 }
 
-// put adds the change of an object, if there is one.
-func (p *pass) put(obj object.Object, row *state.Row) error {
-	old, err := object.DecodeAny(row)
-	if err != nil {
-		return err
-	}
-	was, err := json.Marshal(old)
-	if err != nil {
-		return err
-	}
-	is, err := json.Marshal(obj)
-	if err != nil || string(is) == string(was) {
-		return err
-	}
-	op, err := object.Put(obj, row.Version)
-	p.ops = append(p.ops, op)
+func (p *pass) put(v *volume) error {
+	v.state.Copies, v.state.Move = v.Copies, v.Move
+	ops, err := object.PutVolumeState(p.Store, p.Format(), v.PersistentVolume, v.state)
+	p.ops = append(p.ops, ops...)
 	return err
+}
+
+// deleteOrphans deletes the objects of a kind for which no owner of the same name exists.
+func (p *pass) deleteOrphans(kind, ownerKind string) {
+	for _, row := range p.Store.List(kind, "", "") {
+		if _, ok := p.Store.Get(state.Key{Kind: ownerKind, Name: row.Key.Name}); !ok {
+			p.ops = append(p.ops, object.Delete(row.Key, row.Version))
+		}
+	}
 }

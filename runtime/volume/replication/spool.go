@@ -5,20 +5,21 @@ import (
 	"os"
 )
 
-// A held keeps what was read while nobody could write, until it is sent: a little in memory,
-// the rest in a file without a name.
-type held struct {
+// A spool buffers what was read during a freeze until it is sent: up to limit bytes in memory,
+// the rest in an unlinked file.
+type spool struct {
 	dir    string
+	limit  int
 	memory [][]byte
 	size   int
 	file   *os.File
 	sizes  []int
 }
 
-const heldInMemory = 64 << 20
+const spoolInMemory = 64 << 20
 
-func (h *held) put(b []byte) error {
-	if h.size += len(b); h.size <= heldInMemory {
+func (h *spool) put(b []byte) error {
+	if h.size += len(b); h.size <= h.limit {
 		h.memory = append(h.memory, b)
 		return nil
 	}
@@ -38,7 +39,7 @@ func (h *held) put(b []byte) error {
 }
 
 // each gives back all of it in order, and keeps none.
-func (h *held) each(do func([]byte) error) error {
+func (h *spool) each(do func([]byte) error) error {
 	for i, b := range h.memory {
 		h.memory[i] = nil
 		if err := do(b); err != nil {
@@ -59,7 +60,7 @@ func (h *held) each(do func([]byte) error) error {
 	return nil
 }
 
-func (h *held) close() {
+func (h *spool) close() {
 	if h.file != nil {
 		_ = h.file.Close()
 	}

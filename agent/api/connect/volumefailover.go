@@ -1,0 +1,69 @@
+package connect
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// automaticFailover reports whether a volume fails over without a command, and how long after the
+// loss of its node. That requires copy-after on all claims of its group, and Pods with leases.
+func (s *Server) automaticFailover(v *corev1.PersistentVolume) (after time.Duration, automatic bool) {
+	group, err := object.VolumeGroup(s.Cfg.Consensus.Store(), v)
+	if err != nil {
+		return 0, false
+	}
+	for _, member := range group {
+		if _, unused := storage.VolumeLastUsed(member); unused && member != v {
+			continue // it does not hold back the others
+		}
+		delay, enabled := s.copyAfter(member)
+		if !enabled || !storage.VolumeLeased(member) {
+			return 0, false
+		}
+		after = max(after, delay)
+	}
+	return after, true
+}
+
+// failoverNotes returns a note for each available volume whose failover would not work as its
+// replica or its annotations suggest.
+func (s *Server) failoverNotes() (notes []string, err error) {
+	var noted []string // volumes whose group has a note
+	for _, row := range s.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
+		v, err := object.Decode[corev1.PersistentVolume](row)
+		if err != nil {
+			return nil, err
+		}
+		_, released := storage.KeptUntil(v)
+		if released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || slices.Contains(noted, v.Name) || s.lostData(v) != "" {
+			continue
+		}
+		claim, recorded := claimOf(v), s.VolumeState(v)
+		_, requested := s.copyAfter(v)
+		_, automatic := s.automaticFailover(v)
+		var note string
+		switch {
+		case recorded.FailoverProblem != "":
+			note = "cannot fail over: " + recorded.FailoverProblem
+		case !requested || automatic || v.Annotations[storage.AnnotationVolumeNew] != "":
+			continue
+		case storage.VolumeLeased(v):
+			note = "does not fail over automatically: set " + storage.AnnotationOnNodeLoss + " on the other claims of its Pods too"
+		default:
+			note = "does not fail over automatically until its Pods are restarted, because they started before " + storage.AnnotationOnNodeLoss + " was set"
+		}
+		notes = append(notes, fmt.Sprintf("persistentvolumeclaim %s/%s %s", claim.Namespace, claim.Name, note))
+		noted = append(noted, recorded.Group...)
+	}
+	const most = 5
+	if more := len(notes) - most; more > 1 {
+		notes = append(notes[:most], fmt.Sprintf("%d more claims have failover problems: see \"skein explain pvc NAME\"", more))
+	}
+	return notes, nil
+}

@@ -1,0 +1,151 @@
+package replica
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// A plan says where a group fails over to.
+type plan struct {
+	to string // the node whose replicas become the volumes; empty if there is none
+	// onward is set if the Pods cannot run on that node. The volumes then move on to this one.
+	onward  string
+	mixed   bool   // the replicas are from different times
+	problem string // why to is empty
+}
+
+// failingOver returns the part of g that fails over with v. Volumes that Pods use do so together
+// or not at all. Unused ones join them if may allows it and the same node has their replicas.
+func (p *pass) failingOver(g *group, v *volume, may func(*volume) bool) *group {
+	all := g.only(func(other *volume) bool { return other == v || other.used || may(other) })
+	if p.plan(all).to != "" {
+		return all
+	}
+	if !v.used {
+		return &group{volumes: []*volume{v}}
+	}
+	return g.only(func(other *volume) bool { return other.used })
+}
+
+// copied reports whether a volume has a complete replica.
+func (v *volume) copied() bool {
+	return slices.ContainsFunc(v.Copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() })
+}
+
+// replicatedOn returns the time of a group's oldest replica on a node, or zero if one is missing.
+func (g *group) replicatedOn(node string) (oldest time.Time) {
+	for i, v := range g.volumes {
+		c := storage.CopyOn(v.Copies, node)
+		if c == nil || c.At.IsZero() {
+			return time.Time{}
+		}
+		if i == 0 || c.At.Before(oldest) {
+			oldest = c.At
+		}
+	}
+	return oldest
+}
+
+// plan chooses among the nodes that have replicas of the whole group. It prefers consistent
+// replicas, then a node on which the Pods can run, then the newest replicas.
+func (p *pass) plan(g *group) plan {
+	best, problem := plan{}, g.incomplete()
+	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
+		at := g.replicatedOn(name)
+		if at.IsZero() {
+			continue
+		}
+		if !p.nodes[name].ready {
+			problem = "node " + name + " has the copy, and is not there either"
+			continue
+		}
+		next := plan{to: name, mixed: g.mixed(name)}
+		if why := p.fits(g, name); why != "" {
+			if next.onward = p.onward(g); next.onward == "" {
+				problem = "node " + name + " has the copy, and does not take its Pods: " + why
+				continue
+			}
+		}
+		if best.to == "" || cmp.Or(yes(best.mixed)-yes(next.mixed), yes(best.onward != "")-yes(next.onward != ""), at.Compare(g.replicatedOn(best.to))) > 0 {
+			best = next
+		}
+	}
+	if best.to == "" {
+		best.problem = problem
+	}
+	return best
+}
+
+// onward returns a node on which the Pods of a group can run after a failover, or "".
+func (p *pass) onward(g *group) string {
+	if to, _ := p.target(g); to != "" {
+		return to
+	}
+	if owner := p.nodes[g.volumes[0].owner()]; owner != nil && owner.ready && p.fits(g, owner.name) == "" {
+		return owner.name // it was reinstalled
+	}
+	return ""
+}
+
+// incomplete explains why no node has replicas of a whole group.
+func (g *group) incomplete() string {
+	if len(g.volumes) == 1 {
+		return "there is no whole copy"
+	}
+	for _, v := range slices.Backward(g.volumes) {
+		if !v.copied() {
+			return "there is no whole copy of " + v.claimName() + ", which its Pods use, too"
+		}
+	}
+	return "no node has whole copies of " + g.names() + ", which its Pods use together"
+}
+
+const mixedProblem = "the replicas of its Pods' claims are from different times"
+
+// noteFailoverProblem records why a volume that has a replica could not fail over. The texts
+// contain no figures, so that the record changes only when the cause does.
+func (p *pass) noteFailoverProblem(v *volume) error {
+	if v.state.FailoverProblem = ""; !v.used || !v.copied() {
+		return nil
+	}
+	g := p.together(v).only(func(other *volume) bool { return other.used })
+	complete, consistent := false, false
+	for _, c := range v.Copies {
+		if !g.replicatedOn(c.Node).IsZero() {
+			complete, consistent = true, consistent || !g.mixed(c.Node)
+		}
+	}
+	switch {
+	case !complete:
+		v.state.FailoverProblem = g.incomplete()
+	case !consistent:
+		v.state.FailoverProblem = mixedProblem
+	default:
+		v.state.FailoverProblem = p.placementProblem(v)
+	}
+	return nil
+}
+
+// placementProblem explains why the Pods of a volume could run on no other node, or returns "".
+func (p *pass) placementProblem(v *volume) string {
+	best, rated := excluded, false
+	for _, name := range slices.Concat(names(v.Copies), slices.Sorted(maps.Keys(p.nodes))) {
+		if n := p.nodes[name]; n == nil || !n.ready || n.taken || name == v.owner() && !v.state.Missing() {
+			continue
+		}
+		if best, rated = max(best, p.suitability(v.group, name)), true; best == suitable {
+			return ""
+		}
+	}
+	switch {
+	case !rated:
+		return "all other nodes are down or take no new Pods"
+	case best == crowded:
+		return "no other node has room for its Pods"
+	}
+	return "no other node matches the node selector, affinity and tolerations of its Pods"
+}

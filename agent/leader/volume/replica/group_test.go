@@ -1,0 +1,224 @@
+package replica_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// keepLeaderFree cordons the leader, so that a test can turn off any node with data.
+func keepLeaderFree(w *leadertest.World) {
+	w.EditNode(w.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+}
+
+func deployWithClaims(w *leadertest.World, claims ...string) {
+	for _, claim := range claims {
+		w.PutClaim(claim, corev1.ReadWriteOnce)
+	}
+	w.Settle()
+	w.Deploy("db", 1, "db:v1", leadertest.MountClaims(claims...), recreates)
+	w.Settle()
+}
+
+func TestClaimsOfOnePodFormAGroupThatOutlivesThePod(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
+		deployWithClaims(w, "data", "wal")
+		want := []string{w.VolumeOf("data").Name, w.VolumeOf("wal").Name}
+		check := func(when string) {
+			t.Helper()
+			data, wal := w.VolumeStateOf("data"), w.VolumeStateOf("wal")
+			if !slices.Equal(data.Group, want) || !slices.Equal(wal.Group, want) || len(data.Copies) != 1 || !slices.Equal(data.Copies, wal.Copies) {
+				t.Errorf("%s: data has group %v and replicas %v, wal %v and %v", when, data.Group, data.Copies, wal.Group, wal.Copies)
+			}
+			if v, _ := nodeVolume(w, w.VolumeNode("data"), "wal"); v.Group != want[0] {
+				t.Errorf("%s: the owner's assignment has group %q, want %q", when, v.Group, want[0])
+			}
+		}
+		check("with a Pod")
+		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data", "wal"), recreates)
+		time.Sleep(2 * time.Minute)
+		check("without a Pod")
+
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), recreates)
+		w.Deploy("other", 1, "db:v1", leadertest.MountClaims("wal"))
+		time.Sleep(2 * time.Minute)
+		if got := w.VolumeStateOf("data").Group; got != nil {
+			t.Errorf("with separate Pods: got group %v, want none", got)
+		}
+	})
+}
+
+func TestFailoverFromDifferentTimesNeedsForce(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		keepLeaderFree(w)
+		deployWithClaims(w, "data", "wal")
+		to := copiesOf(w, "data")[0].Node
+		copied(w, "data", replica.Report{Node: to, At: time.Now()})
+		copied(w, "wal", replica.Report{Node: to, At: time.Now().Add(-time.Second)})
+		w.Settle()
+		if got := w.VolumeStateOf("wal").FailoverProblem; !strings.Contains(got, "different times") {
+			t.Errorf("FailoverProblem is %q", got)
+		}
+		w.PowerOff(w.VolumeNode("data"))
+		time.Sleep(time.Minute)
+		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "different times") {
+			t.Fatalf("without force: got %v", err)
+		}
+		said, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.Force)
+		if err != nil || !strings.Contains(said, "warning") || w.VolumeNode("data") != to || w.VolumeNode("wal") != to {
+			t.Errorf("with force: got %q, %v", said, err)
+		}
+	})
+}
+
+// An older leader may have put the replicas of one Pod's claims on different nodes.
+func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		setFormat := func(format uint32) {
+			w.Configure(func(cfg *leader.Config) { cfg.Format = func() uint32 { return format } })
+			w.StartLeader()
+			w.Settle()
+		}
+		w.StopLeader()
+		setFormat(storage.FormatVolumeState - 1)
+		deployWithClaims(w, "data", "wal")
+		home, first := w.VolumeNode("data"), copiesOf(w, "data")[0].Node
+		copied(w, "data", replica.Report{Node: first, At: time.Now(), Bytes: 1000})
+		typed := len(w.Store.List(object.KindVolumeState, "", "")) + len(w.Store.List(object.KindVolumeAssignment, "", ""))
+		if typed > 0 || w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies] == "" {
+			t.Fatalf("format 11 has %d typed objects and annotations %v", typed, w.VolumeOf("data").Annotations)
+		}
+		w.StopLeader()
+		second := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == home || n == first })[0]
+		wal := w.VolumeOf("wal")
+		if err := (&storage.VolumeState{Copies: []storage.VolumeCopy{{Node: second, At: time.Now(), Bytes: 10}}}).WriteAnnotations(wal); err != nil {
+			t.Fatal(err)
+		}
+		w.Put(wal)
+
+		setFormat(storage.FormatVolumeState)
+		if text := w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies]; text != "" || copiesOf(w, "data")[0].Bytes != 1000 {
+			t.Errorf("after the upgrade: annotation %q, replicas %v", text, copiesOf(w, "data"))
+		}
+		for _, row := range w.Store.List(object.KindNode, "", "") {
+			if text := leadertest.Decode[corev1.Node](w, row).Annotations[storage.AnnotationNodeVolumes]; text != "" {
+				t.Errorf("node %s still has the annotation %s", row.Key.Name, text)
+			}
+		}
+		if got := copiesOf(w, "wal"); len(got) != 2 || w.VolumeStateOf("wal").FailoverProblem == "" {
+			t.Errorf("before the new replica is complete: wal has %v and no problem", got)
+		}
+		copied(w, "wal", replica.Report{Node: first, At: copiesOf(w, "data")[0].At})
+		w.Settle()
+		if s := w.VolumeStateOf("wal"); len(s.Copies) != 1 || s.Copies[0].Node != first || s.FailoverProblem != "" {
+			t.Errorf("afterwards: wal has %v and problem %q", s.Copies, s.FailoverProblem)
+		}
+	})
+}
+
+func onSSD(d *appsv1.Deployment) {
+	d.Spec.Template.Spec.NodeSelector = map[string]string{"disk": "ssd"}
+}
+
+func label(w *leadertest.World, nodes ...string) {
+	for _, name := range nodes {
+		w.EditNode(name, func(n *corev1.Node) { metav1.SetMetaDataLabel(&n.ObjectMeta, "disk", "ssd") })
+	}
+}
+
+func others(w *leadertest.World, all []string, except ...string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(n string) bool { return n == w.Self || slices.Contains(except, n) })
+}
+
+func TestReplicaFollowsWhereThePodMayRun(t *testing.T) {
+	nodes := []string{"n1", "n2", "n3", "n4"}
+	leadertest.Run(t, nodes, func(w *leadertest.World) {
+		keepLeaderFree(w)
+		home := others(w, nodes)[0]
+		label(w, home)
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), onSSD)
+		w.Settle()
+		first := copiesOf(w, "data")[0].Node
+		copied(w, "data", replica.Report{Node: first, At: time.Now()})
+		w.Settle()
+		if got := w.VolumeStateOf("data").FailoverProblem; !strings.Contains(got, "node selector") {
+			t.Errorf("with no other matching node: FailoverProblem is %q", got)
+		}
+		second := others(w, nodes, home, first)[0]
+		label(w, second)
+		w.Settle()
+		copied(w, "data", replica.Report{Node: second, At: time.Now()})
+		w.Settle()
+		if s := w.VolumeStateOf("data"); len(s.Copies) != 1 || s.Copies[0].Node != second || s.FailoverProblem != "" {
+			t.Errorf("with a matching node %s: replicas %v, problem %q", second, s.Copies, s.FailoverProblem)
+		}
+	})
+}
+
+// reinstall gives a node an empty disk.
+func (d *disks) reinstall(name string) {
+	d.PowerOff(name)
+	time.Sleep(time.Minute)
+	d.mu.Lock()
+	d.of[name] = &disk{own: map[string]*folder{}, copies: map[string]*folder{}, left: map[string]*folder{}, refusesToStart: true}
+	d.mu.Unlock()
+	d.Restore(name)
+}
+
+// The Pod can run only on the reinstalled node, so the data also has to move back.
+func TestReinstalledOwnerDoesNotBlockFailover(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	nodes := []string{"n1", "n2", "n3"}
+	withDisks(t, nodes, func(d *disks) {
+		keepLeaderFree(d.World)
+		home := others(d.World, nodes)[0]
+		label(d.World, home)
+		d.PutClaim("data", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), onSSD)
+		time.Sleep(6 * time.Minute)
+		before := d.lines("data")
+		d.reinstall(home)
+		time.Sleep(30 * time.Second)
+		if !d.VolumeStateOf("data").Missing() {
+			t.Fatal("the leader has not noticed that the data is missing")
+		}
+		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if got := d.VolumeNode("data"); got != home || d.PodsByNode()[home] != 1 || d.VolumeStateOf("data").Missing() {
+			t.Errorf("the data is on %s and the Pods on %v, want both on %s", got, d.PodsByNode(), home)
+		}
+		d.lost(before, 5*time.Minute)
+	})
+}
+
+func TestReplicaOnAReinstalledNodeIsNotCounted(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
+		home := d.aDatabase("")
+		to := copiesOf(d.World, "data")[0].Node
+		d.reinstall(to)
+		time.Sleep(30 * time.Second)
+		v, _ := nodeVolume(d.World, home, "data")
+		if c := copiesOf(d.World, "data")[0]; !c.At.IsZero() || c.Problem == "" || !slices.Equal(v.Lost, []string{to}) {
+			t.Errorf("the replica is %+v, and the owner's assignment %+v", c, v)
+		}
+		time.Sleep(5 * time.Minute)
+		if c := copiesOf(d.World, "data")[0]; c.At.IsZero() || c.Lost || c.Problem != "" {
+			t.Errorf("after the next transfer the replica is %+v", c)
+		}
+	})
+}

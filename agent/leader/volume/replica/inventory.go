@@ -1,0 +1,108 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// A node's name does not prove that it has data: the node may have been reinstalled, or its disk
+// replaced. So the leader compares the log with what each node reports.
+
+// An Inventory lists the data on a node's disk that Places does not, by volume ID.
+type Inventory struct {
+	Replicas []string // complete ones only
+	Deleted  []string // volumes of deleted claims
+}
+
+// An absence is data that a node should have according to the log, and has not reported.
+type absence struct {
+	volume     string
+	generation int64
+	replica    int64 // the time of the replica in Unix milliseconds; 0 for the owner's data
+}
+
+// absences returns what a node lacks. It returns none for a build that reports no inventory.
+func (c *Controller) absences(node string, has Places) map[absence]bool {
+	assigned, err := object.VolumeAssignmentOf(c.Store, node)
+	if err != nil || has.Inventory == nil {
+		return nil
+	}
+	out := map[absence]bool{}
+	present := map[string]bool{}
+	for _, id := range slices.Concat(has.Inventory.Replicas, has.Inventory.Deleted) {
+		present[id] = true
+	}
+	for id, a := range assigned.Volumes {
+		isAside := func(aside storage.VolumeAside) bool { return aside.ID == id && aside.Name == a.Aside }
+		if present[id] || has.Own[id] > 0 || slices.ContainsFunc(has.Asides, isAside) {
+			continue
+		}
+		row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: id})
+		if !ok {
+			continue
+		}
+		if v, err := c.read(row); err == nil && v != nil {
+			if key, expected := v.expectedOn(node); expected {
+				out[key] = false
+			}
+		}
+	}
+	return out
+}
+
+// expectedOn returns the data of v that the log says a node has.
+func (v *volume) expectedOn(node string) (key absence, expected bool) {
+	key = absence{volume: v.id(), generation: storage.VolumeGeneration(v.PersistentVolume)}
+	if node == v.owner() {
+		return key, v.Claim != nil && v.Annotations[storage.AnnotationVolumeNew] == ""
+	}
+	c := storage.CopyOn(v.Copies, node)
+	if c == nil || c.At.IsZero() {
+		return key, false
+	}
+	key.replica = c.At.UnixMilli()
+	return key, true
+}
+
+// checkInventory records data that a node has lacked in two consecutive reports. One report is not
+// enough: the node may have listed its disk just before the data arrived.
+func (p *pass) checkInventory(v *volume) error {
+	if p.Format() < storage.FormatVolumeState {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range v.Copies {
+		node := v.Copies[i].Node
+		if key, expected := v.expectedOn(node); expected && p.absent[node][key] {
+			problem := "node " + node + " has lost its replica"
+			v.Copies[i] = storage.VolumeCopy{Node: node, Lost: true, Problem: problem, Since: p.now.UTC().Truncate(time.Second)}
+			p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; it gets a new one")
+		}
+	}
+	key, expected := v.expectedOn(v.owner())
+	confirmed, lacks := p.absent[v.owner()][key]
+	switch {
+	case expected && confirmed && !v.state.Missing():
+		v.state.MissingSince = p.now.UTC().Truncate(time.Second)
+		p.event(v, corev1.EventTypeWarning, "DataMissing", "node "+v.owner()+" no longer has the data: it was reinstalled, or its disk was replaced")
+	case !lacks && p.places[v.owner()].Own[v.id()] > 0:
+		v.state.MissingSince = time.Time{}
+	}
+	return nil
+}
+
+// lacks reports whether the last report of a volume's owner did not list its data.
+func (p *pass) lacks(v *volume) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	key, _ := v.expectedOn(v.owner())
+	_, lacks := p.absent[v.owner()][key]
+	return lacks
+}

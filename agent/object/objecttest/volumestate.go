@@ -1,0 +1,34 @@
+package objecttest
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// These functions store part of a volume's state in its annotations, as builds of format 11 do,
+// so that a test needs only one object.
+
+// SetVolumeCopies sets the replicas of a volume.
+func SetVolumeCopies(v *corev1.PersistentVolume, copies []storage.VolumeCopy) error {
+	return editVolumeState(v, func(s *storage.VolumeState) { s.Copies = copies })
+}
+
+// SetVolumeAsides sets the data that earlier owners of a volume have.
+func SetVolumeAsides(v *corev1.PersistentVolume, asides []storage.VolumeAside) error {
+	return editVolumeState(v, func(s *storage.VolumeState) { s.Asides = asides })
+}
+
+// SetVolumeMove sets the move of a volume.
+func SetVolumeMove(v *corev1.PersistentVolume, move *storage.VolumeMove) error {
+	return editVolumeState(v, func(s *storage.VolumeState) { s.Move = move })
+}
+
+func editVolumeState(v *corev1.PersistentVolume, edit func(*storage.VolumeState)) error {
+	var s storage.VolumeState
+	if err := s.ReadAnnotations(v); err != nil {
+		return err
+	}
+	edit(&s)
+	return s.WriteAnnotations(v)
+}

@@ -1,0 +1,107 @@
+package storage
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+)
+
+// FormatVolumeState is the first stored format with the kinds VolumeState and VolumeAssignment.
+// Earlier formats keep part of their content in annotations; see legacy.go.
+const FormatVolumeState = 12
+
+// A VolumeState is the leader's record of a PersistentVolume's replicas, moves and backups. It has
+// the name of the PersistentVolume.
+type VolumeState struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+
+	// VolumeUID distinguishes the PersistentVolume from an earlier one with the same name.
+	VolumeUID types.UID `json:"volumeUID,omitempty"`
+	// Group lists the PersistentVolumes of the volume's consistency group, sorted and including
+	// this one. It is empty if no Pod uses the volume together with another.
+	Group  []string     `json:"group,omitempty"`
+	Copies []VolumeCopy `json:"copies,omitempty"`
+	Move   *VolumeMove  `json:"move,omitempty"`
+	// Asides lists the data that earlier owners still have.
+	Asides []VolumeAside `json:"asides,omitempty"`
+	// Pods are bare Pods that were stopped for a move or failover and must be created again.
+	Pods []*corev1.Pod `json:"pods,omitempty"`
+	// MissingSince is set while the owner is running but does not have the data, for example
+	// because it was reinstalled.
+	MissingSince time.Time `json:"missingSince,omitzero"`
+	// FailoverProblem explains why a failover would be refused although a replica exists.
+	FailoverProblem string        `json:"failoverProblem,omitempty"`
+	Backup          backup.Status `json:"backup,omitzero"`
+}
+
+// Missing reports whether the owner of the volume has lost its data.
+func (s *VolumeState) Missing() bool { return !s.MissingSince.IsZero() }
+
+// A VolumeAssignment lists the volumes that one node owns or replicates. It has the name of the
+// node. The leader writes it, and only that node follows it.
+type VolumeAssignment struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+
+	// Volumes is keyed by volume ID. It is nil until the leader has assigned volumes for the first
+	// time. Once it is not nil, the node removes replicas that it does not list.
+	Volumes map[string]NodeVolume `json:"volumes"`
+	// Deleted has the node's volumes whose claims were deleted, and until when to keep each.
+	Deleted map[string]time.Time `json:"deleted,omitempty"`
+}
+
+// A NodeVolume is the part of a VolumeAssignment that describes one volume.
+type NodeVolume struct {
+	Claim      string `json:"claim"` // namespace/name
+	Generation int64  `json:"generation"`
+	Size       int64  `json:"size,omitempty"`  // requested bytes
+	Owner      string `json:"owner,omitempty"` // empty if this node is the owner
+	// Aside names data that this node kept as an earlier owner, and that becomes the volume.
+	Aside string `json:"aside,omitempty"`
+	// Remove tells the node to remove its replica at once.
+	Remove bool `json:"remove,omitempty"`
+	// KeepAside tells the node to keep data from its time as the owner regardless of its age,
+	// because nothing newer may exist.
+	KeepAside bool `json:"keepAside,omitempty"`
+
+	// The remaining fields are set only for the owner.
+
+	Copies []string `json:"copies,omitempty"` // nodes to replicate to
+	// Lost lists those of Copies that have lost their replica and need a new one now.
+	Lost []string    `json:"lost,omitempty"`
+	Move *VolumeMove `json:"move,omitempty"`
+	// Group is equal for the volumes of one consistency group, and empty for a single volume.
+	Group string `json:"group,omitempty"`
+	// New is true for a member of a group that no container has used yet, so that it may have no
+	// directory.
+	New bool `json:"new,omitempty"`
+}
+
+func internalKind(name string) kind.Kind {
+	return kind.Kind{
+		Name: name, APIVersion: kind.Group, Internal: true, Since: FormatVolumeState, NoLabelIndex: true,
+		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: kind.WithoutParts,
+	}
+}
+
+// VolumeStateKind describes VolumeStates.
+func VolumeStateKind() *kind.Kind {
+	return kind.New(internalKind("VolumeState"), kind.Parts[VolumeState]{})
+}
+
+// VolumeAssignmentKind describes VolumeAssignments.
+func VolumeAssignmentKind() *kind.Kind {
+	k := internalKind("VolumeAssignment")
+	k.Without = strings.Join(slices.DeleteFunc(strings.Fields(k.Without), func(part string) bool { return part == "Index" }), " ")
+	return kind.New(k, kind.Parts[VolumeAssignment]{
+		Index: func(a *VolumeAssignment) []string { return []string{kind.IndexNode + a.Name} },
+	})
+}

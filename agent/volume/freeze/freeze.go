@@ -1,0 +1,74 @@
+// Package freeze reads a group of volumes at one point in time while their Pods keep running. It
+// runs the Pods' before-copy and after-copy hooks and provides the freeze for the last pass.
+package freeze
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
+
+// Pods are the Pods of this node.
+type Pods interface {
+	// FreezeVolumes pauses all Pods that use any of the volumes, calls work, and resumes them, at
+	// the latest after limit. It fails if another Pod starts to use a volume meanwhile.
+	FreezeVolumes(ctx context.Context, ids []string, limit time.Duration, work func(context.Context) error) error
+	// VolumeHook runs the command that Pods using the volumes have in an annotation, and reports
+	// whether there was one.
+	VolumeHook(ctx context.Context, ids []string, annotation string) (ran bool, err error)
+}
+
+// Hooks describes the hooks of one Run.
+type Hooks struct {
+	Took time.Duration
+	// AfterErr is the error of the after-copy hook. It does not invalidate the data that was read.
+	AfterErr error
+}
+
+// afterGrace is how long the after-copy hook may still run once the caller has cancelled.
+const afterGrace = 2 * time.Minute
+
+// Run calls read between the hooks. If the Pods would be frozen for too long and a before-copy
+// hook has prepared the files, it calls read again with a nil Freezer.
+//
+// The after-copy hook also runs after an error or a cancellation, because it may have to release
+// a lock that the before-copy hook took.
+func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Freezer) error) (hooks Hooks, err error) {
+	began := time.Now()
+	prepared, err := pods.VolumeHook(ctx, ids, storage.AnnotationBeforeCopy)
+	hooks.Took = time.Since(began)
+	if err != nil {
+		err = fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err)
+	} else {
+		err = read(func(ctx context.Context, work func(context.Context) error) error {
+			return pods.FreezeVolumes(ctx, ids, replication.DefaultMaxFreeze, work)
+		})
+		if errors.Is(err, replication.ErrFreeze) && prepared {
+			err = read(nil)
+		}
+	}
+	began = time.Now()
+	if after := runAfter(ctx, pods, ids); after != nil {
+		hooks.AfterErr = fmt.Errorf("%s: %w", storage.AnnotationAfterCopy, after)
+	}
+	hooks.Took += time.Since(began)
+	return hooks, err
+}
+
+func runAfter(ctx context.Context, pods Pods, ids []string) error {
+	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() {
+		select {
+		case <-time.After(afterGrace):
+			cancel()
+		case <-detached.Done():
+		}
+	})()
+	_, err := pods.VolumeHook(detached, ids, storage.AnnotationAfterCopy)
+	return err
+}

@@ -1,0 +1,160 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/skein-dev/skein/internal/atomicfile"
+)
+
+// The replicas of a group are committed in two phases. Each reception first makes its changes
+// durable in a file named preparedPrefix+token. The last one then creates the commit record, a
+// file named commitPrefix+token. A prepared file counts if and only if its record exists.
+const (
+	preparedPrefix = "prepared-" // in the directory of a replica
+	commitPrefix   = ".commit-"  // in copiesDir
+)
+
+// errAborted is the result for the other members when one member of a group fails.
+var errAborted = errors.New("another volume of the group was not replicated")
+
+// A commitRef identifies the group transfer that a connection belongs to.
+type commitRef struct {
+	Token string `json:"token"`
+	Size  int    `json:"size"` // number of members
+}
+
+// A groupCommit decides whether the receptions of one group transfer take effect.
+type groupCommit struct {
+	store   *Store
+	token   string
+	decided chan struct{}
+
+	mu      sync.Mutex
+	missing int   // members that are not prepared yet
+	err     error // set before decided is closed; nil means committed
+	done    bool
+}
+
+// join returns the commit of a group transfer, and a function that the reception must call when
+// it ends. A member that ends before the decision aborts the group.
+func (s *Store) join(ref commitRef) (g *groupCommit, leave func(), err error) {
+	if plainName(ref.Token) != nil || strings.ContainsAny(ref.Token, `*?[\`) || ref.Size < 1 {
+		return nil, nil, errForeign
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g = s.commits[ref.Token]; g == nil {
+		g = &groupCommit{store: s, token: ref.Token, decided: make(chan struct{}), missing: ref.Size}
+		s.commits[ref.Token] = g
+	}
+	// The sender greets all members before it sends data, and gives up when one greeting fails.
+	// So no member can be prepared in a commit that was created after another member left.
+	return g, func() {
+		_ = g.abort()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.commits, ref.Token)
+	}, nil
+}
+
+// abort ends an undecided commit, and returns the decision.
+func (g *groupCommit) abort() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.done {
+		g.decide(errAborted)
+	}
+	return g.err
+}
+
+func (g *groupCommit) decide(err error) {
+	g.err, g.done = err, true
+	close(g.decided)
+}
+
+// prepared reports that one member is prepared, and waits for the decision. It returns nil if
+// the group is committed.
+func (g *groupCommit) prepared(ctx context.Context) error {
+	g.mu.Lock()
+	if g.missing--; g.missing == 0 && !g.done {
+		g.store.step("commit the group")
+		// If this fails the record may still exist. That is safe, because no member removes its
+		// prepared file without checking for the record.
+		g.decide(atomicfile.Write(g.store.commitRecord(g.token), nil))
+	}
+	g.mu.Unlock()
+	select {
+	case <-g.decided:
+	case <-ctx.Done():
+	}
+	return g.abort()
+}
+
+func (s *Store) commitRecord(token string) string {
+	return filepath.Join(s.dir, copiesDir, commitPrefix+token)
+}
+
+// resolve turns the prepared file of a replica into its redo file if the group was committed, and
+// removes it otherwise. The caller holds the replica, so the commit is decided.
+func (s *Store) resolve(id string) error {
+	entries, err := os.ReadDir(s.copy(id))
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	for _, e := range entries {
+		token, prepared := strings.CutPrefix(e.Name(), preparedPrefix)
+		if !prepared {
+			continue
+		}
+		s.step("resolve")
+		_, err := os.Lstat(s.commitRecord(token))
+		if err == nil {
+			err = os.Rename(s.copy(id, e.Name()), s.copy(id, redoFile))
+		} else if ignoreMissing(err) == nil {
+			err = os.Remove(s.copy(id, e.Name()))
+		}
+		if err == nil {
+			err = atomicfile.SyncDir(s.copy(id))
+		}
+		if err == nil {
+			err = s.dropRecord(token)
+		}
+		if err != nil {
+			return fmt.Errorf("resolve the group commit of volume %s: %w", id, err)
+		}
+	}
+	return nil
+}
+
+// dropRecord removes a commit record if no prepared file depends on it.
+func (s *Store) dropRecord(token string) error {
+	// Another member may have renamed its prepared file without having synced yet.
+	replicas, err := os.ReadDir(filepath.Join(s.dir, copiesDir))
+	if err != nil {
+		return err
+	}
+	var renamed []string
+	for _, e := range replicas {
+		if !e.IsDir() {
+			continue
+		}
+		if _, err := os.Lstat(s.copy(e.Name(), preparedPrefix+token)); err == nil || ignoreMissing(err) != nil {
+			return err
+		}
+		if _, err := os.Lstat(s.copy(e.Name(), redoFile)); err == nil {
+			renamed = append(renamed, e.Name())
+		}
+	}
+	for _, id := range renamed {
+		if err := ignoreMissing(atomicfile.SyncDir(s.copy(id))); err != nil {
+			return err
+		}
+	}
+	return ignoreMissing(os.Remove(s.commitRecord(token)))
+}

@@ -1,0 +1,230 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// A Member is one volume of a Group.
+type Member struct {
+	ID string
+	// Generation is the generation that the local volume must have. Data of another owner is
+	// never sent.
+	Generation int64
+}
+
+// A Freezer pauses everything that writes to a group, calls work, and resumes the writers. It
+// returns the error of work, or its own.
+type Freezer func(ctx context.Context, work func(context.Context) error) error
+
+// A Group is a consistency group: local volumes that are replicated as of one point in time.
+// The receiver commits all of them or none.
+type Group struct {
+	Members []Member
+	// Freeze is called at most once, and only if files are still changing. Its work reads the
+	// changes since the previous pass and sends nothing. If nil, the volumes are read once, as
+	// they are.
+	Freeze Freezer
+	// Await, if not nil, returns when nothing writes to the volumes any more. It is called when
+	// both sides are ready. The volumes are then read once, without writeback.
+	Await func(ctx context.Context) error
+	// MaxFreeze limits the work of Freeze for all members together; 0 means DefaultMaxFreeze. If
+	// the work needs longer, Send fails with ErrFreeze, if possible before freezing.
+	MaxFreeze time.Duration
+	// Rate limits the bytes per second for all members together; 0 means no limit.
+	Rate int64
+	// Progress, if not nil, is called about once per megabyte sent, and every few seconds while
+	// either side is working. Calls do not overlap.
+	Progress func(Progress)
+}
+
+// DefaultMaxFreeze is the longest time for which Pods are frozen.
+const DefaultMaxFreeze = 3 * time.Second
+
+// Progress describes a running transfer, summed over the members of its group.
+type Progress struct {
+	Pass  int   // starts at 1
+	Sent  int64 // bytes sent
+	Read  int64 // bytes of files read in this pass
+	Total int64 // last known size of the volumes; 0 if unknown
+}
+
+// A Report is the result of replicating one volume.
+type Report struct {
+	Copy   Copy          // the state of the replica
+	Passes int           // passes while the Pods were running
+	Sent   int64         // bytes sent
+	Frozen time.Duration // duration of Freeze; 0 if it was not called
+}
+
+// Send replicates a group. conns[i] leads to the Receive call for g.Members[i], and all of those
+// calls must use the same Store. Send returns when every replica is durable and was read back.
+// If it fails, the replicas are either all at their previous point in time or all at the new one.
+// It always closes conns and returns one report per member.
+func (s *Store) Send(ctx context.Context, conns []io.ReadWriteCloser, g Group) ([]Report, error) {
+	closeAll := func() {
+		for _, conn := range conns {
+			_ = conn.Close()
+		}
+	}
+	defer closeAll()
+	defer context.AfterFunc(ctx, closeAll)()
+	done := make(chan struct{})
+	defer close(done)
+
+	t := &transfer{Group: g, progress: make([]Progress, len(g.Members))}
+	if g.Rate > 0 {
+		t.limit = rate.NewLimiter(rate.Limit(g.Rate), frameSize)
+	}
+	if len(g.Members) > 1 {
+		t.commit = &commitRef{Token: rand.Text(), Size: len(g.Members)}
+	}
+	reports := make([]Report, len(g.Members))
+	for i := range g.Members {
+		w, err := s.newSending(t, i, conns[i], done)
+		if err != nil {
+			return reports, err
+		}
+		t.members = append(t.members, w)
+	}
+	err := t.run(ctx)
+	for i, w := range t.members {
+		w.saveIndex()
+		reports[i] = w.report
+	}
+	if ctx.Err() != nil && err != nil {
+		err = errors.Join(context.Cause(ctx), err)
+	}
+	return reports, err
+}
+
+// A transfer is one call of Send.
+type transfer struct {
+	Group
+	members []*sending
+	limit   *rate.Limiter
+	commit  *commitRef // nil for a single volume
+
+	mu       sync.Mutex
+	progress []Progress // by member
+}
+
+func (t *transfer) reportProgress(member int, p Progress) {
+	if t.Progress == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.progress[member] = p
+	var sum Progress
+	for _, p := range t.progress {
+		sum = Progress{max(sum.Pass, p.Pass), sum.Sent + p.Sent, sum.Read + p.Read, sum.Total + p.Total}
+	}
+	t.Progress(sum)
+}
+
+func (t *transfer) run(ctx context.Context) error {
+	for _, w := range t.members {
+		if err := w.greet(ctx); err != nil {
+			return err
+		}
+	}
+	if t.Await != nil {
+		if err := t.Await(ctx); err != nil {
+			return err
+		}
+	}
+	at, err := t.passes(ctx)
+	if err != nil {
+		return err
+	}
+	// The members finish concurrently, because no receiver answers before all are prepared.
+	errs := make([]error, len(t.members))
+	var wg sync.WaitGroup
+	for i, w := range t.members {
+		wg.Go(func() {
+			defer w.conn.Close() // after an error, this aborts the other receivers
+			errs[i] = w.finish(ctx, at)
+		})
+	}
+	wg.Wait()
+	for _, err := range errs {
+		if err != nil && !errors.Is(err, errAborted) {
+			return err
+		}
+	}
+	return cmp.Or(errs...)
+}
+
+const (
+	mostPasses = 6       // while the Pods run
+	littleLeft = 4 << 20 // bytes that a pass may read or send for the final pass to follow
+)
+
+// passes reads the volumes until everything sent describes one point in time, and returns that
+// time. A pass covers all members before the next begins.
+func (t *transfer) passes(ctx context.Context) (time.Time, error) {
+	for n := 1; ; n++ {
+		began := time.Now()
+		var sum passResult
+		for _, w := range t.members {
+			r, err := w.livePass(ctx)
+			if err != nil {
+				return began, err
+			}
+			sum = passResult{sum.changed || r.changed, sum.read + r.read, sum.sent + r.sent, sum.took + r.took}
+		}
+		if t.Freeze == nil || t.Await != nil || !sum.changed {
+			// No file has changed since an earlier pass read it, so all files had that content
+			// when this pass began.
+			return began, nil
+		}
+		// The first pass reads the changes of minutes, later ones what changes constantly.
+		if n > 1 && (n >= mostPasses || sum.read <= littleLeft || sum.sent <= littleLeft) {
+			return t.frozenPass(ctx, sum)
+		}
+	}
+}
+
+// frozenPass reads the last changes while the writers are paused, and sends them afterwards.
+func (t *transfer) frozenPass(ctx context.Context, previous passResult) (time.Time, error) {
+	limit := cmp.Or(max(t.MaxFreeze, 0), DefaultMaxFreeze)
+	if previous.took > limit {
+		return time.Time{}, fmt.Errorf("%w: reading the %d MiB in files that change constantly takes %v, and %v are allowed",
+			ErrFreeze, previous.read>>20, previous.took.Round(time.Millisecond), limit)
+	}
+	spools := make([]*spool, len(t.members))
+	for i, w := range t.members {
+		spools[i] = &spool{dir: w.store.dir, limit: spoolInMemory / len(t.members)}
+		defer spools[i].close()
+	}
+	var at time.Time
+	began := time.Now()
+	err := t.Freeze(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w: reading the changes took longer than %v", ErrFreeze, limit))
+		defer cancel()
+		at = time.Now()
+		for i, w := range t.members {
+			if err := w.scanInto(ctx, &scan{frozen: true}, spools[i].put); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	frozen := time.Since(began)
+	for i, w := range t.members {
+		w.report.Frozen = frozen
+		if err == nil {
+			err = spools[i].each(func(b []byte) error { return w.content(ctx, frameRecords, b) })
+		}
+	}
+	return at, err
+}
