@@ -199,12 +199,28 @@ func (u *update) removePods() error {
 		if err != nil {
 			return err
 		}
-		if stopped && r.broken {
+		if stopped && r.broken && u.nodeAtFault(r.pod) {
 			u.noteDownBefore(r.pod.Node)
 		}
 	}
 	u.out.HeldBy(u.budgets, u.row.Key, held, func() { u.Queue.Add(u.row.Key) })
 	return nil
+}
+
+// nodeAtFault reports whether a broken Pod is more likely explained by its node than by its revision.
+// Only then may the update ignore a failure on that node. Otherwise each bad revision would excuse
+// the node that the previous one broke, and go on to break another.
+func (u *update) nodeAtFault(p *cache.Pod) bool {
+	rev := u.revisions.Named(revisionOf(p))
+	switch {
+	case rev == nil:
+		return false
+	case rev.Status.Healthy != nil, isDownBefore(rev.Revision, p.Node):
+		return true
+	case slices.ContainsFunc(u.revisions.All, func(r *workload.Revision) bool { return r.Status.Healthy != nil }):
+		return false // another revision has run on every node
+	}
+	return hasPod(u.sites, func(other *cache.Pod) bool { return other.Ready && revisionOf(other) == rev.Name })
 }
 
 // isDownBefore tells whether the Pod of a node was broken when it was replaced by one of a revision.
