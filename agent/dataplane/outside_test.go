@@ -153,3 +153,15 @@ func TestAProgramThatListensIsNamedByItsPod(t *testing.T) {
 		}
 	})
 }
+
+func TestSourceRangesApplyToTheNodePort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		s := balanced()
+		s.Spec.Ports[0].NodePort, s.Spec.LoadBalancerSourceRanges = 30080, []string{"203.0.113.0/24"}
+		w.put(s)
+		w.eventually("the node port is restricted", "[203.0.113.0/24]", func() any {
+			return fmt.Sprint(w.table.Config().Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 30080}].Sources)
+		})
+	})
+}

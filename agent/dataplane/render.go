@@ -41,6 +41,9 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 		}
 		if outer := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.own(outer) { //nolint:gosec // validated
 			outside := one
+			if networking.Balanced(s.Service) { // another load balancer connects from its own addresses
+				outside.Sources = networking.SourceRanges(s.Service)
+			}
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 				outside.Endpoints, outside.Keep, outside.Silent = here, true, true
 			}
