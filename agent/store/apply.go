@@ -62,6 +62,9 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 		if set.manifests, err = s.withSystemNamespaces(manifests); err != nil {
 			return nil, err
 		}
+		if services {
+			s.serviceIPs.applied = poolsIn(manifests)
+		}
 		if set.allowed == nil {
 			set.given = set.manifests
 		}
@@ -122,7 +125,7 @@ func (s *Store) planApply(set *applySet) error {
 		return err
 	}
 	for i := range set.out.Objects {
-		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass, s.warnTwoWriters} {
+		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.warnMetalLB, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass, s.warnTwoWriters} {
 			told, err := tell(set, i)
 			if err != nil {
 				return err

@@ -108,20 +108,37 @@ func (a *serviceIPs) openPorts(svc *corev1.Service, me string) error {
 	return nil
 }
 
-// pools are the addresses that Services may have beside those of the cluster and its nodes, with
-// the names of their AddressPools.
+// pools maps the addresses of all AddressPools to the pools' names. It includes the pools of the
+// current transaction, so that one file can hold a pool and the Services that use it.
 func (a *serviceIPs) pools() (map[netip.Addr]string, error) {
-	out := map[netip.Addr]string{}
+	pools := slices.Clone(a.applied)
 	for _, row := range a.store().List(object.KindAddressPool, "", "") {
+		if slices.ContainsFunc(a.applied, func(p *object.AddressPool) bool { return p.Name == row.Key.Name }) {
+			continue
+		}
 		p, err := object.Decode[object.AddressPool](row)
 		if err != nil {
 			return nil, err
 		}
+		pools = append(pools, p)
+	}
+	out := map[netip.Addr]string{}
+	for _, p := range pools {
 		for _, addr := range networking.PoolAddresses(p) {
 			out[addr] = p.Name
 		}
 	}
 	return out, nil
+}
+
+func poolsIn(manifests []manifest.Manifest) []*object.AddressPool {
+	var out []*object.AddressPool
+	for i := range manifests {
+		if p, is := manifests[i].Object.(*object.AddressPool); is {
+			out = append(out, p)
+		}
+	}
+	return out
 }
 
 // checkPooled refuses addresses that are of no AddressPool, or that another Service has.

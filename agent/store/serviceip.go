@@ -24,9 +24,10 @@ import (
 type serviceIPs struct {
 	mu        sync.Mutex
 	allocated allocations
-	pending   map[string]string // what the transaction that is being made has given out; nil: there is none
-	leaving   []string          // Services that it deletes, as ownerOf names them: what they have is free
-	hostPorts map[string]string // of Pods, for this transaction; nil: nobody has asked yet
+	pending   map[string]string     // what the transaction that is being made has given out; nil: there is none
+	leaving   []string              // Services that it deletes, as ownerOf names them: what they have is free
+	hostPorts map[string]string     // of Pods, for this transaction; nil: nobody has asked yet
+	applied   []*object.AddressPool // pools that the transaction writes
 	store     func() *state.Store
 	now       func() time.Time
 	turns     bool // every node knows of Services that wait for a port of another
@@ -43,6 +44,7 @@ func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, err
 			return nil, err
 		}
 		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
+		a.applied = nil
 		a.turns = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortTurn
 		return plan()
 	})
@@ -92,6 +94,7 @@ func (a *serviceIPs) allocate(svc *corev1.Service) error {
 	if err != nil {
 		return err
 	}
+	a.honourMetalLB(svc, me, pools)
 	if err := a.checkPooled(svc, me, pools); err != nil {
 		return err
 	}

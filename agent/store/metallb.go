@@ -1,0 +1,86 @@
+package store
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
+)
+
+// metalLBPrefixes are the prefixes of MetalLB's annotations, the current one first.
+var metalLBPrefixes = []string{"metallb.io/", "metallb.universe.tf/"}
+
+// metalLBAddresses is the name of the one MetalLB annotation that is honoured.
+const metalLBAddresses = "loadBalancerIPs"
+
+// metalLBAddress returns the first IPv4 address that a Service requests by annotation.
+func metalLBAddress(svc *corev1.Service) (netip.Addr, bool) {
+	for _, prefix := range metalLBPrefixes {
+		for text := range strings.SplitSeq(svc.Annotations[prefix+metalLBAddresses], ",") {
+			if addr, err := netip.ParseAddr(strings.TrimSpace(text)); err == nil && addr.Is4() {
+				return addr, true
+			}
+		}
+	}
+	return netip.Addr{}, false
+}
+
+// honourMetalLB copies the address of MetalLB's annotation to spec.loadBalancerIP, if it is a free
+// pool address and the request does not set another one. It refuses nothing, because earlier releases
+// accepted any value; warnMetalLB reports the rest.
+func (a *serviceIPs) honourMetalLB(svc *corev1.Service, me string, pools map[netip.Addr]string) {
+	addr, ok := metalLBAddress(svc)
+	if !ok || !networking.Balanced(svc) || pools[addr] == "" || a.owner(addr.String(), me) != "" {
+		return
+	}
+	if current := svc.Spec.LoadBalancerIP; current == "" || slices.Contains(a.allocated.held[object.KeyOf(svc)].keys, current) {
+		svc.Spec.LoadBalancerIP = addr.String()
+	}
+}
+
+// warnMetalLB returns a warning for each MetalLB annotation of a Service that has no effect.
+func (s *Store) warnMetalLB(set *applySet, i int) ([]string, error) {
+	svc, is := set.out.Objects[i].(*corev1.Service)
+	if !is || svc.Spec.LoadBalancerClass != nil {
+		return nil, nil
+	}
+	var out []string
+	for _, key := range slices.Sorted(maps.Keys(svc.Annotations)) {
+		for _, prefix := range metalLBPrefixes {
+			name, found := strings.CutPrefix(key, prefix)
+			if !found {
+				continue
+			}
+			if why := metalLBIgnored(svc, name, svc.Annotations[key]); why != "" {
+				out = append(out, fmt.Sprintf("service %q: annotation %s %s", svc.Name, key, why))
+			}
+		}
+	}
+	return out, nil
+}
+
+// metalLBIgnored explains why an annotation has no effect, or returns "" if it is honoured.
+func metalLBIgnored(svc *corev1.Service, name, value string) string {
+	switch {
+	case !networking.Balanced(svc):
+		return "is ignored: the Service is not of type LoadBalancer"
+	case name == "allow-shared-ip":
+		return "is ignored: each Service gets its own address; to share one, list all ports in one Service"
+	case name != metalLBAddresses:
+		return "is ignored; request an address of an AddressPool with spec.loadBalancerIP"
+	}
+	requested := strings.Split(strings.ReplaceAll(value, " ", ""), ",")
+	switch current := svc.Spec.LoadBalancerIP; {
+	case current == "" || !slices.Contains(requested, current):
+		return fmt.Sprintf("is ignored: %q must be a free IPv4 address of an AddressPool, and spec.loadBalancerIP must not name another; see \"skein get addresspools\"", value)
+	case len(requested) > 1:
+		return "is honoured only for " + current + ": a Service has one IPv4 address"
+	}
+	return ""
+}
