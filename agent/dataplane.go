@@ -125,7 +125,7 @@ func (a *Agent) leaseAddresses(ctx context.Context, wanted, released []lease.Cla
 	var claims []*skeinv1.AddressClaim
 	for i, list := range [][]lease.Claim{released, wanted} {
 		for _, c := range list {
-			claims = append(claims, &skeinv1.AddressClaim{Address: c.Addr.String(), Generation: c.Generation, Held: c.Held, Released: i == 0})
+			claims = append(claims, &skeinv1.AddressClaim{Address: c.Addr.String(), Generation: c.Generation, Held: c.Held, Released: i == 0, Conflict: c.Conflict})
 		}
 	}
 	granted, err := a.cluster.LeaseAddresses(ctx, claims)

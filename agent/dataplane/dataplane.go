@@ -73,6 +73,9 @@ type Floating interface {
 	Drop(addr netip.Addr) error
 	Addresses() ([]netip.Addr, error)
 	Announce(addr netip.Addr) error
+	Probe(addr netip.Addr) (conflict net.HardwareAddr, err error) // blocks for a fraction of a second
+	Subnets() ([]netip.Prefix, error)
+	Gateways(ignore netip.Prefix) ([]netip.Addr, error)
 	Remove() error
 }
 

@@ -32,6 +32,9 @@ type floating struct {
 	news    notify.Signal
 	began   time.Time
 
+	networks hostNetworks
+	prober   conflictProber
+
 	mu    sync.Mutex
 	share *share // nil: the log was not read yet
 
@@ -52,7 +55,9 @@ type announcement struct {
 func newFloating(machine Floating, ask func(context.Context, []lease.Claim, []lease.Claim) ([]netip.Addr, error), log *slog.Logger) *floating {
 	return &floating{
 		machine: machine, ask: ask, log: log, news: notify.New(), began: time.Now(),
-		leases: lease.NewAddressHolder(), here: map[netip.Addr]uint64{}, announced: map[netip.Addr]announcement{},
+		networks: hostNetworks{machine: machine, log: log},
+		prober:   conflictProber{machine: machine, log: log, probes: map[netip.Addr]*probe{}},
+		leases:   lease.NewAddressHolder(), here: map[netip.Addr]uint64{}, announced: map[netip.Addr]announcement{},
 	}
 }
 
@@ -67,6 +72,7 @@ func (f *floating) set(s share) {
 // again has the neighbours told anew where this machine's addresses are: its link was away, or
 // is another.
 func (f *floating) again() {
+	f.networks.invalidate()
 	f.mu.Lock()
 	if f.share != nil {
 		f.share.again = true
@@ -80,6 +86,7 @@ func (f *floating) run(ctx context.Context) error {
 	if f.machine == nil || f.ask == nil {
 		return nil
 	}
+	defer f.prober.running.Wait()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for {
@@ -109,6 +116,7 @@ func (f *floating) since() time.Duration { return time.Since(f.began) }
 // step does what is due and returns when to look again.
 func (f *floating) step(ctx context.Context, now share) time.Duration {
 	released := f.letGo(now)
+	f.prober.retain(now.mine)
 	if len(now.mine)+len(released) == 0 {
 		if len(now.others) == 0 {
 			return time.Hour
@@ -125,6 +133,7 @@ func (f *floating) step(ctx context.Context, now share) time.Duration {
 			delete(f.announced, c.Addr)
 		}
 		wanted[i].Held = f.leases.Had(c.Addr)
+		wanted[i].Conflict, _ = f.prober.result(c)
 	}
 	sent := f.since()
 	call, cancel := context.WithTimeout(ctx, lease.AddressAnswer)
@@ -135,7 +144,7 @@ func (f *floating) step(ctx context.Context, now share) time.Duration {
 	}
 	wait := lease.AddressRenew
 	for _, c := range wanted {
-		if slices.Contains(granted, c.Addr) && f.leases.Granted(f.since(), sent, c) {
+		if slices.Contains(granted, c.Addr) && f.mayHold(now, c) && f.leases.Granted(f.since(), sent, c) {
 			f.hold(c, sent)
 		} else if _, here := f.here[c.Addr]; !here {
 			wait = askSoon
@@ -145,6 +154,17 @@ func (f *floating) step(ctx context.Context, now share) time.Duration {
 		f.announce(addr)
 	}
 	return wait
+}
+
+// mayHold reports whether a granted address may be configured, and starts a probe if one is due. A
+// new address waits for its probe. One that is in service does not, so that failover stays fast.
+func (f *floating) mayHold(now share, c lease.Claim) bool {
+	if now.unprobed[c.Addr] {
+		return true
+	}
+	f.prober.startIfDue(c)
+	conflict, done := f.prober.result(c)
+	return !now.unverified[c.Addr] || done && conflict == ""
 }
 
 // letGo takes addresses away that are not this machine's, and returns those that it had.

@@ -107,10 +107,10 @@ func samePeers(a, b []loadbalancer.Peer) bool {
 	})
 }
 
-// NodeAddresses are what the cluster has to know of how this machine is reached, beside its
-// address: the ports that programs of it have, and whether answers may be handed over here.
+// NodeAddresses returns the extra entries of this node's status.addresses: its subnets and gateways,
+// whether it accepts returned replies, and the ports that its programs listen on.
 func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
-	var out []corev1.NodeAddress
+	out := t.floating.networks.list()
 	t.mu.Lock()
 	returns, blocks := t.begun && t.cfg.Key == nil && t.cfg.Table.Returns(), t.model.nodes[t.cfg.Node].blocks
 	t.mu.Unlock()

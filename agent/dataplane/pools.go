@@ -44,12 +44,13 @@ func serviceNamed(text string) state.Key {
 	return state.Key{Kind: object.KindService, Namespace: namespace, Name: name}
 }
 
-// uses are the addresses of pools that a Service has.
+// uses returns the pool addresses of a Service. Like floating it omits unverified addresses, whose
+// traffic may be meant for another host.
 func (m *model) uses(key state.Key) []object.AddressUse {
 	var out []object.AddressUse
 	for _, p := range m.pools {
 		for _, u := range p.Status.Uses {
-			if u.Service == key.Namespace+"/"+key.Name {
+			if u.Service == key.Namespace+"/"+key.Name && !u.Unverified {
 				out = append(out, u)
 			}
 		}
@@ -62,7 +63,9 @@ func (m *model) floating() []netip.Addr {
 	out := []netip.Addr{}
 	for _, p := range m.pools {
 		for _, u := range p.Status.Uses {
-			out = append(out, u.Address)
+			if !u.Unverified {
+				out = append(out, u.Address)
+			}
 		}
 	}
 	slices.SortFunc(out, netip.Addr.Compare)
@@ -74,11 +77,14 @@ type share struct {
 	mine   []lease.Claim         // that the node is to have
 	others map[netip.Addr]uint64 // all else, with the generation by which another has it
 	again  bool                  // neighbours are to be told anew where those are
+
+	unverified map[netip.Addr]bool // of mine, those that must pass a probe first
+	unprobed   map[netip.Addr]bool // of mine, those whose pool has turned probes off
 }
 
 // pooled is the share of a node.
 func (m *model) pooled(node string) share {
-	out := share{others: map[netip.Addr]uint64{}}
+	out := share{others: map[netip.Addr]uint64{}, unverified: map[netip.Addr]bool{}, unprobed: map[netip.Addr]bool{}}
 	for _, p := range m.pools {
 		for _, a := range networking.PoolAddresses(p) {
 			out.others[a] = 0
@@ -88,6 +94,7 @@ func (m *model) pooled(node string) share {
 		for _, u := range p.Status.Uses {
 			if u.Node == node {
 				out.mine = append(out.mine, lease.Claim{Addr: u.Address, Generation: u.Generation})
+				out.unverified[u.Address], out.unprobed[u.Address] = u.Unverified, !networking.Probed(p)
 			} else {
 				out.others[u.Address] = u.Generation
 			}

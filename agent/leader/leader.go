@@ -297,7 +297,7 @@ func (l *Leader) LeaseAddresses(ctx context.Context, node string, claims []*skei
 		if err != nil {
 			continue // nobody has it
 		}
-		one := lease.Claim{Addr: addr, Generation: c.GetGeneration(), Held: c.GetHeld()}
+		one := lease.Claim{Addr: addr, Generation: c.GetGeneration(), Held: c.GetHeld(), Conflict: c.GetConflict()}
 		if c.GetReleased() {
 			released = append(released, one)
 		} else {

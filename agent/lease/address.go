@@ -24,11 +24,13 @@ const (
 // A Claim is a request of a node for an address, which the log says is its.
 type Claim struct {
 	Addr netip.Addr
-	// Generation counts the nodes that the log has given the address to.
+	// Generation increases whenever the log gives the address to a node. It never restarts.
 	Generation uint64
 	// Held is the generation of the node's last lease, 0 if it had none. Who asks for an address
 	// may let it have run out; who lets an address go has it.
 	Held uint64
+	// Conflict is the MAC address of another host that answered the node's last probe, or empty.
+	Conflict string
 }
 
 // An AddressTable is what a leader knows of the leases of addresses in one term.

@@ -172,21 +172,21 @@ func TestAnAddressAtTwoNodesIsFound(t *testing.T) {
 func TestANodeOfAnEarlierBuildIsGivenItsTime(t *testing.T) {
 	table := NewAddressTable(epoch)
 	table.Wait = AddressWaitBefore
-	if table.Ask(epoch.Add(AddressWait), Claim{floating, 2, 0}) || !table.Ask(epoch.Add(AddressWaitBefore), Claim{floating, 2, 0}) {
+	if table.Ask(epoch.Add(AddressWait), Claim{Addr: floating, Generation: 2, Held: 0}) || !table.Ask(epoch.Add(AddressWaitBefore), Claim{Addr: floating, Generation: 2, Held: 0}) {
 		t.Error("an address that such a node may still answer at is given at once, or not later")
 	}
 }
 
 func TestANewLeaderLetsAnAddressWhereItIs(t *testing.T) {
 	table := NewAddressTable(epoch)
-	held, other := Claim{floating, 3, 3}, Claim{netip.MustParseAddr("192.0.2.51"), 3, 2}
+	held, other := Claim{Addr: floating, Generation: 3, Held: 3}, Claim{Addr: netip.MustParseAddr("192.0.2.51"), Generation: 3, Held: 2}
 	if !table.Ask(epoch, held) {
 		t.Error("who has an address under the last leader loses it under the next")
 	}
 	if table.Ask(epoch, other) || !table.Ask(epoch.Add(AddressWait), other) {
 		t.Error("an address that another may still have is given at once, or not later")
 	}
-	again := Claim{other.Addr, 4, 3}
+	again := Claim{Addr: other.Addr, Generation: 4, Held: 3}
 	table.Release(epoch.Add(AddressWait), again)
 	if !table.Ask(epoch.Add(AddressWait), again) {
 		t.Error("a node waits for an address that was let go")

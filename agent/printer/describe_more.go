@@ -266,7 +266,7 @@ func (d *description) node(n *corev1.Node) error {
 	var listening []string
 	for _, a := range n.Status.Addresses {
 		switch a.Type {
-		case networking.AddressReturn: // is of the nodes among themselves
+		case networking.AddressReturn, networking.AddressSubnet, networking.AddressGateway: // internal
 		case networking.AddressListener:
 			listening = append(listening, a.Address)
 		default:

@@ -5,6 +5,7 @@ package floating
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -251,3 +252,50 @@ func TestNeighboursAreTold(t *testing.T) {
 
 // arpProtocol is ETH_P_ARP with the highest byte first, as sockets of packets want it.
 const arpProtocol = 0x0608
+
+func TestProbeFindsAnotherHost(t *testing.T) {
+	onMachine(t, func(m *Machine) {
+		// The other end of the link moves to a second namespace, which lasts until its input ends.
+		host := exec.Command("cat")
+		host.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
+		input, err := host.StdinPipe()
+		if err == nil {
+			err = host.Start()
+		}
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer host.Wait()
+		defer input.Close()
+		sh(t, fmt.Sprintf(`ip link set far address 02:00:00:00:00:07 netns %[1]d
+			nsenter -t %[1]d -n sh -ec 'ip link set far up; ip addr add 192.0.2.7/24 dev far; ip addr add 198.51.100.7/24 dev far'`, host.Process.Pid))
+		// The link may need a moment to come up.
+		for deadline := time.Now().Add(eventTimeout); ; {
+			mac, err := m.Probe(netip.MustParseAddr("192.0.2.7"))
+			if mac.String() == "02:00:00:00:00:07" {
+				break
+			}
+			if time.Now().After(deadline) {
+				t.Errorf("Probe of the other host's address = %v, %v", mac, err)
+				return
+			}
+		}
+		for what, addr := range map[string]string{"a free address": "192.0.2.8", "a routed address": "198.51.100.7"} {
+			if mac, err := m.Probe(netip.MustParseAddr(addr)); mac != nil || err != nil {
+				t.Errorf("Probe of %s = %v, %v; want no conflict", what, mac, err)
+			}
+		}
+	})
+}
+
+func TestSubnetsAndGateways(t *testing.T) {
+	onMachine(t, func(m *Machine) {
+		sh(t, "ip addr add 192.0.2.50/32 dev eth0; ip route add default via 192.0.2.254; ip route add 10.64.1.0/24 via 192.0.2.2")
+		subnets, err1 := m.Subnets()
+		gateways, err2 := m.Gateways(netip.MustParsePrefix("10.64.0.0/12"))
+		if got, want := fmt.Sprint(subnets, gateways, err1, err2), "[192.0.2.1/24] [192.0.2.254] <nil> <nil>"; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	})
+}

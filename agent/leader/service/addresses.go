@@ -38,23 +38,35 @@ type reply struct {
 	reason string // why it has not all; empty if it has
 }
 
-// assign decides who has which address, and which node answers there. It depends on its
-// arguments alone. Who has an address keeps it as long as it wants it; what is free goes to
-// the Service that has waited longest. A node keeps an address as long as it fits; failed are
-// addresses whose node has not asked for them in time.
-func assign(pools []pool, demands []demand, nodes []holder, had []object.AddressUse, taken map[netip.Addr]string, failed map[netip.Addr]bool) ([]object.AddressUse, map[string]reply) {
-	demands = slices.Clone(demands)
+// An assignment is the input of assign.
+type assignment struct {
+	pools    []pool
+	demands  []demand
+	nodes    []holder
+	had      []object.AddressUse
+	excluded map[netip.Addr]string // addresses that must not be used, each with the reason
+	failed   map[netip.Addr]bool   // addresses whose node has not renewed its lease in time
+	// index is the index of the log. A new use starts at the next generation above it, which exceeds
+	// every earlier generation of the address because each of those took a log entry.
+	index uint64
+}
+
+// assign decides which Service has which address, and which node answers for it. It is a pure
+// function. A Service keeps its address as long as it requests it, and a free address goes to the
+// Service that has waited longest. A node keeps an address as long as it fits.
+func assign(in assignment) ([]object.AddressUse, map[string]reply) {
+	pools, demands := in.pools, slices.Clone(in.demands)
 	slices.SortStableFunc(demands, func(a, b demand) int { return cmp.Or(a.since.Compare(b.since), strings.Compare(a.service, b.service)) })
 	offered := map[netip.Addr]bool{}
 	for _, p := range pools {
 		for _, a := range p.addrs {
-			offered[a] = taken[a] == ""
+			offered[a] = in.excluded[a] == ""
 		}
 	}
 	before := map[netip.Addr]object.AddressUse{}
 	owner := map[netip.Addr]string{}
 	extra := map[string]netip.Addr{} // of those who want any
-	for _, u := range had {
+	for _, u := range in.had {
 		i := slices.IndexFunc(demands, func(d demand) bool { return d.service == u.Service })
 		if before[u.Address] = u; i < 0 || !offered[u.Address] || owner[u.Address] != "" {
 			continue
@@ -72,8 +84,8 @@ func assign(pools []pool, demands []demand, nodes []holder, had []object.Address
 		r := reply{}
 		for _, a := range d.exact {
 			switch who := owner[a]; {
-			case taken[a] != "":
-				r.reason = fmt.Sprintf("%s is the address of node %s", a, taken[a])
+			case in.excluded[a] != "":
+				r.reason = in.excluded[a]
 			case !offered[a]:
 				r.reason = fmt.Sprintf("%s is in no AddressPool", a)
 			case who != "" && who != d.service:
@@ -98,11 +110,18 @@ func assign(pools []pool, demands []demand, nodes []holder, had []object.Address
 			owner[a] = d.service
 			r.addrs = append(r.addrs, a)
 		} else {
-			r.reason = "no address is free: " + poolsText(pools)
+			r.reason = "no address is free: " + poolsText(pools, in.excluded)
 		}
 		replies[d.service] = r
 	}
-	return place(demands, nodes, before, owner, failed), replies
+	for _, p := range pools {
+		for _, a := range p.addrs {
+			if _, used := before[a]; !used && owner[a] != "" {
+				before[a] = object.AddressUse{Generation: in.index, Unverified: true}
+			}
+		}
+	}
+	return place(demands, in.nodes, before, owner, in.failed), replies
 }
 
 func firstFree(pools []pool, offered map[netip.Addr]bool, owner map[netip.Addr]string) (netip.Addr, bool) {
@@ -116,10 +135,21 @@ func firstFree(pools []pool, offered map[netip.Addr]bool, owner map[netip.Addr]s
 	return netip.Addr{}, false
 }
 
-func poolsText(pools []pool) string {
+// poolsText explains why no address is free.
+func poolsText(pools []pool, excluded map[netip.Addr]string) string {
+	const maxReasons = 3
 	out := make([]string, len(pools))
 	for i, p := range pools {
 		out[i] = fmt.Sprintf("AddressPool %s has %d, and all are taken", p.name, len(p.addrs))
+		var reasons []string
+		for _, a := range p.addrs {
+			if why := excluded[a]; why != "" && len(reasons) < maxReasons {
+				reasons = append(reasons, why)
+			}
+		}
+		if len(reasons) > 0 {
+			out[i] += " (" + strings.Join(reasons, "; ") + ")"
+		}
 	}
 	return strings.Join(out, ", ")
 }

@@ -30,7 +30,9 @@ type history struct {
 func (h *history) step() map[string]reply {
 	h.now = h.now.Add(time.Second)
 	var replies map[string]reply
-	h.uses, replies = assign(h.pools, slices.Collect(maps.Values(h.demands)), h.nodes, h.uses, nil, h.failed)
+	h.uses, replies = assign(assignment{
+		pools: h.pools, demands: slices.Collect(maps.Values(h.demands)), nodes: h.nodes, had: h.uses, failed: h.failed, index: uint64(h.now.Unix()),
+	})
 	return replies
 }
 
@@ -76,6 +78,7 @@ func (h *history) change(t *rapid.T) {
 func TestWhoHasAnAddressKeepsIt(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		h := someHistory(t)
+		highest := map[netip.Addr]uint64{}
 		for range rapid.IntRange(1, 30).Draw(t, "steps") {
 			before := map[netip.Addr]object.AddressUse{}
 			for _, u := range h.uses {
@@ -89,6 +92,10 @@ func TestWhoHasAnAddressKeepsIt(t *testing.T) {
 					t.Fatalf("%s is given twice: %v", u.Address, h.uses)
 				}
 				now[u.Address] = u
+				if u.Node != "" && u.Node != before[u.Address].Node && u.Generation <= highest[u.Address] {
+					t.Fatalf("%s goes to %s with generation %d, after %d", u.Address, u.Node, u.Generation, highest[u.Address])
+				}
+				highest[u.Address] = max(highest[u.Address], u.Generation)
 			}
 			for a, u := range before {
 				if _, wants := h.demands[u.Service]; wants && now[a].Service != u.Service {

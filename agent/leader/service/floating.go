@@ -2,6 +2,7 @@ package service
 
 import (
 	"context"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -42,16 +43,6 @@ func (w *Controller) poolChanged(key state.Key, row *state.Row) error {
 	return nil
 }
 
-// poolList lists the pools by name. The cache is locked.
-func (w *Controller) poolList() []pool {
-	out := make([]pool, 0, len(w.pools))
-	for name, p := range w.pools {
-		out = append(out, pool{name, networking.PoolAddresses(p)})
-	}
-	slices.SortFunc(out, func(a, b pool) int { return strings.Compare(a.name, b.name) })
-	return out
-}
-
 // reconcileAddresses writes which Service has which address of the pools, and which node answers
 // there.
 func (w *Controller) reconcileAddresses(ctx context.Context, _ state.Key) error {
@@ -67,15 +58,59 @@ func (w *Controller) reconcileAddresses(ctx context.Context, _ state.Key) error 
 	return err
 }
 
+// writeUses assigns the addresses once. It returns true if it must run again soon.
 func (w *Controller) writeUses(ctx context.Context) (again bool, err error) {
-	w.Cache.Lock()
-	pools := w.poolList()
-	if len(pools) == 0 {
-		w.replies = nil
-		w.Cache.Unlock()
+	// The pools come from the store and not from the cache, which may lack the last assignment.
+	in := assignment{index: w.Store.Index()}
+	var objects []*object.AddressPool
+	known := conflicts{}
+	for _, row := range w.Store.List(object.KindAddressPool, "", "") {
+		p, err := object.Decode[object.AddressPool](row)
+		if err != nil {
+			return false, err
+		}
+		objects = append(objects, p)
+	}
+	slices.SortFunc(objects, func(a, b *object.AddressPool) int { return strings.Compare(a.Name, b.Name) })
+	for _, p := range objects {
+		in.pools = append(in.pools, pool{p.Name, networking.PoolAddresses(p)})
+		in.had = append(in.had, p.Status.Uses...)
+		for _, c := range p.Status.Conflicts {
+			known[c.Address] = c
+		}
+	}
+	if len(objects) == 0 {
+		w.setReplies(nil)
 		return false, nil
 	}
-	var demands []demand
+	if in.nodes, in.excluded, err = w.holders(); err != nil {
+		return false, err
+	}
+	in.demands, in.failed = w.demands(), w.failed(in.had)
+	var found []object.AddressUse
+	w.leases.Lock()
+	in.had, found = known.update(in.had, w.leases.asked, w.Now())
+	w.leases.Unlock()
+	known.exclude(&in, w.Now())
+
+	uses, replies := assign(in)
+	if err := w.putUses(ctx, objects, in.pools, uses, known); err != nil {
+		return false, err
+	}
+	withholdUnverified(replies, uses, known)
+	w.setReplies(replies)
+	for _, u := range found {
+		w.warnConflict(u.Service, known[u.Address])
+	}
+	waiting := slices.ContainsFunc(in.demands, func(d demand) bool { return replies[d.service].reason != "" })
+	return len(uses) > 0 || waiting && len(known) > 0, nil
+}
+
+// demands returns the Services' requests for pool addresses.
+func (w *Controller) demands() []demand {
+	w.Cache.Lock()
+	defer w.Cache.Unlock()
+	var out []demand
 	for key, s := range w.services {
 		d := demand{service: key.Namespace + "/" + key.Name, exact: networking.PoolWants(s), since: s.CreationTimestamp.Time}
 		d.any = networking.Balanced(s) && s.Spec.LoadBalancerIP == "" && !networking.OnNodes(s, true)
@@ -83,35 +118,70 @@ func (w *Controller) writeUses(ctx context.Context) (again bool, err error) {
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 				d.near = w.nodesWith(s)
 			}
-			demands = append(demands, d)
+			out = append(out, d)
 		}
 	}
-	var had []object.AddressUse
-	for _, p := range pools {
-		had = append(had, w.pools[p.name].Status.Uses...)
-	}
-	w.Cache.Unlock()
+	return out
+}
+
+// holders returns the nodes, and the addresses that their networks reserve, each with the reason.
+func (w *Controller) holders() ([]holder, map[netip.Addr]string, error) {
 	nodes, err := w.nodesFor(&corev1.Service{})
 	if err != nil {
-		return false, err
+		return nil, nil, err
 	}
-	taken, holders := map[netip.Addr]string{}, make([]holder, 0, len(nodes))
+	var holders []holder
+	var objects []*corev1.Node
 	for _, n := range nodes {
-		taken[n.addr] = n.node.Name
 		holders = append(holders, holder{n.node.Name, n.ready && n.stays && networking.LetsIn(n.node)})
+		objects = append(objects, n.node)
 	}
-	uses, replies := assign(pools, demands, holders, had, taken, w.failed(had))
+	reserved := networking.ReservedAddresses(objects)
+	for addr, what := range reserved {
+		reserved[addr] = addr.String() + " is " + what
+	}
+	return holders, reserved, nil
+}
+
+// withholdUnverified removes the addresses that have not passed their probe from the replies.
+func withholdUnverified(replies map[string]reply, uses []object.AddressUse, known conflicts) {
+	for _, u := range uses {
+		if !u.Unverified {
+			continue
+		}
+		r := replies[u.Service]
+		r.addrs = slices.DeleteFunc(r.addrs, func(a netip.Addr) bool { return a == u.Address })
+		if c, retried := known[u.Address]; retried && r.reason == "" {
+			r.reason = c.String()
+		}
+		replies[u.Service] = r
+	}
+}
+
+// setReplies stores the replies, and queues the Services if any has changed.
+func (w *Controller) setReplies(replies map[string]reply) {
 	w.Cache.Lock()
-	changed := !sameReplies(w.replies, replies)
-	w.replies = replies
-	if changed {
-		for _, d := range demands {
-			namespace, name, _ := strings.Cut(d.service, "/")
-			w.outside.Add(state.Key{Kind: object.KindService, Namespace: namespace, Name: name})
+	defer w.Cache.Unlock()
+	if !sameReplies(w.replies, replies) {
+		for service := range replies {
+			w.outside.Add(serviceKey(service))
 		}
 	}
+	w.replies = replies
+}
+
+func serviceKey(service string) state.Key {
+	namespace, name, _ := strings.Cut(service, "/")
+	return state.Key{Kind: object.KindService, Namespace: namespace, Name: name}
+}
+
+func (w *Controller) warnConflict(service string, c networking.AddressConflict) {
+	w.Cache.Lock()
+	s := w.services[serviceKey(service)]
 	w.Cache.Unlock()
-	return len(uses) > 0, w.putUses(ctx, pools, uses)
+	if s != nil {
+		w.Events.Add(controller.NewEvent(controller.AboutObject(s), corev1.EventTypeWarning, "AddressConflict", c.String()))
+	}
 }
 
 // nodesWith are the nodes that have Pods of a Service that are ready. The cache is locked.
@@ -137,31 +207,24 @@ func sameReplies(a, b map[string]reply) bool {
 	return true
 }
 
-// putUses writes them to the pools that have the addresses, in one transaction.
-func (w *Controller) putUses(ctx context.Context, pools []pool, uses []object.AddressUse) error {
+// putUses writes the uses and conflicts to the pools that have the addresses, in one transaction.
+func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool, pools []pool, uses []object.AddressUse, known conflicts) error {
 	var ops []*logv1.Op
 	written := map[netip.Addr]bool{}
-	for _, p := range pools {
-		row, there := w.Store.Get(state.Key{Kind: object.KindAddressPool, Name: p.name})
-		if !there {
-			continue
-		}
-		obj, err := object.Decode[object.AddressPool](row)
-		if err != nil {
-			return err
-		}
-		var its []object.AddressUse
+	for i, p := range pools {
+		status := networking.AddressPoolStatus{Conflicts: known.of(p)}
 		for _, u := range uses {
 			if !written[u.Address] && slices.Contains(p.addrs, u.Address) {
 				written[u.Address] = true
-				its = append(its, u)
+				status.Uses = append(status.Uses, u)
 			}
 		}
-		if slices.Equal(obj.Status.Uses, its) {
+		obj := objects[i]
+		if slices.Equal(obj.Status.Uses, status.Uses) && slices.Equal(obj.Status.Conflicts, status.Conflicts) {
 			continue
 		}
-		obj.Status.Uses = its
-		op, err := object.Put(obj, row.Version)
+		obj.Status = status
+		op, err := object.Put(obj, object.Version(obj))
 		if err != nil {
 			return err
 		}
@@ -187,7 +250,7 @@ func (w *Controller) failed(uses []object.AddressUse) map[netip.Addr]bool {
 	out, now := map[netip.Addr]bool{}, time.Now()
 	for _, u := range uses {
 		if last := w.leases.asked[u.Address]; last.generation != u.Generation {
-			w.leases.asked[u.Address] = asked{u.Generation, now} // it has just got it
+			w.leases.asked[u.Address] = asked{generation: u.Generation, at: now} // it has just got it
 		} else if u.Node != "" && now.Sub(last.at) > failedAfter && w.addresses().Free(now, u.Address) {
 			out[u.Address] = true
 		}
@@ -225,7 +288,14 @@ func (w *Controller) LeaseAddresses(ctx context.Context, node string, claims []l
 		if u := uses[c.Addr]; u.Node != node || u.Generation != c.Generation {
 			continue
 		}
-		w.leases.asked[c.Addr] = asked{c.Generation, now}
+		next := asked{generation: c.Generation, at: now, held: c.Held == c.Generation}
+		if mac, err := net.ParseMAC(c.Conflict); err == nil {
+			next.conflict = mac.String()
+		}
+		if last := w.leases.asked[c.Addr]; last.held != next.held || last.conflict != next.conflict {
+			w.floating.Add(controller.Everything)
+		}
+		w.leases.asked[c.Addr] = next
 		if w.addresses().Ask(now, c) {
 			granted = append(granted, c.Addr)
 		}

@@ -61,6 +61,7 @@ func TestAnAddressStaysWithItsNodeAndItsService(t *testing.T) {
 			}
 		}
 		held := first.Generation
+		first.Unverified = false // the first renewal verifies it
 		for range 40 {
 			if !leaseAddress(w, first, held) {
 				t.Error("it is not renewed")

@@ -161,8 +161,13 @@ func fromPool(s *corev1.Service, have pooled) ([]corev1.LoadBalancerIngress, met
 			out = append(out, corev1.LoadBalancerIngress{IP: a.String(), IPMode: &mode})
 		}
 	}
-	if s.Spec.LoadBalancerIP == "" && len(have.addrs) > 0 {
-		s.Spec.LoadBalancerIP = have.addrs[len(have.addrs)-1].String() // after those that it names
+	if s.Spec.LoadBalancerIP == "" {
+		named := networking.PoolWants(s)
+		if i := slices.IndexFunc(have.addrs, func(a netip.Addr) bool { return !slices.Contains(named, a) }); i >= 0 {
+			s.Spec.LoadBalancerIP = have.addrs[i].String()
+		} else {
+			out = nil // with an ingress and no loadBalancerIP, it would count as reached on the nodes
+		}
 	}
 	c := metav1.Condition{Type: networking.ServiceReachable, Status: metav1.ConditionTrue, Reason: networking.ReasonReached, Message: "clients outside reach it at addresses of a pool"}
 	switch {

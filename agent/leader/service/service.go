@@ -65,6 +65,8 @@ type addressLeases struct {
 type asked struct {
 	generation uint64
 	at         time.Time
+	held       bool   // the node has configured the address
+	conflict   string // the MAC address of another host that answers for it, or empty
 }
 
 func New(t *controller.Term, acks *Acks) *Controller {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
@@ -35,15 +36,40 @@ type AddressPoolSpec struct {
 // AddressPoolStatus says who has which of them.
 type AddressPoolStatus struct {
 	Uses []AddressUse `json:"uses,omitempty"`
+	// Conflicts lists the addresses that another host answered for when they were last probed.
+	Conflicts []AddressConflict `json:"conflicts,omitempty"`
 }
+
+// An AddressConflict is an address of a pool that a host outside the cluster uses.
+type AddressConflict struct {
+	Address netip.Addr  `json:"address"`
+	MAC     string      `json:"mac"` // of that host
+	Seen    metav1.Time `json:"seen"`
+}
+
+// String describes the conflict.
+func (c AddressConflict) String() string {
+	return fmt.Sprintf("%s is in use by another host (%s)", c.Address, c.MAC)
+}
+
+// AnnotationProbe turns off the ARP probes of a pool's addresses if it is "false". It is for
+// networks whose router answers ARP for every address.
+const AnnotationProbe = "skein.dev/probe"
+
+// Probed reports whether nodes probe the addresses of a pool for conflicts.
+func Probed(p *AddressPool) bool { return p.Annotations[AnnotationProbe] != "false" }
 
 // An AddressUse is an address that a Service has, and the node that answers there.
 type AddressUse struct {
 	Address netip.Addr `json:"address"`
 	Service string     `json:"service"`        // namespace/name
 	Node    string     `json:"node,omitempty"` // empty: none may
-	// Generation counts the nodes that the address was given to.
+	// Generation increases whenever the address is given to a node. It never restarts, even if the
+	// Service or the pool is recreated, because nodes reject leases of earlier generations.
 	Generation uint64 `json:"generation"`
+	// Unverified is set until the node has probed the address and found no conflict. Until then
+	// the address is not announced, and the Service does not show it.
+	Unverified bool `json:"unverified,omitempty"`
 }
 
 // AddressPoolKind describes AddressPools.
@@ -51,10 +77,10 @@ func AddressPoolKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "AddressPool", APIVersion: kind.Group, Short: "pool", Manifest: true, Since: FormatLoadBalancer,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
-		Without: "Selectable Default Immutable PodTemplate Scale Index Health RestoreStatus Explain",
+		Without: "Selectable Default Immutable PodTemplate Scale Index RestoreStatus Explain",
 		Fields:  []schema.Rule{schema.Accept("spec.addresses"), schema.ClusterSets("status")},
 	}, kind.Parts[AddressPool]{
-		Columns: poolColumns, Validate: validatePool,
+		Columns: poolColumns, Validate: validatePool, Health: poolHealth,
 		Spec:   func(p *AddressPool) any { return &p.Spec },
 		Status: func(next, old *AddressPool) { next.Status = old.Status },
 	})
@@ -67,6 +93,20 @@ var poolColumns = []kind.ColumnOf[AddressPool]{
 		return fmt.Sprintf("%d/%d", len(p.Status.Uses), len(PoolAddresses(p)))
 	}},
 	{Name: kind.ColumnAge, Cell: func(p *AddressPool, _ *kind.TableOptions) string { return kind.Stamp(p.CreationTimestamp.Time) }},
+}
+
+// poolHealth reports conflicts. A conflict is a problem only if a Service has the address.
+func poolHealth(p *AddressPool, _ func() []*corev1.Pod) kind.Health {
+	var out kind.Health
+	for _, c := range p.Status.Conflicts {
+		i := slices.IndexFunc(p.Status.Uses, func(u AddressUse) bool { return u.Address == c.Address && !u.Unverified })
+		if i < 0 {
+			out.Notes = append(out.Notes, fmt.Sprintf("addresspool %s: %s and is skipped; remove it from the pool", p.Name, c))
+			continue
+		}
+		out.Problems = append(out.Problems, fmt.Sprintf("service %s: %s, which may receive its requests; change the address of the host or of the Service", p.Status.Uses[i].Service, c))
+	}
+	return out
 }
 
 // maxPool bounds the addresses of one pool.
@@ -193,5 +233,6 @@ func (p *AddressPool) DeepCopyObject() runtime.Object {
 	out := *p
 	p.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	out.Spec.Addresses, out.Status.Uses = slices.Clone(p.Spec.Addresses), slices.Clone(p.Status.Uses)
+	out.Status.Conflicts = slices.Clone(p.Status.Conflicts)
 	return &out
 }

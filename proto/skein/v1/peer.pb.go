@@ -1436,6 +1436,7 @@ type AddressClaim struct {
 	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // by which the log gives it to a node
 	Held          uint64                 `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`             // the generation of the lease that the caller has, or had until now; 0: none
 	Released      bool                   `protobuf:"varint,4,opt,name=released,proto3" json:"released,omitempty"`     // the caller has taken the address away
+	Conflict      string                 `protobuf:"bytes,5,opt,name=conflict,proto3" json:"conflict,omitempty"`      // MAC address of another host that answers ARP for the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1496,6 +1497,13 @@ func (x *AddressClaim) GetReleased() bool {
 		return x.Released
 	}
 	return false
+}
+
+func (x *AddressClaim) GetConflict() string {
+	if x != nil {
+		return x.Conflict
+	}
+	return ""
 }
 
 type LeaseResponse struct {
@@ -2479,14 +2487,15 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x0eReportResponse\"X\n" +
 	"\fLeaseRequest\x12\x12\n" +
 	"\x04pods\x18\x01 \x03(\tR\x04pods\x124\n" +
-	"\taddresses\x18\x02 \x03(\v2\x16.skein.v1.AddressClaimR\taddresses\"x\n" +
+	"\taddresses\x18\x02 \x03(\v2\x16.skein.v1.AddressClaimR\taddresses\"\x94\x01\n" +
 	"\fAddressClaim\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\x12\n" +
 	"\x04held\x18\x03 \x01(\x04R\x04held\x12\x1a\n" +
-	"\breleased\x18\x04 \x01(\bR\breleased\"G\n" +
+	"\breleased\x18\x04 \x01(\bR\breleased\x12\x1a\n" +
+	"\bconflict\x18\x05 \x01(\tR\bconflict\"G\n" +
 	"\rLeaseResponse\x12\x18\n" +
 	"\agranted\x18\x01 \x03(\tR\agranted\x12\x1c\n" +
 	"\taddresses\x18\x02 \x03(\tR\taddresses\"\xac\x01\n" +

@@ -1,0 +1,83 @@
+package dataplane
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skein-dev/skein/agent/lease"
+)
+
+// sharedLink is a host on whose link another host may answer probes, and a leader that grants all.
+type sharedLink struct {
+	Floating
+
+	mu       sync.Mutex
+	other    net.HardwareAddr
+	held     bool
+	conflict string // in the last claim
+}
+
+func (l *sharedLink) Addresses() ([]netip.Addr, error) { return nil, nil }
+func (l *sharedLink) Announce(netip.Addr) error        { return nil }
+
+func (l *sharedLink) Hold(netip.Addr) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.held = true
+	return nil
+}
+
+func (l *sharedLink) Probe(netip.Addr) (net.HardwareAddr, error) {
+	time.Sleep(time.Second)
+	return l.other, nil
+}
+
+func (l *sharedLink) ask(_ context.Context, wanted, _ []lease.Claim) ([]netip.Addr, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conflict = wanted[0].Conflict
+	return []netip.Addr{wanted[0].Addr}, nil
+}
+
+func TestANewAddressIsProbedBeforeItIsUsed(t *testing.T) {
+	t.Parallel()
+	addr, other := netip.MustParseAddr("192.0.2.50"), net.HardwareAddr{2, 0, 0, 0, 0, 7}
+	for name, tt := range map[string]struct {
+		other                  net.HardwareAddr
+		unverified, unprobed   bool
+		heldAtOnce, heldAtLast bool
+		conflict               string
+	}{
+		"new and free":          {unverified: true, heldAtLast: true},
+		"new and in use":        {unverified: true, other: other, conflict: other.String()},
+		"failover and in use":   {other: other, heldAtOnce: true, heldAtLast: true, conflict: other.String()},
+		"probes are turned off": {unverified: true, unprobed: true, other: other, heldAtOnce: true, heldAtLast: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			link := &sharedLink{other: tt.other}
+			f := newFloating(link, link.ask, slog.New(slog.DiscardHandler))
+			f.set(share{
+				mine:       []lease.Claim{{Addr: addr, Generation: 1}},
+				unverified: map[netip.Addr]bool{addr: tt.unverified}, unprobed: map[netip.Addr]bool{addr: tt.unprobed},
+			})
+			go f.run(t.Context())
+			check := func(when string, held bool, conflict string) {
+				link.mu.Lock()
+				defer link.mu.Unlock()
+				if link.held != held || link.conflict != conflict {
+					t.Errorf("%s, %s the probe: held %t with conflict %q, want %t and %q", name, when, link.held, link.conflict, held, conflict)
+				}
+			}
+			time.Sleep(500 * time.Millisecond)
+			check("during", tt.heldAtOnce, "")
+			time.Sleep(time.Second)
+			check("after", tt.heldAtLast, tt.conflict)
+		})
+	}
+}

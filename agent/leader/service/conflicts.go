@@ -1,0 +1,75 @@
+package service
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
+)
+
+// conflictRetry is how long an address is not handed out after another host answered for it.
+const conflictRetry = 30 * time.Second
+
+// conflicts are the pool addresses that other hosts answer for.
+type conflicts map[netip.Addr]networking.AddressConflict
+
+// update applies the probe results that nodes have sent with their lease requests. It returns the
+// uses that remain, and those that have a new conflict.
+//
+// An unverified address with a conflict is released, so that its Service can get another one. An
+// address that is in service stays, because clients depend on it.
+func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]asked, now time.Time) (kept, found []object.AddressUse) {
+	for _, u := range uses {
+		switch report := reports[u.Address]; {
+		case report.generation != u.Generation:
+		case report.conflict != "":
+			isNew := c[u.Address].MAC != report.conflict
+			if isNew {
+				found = append(found, u)
+			}
+			if isNew || u.Unverified {
+				c[u.Address] = networking.AddressConflict{Address: u.Address, MAC: report.conflict, Seen: controller.Stamp(now)}
+			}
+			if u.Unverified {
+				continue
+			}
+		case report.held:
+			u.Unverified = false
+			delete(c, u.Address)
+		}
+		kept = append(kept, u)
+	}
+	return kept, found
+}
+
+// exclude adds the unused addresses with a recent conflict to in.excluded. Those with an older one
+// move to the end of their pool, so that they are probed again only when they are needed.
+func (c conflicts) exclude(in *assignment, now time.Time) {
+	for addr, conflict := range c {
+		inUse := slices.ContainsFunc(in.had, func(u object.AddressUse) bool { return u.Address == addr })
+		if !inUse && in.excluded[addr] == "" && now.Sub(conflict.Seen.Time).Abs() < conflictRetry {
+			in.excluded[addr] = conflict.String()
+		}
+	}
+	if len(c) == 0 {
+		return
+	}
+	for _, p := range in.pools {
+		slices.SortStableFunc(p.addrs, func(a, b netip.Addr) int { return c[a].Seen.Compare(c[b].Seen.Time) })
+	}
+}
+
+// of returns the conflicts of a pool, sorted by address.
+func (c conflicts) of(p pool) []networking.AddressConflict {
+	var out []networking.AddressConflict
+	for _, addr := range slices.SortedFunc(maps.Keys(c), netip.Addr.Compare) {
+		if slices.Contains(p.addrs, addr) {
+			out = append(out, c[addr])
+		}
+	}
+	return out
+}
