@@ -193,7 +193,7 @@ func (a *Agent) openConsensus() error {
 	a.disk.TouchEvery(a.touchPace)
 	a.volumesDisk.TouchEvery(a.touchPace)
 	a.replica = consensus.NewReplica(consensus.ReplicaConfig{
-		Path: filepath.Join(a.cfg.DataDir, "replica"), Source: a.cluster.Source, Logger: a.log, Writes: a.disk.Write,
+		Path: filepath.Join(a.cfg.DataDir, replicaFile), Source: a.cluster.Source, Logger: a.log, Writes: a.disk.Write,
 		Selectors: []state.Selector{
 			{Kind: object.KindNode},
 			{Kind: object.KindImage},
@@ -313,6 +313,7 @@ func (a *Agent) assemble() error {
 	a.raft.Lead(a.seed)
 	a.raft.Lead(a.format.Raise)
 	a.raft.Lead(a.duties.Run)
+	a.raft.Lead(a.api.ReplicateImages)
 	return nil
 }
 

@@ -91,6 +91,7 @@ func (f *fake) PushImage(_ context.Context, stream skeinv1connect.ImageServicePu
 		f.mu.Unlock()
 	}
 	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: &skeinv1.ImportImageResponse{
+		Warnings:   []string{"image app:v3 is only on n1"},
 		References: []string{first.GetStart().GetReference()}, Node: "n1",
 	}}})
 }

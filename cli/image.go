@@ -75,6 +75,7 @@ func (s *session) importImage(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	s.printUploadWarnings(response)
 	for _, reference := range response.GetReferences() {
 		if c.Bool("quiet") {
 			fmt.Fprintln(s.stdout, clean(reference))
@@ -83,6 +84,13 @@ func (s *session) importImage(c *cli.Context) error {
 		}
 	}
 	return nil
+}
+
+// printUploadWarnings prints the warnings of an import or a push.
+func (s *session) printUploadWarnings(response *skeinv1.ImportImageResponse) {
+	for _, text := range response.GetWarnings() {
+		fmt.Fprintf(s.stderr, "warning: %s\n", clean(text))
+	}
 }
 
 // meter tells how much of a file has been sent.

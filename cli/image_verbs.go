@@ -36,7 +36,7 @@ skein image pull nginx:1.27 --node n2`,
 			UsageText: `skein image push app:v3                   from this machine's docker or podman
 skein image push app:v3 -f app.tar        from what "docker save" wrote
 docker save app:v3 | skein image push app:v3 -f -`,
-			Description: "Only layers that no node has are sent. The file is the output of \"docker save\", or a tar with an OCI layout; plain or gzip.",
+			Description: "Only layers that no node has are sent, and the image is kept on two nodes. The file is the output of \"docker save\", or a tar with an OCI layout; plain or gzip.",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "the `FILE`, or - for standard input"},
 				&cli.StringFlag{Name: "node", Usage: "the `NODE` to keep it on; else any"},
@@ -56,7 +56,7 @@ skein image rm web:v1 --force    though Pods use it: they run on with what they 
 skein image prune --older-than 168h     unused for a week
 skein image prune --all                 also what could not be pulled again`,
 			Flags: []cli.Flag{
-				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also images that were imported, of which this is the only copy"},
+				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also the last two copies of pushed and imported images"},
 				&cli.DurationFlag{Name: "older-than", Usage: "those alone that were not used for this `TIME`"},
 				&cli.BoolFlag{Name: "dry-run", Usage: "only say which"},
 			},

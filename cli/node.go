@@ -31,7 +31,7 @@ skein node ls -l topology.kubernetes.io/zone=a`,
 skein node rm n3 --force              with what runs on it
 skein node rm n3 --volumes            with the data of its volumes`,
 				Flags: []cli.Flag{
-					&cli.BoolFlag{Name: "force", Usage: "although it still has Pods"},
+					&cli.BoolFlag{Name: "force", Usage: "although it still has Pods, or the only copy of a pushed image"},
 					&cli.BoolFlag{Name: "volumes", Usage: "although it has the only copy of volumes: their data is lost"},
 				},
 				Action: s.removeNode,

@@ -65,6 +65,7 @@ func (s *session) pushImage(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	s.printUploadWarnings(last.GetDone())
 	var there int64
 	for _, e := range entries {
 		if e.GetDigest() != "" && len(e.GetData()) == 0 {

@@ -367,6 +367,10 @@ func (images) Fetch(context.Context, string, image.Descriptor, image.Fetcher, *i
 	return nil
 }
 
+func (images) Copy(context.Context, string, image.Descriptor, []string, image.Fetcher) error {
+	return nil
+}
+
 func (images) Config(context.Context, string) (image.Config, error) {
 	return image.Config{Entrypoint: []string{"/program"}, WorkingDir: "/"}, nil
 }

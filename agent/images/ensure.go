@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/images/copies"
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -265,8 +267,23 @@ func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, f
 	progress := &image.Progress{}
 	ask.Watch.Pulling(progress)
 	if err := i.store.Fetch(ctx, ref, desc, i.from(spec, origin), progress); err != nil {
-		return err
+		return i.explainMissing(spec, err)
 	}
 	i.Touched()
 	return nil
+}
+
+// explainMissing replaces the error of a blob that no node has with the nodes that the image is on.
+func (i *Images) explainMissing(spec object.ImageSpec, err error) error {
+	var missing *pull.NobodyError
+	if !errors.As(err, &missing) {
+		return err
+	}
+	switch holders := i.holders(spec); {
+	case len(holders) == 0:
+		return fmt.Errorf("the image has no registry and must be pushed again: %w", missing)
+	case !slices.ContainsFunc(holders, i.cfg.Peers.IsAlive):
+		return errors.New("the image is " + copies.OnlyOnDown(holders))
+	}
+	return err
 }

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/images/copies"
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -31,28 +32,30 @@ func (i *Images) Forget(ctx context.Context, img image.Image) error {
 	return errors.Join(errs...)
 }
 
-// Keeps tells whether an image has to stay on this machine. A workload may use it that
-// never pulls it; or it came by no registry, and of the machines that are there and have it
-// this is the one that keeps it. All find the same one, so that several that decide at once
-// do not each count on another.
+// Keeps reports whether garbage collection must leave an image on this node: a workload uses it with
+// imagePullPolicy Never, or this is one of the two copies of a pushed image.
 func (i *Images) Keeps(ctx context.Context, digest string) bool {
 	if i.unpulled(ctx, digest) {
 		return true
 	}
-	imported := false
-	for _, row := range i.cfg.Replica.Store().List(object.KindImage, "", "") {
-		img, err := object.Decode[object.Image](row)
-		imported = imported || err != nil || img.Spec.Digest == digest && !img.Spec.Registry
+	inv, err := copies.Read(i.cfg.Replica.Store())
+	if err != nil {
+		return true // it may be a pushed image
 	}
-	if !imported {
-		return false
+	img, pushed := inv.Image(digest)
+	return pushed && !inv.Surplus(img, i.cfg.Name, func(node string) bool {
+		return i.cfg.Peers.IsAlive(node) && i.whole(ctx, node, digest)
+	})
+}
+
+// Copy stores a complete copy of a pushed image, which it reads from sources or other nodes.
+func (i *Images) Copy(ctx context.Context, spec object.ImageSpec, sources []string) error {
+	desc := image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType, Size: spec.Size}
+	if err := i.store.Copy(ctx, spec.Reference, desc, spec.Manifests, pieces{pull.NewSource(peerBlobs{i}, nil, sources)}); err != nil {
+		return err
 	}
-	for _, name := range pull.Keepers(i.cfg.Name, i.holders(object.ImageSpec{Digest: digest}), digest) {
-		if i.cfg.Peers.IsAlive(name) && i.whole(ctx, name, digest) {
-			return false
-		}
-	}
-	return true
+	i.Touched()
+	return nil
 }
 
 // unpulled tells whether a workload names an image with imagePullPolicy Never, so that its next Pod here
@@ -111,7 +114,7 @@ func (i *Images) whole(ctx context.Context, name, digest string) bool {
 	return true
 }
 
-// Holds lists what is here, with its layers.
+// Holds lists the complete images of this node, with their layers.
 func (i *Images) Holds(ctx context.Context) ([]*skeinv1.HeldImage, error) {
 	list, err := i.store.List(ctx)
 	if err != nil {
@@ -119,6 +122,9 @@ func (i *Images) Holds(ctx context.Context) ([]*skeinv1.HeldImage, error) {
 	}
 	out := make([]*skeinv1.HeldImage, 0, len(list))
 	for _, img := range list {
+		if img.Incomplete {
+			continue
+		}
 		held := &skeinv1.HeldImage{Image: Entry(img)}
 		parts, err := i.store.Parts(ctx, img.Digest)
 		if err != nil && !errors.Is(err, image.ErrNotFound) {
@@ -174,6 +180,7 @@ func specsOf(list []image.Imported) []object.ImageSpec {
 	for _, img := range list {
 		out = append(out, object.ImageSpec{
 			Reference: img.Reference, Digest: img.Digest, MediaType: img.MediaType, Size: img.Size, Layers: layersOf(img.Parts),
+			Manifests: img.Manifests,
 		})
 	}
 	return out

@@ -19,6 +19,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -63,6 +64,7 @@ type Store interface {
 	Resolve(ctx context.Context, ref string) (image.Descriptor, error)
 	Has(ctx context.Context, digest string) bool
 	Fetch(ctx context.Context, ref string, desc image.Descriptor, from image.Fetcher, watch *image.Progress) error
+	Copy(ctx context.Context, ref string, desc image.Descriptor, manifests []string, from image.Fetcher) error
 	Config(ctx context.Context, digest string) (image.Config, error)
 	Mounts(ctx context.Context, key, digest string) ([]container.Mount, error)
 	Release(ctx context.Context, key string) error
@@ -173,25 +175,36 @@ func (i *Images) Collect(ctx context.Context) error {
 	return i.store.Collect(ctx)
 }
 
-// maxImagesTold bounds how many images a node tells the cluster of: those used last.
-const maxImagesTold = 100
+// maxImagesReported limits the images in a node's status to those that were used last. Pushed
+// images are exempt, because their copies are counted there.
+const maxImagesReported = 100
 
-// Present lists what this machine holds: each image by its names and its digest.
+// Present lists the complete images of this node for its status: each with its references, its
+// digest and, if it has several platforms, their manifests.
 func (i *Images) Present(ctx context.Context) ([]corev1.ContainerImage, error) {
 	list, err := i.store.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if len(list) > maxImagesTold {
+	list = slices.DeleteFunc(list, func(img image.Image) bool { return img.Incomplete })
+	if len(list) > maxImagesReported {
 		slices.SortStableFunc(list, func(a, b image.Image) int { return b.Used.Compare(a.Used) })
-		list = list[:maxImagesTold]
+		older := slices.DeleteFunc(list[maxImagesReported:], func(img image.Image) bool { return !i.isPushed(img.Digest) })
+		list = list[:maxImagesReported+len(older)]
 		slices.SortFunc(list, func(a, b image.Image) int { return strings.Compare(a.Digest, b.Digest) })
 	}
 	var out []corev1.ContainerImage
 	for _, img := range list {
-		out = append(out, corev1.ContainerImage{Names: append(img.References, img.Digest), SizeBytes: img.Size})
+		out = append(out, corev1.ContainerImage{Names: slices.Concat(img.References, []string{img.Digest}, img.Manifests), SizeBytes: img.Size})
 	}
 	return out, nil
+}
+
+func (i *Images) isPushed(digest string) bool {
+	return slices.ContainsFunc(i.cfg.Replica.Store().List(object.KindImage, "", kind.IndexDigest+digest), func(row *state.Row) bool {
+		img, err := object.Decode[object.Image](row)
+		return err != nil || !img.Spec.Registry
+	})
 }
 
 // Import keeps an archive that somebody has sent.

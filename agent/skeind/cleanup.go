@@ -24,6 +24,7 @@ skeind cleanup --keep-data --yes      end what runs here; the next start goes on
 			&cli.StringFlag{Name: "cgroup-parent", Value: "/skein", Hidden: true},
 			&cli.BoolFlag{Name: "keep-data", Usage: "leave the data directory, with which this machine stays in its cluster"},
 			&cli.BoolFlag{Name: "volumes", Usage: "remove persistent volumes, too, though their data may be nowhere else"},
+			&cli.BoolFlag{Name: "images", Usage: "remove pushed images that no other node has; --volumes implies it"},
 			&cli.BoolFlag{Name: "yes", Usage: "go ahead: the containers of this machine end, and its data is gone"},
 		},
 		Action: func(c *cli.Context) error {
@@ -35,6 +36,11 @@ skeind cleanup --keep-data --yes      end what runs here; the next start goes on
 			}
 			if !c.Bool("keep-data") && !c.Bool("volumes") {
 				if err := checkVolumes(c.Context, c.String("data-dir"), c.String("socket")); err != nil {
+					return err
+				}
+			}
+			if !c.Bool("keep-data") {
+				if err := checkImages(c.String("data-dir"), c.Bool("images") || c.Bool("volumes"), os.Stderr); err != nil {
 					return err
 				}
 			}

@@ -67,6 +67,9 @@ func (s *Store) write(ctx context.Context, r io.Reader, size int64, want digest.
 			return "", err
 		}
 		defer unlock()
+		if err := s.forgetIfLost(ctx, want); err != nil {
+			return "", err
+		}
 		ref = ingestRef(want)
 	}
 	w, err := s.content.Writer(ctx, content.WithRef(ref), content.WithDescriptor(ocispec.Descriptor{Digest: want, Size: size}))
@@ -110,6 +113,9 @@ func (s *Store) commit(ctx context.Context, w content.Writer, ref string, size i
 	got := w.Digest()
 	if want != "" && got != want {
 		return "", errors.Join(invalid("blob %s is damaged: its digest is %s", want, got), s.abort(ctx, ref))
+	}
+	if err := s.forgetIfLost(ctx, got); err != nil {
+		return "", errors.Join(err, s.abort(ctx, ref))
 	}
 	if err := w.Commit(ctx, size, want); err != nil && !errdefs.IsAlreadyExists(err) {
 		return "", errors.Join(fmt.Errorf("keep blob %s: %w", got, err), s.abort(ctx, ref))

@@ -127,7 +127,7 @@ func (s *Store) fetchLayers(plain, leased context.Context, t *tree, from Fetcher
 
 // fetchSmall returns a manifest or a configuration, having brought it here.
 func (s *Store) fetchSmall(ctx context.Context, d ocispec.Descriptor, from Fetcher) ([]byte, error) {
-	data, err := s.local(ctx, d)
+	data, err := s.readStored(ctx, d)
 	if err == nil {
 		_, err = s.writeJSON(ctx, data) // it is here: this puts it under our lease
 		return data, err

@@ -18,6 +18,9 @@ type Imported struct {
 	Reference string // in its familiar form
 	Descriptor
 	Parts []Descriptor // the blobs that it is made of
+	// Manifests are the sorted digests of the manifests and nested indexes below the root, if more
+	// than one platform is stored.
+	Manifests []string
 }
 
 // A tarball is what an archive held: its blobs are in the content store already.
@@ -30,8 +33,8 @@ type tarball struct {
 
 // Import takes in the images of an archive: what docker save writes, old or
 // new, or an OCI layout in a tar; plain or compressed by gzip or zstd. It reads
-// r once, to its end. Images for other platforms, images without a name and
-// whatever else is in the archive are not kept. An *InvalidError refuses the
+// r once, to its end. It keeps every complete platform of an index, but no
+// images without a name and nothing else in the archive. An *InvalidError refuses the
 // archive as a whole.
 func (s *Store) Import(ctx context.Context, r io.Reader) ([]Imported, error) {
 	ctx, release, err := s.lease(s.context(ctx))
@@ -63,12 +66,16 @@ func (s *Store) keepNamed(ctx context.Context, named []naming) ([]Imported, erro
 		if err != nil {
 			return nil, fmt.Errorf("image %s: %w", familiar(n.name), err)
 		}
+		manifests, err := s.keepPlatforms(ctx, n.root)
+		if err != nil {
+			return nil, fmt.Errorf("image %s: %w", familiar(n.name), err)
+		}
 		if err := s.record(ctx, n.name, t); err != nil {
 			return nil, err
 		}
 		list = append(list, Imported{Reference: familiar(n.name), Descriptor: Descriptor{
 			Digest: t.root.Digest.String(), MediaType: t.root.MediaType, Size: t.size(),
-		}, Parts: t.described()})
+		}, Parts: t.described(), Manifests: manifests})
 		s.log.Info("image imported", "image", familiar(n.name), "digest", t.root.Digest.String())
 	}
 	return list, nil

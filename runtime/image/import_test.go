@@ -184,8 +184,8 @@ func TestAnIndexMeansTheImageForThisPlatform(t *testing.T) {
 	if text := treeOf(t, mounted(t, s, "k", got[0].Digest))["bin/demo"]; text != "a program" {
 		t.Errorf("bin/demo is %q, want this platform's", text)
 	}
-	if s.Has(t.Context(), theirs.Digest.String()) {
-		t.Errorf("the other platform's image was kept")
+	if !s.Has(t.Context(), theirs.Digest.String()) {
+		t.Errorf("the other platform's image was not kept")
 	}
 }
 

@@ -35,6 +35,9 @@ func held(ctx, of context.Context) context.Context {
 
 // holdBlob puts a blob under ctx's lease and tells whether it is there.
 func (s *Store) holdBlob(ctx context.Context, d digest.Digest) (bool, error) {
+	if err := s.forgetIfLost(ctx, d); err != nil {
+		return false, err
+	}
 	return s.hold(ctx, leases.Resource{ID: d.String(), Type: "content"}, func() error {
 		_, err := s.content.Info(ctx, d)
 		return err

@@ -31,6 +31,10 @@ type Image struct {
 	// Used is when a name of it was last given or asked for, to the hour, by this
 	// machine's wall clock.
 	Used time.Time
+	// Incomplete is set if a blob that this node's platform needs is missing.
+	Incomplete bool
+	// Manifests lists the platforms that are stored completely, like Imported.Manifests.
+	Manifests []string
 }
 
 // labelSize on an image record holds Descriptor.Size, labelUsed when the name was
@@ -46,6 +50,7 @@ const usedWithin = time.Hour
 // record gives a tree its name, taking the name from another if need be. That one keeps
 // the name with its digest: who ran it may come back to it, and no registry may have it.
 func (s *Store) record(ctx context.Context, name string, t *tree) error {
+	defer s.blobStates.reset()
 	img := images.Image{
 		Name:   name,
 		Target: ocispec.Descriptor{Digest: t.root.Digest, MediaType: t.root.MediaType, Size: t.root.Size},
@@ -167,6 +172,9 @@ func (s *Store) List(ctx context.Context) ([]Image, error) {
 		list = append(list, *img)
 	}
 	slices.SortFunc(list, func(a, b Image) int { return strings.Compare(a.Digest, b.Digest) })
+	if err := s.checkBlobs(s.context(ctx), list); err != nil {
+		return nil, fmt.Errorf("list images: %w", err)
+	}
 	return list, nil
 }
 

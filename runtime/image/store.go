@@ -81,6 +81,9 @@ type Store struct {
 	growing   sync.Map              // by digest: *growth, of layers that are coming in
 	trees     treeCache
 
+	blobStates blobStates
+	forgetting sync.Mutex // makes the check and the deletion in forgetIfLost atomic
+
 	turns keyed
 	slots chan struct{} // one for each layer being unpacked
 	again time.Duration // before the second attempt at a blob

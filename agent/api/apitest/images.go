@@ -18,6 +18,8 @@ type Images struct {
 	Held      []*skeinv1.HeldImage
 	Removals  []*skeinv1.GiveUpImagesRequest
 	FailPulls bool
+	Copied    []string // references passed to Copy
+	CopyErr   error    // returned by Copy
 }
 
 func (s *Images) Holds(context.Context) ([]*skeinv1.HeldImage, error) { return s.Held, nil }
@@ -41,6 +43,11 @@ func (s *Images) ReadFrom(context.Context, string, string) (io.ReadCloser, error
 }
 
 func (s *Images) Touched() {}
+
+func (s *Images) Copy(_ context.Context, img object.ImageSpec, _ []string) error {
+	s.Copied = append(s.Copied, img.Reference)
+	return s.CopyErr
+}
 
 // push is an upload that lacks every entry except "sha256:here".
 type push struct {

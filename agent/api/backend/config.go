@@ -251,6 +251,8 @@ type Holdings interface {
 	Holds(ctx context.Context) ([]*skeinv1.HeldImage, error)
 	// PullHere brings an image here and tells how far it is, at the end for certain.
 	PullHere(ctx context.Context, ref string, tell func(*skeinv1.ImagePull) error) error
+	// Copy stores a complete copy of a pushed image that the nodes in sources have.
+	Copy(ctx context.Context, img object.ImageSpec, sources []string) error
 	// GiveUp takes images away, or only says which.
 	GiveUp(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error)
 	// BeginPush begins to take an archive in of which parts may be here.

@@ -75,6 +75,9 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the drain goes on; ask again to follow it", "node %s leads now instead of %s", to, name)
 		}
 	}
+	if err := d.copyImages(ctx, timeout); err != nil {
+		return err
+	}
 	return d.follow(ctx, timeout)
 }
 
@@ -163,7 +166,7 @@ type readDeployment struct {
 func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
 	watch := d.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod}, state.Selector{Kind: object.KindDeployment}, state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeState})
 	defer watch.Close()
-	timer := time.NewTimer(timeout)
+	timer := time.NewTimer(timeout - time.Since(d.begun))
 	defer timer.Stop()
 	for {
 		began := time.Now()

@@ -38,6 +38,13 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if err != nil {
 		return nil, err
 	}
+	lostImages, err := c.saveImages(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	if node, ok = c.Node(name); !ok { // re-read: copying may have taken a while
+		return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
+	}
 	lost := data.owned(name)
 	members, version, err := c.Cfg.Consensus.Members()
 	if err != nil {
@@ -74,7 +81,7 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if len(lost) > 0 {
 		message += "\nlost with it: the data of " + claimNames(lost) + "; a claim that is deleted and made again begins empty"
 	}
-	return &skeinv1.RemoveNodeResponse{Message: message + data.next(node, pods) + c.fewLeft()}, nil
+	return &skeinv1.RemoveNodeResponse{Message: message + lostImages + data.next(node, pods) + c.fewLeft()}, nil
 }
 
 // fewLeft says that too few nodes are left for the cluster to survive another failure, empty if they

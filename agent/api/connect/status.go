@@ -157,6 +157,11 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 	} else if why != "" {
 		o.Troubles = append(o.Troubles, why)
 	}
+	problems, notes, err := s.ImageStatus()
+	if err != nil {
+		return nil, err
+	}
+	o.Troubles, o.Notes = append(o.Troubles, problems...), append(o.Notes, notes...)
 	remains, err := s.remainsNotes()
 	if err != nil {
 		return nil, err

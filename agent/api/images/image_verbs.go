@@ -78,7 +78,11 @@ func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRe
 		res, err := c.Cfg.Peers.Images(node).HeldImages(ctx, &skeinv1.HeldImagesRequest{})
 		return res.GetImages(), err
 	})
-	out := &skeinv1.ListImagesResponse{Images: JoinImages(held), Silent: silent}
+	list, err := c.markPushed(JoinImages(held))
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.ListImagesResponse{Images: list, Silent: silent}
 	out.Text = DrawImages(out.GetImages(), req, c.Cfg.Now())
 	return out, nil
 }
@@ -124,29 +128,37 @@ func JoinImages(held map[string][]*skeinv1.HeldImage) []*skeinv1.ImageEntry {
 		slices.Sort(e.Nodes)
 		out = append(out, e)
 	}
-	slices.SortFunc(out, func(a, b *skeinv1.ImageEntry) int {
+	sortImages(out)
+	return out
+}
+
+func sortImages(list []*skeinv1.ImageEntry) {
+	slices.SortFunc(list, func(a, b *skeinv1.ImageEntry) int {
 		return cmp.Or(cmp.Compare(strings.Join(a.GetReferences(), " "), strings.Join(b.GetReferences(), " ")), cmp.Compare(a.GetDigest(), b.GetDigest()))
 	})
-	return out
 }
 
 func DrawImages(list []*skeinv1.ImageEntry, req *skeinv1.ListImagesRequest, now time.Time) []byte {
 	var out bytes.Buffer
 	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	if !req.GetNoHeaders() {
-		_, _ = fmt.Fprintln(w, "REFERENCE\tDIGEST\tSIZE\tSHARED\tNODES\tUSED")
+		_, _ = fmt.Fprintln(w, "REFERENCE\tDIGEST\tSIZE\tSHARED\tNODES\tUSED\tSTORED-ON")
 	}
 	for _, e := range list {
 		nodes := fmt.Sprint(len(e.GetNodes()))
 		if req.GetWide() {
-			nodes = strings.Join(e.GetNodes(), ",")
+			nodes = cmp.Or(strings.Join(e.GetNodes(), ","), "<none>")
+		}
+		used := "-"
+		if len(e.GetNodes()) > 0 {
+			used = duration.HumanDuration(max(0, now.Sub(time.Unix(e.GetUsedUnix(), 0))))
 		}
 		for _, ref := range e.GetReferences() {
 			if name, digest, earlier := strings.Cut(ref, "@"); earlier && !req.GetWide() {
 				ref = fmt.Sprintf("%s@%.19s", name, digest)
 			}
-			_, _ = fmt.Fprintf(w, "%s\t%.12s\t%.1fMB\t%.1fMB\t%s\t%s\n", ref, strings.TrimPrefix(e.GetDigest(), "sha256:"),
-				float64(e.GetSize())/1e6, float64(e.GetShared())/1e6, nodes, duration.HumanDuration(max(0, now.Sub(time.Unix(e.GetUsedUnix(), 0)))))
+			_, _ = fmt.Fprintf(w, "%s\t%.12s\t%.1fMB\t%.1fMB\t%s\t%s\t%s\n", ref, strings.TrimPrefix(e.GetDigest(), "sha256:"),
+				float64(e.GetSize())/1e6, float64(e.GetShared())/1e6, nodes, used, storedOn(e))
 		}
 	}
 	_ = w.Flush()

@@ -3,7 +3,6 @@ package images
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -27,8 +26,8 @@ type importStream interface {
 	Receive() (*skeinv1.ImportImageRequest, error)
 }
 
-// ImportImage keeps an archive's images on one node, from where the others
-// take them, and tells the cluster what their names mean from now on.
+// ImportImage stores the images of an archive on one node, records their references, and copies them
+// to a second node.
 func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterServiceImportImageServerStream) (*skeinv1.ImportImageResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -65,7 +64,7 @@ func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterS
 	if err != nil {
 		return nil, s.Unreachable(node, err)
 	}
-	if err := s.name(ctx, out.GetImages()); err != nil {
+	if err := s.register(ctx, out); err != nil {
 		return nil, err
 	}
 	return out, nil
@@ -76,7 +75,7 @@ func (s *Server) importHere(ctx context.Context, first *skeinv1.ImportImageReque
 	if err != nil {
 		return nil, err
 	}
-	return out, s.name(ctx, out.GetImages())
+	return out, s.register(ctx, out)
 }
 
 // PeerImport keeps an archive here, for the leader, which names what it holds.
@@ -101,16 +100,6 @@ func (s *Server) take(ctx context.Context, first *skeinv1.ImportImageRequest, st
 	return imported(s.Cfg.Name, r.Taken, list), nil
 }
 
-// name writes what references mean, for every node to agree on.
-func (s *Server) name(ctx context.Context, list []*skeinv1.ImportedImage) error {
-	for _, img := range list {
-		if err := s.Name(ctx, ImageOf(img)); err != nil {
-			return fmt.Errorf("name image %s: %w", img.GetReference(), err)
-		}
-	}
-	return nil
-}
-
 // NameImage keeps what a node has learned of a reference at its registry, and tells
 // what it means in this cluster.
 func (s *Server) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (*skeinv1.NameImageResponse, error) {
@@ -121,7 +110,7 @@ func (s *Server) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (
 	if !validImage(want) {
 		return nil, backend.BadRequest("that names no image")
 	}
-	want.Registry = true
+	want.Registry, want.Manifests = true, nil
 	got, err := s.agree(ctx, want, func(have object.ImageSpec) bool {
 		if have.Digest == want.Digest {
 			return have.Size < want.Size || saysMore(want, have)
@@ -137,7 +126,7 @@ func (s *Server) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (
 // ImageOf reads an image that came as a message. It does not say whether it came
 // from a registry.
 func ImageOf(img *skeinv1.ImportedImage) object.ImageSpec {
-	out := object.ImageSpec{Reference: img.GetReference(), Digest: img.GetDigest(), MediaType: img.GetMediaType(), Size: img.GetSize()}
+	out := object.ImageSpec{Reference: img.GetReference(), Digest: img.GetDigest(), MediaType: img.GetMediaType(), Size: img.GetSize(), Manifests: img.GetManifests()}
 	for _, l := range img.GetLayers() {
 		out.Layers = append(out.Layers, object.ImageLayer{Digest: l.GetDigest(), Size: l.GetSize()})
 	}
@@ -146,7 +135,7 @@ func ImageOf(img *skeinv1.ImportedImage) object.ImageSpec {
 
 // ImageMessage is an image as others are told of it.
 func ImageMessage(img object.ImageSpec) *skeinv1.ImportedImage {
-	out := &skeinv1.ImportedImage{Reference: img.Reference, Digest: img.Digest, MediaType: img.MediaType, Size: img.Size}
+	out := &skeinv1.ImportedImage{Reference: img.Reference, Digest: img.Digest, MediaType: img.MediaType, Size: img.Size, Manifests: img.Manifests}
 	for _, l := range img.Layers {
 		out.Layers = append(out.Layers, &skeinv1.ImageLayer{Digest: l.Digest, Size: l.Size})
 	}
@@ -167,9 +156,13 @@ func validDigest(s string) bool {
 	return ok && len(hex) == 64 && strings.Trim(hex, "0123456789abcdef") == ""
 }
 
-// Name makes a reference mean a digest in the whole cluster.
+// Name makes a reference mean a digest in the whole cluster. Pushing an image that was pulled before
+// turns it into a pushed image.
 func (s *Server) Name(ctx context.Context, img object.ImageSpec) error {
-	_, err := s.agree(ctx, img, func(have object.ImageSpec) bool { return have.Digest != img.Digest || saysMore(img, have) })
+	_, err := s.agree(ctx, img, func(have object.ImageSpec) bool {
+		return have.Digest != img.Digest || saysMore(img, have) ||
+			!img.Registry && (have.Registry || !slices.Equal(have.Manifests, img.Manifests))
+	})
 	return err
 }
 

@@ -22,8 +22,7 @@ type pushStream interface {
 
 const hintArchive = "make one with \"docker save IMAGE -o FILE.tar\", or any OCI layout as a tar"
 
-// PushImage keeps an archive on one node, as far as the cluster lacks its parts,
-// and tells the cluster what its images' names mean from now on.
+// PushImage is like ImportImage, but receives only the parts of the archive that no node has.
 func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.ImageServicePushImageServerStream) error {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return err
@@ -45,7 +44,7 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 	if err != nil {
 		return err
 	}
-	if err := c.name(ctx, done.GetImages()); err != nil {
+	if err := c.register(ctx, done); err != nil {
 		return err
 	}
 	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: done}})

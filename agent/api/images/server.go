@@ -6,14 +6,25 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/images/copies"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 // A Server answers about images.
-type Server struct{ *backend.Server }
+type Server struct {
+	*backend.Server
+	replicator *copies.Replicator
+}
 
 // New returns a Server.
-func New(b *backend.Server) *Server { return &Server{b} }
+func New(b *backend.Server) *Server {
+	s := &Server{Server: b}
+	s.replicator = copies.NewReplicator(copies.Config{
+		Store: func() *state.Store { return b.Cfg.Consensus.Store() }, Copy: s.copyTo, Logger: b.Log,
+	})
+	return s
+}
 
 // RegisterImages has server answer what people ask of images.
 func (s *Server) RegisterImages(server *connect.Server) {

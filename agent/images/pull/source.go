@@ -45,12 +45,11 @@ type Origin interface {
 	Avoid()
 }
 
-// A NobodyError says that no machine that is there has a blob, and there is no
-// registry to ask.
+// A NobodyError reports that no reachable node has a blob of an image that has no registry.
 type NobodyError struct{ Digest string }
 
 func (e *NobodyError) Error() string {
-	return fmt.Sprintf("no machine that is there has blob %s", e.Digest)
+	return fmt.Sprintf("no reachable node has blob %s", e.Digest)
 }
 
 // Again tells that asking once more at once is in vain.

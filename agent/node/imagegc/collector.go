@@ -45,8 +45,8 @@ type Holdings interface {
 	// Forget takes an image's names away. What no other image needs goes with the
 	// next Collect.
 	Forget(ctx context.Context, img image.Image) error
-	// Keeps tells whether the image has to stay here, as it could not be had again: it
-	// came by no registry, and no other machine that is there is to keep it.
+	// Keeps reports whether the image must stay on this node, such as one of the two copies of a
+	// pushed image.
 	Keeps(ctx context.Context, digest string) bool
 	// DiskUsed is the share of the disk in use that images are on.
 	DiskUsed() (float64, error)

@@ -60,6 +60,9 @@ type ImageSpec struct {
 	// Registry tells that the reference was resolved at its registry, where it may
 	// come to mean something else.
 	Registry bool `json:"registry,omitempty"`
+	// Manifests are the digests of the manifests below the index of an image that was pushed with
+	// several platforms. A node has a complete copy if its status lists all of them.
+	Manifests []string `json:"manifests,omitempty"`
 }
 
 // An ImageLayer is a blob that an image is made of, and others may be too.

@@ -3098,6 +3098,7 @@ type ImportImageResponse struct {
 	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
 	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Images        []*ImportedImage       `protobuf:"bytes,4,rep,name=images,proto3" json:"images,omitempty"`
+	Warnings      []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"` // one for each image that has no second copy
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3160,13 +3161,21 @@ func (x *ImportImageResponse) GetImages() []*ImportedImage {
 	return nil
 }
 
+func (x *ImportImageResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type ImportedImage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
 	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	MediaType     string                 `protobuf:"bytes,3,opt,name=media_type,json=mediaType,proto3" json:"media_type,omitempty"`
-	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`    // bytes, manifest and layers together
-	Layers        []*ImageLayer          `protobuf:"bytes,5,rep,name=layers,proto3" json:"layers,omitempty"` // what it is made of, as far as is known
+	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`          // bytes, manifest and layers together
+	Layers        []*ImageLayer          `protobuf:"bytes,5,rep,name=layers,proto3" json:"layers,omitempty"`       // what it is made of, as far as is known
+	Manifests     []string               `protobuf:"bytes,6,rep,name=manifests,proto3" json:"manifests,omitempty"` // digests of the manifests of a pushed image with several platforms
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3232,6 +3241,13 @@ func (x *ImportedImage) GetSize() int64 {
 func (x *ImportedImage) GetLayers() []*ImageLayer {
 	if x != nil {
 		return x.Layers
+	}
+	return nil
+}
+
+func (x *ImportedImage) GetManifests() []string {
+	if x != nil {
+		return x.Manifests
 	}
 	return nil
 }
@@ -4098,21 +4114,23 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\aallowed\x18\x05 \x01(\bR\aallowed\">\n" +
 	"\x12ImportImageRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\x90\x01\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\"\xac\x01\n" +
 	"\x13ImportImageResponse\x12\x1e\n" +
 	"\n" +
 	"references\x18\x01 \x03(\tR\n" +
 	"references\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12/\n" +
-	"\x06images\x18\x04 \x03(\v2\x17.skein.v1.ImportedImageR\x06images\"\xa6\x01\n" +
+	"\x06images\x18\x04 \x03(\v2\x17.skein.v1.ImportedImageR\x06images\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"\xc4\x01\n" +
 	"\rImportedImage\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x1d\n" +
 	"\n" +
 	"media_type\x18\x03 \x01(\tR\tmediaType\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12,\n" +
-	"\x06layers\x18\x05 \x03(\v2\x14.skein.v1.ImageLayerR\x06layers\"8\n" +
+	"\x06layers\x18\x05 \x03(\v2\x14.skein.v1.ImageLayerR\x06layers\x12\x1c\n" +
+	"\tmanifests\x18\x06 \x03(\tR\tmanifests\"8\n" +
 	"\n" +
 	"ImageLayer\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x12\n" +

@@ -141,7 +141,9 @@ type ImageEntry struct {
 	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`     // bytes, compressed
 	Shared        int64                  `protobuf:"varint,4,opt,name=shared,proto3" json:"shared,omitempty"` // of them in layers that other images have, too
 	Nodes         []string               `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	UsedUnix      int64                  `protobuf:"varint,6,opt,name=used_unix,json=usedUnix,proto3" json:"used_unix,omitempty"` // when one of them used it last
+	UsedUnix      int64                  `protobuf:"varint,6,opt,name=used_unix,json=usedUnix,proto3" json:"used_unix,omitempty"`   // when one of them used it last
+	Pushed        bool                   `protobuf:"varint,7,opt,name=pushed,proto3" json:"pushed,omitempty"`                       // it was pushed or imported, so no registry has it
+	DownNodes     []string               `protobuf:"bytes,8,rep,name=down_nodes,json=downNodes,proto3" json:"down_nodes,omitempty"` // nodes that have a pushed image and are down
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -216,6 +218,20 @@ func (x *ImageEntry) GetUsedUnix() int64 {
 		return x.UsedUnix
 	}
 	return 0
+}
+
+func (x *ImageEntry) GetPushed() bool {
+	if x != nil {
+		return x.Pushed
+	}
+	return false
+}
+
+func (x *ImageEntry) GetDownNodes() []string {
+	if x != nil {
+		return x.DownNodes
+	}
+	return nil
 }
 
 type PullImageRequest struct {
@@ -863,6 +879,94 @@ func (x *PullHereResponse) GetPull() *ImagePull {
 	return nil
 }
 
+type CopyImageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Image         *ImportedImage         `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
+	Sources       []string               `protobuf:"bytes,2,rep,name=sources,proto3" json:"sources,omitempty"` // nodes that have it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyImageRequest) Reset() {
+	*x = CopyImageRequest{}
+	mi := &file_skein_v1_image_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyImageRequest) ProtoMessage() {}
+
+func (x *CopyImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_image_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyImageRequest.ProtoReflect.Descriptor instead.
+func (*CopyImageRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *CopyImageRequest) GetImage() *ImportedImage {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+func (x *CopyImageRequest) GetSources() []string {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+type CopyImageResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyImageResponse) Reset() {
+	*x = CopyImageResponse{}
+	mi := &file_skein_v1_image_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyImageResponse) ProtoMessage() {}
+
+func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_image_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyImageResponse.ProtoReflect.Descriptor instead.
+func (*CopyImageResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{17}
+}
+
 type GiveUpImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	References    []string               `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"` // these names; empty: all that is not kept
@@ -876,7 +980,7 @@ type GiveUpImagesRequest struct {
 
 func (x *GiveUpImagesRequest) Reset() {
 	*x = GiveUpImagesRequest{}
-	mi := &file_skein_v1_image_proto_msgTypes[16]
+	mi := &file_skein_v1_image_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +992,7 @@ func (x *GiveUpImagesRequest) String() string {
 func (*GiveUpImagesRequest) ProtoMessage() {}
 
 func (x *GiveUpImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[16]
+	mi := &file_skein_v1_image_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +1005,7 @@ func (x *GiveUpImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GiveUpImagesRequest.ProtoReflect.Descriptor instead.
 func (*GiveUpImagesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GiveUpImagesRequest) GetReferences() []string {
@@ -948,7 +1052,7 @@ type GiveUpImagesResponse struct {
 
 func (x *GiveUpImagesResponse) Reset() {
 	*x = GiveUpImagesResponse{}
-	mi := &file_skein_v1_image_proto_msgTypes[17]
+	mi := &file_skein_v1_image_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1064,7 @@ func (x *GiveUpImagesResponse) String() string {
 func (*GiveUpImagesResponse) ProtoMessage() {}
 
 func (x *GiveUpImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[17]
+	mi := &file_skein_v1_image_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1077,7 @@ func (x *GiveUpImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GiveUpImagesResponse.ProtoReflect.Descriptor instead.
 func (*GiveUpImagesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GiveUpImagesResponse) GetImages() []*ImageEntry {
@@ -997,7 +1101,7 @@ type PushImageRequest struct {
 
 func (x *PushImageRequest) Reset() {
 	*x = PushImageRequest{}
-	mi := &file_skein_v1_image_proto_msgTypes[18]
+	mi := &file_skein_v1_image_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1009,7 +1113,7 @@ func (x *PushImageRequest) String() string {
 func (*PushImageRequest) ProtoMessage() {}
 
 func (x *PushImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[18]
+	mi := &file_skein_v1_image_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1022,7 +1126,7 @@ func (x *PushImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushImageRequest.ProtoReflect.Descriptor instead.
 func (*PushImageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PushImageRequest) GetMessage() isPushImageRequest_Message {
@@ -1092,7 +1196,7 @@ type PushStart struct {
 
 func (x *PushStart) Reset() {
 	*x = PushStart{}
-	mi := &file_skein_v1_image_proto_msgTypes[19]
+	mi := &file_skein_v1_image_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1104,7 +1208,7 @@ func (x *PushStart) String() string {
 func (*PushStart) ProtoMessage() {}
 
 func (x *PushStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[19]
+	mi := &file_skein_v1_image_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1117,7 +1221,7 @@ func (x *PushStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushStart.ProtoReflect.Descriptor instead.
 func (*PushStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PushStart) GetReference() string {
@@ -1156,7 +1260,7 @@ type PushEntry struct {
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_skein_v1_image_proto_msgTypes[20]
+	mi := &file_skein_v1_image_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1168,7 +1272,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[20]
+	mi := &file_skein_v1_image_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1181,7 +1285,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PushEntry) GetName() string {
@@ -1236,7 +1340,7 @@ type PushPart struct {
 
 func (x *PushPart) Reset() {
 	*x = PushPart{}
-	mi := &file_skein_v1_image_proto_msgTypes[21]
+	mi := &file_skein_v1_image_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1248,7 +1352,7 @@ func (x *PushPart) String() string {
 func (*PushPart) ProtoMessage() {}
 
 func (x *PushPart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[21]
+	mi := &file_skein_v1_image_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1261,7 +1365,7 @@ func (x *PushPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushPart.ProtoReflect.Descriptor instead.
 func (*PushPart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PushPart) GetEntry() int32 {
@@ -1291,7 +1395,7 @@ type PushImageResponse struct {
 
 func (x *PushImageResponse) Reset() {
 	*x = PushImageResponse{}
-	mi := &file_skein_v1_image_proto_msgTypes[22]
+	mi := &file_skein_v1_image_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1407,7 @@ func (x *PushImageResponse) String() string {
 func (*PushImageResponse) ProtoMessage() {}
 
 func (x *PushImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[22]
+	mi := &file_skein_v1_image_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1420,7 @@ func (x *PushImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushImageResponse.ProtoReflect.Descriptor instead.
 func (*PushImageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PushImageResponse) GetMessage() isPushImageResponse_Message {
@@ -1370,7 +1474,7 @@ type PushNeeds struct {
 
 func (x *PushNeeds) Reset() {
 	*x = PushNeeds{}
-	mi := &file_skein_v1_image_proto_msgTypes[23]
+	mi := &file_skein_v1_image_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1382,7 +1486,7 @@ func (x *PushNeeds) String() string {
 func (*PushNeeds) ProtoMessage() {}
 
 func (x *PushNeeds) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[23]
+	mi := &file_skein_v1_image_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1395,7 +1499,7 @@ func (x *PushNeeds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushNeeds.ProtoReflect.Descriptor instead.
 func (*PushNeeds) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PushNeeds) GetEntries() []int32 {
@@ -1424,7 +1528,7 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\x12ListImagesResponse\x12,\n" +
 	"\x06images\x18\x01 \x03(\v2\x14.skein.v1.ImageEntryR\x06images\x12\x16\n" +
 	"\x06silent\x18\x02 \x03(\tR\x06silent\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\fR\x04text\"\xa3\x01\n" +
+	"\x04text\x18\x03 \x01(\fR\x04text\"\xda\x01\n" +
 	"\n" +
 	"ImageEntry\x12\x1e\n" +
 	"\n" +
@@ -1434,7 +1538,10 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x16\n" +
 	"\x06shared\x18\x04 \x01(\x03R\x06shared\x12\x14\n" +
 	"\x05nodes\x18\x05 \x03(\tR\x05nodes\x12\x1b\n" +
-	"\tused_unix\x18\x06 \x01(\x03R\busedUnix\"X\n" +
+	"\tused_unix\x18\x06 \x01(\x03R\busedUnix\x12\x16\n" +
+	"\x06pushed\x18\a \x01(\bR\x06pushed\x12\x1d\n" +
+	"\n" +
+	"down_nodes\x18\b \x03(\tR\tdownNodes\"X\n" +
 	"\x10PullImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x10\n" +
@@ -1469,7 +1576,11 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\x0fPullHereRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\";\n" +
 	"\x10PullHereResponse\x12'\n" +
-	"\x04pull\x18\x01 \x01(\v2\x13.skein.v1.ImagePullR\x04pull\"\x98\x01\n" +
+	"\x04pull\x18\x01 \x01(\v2\x13.skein.v1.ImagePullR\x04pull\"[\n" +
+	"\x10CopyImageRequest\x12-\n" +
+	"\x05image\x18\x01 \x01(\v2\x17.skein.v1.ImportedImageR\x05image\x12\x18\n" +
+	"\asources\x18\x02 \x03(\tR\asources\"\x13\n" +
+	"\x11CopyImageResponse\"\x98\x01\n" +
 	"\x13GiveUpImagesRequest\x12\x1e\n" +
 	"\n" +
 	"references\x18\x01 \x03(\tR\n" +
@@ -1512,13 +1623,14 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\tPullImage\x12\x1a.skein.v1.PullImageRequest\x1a\x1b.skein.v1.PullImageResponse0\x01\x12H\n" +
 	"\tPushImage\x12\x1a.skein.v1.PushImageRequest\x1a\x1b.skein.v1.PushImageResponse(\x010\x01\x12J\n" +
 	"\vRemoveImage\x12\x1c.skein.v1.RemoveImageRequest\x1a\x1d.skein.v1.RemoveImageResponse\x12J\n" +
-	"\vPruneImages\x12\x1c.skein.v1.PruneImagesRequest\x1a\x1d.skein.v1.PruneImagesResponse2\xb8\x02\n" +
+	"\vPruneImages\x12\x1c.skein.v1.PruneImagesRequest\x1a\x1d.skein.v1.PruneImagesResponse2\xfe\x02\n" +
 	"\x10ImagePeerService\x12G\n" +
 	"\n" +
 	"HeldImages\x12\x1b.skein.v1.HeldImagesRequest\x1a\x1c.skein.v1.HeldImagesResponse\x12C\n" +
 	"\bPullHere\x12\x19.skein.v1.PullHereRequest\x1a\x1a.skein.v1.PullHereResponse0\x01\x12G\n" +
 	"\bPushHere\x12\x1a.skein.v1.PushImageRequest\x1a\x1b.skein.v1.PushImageResponse(\x010\x01\x12M\n" +
-	"\fGiveUpImages\x12\x1d.skein.v1.GiveUpImagesRequest\x1a\x1e.skein.v1.GiveUpImagesResponseB\x8e\x01\n" +
+	"\fGiveUpImages\x12\x1d.skein.v1.GiveUpImagesRequest\x1a\x1e.skein.v1.GiveUpImagesResponse\x12D\n" +
+	"\tCopyImage\x12\x1a.skein.v1.CopyImageRequest\x1a\x1b.skein.v1.CopyImageResponseB\x8e\x01\n" +
 	"\fcom.skein.v1B\n" +
 	"ImageProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
@@ -1534,7 +1646,7 @@ func file_skein_v1_image_proto_rawDescGZIP() []byte {
 	return file_skein_v1_image_proto_rawDescData
 }
 
-var file_skein_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_skein_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_skein_v1_image_proto_goTypes = []any{
 	(*ListImagesRequest)(nil),    // 0: skein.v1.ListImagesRequest
 	(*ListImagesResponse)(nil),   // 1: skein.v1.ListImagesResponse
@@ -1552,56 +1664,62 @@ var file_skein_v1_image_proto_goTypes = []any{
 	(*HeldBlob)(nil),             // 13: skein.v1.HeldBlob
 	(*PullHereRequest)(nil),      // 14: skein.v1.PullHereRequest
 	(*PullHereResponse)(nil),     // 15: skein.v1.PullHereResponse
-	(*GiveUpImagesRequest)(nil),  // 16: skein.v1.GiveUpImagesRequest
-	(*GiveUpImagesResponse)(nil), // 17: skein.v1.GiveUpImagesResponse
-	(*PushImageRequest)(nil),     // 18: skein.v1.PushImageRequest
-	(*PushStart)(nil),            // 19: skein.v1.PushStart
-	(*PushEntry)(nil),            // 20: skein.v1.PushEntry
-	(*PushPart)(nil),             // 21: skein.v1.PushPart
-	(*PushImageResponse)(nil),    // 22: skein.v1.PushImageResponse
-	(*PushNeeds)(nil),            // 23: skein.v1.PushNeeds
-	(*ImagePull)(nil),            // 24: skein.v1.ImagePull
-	(*ImportImageResponse)(nil),  // 25: skein.v1.ImportImageResponse
+	(*CopyImageRequest)(nil),     // 16: skein.v1.CopyImageRequest
+	(*CopyImageResponse)(nil),    // 17: skein.v1.CopyImageResponse
+	(*GiveUpImagesRequest)(nil),  // 18: skein.v1.GiveUpImagesRequest
+	(*GiveUpImagesResponse)(nil), // 19: skein.v1.GiveUpImagesResponse
+	(*PushImageRequest)(nil),     // 20: skein.v1.PushImageRequest
+	(*PushStart)(nil),            // 21: skein.v1.PushStart
+	(*PushEntry)(nil),            // 22: skein.v1.PushEntry
+	(*PushPart)(nil),             // 23: skein.v1.PushPart
+	(*PushImageResponse)(nil),    // 24: skein.v1.PushImageResponse
+	(*PushNeeds)(nil),            // 25: skein.v1.PushNeeds
+	(*ImagePull)(nil),            // 26: skein.v1.ImagePull
+	(*ImportedImage)(nil),        // 27: skein.v1.ImportedImage
+	(*ImportImageResponse)(nil),  // 28: skein.v1.ImportImageResponse
 }
 var file_skein_v1_image_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListImagesResponse.images:type_name -> skein.v1.ImageEntry
-	24, // 1: skein.v1.PullImageResponse.pull:type_name -> skein.v1.ImagePull
+	26, // 1: skein.v1.PullImageResponse.pull:type_name -> skein.v1.ImagePull
 	9,  // 2: skein.v1.RemoveImageResponse.nodes:type_name -> skein.v1.GivenUp
 	9,  // 3: skein.v1.PruneImagesResponse.nodes:type_name -> skein.v1.GivenUp
 	2,  // 4: skein.v1.GivenUp.images:type_name -> skein.v1.ImageEntry
 	12, // 5: skein.v1.HeldImagesResponse.images:type_name -> skein.v1.HeldImage
 	2,  // 6: skein.v1.HeldImage.image:type_name -> skein.v1.ImageEntry
 	13, // 7: skein.v1.HeldImage.blobs:type_name -> skein.v1.HeldBlob
-	24, // 8: skein.v1.PullHereResponse.pull:type_name -> skein.v1.ImagePull
-	2,  // 9: skein.v1.GiveUpImagesResponse.images:type_name -> skein.v1.ImageEntry
-	19, // 10: skein.v1.PushImageRequest.start:type_name -> skein.v1.PushStart
-	21, // 11: skein.v1.PushImageRequest.part:type_name -> skein.v1.PushPart
-	20, // 12: skein.v1.PushStart.entries:type_name -> skein.v1.PushEntry
-	23, // 13: skein.v1.PushImageResponse.needs:type_name -> skein.v1.PushNeeds
-	25, // 14: skein.v1.PushImageResponse.done:type_name -> skein.v1.ImportImageResponse
-	0,  // 15: skein.v1.ImageService.ListImages:input_type -> skein.v1.ListImagesRequest
-	3,  // 16: skein.v1.ImageService.PullImage:input_type -> skein.v1.PullImageRequest
-	18, // 17: skein.v1.ImageService.PushImage:input_type -> skein.v1.PushImageRequest
-	5,  // 18: skein.v1.ImageService.RemoveImage:input_type -> skein.v1.RemoveImageRequest
-	7,  // 19: skein.v1.ImageService.PruneImages:input_type -> skein.v1.PruneImagesRequest
-	10, // 20: skein.v1.ImagePeerService.HeldImages:input_type -> skein.v1.HeldImagesRequest
-	14, // 21: skein.v1.ImagePeerService.PullHere:input_type -> skein.v1.PullHereRequest
-	18, // 22: skein.v1.ImagePeerService.PushHere:input_type -> skein.v1.PushImageRequest
-	16, // 23: skein.v1.ImagePeerService.GiveUpImages:input_type -> skein.v1.GiveUpImagesRequest
-	1,  // 24: skein.v1.ImageService.ListImages:output_type -> skein.v1.ListImagesResponse
-	4,  // 25: skein.v1.ImageService.PullImage:output_type -> skein.v1.PullImageResponse
-	22, // 26: skein.v1.ImageService.PushImage:output_type -> skein.v1.PushImageResponse
-	6,  // 27: skein.v1.ImageService.RemoveImage:output_type -> skein.v1.RemoveImageResponse
-	8,  // 28: skein.v1.ImageService.PruneImages:output_type -> skein.v1.PruneImagesResponse
-	11, // 29: skein.v1.ImagePeerService.HeldImages:output_type -> skein.v1.HeldImagesResponse
-	15, // 30: skein.v1.ImagePeerService.PullHere:output_type -> skein.v1.PullHereResponse
-	22, // 31: skein.v1.ImagePeerService.PushHere:output_type -> skein.v1.PushImageResponse
-	17, // 32: skein.v1.ImagePeerService.GiveUpImages:output_type -> skein.v1.GiveUpImagesResponse
-	24, // [24:33] is the sub-list for method output_type
-	15, // [15:24] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	26, // 8: skein.v1.PullHereResponse.pull:type_name -> skein.v1.ImagePull
+	27, // 9: skein.v1.CopyImageRequest.image:type_name -> skein.v1.ImportedImage
+	2,  // 10: skein.v1.GiveUpImagesResponse.images:type_name -> skein.v1.ImageEntry
+	21, // 11: skein.v1.PushImageRequest.start:type_name -> skein.v1.PushStart
+	23, // 12: skein.v1.PushImageRequest.part:type_name -> skein.v1.PushPart
+	22, // 13: skein.v1.PushStart.entries:type_name -> skein.v1.PushEntry
+	25, // 14: skein.v1.PushImageResponse.needs:type_name -> skein.v1.PushNeeds
+	28, // 15: skein.v1.PushImageResponse.done:type_name -> skein.v1.ImportImageResponse
+	0,  // 16: skein.v1.ImageService.ListImages:input_type -> skein.v1.ListImagesRequest
+	3,  // 17: skein.v1.ImageService.PullImage:input_type -> skein.v1.PullImageRequest
+	20, // 18: skein.v1.ImageService.PushImage:input_type -> skein.v1.PushImageRequest
+	5,  // 19: skein.v1.ImageService.RemoveImage:input_type -> skein.v1.RemoveImageRequest
+	7,  // 20: skein.v1.ImageService.PruneImages:input_type -> skein.v1.PruneImagesRequest
+	10, // 21: skein.v1.ImagePeerService.HeldImages:input_type -> skein.v1.HeldImagesRequest
+	14, // 22: skein.v1.ImagePeerService.PullHere:input_type -> skein.v1.PullHereRequest
+	20, // 23: skein.v1.ImagePeerService.PushHere:input_type -> skein.v1.PushImageRequest
+	18, // 24: skein.v1.ImagePeerService.GiveUpImages:input_type -> skein.v1.GiveUpImagesRequest
+	16, // 25: skein.v1.ImagePeerService.CopyImage:input_type -> skein.v1.CopyImageRequest
+	1,  // 26: skein.v1.ImageService.ListImages:output_type -> skein.v1.ListImagesResponse
+	4,  // 27: skein.v1.ImageService.PullImage:output_type -> skein.v1.PullImageResponse
+	24, // 28: skein.v1.ImageService.PushImage:output_type -> skein.v1.PushImageResponse
+	6,  // 29: skein.v1.ImageService.RemoveImage:output_type -> skein.v1.RemoveImageResponse
+	8,  // 30: skein.v1.ImageService.PruneImages:output_type -> skein.v1.PruneImagesResponse
+	11, // 31: skein.v1.ImagePeerService.HeldImages:output_type -> skein.v1.HeldImagesResponse
+	15, // 32: skein.v1.ImagePeerService.PullHere:output_type -> skein.v1.PullHereResponse
+	24, // 33: skein.v1.ImagePeerService.PushHere:output_type -> skein.v1.PushImageResponse
+	19, // 34: skein.v1.ImagePeerService.GiveUpImages:output_type -> skein.v1.GiveUpImagesResponse
+	17, // 35: skein.v1.ImagePeerService.CopyImage:output_type -> skein.v1.CopyImageResponse
+	26, // [26:36] is the sub-list for method output_type
+	16, // [16:26] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_image_proto_init() }
@@ -1611,12 +1729,12 @@ func file_skein_v1_image_proto_init() {
 	}
 	file_skein_v1_cluster_proto_init()
 	file_skein_v1_layer_proto_init()
-	file_skein_v1_image_proto_msgTypes[18].OneofWrappers = []any{
+	file_skein_v1_image_proto_msgTypes[20].OneofWrappers = []any{
 		(*PushImageRequest_Start)(nil),
 		(*PushImageRequest_Part)(nil),
 		(*PushImageRequest_Complete)(nil),
 	}
-	file_skein_v1_image_proto_msgTypes[22].OneofWrappers = []any{
+	file_skein_v1_image_proto_msgTypes[24].OneofWrappers = []any{
 		(*PushImageResponse_Needs)(nil),
 		(*PushImageResponse_Done)(nil),
 	}
@@ -1626,7 +1744,7 @@ func file_skein_v1_image_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_image_proto_rawDesc), len(file_skein_v1_image_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

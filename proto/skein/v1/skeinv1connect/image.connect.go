@@ -46,6 +46,8 @@ const (
 	// ImagePeerServiceGiveUpImagesProcedure is the procedure name of the ImagePeerService's
 	// GiveUpImages RPC.
 	ImagePeerServiceGiveUpImagesProcedure = "/skein.v1.ImagePeerService/GiveUpImages"
+	// ImagePeerServiceCopyImageProcedure is the procedure name of the ImagePeerService's CopyImage RPC.
+	ImagePeerServiceCopyImageProcedure = "/skein.v1.ImagePeerService/CopyImage"
 )
 
 var (
@@ -375,6 +377,13 @@ var (
 			Procedure:  ImagePeerServiceGiveUpImagesProcedure,
 		}
 	})
+	imagePeerServiceCopyImageSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_image_proto.Services().ByName("ImagePeerService").Methods().ByName("CopyImage"),
+			Procedure:  ImagePeerServiceCopyImageProcedure,
+		}
+	})
 )
 
 // ImagePeerServiceClient is a client for the skein.v1.ImagePeerService service.
@@ -383,6 +392,8 @@ type ImagePeerServiceClient interface {
 	PullHere(context.Context, *v1.PullHereRequest) (ImagePeerServicePullHereClientStream, error)
 	PushHere(context.Context) (ImagePeerServicePushHereClientStream, error)
 	GiveUpImages(context.Context, *v1.GiveUpImagesRequest) (*v1.GiveUpImagesResponse, error)
+	// CopyImage stores a copy of a pushed image on this node. It returns when the copy is complete.
+	CopyImage(context.Context, *v1.CopyImageRequest) (*v1.CopyImageResponse, error)
 }
 
 // NewImagePeerServiceClient constructs a client for the skein.v1.ImagePeerService service. Multiple
@@ -455,6 +466,8 @@ type ImagePeerServiceHandler interface {
 	PullHere(context.Context, *v1.PullHereRequest, ImagePeerServicePullHereServerStream) error
 	PushHere(context.Context, ImagePeerServicePushHereServerStream) error
 	GiveUpImages(context.Context, *v1.GiveUpImagesRequest) (*v1.GiveUpImagesResponse, error)
+	// CopyImage stores a copy of a pushed image on this node. It returns when the copy is complete.
+	CopyImage(context.Context, *v1.CopyImageRequest) (*v1.CopyImageResponse, error)
 }
 
 // RegisterImagePeerServiceHandler registers svc as the skein.v1.ImagePeerService implementation on
@@ -466,6 +479,7 @@ func RegisterImagePeerServiceHandler(server *connect.Server, svc ImagePeerServic
 		connect.Method{Spec: imagePeerServicePullHereSpec(), Handler: adapter.pullHere},
 		connect.Method{Spec: imagePeerServicePushHereSpec(), Handler: adapter.pushHere},
 		connect.Method{Spec: imagePeerServiceGiveUpImagesSpec(), Handler: adapter.giveUpImages},
+		connect.Method{Spec: imagePeerServiceCopyImageSpec(), Handler: adapter.copyImage},
 	)
 }
 
@@ -529,6 +543,10 @@ func (UnimplementedImagePeerServiceHandler) GiveUpImages(context.Context, *v1.Gi
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImagePeerService.GiveUpImages is not implemented")
 }
 
+func (UnimplementedImagePeerServiceHandler) CopyImage(context.Context, *v1.CopyImageRequest) (*v1.CopyImageResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImagePeerService.CopyImage is not implemented")
+}
+
 type imagePeerServiceClient struct {
 	client *connect.Client
 }
@@ -560,6 +578,14 @@ func (c *imagePeerServiceClient) PushHere(ctx context.Context) (ImagePeerService
 func (c *imagePeerServiceClient) GiveUpImages(ctx context.Context, req *v1.GiveUpImagesRequest) (*v1.GiveUpImagesResponse, error) {
 	var res v1.GiveUpImagesResponse
 	if err := c.client.CallUnary(ctx, imagePeerServiceGiveUpImagesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *imagePeerServiceClient) CopyImage(ctx context.Context, req *v1.CopyImageRequest) (*v1.CopyImageResponse, error) {
+	var res v1.CopyImageResponse
+	if err := c.client.CallUnary(ctx, imagePeerServiceCopyImageSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -597,6 +623,18 @@ func (h imagePeerServiceHandler) giveUpImages(ctx context.Context, _ connect.Spe
 		return err
 	}
 	res, err := h.svc.GiveUpImages(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h imagePeerServiceHandler) copyImage(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.CopyImageRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.CopyImage(ctx, &req)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,54 @@
+package connect
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/images/copies"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// removalCopyTimeout limits how long the removal of a node waits for copies of its images.
+const removalCopyTimeout = 20 * time.Second
+
+// saveImages copies the pushed images that only the node to be removed has. If that fails, it refuses
+// the removal; with force it returns a line that names the lost images instead.
+func (c *ClusterHandler) saveImages(ctx context.Context, req *skeinv1.RemoveNodeRequest) (lost string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, removalCopyTimeout)
+	defer cancel()
+	_, left, reason, err := c.EvacuateImages(ctx, req.GetNode())
+	switch {
+	case err != nil || len(left) == 0:
+		return "", err
+	case req.GetForce():
+		return "\nwarning: it had the only reachable copy of these pushed images; push them again: " + copies.References(left), nil
+	}
+	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe,
+		"push the images again or delete them with \"skein image rm\"; --force removes the node and loses them",
+		"node %s has the only copy of pushed images: %s (%s); nothing was changed", req.GetNode(), copies.References(left), reason)
+}
+
+// copyImages copies the pushed images that only the drained node has, and reports the result.
+func (d *drain) copyImages(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	copied, left, reason, err := d.EvacuateImages(ctx, d.node)
+	if err != nil {
+		return err
+	}
+	for _, img := range copied {
+		if err := d.told.Send(&skeinv1.AwaitResponse{Line: "image " + img.Reference + " was copied to another node"}); err != nil {
+			return err
+		}
+	}
+	if len(left) == 0 {
+		return nil
+	}
+	return d.told.Send(&skeinv1.AwaitResponse{
+		Line: fmt.Sprintf("warning: node %s has the only copy of pushed images: %s (%s)", d.node, copies.References(left), reason),
+	})
+}

@@ -1,0 +1,156 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/images/copies"
+	"github.com/skein-dev/skein/agent/object"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// ReplicateImages keeps each pushed image on two nodes until ctx is done. It is a consensus.Duty.
+func (s *Server) ReplicateImages(ctx context.Context, _ uint64) error { return s.replicator.Run(ctx) }
+
+// CopyImage stores a copy of a pushed image on this node, at the leader's request.
+func (p *imagePeerHandler) CopyImage(ctx context.Context, req *skeinv1.CopyImageRequest) (*skeinv1.CopyImageResponse, error) {
+	if err := p.FromVoter(ctx); err != nil {
+		return nil, err
+	}
+	if err := p.Cfg.Holdings.Copy(ctx, ImageOf(req.GetImage()), req.GetSources()); err != nil {
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", err)
+	}
+	return &skeinv1.CopyImageResponse{}, nil
+}
+
+// copyTo makes a node copy an image, and records an event for the node.
+func (s *Server) copyTo(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
+	var err error
+	if node == s.Cfg.Name {
+		err = s.Cfg.Holdings.Copy(ctx, img, sources)
+	} else {
+		err = s.copyToPeer(ctx, node, img, sources)
+	}
+	if n, ok := s.Node(node); ok && err == nil {
+		s.Cfg.Duties.RecordEvent(&corev1.Event{
+			InvolvedObject: corev1.ObjectReference{Kind: object.KindNode, APIVersion: "v1", Name: node, UID: n.UID},
+			Type:           corev1.EventTypeNormal, Reason: "ImageCopied",
+			Message: fmt.Sprintf("copied pushed image %s, which was only on %s", img.Reference, strings.Join(sources, ", ")),
+		})
+	}
+	return err
+}
+
+func (s *Server) copyToPeer(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
+	_, err := s.Cfg.Peers.Images(node).CopyImage(ctx, &skeinv1.CopyImageRequest{Image: ImageMessage(img), Sources: sources})
+	switch {
+	case err == nil:
+		return nil
+	case connect.CodeOf(err) == connect.CodeUnimplemented:
+		// PullHere is no substitute: a node that has not seen the Image yet would ask a registry.
+		return errors.New("the node has an older build; upgrade it")
+	}
+	return errors.New(s.ErrorText(ctx, s.Unreachable(node, err)))
+}
+
+// register records the references of uploaded images and gives each image its second copy. It adds
+// a warning to upload for each image that has none.
+func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageResponse) error {
+	for _, img := range upload.GetImages() {
+		if err := s.Name(ctx, ImageOf(img)); err != nil {
+			return fmt.Errorf("name image %s: %w", img.GetReference(), err)
+		}
+	}
+	seen := map[string]bool{}
+	for _, img := range upload.GetImages() {
+		if seen[img.GetDigest()] {
+			continue
+		}
+		seen[img.GetDigest()] = true
+		copyCtx, cancel := context.WithTimeout(ctx, copies.CopyTimeout(ImageOf(img)))
+		err := s.replicator.Replicate(copyCtx, img.GetDigest(), upload.GetNode())
+		cancel()
+		if err != nil {
+			upload.Warnings = append(upload.Warnings, fmt.Sprintf("image %s is only on %s (%v); it is copied to a second node as soon as possible",
+				img.GetReference(), upload.GetNode(), err))
+		}
+	}
+	return nil
+}
+
+// EvacuateImages copies the pushed images that are only on a node to another node. It returns the
+// images that it copied and those that are still only there, with the reason for the first of these.
+func (s *Server) EvacuateImages(ctx context.Context, node string) (copied, left []object.ImageSpec, reason string, err error) {
+	inv, err := copies.Read(s.Cfg.Consensus.Store())
+	if err != nil {
+		return nil, nil, "", err
+	}
+	for _, img := range inv.OnlyOn(node) {
+		err := s.replicator.Replicate(ctx, img.Digest, "")
+		if err == nil {
+			copied = append(copied, img)
+			continue
+		}
+		if left = append(left, img); reason == "" {
+			reason = err.Error()
+		}
+	}
+	return copied, left, reason, nil
+}
+
+// ImageStatus returns the problems and notes about pushed images for "skein status".
+func (s *Server) ImageStatus() (problems, notes []string, err error) {
+	needed := sync.OnceValues(s.needed)
+	return s.replicator.Status(func(img object.ImageSpec) bool {
+		used, err := needed()
+		return err != nil || len(used[img.Reference])+len(used[img.Digest]) > 0
+	})
+}
+
+// markPushed marks the pushed images in a listing, and adds those that no answering node has.
+func (s *Server) markPushed(list []*skeinv1.ImageEntry) ([]*skeinv1.ImageEntry, error) {
+	inv, err := copies.Read(s.Cfg.Consensus.Store())
+	if err != nil {
+		return nil, err
+	}
+	for _, img := range inv.Images {
+		up, down := inv.Holders(img)
+		i := slices.IndexFunc(list, func(e *skeinv1.ImageEntry) bool { return e.GetDigest() == img.Digest })
+		if i < 0 && len(up)+len(down) == 0 {
+			continue
+		}
+		if i < 0 {
+			i, list = len(list), append(list, &skeinv1.ImageEntry{References: []string{img.Reference}, Digest: img.Digest, Size: img.Size})
+		}
+		e := list[i]
+		e.Pushed = true
+		e.DownNodes = slices.DeleteFunc(down, func(node string) bool { return slices.Contains(e.GetNodes(), node) })
+	}
+	sortImages(list)
+	return list, nil
+}
+
+// storedOn returns the STORED-ON cell of an image: the nodes that have it, if it was pushed.
+func storedOn(e *skeinv1.ImageEntry) string {
+	if !e.GetPushed() {
+		return "-"
+	}
+	nodes := slices.Clone(e.GetNodes())
+	for _, node := range e.GetDownNodes() {
+		nodes = append(nodes, node+"(down)")
+	}
+	const most = 4
+	if len(nodes) > most {
+		nodes = append(nodes[:most-1], fmt.Sprintf("+%d", len(nodes)-most+1))
+	}
+	return cmp.Or(strings.Join(nodes, ","), "<unknown>")
+}

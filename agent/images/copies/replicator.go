@@ -1,0 +1,216 @@
+package copies
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+const (
+	// settle is the delay between a change and the sync. It batches changes, and lets a push or a
+	// removal that is in progress finish first.
+	settle = 2 * time.Second
+	// A failed sync is retried after minBackoff, doubling up to maxBackoff.
+	minBackoff = 5 * time.Second
+	maxBackoff = 5 * time.Minute
+	// A copy times out after minCopyTimeout plus the time to transfer it at minCopyRate, in bytes
+	// per second. The next attempt resumes it.
+	minCopyTimeout = time.Minute
+	minCopyRate    = 1 << 20
+	// maxAttempts limits the nodes that one call of Replicate tries.
+	maxAttempts = 3
+	// maxParallel limits the images that a sync copies at a time.
+	maxParallel = 2
+	// gracePeriod is how long an image may have a single copy before that is a problem.
+	gracePeriod = 30 * time.Second
+)
+
+// ErrNoCandidate is returned when no node could take another copy.
+var ErrNoCandidate = errors.New("no other node is ready")
+
+// Config is the configuration of a Replicator.
+type Config struct {
+	Store func() *state.Store
+	// Copy makes a node fetch an image from sources, and returns when the copy is complete.
+	Copy   func(ctx context.Context, node string, img object.ImageSpec, sources []string) error
+	Logger *slog.Logger
+}
+
+// A Replicator creates missing copies of pushed images. It runs on the leader.
+type Replicator struct {
+	cfg Config
+
+	mu     sync.Mutex
+	single map[string]*singleCopy // by digest
+}
+
+// singleCopy is the state of an image that has one reachable copy.
+type singleCopy struct {
+	since    time.Time
+	failures map[string]int // failed copies by target node
+	lastErr  error
+}
+
+// NewReplicator returns a Replicator.
+func NewReplicator(cfg Config) *Replicator {
+	return &Replicator{cfg: cfg, single: map[string]*singleCopy{}}
+}
+
+// Run syncs after each change of a Node or an Image until ctx is done. It has no timer while every
+// image has its copies.
+func (r *Replicator) Run(ctx context.Context) error {
+	watch := r.cfg.Store().Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindImage})
+	defer watch.Close()
+	defer r.observe(&Inventory{}) // the next term starts afresh
+	backoff := minBackoff
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(settle):
+		}
+		var retry <-chan time.Time
+		if r.sync(ctx) {
+			backoff = minBackoff
+		} else {
+			retry, backoff = time.After(backoff), min(2*backoff, maxBackoff)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-watch.C():
+		case <-retry:
+		}
+	}
+}
+
+// sync copies each image that has a single copy. It returns false if it should be retried.
+func (r *Replicator) sync(ctx context.Context) bool {
+	inv, err := Read(r.cfg.Store())
+	if err != nil {
+		r.cfg.Logger.Error("cannot read pushed images", "err", err)
+		return false
+	}
+	var failed atomic.Bool
+	var group errgroup.Group
+	group.SetLimit(maxParallel)
+	for _, img := range r.observe(inv) {
+		group.Go(func() error {
+			err := r.Replicate(ctx, img.Digest, "")
+			if err != nil && !errors.Is(err, ErrNoCandidate) && ctx.Err() == nil {
+				r.cfg.Logger.Warn("cannot copy pushed image", "image", img.Reference, "err", err)
+				failed.Store(true)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // errors are logged above
+	return !failed.Load()
+}
+
+// observe returns the images that have one reachable copy although another node could hold them,
+// and records since when that is so.
+func (r *Replicator) observe(inv *Inventory) []object.ImageSpec {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var out []object.ImageSpec
+	single := map[string]*singleCopy{}
+	for _, img := range inv.Images {
+		if up, _ := inv.Holders(img); len(up) == 1 && len(inv.candidates(img, up)) > 0 {
+			out, single[img.Digest] = append(out, img), r.stateOf(img.Digest)
+		}
+	}
+	r.single = single
+	return out
+}
+
+// stateOf returns the state of an image, and creates it if necessary. The caller holds r.mu.
+func (r *Replicator) stateOf(digest string) *singleCopy {
+	if r.single[digest] == nil {
+		r.single[digest] = &singleCopy{since: time.Now(), failures: map[string]int{}}
+	}
+	return r.single[digest]
+}
+
+// Replicate gives a pushed image a second copy if it has one only. source, if not empty, is a node
+// that has the image even if its status does not list it yet.
+func (r *Replicator) Replicate(ctx context.Context, digest, source string) error {
+	inv, err := Read(r.cfg.Store())
+	if err != nil {
+		return err
+	}
+	img, ok := inv.Image(digest)
+	if !ok {
+		return nil // it was removed
+	}
+	holders, _ := inv.Holders(img)
+	if source != "" && !slices.Contains(holders, source) {
+		holders = append(holders, source)
+	}
+	if len(holders) == 0 {
+		return errors.New("no node that is ready has the image")
+	}
+	if len(holders) >= Desired {
+		return nil
+	}
+	r.mu.Lock()
+	single := r.stateOf(digest)
+	failures := maps.Clone(single.failures)
+	r.mu.Unlock()
+	targets := inv.candidates(img, holders)
+	slices.SortStableFunc(targets, func(a, b string) int { return failures[a] - failures[b] })
+
+	err = ErrNoCandidate
+	for _, node := range targets[:min(len(targets), maxAttempts)] {
+		if err = r.copyTo(ctx, node, img, holders); err == nil {
+			return nil
+		}
+		err = fmt.Errorf("copy to %s: %w", node, err)
+		if ctx.Err() != nil {
+			break
+		}
+		r.mu.Lock()
+		single.failures[node]++
+		single.lastErr = err
+		r.mu.Unlock()
+	}
+	return err
+}
+
+// CopyTimeout returns the time that one copy of an image may take.
+func CopyTimeout(img object.ImageSpec) time.Duration {
+	size := img.Size * int64(max(1, len(img.Manifests)))
+	return minCopyTimeout + time.Duration(size/minCopyRate)*time.Second
+}
+
+// copyTo runs one copy. It gives up as soon as the target goes down, because a connection to a node
+// that has lost power reports no error.
+func (r *Replicator) copyTo(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
+	ctx, cancel := context.WithTimeout(ctx, CopyTimeout(img))
+	defer cancel()
+	watch := r.cfg.Store().Changed(state.Selector{Kind: object.KindNode})
+	defer watch.Close()
+	done := make(chan error, 1)
+	go func() { done <- r.cfg.Copy(ctx, node, img, sources) }()
+	for isUp(r.cfg.Store(), node) {
+		select {
+		case err := <-done:
+			return err
+		case <-watch.C():
+		}
+	}
+	cancel()
+	<-done
+	return errors.New("the node went down")
+}

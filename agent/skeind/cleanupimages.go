@@ -1,0 +1,44 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/bootstrap"
+	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/images/copies"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// checkImages checks for pushed images that are only on this node. It uses the agent's copy of the
+// cluster state on disk, which is a few seconds old at most while the agent runs.
+func checkImages(dataDir string, confirmed bool, warnings io.Writer) error {
+	id, err := identity.Load(bootstrap.IdentityDir(dataDir))
+	if err != nil {
+		return nil //nolint:nilerr // a host that never joined holds no pushed images
+	}
+	return checkOnlyCopies(agent.StoredReplica(dataDir), id.Name(), confirmed || bootstrap.Removed(dataDir), warnings)
+}
+
+// checkOnlyCopies refuses to delete the only copy of a pushed image. It only warns if the user has
+// confirmed the loss or if no other node is left to use the image.
+func checkOnlyCopies(store *state.Store, self string, confirmed bool, warnings io.Writer) error {
+	inv, err := copies.Read(store)
+	if err != nil {
+		return err
+	}
+	only := inv.OnlyOn(self)
+	if len(only) == 0 {
+		return nil
+	}
+	if confirmed || !slices.ContainsFunc(inv.Nodes, func(n *copies.Node) bool { return n.Up && n.Name != self }) {
+		fmt.Fprintf(warnings, "warning: deleting the only copy of pushed images: %s\n", copies.References(only))
+		return nil
+	}
+	return &agent.UsageError{
+		Text: fmt.Sprintf("this node has the only copy of pushed images: %s; nothing was changed", copies.References(only)),
+		Hint: "with the agent running, \"skein node drain " + self + "\" copies them to another node; --images deletes them",
+	}
+}
