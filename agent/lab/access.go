@@ -23,6 +23,10 @@ func configPath() (string, error) {
 	if path := os.Getenv("SKEIN_CONFIG"); path != "" {
 		return filepath.Abs(path)
 	}
+	return defaultConfigPath()
+}
+
+func defaultConfigPath() (string, error) {
 	home, err := os.UserHomeDir()
 	if err != nil {
 		return "", fault("set SKEIN_CONFIG to a file of your own", "find the home folder: %v", err)
@@ -95,7 +99,10 @@ func (l *Lab) forget(context.Context) error {
 		if err := os.Remove(l.ConfigPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the last context: %w", err)
 		}
-		_ = os.Remove(filepath.Dir(l.ConfigPath)) // where nothing else is in it
+		// The default directory is skein's own. One that SKEIN_CONFIG names belongs to the user.
+		if own, err := defaultConfigPath(); err == nil && own == l.ConfigPath {
+			_ = os.Remove(filepath.Dir(own)) // fails unless it is empty
+		}
 		return nil
 	}
 	if err := writeConfig(l.ConfigPath, config); err != nil {

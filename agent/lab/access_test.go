@@ -2,6 +2,8 @@ package lab
 
 import (
 	"bytes"
+	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -39,5 +41,23 @@ func TestForgetTellsWhichContextIsSelected(t *testing.T) {
 				t.Errorf("said %q, want %q", &out, tt.said)
 			}
 		})
+	}
+}
+
+func TestForgetRemovesOnlyTheDefaultDirectory(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	for dir, wantKept := range map[string]bool{filepath.Join(home, ".config", "skein"): false, filepath.Join(home, "work"): true} {
+		path := filepath.Join(dir, "config.json")
+		if err := writeConfig(path, &skeinv1.ClientConfig{Contexts: []*skeinv1.ClientContext{{Name: "lab-x"}}}); err != nil {
+			t.Fatal(err)
+		}
+		l := &Lab{state: state{Name: "x", ConfigPath: path, Context: "lab-x"}, out: io.Discard}
+		if err := l.forget(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(dir); (err == nil) != wantKept {
+			t.Errorf("%s: got %v, want kept = %v", dir, err, wantKept)
+		}
 	}
 }
