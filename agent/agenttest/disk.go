@@ -52,7 +52,10 @@ func (s stable) SetUint64(key []byte, n uint64) error {
 // shimPause is how long a shim lets an agent rest that has ended by itself.
 const shimPause = time.Second
 
-// revive starts the agents again that have ended by themselves.
+// joinTimeout is how long an operator lets an agent retry a join before naming another node.
+const joinTimeout = 15 * time.Second
+
+// revive restarts the agents that have exited, and those that do not succeed in joining.
 func (c *Cluster) revive() {
 	for _, m := range c.machines {
 		if m.run == nil {
@@ -60,8 +63,9 @@ func (c *Cluster) revive() {
 		}
 		m.run.mu.Lock()
 		crashed := m.run.crashed && time.Since(m.run.endedAt) > shimPause
+		starting := m.run.agent == nil && time.Since(m.run.startedAt) > joinTimeout
 		m.run.mu.Unlock()
-		if crashed {
+		if crashed || starting && !m.joined() {
 			c.end(m, false)
 			c.Start(m)
 		}

@@ -64,9 +64,10 @@ type Machine struct {
 // A life is one agent from its start to its end. Once it is dead nothing it does
 // has an effect any more.
 type life struct {
-	machine *Machine
-	cancel  context.CancelFunc
-	ended   chan struct{}
+	startedAt time.Time
+	machine   *Machine
+	cancel    context.CancelFunc
+	ended     chan struct{}
 
 	mu    sync.Mutex
 	agent *agent.Agent
@@ -119,7 +120,7 @@ func (l *life) bury() {
 // joined before, goes on.
 func (m *Machine) start(first bool, join []string, token string) {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &life{machine: m, cancel: cancel, ended: make(chan struct{})}
+	l := &life{machine: m, cancel: cancel, ended: make(chan struct{}), startedAt: time.Now()}
 	m.cluster.mu.Lock()
 	m.run, m.past = l, append(m.past, l)
 	m.cluster.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	mathrand "math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -19,8 +20,12 @@ import (
 const hintToken = "make one on a machine of the cluster with \"skein token create\""
 
 const (
-	joinPatience = 15 * time.Second // for one machine to let this one in
+	joinTimeout  = 15 * time.Second // for one node to answer a join request
 	seekPatience = 3 * time.Second  // for the others to say whether there is a cluster
+
+	// Bounds of the backoff between attempts to join.
+	minJoinBackoff = 250 * time.Millisecond
+	maxJoinBackoff = 8 * time.Second
 )
 
 // checkToken refuses a token that will never let a machine in.
@@ -96,37 +101,72 @@ func (e *Enrollment) seek(ctx context.Context, self identity.Newcomer, addrs []s
 	return there
 }
 
-// join asks the machines that were named, in turn, to be let in. Its error is a
-// [UsageError] where asking again would be of no use.
+// join joins the cluster through one of the nodes in e.Join. It retries until it succeeds, ctx is
+// done, or the cluster refuses permanently, in which case the error is a [UsageError]. The token's
+// expiry is such a refusal.
 func (e *Enrollment) join(ctx context.Context) (*identity.Identity, error) {
 	self, err := e.newcomer()
 	if err != nil {
 		return nil, err
 	}
-	var errs []error
-	strangers := 0
-	for _, addr := range e.Join {
-		ask, cancel := context.WithTimeout(ctx, joinPatience)
-		res, err := self.Join(ask, addr, e.Token)
-		cancel()
-		if refused := turnedAway(err); refused != nil {
-			return nil, refused // as the others would
-		}
-		if err != nil {
-			var stranger *identity.AuthorityError
-			if errors.As(err, &stranger) {
-				strangers++
-			}
-			errs = append(errs, err)
-			continue
-		}
-		material, err := identity.FromJoin(e.Name, self.Key, res)
-		if err != nil {
-			return nil, fmt.Errorf("join by %s: %w", addr, err)
-		}
-		return identity.Create(IdentityDir(e.DataDir), material)
+	res, err := e.retryJoin(ctx, self.Join)
+	if err != nil {
+		return nil, err
 	}
-	if strangers == len(errs) {
+	material, err := identity.FromJoin(e.Name, self.Key, res)
+	if err != nil {
+		return nil, fmt.Errorf("join: %w", err)
+	}
+	return identity.Create(IdentityDir(e.DataDir), material)
+}
+
+// A joinFunc sends one join request to the node at addr.
+type joinFunc func(ctx context.Context, addr, token string) (*skeinv1.JoinResponse, error)
+
+func (e *Enrollment) retryJoin(ctx context.Context, request joinFunc) (*skeinv1.JoinResponse, error) {
+	backoff := minJoinBackoff
+	for attempt := 1; ; attempt++ {
+		res, err := e.tryJoin(ctx, request)
+		var permanent *UsageError
+		if err == nil || errors.As(err, &permanent) {
+			return res, err
+		}
+		if ctx.Err() != nil {
+			return nil, fmt.Errorf("join: %w", ctx.Err())
+		}
+		// Jitter spreads out nodes that started together.
+		delay := backoff/2 + mathrand.N(backoff/2) //nolint:gosec // not a secret
+		e.Logger.Warn("join failed, retrying", "attempt", attempt, "delay", delay.Round(time.Millisecond), "err", err)
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return nil, fmt.Errorf("join: %w", ctx.Err())
+		}
+		backoff = min(2*backoff, maxJoinBackoff)
+	}
+}
+
+// tryJoin sends a request to each node in e.Join until one accepts it or refuses it permanently.
+func (e *Enrollment) tryJoin(ctx context.Context, request joinFunc) (*skeinv1.JoinResponse, error) {
+	var errs []error
+	otherCluster := 0
+	for _, addr := range e.Join {
+		reqCtx, cancel := context.WithTimeout(ctx, joinTimeout)
+		res, err := request(reqCtx, addr, e.Token)
+		cancel()
+		if err == nil {
+			return res, nil
+		}
+		if refused := turnedAway(err); refused != nil {
+			return nil, refused // The other nodes would refuse too.
+		}
+		var authority *identity.AuthorityError
+		if errors.As(err, &authority) {
+			otherCluster++
+		}
+		errs = append(errs, err)
+	}
+	if otherCluster == len(errs) {
 		return nil, &UsageError{Text: errors.Join(errs...).Error(), Hint: hintToken}
 	}
 	return nil, errors.Join(errs...)

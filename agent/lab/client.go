@@ -152,42 +152,51 @@ func parseReady(doc []byte) (map[string]bool, error) {
 const (
 	wantVoters = 3 // of as many nodes or more: only then is any of them dispensable
 	votersWait = 15 * time.Second
+	// largeLabPoll slows the polling of a large lab, whose list of nodes is costly for the leader.
+	largeLabPoll = 200 * time.Millisecond
 )
 
-// settle waits until the cluster calls every node ready and, where there are
-// enough of them, for a while until three vote.
+// settle waits until every node is ready, and then for a limited time until three nodes vote.
 func (l *Lab) settle(ctx context.Context) error {
-	var missing []string
-	var voters int
-	var last error
-	look := func() {
-		var names map[string]bool
-		names, last = l.readyNodes(ctx)
-		missing, voters = nil, 0
-		for _, n := range l.Nodes {
-			votes, ready := names[n.Name]
-			if !ready && !l.removed(n) {
-				missing = append(missing, n.Name)
-			}
+	if err := l.awaitReady(ctx, l.Nodes); err != nil {
+		return err
+	}
+	return l.awaitVoters(ctx, func() (voters int) {
+		ready, _ := l.readyNodes(ctx) // After an error there are no voters, and the caller retries.
+		for _, votes := range ready {
 			if votes {
 				voters++
 			}
 		}
-	}
-	ready := until(ctx, readyWait, func() bool {
-		look()
+		return voters
+	})
+}
+
+// awaitReady waits until the cluster reports each of nodes as ready, unless it was removed.
+func (l *Lab) awaitReady(ctx context.Context, nodes []*node) error {
+	var missing []string
+	var last error
+	done := until(ctx, readyWait, func() bool {
+		var ready map[string]bool
+		ready, last = l.readyNodes(ctx)
+		missing = nil
+		for _, n := range nodes {
+			if _, ok := ready[n.Name]; !ok && !l.removed(n) {
+				missing = append(missing, n.Name)
+			}
+		}
+		if len(missing) > 0 && len(l.Nodes) > joinBatch {
+			pause(ctx, largeLabPoll)
+		}
 		return len(missing) == 0
 	})
 	switch {
-	case ready:
-		return l.awaitVoters(ctx, func() int {
-			look()
-			return voters
-		})
+	case done:
+		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case last != nil:
-		return fmt.Errorf("ask for the nodes of lab %s: %w", l.Name, last)
+		return fmt.Errorf("list the nodes of lab %s: %w", l.Name, last)
 	}
 	return fault("look for the cause in "+l.dir+"/*/agent.log", "not ready after %v: %s", readyWait, strings.Join(missing, ", "))
 }

@@ -41,6 +41,7 @@ const (
 	lockWait  = time.Minute
 	killWait  = 10 * time.Second
 	startWait = 30 * time.Second
+	joinWait  = 2 * time.Minute // the agent retries meanwhile
 	readyWait = time.Minute
 	pollEvery = 20 * time.Millisecond
 )

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/skein-dev/skein/runtime/logfiles"
 )
@@ -103,7 +104,11 @@ func (l *Lab) removed(n *node) bool {
 // awaitAPI waits until the agent of a node answers on its socket, or has ended
 // because the node was removed from the cluster meanwhile.
 func (l *Lab) awaitAPI(ctx context.Context, w *launch) error {
-	if until(ctx, startWait, func() bool { return w.ended() || l.answers(ctx, w.node) }) && !w.ended() {
+	return l.awaitAPIFor(ctx, w, startWait)
+}
+
+func (l *Lab) awaitAPIFor(ctx context.Context, w *launch, timeout time.Duration) error {
+	if until(ctx, timeout, func() bool { return w.ended() || l.answers(ctx, w.node) }) && !w.ended() {
 		return nil
 	}
 	if l.removed(w.node) {
@@ -129,13 +134,20 @@ func (l *Lab) notUp(ctx context.Context, w *launch) error {
 	return fault("read "+l.agentLog(w.node)+", and end the lab with \"skeind lab down"+l.flag()+"\"", "the agent of node %s %s: %s", w.node.Name, what, words)
 }
 
-// lastLine is the end of a log, cut to what fits a line.
+// lastLine returns the last line of a log, shortened. If the program exited with an error that has a
+// hint, it returns both instead.
 func lastLine(path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return ""
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	// The shim logs two lines after an agent that it does not restart.
+	for i := len(lines) - 1; i > 0 && i >= len(lines)-3; i-- {
+		if strings.HasPrefix(lines[i], "hint: ") {
+			return lines[i-1] + " (" + lines[i] + ")"
+		}
+	}
 	last := lines[len(lines)-1]
 	return last[:min(len(last), 300)]
 }

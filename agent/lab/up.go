@@ -6,13 +6,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
-
-	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
 // What a lab is where nobody says.
@@ -121,8 +118,8 @@ func (l *Lab) shape(o Order) error {
 	return l.save()
 }
 
-// launch starts the agents that do not run. A cluster begins with its first node,
-// all others join at once.
+// launch starts the agents that are not running. The first node creates the cluster, and the others
+// join it.
 func (l *Lab) launch(ctx context.Context) error {
 	old, fresh := l.split()
 	if err := l.resume(ctx, old); err != nil {
@@ -191,48 +188,6 @@ func (l *Lab) resume(ctx context.Context, nodes []*node) error {
 		}
 	}
 	return g.Wait()
-}
-
-// join brings new nodes into the cluster.
-func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
-	if len(nodes) == 0 {
-		return nil
-	}
-	file := filepath.Join(l.dir, "join.token")
-	if err := atomicfile.WriteUnsynced(file, []byte(token+"\n")); err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(file) }() // of no use any more, and a secret
-	how := []string{"--token-file", file}
-	old, _ := l.split()
-	for _, n := range old[:min(len(old), 3)] {
-		how = append(how, "--join", l.advertise(n))
-	}
-	errs := make([]error, len(nodes))
-	var g errgroup.Group
-	for i, n := range nodes {
-		l.say("%s joins", n.Name)
-		w := &launch{node: n, done: make(chan struct{})} // one that was broken off, and runs
-		if _, ok := l.shim(n); !ok {
-			var err error
-			if w, err = l.start(n, how...); err != nil {
-				return errors.Join(err, g.Wait())
-			}
-		}
-		g.Go(func() error {
-			errs[i] = l.awaitAPI(ctx, w)
-			return nil
-		})
-	}
-	_ = g.Wait() // each has its own error
-	for i, n := range nodes {
-		n.Joined = errs[i] == nil
-	}
-	first := slices.IndexFunc(errs, func(err error) bool { return err != nil })
-	if first >= 0 {
-		return errors.Join(l.save(), errs[first])
-	}
-	return l.save()
 }
 
 // Summary says what a newcomer may want to know of a lab that is up.

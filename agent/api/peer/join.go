@@ -117,20 +117,10 @@ func (s *Server) Enroll(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1
 	if err != nil {
 		return nil, backend.BadRequest("address %q: %v", req.GetAdvertise(), err)
 	}
-	for range JoinTries {
-		if req.GetToken() == "" {
-			err = s.attest(req.GetName(), identity.Fingerprint(key))
-			break
-		}
-		var token identity.Token
-		if token, err = identity.ParseToken(req.GetToken()); err != nil {
-			return nil, denied("%v", err)
-		}
-		err = s.EnrollWithToken(ctx, token, req.GetName(), identity.Fingerprint(key), advertise)
-		var conflict *state.ConflictError
-		if !errors.As(err, &conflict) {
-			break
-		}
+	if req.GetToken() == "" {
+		err = s.attest(req.GetName(), identity.Fingerprint(key))
+	} else {
+		err = s.admit(ctx, req.GetToken(), req.GetName(), identity.Fingerprint(key), advertise)
 	}
 	if err != nil {
 		return nil, err
@@ -149,6 +139,56 @@ func (s *Server) Enroll(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1
 	}, nil
 }
 
+// admit enrolls a node that presents a token.
+func (s *Server) admit(ctx context.Context, text, name, fingerprint string, addr netip.AddrPort) error {
+	token, err := identity.ParseToken(text)
+	if err != nil {
+		return denied("%v", err)
+	}
+	err = s.enrollInTurn(ctx, token, name, fingerprint, addr)
+	if !backend.HasCode(err, connect.CodePermissionDenied) && !backend.HasCode(err, connect.CodeAlreadyExists) {
+		return err
+	}
+	if s.attest(name, fingerprint) == nil {
+		return nil // An earlier attempt used up the token, and its response was lost.
+	}
+	// A refusal stops the agent for good, so it must not be based on a store that is out of date.
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	if unconfirmed := s.Cfg.Consensus.Confirm(ctx); unconfirmed != nil {
+		return unconfirmed
+	}
+	return err
+}
+
+// joinQueueTimeout bounds how long a join waits for its turn. The node retries after that.
+const joinQueueTimeout = 5 * time.Second
+
+// enrollInTurn commits one join at a time. Each join updates its token, so of n concurrent joins all
+// but one would conflict, and together they would write about n²/2 entries to the log.
+func (s *Server) enrollInTurn(ctx context.Context, token identity.Token, name, fingerprint string, addr netip.AddrPort) error {
+	select {
+	case s.joining <- struct{}{}:
+		defer func() { <-s.joining }()
+	case <-time.After(joinQueueTimeout):
+		return backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "try again", "the leader is busy with other joins")
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if !s.Cfg.Consensus.IsLeader() {
+		return consensus.ErrNotLeader
+	}
+	var err error
+	for range maxJoinConflicts {
+		err = s.enrollWithToken(ctx, token, name, fingerprint, addr)
+		var conflict *state.ConflictError
+		if !errors.As(err, &conflict) {
+			break
+		}
+	}
+	return err
+}
+
 // attest lets a node in that was off for longer than its certificate lasts: the
 // enrolled key is proof enough.
 func (s *Server) attest(name, fingerprint string) error {
@@ -163,9 +203,9 @@ func denied(format string, args ...any) error {
 	return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "make a new one on a voter with \"skein token create\"", format, args...)
 }
 
-// EnrollWithToken checks the token and enrols the key, in one transaction with the use of
+// enrollWithToken checks the token and enrols the key, in one transaction with the use of
 // the token. A machine that asks again with the same key is welcome.
-func (s *Server) EnrollWithToken(ctx context.Context, token identity.Token, name, fingerprint string, addr netip.AddrPort) error {
+func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name, fingerprint string, addr netip.AddrPort) error {
 	stored, version, err := s.Token(token.ID)
 	if err != nil {
 		return denied("%v", err)
@@ -209,9 +249,8 @@ func (s *Server) EnrollWithToken(ctx context.Context, token identity.Token, name
 	return nil
 }
 
-// JoinTries is how often a machine tries to get in while others do by the same token:
-// of those that come at once one is let in each time.
-const JoinTries = 200
+// maxJoinConflicts bounds the attempts to commit a join while its Node or token is being changed.
+const maxJoinConflicts = 5
 
 // useToken is the part of the token in the transaction: one that was revoked or
 // used up meanwhile admits nobody.

@@ -24,12 +24,13 @@ type Server struct {
 	*backend.Server
 	*streamServer
 	*imageServer
-	followers atomic.Int64 // streams of nodes that are open
+	followers atomic.Int64  // streams of nodes that are open
+	joining   chan struct{} // holds one element while a join is committed
 }
 
 // New returns a Server. What is asked of containers and images goes to c and i.
 func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
-	return &Server{Server: b, streamServer: c, imageServer: i}
+	return &Server{Server: b, streamServer: c, imageServer: i, joining: make(chan struct{}, 1)}
 }
 
 type (

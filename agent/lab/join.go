@@ -1,0 +1,68 @@
+package lab
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/skein-dev/skein/internal/atomicfile"
+)
+
+// joinBatch is how many nodes join at a time. Lab nodes share the host's CPUs, and many agents that
+// start together starve the voters until the leader loses its quorum.
+const joinBatch = 5
+
+// join adds new nodes to the cluster, in batches.
+func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
+	if len(nodes) == 0 {
+		return nil
+	}
+	file := filepath.Join(l.dir, "join.token")
+	if err := atomicfile.WriteUnsynced(file, []byte(token+"\n")); err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(file) }() // a secret that is no longer needed
+	for batch := range slices.Chunk(nodes, joinBatch) {
+		args := []string{"--token-file", file}
+		members, _ := l.split()
+		for _, n := range members[:min(len(members), 3)] {
+			args = append(args, "--join", l.advertise(n))
+		}
+		if err := errors.Join(l.joinTogether(ctx, batch, args), l.save()); err != nil {
+			return err
+		}
+		if len(nodes) <= joinBatch {
+			break
+		}
+		if err := l.awaitReady(ctx, batch); err != nil {
+			return err
+		}
+		l.say("%d of %d nodes have joined", len(members)+len(batch), len(l.Nodes))
+	}
+	return nil
+}
+
+// joinTogether starts the agents of nodes with args, and waits until each answers.
+func (l *Lab) joinTogether(ctx context.Context, nodes []*node, args []string) error {
+	errs := make([]error, len(nodes))
+	var all sync.WaitGroup
+	for i, n := range nodes {
+		l.say("%s joins", n.Name)
+		w := &launch{node: n, done: make(chan struct{})}
+		if _, running := l.shim(n); !running { // It runs if an earlier "up" was interrupted.
+			if w, errs[i] = l.start(n, args...); errs[i] != nil {
+				continue
+			}
+		}
+		all.Go(func() { errs[i] = l.awaitAPIFor(ctx, w, joinWait) })
+	}
+	all.Wait()
+	for i, n := range nodes {
+		n.Joined = errs[i] == nil
+	}
+	return cmp.Or(errs...)
+}
