@@ -8,29 +8,34 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 )
 
-// packedZones are all time zones, compressed to a seventh of Go's own package of them. A machine
-// may have none, or others, and a time has to mean the same wherever the leader runs. For each
-// different zone there is a line with its size and names, and its data. The tests write it.
+// packedZones is the time zone database for hosts that have none or an older one, at a seventh of
+// the size of time/tzdata. For each distinct zone it has a line with the size and the names,
+// followed by the data. The gzip comment is the version. zone_test.go explains how to update it.
 //
 //go:embed zones.gz
 var packedZones []byte
 
-// zones has the data of every zone by its name.
-var zones = sync.OnceValue(func() map[string][]byte {
-	out, err := unpackZones(packedZones)
+type zoneDatabase struct {
+	version string            // like "2025b"
+	zones   map[string][]byte // TZif data by name
+}
+
+var embedded = sync.OnceValue(func() *zoneDatabase {
+	db, err := unpackZones(packedZones)
 	if err != nil {
-		panic("the time zones of this build: " + err.Error()) // a test reads them
+		panic("embedded time zones: " + err.Error()) // a test reads them
 	}
-	return out
+	return db
 })
 
-func unpackZones(packed []byte) (map[string][]byte, error) {
+func unpackZones(packed []byte) (*zoneDatabase, error) {
 	plain, err := gzip.NewReader(bytes.NewReader(packed))
 	if err != nil {
 		return nil, err
@@ -39,7 +44,7 @@ func unpackZones(packed []byte) (map[string][]byte, error) {
 	for {
 		line, err := from.ReadString('\n')
 		if err == io.EOF && line == "" {
-			return out, nil
+			return &zoneDatabase{version: plain.Comment, zones: out}, nil
 		}
 		if err != nil {
 			return nil, err
@@ -58,28 +63,16 @@ func unpackZones(packed []byte) (map[string][]byte, error) {
 	}
 }
 
-var loaded sync.Map // *time.Location by name
+var loaded = zoneCache{dirs: []string{os.Getenv("ZONEINFO"), "/usr/share/zoneinfo", "/etc/zoneinfo"}}
 
-// Zone returns the time zone of a name, like Europe/Berlin; the empty name is UTC. ok is false if
-// there is none.
+// Zone returns the time zone with a name like Europe/Berlin; the empty name is UTC. ok is false if
+// the name is unknown. The rules are the host's, unless the embedded ones are newer.
 func Zone(name string) (zone *time.Location, ok bool) {
 	if name == "" || name == "UTC" {
 		return time.UTC, true
 	}
-	if have, ok := loaded.Load(name); ok {
-		return have.(*time.Location), true
-	}
-	data, ok := zones()[name]
-	if !ok {
-		return nil, false
-	}
-	zone, err := time.LoadLocationFromTZData(name, data)
-	if err != nil {
-		return nil, false
-	}
-	loaded.Store(name, zone)
-	return zone, true
+	return loaded.load(name)
 }
 
-// ZoneNames lists the names of all time zones.
-func ZoneNames() []string { return slices.Sorted(maps.Keys(zones())) }
+// ZoneNames returns the names of all time zones.
+func ZoneNames() []string { return slices.Sorted(maps.Keys(embedded().zones)) }

@@ -1,27 +1,29 @@
 package schedule
 
 import (
-	"archive/zip"
 	"bytes"
 	"compress/gzip"
 	"flag"
 	"fmt"
-	"io"
+	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-var update = flag.Bool("update", false, "write zones.gz anew, from the time zones that Go brings")
+// To update zones.gz from the newest tzdata package:
+//
+//	go test ./agent/object/schedule -run ZonesAreThose -update-zones /usr/share/zoneinfo/tzdata.zi
+var updateZones = flag.String("update-zones", "", "compile this tzdata.zi with zic and write zones.gz")
 
 func TestZonesAreThoseOfTheWorld(t *testing.T) {
-	if *update {
-		packed := packZones(t, filepath.Join(runtime.GOROOT(), "lib", "time", "zoneinfo.zip")) //nolint:staticcheck // of a toolchain that is there
+	if *updateZones != "" {
+		packed := packZones(t, *updateZones)
 		if err := os.WriteFile("zones.gz", packed, 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -48,31 +50,28 @@ func TestZonesAreThoseOfTheWorld(t *testing.T) {
 }
 
 func packZones(t *testing.T, file string) []byte {
-	from, err := zip.OpenReader(file)
+	dir := t.TempDir()
+	if out, err := exec.CommandContext(t.Context(), "zic", "-b", "slim", "-d", dir, file).CombinedOutput(); err != nil {
+		t.Fatalf("zic: %v: %s", err, out)
+	}
+	names := map[string][]string{} // by data
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		names[string(data)] = append(names[string(data)], name)
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	defer from.Close()
-	names := map[string][]string{} // by data
-	for _, f := range from.File {
-		if strings.HasSuffix(f.Name, "/") {
-			continue
-		}
-		r, err := f.Open()
-		if err != nil {
-			t.Fatal(err)
-		}
-		data, err := io.ReadAll(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		names[string(data)] = append(names[string(data)], f.Name)
 	}
 	var out bytes.Buffer
 	to, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
 	if err != nil {
 		t.Fatal(err)
 	}
+	to.Comment = versionOf(file)
 	for _, data := range slices.Sorted(maps.Keys(names)) {
 		slices.Sort(names[data])
 		fmt.Fprintln(to, len(data), strings.Join(names[data], " "))
@@ -82,4 +81,40 @@ func packZones(t *testing.T, file string) []byte {
 		t.Fatal(err)
 	}
 	return out.Bytes()
+}
+
+func TestNewerZoneDatabaseWins(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	cache := &zoneCache{dirs: []string{"", dir}}
+	write := func(name, text string) {
+		t.Helper()
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// On this host, Japan has adopted the time of Nepal.
+	const builtIn, host = "+0900", "+0545"
+	nepal := string(embedded().zones["Asia/Kathmandu"])
+	for _, step := range []struct{ what, file, text, want string }{ // one cache sees all updates
+		{"no zone on the host", "Atlantis", nepal, builtIn},
+		{"unknown version", "Japan", nepal, host},
+		{"older", versionFile, "# version 2020a\n", builtIn},
+		{"same version", versionFile, "# version " + embedded().version + "\n#\n", host},
+		{"older again", versionFile, "# version 2020a-dirty\n", builtIn},
+		{"newer", versionFile, "# version 2999a\n", host},
+		{"damaged", "Japan", "TZif", builtIn},
+	} {
+		write(step.file, step.text)
+		zone, ok := cache.load("Japan")
+		if !ok {
+			t.Fatalf("%s: zone not found", step.what)
+		}
+		if got := time.Date(2026, 6, 1, 0, 0, 0, 0, zone).Format("-0700"); got != step.want {
+			t.Errorf("%s: offset %s, want %s", step.what, got, step.want)
+		}
+	}
+	if _, ok := cache.load("Atlantis"); ok {
+		t.Error("a name that other nodes may not know was accepted")
+	}
 }
