@@ -13,12 +13,7 @@ export SOURCE_DATE_EPOCH
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 
-# Debian compares versions by their numbers: v1.2.3-4-gabc becomes 1.2.3+4.gabc, and a
-# commit without a tag before it 0~20260102030405.abc.
-case $version in
-v[0-9]*) debian=$(sed 's/^v//; s/-/+/; s/-/./g' <<<"$version") ;;
-*) debian=0~$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S).${version//-/.} ;;
-esac
+debian=$(bash $here/version.sh "$version" "$SOURCE_DATE_EPOCH")
 
 # cross_runc DIR builds runc and the resident program for another architecture, as payload.mk
 # does for this one. Debian's libseccomp for it is unpacked into the cache, not installed.
