@@ -10,9 +10,11 @@ import (
 
 // machine reads what this machine is and has.
 func machine(cfg Config) (containerspec.Machine, error) {
-	return sysinfo.Read(sysinfo.Config{
+	m, err := sysinfo.Read(sysinfo.Config{
 		DataDir: cfg.DataDir, Pods: cfg.PodLimit, Labels: cfg.Labels, Version: cfg.Version, RuncVersion: cfg.RuncVersion,
 	})
+	m.Missing = missingPrerequisites(cfg)
+	return m, err
 }
 
 // pressures names what this machine is short of, or what is wrong with it, by the type

@@ -142,8 +142,8 @@ func lastLine(path string) string {
 		return ""
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	// The shim logs two lines after an agent that it does not restart.
-	for i := len(lines) - 1; i > 0 && i >= len(lines)-3; i-- {
+	// The shim logs three lines after an agent that it does not restart.
+	for i := len(lines) - 1; i > 0 && i >= len(lines)-4; i-- {
 		if strings.HasPrefix(lines[i], "hint: ") {
 			return lines[i-1] + " (" + lines[i] + ")"
 		}

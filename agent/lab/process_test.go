@@ -2,6 +2,7 @@ package lab
 
 import (
 	"os"
+	"path/filepath"
 	"testing"
 )
 
@@ -16,5 +17,21 @@ func TestProcessIsNotItsSuccessor(t *testing.T) {
 	}
 	if err := earlier.kill(); err != nil { // or this test has ended
 		t.Error(err)
+	}
+}
+
+func TestLastLinePrefersTheErrorWithItsHint(t *testing.T) {
+	for log, want := range map[string]string{
+		"one\ntwo\n": "two",
+		"skeind: no port\nhint: free it\nskeeper: ended\nskeeper: not restarted\nskeeper: stopped\n": "skeind: no port (hint: free it)",
+		"skeind: old\nhint: old\n1\n2\n3\n4\n":                                                       "4",
+	} {
+		path := filepath.Join(t.TempDir(), "agent.log")
+		if err := os.WriteFile(path, []byte(log), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := lastLine(path); got != want {
+			t.Errorf("%q: got %q, want %q", log, got, want)
+		}
 	}
 }

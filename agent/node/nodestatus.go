@@ -134,5 +134,9 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 		}
 		status.Conditions = append(status.Conditions, c)
 	}
+	for _, c := range cfg.Machine.Missing {
+		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
+		status.Conditions = append(status.Conditions, c)
+	}
 	return status
 }

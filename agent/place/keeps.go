@@ -6,7 +6,7 @@ import "slices"
 // it has got a taint that ends no Pod.
 func (v *View) Keeps(node string, s *Shape) bool {
 	i, there := v.byName[node]
-	if !there || !v.nodes[i].known || !v.suits(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, Tainted) {
+	if !there || !v.nodes[i].known || !v.suits(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, MemoryLimit, Tainted) {
 		return false
 	}
 	return !slices.ContainsFunc(v.nodes[i].Taints, func(t Taint) bool { return s.Endures(t) == 0 })

@@ -214,6 +214,9 @@ func (s *Shape) key() string {
 	b = append(b, s.Pin...)
 	b = append(append(b, ' '), s.Absent...)
 	b = strconv.AppendBool(append(b, ' '), s.Users)
+	if s.MemoryLimit {
+		b = append(b, 0, 'm')
+	}
 	for _, name := range sortedKeys(s.Selector) {
 		b = append(b, 0, 's')
 		b = append(b, name...)

@@ -207,6 +207,12 @@ func TestChooseRefuses(t *testing.T) {
 			shape: Shape{CPU: 100, Users: true},
 			want:  "0/2 nodes fit: 1 cordoned, 1 without user namespaces; uncordon n2 to make it fit",
 		},
+		"memory limit": {
+			nodes: []Node{machine("n1", func(n *Node) { n.NoMemoryCgroup = true }), machine("n2", cordoned)},
+			shape: Shape{CPU: 100, MemoryLimit: true},
+			want: "0/2 nodes fit: 1 cordoned, 1 without the memory cgroup that its memory limit needs " +
+				"(add cgroup_enable=memory to the kernel command line); uncordon n2 to make it fit",
+		},
 		"too little disk": {
 			nodes:   []Node{machine("n1", func(n *Node) { n.Disk = 10 * gi }), machine("n2")},
 			running: []Pod{{Key: "a/1", Shape: &Shape{Disk: 4 * gi}, Node: "n1"}},

@@ -21,23 +21,24 @@ const (
 	Cordoned
 	Unfit
 	Leaving
-	Flapping  // the node comes and goes
-	Pinned    // the Pod must be on another node
-	Unranked  // there is no such class of priority
-	Tainted   // the node has a taint that the Pod does not tolerate
-	Unclaimed // a claim of the Pod's is missing, or cannot be used now
-	Elsewhere // the data of a claim is on another node
-	Selector  // the node lacks labels
-	Affinity  // the Pod's node affinity asks for others
-	Users     // the node has no users for Pods
-	Ports     // the node's ports are taken
-	InUse     // another Pod has a claim that one at a time may use
-	Near      // no Pod is there that it has to be near
-	Apart     // Pods are there that it has to keep away from
-	Repelled  // Pods are there that keep away from it
-	Unspread  // the node lacks a label by which the Pod is spread
-	Skewed    // its spread has too many Pods there already
-	PodCount  // the node has its number of Pods
+	Flapping    // the node comes and goes
+	Pinned      // the Pod must be on another node
+	Unranked    // there is no such class of priority
+	Tainted     // the node has a taint that the Pod does not tolerate
+	Unclaimed   // a claim of the Pod's is missing, or cannot be used now
+	Elsewhere   // the data of a claim is on another node
+	Selector    // the node lacks labels
+	Affinity    // the Pod's node affinity asks for others
+	Users       // the node has no users for Pods
+	MemoryLimit // the Pod has a memory limit, and the node has no memory cgroup
+	Ports       // the node's ports are taken
+	InUse       // another Pod has a claim that one at a time may use
+	Near        // no Pod is there that it has to be near
+	Apart       // Pods are there that it has to keep away from
+	Repelled    // Pods are there that keep away from it
+	Unspread    // the node lacks a label by which the Pod is spread
+	Skewed      // its spread has too many Pods there already
+	PodCount    // the node has its number of Pods
 	CPU
 	Memory
 	Disk
@@ -97,6 +98,7 @@ func (r *Refusal) String() string {
 func (f Filter) String() string {
 	return [...]string{
 		"lacking what it asks for", "not ready", "cordoned", "short of something or failing", "going down", "coming and going", "not the node it is pinned to", "unable to tell its priority", "with a taint", "unable to serve its claim", "without its data", "without its labels", "outside its node affinity", "without user namespaces",
+		"without the memory cgroup that its memory limit needs (add cgroup_enable=memory to the kernel command line)",
 		"with its ports taken", "with its claim in use",
 		"away from the Pods that it must be near", "beside Pods that it must keep away from", "beside Pods that keep away from it", "without a label that its Pods are spread by", "with too many of its Pods for their spread", "full of Pods", "too little cpu", "too little memory", "too little disk", "without disk for its new volume",
 	}[f]
@@ -154,6 +156,9 @@ func (v *View) suitsLabelsAside(n *node, s *Shape) filterSet {
 	failed |= v.claimed(n, s)
 	if s.Users && !n.Users {
 		failed |= 1 << Users
+	}
+	if s.MemoryLimit && n.NoMemoryCgroup {
+		failed |= 1 << MemoryLimit
 	}
 	return failed
 }

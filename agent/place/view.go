@@ -30,6 +30,8 @@ type Node struct {
 	Load     float64  // how busy it is now, 0 to 1; 0 where unknown
 	Images   []string // what it holds, named as a Shape names them
 	Ports    []Port   // that no Pod gets: its agent's
+
+	NoMemoryCgroup bool // it cannot run Pods with a memory limit
 }
 
 // A Port is one of the machine's own, taken by one Pod at a time.
@@ -44,6 +46,8 @@ type Shape struct {
 	CPU    int64 // thousandths of a core
 	Memory int64 // bytes
 	Disk   int64 // bytes
+	// MemoryLimit is set if one of the Pod's containers has a memory limit.
+	MemoryLimit bool
 	// Selector holds the labels that the node must have.
 	Selector map[string]string
 	Users    bool   // it wants users of its own

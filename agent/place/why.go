@@ -213,5 +213,5 @@ func (v *View) Without(keys []string, do func()) {
 // state, and what room there is left, are another matter. Nobody waits for a node that is not.
 func (v *View) Belongs(node string, s *Shape) bool {
 	i, there := v.byName[node]
-	return there && v.nodes[i].known && v.suits(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users)
+	return there && v.nodes[i].known && v.suits(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, MemoryLimit)
 }

@@ -86,7 +86,7 @@ func runCommand() *cli.Command {
 		UsageText: `skeind run --init
 skeind run --join 192.0.2.10:7373 --token skein1-…
 skeind run                                     (with state in the data directory: go on)`,
-		Flags:  append(runFlags(), &cli.BoolFlag{Name: "check", Usage: "say whether these settings can work, and do nothing"}),
+		Flags:  append(runFlags(), &cli.BoolFlag{Name: "check", Usage: "check the settings and the host's prerequisites, and exit"}),
 		Action: run,
 	}
 }
@@ -106,6 +106,9 @@ func run(c *cli.Context) error {
 	}
 	programs, err := findPrograms(c)
 	if err != nil {
+		return err
+	}
+	if err := agent.CheckHost(cfg); err != nil {
 		return err
 	}
 	if c.Bool("check") {
@@ -169,6 +172,9 @@ func agentCommand() *cli.Command {
 		Action: func(c *cli.Context) error {
 			cfg, err := config(c)
 			if err != nil {
+				return err
+			}
+			if err := agent.CheckListen(cfg); err != nil {
 				return err
 			}
 			cfg.Heartbeat = shim.TakeHeartbeat()

@@ -23,6 +23,7 @@ type cgroups struct {
 	roots   []string          // mount points
 	of      map[string]string // v1: controller to mount point
 	swap    bool              // swap can be limited
+	missing []string          // controllers that the driver uses and the host lacks
 	weights bool              // there is a controller of processors
 }
 
@@ -34,23 +35,29 @@ func findCgroups() (*cgroups, error) {
 		return nil, err
 	}
 	var st unix.Statfs_t
-	if err := unix.Statfs(cgroupMount, &st); err != nil {
+	if err := unix.Statfs(cgroupMount, &st); errors.Is(err, unix.ENOENT) {
+		return nil, ErrNoCgroups
+	} else if err != nil {
 		return nil, &fs.PathError{Op: "statfs", Path: cgroupMount, Err: err}
 	}
 	c := parseCgroups(string(text), st.Type == unix.CGROUP2_SUPER_MAGIC)
 	if len(c.roots) == 0 {
-		return nil, errors.New("no control groups are mounted")
+		return nil, ErrNoCgroups
 	}
 	switch {
 	case c.unified:
 		c.swap = true // runc leaves it out by itself where the kernel cannot
 		text, err := os.ReadFile(filepath.Join(cgroupMount, "cgroup.controllers"))
-		c.weights = err == nil && slices.Contains(strings.Fields(string(text)), "cpu")
+		if err != nil {
+			return nil, err
+		}
+		c.missing = missingV2(string(text))
 	default:
 		_, err := os.Stat(filepath.Join(c.of["memory"], "memory.memsw.limit_in_bytes"))
 		c.swap = err == nil && c.of["memory"] != ""
-		c.weights = c.of["cpu"] != ""
+		c.missing = c.missingV1()
 	}
+	c.weights = !c.lacks("cpu")
 	return c, nil
 }
 

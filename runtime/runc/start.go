@@ -250,6 +250,9 @@ func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 	if err != nil {
 		return nil, err
 	}
+	if spec.Resources, err = d.groups.supported(spec.Resources); err != nil {
+		return nil, err
+	}
 	if err := checkUlimits(spec.Ulimits, d.host.limits); err != nil {
 		return nil, err
 	}

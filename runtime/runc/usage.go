@@ -53,11 +53,11 @@ func openMeter(c *cgroups, group string) (*meter, error) {
 		{"memory", "memory.usage_in_bytes"}, {"memory", "memory.stat"}, {"cpuacct", "cpuacct.usage"}, {"pids", "pids.current"}, {"cpu", "cpu.stat"},
 	}
 	if c.unified {
-		names = [5][2]string{{"", "memory.current"}, {"", "memory.stat"}, {"", "cpu.stat"}, {"", "pids.current"}}
+		names = [5][2]string{{"memory", "memory.current"}, {"memory", "memory.stat"}, {"", "cpu.stat"}, {"pids", "pids.current"}}
 	}
 	m := &meter{unified: c.unified}
 	for i, name := range names {
-		if name[1] == "" || i == meterThrottling && !c.limitsCPU(group) {
+		if name[1] == "" || c.lacks(name[0]) || i == meterThrottling && !c.limitsCPU(group) {
 			continue
 		}
 		f, err := os.Open(c.file(group, name[0], name[1]))

@@ -281,7 +281,7 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 				}
 			}
 		}
-		if !found && !core.Short(c.Type) { // what it is short of is its own to say, and it does no longer
+		if !found && !core.Short(c.Type) && c.Reason != core.ReasonPrerequisiteMissing { // the node clears these by omitting them
 			status.Conditions = append(status.Conditions, c)
 		}
 	}

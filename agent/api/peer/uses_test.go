@@ -16,6 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/consensus"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -61,58 +62,55 @@ func (l *slowLog) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 func joinAtOnce(t *testing.T, w *apitest.World, token string, n int, commitDelay time.Duration) ([]error, int64) {
 	t.Helper()
 	log, errs := &slowLog{Consensus: w.Consensus, delay: commitDelay}, make([]error, n)
-	w.Backend.Cfg.Consensus = log
-	server := peerServer(w)
-	var all sync.WaitGroup
-	for i := range n {
-		req := joinRequest(t, fmt.Sprintf("m%d", i), token)
-		all.Go(func() { _, errs[i] = server.Enroll(t.Context(), req) })
-	}
-	all.Wait()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := w.Backend.Cfg
+		cfg.Consensus = log
+		server := peer.New(&backend.Server{Cfg: cfg, Log: w.Backend.Log}, nil, nil)
+		var all sync.WaitGroup
+		for i := range n {
+			req := joinRequest(t, fmt.Sprintf("m%d", i), token)
+			all.Go(func() { _, errs[i] = server.Enroll(t.Context(), req) })
+		}
+		all.Wait()
+	})
 	return errs, log.commits.Load()
 }
 
 func TestConcurrentJoinsCommitOnceEach(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := apitest.New(t)
-		token := createToken(t, w, &skeinv1.CreateTokenRequest{})
-		errs, commits := joinAtOnce(t, w, token.GetToken(), 50, 10*time.Millisecond)
-		if err := errors.Join(errs...); err != nil || commits != 50 {
-			t.Errorf("50 joins took %d commits: %v", commits, err)
+	w := apitest.New(t)
+	token := createToken(t, w, &skeinv1.CreateTokenRequest{})
+	errs, commits := joinAtOnce(t, w, token.GetToken(), 50, 10*time.Millisecond)
+	if err := errors.Join(errs...); err != nil || commits != 50 {
+		t.Errorf("50 joins took %d commits: %v", commits, err)
+	}
+	list, err := w.Root.ListTokens(t.Context(), &skeinv1.ListTokensRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range list.GetTable().GetRows() {
+		if row.GetKey() == token.GetId() && row.GetCells()[2] != "50 of any number" {
+			t.Errorf("got %q, want 50 uses", row.GetCells()[2])
 		}
-		list, err := w.Root.ListTokens(t.Context(), &skeinv1.ListTokensRequest{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, row := range list.GetTable().GetRows() {
-			if row.GetKey() == token.GetId() && row.GetCells()[2] != "50 of any number" {
-				t.Errorf("got %q, want 50 uses", row.GetCells()[2])
-			}
-		}
-	})
+	}
 }
 
 func TestJoinsThatWaitTooLongFailTemporarily(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := apitest.New(t)
-		errs, commits := joinAtOnce(t, w, createToken(t, w, &skeinv1.CreateTokenRequest{}).GetToken(), 10, 2*time.Second)
-		busy := 0
-		for _, err := range errs {
-			if backend.HasCode(err, connect.CodeResourceExhausted) {
-				busy++
-			}
+	w := apitest.New(t)
+	errs, commits := joinAtOnce(t, w, createToken(t, w, &skeinv1.CreateTokenRequest{}).GetToken(), 10, 2*time.Second)
+	busy := 0
+	for _, err := range errs {
+		if backend.HasCode(err, connect.CodeResourceExhausted) {
+			busy++
 		}
-		if busy != 7 || commits != 3 {
-			t.Errorf("got %d commits and %d refusals, want 3 and 7: %v", commits, busy, errs)
-		}
-	})
+	}
+	if busy != 7 || commits != 3 {
+		t.Errorf("got %d commits and %d refusals, want 3 and 7: %v", commits, busy, errs)
+	}
 }
 
 func TestRepeatedJoinSucceedsWithASingleUseToken(t *testing.T) {
 	t.Parallel()
-	w := apitest.New(t)
+	w := apitest.Start(t)
 	server, token := peerServer(w), createToken(t, w, &skeinv1.CreateTokenRequest{Uses: 1}).GetToken()
 	req := joinRequest(t, "m1", token)
 	for attempt := range 2 {
@@ -129,7 +127,7 @@ func TestRepeatedJoinSucceedsWithASingleUseToken(t *testing.T) {
 
 func TestRepeatedJoinUsesTheTokenOnce(t *testing.T) {
 	t.Parallel()
-	w := apitest.New(t)
+	w := apitest.Start(t)
 	server, token := peerServer(w), createToken(t, w, &skeinv1.CreateTokenRequest{Uses: 2}).GetToken()
 	first := joinRequest(t, "m1", token)
 	for _, req := range []*skeinv1.JoinRequest{first, first, joinRequest(t, "m2", token)} {
@@ -141,7 +139,7 @@ func TestRepeatedJoinUsesTheTokenOnce(t *testing.T) {
 
 func TestOnlyALeaderWithAQuorumRefusesAToken(t *testing.T) {
 	t.Parallel()
-	w, other := apitest.New(t), apitest.New(t)
+	w, other := apitest.Start(t), apitest.Start(t)
 	req := joinRequest(t, "m1", createToken(t, other, &skeinv1.CreateTokenRequest{}).GetToken())
 	if _, err := peerServer(w).Enroll(t.Context(), req); !backend.HasCode(err, connect.CodePermissionDenied) {
 		t.Errorf("leader: got %v, want permission denied", err)

@@ -39,7 +39,7 @@ func (n *Node) Lost() bool {
 func (n *Node) sameResources(o *Node) bool {
 	a, b := &n.Place, &o.Place
 	return a.Zone == b.Zone && a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && a.Pods == b.Pods &&
-		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Fault == b.Fault && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports)
+		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Fault == b.Fault && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports)
 }
 
 // SameHealth tells whether both are judged, and vote, alike.
@@ -94,6 +94,8 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 			if out.Place.Slow = c.Status == corev1.ConditionTrue; out.Place.Slow {
 				out.Place.Fault = cmp.Or(out.Place.Fault, core.FaultText(c.Type))
 			}
+		case c.Type == core.NodeMemoryCgroup:
+			out.Place.NoMemoryCgroup = c.Status == corev1.ConditionFalse
 		case core.Short(c.Type):
 			// A machine that is short of something takes nothing more.
 			if c.Status == corev1.ConditionTrue {

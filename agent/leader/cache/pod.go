@@ -177,6 +177,7 @@ func ShapeOf(spec *corev1.PodSpec) *place.Shape {
 	if absent := podspec.Absent(spec); len(absent) > 0 {
 		s.Absent = "Insufficient " + strings.Join(absent, ", Insufficient ") // in Kubernetes' words, which people look for
 	}
+	s.MemoryLimit = slices.ContainsFunc(spec.Containers, hasMemoryLimit) || slices.ContainsFunc(spec.InitContainers, hasMemoryLimit)
 	s.Takes = quota.Takes(spec)
 	needs := podspec.Requests(spec)
 	s.CPU, s.Memory, s.Disk = needs.CPU, needs.Memory, needs.Disk
@@ -193,6 +194,8 @@ func ShapeOf(spec *corev1.PodSpec) *place.Shape {
 	}
 	return s
 }
+
+func hasMemoryLimit(c corev1.Container) bool { return c.Resources.Limits.Memory().Value() > 0 }
 
 func addImage(s *place.Shape, c *corev1.Container) {
 	if name := podspec.FamiliarImage(c.Image); !slices.Contains(s.Images, name) {

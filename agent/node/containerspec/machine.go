@@ -13,6 +13,8 @@ type Machine struct {
 	Pods        int64             // how many may run here
 	Labels      map[string]string // from the operator's flags
 	Info        corev1.NodeSystemInfo
+	// Missing has a condition for each optional feature that the host lacks.
+	Missing []corev1.NodeCondition
 	// Addresses are what else is to be known of how the machine is reached, as it is now; nil:
 	// there is nothing.
 	Addresses func() []corev1.NodeAddress

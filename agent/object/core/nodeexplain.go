@@ -29,6 +29,8 @@ func explainNode(e *kind.Explanation, n *corev1.Node, from kind.Facts) {
 				title = "Why it is not ready: its agent is gone"
 			}
 			e.Add("unready", since, title, kind.OneLine(c.Message))
+		case c.Reason == ReasonPrerequisiteMissing:
+			e.Add("prerequisite", since, "Missing host prerequisite: "+string(c.Type), c.Message)
 		case c.Status == corev1.ConditionTrue:
 			title := "Why nothing new is placed on it: " + string(c.Type)
 			if !Short(c.Type) {

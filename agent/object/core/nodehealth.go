@@ -27,5 +27,5 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 	if len(out) == 0 && node.Spec.Unschedulable {
 		out = append(out, fmt.Sprintf("node %s is cordoned: nothing new is placed on it until \"skein node uncordon %s\"", node.Name, node.Name))
 	}
-	return kind.Health{Problems: out}
+	return kind.Health{Problems: append(out, prerequisiteProblems(node)...)}
 }

@@ -1,0 +1,70 @@
+package agent
+
+import (
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/runtime/preflight"
+)
+
+// CheckHost returns a UsageError if the host lacks something without which it cannot run Pods.
+func CheckHost(cfg Config) error {
+	if usage := usageErrorOf(preflight.Required(cfg.preflight())); usage != nil {
+		return usage
+	}
+	return nil
+}
+
+// CheckListen returns an error if the agent cannot listen on its address. It must not be called
+// while an agent runs.
+//
+// Before the first join the error is a UsageError, so that the cluster gains no node that cannot be
+// reached. A member's error is temporary, so that the node returns as soon as its port is free.
+func CheckListen(cfg Config) error {
+	usage := usageErrorOf(preflight.Listen(cfg.Listen))
+	switch {
+	case usage == nil:
+		return nil
+	case Joined(cfg):
+		return &temporaryError{text: usage.Text, hint: usage.Hint}
+	}
+	return usage
+}
+
+// A temporaryError has a hint like a UsageError, but the shim restarts the agent after it.
+type temporaryError struct{ text, hint string }
+
+func (e *temporaryError) Error() string { return e.text }
+func (e *temporaryError) Hint() string  { return e.hint }
+
+// usageErrorOf combines findings into one message. It returns nil if there are none.
+func usageErrorOf(found []preflight.Finding) *UsageError {
+	if len(found) == 0 {
+		return nil
+	}
+	var problems, fixes []string
+	for _, f := range found {
+		problems, fixes = append(problems, f.Problem), append(fixes, f.Fix)
+	}
+	return &UsageError{Text: strings.Join(problems, "; "), Hint: strings.Join(fixes, "; ")}
+}
+
+func (c *Config) preflight() preflight.Config {
+	return preflight.Config{DataDir: c.DataDir, VXLAN: c.PodNetwork != "direct" && !c.EncryptPods}
+}
+
+// missingPrerequisites logs the optional features that the host lacks, and returns their conditions.
+func missingPrerequisites(cfg Config) []corev1.NodeCondition {
+	var conditions []corev1.NodeCondition
+	for _, f := range preflight.Optional(cfg.preflight()) {
+		cfg.Logger.Warn("host prerequisite is missing", "name", f.Name, "problem", f.Problem, "fix", f.Fix)
+		feature := f.Name
+		if feature == preflight.MemoryCgroup {
+			feature = string(core.NodeMemoryCgroup) // the scheduler reads this one
+		}
+		conditions = append(conditions, core.MissingPrerequisite(feature, f.Problem+". To fix this, "+f.Fix))
+	}
+	return conditions
+}
