@@ -141,7 +141,7 @@ func (v volumeCopies) Reported(ctx context.Context, node string, copies []*skein
 	for i, c := range copies {
 		reports[i] = replica.Report{
 			Volume: c.GetVolume(), Generation: c.GetGeneration(), Node: c.GetNode(), Bytes: c.GetBytes(), Files: c.GetFiles(),
-			Problem: c.GetProblem(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
+			Problem: c.GetProblem(), Warning: c.GetWarning(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
 		}
 		if c.GetMoveNs() != 0 {
 			reports[i].Move = time.Unix(0, c.GetMoveNs())

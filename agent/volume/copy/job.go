@@ -268,7 +268,7 @@ func (j *job) reportsOf(members []member, o outcome) []*skeinv1.CopyReport {
 		if r := o.reports[m.id]; r.Copy.Number > 0 && (o.err == nil || len(members) == 1) {
 			out[i].TimeMs, out[i].Bytes, out[i].Files = r.Copy.At.UnixMilli(), r.Copy.Bytes, r.Copy.Files
 			if o.err == nil {
-				out[i].BytesSent = r.Sent
+				out[i].BytesSent, out[i].Warning = r.Sent, r.Copy.Warning
 			}
 		}
 	}

@@ -135,6 +135,9 @@ func (o outcome) message(id, node string) *skeinv1.CopyVolumeResponse {
 		out.Problem = explain(node, errAbsent)
 	default:
 		out.TimeMs, out.Bytes, out.Files, out.FrozenUs = r.Copy.At.UnixMilli(), r.Copy.Bytes, r.Copy.Files, r.Frozen.Microseconds()
+		if r.Copy.Warning != "" && out.Problem == "" {
+			out.Problem = "warning: the replica on node " + node + " is incomplete: " + r.Copy.Warning
+		}
 	}
 	return out
 }

@@ -397,8 +397,9 @@ type CopyReport struct {
 	Problem    string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                       // why there is no newer one
 	BytesSent  int64                  `protobuf:"varint,8,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"` // for the last copy
 	// No container had the volume when the copy was made, and none gets it: it has moved.
-	Stopped       bool  `protobuf:"varint,9,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	MoveNs        int64 `protobuf:"varint,10,opt,name=move_ns,json=moveNs,proto3" json:"move_ns,omitempty"` // when the move was asked for that the copy was made for, since 1970
+	Stopped       bool   `protobuf:"varint,9,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	MoveNs        int64  `protobuf:"varint,10,opt,name=move_ns,json=moveNs,proto3" json:"move_ns,omitempty"` // when the move was asked for that the copy was made for, since 1970
+	Warning       string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`              // metadata that the replica lacks, although it is usable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,6 +504,13 @@ func (x *CopyReport) GetMoveNs() int64 {
 	return 0
 }
 
+func (x *CopyReport) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 type CopyNowRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // its ID
@@ -584,7 +592,7 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"C\n" +
 	"\x13ReportCopiesRequest\x12,\n" +
 	"\x06copies\x18\x01 \x03(\v2\x14.skein.v1.CopyReportR\x06copies\"\x16\n" +
-	"\x14ReportCopiesResponse\"\x89\x02\n" +
+	"\x14ReportCopiesResponse\"\xa3\x02\n" +
 	"\n" +
 	"CopyReport\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +
@@ -600,7 +608,8 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"bytes_sent\x18\b \x01(\x03R\tbytesSent\x12\x18\n" +
 	"\astopped\x18\t \x01(\bR\astopped\x12\x17\n" +
 	"\amove_ns\x18\n" +
-	" \x01(\x03R\x06moveNs\"(\n" +
+	" \x01(\x03R\x06moveNs\x12\x18\n" +
+	"\awarning\x18\v \x01(\tR\awarning\"(\n" +
 	"\x0eCopyNowRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume2\xf5\x01\n" +
 	"\rVolumeService\x12I\n" +

@@ -68,6 +68,21 @@ func TestDataHasACopyOnAnotherNode(t *testing.T) {
 	})
 }
 
+func TestIncompleteReplicaIsReportedOnce(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		w.Settle()
+		for range 2 {
+			copied(w, "data", replica.Report{Node: copiesOf(w, "data")[0].Node, At: time.Now(), Warning: "an attribute is missing"})
+			w.Settle()
+		}
+		if got, c := w.Events("data"), copiesOf(w, "data")[0]; got["ReplicaIncomplete"] != 1 || c.At.IsZero() || c.Problem != "" {
+			t.Errorf("events %v and replica %+v, want one warning and a usable replica", got, c)
+		}
+	})
+}
+
 func TestACopyIsReplacedWhenItsNodeStaysAway(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3", "n4"}, func(w *leadertest.World) {
 		leads := leadertest.Decode[corev1.Node](w, leadertest.Found(w.Store.Get(state.Key{Kind: object.KindNode, Name: w.Self})))

@@ -22,6 +22,7 @@ type Report struct {
 	At           time.Time
 	Bytes, Files int64
 	Problem      string // why there is no newer one
+	Warning      string // metadata that the replica lacks, although it is usable
 	// Sent is how many bytes the last copy had to send: where it is little the next is quick.
 	Sent int64
 	// Stopped tells that no container had the volume when the copy was made, and that none gets
@@ -122,4 +123,7 @@ func (p *pass) take(v *volume, have *storage.VolumeCopy, r Report) {
 		p.event(v, corev1.EventTypeWarning, "CopyFailed", "no copy of the data on node "+r.Node+": "+r.Problem)
 	}
 	have.Problem = r.Problem
+	if last, _ := p.lastReport(r.Volume, r.Node); r.Warning != "" && r.Warning != last.Warning {
+		p.event(v, corev1.EventTypeWarning, "ReplicaIncomplete", "the replica on node "+r.Node+" is incomplete: "+r.Warning)
+	}
 }
