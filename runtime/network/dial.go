@@ -80,3 +80,18 @@ func (p *Namespaces) dial(ctx context.Context, name, network, address string) (n
 }
 
 var errSecondSocket = errors.New("nobody listens")
+
+// Do calls f on a thread in the named network namespace. Sockets that f opens stay in it.
+func (p *Namespaces) Do(name string, f func() error) error {
+	ns, err := os.Open(p.Path(name, Net))
+	if err != nil {
+		return fmt.Errorf("open network namespace %s: %w", name, err)
+	}
+	defer ns.Close()
+	return onThrowawayThread(func() error {
+		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a descriptor is small
+			return fmt.Errorf("enter network namespace %s: %w", name, err)
+		}
+		return f()
+	})
+}
