@@ -1,0 +1,114 @@
+package firewall
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/google/nftables"
+)
+
+// A chain is a chain of nftables or of the legacy iptables.
+type chain struct {
+	family, table, name string
+	legacy              bool
+	hook                hook
+	drops               bool // by policy
+}
+
+type hook int
+
+const (
+	otherHook hook = iota // or none
+	inputHook
+	forwardHook
+)
+
+// Detect reads the rule sets of the calling thread's network namespace, except for the nftables
+// table named own. If it fails to read one of them, it still returns the filters of the other.
+func Detect(own string) (Host, error) {
+	modern, errModern := nftablesChains(own)
+	legacy, errLegacy := legacyChains()
+	chains := slices.Concat(modern, legacy)
+	return Host{Input: filtersAt(inputHook, chains), Forward: filtersAt(forwardHook, chains)}, errors.Join(errModern, errLegacy)
+}
+
+// plainName matches names that are safe in a shell command without quotes.
+var plainName = regexp.MustCompile(`^[\w.-]+$`)
+
+// nftablesChains lists the chains that IPv4 packets pass, without base chains that do nothing.
+func nftablesChains(own string) ([]chain, error) {
+	conn, err := nftables.New()
+	if err != nil {
+		return nil, fmt.Errorf("open nftables: %w", err)
+	}
+	all, err := conn.ListChains()
+	if err != nil {
+		return nil, fmt.Errorf("list nftables chains: %w", err)
+	}
+	families := map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyINet: "inet"}
+	var out []chain
+	for _, c := range all {
+		one := chain{family: families[c.Table.Family], table: c.Table.Name, name: c.Name}
+		if one.family == "" || one.table == own || !plainName.MatchString(one.table+one.name) {
+			continue
+		}
+		if c.Hooknum != nil && c.Type == nftables.ChainTypeFilter {
+			one.hook = map[nftables.ChainHook]hook{*nftables.ChainHookInput: inputHook, *nftables.ChainHookForward: forwardHook}[*c.Hooknum]
+			one.drops = c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
+		}
+		if one.hook != otherHook && !one.drops {
+			// The library cannot decode every rule, so an error means that there may be some.
+			if rules, err := conn.GetRules(c.Table, c); err == nil && len(rules) == 0 {
+				continue
+			}
+		}
+		out = append(out, one)
+	}
+	return out, nil
+}
+
+// filtersAt returns the filters at a hook that drop by default. If there are none it returns all,
+// since a single rule may drop too.
+func filtersAt(h hook, chains []chain) []Filter {
+	var strict, lenient []Filter
+	for _, c := range chains {
+		if c.hook != h {
+			continue
+		}
+		f, list := filterOf(c, chains), &lenient
+		if c.drops || f.Manager == Firewalld { // its last rule rejects
+			list = &strict
+		}
+		if !slices.Contains(*list, f) {
+			*list = append(*list, f)
+		}
+	}
+	if len(strict) > 0 {
+		return strict
+	}
+	return lenient
+}
+
+// filterOf identifies the manager of a base chain by the other chains in its table.
+func filterOf(base chain, chains []chain) Filter {
+	has := func(name string) bool {
+		return slices.ContainsFunc(chains, func(c chain) bool {
+			return c.name == name && c.table == base.table && c.family == base.family && c.legacy == base.legacy
+		})
+	}
+	switch {
+	case base.table == "firewalld":
+		return Filter{Manager: Firewalld}
+	case base.family != "ip" || base.table != "filter" || base.name != "INPUT" && base.name != "FORWARD":
+		return Filter{Manager: NFTables, Chain: base.family + " " + base.table + " " + base.name}
+	case has("ufw-user-input"): // its rules also override Docker's policy, and are persistent
+		return Filter{Manager: UFW}
+	case has("INPUT_ZONES"):
+		return Filter{Manager: Firewalld}
+	case base.hook == forwardHook && has("DOCKER-USER"):
+		return Filter{Manager: Docker, Legacy: base.legacy}
+	}
+	return Filter{Manager: IPTables, Legacy: base.legacy}
+}

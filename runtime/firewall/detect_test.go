@@ -1,0 +1,69 @@
+//go:build kernel
+
+package firewall
+
+import (
+	"net/netip"
+	"os/exec"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
+)
+
+func TestDetect(t *testing.T) {
+	const (
+		docker    = "iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER;"
+		ufw       = "iptables -P INPUT DROP; iptables -P FORWARD DROP; iptables -N ufw-user-input;"
+		firewalld = "nft 'add table inet firewalld; add chain inet firewalld filter_FORWARD { type filter hook forward priority 10; }; add rule inet firewalld filter_FORWARD reject';"
+		ufwRoutes = "ufw route allow from 10.64.0.0/12; ufw route allow to 10.64.0.0/12"
+		dockerFix = "iptables -I DOCKER-USER -s 10.64.0.0/12 -j ACCEPT; iptables -I DOCKER-USER -d 10.64.0.0/12 -j ACCEPT"
+	)
+	legacy := strings.NewReplacer("iptables", "iptables-legacy").Replace
+	type commands struct{ Forward, UDP string }
+	tests := map[string]struct {
+		setup string
+		want  commands
+	}{
+		"none":           {"nft 'add table ip own; add chain ip own c { type filter hook input priority 0; policy drop; }'; iptables -P FORWARD ACCEPT; iptables-legacy -P INPUT ACCEPT", commands{}},
+		"Docker":         {docker, commands{dockerFix, ""}},
+		"legacy Docker":  {legacy(docker), commands{legacy(dockerFix), ""}},
+		"ufw and Docker": {ufw + docker, commands{ufwRoutes, "ufw allow 4789/udp"}},
+		"legacy ufw":     {legacy(ufw), commands{ufwRoutes, "ufw allow 4789/udp"}},
+		"firewalld and Docker": {firewalld + docker, commands{
+			"firewall-cmd --permanent --zone=trusted --add-source=10.64.0.0/12; firewall-cmd --reload; " + dockerFix, "",
+		}},
+		"iptables rule": {"iptables -A INPUT -p udp -j REJECT", commands{"", "iptables -I INPUT -p udp --dport 4789 -j ACCEPT"}},
+		"nftables": {
+			"nft 'add table inet filter; add chain inet filter arriving { type filter hook input priority 0; policy drop; }'",
+			commands{"", "nft insert rule inet filter arriving udp dport 4789 accept"},
+		},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runtime.LockOSThread() // never unlocked: the thread ends with the test
+			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+				t.Fatal(err)
+			}
+			cmd := exec.CommandContext(t.Context(), "sh", "-ec", tt.setup)
+			cmd.Env = append(cmd.Environ(), "XTABLES_LOCKFILE="+t.TempDir()+"/lock")
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+			host, err := Detect("own")
+			if err != nil {
+				t.Fatal(err)
+			}
+			got := commands{
+				strings.Join(host.AllowForwarding(netip.MustParsePrefix("10.64.0.0/12")).Commands, "; "),
+				strings.Join(host.AllowUDP(4789).Commands, "; "),
+			}
+			if diff := cmp.Diff(tt.want, got); diff != "" {
+				t.Errorf("commands (-want +got):\n%s", diff)
+			}
+		})
+	}
+}

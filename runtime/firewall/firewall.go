@@ -1,0 +1,121 @@
+// Package firewall finds the packet filters that other programs have installed on this host, and
+// returns the commands that let the cluster's traffic through them. It changes nothing: in netfilter
+// an "accept" in one table does not override a "drop" in another, and rules that are added behind
+// the owner's back are lost at its next reload.
+package firewall
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+)
+
+// A Manager is the program that owns a filter.
+type Manager string
+
+// The managers that are recognized. Any other filter belongs to IPTables or NFTables.
+const (
+	UFW       Manager = "ufw"
+	Firewalld Manager = "firewalld"
+	Docker    Manager = "Docker"
+	IPTables  Manager = "iptables"
+	NFTables  Manager = "nftables"
+)
+
+// A Filter is a rule set that may drop packets.
+type Filter struct {
+	Manager Manager
+	Legacy  bool   // the rules are in the kernel's iptables, not in nftables
+	Chain   string // for NFTables: family, table and chain, as nft takes them
+}
+
+// A Host lists the filters of this host. A packet must pass all that are on its path.
+type Host struct {
+	Input   []Filter // for packets to the host itself
+	Forward []Filter // for packets of Pods to anywhere else
+}
+
+// A Fix lets some traffic through. It is empty if no filter is on the traffic's path.
+type Fix struct {
+	Managers []Manager
+	Commands []string // for a root shell
+}
+
+const firewalldReload = "firewall-cmd --reload"
+
+// AllowForwarding returns the fix for packets from and to Pods.
+func (h Host) AllowForwarding(pods netip.Prefix) Fix {
+	return fix(h.Forward, func(f Filter) []string {
+		switch f.Manager {
+		case UFW:
+			return []string{fmt.Sprintf("ufw route allow from %s", pods), fmt.Sprintf("ufw route allow to %s", pods)}
+		case Firewalld:
+			return trustInFirewalld(pods)
+		case NFTables:
+			return []string{f.nft("ip saddr %s", pods), f.nft("ip daddr %s", pods)}
+		case Docker:
+			return []string{f.iptables("DOCKER-USER -s %s", pods), f.iptables("DOCKER-USER -d %s", pods)}
+		default:
+			return []string{f.iptables("FORWARD -s %s", pods), f.iptables("FORWARD -d %s", pods)}
+		}
+	})
+}
+
+// AllowDNS returns the fix for Pods' queries to the resolver on this host, by UDP and TCP.
+func (h Host) AllowDNS(pods netip.Prefix, resolver netip.Addr) Fix {
+	return fix(h.Input, func(f Filter) []string {
+		switch f.Manager {
+		case UFW:
+			return []string{fmt.Sprintf("ufw allow from %s to %s port 53", pods, resolver)}
+		case Firewalld:
+			return trustInFirewalld(pods)
+		case NFTables:
+			return []string{f.nft("ip saddr %s ip daddr %s", pods, resolver)}
+		default:
+			return []string{f.iptables("INPUT -s %s -d %s", pods, resolver)}
+		}
+	})
+}
+
+// AllowUDP returns the fix for a UDP port of this host.
+func (h Host) AllowUDP(port uint16) Fix {
+	return fix(h.Input, func(f Filter) []string {
+		switch f.Manager {
+		case UFW:
+			return []string{fmt.Sprintf("ufw allow %d/udp", port)}
+		case Firewalld:
+			return []string{fmt.Sprintf("firewall-cmd --permanent --add-port=%d/udp", port), firewalldReload}
+		case NFTables:
+			return []string{f.nft("udp dport %d", port)}
+		default:
+			return []string{f.iptables("INPUT -p udp --dport %d", port)}
+		}
+	})
+}
+
+func trustInFirewalld(pods netip.Prefix) []string {
+	return []string{fmt.Sprintf("firewall-cmd --permanent --zone=trusted --add-source=%s", pods), firewalldReload}
+}
+
+func (f Filter) nft(match string, args ...any) string {
+	return "nft insert rule " + f.Chain + " " + fmt.Sprintf(match, args...) + " accept"
+}
+
+func (f Filter) iptables(match string, args ...any) string {
+	program := "iptables"
+	if f.Legacy {
+		program = "iptables-legacy"
+	}
+	return program + " -I " + fmt.Sprintf(match, args...) + " -j ACCEPT"
+}
+
+func fix(filters []Filter, commands func(Filter) []string) Fix {
+	var out Fix
+	for _, f := range filters {
+		if !slices.Contains(out.Managers, f.Manager) {
+			out.Managers = append(out.Managers, f.Manager)
+		}
+		out.Commands = append(out.Commands, commands(f)...)
+	}
+	return out
+}

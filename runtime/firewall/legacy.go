@@ -1,0 +1,109 @@
+package firewall
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// Socket options and layouts of linux/netfilter_ipv4/ip_tables.h.
+const (
+	iptGetInfo    = 64
+	iptGetEntries = 65
+
+	// struct ipt_getinfo
+	infoHookEntry = 36 // by hook: offset of the chain's first rule
+	infoUnderflow = 56 // by hook: offset of the chain's policy
+	infoSize      = 80
+	infoLen       = 84
+
+	// struct ipt_get_entries, whose rules are aligned like a long
+	entriesSize  = 32
+	entriesRules = 32 + int(unsafe.Sizeof(uintptr(0)))
+
+	// struct ipt_entry
+	entryTarget = 88
+	entryNext   = 90
+	entryLen    = 112
+
+	// struct xt_entry_target
+	targetName = 2
+	targetData = 32
+
+	verdictDrop = 0xffffffff // -NF_DROP - 1
+)
+
+// legacyChains lists the chains of the legacy iptables' table "filter", if it is in use.
+func legacyChains() ([]chain, error) {
+	// Querying a table that is not listed here would create it.
+	names, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	if !slices.Contains(strings.Fields(string(names)), "filter") {
+		return nil, nil
+	}
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
+	if err != nil {
+		return nil, fmt.Errorf("open iptables: %w", err)
+	}
+	defer unix.Close(fd)
+	info := make([]byte, infoLen)
+	if err := queryFilterTable(fd, iptGetInfo, info); err != nil {
+		return nil, err
+	}
+	size := binary.NativeEndian.Uint32(info[infoSize:])
+	entries := make([]byte, entriesRules+int(size))
+	binary.NativeEndian.PutUint32(entries[entriesSize:], size)
+	if err := queryFilterTable(fd, iptGetEntries, entries); err != nil {
+		return nil, err
+	}
+	return parseLegacy([infoLen]byte(info), entries[entriesRules:]), nil
+}
+
+func queryFilterTable(fd, option int, buf []byte) error {
+	copy(buf, "filter")
+	n := uint32(len(buf)) //nolint:gosec // the kernel reported the size in 32 bits
+	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_IP, uintptr(option), uintptr(unsafe.Pointer(&buf[0])), uintptr(unsafe.Pointer(&n)), 0)
+	if errno != 0 {
+		return fmt.Errorf("read iptables: %w", errno)
+	}
+	return nil
+}
+
+// parseLegacy returns the user-defined chains of a table, and INPUT and FORWARD unless they do nothing.
+func parseLegacy(info [infoLen]byte, rules []byte) []chain {
+	var out []chain
+	for at := 0; at+entryLen <= len(rules); {
+		target, next := int(binary.NativeEndian.Uint16(rules[at+entryTarget:])), int(binary.NativeEndian.Uint16(rules[at+entryNext:]))
+		if next < entryLen || at+next > len(rules) || target+targetData+4 > next {
+			break
+		}
+		name, data := unix.ByteSliceToString(rules[at+target+targetName:at+target+targetData]), rules[at+target+targetData:at+next]
+		c := chain{family: "ip", table: "filter", legacy: true}
+		if name == "ERROR" { // marks the start of a user-defined chain
+			c.name = unix.ByteSliceToString(data)
+			out = append(out, c)
+		}
+		for _, base := range []struct {
+			name   string
+			hook   hook
+			number int
+		}{{"INPUT", inputHook, unix.NF_INET_LOCAL_IN}, {"FORWARD", forwardHook, unix.NF_INET_FORWARD}} {
+			first, policy := binary.NativeEndian.Uint32(info[infoHookEntry+4*base.number:]), binary.NativeEndian.Uint32(info[infoUnderflow+4*base.number:])
+			c.name, c.hook, c.drops = base.name, base.hook, binary.NativeEndian.Uint32(data) == verdictDrop
+			if at == int(policy) && (c.drops || first != policy) {
+				out = append(out, c)
+			}
+		}
+		at += next
+	}
+	return out
+}
