@@ -1,7 +1,7 @@
 // Package overlay makes the ways between the machines of a cluster, for the packets
 // of their Pods: plain routes where another machine is on the same link, VXLAN with
 // written-down entries where it is not. It owns the links named here, the routes
-// that bear its Protocol, one address on lo and a few switches of the kernel; it
+// that bear its Protocol, its addresses on lo and a few switches of the kernel; it
 // leaves everything else in the namespace as it finds it. What joins a Pod to its
 // machine is made elsewhere, and it knows of no objects: peers are names, addresses
 // and keys.
@@ -58,6 +58,7 @@ const (
 type Peer struct {
 	Name string
 	// Addr is its address on the network that joins the machines.
+	// That of Config.Self may be behind 1:1 NAT.
 	Addr netip.Addr
 	// Blocks are its Pods' addresses, no other machine's. The first address of the
 	// first block names the machine within tunnels, so no Pod has it, and all
@@ -65,6 +66,11 @@ type Peer struct {
 	Blocks []netip.Prefix
 	// Key is its WireGuard public key; zero is none.
 	Key [32]byte
+	// Tunnel selects VXLAN for this peer in mode Auto even if it is on-link.
+	Tunnel bool
+	// Probe is an optional address on the peer that is routed through VXLAN even if its Blocks are
+	// routed directly, so that the tunnel can be tested before it is used.
+	Probe netip.Addr
 }
 
 // A Config is all that Set makes so.
@@ -194,6 +200,13 @@ func (f *Fabric) compare(c *Config) (plan, kernel, error) {
 // MTU is what Pods' links may carry in bytes: what the machines' network does, less
 // what the last Set's tunnels add. 0 before the first Set.
 func (f *Fabric) MTU() int { return int(f.mtu.Load()) }
+
+// Link returns the name of the interface that carries traffic to other nodes, as of the last Set.
+func (f *Fabric) Link() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.last.link
+}
 
 // Path tells how packets to a peer go since the last Set: by which kind of way
 // ("direct", "vxlan" or "wireguard"), and through what. Both are empty if none do.

@@ -103,6 +103,7 @@ type plan struct {
 	neighbors map[netip.Addr]mac // on the tunnel
 	forwards  map[mac]netip.Addr // on the tunnel: where a machine really is
 	ways      map[string]way
+	link      string // of the underlay
 	mtu       int
 	errs      []error // what cannot be done, by peer
 }
@@ -111,6 +112,7 @@ type plan struct {
 // address would go, and the link that bears our own.
 type underlay struct {
 	link  string
+	local netip.Addr // source of our packets: Self.Addr, or the private address behind NAT
 	mtu   int
 	hops  []hop // by the order of Peers
 	leads bool  // some route of others covers the Services
@@ -133,7 +135,13 @@ func lay(c *Config, u underlay) plan {
 		neighbors: map[netip.Addr]mac{},
 		forwards:  map[mac]netip.Addr{},
 		ways:      make(map[string]way, len(c.Peers)),
+		link:      u.link,
 		mtu:       u.mtu,
+	}
+	if u.local != c.Self.Addr {
+		// Pods and programs on this node use the advertised address too, and many NAT gateways do
+		// not send such packets back.
+		p.addresses[address{loopback, c.Self.Addr}] = true
 	}
 	if c.Resolver.IsValid() {
 		p.addresses[address{loopback, c.Resolver}] = true
@@ -143,7 +151,7 @@ func lay(c *Config, u underlay) plan {
 		p.end(b.Masked())
 	}
 	if c.Services.IsValid() && !u.leads {
-		p.add(route{routeKey: routeKey{c.Services, wayMetric}, link: u.link, src: c.Self.Addr})
+		p.add(route{routeKey: routeKey{c.Services, wayMetric}, link: u.link, src: u.local})
 	}
 	tunneled := false
 	if c.Encrypt {
@@ -154,7 +162,7 @@ func lay(c *Config, u underlay) plan {
 	blocks, errs := settle(c)
 	p.errs = append(p.errs, errs...)
 	for i, peer := range c.Peers {
-		if err := p.reach(c, peer, blocks[i], u.hops[i]); err != nil {
+		if err := p.reach(c, peer, blocks[i], u.hops[i], u.local); err != nil {
 			p.errs = append(p.errs, fmt.Errorf("peer %s: %w", peer.Name, err))
 		}
 		tunneled = tunneled || p.ways[peer.Name].kind == vxlan
@@ -173,7 +181,7 @@ func (c *Config) layTunnel(p *plan, u underlay) bool {
 		return false
 	}
 	self := c.Self.Blocks[0].Masked().Addr()
-	p.tunnel = &tunnel{network: c.Network, port: c.Port, local: c.Self.Addr, mac: vtep(self), mtu: u.mtu - vxlanOverhead}
+	p.tunnel = &tunnel{network: c.Network, port: c.Port, local: u.local, mac: vtep(self), mtu: u.mtu - vxlanOverhead}
 	p.addresses[address{VXLANLink, self}] = true
 	p.guard(VXLANLink)
 	return c.Mode == Tunnel
@@ -200,7 +208,7 @@ func (p *plan) end(dst netip.Prefix) {
 }
 
 // reach plans the way to one peer.
-func (p *plan) reach(c *Config, peer Peer, blocks []netip.Prefix, h hop) error {
+func (p *plan) reach(c *Config, peer Peer, blocks []netip.Prefix, h hop, local netip.Addr) error {
 	switch _, twice := p.ways[peer.Name]; {
 	case twice:
 		return errors.New("named twice")
@@ -219,13 +227,16 @@ func (p *plan) reach(c *Config, peer Peer, blocks []netip.Prefix, h hop) error {
 	case peer.Key != (key{}):
 		return errors.New("it encrypts, and this machine does not: start the agent here with --encrypt-pods")
 	}
-	if c.Mode == Direct || c.Mode == Auto && h.onlink {
-		return p.reachDirect(c, peer, blocks, h)
+	if peer.Probe.IsValid() && p.tunnel != nil && peer.Blocks[0].Masked() == blocks[0] {
+		p.routeThroughTunnel(c, peer, netip.PrefixFrom(peer.Probe, peer.Probe.BitLen()))
+	}
+	if c.Mode == Direct || c.Mode == Auto && h.onlink && !peer.Tunnel {
+		return p.reachDirect(peer, blocks, h, local)
 	}
 	return p.reachTunnel(c, peer, blocks)
 }
 
-func (p *plan) reachDirect(c *Config, peer Peer, blocks []netip.Prefix, h hop) error {
+func (p *plan) reachDirect(peer Peer, blocks []netip.Prefix, h hop, local netip.Addr) error {
 	if h.err != nil {
 		return h.err
 	}
@@ -237,7 +248,7 @@ func (p *plan) reachDirect(c *Config, peer Peer, blocks []netip.Prefix, h hop) e
 	for _, b := range blocks {
 		p.add(route{
 			routeKey: routeKey{b, wayMetric},
-			via:      w.via, link: w.link, src: c.Self.Addr, onlink: !h.gateway.IsValid() && !h.onlink,
+			via:      w.via, link: w.link, src: local, onlink: !h.gateway.IsValid() && !h.onlink,
 		})
 	}
 	return nil
@@ -250,8 +261,14 @@ func (p *plan) reachTunnel(c *Config, peer Peer, blocks []netip.Prefix) error {
 	if first := peer.Blocks[0].Masked(); first != blocks[0] {
 		return fmt.Errorf("its first block %s, which names it in the tunnel, is not its own", first)
 	}
-	far := blocks[0].Addr()
 	p.ways[peer.Name] = way{vxlan, peer.Addr, VXLANLink}
+	p.routeThroughTunnel(c, peer, blocks...)
+	return nil
+}
+
+// routeThroughTunnel plans routes to the peer's end of the VXLAN tunnel.
+func (p *plan) routeThroughTunnel(c *Config, peer Peer, blocks ...netip.Prefix) {
+	far := peer.Blocks[0].Masked().Addr()
 	p.neighbors[far] = vtep(far)
 	p.forwards[vtep(far)] = peer.Addr
 	for _, b := range blocks {
@@ -260,5 +277,4 @@ func (p *plan) reachTunnel(c *Config, peer Peer, blocks []netip.Prefix) error {
 			via:      far, link: VXLANLink, src: c.Self.Blocks[0].Masked().Addr(), onlink: true,
 		})
 	}
-	return nil
 }

@@ -1,10 +1,12 @@
 package overlay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -19,10 +21,12 @@ func (f *Fabric) survey(c *Config) (underlay, error) {
 	}
 	names := map[int]string{}
 	nets := map[int][]netip.Prefix{}
-	u := underlay{hops: make([]hop, len(c.Peers))}
+	u := underlay{local: c.Self.Addr, hops: make([]hop, len(c.Peers))}
+	onLoopback := false // the administrator has put Self.Addr there
 	for _, a := range addrs {
 		p := prefix(a.IPNet)
 		link, err := f.name(names, a.LinkIndex)
+		onLoopback = onLoopback || link == loopback && p.Addr() == c.Self.Addr && a.Label != loopbackLabel
 		if err != nil || link == loopback || strings.HasPrefix(link, linkPrefix) {
 			continue // a link that just went has no addresses
 		}
@@ -32,7 +36,18 @@ func (f *Fabric) survey(c *Config) (underlay, error) {
 		}
 	}
 	if u.link == "" {
-		return u, fmt.Errorf("no link of this machine has its address %s", c.Self.Addr)
+		// An address in a local network is a mistake rather than NAT, and claiming it would take it
+		// from its owner.
+		if !onLoopback && onNet(nets, c.Self.Addr) {
+			return u, fmt.Errorf("no interface has the advertised address %s", c.Self.Addr)
+		}
+		index, private, err := f.uplink(c, nets)
+		if err != nil {
+			return u, err
+		}
+		if u.link = names[index]; !onLoopback {
+			u.local = private
+		}
 	}
 	link, err := f.h.LinkByName(u.link)
 	if err != nil {
@@ -50,6 +65,37 @@ func (f *Fabric) survey(c *Config) (underlay, error) {
 		}
 	}
 	return u, nil
+}
+
+// uplink returns the interface and the source address that a node behind NAT sends from: those of
+// the route to its own public address, or else to a peer. It searches the main table, because the
+// kernel's own lookup finds the public address on lo.
+func (f *Fabric) uplink(c *Config, nets map[int][]netip.Prefix) (index int, src netip.Addr, err error) {
+	routes, err := f.table()
+	if err != nil {
+		return 0, src, err
+	}
+	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
+		return cmp.Or(prefix(b.Dst).Bits()-prefix(a.Dst).Bits(), a.Priority-b.Priority)
+	})
+	for _, target := range append([]Peer{c.Self}, c.Peers...) {
+		for _, r := range routes {
+			if len(r.MultiPath) > 0 {
+				r.LinkIndex, r.Gw = r.MultiPath[0].LinkIndex, r.MultiPath[0].Gw
+			}
+			own := nets[r.LinkIndex]
+			if r.Type != unix.RTN_UNICAST || len(own) == 0 || !prefix(r.Dst).Contains(target.Addr) {
+				continue
+			}
+			if src, ok := netip.AddrFromSlice(r.Src); ok {
+				return r.LinkIndex, src.Unmap(), nil
+			}
+			gateway, _ := netip.AddrFromSlice(r.Gw)
+			i := slices.IndexFunc(own, func(p netip.Prefix) bool { return p.Contains(gateway.Unmap()) })
+			return r.LinkIndex, own[max(i, 0)].Addr(), nil
+		}
+	}
+	return 0, src, fmt.Errorf("no interface has the advertised address %s, and there is no route to it", c.Self.Addr)
 }
 
 // onNet tells whether any link has a network with addr: the quick look, which
