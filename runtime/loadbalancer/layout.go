@@ -52,7 +52,7 @@ type layout struct {
 	shutIn, shutOut, classIn, classOut           *nftables.Set
 	peers, peerPorts, nets, netPorts             *nftables.Set
 	fenced, clients, floating                    *nftables.Set
-	macs, ways, returning                        *nftables.Set
+	macs, ways, returning, tunneled              *nftables.Set
 	refuse, silence, sticky, pick, choose        *nftables.Chain
 	pre, out, post, guard, quiet, input, forward *nftables.Chain
 	enter, leave, letIn, letOut, answers         *nftables.Chain
@@ -88,6 +88,7 @@ func newLayout() *layout {
 	l.eps = mapping("eps", concat(mark, mark), true, concat(addr, port))
 	l.hairpin = set("hairpin", concat(addr, addr), true)
 	l.nodes = set("nodes", addr, false)
+	l.tunneled = set("tunneled", addr, false)
 	l.here = set("here", concat(link, addr), true)
 	l.ours = set("ours", addr, false)
 	l.conns = set("conns", addr, false)
@@ -128,7 +129,7 @@ func (l *layout) sets() []*nftables.Set {
 	return []*nftables.Set{
 		l.svc, l.nodeport, l.counts, l.dispatch, l.eps, l.hairpin, l.nodes, l.here, l.ours, l.conns,
 		l.shutIn, l.shutOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts,
-		l.fenced, l.clients, l.floating, l.macs, l.ways, l.returning,
+		l.fenced, l.clients, l.floating, l.macs, l.ways, l.returning, l.tunneled,
 	}
 }
 

@@ -57,6 +57,9 @@ type Service struct {
 	Sources []netip.Prefix
 	// Silent says that without Endpoints connections are dropped, not refused.
 	Silent bool
+	// Uncounted leaves the frontend out of Traffic. It is for probes, which would otherwise make
+	// every call walk the connection table.
+	Uncounted bool
 }
 
 // MaxEndpoints is how many one Service may have here.
@@ -90,6 +93,11 @@ type Config struct {
 	// Tunnel is the UDP port at which packets of Pods come from other machines; from
 	// strangers they are dropped. 0: there is none.
 	Tunnel uint16
+	// TunnelLink is the VXLAN interface, and Tunneled are the Nodes whose Pods are reached through
+	// it. The network between such nodes may drop Pod addresses, so Pods connect to them with this
+	// node's address, and this node connects to their Pods with its address in the tunnel.
+	TunnelLink string
+	Tunneled   []netip.Addr
 	// Sealed is the link by which alone packets come that other machines' Pods send,
 	// and by which they get only what bears the address of a Pod, or one that the link
 	// has. What this machine's Pods send to other machines bears its address. Empty:
@@ -139,6 +147,7 @@ type Change struct {
 	Delete []Frontend
 	// The others take the place of those of the Config.
 	Nodes    *[]netip.Addr
+	Tunneled *[]netip.Addr
 	Here     *[]Pod
 	Policy   *Policy
 	Peers    *[]Peer

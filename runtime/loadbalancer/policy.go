@@ -25,6 +25,12 @@ func (t *Table) plain(b *batch, cfg Config, change Change) {
 			want[l.nodes][string(addrKey(n))] = nil
 		}
 	}
+	if change.Tunneled != nil {
+		begin(l.tunneled)
+		for _, n := range cfg.Tunneled {
+			want[l.tunneled][string(addrKey(n))] = nil
+		}
+	}
 	if change.Here != nil {
 		t.hereSets(b, cfg.Here)
 	}

@@ -56,6 +56,9 @@ func (l *layout) leaving(c *nftables.Conn, cfg Config) {
 		loadConn(reg0), mask(4, number(markKind)), equal(number(markMasked)...),
 		saddr(reg0), notIn(l.ours), &expr.Masq{}) // this machine's Pods are answered through it anyway
 	l.outside(c, cfg)
+	if cfg.TunnelLink != "" {
+		l.maskTunneled(c, cfg)
+	}
 	out := append([]expr.Any{saddr(reg0)}, within(cfg.Pods, expr.CmpOpEq)...)
 	out = append(append(out, daddr(reg0)), within(cfg.Pods, expr.CmpOpNeq)...)
 	if cfg.Sealed != "" { // an answer would go back in the clear, to a machine
@@ -65,6 +68,19 @@ func (l *layout) leaving(c *nftables.Conn, cfg Config) {
 		out = append(out, daddr(reg0), notIn(l.nodes))
 	}
 	l.rule(c, l.post, append(out, &expr.Masq{})...)
+}
+
+// maskTunneled keeps Pod addresses off the network between nodes that use the tunnel. A connection
+// between a Pod and the other node's own address would otherwise bypass it in one direction.
+func (l *layout) maskTunneled(c *nftables.Conn, cfg Config) {
+	l.rule(c, l.post, slices.Concat(
+		[]expr.Any{saddr(reg0)}, within(cfg.Pods, expr.CmpOpEq),
+		[]expr.Any{daddr(reg0), inSet(l.tunneled), &expr.Masq{}},
+	)...)
+	l.rule(c, l.post, slices.Concat(
+		[]expr.Any{&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: reg0}, equal(linkKey(cfg.TunnelLink)...), saddr(reg0)}, within(cfg.Pods, expr.CmpOpNeq),
+		[]expr.Any{&expr.Fib{Register: reg0, ResultADDRTYPE: true, FlagSADDR: true}, equal(number(unix.RTN_LOCAL)...), &expr.Masq{}},
+	)...)
 }
 
 // podLinks begins the names of links to Pods.

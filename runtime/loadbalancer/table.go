@@ -121,7 +121,8 @@ func (t *Table) Set(ctx context.Context, cfg Config) error {
 
 // fits tells whether the chains would be the same.
 func (t *Table) fits(cfg Config) bool {
-	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.Sealed == cfg.Sealed
+	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.Sealed == cfg.Sealed &&
+		t.cfg.TunnelLink == cfg.TunnelLink
 }
 
 // Apply changes some frontends. It costs the same whatever others there are. Where
@@ -148,7 +149,7 @@ func (t *Table) Apply(ctx context.Context, change Change) error {
 
 // whole is the change from nothing.
 func whole(cfg Config) Change {
-	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Here: &cfg.Here, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating}
+	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, Here: &cfg.Here, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating}
 }
 
 // with is what the table is to be after a change, Frontends aside.
@@ -156,6 +157,9 @@ func (t *Table) with(change Change) Config {
 	cfg := t.cfg
 	if change.Nodes != nil {
 		cfg.Nodes = *change.Nodes
+	}
+	if change.Tunneled != nil {
+		cfg.Tunneled = *change.Tunneled
 	}
 	if change.Here != nil {
 		cfg.Here = *change.Here

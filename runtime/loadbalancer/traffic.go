@@ -85,9 +85,9 @@ func (t *Table) begun(ctx context.Context) (out map[Frontend]Traffic, sum tally,
 		}
 	}
 	out, sum.writes = make(map[Frontend]Traffic, len(t.fronts)), t.writes
-	for f := range t.fronts {
+	for f, have := range t.fronts {
 		set, key := t.keyOf(f)
-		if n, counted := begun[set][string(key)]; counted {
+		if n, counted := begun[set][string(key)]; counted && !have.is.Uncounted {
 			out[f] = Traffic{Begun: n}
 			sum.begun += n
 		}
