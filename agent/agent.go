@@ -68,6 +68,7 @@ type Agent struct {
 	node      *node.Node
 	copies    *volumecopy.Copier // nil: this machine keeps none
 	dataplane *dataplane.DataPlane
+	selfTest  *selfTest
 	readiness *readiness.Store
 	tunnel    *ecdh.PrivateKey // nil: what goes to other machines is not encrypted
 	api       *api.Server
@@ -291,7 +292,7 @@ func (a *Agent) assemble() error {
 		Load:      a.loadOf, DiskUsed: a.diskUsedOf, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writes, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
-		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.duties, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeCopies{a}, Backups: a.volumeBackups(), Records: pods{a}, Refusal: a.duties.Refusal, DataPlane: dataPlaneReport{a.dataplane},
+		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.duties, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeCopies{a}, Backups: a.volumeBackups(), Records: pods{a}, Refusal: a.duties.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, Holdings: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writes, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
 		Versions: versions(a.cfg),
 		Cluster: backend.Cluster{
@@ -307,7 +308,7 @@ func (a *Agent) assemble() error {
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hangs, Now: a.cfg.Host.Now,
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
-		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster},
+		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(),
 	})
 	a.openCopies()
 	a.raft.Lead(a.seed)
@@ -344,12 +345,12 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.enter, a.watchGeneration, a.keepSnapshots),
-		together(a.node.Run, a.runCopies, a.dataplane.Run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig),
+		together(a.node.Run, a.runCopies, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig),
 		together(a.servePeople, a.watchdog),
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {
-		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), bootstrap.RemoveVolumes(a.volumes), a.dataplane.Remove()); err != nil { // the next start tries again
+		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), bootstrap.RemoveVolumes(a.volumes), a.selfTest.remove(), a.dataplane.Remove()); err != nil { // the next start tries again
 			return fmt.Errorf("this node was removed, and its Pods do not end: %w", err)
 		}
 		return removed

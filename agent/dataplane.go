@@ -8,7 +8,10 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skein-dev/skein/agent/cluster"
 	"github.com/skein-dev/skein/agent/dataplane"
@@ -23,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/floating"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/netprobe"
 	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/overlay"
 )
@@ -44,6 +48,8 @@ type DataPlane struct {
 	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
 	// Links tells of those to Pods that are torn; nil: they are not watched.
 	Links func(ctx context.Context, torn func(link string, addr netip.Addr)) error
+	// Prober sends the packets of the network self-test; nil: there is no self-test.
+	Prober Prober
 }
 
 // openDataPlane opens that of the machine that this program runs on.
@@ -64,7 +70,10 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 	if err != nil {
 		return DataPlane{}, errors.Join(err, table.Close(), ways.Close())
 	}
-	return DataPlane{Table: table, Floating: moving, Fabric: ways, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt}, nil
+	return DataPlane{
+		Table: table, Floating: moving, Fabric: ways, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
+		Prober: netprobe.New(filepath.Join(cfg.RunDir, "probes")),
+	}, nil
 }
 
 func listenAt(ctx context.Context, at netip.AddrPort) (net.Listener, error) {
@@ -115,9 +124,12 @@ func (a *Agent) connect() error {
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkOf(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
 		Replica: a.replica, Table: wires.Table, Overlay: wires.Fabric, Names: wires.Names, Listener: wires.Listener, Listeners: wires.Listeners, Floating: wires.Floating, LeaseAddresses: a.leaseAddresses, Links: wires.Links, Listen: wires.Listen, Torn: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, Words: a.readinessReports,
-		Ack: a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, Logger: a.log,
+		Ack: a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, SelfTest: wires.Prober != nil, Logger: a.log,
 	})
-	return nil
+	if wires.Prober != nil {
+		a.selfTest, err = a.newSelfTest(wires.Prober)
+	}
+	return err
 }
 
 // leaseAddresses asks the leader for addresses of pools, and tells it which are let go.
@@ -181,16 +193,29 @@ func (r reporter) Report(ctx context.Context, req *skeinv1.ReportRequest) error 
 }
 
 // dataPlaneReport is what this node says of the network, for the API.
-type dataPlaneReport struct{ *dataplane.DataPlane }
+type dataPlaneReport struct {
+	*dataplane.DataPlane
+	selfTest *selfTest
+}
 
 func (w dataPlaneReport) Inspect(ctx context.Context, pods map[string]netip.Addr) (*skeinv1.InspectResponse, error) {
-	r, err := w.DataPlane.Inspect(ctx, pods)
-	if err != nil {
+	var r dataplane.Report
+	var problems []*skeinv1.NetworkProblem
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() (err error) {
+		r, err = w.DataPlane.Inspect(ctx, pods)
+		return err
+	})
+	group.Go(func() (err error) {
+		problems, err = w.selfTest.check(ctx)
+		return err
+	})
+	if err := group.Wait(); err != nil {
 		return nil, err
 	}
 	return &skeinv1.InspectResponse{
 		Index: r.Index, Names: r.Names, Services: int64(r.Services), Mtu: int32(r.MTU), //nolint:gosec // an MTU is small
-		Wrong: r.Wrong, Paths: r.Paths, Unreached: r.Unreached,
+		Wrong: r.Wrong, Paths: r.Paths, Unreached: r.Unreached, Problems: problems,
 	}, nil
 }
 

@@ -22,9 +22,10 @@ func (a *Agent) pages() []api.Page {
 		Pods:    func() []*state.Row { return a.replica.Store().List(object.KindPod, "", object.NodeIndex(a.cfg.Name)) },
 		Samples: func(ctx context.Context) ([]*skeinv1.ContainerSample, error) { return a.node.Samples(ctx) },
 		Traffic: func(ctx context.Context) ([]*skeinv1.ServiceTraffic, error) {
-			return dataPlaneReport{a.dataplane}.Traffic(ctx)
+			return dataPlaneReport{DataPlane: a.dataplane}.Traffic(ctx)
 		},
-		PodLink: network.LinkName, PodLinks: network.LinkPrefix, DataDir: a.cfg.DataDir, Logger: a.log,
+		SelfTest: a.selfTest.metrics,
+		PodLink:  network.LinkName, PodLinks: network.LinkPrefix, DataDir: a.cfg.DataDir, Logger: a.log,
 	})
 	out := []api.Page{
 		{Path: metrics.PathNode, Role: backend.RoleMetrics, Handler: s.Node()},

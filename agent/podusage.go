@@ -23,7 +23,7 @@ func (u podUsage) Samples(ctx context.Context, node string, pods []string) ([]*s
 
 func (u podUsage) Traffic(ctx context.Context, node string, services []string) ([]*skeinv1.ServiceTraffic, error) {
 	if node == u.agent.cfg.Name {
-		return dataPlaneReport{u.agent.dataplane}.Traffic(ctx, services...)
+		return dataPlaneReport{DataPlane: u.agent.dataplane}.Traffic(ctx, services...)
 	}
 	answer, err := u.agent.cluster.Inside(node).ServiceTraffic(ctx, &skeinv1.ServiceTrafficRequest{Services: services})
 	if err != nil {

@@ -41,6 +41,9 @@ func (s *session) doctorNet(c *cli.Context) error {
 			fmt.Fprintf(s.stdout, "  %s\n", clean(s.hint(f.GetHint())))
 		}
 	}
+	for _, note := range answer.GetNotes() {
+		fmt.Fprintf(s.stdout, "note: %s\n", clean(note))
+	}
 	for _, line := range answer.GetSummary() {
 		fmt.Fprintf(s.stderr, "looked at %s\n", clean(line))
 	}

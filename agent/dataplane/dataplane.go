@@ -15,11 +15,13 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/dataplane/selftest"
 	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -27,6 +29,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/dns"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/netprobe"
 	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/overlay"
 )
@@ -63,6 +66,7 @@ type Overlay interface {
 	Check(ctx context.Context) ([]string, error)
 	Path(peer string) (kind, via string)
 	MTU() int
+	Link() string
 	Origins() []overlay.Origin
 	Remove() error
 }
@@ -104,6 +108,8 @@ type Config struct {
 	Table   Table
 	Overlay Overlay
 	Names   Names
+	// SelfTest makes room for the probe namespaces of the network self-test.
+	SelfTest bool
 	// Sandboxes are the Pods that an earlier agent has left here.
 	Sandboxes func(ctx context.Context) ([]container.Sandbox, error)
 	// Listener names the program of this machine that hears what comes to an address and
@@ -146,8 +152,10 @@ type DataPlane struct {
 	flushes  chan removedEndpoint
 	loopback *loopback
 	moved    notify.Signal // led has something
+	resized  notify.Signal // the Pod MTU has changed
 	floating *floating
 	waiting  passages
+	topology atomic.Pointer[selftest.Topology]
 
 	mu      sync.Mutex
 	model   *model
@@ -159,6 +167,7 @@ type DataPlane struct {
 	here    map[string]local                       // this machine's Pods, by uid
 	ready   chan struct{}                          // closed once the table was written
 	peers   []loadbalancer.Peer                    // as the table has them
+	tunnels []netip.Addr                           // nodes behind VXLAN, as the table has them
 	led     map[loadbalancer.Frontend][]netip.Addr // of UDP: to whom those lead that were changed
 }
 
@@ -166,7 +175,7 @@ type DataPlane struct {
 func New(cfg Config) *DataPlane {
 	log := cfg.Logger.With("component", "dataplane")
 	return &DataPlane{
-		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), moved: notify.New(),
+		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), moved: notify.New(), resized: notify.New(),
 		led:   map[loadbalancer.Frontend][]netip.Addr{},
 		model: newModel(cfg.Node), suspect: map[string]bool{}, here: map[string]local{}, ready: make(chan struct{}),
 	}
@@ -289,7 +298,13 @@ func (t *DataPlane) take(ctx context.Context, b state.Batch) {
 		nodes := t.model.addresses()
 		change.Nodes = &nodes
 		t.peers = t.whoReturns()
-		change.Peers = &t.peers
+		t.tunnels = t.tunneled()
+		change.Peers, change.Tunneled = &t.peers, &t.tunnels
+	}
+	if news.ownBlocks && t.cfg.SelfTest {
+		here := t.pods()
+		change.Here, change.Put = &here, map[loadbalancer.Frontend]loadbalancer.Service{}
+		t.addProbeService(change.Put)
 	}
 	if news.pools {
 		all := t.model.floating()
@@ -306,6 +321,9 @@ func (t *DataPlane) take(ctx context.Context, b state.Batch) {
 		services = unique(append(services, t.model.balanced()...))
 	}
 	t.change(ctx, &change, services)
+	if news.nodes || news.probes {
+		t.updateTopology()
+	}
 	left := slices.ContainsFunc(news.gone, func(d removedEndpoint) bool { return !d.dead }) // its Pod may be to go
 	if news.endpoints && (t.model.going > 0 || left) {
 		t.acks.reached(b.Index)
@@ -317,9 +335,9 @@ func (t *DataPlane) take(ctx context.Context, b state.Batch) {
 // begin writes all of it for the first time. It is called again until it works.
 func (t *DataPlane) begin(ctx context.Context) {
 	t.setOverlay(ctx)
-	t.peers = t.whoReturns()
+	t.peers, t.tunnels = t.whoReturns(), t.tunneled()
 	cfg := loadbalancer.Config{
-		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort,
+		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
 		Sealed: t.sealed(), Nodes: t.model.addresses(), Here: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
 	}
 	names := map[string]dns.Entry{}
@@ -335,6 +353,7 @@ func (t *DataPlane) begin(ctx context.Context) {
 		cfg.Frontends[f] = one
 		t.lead(f, addrsIn(one))
 	}
+	t.addProbeService(cfg.Frontends)
 	t.cfg.Names.Set(names)
 	t.loopback.take(&loadbalancer.Change{Put: cfg.Frontends}, t.cfg.Address)
 	if err := t.cfg.Table.Set(ctx, cfg); err != nil {
@@ -344,6 +363,7 @@ func (t *DataPlane) begin(ctx context.Context) {
 		return
 	}
 	t.begun = true
+	t.updateTopology()
 	close(t.ready)
 	t.acks.reached(t.index)
 }
@@ -352,7 +372,9 @@ func (t *DataPlane) begin(ctx context.Context) {
 // change says.
 func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, services []state.Key) {
 	put, gone := map[string]dns.Entry{}, []string(nil)
-	change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
+	if change.Put == nil {
+		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
+	}
 	for _, key := range services {
 		s := t.model.services[key]
 		if s == nil {
@@ -385,7 +407,7 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	if len(put)+len(gone) > 0 {
 		t.cfg.Names.Apply(put, gone)
 	}
-	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Here == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil {
+	if len(change.Put)+len(change.Delete) == 0 && change.Nodes == nil && change.Tunneled == nil && change.Here == nil && change.Policy == nil && change.Peers == nil && change.Floating == nil {
 		return
 	}
 	if err := t.apply(ctx, change); err != nil && ctx.Err() == nil {
@@ -454,7 +476,7 @@ func (t *DataPlane) watchGossip(ctx context.Context) error {
 	}
 }
 
-// setFabric makes the ways to the other nodes.
+// setOverlay sets up the routes and tunnels to the other nodes. The caller holds mu.
 func (t *DataPlane) setOverlay(ctx context.Context) {
 	cfg := overlay.Config{
 		Mode: t.cfg.Mode, Pods: object.PodRange, Services: object.ServiceRange, Network: t.cfg.Network, Port: object.TunnelPort,
@@ -465,15 +487,23 @@ func (t *DataPlane) setOverlay(ctx context.Context) {
 		case name == t.cfg.Node:
 			cfg.Self.Blocks = n.blocks
 		case n.addr.IsValid() && len(n.blocks) > 0:
-			cfg.Peers = append(cfg.Peers, overlay.Peer{Name: name, Addr: n.addr, Blocks: n.blocks, Key: n.key})
+			peer := overlay.Peer{Name: name, Addr: n.addr, Blocks: n.blocks, Key: n.key, Tunnel: fallsBack(t.model.nodes[t.cfg.Node].mode, n.mode)}
+			if n.mode != "" {
+				peer.Probe = n.probeAddrs()[netprobe.Secondary]
+			}
+			cfg.Peers = append(cfg.Peers, peer)
 		}
 	}
 	if t.cfg.Key != nil {
 		cfg.Encrypt, cfg.PrivateKey, cfg.WireGuardPort = true, [32]byte(t.cfg.Key.Bytes()), object.WireGuardPort
 	}
+	mtu := t.MTU()
 	err := t.cfg.Overlay.Set(ctx, cfg)
 	if ctx.Err() != nil {
 		return
+	}
+	if t.MTU() != mtu {
+		t.resized.Notify()
 	}
 	text := ""
 	if err != nil {

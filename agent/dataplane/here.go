@@ -52,9 +52,9 @@ func (l local) same(o local) bool {
 	return l.Pod == o.Pod && l.namespace == o.namespace && maps.Equal(l.labels, o.labels) && maps.Equal(l.ports, o.ports) && maps.Equal(l.hostPorts, o.hostPorts)
 }
 
-// pods lists this machine's Pods.
+// pods lists this node's Pods and probe namespaces.
 func (t *DataPlane) pods() []loadbalancer.Pod {
-	out := slices.Grow([]loadbalancer.Pod(nil), len(t.here))
+	out := slices.Grow(t.probePods(), len(t.here))
 	for _, l := range t.here {
 		out = append(out, l.Pod)
 	}

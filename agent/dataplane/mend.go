@@ -3,6 +3,7 @@ package dataplane
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -25,6 +26,9 @@ func (t *DataPlane) mend(ctx context.Context, told <-chan struct{}) error {
 			return nil
 		case <-told:
 			t.floating.again()
+		case <-t.resized:
+			t.torn("", netip.Addr{}) // preparing a sandbox again applies the MTU
+			continue
 		case <-timer.C:
 		}
 		wait := mendEvery
@@ -44,6 +48,11 @@ func (t *DataPlane) mend(ctx context.Context, told <-chan struct{}) error {
 				t.peers = peers
 				t.change(ctx, &loadbalancer.Change{Peers: &peers}, nil)
 			}
+			if tunnels := t.tunneled(); !slices.Equal(tunnels, t.tunnels) {
+				t.tunnels = tunnels
+				t.change(ctx, &loadbalancer.Change{Tunneled: &tunnels}, nil)
+			}
+			t.updateTopology()
 		}
 		t.mu.Unlock()
 		timer.Reset(wait)

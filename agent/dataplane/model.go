@@ -42,6 +42,10 @@ type node struct {
 	apart  bool // it has no stream to the leader
 	// returns says that it hands answers of its Pods back to the node that has let a client in.
 	returns bool
+	mode    core.PodNetworkMode // empty: it has no probe namespaces
+	// answersProbes is false if lost probes are expected: the node is down, runs an older build, or
+	// has itself reported that it drops them.
+	answersProbes bool
 }
 
 // A service is a Service with what is in force of it.
@@ -58,6 +62,8 @@ type news struct {
 	nodes     bool              // addresses or blocks
 	verdicts  bool              // which nodes are lost
 	self      bool              // what this node says of itself
+	ownBlocks bool              // this node's blocks
+	probes    bool              // which nodes answer probes
 	policies  bool
 	pools     bool
 	endpoints bool
@@ -205,15 +211,20 @@ func nodeOf(obj *corev1.Node) node {
 	if c := core.NodeCondition(obj, corev1.NodeReady); c.Status == corev1.ConditionUnknown {
 		out.lost, out.apart = c.Reason == object.ReasonNodeLost, c.Reason == object.ReasonApart
 	}
+	out.mode = core.PodNetworkOf(obj)
+	up := core.NodeCondition(obj, corev1.NodeReady).Status == corev1.ConditionTrue || core.NodeCondition(obj, corev1.NodeReady).Reason == core.ReasonSuspect
+	out.answersProbes = out.mode != "" && up && !core.BlocksProbes(core.NodeCondition(obj, corev1.NodeNetworkUnavailable).Reason)
 	return out
 }
 
 func (m *model) putNode(name string, now node, n *news) {
 	old, there := m.nodes[name]
 	m.nodes[name] = now
-	if !there || old.addr != now.addr || old.key != now.key || old.returns != now.returns || !slices.Equal(old.blocks, now.blocks) {
+	if !there || old.addr != now.addr || old.key != now.key || old.returns != now.returns || old.mode != now.mode || !slices.Equal(old.blocks, now.blocks) {
 		n.nodes = true
 	}
+	n.ownBlocks = n.ownBlocks || name == m.self && !slices.Equal(old.blocks, now.blocks)
+	n.probes = n.probes || old.answersProbes != now.answersProbes
 	n.verdicts = n.verdicts || old.lost != now.lost || old.apart != now.apart
 }
 

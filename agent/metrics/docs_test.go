@@ -29,6 +29,7 @@ var sections = []struct {
 	{"Containers", "`/metrics` of the node that they run on. Names and meaning are cAdvisor's.", &containerFamilies},
 	{"Machines", "`/metrics` of each node. Names and meaning are the node exporter's.", &machineFamilies},
 	{"Services", "`/metrics` of each node. A connection counts on the node through which it came, so that the sum over all nodes is the whole.", &trafficFamilies},
+	{"Pod network", "`/metrics` of each node. See [the self-test](networking.md#self-test).", &selfTestFamilies},
 	{"Agents", "`/metrics` of each node, with `process_*` and `go_*` as every Go program has them. `changes(process_start_time_seconds[1h])` counts restarts.", &selfFamilies},
 	{"Objects", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics where they begin with `kube_`.", &objectFamilies},
 	{"Pods", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &podFamilies},

@@ -71,6 +71,8 @@ type Config struct {
 	Samples func(context.Context) ([]*skeinv1.ContainerSample, error)
 	// Traffic is what has come to Services through this node.
 	Traffic func(context.Context) ([]*skeinv1.ServiceTraffic, error)
+	// SelfTest returns the state of the network self-test. It may be nil.
+	SelfTest func() SelfTest
 	// PodLink names this machine's end of the link to a Pod, by its uid. All such names begin
 	// with PodLinks.
 	PodLink  func(uid string) string
@@ -121,6 +123,9 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 	counted, used := &traffic{}, &containers{pods: pods}
 	counted.services, counted.err = s.cfg.Traffic(ctx)
 	used.samples, used.err = s.cfg.Samples(ctx)
+	if s.cfg.SelfTest != nil {
+		s.cfg.SelfTest().collect(to)
+	}
 	own := gather(to, used, counted,
 		&podLinks{pods: pods, links: links, link: s.cfg.PodLink},
 		&machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},

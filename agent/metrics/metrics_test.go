@@ -81,6 +81,7 @@ func newServer(t testing.TB) (*Server, *agreement) {
 		Pods: func() []*state.Row { return a.store.List(object.KindPod, "", object.NodeIndex("n1")) }, Samples: samples(),
 		PodLink: func(string) string { return "lo" }, PodLinks: "lo", DataDir: t.TempDir(),
 		Name: "n1", Version: "v1", Consensus: a, Logger: slog.New(slog.DiscardHandler),
+		SelfTest: func() SelfTest { return SelfTest{Probes: map[string]bool{"dns": false, "pod": true}, Mode: "fallback"} },
 		Traffic: func(context.Context) ([]*skeinv1.ServiceTraffic, error) {
 			return []*skeinv1.ServiceTraffic{{Namespace: "default", Name: "web", Begun: 12, Open: 3}}, nil
 		},

@@ -80,6 +80,13 @@ type Network interface {
 	Release(ctx context.Context, pod *corev1.Pod) error
 }
 
+// A StatusSource contributes to the status that the node reports.
+type StatusSource interface {
+	AddTo(status *corev1.NodeStatus)
+	// Changed signals that AddTo has something new.
+	Changed() <-chan struct{}
+}
+
 // Config is what a Node needs.
 type Config struct {
 	Name     string
@@ -99,6 +106,8 @@ type Config struct {
 	// names up as it does; nil: it has none.
 	Resolv  func(own bool) string // of the machine's own network, or of another
 	Network Network               // nil: Pods have no network of their own
+	// NetworkStatus is the result of the network self-test; nil: there is none.
+	NetworkStatus StatusSource
 	// Pressure names what this machine is short of now, or what is wrong with it,
 	// by the type of the condition that says so, with a reason.
 	Pressure        func() map[string]string

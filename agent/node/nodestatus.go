@@ -22,6 +22,10 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	last, wait := "", selfEvery
+	var network <-chan struct{}
+	if n.cfg.NetworkStatus != nil {
+		network = n.cfg.NetworkStatus.Changed()
+	}
 	for {
 		images, pressure, wellness := n.cfg.Images.Changed(), n.cfg.PressureChanged(), n.runtimeHealth.changed()
 		held, err := n.cfg.Images.Present(ctx)
@@ -40,6 +44,7 @@ func (n *Node) reportNodeStatus(ctx context.Context) error {
 			return nil
 		case <-images:
 		case <-wellness:
+		case <-network:
 		case <-pressure:
 			wait = selfSoon
 		case <-timer.C:
@@ -138,5 +143,13 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
 		status.Conditions = append(status.Conditions, c)
 	}
+	if cfg.NetworkStatus != nil {
+		cfg.NetworkStatus.AddTo(status)
+	}
 	return status
+}
+
+// Event records an Event about the node.
+func (n *Node) Event(eventType, reason, message string) {
+	n.reports.NodeEvent(n.cfg.Name, eventType, reason, message)
 }

@@ -44,6 +44,18 @@ var (
 	ServiceRange = networking.ServiceRange
 )
 
+// ProbeRange is the end of PodRange. It is not assigned to nodes: it has one address per block for
+// the network self-test.
+var ProbeRange = netip.MustParsePrefix("10.79.240.0/20")
+
+// ProbeAddresses returns the addresses of the two self-test namespaces of the node whose first
+// block is given. The primary one is the block's last address, which no Pod gets, and is routed
+// like a Pod's. The secondary one is in ProbeRange, and other nodes always reach it through VXLAN.
+func ProbeAddresses(block netip.Prefix) (primary, secondary netip.Addr) {
+	b, base := block.Masked().Addr().As4(), ProbeRange.Addr().As4()
+	return netip.AddrFrom4([4]byte{b[0], b[1], b[2], 255}), netip.AddrFrom4([4]byte{base[0], base[1], base[2] | b[1]&0x0f, b[2]})
+}
+
 // PodCIDRBits is the length of such a prefix: 254 addresses.
 const PodCIDRBits = 24
 

@@ -267,6 +267,8 @@ func (d *description) node(n *corev1.Node) error {
 	for _, a := range n.Status.Addresses {
 		switch a.Type {
 		case networking.AddressReturn, networking.AddressSubnet, networking.AddressGateway: // internal
+		case core.AddressPodNetwork:
+			d.put("Pod network", a.Address)
 		case networking.AddressListener:
 			listening = append(listening, a.Address)
 		default:

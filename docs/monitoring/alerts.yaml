@@ -24,12 +24,19 @@ groups:
       summary: Node {{ $labels.node }} is not ready
       description: '"skein explain node/{{ $labels.node }}" tells why.'
   - alert: SkeinNodeInTrouble
-    expr: kube_node_status_condition{condition!="Ready",status="true"} == 1
+    expr: kube_node_status_condition{condition!~"Ready|NetworkUnavailable",status="true"} == 1
     for: 2m
     labels: {severity: warning}
     annotations:
       summary: Node {{ $labels.node }} has {{ $labels.condition }}
       description: '"skein describe node {{ $labels.node }}" tells the reason.'
+  - alert: SkeinPodNetworkFailing
+    expr: skein_network_probe_success == 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Node {{ $labels.instance }} fails the network self-test ({{ $labels.probe }})
+      description: '"skein doctor net" shows the cause and the command that fixes it.'
   - alert: SkeinNoLeader
     expr: max(skein_raft_is_leader) == 0
     for: 1m

@@ -70,6 +70,9 @@ func (c *ClusterHandler) inspectTargets() (nodes []string, pods map[string]strin
 		if len(object.PodCIDRs(n)) == 0 {
 			out.Findings = append(out.Findings, &skeinv1.Finding{Node: n.Name, Text: "it has no addresses for Pods", Hint: "without a leader nobody gives it any: \"skein status\""})
 		}
+		if core.PodNetworkOf(n) == core.PodNetworkFallback {
+			out.Notes = append(out.Notes, n.Name+" has fallen back to VXLAN, because direct routing to another node failed")
+		}
 		nodes = append(nodes, n.Name)
 	}
 	var policies []*networkingv1.NetworkPolicy
@@ -173,6 +176,7 @@ func CompareAnswers(said map[string]*skeinv1.InspectResponse, pods map[string]st
 		tell := func(hint, text string, args ...any) {
 			out.Findings = append(out.Findings, &skeinv1.Finding{Node: name, Text: fmt.Sprintf(text, args...), Hint: hint})
 		}
+		out.Findings = append(out.Findings, selfTestFindings(name, said)...)
 		for _, wrong := range s.GetWrong() {
 			hint := "the agent mends this by itself within seconds; if it stays, somebody else changes it again and again: a firewall's service, or another agent"
 			if strings.Contains(wrong, "--encrypt-pods") {
@@ -184,14 +188,7 @@ func CompareAnswers(said map[string]*skeinv1.InspectResponse, pods map[string]st
 			tell("its stream lags, or it is cut off from the leader: \"skein status\"", "it knows other Services or endpoints than most (%d Services, up to index %d of %d)", s.GetServices(), s.GetIndex(), newest)
 		}
 		for _, peer := range slices.Sorted(maps.Keys(s.GetUnreached())) {
-			hint := "is UDP port 4789 open between them? does a NetworkPolicy keep that Pod to itself?"
-			switch s.GetPaths()[peer] {
-			case "wireguard":
-				hint = "is UDP port 51820 open between them? does a NetworkPolicy keep that Pod to itself?"
-			case "direct":
-				hint = "does the network between them let addresses of Pods through? if not: --pod-network tunnel. Does a NetworkPolicy keep that Pod to itself?"
-			}
-			tell(hint, "it does not reach the Pod %s on %s (%s): %s", pods[peer], peer, s.GetPaths()[peer], s.GetUnreached()[peer])
+			tell(unreachedHint(name, peer, said), "it does not reach the Pod %s on %s (%s): %s", pods[peer], peer, s.GetPaths()[peer], s.GetUnreached()[peer])
 		}
 	}
 }

@@ -19,6 +19,10 @@ func TestTheDoctorSaysWhatDiffers(t *testing.T) {
 		"all is well":           {func(map[string]*skeinv1.InspectResponse) {}, ""},
 		"one has other names":   {func(s map[string]*skeinv1.InspectResponse) { s["n2"].Names, s["n2"].Index = "b", 5 }, "n2: it knows other Services or endpoints than most (2 Services, up to index 5 of 9)"},
 		"a kernel is different": {func(s map[string]*skeinv1.InspectResponse) { s["n3"].Wrong = []string{"route 10.64.1.0/24 is missing"} }, "n3: route 10.64.1.0/24 is missing"},
+		"a firewall explains the failures of peers": {func(s map[string]*skeinv1.InspectResponse) {
+			s["n1"].Problems = []*skeinv1.NetworkProblem{{Reason: "PeerUnreachable", Text: "n2 is unreachable", Peers: []string{"n2"}}}
+			s["n2"].Problems = []*skeinv1.NetworkProblem{{Reason: "ForwardingBlocked", Text: "ufw blocks", Hint: "ufw route allow"}}
+		}, "n2: ufw blocks"},
 		"one is not reached": {func(s map[string]*skeinv1.InspectResponse) {
 			s["n1"].Paths, s["n1"].Unreached = map[string]string{"n2": "vxlan"}, map[string]string{"n2": "no answer"}
 		}, "n1: it does not reach the Pod 10.64.1.1 on n2 (vxlan): no answer"},

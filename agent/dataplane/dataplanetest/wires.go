@@ -50,6 +50,9 @@ func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	if change.Nodes != nil {
 		t.cfg.Nodes = *change.Nodes
 	}
+	if change.Tunneled != nil {
+		t.cfg.Tunneled = *change.Tunneled
+	}
 	if change.Here != nil {
 		t.cfg.Here = *change.Here
 	}
@@ -214,8 +217,16 @@ func (*Fabric) Watch(ctx context.Context, _ func()) error {
 // Check finds nothing wrong.
 func (*Fabric) Check(ctx context.Context) ([]string, error) { return nil, ctx.Err() }
 
-// Path is direct to everybody.
-func (*Fabric) Path(string) (kind, via string) { return "direct", "" }
+// Path is direct unless the peer is configured for the tunnel.
+func (f *Fabric) Path(peer string) (kind, via string) {
+	if slices.ContainsFunc(f.Config().Peers, func(p overlay.Peer) bool { return p.Name == peer && p.Tunnel }) {
+		return "vxlan", ""
+	}
+	return "direct", ""
+}
+
+// Link returns a typical interface name.
+func (*Fabric) Link() string { return "eth0" }
 
 // Origins knows each peer by a link of its own.
 func (f *Fabric) Origins() []overlay.Origin {
@@ -230,8 +241,13 @@ func (f *Fabric) Origins() []overlay.Origin {
 	return out
 }
 
-// MTU is Ethernet's.
-func (*Fabric) MTU() int { return 1500 }
+// MTU is Ethernet's, less the VXLAN headers if a peer uses the tunnel.
+func (f *Fabric) MTU() int {
+	if slices.ContainsFunc(f.Config().Peers, func(p overlay.Peer) bool { return p.Tunnel }) {
+		return 1450
+	}
+	return 1500
+}
 
 // A Names is names in memory, that nobody can ask for.
 type Names struct {

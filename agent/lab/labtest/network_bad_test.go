@@ -60,8 +60,9 @@ func TestAnAgentKilledWhileItWiresPodsLeavesTheNetworkWhole(t *testing.T) {
 				here++
 			}
 		}
-		links := strings.Count(inside("ip", "-o", "link"), ": sk-p")
-		routes := strings.Count(inside("ip", "route"), "dev sk-p")
+		const probes = 2 // namespaces of the self-test
+		links := strings.Count(inside("ip", "-o", "link"), ": sk-p") - probes
+		routes := strings.Count(inside("ip", "route"), "dev sk-p") - probes
 		pinned, err := os.ReadDir(filepath.Join(l.dir, "n2", "data", "run", "ns"))
 		if err != nil {
 			t.Fatal(err)

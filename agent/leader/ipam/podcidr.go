@@ -92,7 +92,7 @@ func (a *Allocator) assignOnce(ctx context.Context) error {
 			for used[next] {
 				next = after(next)
 			}
-			if !object.PodRange.Contains(next.Addr()) {
+			if !object.PodRange.Contains(next.Addr()) || object.ProbeRange.Contains(next.Addr()) {
 				return errNoPodCIDR
 			}
 			used[next] = true

@@ -21,6 +21,18 @@ tests:
     - {labels: '{alertname="SkeinAgentDown"}', value: 1}
     - {labels: '{alertname="SkeinNodeNotReady"}', value: 1}
     - {labels: '{alertname="SkeinNodeInTrouble"}', value: 1}
+- name: a failed network self-test fires one alert
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x10}
+  - {series: 'skein_network_probe_success{instance="n1",probe="dns"}', values: 0+0x10}
+  - {series: 'skein_network_probe_success{instance="n1",probe="pod"}', values: 1+0x10}
+  - {series: 'kube_node_status_condition{node="n1",condition="NetworkUnavailable",status="true"}', values: 1+0x10}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="SkeinPodNetworkFailing"}', value: 1}
 - name: there is no leader, and the metrics of the cluster end
   interval: 1m
   input_series:

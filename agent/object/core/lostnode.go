@@ -95,6 +95,8 @@ func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
 				add(c.LastTransitionTime.Time, "it is not ready", cmp.Or(c.Message, c.Reason))
 			case c.Type == NodeDiskSlow && c.Reason == ReasonDiskHangs && c.Status == corev1.ConditionTrue:
 				add(c.LastTransitionTime.Time, "its disk hangs", c.Message)
+			case c.Type == corev1.NodeNetworkUnavailable && c.Status == corev1.ConditionTrue:
+				add(c.LastTransitionTime.Time, "it fails the network self-test", c.Message)
 			case c.Type != corev1.NodeReady && Short(c.Type) && c.Status == corev1.ConditionTrue:
 				add(c.LastTransitionTime.Time, FaultText(c.Type), cmp.Or(c.Message, c.Reason))
 			}

@@ -15,6 +15,11 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 		switch {
 		case cond.Type == corev1.NodeReady && cond.Status != corev1.ConditionTrue:
 			out = append(out, fmt.Sprintf("node %s is not ready: %s (%s)", node.Name, cond.Message, cond.Reason))
+		case cond.Type == corev1.NodeNetworkUnavailable:
+			// The last verdict of a node that is down is out of date.
+			if cond.Status == corev1.ConditionTrue && NodeStatus(node) == "Ready" {
+				out = append(out, fmt.Sprintf("node %s fails the network self-test (see \"skein doctor net\"): %s", node.Name, cond.Message))
+			}
 		case cond.Type == NodeDiskSlow && cond.Status == corev1.ConditionTrue:
 			out = append(out, fmt.Sprintf("node %s takes no new Pods while enough others are sound (%s): %s", node.Name, cond.Type, cond.Message))
 		case cond.Type != corev1.NodeReady && cond.Status == corev1.ConditionTrue:

@@ -3755,6 +3755,7 @@ type DoctorResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"` // none: all is well
 	Summary       []string               `protobuf:"bytes,2,rep,name=summary,proto3" json:"summary,omitempty"`   // what was looked at, a line each
+	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`       // facts that are not problems, a line each
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3799,6 +3800,13 @@ func (x *DoctorResponse) GetFindings() []*Finding {
 func (x *DoctorResponse) GetSummary() []string {
 	if x != nil {
 		return x.Summary
+	}
+	return nil
+}
+
+func (x *DoctorResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
 	}
 	return nil
 }
@@ -4177,10 +4185,11 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x04salt\x18\x01 \x01(\fR\x04salt\x12\x16\n" +
 	"\x06rounds\x18\x02 \x01(\rR\x06rounds\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\"\x0f\n" +
-	"\rDoctorRequest\"Y\n" +
+	"\rDoctorRequest\"o\n" +
 	"\x0eDoctorResponse\x12-\n" +
 	"\bfindings\x18\x01 \x03(\v2\x11.skein.v1.FindingR\bfindings\x12\x18\n" +
-	"\asummary\x18\x02 \x03(\tR\asummary\"E\n" +
+	"\asummary\x18\x02 \x03(\tR\asummary\x12\x14\n" +
+	"\x05notes\x18\x03 \x03(\tR\x05notes\"E\n" +
 	"\aFinding\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x12\n" +

@@ -183,6 +183,7 @@ type InspectResponse struct {
 	Wrong         []string               `protobuf:"bytes,5,rep,name=wrong,proto3" json:"wrong,omitempty"`                                                                                   // what in its kernel is not as it wrote it
 	Paths         map[string]string      `protobuf:"bytes,6,rep,name=paths,proto3" json:"paths,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`         // by node: how its Pods are reached
 	Unreached     map[string]string      `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by node: why its Pod did not answer
+	Problems      []*NetworkProblem      `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`                                                                             // found by the self-test just now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +267,82 @@ func (x *InspectResponse) GetUnreached() map[string]string {
 	return nil
 }
 
+func (x *InspectResponse) GetProblems() []*NetworkProblem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+// A NetworkProblem is a failure of a node's network self-test.
+type NetworkProblem struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"` // as in the Node condition NetworkUnavailable
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Hint          string                 `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"`   // how to fix it
+	Peers         []string               `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"` // the other nodes involved, if any
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NetworkProblem) Reset() {
+	*x = NetworkProblem{}
+	mi := &file_skein_v1_peer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NetworkProblem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NetworkProblem) ProtoMessage() {}
+
+func (x *NetworkProblem) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_peer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NetworkProblem.ProtoReflect.Descriptor instead.
+func (*NetworkProblem) Descriptor() ([]byte, []int) {
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NetworkProblem) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *NetworkProblem) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *NetworkProblem) GetHint() string {
+	if x != nil {
+		return x.Hint
+	}
+	return ""
+}
+
+func (x *NetworkProblem) GetPeers() []string {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
 type AckRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -275,7 +352,7 @@ type AckRequest struct {
 
 func (x *AckRequest) Reset() {
 	*x = AckRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[2]
+	mi := &file_skein_v1_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -287,7 +364,7 @@ func (x *AckRequest) String() string {
 func (*AckRequest) ProtoMessage() {}
 
 func (x *AckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[2]
+	mi := &file_skein_v1_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -300,7 +377,7 @@ func (x *AckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckRequest.ProtoReflect.Descriptor instead.
 func (*AckRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{2}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AckRequest) GetIndex() uint64 {
@@ -318,7 +395,7 @@ type AckResponse struct {
 
 func (x *AckResponse) Reset() {
 	*x = AckResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[3]
+	mi := &file_skein_v1_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -330,7 +407,7 @@ func (x *AckResponse) String() string {
 func (*AckResponse) ProtoMessage() {}
 
 func (x *AckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[3]
+	mi := &file_skein_v1_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -343,7 +420,7 @@ func (x *AckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AckResponse.ProtoReflect.Descriptor instead.
 func (*AckResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{4}
 }
 
 type ReleaseRequest struct {
@@ -357,7 +434,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[4]
+	mi := &file_skein_v1_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -369,7 +446,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[4]
+	mi := &file_skein_v1_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -382,7 +459,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReleaseRequest) GetNamespace() string {
@@ -415,7 +492,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[5]
+	mi := &file_skein_v1_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -427,7 +504,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[5]
+	mi := &file_skein_v1_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -440,7 +517,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReleaseResponse) GetLate() []string {
@@ -459,7 +536,7 @@ type EpochRequest struct {
 
 func (x *EpochRequest) Reset() {
 	*x = EpochRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[6]
+	mi := &file_skein_v1_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +548,7 @@ func (x *EpochRequest) String() string {
 func (*EpochRequest) ProtoMessage() {}
 
 func (x *EpochRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[6]
+	mi := &file_skein_v1_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +561,7 @@ func (x *EpochRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochRequest.ProtoReflect.Descriptor instead.
 func (*EpochRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *EpochRequest) GetNode() string {
@@ -505,7 +582,7 @@ type EpochResponse struct {
 
 func (x *EpochResponse) Reset() {
 	*x = EpochResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[7]
+	mi := &file_skein_v1_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -517,7 +594,7 @@ func (x *EpochResponse) String() string {
 func (*EpochResponse) ProtoMessage() {}
 
 func (x *EpochResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[7]
+	mi := &file_skein_v1_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -530,7 +607,7 @@ func (x *EpochResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EpochResponse.ProtoReflect.Descriptor instead.
 func (*EpochResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EpochResponse) GetEpoch() *SignedEpoch {
@@ -565,7 +642,7 @@ type SignedEpoch struct {
 
 func (x *SignedEpoch) Reset() {
 	*x = SignedEpoch{}
-	mi := &file_skein_v1_peer_proto_msgTypes[8]
+	mi := &file_skein_v1_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +654,7 @@ func (x *SignedEpoch) String() string {
 func (*SignedEpoch) ProtoMessage() {}
 
 func (x *SignedEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[8]
+	mi := &file_skein_v1_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +667,7 @@ func (x *SignedEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedEpoch.ProtoReflect.Descriptor instead.
 func (*SignedEpoch) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SignedEpoch) GetEpoch() []byte {
@@ -622,7 +699,7 @@ type Epoch struct {
 
 func (x *Epoch) Reset() {
 	*x = Epoch{}
-	mi := &file_skein_v1_peer_proto_msgTypes[9]
+	mi := &file_skein_v1_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -634,7 +711,7 @@ func (x *Epoch) String() string {
 func (*Epoch) ProtoMessage() {}
 
 func (x *Epoch) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[9]
+	mi := &file_skein_v1_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -647,7 +724,7 @@ func (x *Epoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Epoch.ProtoReflect.Descriptor instead.
 func (*Epoch) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Epoch) GetClusterId() string {
@@ -698,7 +775,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[10]
+	mi := &file_skein_v1_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -710,7 +787,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[10]
+	mi := &file_skein_v1_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -723,7 +800,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -774,7 +851,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[11]
+	mi := &file_skein_v1_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +863,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[11]
+	mi := &file_skein_v1_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +876,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -847,7 +924,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_skein_v1_peer_proto_msgTypes[12]
+	mi := &file_skein_v1_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -859,7 +936,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[12]
+	mi := &file_skein_v1_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -872,7 +949,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Peer) GetName() string {
@@ -900,7 +977,7 @@ type Selector struct {
 
 func (x *Selector) Reset() {
 	*x = Selector{}
-	mi := &file_skein_v1_peer_proto_msgTypes[13]
+	mi := &file_skein_v1_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -912,7 +989,7 @@ func (x *Selector) String() string {
 func (*Selector) ProtoMessage() {}
 
 func (x *Selector) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[13]
+	mi := &file_skein_v1_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -925,7 +1002,7 @@ func (x *Selector) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Selector.ProtoReflect.Descriptor instead.
 func (*Selector) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Selector) GetKind() string {
@@ -960,7 +1037,7 @@ type FollowRequest struct {
 
 func (x *FollowRequest) Reset() {
 	*x = FollowRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[14]
+	mi := &file_skein_v1_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -972,7 +1049,7 @@ func (x *FollowRequest) String() string {
 func (*FollowRequest) ProtoMessage() {}
 
 func (x *FollowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[14]
+	mi := &file_skein_v1_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -985,7 +1062,7 @@ func (x *FollowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
 func (*FollowRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FollowRequest) GetSelectors() []*Selector {
@@ -1023,7 +1100,7 @@ type FollowResponse struct {
 
 func (x *FollowResponse) Reset() {
 	*x = FollowResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[15]
+	mi := &file_skein_v1_peer_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1112,7 @@ func (x *FollowResponse) String() string {
 func (*FollowResponse) ProtoMessage() {}
 
 func (x *FollowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[15]
+	mi := &file_skein_v1_peer_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1125,7 @@ func (x *FollowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowResponse.ProtoReflect.Descriptor instead.
 func (*FollowResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FollowResponse) GetIndex() uint64 {
@@ -1101,7 +1178,7 @@ type LeaderRequest struct {
 
 func (x *LeaderRequest) Reset() {
 	*x = LeaderRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[16]
+	mi := &file_skein_v1_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1190,7 @@ func (x *LeaderRequest) String() string {
 func (*LeaderRequest) ProtoMessage() {}
 
 func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[16]
+	mi := &file_skein_v1_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1203,7 @@ func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderRequest.ProtoReflect.Descriptor instead.
 func (*LeaderRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{17}
 }
 
 type LeaderResponse struct {
@@ -1139,7 +1216,7 @@ type LeaderResponse struct {
 
 func (x *LeaderResponse) Reset() {
 	*x = LeaderResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[17]
+	mi := &file_skein_v1_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1151,7 +1228,7 @@ func (x *LeaderResponse) String() string {
 func (*LeaderResponse) ProtoMessage() {}
 
 func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[17]
+	mi := &file_skein_v1_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1164,7 +1241,7 @@ func (x *LeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderResponse.ProtoReflect.Descriptor instead.
 func (*LeaderResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LeaderResponse) GetLeader() string {
@@ -1194,7 +1271,7 @@ type PodStatus struct {
 
 func (x *PodStatus) Reset() {
 	*x = PodStatus{}
-	mi := &file_skein_v1_peer_proto_msgTypes[18]
+	mi := &file_skein_v1_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1283,7 @@ func (x *PodStatus) String() string {
 func (*PodStatus) ProtoMessage() {}
 
 func (x *PodStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[18]
+	mi := &file_skein_v1_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1296,7 @@ func (x *PodStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodStatus.ProtoReflect.Descriptor instead.
 func (*PodStatus) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PodStatus) GetNamespace() string {
@@ -1271,7 +1348,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[19]
+	mi := &file_skein_v1_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1283,7 +1360,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[19]
+	mi := &file_skein_v1_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,7 +1373,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReportRequest) GetPods() []*PodStatus {
@@ -1349,7 +1426,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[20]
+	mi := &file_skein_v1_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1361,7 +1438,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[20]
+	mi := &file_skein_v1_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1374,7 +1451,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{21}
 }
 
 type LeaseRequest struct {
@@ -1387,7 +1464,7 @@ type LeaseRequest struct {
 
 func (x *LeaseRequest) Reset() {
 	*x = LeaseRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[21]
+	mi := &file_skein_v1_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1476,7 @@ func (x *LeaseRequest) String() string {
 func (*LeaseRequest) ProtoMessage() {}
 
 func (x *LeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[21]
+	mi := &file_skein_v1_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1489,7 @@ func (x *LeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRequest.ProtoReflect.Descriptor instead.
 func (*LeaseRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LeaseRequest) GetPods() []string {
@@ -1443,7 +1520,7 @@ type AddressClaim struct {
 
 func (x *AddressClaim) Reset() {
 	*x = AddressClaim{}
-	mi := &file_skein_v1_peer_proto_msgTypes[22]
+	mi := &file_skein_v1_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1455,7 +1532,7 @@ func (x *AddressClaim) String() string {
 func (*AddressClaim) ProtoMessage() {}
 
 func (x *AddressClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[22]
+	mi := &file_skein_v1_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1468,7 +1545,7 @@ func (x *AddressClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressClaim.ProtoReflect.Descriptor instead.
 func (*AddressClaim) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AddressClaim) GetAddress() string {
@@ -1516,7 +1593,7 @@ type LeaseResponse struct {
 
 func (x *LeaseResponse) Reset() {
 	*x = LeaseResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[23]
+	mi := &file_skein_v1_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1605,7 @@ func (x *LeaseResponse) String() string {
 func (*LeaseResponse) ProtoMessage() {}
 
 func (x *LeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[23]
+	mi := &file_skein_v1_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1618,7 @@ func (x *LeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseResponse.ProtoReflect.Descriptor instead.
 func (*LeaseResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LeaseResponse) GetGranted() []string {
@@ -1572,7 +1649,7 @@ type SuspectRequest struct {
 
 func (x *SuspectRequest) Reset() {
 	*x = SuspectRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[24]
+	mi := &file_skein_v1_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1661,7 @@ func (x *SuspectRequest) String() string {
 func (*SuspectRequest) ProtoMessage() {}
 
 func (x *SuspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[24]
+	mi := &file_skein_v1_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +1674,7 @@ func (x *SuspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectRequest.ProtoReflect.Descriptor instead.
 func (*SuspectRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SuspectRequest) GetNode() string {
@@ -1650,7 +1727,7 @@ type SuspectResponse struct {
 
 func (x *SuspectResponse) Reset() {
 	*x = SuspectResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[25]
+	mi := &file_skein_v1_peer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1739,7 @@ func (x *SuspectResponse) String() string {
 func (*SuspectResponse) ProtoMessage() {}
 
 func (x *SuspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[25]
+	mi := &file_skein_v1_peer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1752,7 @@ func (x *SuspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuspectResponse.ProtoReflect.Descriptor instead.
 func (*SuspectResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{26}
 }
 
 type ProbeRequest struct {
@@ -1689,7 +1766,7 @@ type ProbeRequest struct {
 
 func (x *ProbeRequest) Reset() {
 	*x = ProbeRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[26]
+	mi := &file_skein_v1_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1701,7 +1778,7 @@ func (x *ProbeRequest) String() string {
 func (*ProbeRequest) ProtoMessage() {}
 
 func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[26]
+	mi := &file_skein_v1_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1714,7 +1791,7 @@ func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
 func (*ProbeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{26}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ProbeRequest) GetNode() string {
@@ -1747,7 +1824,7 @@ type ProbeResponse struct {
 
 func (x *ProbeResponse) Reset() {
 	*x = ProbeResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[27]
+	mi := &file_skein_v1_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1759,7 +1836,7 @@ func (x *ProbeResponse) String() string {
 func (*ProbeResponse) ProtoMessage() {}
 
 func (x *ProbeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[27]
+	mi := &file_skein_v1_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1772,7 +1849,7 @@ func (x *ProbeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProbeResponse.ProtoReflect.Descriptor instead.
 func (*ProbeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{27}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ProbeResponse) GetResult() ProbeResult {
@@ -1791,7 +1868,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[28]
+	mi := &file_skein_v1_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +1880,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[28]
+	mi := &file_skein_v1_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +1893,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{28}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RenewRequest) GetPublicKey() []byte {
@@ -1835,7 +1912,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[29]
+	mi := &file_skein_v1_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +1924,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[29]
+	mi := &file_skein_v1_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +1937,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{29}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -1879,7 +1956,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[30]
+	mi := &file_skein_v1_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +1968,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[30]
+	mi := &file_skein_v1_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +1981,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{30}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PrepareRequest) GetSealingKey() []byte {
@@ -1922,7 +1999,7 @@ type PrepareResponse struct {
 
 func (x *PrepareResponse) Reset() {
 	*x = PrepareResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[31]
+	mi := &file_skein_v1_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1934,7 +2011,7 @@ func (x *PrepareResponse) String() string {
 func (*PrepareResponse) ProtoMessage() {}
 
 func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[31]
+	mi := &file_skein_v1_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1947,7 +2024,7 @@ func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareResponse.ProtoReflect.Descriptor instead.
 func (*PrepareResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{31}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{32}
 }
 
 type PodLogsRequest struct {
@@ -1967,7 +2044,7 @@ type PodLogsRequest struct {
 
 func (x *PodLogsRequest) Reset() {
 	*x = PodLogsRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[32]
+	mi := &file_skein_v1_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2056,7 @@ func (x *PodLogsRequest) String() string {
 func (*PodLogsRequest) ProtoMessage() {}
 
 func (x *PodLogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[32]
+	mi := &file_skein_v1_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2069,7 @@ func (x *PodLogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodLogsRequest.ProtoReflect.Descriptor instead.
 func (*PodLogsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{32}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PodLogsRequest) GetNamespace() string {
@@ -2068,7 +2145,7 @@ type BlobRequest struct {
 
 func (x *BlobRequest) Reset() {
 	*x = BlobRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[33]
+	mi := &file_skein_v1_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2157,7 @@ func (x *BlobRequest) String() string {
 func (*BlobRequest) ProtoMessage() {}
 
 func (x *BlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[33]
+	mi := &file_skein_v1_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2170,7 @@ func (x *BlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobRequest.ProtoReflect.Descriptor instead.
 func (*BlobRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{33}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BlobRequest) GetDigest() string {
@@ -2120,7 +2197,7 @@ type BlobResponse struct {
 
 func (x *BlobResponse) Reset() {
 	*x = BlobResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[34]
+	mi := &file_skein_v1_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2132,7 +2209,7 @@ func (x *BlobResponse) String() string {
 func (*BlobResponse) ProtoMessage() {}
 
 func (x *BlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[34]
+	mi := &file_skein_v1_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2145,7 +2222,7 @@ func (x *BlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlobResponse.ProtoReflect.Descriptor instead.
 func (*BlobResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{34}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BlobResponse) GetChunk() []byte {
@@ -2173,7 +2250,7 @@ type FindBlobRequest struct {
 
 func (x *FindBlobRequest) Reset() {
 	*x = FindBlobRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[35]
+	mi := &file_skein_v1_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2185,7 +2262,7 @@ func (x *FindBlobRequest) String() string {
 func (*FindBlobRequest) ProtoMessage() {}
 
 func (x *FindBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[35]
+	mi := &file_skein_v1_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2198,7 +2275,7 @@ func (x *FindBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlobRequest.ProtoReflect.Descriptor instead.
 func (*FindBlobRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{35}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *FindBlobRequest) GetDigest() string {
@@ -2233,7 +2310,7 @@ type FindBlobResponse struct {
 
 func (x *FindBlobResponse) Reset() {
 	*x = FindBlobResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[36]
+	mi := &file_skein_v1_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2245,7 +2322,7 @@ func (x *FindBlobResponse) String() string {
 func (*FindBlobResponse) ProtoMessage() {}
 
 func (x *FindBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[36]
+	mi := &file_skein_v1_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2258,7 +2335,7 @@ func (x *FindBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlobResponse.ProtoReflect.Descriptor instead.
 func (*FindBlobResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{36}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FindBlobResponse) GetFetch() bool {
@@ -2292,7 +2369,7 @@ type NameImageRequest struct {
 
 func (x *NameImageRequest) Reset() {
 	*x = NameImageRequest{}
-	mi := &file_skein_v1_peer_proto_msgTypes[37]
+	mi := &file_skein_v1_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2381,7 @@ func (x *NameImageRequest) String() string {
 func (*NameImageRequest) ProtoMessage() {}
 
 func (x *NameImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[37]
+	mi := &file_skein_v1_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2394,7 @@ func (x *NameImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameImageRequest.ProtoReflect.Descriptor instead.
 func (*NameImageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{37}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NameImageRequest) GetImage() *ImportedImage {
@@ -2343,7 +2420,7 @@ type NameImageResponse struct {
 
 func (x *NameImageResponse) Reset() {
 	*x = NameImageResponse{}
-	mi := &file_skein_v1_peer_proto_msgTypes[38]
+	mi := &file_skein_v1_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2355,7 +2432,7 @@ func (x *NameImageResponse) String() string {
 func (*NameImageResponse) ProtoMessage() {}
 
 func (x *NameImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_peer_proto_msgTypes[38]
+	mi := &file_skein_v1_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2368,7 +2445,7 @@ func (x *NameImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameImageResponse.ProtoReflect.Descriptor instead.
 func (*NameImageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_peer_proto_rawDescGZIP(), []int{38}
+	return file_skein_v1_peer_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *NameImageResponse) GetImage() *ImportedImage {
@@ -2387,7 +2464,7 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x04pods\x18\x01 \x03(\v2\".skein.v1.InspectRequest.PodsEntryR\x04pods\x1a7\n" +
 	"\tPodsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfd\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x03\n" +
 	"\x0fInspectResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05names\x18\x02 \x01(\tR\x05names\x12\x1a\n" +
@@ -2395,14 +2472,20 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x03mtu\x18\x04 \x01(\x05R\x03mtu\x12\x14\n" +
 	"\x05wrong\x18\x05 \x03(\tR\x05wrong\x12:\n" +
 	"\x05paths\x18\x06 \x03(\v2$.skein.v1.InspectResponse.PathsEntryR\x05paths\x12F\n" +
-	"\tunreached\x18\a \x03(\v2(.skein.v1.InspectResponse.UnreachedEntryR\tunreached\x1a8\n" +
+	"\tunreached\x18\a \x03(\v2(.skein.v1.InspectResponse.UnreachedEntryR\tunreached\x124\n" +
+	"\bproblems\x18\b \x03(\v2\x18.skein.v1.NetworkProblemR\bproblems\x1a8\n" +
 	"\n" +
 	"PathsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a<\n" +
 	"\x0eUnreachedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\"\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"f\n" +
+	"\x0eNetworkProblem\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x12\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x14\n" +
+	"\x05peers\x18\x04 \x03(\tR\x05peers\"\"\n" +
 	"\n" +
 	"AckRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"\r\n" +
@@ -2601,122 +2684,124 @@ func file_skein_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_skein_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_skein_v1_peer_proto_goTypes = []any{
 	(ProbeResult)(0),            // 0: skein.v1.ProbeResult
 	(BlobState)(0),              // 1: skein.v1.BlobState
 	(*InspectRequest)(nil),      // 2: skein.v1.InspectRequest
 	(*InspectResponse)(nil),     // 3: skein.v1.InspectResponse
-	(*AckRequest)(nil),          // 4: skein.v1.AckRequest
-	(*AckResponse)(nil),         // 5: skein.v1.AckResponse
-	(*ReleaseRequest)(nil),      // 6: skein.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),     // 7: skein.v1.ReleaseResponse
-	(*EpochRequest)(nil),        // 8: skein.v1.EpochRequest
-	(*EpochResponse)(nil),       // 9: skein.v1.EpochResponse
-	(*SignedEpoch)(nil),         // 10: skein.v1.SignedEpoch
-	(*Epoch)(nil),               // 11: skein.v1.Epoch
-	(*JoinRequest)(nil),         // 12: skein.v1.JoinRequest
-	(*JoinResponse)(nil),        // 13: skein.v1.JoinResponse
-	(*Peer)(nil),                // 14: skein.v1.Peer
-	(*Selector)(nil),            // 15: skein.v1.Selector
-	(*FollowRequest)(nil),       // 16: skein.v1.FollowRequest
-	(*FollowResponse)(nil),      // 17: skein.v1.FollowResponse
-	(*LeaderRequest)(nil),       // 18: skein.v1.LeaderRequest
-	(*LeaderResponse)(nil),      // 19: skein.v1.LeaderResponse
-	(*PodStatus)(nil),           // 20: skein.v1.PodStatus
-	(*ReportRequest)(nil),       // 21: skein.v1.ReportRequest
-	(*ReportResponse)(nil),      // 22: skein.v1.ReportResponse
-	(*LeaseRequest)(nil),        // 23: skein.v1.LeaseRequest
-	(*AddressClaim)(nil),        // 24: skein.v1.AddressClaim
-	(*LeaseResponse)(nil),       // 25: skein.v1.LeaseResponse
-	(*SuspectRequest)(nil),      // 26: skein.v1.SuspectRequest
-	(*SuspectResponse)(nil),     // 27: skein.v1.SuspectResponse
-	(*ProbeRequest)(nil),        // 28: skein.v1.ProbeRequest
-	(*ProbeResponse)(nil),       // 29: skein.v1.ProbeResponse
-	(*RenewRequest)(nil),        // 30: skein.v1.RenewRequest
-	(*RenewResponse)(nil),       // 31: skein.v1.RenewResponse
-	(*PrepareRequest)(nil),      // 32: skein.v1.PrepareRequest
-	(*PrepareResponse)(nil),     // 33: skein.v1.PrepareResponse
-	(*PodLogsRequest)(nil),      // 34: skein.v1.PodLogsRequest
-	(*BlobRequest)(nil),         // 35: skein.v1.BlobRequest
-	(*BlobResponse)(nil),        // 36: skein.v1.BlobResponse
-	(*FindBlobRequest)(nil),     // 37: skein.v1.FindBlobRequest
-	(*FindBlobResponse)(nil),    // 38: skein.v1.FindBlobResponse
-	(*NameImageRequest)(nil),    // 39: skein.v1.NameImageRequest
-	(*NameImageResponse)(nil),   // 40: skein.v1.NameImageResponse
-	nil,                         // 41: skein.v1.InspectRequest.PodsEntry
-	nil,                         // 42: skein.v1.InspectResponse.PathsEntry
-	nil,                         // 43: skein.v1.InspectResponse.UnreachedEntry
-	(*v1.Object)(nil),           // 44: log.v1.Object
-	(*v1.Key)(nil),              // 45: log.v1.Key
-	(*ImportedImage)(nil),       // 46: skein.v1.ImportedImage
-	(*ExecRequest)(nil),         // 47: skein.v1.ExecRequest
-	(*ImportImageRequest)(nil),  // 48: skein.v1.ImportImageRequest
-	(*LogsResponse)(nil),        // 49: skein.v1.LogsResponse
-	(*ExecResponse)(nil),        // 50: skein.v1.ExecResponse
-	(*ImportImageResponse)(nil), // 51: skein.v1.ImportImageResponse
+	(*NetworkProblem)(nil),      // 4: skein.v1.NetworkProblem
+	(*AckRequest)(nil),          // 5: skein.v1.AckRequest
+	(*AckResponse)(nil),         // 6: skein.v1.AckResponse
+	(*ReleaseRequest)(nil),      // 7: skein.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),     // 8: skein.v1.ReleaseResponse
+	(*EpochRequest)(nil),        // 9: skein.v1.EpochRequest
+	(*EpochResponse)(nil),       // 10: skein.v1.EpochResponse
+	(*SignedEpoch)(nil),         // 11: skein.v1.SignedEpoch
+	(*Epoch)(nil),               // 12: skein.v1.Epoch
+	(*JoinRequest)(nil),         // 13: skein.v1.JoinRequest
+	(*JoinResponse)(nil),        // 14: skein.v1.JoinResponse
+	(*Peer)(nil),                // 15: skein.v1.Peer
+	(*Selector)(nil),            // 16: skein.v1.Selector
+	(*FollowRequest)(nil),       // 17: skein.v1.FollowRequest
+	(*FollowResponse)(nil),      // 18: skein.v1.FollowResponse
+	(*LeaderRequest)(nil),       // 19: skein.v1.LeaderRequest
+	(*LeaderResponse)(nil),      // 20: skein.v1.LeaderResponse
+	(*PodStatus)(nil),           // 21: skein.v1.PodStatus
+	(*ReportRequest)(nil),       // 22: skein.v1.ReportRequest
+	(*ReportResponse)(nil),      // 23: skein.v1.ReportResponse
+	(*LeaseRequest)(nil),        // 24: skein.v1.LeaseRequest
+	(*AddressClaim)(nil),        // 25: skein.v1.AddressClaim
+	(*LeaseResponse)(nil),       // 26: skein.v1.LeaseResponse
+	(*SuspectRequest)(nil),      // 27: skein.v1.SuspectRequest
+	(*SuspectResponse)(nil),     // 28: skein.v1.SuspectResponse
+	(*ProbeRequest)(nil),        // 29: skein.v1.ProbeRequest
+	(*ProbeResponse)(nil),       // 30: skein.v1.ProbeResponse
+	(*RenewRequest)(nil),        // 31: skein.v1.RenewRequest
+	(*RenewResponse)(nil),       // 32: skein.v1.RenewResponse
+	(*PrepareRequest)(nil),      // 33: skein.v1.PrepareRequest
+	(*PrepareResponse)(nil),     // 34: skein.v1.PrepareResponse
+	(*PodLogsRequest)(nil),      // 35: skein.v1.PodLogsRequest
+	(*BlobRequest)(nil),         // 36: skein.v1.BlobRequest
+	(*BlobResponse)(nil),        // 37: skein.v1.BlobResponse
+	(*FindBlobRequest)(nil),     // 38: skein.v1.FindBlobRequest
+	(*FindBlobResponse)(nil),    // 39: skein.v1.FindBlobResponse
+	(*NameImageRequest)(nil),    // 40: skein.v1.NameImageRequest
+	(*NameImageResponse)(nil),   // 41: skein.v1.NameImageResponse
+	nil,                         // 42: skein.v1.InspectRequest.PodsEntry
+	nil,                         // 43: skein.v1.InspectResponse.PathsEntry
+	nil,                         // 44: skein.v1.InspectResponse.UnreachedEntry
+	(*v1.Object)(nil),           // 45: log.v1.Object
+	(*v1.Key)(nil),              // 46: log.v1.Key
+	(*ImportedImage)(nil),       // 47: skein.v1.ImportedImage
+	(*ExecRequest)(nil),         // 48: skein.v1.ExecRequest
+	(*ImportImageRequest)(nil),  // 49: skein.v1.ImportImageRequest
+	(*LogsResponse)(nil),        // 50: skein.v1.LogsResponse
+	(*ExecResponse)(nil),        // 51: skein.v1.ExecResponse
+	(*ImportImageResponse)(nil), // 52: skein.v1.ImportImageResponse
 }
 var file_skein_v1_peer_proto_depIdxs = []int32{
-	41, // 0: skein.v1.InspectRequest.pods:type_name -> skein.v1.InspectRequest.PodsEntry
-	42, // 1: skein.v1.InspectResponse.paths:type_name -> skein.v1.InspectResponse.PathsEntry
-	43, // 2: skein.v1.InspectResponse.unreached:type_name -> skein.v1.InspectResponse.UnreachedEntry
-	10, // 3: skein.v1.EpochResponse.epoch:type_name -> skein.v1.SignedEpoch
-	14, // 4: skein.v1.JoinResponse.peers:type_name -> skein.v1.Peer
-	15, // 5: skein.v1.FollowRequest.selectors:type_name -> skein.v1.Selector
-	44, // 6: skein.v1.FollowResponse.puts:type_name -> log.v1.Object
-	45, // 7: skein.v1.FollowResponse.deletes:type_name -> log.v1.Key
-	14, // 8: skein.v1.LeaderResponse.voters:type_name -> skein.v1.Peer
-	20, // 9: skein.v1.ReportRequest.pods:type_name -> skein.v1.PodStatus
-	24, // 10: skein.v1.LeaseRequest.addresses:type_name -> skein.v1.AddressClaim
-	0,  // 11: skein.v1.ProbeResponse.result:type_name -> skein.v1.ProbeResult
-	1,  // 12: skein.v1.FindBlobRequest.state:type_name -> skein.v1.BlobState
-	46, // 13: skein.v1.NameImageRequest.image:type_name -> skein.v1.ImportedImage
-	46, // 14: skein.v1.NameImageResponse.image:type_name -> skein.v1.ImportedImage
-	16, // 15: skein.v1.PeerService.Follow:input_type -> skein.v1.FollowRequest
-	18, // 16: skein.v1.PeerService.Leader:input_type -> skein.v1.LeaderRequest
-	21, // 17: skein.v1.PeerService.Report:input_type -> skein.v1.ReportRequest
-	23, // 18: skein.v1.PeerService.Lease:input_type -> skein.v1.LeaseRequest
-	4,  // 19: skein.v1.PeerService.Ack:input_type -> skein.v1.AckRequest
-	6,  // 20: skein.v1.PeerService.Release:input_type -> skein.v1.ReleaseRequest
-	2,  // 21: skein.v1.PeerService.Inspect:input_type -> skein.v1.InspectRequest
-	26, // 22: skein.v1.PeerService.Suspect:input_type -> skein.v1.SuspectRequest
-	28, // 23: skein.v1.PeerService.Probe:input_type -> skein.v1.ProbeRequest
-	12, // 24: skein.v1.PeerService.Enroll:input_type -> skein.v1.JoinRequest
-	30, // 25: skein.v1.PeerService.Renew:input_type -> skein.v1.RenewRequest
-	32, // 26: skein.v1.PeerService.Prepare:input_type -> skein.v1.PrepareRequest
-	34, // 27: skein.v1.PeerService.PodLogs:input_type -> skein.v1.PodLogsRequest
-	47, // 28: skein.v1.PeerService.PodExec:input_type -> skein.v1.ExecRequest
-	35, // 29: skein.v1.PeerService.Blob:input_type -> skein.v1.BlobRequest
-	48, // 30: skein.v1.PeerService.PeerImport:input_type -> skein.v1.ImportImageRequest
-	37, // 31: skein.v1.PeerService.FindBlob:input_type -> skein.v1.FindBlobRequest
-	39, // 32: skein.v1.PeerService.NameImage:input_type -> skein.v1.NameImageRequest
-	12, // 33: skein.v1.JoinService.Join:input_type -> skein.v1.JoinRequest
-	8,  // 34: skein.v1.JoinService.Epoch:input_type -> skein.v1.EpochRequest
-	17, // 35: skein.v1.PeerService.Follow:output_type -> skein.v1.FollowResponse
-	19, // 36: skein.v1.PeerService.Leader:output_type -> skein.v1.LeaderResponse
-	22, // 37: skein.v1.PeerService.Report:output_type -> skein.v1.ReportResponse
-	25, // 38: skein.v1.PeerService.Lease:output_type -> skein.v1.LeaseResponse
-	5,  // 39: skein.v1.PeerService.Ack:output_type -> skein.v1.AckResponse
-	7,  // 40: skein.v1.PeerService.Release:output_type -> skein.v1.ReleaseResponse
-	3,  // 41: skein.v1.PeerService.Inspect:output_type -> skein.v1.InspectResponse
-	27, // 42: skein.v1.PeerService.Suspect:output_type -> skein.v1.SuspectResponse
-	29, // 43: skein.v1.PeerService.Probe:output_type -> skein.v1.ProbeResponse
-	13, // 44: skein.v1.PeerService.Enroll:output_type -> skein.v1.JoinResponse
-	31, // 45: skein.v1.PeerService.Renew:output_type -> skein.v1.RenewResponse
-	33, // 46: skein.v1.PeerService.Prepare:output_type -> skein.v1.PrepareResponse
-	49, // 47: skein.v1.PeerService.PodLogs:output_type -> skein.v1.LogsResponse
-	50, // 48: skein.v1.PeerService.PodExec:output_type -> skein.v1.ExecResponse
-	36, // 49: skein.v1.PeerService.Blob:output_type -> skein.v1.BlobResponse
-	51, // 50: skein.v1.PeerService.PeerImport:output_type -> skein.v1.ImportImageResponse
-	38, // 51: skein.v1.PeerService.FindBlob:output_type -> skein.v1.FindBlobResponse
-	40, // 52: skein.v1.PeerService.NameImage:output_type -> skein.v1.NameImageResponse
-	13, // 53: skein.v1.JoinService.Join:output_type -> skein.v1.JoinResponse
-	9,  // 54: skein.v1.JoinService.Epoch:output_type -> skein.v1.EpochResponse
-	35, // [35:55] is the sub-list for method output_type
-	15, // [15:35] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	42, // 0: skein.v1.InspectRequest.pods:type_name -> skein.v1.InspectRequest.PodsEntry
+	43, // 1: skein.v1.InspectResponse.paths:type_name -> skein.v1.InspectResponse.PathsEntry
+	44, // 2: skein.v1.InspectResponse.unreached:type_name -> skein.v1.InspectResponse.UnreachedEntry
+	4,  // 3: skein.v1.InspectResponse.problems:type_name -> skein.v1.NetworkProblem
+	11, // 4: skein.v1.EpochResponse.epoch:type_name -> skein.v1.SignedEpoch
+	15, // 5: skein.v1.JoinResponse.peers:type_name -> skein.v1.Peer
+	16, // 6: skein.v1.FollowRequest.selectors:type_name -> skein.v1.Selector
+	45, // 7: skein.v1.FollowResponse.puts:type_name -> log.v1.Object
+	46, // 8: skein.v1.FollowResponse.deletes:type_name -> log.v1.Key
+	15, // 9: skein.v1.LeaderResponse.voters:type_name -> skein.v1.Peer
+	21, // 10: skein.v1.ReportRequest.pods:type_name -> skein.v1.PodStatus
+	25, // 11: skein.v1.LeaseRequest.addresses:type_name -> skein.v1.AddressClaim
+	0,  // 12: skein.v1.ProbeResponse.result:type_name -> skein.v1.ProbeResult
+	1,  // 13: skein.v1.FindBlobRequest.state:type_name -> skein.v1.BlobState
+	47, // 14: skein.v1.NameImageRequest.image:type_name -> skein.v1.ImportedImage
+	47, // 15: skein.v1.NameImageResponse.image:type_name -> skein.v1.ImportedImage
+	17, // 16: skein.v1.PeerService.Follow:input_type -> skein.v1.FollowRequest
+	19, // 17: skein.v1.PeerService.Leader:input_type -> skein.v1.LeaderRequest
+	22, // 18: skein.v1.PeerService.Report:input_type -> skein.v1.ReportRequest
+	24, // 19: skein.v1.PeerService.Lease:input_type -> skein.v1.LeaseRequest
+	5,  // 20: skein.v1.PeerService.Ack:input_type -> skein.v1.AckRequest
+	7,  // 21: skein.v1.PeerService.Release:input_type -> skein.v1.ReleaseRequest
+	2,  // 22: skein.v1.PeerService.Inspect:input_type -> skein.v1.InspectRequest
+	27, // 23: skein.v1.PeerService.Suspect:input_type -> skein.v1.SuspectRequest
+	29, // 24: skein.v1.PeerService.Probe:input_type -> skein.v1.ProbeRequest
+	13, // 25: skein.v1.PeerService.Enroll:input_type -> skein.v1.JoinRequest
+	31, // 26: skein.v1.PeerService.Renew:input_type -> skein.v1.RenewRequest
+	33, // 27: skein.v1.PeerService.Prepare:input_type -> skein.v1.PrepareRequest
+	35, // 28: skein.v1.PeerService.PodLogs:input_type -> skein.v1.PodLogsRequest
+	48, // 29: skein.v1.PeerService.PodExec:input_type -> skein.v1.ExecRequest
+	36, // 30: skein.v1.PeerService.Blob:input_type -> skein.v1.BlobRequest
+	49, // 31: skein.v1.PeerService.PeerImport:input_type -> skein.v1.ImportImageRequest
+	38, // 32: skein.v1.PeerService.FindBlob:input_type -> skein.v1.FindBlobRequest
+	40, // 33: skein.v1.PeerService.NameImage:input_type -> skein.v1.NameImageRequest
+	13, // 34: skein.v1.JoinService.Join:input_type -> skein.v1.JoinRequest
+	9,  // 35: skein.v1.JoinService.Epoch:input_type -> skein.v1.EpochRequest
+	18, // 36: skein.v1.PeerService.Follow:output_type -> skein.v1.FollowResponse
+	20, // 37: skein.v1.PeerService.Leader:output_type -> skein.v1.LeaderResponse
+	23, // 38: skein.v1.PeerService.Report:output_type -> skein.v1.ReportResponse
+	26, // 39: skein.v1.PeerService.Lease:output_type -> skein.v1.LeaseResponse
+	6,  // 40: skein.v1.PeerService.Ack:output_type -> skein.v1.AckResponse
+	8,  // 41: skein.v1.PeerService.Release:output_type -> skein.v1.ReleaseResponse
+	3,  // 42: skein.v1.PeerService.Inspect:output_type -> skein.v1.InspectResponse
+	28, // 43: skein.v1.PeerService.Suspect:output_type -> skein.v1.SuspectResponse
+	30, // 44: skein.v1.PeerService.Probe:output_type -> skein.v1.ProbeResponse
+	14, // 45: skein.v1.PeerService.Enroll:output_type -> skein.v1.JoinResponse
+	32, // 46: skein.v1.PeerService.Renew:output_type -> skein.v1.RenewResponse
+	34, // 47: skein.v1.PeerService.Prepare:output_type -> skein.v1.PrepareResponse
+	50, // 48: skein.v1.PeerService.PodLogs:output_type -> skein.v1.LogsResponse
+	51, // 49: skein.v1.PeerService.PodExec:output_type -> skein.v1.ExecResponse
+	37, // 50: skein.v1.PeerService.Blob:output_type -> skein.v1.BlobResponse
+	52, // 51: skein.v1.PeerService.PeerImport:output_type -> skein.v1.ImportImageResponse
+	39, // 52: skein.v1.PeerService.FindBlob:output_type -> skein.v1.FindBlobResponse
+	41, // 53: skein.v1.PeerService.NameImage:output_type -> skein.v1.NameImageResponse
+	14, // 54: skein.v1.JoinService.Join:output_type -> skein.v1.JoinResponse
+	10, // 55: skein.v1.JoinService.Epoch:output_type -> skein.v1.EpochResponse
+	36, // [36:56] is the sub-list for method output_type
+	16, // [16:36] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_peer_proto_init() }
@@ -2731,7 +2816,7 @@ func file_skein_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_peer_proto_rawDesc), len(file_skein_v1_peer_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   42,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1,0 +1,42 @@
+package connect
+
+import (
+	"slices"
+
+	"github.com/skein-dev/skein/agent/object/core"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// blocksProbes reports whether a node's self-test has found that it drops all packets of Pods.
+func blocksProbes(answer *skeinv1.InspectResponse) bool {
+	return slices.ContainsFunc(answer.GetProblems(), func(p *skeinv1.NetworkProblem) bool { return core.BlocksProbes(p.GetReason()) })
+}
+
+// selfTestFindings returns the problems of a node's self-test, without those that are explained by
+// problems of its peers.
+func selfTestFindings(node string, answers map[string]*skeinv1.InspectResponse) []*skeinv1.Finding {
+	var out []*skeinv1.Finding
+	for _, p := range answers[node].GetProblems() {
+		unexplained := slices.ContainsFunc(p.GetPeers(), func(peer string) bool { return !blocksProbes(answers[peer]) })
+		if len(p.GetPeers()) == 0 || unexplained {
+			out = append(out, &skeinv1.Finding{Node: node, Text: p.GetText(), Hint: p.GetHint()})
+		}
+	}
+	return out
+}
+
+// unreachedHint returns the advice for a node that gets no answer from a Pod on peer.
+func unreachedHint(node, peer string, answers map[string]*skeinv1.InspectResponse) string {
+	involvesPeer := func(p *skeinv1.NetworkProblem) bool { return slices.Contains(p.GetPeers(), peer) }
+	switch path := answers[node].GetPaths()[peer]; {
+	case blocksProbes(answers[peer]):
+		return "fix the problem reported for " + peer + " first"
+	case slices.ContainsFunc(answers[node].GetProblems(), involvesPeer):
+		return "fix the problem reported for " + node + " first"
+	case path == "wireguard":
+		return "check that UDP port 51820 is open between the nodes"
+	case path == "direct":
+		return "if the network drops Pod addresses, upgrade both nodes or start their agents with --pod-network tunnel"
+	}
+	return "check that UDP port 4789 is open between the nodes"
+}

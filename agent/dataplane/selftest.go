@@ -1,0 +1,85 @@
+package dataplane
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/skein-dev/skein/agent/dataplane/selftest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+	"github.com/skein-dev/skein/runtime/netprobe"
+)
+
+// probeFrontend is the Service that the self-test probes. No real Service gets its address.
+var probeFrontend = loadbalancer.Frontend{Addr: object.ServiceRange.Addr(), Protocol: loadbalancer.TCP, Port: netprobe.Port}
+
+// probeAddrs returns the addresses of a node's probe namespaces, by netprobe.Endpoint.
+func (n node) probeAddrs() [2]netip.Addr {
+	primary, secondary := object.ProbeAddresses(n.blocks[0])
+	return [2]netip.Addr{primary, secondary}
+}
+
+// probePods returns this node's probe namespaces as the table knows them. They are not in t.here, so
+// no NetworkPolicy selects them. The caller holds mu.
+func (t *DataPlane) probePods() []loadbalancer.Pod {
+	self := t.model.nodes[t.cfg.Node]
+	if !t.cfg.SelfTest || len(self.blocks) == 0 {
+		return nil
+	}
+	addrs := self.probeAddrs()
+	return []loadbalancer.Pod{
+		{Addr: addrs[netprobe.Primary], Link: netprobe.Primary.Link()},
+		{Addr: addrs[netprobe.Secondary], Link: netprobe.Secondary.Link()},
+	}
+}
+
+// addProbeService adds the probed Service to frontends. The caller holds mu.
+func (t *DataPlane) addProbeService(frontends map[loadbalancer.Frontend]loadbalancer.Service) {
+	if pods := t.probePods(); pods != nil {
+		to := netip.AddrPortFrom(pods[netprobe.Secondary].Addr, netprobe.Port)
+		frontends[probeFrontend] = loadbalancer.Service{Endpoints: []netip.AddrPort{to}, Uncounted: true}
+	}
+}
+
+// Topology returns what the self-test has to probe, or nil until the network is set up.
+func (t *DataPlane) Topology() *selftest.Topology { return t.topology.Load() }
+
+// updateTopology recomputes Topology. The caller holds mu.
+func (t *DataPlane) updateTopology() {
+	self := t.model.nodes[t.cfg.Node]
+	if !t.cfg.SelfTest || !t.begun || len(self.blocks) == 0 {
+		return
+	}
+	var peers []selftest.Peer
+	for name, n := range t.model.nodes {
+		if name != t.cfg.Node && n.answersProbes && n.addr.IsValid() && len(n.blocks) > 0 {
+			path, _ := t.cfg.Overlay.Path(name)
+			peers = append(peers, selftest.Peer{Name: name, Addr: n.addr, Probes: n.probeAddrs(), Path: path, Mode: n.mode})
+		}
+	}
+	t.topology.Store(&selftest.Topology{
+		Local:   netprobe.Config{Addrs: self.probeAddrs(), MTU: t.MTU(), Resolver: Resolver, Domain: podspec.ClusterDomain},
+		Service: probeFrontend.Addr, Link: t.cfg.Overlay.Link(), Peers: selftest.SelectPeers(t.cfg.Address, peers),
+	})
+}
+
+// fallsBack reports whether a pair of nodes uses VXLAN although direct routing is possible. Both
+// evaluate it on their published modes, so they switch with the same log entry. A peer that
+// publishes no mode, or was told to route directly, would not answer through the tunnel.
+func fallsBack(self, peer core.PodNetworkMode) bool {
+	return peer == core.PodNetworkFallback || self == core.PodNetworkFallback && peer != "" && peer != core.PodNetworkDirect
+}
+
+// tunneled returns the addresses of the nodes that are reached through VXLAN. The caller holds mu.
+func (t *DataPlane) tunneled() []netip.Addr {
+	var out []netip.Addr
+	for name, n := range t.model.nodes {
+		if path, _ := t.cfg.Overlay.Path(name); path == selftest.PathVXLAN {
+			out = append(out, n.addr)
+		}
+	}
+	slices.SortFunc(out, netip.Addr.Compare)
+	return out
+}

@@ -1,0 +1,59 @@
+package selftest
+
+import "time"
+
+// A failure is confirmed when every probe was lost for minFailures rounds and for a timeout. The
+// rounds rule out packet loss and a stall of this agent; the timeout gives other nodes time to
+// apply a change. Local failures are confirmed first, so that peers learn of them and stay silent.
+const (
+	minFailures = 5
+
+	fallbackTimeout = 4 * time.Second // no wait is needed for a peer that answers through VXLAN
+	localTimeout    = 7 * time.Second
+	peerTimeout     = 12 * time.Second
+	newPeerTimeout  = 18 * time.Second // for a peer that has not answered yet
+)
+
+// A check tracks one kind of probe to one destination.
+type check struct {
+	sentAt   time.Time // zero outside a round
+	answered bool      // in this round
+	timeout  time.Duration
+
+	passedOnce bool
+	failures   int           // consecutive rounds
+	since      time.Time     // start of the first of them
+	failedFor  time.Duration // from since to the end of the last of them
+}
+
+func (c *check) begin(timeout time.Duration) {
+	c.sentAt, c.answered, c.timeout = time.Now(), false, timeout
+}
+
+// finish ends the round, if there is one.
+func (c *check) finish() {
+	switch {
+	case c.sentAt.IsZero():
+	case c.answered:
+		*c = check{passedOnce: true}
+	default:
+		if c.failures++; c.failures == 1 {
+			c.since = c.sentAt
+		}
+		c.sentAt, c.failedFor = time.Time{}, time.Since(c.since)
+	}
+}
+
+// reset discards the failures and the current round.
+func (c *check) reset() { *c = check{passedOnce: c.passedOnce} }
+
+func (c *check) failing() bool { return c.failures > 0 }
+
+func (c *check) confirmed() bool { return c.failures >= minFailures && c.failedFor >= c.timeout }
+
+func (c *check) copies() int {
+	if c.failing() {
+		return retryCopies
+	}
+	return 1
+}

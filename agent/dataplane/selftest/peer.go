@@ -1,0 +1,152 @@
+package selftest
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/runtime/netprobe"
+)
+
+// Paths to a peer, as overlay.Fabric.Path names them. The empty path means that there is no route.
+const (
+	PathDirect    = "direct"
+	PathVXLAN     = "vxlan"
+	PathWireGuard = "wireguard"
+)
+
+// A Peer is another node with probe namespaces.
+type Peer struct {
+	Name   string
+	Addr   netip.Addr    // of the node
+	Probes [2]netip.Addr // by netprobe.Endpoint
+	Path   string
+	Mode   core.PodNetworkMode
+}
+
+// SelectPeers returns the at most four peers that the node at self probes: its two neighbors in the
+// ring of all nodes, ordered by address, and those in the ring of the nodes that it routes to
+// directly. The first ring makes sure that every node is probed. The second keeps direct routing
+// under test for as long as any pair of nodes uses it.
+func SelectPeers(self netip.Addr, all []Peer) []Peer {
+	ring := slices.SortedFunc(slices.Values(all), func(a, b Peer) int {
+		return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Name, b.Name))
+	})
+	direct := slices.DeleteFunc(slices.Clone(ring), func(p Peer) bool { return p.Path != PathDirect })
+	selected := append(neighbors(self, ring), neighbors(self, direct)...)
+	slices.SortFunc(selected, func(a, b Peer) int { return cmp.Compare(a.Name, b.Name) })
+	return slices.Compact(selected)
+}
+
+func neighbors(self netip.Addr, ring []Peer) []Peer {
+	if len(ring) == 0 {
+		return nil
+	}
+	next, _ := slices.BinarySearchFunc(ring, self, func(p Peer, addr netip.Addr) int { return p.Addr.Compare(addr) })
+	return []Peer{ring[(next+len(ring)-1)%len(ring)], ring[next%len(ring)]}
+}
+
+// A peerState tracks the probes to one peer.
+type peerState struct {
+	Peer
+	small, full check
+	// tunnelOnly counts the rounds in which a direct probe was lost and one through VXLAN answered.
+	tunnelOnly     check
+	tunnelAnswered bool // in this round
+
+	size int // of a full-size probe: the Pod MTU, or less if a router has reported that
+	// While full-size probes are lost, the path MTU is at least passes, and presumably below lost.
+	passes, lost int
+	searched     []int // sizes sent in this round, ascending
+}
+
+func (p *peerState) resize(size int) {
+	p.size, p.passes, p.lost, p.searched = size, netprobe.MinSize, size, nil
+	p.full.reset()
+}
+
+// mayFallBack reports whether both nodes would switch to VXLAN.
+func (t *Tester) mayFallBack(p *peerState) bool {
+	return p.Path == PathDirect && t.cfg.Mode == core.PodNetworkAuto && p.Mode != core.PodNetworkDirect
+}
+
+func (t *Tester) probePeer(p *peerState) {
+	timeout, to := peerTimeout, p.Probes[netprobe.Primary]
+	if !p.small.passedOnce {
+		timeout = newPeerTimeout
+	}
+	t.probe(&p.small, timeout, netprobe.Probe{To: to})
+	if p.small.failing() && t.mayFallBack(p) {
+		p.tunnelOnly.begin(fallbackTimeout)
+		probe := netprobe.Probe{From: netprobe.Secondary, To: p.Probes[netprobe.Secondary]}
+		t.transmit(probe, retryCopies, func(netprobe.Reply) { p.tunnelAnswered = true })
+	}
+	p.full.begin(peerTimeout)
+	t.transmit(netprobe.Probe{To: to, Size: p.size}, p.full.copies(), func(r netprobe.Reply) {
+		if r.MTU > 0 { // path MTU discovery works, so Pods adapt as well
+			p.resize(r.MTU)
+		} else {
+			p.full.answered = true
+		}
+	})
+	p.searched = nil
+	if p.full.failing() {
+		p.searched = searchSizes(p.passes, p.lost)
+		for _, size := range p.searched {
+			t.transmit(netprobe.Probe{To: to, Size: size}, 1, func(r netprobe.Reply) {
+				if r.MTU == 0 {
+					p.passes = max(p.passes, size)
+				}
+			})
+		}
+	}
+}
+
+// searchSteps is the number of sizes tried per round. Three rounds find any MTU up to 4 KiB.
+const searchSteps = 16
+
+// searchSizes returns evenly spaced sizes above passes, up to and including lost.
+func searchSizes(passes, lost int) []int {
+	var sizes []int
+	for i := 1; i <= searchSteps; i++ {
+		sizes = append(sizes, passes+((lost-passes)*i+searchSteps-1)/searchSteps)
+	}
+	return slices.Compact(sizes)
+}
+
+// finish ends the round.
+func (p *peerState) finish(alive func(string) bool) {
+	// A peer that is down is the failure detector's concern. A failure that was confirmed while it
+	// was up stays, so that a false suspicion does not clear the verdict.
+	if !p.small.answered && !p.small.confirmed() && !alive(p.Name) {
+		p.small.reset()
+		p.tunnelOnly.reset()
+	}
+	// A large probe says nothing about the MTU unless the small one has arrived.
+	if !p.small.answered && !p.full.answered {
+		p.full.sentAt = time.Time{}
+	}
+	p.small.answered = p.small.answered || p.full.answered
+	if p.small.answered {
+		p.tunnelOnly.reset()
+	} else if p.tunnelAnswered {
+		p.tunnelOnly.finish()
+	} else if p.tunnelOnly.failing() {
+		p.tunnelOnly.failures--
+	}
+	p.tunnelAnswered = false
+	p.small.finish()
+	p.full.finish()
+	if p.small.confirmed() {
+		p.full.reset()
+	}
+
+	p.lost = p.size // also if every size has passed, because an earlier loss was accidental
+	if !p.full.failing() {
+		p.passes = netprobe.MinSize
+	} else if i := slices.IndexFunc(p.searched, func(size int) bool { return size > p.passes }); i >= 0 {
+		p.lost = p.searched[i]
+	}
+}

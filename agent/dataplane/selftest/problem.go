@@ -1,0 +1,164 @@
+package selftest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/runtime/firewall"
+)
+
+// A Problem is a failure of the self-test with its likely cause.
+type Problem struct {
+	Reason   string   // of the Node condition
+	Text     string   // complete sentences
+	Peers    []string // the other nodes involved
+	Commands []string // that fix it on this node
+}
+
+// Hint returns the sentence that asks the user to run the commands on the node, or "".
+func Hint(node string, commands []string) string {
+	if len(commands) == 0 {
+		return ""
+	}
+	// Several fixes may share a command. Keep the last, as it may apply the ones before it.
+	var unique []string
+	for i, c := range commands {
+		if !slices.Contains(commands[i+1:], c) {
+			unique = append(unique, c)
+		}
+	}
+	return "Run as root on " + node + ": " + strings.Join(unique, " && ")
+}
+
+// A Verdict summarizes the problems of a node.
+type Verdict struct {
+	Failed  bool
+	Reason  string
+	Message string
+}
+
+func verdictOf(node string, problems []Problem) Verdict {
+	if len(problems) == 0 {
+		return Verdict{Reason: core.ReasonSelfTestPassed}
+	}
+	var texts, commands []string
+	for _, p := range problems {
+		texts, commands = append(texts, p.Text), append(commands, p.Commands...)
+	}
+	message := strings.TrimSpace(strings.Join(texts, " ") + " " + Hint(node, commands))
+	return Verdict{Failed: true, Reason: problems[0].Reason, Message: message}
+}
+
+// problems explains the checks that have failed, the most fundamental cause first.
+func (t *Tester) problems(failed func(*check) bool) []Problem {
+	if !slices.ContainsFunc(t.allChecks(), failed) {
+		return nil
+	}
+	if t.setupErr != nil {
+		return []Problem{{Reason: core.ReasonProbeSetupFailed, Text: fmt.Sprintf("Cannot connect a network namespace to the Pod network: %v.", t.setupErr)}}
+	}
+	host := t.firewall
+	var out []Problem
+	switch {
+	case failed(&t.pod):
+		out = append(out, blocked(core.ReasonForwardingBlocked, host.AllowForwarding(object.PodRange),
+			"Pods cannot reach other Pods", "forwarded packets", "no firewall was found; check for a VPN or routing rule that captures "+object.PodRange.String()))
+	case failed(&t.service):
+		out = append(out, blocked(core.ReasonServiceUnreachable, host.AllowForwarding(object.PodRange),
+			"Pods cannot reach Services", "packets to Service addresses", "no firewall was found; check for NAT rules of another program that match "+object.ServiceRange.String()))
+	}
+	if resolver := t.topology.Local.Resolver; failed(&t.dns) {
+		out = append(out, blocked(core.ReasonDNSBlocked, host.AllowDNS(object.PodRange, resolver),
+			"Pods cannot resolve names", "their DNS queries to "+resolver.String(), "the agent's DNS server does not answer; check its log for another program on port 53"))
+	}
+	if !failed(&t.pod) { // otherwise the peers cannot be tested
+		out = append(out, t.unreachablePeers(failed, host)...)
+		out = append(out, t.smallMTU(failed)...)
+	}
+	return out
+}
+
+// blocked blames the host firewall for a symptom, or gives another cause if there is no firewall.
+func blocked(reason string, fix firewall.Fix, symptom, traffic, otherCause string) Problem {
+	if len(fix.Managers) == 0 {
+		return Problem{Reason: reason, Text: symptom + ": " + otherCause + "."}
+	}
+	var names []string
+	for _, m := range fix.Managers {
+		names = append(names, string(m))
+	}
+	text := fmt.Sprintf("%s: the host firewall (%s) blocks %s.", symptom, strings.Join(names, ", "), traffic)
+	return Problem{Reason: reason, Text: text, Commands: fix.Commands}
+}
+
+// unreachablePeers returns one problem for each cause.
+func (t *Tester) unreachablePeers(failed func(*check) bool, host firewall.Host) []Problem {
+	var out []Problem
+	for _, p := range t.peers {
+		if !failed(&p.small) {
+			continue
+		}
+		cause, commands := t.whyUnreachable(p, host)
+		if i := slices.IndexFunc(out, func(o Problem) bool { return o.Text == cause }); i >= 0 {
+			out[i].Peers = append(out[i].Peers, p.Name)
+		} else {
+			out = append(out, Problem{Reason: core.ReasonPeerUnreachable, Text: cause, Peers: []string{p.Name}, Commands: commands})
+		}
+	}
+	for i := range out {
+		out[i].Text = "Pods cannot reach Pods on " + strings.Join(out[i].Peers, ", ") + ": " + out[i].Text
+	}
+	return out
+}
+
+func (t *Tester) whyUnreachable(p *peerState, host firewall.Host) (cause string, commands []string) {
+	const (
+		openPort = " Open UDP port %d in the firewall of each node and in any between them, such as the provider's."
+		filtered = "direct routing fails, as it does where the network drops Pod addresses, and "
+	)
+	switch {
+	case p.Path == "":
+		return "there is no route. Check that all nodes or none use --encrypt-pods, and see the agent's log.", nil
+	case p.Path == PathWireGuard:
+		return fmt.Sprintf("WireGuard packets are lost."+openPort, object.WireGuardPort), host.AllowUDP(object.WireGuardPort).Commands
+	case p.Path == PathVXLAN:
+		return fmt.Sprintf("VXLAN packets are lost."+openPort, object.TunnelPort), host.AllowUDP(object.TunnelPort).Commands
+	case t.cfg.Mode == core.PodNetworkDirect:
+		return filtered + "--pod-network direct rules out VXLAN. Restart the agent without that flag, or route " + object.PodRange.String() + " between the nodes.", nil
+	case p.Mode == core.PodNetworkDirect:
+		return filtered + "--pod-network direct on the other side rules out VXLAN. Restart the agent there without that flag.", nil
+	case p.tunnelOnly.failing():
+		return filtered + "VXLAN works. The nodes switch to it by themselves if the cluster has a leader.", nil
+	}
+	return fmt.Sprintf(filtered+"VXLAN packets are lost too."+openPort, object.TunnelPort), host.AllowUDP(object.TunnelPort).Commands
+}
+
+// overhead is how many bytes a path adds to a Pod's packet over IPv4.
+var overhead = map[string]int{PathVXLAN: 50, PathWireGuard: 60}
+
+// smallMTU returns the problem of the peers that receive small packets but not full-size ones.
+func (t *Tester) smallMTU(failed func(*check) bool) []Problem {
+	var names []string
+	var mtus []int
+	for _, p := range t.peers {
+		if failed(&p.full) && !failed(&p.small) {
+			names, mtus = append(names, p.Name), append(mtus, p.passes+overhead[p.Path])
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	mtu := slices.Min(mtus)
+	problem := Problem{
+		Reason: core.ReasonPathMTUTooSmall, Peers: names,
+		Text: fmt.Sprintf("Large packets to Pods on %s are lost: the path MTU is %d, less than the MTU of %s.", strings.Join(names, ", "), mtu, t.topology.Link),
+	}
+	// Do not suggest an MTU below the size that every IPv4 host must accept.
+	if mtu >= 576 {
+		problem.Commands = []string{fmt.Sprintf("ip link set dev %s mtu %d", t.topology.Link, mtu)}
+	}
+	return []Problem{problem}
+}

@@ -1,0 +1,289 @@
+// Package selftest continuously tests the Pod network from this node: cluster DNS, a local Pod, a
+// Service, and Pods on a few other nodes. It decides when a failure is real, explains it, and asks
+// for the fallback to VXLAN. The caller supplies the topology and publishes the verdicts.
+package selftest
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/runtime/firewall"
+	"github.com/skein-dev/skein/runtime/netprobe"
+)
+
+const (
+	// A round evaluates the probes of the previous round and sends new ones, so an idle agent wakes
+	// once per interval, and a stalled agent misses no reply.
+	idleInterval  = 3 * time.Second
+	retryInterval = time.Second // while a failure is unconfirmed
+	// retryCopies is how many copies of a probe are sent after it was lost.
+	retryCopies = 3
+	// replyTimeout is how long a late reply still counts.
+	replyTimeout = 5 * time.Second
+	// setupEvery is the number of failed rounds between two repairs of the probe namespaces.
+	setupEvery = 10
+)
+
+// checkWaits are the waits for replies in the rounds of Check.
+var checkWaits = [...]time.Duration{50 * time.Millisecond, 200 * time.Millisecond, 400 * time.Millisecond, 850 * time.Millisecond}
+
+// A Prober sends probes; netprobe.Prober is the real one.
+type Prober interface {
+	Setup(netprobe.Config) error
+	Send(netprobe.Probe) (id uint32, err error)
+	Receive() []netprobe.Reply
+	Close()
+}
+
+// Topology is what the node probes.
+type Topology struct {
+	Local   netprobe.Config
+	Service netip.Addr // is translated to the secondary namespace
+	Link    string     // the node's interface towards its peers
+	Peers   []Peer     // as returned by SelectPeers
+}
+
+// Config is what a Tester needs.
+type Config struct {
+	Node   string
+	Mode   core.PodNetworkMode // as configured
+	Prober Prober
+	// Topology returns the current topology, or nil until the node's network is set up.
+	Topology func() *Topology
+	// Alive reports whether gossip hears a peer.
+	Alive    func(peer string) bool
+	Firewall func() (firewall.Host, error)
+	// FallBack is called in each round in which VXLAN has proved to work where direct routing does
+	// not. It must not block.
+	FallBack func(peer string)
+	// Report is called with the first verdict and with every change. It must not block.
+	Report func(Verdict)
+	Logger *slog.Logger
+}
+
+// A Tester runs the self-test of one node.
+type Tester struct {
+	cfg    Config
+	checks chan chan []Problem // requests of Check
+
+	// These belong to Run.
+	topology          Topology
+	ready             bool  // Prober is set up for topology.Local
+	setupErr          error // of the last attempt
+	dns, pod, service check
+	peers             []*peerState
+	firewall          firewall.Host // as read before the last probes, if they may need explaining
+	inFlight          map[uint32]sentProbe
+	verdict           *Verdict // last reported
+
+	mu      sync.Mutex
+	results map[string]bool
+}
+
+// A sentProbe waits for its reply.
+type sentProbe struct {
+	at      time.Time
+	replied func(netprobe.Reply)
+}
+
+// New returns a Tester that does nothing until Run is called.
+func New(cfg Config) *Tester {
+	return &Tester{cfg: cfg, checks: make(chan chan []Problem), inFlight: map[uint32]sentProbe{}}
+}
+
+// Run probes until ctx ends.
+func (t *Tester) Run(ctx context.Context) error {
+	defer t.cfg.Prober.Close()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-timer.C:
+			t.evaluate()
+		case answer := <-t.checks:
+			answer <- t.checkNow(ctx)
+		}
+		t.judge()
+		t.send()
+		timer.Reset(t.interval())
+	}
+}
+
+// Check probes at once and returns the problems, without waiting until they are confirmed. It takes
+// 1.5 s if a probe fails.
+func (t *Tester) Check(ctx context.Context) ([]Problem, error) {
+	answer := make(chan []Problem, 1)
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case t.checks <- answer:
+		return <-answer, nil
+	}
+}
+
+func (t *Tester) checkNow(ctx context.Context) []Problem {
+	// Replies to earlier probes say nothing about the present.
+	t.receive()
+	for _, c := range t.allChecks() {
+		if c.answered {
+			c.finish()
+		}
+	}
+	clear(t.inFlight)
+	for _, wait := range checkWaits {
+		t.send()
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(wait):
+		}
+		if t.evaluate(); !slices.ContainsFunc(t.allChecks(), (*check).failing) {
+			break
+		}
+	}
+	return t.problems(func(c *check) bool { return c.failures >= len(checkWaits) })
+}
+
+// Results returns whether each kind of probe succeeds. It is empty before the first verdict.
+func (t *Tester) Results() map[string]bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.results
+}
+
+// allChecks returns the checks that count towards the verdict.
+func (t *Tester) allChecks() []*check {
+	all := []*check{&t.dns, &t.pod, &t.service}
+	for _, p := range t.peers {
+		all = append(all, &p.small, &p.full)
+	}
+	return all
+}
+
+func (t *Tester) interval() time.Duration {
+	unconfirmed := func(c *check) bool { return c.failing() && !c.confirmed() }
+	fallingBack := func(p *peerState) bool { return p.tunnelOnly.failing() && !p.tunnelOnly.confirmed() }
+	if t.verdict == nil || slices.ContainsFunc(t.allChecks(), unconfirmed) || slices.ContainsFunc(t.peers, fallingBack) {
+		return retryInterval
+	}
+	return idleInterval
+}
+
+func (t *Tester) receive() {
+	for _, r := range t.cfg.Prober.Receive() {
+		if probe, ok := t.inFlight[r.ID]; ok {
+			delete(t.inFlight, r.ID)
+			probe.replied(r)
+		}
+	}
+	for id, probe := range t.inFlight {
+		if time.Since(probe.at) > replyTimeout {
+			delete(t.inFlight, id)
+		}
+	}
+}
+
+// evaluate ends a round.
+func (t *Tester) evaluate() {
+	t.receive()
+	t.dns.finish()
+	t.pod.finish()
+	t.service.finish()
+	for _, p := range t.peers {
+		p.finish(t.cfg.Alive)
+		if p.tunnelOnly.confirmed() {
+			t.cfg.FallBack(p.Name)
+		}
+	}
+}
+
+// send begins a round.
+func (t *Tester) send() {
+	topology := t.cfg.Topology()
+	if topology == nil {
+		return
+	}
+	t.adopt(topology)
+	// Read the rules before the probes, not after them: a firewall that is removed in between must
+	// still get the blame for this round.
+	if slices.ContainsFunc(t.allChecks(), func(c *check) bool { return c.failures >= len(checkWaits)-1 }) {
+		var err error
+		if t.firewall, err = t.cfg.Firewall(); err != nil {
+			t.cfg.Logger.Debug("cannot read all firewall rules", "err", err)
+		}
+	}
+	t.probe(&t.dns, localTimeout, netprobe.Probe{DNS: true})
+	t.probe(&t.pod, localTimeout, netprobe.Probe{To: topology.Local.Addrs[netprobe.Secondary]})
+	t.probe(&t.service, localTimeout, netprobe.Probe{To: topology.Service})
+	for _, p := range t.peers {
+		t.probePeer(p)
+	}
+}
+
+// adopt switches to the current topology. The state of a peer is kept unless its path has changed.
+func (t *Tester) adopt(topology *Topology) {
+	// Another program may have removed a probe's link or route.
+	repair := t.pod.failures%setupEvery == 2
+	if !t.ready || repair || topology.Local != t.topology.Local {
+		t.setupErr = t.cfg.Prober.Setup(topology.Local)
+		t.ready = t.setupErr == nil
+	}
+	if !slices.Equal(topology.Peers, t.topology.Peers) || topology.Local != t.topology.Local {
+		old := t.peers
+		t.peers = nil
+		for _, peer := range topology.Peers {
+			state := &peerState{Peer: peer}
+			if i := slices.IndexFunc(old, func(p *peerState) bool { return p.Peer == peer }); i >= 0 {
+				state = old[i]
+			}
+			if state.size == 0 || topology.Local.MTU != t.topology.Local.MTU {
+				state.resize(topology.Local.MTU)
+			}
+			t.peers = append(t.peers, state)
+		}
+	}
+	t.topology = *topology
+}
+
+// probe sends a probe for c, which is confirmed as failed after timeout.
+func (t *Tester) probe(c *check, timeout time.Duration, probe netprobe.Probe) {
+	c.begin(timeout)
+	t.transmit(probe, c.copies(), func(r netprobe.Reply) { c.answered = c.answered || r.MTU == 0 })
+}
+
+func (t *Tester) transmit(probe netprobe.Probe, copies int, replied func(netprobe.Reply)) {
+	for range copies {
+		// A probe that cannot be sent counts as lost.
+		if id, err := t.cfg.Prober.Send(probe); err == nil {
+			t.inFlight[id] = sentProbe{time.Now(), replied}
+		}
+	}
+}
+
+// judge reports the verdict if it has changed.
+func (t *Tester) judge() {
+	problems := t.problems((*check).confirmed)
+	// After a restart the previous agent's verdict stands until this one has evidence.
+	if t.verdict == nil && len(problems) == 0 && slices.ContainsFunc(t.allChecks(), func(c *check) bool { return !c.passedOnce }) {
+		return
+	}
+	results := map[string]bool{
+		"dns": !t.dns.confirmed(), "pod": !t.pod.confirmed(), "service": !t.service.confirmed(),
+		"peer":           !slices.ContainsFunc(t.peers, func(p *peerState) bool { return p.small.confirmed() }),
+		"peer_full_size": !slices.ContainsFunc(t.peers, func(p *peerState) bool { return p.small.confirmed() || p.full.confirmed() }),
+	}
+	t.mu.Lock()
+	t.results = results
+	t.mu.Unlock()
+	if v := verdictOf(t.cfg.Node, problems); t.verdict == nil || v != *t.verdict {
+		t.verdict = &v
+		t.cfg.Report(v)
+	}
+}

@@ -1,0 +1,186 @@
+//go:build lab
+
+package labtest
+
+import (
+	"encoding/json"
+	"fmt"
+	"net"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/core"
+)
+
+// selfTestDeadline is the time in which a network fault, or its repair, must show in status.
+const selfTestDeadline = 30 * time.Second
+
+// networkTroubles returns the lines of status about the self-test.
+func (l *lab) networkTroubles() []string {
+	l.Helper()
+	var status struct{ Troubles []string }
+	if err := json.Unmarshal([]byte(l.skein("status", "-o", "json")), &status); err != nil {
+		l.Fatal(err)
+	}
+	var out []string
+	for _, line := range status.Troubles {
+		if strings.Contains(line, "network self-test") {
+			out = append(out, line)
+		}
+	}
+	return out
+}
+
+// awaitAdvice waits until status reports a fault of node with the words, and returns its command.
+func (l *lab) awaitAdvice(node, words string) (command string) {
+	l.Helper()
+	took := l.await(selfTestDeadline, "status reports "+words, func() string {
+		troubles := l.networkTroubles()
+		for _, line := range troubles {
+			if strings.HasPrefix(line, "node "+node+" ") && strings.Contains(line, words) {
+				_, command, _ = strings.Cut(line, "Run as root on "+node+": ")
+				return ""
+			}
+		}
+		return fmt.Sprint(troubles)
+	})
+	l.Logf("%q was in status after %v", words, took)
+	if got := l.try("doctor", "net"); got.code != 1 || !strings.Contains(got.out, words) {
+		l.Errorf("doctor net exits with %d and lacks %q:\n%s", got.code, words, got.out)
+	}
+	return command
+}
+
+// awaitSelfTest waits until every node has passed the self-test, and doctor net agrees.
+func (l *lab) awaitSelfTest() {
+	l.Helper()
+	l.await(selfTestDeadline, "the self-test passes", func() string {
+		for _, n := range l.nodes() {
+			if c := core.NodeCondition(&n, corev1.NodeNetworkUnavailable); c.Status != corev1.ConditionFalse {
+				return fmt.Sprintf("%s: %+v", n.Name, c)
+			}
+		}
+		if got := l.try("doctor", "net"); got.code != 0 {
+			return got.out
+		}
+		return ""
+	})
+}
+
+// checkConnectivity connects from Pods and nodes to the Pods, the Service and the nodes.
+func (l *lab) checkConnectivity(podMTU int) {
+	l.Helper()
+	vip, nodePort := l.service("shop")
+	from, to := apart(l.T, l.pods("app=shop"))
+	targets := []string{to.Status.PodIP + ":8080"}
+	for range 8 { // so that some connections get an endpoint on another node
+		targets = append(targets, vip+":80", fmt.Sprintf("%s:%d", to.Status.HostIP, nodePort), fmt.Sprintf("%s:%d", from.Status.HostIP, nodePort))
+	}
+	for _, target := range targets {
+		if _, err := who(l.inPod(from), target); err != nil {
+			l.Fatalf("Pod to %s: %v", target, err)
+		}
+		if _, err := who(l.machine(from.Spec.NodeName), target); err != nil {
+			l.Fatalf("node to %s: %v", target, err)
+		}
+	}
+	err := l.inPod(from).Do(func() error {
+		link, err := net.InterfaceByName("eth0")
+		if err == nil && link.MTU != podMTU {
+			err = fmt.Errorf("the Pod's MTU is %d, want %d", link.MTU, podMTU)
+		}
+		return err
+	})
+	if err != nil {
+		l.Error(err)
+	}
+}
+
+func TestFilteringSwitchCausesFallbackToVXLAN(t *testing.T) {
+	l := raise(t, 3)
+	l.apply(shop)
+	l.awaitSelfTest()
+	l.lab("filter", "on")
+	l.awaitSelfTest()
+	l.checkConnectivity(1450)
+	l.awaitEvents("FellBackToVXLAN")
+
+	// With direct routing repaired, only the stored decision can keep a node in the tunnel.
+	l.lab("filter", "off")
+	note, _, _ := strings.Cut(strings.TrimPrefix(l.skein("doctor", "net"), "note: "), " has fallen back")
+	pid := l.agentPID(note)
+	if pid == 0 {
+		t.Fatalf("doctor net names no node that has fallen back: %s", note)
+	}
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	l.await(comeback, "the agent is restarted", func() string {
+		if now := l.agentPID(note); now == 0 || now == pid || l.try("doctor", "net").code != 0 {
+			return "not yet"
+		}
+		return ""
+	})
+	contains(l, "doctor net", l.skein("doctor", "net"), note+" has fallen back")
+}
+
+func TestExplicitDirectModeIsReportedAndKept(t *testing.T) {
+	l := raise(t, 2, "--pod-network", "direct", "--filter")
+	l.awaitAdvice("n1", "--pod-network direct")
+	l.lab("filter", "off")
+	l.awaitSelfTest()
+}
+
+func TestHostFirewallsAreReportedWithTheirCommands(t *testing.T) {
+	l := raise(t, 3)
+	l.apply(shop)
+	l.awaitSelfTest()
+	l.lab("firewall", "n1", "ufw,docker")
+	l.lab("firewall", "n2", "firewalld")
+	l.lab("firewall", "n3", "docker")
+	contains(l, "advice", l.awaitAdvice("n1", "(ufw) blocks their DNS queries"), "ufw route allow", "port 53")
+	contains(l, "advice", l.awaitAdvice("n2", "(firewalld) blocks forwarded packets"), "--zone=trusted")
+	l.lab("exec", "n3", "--", "sh", "-c", l.awaitAdvice("n3", "(Docker) blocks forwarded packets"))
+	l.lab("firewall", "n1,n2", "none")
+	l.awaitSelfTest()
+	l.checkConnectivity(1500)
+}
+
+func TestNodesBehindNAT(t *testing.T) {
+	l := raise(t, 3, "--nat", "--filter")
+	l.apply(shop)
+	l.awaitSelfTest()
+	l.checkConnectivity(1450)
+
+	l.lab("exec", "n2", "--", "iptables", "-A", "INPUT", "-p", "udp", "--dport", "4789", "-j", "DROP")
+	l.lab("exec", "n2", "--", "sh", "-c", l.awaitAdvice("n2", "Open UDP port 4789"))
+	l.awaitSelfTest()
+
+	l.lab("blackhole", "all", "1400")
+	command := l.awaitAdvice("n1", "the path MTU is 1400")
+	for node := range l.nodes() {
+		l.lab("exec", node, "--", "sh", "-c", command)
+	}
+	l.awaitSelfTest()
+	l.checkConnectivity(1350)
+}
+
+func TestSelfTestIgnoresPoliciesAndLostNodes(t *testing.T) {
+	l := raise(t, 3)
+	l.apply(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}, policyTypes: [Ingress, Egress]}}`)
+	l.awaitSelfTest()
+	_, follower := l.leader()
+	l.lab("kill", follower)
+	l.awaitNode(comeback, follower, "Unknown NodeLost")
+	l.lab("heal")
+	l.awaitSelfTest()
+	for _, reason := range []string{"FellBackToVXLAN", core.ReasonPeerUnreachable, core.ReasonDNSBlocked, core.ReasonForwardingBlocked} {
+		if events := l.skein("events"); strings.Contains(events, reason) {
+			t.Errorf("false alarm %s:\n%s", reason, events)
+		}
+	}
+}
