@@ -115,6 +115,7 @@ var leaderImports = map[string][]string{
 	"service":              {"cache", "controller"},
 	"volume/binding":       {"cache", "controller"},
 	"volume/replica":       {"cache", "controller", "disruption", "workload"},
+	"volume/restore":       {"cache", "controller"},
 	"volume/size":          {"cache", "controller"},
 	"workload":             {"cache", "controller"},
 	"disruption":           {"cache", "controller", "workload"},

@@ -42,6 +42,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/backup"
 	"github.com/skein-dev/skein/agent/leader/volume/ephemeral"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/leader/volume/size"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/leader/workload/daemonset"
@@ -127,6 +128,7 @@ type leadership struct {
 	health      *nodehealth.Monitor
 	services    *service.Controller
 	volumes     *replica.Controller
+	restores    *restore.Placer
 	disruptions *disruption.Controller
 	preemption  *preemption.Controller
 	owners      workload.Planners
@@ -157,6 +159,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		deployments.Controller(), sets.Controller(), jobs.Controller(), cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
 	}}
+	r.restores = restore.New(t)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller())
 	if l.cfg.Sampler != nil {
