@@ -271,7 +271,7 @@ var answers = map[string]string{
 		{"metadata":{"name":"pvc-3"},"spec":{"claimRef":{"namespace":"default","name":"data"}}},
 		{"metadata":{"name":"pvc-4","annotations":{"skein.dev/kept-until":"2026-05-08T12:00:00Z"}},"spec":{"claimRef":{"namespace":"default","name":"old"}}},
 		{"metadata":{"name":"pvc-5","annotations":{"skein.dev/kept-until":"2026-05-09T12:00:00Z"}},"spec":{"claimRef":{"namespace":"default","name":"old"}}},
-		{"metadata":{"name":"pvc-6","annotations":{"skein.dev/kept-until":"2026-05-09T12:00:00Z"}},"spec":{"claimRef":{"namespace":"ghost","name":"gone"}}}]}`,
+		{"metadata":{"name":"pvc-6","annotations":{"volume.skein.dev/namespace":"{\"annotations\":{\"skein.dev/backup-to\":\"s3://b\"},\"policies\":{\"skein.dev/nfs\":\"allow\"}}","skein.dev/kept-until":"2026-05-09T12:00:00Z"}},"spec":{"claimRef":{"namespace":"ghost","name":"gone"}}}]}`,
 	"node": `{"apiVersion":"v1","kind":"List","items":[{"metadata":{"name":"n1","annotations":{"skein.dev/advertise":"192.0.2.1:7373"}}},{"metadata":{"name":"n2","labels":{"skein.dev/leader":"true"},"annotations":{"skein.dev/advertise":"192.0.2.2:7373"}}}]}`,
 }
 

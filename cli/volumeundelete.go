@@ -179,13 +179,16 @@ func (s *session) undelete(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if cluster.lacks(c.Context, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.namespace}) { // it was deleted with its claims
-		first := fmt.Sprintf("{\"apiVersion\":\"v1\",\"kind\":\"Namespace\",\"metadata\":{\"name\":%q}}\n---\n", cluster.namespace)
-		document = append([]byte(first), document...)
+	if err := s.undeleteNamespace(c.Context, cluster, last); err != nil {
+		return err
 	}
-	return s.applyManifest(c, cluster, &manifest{data: document}, &skeinv1.ApplyRequest{
+	err = s.applyManifest(c, cluster, &manifest{data: document}, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "undelete " + name, Namespace: cluster.namespace, CreateOnly: true,
 	})
+	if err == nil {
+		s.warnMissingBackupSecret(c.Context, cluster, name)
+	}
+	return err
 }
 
 // lastDeleted finds the volume whose claim of this name was deleted last.

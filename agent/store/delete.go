@@ -76,7 +76,11 @@ func (s *Store) deletion(row *state.Row, grace int64) (*logv1.Txn, error) {
 		if err != nil {
 			return nil, err
 		}
-		txn.Ops = append(txn.Ops, op)
+		ops, err := s.saveNamespaceSettings(row)
+		if err != nil {
+			return nil, err
+		}
+		txn.Ops = append(append(txn.Ops, op), ops...)
 	case object.DeleteAtOnce:
 		if kind.Name == object.KindPersistentVolumeClaim {
 			op, err := s.deleteClaim(row)

@@ -1,0 +1,92 @@
+package store
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// annotationNamespaceSettings is on the PersistentVolumes of a deleted namespace. Its value is
+// namespaceSettings as JSON, which "skein volume undelete" reads. It is outside the skein.dev prefix
+// because older builds reject unknown annotations there.
+const annotationNamespaceSettings = "volume.skein.dev/namespace"
+
+// maxNamespaceLabels limits the bytes of labels that are copied to each volume.
+const maxNamespaceLabels = 4 << 10
+
+type namespaceSettings struct {
+	Labels      map[string]string `json:"labels,omitempty"`
+	Annotations map[string]string `json:"annotations,omitempty"`
+	// Policies are the annotations that only an administrator may set.
+	Policies map[string]string `json:"policies,omitempty"`
+}
+
+func settingsOf(ns *corev1.Namespace) namespaceSettings {
+	out := namespaceSettings{Labels: maps.Clone(ns.Labels), Annotations: map[string]string{}, Policies: map[string]string{}}
+	delete(out.Labels, corev1.LabelMetadataName)
+	size := 0
+	for key, value := range out.Labels {
+		size += len(key) + len(value)
+	}
+	if size > maxNamespaceLabels {
+		out.Labels = nil
+	}
+	for key, value := range ns.Annotations {
+		domain, _, _ := strings.Cut(key, "/")
+		switch {
+		case slices.Contains(core.Policies, key):
+			out.Policies[key] = value
+		case strings.HasSuffix("."+domain, ".skein.dev") && !object.IsClusterAnnotation(key):
+			out.Annotations[key] = value
+		}
+	}
+	return out
+}
+
+// saveNamespaceSettings returns the operations that record the settings of a namespace that is being
+// deleted on its volumes, which outlive it.
+func (s *Store) saveNamespaceSettings(row *state.Row) (ops []*logv1.Op, err error) {
+	ns, err := object.Decode[corev1.Namespace](row)
+	if err != nil {
+		return nil, err
+	}
+	settings, err := json.Marshal(settingsOf(ns))
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range s.state().List(object.KindPersistentVolume, "", "") {
+		v, err := object.Decode[corev1.PersistentVolume](row)
+		if err != nil {
+			return nil, err
+		}
+		if v.Spec.ClaimRef == nil || v.Spec.ClaimRef.Namespace != ns.Name || !storage.IsOwnVolume(v) || v.DeletionTimestamp != nil {
+			continue
+		}
+		saved := v.Annotations[annotationNamespaceSettings]
+		if _, released := storage.KeptUntil(v); released && saved != "" { // from an earlier namespace of this name
+			continue
+		}
+		if string(settings) == saved || string(settings) == "{}" && saved == "" {
+			continue
+		}
+		if v.Annotations == nil {
+			v.Annotations = map[string]string{}
+		}
+		v.Annotations[annotationNamespaceSettings] = string(settings)
+		op, err := object.Put(v, row.Version)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, op)
+	}
+	return ops, nil
+}
