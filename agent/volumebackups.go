@@ -181,7 +181,7 @@ type noBackups struct{}
 
 var errNoBackups = errors.New("this machine has no volumes that can be saved")
 
-func (noBackups) Archive(context.Context, *skeinv1.BackupSource, io.Writer) (*skeinv1.SavedVolume, error) {
+func (noBackups) Archive(context.Context, *skeinv1.BackupSource, io.Writer, ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
 	return nil, errNoBackups
 }
 

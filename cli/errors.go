@@ -20,6 +20,7 @@ const (
 	exitUsage        = 2
 	exitNotConverged = 3
 	exitRolledBack   = 4
+	exitUnsafe       = 5
 	exitForbidden    = 6
 	exitNoLeader     = 7
 	exitCancelled    = 130

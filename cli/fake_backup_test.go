@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -27,6 +28,10 @@ func (f *fake) SaveVolume(_ context.Context, req *skeinv1.SaveVolumeRequest, str
 	switch req.GetClaim() {
 	case "cut":
 		return nil
+	case "grouped":
+		return stream.Send(&skeinv1.SaveVolumeResponse{Saved: &skeinv1.SavedVolume{
+			Sha256: sum[:], MomentUnixMs: 1e12, Group: []string{"grouped", "wal"}, Others: []*skeinv1.SavedClaim{{Claim: "default/wal", Files: 2, Bytes: 1024}},
+		}})
 	case "flipped":
 		sum[0]++
 	}
@@ -45,6 +50,9 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 		if err != nil {
 			return nil, err
 		}
+		if start := msg.GetStart(); start.GetClaim() == "stranded" && !start.GetNodeIsOff() {
+			return nil, refuse(connect.CodeFailedPrecondition, exitUnsafe, "add --node-is-off", "node n2 is lost")
+		}
 		if msg.GetNext() {
 			body = append(body, '+')
 		}
@@ -62,8 +70,11 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 		return nil, ctx.Err()
 	}
 	out := &skeinv1.RestoreVolumeResponse{Filled: &skeinv1.FilledVolume{MomentUnixMs: 1e12, Files: 3, Bytes: 2048}, Node: "n1", Replaced: "pvc-1", Pods: []string{"db-1"}}
-	if about, err := readSavedData(bytes.NewReader(body)); err == nil {
-		out.Filled.Claim = about.Claim
+	if about, err := grouparchive.Describe(bytes.NewReader(body)); err == nil {
+		out.Filled.Claim = about.Main.Claim
+		for _, m := range about.Others {
+			out.Others = append(out.Others, &skeinv1.RestoredClaim{Claim: m.Name(), Made: true, Filled: &skeinv1.FilledVolume{MomentUnixMs: 1e12, Files: 1, Claim: m.Claim}})
+		}
 	} else if text := string(body); text != "" && text != "archive" && text != "archive+archive" {
 		return nil, refuse(connect.CodeFailedPrecondition, exitFailed, "", "the backup is damaged: %q", text)
 	}

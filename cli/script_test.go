@@ -100,7 +100,7 @@ func TestScripts(t *testing.T) {
 				ts.Check(err)
 			},
 			"saved": func(ts *testscript.TestScript, _ bool, args []string) {
-				data, err := os.ReadFile(aBackup(t, args[0]))
+				data, err := os.ReadFile(aBackup(t, args[0], args[2:]...))
 				ts.Check(err)
 				ts.Check(os.WriteFile(ts.MkAbs(args[1]), data, 0o600))
 			},

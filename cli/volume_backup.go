@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,9 +31,10 @@ func (s *session) backupCommands() []*cli.Command {
 skein volume backup data backups/                          named after the claim and the time
 skein volume backup data - --recipient age1… | ssh …       encrypted
 skein volume backup data                                   to the bucket of the claim, see docs/backups.md`,
-			Description: "The file is a tar, compressed by zstd, which can be read without skein; an encrypted one is opened by \"age -d\". It holds all that the application has written: protect it. A file that is there is replaced once all is written, as a command that runs each night wants it. Refused is what would lose data: a file with a newer backup, or one of another claim. An encrypted file does not tell what it holds, and is always replaced.",
+			Description: "Claims that Pods use together are saved together, from the same moment, in one file. The file is a tar, compressed by zstd, which can be read without skein; an encrypted one is opened by \"age -d\". It holds all that the application has written: protect it. A file that is there is replaced once all is written, as a command that runs each night wants it. Refused is what would lose data: a file with a newer backup, or one of another claim. An encrypted file does not tell what it holds, and is always replaced.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "force", Usage: "replace a file, although its data is newer or of another claim"},
+				&cli.BoolFlag{Name: "only", Usage: "to a file: save only this claim, without the others that its Pods use"},
 				&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt a file for a public `KEY` of age; may be given several times"},
 				passphraseFlag("to encrypt a file with"),
 				&cli.StringFlag{Name: "remains", Usage: "save what the `NODE` has kept since it was lost, before the work went on elsewhere"},
@@ -52,12 +54,14 @@ skein volume restore data --from 2026-12-20T030000Z        from the bucket, as "
 skein volume restore copy --from data/2026-12-20T030000Z   the same in another claim
 skein volume restore data data.tar.zst --replace           while Pods use it: they are restarted
 skein volume restore copy data.tar.zst                     in another claim, which is made`,
-			Description: "The claim gets a new volume once all data is there; until then nothing changes. The old data is kept for seven days: \"skein volume ls\" lists it. On a terminal it asks before the backup of another claim replaces data, unless --force is given.",
+			Description: "The claim gets a new volume once all data is there; until then nothing changes. Claims that were saved together are restored together, unless the claim has another name. The old data is kept for seven days, or until its disk is 90% full: \"skein volume ls\" lists it. On a terminal it asks before the backup of another claim replaces data, unless --force is given.",
 			Flags: append([]cli.Flag{
 				&cli.StringFlag{Name: "from", Usage: "the `ID` of a backup in the bucket, or CLAIM/ID of another claim of the namespace"},
 				&cli.BoolFlag{Name: "replace", Usage: "restart the Pods that use the claim, with the restored data"},
 				&cli.BoolFlag{Name: "force", Usage: "do not ask, although the file is the backup of another claim"},
-				&cli.StringFlag{Name: "node", Usage: "`NAME` of the node that gets the data; else the one that has the claim's data now, or that with the most room"},
+				&cli.BoolFlag{Name: "only", Usage: "restore only this claim, without the others that were saved with it"},
+				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace: confirm that the lost node which ran the Pods is off"},
+				&cli.StringFlag{Name: "node", Usage: "`NAME` of the node that gets the data; by default one where the claim's Pods can run, with their other claims"},
 				passphraseFlag("that the file was encrypted with"),
 				&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the secret key of age that opens the backup"},
 			}, waitFlags()...),
@@ -92,6 +96,8 @@ func (s *session) backupVolume(c *cli.Context) error {
 		return usageError("", "--recipient and --passphrase-file are for a file; a bucket has its keys in a Secret")
 	case place == "" && c.IsSet("remains"):
 		return usageError("", "--remains is for a file, so that the backups of the data itself stay as they are")
+	case place == "" && c.Bool("only"):
+		return usageError("", "--only is for a file: backups in a bucket always cover the whole group")
 	case place != "" && c.Bool("full"):
 		return usageError("", "--full is for a bucket: a file always holds all")
 	}
@@ -108,19 +114,20 @@ func (s *session) backupVolume(c *cli.Context) error {
 		fmt.Fprintf(s.stdout, "%s: %s, %s\n", clean(out.GetBackup().GetId()), backupKind(out.GetBackup()), bytesize.BinaryWithUnit(out.GetBackup().GetSize()))
 		return nil
 	}
-	var have *savedData // that would be replaced
+	guard := &overwriteGuard{}
 	receive := func(w io.Writer) (*skeinv1.SavedVolume, error) {
-		stream, err := cluster.SaveVolume(c.Context, &skeinv1.SaveVolumeRequest{Namespace: ns, Claim: claim, Remains: c.String("remains")})
+		stream, err := cluster.SaveVolume(c.Context, &skeinv1.SaveVolumeRequest{Namespace: ns, Claim: claim, Remains: c.String("remains"), Group: !c.Bool("only")})
 		if err != nil {
 			return nil, err
 		}
 		defer func() { _ = stream.Close() }() // it has ended, or nobody waits for it
-		return receiveVolume(w, have.guard(place, stream.Receive), seal)
+		return receiveVolume(w, guard.wrap(stream.Receive), seal)
 	}
 	if place == "-" {
 		saved, err := receive(s.stdout)
 		if err == nil {
-			s.warnAll(saved.GetNotices())
+			s.warnSaved(c, claim, saved)
+			printSavedOthers(s.stderr, "the backup", saved)
 		}
 		return err
 	}
@@ -131,15 +138,52 @@ func (s *session) backupVolume(c *cli.Context) error {
 		}
 	}
 	if !c.Bool("force") {
-		have = savedIn(place)
+		guard = newOverwriteGuard(place)
+		guard.only = c.Bool("only")
 	}
 	saved, err := keepVolume(place, receive)
 	if err != nil {
 		return err
 	}
-	s.warnAll(saved.GetNotices())
+	s.warnSaved(c, claim, saved)
 	fmt.Fprintf(s.stdout, "%s holds %s as of %s: %d files, %s\n", place, clean(claim), time.UnixMilli(saved.GetMomentUnixMs()).UTC().Format(time.RFC3339), saved.GetFiles(), bytesize.BinaryWithUnit(saved.GetBytes()))
+	printSavedOthers(s.stdout, place, saved)
 	return nil
+}
+
+func printSavedOthers(w io.Writer, file string, saved *skeinv1.SavedVolume) {
+	for _, other := range saved.GetOthers() {
+		_, name, _ := strings.Cut(other.GetClaim(), "/")
+		fmt.Fprintf(w, "%s also holds %s, from the same moment: %d files, %s\n", file, clean(name), other.GetFiles(), bytesize.BinaryWithUnit(other.GetBytes()))
+	}
+}
+
+// warnSaved prints the warnings about a backup. An older agent saves one claim and gives no warning
+// about its group, so the other claims of its Pods are looked up here.
+func (s *session) warnSaved(c *cli.Context, claim string, saved *skeinv1.SavedVolume) {
+	s.warnAll(saved.GetNotices())
+	if len(saved.GetGroup()) > 0 {
+		return
+	}
+	list, err := s.cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: s.cluster.namespace})
+	if err != nil {
+		return // the backup itself has succeeded
+	}
+	var pods, others []string
+	for _, v := range list.GetVolumes() {
+		if v.GetClaim() == claim {
+			pods = append(pods, v.GetPods()...)
+		}
+	}
+	for _, v := range list.GetVolumes() {
+		if v.GetClaim() != claim && v.GetMine() && slices.ContainsFunc(v.GetPods(), func(pod string) bool { return slices.Contains(pods, pod) }) {
+			others = append(others, v.GetClaim())
+		}
+	}
+	if len(others) > 0 {
+		s.warnAll([]string{fmt.Sprintf("only %s was saved, but its Pods also use %s; backups from different moments may be inconsistent. The agent runs an older build: upgrade it to save the claims together",
+			claim, strings.Join(others, ", "))})
+	}
 }
 
 func (s *session) warnAll(notices []string) {

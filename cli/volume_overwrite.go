@@ -1,74 +1,38 @@
 package cli
 
 import (
-	"archive/tar"
 	"bytes"
-	"encoding/json"
-	"errors"
-	"io"
 	"os"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
+	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A savedData is what the file of a backup says of the data in it.
-type savedData struct {
-	Claim   string    `json:"claim"` // with its namespace
-	Volume  string    `json:"volume"`
-	Moment  time.Time `json:"moment"`
-	Remains string    `json:"remains"` // names what an earlier owner has left; empty: it is the data itself
+// An overwriteGuard keeps a backup from replacing a file with data that it does not supersede.
+type overwriteGuard struct {
+	file string
+	have *grouparchive.Index // nil if the file is missing, encrypted or not a backup
+	only bool                // the new backup omits the claim's group on purpose
 }
 
-// enoughToTell is how much of a backup is looked through for what it says of itself. That is its first file.
-const enoughToTell = 1 << 20
-
-var errNoBackup = errors.New("this is no backup of a volume")
-
-func readSavedData(r io.Reader) (*savedData, error) {
-	open, err := zstd.NewReader(io.LimitReader(r, enoughToTell), zstd.WithDecoderConcurrency(1))
-	if err != nil {
-		return nil, err
-	}
-	defer open.Close()
-	files := tar.NewReader(open)
-	first, err := files.Next()
-	if err != nil {
-		return nil, err
-	}
-	if first.Name != "volume.json" {
-		return nil, errNoBackup
-	}
-	out := &savedData{}
-	if err := json.NewDecoder(files).Decode(out); err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-// savedIn tells what a file holds now, nil if it is not there, no backup, or encrypted.
-func savedIn(name string) *savedData {
+func newOverwriteGuard(name string) *overwriteGuard {
+	g := &overwriteGuard{file: name}
 	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() {
-		return nil
+		return g
 	}
-	file, err := os.Open(name)
-	if err != nil {
-		return nil
+	if file, err := os.Open(name); err == nil {
+		defer file.Close()
+		g.have, _ = grouparchive.Describe(file)
 	}
-	defer file.Close()
-	out, err := readSavedData(file)
-	if err != nil {
-		return nil
-	}
-	return out
+	return g
 }
 
-// refuseLoss says why a backup must not take the place of another in a file: that is newer, or of
-// other data. The same command each night replaces its own file, also after the claim was restored.
-func (have *savedData) refuseLoss(file string, next *savedData) error {
+// check refuses a backup that is older than the file, or of other data. A nightly command may replace
+// its own file, also after the claim was restored or its group has changed.
+func (g *overwriteGuard) check(next grouparchive.Member) error {
 	var why string
+	have := g.have.Main
 	switch {
 	case have.Claim != next.Claim:
 		why = "which is another claim than this one, " + clean(next.Claim)
@@ -78,29 +42,30 @@ func (have *savedData) refuseLoss(file string, next *savedData) error {
 		why = "and this is what an earlier owner of the volume has left"
 	case have.Moment.After(next.Moment):
 		why = "which is newer than this data, of " + next.Moment.UTC().Format(time.RFC3339)
+	case g.only && len(g.have.Others) > 0:
+		why = "and other claims, which --only would drop"
 	default:
 		return nil
 	}
 	return failed("name another file, or replace it with --force", "%s holds volume %s of %s as of %s, %s; nothing was changed",
-		file, clean(have.Volume), clean(have.Claim), have.Moment.UTC().Format(time.RFC3339), why)
+		g.file, clean(have.Volume), clean(have.Claim), have.Moment.UTC().Format(time.RFC3339), why)
 }
 
-// guard passes on a backup as it comes, until that shows to be one that must not take the place of
-// what a file holds.
-func (have *savedData) guard(file string, receive func() (*skeinv1.SaveVolumeResponse, error)) func() (*skeinv1.SaveVolumeResponse, error) {
-	var begin []byte
-	told := have == nil
+// wrap returns a receive function that fails once the start of the backup fails the check.
+func (g *overwriteGuard) wrap(receive func() (*skeinv1.SaveVolumeResponse, error)) func() (*skeinv1.SaveVolumeResponse, error) {
+	var head []byte
+	checked := g.have == nil
 	return func() (*skeinv1.SaveVolumeResponse, error) {
 		msg, err := receive()
-		if err != nil || told {
+		if err != nil || checked {
 			return msg, err
 		}
-		begin = append(begin, msg.GetChunk()...)
-		if next, err := readSavedData(bytes.NewReader(begin)); err == nil {
-			begin, told = nil, true
-			return msg, have.refuseLoss(file, next)
+		head = append(head, msg.GetChunk()...)
+		if next, err := grouparchive.Describe(bytes.NewReader(head)); err == nil {
+			head, checked = nil, true
+			return msg, g.check(next.Main)
 		}
-		told = len(begin) > enoughToTell
+		checked = len(head) > grouparchive.HeadSize
 		return msg, nil
 	}
 }

@@ -67,7 +67,7 @@ func TestABackupReplacesNoNewerOrOtherData(t *testing.T) {
 				t.Fatal(err)
 			}
 			rest := anArchive(t, test.next)
-			receive := savedIn(file).guard(file, func() (*skeinv1.SaveVolumeResponse, error) {
+			receive := newOverwriteGuard(file).wrap(func() (*skeinv1.SaveVolumeResponse, error) {
 				if len(rest) == 0 {
 					return nil, io.EOF
 				}

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -148,16 +149,20 @@ func (s *session) restoreVolume(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	groupFile := false
 	if len(archives) > 0 {
-		var about *savedData
-		about, archives[0] = saysOfItself(archives[0])
-		if err := restored.allow(c, about); err != nil {
+		file, err := grouparchive.NewReader(archives[0])
+		if err != nil {
+			return failed("", "read the backup: %v", err)
+		}
+		if err := restored.allow(c, &file.Index); err != nil {
 			return err
 		}
+		archives[0], groupFile = file.File(), len(file.Others) > 0
 	}
 	start := &skeinv1.RestoreVolumeStart{
 		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)), //nolint:gosec // two at most
-		WaitMs: wait.timeout.Milliseconds(),
+		WaitMs: wait.timeout.Milliseconds(), Group: !c.Bool("only"), NodeIsOff: new(c.Bool("node-is-off")),
 	}
 	if wait.off {
 		start.WaitMs = -1
@@ -170,10 +175,43 @@ func (s *session) restoreVolume(c *cli.Context) error {
 		return restored.brokenOff(c.Context)
 	}
 	if err != nil {
+		switch f := explain(err); {
+		case f.code == exitUnsafe:
+			f.hint = "if the machine is off and stays off: " + confirmedRestore(c)
+			return f
+		case f.code == exitFailed && f.hint == "" && groupFile && otherBuild(c.Context, cluster):
+			f.hint = "older builds cannot read the backup of several claims: upgrade the cluster, or extract each claim as docs/backups.md describes"
+			return f
+		}
 		return err
 	}
-	s.tellRestoredVolume(c.Args().First(), ns, out)
+	s.printRestored(c.Args().First(), ns, out)
 	return nil
+}
+
+// confirmedRestore returns the restore command with --node-is-off added.
+func confirmedRestore(c *cli.Context) string {
+	words := []string{"skein volume restore"}
+	for _, arg := range c.Args().Slice() {
+		words = append(words, quoted(arg))
+	}
+	for _, flag := range []string{"from", "node", "identity-file", "passphrase-file"} {
+		if value := c.String(flag); value != "" {
+			words = append(words, "--"+flag, quoted(value))
+		}
+	}
+	for _, flag := range []string{"only", "force"} {
+		if c.Bool(flag) {
+			words = append(words, "--"+flag)
+		}
+	}
+	return strings.Join(append(words, "--replace --node-is-off"), " ")
+}
+
+// otherBuild reports whether the cluster runs a different version than this program.
+func otherBuild(ctx context.Context, cluster *cluster) bool {
+	answer, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	return err == nil && answer.GetVersion() != clientVersion()
 }
 
 func (r *restoring) run(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
@@ -215,22 +253,40 @@ func sendArchives(send func(*skeinv1.RestoreVolumeRequest) error, start *skeinv1
 	return nil
 }
 
-func (s *session) tellRestoredVolume(claim, namespace string, out *skeinv1.RestoreVolumeResponse) {
+func (s *session) printRestored(claim, namespace string, out *skeinv1.RestoreVolumeResponse) {
 	s.warnAll(out.GetFilled().GetNotices())
-	did := "has"
-	if out.GetMade() {
-		did = "was made, and has"
+	for _, other := range out.GetOthers() {
+		for _, notice := range other.GetFilled().GetNotices() {
+			s.warnAll([]string{other.GetClaim() + ": " + notice})
+		}
 	}
-	fmt.Fprintf(s.stdout, "persistentvolumeclaim/%s %s the data of %s on %s: %d files, %s\n",
-		clean(claim), did, time.UnixMilli(out.GetFilled().GetMomentUnixMs()).UTC().Format(time.RFC3339), clean(out.GetNode()), out.GetFilled().GetFiles(), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()))
-	if of := out.GetFilled().GetClaim(); of != "" && of != namespace+"/"+claim {
-		fmt.Fprintf(s.stdout, "the backup is of another claim, %s\n", clean(of))
-	}
-	if out.GetReplaced() != "" {
+	named := &skeinv1.RestoredClaim{Claim: claim, Filled: out.GetFilled(), Replaced: out.GetReplaced(), Made: out.GetMade()}
+	var names []string
+	for _, one := range append([]*skeinv1.RestoredClaim{named}, out.GetOthers()...) {
+		names = append(names, one.GetClaim())
+		did, filled := "has", one.GetFilled()
+		if one.GetMade() {
+			did = "was made, and has"
+		}
+		fmt.Fprintf(s.stdout, "persistentvolumeclaim/%s %s the data of %s on %s: %d files, %s\n",
+			clean(one.GetClaim()), did, time.UnixMilli(filled.GetMomentUnixMs()).UTC().Format(time.RFC3339), clean(out.GetNode()), filled.GetFiles(), bytesize.BinaryWithUnit(filled.GetBytes()))
+		if of := filled.GetClaim(); of != "" && of != namespace+"/"+one.GetClaim() {
+			fmt.Fprintf(s.stdout, "the backup is of another claim, %s\n", clean(of))
+		}
+		if one.GetReplaced() == "" {
+			continue
+		}
+		period := "for seven days"
+		if out.GetReplacedAtRisk() {
+			period = "for now"
+		}
 		var old deletedVolume
-		old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = out.GetReplaced(), claim, namespace
-		fmt.Fprintf(s.stdout, "what it had before is kept for seven days as volume %s\n", clean(out.GetReplaced()))
+		old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = one.GetReplaced(), one.GetClaim(), namespace
+		fmt.Fprintf(s.stdout, "what it had before is kept %s as volume %s\n", period, clean(one.GetReplaced()))
 		fmt.Fprintf(s.stdout, "the way back, once no Pod uses it: %s\n", insteadOf(&old))
+	}
+	if len(names) > 1 {
+		fmt.Fprintf(s.stdout, "%s were restored together, as one consistency group\n", clean(strings.Join(names, ", ")))
 	}
 	if len(out.GetPods()) > 0 {
 		fmt.Fprintf(s.stdout, "restarted: pod/%s\n", clean(strings.Join(out.GetPods(), ", pod/")))

@@ -2,18 +2,17 @@ package cli
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -67,9 +66,10 @@ func (r *restoring) read(ctx context.Context, kind, name string, into any) (ther
 
 // allow asks a person before the data of a claim is replaced by that of another one. A claim without data
 // gets any: a copy of a database, for tests. So does one in a script, which may make such a copy each night.
-func (r *restoring) allow(c *cli.Context, backup *savedData) error {
+func (r *restoring) allow(c *cli.Context, file *grouparchive.Index) error {
+	backup, _ := file.Find(r.claim)
 	s, own := r.session, r.cluster.namespace+"/"+r.claim
-	if backup == nil || backup.Claim == "" || backup.Claim == own || r.had == "" || c.Bool("force") || !s.inTTY {
+	if backup.Claim == "" || backup.Claim == own || r.had == "" || c.Bool("force") || !s.inTTY {
 		return nil
 	}
 	fmt.Fprintf(s.stderr, "persistentvolumeclaim %s has data of its own, and the backup is of another claim, %s as of %s. Type yes to replace the data: ",
@@ -78,17 +78,6 @@ func (r *restoring) allow(c *cli.Context, backup *savedData) error {
 		return failed("", "nothing was changed")
 	}
 	return nil
-}
-
-// saysOfItself reads what an archive says of the data in it, nil if it does not. What it returns reads the
-// whole archive.
-func saysOfItself(archive io.Reader) (*savedData, io.Reader) {
-	var begin bytes.Buffer
-	about, err := readSavedData(io.TeeReader(archive, &begin))
-	if err != nil {
-		about = nil // the node that unpacks it says what is wrong
-	}
-	return about, io.MultiReader(&begin, archive)
 }
 
 const (

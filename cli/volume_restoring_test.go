@@ -1,20 +1,45 @@
 package cli
 
 import (
+	"bytes"
+	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/grouparchive"
 )
 
-// aBackup is a file with the backup of a claim.
-func aBackup(t *testing.T, claim string) string {
+// aBackup returns a file with the backup of a claim and the other claims of its group.
+func aBackup(t *testing.T, claim string, others ...string) string {
 	t.Helper()
+	index := grouparchive.Index{Main: grouparchive.Member{Claim: claim}}
+	for _, other := range others {
+		index.Others = append(index.Others, grouparchive.Member{Claim: other})
+	}
+	var body bytes.Buffer
+	err := grouparchive.Write(&body, index, func(m grouparchive.Member, w io.Writer) error {
+		_, err := w.Write(anArchive(t, `{"format":1,"volume":"pvc-0","claim":"`+m.Claim+`","moment":"2026-12-20T03:00:00Z"}`))
+		return err
+	})
 	file := filepath.Join(t.TempDir(), "saved")
-	if err := os.WriteFile(file, anArchive(t, `{"format":1,"volume":"pvc-0","claim":"`+claim+`","moment":"2026-12-20T03:00:00Z"}`), 0o600); err != nil {
+	if err := errors.Join(err, os.WriteFile(file, body.Bytes(), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	return file
+}
+
+func TestOnlyDoesNotOverwriteAGroup(t *testing.T) {
+	guard := newOverwriteGuard(aBackup(t, "default/data", "default/wal"))
+	next := grouparchive.Member{Claim: "default/data"}
+	if err := guard.check(next); err != nil {
+		t.Errorf("the next backup of the claim: %v", err)
+	}
+	if guard.only = true; guard.check(next) == nil {
+		t.Error("--only replaced the backup of a group")
+	}
 }
 
 func TestTheBackupOfAnotherClaimReplacesDataOnlyWhereThatIsWanted(t *testing.T) {

@@ -74,6 +74,8 @@ func (s *session) tellRemoved(one *skeinv1.RemovedVolume) {
 	switch {
 	case one.GetVolume() == "":
 		text = "it had no data yet"
+	case one.GetAtRisk():
+		text = s.here("until its data is removed, \"skein volume undelete " + clean(one.GetClaim()) + "\" brings it back")
 	case one.GetKeptUntil() > 0:
 		text = s.here("its data is kept until " + dateOf(one.GetKeptUntil()) + ", for \"skein volume undelete " + clean(one.GetClaim()) + "\"")
 	}

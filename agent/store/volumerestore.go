@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -18,42 +20,80 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A RestoredVolume is a volume on a node that has the data of a backup, and is to be a claim's.
-type RestoredVolume struct {
-	Namespace, Claim string
-	ID, Node         string
-	// Of the claim, if it is made: how much it asks for, and its storage class.
-	Size, Class string
-	Manifest    []byte // that claim as its backup has it, see [object.ClaimFromBackup]
-	// Replace restarts the Pods that use the claim. Without it there may be none.
+// A Restore binds claims of one namespace to volumes that were restored on one node.
+type Restore struct {
+	Namespace, Node string
+	Volumes         []RestoredVolume
+	// Replace restarts the Pods that use the claims. Without it, such Pods cause a refusal.
 	Replace bool
+	// NodeIsOff is the user's confirmation that lost nodes no longer run those Pods.
+	NodeIsOff bool
 }
 
-// A ReplacedVolume is what became of the claim that has got a volume.
-type ReplacedVolume struct {
-	Made    bool     // the claim was made
-	Guessed bool     // the backup did not tell its access mode
-	Old     string   // the volume that it had, which is kept as that of a deleted claim is
-	Pods    []string // that are restarted
-}
-
-// CheckRestore tells whether a claim could get another volume now, before its data is brought
-// there.
-func (s *Store) CheckRestore(v RestoredVolume) error {
-	if err := s.checkNamespace(v.Namespace, nil); err != nil {
-		return err
+// group returns the consistency group of the restored volumes. Recording it keeps them together in
+// backups and replicas until a Pod uses them.
+func (r *Restore) group() (names []string) {
+	if len(r.Volumes) < 2 {
+		return nil
 	}
-	if err := s.replaceable(&v); err != nil {
-		return err
+	for _, v := range r.Volumes {
+		names = append(names, v.ID)
 	}
-	_, _, err := s.restartUsers(&v)
-	return err
+	slices.Sort(names)
+	return names
 }
 
-// replaceable refuses a claim whose volume was made by hand: an application would lose its folder
-// without a word.
-func (s *Store) replaceable(v *RestoredVolume) error {
-	row, there := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Namespace, Name: v.Claim})
+// A RestoredVolume is a volume with the data of a backup.
+type RestoredVolume struct {
+	Claim, ID string
+	// The remaining fields come from the backup, and are used if the claim must be created.
+	Size, Class string
+	Manifest    []byte // see [object.ClaimFromBackup]
+}
+
+// A RestoreResult reports the effects of a Restore.
+type RestoreResult struct {
+	Claims []RestoredClaim // in the order of the volumes
+	Pods   []string        // the Pods that were deleted so that their owners replace them
+	// Stranded lists those of them that cannot be replaced while their node is lost.
+	Stranded []*corev1.Pod
+}
+
+// A RestoredClaim reports the effect of a Restore on one claim.
+type RestoredClaim struct {
+	Made    bool   // the claim was created
+	Guessed bool   // the backup did not record its access mode
+	Old     string // its previous volume, which is kept like that of a deleted claim
+}
+
+// CheckRestore returns the error that BindRestored would return now for the claims and their Pods,
+// so that a restore can fail before it transfers data. It also returns the stranded Pods.
+func (s *Store) CheckRestore(r Restore) (stranded []*corev1.Pod, err error) {
+	var out RestoreResult
+	_, err = s.prepareRestore(&r, &out)
+	return out.Stranded, err
+}
+
+// prepareRestore checks a restore, and returns the operations that restart its Pods.
+func (s *Store) prepareRestore(r *Restore, out *RestoreResult) ([]*logv1.Op, error) {
+	if err := s.checkNamespace(r.Namespace, nil); err != nil {
+		return nil, err
+	}
+	for _, v := range r.Volumes {
+		if problems := validation.IsDNS1123Subdomain(v.Claim); len(problems) > 0 {
+			return nil, errorf(Invalid, "", "%.300q is not a valid claim name: %s", v.Claim, problems[0])
+		}
+		if err := s.replaceable(r.Namespace, v.Claim); err != nil {
+			return nil, err
+		}
+	}
+	return s.restartUsers(r, out)
+}
+
+// replaceable refuses a claim that is being deleted, and one whose volume was created manually: the
+// application would silently lose its directory.
+func (s *Store) replaceable(namespace, name string) error {
+	row, there := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
 	if !there {
 		return nil
 	}
@@ -61,64 +101,100 @@ func (s *Store) replaceable(v *RestoredVolume) error {
 	if err != nil {
 		return err
 	}
+	if claim.DeletionTimestamp != nil {
+		return errorf(Refused, "wait until it is gone, or give another name", "persistentvolumeclaim %q is being deleted; nothing was changed", name)
+	}
 	if row, there = s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !there {
 		return nil
 	}
 	volume, err := object.Decode[corev1.PersistentVolume](row)
 	if err == nil && (!storage.IsOwnVolume(volume)) {
-		err = errorf(Refused, "restore into a claim of another name, and copy from there what you need", "persistentvolumeclaim %q has persistentvolume %q, which was made by hand and is not replaced; nothing was changed", v.Claim, volume.Name)
+		err = errorf(Refused, "restore into a claim of another name, and copy from there what you need", "persistentvolumeclaim %q has persistentvolume %q, which was made by hand and is not replaced; nothing was changed", name, volume.Name)
 	}
 	return err
 }
 
-// GiveVolume gives a claim, which is made if it is not there, a volume that was restored.
-func (s *Store) GiveVolume(ctx context.Context, v RestoredVolume) (out ReplacedVolume, err error) {
+// BindRestored binds all claims of a restore, creates those that do not exist, and restarts their
+// Pods, in one transaction.
+func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult, err error) {
+	format := uint32(object.FormatNewest)
+	if s.cfg.Format != nil {
+		format = s.cfg.Format()
+	}
 	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
-		out = ReplacedVolume{}
-		if err := s.checkNamespace(v.Namespace, nil); err != nil {
-			return nil, err
-		}
-		if err := s.replaceable(&v); err != nil {
-			return nil, err
-		}
-		pods, ops, err := s.restartUsers(&v)
+		out = RestoreResult{}
+		ops, err := s.prepareRestore(&r, &out)
 		if err != nil {
 			return nil, err
 		}
-		out.Pods = pods
-		claim, version, err := s.claimFor(&v)
-		if err != nil {
-			return nil, err
-		}
-		out.Guessed = version == 0 && object.ClaimFromBackup(v.Manifest, v.Namespace, v.Claim) == nil
-		if out.Made = version == 0; s.hasVolume(claim) {
-			out.Old = claim.Spec.VolumeName
-		}
-		now := metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()
-		pv := storage.ProvisionedVolume{Claim: claim, Node: v.Node, UID: s.cfg.UID(), Now: now}.Object()
-		pv.Name, pv.Spec.CSI.VolumeHandle = v.ID, v.ID
-		delete(pv.Annotations, storage.AnnotationVolumeNew) // its data is there: no empty folder stands for it
 		stock, err := s.stock(nil)
 		if err != nil {
 			return nil, err
 		}
-		if class := stock.Classes[stock.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
-			pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
-		}
-		storage.BindClaim(claim, pv)
-		for _, one := range []struct {
-			obj     object.Object
-			version uint64
-		}{{pv, 0}, {claim, version}} {
-			op, err := object.Put(one.obj, one.version)
+		for i := range r.Volumes {
+			v := &r.Volumes[i]
+			claim, version, err := s.claimFor(r.Namespace, v)
 			if err != nil {
 				return nil, err
 			}
-			ops = append(ops, op)
+			result := RestoredClaim{Made: version == 0}
+			result.Guessed = result.Made && object.ClaimFromBackup(v.Manifest, r.Namespace, v.Claim) == nil
+			if s.hasVolume(claim) {
+				result.Old = claim.Spec.VolumeName
+			}
+			pv := s.restoredVolume(claim, v.ID, r.Node)
+			if class := stock.Classes[stock.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
+				pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
+			}
+			storage.BindClaim(claim, pv)
+			volumeState, err := object.VolumeStateOf(s.state(), pv)
+			if err != nil {
+				return nil, err
+			}
+			volumeState.Group = r.group()
+			putVolume, err := object.PutVolumeState(s.state(), format, pv, volumeState)
+			if err != nil {
+				return nil, err
+			}
+			putClaim, err := object.Put(claim, version)
+			if err != nil {
+				return nil, err
+			}
+			ops, out.Claims = append(append(ops, putVolume...), putClaim), append(out.Claims, result)
 		}
 		return &logv1.Txn{Ops: ops}, nil
 	})
 	return out, err
+}
+
+// DiscardRestored records the volumes of a failed restore as deleted, so that their node removes
+// the data. It skips volumes that exist: a BindRestored that timed out may have been committed.
+func (s *Store) DiscardRestored(ctx context.Context, r Restore) error {
+	_, err := s.Commit(ctx, func() (*logv1.Txn, error) {
+		txn := &logv1.Txn{}
+		for _, v := range r.Volumes {
+			if _, bound := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: v.ID}); bound {
+				continue
+			}
+			pv := s.restoredVolume(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: r.Namespace, Name: v.Claim}}, v.ID, r.Node)
+			storage.DiscardVolume(pv, s.cfg.Now())
+			storage.EndVolume(pv, s.cfg.Now())
+			op, err := object.Put(pv, 0)
+			if err != nil {
+				return nil, err
+			}
+			txn.Ops = append(txn.Ops, op)
+		}
+		return txn, nil
+	})
+	return err
+}
+
+func (s *Store) restoredVolume(claim *corev1.PersistentVolumeClaim, id, node string) *corev1.PersistentVolume {
+	pv := storage.ProvisionedVolume{Claim: claim, Node: node, UID: s.cfg.UID(), Now: metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()}.Object()
+	pv.Name, pv.Spec.CSI.VolumeHandle = id, id
+	delete(pv.Annotations, storage.AnnotationVolumeNew) // the node must never substitute an empty directory
+	return pv
 }
 
 // hasVolume tells whether the volume that a claim names is there, and the claim's. That of a claim
@@ -133,16 +209,13 @@ func (s *Store) hasVolume(claim *corev1.PersistentVolumeClaim) bool {
 }
 
 // claimFor returns the claim that is to get a volume, with version 0 if it is new.
-func (s *Store) claimFor(v *RestoredVolume) (*corev1.PersistentVolumeClaim, uint64, error) {
-	key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Namespace, Name: v.Claim}
+func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.PersistentVolumeClaim, uint64, error) {
+	key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: v.Claim}
 	if row, there := s.state().Get(key); there {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
-		if err == nil && claim.DeletionTimestamp != nil {
-			err = errorf(Refused, "wait until it is gone, or give another name", "persistentvolumeclaim %q is being deleted; nothing was changed", v.Claim)
-		}
 		return claim, row.Version, err
 	}
-	if claim := object.ClaimFromBackup(v.Manifest, v.Namespace, v.Claim); claim != nil {
+	if claim := object.ClaimFromBackup(v.Manifest, namespace, v.Claim); claim != nil {
 		claim.UID, claim.Generation, claim.CreationTimestamp = types.UID(s.cfg.UID()), 1, metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()
 		return claim, 0, nil
 	}
@@ -151,7 +224,7 @@ func (s *Store) claimFor(v *RestoredVolume) (*corev1.PersistentVolumeClaim, uint
 		return nil, 0, errorf(Invalid, "make the claim first, and restore into it", "the backup does not say how large the claim %q was", v.Claim)
 	}
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
-		Namespace: v.Namespace, Name: v.Claim, UID: types.UID(s.cfg.UID()), Generation: 1, CreationTimestamp: metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy(),
+		Namespace: namespace, Name: v.Claim, UID: types.UID(s.cfg.UID()), Generation: 1, CreationTimestamp: metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy(),
 	}}
 	// What is applied next mostly says so, as it does of a folder that a Compose file mounts, and a
 	// claim's mode cannot be changed.
@@ -164,36 +237,54 @@ func (s *Store) claimFor(v *RestoredVolume) (*corev1.PersistentVolumeClaim, uint
 	return claim, 0, nil
 }
 
-// restartUsers ends the Pods that use a claim, which others make anew. It refuses those that
-// nobody would make again, and all if none may be ended. One that has no node yet gets the volume
-// that the claim has then.
-func (s *Store) restartUsers(v *RestoredVolume) (names []string, ops []*logv1.Op, err error) {
-	for _, row := range s.state().List(object.KindPod, v.Namespace, "") {
+// restartUsers returns the operations that delete the Pods of a restore, and records the Pods in
+// out. It ignores unscheduled Pods, which get the new volumes when they are placed.
+func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, err error) {
+	inUse, hint := "", "end them first, like by \"skein scale\" to 0 replicas, or have them restarted with the restored data by --replace"
+	for _, row := range s.state().List(object.KindPod, r.Namespace, "") {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
-		if core.PodFinished(pod) || pod.Spec.NodeName == "" || !slices.Contains(core.Claims(pod), v.Claim) {
+		i := slices.IndexFunc(r.Volumes, func(v RestoredVolume) bool { return slices.Contains(core.Claims(pod), v.Claim) })
+		if core.PodFinished(pod) || pod.Spec.NodeName == "" || i < 0 {
 			continue
 		}
-		names = append(names, pod.Name)
+		out.Pods, inUse = append(out.Pods, pod.Name), cmp.Or(inUse, r.Volumes[i].Claim)
+		stranded := core.StaysWithNode(pod) && s.nodeIsLost(pod.Spec.NodeName)
 		switch {
-		case !v.Replace:
+		case !r.Replace:
+			if stranded { // scaling down would not delete it
+				hint = "node " + pod.Spec.NodeName + " is lost; if its machine is off and stays off, add --replace --node-is-off"
+			}
 		case metav1.GetControllerOf(pod) == nil:
-			return nil, nil, errorf(Refused, "delete it first, and make it again afterwards", "pod/%s uses persistentvolumeclaim %q, and nobody would make it again; nothing was changed", pod.Name, v.Claim)
+			return nil, errorf(Refused, "delete it first, and make it again afterwards", "pod/%s uses persistentvolumeclaim %q, and nobody would make it again; nothing was changed", pod.Name, r.Volumes[i].Claim)
+		case stranded && r.NodeIsOff:
+			ops = append(ops, object.Delete(row.Key, row.Version))
 		default:
+			if stranded {
+				out.Stranded = append(out.Stranded, pod)
+			}
 			op, err := deletePod(row, -1, s.cfg.Now())
 			if err != nil {
-				return nil, nil, err
+				return nil, err
 			}
 			if op != nil {
 				ops = append(ops, op)
 			}
 		}
 	}
-	if len(names) > 0 && !v.Replace {
-		return nil, nil, errorf(Refused, "end them first, like by \"skein scale\" to 0 replicas, or have them restarted with the restored data by --replace",
-			"persistentvolumeclaim %q is in use by pod/%s; nothing was changed", v.Claim, strings.Join(names, ", pod/"))
+	if len(out.Pods) > 0 && !r.Replace {
+		return nil, errorf(Refused, hint, "persistentvolumeclaim %q is in use by pod/%s; nothing was changed", inUse, strings.Join(out.Pods, ", pod/"))
 	}
-	return names, ops, nil
+	return ops, nil
+}
+
+func (s *Store) nodeIsLost(name string) bool {
+	row, ok := s.state().Get(state.Key{Kind: object.KindNode, Name: name})
+	if !ok {
+		return false // the leader deletes the Pods of a removed node
+	}
+	node, err := object.Decode[corev1.Node](row)
+	return err == nil && core.NodeStatus(node) == "Lost"
 }

@@ -29,9 +29,9 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 		}
 		return claim
 	}
-	give := RestoredVolume{Namespace: DefaultNamespace, Claim: "data", ID: "pvc-1", Node: "n2", Size: "1Gi"}
-	out, err := s.GiveVolume(t.Context(), give)
-	if err != nil || !out.Made || out.Old != "" || claimNow().Spec.VolumeName != "pvc-1" || claimNow().Status.Phase != corev1.ClaimBound {
+	give := Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
+	out, err := s.BindRestored(t.Context(), give)
+	if err != nil || !out.Claims[0].Made || out.Claims[0].Old != "" || claimNow().Spec.VolumeName != "pvc-1" || claimNow().Status.Phase != corev1.ClaimBound {
 		t.Fatalf("%+v, %v: the claim is %+v", out, err, claimNow())
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: "pvc-1"})
@@ -44,14 +44,14 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	pod.Spec.NodeName = "n2"
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
 	put(t, s, pod, 0)
-	give.ID = "pvc-2"
+	give.Volumes[0].ID = "pvc-2"
 	refused := func(hint string) {
 		t.Helper()
 		var why *Error
-		if _, err := s.GiveVolume(t.Context(), give); !errors.As(err, &why) || !strings.Contains(why.Message, "pod/db") || !strings.Contains(why.Hint, hint) {
+		if _, err := s.BindRestored(t.Context(), give); !errors.As(err, &why) || !strings.Contains(why.Message, "pod/db") || !strings.Contains(why.Hint, hint) {
 			t.Errorf("while a Pod runs: %v", err)
 		}
-		if err := s.CheckRestore(give); !errors.As(err, &why) {
+		if _, err := s.CheckRestore(give); !errors.As(err, &why) {
 			t.Errorf("checked beforehand: %v", err)
 		}
 	}
@@ -62,8 +62,8 @@ func TestAClaimGetsAVolumeThatWasRestored(t *testing.T) {
 	pod.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: "db-1", Controller: &controls}}
 	row, _ = s.state().Get(object.KeyOf(pod))
 	put(t, s, pod, row.Version)
-	out, err = s.GiveVolume(t.Context(), give)
-	if err != nil || out.Made || out.Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || claimNow().Spec.VolumeName != "pvc-2" {
+	out, err = s.BindRestored(t.Context(), give)
+	if err != nil || out.Claims[0].Made || out.Claims[0].Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || claimNow().Spec.VolumeName != "pvc-2" {
 		t.Errorf("replaced: %+v, %v", out, err)
 	}
 	row, _ = s.state().Get(object.KeyOf(pod))
@@ -117,8 +117,8 @@ func TestARestoredClaimIsAsItWas(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
 			put(t, s, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: class, UID: "c"}, ReclaimPolicy: &retain}, 0)
-			out, err := s.GiveVolume(t.Context(), RestoredVolume{Namespace: DefaultNamespace, Claim: "new", ID: "pvc-1", Node: "n2", Size: "3Gi", Class: class, Manifest: tt.manifest})
-			if err != nil || !out.Made || out.Guessed != tt.guessed {
+			out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "new", ID: "pvc-1", Size: "3Gi", Class: class, Manifest: tt.manifest}}})
+			if err != nil || !out.Claims[0].Made || out.Claims[0].Guessed != tt.guessed {
 				t.Fatalf("%+v, %v", out, err)
 			}
 			row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "new"})
@@ -145,8 +145,8 @@ func TestARestoreKeepsNothingOfAVolumeThatNeverWas(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "data", UID: "c"}}
 	claim.Spec.VolumeName, claim.Status.Phase = "pvc-elsewhere", corev1.ClaimPending
 	put(t, s, claim, 0)
-	out, err := s.GiveVolume(t.Context(), RestoredVolume{Namespace: DefaultNamespace, Claim: "data", ID: "pvc-1", Node: "n2", Size: "1Gi"})
-	if err != nil || out.Made || out.Old != "" {
+	out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}})
+	if err != nil || out.Claims[0].Made || out.Claims[0].Old != "" {
 		t.Errorf("%+v, %v: want that no old volume is told of", out, err)
 	}
 	if v := s.volume(t, "pvc-1"); v.Spec.ClaimRef.Name != "data" {
@@ -179,12 +179,12 @@ func TestAVolumeMadeByHandIsNotReplaced(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "data", UID: "c"}}
 	claim.Spec.VolumeName = "hp"
 	put(t, s, claim, 0)
-	give := RestoredVolume{Namespace: DefaultNamespace, Claim: "data", ID: "pvc-1", Node: "n2", Size: "1Gi", Replace: true}
+	give := Restore{Namespace: DefaultNamespace, Node: "n2", Replace: true, Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
 	var why *Error
-	if err := s.CheckRestore(give); !errors.As(err, &why) || !strings.Contains(why.Message, "made by hand") {
+	if _, err := s.CheckRestore(give); !errors.As(err, &why) || !strings.Contains(why.Message, "made by hand") {
 		t.Errorf("checked beforehand: %v", err)
 	}
-	if _, err := s.GiveVolume(t.Context(), give); !errors.As(err, &why) {
+	if _, err := s.BindRestored(t.Context(), give); !errors.As(err, &why) {
 		t.Errorf("replaced: %v", err)
 	}
 }

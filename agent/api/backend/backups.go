@@ -9,8 +9,8 @@ import (
 
 // Backups save the volumes of this machine, and bring them back. Their errors are for people.
 type Backups interface {
-	// Archive writes a volume to w, as it is at one moment.
-	Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer) (*skeinv1.SavedVolume, error)
+	// Archive writes a snapshot of a volume to w. With other volumes it writes a group archive.
+	Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error)
 	// Fill makes a volume of archives that are read one after the other, or of a backup in a bucket.
 	Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error)
 	// Store makes a backup in a bucket.

@@ -136,6 +136,7 @@ type Config struct {
 	Containers Containers
 	Volumes    Volumes
 	Backups    Backups
+	Restores   RestorePlacer
 	Copies     VolumeCopies // of volumes; nil: this agent has nothing to do with any
 	DataPlane  DataPlane
 	Images     Images

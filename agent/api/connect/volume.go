@@ -19,9 +19,9 @@ import (
 // keptData says of a claim that is about to be deleted until when its data is kept, and how
 // it comes back, and of a namespace the same of all its claims. It is empty of anything else, and of
 // a claim without data.
-func (c *ClusterHandler) keptData(key state.Key) string {
+func (c *ClusterHandler) keptData(ctx context.Context, key state.Key) string {
 	if key.Kind == object.KindNamespace {
-		return c.keptDataIn(key.Name)
+		return c.keptDataIn(ctx, key.Name)
 	}
 	row, there := c.Cfg.Consensus.Store().Get(key)
 	if !there || key.Kind != object.KindPersistentVolumeClaim {
@@ -58,8 +58,8 @@ func (c *ClusterHandler) keptData(key state.Key) string {
 			break
 		}
 	}
-	return fmt.Sprintf("the data of persistentvolumeclaim/%s is kept %s; \"skein volume undelete %s -n %s\" brings it back, as does another claim of that name",
-		key.Name, kept, key.Name, key.Namespace)
+	return fmt.Sprintf("the data of persistentvolumeclaim/%s %s; \"skein volume undelete %s -n %s\" brings it back, as does another claim of that name",
+		key.Name, c.retention(ctx, kept, v.Name), key.Name, key.Namespace)
 }
 
 // volumesOn lists the volumes whose data is on a node, those of deleted claims among them.

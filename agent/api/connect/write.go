@@ -83,7 +83,7 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 		if err != nil {
 			c.Log.Warn("cannot tell who reads a deleted object", "key", key.String(), "err", err)
 		}
-		kept := cmp.Or(c.keptData(key), c.claimsWith(key), c.keptVolume(key, req.GetGraceSeconds()), needed)
+		kept := cmp.Or(c.keptData(ctx, key), c.claimsWith(ctx, key), c.keptVolume(ctx, key, req.GetGraceSeconds()), needed)
 		done, err := c.Store.Delete(ctx, kind, ref.GetNamespace(), ref.GetName(), req.GetGraceSeconds())
 		if req.GetIgnoreNotFound() && backend.HasCode(err, connect.CodeNotFound) {
 			continue

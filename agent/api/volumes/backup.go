@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net/http"
-	"slices"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -113,78 +111,6 @@ func (s *Server) there(node, claim string) error {
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume describe "+claim+"\" tells of its copies, \"skein volume failover "+claim+"\" goes on from the newest",
 		"node %s has the data of persistentvolumeclaim %q, and is not there", node, claim)
 }
-
-// SaveVolume passes on what the node of the data writes.
-func (b *backups) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest, stream skeinv1connect.VolumeBackupServiceSaveVolumeServerStream) error {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
-		return err
-	}
-	src, volume, err := b.toSave(backend.NamespaceOr(req.GetNamespace()), req.GetClaim())
-	if err != nil {
-		return err
-	}
-	node := storage.VolumeNode(volume)
-	if req.GetRemains() != "" {
-		if node, err = b.remains(src, req.GetRemains()); err != nil {
-			return err
-		}
-	}
-	if err := b.there(node, req.GetClaim()); err != nil {
-		return err
-	}
-	if req.GetRemains() != "" {
-		return b.passOn(ctx, node, src, stream.Send)
-	}
-	return b.whileDiskAnswers(ctx, volume, backupBears, func(ctx context.Context, g *gate) error {
-		return b.passOn(ctx, node, src, func(m *skeinv1.SaveVolumeResponse) error { return g.pass(func() error { return stream.Send(m) }) })
-	})
-}
-
-// passOn sends what a node writes of a volume.
-func (b *backups) passOn(ctx context.Context, node string, src *skeinv1.BackupSource, send func(*skeinv1.SaveVolumeResponse) error) error {
-	if node == b.Cfg.Name {
-		return b.archiveHere(ctx, src, send)
-	}
-	remote, err := b.nodeBackups(node).ArchiveVolume(ctx, &skeinv1.ArchiveVolumeRequest{Source: src})
-	if err != nil {
-		return b.Unreachable(node, err)
-	}
-	defer func() { _ = remote.Close() }() // it has ended, or nobody waits for it
-	for {
-		msg, err := remote.Receive()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return b.Unreachable(node, err)
-		}
-		if err := send(msg); err != nil {
-			return err
-		}
-	}
-}
-
-// archiveChunk bounds the data of one message, in bytes.
-const archiveChunk = 256 << 10
-
-func (s *Server) archiveHere(ctx context.Context, src *skeinv1.BackupSource, send func(*skeinv1.SaveVolumeResponse) error) error {
-	out, err := s.Cfg.Backups.Archive(ctx, src, writerFunc(func(all []byte) (int, error) {
-		for part := range slices.Chunk(all, archiveChunk) {
-			if err := send(&skeinv1.SaveVolumeResponse{Chunk: slices.Clone(part)}); err != nil {
-				return 0, err
-			}
-		}
-		return len(all), nil
-	}))
-	if err != nil {
-		return failed(err)
-	}
-	return send(&skeinv1.SaveVolumeResponse{Saved: out})
-}
-
-type writerFunc func([]byte) (int, error)
-
-func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
 // target returns where the backups of a claim are, which may be gone.
 func (s *Server) target(namespace, name string) (*skeinv1.BackupTarget, *backup.Plan, error) {

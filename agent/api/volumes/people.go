@@ -282,6 +282,9 @@ func (p *people) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveVolumesRe
 		one := &skeinv1.RemovedVolume{Claim: done.Claim, Volume: done.Volume}
 		if !done.Until.IsZero() {
 			one.KeptUntil = done.Until.Unix()
+			if risk := p.RetentionRisk(ctx, done.Volume); risk != "" {
+				one.AtRisk, out.Warnings = true, append(out.Warnings, "the data of persistentvolumeclaim/"+name+" "+risk)
+			}
 		}
 		out.Removed = append(out.Removed, one)
 	}

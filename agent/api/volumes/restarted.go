@@ -15,9 +15,9 @@ import (
 // restartWait is how long a restoration waits for the Pods that it has restarted, unless it is told.
 const restartWait = time.Minute
 
-// awaitRestarted waits until n Pods that use a claim, and were ended at a moment, run again. It returns
-// what is still missing if that takes too long.
-func (s *Server) awaitRestarted(ctx context.Context, namespace, claim string, n int, ended time.Time, most time.Duration) (waits string, err error) {
+// awaitRestarted waits until n Pods that use any of the claims, and were deleted at the given time, run
+// again. After a timeout it returns what it is still waiting for.
+func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []string, n int, ended time.Time, most time.Duration) (waits string, err error) {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod, Namespace: namespace})
 	defer watch.Close()
 	timer := time.NewTimer(most)
@@ -27,7 +27,7 @@ func (s *Server) awaitRestarted(ctx context.Context, namespace, claim string, n 
 		if err != nil {
 			return "", err
 		}
-		if waits = restarting(pods, claim, n, ended); waits == "" {
+		if waits = restarting(pods, claims, n, ended); waits == "" {
 			return "", nil
 		}
 		select {
@@ -40,11 +40,11 @@ func (s *Server) awaitRestarted(ctx context.Context, namespace, claim string, n 
 	}
 }
 
-// restarting says what is missing until n Pods that use a claim run again, empty once they do.
-func restarting(pods []*corev1.Pod, claim string, n int, ended time.Time) string {
+// restarting returns what is missing until n Pods that use any of the claims run again, or "".
+func restarting(pods []*corev1.Pod, claims []string, n int, ended time.Time) string {
 	again, waits := 0, ""
 	for _, p := range pods {
-		if !slices.Contains(core.Claims(p), claim) {
+		if !slices.ContainsFunc(core.Claims(p), func(name string) bool { return slices.Contains(claims, name) }) {
 			continue
 		}
 		switch finished := core.PodFinished(p); {

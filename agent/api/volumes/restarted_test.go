@@ -35,7 +35,7 @@ func TestARestorationWaitsForThePodsThatItRestarts(t *testing.T) {
 		"the new one is not ready yet": {[]*corev1.Pod{starting}, "pod/db-new"},
 		"the new one is ready":         {[]*corev1.Pod{before, pod("db-new", nil), other}, ""},
 	} {
-		if got := restarting(tt.pods, "data", 1, ended); got != tt.want {
+		if got := restarting(tt.pods, []string{"wal", "data"}, 1, ended); got != tt.want {
 			t.Errorf("%s: it waits for %q, want %q", name, got, tt.want)
 		}
 	}

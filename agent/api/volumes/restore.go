@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -15,17 +16,19 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// maxArchives is how many archives make a volume: a full one and its changes.
+// maxArchives is the number of archives that a volume can be restored from: a full and an
+// incremental one.
 const maxArchives = 2
 
-// RestoreVolume brings the data of a backup to a node as a new volume, and gives that to the claim
-// once it is whole: until then nothing has changed.
+// discardTimeout limits how long a failed restore tries to record its leftover volumes.
+const discardTimeout = 10 * time.Second
+
+// RestoreVolume restores a claim, or its consistency group, from a stream or a bucket.
 func (b *backups) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBackupServiceRestoreVolumeServerStream) (*skeinv1.RestoreVolumeResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -38,51 +41,151 @@ func (b *backups) RestoreVolume(ctx context.Context, stream skeinv1connect.Volum
 	if start.GetClaim() == "" || start.GetFrom() == "" && (start.GetArchives() < 1 || start.GetArchives() > maxArchives) {
 		return nil, backend.BadRequest("the first message must say which claim gets the data, and where that is")
 	}
-	ns := backend.NamespaceOr(start.GetNamespace())
-	want := store.RestoredVolume{Namespace: ns, Claim: start.GetClaim(), ID: "pvc-" + b.Cfg.UID(), Replace: start.GetReplace()}
-	if err := b.Store.CheckRestore(want); err != nil {
-		return nil, err
-	}
-	fill := &skeinv1.FillVolumeStart{Volume: want.ID, Archives: start.GetArchives(), From: start.GetFrom()}
 	if start.GetFrom() != "" {
-		of, id, other := strings.Cut(start.GetFrom(), "/")
-		if !other {
-			of, id = start.GetClaim(), start.GetFrom()
-		}
-		fill.From = id
-		if fill.Target, _, err = b.target(ns, of); err != nil {
-			return nil, err
-		}
-		if start.GetIdentity() != "" {
-			fill.Target.Identity = start.GetIdentity()
-		}
+		return b.RestoreClaims(ctx, start)
 	}
-	if want.Node, err = b.nodeFor(ctx, ns, start); err != nil {
-		return nil, err
+	in := &incoming{rest: first.GetChunk(), receive: func() (*skeinv1.FillVolumeRequest, error) {
+		msg, err := stream.Receive()
+		return &skeinv1.FillVolumeRequest{Chunk: msg.GetChunk(), Next: msg.GetNext()}, err
+	}}
+	archives := make([]io.Reader, start.GetArchives())
+	for i := range archives {
+		archives[i] = &oneArchive{in: in, number: i}
 	}
-	filled, err := b.fill(ctx, want.Node, fill, first, stream.Receive)
+	return b.RestoreClaims(ctx, start, archives...)
+}
+
+// RestoreClaims restores a backup from start.From or else from archives. It creates a volume for each
+// claim on one node, then binds all claims in one transaction; until then nothing changes. It must
+// run on the leader, and the caller must have authorized the request.
+func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives ...io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
+	restore := store.Restore{Namespace: backend.NamespaceOr(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
+	plan, err := s.planRestore(ctx, restore.Namespace, start, archives)
 	if err != nil {
 		return nil, err
 	}
-	want.Size, want.Class, want.Manifest = filled.GetSize(), filled.GetStorageClass(), filled.GetManifest()
-	begun := b.Cfg.Now()
-	done, err := b.Store.GiveVolume(ctx, want)
+	for _, src := range plan.sources {
+		restore.Volumes = append(restore.Volumes, store.RestoredVolume{Claim: src.claim, ID: "pvc-" + s.Cfg.UID()})
+	}
+	stranded, err := s.Store.CheckRestore(restore)
 	if err != nil {
 		return nil, err
 	}
-	if done.Guessed {
-		filled.Notices = append(filled.Notices, "the backup does not tell the access mode of its claim, as it is of an older build: the new claim is ReadWriteOnce, and several Pods on its node can write there. If only one may, as of a database, make the claim as ReadWriteOncePod first, and restore into it")
+	if len(stranded) > 0 && start.NodeIsOff != nil { // older clients do not have the flag
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "if the machine is off and stays off, add --node-is-off",
+			"%s; nothing was changed", strandedText(stranded[0]))
 	}
-	if most := cmp.Or(time.Duration(start.GetWaitMs())*time.Millisecond, restartWait); len(done.Pods) > 0 && most > 0 {
-		waits, err := b.awaitRestarted(ctx, ns, start.GetClaim(), len(done.Pods), begun, most)
+	placement, err := s.placeRestore(ctx, restore.Namespace, start.GetNode(), plan.sources)
+	if err != nil {
+		return nil, err
+	}
+	defer placement.Release()
+	restore.Node = placement.Node
+
+	filled, err := s.fillAll(ctx, &restore, plan.sources)
+	var done store.RestoreResult
+	begun := s.Cfg.Now()
+	if err == nil {
+		done, err = s.Store.BindRestored(ctx, restore)
+	}
+	if err != nil {
+		restore.Volumes = restore.Volumes[:len(filled)]
+		s.discard(ctx, restore)
+		return nil, err
+	}
+
+	out := restoreResponse(start.GetClaim(), restore, filled, done)
+	notices := placement.Warnings
+	if rest := plan.omitted(placement.Related); len(rest) > 0 {
+		notices = append(notices, fmt.Sprintf("this restore did not include %s, which the same Pods use; data from different moments may be inconsistent", strings.Join(rest, ", ")))
+	}
+	var replaced []string
+	for _, c := range done.Claims {
+		replaced = append(replaced, c.Old)
+	}
+	if risk := s.RetentionRisk(ctx, replaced...); risk != "" {
+		out.ReplacedAtRisk, notices = true, append(notices, "the replaced data "+risk)
+	}
+	waiting, err := s.awaitPods(ctx, restore, done, begun, cmp.Or(time.Duration(start.GetWaitMs())*time.Millisecond, restartWait))
+	if err != nil {
+		return nil, err
+	}
+	out.Filled.Notices = slices.Concat(out.Filled.Notices, notices, waiting)
+	return out, nil
+}
+
+// fillAll creates the volumes of a restore, and completes their descriptions from the backup. After
+// an error it returns the volumes that were created.
+func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []restoreSource) (filled []*skeinv1.FilledVolume, err error) {
+	for i, src := range sources {
+		v := &restore.Volumes[i]
+		archives, err := src.open()
 		if err != nil {
-			return nil, err
+			return filled, failed(err)
 		}
-		if waits != "" {
-			filled.Notices = append(filled.Notices, "its Pods are not ready after "+most.String()+": waiting for "+waits)
+		start := &skeinv1.FillVolumeStart{Volume: v.ID, Target: src.target, From: src.id, Archives: int32(len(archives))} //nolint:gosec // at most maxArchives
+		one, err := s.fillOn(ctx, restore.Node, start, archives)
+		if err != nil {
+			return filled, err
+		}
+		v.Size, v.Class, v.Manifest = one.GetSize(), one.GetStorageClass(), one.GetManifest()
+		filled = append(filled, one)
+	}
+	return filled, nil
+}
+
+// discard has the node delete the volumes of a failed restore.
+func (s *Server) discard(ctx context.Context, restore store.Restore) {
+	if len(restore.Volumes) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
+	defer cancel()
+	if err := s.Store.DiscardRestored(ctx, restore); err != nil {
+		s.Log.Warn("cannot discard the volumes of a failed restore", "node", restore.Node, "volume", restore.Volumes[0].ID, "err", err)
+	}
+}
+
+// restoreResponse describes the named claim at the top level, and the rest of its group as others.
+func restoreResponse(named string, restore store.Restore, filled []*skeinv1.FilledVolume, done store.RestoreResult) *skeinv1.RestoreVolumeResponse {
+	out := &skeinv1.RestoreVolumeResponse{Node: restore.Node, Pods: done.Pods}
+	for i, v := range restore.Volumes {
+		c := done.Claims[i]
+		if c.Guessed {
+			filled[i].Notices = append(filled[i].Notices, "the backup does not tell the access mode of its claim, as it is of an older build: the new claim is ReadWriteOnce, and several Pods on its node can write there. If only one may, as of a database, make the claim as ReadWriteOncePod first, and restore into it")
+		}
+		if v.Claim == named {
+			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Made
+		} else {
+			out.Others = append(out.Others, &skeinv1.RestoredClaim{Claim: v.Claim, Filled: filled[i], Volume: v.ID, Replaced: c.Old, Made: c.Made})
 		}
 	}
-	return &skeinv1.RestoreVolumeResponse{Filled: filled, Node: want.Node, Volume: want.ID, Replaced: done.Old, Made: done.Made, Pods: done.Pods}, nil
+	return out
+}
+
+// awaitPods waits for the Pods that a restore has restarted. It returns notices about those that are
+// not ready in time.
+func (s *Server) awaitPods(ctx context.Context, restore store.Restore, done store.RestoreResult, begun time.Time, timeout time.Duration) ([]string, error) {
+	if len(done.Stranded) > 0 {
+		pod := done.Stranded[0]
+		return []string{fmt.Sprintf("%s; if the machine is off and stays off, \"skein node rm %s\" starts the Pod with the restored data", strandedText(pod), pod.Spec.NodeName)}, nil
+	}
+	if len(done.Pods) == 0 || timeout <= 0 {
+		return nil, nil
+	}
+	var claims []string
+	for _, v := range restore.Volumes {
+		claims = append(claims, v.Claim)
+	}
+	waiting, err := s.awaitRestarted(ctx, restore.Namespace, claims, len(done.Pods), begun, timeout)
+	if err != nil || waiting == "" {
+		return nil, err
+	}
+	return []string{"its Pods are not ready after " + timeout.String() + ": waiting for " + waiting}, nil
+}
+
+func strandedText(pod *corev1.Pod) string {
+	return fmt.Sprintf("pod/%s cannot be replaced: its node %s is lost and may still run it", pod.Name, pod.Spec.NodeName)
 }
 
 func missingFirst(err error) error {
@@ -92,94 +195,97 @@ func missingFirst(err error) error {
 	return err
 }
 
-// nodeFor picks the node that gets the data: the one that was asked for, that of the claim's data,
-// or that with the most room for more volumes, as the Pods that use this one may have others.
-func (b *backups) nodeFor(ctx context.Context, namespace string, start *skeinv1.RestoreVolumeStart) (string, error) {
-	h, err := b.held(namespace, start.GetClaim())
-	if err != nil {
-		return "", err
+// placeRestore chooses the node that receives the data. node is the user's choice, if any.
+func (s *Server) placeRestore(ctx context.Context, namespace, node string, sources []restoreSource) (none backend.RestorePlacement, err error) {
+	req := backend.RestoreRequest{Namespace: namespace, Node: node, Claims: map[string]int64{}}
+	for _, src := range sources {
+		req.Claims[src.claim] = src.size
 	}
-	has := ""
-	if h.volume != nil {
-		has = storage.VolumeNode(h.volume)
+	if node == "" {
+		if req.Room, err = s.room(ctx); err != nil {
+			return none, err
+		}
+	} else if n, ok := s.Node(node); !ok {
+		return none, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNode, Name: node})
+	} else if core.NodeStatus(n) != "Ready" {
+		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "node %s is not ready", node)
 	}
-	var open []*corev1.Node
-	for _, row := range b.Cfg.Consensus.Store().List(object.KindNode, "", "") {
+	placement, err := s.Cfg.Restores.PlaceRestore(ctx, req)
+	if err == nil && placement.Node == "" {
+		placement.Release()
+		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "no node is ready to take the data")
+	}
+	return placement, err
+}
+
+// room returns roomByNode for the cluster as it is now.
+func (s *Server) room(ctx context.Context) (map[string]int64, error) {
+	var nodes []*corev1.Node
+	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
-		ready := core.NodeCondition(node, corev1.NodeReady).Status == corev1.ConditionTrue
-		switch {
-		case node.Name == start.GetNode() && !ready:
-			return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "node %s is not ready", node.Name)
-		case node.Name == start.GetNode(), start.GetNode() == "" && node.Name == has && ready:
-			return node.Name, nil
-		case ready && !node.Spec.Unschedulable:
-			open = append(open, node)
-		}
+		nodes = append(nodes, node)
 	}
-	switch {
-	case start.GetNode() != "":
-		return "", backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNode, Name: start.GetNode()})
-	case len(open) == 0:
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "no node is ready to take the data")
-	}
-	there, err := (&people{Server: b.Server}).ListVolumes(ctx, &skeinv1.ListVolumesRequest{})
+	volumes, err := Known(s.Cfg.Consensus.Store())
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	return roomiest(open, b.Cfg.Peers.Health(), there.GetVolumes()), nil
+	(&people{Server: s}).addUsage(ctx, volumes) // an unmeasured volume counts as empty
+	return roomByNode(nodes, s.Cfg.Peers.Health(), volumes), nil
 }
 
-// roomiest names the node whose disk has the most room beyond what the volumes there may still grow by.
-func roomiest(nodes []*corev1.Node, health map[string]backend.Health, volumes []*skeinv1.VolumeInfo) string {
-	growth := map[string]int64{}
+// roomByNode returns each node's free bytes, less the amount by which its volumes may still grow.
+func roomByNode(nodes []*corev1.Node, health map[string]backend.Health, volumes []*skeinv1.VolumeInfo) map[string]int64 {
+	room := map[string]int64{}
+	for _, n := range nodes {
+		room[n.Name] = int64(float64(n.Status.Capacity.StorageEphemeral().Value()) * (1 - health[n.Name].Disk))
+	}
 	for _, v := range volumes {
 		if v.GetKeptUntil() == 0 && !v.GetRemoving() {
-			growth[v.GetNode()] += max(0, v.GetSizeBytes()-v.GetUsedBytes())
+			room[v.GetNode()] -= max(0, v.GetSizeBytes()-v.GetUsedBytes())
 		}
 	}
-	room := func(n *corev1.Node) int64 {
-		disk := float64(n.Status.Capacity.StorageEphemeral().Value())
-		return int64(disk*(1-health[n.Name].Disk)) - growth[n.Name]
-	}
-	return slices.MaxFunc(nodes, func(a, b *corev1.Node) int { return cmp.Compare(room(a), room(b)) }).Name
+	return room
 }
 
-// fill has a node make a volume of what comes.
-func (s *Server) fill(ctx context.Context, node string, start *skeinv1.FillVolumeStart, first *skeinv1.RestoreVolumeRequest, receive func() (*skeinv1.RestoreVolumeRequest, error)) (*skeinv1.FilledVolume, error) {
+// fillOn has a node create a volume from archives, or from the bucket that start names.
+func (s *Server) fillOn(ctx context.Context, node string, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
 	if node == s.Cfg.Name {
-		return s.fillHere(ctx, start, func() (*skeinv1.FillVolumeRequest, error) {
-			msg, err := receive()
-			return &skeinv1.FillVolumeRequest{Chunk: msg.GetChunk(), Next: msg.GetNext()}, err
-		})
+		out, err := s.Cfg.Backups.Fill(ctx, start, archives)
+		return out, failed(err)
 	}
+	ctx, cancel := context.WithCancel(ctx) // aborts the node's side after a read error
+	defer cancel()
 	remote, err := s.nodeBackups(node).FillVolume(ctx)
 	if err != nil {
 		return nil, s.Unreachable(node, err)
 	}
-	for msg := (&skeinv1.FillVolumeRequest{Start: start, Chunk: first.GetChunk()}); ; {
-		if err := remote.Send(msg); err != nil {
-			break // the answer tells why
-		}
-		if start.GetTarget() != nil {
-			break // nothing else is needed
-		}
-		next, err := receive()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return nil, err // ends the other one by its context
-		}
-		msg = &skeinv1.FillVolumeRequest{Chunk: next.GetChunk(), Next: next.GetNext()}
+	if err := sendArchives(remote.Send, start, archives); err != nil {
+		return nil, failed(err)
 	}
 	answer, err := remote.CloseAndReceive()
 	if err != nil {
 		return nil, s.Unreachable(node, err)
 	}
 	return answer.GetFilled(), nil
+}
+
+// sendArchives returns only read errors. After a failed send, the peer's response has the cause.
+func sendArchives(send func(*skeinv1.FillVolumeRequest) error, start *skeinv1.FillVolumeStart, archives []io.Reader) error {
+	chunk := make([]byte, archiveChunk)
+	sending := send(&skeinv1.FillVolumeRequest{Start: start}) == nil
+	for i, archive := range archives {
+		for next, more := i > 0, true; sending && more; next = false {
+			n, err := archive.Read(chunk)
+			if more = !errors.Is(err, io.EOF); more && err != nil {
+				return err
+			}
+			sending = n == 0 && !next || send(&skeinv1.FillVolumeRequest{Chunk: slices.Clone(chunk[:n]), Next: next}) == nil
+		}
+	}
+	return nil
 }
 
 func (s *Server) fillHere(ctx context.Context, start *skeinv1.FillVolumeStart, receive func() (*skeinv1.FillVolumeRequest, error)) (*skeinv1.FilledVolume, error) {
@@ -231,14 +337,6 @@ func (o *oneArchive) Read(b []byte) (int, error) {
 type BackupPeerHandler struct {
 	*Server
 	skeinv1connect.UnimplementedVolumeBackupPeerServiceHandler
-}
-
-// ArchiveVolume streams a volume.
-func (p *BackupPeerHandler) ArchiveVolume(ctx context.Context, req *skeinv1.ArchiveVolumeRequest, stream skeinv1connect.VolumeBackupPeerServiceArchiveVolumeServerStream) error {
-	if err := p.FromVoter(ctx); err != nil {
-		return err
-	}
-	return p.archiveHere(ctx, req.GetSource(), stream.Send)
 }
 
 // FillVolume makes a volume.

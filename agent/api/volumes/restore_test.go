@@ -1,6 +1,8 @@
 package volumes
 
 import (
+	"cmp"
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,7 +39,8 @@ func TestRestoredDataGoesWhereMoreVolumesFit(t *testing.T) {
 			{Node: "n2", SizeBytes: 60 * gib, Removing: true},
 		}, "n2"},
 	} {
-		if got := roomiest(nodes, health, tt.volumes); got != tt.want {
+		room := roomByNode(nodes, health, tt.volumes)
+		if got := slices.MaxFunc(nodes, func(a, b *corev1.Node) int { return cmp.Compare(room[a.Name], room[b.Name]) }).Name; got != tt.want {
 			t.Errorf("%s: the data goes to %s, want %s", name, got, tt.want)
 		}
 	}

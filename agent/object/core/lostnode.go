@@ -30,7 +30,11 @@ func StaysWithNode(p *corev1.Pod) bool {
 func HowToReplace(p *corev1.Pod) string {
 	for _, claim := range podspec.Claims(&p.Spec) {
 		if v, err := PodVolumeOf(p, claim); err == nil && v.Manual == nil {
-			return fmt.Sprintf("if its machine is off and stays off, \"skein volume failover %s -n %s --node-is-off\" has the Pod made again where the copy of its data is", claim, p.Namespace)
+			text := fmt.Sprintf("if its machine is off and stays off, \"skein volume failover %s -n %s --node-is-off\" has the Pod made again where the copy of its data is", claim, p.Namespace)
+			if p.DeletionTimestamp != nil { // a restore may have deleted it, and then there is nothing to fail over
+				text += fmt.Sprintf("; if the claim has been restored on another node, use \"skein node rm %s\" instead", p.Spec.NodeName)
+			}
+			return text
 		}
 	}
 	if metav1.GetControllerOfNoCopy(p) != nil && !StaysWithNode(p) { // it is the one of its node

@@ -28,6 +28,10 @@ const AnnotationVolumeNew = "skein.dev/volume-new"
 // KeepDeleted is how long the data of a claim that was deleted is kept.
 const KeepDeleted = 7 * 24 * time.Hour
 
+// EvictDeletedPercent is the disk usage at which the data of deleted claims is removed before
+// KeepDeleted has passed. Unused images have been removed by then, and the node still accepts Pods.
+const EvictDeletedPercent = 90
+
 // AnnotationKeptUntil is on a PersistentVolume whose claim was deleted, and says when its data
 // may be removed.
 const AnnotationKeptUntil = "skein.dev/kept-until"
@@ -90,11 +94,11 @@ func RestoreCommand(namespace, claim string) string {
 
 // BringBack says how a volume gets its data back that is only on nodes which are not there.
 func BringBack(v *corev1.PersistentVolume, nodes []string) string {
-	restore := fmt.Sprintf("restore a backup: \"skein volume restore %s FILE -n %s\"", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+	command := fmt.Sprintf("skein volume restore %s FILE -n %s", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	if len(nodes) == 0 {
-		return restore
+		return "restore a backup: \"" + command + "\""
 	}
-	return "bring back node " + strings.Join(nodes, " or ") + ", or " + restore
+	return "bring back node " + strings.Join(nodes, " or ") + ", or restore a backup: \"" + command + "\", with --replace --node-is-off if the machine is off for good"
 }
 
 // A ProvisionedVolume is a volume that is made for a claim.

@@ -13,10 +13,7 @@ package backup
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"sync"
@@ -88,61 +85,8 @@ func New(cfg Config) *Backups {
 // ErrBusy says that a backup of the volume is being made already.
 var ErrBusy = errors.New("a backup of it is being made already")
 
-// Archive writes a volume as one archive.
-func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer) (*skeinv1.SavedVolume, error) {
-	var out *skeinv1.SavedVolume
-	read := func(use func(context.Context, Moment) error) error {
-		if src.GetAside() != "" {
-			return b.cfg.Volumes.Aside(ctx, src.GetVolume(), src.GetAside(), use)
-		}
-		return b.cfg.Volumes.Moment(ctx, members(src), func(ctx context.Context, m []Moment) error { return use(ctx, m[0]) })
-	}
-	err := read(func(ctx context.Context, m Moment) error {
-		hash := sha256.New()
-		res, _, err := archive.Write(ctx, io.MultiWriter(w, hash), m.Dir, about(src, nameOf(m.At), m.At), nil)
-		if err != nil {
-			return err
-		}
-		out = &skeinv1.SavedVolume{MomentUnixMs: m.At.UnixMilli(), Files: res.Files, Bytes: res.Bytes, Sha256: hash.Sum(nil), Notices: res.Notices}
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("save volume %s: %w", src.GetVolume(), err)
-	}
-	return out, nil
-}
-
 func about(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
 	return archive.About{ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: src.GetAside(), Size: src.GetSize(), Class: src.GetStorageClass(), Manifest: src.GetManifest()}
-}
-
-// Fill makes a volume with the data of archives, or of a backup in a bucket.
-func (b *Backups) Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
-	if start.GetTarget() != nil {
-		from, err := b.open(start.GetTarget())
-		if err != nil {
-			return nil, err
-		}
-		opened, end, err := from.read(ctx, start.GetFrom())
-		if err != nil {
-			return nil, err
-		}
-		defer end()
-		archives = opened
-	}
-	var res *archive.Result
-	err := b.cfg.Volumes.Fill(start.GetVolume(), func(dir string, room int64) (err error) {
-		res, err = archive.Unpack(ctx, dir, room, archives...)
-		return err
-	})
-	if err != nil {
-		return nil, err
-	}
-	b.log.Info("volume restored", "volume", start.GetVolume(), "claim", res.Claim, "of", res.Moment, "files", res.Files)
-	return &skeinv1.FilledVolume{
-		MomentUnixMs: res.Moment.UnixMilli(), Files: res.Files, Bytes: res.Bytes,
-		Claim: res.Claim, Size: res.Size, StorageClass: res.Class, Manifest: res.Manifest, Notices: res.Notices,
-	}, nil
 }
 
 // take keeps two backups of one volume from being made at once.

@@ -885,6 +885,7 @@ type RemovedVolume struct {
 	Claim         string                 `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
 	Volume        string                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`                         // empty: the claim had none
 	KeptUntil     int64                  `protobuf:"varint,3,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"` // in seconds since 1970; 0: the data goes now
+	AtRisk        bool                   `protobuf:"varint,4,opt,name=at_risk,json=atRisk,proto3" json:"at_risk,omitempty"`          // the data is on a nearly full disk and may be deleted early; a warning has the details
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -938,6 +939,13 @@ func (x *RemovedVolume) GetKeptUntil() int64 {
 		return x.KeptUntil
 	}
 	return 0
+}
+
+func (x *RemovedVolume) GetAtRisk() bool {
+	if x != nil {
+		return x.AtRisk
+	}
+	return false
 }
 
 type VolumeUsageRequest struct {
@@ -1208,12 +1216,13 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x12RemoveAsideRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x15\n" +
-	"\x13RemoveAsideResponse\"\\\n" +
+	"\x13RemoveAsideResponse\"u\n" +
 	"\rRemovedVolume\x12\x14\n" +
 	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\tR\x06volume\x12\x1d\n" +
 	"\n" +
-	"kept_until\x18\x03 \x01(\x03R\tkeptUntil\"\x8d\x01\n" +
+	"kept_until\x18\x03 \x01(\x03R\tkeptUntil\x12\x17\n" +
+	"\aat_risk\x18\x04 \x01(\bR\x06atRisk\"\x8d\x01\n" +
 	"\x12VolumeUsageRequest\x12=\n" +
 	"\x05sizes\x18\x01 \x03(\v2'.skein.v1.VolumeUsageRequest.SizesEntryR\x05sizes\x1a8\n" +
 	"\n" +

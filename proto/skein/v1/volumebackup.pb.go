@@ -22,10 +22,13 @@ const (
 )
 
 type SaveVolumeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	Remains       string                 `protobuf:"bytes,3,opt,name=remains,proto3" json:"remains,omitempty"` // the node with what an earlier owner has left, which is saved; empty: the data itself
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
+	Remains   string                 `protobuf:"bytes,3,opt,name=remains,proto3" json:"remains,omitempty"` // the node with what an earlier owner has left, which is saved; empty: the data itself
+	// Save all claims of the claim's consistency group, from one freeze. The stream is then a group
+	// archive (package internal/grouparchive), unless the claim is alone in its group.
+	Group         bool `protobuf:"varint,4,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -81,6 +84,13 @@ func (x *SaveVolumeRequest) GetRemains() string {
 	return ""
 }
 
+func (x *SaveVolumeRequest) GetGroup() bool {
+	if x != nil {
+		return x.Group
+	}
+	return false
+}
+
 type SaveVolumeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
@@ -134,12 +144,15 @@ func (x *SaveVolumeResponse) GetSaved() *SavedVolume {
 }
 
 type SavedVolume struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MomentUnixMs  int64                  `protobuf:"varint,1,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"` // that the data is of
-	Files         int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
-	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`    // of the files
-	Sha256        []byte                 `protobuf:"bytes,4,opt,name=sha256,proto3" json:"sha256,omitempty"`   // of all chunks
-	Notices       []string               `protobuf:"bytes,5,rep,name=notices,proto3" json:"notices,omitempty"` // for the person: what was left out
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	MomentUnixMs int64                  `protobuf:"varint,1,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"` // that the data is of
+	Files        int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
+	Bytes        int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`    // of the files
+	Sha256       []byte                 `protobuf:"bytes,4,opt,name=sha256,proto3" json:"sha256,omitempty"`   // of all chunks
+	Notices      []string               `protobuf:"bytes,5,rep,name=notices,proto3" json:"notices,omitempty"` // for the person: what was left out
+	Others       []*SavedClaim          `protobuf:"bytes,6,rep,name=others,proto3" json:"others,omitempty"`   // the other claims in a group archive; files and bytes exclude them
+	// The names of all claims of the group, whether saved or not. Older agents leave it empty.
+	Group         []string `protobuf:"bytes,7,rep,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -209,6 +222,80 @@ func (x *SavedVolume) GetNotices() []string {
 	return nil
 }
 
+func (x *SavedVolume) GetOthers() []*SavedClaim {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
+func (x *SavedVolume) GetGroup() []string {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+type SavedClaim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Claim         string                 `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"` // namespace/name
+	Files         int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SavedClaim) Reset() {
+	*x = SavedClaim{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SavedClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SavedClaim) ProtoMessage() {}
+
+func (x *SavedClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SavedClaim.ProtoReflect.Descriptor instead.
+func (*SavedClaim) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SavedClaim) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *SavedClaim) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *SavedClaim) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 type RestoreVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Start         *RestoreVolumeStart    `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // in the first message
@@ -220,7 +307,7 @@ type RestoreVolumeRequest struct {
 
 func (x *RestoreVolumeRequest) Reset() {
 	*x = RestoreVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[3]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -232,7 +319,7 @@ func (x *RestoreVolumeRequest) String() string {
 func (*RestoreVolumeRequest) ProtoMessage() {}
 
 func (x *RestoreVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[3]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -245,7 +332,7 @@ func (x *RestoreVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RestoreVolumeRequest) GetStart() *RestoreVolumeStart {
@@ -270,22 +357,29 @@ func (x *RestoreVolumeRequest) GetNext() bool {
 }
 
 type RestoreVolumeStart struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`                  // is made if it is not there
-	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`                    // ID of a backup in the claim's bucket, or CLAIM/ID of another's; empty: the archive follows
-	Identity      string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`            // that opens it, if it is encrypted for age recipients
-	Replace       bool                   `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`             // restart the Pods that use the claim
-	Node          string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`                    // that gets the data; empty: where the claim's data is, or else any
-	Archives      int32                  `protobuf:"varint,7,opt,name=archives,proto3" json:"archives,omitempty"`           // how many follow: a full one, and one of changes
-	WaitMs        int64                  `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // for the Pods that are restarted; 0: a minute, less: not at all
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`                  // is made if it is not there
+	From      string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`                    // ID of a backup in the claim's bucket, or CLAIM/ID of another's; empty: the archive follows
+	Identity  string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`            // that opens it, if it is encrypted for age recipients
+	Replace   bool                   `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`             // restart the Pods that use the claim
+	Node      string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`                    // that gets the data; empty: where the claim's data is, or else any
+	Archives  int32                  `protobuf:"varint,7,opt,name=archives,proto3" json:"archives,omitempty"`           // how many follow: a full one, and one of changes
+	WaitMs    int64                  `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // for the Pods that are restarted; 0: a minute, less: not at all
+	// If the backup is of a consistency group that includes the claim, restore all of the group's
+	// claims on one node and bind them in one transaction. Otherwise one claim is restored: from a
+	// group archive the claim of the same name, or else the archive's main claim.
+	Group bool `protobuf:"varint,9,opt,name=group,proto3" json:"group,omitempty"`
+	// Whether the user confirms that a lost node which ran the claim's Pods is off. If false, a
+	// restore that cannot replace those Pods is refused. If absent, it proceeds with a warning.
+	NodeIsOff     *bool `protobuf:"varint,10,opt,name=node_is_off,json=nodeIsOff,proto3,oneof" json:"node_is_off,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreVolumeStart) Reset() {
 	*x = RestoreVolumeStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[4]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -297,7 +391,7 @@ func (x *RestoreVolumeStart) String() string {
 func (*RestoreVolumeStart) ProtoMessage() {}
 
 func (x *RestoreVolumeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[4]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -310,7 +404,7 @@ func (x *RestoreVolumeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVolumeStart.ProtoReflect.Descriptor instead.
 func (*RestoreVolumeStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RestoreVolumeStart) GetNamespace() string {
@@ -369,21 +463,37 @@ func (x *RestoreVolumeStart) GetWaitMs() int64 {
 	return 0
 }
 
+func (x *RestoreVolumeStart) GetGroup() bool {
+	if x != nil {
+		return x.Group
+	}
+	return false
+}
+
+func (x *RestoreVolumeStart) GetNodeIsOff() bool {
+	if x != nil && x.NodeIsOff != nil {
+		return *x.NodeIsOff
+	}
+	return false
+}
+
 type RestoreVolumeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Filled        *FilledVolume          `protobuf:"bytes,1,opt,name=filled,proto3" json:"filled,omitempty"`
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Volume        string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`     // that the claim has now
-	Replaced      string                 `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"` // the volume that it had
-	Made          bool                   `protobuf:"varint,5,opt,name=made,proto3" json:"made,omitempty"`        // the claim was made
-	Pods          []string               `protobuf:"bytes,6,rep,name=pods,proto3" json:"pods,omitempty"`         // that were restarted
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Filled         *FilledVolume          `protobuf:"bytes,1,opt,name=filled,proto3" json:"filled,omitempty"`
+	Node           string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Volume         string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`                                          // that the claim has now
+	Replaced       string                 `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"`                                      // the volume that it had
+	Made           bool                   `protobuf:"varint,5,opt,name=made,proto3" json:"made,omitempty"`                                             // the claim was made
+	Pods           []string               `protobuf:"bytes,6,rep,name=pods,proto3" json:"pods,omitempty"`                                              // that were restarted
+	Others         []*RestoredClaim       `protobuf:"bytes,7,rep,name=others,proto3" json:"others,omitempty"`                                          // the other claims of the group, on the same node
+	ReplacedAtRisk bool                   `protobuf:"varint,8,opt,name=replaced_at_risk,json=replacedAtRisk,proto3" json:"replaced_at_risk,omitempty"` // a replaced volume is on a nearly full disk; a notice has the details
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RestoreVolumeResponse) Reset() {
 	*x = RestoreVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[5]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -395,7 +505,7 @@ func (x *RestoreVolumeResponse) String() string {
 func (*RestoreVolumeResponse) ProtoMessage() {}
 
 func (x *RestoreVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[5]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -408,7 +518,7 @@ func (x *RestoreVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RestoreVolumeResponse) GetFilled() *FilledVolume {
@@ -453,6 +563,96 @@ func (x *RestoreVolumeResponse) GetPods() []string {
 	return nil
 }
 
+func (x *RestoreVolumeResponse) GetOthers() []*RestoredClaim {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
+func (x *RestoreVolumeResponse) GetReplacedAtRisk() bool {
+	if x != nil {
+		return x.ReplacedAtRisk
+	}
+	return false
+}
+
+type RestoredClaim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Claim         string                 `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"` // its name
+	Filled        *FilledVolume          `protobuf:"bytes,2,opt,name=filled,proto3" json:"filled,omitempty"`
+	Volume        string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`     // the claim's new volume
+	Replaced      string                 `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"` // its previous volume
+	Made          bool                   `protobuf:"varint,5,opt,name=made,proto3" json:"made,omitempty"`        // the claim was created
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoredClaim) Reset() {
+	*x = RestoredClaim{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoredClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoredClaim) ProtoMessage() {}
+
+func (x *RestoredClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoredClaim.ProtoReflect.Descriptor instead.
+func (*RestoredClaim) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RestoredClaim) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *RestoredClaim) GetFilled() *FilledVolume {
+	if x != nil {
+		return x.Filled
+	}
+	return nil
+}
+
+func (x *RestoredClaim) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *RestoredClaim) GetReplaced() string {
+	if x != nil {
+		return x.Replaced
+	}
+	return ""
+}
+
+func (x *RestoredClaim) GetMade() bool {
+	if x != nil {
+		return x.Made
+	}
+	return false
+}
+
 type RunBackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -464,7 +664,7 @@ type RunBackupRequest struct {
 
 func (x *RunBackupRequest) Reset() {
 	*x = RunBackupRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[6]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +676,7 @@ func (x *RunBackupRequest) String() string {
 func (*RunBackupRequest) ProtoMessage() {}
 
 func (x *RunBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[6]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +689,7 @@ func (x *RunBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RunBackupRequest) GetNamespace() string {
@@ -524,7 +724,7 @@ type RunBackupResponse struct {
 
 func (x *RunBackupResponse) Reset() {
 	*x = RunBackupResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[7]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +736,7 @@ func (x *RunBackupResponse) String() string {
 func (*RunBackupResponse) ProtoMessage() {}
 
 func (x *RunBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[7]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +749,7 @@ func (x *RunBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RunBackupResponse) GetBackup() *StoredBackup {
@@ -583,7 +783,7 @@ type ListBackupsRequest struct {
 
 func (x *ListBackupsRequest) Reset() {
 	*x = ListBackupsRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[8]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +795,7 @@ func (x *ListBackupsRequest) String() string {
 func (*ListBackupsRequest) ProtoMessage() {}
 
 func (x *ListBackupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[8]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +808,7 @@ func (x *ListBackupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupsRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListBackupsRequest) GetNamespace() string {
@@ -635,7 +835,7 @@ type ListBackupsResponse struct {
 
 func (x *ListBackupsResponse) Reset() {
 	*x = ListBackupsResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[9]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -647,7 +847,7 @@ func (x *ListBackupsResponse) String() string {
 func (*ListBackupsResponse) ProtoMessage() {}
 
 func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[9]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -660,7 +860,7 @@ func (x *ListBackupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupsResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListBackupsResponse) GetBackups() []*StoredBackup {
@@ -694,7 +894,7 @@ type StoredBackup struct {
 
 func (x *StoredBackup) Reset() {
 	*x = StoredBackup{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[10]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +906,7 @@ func (x *StoredBackup) String() string {
 func (*StoredBackup) ProtoMessage() {}
 
 func (x *StoredBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[10]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +919,7 @@ func (x *StoredBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredBackup.ProtoReflect.Descriptor instead.
 func (*StoredBackup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StoredBackup) GetId() string {
@@ -789,7 +989,7 @@ type VerifyBackupRequest struct {
 
 func (x *VerifyBackupRequest) Reset() {
 	*x = VerifyBackupRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -801,7 +1001,7 @@ func (x *VerifyBackupRequest) String() string {
 func (*VerifyBackupRequest) ProtoMessage() {}
 
 func (x *VerifyBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[11]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -814,7 +1014,7 @@ func (x *VerifyBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupRequest.ProtoReflect.Descriptor instead.
 func (*VerifyBackupRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VerifyBackupRequest) GetStart() *VerifyBackupStart {
@@ -852,7 +1052,7 @@ type VerifyBackupStart struct {
 
 func (x *VerifyBackupStart) Reset() {
 	*x = VerifyBackupStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +1064,7 @@ func (x *VerifyBackupStart) String() string {
 func (*VerifyBackupStart) ProtoMessage() {}
 
 func (x *VerifyBackupStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[12]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -877,7 +1077,7 @@ func (x *VerifyBackupStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupStart.ProtoReflect.Descriptor instead.
 func (*VerifyBackupStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *VerifyBackupStart) GetNamespace() string {
@@ -932,7 +1132,7 @@ type VerifyStoredRequest struct {
 
 func (x *VerifyStoredRequest) Reset() {
 	*x = VerifyStoredRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -944,7 +1144,7 @@ func (x *VerifyStoredRequest) String() string {
 func (*VerifyStoredRequest) ProtoMessage() {}
 
 func (x *VerifyStoredRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[13]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -957,7 +1157,7 @@ func (x *VerifyStoredRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyStoredRequest.ProtoReflect.Descriptor instead.
 func (*VerifyStoredRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VerifyStoredRequest) GetTarget() *BackupTarget {
@@ -990,7 +1190,7 @@ type VerifyBackupResponse struct {
 
 func (x *VerifyBackupResponse) Reset() {
 	*x = VerifyBackupResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1202,7 @@ func (x *VerifyBackupResponse) String() string {
 func (*VerifyBackupResponse) ProtoMessage() {}
 
 func (x *VerifyBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[14]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1215,7 @@ func (x *VerifyBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyBackupResponse.ProtoReflect.Descriptor instead.
 func (*VerifyBackupResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VerifyBackupResponse) GetBackup() *StoredBackup {
@@ -1077,13 +1277,14 @@ func (x *VerifyBackupResponse) GetNotices() []string {
 type ArchiveVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Others        []*BackupSource        `protobuf:"bytes,2,rep,name=others,proto3" json:"others,omitempty"` // saved from the same freeze; older agents ignore them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ArchiveVolumeRequest) Reset() {
 	*x = ArchiveVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1296,7 @@ func (x *ArchiveVolumeRequest) String() string {
 func (*ArchiveVolumeRequest) ProtoMessage() {}
 
 func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[15]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,12 +1309,19 @@ func (x *ArchiveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ArchiveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ArchiveVolumeRequest) GetSource() *BackupSource {
 	if x != nil {
 		return x.Source
+	}
+	return nil
+}
+
+func (x *ArchiveVolumeRequest) GetOthers() []*BackupSource {
+	if x != nil {
+		return x.Others
 	}
 	return nil
 }
@@ -1134,7 +1342,7 @@ type BackupSource struct {
 
 func (x *BackupSource) Reset() {
 	*x = BackupSource{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1146,7 +1354,7 @@ func (x *BackupSource) String() string {
 func (*BackupSource) ProtoMessage() {}
 
 func (x *BackupSource) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[16]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1159,7 +1367,7 @@ func (x *BackupSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSource.ProtoReflect.Descriptor instead.
 func (*BackupSource) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BackupSource) GetVolume() string {
@@ -1222,7 +1430,7 @@ type FillVolumeRequest struct {
 
 func (x *FillVolumeRequest) Reset() {
 	*x = FillVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1442,7 @@ func (x *FillVolumeRequest) String() string {
 func (*FillVolumeRequest) ProtoMessage() {}
 
 func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[17]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1455,7 @@ func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FillVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FillVolumeRequest) GetStart() *FillVolumeStart {
@@ -1283,7 +1491,7 @@ type FillVolumeStart struct {
 
 func (x *FillVolumeStart) Reset() {
 	*x = FillVolumeStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1503,7 @@ func (x *FillVolumeStart) String() string {
 func (*FillVolumeStart) ProtoMessage() {}
 
 func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1516,7 @@ func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeStart.ProtoReflect.Descriptor instead.
 func (*FillVolumeStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FillVolumeStart) GetVolume() string {
@@ -1348,7 +1556,7 @@ type FillVolumeResponse struct {
 
 func (x *FillVolumeResponse) Reset() {
 	*x = FillVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1360,7 +1568,7 @@ func (x *FillVolumeResponse) String() string {
 func (*FillVolumeResponse) ProtoMessage() {}
 
 func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1373,7 +1581,7 @@ func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FillVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FillVolumeResponse) GetFilled() *FilledVolume {
@@ -1400,7 +1608,7 @@ type FilledVolume struct {
 
 func (x *FilledVolume) Reset() {
 	*x = FilledVolume{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1412,7 +1620,7 @@ func (x *FilledVolume) String() string {
 func (*FilledVolume) ProtoMessage() {}
 
 func (x *FilledVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1425,7 +1633,7 @@ func (x *FilledVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilledVolume.ProtoReflect.Descriptor instead.
 func (*FilledVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FilledVolume) GetMomentUnixMs() int64 {
@@ -1503,7 +1711,7 @@ type StoreVolumeRequest struct {
 
 func (x *StoreVolumeRequest) Reset() {
 	*x = StoreVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1723,7 @@ func (x *StoreVolumeRequest) String() string {
 func (*StoreVolumeRequest) ProtoMessage() {}
 
 func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1736,7 @@ func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeRequest.ProtoReflect.Descriptor instead.
 func (*StoreVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StoreVolumeRequest) GetSource() *BackupSource {
@@ -1592,7 +1800,7 @@ type StoreVolumeResponse struct {
 
 func (x *StoreVolumeResponse) Reset() {
 	*x = StoreVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1604,7 +1812,7 @@ func (x *StoreVolumeResponse) String() string {
 func (*StoreVolumeResponse) ProtoMessage() {}
 
 func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1617,7 +1825,7 @@ func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeResponse.ProtoReflect.Descriptor instead.
 func (*StoreVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StoreVolumeResponse) GetBackup() *StoredBackup {
@@ -1667,7 +1875,7 @@ type BackupTarget struct {
 
 func (x *BackupTarget) Reset() {
 	*x = BackupTarget{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1887,7 @@ func (x *BackupTarget) String() string {
 func (*BackupTarget) ProtoMessage() {}
 
 func (x *BackupTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1900,7 @@ func (x *BackupTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTarget.ProtoReflect.Descriptor instead.
 func (*BackupTarget) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BackupTarget) GetBucket() string {
@@ -1769,24 +1977,32 @@ var File_skein_v1_volumebackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\n" +
-	"\x1bskein/v1/volumebackup.proto\x12\bskein.v1\"a\n" +
+	"\x1bskein/v1/volumebackup.proto\x12\bskein.v1\"w\n" +
 	"\x11SaveVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x18\n" +
-	"\aremains\x18\x03 \x01(\tR\aremains\"W\n" +
+	"\aremains\x18\x03 \x01(\tR\aremains\x12\x14\n" +
+	"\x05group\x18\x04 \x01(\bR\x05group\"W\n" +
 	"\x12SaveVolumeResponse\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12+\n" +
-	"\x05saved\x18\x02 \x01(\v2\x15.skein.v1.SavedVolumeR\x05saved\"\x91\x01\n" +
+	"\x05saved\x18\x02 \x01(\v2\x15.skein.v1.SavedVolumeR\x05saved\"\xd5\x01\n" +
 	"\vSavedVolume\x12$\n" +
 	"\x0emoment_unix_ms\x18\x01 \x01(\x03R\fmomentUnixMs\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12\x18\n" +
-	"\anotices\x18\x05 \x03(\tR\anotices\"t\n" +
+	"\anotices\x18\x05 \x03(\tR\anotices\x12,\n" +
+	"\x06others\x18\x06 \x03(\v2\x14.skein.v1.SavedClaimR\x06others\x12\x14\n" +
+	"\x05group\x18\a \x03(\tR\x05group\"N\n" +
+	"\n" +
+	"SavedClaim\x12\x14\n" +
+	"\x05claim\x18\x01 \x01(\tR\x05claim\x12\x14\n" +
+	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"t\n" +
 	"\x14RestoreVolumeRequest\x122\n" +
 	"\x05start\x18\x01 \x01(\v2\x1c.skein.v1.RestoreVolumeStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\bR\x04next\"\xdb\x01\n" +
+	"\x04next\x18\x03 \x01(\bR\x04next\"\xa6\x02\n" +
 	"\x12RestoreVolumeStart\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -1795,14 +2011,26 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\areplace\x18\x05 \x01(\bR\areplace\x12\x12\n" +
 	"\x04node\x18\x06 \x01(\tR\x04node\x12\x1a\n" +
 	"\barchives\x18\a \x01(\x05R\barchives\x12\x17\n" +
-	"\await_ms\x18\b \x01(\x03R\x06waitMs\"\xb7\x01\n" +
+	"\await_ms\x18\b \x01(\x03R\x06waitMs\x12\x14\n" +
+	"\x05group\x18\t \x01(\bR\x05group\x12#\n" +
+	"\vnode_is_off\x18\n" +
+	" \x01(\bH\x00R\tnodeIsOff\x88\x01\x01B\x0e\n" +
+	"\f_node_is_off\"\x92\x02\n" +
 	"\x15RestoreVolumeResponse\x12.\n" +
 	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x16\n" +
 	"\x06volume\x18\x03 \x01(\tR\x06volume\x12\x1a\n" +
 	"\breplaced\x18\x04 \x01(\tR\breplaced\x12\x12\n" +
 	"\x04made\x18\x05 \x01(\bR\x04made\x12\x12\n" +
-	"\x04pods\x18\x06 \x03(\tR\x04pods\"Z\n" +
+	"\x04pods\x18\x06 \x03(\tR\x04pods\x12/\n" +
+	"\x06others\x18\a \x03(\v2\x17.skein.v1.RestoredClaimR\x06others\x12(\n" +
+	"\x10replaced_at_risk\x18\b \x01(\bR\x0ereplacedAtRisk\"\x9d\x01\n" +
+	"\rRestoredClaim\x12\x14\n" +
+	"\x05claim\x18\x01 \x01(\tR\x05claim\x12.\n" +
+	"\x06filled\x18\x02 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\x12\x16\n" +
+	"\x06volume\x18\x03 \x01(\tR\x06volume\x12\x1a\n" +
+	"\breplaced\x18\x04 \x01(\tR\breplaced\x12\x12\n" +
+	"\x04made\x18\x05 \x01(\bR\x04made\"Z\n" +
 	"\x10RunBackupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -1853,9 +2081,10 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\x03R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x12\n" +
 	"\x04node\x18\a \x01(\tR\x04node\x12\x18\n" +
-	"\anotices\x18\b \x03(\tR\anotices\"F\n" +
+	"\anotices\x18\b \x03(\tR\anotices\"v\n" +
 	"\x14ArchiveVolumeRequest\x12.\n" +
-	"\x06source\x18\x01 \x01(\v2\x16.skein.v1.BackupSourceR\x06source\"\xc7\x01\n" +
+	"\x06source\x18\x01 \x01(\v2\x16.skein.v1.BackupSourceR\x06source\x12.\n" +
+	"\x06others\x18\x02 \x03(\v2\x16.skein.v1.BackupSourceR\x06others\"\xc7\x01\n" +
 	"\fBackupSource\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +
 	"\n" +
@@ -1944,77 +2173,83 @@ func file_skein_v1_volumebackup_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumebackup_proto_rawDescData
 }
 
-var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_skein_v1_volumebackup_proto_goTypes = []any{
 	(*SaveVolumeRequest)(nil),     // 0: skein.v1.SaveVolumeRequest
 	(*SaveVolumeResponse)(nil),    // 1: skein.v1.SaveVolumeResponse
 	(*SavedVolume)(nil),           // 2: skein.v1.SavedVolume
-	(*RestoreVolumeRequest)(nil),  // 3: skein.v1.RestoreVolumeRequest
-	(*RestoreVolumeStart)(nil),    // 4: skein.v1.RestoreVolumeStart
-	(*RestoreVolumeResponse)(nil), // 5: skein.v1.RestoreVolumeResponse
-	(*RunBackupRequest)(nil),      // 6: skein.v1.RunBackupRequest
-	(*RunBackupResponse)(nil),     // 7: skein.v1.RunBackupResponse
-	(*ListBackupsRequest)(nil),    // 8: skein.v1.ListBackupsRequest
-	(*ListBackupsResponse)(nil),   // 9: skein.v1.ListBackupsResponse
-	(*StoredBackup)(nil),          // 10: skein.v1.StoredBackup
-	(*VerifyBackupRequest)(nil),   // 11: skein.v1.VerifyBackupRequest
-	(*VerifyBackupStart)(nil),     // 12: skein.v1.VerifyBackupStart
-	(*VerifyStoredRequest)(nil),   // 13: skein.v1.VerifyStoredRequest
-	(*VerifyBackupResponse)(nil),  // 14: skein.v1.VerifyBackupResponse
-	(*ArchiveVolumeRequest)(nil),  // 15: skein.v1.ArchiveVolumeRequest
-	(*BackupSource)(nil),          // 16: skein.v1.BackupSource
-	(*FillVolumeRequest)(nil),     // 17: skein.v1.FillVolumeRequest
-	(*FillVolumeStart)(nil),       // 18: skein.v1.FillVolumeStart
-	(*FillVolumeResponse)(nil),    // 19: skein.v1.FillVolumeResponse
-	(*FilledVolume)(nil),          // 20: skein.v1.FilledVolume
-	(*StoreVolumeRequest)(nil),    // 21: skein.v1.StoreVolumeRequest
-	(*StoreVolumeResponse)(nil),   // 22: skein.v1.StoreVolumeResponse
-	(*BackupTarget)(nil),          // 23: skein.v1.BackupTarget
-	nil,                           // 24: skein.v1.RunBackupResponse.OthersEntry
+	(*SavedClaim)(nil),            // 3: skein.v1.SavedClaim
+	(*RestoreVolumeRequest)(nil),  // 4: skein.v1.RestoreVolumeRequest
+	(*RestoreVolumeStart)(nil),    // 5: skein.v1.RestoreVolumeStart
+	(*RestoreVolumeResponse)(nil), // 6: skein.v1.RestoreVolumeResponse
+	(*RestoredClaim)(nil),         // 7: skein.v1.RestoredClaim
+	(*RunBackupRequest)(nil),      // 8: skein.v1.RunBackupRequest
+	(*RunBackupResponse)(nil),     // 9: skein.v1.RunBackupResponse
+	(*ListBackupsRequest)(nil),    // 10: skein.v1.ListBackupsRequest
+	(*ListBackupsResponse)(nil),   // 11: skein.v1.ListBackupsResponse
+	(*StoredBackup)(nil),          // 12: skein.v1.StoredBackup
+	(*VerifyBackupRequest)(nil),   // 13: skein.v1.VerifyBackupRequest
+	(*VerifyBackupStart)(nil),     // 14: skein.v1.VerifyBackupStart
+	(*VerifyStoredRequest)(nil),   // 15: skein.v1.VerifyStoredRequest
+	(*VerifyBackupResponse)(nil),  // 16: skein.v1.VerifyBackupResponse
+	(*ArchiveVolumeRequest)(nil),  // 17: skein.v1.ArchiveVolumeRequest
+	(*BackupSource)(nil),          // 18: skein.v1.BackupSource
+	(*FillVolumeRequest)(nil),     // 19: skein.v1.FillVolumeRequest
+	(*FillVolumeStart)(nil),       // 20: skein.v1.FillVolumeStart
+	(*FillVolumeResponse)(nil),    // 21: skein.v1.FillVolumeResponse
+	(*FilledVolume)(nil),          // 22: skein.v1.FilledVolume
+	(*StoreVolumeRequest)(nil),    // 23: skein.v1.StoreVolumeRequest
+	(*StoreVolumeResponse)(nil),   // 24: skein.v1.StoreVolumeResponse
+	(*BackupTarget)(nil),          // 25: skein.v1.BackupTarget
+	nil,                           // 26: skein.v1.RunBackupResponse.OthersEntry
 }
 var file_skein_v1_volumebackup_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.SaveVolumeResponse.saved:type_name -> skein.v1.SavedVolume
-	4,  // 1: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
-	20, // 2: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	10, // 3: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	24, // 4: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
-	10, // 5: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
-	12, // 6: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
-	23, // 7: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
-	10, // 8: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	16, // 9: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
-	18, // 10: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
-	23, // 11: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
-	20, // 12: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	16, // 13: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
-	23, // 14: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
-	21, // 15: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
-	10, // 16: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
-	22, // 17: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
-	10, // 18: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
-	0,  // 19: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
-	3,  // 20: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
-	6,  // 21: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
-	8,  // 22: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
-	11, // 23: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
-	15, // 24: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
-	17, // 25: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
-	21, // 26: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
-	13, // 27: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
-	1,  // 28: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
-	5,  // 29: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
-	7,  // 30: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
-	9,  // 31: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
-	14, // 32: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
-	1,  // 33: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
-	19, // 34: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
-	22, // 35: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
-	14, // 36: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
-	28, // [28:37] is the sub-list for method output_type
-	19, // [19:28] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	3,  // 1: skein.v1.SavedVolume.others:type_name -> skein.v1.SavedClaim
+	5,  // 2: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
+	22, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	7,  // 4: skein.v1.RestoreVolumeResponse.others:type_name -> skein.v1.RestoredClaim
+	22, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
+	12, // 6: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	26, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
+	12, // 8: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
+	14, // 9: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
+	25, // 10: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
+	12, // 11: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
+	18, // 12: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
+	18, // 13: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
+	20, // 14: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
+	25, // 15: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
+	22, // 16: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	18, // 17: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
+	25, // 18: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
+	23, // 19: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
+	12, // 20: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
+	24, // 21: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
+	12, // 22: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
+	0,  // 23: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
+	4,  // 24: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
+	8,  // 25: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
+	10, // 26: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
+	13, // 27: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
+	17, // 28: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
+	19, // 29: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
+	23, // 30: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
+	15, // 31: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
+	1,  // 32: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
+	6,  // 33: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
+	9,  // 34: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
+	11, // 35: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
+	16, // 36: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
+	1,  // 37: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
+	21, // 38: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
+	24, // 39: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
+	16, // 40: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
+	32, // [32:41] is the sub-list for method output_type
+	23, // [23:32] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumebackup_proto_init() }
@@ -2022,13 +2257,14 @@ func file_skein_v1_volumebackup_proto_init() {
 	if File_skein_v1_volumebackup_proto != nil {
 		return
 	}
+	file_skein_v1_volumebackup_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumebackup_proto_rawDesc), len(file_skein_v1_volumebackup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

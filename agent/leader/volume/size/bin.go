@@ -9,10 +9,6 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-// binFull is how full a disk is, in hundredths, when the data of deleted claims goes before its
-// time. Images that nobody uses have gone by then, and the node still takes Pods.
-const binFull = 90
-
 // worthwhile is the part of a disk, one in so many, that the data of a deleted claim must hold to go before
 // its time: less makes no room, and is lost for nothing.
 const worthwhile = 1000
@@ -20,7 +16,7 @@ const worthwhile = 1000
 // goesFirst returns the volume of a deleted claim that has to make room now: the one that was
 // deleted first and holds enough. One goes after the other, as that may be enough.
 func (d *disk) goesFirst(bin []*corev1.PersistentVolume) (first *corev1.PersistentVolume) {
-	if d.share() < binFull {
+	if d.share() < storage.EvictDeletedPercent {
 		return nil
 	}
 	for _, v := range bin {

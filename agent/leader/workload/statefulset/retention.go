@@ -54,7 +54,7 @@ func (u *update) discard(claim *state.Row) error {
 	}
 	u.out.Ops = append(u.out.Ops, ops...)
 	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, "ClaimDeleted",
-		"deleted persistentvolumeclaim %s, as fewer replicas are wanted; its data is kept for seven days, and \"skein volume undelete\" brings it back", claim.Key.Name)
+		"deleted persistentvolumeclaim %s, as fewer replicas are wanted; its data is kept for seven days unless its disk is nearly full, and \"skein volume undelete\" brings it back", claim.Key.Name)
 	return nil
 }
 

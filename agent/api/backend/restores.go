@@ -1,0 +1,24 @@
+package backend
+
+import "context"
+
+// A RestorePlacer chooses the node for restored volumes while this agent is the leader.
+type RestorePlacer interface {
+	PlaceRestore(ctx context.Context, req RestoreRequest) (RestorePlacement, error)
+}
+
+// A RestoreRequest asks for one node for claims that are restored together.
+type RestoreRequest struct {
+	Namespace string
+	Claims    map[string]int64 // sizes in bytes, by name; 0 if unknown
+	Node      string           // the user's choice, if any
+	Room      map[string]int64 // free bytes by node, less the amount by which its volumes may grow
+}
+
+// A RestorePlacement is the answer to a RestoreRequest.
+type RestorePlacement struct {
+	Node     string   // empty if no node is available
+	Related  []string // other claims that Pods use together with the restored ones
+	Warnings []string
+	Release  func() // must be called when the restore has ended
+}

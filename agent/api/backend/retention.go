@@ -1,0 +1,66 @@
+package backend
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	// nearlyFullPercent is the disk usage from which no retention period is promised.
+	nearlyFullPercent = storage.EvictDeletedPercent - 5
+	// diskUsageTimeout limits how long RetentionRisk waits for nodes.
+	diskUsageTimeout = 2 * time.Second
+)
+
+// RetentionRisk reports whether a nearly full disk may cut short the time for which the data of
+// the named PersistentVolumes is kept after deletion. It returns "" or a predicate, such as "may be
+// deleted at any time: …". It ignores names of volumes that do not exist.
+func (s *Server) RetentionRisk(ctx context.Context, volumes ...string) string {
+	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
+	defer cancel()
+	asked := map[string]bool{"": true}
+	for _, name := range volumes {
+		row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
+		if !ok {
+			continue
+		}
+		v, err := object.Decode[corev1.PersistentVolume](row)
+		if err != nil || !storage.IsOwnVolume(v) || v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
+			continue
+		}
+		node := storage.VolumeNode(v)
+		if asked[node] {
+			continue
+		}
+		asked[node] = true
+		if used := s.volumeDiskPercent(ctx, node); used >= nearlyFullPercent {
+			return fmt.Sprintf("may be removed at any time: the disk of node %s is %d%% full, and deleted data is removed early from %d%%", node, used, storage.EvictDeletedPercent)
+		}
+	}
+	return ""
+}
+
+// volumeDiskPercent returns the usage of the disk with a node's volumes. If the node does not
+// answer, it returns the last gossiped usage of the disk with its data directory.
+func (s *Server) volumeDiskPercent(ctx context.Context, node string) int64 {
+	var usage *skeinv1.VolumeUsageResponse
+	health := s.Cfg.Peers.Health()[node]
+	switch {
+	case node == s.Cfg.Name && s.Cfg.Volumes != nil:
+		usage, _ = s.Cfg.Volumes.VolumeUsage(ctx, nil)
+	case node != s.Cfg.Name && health.State == "alive":
+		usage, _ = s.Cfg.Peers.Storage(node).VolumeUsage(ctx, &skeinv1.VolumeUsageRequest{})
+	}
+	if size := usage.GetDiskBytes(); size > 0 {
+		return 100 * (size - usage.GetFreeBytes()) / size
+	}
+	return int64(100 * health.Disk)
+}

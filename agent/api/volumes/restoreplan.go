@@ -1,0 +1,165 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect/v2"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/internal/grouparchive"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A restorePlan lists the claims that a request restores.
+type restorePlan struct {
+	sources []restoreSource // in the order in which they must be read
+	group   []string        // the claims that the backup has together with the named one
+}
+
+// A restoreSource is the backup of one claim: either archives or a backup in a bucket.
+type restoreSource struct {
+	claim string
+	size  int64 // the space that the claim needs, as far as the backup shows
+
+	archives func() ([]io.Reader, error)
+	target   *skeinv1.BackupTarget
+	id       string
+}
+
+func (s restoreSource) open() ([]io.Reader, error) {
+	if s.archives == nil {
+		return nil, nil
+	}
+	return s.archives()
+}
+
+// omitted returns the claims of the backup's group, and the related ones, that are not restored.
+func (p *restorePlan) omitted(related []string) []string {
+	names := slices.DeleteFunc(slices.Concat(p.group, related), func(name string) bool {
+		return slices.ContainsFunc(p.sources, func(s restoreSource) bool { return s.claim == name })
+	})
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func (s *Server) planRestore(ctx context.Context, namespace string, start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*restorePlan, error) {
+	switch {
+	case start.GetFrom() != "":
+		return s.planFromBucket(ctx, namespace, start)
+	case len(archives) == 0:
+		return nil, backend.BadRequest("a restore needs an archive or the ID of a backup")
+	}
+	return planFromFile(start, archives)
+}
+
+func planFromFile(start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*restorePlan, error) {
+	file, err := grouparchive.NewReader(archives[0])
+	if err != nil {
+		return nil, failed(err)
+	}
+	if len(file.Others) > 0 && len(archives) > 1 {
+		return nil, backend.BadRequest("the backup of a group of claims is complete, and cannot be combined with a file of changes")
+	}
+	source := func(claim string, m grouparchive.Member) restoreSource {
+		size, _ := resource.ParseQuantity(m.Size) // zero if the backup does not record it
+		return restoreSource{claim: claim, size: max(0, size.Value()), archives: func() ([]io.Reader, error) {
+			first, err := file.Open(m)
+			return append([]io.Reader{first}, archives[1:]...), err
+		}}
+	}
+	plan := &restorePlan{}
+	named, isMember := file.Find(start.GetClaim())
+	if !isMember {
+		plan.sources = append(plan.sources, source(start.GetClaim(), named))
+		return plan, nil
+	}
+	for _, m := range file.Members() {
+		if plan.group = append(plan.group, m.Name()); start.GetGroup() || m.Claim == named.Claim {
+			plan.sources = append(plan.sources, source(m.Name(), m))
+		}
+	}
+	return plan, nil
+}
+
+func (s *Server) planFromBucket(ctx context.Context, namespace string, start *skeinv1.RestoreVolumeStart) (*restorePlan, error) {
+	of, id, ok := strings.Cut(start.GetFrom(), "/")
+	if !ok {
+		of, id = start.GetClaim(), start.GetFrom()
+	}
+	target, settings, err := s.target(namespace, of)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := s.findStored(ctx, target, id)
+	if err != nil {
+		return nil, err
+	}
+	// If the backup is missing, the node reports that.
+	plan := &restorePlan{sources: []restoreSource{{claim: start.GetClaim(), size: stored.GetSize(), target: target, id: id}}}
+	if of == start.GetClaim() {
+		plan.group = stored.GetGroup()
+	}
+	if start.GetGroup() {
+		for _, claim := range plan.omitted(nil) {
+			src, err := s.memberInBucket(ctx, namespace, claim, id, settings)
+			if err != nil {
+				return nil, err
+			}
+			plan.sources = append(plan.sources, src)
+		}
+	}
+	if start.GetIdentity() != "" {
+		for _, src := range plan.sources {
+			src.target.Identity = start.GetIdentity()
+		}
+	}
+	return plan, nil
+}
+
+// memberInBucket finds the backup of another claim of a group. That claim may no longer exist, so it
+// also looks where the settings of the named claim point.
+func (s *Server) memberInBucket(ctx context.Context, namespace, claim, id string, named *backup.Plan) (restoreSource, error) {
+	store := s.Cfg.Consensus.Store()
+	own, problem := object.BackupPlanOf(store, namespace, claim)
+	for _, settings := range []*backup.Plan{own, named} {
+		if settings == nil {
+			continue
+		}
+		var stored *skeinv1.StoredBackup
+		target, err := object.BackupTarget(store, s.Cfg.Sealer, settings, namespace, claim)
+		if err == nil {
+			stored, err = s.findStored(ctx, target, id)
+		}
+		if stored != nil {
+			return restoreSource{claim: claim, size: stored.GetSize(), target: target, id: id}, nil
+		}
+		if problem == nil {
+			problem = err
+		}
+	}
+	why := "its backup was not found"
+	if problem != nil {
+		why = s.ErrorText(ctx, problem)
+	}
+	hint := fmt.Sprintf("if its backups are in another bucket, create the claim with the annotation %s; --only restores the named claim alone", backup.AnnotationTo)
+	return restoreSource{}, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint,
+		"backup %s also includes persistentvolumeclaim %q: %s; nothing was changed", id, claim, why)
+}
+
+// findStored returns the backup with an ID, or nil if the bucket has none.
+func (s *Server) findStored(ctx context.Context, target *skeinv1.BackupTarget, id string) (*skeinv1.StoredBackup, error) {
+	ctx, cancel := context.WithTimeout(ctx, listPatience)
+	defer cancel()
+	list, err := s.Cfg.Backups.List(ctx, target)
+	if i := slices.IndexFunc(list, func(b *skeinv1.StoredBackup) bool { return b.GetId() == id }); i >= 0 {
+		return list[i], nil
+	}
+	return nil, failed(err)
+}
