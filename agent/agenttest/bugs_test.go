@@ -144,6 +144,12 @@ var bugs = []bug{
 	{name: "Pods whose data goes on elsewhere by itself need no lease", seed: 4, edits: []edit{{
 		"agent/leader/volume/binding/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
 	}}},
+	{name: "the volumes of a Pod are replicated without a common freeze", edits: []edit{{
+		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",
+	}}},
+	{name: "a node's name is taken as proof that it has the data", edits: []edit{{
+		"agent/leader/volume/replica/inventory.go", "err != nil || has.Inventory == nil {", "BUG || err != nil || has.Inventory == nil {",
+	}}},
 	{name: "a failover tells that the copy is younger than it is", edits: []edit{{
 		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",
 	}}},

@@ -48,7 +48,7 @@ type account struct {
 // A saying is what the cluster has last said of a volume while it had a generation.
 type saying struct {
 	owner  string
-	there  bool                 // the owner is ready
+	there  bool                 // the owner is ready and has the data
 	copies map[string]time.Time // by node
 	move   storage.VolumeMove
 }
@@ -120,7 +120,7 @@ func (l *ledger) hear(store *state.Store) {
 // note takes what is said of one volume. It is called with mu held.
 func (l *ledger) note(full volumeWithState, ready map[string]bool) {
 	v := full.PersistentVolume
-	said := saying{owner: storage.VolumeNode(v), there: ready[storage.VolumeNode(v)], copies: map[string]time.Time{}}
+	said := saying{owner: storage.VolumeNode(v), there: ready[storage.VolumeNode(v)] && !full.state.Missing(), copies: map[string]time.Time{}}
 	for _, c := range full.state.Copies {
 		said.copies[c.Node] = c.At
 	}
@@ -210,7 +210,13 @@ func (m *Machine) writeData() {
 		if !strings.HasPrefix(spec.Sandbox.Name, stateful+"-") || m.driver.Frozen(s.ID.Pod) {
 			continue
 		}
+		// Each write goes to all of the Pod's volumes at once, so they must be equally long.
+		length := int64(-1)
 		m.volumes.Write(s.ID.Pod, func(id string, generation int64, had volumetest.Data) int64 {
+			if length >= 0 && length != had.Len() {
+				m.cluster.fail("the volumes of pod %s are from different times: they have %d and %d writes", spec.Sandbox.Name, length, had.Len())
+			}
+			length = had.Len()
 			number, wrong := m.cluster.data.write(m.Name, spec.Sandbox.Name+" "+s.ID.Pod, id, generation, had)
 			if wrong != "" {
 				m.cluster.fail("%s", wrong)

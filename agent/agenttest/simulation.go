@@ -49,6 +49,7 @@ func fullScenario(seed uint64) scenario {
 		},
 		func(c *Cluster, r *rand.Rand, _ *users) { c.interrupt(r) },
 		func(c *Cluster, r *rand.Rand, _ *users) { c.failOver(r) },
+		func(c *Cluster, r *rand.Rand, _ *users) { c.withoutDrains(func() { c.reinstall(r) }) },
 	}}
 }
 
@@ -237,6 +238,7 @@ func (c *Cluster) recover(work *users) {
 	c.askForStateful(9) // whatever was asked for last may be bad
 	c.converges("the replicas fit the load", c.scaledSettled)
 	c.converges("all is well", c.settled)
+	c.converges("status is truthful", c.statusIsTruthful)
 	c.converges("the CronJobs have run", c.cronSettled)
 	c.converges("no bad version runs", c.onlyGood)
 	c.converges("the watcher has every change", func() string { return c.watchSettled(work.watched) })

@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
-// stateful is a StatefulSet whose Pods have data of their own, while people scale it, roll out
+// stateful is a StatefulSet whose Pods have two claims each, while people scale it, roll out
 // versions and delete Pods.
 const (
 	stateful     = "stateful"
@@ -35,9 +35,11 @@ func (c *Cluster) statefulManifest(replicas, version int, good bool) []byte {
 	if c.itself {
 		onLoss = fmt.Sprintf("copy-after=%s", goneAfter)
 	}
-	return []byte(manifest + `        volumeMounts: [{name: data, mountPath: /data}]
+	return []byte(manifest + `        volumeMounts: [{name: data, mountPath: /data}, {name: wal, mountPath: /wal}]
   volumeClaimTemplates:
   - metadata: {name: data, annotations: {skein.dev/on-node-loss: ` + onLoss + `}}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+  - metadata: {name: wal, annotations: {skein.dev/on-node-loss: ` + onLoss + `}}
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 `)
 }
@@ -81,7 +83,7 @@ func (u *users) tend(ctx context.Context, random *rand.Rand, number int) {
 	}
 }
 
-// A mount is the volume that a Pod has, and where.
+// A mount is the volume that a Pod has mounted last, and where.
 type mount struct {
 	machine, volume string
 	generation      int64

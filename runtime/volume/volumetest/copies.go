@@ -14,7 +14,7 @@ import (
 const (
 	writeBytes = 400 << 10 // that each write is said to have
 	copyRate   = 100 << 20 // bytes a second that a copy goes with
-	readTime   = 20 * time.Millisecond
+	readTime   = 60 * time.Millisecond
 )
 
 // A Replicator makes and takes the copies of a machine for one agent.

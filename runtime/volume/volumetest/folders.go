@@ -82,6 +82,13 @@ func (f *Folders) Has(id string) (Data, int64) {
 	return nil, 0
 }
 
+// Holds reports whether the disk has a volume, or a replica of it.
+func (f *Folders) Holds(id string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.own[id] != nil || f.copies[id] != nil || f.bin[id] != nil
+}
+
 // Persistent mounts a volume as package volume does: what is here with the generation asked for,
 // or the copy that goes on as it, or a new one if it may be made.
 func (f *Folders) Persistent(ctx context.Context, pod, container string, number int, p volume.Persistent, sub string) (string, error) {

@@ -1,0 +1,93 @@
+package agenttest
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/agent/dataplane/dataplanetest"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/consensustest"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/container/containertest"
+	"github.com/skein-dev/skein/runtime/volume/volumetest"
+)
+
+// reinstall brings a machine back under its old name without its volumes and replicas: either with
+// a new disk for volumes, or removed and installed from scratch. Status must report each volume
+// that it owned, and the failover that status suggests must work.
+func (c *Cluster) reinstall(random *rand.Rand) {
+	// The first machine is started with --init, so it would form a new cluster.
+	candidates := slices.DeleteFunc(c.present()[1:], func(m *Machine) bool { return m == c.leader() || len(c.volumesOf(m)) == 0 })
+	if len(candidates) == 0 || len(c.present()) < len(c.machines) {
+		return
+	}
+	m, fromScratch := candidates[random.IntN(len(candidates))], random.IntN(2) == 0
+	c.uncordonAll()
+	c.PowerOff(m)
+	c.within(30*time.Second, m.Name+" is lost", func() string {
+		if slices.Contains(c.readyNodes(), m.Name) {
+			return "it is ready"
+		}
+		return ""
+	})
+	owned := slices.DeleteFunc(allVolumes(c.stores.best()), func(v volumeWithState) bool { return storage.VolumeNode(v.PersistentVolume) != m.Name })
+	if len(owned) == len(c.volumesOf(m)) { // otherwise data would be lost for good
+		c.trace.add("FATE", "erase the volumes of %s; from scratch: %t", m.Name, fromScratch)
+		m.volumes = volumetest.NewFolders(m.now, c.data.sealed)
+		if fromScratch {
+			c.removeNode(m)
+			m.table, m.driver, m.disk = new(dataplanetest.Table), containertest.New(program), consensustest.NewDisk(random.Uint64())
+			m.dir = filepath.Join(filepath.Dir(m.dir), fmt.Sprintf("%s-new-%d", m.Name, len(m.past)))
+			m.driver.SetClock(m.now)
+		}
+	}
+	c.Start(m)
+	c.well(m)
+	c.within(20*time.Second, "status reports what "+m.Name+" has lost", c.statusIsTruthful)
+	for _, v := range c.volumesOf(m) {
+		if !m.volumes.Holds(v.Name) {
+			c.declareOff(m, v)
+		}
+	}
+}
+
+func (c *Cluster) removeNode(m *Machine) {
+	c.within(time.Minute, m.Name+" is removed", func() string {
+		p := c.person(52, c.machines[0])
+		defer p.close()
+		ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+		defer cancel()
+		return text(errOf(p.RemoveNode(ctx, &skeinv1.RemoveNodeRequest{Node: m.Name, Volumes: true})))
+	})
+}
+
+// statusIsTruthful returns "" if every replica that the cluster lists exists, and status names
+// every volume whose owner does not have it. All machines must be running.
+func (c *Cluster) statusIsTruthful() string {
+	p := c.person(53, c.machines[0])
+	defer p.close()
+	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	defer cancel()
+	res, err := p.Status(ctx, &skeinv1.StatusRequest{})
+	if err != nil {
+		return err.Error()
+	}
+	for _, v := range allVolumes(c.stores.best()) {
+		claim, owner := v.Spec.ClaimRef.Name, c.machine(storage.VolumeNode(v.PersistentVolume))
+		for _, replica := range v.state.Copies {
+			if !replica.At.IsZero() && !c.machine(replica.Node).volumes.Holds(v.Name) {
+				return fmt.Sprintf("%s is listed with a replica on %s, which has none", claim, replica.Node)
+			}
+		}
+		lost := v.Annotations[storage.AnnotationVolumeNew] == "" && !owner.volumes.Holds(v.Name)
+		if lost && (strings.Contains(res.GetText(), statusHealthy) || !strings.Contains(res.GetText(), "persistentvolumeclaim/"+claim+" has no data")) {
+			return fmt.Sprintf("%s does not have %s, and status says:\n%s", owner.Name, claim, res.GetText())
+		}
+	}
+	return ""
+}
