@@ -125,7 +125,7 @@ func (s *Store) planApply(set *applySet) error {
 		return err
 	}
 	for i := range set.out.Objects {
-		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.warnMetalLB, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass, s.warnTwoWriters} {
+		for _, tell := range []func(*applySet, int) ([]string, error){s.tellScaling, s.tellOldData, s.tellStorage, s.tellImageFiles, s.tellCreated, s.tellPods, s.tellLimits, s.tellChanged, s.tellClash, s.tellOpen, s.warnMetalLB, s.tellStated, s.tellAccess, s.tellRestart, s.tellDefaultClass, s.warnTwoWriters, s.warnChanged} {
 			told, err := tell(set, i)
 			if err != nil {
 				return err

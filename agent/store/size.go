@@ -2,6 +2,7 @@ package store
 
 import (
 	"encoding/json"
+	"fmt"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
@@ -10,14 +11,17 @@ import (
 
 // Limits on the JSON of a spec, in bytes.
 const (
-	// maxWorkloadSpec lets one step of a rollout fit into a transaction. A step can write the
-	// template seven times: the workload, three Revisions and three Pods.
-	maxWorkloadSpec = consensus.MaxTxnBytes / 8
+	// maxWorkloadSpec lets the first step of a workload fit into a transaction. That step writes the
+	// template three times: in the workload, a Revision and a Pod.
+	maxWorkloadSpec = consensus.MaxTxnBytes * 5 / 16
+	// safeWorkloadSpec lets every step of an update fit, which can write the template seven times:
+	// in the workload, three Revisions and three Pods.
+	safeWorkloadSpec = consensus.MaxTxnBytes / 8
 	// maxPodSpec leaves room for the status, and for other Pods in the same transaction.
 	maxPodSpec = consensus.MaxTxnBytes / 2
 )
 
-// checkSize rejects a workload that is too large to roll out. before is nil for a new object. An
+// checkSize rejects a workload that is too large to start. before is nil for a new object. An
 // oversized workload from an earlier release can still be changed if its template does not grow.
 func checkSize(obj object.Object, before *state.Row) error {
 	template, ok := object.PodTemplateOf(obj)
@@ -40,6 +44,20 @@ func checkSize(obj object.Object, before *state.Row) error {
 	return in("spec", errorf(Invalid, "move large values into a ConfigMap or Secret and mount it",
 		"%s %q is too large: its spec is %d KiB as JSON, and the limit is %d KiB; nothing was changed",
 		kind.Singular, obj.GetName(), (len(spec)+1023)>>10, limit>>10))
+}
+
+// warnSize warns about a workload that can start, but may be too large to update.
+func warnSize(obj object.Object) []string {
+	if template, ok := object.PodTemplateOf(obj); !ok || template.Path == "" {
+		return nil
+	}
+	kind := object.KindOf(obj)
+	spec, err := json.Marshal(kind.Spec(obj))
+	if err != nil || len(spec) <= safeWorkloadSpec {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s/%s: its spec is %d KiB as JSON, and above %d KiB an update may not complete; move large values into a ConfigMap or Secret",
+		kind.Singular, obj.GetName(), (len(spec)+1023)>>10, safeWorkloadSpec>>10)}
 }
 
 func templateGrows(next object.PodTemplate, before *state.Row) (bool, error) {

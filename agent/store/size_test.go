@@ -23,24 +23,27 @@ func TestOversizedWorkloadsAreRejected(t *testing.T) {
 		return fmt.Sprintf("# YAML\n{apiVersion: %s, kind: %s, metadata: {name: a}, spec: {%s}}", version, kind, spec)
 	}
 	for _, kind := range []string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "Job", "CronJob"} {
-		_, err := newStore().Apply(t.Context(), Writer{}, manifests(t, workload(kind, 512<<10)), ApplyOptions{})
-		if refused := new(Error); !errors.As(err, &refused) || refused.Reason != Invalid || !strings.Contains(err.Error(), "the limit is 512 KiB") {
+		_, err := newStore().Apply(t.Context(), Writer{}, manifests(t, workload(kind, 1280<<10)), ApplyOptions{})
+		if refused := new(Error); !errors.As(err, &refused) || refused.Reason != Invalid || !strings.Contains(err.Error(), "the limit is 1280 KiB") {
 			t.Errorf("%s: got %v, want an error that names the limit", kind, err)
 		}
 	}
 	s := newStore()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, workload("DaemonSet", 510<<10)), ApplyOptions{}); err != nil {
-		t.Errorf("below the limit: %v", err)
+	for size, warnings := range map[int]int{510 << 10: 0, 1270 << 10: 1} {
+		done, err := newStore().Apply(t.Context(), Writer{}, manifests(t, workload("DaemonSet", size)), ApplyOptions{})
+		if err != nil || strings.Count(strings.Join(done.Results[0].Warnings, ""), "an update may not complete") != warnings {
+			t.Errorf("%d bytes: got error %v, want %d warnings", size, err, warnings)
+		}
 	}
 
-	old := manifests(t, workload("Deployment", 600<<10))[0].Object // stored by an earlier release
+	old := manifests(t, workload("Deployment", 1300<<10))[0].Object // stored by an earlier release
 	old.SetUID("old")
 	put(t, s, old, 0)
-	scaled := strings.Replace(workload("Deployment", 600<<10), "selector:", "replicas: 10, selector:", 1)
+	scaled := strings.Replace(workload("Deployment", 1300<<10), "selector:", "replicas: 10, selector:", 1)
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, scaled), ApplyOptions{}); err != nil {
 		t.Errorf("scaling an oversized Deployment: %v", err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, workload("Deployment", 601<<10)), ApplyOptions{}); err == nil {
+	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, workload("Deployment", 1301<<10)), ApplyOptions{}); err == nil {
 		t.Error("an oversized Deployment may grow")
 	}
 }

@@ -71,7 +71,11 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err != nil {
 			return nil, err
 		}
-		out.Warnings = slices.Concat(out.Warnings, old, ofKind, defaults, writers)
+		unleased, err := s.warnUnleased(next)
+		if err != nil {
+			return nil, err
+		}
+		out.Warnings = slices.Concat(out.Warnings, old, ofKind, defaults, writers, unleased)
 		if template, makes := object.PodTemplateOf(next); makes && template.Path != "" {
 			wait, err := s.podsWait(next, nil)
 			if err != nil {
@@ -80,7 +84,7 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 			out.Warnings = append(out.Warnings, wait...)
 		}
 		if next.GetGeneration() != was.GetGeneration() {
-			out.Warnings = append(out.Warnings, ineffective(next, s.nodeLabels())...)
+			out.Warnings = append(out.Warnings, slices.Concat(ineffective(next, s.nodeLabels()), warnSize(next))...)
 		}
 		read = map[state.Key]bool{row.Key: !object.SameContent(was, next)}
 		if read[row.Key] {

@@ -1,0 +1,50 @@
+package store
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+// warnChanged returns the warnings about a changed object of a set that need nothing else of it.
+func (s *Store) warnChanged(set *applySet, i int) ([]string, error) {
+	if set.out.Results[i].Action == manifest.Unchanged {
+		return nil, nil
+	}
+	unleased, err := s.warnUnleased(set.out.Objects[i])
+	return append(unleased, warnSize(set.out.Objects[i])...), err
+}
+
+// warnUnleased warns if a claim asks for automatic failover while a Pod uses it without a lease.
+// A Pod gets its lease when it is scheduled, and without one it may keep writing on a lost node.
+func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
+	claim, ok := obj.(*corev1.PersistentVolumeClaim)
+	if !ok {
+		return nil, nil
+	}
+	if _, automatic := storage.CopyAfter(claim); !automatic {
+		return nil, nil
+	}
+	for _, row := range s.state().List(object.KindPod, claim.Namespace, "") {
+		pod, err := object.Decode[corev1.Pod](row)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := core.PodVolumeOf(pod, claim.Name); err != nil || core.PodFinished(pod) || core.HasLeasedVolume(pod.Annotations) {
+			continue
+		}
+		restart := fmt.Sprintf("restart it with \"skein delete pod %s%s\"", pod.Name, option(pod.Namespace))
+		if metav1.GetControllerOfNoCopy(pod) == nil {
+			restart = "delete pod " + pod.Name + " and apply it again"
+		}
+		return []string{fmt.Sprintf("persistentvolumeclaim/%s: %s takes effect only after the Pods that use the claim are restarted; %s",
+			claim.Name, storage.AnnotationOnNodeLoss, restart)}, nil
+	}
+	return nil, nil
+}

@@ -1,0 +1,31 @@
+package store
+
+import (
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/core"
+)
+
+func TestCopyAfterWarnsAboutPodsWithoutALease(t *testing.T) {
+	t.Parallel()
+	for _, leased := range []bool{false, true} {
+		s := newStore()
+		pod := &corev1.Pod{}
+		pod.Namespace, pod.Name, pod.UID = "default", "db", "db"
+		if err := core.SetPodVolumes(pod, map[string]core.PodVolume{"data": {ID: "v1", Leased: leased}}); err != nil {
+			t.Fatal(err)
+		}
+		put(t, s, pod, 0)
+		claim := strings.Replace(ask, "name: data", "name: data, annotations: {skein.dev/on-node-loss: copy-after=5m}", 1)
+		done, err := s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(done.Results[0].Warnings, "\n"); strings.Contains(got, "restarted") == leased {
+			t.Errorf("leased %t: got warnings %q", leased, got)
+		}
+	}
+}
