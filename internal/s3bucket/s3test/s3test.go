@@ -1,0 +1,114 @@
+// Package s3test starts a real S3 server, SeaweedFS, on loopback. Only tests import it.
+package s3test
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+// The server accepts these credentials.
+const (
+	AccessKey = "key"
+	SecretKey = "secret"
+	Region    = "us-east-1"
+)
+
+// A Server is a running SeaweedFS.
+type Server struct {
+	URL    string
+	Client *minio.Client
+}
+
+// Start starts a server that stops when the test ends. The test fails if weed is not on PATH.
+func Start(t *testing.T) *Server {
+	t.Helper()
+	weed, err := exec.LookPath("weed")
+	if err != nil {
+		t.Fatalf("weed, from the conda-forge package seaweedfs, is required: %v", err)
+	}
+	dir := t.TempDir()
+	config := fmt.Sprintf(`{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"], "credentials": [{"accessKey": %q, "secretKey": %q}]}]}`, AccessKey, SecretKey)
+	if err := os.WriteFile(filepath.Join(dir, "s3.json"), []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	args := []string{
+		"server", "-dir=.", "-ip=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=64",
+		"-filer", "-filer.localSocket=filer.sock", "-s3", "-s3.localSocket=s3.sock", "-s3.config=s3.json", "-s3.port.iceberg=0",
+	}
+	ports := freePorts(t, 8)
+	for i, service := range []string{"s3", "master", "volume", "filer"} {
+		args = append(args, "-"+service+".port="+ports[2*i], "-"+service+".port.grpc="+ports[2*i+1])
+	}
+	var output strings.Builder
+	cmd := exec.CommandContext(t.Context(), weed, args...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &output, &output
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Wait() // the context has killed it
+		if log := output.String(); t.Failed() {
+			t.Logf("weed:\n%s", log[max(0, len(log)-3000):])
+		}
+	})
+	address := net.JoinHostPort("127.0.0.1", ports[0])
+	client, err := minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Region: Region, MaxRetries: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	for {
+		if _, err = client.ListBuckets(ctx); err == nil {
+			return &Server{URL: "http://" + address, Client: client}
+		}
+		select {
+		case <-ctx.Done():
+			t.Fatalf("weed did not start: %v", err)
+		case <-time.After(250 * time.Millisecond):
+		}
+	}
+}
+
+// CreateBucket creates a bucket without versioning.
+func (s *Server) CreateBucket(t *testing.T, name string) {
+	t.Helper()
+	if err := s.Client.MakeBucket(t.Context(), name, minio.MakeBucketOptions{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// CreateLockedBucket creates a bucket whose objects are retained for a day in governance mode.
+func (s *Server) CreateLockedBucket(t *testing.T, name string) {
+	t.Helper()
+	if err := s.Client.MakeBucket(t.Context(), name, minio.MakeBucketOptions{ObjectLocking: true}); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Client.SetObjectLockConfig(t.Context(), name, new(minio.Governance), new(uint(1)), new(minio.Days)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func freePorts(t *testing.T, n int) (ports []string) {
+	t.Helper()
+	for range n {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		ports = append(ports, strconv.Itoa(l.Addr().(*net.TCPAddr).Port))
+	}
+	return ports
+}
