@@ -43,19 +43,29 @@ func (a *Agent) volumeBackups() backend.Backups {
 	return backups
 }
 
-// dueBackups has nodes make the backups that are due, for the leader.
+// dueBackups runs the backups and verifications that the leader schedules.
 type dueBackups struct{ agent *Agent }
 
 func (d dueBackups) RunBackup(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	out, err := d.agent.api.StoreVolume(ctx, node, req)
+	return out, d.describe(ctx, err)
+}
+
+func (d dueBackups) VerifyBackup(ctx context.Context, namespace, claim string) (*skeinv1.VerifyBackupResponse, error) {
+	out, err := d.agent.api.VerifyClaim(ctx, &skeinv1.VerifyBackupStart{Namespace: namespace, Claim: claim})
+	return out, d.describe(ctx, err)
+}
+
+// describe turns an error into a message for users that includes its hint.
+func (d dueBackups) describe(ctx context.Context, err error) error {
 	if err == nil {
-		return out, nil
+		return nil
 	}
 	text := d.agent.api.ErrorText(ctx, err)
 	if remedy := d.remedy(ctx, err); remedy != "" {
 		text += "; " + remedy
 	}
-	return nil, errors.New(text)
+	return errors.New(text)
 }
 
 // remedy is what this node, or the other, says to do about an error.
@@ -190,6 +200,14 @@ func (noBackups) Fill(context.Context, *skeinv1.FillVolumeStart, []io.Reader) (*
 }
 
 func (noBackups) Store(context.Context, *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	return nil, errNoBackups
+}
+
+func (noBackups) Verify(context.Context, *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error) {
+	return nil, errNoBackups
+}
+
+func (noBackups) VerifyArchives(context.Context, []io.Reader) (*skeinv1.VerifyBackupResponse, error) {
 	return nil, errNoBackups
 }
 

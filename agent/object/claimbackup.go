@@ -17,24 +17,6 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// BackupPlanOf returns when the data of a claim is backed up, and where to; nil if nobody said. A
-// claim that is gone has what its namespace says.
-func BackupPlanOf(store *state.Store, namespace, claim string) (*backup.Plan, error) {
-	var sets [2]map[string]string
-	for i, key := range []state.Key{{Kind: KindPersistentVolumeClaim, Namespace: namespace, Name: claim}, {Kind: KindNamespace, Name: namespace}} {
-		row, there := store.Get(key)
-		if !there {
-			continue
-		}
-		obj, err := DecodeAny(row)
-		if err != nil {
-			return nil, err
-		}
-		sets[i] = obj.GetAnnotations()
-	}
-	return backup.PlanOf(sets[0], sets[1])
-}
-
 // BackupTarget returns where the backups of a claim are, with what opens it.
 func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespace, claim string) (*skeinv1.BackupTarget, error) {
 	row, there := store.Get(state.Key{Kind: KindSecret, Namespace: namespace, Name: plan.Secret})

@@ -45,6 +45,9 @@ func volumeSettingsFormat(sets ...map[string]string) (format uint32, because str
 		if text := set[backup.AnnotationSchedule]; backup.UsesExtendedSyntax(text) {
 			return backup.FormatExtendedSyntax, fmt.Sprintf("the backup schedule %q", text)
 		}
+		if _, given := set[backup.AnnotationVerify]; given {
+			return backup.FormatVerify, "the annotation " + backup.AnnotationVerify
+		}
 	}
 	for _, set := range sets {
 		for _, key := range []string{storage.AnnotationImageFiles, networking.AnnotationNames} {

@@ -15,6 +15,10 @@ type Backups interface {
 	Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error)
 	// Store makes a backup in a bucket.
 	Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error)
+	// Verify tests a backup in a bucket, using scratch space on this node.
+	Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error)
+	// VerifyArchives tests archives that are read one after the other.
+	VerifyArchives(ctx context.Context, archives []io.Reader) (*skeinv1.VerifyBackupResponse, error)
 	// List lists what is in a bucket. Any machine can.
 	List(ctx context.Context, target *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error)
 }

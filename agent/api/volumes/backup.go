@@ -1,11 +1,9 @@
 package volumes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
-	"time"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
@@ -131,72 +129,3 @@ func (s *Server) target(namespace, name string) (*skeinv1.BackupTarget, *backup.
 	}
 	return t, plan, nil
 }
-
-// RunBackup makes a backup in the bucket of the claim.
-func (b *backups) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
-	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
-	ns := backend.NamespaceOr(req.GetNamespace())
-	src, volume, err := b.toSave(ns, req.GetClaim())
-	if err != nil {
-		return nil, err
-	}
-	node := storage.VolumeNode(volume)
-	if err := b.there(node, req.GetClaim()); err != nil {
-		return nil, err
-	}
-	target, plan, err := b.target(ns, req.GetClaim())
-	if err != nil {
-		return nil, err
-	}
-	made := make(chan *skeinv1.StoreVolumeResponse, 1)
-	if err := b.whileDiskAnswers(ctx, volume, backupBears, func(ctx context.Context, _ *gate) error {
-		out, err := b.StoreVolume(ctx, node, &skeinv1.StoreVolumeRequest{
-			Source: src, Target: target, Id: backup.ID(b.Cfg.Now()), Full: req.GetFull(), KeepMs: plan.Keep.Milliseconds(),
-		})
-		made <- out
-		return err
-	}); err != nil {
-		return nil, err
-	}
-	out := <-made
-	return &skeinv1.RunBackupResponse{Backup: out.GetBackup(), Notices: out.GetNotices()}, nil
-}
-
-// StoreVolume has a node make a backup of one of its volumes in a bucket.
-func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
-	if t := req.GetTarget(); t != nil {
-		t.Identity = "" // to encrypt for recipients takes no secret key, and the node needs to read no older backup
-	}
-	if node == s.Cfg.Name {
-		out, err := s.Cfg.Backups.Store(ctx, req)
-		return out, failed(err)
-	}
-	out, err := s.nodeBackups(node).StoreVolume(ctx, req)
-	if err != nil {
-		return nil, s.Unreachable(node, err)
-	}
-	return out, nil
-}
-
-// ListBackups lists what is in the bucket of a claim.
-func (b *backups) ListBackups(ctx context.Context, req *skeinv1.ListBackupsRequest) (*skeinv1.ListBackupsResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
-	target, plan, err := b.target(backend.NamespaceOr(req.GetNamespace()), req.GetClaim())
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, listPatience)
-	defer cancel()
-	list, err := b.Cfg.Backups.List(ctx, target)
-	if err != nil {
-		return nil, failed(err)
-	}
-	return &skeinv1.ListBackupsResponse{Backups: list, Target: "s3://" + cmp.Or(plan.Bucket+"/"+plan.Prefix, plan.Bucket)}, nil
-}
-
-// listPatience is how long a store may take to list the backups of one claim.
-const listPatience = 30 * time.Second

@@ -137,6 +137,7 @@ func infoOf(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo
 	if err != nil {
 		return nil, err
 	}
+	info.Backup = recorded.Backup.Info()
 	for _, c := range recorded.Copies {
 		one := &skeinv1.VolumeCopyInfo{Node: c.Node, Bytes: c.Bytes, Problem: c.Problem}
 		if !c.At.IsZero() {

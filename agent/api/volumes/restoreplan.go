@@ -155,7 +155,7 @@ func (s *Server) memberInBucket(ctx context.Context, namespace, claim, id string
 
 // findStored returns the backup with an ID, or nil if the bucket has none.
 func (s *Server) findStored(ctx context.Context, target *skeinv1.BackupTarget, id string) (*skeinv1.StoredBackup, error) {
-	ctx, cancel := context.WithTimeout(ctx, listPatience)
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	list, err := s.Cfg.Backups.List(ctx, target)
 	if i := slices.IndexFunc(list, func(b *skeinv1.StoredBackup) bool { return b.GetId() == id }); i >= 0 {

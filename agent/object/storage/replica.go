@@ -126,6 +126,7 @@ const AnnotationVolumeGeneration = "skein.dev/volume-generation"
 var VolumeFacts = []string{
 	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
 	AnnotationVolumeLeased, AnnotationVolumePods, AnnotationVolumeAsides, AnnotationVolumeFrom, AnnotationVolumeClaim, backup.AnnotationStatus,
+	backup.AnnotationLast, backup.AnnotationState,
 }
 
 // A VolumeCopy is the copy of a volume's data on another node.

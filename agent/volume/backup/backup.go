@@ -7,8 +7,13 @@
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-20T030000Z-full.tar.zst
 //	PREFIX/NAMESPACE/CLAIM/VOLUME/2026-12-21T030000Z-changes-of-2026-12-20T030000Z.tar.zst
 //
-// with .age at its end where a key was given. It counts once it was read back: then its sum is
-// beside it, for "sha256sum -c". Names say all that is needed to go on from a bucket alone.
+// with .age at its end if it is encrypted. Up to three small files have the same name and a suffix:
+//
+//	.json     the record: the time of the data, the size, the key and the other claims of the group
+//	.sha256   the checksum, for "sha256sum -c"; it is written last, and makes the backup count
+//	.damaged  why the archive failed a check
+//
+// A bucket alone has all that is needed to list, check and restore its backups.
 package backup
 
 import (
@@ -59,6 +64,7 @@ type Config struct {
 	Dir string
 	// Transport reaches buckets; nil: as this machine reaches others, and never itself.
 	Transport http.RoundTripper
+	Now       func() time.Time // nil: time.Now
 	Logger    *slog.Logger
 }
 
@@ -68,6 +74,7 @@ type Backups struct {
 	log *slog.Logger
 
 	transport http.RoundTripper
+	now       func() time.Time
 
 	mu   sync.Mutex
 	busy map[string]bool // volumes that are being stored
@@ -78,6 +85,9 @@ func New(cfg Config) *Backups {
 	b := &Backups{cfg: cfg, log: cfg.Logger.With("component", "volumebackup"), transport: cfg.Transport, busy: map[string]bool{}}
 	if b.transport == nil {
 		b.transport = s3bucket.RemoteTransport()
+	}
+	if b.now = cfg.Now; b.now == nil {
+		b.now = time.Now
 	}
 	return b
 }

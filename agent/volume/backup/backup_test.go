@@ -19,6 +19,7 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
+	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
 	"github.com/skein-dev/skein/runtime/volume/replication"
@@ -26,16 +27,23 @@ import (
 
 // A machine has volumes in a folder.
 type machine struct {
-	dir string
-	at  time.Time
+	dir     string
+	at      time.Time
+	room    int64 // for Fill
+	freezes int
 }
+
+// Now and Since make the machine the clock of the store.
+func (m *machine) Now() time.Time                  { return m.at }
+func (m *machine) Since(t time.Time) time.Duration { return m.at.Sub(t) }
 
 func (m *machine) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) error {
-	return m.moment(ctx, volumes[0].ID, func(ctx context.Context, one Moment) error { return use(ctx, []Moment{one}) })
-}
-
-func (m *machine) moment(ctx context.Context, id string, use func(context.Context, Moment) error) error {
-	return use(ctx, Moment{Dir: filepath.Join(m.dir, id), At: m.at})
+	m.freezes++
+	var moments []Moment
+	for _, v := range volumes {
+		moments = append(moments, Moment{Dir: filepath.Join(m.dir, v.ID), At: m.at})
+	}
+	return use(ctx, moments)
 }
 
 func (m *machine) Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error {
@@ -47,7 +55,7 @@ func (m *machine) Fill(id string, fill func(string, int64) error) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	err := fill(dir, 1<<30)
+	err := fill(dir, m.room)
 	if err != nil {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
@@ -85,14 +93,14 @@ type answer func(w http.ResponseWriter, r *http.Request, store http.Handler)
 
 func newWorld(t *testing.T) *world {
 	t.Helper()
-	w := &world{machine: &machine{dir: t.TempDir(), at: time.Now()}}
-	memory := s3mem.New()
+	w := &world{machine: &machine{dir: t.TempDir(), at: time.Now(), room: 1 << 30}}
+	memory := s3mem.New(s3mem.WithTimeSource(w.machine))
 	if err := memory.CreateBucket("kept"); err != nil {
 		t.Fatal(err)
 	}
 	store := gofakes3.New(memory, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()
 	server := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPut && !strings.HasSuffix(r.URL.Path, sumSuffix) {
+		if r.Method == http.MethodPut && strings.HasSuffix(strings.TrimSuffix(r.URL.Path, encrypted), packed) {
 			w.writes.Add(1)
 		}
 		if other, _ := w.answer.Load().(answer); other != nil {
@@ -102,7 +110,7 @@ func newWorld(t *testing.T) *world {
 		store.ServeHTTP(rw, r)
 	}))
 	t.Cleanup(server.Close)
-	w.backups = New(Config{Volumes: w, Transport: http.DefaultTransport, Dir: filepath.Join(t.TempDir(), "state"), Logger: slog.New(slog.DiscardHandler)})
+	w.backups = New(Config{Volumes: w, Now: w.Now, Transport: http.DefaultTransport, Dir: filepath.Join(t.TempDir(), "state"), Logger: slog.New(slog.DiscardHandler)})
 	w.target = &skeinv1.BackupTarget{Bucket: "kept", Prefix: "p/default/data/", Endpoint: server.URL, Region: "us-east-1", AccessKey: "key", SecretKey: "secret"}
 	w.write(t, "v1/f", "one")
 	w.write(t, "v1/large", strings.Repeat("0123456789abcdef", 1<<12))
@@ -110,6 +118,7 @@ func newWorld(t *testing.T) *world {
 }
 
 func (w *world) store(ctx context.Context, id string, full bool) (*skeinv1.StoreVolumeResponse, error) {
+	w.at = timeOf(id)
 	return w.backups.Store(ctx, &skeinv1.StoreVolumeRequest{
 		Source: &skeinv1.BackupSource{Volume: "v1", Claim: "default/data", Size: "1Gi"}, Target: w.target, Id: id, Full: full,
 	})
@@ -243,8 +252,11 @@ func TestABucketThatFailsIsToldAndTriedAgain(t *testing.T) {
 			w := newWorld(t)
 			w.answer.Store(answer(tt.answer))
 			_, err := w.store(t.Context(), first, false)
-			var told *StoreError
-			if !errors.As(err, &told) || !strings.Contains(told.Hint, tt.hint) || !strings.Contains(err.Error(), "s3://kept/p/default/data") || strings.Contains(err.Error(), "secret") {
+			hint := ""
+			if storeErr := (*s3bucket.Error)(nil); errors.As(err, &storeErr) {
+				hint = storeErr.Remedy()
+			}
+			if err == nil || !strings.Contains(hint, tt.hint) || !strings.Contains(err.Error(), "s3://kept/p/default/data") || strings.Contains(err.Error(), "secret") {
 				t.Errorf("told as %v", err)
 			}
 			w.answer.Store(answer(nil))
@@ -283,7 +295,10 @@ func TestAnArchiveForAPersonFillsAVolume(t *testing.T) {
 func TestRetentionKeepsWhatIsNeeded(t *testing.T) {
 	day := func(n int) time.Time { return time.Unix(0, 0).AddDate(0, 0, n) }
 	one := func(volume string, at, of int, checked bool) *stored {
-		s := &stored{name: name{id: nameOf(day(at))}, volume: volume, at: day(at), checked: checked}
+		s := &stored{name: name{id: nameOf(day(at))}, volume: volume, at: day(at), files: map[string]time.Time{archiveSuffix: day(at)}}
+		if checked {
+			s.files[sumSuffix] = day(at)
+		}
 		if of >= 0 {
 			s.base = nameOf(day(of))
 		}
@@ -297,7 +312,7 @@ func TestRetentionKeepsWhatIsNeeded(t *testing.T) {
 		one("v", 30, -1, false), one("v", 31, -1, true), one("v", 32, -1, false), // not read back: broken off, and perhaps being written
 	}
 	var gone []string
-	for _, s := range expired(list, 7*24*time.Hour) {
+	for _, s := range expiredInGroup([][]*stored{list}, 7*24*time.Hour) {
 		gone = append(gone, s.volume+s.id[5:10])
 	}
 	want := "old01-02 v01-11 v01-12 v01-22 v01-31"

@@ -1,105 +1,149 @@
 package backup
 
 import (
-	"cmp"
+	"bytes"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
+	"maps"
 	"path"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
-
+	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A bucket is what is there of one claim.
+// A bucket is one claim's directory in a bucket.
 type bucket struct {
 	target *skeinv1.BackupTarget
-	client *minio.Client
+	client *s3bucket.Bucket
 }
 
-// s3Tries is how often a request is made: the whole backup is tried again later.
-const s3Tries = 3
-
 func (b *Backups) open(t *skeinv1.BackupTarget) (*bucket, error) {
-	at, err := url.Parse(cmp.Or(t.GetEndpoint(), "https://s3.amazonaws.com"))
-	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || at.Path != "" && at.Path != "/" || at.User != nil {
-		return nil, errors.New("the endpoint of the bucket is no URL like https://s3.example.com")
-	}
-	client, err := minio.New(at.Host, &minio.Options{
-		Creds:  credentials.NewStaticV4(t.GetAccessKey(), t.GetSecretKey(), t.GetSessionToken()),
-		Secure: at.Scheme == "https", Region: t.GetRegion(), Transport: b.transport, MaxRetries: s3Tries,
+	client, err := s3bucket.Open(s3bucket.Config{
+		Endpoint: t.GetEndpoint(), Region: t.GetRegion(), Bucket: t.GetBucket(), Transport: b.transport,
+		AccessKey: t.GetAccessKey(), SecretKey: t.GetSecretKey(), SessionToken: t.GetSessionToken(),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("open the bucket: %w", err)
+		return nil, err
 	}
 	return &bucket{target: t, client: client}, nil
 }
 
-// A stored is a backup in a bucket.
+func (k *bucket) String() string {
+	return "s3://" + k.target.GetBucket() + "/" + strings.TrimSuffix(k.target.GetPrefix(), "/")
+}
+
+// A stored is a backup in a bucket: an archive and the small files next to it.
 type stored struct {
 	name
-	key     string
-	volume  string
-	size    int64
-	at      time.Time // by the clock of the store
-	checked bool      // it was read back
+	key    string // of the archive
+	volume string
+	size   int64     // of the archive
+	at     time.Time // by the store's clock
+	// files has the modification times of the backup's objects, by suffix.
+	files  map[string]time.Time
+	record *record // nil if it is not loaded, or if an older build wrote the backup
 }
+
+func (s *stored) has(suffix string) bool {
+	_, ok := s.files[suffix]
+	return ok
+}
+
+// committed reports whether the backup counts. The checksum is written last and removed first.
+func (s *stored) committed() bool { return s.has(sumSuffix) }
 
 func (s *stored) proto() *skeinv1.StoredBackup {
-	return &skeinv1.StoredBackup{Id: s.id, Base: s.base, MomentUnixMs: timeOf(s.id).UnixMilli(), Size: s.size, Volume: s.volume}
+	out := &skeinv1.StoredBackup{Id: s.id, Base: s.base, MomentUnixMs: timeOf(s.id).UnixMilli(), Size: s.size, Volume: s.volume}
+	if s.record != nil {
+		out.MomentUnixMs, out.Group = s.record.Moment.UnixMilli(), s.record.Group
+	}
+	return out
 }
 
-// list lists the backups of a claim, oldest first, of one volume or of all that it ever had.
-func (k *bucket) list(ctx context.Context, volume string) ([]*stored, error) {
-	prefix := k.target.GetPrefix()
-	if volume != "" {
-		prefix += volume + "/"
+// list returns the backups of all volumes that the claim has had, sorted by ID. It includes
+// backups that are not committed.
+func (k *bucket) list(ctx context.Context) ([]*stored, error) {
+	objects, err := k.client.List(ctx, k.target.GetPrefix())
+	if err != nil {
+		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx) // the listing ends with it
-	defer cancel()
-	var out []*stored
-	sums := map[string]bool{}
-	for o := range k.client.ListObjects(ctx, k.target.GetBucket(), minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
-		if o.Err != nil {
-			return nil, k.failed("list the backups", o.Err)
-		}
-		if of, is := strings.CutSuffix(o.Key, sumSuffix); is {
-			sums[of] = true
+	byKey := map[string]*stored{}
+	for _, o := range objects {
+		volume, n, suffix, ok := k.parseKey(o.Key)
+		if !ok {
 			continue
 		}
-		n, ok := parseName(path.Base(o.Key))
-		if in := strings.TrimPrefix(path.Dir(o.Key), k.target.GetPrefix()); ok && !strings.Contains(in, "/") {
-			out = append(out, &stored{name: n, key: o.Key, volume: in, size: o.Size, at: o.LastModified})
+		key := strings.TrimSuffix(o.Key, suffix)
+		s := byKey[key]
+		if s == nil {
+			s = &stored{name: n, key: key, volume: volume, at: o.Modified, files: map[string]time.Time{}}
+			byKey[key] = s
+		}
+		s.files[suffix] = o.Modified
+		if suffix == archiveSuffix {
+			s.size, s.at = o.Size, o.Modified
 		}
 	}
-	for _, s := range out {
-		s.checked = sums[s.key]
-	}
-	slices.SortFunc(out, func(a, b *stored) int { return strings.Compare(a.id, b.id) })
-	return out, nil
+	return slices.SortedFunc(maps.Values(byKey), func(a, b *stored) int {
+		return strings.Compare(a.id+a.key, b.id+b.key)
+	}), nil
 }
 
-// find returns a backup that was read back.
+// parseKey parses the key of any object of a backup. It returns false for other keys.
+func (k *bucket) parseKey(key string) (volume string, n name, suffix string, ok bool) {
+	rest, inDir := strings.CutPrefix(key, k.target.GetPrefix())
+	volume, file, _ := strings.Cut(rest, "/")
+	if ext := path.Ext(file); slices.Contains(suffixes, ext) {
+		suffix = ext
+	}
+	n, ok = parseName(strings.TrimSuffix(file, suffix))
+	return volume, n, suffix, ok && inDir
+}
+
+// find returns the committed backup with an ID, or nil.
 func find(list []*stored, id string) *stored {
 	for _, s := range list {
-		if s.id == id && s.checked {
+		if s.id == id && s.committed() {
 			return s
 		}
 	}
 	return nil
 }
 
-// read opens a backup: its archive, or the full one and that of the changes.
+// findFull returns the committed full backup of a volume with an ID, or nil.
+func findFull(list []*stored, volume, id string) *stored {
+	start, _ := slices.BinarySearchFunc(list, id, func(s *stored, id string) int { return strings.Compare(s.id, id) })
+	for _, s := range list[start:] {
+		if s.id != id {
+			break
+		}
+		if s.volume == volume && s.base == "" && s.committed() {
+			return s
+		}
+	}
+	return nil
+}
+
+// chainOf returns the archives that restore s, in order. The error is a *damageError.
+func chainOf(list []*stored, s *stored) ([]*stored, error) {
+	if s.base == "" {
+		return []*stored{s}, nil
+	}
+	full := findFull(list, s.volume, s.base)
+	if full == nil {
+		return nil, &damageError{backup: s, reason: "needs the full backup " + s.base + ", which is missing"}
+	}
+	return []*stored{full, s}, nil
+}
+
+// read opens the archives of a backup, decrypted. The caller must call end.
 func (k *bucket) read(ctx context.Context, id string) (archives []io.Reader, end func(), err error) {
-	list, err := k.list(ctx, "")
+	list, err := k.list(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -107,122 +151,47 @@ func (k *bucket) read(ctx context.Context, id string) (archives []io.Reader, end
 	if s == nil {
 		return nil, nil, fmt.Errorf("there is no backup %q in %s", id, k)
 	}
-	parts := []*stored{s}
-	if s.base != "" {
-		full := find(slices.DeleteFunc(slices.Clone(list), func(o *stored) bool { return o.volume != s.volume || o.base != "" }), s.base)
-		if full == nil {
-			return nil, nil, fmt.Errorf("%s has only what changed since %s, which is not in %s any more", id, s.base, k)
+	chain, err := chainOf(list, s)
+	if err != nil {
+		return nil, nil, err
+	}
+	downloads := k.download(ctx, chain)
+	return downloads.readers(), downloads.close, nil
+}
+
+// maxSmallFile limits the size of the files next to an archive.
+const maxSmallFile = 64 << 10
+
+func (k *bucket) readSmall(ctx context.Context, key string) ([]byte, error) {
+	r, err := k.client.Get(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.LimitReader(r, maxSmallFile))
+}
+
+// writeSmall writes one of the files next to the archive of s.
+func (k *bucket) writeSmall(ctx context.Context, s *stored, suffix string, data []byte) error {
+	s.files[suffix] = time.Time{} // it may exist even if the request fails
+	return k.client.Put(ctx, s.key+suffix, bytes.NewReader(data), 0)
+}
+
+// remove deletes the objects of a backup, starting with the one that makes it count.
+func (k *bucket) remove(ctx context.Context, s *stored) error {
+	for _, suffix := range suffixes {
+		if !s.has(suffix) {
+			continue
 		}
-		parts = []*stored{full, s}
-	}
-	var open []io.Closer
-	end = func() {
-		for _, o := range open {
-			_ = o.Close() // it was read
-		}
-	}
-	for _, p := range parts {
-		o, err := k.client.GetObject(ctx, k.target.GetBucket(), p.key, minio.GetObjectOptions{})
-		if err != nil {
-			end()
-			return nil, nil, k.failed("read the backup", err)
-		}
-		open = append(open, o)
-		archives = append(archives, &opening{of: p, k: k, from: o})
-	}
-	return archives, end, nil
-}
-
-// An opening is a file of a bucket that is decrypted if need be. Nothing is asked of the store
-// before it is read.
-type opening struct {
-	of   *stored
-	k    *bucket
-	from io.Reader
-	r    io.Reader
-}
-
-func (o *opening) Read(b []byte) (int, error) {
-	if o.r == nil {
-		o.r = o.from
-		if o.of.sealed {
-			r, err := decrypt(o.k.target, o.from)
-			if err != nil {
-				return 0, o.k.failed("read the backup", err)
-			}
-			o.r = r
-		}
-	}
-	n, err := o.r.Read(b)
-	if err != nil && !errors.Is(err, io.EOF) {
-		err = o.k.failed("read the backup", err)
-	}
-	return n, err
-}
-
-// How an upload of unknown length is cut: a store takes 10,000 parts, and each is in memory.
-const (
-	minPart  = 16 << 20
-	maxParts = 9000
-)
-
-// put stores a file of about that size, which is there whole or not at all.
-func (k *bucket) put(ctx context.Context, key string, r io.Reader, about int64) error {
-	_, err := k.client.PutObject(ctx, k.target.GetBucket(), key, r, -1, minio.PutObjectOptions{
-		ContentType: "application/zstd", PartSize: uint64(max(minPart, about/maxParts)), NumThreads: 1, //nolint:gosec // not negative
-	})
-	return k.failed("write the backup", err)
-}
-
-// check marks a backup as read back, with its sum.
-func (k *bucket) check(ctx context.Context, key string, sum []byte) error {
-	line := hex.EncodeToString(sum) + "  " + path.Base(key) + "\n"
-	_, err := k.client.PutObject(ctx, k.target.GetBucket(), key+sumSuffix, strings.NewReader(line), int64(len(line)), minio.PutObjectOptions{ContentType: "text/plain"})
-	return k.failed("write the sum of the backup", err)
-}
-
-// remove removes a backup: first what makes it count.
-func (k *bucket) remove(ctx context.Context, key string) error {
-	for _, name := range []string{key + sumSuffix, key} {
-		if err := k.client.RemoveObject(ctx, k.target.GetBucket(), name, minio.RemoveObjectOptions{}); err != nil {
-			return k.failed("remove a backup", err)
+		if err := k.client.Remove(ctx, s.key+suffix); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (k *bucket) String() string {
-	return "s3://" + k.target.GetBucket() + "/" + strings.TrimSuffix(k.target.GetPrefix(), "/")
-}
-
-// A StoreError is what came of a request to a bucket, with what to do about it.
-type StoreError struct {
-	Err  error
-	Hint string
-}
-
-func (e *StoreError) Error() string { return e.Err.Error() }
-
-// Remedy returns Hint.
-func (e *StoreError) Remedy() string { return e.Hint }
-
-// Unwrap returns Err.
-func (e *StoreError) Unwrap() error { return e.Err }
-
-var storeHints = map[string]string{
-	minio.AccessDenied:      "the access key needs to list, read, write and delete there",
-	"InvalidAccessKeyId":    "see AWS_ACCESS_KEY_ID in the Secret",
-	"SignatureDoesNotMatch": "see AWS_SECRET_ACCESS_KEY in the Secret",
-	minio.NoSuchBucket:      "make the bucket first, or see its name and AWS_ENDPOINT_URL",
-	"QuotaExceeded":         "make room there, or keep backups for fewer days with the annotation skein.dev/backup-keep",
-	"XMinioStorageFull":     "make room there, or keep backups for fewer days with the annotation skein.dev/backup-keep",
-}
-
-// failed says what was tried where. The text of the store is its own, the credentials are in
-// none.
-func (k *bucket) failed(what string, err error) error {
-	if already := (*StoreError)(nil); err == nil || errors.As(err, &already) {
-		return err
-	}
-	return &StoreError{Err: fmt.Errorf("%s in %s: %w", what, k, err), Hint: storeHints[minio.ToErrorResponse(err).Code]}
+// isStoreError reports whether err is a failed request, which says nothing about a backup.
+func isStoreError(err error) bool {
+	var storeErr *s3bucket.Error
+	return errors.As(err, &storeErr)
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -59,6 +60,31 @@ func recipients(t *skeinv1.BackupTarget) ([]age.Recipient, error) {
 		return nil, errors.New("a recipient for backups is no public key of age, which begins with age1")
 	}
 	return list, nil
+}
+
+// encrypt returns a writer that encrypts to w, and a function that flushes it.
+func encrypt(w io.Writer, to []age.Recipient) (io.Writer, func() error, error) {
+	if len(to) == 0 {
+		return w, func() error { return nil }, nil
+	}
+	sealed, err := age.Encrypt(w, to...)
+	if err != nil {
+		return nil, nil, fmt.Errorf("encrypt the backup: %w", err)
+	}
+	return sealed, sealed.Close, nil
+}
+
+// keyLabel identifies how a target encrypts the backup with an ID. All passphrases have the same
+// label, because a fast hash would make guessing cheap; checkBase decrypts a header instead.
+func keyLabel(t *skeinv1.BackupTarget, id string) string {
+	switch {
+	case t.GetPassphrase() != "":
+		return "passphrase"
+	case len(t.GetRecipients()) > 0:
+		keys := slices.Compact(slices.Sorted(slices.Values(t.GetRecipients())))
+		return fmt.Sprintf("recipients:%x", sha256.Sum256([]byte(id+"\n"+strings.Join(keys, "\n"))))
+	}
+	return ""
 }
 
 // ErrKey says that a backup does not open with the keys that are there.

@@ -17,8 +17,18 @@ const (
 	ofPart    = "-changes-of-"
 	packed    = ".tar.zst"
 	encrypted = ".age"
-	sumSuffix = ".sha256"
 )
+
+// The objects of a backup have the key of its archive, followed by one of these.
+const (
+	archiveSuffix = ""
+	sumSuffix     = ".sha256"
+	recordSuffix  = ".json"
+	damageSuffix  = ".damaged"
+)
+
+// suffixes is in the order of removal.
+var suffixes = []string{sumSuffix, archiveSuffix, recordSuffix, damageSuffix}
 
 // nameOf is the ID of the backup of a time.
 func nameOf(at time.Time) string { return at.UTC().Format(idLayout) }

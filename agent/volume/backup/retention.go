@@ -2,76 +2,119 @@ package backup
 
 import (
 	"context"
+	"errors"
+	"slices"
+	"strings"
 	"time"
 
-	"github.com/minio/minio-go/v7"
-
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/internal/s3bucket"
 )
 
-var getOptions = minio.GetObjectOptions{}
-
-// List lists the backups of a claim, newest first.
-func (b *Backups) List(ctx context.Context, target *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error) {
-	from, err := b.open(target)
-	if err != nil {
-		return nil, err
+// prune removes the expired backups of a group whose new backup is committed.
+func prune(ctx context.Context, members []*member, keep time.Duration) error {
+	if keep <= 0 {
+		return nil
 	}
-	list, err := from.list(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	var out []*skeinv1.StoredBackup
-	for i := len(list) - 1; i >= 0; i-- {
-		if list[i].checked {
-			out = append(out, list[i].proto())
+	var lists [][]*stored
+	dirOf := map[*stored]*bucket{}
+	for _, m := range members {
+		list, err := m.dir.list(ctx)
+		if err != nil {
+			return err
+		}
+		lists = append(lists, list)
+		for _, s := range list {
+			dirOf[s] = m.dir
 		}
 	}
-	return out, nil
-}
-
-// prune removes the backups of a claim that are kept no longer.
-func (k *bucket) prune(ctx context.Context, keep time.Duration) error {
-	list, err := k.list(ctx, "")
-	if err != nil || keep <= 0 {
-		return err
+	// Newest first, so that no backup outlives its base.
+	gone := expiredInGroup(lists, keep)
+	slices.SortStableFunc(gone, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
+	removed, locked := map[*stored]bool{}, map[string]bool{}
+	for _, s := range gone {
+		if locked[s.id] {
+			locked[s.base] = true
+			continue
+		}
+		err := dirOf[s].remove(ctx, s)
+		if errors.Is(err, s3bucket.ErrLocked) {
+			locked[s.id], locked[s.base] = true, true
+		} else if err != nil {
+			return err
+		}
+		removed[s] = err == nil
 	}
-	for _, s := range expired(list, keep) {
-		if err := k.remove(ctx, s.key); err != nil {
+	for i, m := range members {
+		kept := slices.DeleteFunc(lists[i], func(s *stored) bool { return removed[s] })
+		if err := m.dir.purge(ctx, kept, timeOf(m.backup.id).Add(-keep)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// expired picks what goes. Ages are those of the store's clock, and count from the newest backup:
-// a clock that jumps removes nothing. Each volume that the claim ever had keeps its last one, and
-// changes keep the full one that they need. What was never read back goes once there is a newer
-// one of its volume.
+// purge frees deleted versions of backups from before a time. A deleted backup that retention would
+// have kept stays recoverable.
+func (k *bucket) purge(ctx context.Context, kept []*stored, before time.Time) error {
+	needed := map[string]bool{}
+	for _, s := range kept {
+		if s.committed() {
+			needed[s.id], needed[s.base] = true, true
+		}
+	}
+	return k.client.Purge(ctx, k.target.GetPrefix(), func(key string) bool {
+		_, n, _, ok := k.parseKey(key)
+		return ok && timeOf(n.id).Before(before) && !needed[n.id]
+	})
+}
+
+// expiredInGroup returns the backups that can be removed from the directories of a group's claims.
+// An ID that one claim keeps is kept for all, with the full backups that it needs.
+func expiredInGroup(lists [][]*stored, keep time.Duration) []*stored {
+	var gone []*stored
+	isGone := map[*stored]bool{}
+	for _, list := range lists {
+		for _, s := range expired(list, keep) {
+			gone, isGone[s] = append(gone, s), true
+		}
+	}
+	// A base is older than its dependants, so one pass from the newest finds all.
+	all := slices.Concat(lists...)
+	slices.SortFunc(all, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
+	kept := map[string]bool{}
+	for _, s := range all {
+		kept[s.id] = kept[s.id] || s.committed() && !isGone[s]
+	}
+	for _, s := range all {
+		if s.committed() && kept[s.id] && s.base != "" {
+			kept[s.base] = true
+		}
+	}
+	return slices.DeleteFunc(gone, func(s *stored) bool { return s.committed() && kept[s.id] })
+}
+
+// expired returns the backups of one claim that are older than keep, ignoring that others may need
+// them as a base. Ages are by the store's clock and count from the newest backup, so a clock jump
+// removes nothing. Each volume keeps its last backup. An uncommitted backup expires once its volume
+// has a newer committed one.
 func expired(list []*stored, keep time.Duration) []*stored {
 	var newest time.Time
 	last := map[string]*stored{}
 	for _, s := range list {
-		if s.checked && s.at.After(newest) {
+		if !s.committed() || !s.has(archiveSuffix) {
+			continue
+		}
+		if s.at.After(newest) {
 			newest = s.at
 		}
-		if s.checked && (last[s.volume] == nil || s.at.After(last[s.volume].at)) {
+		if last[s.volume] == nil || !s.at.Before(last[s.volume].at) {
 			last[s.volume] = s
-		}
-	}
-	stays := func(s *stored) bool {
-		return s.checked && (s == last[s.volume] || newest.Sub(s.at) <= keep)
-	}
-	needed := map[[2]string]bool{}
-	for _, s := range list {
-		if s.base != "" && stays(s) {
-			needed[[2]string{s.volume, s.base}] = true
 		}
 	}
 	var out []*stored
 	for _, s := range list {
-		half := !s.checked && last[s.volume] != nil && last[s.volume].at.After(s.at)
-		if half || s.checked && !stays(s) && (s.base != "" || !needed[[2]string{s.volume, s.id}]) {
+		abandoned := !s.committed() && last[s.volume] != nil && last[s.volume].at.After(s.at)
+		if abandoned || s.committed() && s != last[s.volume] && newest.Sub(s.at) > keep {
 			out = append(out, s)
 		}
 	}

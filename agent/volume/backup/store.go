@@ -1,231 +1,233 @@
 package backup
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"filippo.io/age"
 
-	"github.com/skein-dev/skein/internal/atomicfile"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
+	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// fullEvery is how long changes are made against the same full backup.
-const fullEvery = 7 * 24 * time.Hour
+const (
+	// staleUpload is the age from which an unfinished upload of another volume of the claim is
+	// aborted. A cluster that was restored from a backup may share the directory.
+	staleUpload = 24 * time.Hour
+	// discardTimeout limits the cleanup after a failed backup. Retention removes the rest.
+	discardTimeout = 15 * time.Second
+	// recentBackups is how many backups are searched for the one that a repeated request created.
+	recentBackups = 4
+)
 
-// Store makes a backup in a bucket and reads it back. One with the same ID that is there already
-// is not made again, so that asking twice does no harm.
+// A member is one volume of a backup in progress.
+type member struct {
+	src        *skeinv1.BackupSource
+	dir        *bucket
+	recipients []age.Recipient
+	list       []*stored      // before this backup
+	base       *archive.Index // nil for a full backup
+	backup     *stored        // set when the upload starts
+	index      *archive.Index // of backup
+	response   *skeinv1.StoreVolumeResponse
+}
+
+func (m *member) notice(text string) { m.response.Notices = append(m.response.Notices, text) }
+
+// Store backs up a volume and the others of its group from one freeze, and reads the archives back.
+// No backup counts until all are stored. A repeated request returns the existing backup.
 func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
-	src := req.GetSource()
-	if !isID(req.GetId()) || !filepath.IsLocal(src.GetVolume()) || filepath.Base(src.GetVolume()) != src.GetVolume() {
-		return nil, fmt.Errorf("%q of %q is no ID of a backup", req.GetId(), src.GetVolume())
+	if !isID(req.GetId()) {
+		return nil, fmt.Errorf("invalid backup ID %q", req.GetId())
 	}
-	release, err := b.take(src.GetVolume())
-	if err != nil {
-		return nil, err
+	var members []*member
+	for _, r := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
+		volume := r.GetSource().GetVolume()
+		if !filepath.IsLocal(volume) || filepath.Base(volume) != volume {
+			return nil, fmt.Errorf("invalid volume ID %q", volume)
+		}
+		release, err := b.take(volume)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+		m, err := b.prepare(ctx, r)
+		if err != nil {
+			return nil, err
+		}
+		members = append(members, m)
 	}
-	defer release()
-	to, err := b.open(req.GetTarget())
-	if err != nil {
-		return nil, err
-	}
-	list, err := to.list(ctx, src.GetVolume())
-	if err != nil {
-		return nil, err
-	}
-	if done := find(list, req.GetId()); done != nil {
-		return &skeinv1.StoreVolumeResponse{Backup: done.proto()}, nil
-	}
-	r := &run{Backups: b, to: to, src: src, id: req.GetId()}
-	if !req.GetFull() {
-		r.base = b.base(src.GetVolume(), list, req.GetId())
-	}
-	var made *stored
-	err = b.cfg.Volumes.Moment(ctx, members(src), func(ctx context.Context, m []Moment) (err error) {
-		made, err = r.make(ctx, m[0])
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("back up volume %s: %w", src.GetVolume(), err)
-	}
-	b.log.Info("volume backed up", "volume", src.GetVolume(), "claim", src.GetClaim(), "to", to.String(), "id", made.id, "base", made.base, "bytes", made.size)
-	out := &skeinv1.StoreVolumeResponse{Backup: made.proto(), Notices: r.notices}
-	if err := to.prune(ctx, time.Duration(req.GetKeepMs())*time.Millisecond); err != nil {
-		out.Notices = append(out.Notices, "older backups stay: "+err.Error())
-	}
-	return out, nil
-}
-
-// A run is one backup that is being made.
-type run struct {
-	*Backups
-	to      *bucket
-	src     *skeinv1.BackupSource
-	id      string
-	base    *archive.Index // nil: all is saved
-	notices []string
-}
-
-// make writes the archive to the bucket, reads it back, and makes it count.
-func (r *run) make(ctx context.Context, m Moment) (*stored, error) {
-	to, err := recipients(r.to.target)
-	if err != nil {
-		return nil, err
-	}
-	out := &stored{name: name{id: r.id, sealed: len(to) > 0}, volume: r.src.GetVolume()}
-	if r.base != nil {
-		out.base = r.base.ID
-	}
-	out.key = r.to.target.GetPrefix() + out.volume + "/" + out.String()
-	var seen *witness
-	if out.sealed {
-		seen = &witness{Recipient: to[0]}
-		to[0] = seen
-	}
-	var index *archive.Index
-	hash, count := sha256.New(), &counter{}
-	reader, writer := io.Pipe()
-	written := make(chan error, 1)
-	go func() {
-		err := func() error {
-			w, end, err := encrypt(io.MultiWriter(writer, hash, count), to)
-			if err != nil {
-				return err
-			}
-			var res *archive.Result
-			res, index, err = archive.Write(ctx, w, m.Dir, about(r.src, r.id, m.At), r.base)
-			if err != nil {
-				return err
-			}
-			r.notices = res.Notices
-			return end()
-		}()
-		_ = writer.CloseWithError(err) // always nil
-		written <- err
-	}()
-	err = r.to.put(ctx, out.key, reader, m.Bytes)
-	_ = reader.CloseWithError(cmp.Or(err, io.ErrClosedPipe)) // always nil
-	if werr := <-written; werr != nil && (err == nil || !errors.Is(werr, err)) {
-		err = werr
+	exists, err := resume(ctx, members, req)
+	if err == nil && !exists {
+		err = b.create(ctx, members, req)
 	}
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("back up volume %s: %w", req.GetSource().GetVolume(), err)
 	}
-	out.size = count.n
-	if err := r.to.readBack(ctx, out, seen, hash.Sum(nil)); err != nil {
-		return nil, errors.Join(err, r.to.remove(context.WithoutCancel(ctx), out.key))
-	}
-	if err := r.to.check(ctx, out.key, hash.Sum(nil)); err != nil {
-		return nil, err
-	}
-	if r.base == nil {
-		return out, r.keepIndex(r.src.GetVolume(), index)
-	}
-	return out, nil
-}
-
-// encrypt returns where to write what is encrypted on its way to w, and how to end it.
-func encrypt(w io.Writer, to []age.Recipient) (io.Writer, func() error, error) {
-	if len(to) == 0 {
-		return w, func() error { return nil }, nil
-	}
-	sealed, err := age.Encrypt(w, to...)
-	if err != nil {
-		return nil, nil, fmt.Errorf("encrypt the backup: %w", err)
-	}
-	return sealed, sealed.Close, nil
-}
-
-type counter struct{ n int64 }
-
-func (c *counter) Write(b []byte) (int, error) {
-	c.n += int64(len(b))
-	return len(b), nil
-}
-
-// readBack reads a backup out of the bucket and compares all that it holds.
-func (k *bucket) readBack(ctx context.Context, s *stored, seen *witness, want []byte) error {
-	o, err := k.client.GetObject(ctx, k.target.GetBucket(), s.key, getOptions)
-	if err != nil {
-		return k.failed("read the backup back", err)
-	}
-	defer func() { _ = o.Close() }() // it was read
-	hash := sha256.New()
-	whole := io.TeeReader(o, hash)
-	plain := whole
-	if seen != nil {
-		if plain, err = age.Decrypt(whole, age.NewInjectedFileKeyIdentity(seen.key)); err != nil {
-			return k.failed("read the backup back", err)
+	out := members[0].response
+	for i, m := range members {
+		m.response.Backup = m.backup.proto()
+		if i > 0 {
+			out.Others = append(out.Others, m.response)
 		}
 	}
-	if _, err := archive.Check(ctx, plain); err != nil {
-		return k.failed("read the backup back", err)
+	if err := prune(ctx, members, time.Duration(req.GetKeepMs())*time.Millisecond); err != nil {
+		members[0].notice("expired backups were not removed: " + err.Error())
 	}
-	if _, err := io.Copy(io.Discard, whole); err != nil {
-		return k.failed("read the backup back", err)
+	return out, nil
+}
+
+// prepare lists a volume's directory and aborts the uploads that a crash has left there.
+func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) (m *member, err error) {
+	m = &member{src: req.GetSource(), response: &skeinv1.StoreVolumeResponse{}}
+	if m.recipients, err = recipients(req.GetTarget()); err != nil {
+		return nil, err
 	}
-	if !bytes.Equal(hash.Sum(nil), want) {
-		return k.failed("read the backup back", errors.New("it is not what was written there"))
+	if m.dir, err = b.open(req.GetTarget()); err != nil {
+		return nil, err
+	}
+	if m.list, err = m.dir.list(ctx); err != nil {
+		return nil, err
+	}
+	err = m.dir.client.AbortUploads(ctx, req.GetTarget().GetPrefix(), func(key string, started time.Time) bool {
+		volume, _, _, ok := m.dir.parseKey(key)
+		return ok && (volume == m.src.GetVolume() || b.now().Sub(started) > staleUpload)
+	})
+	if err != nil {
+		m.notice("unfinished uploads were not aborted: " + err.Error())
+	}
+	return m, nil
+}
+
+// resume looks for the backup that an earlier attempt at req has stored for all members. If there is
+// one, it commits the members that the attempt did not get to.
+func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) (exists bool, err error) {
+	if req.GetOnDemand() {
+		return false, nil
+	}
+	first, id := members[0], ""
+	for _, s := range first.list[max(0, len(first.list)-recentBackups):] {
+		if err := first.dir.loadRecord(ctx, s); err != nil {
+			return false, err
+		}
+		// Older builds use the due time as the ID.
+		forRequest := s.record == nil && s.id == req.GetId() || s.record != nil && s.record.Due == req.GetId()
+		if forRequest && s.committed() {
+			id = s.id
+		}
+	}
+	var found []*stored
+	for _, m := range members {
+		at := slices.IndexFunc(m.list, func(s *stored) bool { return s.id == id && s.volume == m.src.GetVolume() })
+		if at < 0 {
+			return false, nil
+		}
+		s := m.list[at]
+		if err := m.dir.loadRecord(ctx, s); err != nil {
+			return false, err
+		}
+		if !s.committed() && s.record == nil || s.has(damageSuffix) || checkSize(s) != nil || req.GetFull() && s.base != "" {
+			return false, nil
+		}
+		found = append(found, s)
+	}
+	for i, m := range members {
+		if m.backup = found[i]; !m.backup.committed() {
+			if err := m.dir.commit(ctx, m.backup); err != nil {
+				return false, err
+			}
+		}
+	}
+	return true, nil
+}
+
+// create stores a new backup of all members.
+func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) error {
+	if !req.GetFull() && !needsCommonFull(members, b.now()) {
+		for _, m := range members {
+			m.base = b.chooseBase(ctx, m)
+		}
+	}
+	// IDs have a resolution of one second.
+	if now := b.now(); idTaken(members, nameOf(now)) {
+		select {
+		case <-time.After(now.Truncate(time.Second).Add(time.Second).Sub(now)):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if err := b.uploadAll(ctx, members, req); err != nil {
+		discard(ctx, members)
+		return err
+	}
+	// From here on all data is stored. If a commit fails, the next attempt resumes.
+	for _, m := range members {
+		if err := m.dir.commit(ctx, m.backup); err != nil {
+			return err
+		}
+	}
+	for _, m := range members {
+		s := m.backup
+		b.log.Info("volume backed up", "volume", s.volume, "claim", m.src.GetClaim(), "to", m.dir.String(), "id", s.id, "base", s.base, "bytes", s.size)
+		if s.base != "" {
+			continue
+		}
+		if err := b.writeIndex(s.volume, m.index); err != nil {
+			m.notice("the next backup may be a full one too: " + err.Error())
+		}
 	}
 	return nil
 }
 
-// base returns what a volume had in its last full backup, nil if a new one is due: the last one
-// is too old or gone from the bucket, so much has changed since that changes save little, or it
-// was made on another node.
-func (b *Backups) base(volume string, list []*stored, id string) *archive.Index {
-	f, err := os.Open(b.indexFile(volume))
-	if err != nil {
-		return nil
+// uploadAll takes one snapshot of all members, and stores everything but the checksums.
+func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) error {
+	var volumes []replication.Member
+	for _, m := range members {
+		volumes = append(volumes, replication.Member{ID: m.src.GetVolume(), Generation: m.src.GetGeneration()})
 	}
-	defer f.Close()
-	x, err := archive.ReadIndex(f)
-	if err != nil {
-		b.log.Warn("the next backup is a full one, as the index of the last does not read", "volume", volume, "err", err)
-		return nil
-	}
-	full := find(list, x.ID)
-	if age := timeOf(id).Sub(timeOf(x.ID)); full == nil || full.base != "" || age >= fullEvery || age <= 0 {
-		return nil
-	}
-	for _, s := range list {
-		if s.base == x.ID && s.checked && s.size > full.size/2 {
-			return nil
+	return b.cfg.Volumes.Moment(ctx, volumes, func(ctx context.Context, moments []Moment) error {
+		at := moments[0].At
+		for idTaken(members, nameOf(at)) { // the clock was set back
+			at = at.Add(time.Second)
 		}
-	}
-	return x
+		for i, m := range members {
+			if err := m.upload(ctx, nameOf(at), moments[i]); err != nil {
+				return err
+			}
+			if !req.GetOnDemand() {
+				m.backup.record.Due = req.GetId()
+			}
+			for _, other := range members {
+				if _, claim, _ := strings.Cut(other.src.GetClaim(), "/"); other != m {
+					m.backup.record.Group = append(m.backup.record.Group, claim)
+				}
+			}
+			if err := m.dir.writeRecord(ctx, m.backup); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
 }
 
-func (b *Backups) indexFile(volume string) string { return filepath.Join(b.cfg.Dir, volume+".index") }
-
-func (b *Backups) keepIndex(volume string, x *archive.Index) error {
-	if err := os.MkdirAll(b.cfg.Dir, 0o700); err != nil {
-		return err
-	}
-	return atomicfile.Replace(b.indexFile(volume), atomicfile.Synced, x.Write)
+func idTaken(members []*member, id string) bool {
+	return slices.ContainsFunc(members, func(m *member) bool {
+		return slices.ContainsFunc(m.list, func(s *stored) bool { return s.id == id })
+	})
 }
 
-// Forget removes what is kept of volumes that are not here any more.
-func (b *Backups) Forget(here func(volume string) bool) error {
-	list, err := os.ReadDir(b.cfg.Dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	errs := []error{err}
-	for _, e := range list {
-		if volume := e.Name()[:len(e.Name())-len(filepath.Ext(e.Name()))]; !here(volume) {
-			errs = append(errs, os.Remove(filepath.Join(b.cfg.Dir, e.Name())))
+// discard removes what a failed backup has uploaded.
+func discard(ctx context.Context, members []*member) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
+	defer cancel()
+	for _, m := range members {
+		if m.backup != nil {
+			_ = m.dir.remove(ctx, m.backup) // it does not count, and retention tries again
 		}
 	}
-	return errors.Join(errs...)
 }

@@ -53,6 +53,10 @@ func (b *backedUp) RunBackup(ctx context.Context, node string, req *skeinv1.Stor
 	return &skeinv1.StoreVolumeResponse{Backup: &skeinv1.StoredBackup{Id: req.GetId(), Size: 7}}, nil
 }
 
+func (b *backedUp) VerifyBackup(context.Context, string, string) (*skeinv1.VerifyBackupResponse, error) {
+	return &skeinv1.VerifyBackupResponse{Backup: &skeinv1.StoredBackup{Id: backup.ID(b.now())}}, nil
+}
+
 func (b *backedUp) made() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()

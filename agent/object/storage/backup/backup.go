@@ -37,21 +37,30 @@ const (
 	AnnotationSecret = "skein.dev/backup-secret"
 	// AnnotationKeep is for how long backups are kept, in days: "30d", which is the default.
 	AnnotationKeep = "skein.dev/backup-keep"
+	// AnnotationVerify is the schedule on which the newest backup is verified, or "never". By default
+	// scheduled backups are verified once a week.
+	AnnotationVerify = "skein.dev/backup-verify"
 )
 
+// FormatVerify is the first stored format whose builds accept AnnotationVerify, AnnotationLast and
+// AnnotationState.
+const FormatVerify = 12
+
 // Settings are these annotations.
-var Settings = []string{AnnotationSchedule, AnnotationTo, AnnotationSecret, AnnotationKeep}
+var Settings = []string{AnnotationSchedule, AnnotationTo, AnnotationSecret, AnnotationKeep, AnnotationVerify}
 
 const (
 	defaultSecret = "volume-backup"
 	defaultKeep   = "30d"
 	never         = "never"
 	maxKeepDays   = 36_500
+	defaultVerify = interval(7 * 24 * time.Hour)
 )
 
 // A Plan is when the data of a claim is backed up, and where to.
 type Plan struct {
 	Schedule Schedule // nil: only when asked for
+	Verify   Schedule // nil: only on demand
 	Bucket   string
 	Prefix   string // of all claims, without a slash at its end
 	Secret   string
@@ -61,7 +70,7 @@ type Plan struct {
 // Check says what is wrong with the value of one of Settings.
 func Check(key, value string) (err error) {
 	switch key {
-	case AnnotationSchedule:
+	case AnnotationSchedule, AnnotationVerify:
 		_, err = parseSchedule(value)
 	case AnnotationTo:
 		_, _, err = place(value)
@@ -75,21 +84,43 @@ func Check(key, value string) (err error) {
 	return err
 }
 
-// PlanOf returns the plan of a claim; nil if neither it nor its namespace says where to.
-func PlanOf(claim, namespace map[string]string) (*Plan, error) {
-	of := func(key string) string { return cmp.Or(claim[key], namespace[key]) }
-	if of(AnnotationTo) == "" {
-		if at := of(AnnotationSchedule); at != "" && at != never {
-			return nil, fmt.Errorf("%s says when, and %s does not say where to: set it like s3://bucket/prefix", AnnotationSchedule, AnnotationTo)
+// OptsOut reports whether a claim's annotations exclude it from the backups of its group.
+func OptsOut(claim map[string]string) bool { return claim[AnnotationSchedule] == never }
+
+// PlanOf returns the plan of a claim, given its annotations, those of its namespace and those of the
+// other claims in its consistency group. It returns nil if none of them names a bucket.
+//
+// A claim without a bucket or a schedule takes them from the first claim of its group that has them.
+func PlanOf(claim, namespace map[string]string, group ...map[string]string) (*Plan, error) {
+	settings := map[string]string{}
+	for _, key := range Settings {
+		settings[key] = cmp.Or(claim[key], namespace[key])
+	}
+	for _, other := range group {
+		if settings[AnnotationTo] == "" && other[AnnotationTo] != "" {
+			for _, key := range []string{AnnotationTo, AnnotationSecret, AnnotationKeep, AnnotationVerify} {
+				settings[key] = cmp.Or(claim[key], other[key], namespace[key])
+			}
+		}
+		if own := settings[AnnotationSchedule]; !OptsOut(claim) && !OptsOut(other) && (own == "" || own == never) {
+			settings[AnnotationSchedule] = cmp.Or(other[AnnotationSchedule], own)
+		}
+	}
+	if settings[AnnotationTo] == "" {
+		if at := settings[AnnotationSchedule]; at != "" && at != never {
+			return nil, fmt.Errorf("%s is set, but %s is not: set it to s3://bucket/prefix", AnnotationSchedule, AnnotationTo)
 		}
 		return nil, nil
 	}
-	p := &Plan{Secret: cmp.Or(of(AnnotationSecret), defaultSecret)}
-	var errs [3]error
-	p.Bucket, p.Prefix, errs[0] = place(of(AnnotationTo))
-	p.Keep, errs[1] = keep(cmp.Or(of(AnnotationKeep), defaultKeep))
-	if text := of(AnnotationSchedule); text != "" {
-		p.Schedule, errs[2] = parseSchedule(text)
+	p := &Plan{Secret: cmp.Or(settings[AnnotationSecret], defaultSecret)}
+	var errs [4]error
+	p.Bucket, p.Prefix, errs[0] = place(settings[AnnotationTo])
+	p.Keep, errs[1] = keep(cmp.Or(settings[AnnotationKeep], defaultKeep))
+	p.Schedule, errs[2] = parseSchedule(cmp.Or(settings[AnnotationSchedule], never))
+	if text := settings[AnnotationVerify]; text != "" {
+		p.Verify, errs[3] = parseSchedule(text)
+	} else if p.Schedule != nil {
+		p.Verify = defaultVerify
 	}
 	return p, errors.Join(errs[:]...)
 }

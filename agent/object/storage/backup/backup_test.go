@@ -117,3 +117,26 @@ func FuzzCheck(f *testing.F) {
 		}
 	})
 }
+
+func TestPlanOfAGroup(t *testing.T) {
+	t.Parallel()
+	type set = map[string]string
+	donor := set{AnnotationTo: "s3://donor", AnnotationSchedule: "@daily", AnnotationSecret: "keys"}
+	for name, tt := range map[string]struct {
+		claim, namespace, other set
+		bucket, secret          string
+		scheduled               bool
+	}{
+		"inherits everything":     {other: donor, bucket: "donor", secret: "keys", scheduled: true},
+		"keeps its own bucket":    {claim: set{AnnotationTo: "s3://own"}, other: donor, bucket: "own", secret: defaultSecret, scheduled: true},
+		"has only a schedule":     {claim: set{AnnotationSchedule: "@daily"}, other: set{AnnotationTo: "s3://donor"}, bucket: "donor", secret: defaultSecret, scheduled: true},
+		"opts out":                {claim: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys"},
+		"overrides its namespace": {namespace: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys", scheduled: true},
+		"ignores another's never": {namespace: donor, other: set{AnnotationSchedule: never}, bucket: "donor", secret: "keys", scheduled: true},
+	} {
+		p, err := PlanOf(tt.claim, tt.namespace, tt.other)
+		if err != nil || p.Bucket != tt.bucket || p.Secret != tt.secret || (p.Schedule != nil) != tt.scheduled || (p.Verify != nil) != tt.scheduled {
+			t.Errorf("%s: %+v, %v", name, p, err)
+		}
+	}
+}

@@ -45,5 +45,33 @@ func (p *Plan) before(now time.Time) (at time.Time) {
 	return at
 }
 
+// Bounds of the time that a backup may take before it is overdue. Between them it is the interval
+// of the schedule.
+const (
+	minGrace = 2 * time.Minute
+	maxGrace = time.Hour
+)
+
+// Overdue reports whether a backup that became due at a time should have finished by now.
+func (p *Plan) Overdue(due, now time.Time) bool {
+	if p.Schedule == nil || due.IsZero() {
+		return false
+	}
+	next := p.Schedule.Next(due)
+	return now.Sub(due) > min(max(p.Schedule.Next(next).Sub(next), minGrace), maxGrace)
+}
+
+// VerifyDue reports whether the newest backup is due for verification.
+func (p *Plan) VerifyDue(s *Status, now time.Time) bool {
+	if p.Verify == nil || s.ID == "" || s.Problem != "" || s.Damage != "" {
+		return false
+	}
+	if s.Verified.IsZero() || s.Verified.After(now) || s.VerifyProblem != "" {
+		return true
+	}
+	next := p.Verify.Next(s.Verified)
+	return !next.IsZero() && !next.After(now)
+}
+
 // ID names the backup of a time.
 func ID(at time.Time) string { return at.UTC().Format("2006-01-02T150405Z") }

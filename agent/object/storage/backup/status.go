@@ -1,56 +1,237 @@
 package backup
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// AnnotationStatus holds a Status as JSON on a PersistentVolume, in stored formats before 12.
-const AnnotationStatus = "skein.dev/volume-backup"
+// Annotations that the leader writes on a PersistentVolume.
+const (
+	// AnnotationStatus holds the Status as JSON in stored formats without VolumeState.
+	AnnotationStatus = "skein.dev/volume-backup"
+	// AnnotationLast shows the ID of the last backup to clients that read PersistentVolumes.
+	AnnotationLast = "skein.dev/last-backup"
+	// AnnotationState shows the State to those clients, unless it is StateOK.
+	AnnotationState = "skein.dev/last-backup-state"
+)
 
-// BackedUp is the condition of a PersistentVolumeClaim that tells people the same.
+// BackedUp is the condition that shows a Status on a PersistentVolumeClaim.
 const BackedUp corev1.PersistentVolumeClaimConditionType = "BackedUp"
 
-// A Status is what came of the backups of a volume that are made by themselves.
+// A Status describes the backups of a volume in its bucket.
 type Status struct {
-	// Due is the time that the last one was made for; the zero time: there is none.
-	Due   time.Time `json:"due,omitzero"`
+	// Due is the scheduled time that was served last. It is zero until the first scheduled backup.
+	Due time.Time `json:"due,omitzero"`
+	// ID, At and Bytes describe the last backup, scheduled or on demand. Older builds leave At zero.
 	ID    string    `json:"id,omitempty"`
+	At    time.Time `json:"at,omitzero"`
 	Bytes int64     `json:"bytes,omitempty"`
-	// Problem is why there is no newer one, and Since when that began.
+	// Problem is why scheduled backups have been failing since Since.
 	Problem string    `json:"problem,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
+	// Overdue is the due time of a backup that should have finished by now.
+	Overdue time.Time `json:"overdue,omitzero"`
+	// Damage is why the backup DamagedID failed verification at DamagedAt. The next full backup
+	// clears all three.
+	Damage    string    `json:"damage,omitempty"`
+	DamagedID string    `json:"damagedID,omitempty"`
+	DamagedAt time.Time `json:"damagedAt,omitzero"`
+	// Verified is when the newest backup last passed verification.
+	Verified      time.Time `json:"verified,omitzero"`
+	RestoreTested bool      `json:"restoreTested,omitempty"`
+	// VerifyProblem is why the scheduled verification could not run.
+	VerifyProblem string `json:"verifyProblem,omitempty"`
 }
 
-// maxProblem bounds what is kept of a failure, in bytes.
-const maxProblem = 500
+// A State is the most serious problem of a Status.
+type State string
 
-// Fail notes that a backup was not made.
-func (s *Status) Fail(why error, now time.Time) {
+// The values of State.
+const (
+	StateOK         State = ""
+	StateDamaged    State = "damaged"
+	StateFailed     State = "failed"
+	StateOverdue    State = "overdue"
+	StateUnverified State = "unverified"
+)
+
+// State returns the most serious problem and its description.
+func (s *Status) State() (State, string) {
+	switch {
+	case s.Damage != "" && s.Problem != "":
+		return StateDamaged, "verification failed: " + s.Damage + "; the new backup failed: " + s.Problem
+	case s.Damage != "":
+		return StateDamaged, "verification failed: " + s.Damage
+	case s.Problem != "":
+		return StateFailed, s.Problem
+	case !s.Overdue.IsZero():
+		return StateOverdue, "the backup that was due at " + s.Overdue.UTC().Format(time.RFC3339) + " is overdue"
+	case s.VerifyProblem != "":
+		return StateUnverified, "it cannot be verified: " + s.VerifyProblem
+	}
+	return StateOK, ""
+}
+
+// Moment returns the time of the last backup's data, or the zero time if there is no backup.
+func (s *Status) Moment() time.Time {
+	if s.At.IsZero() && s.ID != "" {
+		return s.Due
+	}
+	return s.At
+}
+
+// Info returns the status as the API shows it, or nil if there is nothing to show.
+func (s *Status) Info() *skeinv1.VolumeBackupInfo {
+	state, problem := s.State()
+	if s.ID == "" && state == StateOK {
+		return nil
+	}
+	info := &skeinv1.VolumeBackupInfo{Id: s.ID, State: string(state), Problem: problem, RestoreTested: s.RestoreTested}
+	if at := s.Moment(); !at.IsZero() {
+		info.At = at.Unix()
+	}
+	if !s.Verified.IsZero() {
+		info.VerifiedAt = s.Verified.Unix()
+	}
+	return info
+}
+
+// An Event is to be recorded for the claim whose Status has changed.
+type Event struct{ Type, Reason, Message string }
+
+// Warning returns an Event of type Warning.
+func Warning(reason, message string) Event {
+	return Event{corev1.EventTypeWarning, reason, clip(message)}
+}
+
+// clip limits the length of a message that is stored.
+func clip(text string) string {
+	const limit = 500
+	if len(text) > limit {
+		return strings.ToValidUTF8(text[:limit], "") + "…"
+	}
+	return text
+}
+
+func stamp(t time.Time) time.Time { return t.UTC().Truncate(time.Second) }
+
+// Stored records a new backup.
+func (s *Status) Stored(out *skeinv1.StoreVolumeResponse) (events []Event) {
+	const maxWarnings = 3
+	b := out.GetBackup()
+	s.ID, s.At, s.Bytes = b.GetId(), stamp(time.UnixMilli(b.GetMomentUnixMs())), b.GetSize()
+	s.Problem, s.Since = "", time.Time{}
+	if b.GetBase() == "" {
+		s.clearDamage()
+	}
+	if out.GetDamage() != "" {
+		events = append(events, Warning("BackupDamaged", out.GetDamage()+"; started a new chain"))
+	}
+	for _, notice := range out.GetNotices()[:min(len(out.GetNotices()), maxWarnings)] {
+		events = append(events, Warning("BackupWarning", notice))
+	}
+	return append(events, Event{corev1.EventTypeNormal, "BackedUp", "made backup " + s.ID})
+}
+
+// Failed records that a scheduled backup has failed.
+func (s *Status) Failed(cause error, now time.Time) []Event {
 	if s.Problem == "" {
-		s.Since = now.UTC().Truncate(time.Second)
+		s.Since = stamp(now)
 	}
-	s.Problem = why.Error()
-	if len(s.Problem) > maxProblem {
-		s.Problem = s.Problem[:maxProblem] + "…"
+	s.Problem = clip(cause.Error())
+	return []Event{Warning("BackupFailed", s.Problem)}
+}
+
+// Checked records the result of a verification.
+func (s *Status) Checked(out *skeinv1.VerifyBackupResponse, now time.Time) []Event {
+	id := out.GetBackup().GetId()
+	if out.GetProblem() != "" {
+		if s.Damage == "" {
+			s.DamagedAt = stamp(now)
+		}
+		s.Damage, s.DamagedID = clip(out.GetProblem()), id
+		s.Verified, s.RestoreTested, s.VerifyProblem = time.Time{}, false, ""
+		return []Event{Warning("BackupVerificationFailed", out.GetProblem())}
+	}
+	if id == s.DamagedID {
+		s.clearDamage()
+	}
+	if id >= s.ID {
+		s.Verified, s.RestoreTested, s.VerifyProblem = stamp(now), out.GetNotRestored() == "", ""
+	}
+	message := fmt.Sprintf("restored backup %s as a test; all files match their checksums", id)
+	if out.GetNotRestored() != "" {
+		message = fmt.Sprintf("backup %s matches its checksums; no restore was tested: %s", id, out.GetNotRestored())
+	}
+	return []Event{{corev1.EventTypeNormal, "BackupVerified", message}}
+}
+
+// CheckFailed records that a scheduled verification could not run.
+func (s *Status) CheckFailed(cause error) []Event {
+	s.VerifyProblem = clip(cause.Error())
+	return []Event{Warning("BackupNotVerified", s.VerifyProblem)}
+}
+
+func (s *Status) clearDamage() { s.Damage, s.DamagedID, s.DamagedAt = "", "", time.Time{} }
+
+// Follow drops the problems of activities that a plan has turned off. The plan may be nil.
+func (s *Status) Follow(p *Plan) {
+	if p == nil || p.Verify == nil {
+		s.VerifyProblem = ""
+	}
+	if p != nil && p.Schedule != nil {
+		return
+	}
+	// A claim that is backed up only on demand keeps the result of a verification.
+	if p == nil || !s.Due.IsZero() {
+		s.clearDamage()
+	}
+	s.At = s.Moment()
+	s.Due, s.Problem, s.Since, s.Overdue = time.Time{}, "", time.Time{}, time.Time{}
+}
+
+// Annotate sets AnnotationLast and AnnotationState on the volume.
+func (s *Status) Annotate(volume *corev1.PersistentVolume) {
+	state, _ := s.State()
+	for key, value := range map[string]string{AnnotationLast: s.ID, AnnotationState: string(state)} {
+		if value == "" {
+			delete(volume.Annotations, key)
+		} else {
+			metav1.SetMetaDataAnnotation(&volume.ObjectMeta, key, value)
+		}
 	}
 }
 
-// Tell writes a status into the claim of the volume.
-func (s *Status) Tell(claim *corev1.PersistentVolumeClaim, now time.Time) {
-	c := corev1.PersistentVolumeClaimCondition{Type: BackedUp, Status: corev1.ConditionTrue, Reason: "Stored", Message: "the last backup is " + s.ID}
-	if s.Problem != "" {
-		last := "there is no backup yet"
-		if s.ID != "" {
-			last = "the last backup is " + s.ID
-		}
-		c.Status, c.Reason, c.Message = corev1.ConditionFalse, "BackupFailed", last+": "+s.Problem
+var conditionReasons = map[State]string{
+	StateOK: "Stored", StateDamaged: "VerificationFailed", StateFailed: "BackupFailed", StateOverdue: "BackupOverdue", StateUnverified: "NotVerified",
+}
+
+// SetCondition sets or removes the BackedUp condition of the volume's claim.
+func (s *Status) SetCondition(claim *corev1.PersistentVolumeClaim, now time.Time) {
+	isOurs := func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == BackedUp }
+	state, problem := s.State()
+	if s.ID == "" && state == StateOK {
+		claim.Status.Conditions = slices.DeleteFunc(claim.Status.Conditions, isOurs)
+		return
 	}
-	c.LastTransitionTime, c.LastProbeTime = metav1.Time{Time: now}.Rfc3339Copy(), metav1.Time{Time: s.Due}.Rfc3339Copy()
-	at := slices.IndexFunc(claim.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool { return c.Type == BackedUp })
+	c := corev1.PersistentVolumeClaimCondition{
+		Type: BackedUp, Status: corev1.ConditionTrue, Reason: conditionReasons[state], Message: "the last backup is " + s.ID,
+		LastTransitionTime: metav1.Time{Time: stamp(now)}, LastProbeTime: metav1.Time{Time: s.Moment()},
+	}
+	if s.ID == "" {
+		c.Message = "there is no backup yet"
+	}
+	if state != StateOK {
+		c.Status, c.Message = corev1.ConditionFalse, c.Message+": "+problem
+	}
+	at := slices.IndexFunc(claim.Status.Conditions, isOurs)
 	if at < 0 {
 		claim.Status.Conditions = append(claim.Status.Conditions, c)
 		return

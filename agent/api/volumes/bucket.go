@@ -1,0 +1,229 @@
+package volumes
+
+import (
+	"context"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// RunBackup backs up a claim and the others of its consistency group to their buckets.
+func (b *backups) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
+	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+		return nil, err
+	}
+	ns, store := backend.NamespaceOr(req.GetNamespace()), b.Cfg.Consensus.Store()
+	_, volume, err := b.toSave(ns, req.GetClaim())
+	if err != nil {
+		return nil, err
+	}
+	node := storage.VolumeNode(volume)
+	if err := b.there(node, req.GetClaim()); err != nil {
+		return nil, err
+	}
+	if _, _, err := b.target(ns, req.GetClaim()); err != nil { // its errors have hints
+		return nil, err
+	}
+	member, err := object.BackupMemberOf(store, ns, req.GetClaim())
+	if err != nil {
+		return nil, err
+	}
+	if member == nil {
+		return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: ns, Name: req.GetClaim()})
+	}
+	group, err := object.BackupGroupOf(store, member)
+	if err != nil {
+		return nil, err
+	}
+	request, err := group.Request(store, b.Cfg.Sealer, b.Cfg.Now())
+	if err != nil {
+		return nil, failed(err)
+	}
+	request.OnDemand, request.Full = true, request.GetFull() || req.GetFull()
+	stored := make(chan *skeinv1.StoreVolumeResponse, 1)
+	if err := b.whileDiskAnswers(ctx, volume, backupBears, func(ctx context.Context, _ *gate) error {
+		out, err := b.StoreVolume(ctx, node, request)
+		stored <- out
+		return err
+	}); err != nil {
+		if ctx.Err() == nil {
+			b.emit(member.Claim, backup.Warning("BackupFailed", b.ErrorText(ctx, err)))
+		}
+		return nil, err
+	}
+	responses := group.Responses(<-stored)
+	out := &skeinv1.RunBackupResponse{Backup: responses[0].GetBackup(), Others: map[string]*skeinv1.StoredBackup{}}
+	for i, r := range responses {
+		prefix := ""
+		if claim := group.Members[i].Claim.Name; i > 0 {
+			prefix, out.Others[claim] = claim+": ", r.GetBackup()
+		}
+		if r.GetDamage() != "" {
+			out.Notices = append(out.Notices, prefix+r.GetDamage()+"; started a new chain")
+		}
+		for _, notice := range r.GetNotices() {
+			out.Notices = append(out.Notices, prefix+notice)
+		}
+	}
+	if err := b.record(ctx, group.Members, func(i int, s *backup.Status) []backup.Event { return s.Stored(responses[i]) }); err != nil {
+		out.Notices = append(out.Notices, "the status of the claim was not updated: "+b.ErrorText(ctx, err))
+	}
+	return out, nil
+}
+
+// record changes the backup status of claims, and emits the events.
+func (s *Server) record(ctx context.Context, members []*object.BackupMember, change object.BackupChange) error {
+	format := uint32(object.FormatNewest)
+	if s.Cfg.Format != nil {
+		format = s.Cfg.Format()
+	}
+	var events [][]backup.Event
+	if _, err := s.Store.Commit(ctx, func() (txn *logv1.Txn, err error) {
+		txn = &logv1.Txn{}
+		txn.Ops, events, err = object.UpdateBackupStatus(s.Cfg.Consensus.Store(), format, members, s.Cfg.Now(), change)
+		return txn, err
+	}); err != nil {
+		return err
+	}
+	for i, m := range members {
+		s.emit(m.Claim, events[i]...)
+	}
+	return nil
+}
+
+func (s *Server) emit(claim *corev1.PersistentVolumeClaim, events ...backup.Event) {
+	about := corev1.ObjectReference{Kind: object.KindPersistentVolumeClaim, APIVersion: "v1", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID}
+	for _, e := range events {
+		s.Cfg.Duties.RecordEvent(&corev1.Event{InvolvedObject: about, Type: e.Type, Reason: e.Reason, Message: e.Message})
+	}
+}
+
+// StoreVolume has a node back up its volumes to their buckets. The response has an entry for each of
+// the request's others.
+func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	for _, part := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
+		if t := part.GetTarget(); t != nil {
+			t.Identity = "" // encrypting for recipients needs no secret key
+		}
+	}
+	out, err := s.storeOn(ctx, node, req)
+	if err != nil || len(out.GetOthers()) == len(req.GetOthers()) {
+		return out, err
+	}
+	// An older build has backed up only the first volume.
+	out.Others = nil
+	out.Notices = append(out.Notices, "node "+node+" runs an older build, so the claims of the group were backed up one after the other and may not match")
+	for _, other := range req.GetOthers() {
+		one, err := s.storeOn(ctx, node, &skeinv1.StoreVolumeRequest{
+			Source: other.GetSource(), Target: other.GetTarget(), Id: req.GetId(), Full: req.GetFull(), KeepMs: req.GetKeepMs(),
+		})
+		if err != nil {
+			return nil, err
+		}
+		out.Others = append(out.Others, one)
+	}
+	return out, nil
+}
+
+func (s *Server) storeOn(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	if node == s.Cfg.Name {
+		out, err := s.Cfg.Backups.Store(ctx, req)
+		return out, failed(err)
+	}
+	out, err := s.nodeBackups(node).StoreVolume(ctx, req)
+	if err != nil {
+		return nil, s.Unreachable(node, err)
+	}
+	return out, nil
+}
+
+// ListBackups lists the backups of a claim.
+func (b *backups) ListBackups(ctx context.Context, req *skeinv1.ListBackupsRequest) (*skeinv1.ListBackupsResponse, error) {
+	if err := backend.Need(ctx, backend.RoleView); err != nil {
+		return nil, err
+	}
+	ns := backend.NamespaceOr(req.GetNamespace())
+	_, plan, err := b.target(ns, req.GetClaim())
+	if err != nil {
+		return nil, err
+	}
+	list, err := b.listChecked(ctx, ns, req.GetClaim(), plan)
+	if err != nil {
+		return nil, err
+	}
+	return &skeinv1.ListBackupsResponse{Backups: list, Target: "s3://" + plan.Bucket + "/" + plan.Prefix}, nil
+}
+
+// listTimeout limits the listing of a claim's backups, including those of its group.
+const listTimeout = 2 * time.Minute
+
+// listChecked lists the backups of a claim, newest first. A backup of a group has a problem unless
+// all other claims have a good backup with the same ID.
+func (s *Server) listChecked(ctx context.Context, namespace, claim string, plan *backup.Plan) ([]*skeinv1.StoredBackup, error) {
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	list, err := s.listIn(ctx, namespace, claim, plan)
+	if err != nil {
+		return nil, err
+	}
+	others := map[string]map[string]*skeinv1.StoredBackup{} // by claim and ID; nil if it cannot be listed
+	for _, b := range list {
+		for _, name := range b.GetGroup() {
+			byID, listed := others[name]
+			if !listed {
+				byID = s.listOther(ctx, namespace, name, plan)
+				others[name] = byID
+			}
+			switch other := byID[b.GetId()]; {
+			case b.GetProblem() != "":
+			case byID == nil:
+				b.Unchecked = true
+			case other == nil:
+				b.Problem = "claim " + name + " of its group has no backup " + b.GetId()
+			case other.GetProblem() != "":
+				b.Problem = "claim " + name + " of its group: " + other.GetProblem()
+			default:
+				b.Unchecked = b.GetUnchecked() || other.GetUnchecked()
+			}
+		}
+	}
+	return list, nil
+}
+
+// listOther returns the backups of another claim of a group by ID, or nil if they cannot be listed.
+// A claim without a plan is looked for in the bucket of fallback.
+func (s *Server) listOther(ctx context.Context, namespace, claim string, fallback *backup.Plan) map[string]*skeinv1.StoredBackup {
+	if len(validation.IsDNS1123Subdomain(claim)) > 0 { // the name comes from the bucket
+		return nil
+	}
+	plan, err := object.BackupPlanOf(s.Cfg.Consensus.Store(), namespace, claim)
+	if err != nil || plan == nil {
+		plan = fallback
+	}
+	list, err := s.listIn(ctx, namespace, claim, plan)
+	if err != nil {
+		return nil
+	}
+	byID := map[string]*skeinv1.StoredBackup{}
+	for _, b := range list {
+		byID[b.GetId()] = b
+	}
+	return byID
+}
+
+func (s *Server) listIn(ctx context.Context, namespace, claim string, plan *backup.Plan) ([]*skeinv1.StoredBackup, error) {
+	target, err := object.BackupTarget(s.Cfg.Consensus.Store(), s.Cfg.Sealer, plan, namespace, claim)
+	if err != nil {
+		return nil, failed(err)
+	}
+	list, err := s.Cfg.Backups.List(ctx, target)
+	return list, failed(err)
+}
