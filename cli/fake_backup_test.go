@@ -101,7 +101,7 @@ func (f *fake) ListBackups(_ context.Context, req *skeinv1.ListBackupsRequest) (
 	}
 	at := time.Now().Add(-3 * time.Hour)
 	return &skeinv1.ListBackupsResponse{Backups: []*skeinv1.StoredBackup{
-		{Id: "2026-12-21T030000Z", Base: "2026-12-20T030000Z", Size: 1024, Volume: "pvc-1", MomentUnixMs: at.UnixMilli()},
+		{Id: "2026-12-21T030000Z", Base: "2026-12-20T030000Z", Size: 1024, Volume: "pvc-1", MomentUnixMs: at.UnixMilli(), Group: []string{"wal"}, Problem: "backup 2026-12-21T030000Z is missing"},
 		{Id: "2026-12-20T030000Z", Size: 3 * gib, Volume: "pvc-1", MomentUnixMs: at.Add(-24 * time.Hour).UnixMilli()},
 	}}, nil
 }

@@ -22,6 +22,7 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 		{
 			Volume: "pvc-1", Namespace: "default", Claim: "data", Node: "n1", Phase: "Bound", SizeBytes: 10 * gib, UsedBytes: 5 * gib / 2, Files: 1200, Measured: true, LimitBytes: 10 * gib,
 			Pods: []string{"db-1"}, Mine: true, Copies: []*skeinv1.VolumeCopyInfo{{Node: "n2", At: in(-3 * time.Hour), Bytes: 2 * gib, Problem: "the disk for the copy is full"}, {Node: "n3", NodeStatus: "Lost"}},
+			Backup: &skeinv1.VolumeBackupInfo{Id: "2026-12-20T030000Z", At: in(-27 * time.Hour), State: "overdue", Problem: "the next one is overdue"},
 		},
 		{Volume: "pvc-0", Namespace: "default", Claim: "data", Node: "n1", Phase: "Released", SizeBytes: gib, Measured: true, Mine: true, KeptUntil: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC).Unix(), Discarded: true},
 		{Volume: "pvc-9", Namespace: "default", Claim: "going", Node: "n1", Phase: "Terminating", SizeBytes: gib, Mine: true, Pods: []string{"db-2"}},

@@ -112,6 +112,10 @@ func (s *session) backupVolume(c *cli.Context) error {
 		}
 		s.warnAll(out.GetNotices())
 		fmt.Fprintf(s.stdout, "%s: %s, %s\n", clean(out.GetBackup().GetId()), backupKind(out.GetBackup()), bytesize.BinaryWithUnit(out.GetBackup().GetSize()))
+		for _, name := range out.GetBackup().GetGroup() {
+			other := out.GetOthers()[name]
+			fmt.Fprintf(s.stderr, "also backed up %s, from the same moment: %s, %s\n", clean(name), backupKind(other), bytesize.BinaryWithUnit(other.GetSize()))
+		}
 		return nil
 	}
 	guard := &overwriteGuard{}
@@ -260,6 +264,16 @@ func backupKind(b *skeinv1.StoredBackup) string {
 	return "full"
 }
 
+func backupStatus(b *skeinv1.StoredBackup) string {
+	switch {
+	case b.GetProblem() != "":
+		return "damaged: " + clean(b.GetProblem())
+	case b.GetUnchecked():
+		return "unchecked"
+	}
+	return "ok"
+}
+
 func (s *session) listBackups(c *cli.Context) error {
 	switch {
 	case !c.Args().Present():
@@ -283,8 +297,9 @@ func (s *session) listBackups(c *cli.Context) error {
 	for _, b := range out.GetBackups() {
 		rows = append(rows, []string{
 			clean(b.GetId()), age(s.now().Sub(time.UnixMilli(b.GetMomentUnixMs()))), bytesize.BinaryWithUnit(b.GetSize()), backupKind(b), clean(b.GetVolume()),
+			orNone(strings.Join(b.GetGroup(), ",")), backupStatus(b),
 		})
 	}
-	table := grid{columns: []string{"ID", "AGE", "SIZE", "HOLDS", "VOLUME"}, now: s.now}
+	table := grid{columns: []string{"ID", "AGE", "SIZE", "HOLDS", "VOLUME", "WITH", "STATUS"}, now: s.now}
 	return table.write(s.stdout, true, rows)
 }

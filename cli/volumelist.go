@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -50,6 +51,13 @@ func (s *session) listVolumes(c *cli.Context) error {
 		})
 	}
 	table := &grid{columns: []string{"CLAIM", "NODE", "SIZE", "USED", "COPY", "STATUS"}, now: s.now}
+	// Without backups STATUS stays the last column, which scripts may rely on.
+	if slices.ContainsFunc(answer.GetVolumes(), func(v *skeinv1.VolumeInfo) bool { return v.GetBackup() != nil }) {
+		table.columns = append(table.columns, "BACKUP")
+		for i, v := range answer.GetVolumes() {
+			rows[i] = append(rows[i], s.backupText(v.GetBackup()))
+		}
+	}
 	if err := table.write(s.stdout, !c.Bool("no-headers"), rows); err != nil {
 		return err
 	}
@@ -121,6 +129,36 @@ func (s *session) copiesText(v *skeinv1.VolumeInfo) string {
 		out = append(out, text)
 	}
 	return orNone(strings.Join(out, ", "))
+}
+
+// backupText returns the age of the last backup and its state.
+func (s *session) backupText(b *skeinv1.VolumeBackupInfo) string {
+	if b == nil {
+		return "-"
+	}
+	text := "none"
+	if b.GetAt() > 0 {
+		text = age(s.now().Sub(time.Unix(b.GetAt(), 0))) + " ago"
+	}
+	if b.GetState() != "" {
+		text += " (" + clean(b.GetState()) + ")"
+	}
+	return text
+}
+
+// describeBackup returns the last backup, its verification and any problem.
+func describeBackup(b *skeinv1.VolumeBackupInfo) string {
+	text := cmp.Or(clean(b.GetId()), "none yet")
+	if b.GetVerifiedAt() > 0 {
+		text += "; last verified " + dateOf(b.GetVerifiedAt())
+		if !b.GetRestoreTested() {
+			text += ", without a test restore"
+		}
+	}
+	if b.GetProblem() != "" {
+		text += "; " + clean(b.GetProblem())
+	}
+	return text
 }
 
 // phaseLost is that of a claim whose volume is missing.
@@ -234,6 +272,9 @@ func (s *session) printVolume(v *skeinv1.VolumeInfo) {
 			text += "; no newer one: " + clean(copied.GetProblem())
 		}
 		line("Copy", text)
+	}
+	if v.GetBackup() != nil {
+		line("Backup", describeBackup(v.GetBackup()))
 	}
 	for _, old := range v.GetRemains() {
 		line("Remains", remainsText(v, old))

@@ -1,0 +1,246 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"connectrpc.com/connect/v2"
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/grouparchive"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func (s *session) backupVerifyCommand() *cli.Command {
+	return &cli.Command{
+		Name: "verify", ArgsUsage: "[CLAIM | FILE [CHANGES] | DIRECTORY | s3://BUCKET/PREFIX]", Usage: "test that backups can be restored",
+		UsageText: `skein backup verify data                             the newest backup in the bucket of a claim
+skein backup verify data --from 2026-12-20T030000Z   an older one
+skein backup verify -A                               the newest backup of every claim
+skein backup verify data.tar.zst                     a file from "skein volume backup"`,
+		Description: "A node restores the backup into scratch space and compares every file with its checksum. Claims that were backed up together are verified together. " +
+			"Without the decryption key, the archives are compared with their checksums and no restore is tested. " +
+			"The exit code is 0 only if all backups are good. A directory or an s3:// URL names a backup of the whole cluster.",
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "verify the claims of all namespaces"},
+			&cli.StringFlag{Name: "from", Usage: "the `ID` of the backup; by default the newest"},
+			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key that decrypts the backup"},
+			passphraseFlag("that decrypts the backup"),
+		},
+		Action: s.verifyBackups,
+	}
+}
+
+func (s *session) verifyBackups(c *cli.Context) error {
+	name := c.Args().First()
+	switch {
+	case name != "" && c.Bool("all-namespaces"):
+		return usageError("", "-A verifies all claims and takes no argument")
+	case isBackupFile(name):
+		return s.verifyFiles(c)
+	case c.NArg() > 1:
+		return tooMany(c, c.Args().Get(1))
+	case name == "" && c.IsSet("from"):
+		return missing(c, "a claim with --from")
+	}
+	v := &verification{session: s, c: c}
+	var err error
+	if _, v.identity, err = identities(c); err != nil {
+		return err
+	}
+	if v.passphrase, err = passphrase(c); err != nil {
+		return err
+	}
+	if name == "" {
+		return v.allClaims()
+	}
+	if v.cluster, err = s.connectForClaims(c, name); err != nil {
+		return err
+	}
+	ns := v.cluster.namespace
+	out, err := v.claim(ns, name, c.String("from"))
+	if err != nil {
+		return err
+	}
+	v.report(ns+"/"+name, out)
+	for _, other := range out.GetBackup().GetGroup() {
+		result, err := v.claim(ns, other, out.GetBackup().GetId())
+		v.reportOrFail(ns+"/"+other, result, err)
+	}
+	return v.result(otherBackupsHint)
+}
+
+const otherBackupsHint = `"skein volume backups CLAIM" lists other backups; "skein volume backup CLAIM" creates a new one`
+
+// isBackupFile distinguishes a file from the name of a claim.
+func isBackupFile(name string) bool {
+	if name == "-" || strings.ContainsAny(name, `/\`) {
+		return true
+	}
+	info, err := os.Stat(name)
+	return err == nil && info.Mode().IsRegular()
+}
+
+// A verification is one run of "skein backup verify".
+type verification struct {
+	*session
+	c                    *cli.Context
+	cluster              *cluster
+	identity, passphrase string
+	total, bad           int
+}
+
+func (v *verification) allClaims() (err error) {
+	if v.cluster, err = v.connect(v.c); err != nil {
+		return err
+	}
+	request, where := &skeinv1.ListVolumesRequest{}, "any namespace"
+	if !v.c.Bool("all-namespaces") {
+		request.Namespace, where = v.cluster.namespace, "namespace "+v.cluster.namespace
+	}
+	list, err := v.cluster.ListVolumes(v.c.Context, request)
+	if err != nil {
+		return err
+	}
+	for _, info := range list.GetVolumes() {
+		if info.GetClaim() == "" || info.GetKeptUntil() > 0 || info.GetRemoving() {
+			continue
+		}
+		out, err := v.claim(info.GetNamespace(), info.GetClaim(), "")
+		switch {
+		case v.c.Context.Err() != nil:
+			return v.c.Context.Err()
+		case connect.CodeOf(err) == connect.CodeNotFound: // it has no bucket
+		case err == nil && out.GetBackup() == nil && info.GetBackup() == nil:
+			fmt.Fprintf(v.stderr, "%s: skipped: it has no backups\n", clean(claimText(info)))
+		default:
+			v.reportOrFail(claimText(info), out, err)
+		}
+	}
+	if v.total == 0 {
+		return failed("docs/backups.md describes how to back up a claim to a bucket", "no claim in %s has a backup to verify", where)
+	}
+	return v.result(otherBackupsHint)
+}
+
+func (v *verification) claim(namespace, name, id string) (*skeinv1.VerifyBackupResponse, error) {
+	return v.send(&skeinv1.VerifyBackupStart{Namespace: namespace, Claim: name, From: id, Identity: v.identity, Passphrase: v.passphrase})
+}
+
+func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Reader) (*skeinv1.VerifyBackupResponse, error) {
+	stream, err := v.cluster.VerifyBackup(v.c.Context)
+	if err != nil {
+		return nil, err
+	}
+	err = sendArchives(func(m *skeinv1.RestoreVolumeRequest) error {
+		request := &skeinv1.VerifyBackupRequest{Chunk: m.GetChunk(), Next: m.GetNext()}
+		request.Start, start = start, nil
+		return stream.Send(request)
+	}, nil, archives)
+	if err != nil {
+		return nil, err
+	}
+	return stream.CloseAndReceive()
+}
+
+// verifyFiles verifies a file, or a full archive followed by an incremental one.
+func (s *session) verifyFiles(c *cli.Context) error {
+	const maxFiles = 2
+	switch {
+	case c.NArg() > maxFiles:
+		return tooMany(c, c.Args().Get(maxFiles))
+	case c.IsSet("from"):
+		return usageError("", "--from and a file exclude each other")
+	}
+	keys, _, err := identities(c)
+	if err != nil {
+		return err
+	}
+	var archives []io.Reader
+	for _, name := range c.Args().Slice() {
+		file := io.Reader(s.stdin)
+		if name != "-" {
+			f, err := os.Open(name)
+			if err != nil {
+				return unreadable(err)
+			}
+			defer f.Close()
+			file = f
+		}
+		archive, err := opened(name, file, keys)
+		if err != nil {
+			return err
+		}
+		archives = append(archives, archive)
+	}
+	v := &verification{session: s, c: c}
+	if v.cluster, err = s.connect(c); err != nil {
+		return err
+	}
+	name := c.Args().First()
+	group, err := grouparchive.NewReader(archives[0])
+	if err != nil {
+		return failed("", "%s: %v", name, err)
+	}
+	for _, member := range group.Members() {
+		if archives[0], err = group.Open(member); err != nil {
+			return failed("", "%s: %v", name, err)
+		}
+		out, err := v.send(&skeinv1.VerifyBackupStart{Archives: int32(len(archives))}, archives...)
+		if err != nil {
+			return err
+		}
+		label := name
+		if len(group.Others) > 0 {
+			label += " (" + member.Claim + ")"
+		}
+		v.report(label, out)
+	}
+	return v.result("")
+}
+
+func (v *verification) reportOrFail(label string, out *skeinv1.VerifyBackupResponse, err error) {
+	if err != nil {
+		out = &skeinv1.VerifyBackupResponse{Problem: explain(err).message}
+	}
+	v.report(label, out)
+}
+
+func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
+	v.warnAll(out.GetNotices())
+	problem, id := out.GetProblem(), out.GetBackup().GetId()
+	switch {
+	case id == "":
+		problem = cmp.Or(problem, "it has no backups")
+	case out.GetNoKey() && (v.identity != "" || v.passphrase != ""):
+		problem = cmp.Or(problem, "the checksums match, but the given key does not decrypt it; no restore was tested")
+	}
+	if id != "" {
+		label += " " + id
+	}
+	v.total++
+	switch {
+	case problem != "":
+		v.bad++
+		fmt.Fprintf(v.stdout, "%s: FAILED: %s\n", clean(label), clean(problem))
+	case out.GetNotRestored() != "":
+		fmt.Fprintf(v.stdout, "%s: the chain and checksums are ok; no restore was tested: %s\n", clean(label), clean(out.GetNotRestored()))
+		if out.GetNoKey() {
+			fmt.Fprintln(v.stderr, "hint: add --identity-file FILE or --passphrase-file FILE to test a restore")
+		}
+	default:
+		fmt.Fprintf(v.stdout, "%s: ok: restored %s on %s, and all files match their checksums\n",
+			clean(label), bytesize.BinaryWithUnit(out.GetBytes()), clean(out.GetNode()))
+	}
+}
+
+func (v *verification) result(hint string) error {
+	if v.bad == 0 {
+		return nil
+	}
+	return failed(hint, "%d of %d backups failed verification", v.bad, v.total)
+}
