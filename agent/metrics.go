@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/metrics"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/network"
@@ -25,7 +26,11 @@ func (a *Agent) pages() []api.Page {
 			return dataPlaneReport{DataPlane: a.dataplane}.Traffic(ctx)
 		},
 		SelfTest: a.selfTest.metrics,
-		PodLink:  network.LinkName, PodLinks: network.LinkPrefix, DataDir: a.cfg.DataDir, Logger: a.log,
+		Volumes: func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error) {
+			assignment, err := object.VolumeAssignmentOf(a.replica.Store(), a.cfg.Name)
+			return assignment, a.node.LastVolumeUsage(), err
+		},
+		PodLink: network.LinkName, PodLinks: network.LinkPrefix, DataDir: a.cfg.DataDir, Logger: a.log,
 	})
 	out := []api.Page{
 		{Path: metrics.PathNode, Role: backend.RoleMetrics, Handler: s.Node()},

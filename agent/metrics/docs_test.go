@@ -30,6 +30,7 @@ var sections = []struct {
 	{"Machines", "`/metrics` of each node. Names and meaning are the node exporter's.", &machineFamilies},
 	{"Services", "`/metrics` of each node. A connection counts on the node through which it came, so that the sum over all nodes is the whole.", &trafficFamilies},
 	{"Pod network", "`/metrics` of each node. See [the self-test](networking.md#self-test).", &selfTestFamilies},
+	{"Volumes", "`/metrics` of the node that has the data, measured about once a minute. Names are the kubelet's.", &volumeFamilies},
 	{"Agents", "`/metrics` of each node, with `process_*` and `go_*` as every Go program has them. `changes(process_start_time_seconds[1h])` counts restarts.", &selfFamilies},
 	{"Objects", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics where they begin with `kube_`.", &objectFamilies},
 	{"Pods", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &podFamilies},
@@ -37,6 +38,7 @@ var sections = []struct {
 	{"Jobs and CronJobs", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &jobFamilies},
 	{"ResourceQuotas", "`/metrics/cluster`. Names are those of kube-state-metrics. A Pod counts once it has a node.", &quotaFamilies},
 	{"HorizontalPodAutoscalers", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &autoscalerFamilies},
+	{"Volume backups", "`/metrics/cluster`, for claims that are [backed up to a bucket](backups.md).", &backupFamilies},
 	{"Control plane", "`/metrics/cluster`.", &controlFamilies},
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/procfs"
 
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -73,6 +74,8 @@ type Config struct {
 	Traffic func(context.Context) ([]*skeinv1.ServiceTraffic, error)
 	// SelfTest returns the state of the network self-test. It may be nil.
 	SelfTest func() SelfTest
+	// Volumes returns the volumes of this node and their last measured usage; nil: there are none.
+	Volumes func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error)
 	// PodLink names this machine's end of the link to a Pod, by its uid. All such names begin
 	// with PodLinks.
 	PodLink  func(uid string) string
@@ -130,6 +133,7 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 		&podLinks{pods: pods, links: links, link: s.cfg.PodLink},
 		&machine{proc: proc, dataDir: s.cfg.DataDir, mount: s.mount, links: links, podLink: s.cfg.PodLinks},
 		&self{s.cfg},
+		&volumeStats{s.cfg.Volumes},
 	)
 	return prometheus.Gatherers{s.process, own}, nil
 }

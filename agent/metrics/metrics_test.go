@@ -299,6 +299,7 @@ func TestNothingTellsOfSecrets(t *testing.T) {
 func TestMetricsAreAsPrometheusWantsThem(t *testing.T) {
 	s, a := newServer(t)
 	a.put(everything()...)
+	addBackedUpVolume(s, a)
 	for name, of := range map[string]func(context.Context) (prometheus.Gatherer, error){"cluster": s.cluster, "node": s.node} {
 		all, err := of(t.Context())
 		if err != nil {
@@ -320,6 +321,7 @@ func TestMetricsAreAsPrometheusWantsThem(t *testing.T) {
 func TestAllThatIsDescribedIsTold(t *testing.T) {
 	s, a := newServer(t)
 	a.put(everything()...)
+	addBackedUpVolume(s, a)
 	pod := webPod(1)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}
 	a.put(pod)

@@ -105,6 +105,7 @@ func (o *objects) collect(to *sink) {
 	countPendingEndpoints(endpoints, all)
 	to.requested(all)
 	to.quotas(store, all)
+	to.backups(store, all[object.KindPersistentVolumeClaim])
 	for key, n := range endpoints {
 		for ready, count := range n {
 			to.tell(serviceEndpoints, float64(count), key.Namespace, key.Name, []string{"false", "true"}[ready])

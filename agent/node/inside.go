@@ -113,3 +113,6 @@ func (n *Node) Usage(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 func (n *Node) VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	return n.volumeMeter.Read(ctx, sizes)
 }
+
+// LastVolumeUsage returns the last result of VolumeUsage, or nil.
+func (n *Node) LastVolumeUsage() *skeinv1.VolumeUsageResponse { return n.volumeMeter.Last() }

@@ -91,6 +91,41 @@ groups:
     annotations:
       summary: ResourceQuota {{ $labels.namespace }}/{{ $labels.resourcequota }} has no {{ $labels.resource }} left
       description: '"skein describe resourcequota/{{ $labels.resourcequota }} -n {{ $labels.namespace }}" shows what is used.'
+  - alert: SkeinVolumeNearlyFull
+    expr: kubelet_volume_stats_available_bytes / kubelet_volume_stats_capacity_bytes < 0.1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has less than 10% of its size available
+      description: '"skein volume describe {{ $labels.persistentvolumeclaim }} -n {{ $labels.namespace }}" shows its usage.'
+  - alert: SkeinBackupFailed
+    # A failed backup is retried after 1, 3, 7 and 15 minutes.
+    expr: skein_volume_backup_failed == 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Backups of claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} are failing
+      description: '"skein status" shows the error.'
+  - alert: SkeinBackupOverdue
+    expr: skein_volume_backup_overdue == 1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The scheduled backup of claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} is overdue
+  - alert: SkeinBackupDamaged
+    # A new full backup resets the metric within minutes, but older backups stay damaged.
+    expr: max_over_time(skein_volume_backup_damaged[1h]) == 1
+    labels: {severity: critical}
+    annotations:
+      summary: A backup of claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} failed verification
+      description: '"skein volume backups {{ $labels.persistentvolumeclaim }} -n {{ $labels.namespace }}" shows which backups can be restored.'
+  - alert: SkeinBackupUnverifiable
+    expr: skein_volume_backup_unverifiable == 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: The backup of claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} cannot be verified
+      description: '"skein status" shows the error.'
   - alert: SkeinAutoscalerAtMaximum
     expr: >-
       kube_horizontalpodautoscaler_status_desired_replicas >= kube_horizontalpodautoscaler_spec_max_replicas

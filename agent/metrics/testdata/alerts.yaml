@@ -69,6 +69,29 @@ tests:
     eval_time: 20m
     exp_samples:
     - {labels: '{controller="stuck"}', value: 1}
+- name: lasting problems of volumes and backups fire, and so does damage that was repaired
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
+  - {series: 'kubelet_volume_stats_capacity_bytes{persistentvolumeclaim="full"}', values: 100+0x20}
+  - {series: 'kubelet_volume_stats_available_bytes{persistentvolumeclaim="full"}', values: 5+0x20}
+  - {series: 'kubelet_volume_stats_capacity_bytes{persistentvolumeclaim="roomy"}', values: 100+0x20}
+  - {series: 'kubelet_volume_stats_available_bytes{persistentvolumeclaim="roomy"}', values: 20+0x20}
+  - {series: 'skein_volume_backup_failed{persistentvolumeclaim="failing"}', values: 1+0x20}
+  - {series: 'skein_volume_backup_failed{persistentvolumeclaim="retrying"}', values: 0+0x17 1+0x2}
+  - {series: 'skein_volume_backup_overdue{persistentvolumeclaim="failing"}', values: 1+0x20}
+  - {series: 'skein_volume_backup_damaged{persistentvolumeclaim="repaired"}', values: 0 1 0+0x18}
+  - {series: 'skein_volume_backup_damaged{persistentvolumeclaim="good"}', values: 0+0x20}
+  - {series: 'skein_volume_backup_unverifiable{persistentvolumeclaim="offline"}', values: 1+0x20}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="SkeinBackupDamaged"}', value: 1}
+    - {labels: '{alertname="SkeinBackupFailed"}', value: 1}
+    - {labels: '{alertname="SkeinBackupOverdue"}', value: 1}
+    - {labels: '{alertname="SkeinBackupUnverifiable"}', value: 1}
+    - {labels: '{alertname="SkeinVolumeNearlyFull"}', value: 1}
 - name: of each pair one is in trouble
   interval: 1m
   input_series:

@@ -47,8 +47,9 @@ type VolumeMeter struct {
 
 	turn sync.Mutex // held by who measures
 
-	mu   sync.Mutex
-	last map[string]volumeSample
+	mu     sync.Mutex
+	last   map[string]volumeSample
+	result *skeinv1.VolumeUsageResponse
 }
 
 // NewVolumeMeter returns a VolumeMeter of a store, which may be nil.
@@ -138,7 +139,7 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 		})
 	}
 	m.mu.Lock()
-	m.last = samples
+	m.last, m.result = samples, out
 	m.mu.Unlock()
 	if err := errors.Join(errs...); err != nil {
 		m.log.Warn("some volumes are not measured, or may outgrow their size", "err", err)

@@ -1,0 +1,86 @@
+package metrics
+
+import (
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+var (
+	volumeFamilies families
+
+	volumeCapacity   = volumeFamilies.gauge("kubelet_volume_stats_capacity_bytes", "Size of the claim's volume.", "namespace", "persistentvolumeclaim")
+	volumeUsed       = volumeFamilies.gauge("kubelet_volume_stats_used_bytes", "Bytes in use. They can exceed the capacity if the file system has no quotas.", "namespace", "persistentvolumeclaim")
+	volumeAvailable  = volumeFamilies.gauge("kubelet_volume_stats_available_bytes", "Unused part of the capacity, or the free space of the disk if that is less.", "namespace", "persistentvolumeclaim")
+	volumeInodesUsed = volumeFamilies.gauge("kubelet_volume_stats_inodes_used", "Files and directories in the volume.", "namespace", "persistentvolumeclaim")
+
+	backupFamilies families
+
+	backupTime          = backupFamilies.gauge("skein_volume_backup_timestamp_seconds", "Unix time of the data in the claim's last backup; 0 if there is none.", "namespace", "persistentvolumeclaim")
+	backupSize          = backupFamilies.gauge("skein_volume_backup_size_bytes", "Size of the last backup's archive.", "namespace", "persistentvolumeclaim")
+	backupFailed        = backupFamilies.gauge("skein_volume_backup_failed", "1 if the last scheduled backup failed.", "namespace", "persistentvolumeclaim")
+	backupOverdue       = backupFamilies.gauge("skein_volume_backup_overdue", "1 if a scheduled backup should have finished by now.", "namespace", "persistentvolumeclaim")
+	backupDamaged       = backupFamilies.gauge("skein_volume_backup_damaged", "1 from a failed verification until the next full backup.", "namespace", "persistentvolumeclaim")
+	backupUnverifiable  = backupFamilies.gauge("skein_volume_backup_unverifiable", "1 if the scheduled verification could not run.", "namespace", "persistentvolumeclaim")
+	backupVerifiedTime  = backupFamilies.gauge("skein_volume_backup_verified_timestamp_seconds", "Unix time of the last verification if it passed; otherwise 0.", "namespace", "persistentvolumeclaim")
+	backupRestoreTested = backupFamilies.gauge("skein_volume_backup_restore_tested", "1 if that verification included a restore.", "namespace", "persistentvolumeclaim")
+)
+
+// volumeStats reports how full the volumes of this node are.
+type volumeStats struct {
+	read func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error)
+}
+
+func (v *volumeStats) collect(to *sink) {
+	if v.read == nil {
+		return
+	}
+	assignment, usage, err := v.read()
+	if err != nil {
+		to.fail(err)
+		return
+	}
+	for _, u := range usage.GetVolumes() {
+		volume, assigned := assignment.Volumes[u.GetId()]
+		if _, deleted := assignment.Deleted[u.GetId()]; !assigned || deleted || volume.Owner != "" || u.GetDeleted() {
+			continue
+		}
+		namespace, claim, _ := strings.Cut(volume.Claim, "/")
+		to.tell(volumeCapacity, float64(volume.Size), namespace, claim)
+		to.tell(volumeUsed, float64(u.GetBytes()), namespace, claim)
+		to.tell(volumeAvailable, float64(max(0, min(volume.Size-u.GetBytes(), usage.GetFreeBytes()))), namespace, claim)
+		to.tell(volumeInodesUsed, float64(u.GetFiles()), namespace, claim)
+	}
+}
+
+// backups reports on the claims that have a backup or a problem with one.
+func (s *sink) backups(store *state.Store, claims []object.Object) {
+	seconds := func(t time.Time) float64 {
+		if t.IsZero() {
+			return 0
+		}
+		return unixTime(t)
+	}
+	for _, claim := range claims {
+		namespace, name := claim.GetNamespace(), claim.GetName()
+		m, err := object.BackupMemberOf(store, namespace, name)
+		if err != nil {
+			s.fail(err)
+		}
+		if m == nil || m.Status.Info() == nil {
+			continue
+		}
+		s.tell(backupTime, seconds(m.Status.Moment()), namespace, name)
+		s.tell(backupSize, float64(m.Status.Bytes), namespace, name)
+		s.tell(backupFailed, truth(m.Status.Problem != ""), namespace, name)
+		s.tell(backupOverdue, truth(!m.Status.Overdue.IsZero()), namespace, name)
+		s.tell(backupDamaged, truth(m.Status.Damage != ""), namespace, name)
+		s.tell(backupUnverifiable, truth(m.Status.VerifyProblem != ""), namespace, name)
+		s.tell(backupVerifiedTime, seconds(m.Status.Verified), namespace, name)
+		s.tell(backupRestoreTested, truth(m.Status.RestoreTested), namespace, name)
+	}
+}
