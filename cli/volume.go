@@ -20,7 +20,7 @@ skein volume ls -o json        the same, for programs`,
 				Action:    s.describeVolume,
 			},
 			{
-				Name: "rm", ArgsUsage: "CLAIM…", Usage: "delete a claim together with its data, which is kept for seven days",
+				Name: "rm", ArgsUsage: "CLAIM…", Usage: "delete a claim together with its data, which is kept for up to seven days",
 				UsageText: `skein volume rm data           the next claim "data" begins empty
 skein volume rm data --now     without seven days to come back
 skein volume rm data --remains n1    only what n1 has kept since it was lost`,
@@ -36,7 +36,7 @@ skein volume rm data --remains n1    only what n1 has kept since it was lost`,
 				Name: "undelete", ArgsUsage: "CLAIM", Usage: "bring back a deleted PersistentVolumeClaim with its data",
 				UsageText: `skein volume undelete data
 skein volume undelete data --volume pvc-…    where several volumes had a claim of that name`,
-				Description: "The data of a deleted claim is kept for seven days. Without --volume, the volume is taken that was deleted last. Of a claim that a Pod still uses, the deletion is cancelled.",
+				Description: "The data of a deleted claim is kept for seven days, or until its disk is 90% full. A deleted namespace comes back with its settings, but without its Secrets. Without --volume, the volume is taken that was deleted last. Of a claim that a Pod still uses, the deletion is cancelled.",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "volume", Usage: "the `NAME` of the volume, or as much of it as \"skein volume ls\" shows"},
 				},

@@ -41,11 +41,28 @@ func (s *Server) RetentionRisk(ctx context.Context, volumes ...string) string {
 			continue
 		}
 		asked[node] = true
-		if used := s.volumeDiskPercent(ctx, node); used >= nearlyFullPercent {
-			return fmt.Sprintf("may be removed at any time: the disk of node %s is %d%% full, and deleted data is removed early from %d%%", node, used, storage.EvictDeletedPercent)
+		if risk := DiskRetentionRisk(node, s.volumeDiskPercent(ctx, node)); risk != "" {
+			return risk
 		}
 	}
 	return ""
+}
+
+// DiskRetentionRisk is RetentionRisk for a node whose disk usage is known.
+func DiskRetentionRisk(node string, usedPercent int64) string {
+	if usedPercent < nearlyFullPercent {
+		return ""
+	}
+	return fmt.Sprintf("may be removed at any time: the disk of node %s is %d%% full, and deleted data is removed early from %d%%", node, usedPercent, storage.EvictDeletedPercent)
+}
+
+// UsedPercent returns the usage of a node's volume disk, or 0 if it is unknown.
+func UsedPercent(usage *skeinv1.VolumeUsageResponse) int64 {
+	size := usage.GetDiskBytes()
+	if size <= 0 {
+		return 0
+	}
+	return 100 * (size - usage.GetFreeBytes()) / size
 }
 
 // volumeDiskPercent returns the usage of the disk with a node's volumes. If the node does not
@@ -59,8 +76,8 @@ func (s *Server) volumeDiskPercent(ctx context.Context, node string) int64 {
 	case node != s.Cfg.Name && health.State == "alive":
 		usage, _ = s.Cfg.Peers.Storage(node).VolumeUsage(ctx, &skeinv1.VolumeUsageRequest{})
 	}
-	if size := usage.GetDiskBytes(); size > 0 {
-		return 100 * (size - usage.GetFreeBytes()) / size
+	if usage.GetDiskBytes() > 0 {
+		return UsedPercent(usage)
 	}
 	return int64(100 * health.Disk)
 }

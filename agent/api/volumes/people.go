@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -213,7 +214,8 @@ func (p *people) addPods(volumes []*skeinv1.VolumeInfo) error {
 	return nil
 }
 
-// addUsage asks the nodes of volumes what these hold. It returns who does not answer.
+// addUsage asks the nodes of volumes what these hold. It returns notices about nodes that do not
+// answer, or that may remove deleted data early.
 func (p *people) addUsage(ctx context.Context, volumes []*skeinv1.VolumeInfo) (notices []string) {
 	byNode := map[string]map[string]*skeinv1.VolumeInfo{}
 	for _, v := range volumes {
@@ -239,6 +241,10 @@ func (p *people) addUsage(ctx context.Context, volumes []*skeinv1.VolumeInfo) (n
 			if err != nil {
 				notices = append(notices, fmt.Sprintf("node %s does not tell what its volumes hold: %s", node, p.ErrorText(ctx, err)))
 				return
+			}
+			kept := func(v *skeinv1.VolumeInfo) bool { return v.GetKeptUntil() > 0 && !v.GetRemoving() }
+			if risk := backend.DiskRetentionRisk(node, backend.UsedPercent(usage)); risk != "" && slices.ContainsFunc(slices.Collect(maps.Values(here)), kept) {
+				notices = append(notices, "the data of deleted claims "+risk)
 			}
 			for _, u := range usage.GetVolumes() {
 				if v := here[u.GetId()]; v != nil {

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 // A fakeNode is node n1. The content of a volume is its archive, or the bucket prefix it came from.
@@ -277,6 +278,15 @@ func TestNoRetentionIsPromisedOnAFullDisk(t *testing.T) {
 			deleted, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pvc", Name: "data"}}, GraceSeconds: -1})
 			if err != nil || hasNotice(deleted.GetWarnings(), "is kept until") == atRisk || hasNotice(deleted.GetWarnings(), "% full") != atRisk {
 				t.Errorf("delete: %q, %v", deleted.GetWarnings(), err)
+			}
+			client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
+			removed, err := client.RemoveVolumes(t.Context(), &skeinv1.RemoveVolumesRequest{Claims: []string{"wal"}})
+			if err != nil || removed.GetRemoved()[0].GetAtRisk() != atRisk {
+				t.Errorf("volume rm: %v, %v", removed, err)
+			}
+			list, err := client.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
+			if err != nil || hasNotice(list.GetNotices(), "% full") != atRisk {
+				t.Errorf("volume ls: %q, %v", list.GetNotices(), err)
 			}
 		})
 	}
