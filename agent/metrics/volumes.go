@@ -16,7 +16,7 @@ var (
 	volumeCapacity   = volumeFamilies.gauge("kubelet_volume_stats_capacity_bytes", "Size of the claim's volume.", "namespace", "persistentvolumeclaim")
 	volumeUsed       = volumeFamilies.gauge("kubelet_volume_stats_used_bytes", "Bytes in use. They can exceed the capacity if the file system has no quotas.", "namespace", "persistentvolumeclaim")
 	volumeAvailable  = volumeFamilies.gauge("kubelet_volume_stats_available_bytes", "Unused part of the capacity, or the free space of the disk if that is less.", "namespace", "persistentvolumeclaim")
-	volumeInodesUsed = volumeFamilies.gauge("kubelet_volume_stats_inodes_used", "Files and directories in the volume.", "namespace", "persistentvolumeclaim")
+	volumeInodesUsed = volumeFamilies.gauge("kubelet_volume_stats_inodes_used", "Files and directories in the volume. Only on file systems with project quotas.", "namespace", "persistentvolumeclaim")
 
 	backupFamilies families
 
@@ -53,7 +53,9 @@ func (v *volumeStats) collect(to *sink) {
 		to.tell(volumeCapacity, float64(volume.Size), namespace, claim)
 		to.tell(volumeUsed, float64(u.GetBytes()), namespace, claim)
 		to.tell(volumeAvailable, float64(max(0, min(volume.Size-u.GetBytes(), usage.GetFreeBytes()))), namespace, claim)
-		to.tell(volumeInodesUsed, float64(u.GetFiles()), namespace, claim)
+		if u.GetFiles() > 0 {
+			to.tell(volumeInodesUsed, float64(u.GetFiles()), namespace, claim)
+		}
 	}
 }
 

@@ -19,7 +19,7 @@ func addBackedUpVolume(s *Server, a *agreement) {
 		assignment := &storage.VolumeAssignment{Volumes: map[string]storage.NodeVolume{
 			"v1": {Claim: "default/saved", Size: 100}, "v2": {Claim: "default/replica", Size: 100, Owner: "n2"},
 		}}
-		return assignment, &skeinv1.VolumeUsageResponse{FreeBytes: 20, Volumes: []*skeinv1.VolumeUsage{{Id: "v1", Bytes: 60}, {Id: "v2"}}}, nil
+		return assignment, &skeinv1.VolumeUsageResponse{FreeBytes: 20, Volumes: []*skeinv1.VolumeUsage{{Id: "v1", Bytes: 60, Files: 3}, {Id: "v2"}}}, nil
 	}
 	a.put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "saved", UID: "c"}, Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "v1"}})
 	volume := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "v1", UID: "v"}}
