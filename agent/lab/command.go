@@ -97,6 +97,7 @@ func upCommand() *cli.Command {
 			&cli.IntFlag{Name: "port", Usage: "the API's `PORT` on 127.0.0.1 (default: 7380, or as it is)"},
 			&cli.StringFlag{Name: "pod-network", Usage: "as of \"skeind run\": `MODE`"},
 			&cli.BoolFlag{Name: "encrypt-pods", Usage: "as of \"skeind run\""},
+			&cli.StringFlag{Name: "node-prefix", Usage: "name the nodes `PREFIX`1, PREFIX2, … (default: n)"},
 			&cli.IntFlag{Name: "max-pods", Usage: "as of \"skeind run\": how `MANY`"},
 			&cli.StringFlag{Name: "disk", Usage: "give each node a disk of its own of this `SIZE`, like 2G, that can be made bad"},
 		), environmentFlags()...),
@@ -104,7 +105,7 @@ func upCommand() *cli.Command {
 			if _, err := operands(c, 0, 0, "[--nodes 3] [--name default] [--port 7380] [--disk 2G] [--pod-network tunnel] [--encrypt-pods]"); err != nil {
 				return err
 			}
-			o := Order{Name: c.String("name"), Nodes: c.Int("nodes"), Port: c.Int("port"), NAT: c.Bool("nat"), Out: os.Stderr}
+			o := Order{Name: c.String("name"), Nodes: c.Int("nodes"), Port: c.Int("port"), NodePrefix: c.String("node-prefix"), NAT: c.Bool("nat"), Out: os.Stderr}
 			if c.IsSet("nodes") && o.Nodes < 1 || c.IsSet("port") && o.Port < 1 {
 				return misuse("", "--nodes and --port begin at 1")
 			}

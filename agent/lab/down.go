@@ -77,7 +77,7 @@ func (l *Lab) endNodes(ctx context.Context) error {
 	if err := unmountBelow(l.dir); err != nil {
 		return err
 	}
-	if err := l.endDisks(ctx, "n*"); err != nil {
+	if err := l.endDisks(ctx, "*"); err != nil {
 		return err
 	}
 	for _, name := range spaces {

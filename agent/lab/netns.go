@@ -143,7 +143,7 @@ func uncoverNetnsDir() error {
 	return errors.Join(errs...)
 }
 
-var ofLab = regexp.MustCompile(`^(switch|n[0-9]+)$`)
+var ofLab = regexp.MustCompile(`^(switch|[a-z]{1,4}[0-9]+)$`)
 
 // namespaces are those of the lab that are there, whatever its state says.
 func (l *Lab) namespaces() ([]string, error) {

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -47,10 +48,17 @@ type node struct {
 	NoOffload bool        `json:"noOffload,omitempty"` // see setOffload
 }
 
-func newNode(number int) *node { return &node{Name: "n" + strconv.Itoa(number)} }
+const defaultNodePrefix = "n"
+
+// validNodePrefix keeps names short enough for the lab's network interfaces.
+var validNodePrefix = regexp.MustCompile(`^[a-z]{1,4}$`)
+
+func prefixedNode(prefix string, number int) *node { return &node{Name: prefix + strconv.Itoa(number)} }
+
+func (n *node) prefix() string { return strings.TrimRight(n.Name, "0123456789") }
 
 func (n *node) number() int {
-	i, err := strconv.Atoi(strings.TrimPrefix(n.Name, "n"))
+	i, err := strconv.Atoi(strings.TrimPrefix(n.Name, n.prefix()))
 	if err != nil || i < 1 || i > maxNodes {
 		panic(fmt.Sprintf("a lab's node is named %q", n.Name)) // load checks it
 	}
@@ -78,7 +86,7 @@ func (l *Lab) load() error {
 
 func numbered(nodes []*node) bool {
 	for i, n := range nodes {
-		if n == nil || i >= maxNodes || n.Name != newNode(i+1).Name {
+		if n == nil || i >= maxNodes || !validNodePrefix.MatchString(n.prefix()) || n.Name != prefixedNode(nodes[0].prefix(), i+1).Name {
 			return false
 		}
 	}

@@ -54,3 +54,5 @@ func TestAHangEndsBeforeTheDiskIsLookedAt(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func newNode(number int) *node { return prefixedNode(defaultNodePrefix, number) }

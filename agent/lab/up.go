@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ type Order struct {
 	Agent []string  // flags of every agent; none: none, or as they are
 	Out   io.Writer // progress
 
+	NodePrefix  string             // of the node names of a new lab; empty for n1, n2, …
 	NAT         bool               // put the nodes of a new lab behind 1:1 NAT
 	Environment func(*Environment) // edits the environment of all nodes; may be nil
 }
@@ -111,8 +113,17 @@ func (l *Lab) shape(o Order) error {
 	if err := l.Baseline.Firewalls.checkPrograms(); err != nil {
 		return err
 	}
+	prefix := cmp.Or(o.NodePrefix, defaultNodePrefix)
+	if len(l.Nodes) > 0 {
+		if prefix = l.Nodes[0].prefix(); o.NodePrefix != "" && o.NodePrefix != prefix {
+			return misuse("take it down first: \"skeind lab down"+l.flag()+"\"", "lab %q already exists with other node names", l.Name)
+		}
+	}
+	if !validNodePrefix.MatchString(prefix) {
+		return misuse("", "--node-prefix %q: want one to four lower-case letters", prefix)
+	}
 	for i := len(l.Nodes); i < nodes; i++ {
-		l.Nodes = append(l.Nodes, newNode(i+1))
+		l.Nodes = append(l.Nodes, prefixedNode(prefix, i+1))
 	}
 	l.Port = port
 	return l.save()
