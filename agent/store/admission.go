@@ -42,8 +42,10 @@ func (s *Store) admit(by Writer, obj, asked object.Object, before *state.Row, se
 	if err := s.checkPodSecurity(obj, set); err != nil {
 		return nil, err
 	}
-	if err := s.checkLimits(obj, before, set); err != nil {
-		return nil, err
+	if !by.restoring {
+		if err := s.checkLimits(obj, before, set); err != nil {
+			return nil, err
+		}
 	}
 	if err := s.CheckNotKept(before); err != nil {
 		return nil, err

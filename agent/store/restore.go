@@ -15,6 +15,7 @@ import (
 // snapshot has.
 func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, spaces []manifest.Manifest, dryRun bool) ([]Result, error) { //nolint:revive // dryRun mirrors the request
 	var out []Result
+	by.restoring = true
 	_, err := s.commitServices(ctx, func() (*logv1.Txn, error) {
 		txn := &logv1.Txn{}
 		out = nil

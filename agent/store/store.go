@@ -47,6 +47,8 @@ type Writer struct {
 	Name string // as objects remember it
 	// Denied is why they may not do what takes an administrator; nil: they may.
 	Denied error
+
+	restoring bool // the object may predate the LimitRanges of its namespace
 }
 
 // A Result is what became of one object.
