@@ -1,0 +1,87 @@
+package clusterbackup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/url"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/internal/s3bucket"
+)
+
+// A Bucket is a Store under a prefix of an S3 bucket.
+type Bucket struct {
+	client *s3bucket.Bucket
+	name   string
+	prefix string // empty, or ends with a slash
+}
+
+// OpenBucket returns the Store at s3://BUCKET/PREFIX. It ignores cfg.Bucket, and sends no request.
+func OpenBucket(location string, cfg s3bucket.Config) (*Bucket, error) {
+	u, err := url.Parse(location)
+	if err != nil || u.Scheme != "s3" || u.Host == "" || u.Port() != "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
+		return nil, errors.New("a bucket must be given as s3://BUCKET/PREFIX; the server's address belongs in AWS_ENDPOINT_URL")
+	}
+	cfg.Bucket = u.Host
+	client, err := s3bucket.Open(cfg)
+	if err != nil {
+		return nil, err
+	}
+	b := &Bucket{client: client, name: u.Host}
+	if prefix := strings.Trim(path.Clean("/"+u.Path), "/"); prefix != "" {
+		b.prefix = prefix + "/"
+	}
+	return b, nil
+}
+
+// String returns the location in a canonical form.
+func (b *Bucket) String() string {
+	u := url.URL{Scheme: "s3", Host: b.name, Path: strings.TrimSuffix("/"+b.prefix, "/")}
+	return u.String()
+}
+
+// Put implements Store.
+func (b *Bucket) Put(ctx context.Context, name string, r io.Reader, sizeHint int64) error {
+	return b.client.Put(ctx, b.prefix+name, r, sizeHint)
+}
+
+// Open implements Store.
+func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return b.client.Get(ctx, b.prefix+name)
+}
+
+// List implements Store.
+func (b *Bucket) List(ctx context.Context) ([]Entry, error) {
+	objects, err := b.client.List(ctx, b.prefix)
+	if err != nil {
+		return nil, err
+	}
+	out := make([]Entry, len(objects))
+	for i, o := range objects {
+		out[i] = Entry{Name: strings.TrimPrefix(o.Key, b.prefix), Size: o.Size, Modified: o.Modified}
+	}
+	return out, nil
+}
+
+// Remove implements Store.
+func (b *Bucket) Remove(ctx context.Context, name string) error {
+	return b.client.Remove(ctx, b.prefix+name)
+}
+
+// Reclaim frees space that List does not show: uploads that a crash interrupted, and the versions
+// of removed backups that are older than keep, whose Object Lock may have expired.
+func (b *Bucket) Reclaim(ctx context.Context, now time.Time, keep time.Duration) error {
+	olderThan := func(key string, age time.Duration) bool {
+		id := path.Dir(strings.TrimPrefix(key, b.prefix))
+		started, err := time.Parse(idTime, id[:min(len(id), len(idTime))])
+		return IsID(id) && err == nil && now.Sub(started) > age
+	}
+	err := b.client.AbortUploads(ctx, b.prefix, func(key string, _ time.Time) bool { return olderThan(key, abandonedAfter) })
+	if err != nil {
+		return err
+	}
+	return b.client.Purge(ctx, b.prefix, func(key string) bool { return olderThan(key, keep) })
+}

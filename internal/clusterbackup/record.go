@@ -1,0 +1,172 @@
+// Package clusterbackup owns the layout of a cluster backup in a directory or a bucket. It writes,
+// lists, opens, verifies and prunes backups, for the command line and for the leader's schedules.
+// The agent decides what a backup contains and how it is restored.
+//
+// Each backup is a directory named by its ID:
+//
+//	backup.json             the Record; written last, so it marks the backup as complete
+//	key.txt.age             the backup key, encrypted for the user's passphrase or recipients
+//	contents.json.age       the Contents
+//	objects.json.age        a Kubernetes List
+//	image-N.tar.age         an OCI image layout
+//	volumes-N.tar.zst.age   the claims of one consistency group
+//
+// The backup key is an age identity, and all other files ending in .age are encrypted for it. A
+// passphrase therefore costs one scrypt run, however many files there are.
+package clusterbackup
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	recordFile   = "backup.json"
+	keyFile      = "key.txt.age"
+	contentsFile = "contents.json.age"
+
+	idTime = "2006-01-02T150405Z" // the layout of the time in an ID
+
+	// format is the version of the layout. Readers refuse a newer one.
+	format = 1
+
+	// maxMetadata bounds the record, the key and the contents, which are read into memory.
+	maxMetadata = 32 << 20
+)
+
+var (
+	idPattern     = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d{6}Z-[0-9a-f]{6}$`)
+	filePattern   = regexp.MustCompile(`^[a-z][a-z0-9.-]*$`)
+	sha256Pattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
+)
+
+// IsID reports whether a name has the form of a backup ID.
+func IsID(name string) bool { return idPattern.MatchString(name) }
+
+// newID has a random suffix, so that backups that start in the same second do not collide.
+func newID(now time.Time) string {
+	var suffix [3]byte
+	_, _ = rand.Read(suffix[:]) // never fails
+	return fmt.Sprintf("%s-%x", now.UTC().Format(idTime), suffix)
+}
+
+// A Record is the only file of a backup that is not encrypted. It has what listing, retention and
+// checksum verification need.
+type Record struct {
+	Format    int       `json:"format"`
+	ID        string    `json:"id"`
+	Time      time.Time `json:"time"` // when the backup started
+	Cluster   string    `json:"cluster"`
+	Namespace string    `json:"namespace,omitempty"` // empty: the whole cluster
+	Schedule  string    `json:"schedule,omitempty"`  // name of the schedule; empty: created by a user
+	Files     []File    `json:"files"`
+}
+
+// A File is an encrypted file of a backup, as stored.
+type File struct {
+	Name   string `json:"name"`
+	Size   int64  `json:"size"`
+	SHA256 string `json:"sha256"`
+}
+
+// Size returns the size of all files in bytes.
+func (r *Record) Size() (total int64) {
+	for _, f := range r.Files {
+		total += f.Size
+	}
+	return total
+}
+
+func (r *Record) file(name string) (File, bool) {
+	i := slices.IndexFunc(r.Files, func(f File) bool { return f.Name == name })
+	if i < 0 {
+		return File{}, false
+	}
+	return r.Files[i], true
+}
+
+func parseRecord(id string, data []byte) (*Record, error) {
+	var r Record
+	if err := json.Unmarshal(data, &r); err != nil {
+		return nil, damaged(id, "%s is not valid JSON", recordFile)
+	}
+	if r.Format > format {
+		return nil, fmt.Errorf("backup %s has format %d, and this build reads up to %d; upgrade skein", id, r.Format, format)
+	}
+	if r.ID != id {
+		return nil, damaged(id, "%s belongs to backup %.40q", recordFile, r.ID)
+	}
+	for _, f := range r.Files {
+		if !filePattern.MatchString(f.Name) || f.Size < 0 || !sha256Pattern.MatchString(f.SHA256) {
+			return nil, damaged(id, "%s has an invalid entry for %.40q", recordFile, f.Name)
+		}
+	}
+	for _, name := range []string{keyFile, contentsFile} {
+		if f, ok := r.file(name); !ok || f.Size > maxMetadata {
+			return nil, damaged(id, "%s has no valid entry for %s", recordFile, name)
+		}
+	}
+	return &r, nil
+}
+
+// Contents describes the parts of a backup. It is encrypted, and so authenticates them.
+type Contents struct {
+	ID        string   `json:"id"`
+	Namespace string   `json:"namespace,omitempty"`
+	Version   string   `json:"version"` // of the agent that exported the data
+	Parts     []Part   `json:"parts"`
+	Warnings  []string `json:"warnings,omitempty"` // about data that is not in the backup
+}
+
+// A PartKind is the type of a part's data.
+type PartKind string
+
+// The kinds of parts.
+const (
+	Objects PartKind = "objects"
+	Image   PartKind = "image"
+	Volumes PartKind = "volumes"
+)
+
+// A Part is one file with data of the cluster.
+type Part struct {
+	File      string   `json:"file"`
+	Kind      PartKind `json:"kind"`
+	Namespace string   `json:"namespace,omitempty"`
+	Claims    []string `json:"claims,omitempty"`
+	Image     string   `json:"image,omitempty"`
+	SHA256    string   `json:"sha256"` // of the decrypted file
+}
+
+// String describes the part's data.
+func (p Part) String() string {
+	switch p.Kind {
+	case Image:
+		return "image " + p.Image
+	case Volumes:
+		return "data of " + p.Namespace + "/" + strings.Join(p.Claims, ", "+p.Namespace+"/")
+	}
+	return string(p.Kind)
+}
+
+// Of returns the parts of one kind.
+func (c *Contents) Of(kind PartKind) []Part {
+	return slices.DeleteFunc(slices.Clone(c.Parts), func(p Part) bool { return p.Kind != kind })
+}
+
+// A DamagedError reports a backup with a missing or altered file.
+type DamagedError struct {
+	ID     string
+	Reason string
+}
+
+func (e *DamagedError) Error() string { return "backup " + e.ID + " is damaged: " + e.Reason }
+
+func damaged(id, format string, args ...any) error {
+	return &DamagedError{ID: id, Reason: fmt.Sprintf(format, args...)}
+}
