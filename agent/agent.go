@@ -288,13 +288,14 @@ func (a *Agent) assemble() error {
 	uid := func() string { return uuid.NewString() }
 	a.duties = leader.New(leader.Config{
 		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeAsker: volumeAsker{a}, Backups: dueBackups{a},
-		Observers: func() func(string) []string { return a.gossip.Ring().Observers },
-		Load:      a.loadOf, DiskUsed: a.diskUsedOf, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writes, Logger: a.log,
+		ClusterBackups: scheduledBackups{a},
+		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
+		Load:           a.loadOf, DiskUsed: a.diskUsedOf, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writes, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.duties, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeCopies{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.duties.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, Holdings: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writes, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
-		Versions: versions(a.cfg),
+		Versions: versions(a.cfg), Simulate: a.duties.Simulate,
 		Cluster: backend.Cluster{
 			ID: a.id.ClusterID(), CA: a.id.CA(), GossipKeys: a.id.GossipKeys,
 			Advertise: func() netip.AddrPort { return a.cfg.Advertise },

@@ -106,6 +106,7 @@ var leaderImports = map[string][]string{
 	"cache":                nil,
 	"verdict":              nil,
 	"controller":           {"cache"},
+	"backupschedule":       {"cache", "controller"},
 	"autopilot":            {"cache", "controller"},
 	"volume/backup":        {"cache", "controller"},
 	"cronjob":              {"cache", "controller"},

@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/clusterbackups"
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/peer"
@@ -36,6 +37,7 @@ type Server struct {
 	*streamServer
 	*imageServer
 	*volumeServer
+	ClusterBackups *clusterbackups.Server
 
 	calls, streams, tunnels *callLimit
 	pages                   []Page
@@ -46,10 +48,11 @@ type Server struct {
 func New(cfg backend.Config, pages ...Page) *Server {
 	b := backend.New(cfg)
 	c, i := streaming.New(b), images.New(b)
-	p := peer.New(b, c, i)
+	p, v := peer.New(b, c, i), volumes.New(b)
 	return &Server{
-		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: volumes.New(b),
-		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels),
+		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
+		ClusterBackups: clusterbackups.New(b, i, v),
+		calls:          newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels),
 		pages: append(pages,
 			Page{Path: peer.PathDiscovery, Role: backend.RoleMetrics, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
 			Page{Path: peer.PathAccountKeys, Role: backend.RoleMetrics, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
@@ -91,6 +94,7 @@ func (s *Server) registerPeople(server *connect.Server) {
 	s.RegisterContainers(server)
 	s.RegisterImages(server)
 	s.RegisterVolumes(server)
+	s.ClusterBackups.Register(server)
 }
 
 // root answers what is no call.
@@ -127,6 +131,7 @@ func (s *Server) Node() http.Handler {
 	mux.Handle("/"+skeinv1connect.StorageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle(pathCaller, s.authenticated(s.forwardedCaller, s.classify, s.forwarded(http.HandlerFunc(s.tellCaller))))
 	for _, p := range s.pages {
 		if p.Leader {

@@ -60,6 +60,10 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeBackupServiceRunBackupProcedure:     {upload: true},
 	skeinv1connect.VolumeBackupServiceVerifyBackupProcedure:  {upload: true},
 
+	skeinv1connect.ClusterBackupServiceExportClusterProcedure:       {verb: enter},
+	skeinv1connect.ClusterBackupServiceRestoreClusterProcedure:      {upload: true},
+	skeinv1connect.ClusterBackupServiceListBackupSchedulesProcedure: {verb: read},
+
 	skeinv1connect.ClusterServiceImportImageProcedure:     {upload: true},
 	skeinv1connect.ImageServicePushImageProcedure:         {upload: true},
 	skeinv1connect.ClusterServiceRestoreSnapshotProcedure: {upload: true},

@@ -30,6 +30,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/autopilot"
 	"github.com/skein-dev/skein/agent/leader/autoscale"
+	"github.com/skein-dev/skein/agent/leader/backupschedule"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/cronjob"
 	"github.com/skein-dev/skein/agent/leader/disruption"
@@ -78,6 +79,8 @@ type Config struct {
 	VolumeAsker size.Asker
 	// Backups has nodes back up their volumes; nil: none is backed up by itself.
 	Backups backup.Runner
+	// ClusterBackups writes the backups of BackupSchedules. If nil, the schedules do not run.
+	ClusterBackups backupschedule.Runner
 	// Load tells how busy a node is, 0 to 1, and whether that is known; nil: it never is.
 	Load func(node string) (float64, bool)
 	// DiskUsed tells which share of its disk a node uses, 0 to 1, and whether that is known;
@@ -191,6 +194,9 @@ func (l *Leader) Run(ctx context.Context, number uint64) error {
 			group.Go(func() error { c.Run(ctx, log); return nil })
 		}
 		group.Go(func() error { return r.health.Run(ctx) })
+		if l.cfg.ClusterBackups != nil {
+			group.Go(func() error { return backupschedule.New(r.Term, l.cfg.ClusterBackups).Run(ctx) })
+		}
 		if l.cfg.Backups != nil {
 			group.Go(func() error { return backup.New(r.Term, l.cfg.Backups).Run(ctx) })
 		}

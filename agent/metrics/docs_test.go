@@ -39,6 +39,7 @@ var sections = []struct {
 	{"ResourceQuotas", "`/metrics/cluster`. Names are those of kube-state-metrics. A Pod counts once it has a node.", &quotaFamilies},
 	{"HorizontalPodAutoscalers", "`/metrics/cluster`. Names and meaning are those of kube-state-metrics.", &autoscalerFamilies},
 	{"Volume backups", "`/metrics/cluster`, for claims that are [backed up to a bucket](backups.md).", &backupFamilies},
+	{"Cluster backups", "`/metrics/cluster`, for each [backup schedule](backups.md#on-a-schedule).", &backupScheduleFamilies},
 	{"Control plane", "`/metrics/cluster`.", &controlFamilies},
 }
 

@@ -86,7 +86,7 @@ const (
 //	   metrics of programs in HorizontalPodAutoscalers;
 //	   leases of addresses that end within a second
 //	11 hosts that probes and hooks name; tokens of ServiceAccounts; PersistentVolumes of other drivers of CSI
-//	12 VolumeState and VolumeAssignment;
+//	12 VolumeState, VolumeAssignment and BackupSchedule;
 //	   the annotations backup-verify, last-backup and last-backup-state;
 //	   backup schedules that end a week with Sunday (7, fri-sun) or spell a descriptor freely (@Daily)
 //	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims
@@ -99,7 +99,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
 	networking.ResolvedNetworkPolicyKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
-	storage.VolumeStateKind(), storage.VolumeAssignmentKind(),
+	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(),
 })
 
 // workloads are the kinds with a PodTemplate.

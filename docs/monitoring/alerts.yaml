@@ -140,6 +140,21 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: No Pod of Service {{ $labels.namespace }}/{{ $labels.service }} is ready
+  - alert: SkeinClusterBackupFailed
+    # A failed backup is retried after 1, 2, 4 and 8 minutes.
+    expr: skein_cluster_backup_failed == 1
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: The backups of schedule {{ $labels.schedule }} fail
+      description: '"skein backup schedules" shows the error.'
+  - alert: SkeinClusterBackupOverdue
+    expr: skein_cluster_backup_overdue == 1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: A backup of schedule {{ $labels.schedule }} is overdue
+      description: '"skein backup schedules" shows the last good backup.'
   - alert: SkeinContainerRestarts
     # The back-off grows to 5 minutes, so 20 minutes of a crash loop have three restarts or more.
     expr: >-

@@ -156,6 +156,9 @@ type Config struct {
 	Records Records
 	// Refusal says why no node takes a Pod now, where this node leads; nil: nobody can tell.
 	Refusal func(state.Key) (why *place.Refusal, told bool)
+	// Simulate returns where the leader would place groups of Pods that do not exist. The Pods of
+	// groups[i] share volumes[i].
+	Simulate func(groups [][]*corev1.Pod, volumes []place.Claim) ([]place.Choice, error)
 	// Pressure names what this machine is short of now, by the type of the
 	// condition that says so; nil: nothing.
 	Pressure func() map[string]string

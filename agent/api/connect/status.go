@@ -162,6 +162,9 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 		return nil, err
 	}
 	o.Troubles, o.Notes = append(o.Troubles, problems...), append(o.Notes, notes...)
+	if err := s.addBackupScheduleProblems(ctx, o); err != nil {
+		return nil, err
+	}
 	remains, err := s.remainsNotes()
 	if err != nil {
 		return nil, err

@@ -1,0 +1,433 @@
+package clusterbackups_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+	"github.com/google/go-cmp/cmp"
+	"github.com/opencontainers/go-digest"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+const (
+	plan      = skeinv1.RestorePhase_RESTORE_PHASE_PLAN
+	prepare   = skeinv1.RestorePhase_RESTORE_PHASE_PREPARE
+	workloads = skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS
+)
+
+const shop = `
+{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
+---
+{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 10}
+---
+{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: unused}, value: 5}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: elsewhere}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: login, namespace: shop}, stringData: {password: hunter2}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, namespace: shop}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: wal, namespace: shop}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: unused, namespace: shop}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: db, namespace: shop}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      priorityClassName: high
+      containers: [{name: c, image: "db:1"}]
+      volumes: [{name: a, persistentVolumeClaim: {claimName: data}}, {name: b, persistentVolumeClaim: {claimName: wal}}]
+`
+
+type world struct {
+	*apitest.World
+	client skeinv1connect.ClusterBackupServiceClient
+	blobs  blobs
+}
+
+type blobs struct {
+	backend.Images
+	data map[string]string
+}
+
+func (b blobs) Blob(_ context.Context, d string, _ int64) (io.ReadCloser, int64, error) {
+	data, ok := b.data[d]
+	if !ok {
+		return nil, 0, fs.ErrNotExist
+	}
+	return io.NopCloser(strings.NewReader(data)), int64(len(data)), nil
+}
+
+// archiver writes a claim's name as its archive.
+type archiver struct{ backend.Backups }
+
+func (archiver) Archive(_ context.Context, src *skeinv1.BackupSource, w io.Writer, _ ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
+	sum := sha256.Sum256([]byte(src.GetClaim()))
+	_, err := io.WriteString(w, src.GetClaim())
+	return &skeinv1.SavedVolume{Sha256: sum[:]}, err
+}
+
+// simulate puts each group on a node of its own, and refuses Pods with a node selector.
+func simulate(groups [][]*corev1.Pod, _ []place.Claim) ([]place.Choice, error) {
+	out := make([]place.Choice, len(groups))
+	for i, pods := range groups {
+		if out[i].Node = fmt.Sprint("new", i+1); len(pods[0].Spec.NodeSelector) > 0 {
+			out[i] = place.Choice{Refused: &place.Refusal{}}
+		}
+	}
+	return out, nil
+}
+
+func start(t *testing.T) *world {
+	w := &world{World: apitest.Start(t), blobs: blobs{data: map[string]string{}}}
+	w.Backend.Cfg.Images, w.Backend.Cfg.Backups, w.Backend.Cfg.Simulate = w.blobs, archiver{}, simulate
+	w.client = skeinv1connect.NewClusterBackupServiceClient(w.Dial(w.Server.Socket(), ""))
+	return w
+}
+
+// startShop returns a cluster in which the claims data and wal have data, and db:1 was pushed.
+func startShop(t *testing.T) *world {
+	t.Parallel()
+	w := start(t)
+	w.MustApply(shop)
+	w.bind("data", "n1")
+	w.bind("wal", "n1")
+	add := func(data string) string {
+		d := digest.FromString(data).String()
+		w.blobs.data[d] = data
+		return fmt.Sprintf(`{"digest":%q,"size":%d}`, d, len(data))
+	}
+	manifest := add(fmt.Sprintf(`{"config":%s,"layers":[%s]}`, add("config"), add("layer")))
+	index := fmt.Sprintf(`{"manifests":[%s,{"digest":%q}]}`, manifest, digest.FromString("another platform"))
+	add(index)
+	w.Put(&object.Image{
+		ObjectMeta: metav1.ObjectMeta{Name: object.ImageName("db:1"), UID: "image"},
+		Spec:       object.ImageSpec{Reference: "db:1", Digest: digest.FromString(index).String()},
+	})
+	return w
+}
+
+func (w *world) get(kind, name string) object.Object {
+	w.T.Helper()
+	row, ok := w.Consensus.Store().Get(state.Key{Kind: kind, Namespace: "shop", Name: name})
+	if !ok {
+		return nil
+	}
+	row, err := w.Backend.Store.Unsealed(row)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	obj, err := object.DecodeAny(row)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return obj
+}
+
+func (w *world) claim(name string) *corev1.PersistentVolumeClaim {
+	return w.get(object.KindPersistentVolumeClaim, name).(*corev1.PersistentVolumeClaim)
+}
+
+// bind gives a claim a volume with data.
+func (w *world) bind(name, node string) {
+	claim := w.claim(name)
+	volume := storage.ProvisionedVolume{Claim: claim, Node: node, UID: name}.Object()
+	delete(volume.Annotations, storage.AnnotationVolumeNew)
+	storage.BindClaim(claim, volume)
+	w.Put(volume)
+	w.Put(claim)
+}
+
+type backup struct {
+	objects, image []byte
+	groups         []*skeinv1.RestoreGroup
+	warnings       string
+}
+
+func (w *world) export(namespace string) (*backup, error) {
+	stream, err := w.client.ExportCluster(w.T.Context(), &skeinv1.ExportClusterRequest{Namespace: namespace})
+	if err != nil {
+		return nil, err
+	}
+	defer stream.Close()
+	b, kind := &backup{}, skeinv1.ExportPartKind_EXPORT_PART_KIND_UNSPECIFIED
+	for {
+		m, err := stream.Receive()
+		switch {
+		case err != nil:
+			return nil, err
+		case m.GetDone():
+			return b, nil
+		case m.GetPart() != nil:
+			kind = m.GetPart().GetKind()
+		case len(m.GetPartEnd().GetClaims()) > 0:
+			b.groups = append(b.groups, &skeinv1.RestoreGroup{Namespace: m.GetPartEnd().GetNamespace(), Claims: m.GetPartEnd().GetClaims()})
+		case kind == skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS:
+			b.objects = append(b.objects, m.GetChunk()...)
+		case kind == skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE:
+			b.image = append(b.image, m.GetChunk()...)
+		}
+		b.warnings += m.GetWarning()
+	}
+}
+
+func (w *world) mustExport(namespace string) *backup {
+	w.T.Helper()
+	b, err := w.export(namespace)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return b
+}
+
+type request = skeinv1.RestoreClusterStart
+
+func (w *world) restore(b *backup, req *request) (*skeinv1.RestoreClusterResponse, error) {
+	stream, err := w.client.RestoreCluster(w.T.Context())
+	if err != nil {
+		return nil, err
+	}
+	req.BackupId, req.Groups = "b1", b.groups
+	stream.Send(&skeinv1.RestoreClusterRequest{Start: req, Chunk: b.objects})
+	return stream.CloseAndReceive()
+}
+
+func (w *world) mustRestore(b *backup, req *request) *skeinv1.RestoreClusterResponse {
+	w.T.Helper()
+	out, err := w.restore(b, req)
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	return out
+}
+
+func TestNamespaceBackupHasWhatItNeeds(t *testing.T) {
+	b := startShop(t).mustExport("shop")
+	var list struct {
+		Items []metav1.PartialObjectMetadata
+	}
+	if err := json.Unmarshal(b.objects, &list); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, item := range list.Items {
+		got = append(got, item.Kind+"/"+item.Name)
+	}
+	slices.Sort(got)
+	want := []string{
+		"Deployment/db", "Image/" + object.ImageName("db:1"), "Namespace/shop", "PersistentVolumeClaim/data",
+		"PersistentVolumeClaim/unused", "PersistentVolumeClaim/wal", "PriorityClass/high", "Secret/login",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("objects (-want +got):\n%s", diff)
+	}
+	files := 0
+	for r := tar.NewReader(bytes.NewReader(b.image)); ; files++ {
+		if _, err := r.Next(); err != nil {
+			break
+		}
+	}
+	if len(b.groups) != 2 || files != 6 { // oci-layout, index.json, index, manifest, layer, config
+		t.Errorf("got %d volume archives and %d image files, want 2 and 6", len(b.groups), files)
+	}
+}
+
+func TestMissingDataIsNeverDroppedSilently(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*world)
+		fails  bool
+		want   string
+	}{
+		"lost node":      {func(w *world) { w.bind("wal", "gone") }, true, "shop/wal is on node gone"},
+		"missing layer":  {func(w *world) { delete(w.blobs.data, digest.FromString("layer").String()) }, true, "image db:1 is unavailable"},
+		"damaged layer":  {func(w *world) { w.blobs.data[digest.FromString("layer").String()] = "LAYER" }, true, "is damaged"},
+		"missing volume": {func(w *world) { c := w.claim("unused"); c.Spec.VolumeName = "pvc-gone"; w.Put(c) }, true, "shop/unused is missing"},
+		"nfs volume": {func(w *world) {
+			c := w.claim("unused")
+			c.Spec.VolumeName = "nas"
+			w.Put(c)
+			w.Put(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "nas", UID: "nas"}, Spec: corev1.PersistentVolumeSpec{
+				PersistentVolumeSource: corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/x"}},
+			}})
+		}, false, "its nfs volume nas"},
+		"hostPath volume": {func(w *world) {
+			w.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "p", UID: "p"}, Spec: corev1.PodSpec{
+				Volumes: []corev1.Volume{{VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}}}},
+			}})
+		}, false, "hostPath volume /srv of pod shop/p"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := startShop(t)
+			c.change(w)
+			b, err := w.export("")
+			if (err != nil) != c.fails {
+				t.Fatalf("error = %v, want failure: %v", err, c.fails)
+			}
+			got := fmt.Sprint(err)
+			if err == nil {
+				got = b.warnings
+			}
+			if !strings.Contains(got, c.want) {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestWorkloadsAreRestoredAfterTheirData(t *testing.T) {
+	b := startShop(t).mustExport("")
+	w := start(t)
+	w.UseOtherSealingKey()
+	index := w.Consensus.Store().Index()
+	out := w.mustRestore(b, &request{Phase: plan})
+	if w.Consensus.Store().Index() != index {
+		t.Error("the plan changed the cluster")
+	}
+	if g := out.GetGroups(); len(g) != 2 || g[0].GetNode() != "new1" || g[1].GetNode() != "new1" || !slices.Equal(out.GetImages(), []string{"db:1"}) {
+		t.Fatalf("want both claims of the Pod on one node, and the image: %v", out)
+	}
+	w.mustRestore(b, &request{Phase: prepare})
+	if got := w.get(object.KindSecret, "login").(*corev1.Secret).Data["password"]; string(got) != "hunter2" {
+		t.Errorf("password = %q", got)
+	}
+	if data, unused := w.claim("data").Spec.VolumeName, w.claim("unused").Spec.VolumeName; data == "" || unused != "" {
+		t.Errorf("volume names are %q and %q; only the claim with data must wait for a volume", data, unused)
+	}
+	w.bind("data", "n1")
+	if _, err := w.restore(b, &request{Phase: workloads}); err == nil || w.get(object.KindDeployment, "db") != nil {
+		t.Fatalf("workloads were restored without all data: %v", err)
+	}
+
+	// Repeat the restore, as after an interruption.
+	out = w.mustRestore(b, &request{Phase: plan})
+	if g := out.GetGroups(); len(g) != 1 || g[0].GetClaims()[0] != "wal" || len(out.GetKept()) != 1 || len(out.GetWarnings()) > 0 {
+		t.Fatalf("want only wal to be restored: %v", out)
+	}
+	w.mustRestore(b, &request{Phase: prepare})
+	w.bind("wal", "n1")
+	if out = w.mustRestore(b, &request{Phase: workloads}); w.get(object.KindDeployment, "db") == nil || !out.GetApplied()[0].GetAwaitable() {
+		t.Errorf("the Deployment is missing or not awaited: %v", out)
+	}
+}
+
+func TestRestoreOverwritesNothingWithoutReplace(t *testing.T) {
+	w := startShop(t)
+	b := w.mustExport("")
+	w.MustApply(strings.Replace(shop, "hunter2", "changed", 1))
+	password := func() string { return string(w.get(object.KindSecret, "login").(*corev1.Secret).Data["password"]) }
+	for _, phase := range []skeinv1.RestorePhase{plan, prepare} {
+		_, err := w.restore(b, &request{Phase: phase})
+		apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	}
+	out := w.mustRestore(b, &request{Phase: prepare, SkipExisting: true})
+	if len(out.GetGroups()) > 0 || password() != "changed" || !strings.Contains(fmt.Sprint(out.GetWarnings()), "secret shop/login") {
+		t.Errorf("with SkipExisting: password %q, %v", password(), out)
+	}
+	volume := w.claim("data").Spec.VolumeName
+	out = w.mustRestore(b, &request{Phase: prepare, Replace: true})
+	if len(out.GetGroups()) != 2 || password() != "hunter2" || w.claim("data").Spec.VolumeName != volume {
+		t.Errorf("with Replace: password %q, %v", password(), out)
+	}
+	if _, err := w.restore(b, &request{Phase: plan}); err == nil {
+		t.Error("after an interrupted Replace, the old data counts as restored")
+	}
+	w.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "bare", UID: "p"}, Spec: corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{
+		{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "wal"}}},
+	}}})
+	if _, err := w.restore(b, &request{Phase: plan, Replace: true}); err == nil {
+		t.Error("the plan accepts a claim whose Pod cannot be restarted")
+	}
+}
+
+func TestRestoreReportsWorkloadsTiedToAMissingNode(t *testing.T) {
+	old := startShop(t)
+	old.MustApply(strings.Replace(shop, "priorityClassName: high", "nodeSelector: {kubernetes.io/hostname: old7}", 1))
+	out := start(t).mustRestore(old.mustExport(""), &request{Phase: plan, Namespace: "shop"})
+	if u := out.GetUnschedulable(); len(u) != 1 || !strings.Contains(u[0].GetReason(), "shop/db is tied to node old7") {
+		t.Errorf("unschedulable = %v", u)
+	}
+	if g := out.GetGroups(); len(g) != 2 || g[0].GetNode() == "" {
+		t.Errorf("the data must still be restored: %v", g)
+	}
+}
+
+func TestEveryKindIsRestored(t *testing.T) {
+	t.Parallel()
+	old, w := start(t), start(t)
+	apitest.ForWritableKinds(func(kind string) { old.ApplyMany(t, kind, "one-"+strings.ToLower(kind), 1, 1) })
+	b := old.mustExport("")
+	for _, phase := range []skeinv1.RestorePhase{plan, prepare, workloads} {
+		w.mustRestore(b, &request{Phase: phase})
+	}
+	apitest.ForWritableKinds(func(kind string) {
+		if want, got := len(old.Consensus.Store().List(kind, "", "")), len(w.Consensus.Store().List(kind, "", "")); got != want {
+			t.Errorf("%d objects of kind %s, want %d", got, kind, want)
+		}
+	})
+	if out := w.mustRestore(b, &request{Phase: plan}); len(out.GetWarnings()) > 0 {
+		t.Errorf("a repeated restore warns: %v", out.GetWarnings())
+	}
+}
+
+func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
+	w := startShop(t)
+	w.Put(&cluster.BackupSchedule{
+		ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "s"},
+		Spec:       cluster.BackupScheduleSpec{Schedule: "@daily"}, Status: cluster.BackupScheduleStatus{Error: "list s3://private: denied"},
+	})
+	token, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn := w.Dial(w.Server.People(), token.GetToken())
+	w.client = skeinv1connect.NewClusterBackupServiceClient(conn)
+	errs := []error{
+		apitest.ErrorOf(w.export("shop")),
+		apitest.ErrorOf(w.restore(&backup{}, &request{Phase: plan})),
+		apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{})),
+		apitest.ErrorOf(w.client.ListBackupSchedules(t.Context(), &skeinv1.ListBackupSchedulesRequest{})),
+		apitest.ErrorOf(w.client.DeleteBackupSchedule(t.Context(), &skeinv1.DeleteBackupScheduleRequest{Name: "nightly"})),
+	}
+	if n := skeinv1.File_skein_v1_clusterbackup_proto.Services().Get(0).Methods().Len(); n != len(errs) {
+		t.Errorf("%d of %d methods are tested", len(errs), n)
+	}
+	for _, err := range errs {
+		apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
+	}
+	editor, err1 := skeinv1connect.NewClusterServiceClient(conn).Status(t.Context(), &skeinv1.StatusRequest{})
+	admin, err2 := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	if text := editor.GetText(); !strings.Contains(text, "nightly: the last backup failed") || strings.Contains(text, "s3://private") || !strings.Contains(admin.GetText(), "s3://private") {
+		t.Errorf("status for an editor:\n%s\nfor an administrator:\n%s", text, admin.GetText())
+	}
+}

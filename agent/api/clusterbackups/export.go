@@ -1,0 +1,157 @@
+package clusterbackups
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"hash"
+	"io"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// chunkSize bounds the data in one message, in bytes.
+const chunkSize = 256 << 10
+
+type exportMessage = skeinv1.ExportClusterResponse
+
+// ExportCluster implements ClusterBackupService.
+func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
+	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+		return err
+	}
+	return h.export(ctx, req.GetNamespace(), stream.Send)
+}
+
+// export sends the parts of a backup. send must not keep a message's chunk.
+func (s *Server) export(ctx context.Context, namespace string, send func(*exportMessage) error) error {
+	if !s.Voter() {
+		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, and does not have all objects", s.Cfg.Name)
+	}
+	inv, err := s.takeInventory(ctx, namespace)
+	if err != nil {
+		return err
+	}
+	if s.Cfg.Consensus.Leader() == "" {
+		inv.warn("the cluster has no leader; the objects are those that node %s last received", s.Cfg.Name)
+	}
+	start := &skeinv1.ExportStart{ClusterId: s.Cfg.Cluster.ID, Version: s.Cfg.Versions.GetVersion()}
+	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Start{Start: start}}); err != nil {
+		return err
+	}
+	err = sendPart(send, &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS}, func(w io.Writer, _ *skeinv1.ExportPartEnd) error {
+		return inv.objects.write(w)
+	})
+	if err != nil {
+		return err
+	}
+	// Volumes come before images, so that their data is close in time to the objects.
+	if err := s.exportVolumes(ctx, inv, send); err != nil {
+		return err
+	}
+	for _, img := range inv.images {
+		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: img.spec.Reference, SizeHint: img.spec.Size}
+		if err := sendPart(send, part, func(w io.Writer, _ *skeinv1.ExportPartEnd) error { return s.writeImage(ctx, w, img) }); err != nil {
+			return refuse("", "back up image %s: %v", img.spec.Reference, err)
+		}
+	}
+	for _, text := range inv.warnings {
+		if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Warning{Warning: text}}); err != nil {
+			return err
+		}
+	}
+	return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Done{Done: true}})
+}
+
+// exportVolumes sends one archive for each consistency group.
+func (s *Server) exportVolumes(ctx context.Context, inv *inventory, send func(*exportMessage) error) error {
+	saved := map[string]bool{}
+	for _, claim := range inv.claims {
+		if saved[claim.Namespace+"/"+claim.Name] {
+			continue
+		}
+		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, SizeHint: claim.Spec.Resources.Requests.Storage().Value()}
+		err := sendPart(send, part, func(w io.Writer, end *skeinv1.ExportPartEnd) error {
+			result, err := s.saveGroup(ctx, w, claim)
+			if err != nil {
+				return err
+			}
+			end.Namespace, end.Claims = claim.Namespace, []string{claim.Name}
+			for _, other := range result.GetOthers() {
+				end.Claims = append(end.Claims, strings.TrimPrefix(other.GetClaim(), claim.Namespace+"/"))
+			}
+			for _, name := range end.GetClaims() {
+				saved[claim.Namespace+"/"+name] = true
+			}
+			for _, notice := range result.GetNotices() {
+				inv.warn("%s: %s", describe(claim), notice)
+			}
+			return nil
+		})
+		if err != nil {
+			return s.withContext(ctx, "back up "+describe(claim), err)
+		}
+	}
+	return nil
+}
+
+// withContext prefixes an error that may come from another node.
+func (s *Server) withContext(ctx context.Context, operation string, err error) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	_, _, info := s.Explain(ctx, err)
+	return refuse(info.GetHint(), "%s: %s", operation, s.ErrorText(ctx, err))
+}
+
+func (s *Server) saveGroup(ctx context.Context, w io.Writer, claim *corev1.PersistentVolumeClaim) (*skeinv1.SavedVolume, error) {
+	sum := sha256.New()
+	req := &skeinv1.SaveVolumeRequest{Namespace: claim.Namespace, Claim: claim.Name, Group: true}
+	result, err := s.volumes.WriteArchive(ctx, req, io.MultiWriter(w, sum))
+	if err != nil {
+		return nil, err
+	}
+	if !bytes.Equal(result.GetSha256(), sum.Sum(nil)) {
+		return nil, refuse("try again", "the data was cut off or damaged in transit")
+	}
+	return result, nil
+}
+
+// sendPart sends the data that write produces as one part. write may fill in the part's end.
+func sendPart(send func(*exportMessage) error, part *skeinv1.ExportPart, write func(io.Writer, *skeinv1.ExportPartEnd) error) error {
+	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
+		return err
+	}
+	chunks, end := &chunkWriter{send: send, sum: sha256.New()}, &skeinv1.ExportPartEnd{}
+	w := bufio.NewWriterSize(chunks, chunkSize)
+	if err := write(w, end); err != nil {
+		return err
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	end.Sha256 = chunks.sum.Sum(nil)
+	return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: end}})
+}
+
+type chunkWriter struct {
+	send func(*exportMessage) error
+	sum  hash.Hash
+}
+
+func (c *chunkWriter) Write(b []byte) (int, error) {
+	c.sum.Write(b)
+	for chunk := range slices.Chunk(b, chunkSize) {
+		if err := c.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Chunk{Chunk: chunk}}); err != nil {
+			return 0, err
+		}
+	}
+	return len(b), nil
+}

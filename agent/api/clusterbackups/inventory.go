@@ -1,0 +1,238 @@
+package clusterbackups
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// An inventory is everything that goes into one backup.
+type inventory struct {
+	objects  objects
+	images   []*imageLayout
+	claims   []*corev1.PersistentVolumeClaim // whose data is saved
+	warnings []string                        // about data that skein does not own or does not keep
+
+	problems []string // about data that skein owns and cannot read
+	hint     string   // for the first problem
+}
+
+func (inv *inventory) warn(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(inv.warnings, text) {
+		inv.warnings = append(inv.warnings, text)
+	}
+}
+
+func (inv *inventory) fail(hint, format string, args ...any) {
+	inv.problems, inv.hint = append(inv.problems, fmt.Sprintf(format, args...)), cmp.Or(inv.hint, hint)
+}
+
+// takeInventory reads the objects at one log index, and checks that all data is available.
+func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventory, error) {
+	everything, err := s.currentObjects(namespace)
+	if err != nil {
+		return nil, err
+	}
+	scope := everything
+	if namespace != "" {
+		if scope = everything.inNamespace(namespace); scope == nil {
+			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: namespace})
+		}
+	}
+	inv := &inventory{}
+	for _, obj := range scope {
+		if isRestorable(obj) {
+			inv.objects = append(inv.objects, obj)
+			inv.warnHostVolumes(obj)
+		}
+	}
+	s.addClaims(inv, scope, all[*corev1.PersistentVolume](everything))
+	inv.warnDeletedClaims(all[*corev1.PersistentVolume](everything), namespace)
+	s.addImages(ctx, inv, all[*corev1.Pod](scope))
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	if len(inv.problems) > 0 {
+		return nil, refuse(inv.hint, "cannot create a complete backup: %s", summarize(inv.problems, "; "))
+	}
+	return inv, nil
+}
+
+// currentObjects returns the cluster-scoped objects, and those of one namespace or of all. It omits
+// namespaces that are being deleted.
+func (s *Server) currentObjects(namespace string) (objects, error) {
+	var rows []*state.Row
+	s.Cfg.Consensus.Store().Read(func(v state.View) {
+		for _, kind := range object.Kinds() {
+			switch {
+			case !kind.Manifest && kind.Name != object.KindRevision && kind.Name != object.KindImage:
+			case kind.Namespaced:
+				rows = append(rows, v.List(kind.Name, namespace, "")...)
+			default:
+				rows = append(rows, v.List(kind.Name, "", "")...)
+			}
+		}
+	})
+	var list objects
+	terminating := map[string]bool{}
+	for _, row := range rows {
+		open, err := s.Store.Unsealed(row)
+		if err != nil {
+			return nil, err
+		}
+		obj, err := object.DecodeAny(open)
+		if err != nil {
+			return nil, err
+		}
+		if row.Key.Kind == object.KindNamespace && obj.GetDeletionTimestamp() != nil {
+			terminating[row.Key.Name] = true
+			continue
+		}
+		list = append(list, obj)
+	}
+	return slices.DeleteFunc(list, func(obj object.Object) bool { return terminating[obj.GetNamespace()] }), nil
+}
+
+// isRestorable reports whether a restore uses an object. Controllers recreate the others.
+func isRestorable(obj object.Object) bool {
+	switch obj.(type) {
+	case *object.Revision, *object.Image:
+		return true
+	}
+	return !manifest.MadeAnew(obj)
+}
+
+func (inv *inventory) warnHostVolumes(obj object.Object) {
+	template, ok := object.PodTemplateOf(obj)
+	if !ok || !object.KindOf(obj).Manifest {
+		return
+	}
+	for _, v := range template.Spec.Volumes {
+		switch {
+		case v.HostPath != nil:
+			inv.warn("the hostPath volume %s of %s is not in the backup", v.HostPath.Path, describe(obj))
+		case v.NFS != nil:
+			inv.warn("the nfs volume %s:%s of %s is not in the backup", v.NFS.Server, v.NFS.Path, describe(obj))
+		}
+	}
+}
+
+func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.PersistentVolume) {
+	byName := map[string]*corev1.PersistentVolume{}
+	for _, v := range volumes {
+		byName[v.Name] = v
+	}
+	mounted := map[string]bool{}
+	for _, pod := range all[*corev1.Pod](scope) {
+		for _, claim := range core.Claims(pod) {
+			key := pod.Namespace + "/" + claim
+			mounted[key] = mounted[key] || pod.Spec.NodeName != "" && pod.Status.Phase != corev1.PodPending
+		}
+	}
+	for _, claim := range all[*corev1.PersistentVolumeClaim](scope) {
+		volume, flag := byName[claim.Spec.VolumeName], backend.InOther(claim.Namespace)
+		switch {
+		case claim.Spec.VolumeName == "":
+		case claim.DeletionTimestamp != nil:
+			inv.warn("%s is being deleted, and is not in the backup", describe(claim))
+		case manifest.MadeAnew(claim):
+			inv.warn("%s is deleted with its Pod, and is not in the backup", describe(claim))
+		case volume == nil && storage.Provisioned(claim.Spec.VolumeName):
+			inv.fail(fmt.Sprintf("restore its data, or delete it with \"skein delete pvc %s%s\"", claim.Name, flag), "the volume of %s is missing", describe(claim))
+		case volume == nil:
+		case storage.ByHand(volume):
+			inv.warn("the data of %s is not in the backup: skein does not manage its %s volume %s", describe(claim), sourceOf(volume), volume.Name)
+		case volume.Annotations[storage.AnnotationVolumeNew] != "" && !mounted[claim.Namespace+"/"+claim.Name]:
+			// No container has used it, so it is restored without data.
+		default:
+			name := storage.VolumeNode(volume)
+			if node, ok := s.Node(name); !ok || core.NodeStatus(node) == "Lost" {
+				inv.fail(fmt.Sprintf("bring the node back, or fail over with \"skein volume failover %s%s\"", claim.Name, flag),
+					"the data of %s is on node %s, which is lost", describe(claim), name)
+			}
+			inv.claims = append(inv.claims, claim)
+		}
+	}
+}
+
+func sourceOf(v *corev1.PersistentVolume) string {
+	switch {
+	case v.Spec.NFS != nil:
+		return "nfs"
+	case v.Spec.HostPath != nil:
+		return "hostPath"
+	case v.Spec.Local != nil:
+		return "local"
+	}
+	return "external"
+}
+
+func (inv *inventory) warnDeletedClaims(volumes []*corev1.PersistentVolume, namespace string) {
+	var names []string
+	for _, v := range volumes {
+		ref := v.Spec.ClaimRef
+		if _, released := storage.KeptUntil(v); released && storage.IsOwnVolume(v) && v.DeletionTimestamp == nil &&
+			ref != nil && (namespace == "" || ref.Namespace == namespace) {
+			names = append(names, ref.Namespace+"/"+ref.Name)
+		}
+	}
+	if slices.Sort(names); len(names) > 0 {
+		inv.warn("data kept from deleted or restored claims is not in the backup: %s", summarize(slices.Compact(names), ", "))
+	}
+}
+
+// addImages locates the pushed images. An image whose tag was pushed again is included only while
+// a Pod runs it or a template names its digest.
+func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.Pod) {
+	used := needs{keys: map[state.Key]bool{}, images: map[string]bool{}}
+	for _, obj := range inv.objects {
+		if object.KindOf(obj).Manifest {
+			used.add(obj)
+		}
+	}
+	tags := map[string]string{}
+	for _, img := range all[*object.Image](inv.objects) {
+		if !img.Spec.Registry {
+			tags[img.Spec.Reference] = img.Spec.Digest
+		}
+	}
+	for _, pod := range pods {
+		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			ref, digest := podspec.FamiliarImage(c.Image), object.PinnedImage(pod, c.Name)
+			if current := tags[ref]; digest != "" && current != "" && current != digest && tags[object.EarlierImage(ref, digest)] != "" {
+				used.images[digest] = true
+				kind, name := object.WorkloadOf(pod)
+				inv.warn("%s %s/%s runs an earlier push of %s, and will run the latest after a restore; the earlier one is saved as %s",
+					strings.ToLower(kind), pod.Namespace, name, ref, archiveName(object.EarlierImage(ref, digest)))
+			}
+		}
+	}
+	inv.objects = slices.DeleteFunc(inv.objects, func(obj object.Object) bool {
+		img, ok := obj.(*object.Image)
+		return ok && !img.Spec.Registry && strings.Contains(img.Spec.Reference, "@") && !used.images[img.Spec.Digest]
+	})
+	for _, img := range all[*object.Image](inv.objects) {
+		if img.Spec.Registry {
+			continue
+		}
+		layout, err := s.locateImage(ctx, img.Spec)
+		if err != nil {
+			inv.fail(fmt.Sprintf("push it again, or remove it with \"skein image rm %s\"", img.Spec.Reference), "image %s is unavailable: %v", img.Spec.Reference, err)
+			continue
+		}
+		inv.images = append(inv.images, layout)
+	}
+}

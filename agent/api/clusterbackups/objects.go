@@ -1,0 +1,187 @@
+package clusterbackups
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	schedulingv1 "k8s.io/api/scheduling/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// objects are the objects of a backup. Secrets are in clear.
+type objects []object.Object
+
+// all returns the objects of one type.
+func all[T object.Object](list objects) (out []T) {
+	for _, obj := range list {
+		if t, ok := obj.(T); ok {
+			out = append(out, t)
+		}
+	}
+	return out
+}
+
+// write encodes the objects as a Kubernetes List, one to a line.
+func (list objects) write(w io.Writer) error {
+	if _, err := io.WriteString(w, `{"apiVersion":"v1","kind":"List","items":[`); err != nil {
+		return err
+	}
+	separator := "\n"
+	for _, obj := range list {
+		encoded, err := object.EncodeClear(obj)
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintf(w, "%s%s", separator, encoded.GetBody()); err != nil {
+			return err
+		}
+		separator = ",\n"
+	}
+	_, err := io.WriteString(w, "\n]}\n")
+	return err
+}
+
+func readObjects(r io.Reader) (objects, error) {
+	var list struct{ Items []json.RawMessage }
+	if err := json.NewDecoder(r).Decode(&list); err != nil {
+		return nil, backend.BadRequest("read the objects of the backup: %v", err)
+	}
+	out := make(objects, len(list.Items))
+	for i, item := range list.Items {
+		var meta metav1.TypeMeta
+		if err := json.Unmarshal(item, &meta); err != nil {
+			return nil, backend.BadRequest("read the objects of the backup: %v", err)
+		}
+		kind, ok := object.KindNamed(meta.Kind)
+		if !ok || kind.Internal {
+			return nil, refuse("upgrade the cluster to the version that created the backup", "the backup has objects of the unknown kind %.60q", meta.Kind)
+		}
+		out[i] = kind.New()
+		if err := json.Unmarshal(item, out[i]); err != nil {
+			return nil, backend.BadRequest("read a %s of the backup: %v", kind.Name, err)
+		}
+	}
+	return out, nil
+}
+
+// inNamespace returns a namespace, its objects, and the cluster-scoped objects that they need. It
+// returns nil if the list does not have the namespace.
+func (list objects) inNamespace(namespace string) objects {
+	if !slices.ContainsFunc(all[*corev1.Namespace](list), func(n *corev1.Namespace) bool { return n.Name == namespace }) {
+		return nil
+	}
+	n := needs{keys: map[state.Key]bool{{Kind: object.KindNamespace, Name: namespace}: true}, images: map[string]bool{}}
+	for _, obj := range list {
+		if obj.GetNamespace() == namespace || bindsAccountOf(obj, namespace) {
+			n.add(obj)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(list), func(obj object.Object) bool { return !n.has(obj) })
+}
+
+func bindsAccountOf(obj object.Object, namespace string) bool {
+	binding, ok := obj.(*rbacv1.ClusterRoleBinding)
+	return ok && slices.ContainsFunc(binding.Subjects, func(s rbacv1.Subject) bool {
+		return s.Kind == rbacv1.ServiceAccountKind && s.Namespace == namespace ||
+			s.Kind == rbacv1.GroupKind && s.Name == "system:serviceaccounts:"+namespace
+	})
+}
+
+// needs is a set of objects together with the cluster-scoped objects that they refer to.
+type needs struct {
+	keys   map[state.Key]bool
+	images map[string]bool // references and digests
+
+	defaultStorage, defaultPriority, addressPools bool
+}
+
+func (n *needs) add(obj object.Object) {
+	n.keys[object.KeyOf(obj)] = true
+	switch obj := obj.(type) {
+	case *corev1.PersistentVolumeClaim:
+		n.addClaim(&obj.Spec)
+	case *appsv1.StatefulSet:
+		for i := range obj.Spec.VolumeClaimTemplates {
+			n.addClaim(&obj.Spec.VolumeClaimTemplates[i].Spec)
+		}
+	case *corev1.Service:
+		n.addressPools = n.addressPools || obj.Spec.Type == corev1.ServiceTypeLoadBalancer
+	case *rbacv1.RoleBinding:
+		n.keys[state.Key{Kind: obj.RoleRef.Kind, Name: obj.RoleRef.Name}] = true
+	case *rbacv1.ClusterRoleBinding:
+		n.keys[state.Key{Kind: obj.RoleRef.Kind, Name: obj.RoleRef.Name}] = true
+	}
+	template, ok := object.PodTemplateOf(obj)
+	if !ok {
+		return
+	}
+	n.keys[state.Key{Kind: object.KindPriorityClass, Name: template.Spec.PriorityClassName}] = true
+	n.defaultPriority = n.defaultPriority || template.Spec.PriorityClassName == ""
+	for _, v := range template.Spec.Volumes {
+		if v.Ephemeral != nil && v.Ephemeral.VolumeClaimTemplate != nil {
+			n.addClaim(&v.Ephemeral.VolumeClaimTemplate.Spec)
+		}
+	}
+	for _, c := range slices.Concat(template.Spec.InitContainers, template.Spec.Containers) {
+		n.images[podspec.FamiliarImage(c.Image)] = true
+		if _, digest, ok := strings.Cut(c.Image, "@"); ok {
+			n.images[digest] = true
+		}
+	}
+	for _, digest := range object.Pins(obj.GetAnnotations()) {
+		n.images[digest] = true
+	}
+}
+
+func (n *needs) addClaim(spec *corev1.PersistentVolumeClaimSpec) {
+	n.keys[state.Key{Kind: object.KindPersistentVolume, Name: spec.VolumeName}] = true
+	if spec.StorageClassName == nil {
+		n.defaultStorage = true
+		return
+	}
+	n.keys[state.Key{Kind: object.KindStorageClass, Name: *spec.StorageClassName}] = true
+}
+
+func (n *needs) has(obj object.Object) bool {
+	if n.keys[object.KeyOf(obj)] {
+		return true
+	}
+	switch obj := obj.(type) {
+	case *storagev1.StorageClass:
+		return n.defaultStorage && storage.IsDefault(obj)
+	case *schedulingv1.PriorityClass:
+		return n.defaultPriority && obj.GlobalDefault
+	case *object.AddressPool:
+		return n.addressPools
+	case *object.Image:
+		return n.images[obj.Spec.Reference] || n.images[obj.Spec.Digest]
+	}
+	return false
+}
+
+// describe names an object for a message, as in "deployment shop/web".
+func describe(obj object.Object) string {
+	return object.KindOf(obj).Singular + " " + strings.TrimPrefix(obj.GetNamespace()+"/"+obj.GetName(), "/")
+}
+
+// summarize joins the first few items of a list.
+func summarize(items []string, separator string) string {
+	const limit = 5
+	if len(items) <= limit {
+		return strings.Join(items, separator)
+	}
+	return fmt.Sprintf("%s%sand %d more", strings.Join(items[:limit], separator), separator, len(items)-limit)
+}

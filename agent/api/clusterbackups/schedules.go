@@ -1,0 +1,260 @@
+package clusterbackups
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/schedule"
+	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/s3bucket"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	probeTimeout   = 30 * time.Second // for the check of the bucket when a schedule is stored
+	maxKeepSeconds = 100 * 365 * 24 * 60 * 60
+)
+
+// scheduleKeys is the plaintext of BackupScheduleSpec.SealedKeys.
+type scheduleKeys struct {
+	AccessKey    string            `json:"accessKey"`
+	SecretKey    string            `json:"secretKey"`
+	SessionToken string            `json:"sessionToken,omitempty"`
+	Backup       clusterbackup.Key `json:"backup"`
+}
+
+func sealPurpose(name string) string { return "backupschedule\x00" + name }
+
+// scheduleName is the same for schedules that would write the same backups to the same place.
+func scheduleName(spec *cluster.BackupScheduleSpec) string {
+	sum := sha256.Sum256([]byte(spec.Endpoint + "\x00" + spec.Destination + "\x00" + spec.Namespace))
+	if spec.Namespace == "" {
+		return fmt.Sprintf("cluster-%x", sum[:4])
+	}
+	return fmt.Sprintf("%s-%x", spec.Namespace, sum[:4])
+}
+
+func (s *Server) openBucket(spec *cluster.BackupScheduleSpec, keys *scheduleKeys) (*clusterbackup.Bucket, error) {
+	return clusterbackup.OpenBucket(spec.Destination, s3bucket.Config{
+		Endpoint: spec.Endpoint, Region: spec.Region, Transport: s.transport,
+		AccessKey: keys.AccessKey, SecretKey: keys.SecretKey, SessionToken: keys.SessionToken,
+	})
+}
+
+// PutBackupSchedule implements ClusterBackupService.
+func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*skeinv1.PutBackupScheduleResponse, error) {
+	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+		return nil, err
+	}
+	next, err := h.newSchedule(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.PutBackupScheduleResponse{}
+	_, err = h.Store.Commit(ctx, func() (*logv1.Txn, error) {
+		version := uint64(0)
+		row, exists := h.Cfg.Consensus.Store().Get(object.KeyOf(next))
+		if out.Replaced = exists; exists {
+			version = row.Version
+		}
+		op, err := object.Put(next, version)
+		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	out.Schedule = scheduleInfo(next, h.Cfg.Now())
+	return out, nil
+}
+
+// newSchedule validates a request, including that this node can list the bucket. The schedule has
+// a new UID and no status, so that a backup with the new settings is due at once.
+func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*cluster.BackupSchedule, error) {
+	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatBackupSchedule {
+		return nil, refuse("upgrade every node (\"skein get nodes -o wide\" shows their versions)",
+			"backup schedules need format %d, and the cluster has %d; nothing was changed", cluster.FormatBackupSchedule, s.Cfg.Format())
+	}
+	if s.Cfg.Sealer == nil {
+		return nil, store.ErrNoSealer
+	}
+	now := s.Cfg.Now()
+	cron, err := cluster.ParseBackupSchedule(req.GetSchedule())
+	if err != nil {
+		hint := "use a cron schedule such as '0 3 * * *'"
+		if invalid := (*schedule.Error)(nil); errors.As(err, &invalid) && invalid.Hint != "" {
+			hint = invalid.Hint
+		}
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, hint, "invalid schedule %q: %v", req.GetSchedule(), err)
+	}
+	if cron.Next(now).IsZero() {
+		return nil, backend.BadRequest("the schedule %q is never due", req.GetSchedule())
+	}
+	if keep := req.GetKeepSeconds(); keep < 1 || keep > maxKeepSeconds {
+		return nil, backend.BadRequest("backups must be kept for between one second and 100 years")
+	}
+	if ns := req.GetNamespace(); ns != "" {
+		if _, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: ns}); !ok {
+			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: ns})
+		}
+	}
+	keys := &scheduleKeys{
+		AccessKey: req.GetAccessKey(), SecretKey: req.GetSecretKey(), SessionToken: req.GetSessionToken(),
+		Backup: clusterbackup.Key{Recipient: req.GetRecipient(), Encrypted: req.GetEncryptedKey()},
+	}
+	if err := keys.Backup.Validate(); err != nil {
+		return nil, backend.BadRequest("%v", err)
+	}
+	spec := cluster.BackupScheduleSpec{
+		Destination: req.GetDestination(), Namespace: req.GetNamespace(), Schedule: req.GetSchedule(),
+		Keep: metav1.Duration{Duration: time.Duration(req.GetKeepSeconds()) * time.Second}, Endpoint: req.GetEndpoint(), Region: req.GetRegion(),
+	}
+	bucket, err := s.openBucket(&spec, keys)
+	if err != nil {
+		return nil, backend.BadRequest("%v", err)
+	}
+	spec.Destination = bucket.String()
+	probe, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	if _, err := bucket.List(probe); err != nil {
+		return nil, refuse(remedy(err), "node %s cannot use the bucket: %v; nothing was changed", s.Cfg.Name, err)
+	}
+	name := scheduleName(&spec)
+	plain, err := json.Marshal(keys)
+	if err != nil {
+		return nil, err
+	}
+	if spec.SealedKeys, err = s.Cfg.Sealer.Seal(plain, sealPurpose(name)); err != nil {
+		return nil, err
+	}
+	meta := metav1.ObjectMeta{Name: name, UID: types.UID(s.Cfg.UID()), CreationTimestamp: metav1.NewTime(now).Rfc3339Copy()}
+	return &cluster.BackupSchedule{ObjectMeta: meta, Spec: spec}, nil
+}
+
+func remedy(err error) string {
+	if failed := (*s3bucket.Error)(nil); errors.As(err, &failed) {
+		return failed.Remedy()
+	}
+	return ""
+}
+
+func scheduleInfo(b *cluster.BackupSchedule, now time.Time) *skeinv1.BackupScheduleInfo {
+	info := &skeinv1.BackupScheduleInfo{
+		Name: b.Name, Destination: b.Spec.Destination, Namespace: b.Spec.Namespace, Schedule: b.Spec.Schedule,
+		KeepSeconds: int64(b.Spec.Keep.Seconds()), LastBackup: b.Status.LastBackup, Error: b.Status.Error, Overdue: b.Overdue(now),
+	}
+	if !b.Status.LastSuccess.IsZero() {
+		info.LastSuccessUnix = b.Status.LastSuccess.Unix()
+	}
+	if due, err := b.Due(now); err == nil {
+		info.NextUnix = due.Unix()
+	}
+	return info
+}
+
+// ListBackupSchedules implements ClusterBackupService.
+func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackupSchedulesRequest) (*skeinv1.ListBackupSchedulesResponse, error) {
+	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+		return nil, err
+	}
+	out := &skeinv1.ListBackupSchedulesResponse{}
+	for _, row := range h.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
+		b, err := object.Decode[cluster.BackupSchedule](row)
+		if err != nil {
+			return nil, err
+		}
+		out.Schedules = append(out.Schedules, scheduleInfo(b, h.Cfg.Now()))
+	}
+	return out, nil
+}
+
+// DeleteBackupSchedule implements ClusterBackupService.
+func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteBackupScheduleRequest) (*skeinv1.DeleteBackupScheduleResponse, error) {
+	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
+		return nil, err
+	}
+	_, err := h.Store.Commit(ctx, func() (*logv1.Txn, error) {
+		row, ok := h.Cfg.Consensus.Store().Get(state.Key{Kind: cluster.KindBackupSchedule, Name: req.GetName()})
+		if !ok {
+			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "list them with \"skein backup schedules\"", "backup schedule %q not found", req.GetName())
+		}
+		return &logv1.Txn{Ops: []*logv1.Op{object.Delete(row.Key, row.Version)}}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &skeinv1.DeleteBackupScheduleResponse{}, nil
+}
+
+func (s *Server) openSchedule(b *cluster.BackupSchedule) (*clusterbackup.Bucket, clusterbackup.Key, error) {
+	var keys scheduleKeys
+	plain, err := s.Cfg.Sealer.Unseal(b.Spec.SealedKeys, sealPurpose(b.Name))
+	if err == nil {
+		err = json.Unmarshal(plain, &keys)
+	}
+	if err != nil {
+		return nil, keys.Backup, fmt.Errorf("unseal the schedule's keys: %w", err)
+	}
+	bucket, err := s.openBucket(&b.Spec, &keys)
+	return bucket, keys.Backup, err
+}
+
+// CreateBackup writes one backup of a schedule. It returns the backup's ID, and warnings about data
+// that is not in it.
+func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (id string, warnings []string, err error) {
+	bucket, key, err := s.openSchedule(b)
+	if err != nil {
+		return "", nil, err
+	}
+	source := func(ctx context.Context, send func(*exportMessage) error) error {
+		var storeErr error // export would report it as an error of the part being sent
+		err := s.export(ctx, b.Spec.Namespace, func(m *exportMessage) error {
+			storeErr = send(m)
+			return storeErr
+		})
+		if storeErr != nil {
+			return storeErr
+		}
+		return err
+	}
+	record, contents, err := clusterbackup.Create(ctx, bucket, source, clusterbackup.Options{
+		Key: key, Time: s.Cfg.Now(), Namespace: b.Spec.Namespace, Schedule: b.Name,
+	})
+	if err == nil {
+		return record.ID, contents.Warnings, nil
+	}
+	hint := remedy(err)
+	if _, _, info := s.Explain(ctx, err); hint == "" {
+		hint = info.GetHint()
+	}
+	if hint != "" {
+		err = fmt.Errorf("%w; %s", err, hint)
+	}
+	return "", nil, err
+}
+
+// PruneBackups applies the retention of a schedule whose newest backup is latest.
+func (s *Server) PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (removed []string, err error) {
+	bucket, _, err := s.openSchedule(b)
+	if err != nil {
+		return nil, err
+	}
+	removed, err = clusterbackup.Prune(ctx, bucket, latest, b.Spec.Keep.Duration)
+	if errors.Is(err, s3bucket.ErrLocked) { // a later run removes it
+		err = nil
+	}
+	return removed, errors.Join(err, bucket.Reclaim(ctx, s.Cfg.Now(), b.Spec.Keep.Duration))
+}

@@ -1,0 +1,51 @@
+// Package clusterbackups serves ClusterBackupService. It decides what a backup of the cluster
+// contains and in which order it is restored, and it stores and runs backup schedules. The layout
+// and encryption of a backup belong to internal/clusterbackup.
+package clusterbackups
+
+import (
+	"context"
+	"io"
+	"net/http"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/internal/s3bucket"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// Volumes reads the data of claims, on any node.
+type Volumes interface {
+	// WriteArchive does the work of VolumeBackupService.SaveVolume, without authorization.
+	WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error)
+}
+
+// A Server backs up and restores the cluster.
+type Server struct {
+	*backend.Server
+	images    *images.Server
+	volumes   Volumes
+	transport http.RoundTripper // to buckets
+}
+
+// New returns a Server.
+func New(b *backend.Server, i *images.Server, v Volumes) *Server {
+	return &Server{Server: b, images: i, volumes: v, transport: s3bucket.RemoteTransport()}
+}
+
+// Register adds the service to server.
+func (s *Server) Register(server *connect.Server) {
+	skeinv1connect.RegisterClusterBackupServiceHandler(server, &handler{Server: s})
+}
+
+type handler struct {
+	*Server
+	skeinv1connect.UnimplementedClusterBackupServiceHandler
+}
+
+func refuse(hint, format string, args ...any) error {
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, format, args...)
+}

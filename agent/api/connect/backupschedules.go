@@ -1,0 +1,34 @@
+package connect
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+)
+
+// addBackupScheduleProblems reports the schedules whose last backup failed or is overdue. Only
+// administrators see the error, which may name the bucket.
+func (s *Server) addBackupScheduleProblems(ctx context.Context, o *overview) error {
+	for _, row := range s.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
+		b, err := object.Decode[cluster.BackupSchedule](row)
+		if err != nil {
+			return err
+		}
+		var problem string
+		switch {
+		case b.Status.Error != "" && backend.Need(ctx, backend.RoleAdmin) == nil:
+			problem = "the last backup failed: " + b.Status.Error
+		case b.Status.Error != "":
+			problem = "the last backup failed"
+		case b.Overdue(s.Cfg.Now()):
+			problem = "a backup is overdue"
+		default:
+			continue
+		}
+		o.Troubles = append(o.Troubles, fmt.Sprintf("backup schedule %s: %s (see \"skein backup schedules\")", b.Name, problem))
+	}
+	return nil
+}

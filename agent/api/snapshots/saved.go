@@ -1,0 +1,29 @@
+package snapshots
+
+import (
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// Restorable prepares saved objects for Store.Restore, as the restore of a snapshot does. Secrets
+// must be in clear. Objects that controllers create are left out; Revisions only decide with which
+// template their Deployment starts.
+func Restorable(objects []object.Object) ([]*manifest.Saved, error) {
+	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
+	for _, obj := range objects {
+		encoded, err := object.EncodeClear(obj)
+		if err != nil {
+			return nil, err
+		}
+		if err := content.add(encoded); err != nil {
+			return nil, err
+		}
+	}
+	for _, secret := range content.secrets {
+		if err := content.take(secret); err != nil {
+			return nil, err
+		}
+	}
+	return content.objects, content.beginServing()
+}

@@ -1,0 +1,18 @@
+package agent
+
+import (
+	"context"
+
+	"github.com/skein-dev/skein/agent/object/cluster"
+)
+
+// scheduledBackups lets the leader run backups through the API server, which is created after it.
+type scheduledBackups struct{ agent *Agent }
+
+func (s scheduledBackups) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (string, []string, error) {
+	return s.agent.api.ClusterBackups.CreateBackup(ctx, b)
+}
+
+func (s scheduledBackups) PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) ([]string, error) {
+	return s.agent.api.ClusterBackups.PruneBackups(ctx, b, latest)
+}

@@ -1,0 +1,186 @@
+// Package backupschedule runs the BackupSchedules of the cluster: it starts each backup when it is
+// due, retries failures, and records the outcome. The Runner writes and prunes the backups.
+package backupschedule
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// A Runner writes and prunes the backups of a schedule.
+type Runner interface {
+	CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (id string, warnings []string, err error)
+	PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (removed []string, err error)
+}
+
+const (
+	firstRetry = time.Minute
+	maxRetry   = time.Hour
+	// maxSleep bounds how long a step of the wall clock goes unnoticed.
+	maxSleep = time.Minute
+	// runTimeout bounds one backup. Transfers have their own, much shorter, progress deadlines.
+	runTimeout = 24 * time.Hour
+)
+
+var errTimeout = errors.New("the backup did not finish within 24 hours")
+
+// A Scheduler runs one backup at a time, for one term.
+type Scheduler struct {
+	*controller.Term
+	runner  Runner
+	retries map[types.UID]retry
+}
+
+type retry struct {
+	failures int
+	at       time.Time // by the monotonic clock
+}
+
+// New returns a Scheduler.
+func New(t *controller.Term, runner Runner) *Scheduler {
+	return &Scheduler{Term: t, runner: runner, retries: map[types.UID]retry{}}
+}
+
+// Run creates backups until ctx ends. The next leader repeats one that was interrupted.
+func (s *Scheduler) Run(ctx context.Context) error {
+	watch := s.Store.Changed(state.Selector{Kind: cluster.KindBackupSchedule})
+	defer watch.Close()
+	for {
+		var wake <-chan time.Time // nil while there are no schedules
+		if rows := s.Store.List(cluster.KindBackupSchedule, "", ""); len(rows) > 0 {
+			sleep := maxSleep
+			for _, row := range rows {
+				sleep = min(sleep, s.sync(ctx, row.Key))
+			}
+			wake = time.After(sleep)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-watch.C():
+		case <-wake:
+		}
+	}
+}
+
+// sync runs a schedule's backup if it is due, and returns when to check again.
+func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
+	row, ok := s.Store.Get(key)
+	if !ok || ctx.Err() != nil {
+		return maxSleep
+	}
+	b, err := object.Decode[cluster.BackupSchedule](row)
+	var due time.Time
+	if err == nil {
+		due, err = b.Due(s.Now())
+	}
+	if err != nil { // status reports it as overdue
+		s.Log.Warn("invalid backup schedule", "schedule", key.Name, "err", err)
+		return maxSleep
+	}
+	if wait := max(due.Sub(s.Now()), time.Until(s.retries[b.UID].at)); wait > 0 {
+		return wait
+	}
+	runCtx, cancel := s.whileScheduled(ctx, b)
+	defer cancel()
+	if err := s.backUp(runCtx, b); err != nil && runCtx.Err() == nil {
+		failures := s.retries[b.UID].failures
+		s.retries[b.UID] = retry{failures: failures + 1, at: time.Now().Add(min(firstRetry<<min(failures, 10), maxRetry))}
+		s.Log.Warn("cluster backup failed", "schedule", b.Name, "err", err)
+		// Viewers can read Events, and the error may name the bucket.
+		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeWarning, "BackupFailed", "the backup failed; \"skein backup schedules\" shows the error")
+		failure := err.Error()
+		if err := s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { status.Error = failure }); err != nil && ctx.Err() == nil {
+			s.Log.Warn("cannot record a failed backup", "schedule", b.Name, "err", err)
+		}
+	}
+	return 0
+}
+
+// whileScheduled returns a context that ends when the schedule is deleted or replaced.
+func (s *Scheduler) whileScheduled(ctx context.Context, b *cluster.BackupSchedule) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	watch := s.Store.Changed(state.Selector{Kind: cluster.KindBackupSchedule})
+	go func() {
+		defer watch.Close()
+		defer cancel()
+		for {
+			if row, ok := s.Store.Get(object.KeyOf(b)); !ok || row.UID != string(b.UID) {
+				return
+			}
+			select {
+			case <-ctx.Done():
+				return
+			case <-watch.C():
+			}
+		}
+	}()
+	return ctx, cancel
+}
+
+// backUp creates a backup and records it. Only then does it remove expired ones.
+func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, errTimeout)
+	defer cancel()
+	start := s.Now()
+	id, warnings, err := s.runner.CreateBackup(ctx, b)
+	if err != nil {
+		if cause := context.Cause(ctx); cause != nil {
+			return cause
+		}
+		return err
+	}
+	err = s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) {
+		*status = cluster.BackupScheduleStatus{LastBackup: id, LastStart: controller.Stamp(start), LastSuccess: controller.Stamp(s.Now())}
+	})
+	if err != nil {
+		return fmt.Errorf("record backup %s: %w", id, err)
+	}
+	delete(s.retries, b.UID)
+	about := controller.AboutObject(b)
+	s.Events.Eventf(about, corev1.EventTypeNormal, "BackedUp", "created backup %s", id)
+	for _, text := range warnings {
+		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupOmitsData", "%s", text)
+	}
+	removed, err := s.runner.PruneBackups(ctx, b, id)
+	if len(removed) > 0 {
+		s.Events.Eventf(about, corev1.EventTypeNormal, "BackupsPruned", "removed %d expired backups", len(removed))
+	}
+	if err != nil && ctx.Err() == nil {
+		s.Log.Warn("cannot remove expired backups", "schedule", b.Name, "err", err)
+		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupPruneFailed", "cannot remove expired backups; the log of node %s has the error", s.Name)
+	}
+	return nil
+}
+
+// setStatus updates the status, unless the schedule was deleted or replaced.
+func (s *Scheduler) setStatus(ctx context.Context, b *cluster.BackupSchedule, change func(*cluster.BackupScheduleStatus)) error {
+	return s.Step(ctx, object.KeyOf(b), func(ctx context.Context, key state.Key) (time.Duration, error) {
+		row, ok := s.Store.Get(key)
+		if !ok || row.UID != string(b.UID) {
+			return 0, nil
+		}
+		current, err := object.Decode[cluster.BackupSchedule](row)
+		if err != nil {
+			return 0, err
+		}
+		change(&current.Status)
+		op, err := object.Put(current, row.Version)
+		if err != nil {
+			return 0, err
+		}
+		_, err = s.Commit(ctx, []*logv1.Op{op})
+		return 0, err
+	})
+}

@@ -1,0 +1,105 @@
+package backupschedule_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+)
+
+// runner takes a minute for each backup, and logs its calls.
+type runner struct {
+	mu    sync.Mutex
+	err   error
+	calls []string
+}
+
+func (r *runner) log(call string) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.calls = append(r.calls, call)
+	return r.err
+}
+
+func (r *runner) CreateBackup(ctx context.Context, _ *cluster.BackupSchedule) (string, []string, error) {
+	id := time.Now().UTC().Format("15:04")
+	if err := r.log(id); err != nil {
+		return "", nil, err
+	}
+	select {
+	case <-ctx.Done():
+		r.log("cancelled")
+		return "", nil, ctx.Err()
+	case <-time.After(time.Minute):
+		return id, nil, nil
+	}
+}
+
+func (r *runner) PruneBackups(context.Context, *cluster.BackupSchedule, string) ([]string, error) {
+	return nil, r.log("prune")
+}
+
+// expect checks the calls since the last expect, and sets the error of further calls.
+func (r *runner) expect(t *testing.T, want string, next error) {
+	t.Helper()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if got := strings.Join(r.calls, " "); got != want {
+		t.Errorf("calls = %q, want %q", got, want)
+	}
+	r.calls, r.err = nil, next
+}
+
+func TestSchedule(t *testing.T) {
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		r := &runner{}
+		w.StopLeader()
+		w.Configure(func(cfg *leader.Config) { cfg.ClusterBackups = r })
+		w.StartLeader()
+		midnight := time.Now().Truncate(24 * time.Hour)
+		until := func(minutes time.Duration) { w.Sleep(time.Until(midnight.Add(minutes*time.Minute + 30*time.Second))) }
+		b := &cluster.BackupSchedule{
+			ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "u", CreationTimestamp: metav1.Now()},
+			Spec:       cluster.BackupScheduleSpec{Schedule: "*/10 * * * *"},
+		}
+		current := func() *cluster.BackupSchedule {
+			return leadertest.Decode[cluster.BackupSchedule](w, leadertest.MustGet(w, object.KeyOf(b)))
+		}
+		w.Put(b)
+		until(12)
+		r.expect(t, "00:00 prune 00:10 prune", errors.New("s3://private: access denied"))
+
+		until(24)
+		r.expect(t, "00:20 00:21 00:23", nil) // retries back off, and nothing is pruned
+		if s := current().Status; s.LastBackup != "00:10" || s.Error == "" {
+			t.Errorf("status after failures = %+v", s)
+		}
+		if got := current(); got.Overdue(time.Now()) || !got.Overdue(time.Now().Add(time.Hour)) {
+			t.Error("a backup must become overdue about an hour after it was due")
+		}
+		if events := w.Events("nightly"); events["BackedUp"] != 2 || events["BackupFailed"] != 3 {
+			t.Errorf("events = %v", events)
+		}
+
+		until(30)
+		w.StopLeader()
+		r.expect(t, "00:27 prune 00:30 cancelled", nil)
+		if s := current().Status; s.LastBackup != "00:27" || s.Error != "" {
+			t.Errorf("status after a success = %+v", s)
+		}
+		w.StartLeader()
+		until(40)
+		w.Delete(object.KeyOf(b))
+		until(55)
+		r.expect(t, "00:30 prune 00:40 cancelled", nil)
+	})
+}

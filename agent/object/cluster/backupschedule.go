@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/schedule"
+)
+
+const (
+	// KindBackupSchedule is the name of the kind BackupSchedule.
+	KindBackupSchedule = "BackupSchedule"
+	// FormatBackupSchedule is the stored format that introduced BackupSchedules.
+	FormatBackupSchedule = 12
+)
+
+// BackupScheduleKind describes BackupSchedules.
+func BackupScheduleKind() *kind.Kind {
+	k := internalKind(KindBackupSchedule, "")
+	k.Since = FormatBackupSchedule
+	return kind.New(k, kind.Parts[BackupSchedule]{})
+}
+
+// A BackupSchedule makes the leader back up the cluster, or one namespace, to a bucket.
+type BackupSchedule struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitempty"`
+	Spec              BackupScheduleSpec   `json:"spec"`
+	Status            BackupScheduleStatus `json:"status,omitzero"`
+}
+
+// BackupScheduleSpec is what to back up, when and where to.
+type BackupScheduleSpec struct {
+	Destination string          `json:"destination"`         // s3://BUCKET/PREFIX
+	Namespace   string          `json:"namespace,omitempty"` // empty: the whole cluster
+	Schedule    string          `json:"schedule"`            // see ParseBackupSchedule
+	Keep        metav1.Duration `json:"keep"`
+	Endpoint    string          `json:"endpoint,omitempty"`
+	Region      string          `json:"region,omitempty"`
+	// SealedKeys holds the bucket's credentials and the backup key, sealed like a Secret's values.
+	SealedKeys []byte `json:"sealedKeys"`
+}
+
+// BackupScheduleStatus is the outcome of the last attempts.
+type BackupScheduleStatus struct {
+	LastBackup string `json:"lastBackup,omitempty"` // ID of the last good backup
+	// LastStart and LastSuccess are when that backup started and when it was complete.
+	LastStart   metav1.Time `json:"lastStart,omitzero"`
+	LastSuccess metav1.Time `json:"lastSuccess,omitzero"`
+	// Error is that of the last attempt. Only administrators may see it: it can name the bucket.
+	Error string `json:"error,omitempty"`
+}
+
+// ParseBackupSchedule parses a cron schedule. Times are in UTC unless it starts with TZ=ZONE.
+func ParseBackupSchedule(text string) (*schedule.Schedule, error) {
+	zone := time.UTC
+	first, rest, _ := strings.Cut(strings.TrimSpace(text), " ")
+	if name, ok := strings.CutPrefix(strings.TrimPrefix(first, "CRON_"), "TZ="); ok {
+		if zone, ok = schedule.Zone(name); !ok {
+			return nil, fmt.Errorf("unknown time zone %q", name)
+		}
+		text = rest
+	}
+	s, err := schedule.Parse(strings.TrimSpace(text), zone)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// Due returns when the next backup is due, which is in the past until that backup succeeds. The
+// first one is due at once, so that mistakes show early.
+func (b *BackupSchedule) Due(now time.Time) (time.Time, error) {
+	s, err := ParseBackupSchedule(b.Spec.Schedule)
+	if err != nil {
+		return time.Time{}, err
+	}
+	last := b.Status.LastStart.Time
+	if last.IsZero() {
+		if created := b.CreationTimestamp.Time; created.Before(now) {
+			return created, nil
+		}
+		return now, nil
+	}
+	if last.After(now.Add(maxClockSkew)) { // written by a leader whose clock was wrong
+		return now, nil
+	}
+	next := s.Next(last)
+	if next.IsZero() {
+		return next, errors.New("the schedule is never due")
+	}
+	return next, nil
+}
+
+const (
+	maxClockSkew = 10 * time.Minute
+	// backupGrace is how late a backup may be, on top of twice the duration of the last one.
+	backupGrace = time.Hour
+)
+
+// Overdue reports whether a backup that was due should have been complete by now.
+func (b *BackupSchedule) Overdue(now time.Time) bool {
+	due, err := b.Due(now)
+	took := max(0, b.Status.LastSuccess.Sub(b.Status.LastStart.Time))
+	return err != nil || now.After(due.Add(backupGrace+2*took))
+}
