@@ -77,6 +77,7 @@ var told = map[string]string{
 	"skein config":                    "\"skein convert -f compose.yaml\" shows what a Compose file becomes; contexts are chosen with \"skein ctx use\"",
 	"--kubeconfig":                    "clusters are kept as contexts: \"skein ctx ls\" lists them, --context NAME chooses one, and SKEIN_CONFIG names another file of them",
 	"skein port":                      "\"skein get svc\" lists the ports that are published, with -n PROJECT those of a Compose file; \"skein port-forward deploy/NAME PORT\" brings one to this machine",
+	"skein restore":                   "\"skein backup restore\" restores a cluster backup, \"skein volume restore\" one claim, and \"skein snapshot restore\" a snapshot",
 	"skein exec -d":                   background,
 	"skein exec --detach":             background,
 	"skein compose":                   composed,

@@ -9,7 +9,8 @@ func (s *session) backupCommand() *cli.Command {
 		Category: groupCluster,
 		Usage:    "back up and restore the whole cluster, and verify backups",
 		Subcommands: []*cli.Command{
-			s.backupVerifyCommand(),
+			s.backupCreateCommand(), s.backupListCommand(), s.backupRestoreCommand(), s.backupVerifyCommand(),
+			s.backupSchedulesCommand(), s.backupUnscheduleCommand(),
 		},
 	}
 }

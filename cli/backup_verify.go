@@ -21,10 +21,11 @@ func (s *session) backupVerifyCommand() *cli.Command {
 		UsageText: `skein backup verify data                             the newest backup in the bucket of a claim
 skein backup verify data --from 2026-12-20T030000Z   an older one
 skein backup verify -A                               the newest backup of every claim
-skein backup verify data.tar.zst                     a file from "skein volume backup"`,
+skein backup verify data.tar.zst                     a file from "skein volume backup"
+skein backup verify backups/ --passphrase-file pass  the newest backup from "skein backup create"`,
 		Description: "A node restores the backup into scratch space and compares every file with its checksum. Claims that were backed up together are verified together. " +
 			"Without the decryption key, the archives are compared with their checksums and no restore is tested. " +
-			"The exit code is 0 only if all backups are good. A directory or an s3:// URL names a backup of the whole cluster.",
+			"The exit code is 0 only if all backups are good. A directory or an s3:// URL names cluster backups: this command reads them itself, and with the key decrypts and checks every part.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "verify the claims of all namespaces"},
 			&cli.StringFlag{Name: "from", Usage: "the `ID` of the backup; by default the newest"},
@@ -40,6 +41,8 @@ func (s *session) verifyBackups(c *cli.Context) error {
 	switch {
 	case name != "" && c.Bool("all-namespaces"):
 		return usageError("", "-A verifies all claims and takes no argument")
+	case isBackupLocation(c, name):
+		return s.verifyClusterBackup(c)
 	case isBackupFile(name):
 		return s.verifyFiles(c)
 	case c.NArg() > 1:

@@ -44,6 +44,7 @@ type cluster struct {
 	skeinv1connect.VolumeServiceClient
 	skeinv1connect.StorageServiceClient
 	skeinv1connect.VolumeBackupServiceClient
+	skeinv1connect.ClusterBackupServiceClient
 	server    string // https://host:port or unix:///path
 	caPEM     string
 	namespace string
@@ -154,6 +155,7 @@ func dial(target *skeinv1.ClientContext, verb string, more ...connect.ClientInte
 	result.VolumeServiceClient = skeinv1connect.NewVolumeServiceClient(client)
 	result.StorageServiceClient = skeinv1connect.NewStorageServiceClient(client)
 	result.VolumeBackupServiceClient = skeinv1connect.NewVolumeBackupServiceClient(client)
+	result.ClusterBackupServiceClient = skeinv1connect.NewClusterBackupServiceClient(client)
 	return result, nil
 }
 

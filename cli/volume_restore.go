@@ -27,8 +27,13 @@ func sealing(c *cli.Context) (sealer, error) {
 	if err != nil {
 		return nil, err
 	}
+	return sealingWith(secret, c.StringSlice("recipient"))
+}
+
+// sealingWith encrypts with a passphrase or for recipients. It returns nil if there is neither.
+func sealingWith(secret string, recipients []string) (sealer, error) {
 	var to []crypt.Recipient
-	for _, key := range c.StringSlice("recipient") {
+	for _, key := range recipients {
 		list, err := crypt.ParseRecipients(strings.NewReader(key))
 		if err != nil {
 			return nil, usageError("\"age-keygen\" makes a pair of keys", "%q is no public key of age, which begins with age1", key)

@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/clusterbackup"
+)
+
+// isBackupLocation distinguishes a place with cluster backups from the name of a claim or a file.
+// A directory counts if it has backups, or if its name cannot be that of a claim.
+func isBackupLocation(c *cli.Context, name string) bool {
+	if isBucket(name) {
+		return true
+	}
+	if info, err := os.Stat(name); err != nil || !info.IsDir() {
+		return false
+	}
+	entries, _ := clusterbackup.Dir(name).List(c.Context)
+	return len(entries) > 0 || name == "." || clusterbackup.IsID(name) || strings.ContainsAny(name, `/\`)
+}
+
+func (s *session) verifyClusterBackup(c *cli.Context) error {
+	at, err := backupLocationOf(c)
+	if err != nil {
+		return err
+	}
+	keys, _, err := identities(c)
+	if err != nil {
+		return err
+	}
+	record, err := s.chooseBackup(c, at)
+	if err != nil {
+		return err
+	}
+	size := bytesize.BinaryWithUnit(record.Size())
+	if len(keys) == 0 {
+		if err := clusterbackup.Check(c.Context, at, record); err != nil {
+			return at.explain(err)
+		}
+		fmt.Fprintf(s.stdout, "backup %s: the checksums of %d files (%s) match; no restore was tested, and without the key nothing was decrypted\n", record.ID, len(record.Files), size)
+		fmt.Fprintln(s.stderr, "hint: add --passphrase-file FILE or --identity-file FILE to decrypt and check every part")
+		return nil
+	}
+	backup, err := clusterbackup.Open(c.Context, at, record, keys)
+	if err != nil {
+		return at.explain(err)
+	}
+	for _, part := range backup.Contents.Parts {
+		if err := backup.Verify(c.Context, part); err != nil {
+			return at.explain(err)
+		}
+		fmt.Fprintf(s.stdout, "%s: ok\n", clean(part.String()))
+	}
+	s.warn(backup.Contents.Warnings)
+	fmt.Fprintf(s.stdout, "backup %s of %s: decrypted and checked %s (%s)\n", record.ID, backupScope(record.Namespace), backupSummary(&backup.Contents), size)
+	return nil
+}

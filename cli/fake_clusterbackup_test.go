@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+type fakeClusterBackups struct {
+	skeinv1connect.UnimplementedClusterBackupServiceHandler
+	fake *fake
+}
+
+// ExportCluster sends only objects. In the mode "cut" the stream ends early.
+func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
+	objects := []byte(`{"items":[]}`)
+	sum := sha256.Sum256(objects)
+	messages := []*skeinv1.ExportClusterResponse{
+		{Message: &skeinv1.ExportClusterResponse_Start{Start: &skeinv1.ExportStart{ClusterId: "c1"}}},
+		{Message: &skeinv1.ExportClusterResponse_Part{Part: &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS}}},
+		{Message: &skeinv1.ExportClusterResponse_Chunk{Chunk: objects}},
+		{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: &skeinv1.ExportPartEnd{Sha256: sum[:]}}},
+		{Message: &skeinv1.ExportClusterResponse_Warning{Warning: "the hostPath volume /srv is not in the backup"}},
+		{Message: &skeinv1.ExportClusterResponse_Done{Done: true}},
+	}
+	if f.fake.modeNow() == "cut" {
+		messages = messages[:4]
+	}
+	for _, m := range messages {
+		if err := stream.Send(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// RestoreCluster restores one Deployment. In the mode "tied" it is tied to a missing node.
+func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
+	first, err := stream.Receive()
+	for err == nil {
+		_, err = stream.Receive()
+	}
+	if !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	web, out := &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.RestoreClusterResponse{}
+	if first.GetStart().GetPhase() != skeinv1.RestorePhase_RESTORE_PHASE_PREPARE {
+		out.Applied = []*skeinv1.Applied{{Object: web, Action: "created", Awaitable: true}}
+	}
+	if f.fake.modeNow() == "tied" {
+		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is tied to node old1"}}
+	}
+	return out, nil
+}
