@@ -141,9 +141,15 @@ NIGHTLY := test-long test-race sim sim-bugs lab-test soak-lab fuzz package-test 
 nightly: ## Run everything that the gate does not, continuing after failures (several hours)
 	$(MAKE) --keep-going $(NIGHTLY)
 
+# The long tests of backups run against a real S3 server.
+SEAWEEDFS := $(CACHE)/seaweedfs
+$(SEAWEEDFS)/bin/weed:
+	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get SeaweedFS from conda-forge.' >&2; exit 1; }
+	micromamba create -y -q -p $(SEAWEEDFS) -c conda-forge seaweedfs
+
 .PHONY: test-long
-test-long: test-deps ## Run the unit, kernel and long tests in random order
-	$(TEST) -timeout 2h -shuffle=on -tags kernel,long ./...
+test-long: test-deps $(SEAWEEDFS)/bin/weed ## Run the unit, kernel and long tests in random order
+	PATH=$$PATH:$(SEAWEEDFS)/bin $(TEST) -timeout 2h -shuffle=on -tags kernel,long ./...
 
 .PHONY: test-race
 test-race: test-deps ## Run the unit and kernel tests under the race detector, in random order

@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/backup"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -32,6 +33,7 @@ func (a *Agent) volumeBackups() backend.Backups {
 	}
 	backups := backup.New(backup.Config{
 		Volumes: &savedVolumes{agent: a, store: store, local: store.Copies.Local(), reserved: map[string]chan struct{}{}}, Dir: filepath.Join(a.cfg.DataDir, "backups"), Logger: a.log,
+		Compatible: func() bool { return a.format.Writes() < storage.FormatVolumeState },
 	})
 	kept, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
 	if err == nil {

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/images/copies"
+	"github.com/skein-dev/skein/agent/api/images/copies"
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"

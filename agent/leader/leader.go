@@ -8,7 +8,7 @@
 //	leader → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · scheduler · service · volume · volumesize · autopilot · ipam
+//	       → cronjob · scheduler · service · volume/* · backupschedule · autopilot · ipam
 //	       → controller → cache
 //
 // Every controller reads the cache, which the store's changes keep up to date, plans

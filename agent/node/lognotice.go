@@ -9,8 +9,8 @@ import (
 
 // logNotice returns a warning if the disk keeps the shim from storing output, or "".
 func (n *Node) logNotice() string {
-	trouble, pressure := "", n.cfg.Pressure()
-	switch {
+	var trouble string
+	switch pressure := n.cfg.Pressure(); {
 	case n.cfg.DiskHangs != nil && n.cfg.DiskHangs():
 		trouble = "hangs"
 	case pressure[string(object.NodeDiskReadOnly)] != "":

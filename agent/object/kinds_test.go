@@ -26,12 +26,13 @@ var mayNameKinds = map[string]string{
 	"leader/workload/replicaset": "planner",
 	"leader/leader.go":           "it wires planners to kinds",
 
-	"printer":                 "describe has a layout for each kind",
-	"metrics":                 "kube-state-metrics has names for each kind",
-	"manifest/oldversions.go": "it lists the versions of kinds that Kubernetes has given up",
-	"api/apitest":             "test fixture",
-	"leader/leadertest":       "test fixture",
-	"agenttest":               "the simulation checks what each kind promises",
+	"printer":                            "describe has a layout for each kind",
+	"metrics":                            "kube-state-metrics has names for each kind",
+	"manifest/oldversions.go":            "it lists the versions of kinds that Kubernetes has given up",
+	"api/apitest":                        "test fixture",
+	"leader/volume/restore/namespace.go": "a completed Job has a template but starts no more Pods",
+	"leader/leadertest":                  "test fixture",
+	"agenttest":                          "the simulation checks what each kind promises",
 }
 
 // namedKind returns the one of confinedKinds that a node names: by its constant, its type, or as a string.

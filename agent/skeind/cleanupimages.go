@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/api/images/copies"
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/identity"
-	"github.com/skein-dev/skein/agent/images/copies"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

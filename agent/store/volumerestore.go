@@ -46,6 +46,8 @@ func (r *Restore) group() (names []string) {
 // A RestoredVolume is a volume with the data of a backup.
 type RestoredVolume struct {
 	Claim, ID string
+	// With is set if the user named another claim of the group.
+	With *storage.GroupRestore
 	// The remaining fields come from the backup, and are used if the claim must be created.
 	Size, Class string
 	Manifest    []byte // see [object.ClaimFromBackup]
@@ -151,7 +153,7 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			if err != nil {
 				return nil, err
 			}
-			volumeState.Group = r.group()
+			volumeState.Group, volumeState.RestoredWith = r.group(), v.With
 			putVolume, err := object.PutVolumeState(s.state(), format, pv, volumeState)
 			if err != nil {
 				return nil, err

@@ -95,7 +95,7 @@ func readPart(r io.Reader, buf []byte, size int) ([]byte, error) {
 		}
 		n, err := r.Read(buf[len(buf):min(cap(buf), size)])
 		buf = buf[:len(buf)+n]
-		if err == io.EOF { //nolint:errorlint // a wrapped EOF is a failure of the source
+		if err == io.EOF { // a wrapped EOF is a failure of the source
 			break
 		}
 		if err != nil {

@@ -139,3 +139,20 @@ func TestAFloatingAddressIsOfServicesAlone(t *testing.T) {
 		t.Errorf("at the Service's address one reaches %q", got)
 	}
 }
+
+func TestPodsCannotReachTheTunnelPortOfOtherNodes(t *testing.T) {
+	t.Parallel()
+	a, b, _ := joined(t)
+	pod := a.pod("10.64.0.2")
+	serve(t, b.ns, ":4789", "tunnel")
+	serve(t, b.ns, ":4790", "other")
+	cfg := a.config(nil)
+	cfg.Nodes = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
+	cfg.TunnelLink, cfg.Tunneled = "sk-vx", cfg.Nodes[1:]
+	a.set(a.table(), cfg)
+	wants(t, pod, "udp", "192.0.2.2:4790", "192.0.2.1 to other")
+	wants(t, a.ns, "udp", "192.0.2.2:4789", "192.0.2.1 to tunnel")
+	if got, err := askDropped(t, pod, "udp", "192.0.2.2:4789"); err == nil {
+		t.Errorf("a Pod reaches the tunnel port: %q", got)
+	}
+}

@@ -99,6 +99,9 @@ func (l *layout) guarding(c *nftables.Conn, cfg Config) {
 	}
 	if cfg.Tunnel > 0 {
 		l.rule(c, l.input, l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...), saddr(reg0), notIn(l.nodes), drop())
+		// A Pod's packets to a node may be masqueraded, and would then pass that node's rule above.
+		l.rule(c, l.forward, link(reg0), equal([]byte(podLinks)...), l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...),
+			daddr(reg0), inSet(l.nodes), drop())
 	}
 	l.rule(c, l.forward,
 		&expr.Ct{Key: expr.CtKeySTATE, Register: reg0}, mask(4, number(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)), differs(number(0)...), accept())

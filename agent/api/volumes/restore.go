@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -69,6 +70,9 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	}
 	stranded, err := s.Store.CheckRestore(restore)
 	if err != nil {
+		if out := s.justRestored(restore, start.GetClaim()); out != nil {
+			return out, nil
+		}
 		return nil, err
 	}
 	if len(stranded) > 0 && start.NodeIsOff != nil { // older clients do not have the flag
@@ -86,6 +90,11 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	var done store.RestoreResult
 	begun := s.Cfg.Now()
 	if err == nil {
+		for i, f := range filled {
+			if v := &restore.Volumes[i]; v.Claim != start.GetClaim() {
+				v.With = &storage.GroupRestore{Claim: start.GetClaim(), At: time.UnixMilli(f.GetMomentUnixMs()).UTC(), Files: f.GetFiles(), Bytes: f.GetBytes()}
+			}
+		}
 		done, err = s.Store.BindRestored(ctx, restore)
 	}
 	if err != nil {

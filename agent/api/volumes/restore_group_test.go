@@ -291,3 +291,24 @@ func TestNoRetentionIsPromisedOnAFullDisk(t *testing.T) {
 		})
 	}
 }
+
+func TestRestoringEachClaimOfAGroupInTurn(t *testing.T) {
+	w := newRestoreWorld(t)
+	if _, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "data", Group: true}, tables); err != nil {
+		t.Fatal(err)
+	}
+	pod := &corev1.Pod{Spec: corev1.PodSpec{NodeName: "n1"}}
+	pod.Namespace, pod.Name, pod.UID = "default", "db", "db"
+	for _, claim := range []string{"data", "wal"} {
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: claim, VolumeSource: source})
+	}
+	w.Put(pod)
+	out, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "wal", Group: true}, "other tables")
+	if err != nil || !hasNotice(out.GetFilled().GetNotices(), "left as it is") || w.claims()["data"] != tables {
+		t.Errorf("the other claim: got %v, %v", out, err)
+	}
+	if _, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "data", Group: true}, "other tables"); err == nil {
+		t.Error("the same claim was restored again while it is in use")
+	}
+}

@@ -112,7 +112,8 @@ func (n *network) Send(p netprobe.Probe) (uint32, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.sent++
-	f, reply, lost := n.faults, netprobe.Reply{ID: n.sent}, false
+	f, reply := n.faults, netprobe.Reply{ID: n.sent}
+	var lost bool
 	switch {
 	case f.setup != nil:
 		return 0, f.setup

@@ -11,8 +11,12 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// conflictRetry is how long an address is not handed out after another host answered for it.
-const conflictRetry = 30 * time.Second
+// An address that another host has answered for is not handed out for as long as the conflict has
+// lasted, within these bounds. Each attempt writes to the log twice.
+const (
+	conflictRetry    = 30 * time.Second
+	maxConflictRetry = 10 * time.Minute
+)
 
 // conflicts are the pool addresses that other hosts answer for.
 type conflicts map[netip.Addr]networking.AddressConflict
@@ -32,7 +36,11 @@ func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]asked
 				found = append(found, u)
 			}
 			if isNew || u.Unverified {
-				c[u.Address] = networking.AddressConflict{Address: u.Address, MAC: report.conflict, Seen: controller.Stamp(now)}
+				first := c[u.Address].FirstSeen
+				if isNew {
+					first = controller.Stamp(now)
+				}
+				c[u.Address] = networking.AddressConflict{Address: u.Address, MAC: report.conflict, FirstSeen: first, Seen: controller.Stamp(now)}
 			}
 			if u.Unverified {
 				continue
@@ -51,7 +59,8 @@ func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]asked
 func (c conflicts) exclude(in *assignment, now time.Time) {
 	for addr, conflict := range c {
 		inUse := slices.ContainsFunc(in.had, func(u object.AddressUse) bool { return u.Address == addr })
-		if !inUse && in.excluded[addr] == "" && now.Sub(conflict.Seen.Time).Abs() < conflictRetry {
+		backoff := min(max(conflict.Seen.Sub(conflict.FirstSeen.Time), conflictRetry), maxConflictRetry)
+		if !inUse && in.excluded[addr] == "" && now.Sub(conflict.Seen.Time).Abs() < backoff {
 			in.excluded[addr] = conflict.String()
 		}
 	}

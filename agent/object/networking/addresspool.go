@@ -42,9 +42,10 @@ type AddressPoolStatus struct {
 
 // An AddressConflict is an address of a pool that a host outside the cluster uses.
 type AddressConflict struct {
-	Address netip.Addr  `json:"address"`
-	MAC     string      `json:"mac"` // of that host
-	Seen    metav1.Time `json:"seen"`
+	Address   netip.Addr  `json:"address"`
+	MAC       string      `json:"mac"` // of that host
+	FirstSeen metav1.Time `json:"firstSeen,omitzero"`
+	Seen      metav1.Time `json:"seen"`
 }
 
 // String describes the conflict.

@@ -40,6 +40,16 @@ type VolumeState struct {
 	// FailoverProblem explains why a failover would be refused although a replica exists.
 	FailoverProblem string        `json:"failoverProblem,omitempty"`
 	Backup          backup.Status `json:"backup,omitzero"`
+	// RestoredWith is set if the volume was created by the restore of another claim of its group.
+	RestoredWith *GroupRestore `json:"restoredWith,omitempty"`
+}
+
+// A GroupRestore describes how a volume was restored together with another claim.
+type GroupRestore struct {
+	Claim string    `json:"claim"` // the claim that the user named
+	At    time.Time `json:"at"`    // the time of the data
+	Files int64     `json:"files"`
+	Bytes int64     `json:"bytes"`
 }
 
 // Missing reports whether the owner of the volume has lost its data.

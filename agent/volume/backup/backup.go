@@ -64,8 +64,11 @@ type Config struct {
 	Dir string
 	// Transport reaches buckets; nil: as this machine reaches others, and never itself.
 	Transport http.RoundTripper
-	Now       func() time.Time // nil: time.Now
-	Logger    *slog.Logger
+	// Compatible reports whether some node runs a build that reads only archive.CompatibleFormat.
+	// It may be nil.
+	Compatible func() bool
+	Now        func() time.Time // nil: time.Now
+	Logger     *slog.Logger
 }
 
 // Backups saves volumes of this machine and brings them back.
@@ -95,8 +98,15 @@ func New(cfg Config) *Backups {
 // ErrBusy says that a backup of the volume is being made already.
 var ErrBusy = errors.New("a backup of it is being made already")
 
-func about(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
-	return archive.About{ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: src.GetAside(), Size: src.GetSize(), Class: src.GetStorageClass(), Manifest: src.GetManifest()}
+func (b *Backups) about(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
+	about := archive.About{
+		ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: src.GetAside(),
+		Size: src.GetSize(), Class: src.GetStorageClass(), Manifest: src.GetManifest(),
+	}
+	if b.cfg.Compatible != nil && b.cfg.Compatible() {
+		about.Format = archive.CompatibleFormat
+	}
+	return about
 }
 
 // take keeps two backups of one volume from being made at once.

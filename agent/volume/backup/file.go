@@ -18,7 +18,7 @@ func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.W
 	sources := append([]*skeinv1.BackupSource{src}, others...)
 	var out *skeinv1.SavedVolume
 	write := func(ctx context.Context, moments []Moment) (err error) {
-		out, err = writeFile(ctx, w, sources, moments)
+		out, err = b.writeFile(ctx, w, sources, moments)
 		return err
 	}
 	var err error
@@ -35,7 +35,7 @@ func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.W
 }
 
 // writeFile writes moments[i] as the archive of sources[i]. The first source is the main one.
-func writeFile(ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource, moments []Moment) (*skeinv1.SavedVolume, error) {
+func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource, moments []Moment) (*skeinv1.SavedVolume, error) {
 	list := make([]grouparchive.Member, len(sources))
 	for i, src := range sources {
 		list[i] = grouparchive.Member{Claim: src.GetClaim(), Volume: src.GetVolume(), Moment: moments[i].At.UTC(), Size: src.GetSize()}
@@ -43,7 +43,7 @@ func writeFile(ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource
 	out, hash := &skeinv1.SavedVolume{MomentUnixMs: moments[0].At.UnixMilli()}, sha256.New()
 	err := grouparchive.Write(io.MultiWriter(w, hash), grouparchive.Index{Main: list[0], Others: list[1:]}, func(m grouparchive.Member, w io.Writer) error {
 		i := slices.Index(list, m)
-		res, _, err := archive.Write(ctx, w, moments[i].Dir, about(sources[i], nameOf(m.Moment), m.Moment), nil)
+		res, _, err := archive.Write(ctx, w, moments[i].Dir, b.about(sources[i], nameOf(m.Moment), m.Moment), nil)
 		switch {
 		case err != nil && i > 0:
 			return fmt.Errorf("claim %s: %w", m.Claim, err)

@@ -27,6 +27,7 @@ const (
 
 // A member is one volume of a backup in progress.
 type member struct {
+	owner      *Backups
 	src        *skeinv1.BackupSource
 	dir        *bucket
 	recipients []age.Recipient
@@ -84,7 +85,7 @@ func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*
 
 // prepare lists a volume's directory and aborts the uploads that a crash has left there.
 func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) (m *member, err error) {
-	m = &member{src: req.GetSource(), response: &skeinv1.StoreVolumeResponse{}}
+	m = &member{owner: b, src: req.GetSource(), response: &skeinv1.StoreVolumeResponse{}}
 	if m.recipients, err = recipients(req.GetTarget()); err != nil {
 		return nil, err
 	}

@@ -67,7 +67,7 @@ func (m *member) writeArchive(ctx context.Context, w io.Writer, to []age.Recipie
 	if err != nil {
 		return err
 	}
-	res, index, err := archive.Write(ctx, w, moment.Dir, about(m.src, m.backup.id, moment.At), m.base)
+	res, index, err := archive.Write(ctx, w, moment.Dir, m.owner.about(m.src, m.backup.id, moment.At), m.base)
 	if err != nil {
 		return err
 	}

@@ -63,7 +63,7 @@ type job struct {
 
 	// Only run uses these.
 	due     time.Time
-	whole   bool                  // this job has completed a transfer
+	whole   bool                  // this job or a predecessor has completed a transfer
 	failing time.Time             // start of the current series of failures
 	tries   int                   // length of that series
 	stopped []*skeinv1.CopyReport // reports of a move's final transfer
@@ -161,7 +161,7 @@ func (j *job) outdated(before, now []member) bool {
 		if slices.Contains(m.Lost, j.node) && (before == nil || !slices.Contains(before[i].Lost, j.node)) {
 			return true
 		}
-		if j.whole && before[i].New && !m.New {
+		if j.whole && before != nil && before[i].New && !m.New {
 			return true
 		}
 	}
@@ -173,6 +173,7 @@ func (j *job) run(ctx context.Context) {
 	defer close(j.ended)
 	for _, old := range j.after {
 		<-old.ended
+		j.whole = j.whole || old.whole
 	}
 	j.after = nil
 	timer := time.NewTimer(0)

@@ -64,9 +64,9 @@ func joinParts(parts []part, limit int) []part {
 		return parts
 	}
 	gap := func(i int) int64 { return parts[i].offset - parts[i-1].offset - parts[i-1].length }
-	starts := make([]int, len(parts)-1) // the parts that follow a hole
-	for i := range starts {
-		starts[i] = i + 1
+	starts := make([]int, 0, len(parts)) // the parts that follow a hole
+	for i := 1; i < len(parts); i++ {
+		starts = append(starts, i)
 	}
 	slices.SortStableFunc(starts, func(a, b int) int { return cmp.Compare(gap(b), gap(a)) })
 	starts = starts[:limit-1]

@@ -15,7 +15,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	storageof "github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -146,7 +145,7 @@ func TestAFolderStaysOnTheNodeOfItsFirstPod(t *testing.T) {
 func TestAClaimWaitsForAVolumeOfItsClass(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		mode := storagev1.VolumeBindingWaitForFirstConsumer
-		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", UID: "c"}, Provisioner: storageof.NoProvisioner, VolumeBindingMode: &mode}
+		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", UID: "c"}, Provisioner: storage.NoProvisioner, VolumeBindingMode: &mode}
 		object.Default(class)
 		w.Put(class)
 		for i := range 3 {
@@ -172,7 +171,7 @@ func TestAClaimWaitsForAVolumeOfItsClass(t *testing.T) {
 func TestAClassMakesAVolumeWithoutAPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		mode, retain := storagev1.VolumeBindingImmediate, corev1.PersistentVolumeReclaimRetain
-		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "c", Annotations: map[string]string{storageof.AnnotationDefaultClass: "true"}}, Provisioner: "x", VolumeBindingMode: &mode, ReclaimPolicy: &retain}
+		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "c", Annotations: map[string]string{storage.AnnotationDefaultClass: "true"}}, Provisioner: "x", VolumeBindingMode: &mode, ReclaimPolicy: &retain}
 		object.Default(class)
 		w.Put(class)
 		w.PutClaim("data", corev1.ReadWriteOnce)

@@ -25,6 +25,9 @@ func (p *pass) failingOver(g *group, v *volume, may func(*volume) bool) *group {
 	if p.plan(all).to != "" {
 		return all
 	}
+	if own := all.only(func(other *volume) bool { return other.group == v.group }); p.plan(own).to != "" {
+		return own
+	}
 	if !v.used {
 		return &group{volumes: []*volume{v}}
 	}

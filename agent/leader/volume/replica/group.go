@@ -48,8 +48,12 @@ func (p *pass) formGroups() {
 		}
 	}
 	for _, v := range p.volumes {
-		if v.Claim != nil && !v.used {
-			merge(v.formerPeer(byName).group, v.group)
+		if v.Claim == nil || v.used {
+			continue
+		}
+		// An unused volume whose data is gone must not hold back volumes that still have theirs.
+		if peer := v.formerPeer(byName); !v.state.Missing() || peer.state.Missing() {
+			merge(peer.group, v.group)
 		}
 	}
 	for _, v := range p.volumes {
@@ -80,7 +84,8 @@ func (p *pass) podsWithClaims() (pods []*cache.Pod) {
 }
 
 // formerPeer returns the member of an unused volume's recorded group that it stays with: the first
-// that is in use, or else the first. Joining only one member keeps the volume from tying together
+// that is in use, or else the first that is not missing, or else the first.
+// Joining only one member keeps the volume from tying together
 // groups that have separated.
 func (v *volume) formerPeer(byName map[string]*volume) *volume {
 	var first *volume
@@ -92,7 +97,9 @@ func (v *volume) formerPeer(byName map[string]*volume) *volume {
 		if peer.used {
 			return peer
 		}
-		first = cmp.Or(first, peer)
+		if first == nil || first.state.Missing() && !peer.state.Missing() {
+			first = peer
+		}
 	}
 	return cmp.Or(first, v)
 }
@@ -119,7 +126,8 @@ func (p *pass) together(v *volume) *group {
 	}
 	g := &group{pods: v.group.pods}
 	for _, other := range candidates {
-		related := other.group == v.group || len(other.group.pods) == 0 && other.Spec.ClaimRef.Namespace == v.Spec.ClaimRef.Namespace
+		related := other.group == v.group || len(other.group.pods) == 0 && other.state.Missing() == v.state.Missing() &&
+			other.Spec.ClaimRef.Namespace == v.Spec.ClaimRef.Namespace
 		if related && other.Claim != nil && other.owner() == v.owner() {
 			g.volumes = append(g.volumes, other)
 		}
@@ -160,10 +168,11 @@ func (g *group) mixed(node string) bool {
 	return false
 }
 
-// missing returns a volume of the group whose owner has lost its data, or nil.
+// missing returns a volume of the group whose owner has lost its data, or nil. If the group has
+// Pods, only their volumes count.
 func (g *group) missing() *volume {
 	for _, v := range g.volumes {
-		if v.state.Missing() {
+		if v.state.Missing() && (v.used || len(g.pods) == 0) {
 			return v
 		}
 	}

@@ -222,3 +222,57 @@ func TestReplicaOnAReinstalledNodeIsNotCounted(t *testing.T) {
 		}
 	})
 }
+
+func TestLossOfAnUnusedMemberDoesNotAffectThePod(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	withDisks(t, []string{"n1", "n2", "n3"}, func(d *disks) {
+		home := d.aDatabase("copy-after=2m")
+		d.PutClaim("wal", corev1.ReadWriteOnce)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data", "wal"), recreates)
+		time.Sleep(6 * time.Minute)
+		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), recreates)
+		time.Sleep(time.Minute)
+		pod := d.Store.List(object.KindPod, "", "")[0].UID
+		d.mu.Lock()
+		delete(d.of[home].own, d.VolumeOf("wal").Name)
+		d.mu.Unlock()
+		time.Sleep(10 * time.Minute)
+		if pods := d.Store.List(object.KindPod, "", ""); len(pods) != 1 || pods[0].UID != pod || d.VolumeNode("data") != home {
+			t.Errorf("the Pod was replaced, or its data has left %s", home)
+		}
+		if wal, data := d.VolumeStateOf("wal"), d.VolumeStateOf("data"); !wal.Missing() || data.Group != nil {
+			t.Errorf("wal is missing: %t; data has the group %v", wal.Missing(), data.Group)
+		}
+	})
+}
+
+func TestIdleGroupFailsOverTogether(t *testing.T) {
+	nodes := []string{"n1", "n2", "n3", "n4"}
+	leadertest.Run(t, nodes, func(w *leadertest.World) {
+		keepLeaderFree(w)
+		home := others(w, nodes)[0]
+		label(w, home)
+		for _, claim := range []string{"data", "wal", "other"} {
+			w.PutClaim(claim, corev1.ReadWriteOnce)
+		}
+		deploy := func(replicas int32) {
+			w.Deploy("db", replicas, "db:v1", leadertest.MountClaims("data", "wal"), onSSD)
+			w.Deploy("other", replicas, "db:v1", leadertest.MountClaims("other"), onSSD)
+			time.Sleep(time.Minute)
+		}
+		deploy(1)
+		to, at := copiesOf(w, "data")[0].Node, time.Now()
+		if elsewhere := copiesOf(w, "other")[0].Node; elsewhere == to {
+			t.Fatalf("all replicas are on %s", to)
+		}
+		for _, claim := range []string{"data", "wal", "other"} {
+			copied(w, claim, replica.Report{Node: copiesOf(w, claim)[0].Node, At: at})
+		}
+		deploy(0)
+		w.PowerOff(home)
+		time.Sleep(time.Minute)
+		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil || w.VolumeNode("wal") != to {
+			t.Errorf("wal is on %s, want %s (%v)", w.VolumeNode("wal"), to, err)
+		}
+	})
+}

@@ -20,6 +20,11 @@ type Inventory struct {
 	Deleted  []string // volumes of deleted claims
 }
 
+// holds reports whether a node has a volume as its own, as a replica, or as deleted data.
+func (p Places) holds(id string) bool {
+	return p.Own[id] > 0 || p.Inventory != nil && (slices.Contains(p.Inventory.Replicas, id) || slices.Contains(p.Inventory.Deleted, id))
+}
+
 // An absence is data that a node should have according to the log, and has not reported.
 type absence struct {
 	volume     string
@@ -34,13 +39,9 @@ func (c *Controller) absences(node string, has Places) map[absence]bool {
 		return nil
 	}
 	out := map[absence]bool{}
-	present := map[string]bool{}
-	for _, id := range slices.Concat(has.Inventory.Replicas, has.Inventory.Deleted) {
-		present[id] = true
-	}
 	for id, a := range assigned.Volumes {
 		isAside := func(aside storage.VolumeAside) bool { return aside.ID == id && aside.Name == a.Aside }
-		if present[id] || has.Own[id] > 0 || slices.ContainsFunc(has.Asides, isAside) {
+		if has.holds(id) || slices.ContainsFunc(has.Asides, isAside) {
 			continue
 		}
 		row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: id})
@@ -92,7 +93,7 @@ func (p *pass) checkInventory(v *volume) error {
 	case expected && confirmed && !v.state.Missing():
 		v.state.MissingSince = p.now.UTC().Truncate(time.Second)
 		p.event(v, corev1.EventTypeWarning, "DataMissing", "node "+v.owner()+" no longer has the data: it was reinstalled, or its disk was replaced")
-	case !lacks && p.places[v.owner()].Own[v.id()] > 0:
+	case !lacks && p.places[v.owner()].holds(v.id()):
 		v.state.MissingSince = time.Time{}
 	}
 	return nil

@@ -104,7 +104,7 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 
 // mayFailOver refuses to go on elsewhere while the node that has the data is there.
 func (p *pass) mayFailOver(v *volume, hint string) error {
-	if v.group.missing() != nil {
+	if v.state.Missing() || v.group.missing() != nil {
 		return nil
 	}
 	owner := p.cached(v.owner())

@@ -211,6 +211,8 @@ func (r *Replicator) copyTo(ctx context.Context, node string, img object.ImageSp
 		}
 	}
 	cancel()
-	<-done
+	if err := <-done; err == nil {
+		return nil
+	}
 	return errors.New("the node went down")
 }

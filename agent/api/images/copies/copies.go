@@ -6,14 +6,15 @@
 package copies
 
 import (
+	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
@@ -199,7 +200,10 @@ func falseFirst(a, b bool) int {
 }
 
 // outranks orders nodes by their rendezvous hash for key, which is the same on every node.
-func outranks(a, b, key string) bool { return a != b && pull.At([]string{a, b}, key) == a }
+func outranks(a, b, key string) bool {
+	rankA, rankB := sha256.Sum256([]byte(a+"/"+key)), sha256.Sum256([]byte(b+"/"+key))
+	return bytes.Compare(rankA[:], rankB[:]) > 0
+}
 
 // Surplus reports whether node self may delete its copy of an image. confirm asks another node
 // whether it really has the image.

@@ -1,0 +1,49 @@
+package volumes
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// justRestoredFor is how long after the restore of a group its other claims count as restored.
+const justRestoredFor = 10 * time.Minute
+
+// justRestored supports scripts that restore each claim of a Pod in turn. The first restore brings
+// back the whole group and starts the Pod, so the next would fail because its claim is in use.
+// justRestored returns the response for that case, which changes nothing, and nil for any other.
+func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.RestoreVolumeResponse {
+	rows := s.Cfg.Consensus.Store()
+	row, ok := rows.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: restore.Namespace, Name: name})
+	if !ok || restore.Replace {
+		return nil
+	}
+	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	if err != nil || claim.DeletionTimestamp != nil {
+		return nil
+	}
+	if row, ok = rows.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !ok {
+		return nil
+	}
+	v, err := object.Decode[corev1.PersistentVolume](row)
+	if err != nil || s.Cfg.Now().Sub(v.CreationTimestamp.Time) > justRestoredFor {
+		return nil
+	}
+	with := s.VolumeState(v).RestoredWith
+	if with == nil || !slices.ContainsFunc(restore.Volumes, func(other store.RestoredVolume) bool { return other.Claim == with.Claim }) {
+		return nil
+	}
+	notice := fmt.Sprintf("%s was just restored together with %s and is in use, so it was left as it is; to restore the group from this backup instead, add --replace", name, with.Claim)
+	return &skeinv1.RestoreVolumeResponse{
+		Node: storage.VolumeNode(v), Volume: v.Name,
+		Filled: &skeinv1.FilledVolume{MomentUnixMs: with.At.UnixMilli(), Files: with.Files, Bytes: with.Bytes, Notices: []string{notice}},
+	}
+}
