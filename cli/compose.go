@@ -59,7 +59,7 @@ skein convert -f compose.yaml
 skein convert -f compose.yaml > app.yaml      to go on with Kubernetes' objects
 skein convert -f compose.yaml -f compose.prod.yaml -p shop
 curl … | skein convert -f - -p shop`,
-		Description: "It asks no cluster. \"skein apply -f compose.yaml\" applies the same objects. See docs/compose.md.",
+		Description: "It needs no cluster, so it cannot inspect images. \"skein apply -f compose.yaml\" applies the same objects, plus the digests, VOLUMEs and HEALTHCHECKs of the images. See docs/compose.md.",
 		Flags:       append(append(manifestFlags(), projectFlags()...), nodeFlag()),
 		Action: func(c *cli.Context) error {
 			if len(c.StringSlice("filename")) == 0 && len(projectOptions(c, ".").Find()) > 0 {
@@ -88,6 +88,7 @@ curl … | skein convert -f - -p shop`,
 			if names := manifest.project.Secrets(); len(names) > 0 {
 				fmt.Fprintf(s.stderr, "warning: whoever has this output can read the files in its Secrets, which are encoded, not encrypted: %s\n", clean(strings.Join(names, ", ")))
 			}
+			fmt.Fprintln(s.stderr, `note: images are not inspected, so the output lacks their digests, VOLUMEs and HEALTHCHECKs; "skein apply -f FILE --dry-run -o yaml" includes them`)
 			_, err = s.stdout.Write(manifest.data)
 			return err
 		},
@@ -118,7 +119,7 @@ func hasKind(data []byte) bool {
 }
 
 // composed converts the Compose files among what -f names, nil if there are none.
-func (s *session) composed(c *cli.Context, files []string, texts map[string][]byte) (*manifest, error) {
+func (s *session) composed(c *cli.Context, files []string, texts map[string][]byte, inspect compose.Inspector) (*manifest, error) {
 	others := ""
 	var ours []string
 	some := slices.ContainsFunc(files, func(name string) bool { return isCompose(name, texts[name]) })
@@ -141,7 +142,7 @@ func (s *session) composed(c *cli.Context, files []string, texts map[string][]by
 		name = c.String("namespace")
 	}
 	options := projectOptions(c, namedFolder(c))
-	options.Name = name
+	options.Name, options.Inspect = name, inspect
 	options.Files, options.Texts = projectFiles(ours, texts)
 	return s.convert(c.Context, options)
 }
@@ -166,7 +167,10 @@ func projectFiles(files []string, texts map[string][]byte) (names []string, give
 func (s *session) convert(ctx context.Context, options compose.Options) (*manifest, error) {
 	project, err := compose.Convert(ctx, options)
 	var refused compose.Refusals
+	var inspection *compose.InspectError
 	switch {
+	case errors.As(err, &inspection):
+		return nil, inspection.Err
 	case errors.As(err, &refused):
 		return nil, refusals(refused)
 	case err != nil:

@@ -21,7 +21,7 @@ func (s *session) diffCommand() *cli.Command {
 skein diff -f manifests/ --prune -l app=shop      and what would go
 skein diff -f web.yaml || skein apply -f web.yaml`,
 		Description: "The cluster compares, after filling in defaults. The exit code is 0 if nothing would change, 1 if something would, and 2 or more on errors. Of Secrets it shows which values change, not the values. Conflicts, which apply would refuse, are shown as warnings. It takes a token of the role edit, as \"skein apply --dry-run\" does: both have the cluster try the change.",
-		Flags:       append(append(append(manifestFlags(), projectFlags()...), nodeFlag(), unsupportedFlag()), pruneFlags()...),
+		Flags:       append(append(append(manifestFlags(), projectFlags()...), nodeFlag(), pullFlag(), unsupportedFlag()), pruneFlags()...),
 		Action:      s.diff,
 	}
 }
@@ -42,7 +42,7 @@ func (s *session) diff(c *cli.Context) error {
 }
 
 func (s *session) showDiff(c *cli.Context) error {
-	request, manifest, cluster, err := s.applyRequest(c)
+	request, manifest, cluster, err := s.applyRequest(c, true)
 	if err != nil {
 		return err
 	}
@@ -126,11 +126,11 @@ func pruneSelector(c *cli.Context, project *compose.Manifest) (string, error) {
 }
 
 // applyRequest is what the flags of a set ask for.
-func (s *session) applyRequest(c *cli.Context) (*skeinv1.ApplyRequest, *manifest, *cluster, error) {
+func (s *session) applyRequest(c *cli.Context, dryRun bool) (*skeinv1.ApplyRequest, *manifest, *cluster, error) {
 	if c.Args().Present() {
 		return nil, nil, nil, usageError(c.Command.HelpName+" -f "+c.Args().First(), "name files with -f")
 	}
-	manifest, err := s.readManifests(c)
+	manifest, err := s.readManifestsWith(c, s.inspector(c, dryRun))
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"strings"
 
 	"connectrpc.com/connect/v2"
@@ -43,6 +45,21 @@ func (f *fake) PullImage(_ context.Context, req *skeinv1.PullImageRequest, strea
 		}
 	}
 	return nil
+}
+
+// InspectImage has every image except those whose names begin with "missing". The digest changes if
+// the tag is "moving" and the registry is asked.
+func (f *fake) InspectImage(_ context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
+	ref := req.GetReference()
+	switch {
+	case strings.HasPrefix(ref, "missing"):
+		return nil, refuse(connect.CodeNotFound, exitFailed, "", "image %s: no such image or tag", ref)
+	case strings.HasPrefix(ref, "oldcluster"):
+		return nil, refuse(connect.CodeUnimplemented, exitFailed, "", "unimplemented")
+	case strings.HasSuffix(ref, ":moving") && req.GetPullPolicy() == skeinv1.PullPolicy_PULL_POLICY_ALWAYS:
+		ref += " moved"
+	}
+	return &skeinv1.InspectImageResponse{Digest: fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(ref)))}, nil
 }
 
 func (f *fake) RemoveImage(_ context.Context, req *skeinv1.RemoveImageRequest) (*skeinv1.RemoveImageResponse, error) {

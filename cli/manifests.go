@@ -112,6 +112,11 @@ func manifestFlags() []cli.Flag {
 
 // readManifests reads all that -f names; nil when nothing is named.
 func (s *session) readManifests(c *cli.Context) (*manifest, error) {
+	return s.readManifestsWith(c, nil)
+}
+
+// readManifestsWith is like readManifests, and inspects the images of a Compose file.
+func (s *session) readManifestsWith(c *cli.Context, inspect compose.Inspector) (*manifest, error) {
 	var files []string
 	for _, name := range separate(c.StringSlice("filename")) {
 		found, err := manifestFiles(c, name)
@@ -131,7 +136,7 @@ func (s *session) readManifests(c *cli.Context) (*manifest, error) {
 		}
 		texts[name] = data
 	}
-	if m, err := s.composed(c, files, texts); m != nil || err != nil {
+	if m, err := s.composed(c, files, texts, inspect); m != nil || err != nil {
 		return m, err
 	}
 	m := &manifest{name: severalFiles}

@@ -376,6 +376,11 @@ func (images) Config(context.Context, string) (image.Config, error) {
 	return image.Config{Entrypoint: []string{"/program"}, WorkingDir: "/"}, nil
 }
 
+func (i images) Inspect(ctx context.Context, desc image.Descriptor, _ image.Fetcher) (image.Config, *image.Healthcheck, error) {
+	config, err := i.Config(ctx, desc.Digest)
+	return config, nil, err
+}
+
 func (images) Mounts(context.Context, string, string) ([]container.Mount, error) {
 	return []container.Mount{{Type: "bind", Source: "/"}}, nil
 }

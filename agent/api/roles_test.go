@@ -273,6 +273,9 @@ func imageCalls(t *testing.T) map[string]roleCall {
 		"RemoveImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
 			return apitest.ErrorOf(c.RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "web:1"}))
 		}},
+		"InspectImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+			return apitest.ErrorOf(c.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1"}))
+		}},
 		"PruneImages": {role: backend.RoleEdit, call: func(c callerOf) error {
 			return apitest.ErrorOf(c.PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}))
 		}},

@@ -66,6 +66,7 @@ type Store interface {
 	Fetch(ctx context.Context, ref string, desc image.Descriptor, from image.Fetcher, watch *image.Progress) error
 	Copy(ctx context.Context, ref string, desc image.Descriptor, manifests []string, from image.Fetcher) error
 	Config(ctx context.Context, digest string) (image.Config, error)
+	Inspect(ctx context.Context, desc image.Descriptor, from image.Fetcher) (image.Config, *image.Healthcheck, error)
 	Mounts(ctx context.Context, key, digest string) ([]container.Mount, error)
 	Release(ctx context.Context, key string) error
 	Unpack(ctx context.Context, digest string) error

@@ -19,9 +19,12 @@ import (
 const AnnotationImages = annotationPrefix + "images"
 
 // Pins reads that annotation. What is no digest is left out.
-func Pins(notes map[string]string) map[string]string {
+func Pins(notes map[string]string) map[string]string { return parseDigests(notes[AnnotationImages]) }
+
+// parseDigests parses a JSON object of digests, and drops the values that are not digests.
+func parseDigests(text string) map[string]string {
 	var out map[string]string
-	if json.Unmarshal([]byte(notes[AnnotationImages]), &out) != nil {
+	if text == "" || json.Unmarshal([]byte(text), &out) != nil {
 		return nil
 	}
 	for name, digest := range out {
@@ -53,24 +56,23 @@ func Pin(obj Object, pod *corev1.Pod) bool {
 	return true
 }
 
-// RunImages lists the digests that a row's Pods run or, of a Revision, are to run.
+// RunImages returns the digests that a Pod, a Revision or a workload's template is pinned to.
 func RunImages(row *state.Row) ([]string, error) {
+	obj, err := DecodeAny(row)
+	if err != nil {
+		return nil, err
+	}
 	var out []string
-	switch row.Key.Kind {
-	case KindRevision:
-		r, err := Decode[Revision](row)
-		if err != nil {
-			return nil, err
-		}
-		out = slices.Collect(maps.Values(Pins(r.Annotations)))
-	case KindPod:
-		pod, err := Decode[corev1.Pod](row)
-		if err != nil {
-			return nil, err
-		}
-		for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
+	if template, ok := PodTemplateOf(obj); ok {
+		out = RequestedDigests(template.Meta.Annotations)
+	}
+	switch obj := obj.(type) {
+	case *Revision:
+		out = slices.AppendSeq(out, maps.Values(Pins(obj.Annotations)))
+	case *corev1.Pod:
+		for _, list := range [][]corev1.Container{obj.Spec.InitContainers, obj.Spec.Containers} {
 			for i := range list {
-				if digest := PinnedImage(pod, list[i].Name); digest != "" {
+				if digest := PinnedImage(obj, list[i].Name); digest != "" {
 					out = append(out, digest)
 				}
 			}
@@ -80,10 +82,17 @@ func RunImages(row *state.Row) ([]string, error) {
 	return slices.Compact(out), nil
 }
 
-// PinnedImage is the digest that a container of a Pod is to run, "" if that is whatever
-// its image's name means: the one that it has run before, else the one of its Revision.
-// Who runs a Pod by itself asks anew each time, as Kubernetes does.
+// PinnedImage returns the digest that a container must run, or "" if the node resolves its tag.
+// AnnotationImageDigests takes precedence. A Pod of a Revision otherwise keeps the digest that the
+// container ran before, or else that of the Revision. Other Pods are not pinned, as in Kubernetes.
 func PinnedImage(pod *corev1.Pod, container string) string {
+	if digests := parseDigests(pod.Annotations[AnnotationImageDigests]); len(digests) > 0 {
+		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			if c.Name == container && digests[c.Image] != "" {
+				return digests[c.Image]
+			}
+		}
+	}
 	if owner := ownerOf(pod); owner != KindRevision {
 		return ""
 	}

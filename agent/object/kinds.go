@@ -90,6 +90,7 @@ const (
 //	   the annotations backup-verify, last-backup and last-backup-state;
 //	   backup schedules that end a week with Sunday (7, fri-sun) or spell a descriptor freely (@Daily)
 //	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims
+//	   the annotations compose.skein.dev/* of Pods, which older nodes ignore
 const FormatNewest = 12
 
 // kinds lists the kinds, in the order in which people see them. DESIGN.md

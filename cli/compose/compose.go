@@ -3,9 +3,8 @@
 // It owns what a line of a Compose file means in a cluster, and what is told of
 // the lines that mean nothing there: each attribute is either kept, or left out
 // with a warning because it changes nothing that a program or its user relies
-// on, or refused. It reads the files that a project names on this machine, and
-// asks no cluster: applying the objects, and copying folders into volumes, is
-// left to the command line.
+// on, or refused. It reads the files that a project names on this machine. The
+// caller inspects images, applies the objects and copies directories into volumes.
 package compose
 
 import (
@@ -31,6 +30,7 @@ type Options struct {
 	Environ  []string          // KEY=VALUE, which precede those of files
 	EnvFiles []string          // files of variables, in place of .env
 	Root     string            // of this machine's own files, whose time zone a service may ask for
+	Inspect  Inspector         // returns the images of the services; nil leaves them unknown
 }
 
 // A Note says something of a line.
@@ -75,6 +75,7 @@ type Manifest struct {
 	services  []string // as their objects are called
 	disabled  []string // services of other profiles, likewise
 	External  []External
+	Images    []ImageRequest // one for each service
 }
 
 // An External is an object that the file says is there, made by somebody else.
@@ -160,12 +161,24 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	if err != nil {
 		return nil, sources.explain(err)
 	}
-	c := &converter{
-		root: options.Root, fetched: place.fetched, project: whole, written: written, sources: sources, namespace: objectName(whole.Name),
-		out: &Manifest{Project: objectName(whole.Name), Source: options.source(whole.ComposeFiles[0])},
+	fresh := func() *converter {
+		c := &converter{
+			// Without arguments, WithServicesDisabled returns a deep copy.
+			project: whole.WithServicesDisabled(), written: written.WithServicesDisabled(),
+			root: options.Root, fetched: place.fetched, sources: sources, namespace: objectName(whole.Name),
+			out: &Manifest{Project: objectName(whole.Name), Source: options.source(whole.ComposeFiles[0])},
+		}
+		c.tellUnset(settings)
+		return c
 	}
-	c.tellUnset(settings)
+	// The first pass finds the errors in the file before any registry is contacted.
+	c := fresh()
 	c.convert()
+	if len(c.refused) == 0 && options.Inspect != nil {
+		if c, err = c.withImages(ctx, options.Inspect, fresh); err != nil {
+			return nil, &InspectError{err}
+		}
+	}
 	if len(c.refused) > 0 {
 		return nil, Refusals(sorted(c.refused))
 	}

@@ -16,18 +16,20 @@ type object = map[string]any
 
 // A converter makes the objects of one project.
 type converter struct {
-	project   *types.Project
-	written   *types.Project // with paths as they stand in the files
-	sources   *sources
-	namespace string
-	root      string // of this machine's own files
-	fetched   bool   // the Compose file is from an address
-	out       *Manifest
-	refused   []Note
-	claims    map[string]string // that are among the objects already, with what they are of
-	mounted   map[string]string // paths of files by the objects that keep them, as KIND/NAME
-	objects   map[string]bool   // others, as KIND/NAME
-	taken     map[string]string // published ports, with their lines
+	project    *types.Project
+	written    *types.Project // with paths as they stand in the files
+	sources    *sources
+	namespace  string
+	root       string // of this machine's own files
+	fetched    bool   // the Compose file is from an address
+	out        *Manifest
+	refused    []Note
+	images     map[string]*Image // by service name; see image
+	oldCluster bool              // some nodes have a build of format 11 or older
+	claims     map[string]string // that are among the objects already, with what they are of
+	mounted    map[string]string // paths of files by the objects that keep them, as KIND/NAME
+	objects    map[string]bool   // others, as KIND/NAME
+	taken      map[string]string // published ports, with their lines
 }
 
 func (c *converter) refuse(at, hint, format string, args ...any) {

@@ -98,12 +98,7 @@ func (p *pod) add(s types.ServiceConfig) {
 	put(container, "resources", p.resources(s))
 	put(container, "securityContext", p.securityOf(s))
 	put(container, "lifecycle", p.lifecycle(s))
-	switch s.PullPolicy {
-	case types.PullPolicyAlways:
-		container["imagePullPolicy"] = "Always"
-	case types.PullPolicyNever:
-		container["imagePullPolicy"] = "Never"
-	}
+	p.pinImage(s, container)
 	for _, name := range sortedKeys(s.Annotations) {
 		p.annotations[name] = s.Annotations[name]
 	}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect/v2"
+
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -18,8 +20,10 @@ type Images struct {
 	Held      []*skeinv1.HeldImage
 	Removals  []*skeinv1.GiveUpImagesRequest
 	FailPulls bool
-	Copied    []string // references passed to Copy
-	CopyErr   error    // returned by Copy
+	Registry  map[string]string    // digests by reference, for Inspect
+	Policies  []skeinv1.PullPolicy // passed to Inspect
+	Copied    []string             // references passed to Copy
+	CopyErr   error                // returned by Copy
 }
 
 func (s *Images) Holds(context.Context) ([]*skeinv1.HeldImage, error) { return s.Held, nil }
@@ -40,6 +44,16 @@ func (s *Images) Having(digest string) []string {
 
 func (s *Images) ReadFrom(context.Context, string, string) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader("from n2")), nil
+}
+
+// Inspect looks a reference up in Registry.
+func (s *Images) Inspect(_ context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
+	s.Policies = append(s.Policies, policy)
+	digest, ok := s.Registry[ref]
+	if !ok {
+		return nil, connect.NewError(connect.CodeNotFound, "no such image")
+	}
+	return &skeinv1.InspectImageResponse{Digest: digest, Resolved: policy == skeinv1.PullPolicy_PULL_POLICY_ALWAYS}, nil
 }
 
 func (s *Images) Touched() {}

@@ -255,6 +255,8 @@ type Holdings interface {
 	Holds(ctx context.Context) ([]*skeinv1.HeldImage, error)
 	// PullHere brings an image here and tells how far it is, at the end for certain.
 	PullHere(ctx context.Context, ref string, tell func(*skeinv1.ImagePull) error) error
+	// Inspect resolves a reference and returns the image's configuration.
+	Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error)
 	// Copy stores a complete copy of a pushed image that the nodes in sources have.
 	Copy(ctx context.Context, img object.ImageSpec, sources []string) error
 	// GiveUp takes images away, or only says which.

@@ -141,6 +141,9 @@ func (n *needs) add(obj object.Object) {
 			n.images[digest] = true
 		}
 	}
+	for _, digest := range object.RequestedDigests(template.Meta.Annotations) {
+		n.images[digest] = true
+	}
 	for _, digest := range object.Pins(obj.GetAnnotations()) {
 		n.images[digest] = true
 	}

@@ -1520,7 +1520,7 @@ var File_skein_v1_image_proto protoreflect.FileDescriptor
 
 const file_skein_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14skein/v1/image.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x14skein/v1/layer.proto\"F\n" +
+	"\x14skein/v1/image.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1askein/v1/imageconfig.proto\x1a\x14skein/v1/layer.proto\"F\n" +
 	"\x11ListImagesRequest\x12\x12\n" +
 	"\x04wide\x18\x01 \x01(\bR\x04wide\x12\x1d\n" +
 	"\n" +
@@ -1616,21 +1616,23 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\amessage\"9\n" +
 	"\tPushNeeds\x12\x18\n" +
 	"\aentries\x18\x01 \x03(\x05R\aentries\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node2\x81\x03\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node2\xd0\x03\n" +
 	"\fImageService\x12G\n" +
 	"\n" +
 	"ListImages\x12\x1b.skein.v1.ListImagesRequest\x1a\x1c.skein.v1.ListImagesResponse\x12F\n" +
 	"\tPullImage\x12\x1a.skein.v1.PullImageRequest\x1a\x1b.skein.v1.PullImageResponse0\x01\x12H\n" +
 	"\tPushImage\x12\x1a.skein.v1.PushImageRequest\x1a\x1b.skein.v1.PushImageResponse(\x010\x01\x12J\n" +
 	"\vRemoveImage\x12\x1c.skein.v1.RemoveImageRequest\x1a\x1d.skein.v1.RemoveImageResponse\x12J\n" +
-	"\vPruneImages\x12\x1c.skein.v1.PruneImagesRequest\x1a\x1d.skein.v1.PruneImagesResponse2\xfe\x02\n" +
+	"\vPruneImages\x12\x1c.skein.v1.PruneImagesRequest\x1a\x1d.skein.v1.PruneImagesResponse\x12M\n" +
+	"\fInspectImage\x12\x1d.skein.v1.InspectImageRequest\x1a\x1e.skein.v1.InspectImageResponse2\xcc\x03\n" +
 	"\x10ImagePeerService\x12G\n" +
 	"\n" +
 	"HeldImages\x12\x1b.skein.v1.HeldImagesRequest\x1a\x1c.skein.v1.HeldImagesResponse\x12C\n" +
 	"\bPullHere\x12\x19.skein.v1.PullHereRequest\x1a\x1a.skein.v1.PullHereResponse0\x01\x12G\n" +
 	"\bPushHere\x12\x1a.skein.v1.PushImageRequest\x1a\x1b.skein.v1.PushImageResponse(\x010\x01\x12M\n" +
 	"\fGiveUpImages\x12\x1d.skein.v1.GiveUpImagesRequest\x1a\x1e.skein.v1.GiveUpImagesResponse\x12D\n" +
-	"\tCopyImage\x12\x1a.skein.v1.CopyImageRequest\x1a\x1b.skein.v1.CopyImageResponseB\x8e\x01\n" +
+	"\tCopyImage\x12\x1a.skein.v1.CopyImageRequest\x1a\x1b.skein.v1.CopyImageResponse\x12L\n" +
+	"\vInspectHere\x12\x1d.skein.v1.InspectImageRequest\x1a\x1e.skein.v1.InspectImageResponseB\x8e\x01\n" +
 	"\fcom.skein.v1B\n" +
 	"ImageProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
@@ -1677,6 +1679,8 @@ var file_skein_v1_image_proto_goTypes = []any{
 	(*ImagePull)(nil),            // 26: skein.v1.ImagePull
 	(*ImportedImage)(nil),        // 27: skein.v1.ImportedImage
 	(*ImportImageResponse)(nil),  // 28: skein.v1.ImportImageResponse
+	(*InspectImageRequest)(nil),  // 29: skein.v1.InspectImageRequest
+	(*InspectImageResponse)(nil), // 30: skein.v1.InspectImageResponse
 }
 var file_skein_v1_image_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListImagesResponse.images:type_name -> skein.v1.ImageEntry
@@ -1700,23 +1704,27 @@ var file_skein_v1_image_proto_depIdxs = []int32{
 	20, // 18: skein.v1.ImageService.PushImage:input_type -> skein.v1.PushImageRequest
 	5,  // 19: skein.v1.ImageService.RemoveImage:input_type -> skein.v1.RemoveImageRequest
 	7,  // 20: skein.v1.ImageService.PruneImages:input_type -> skein.v1.PruneImagesRequest
-	10, // 21: skein.v1.ImagePeerService.HeldImages:input_type -> skein.v1.HeldImagesRequest
-	14, // 22: skein.v1.ImagePeerService.PullHere:input_type -> skein.v1.PullHereRequest
-	20, // 23: skein.v1.ImagePeerService.PushHere:input_type -> skein.v1.PushImageRequest
-	18, // 24: skein.v1.ImagePeerService.GiveUpImages:input_type -> skein.v1.GiveUpImagesRequest
-	16, // 25: skein.v1.ImagePeerService.CopyImage:input_type -> skein.v1.CopyImageRequest
-	1,  // 26: skein.v1.ImageService.ListImages:output_type -> skein.v1.ListImagesResponse
-	4,  // 27: skein.v1.ImageService.PullImage:output_type -> skein.v1.PullImageResponse
-	24, // 28: skein.v1.ImageService.PushImage:output_type -> skein.v1.PushImageResponse
-	6,  // 29: skein.v1.ImageService.RemoveImage:output_type -> skein.v1.RemoveImageResponse
-	8,  // 30: skein.v1.ImageService.PruneImages:output_type -> skein.v1.PruneImagesResponse
-	11, // 31: skein.v1.ImagePeerService.HeldImages:output_type -> skein.v1.HeldImagesResponse
-	15, // 32: skein.v1.ImagePeerService.PullHere:output_type -> skein.v1.PullHereResponse
-	24, // 33: skein.v1.ImagePeerService.PushHere:output_type -> skein.v1.PushImageResponse
-	19, // 34: skein.v1.ImagePeerService.GiveUpImages:output_type -> skein.v1.GiveUpImagesResponse
-	17, // 35: skein.v1.ImagePeerService.CopyImage:output_type -> skein.v1.CopyImageResponse
-	26, // [26:36] is the sub-list for method output_type
-	16, // [16:26] is the sub-list for method input_type
+	29, // 21: skein.v1.ImageService.InspectImage:input_type -> skein.v1.InspectImageRequest
+	10, // 22: skein.v1.ImagePeerService.HeldImages:input_type -> skein.v1.HeldImagesRequest
+	14, // 23: skein.v1.ImagePeerService.PullHere:input_type -> skein.v1.PullHereRequest
+	20, // 24: skein.v1.ImagePeerService.PushHere:input_type -> skein.v1.PushImageRequest
+	18, // 25: skein.v1.ImagePeerService.GiveUpImages:input_type -> skein.v1.GiveUpImagesRequest
+	16, // 26: skein.v1.ImagePeerService.CopyImage:input_type -> skein.v1.CopyImageRequest
+	29, // 27: skein.v1.ImagePeerService.InspectHere:input_type -> skein.v1.InspectImageRequest
+	1,  // 28: skein.v1.ImageService.ListImages:output_type -> skein.v1.ListImagesResponse
+	4,  // 29: skein.v1.ImageService.PullImage:output_type -> skein.v1.PullImageResponse
+	24, // 30: skein.v1.ImageService.PushImage:output_type -> skein.v1.PushImageResponse
+	6,  // 31: skein.v1.ImageService.RemoveImage:output_type -> skein.v1.RemoveImageResponse
+	8,  // 32: skein.v1.ImageService.PruneImages:output_type -> skein.v1.PruneImagesResponse
+	30, // 33: skein.v1.ImageService.InspectImage:output_type -> skein.v1.InspectImageResponse
+	11, // 34: skein.v1.ImagePeerService.HeldImages:output_type -> skein.v1.HeldImagesResponse
+	15, // 35: skein.v1.ImagePeerService.PullHere:output_type -> skein.v1.PullHereResponse
+	24, // 36: skein.v1.ImagePeerService.PushHere:output_type -> skein.v1.PushImageResponse
+	19, // 37: skein.v1.ImagePeerService.GiveUpImages:output_type -> skein.v1.GiveUpImagesResponse
+	17, // 38: skein.v1.ImagePeerService.CopyImage:output_type -> skein.v1.CopyImageResponse
+	30, // 39: skein.v1.ImagePeerService.InspectHere:output_type -> skein.v1.InspectImageResponse
+	28, // [28:40] is the sub-list for method output_type
+	16, // [16:28] is the sub-list for method input_type
 	16, // [16:16] is the sub-list for extension type_name
 	16, // [16:16] is the sub-list for extension extendee
 	0,  // [0:16] is the sub-list for field type_name
@@ -1728,6 +1736,7 @@ func file_skein_v1_image_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
+	file_skein_v1_imageconfig_proto_init()
 	file_skein_v1_layer_proto_init()
 	file_skein_v1_image_proto_msgTypes[20].OneofWrappers = []any{
 		(*PushImageRequest_Start)(nil),

@@ -36,6 +36,8 @@ const (
 	ImageServiceRemoveImageProcedure = "/skein.v1.ImageService/RemoveImage"
 	// ImageServicePruneImagesProcedure is the procedure name of the ImageService's PruneImages RPC.
 	ImageServicePruneImagesProcedure = "/skein.v1.ImageService/PruneImages"
+	// ImageServiceInspectImageProcedure is the procedure name of the ImageService's InspectImage RPC.
+	ImageServiceInspectImageProcedure = "/skein.v1.ImageService/InspectImage"
 	// ImagePeerServiceHeldImagesProcedure is the procedure name of the ImagePeerService's HeldImages
 	// RPC.
 	ImagePeerServiceHeldImagesProcedure = "/skein.v1.ImagePeerService/HeldImages"
@@ -48,6 +50,9 @@ const (
 	ImagePeerServiceGiveUpImagesProcedure = "/skein.v1.ImagePeerService/GiveUpImages"
 	// ImagePeerServiceCopyImageProcedure is the procedure name of the ImagePeerService's CopyImage RPC.
 	ImagePeerServiceCopyImageProcedure = "/skein.v1.ImagePeerService/CopyImage"
+	// ImagePeerServiceInspectHereProcedure is the procedure name of the ImagePeerService's InspectHere
+	// RPC.
+	ImagePeerServiceInspectHereProcedure = "/skein.v1.ImagePeerService/InspectHere"
 )
 
 var (
@@ -86,6 +91,13 @@ var (
 			Procedure:  ImageServicePruneImagesProcedure,
 		}
 	})
+	imageServiceInspectImageSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_image_proto.Services().ByName("ImageService").Methods().ByName("InspectImage"),
+			Procedure:  ImageServiceInspectImageProcedure,
+		}
+	})
 )
 
 // ImageServiceClient is a client for the skein.v1.ImageService service.
@@ -101,6 +113,8 @@ type ImageServiceClient interface {
 	RemoveImage(context.Context, *v1.RemoveImageRequest) (*v1.RemoveImageResponse, error)
 	// PruneImages takes away what no Pod and no Deployment needs.
 	PruneImages(context.Context, *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error)
+	// InspectImage resolves a reference as a Pod would, and returns the image's configuration.
+	InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)
 }
 
 // NewImageServiceClient constructs a client for the skein.v1.ImageService service. Multiple service
@@ -178,6 +192,8 @@ type ImageServiceHandler interface {
 	RemoveImage(context.Context, *v1.RemoveImageRequest) (*v1.RemoveImageResponse, error)
 	// PruneImages takes away what no Pod and no Deployment needs.
 	PruneImages(context.Context, *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error)
+	// InspectImage resolves a reference as a Pod would, and returns the image's configuration.
+	InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)
 }
 
 // RegisterImageServiceHandler registers svc as the skein.v1.ImageService implementation on server.
@@ -189,6 +205,7 @@ func RegisterImageServiceHandler(server *connect.Server, svc ImageServiceHandler
 		connect.Method{Spec: imageServicePushImageSpec(), Handler: adapter.pushImage},
 		connect.Method{Spec: imageServiceRemoveImageSpec(), Handler: adapter.removeImage},
 		connect.Method{Spec: imageServicePruneImagesSpec(), Handler: adapter.pruneImages},
+		connect.Method{Spec: imageServiceInspectImageSpec(), Handler: adapter.inspectImage},
 	)
 }
 
@@ -254,6 +271,10 @@ func (UnimplementedImageServiceHandler) PruneImages(context.Context, *v1.PruneIm
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImageService.PruneImages is not implemented")
 }
 
+func (UnimplementedImageServiceHandler) InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImageService.InspectImage is not implemented")
+}
+
 type imageServiceClient struct {
 	client *connect.Client
 }
@@ -293,6 +314,14 @@ func (c *imageServiceClient) RemoveImage(ctx context.Context, req *v1.RemoveImag
 func (c *imageServiceClient) PruneImages(ctx context.Context, req *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error) {
 	var res v1.PruneImagesResponse
 	if err := c.client.CallUnary(ctx, imageServicePruneImagesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *imageServiceClient) InspectImage(ctx context.Context, req *v1.InspectImageRequest) (*v1.InspectImageResponse, error) {
+	var res v1.InspectImageResponse
+	if err := c.client.CallUnary(ctx, imageServiceInspectImageSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -348,6 +377,18 @@ func (h imageServiceHandler) pruneImages(ctx context.Context, _ connect.Spec, st
 	return stream.Send(res)
 }
 
+func (h imageServiceHandler) inspectImage(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.InspectImageRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.InspectImage(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
 var (
 	imagePeerServiceHeldImagesSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
@@ -384,6 +425,13 @@ var (
 			Procedure:  ImagePeerServiceCopyImageProcedure,
 		}
 	})
+	imagePeerServiceInspectHereSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_image_proto.Services().ByName("ImagePeerService").Methods().ByName("InspectHere"),
+			Procedure:  ImagePeerServiceInspectHereProcedure,
+		}
+	})
 )
 
 // ImagePeerServiceClient is a client for the skein.v1.ImagePeerService service.
@@ -394,6 +442,8 @@ type ImagePeerServiceClient interface {
 	GiveUpImages(context.Context, *v1.GiveUpImagesRequest) (*v1.GiveUpImagesResponse, error)
 	// CopyImage stores a copy of a pushed image on this node. It returns when the copy is complete.
 	CopyImage(context.Context, *v1.CopyImageRequest) (*v1.CopyImageResponse, error)
+	// InspectHere inspects an image with this node's platform and credentials. It records nothing.
+	InspectHere(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)
 }
 
 // NewImagePeerServiceClient constructs a client for the skein.v1.ImagePeerService service. Multiple
@@ -468,6 +518,8 @@ type ImagePeerServiceHandler interface {
 	GiveUpImages(context.Context, *v1.GiveUpImagesRequest) (*v1.GiveUpImagesResponse, error)
 	// CopyImage stores a copy of a pushed image on this node. It returns when the copy is complete.
 	CopyImage(context.Context, *v1.CopyImageRequest) (*v1.CopyImageResponse, error)
+	// InspectHere inspects an image with this node's platform and credentials. It records nothing.
+	InspectHere(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)
 }
 
 // RegisterImagePeerServiceHandler registers svc as the skein.v1.ImagePeerService implementation on
@@ -480,6 +532,7 @@ func RegisterImagePeerServiceHandler(server *connect.Server, svc ImagePeerServic
 		connect.Method{Spec: imagePeerServicePushHereSpec(), Handler: adapter.pushHere},
 		connect.Method{Spec: imagePeerServiceGiveUpImagesSpec(), Handler: adapter.giveUpImages},
 		connect.Method{Spec: imagePeerServiceCopyImageSpec(), Handler: adapter.copyImage},
+		connect.Method{Spec: imagePeerServiceInspectHereSpec(), Handler: adapter.inspectHere},
 	)
 }
 
@@ -547,6 +600,10 @@ func (UnimplementedImagePeerServiceHandler) CopyImage(context.Context, *v1.CopyI
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImagePeerService.CopyImage is not implemented")
 }
 
+func (UnimplementedImagePeerServiceHandler) InspectHere(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImagePeerService.InspectHere is not implemented")
+}
+
 type imagePeerServiceClient struct {
 	client *connect.Client
 }
@@ -586,6 +643,14 @@ func (c *imagePeerServiceClient) GiveUpImages(ctx context.Context, req *v1.GiveU
 func (c *imagePeerServiceClient) CopyImage(ctx context.Context, req *v1.CopyImageRequest) (*v1.CopyImageResponse, error) {
 	var res v1.CopyImageResponse
 	if err := c.client.CallUnary(ctx, imagePeerServiceCopyImageSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *imagePeerServiceClient) InspectHere(ctx context.Context, req *v1.InspectImageRequest) (*v1.InspectImageResponse, error) {
+	var res v1.InspectImageResponse
+	if err := c.client.CallUnary(ctx, imagePeerServiceInspectHereSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -635,6 +700,18 @@ func (h imagePeerServiceHandler) copyImage(ctx context.Context, _ connect.Spec, 
 		return err
 	}
 	res, err := h.svc.CopyImage(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h imagePeerServiceHandler) inspectHere(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.InspectImageRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.InspectHere(ctx, &req)
 	if err != nil {
 		return err
 	}

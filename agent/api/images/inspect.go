@@ -1,0 +1,177 @@
+package images
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	// inspectTimeout limits one node's attempt to inspect an image.
+	inspectTimeout = time.Minute
+	// maxInspectors limits how many nodes try to inspect an image.
+	maxInspectors = 3
+	// annotationResolved holds the time at which an Image's tag was last resolved on request.
+	annotationResolved = "compose.skein.dev/resolved"
+)
+
+// InspectImage returns the digest and the configuration of an image. Unless the request is a dry
+// run, it records a digest that the registry returned, as a pull does.
+func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
+	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
+		return nil, err
+	}
+	if !c.Cfg.Consensus.IsLeader() {
+		return nil, backend.ErrNotLeader
+	}
+	// Answer as older builds do, so that a project converts the same whichever node leads.
+	if c.Cfg.Format != nil && c.Cfg.Format() < object.FormatCompose {
+		return nil, backend.Errorf(connect.CodeUnimplemented, backend.ExitFailed, "upgrade all nodes", "some nodes have an older build, which cannot inspect images")
+	}
+	ref, err := c.Cfg.Holdings.Familiar(req.GetReference())
+	if err != nil {
+		return nil, backend.BadRequest("%v", err)
+	}
+	policy := req.GetPullPolicy()
+	if maxAge := req.GetMaxAgeSeconds(); policy == skeinv1.PullPolicy_PULL_POLICY_ALWAYS && maxAge > 0 {
+		if img, _ := c.recorded(ref); img != nil && c.Cfg.Now().Sub(resolvedAt(img)).Seconds() < float64(maxAge) {
+			policy = skeinv1.PullPolicy_PULL_POLICY_MISSING
+		}
+	}
+	out, err := c.inspect(ctx, &skeinv1.InspectImageRequest{Reference: ref, PullPolicy: policy}, req.GetArchitecture())
+	if err != nil {
+		return nil, err
+	}
+	if out.GetResolved() && !req.GetDryRun() {
+		spec := object.ImageSpec{Reference: ref, Digest: out.GetDigest(), MediaType: out.GetMediaType(), Registry: true}
+		if err := c.recordResolved(ctx, spec, req.GetMaxAgeSeconds() > 0); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+// inspect asks one node after another, because nodes differ in architecture, registry credentials
+// and connectivity. It returns the error of the first node.
+func (s *Server) inspect(ctx context.Context, req *skeinv1.InspectImageRequest, arch string) (*skeinv1.InspectImageResponse, error) {
+	var first error
+	for _, node := range s.inspectors(arch) {
+		out, err := s.inspectOn(ctx, node, req)
+		if err == nil {
+			return out, nil
+		}
+		first = cmp.Or(first, err)
+		if connect.CodeOf(err) == connect.CodeNotFound || ctx.Err() != nil {
+			break
+		}
+	}
+	code, text := connect.CodeFailedPrecondition, first.Error()
+	var reported *connect.Error
+	if errors.As(first, &reported) {
+		text = reported.Message()
+	}
+	if connect.CodeOf(first) == connect.CodeNotFound {
+		code = connect.CodeNotFound
+	}
+	return nil, backend.Errorf(code, backend.ExitFailed, "", "image %s: %s", req.GetReference(), text)
+}
+
+func (s *Server) inspectOn(ctx context.Context, node string, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	if node == s.Cfg.Name {
+		return s.Cfg.Holdings.Inspect(ctx, req.GetReference(), req.GetPullPolicy())
+	}
+	return s.Cfg.Peers.Images(node).InspectHere(ctx, req)
+}
+
+// inspectors returns the live nodes to ask, in order: a node of architecture arch, this node, one
+// node of each other architecture, then the rest. The result is never empty.
+func (s *Server) inspectors(arch string) []string {
+	health := s.Cfg.Peers.Health()
+	names, archOf := []string{s.Cfg.Name}, map[string]string{}
+	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
+		n, err := object.Decode[corev1.Node](row)
+		if err != nil {
+			continue
+		}
+		archOf[n.Name] = n.Labels[corev1.LabelArchStable]
+		if n.Name != s.Cfg.Name && health[n.Name].State == "alive" {
+			names = append(names, n.Name)
+		}
+	}
+	var requested, distinct, rest []string
+	seen := map[string]bool{}
+	for _, name := range names {
+		switch {
+		case seen[archOf[name]]:
+			rest = append(rest, name)
+		case archOf[name] == arch:
+			requested = append(requested, name)
+		default:
+			distinct = append(distinct, name)
+		}
+		seen[archOf[name]] = true
+	}
+	names = slices.Concat(requested, distinct, rest)
+	return names[:min(len(names), maxInspectors)]
+}
+
+// InspectHere inspects an image on this node, at the leader's request.
+func (p *imagePeerHandler) InspectHere(ctx context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
+	if err := p.FromVoter(ctx); err != nil {
+		return nil, err
+	}
+	return p.Cfg.Holdings.Inspect(ctx, req.GetReference(), req.GetPullPolicy())
+}
+
+// recorded returns the Image of a reference and its row's version, or nil.
+func (s *Server) recorded(ref string) (*object.Image, uint64) {
+	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindImage, Name: object.ImageName(ref)})
+	if !ok {
+		return nil, 0
+	}
+	img, err := object.Decode[object.Image](row)
+	if err != nil {
+		return nil, 0
+	}
+	return img, row.Version
+}
+
+func resolvedAt(img *object.Image) time.Time {
+	if at := kind.Noted[time.Time](img, annotationResolved); at != nil {
+		return *at
+	}
+	return img.CreationTimestamp.Time
+}
+
+// recordResolved records the digest that a registry returned for a tag, unless an image was pushed
+// under that tag in the meantime. With stamp it also records the time, for periodic pull policies.
+func (s *Server) recordResolved(ctx context.Context, spec object.ImageSpec, stamp bool) error {
+	_, err := s.agree(ctx, spec, func(have object.ImageSpec) bool { return have.Registry && have.Digest != spec.Digest })
+	if err != nil || !stamp {
+		return err
+	}
+	_, err = s.Store.Commit(ctx, func() (*logv1.Txn, error) {
+		img, version := s.recorded(spec.Reference)
+		if img == nil {
+			return &logv1.Txn{}, nil
+		}
+		kind.Note(img, annotationResolved, s.Cfg.Now().UTC().Truncate(time.Second))
+		op, err := object.Put(img, version)
+		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
+	})
+	return err
+}

@@ -1,0 +1,123 @@
+package compose
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// An Image is the digest and the configuration of a service's image.
+type Image struct {
+	Digest       string
+	Entrypoint   []string
+	Command      []string
+	User         string
+	WorkingDir   string
+	ExposedPorts []string // sorted: "8080/tcp"
+	Volumes      []string // absolute and clean, sorted
+	StopSignal   string
+	Healthcheck  *Healthcheck // nil if the image has none
+}
+
+// A Healthcheck is the HEALTHCHECK of an image. Zero values are unset.
+type Healthcheck struct {
+	Test          []string // starts with NONE, CMD or CMD-SHELL
+	Interval      time.Duration
+	Timeout       time.Duration
+	StartPeriod   time.Duration
+	StartInterval time.Duration
+	Retries       int64
+}
+
+// An ImageRequest describes the image that a service needs.
+type ImageRequest struct {
+	Service      string
+	At           string
+	Reference    string
+	Architecture string        // from platform, or ""
+	Always       bool          // resolve the tag at the registry
+	MaxAge       time.Duration // with Always: only if it was last resolved longer ago
+	Never        bool          // do not contact the registry
+	BuildHint    string        // the commands that build the image, if the service has build
+}
+
+// An Inspector returns the images of a project by service name. It must return all of them or an
+// error.
+type Inspector func(ctx context.Context, requests []ImageRequest) (map[string]*Image, error)
+
+// An InspectError is the error of an Inspector, as Convert returns it.
+type InspectError struct{ Err error }
+
+func (e *InspectError) Error() string { return e.Err.Error() }
+
+func (e *InspectError) Unwrap() error { return e.Err }
+
+// ErrOldCluster is returned by an Inspector if some nodes run a build that cannot inspect images.
+// The project is then converted to objects that those nodes support.
+var ErrOldCluster = errors.New("the cluster cannot inspect images")
+
+// image returns the image of a service, or nil if it is unknown: there is no cluster, the cluster
+// is too old, or this is the first pass of Convert. Never refuse a line because of a nil image.
+func (c *converter) image(s types.ServiceConfig) *Image { return c.images[s.Name] }
+
+// withImages inspects the images of a project that has no refusals, and converts it again.
+// fresh returns a new converter for the project.
+func (c *converter) withImages(ctx context.Context, inspect Inspector, fresh func() *converter) (*converter, error) {
+	images, err := inspect(ctx, c.out.Images)
+	old := errors.Is(err, ErrOldCluster)
+	if err != nil && !old {
+		return nil, err
+	}
+	next := fresh()
+	next.images, next.oldCluster = images, old
+	if old {
+		next.warn("", "some nodes have an older build, so the VOLUME and HEALTHCHECK of images are ignored and moved tags are not detected; upgrade all nodes and apply again")
+	}
+	next.convert()
+	return next, nil
+}
+
+// imageDigestsAnnotation pins the images of a Pod. Restarts and rescheduling then keep the digest,
+// and a new digest changes the Pod template.
+const imageDigestsAnnotation = "compose.skein.dev/image-digests"
+
+// pinImage requests the image of a service and, once it is known, pins its digest.
+func (p *pod) pinImage(s types.ServiceConfig, container object) {
+	policy, maxAge, err := s.GetPullPolicy()
+	if err != nil {
+		p.c.refuse(p.at(s, "pull_policy"), "write always, never, missing, daily, weekly or every_12h", "pull_policy: %s", err)
+	}
+	request := ImageRequest{
+		Service: s.Name, At: p.at(s, "image"), Reference: s.Image, MaxAge: maxAge,
+		Always: policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh, Never: policy == types.PullPolicyNever,
+	}
+	if parts := strings.Split(s.Platform, "/"); len(parts) > 1 {
+		request.Architecture = parts[1]
+	}
+	if s.Build != nil {
+		request.BuildHint = p.c.build(s, s.Image)
+	}
+	p.c.out.Images = append(p.c.out.Images, request)
+
+	image := p.c.image(s)
+	switch {
+	case image != nil:
+		// The policy was applied when the tag was resolved. A node that lacks the digest fetches it.
+		container["imagePullPolicy"] = "IfNotPresent"
+		digests := map[string]string{}
+		for _, member := range p.group[:slices.IndexFunc(p.group, func(m types.ServiceConfig) bool { return m.Name == s.Name })+1] {
+			digests[member.Image] = p.c.image(member).Digest
+		}
+		text, _ := json.Marshal(digests) //nolint:errchkjson // a map of strings
+		p.annotations[imageDigestsAnnotation] = string(text)
+	case policy == types.PullPolicyAlways:
+		container["imagePullPolicy"] = "Always"
+	case policy == types.PullPolicyNever:
+		container["imagePullPolicy"] = "Never"
+	}
+}

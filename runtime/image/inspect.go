@@ -1,0 +1,63 @@
+package image
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+)
+
+// A Healthcheck is the HEALTHCHECK of an image, which is Docker's extension of the OCI
+// configuration. Zero values are unset.
+type Healthcheck struct {
+	Test          []string // starts with NONE, CMD or CMD-SHELL
+	Interval      time.Duration
+	Timeout       time.Duration
+	StartPeriod   time.Duration
+	StartInterval time.Duration
+	Retries       int64
+}
+
+// Inspect returns the configuration of an image for this node's platform, and its HEALTHCHECK, which
+// may be nil. It reads the manifests and the configuration from the store or from from, and fetches
+// no layers.
+func (s *Store) Inspect(ctx context.Context, desc Descriptor, from Fetcher) (Config, *Healthcheck, error) {
+	root, err := parseDigest(desc.Digest)
+	if err != nil {
+		return Config{}, nil, err
+	}
+	ctx, release, err := s.lease(s.context(ctx))
+	if err != nil {
+		return Config{}, nil, err
+	}
+	defer release()
+	read := func(ctx context.Context, d ocispec.Descriptor) ([]byte, error) { return s.fetchSmall(ctx, d, from) }
+	t, err := s.walk(ctx, ocispec.Descriptor{Digest: root, MediaType: desc.MediaType}, read)
+	if err != nil {
+		return Config{}, nil, err
+	}
+	data, err := read(ctx, t.parts[0])
+	if err != nil {
+		return Config{}, nil, err
+	}
+	check, err := parseHealthcheck(data)
+	return t.config.Config, check, err
+}
+
+// parseHealthcheck is separate from parseConfiguration because Pods ignore HEALTHCHECK: a malformed
+// one must not keep them from starting.
+func parseHealthcheck(data []byte) (*Healthcheck, error) {
+	var img struct {
+		Config struct{ Healthcheck *Healthcheck } `json:"config"`
+	}
+	if err := json.Unmarshal(data, &img); err != nil {
+		return nil, invalid("invalid HEALTHCHECK: %w", err)
+	}
+	h := img.Config.Healthcheck
+	if h != nil && (h.Retries < 0 || slices.Min([]time.Duration{h.Interval, h.Timeout, h.StartPeriod, h.StartInterval}) < 0) {
+		return nil, invalid("invalid HEALTHCHECK: negative duration or retries")
+	}
+	return h, nil
+}
