@@ -133,6 +133,14 @@ sim-raft: ## Simulate Raft alone with RUNS seeds
 lab-smoke: root build ## Run the lab tests in agent/lab/labtest/smoke.txt against bin/
 	$(TEST) -count=1 -v -tags lab ./agent/lab/labtest -run "^($$(grep ^Test agent/lab/labtest/smoke.txt | paste -sd'|'))$$"
 
+# The scenarios mostly wait, so more of them run at once than there are processors.
+COMPOSE_TEST := $(TEST) -count=1 -timeout 1h -parallel 8 -tags lab ./cli/compose/composetest
+
+.PHONY: compose-replay
+compose-replay: root build ## Run the Compose scenarios matching RUN on a lab and compare with Docker's recorded results
+	@$(INSTALL) busybox-static
+	$(COMPOSE_TEST) -run 'TestReplay/$(RUN)'
+
 ##@ Nightly
 
 NIGHTLY := test-long test-race sim sim-bugs lab-test soak-lab fuzz package-test vm-test vagrant-validate
@@ -158,6 +166,19 @@ test-race: test-deps ## Run the unit and kernel tests under the race detector, i
 .PHONY: sim-bugs
 sim-bugs: ## Plant known bugs one at a time and check that the simulation finds each
 	$(TEST) -count=1 -timeout 0 -v ./agent/agenttest -run '^TestPlantedBugsAreFound$$' -plant
+
+COMPOSE := $(CACHE)/docker-compose
+$(COMPOSE)/bin/docker-compose:
+	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get Docker Compose from conda-forge.' >&2; exit 1; }
+	micromamba create -y -q -p $(COMPOSE) -c conda-forge docker-compose
+
+.PHONY: compose-test
+compose-test: root build $(COMPOSE)/bin/docker-compose ## Record the Compose scenarios matching RUN on Docker, then compare a lab with them
+	@$(INSTALL) busybox-static
+	@command -v dockerd >/dev/null || $(INSTALL) docker.io
+	@command -v docker >/dev/null || $(INSTALL) docker-cli
+	$(COMPOSE_TEST) -run 'TestRecord/$(RUN)' -record -compose $(COMPOSE)/bin/docker-compose
+	$(COMPOSE_TEST) -run 'TestReplay/$(RUN)'
 
 .PHONY: images
 images: root deps ## Build the nginx, Redis, PostgreSQL, Apache and Python images for lab tests
