@@ -92,9 +92,7 @@ func (c *converter) convert() {
 	}
 	namespace := c.put(c.sources.at("name"), "v1", "Namespace", c.namespace, nil, nil)
 	namespace["metadata"] = object{"name": c.namespace, "annotations": object{FileAnnotation: c.out.Source}}
-	for _, name := range sortedKeys(c.project.Jobs) {
-		c.refuse(c.sources.at("jobs", name), "run it with \"skein run NAME --every SCHEDULE\"", "jobs are not supported yet")
-	}
+	c.checkKeys()
 	if len(c.project.Services) == 0 {
 		hint := ""
 		if len(c.project.DisabledServices) > 0 {
@@ -108,6 +106,7 @@ func (c *converter) convert() {
 	for _, group := range c.groups() {
 		c.workload(group)
 	}
+	c.applyLabels()
 	c.policies()
 	c.out.needs = c.needs()
 	for _, name := range c.project.ServiceNames() {
@@ -188,7 +187,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 		c: c, app: app, group: group, volumes: map[string]object{}, annotations: object{}, labels: c.labels(app), selector: object{}, security: object{},
 	}
 	for _, s := range group {
-		c.checkAttributes(s)
+		c.checkRestart(s)
 		p.add(s)
 	}
 	if c.separate() {

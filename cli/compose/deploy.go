@@ -10,7 +10,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// resources are limits, and what is reserved. Limits alone reserve nothing, as with Docker.
+// resources returns the limits and requests of a container. As in Docker, a limit reserves nothing.
 func (p *pod) resources(s types.ServiceConfig) object {
 	limits, requests := object{}, object{}
 	cpu, memory, reserved := float64(s.CPUS), s.MemLimit, s.MemReservation
@@ -24,18 +24,22 @@ func (p *pod) resources(s types.ServiceConfig) object {
 		}
 		cpu = float64(s.CPUQuota) / float64(period)
 	}
+	weight := p.cpuWeight(s)
 	if s.Deploy != nil {
 		if l := s.Deploy.Resources.Limits; l != nil {
 			cpu, memory = max(cpu, float64(l.NanoCPUs)), max(memory, l.MemoryBytes)
 		}
 		if r := s.Deploy.Resources.Reservations; r != nil {
-			reserved = max(reserved, r.MemoryBytes)
-			put(requests, "cpu", millis(float64(r.NanoCPUs)))
-			if len(r.Devices)+len(r.GenericResources) > 0 {
-				p.c.refuse(p.at(s, "deploy", "resources", "reservations"), "name a device under devices", "GPUs and other devices cannot be shared out yet")
-			}
+			reserved, weight = max(reserved, r.MemoryBytes), max(weight, float64(r.NanoCPUs))
 		}
 	}
+	if cpu > 0 {
+		weight = min(weight, cpu)
+	}
+	if s.MemSwapLimit != 0 && memory > 0 && s.MemSwapLimit != memory {
+		p.c.warn(p.at(s, "memswap_limit"), "memswap_limit is ignored: a container with a memory limit gets no swap")
+	}
+	put(requests, "cpu", millis(weight))
 	put(limits, "cpu", millis(cpu))
 	put(limits, "memory", quantity(memory))
 	put(requests, "memory", quantity(reserved))
@@ -48,6 +52,22 @@ func (p *pod) resources(s types.ServiceConfig) object {
 	put(out, "limits", limits)
 	put(out, "requests", requests)
 	return out
+}
+
+// cpuWeight returns the CPU request, in cores, that stands for cpu_shares. Nodes share CPU time in
+// proportion to requests; these are small so that they hardly affect scheduling. Shares are relative,
+// so once one service sets them, the other long-running services need Docker's default.
+func (p *pod) cpuWeight(s types.ServiceConfig) float64 {
+	const defaultShares, sharesPerCore = 1024, 32_000
+	if s.CPUShares > 0 {
+		return float64(s.CPUShares) / sharesPerCore
+	}
+	for _, other := range p.c.project.Services {
+		if other.CPUShares > 0 && !p.c.runsOnce(p.group[0]) {
+			return float64(defaultShares) / sharesPerCore
+		}
+	}
+	return 0
 }
 
 func millis(cpu float64) string {
@@ -70,57 +90,6 @@ func quantity(n types.UnitBytes) string {
 		return ""
 	}
 	return strconv.FormatInt(int64(n), 10)
-}
-
-// placement says on which nodes a service may run.
-func (p *pod) placement(s types.ServiceConfig, spec object) {
-	if _, arch, ok := strings.Cut(s.Platform, "/"); ok {
-		arch, _, _ = strings.Cut(arch, "/")
-		p.selector["kubernetes.io/arch"] = arch
-	}
-	if s.Deploy == nil {
-		return
-	}
-	var without []any
-	for i, constraint := range s.Deploy.Placement.Constraints {
-		key, value, equal := strings.Cut(constraint, "==")
-		if !equal {
-			key, value, _ = strings.Cut(constraint, "!=")
-		}
-		key, value = strings.TrimSpace(key), strings.TrimSpace(value)
-		var label string
-		switch {
-		case key == "node.role":
-			continue // all nodes are equal
-		case key == "node.hostname" || key == "node.id":
-			label = "kubernetes.io/hostname"
-		case key == "node.platform.arch":
-			label = "kubernetes.io/arch"
-		case key == "node.platform.os":
-			continue
-		case strings.HasPrefix(key, "node.labels."):
-			label = strings.TrimPrefix(key, "node.labels.")
-		default:
-			p.c.refuse(p.at(s, "deploy", "placement", "constraints", strconv.Itoa(i)), "write node.hostname == NAME or node.labels.KEY == VALUE", "%s is not supported", quote(constraint))
-			continue
-		}
-		if equal {
-			p.selector[label] = value
-		} else {
-			without = append(without, object{"key": label, "operator": "NotIn", "values": []any{value}})
-		}
-	}
-	if len(without) > 0 {
-		spec["affinity"] = object{"nodeAffinity": object{"requiredDuringSchedulingIgnoredDuringExecution": object{
-			"nodeSelectorTerms": []any{object{"matchExpressions": without}},
-		}}}
-	}
-	if most := s.Deploy.Placement.MaxReplicas; most > 0 && s.GetScale() > 1 {
-		spec["topologySpreadConstraints"] = []any{object{
-			"maxSkew": int(most), "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule", //nolint:gosec // the server refuses what is too much
-			"labelSelector": object{"matchLabels": object{"app": p.app}},
-		}}
-	}
 }
 
 // update is how the Pods of a service are replaced.

@@ -60,7 +60,8 @@ func (s *sources) faults(ctx context.Context, settings *project.ProjectOptions, 
 			}
 		}
 	}
-	if s.load(ctx, settings, object{"name": "none", "services": services}) != nil {
+	top["services"] = services
+	if s.load(ctx, settings, top) != nil { // otherwise every attribute would be blamed for it
 		return s.explain(first)
 	}
 	for _, own := range files {

@@ -55,7 +55,7 @@ func (p *pod) spec() object {
 	}
 	put(spec, "dnsConfig", p.dns(first))
 	put(spec, "hostAliases", p.hosts(first))
-	p.placement(first, spec)
+	p.placement(spec)
 	put(spec, "nodeSelector", p.selector)
 	put(p.security, "supplementalGroups", p.groups)
 	put(spec, "securityContext", p.security)
@@ -277,8 +277,8 @@ func (p *pod) lifecycle(s types.ServiceConfig) object {
 		if len(hooks) == 0 {
 			continue
 		}
-		if hook := hooks[0]; len(hooks) > 1 || hook.User != "" || hook.Privileged || hook.WorkingDir != "" || len(hook.Environment) > 0 {
-			p.c.refuse(p.at(s, name), "write one command, which runs as the container's user", "%s: several commands, or another user, folder or variables for them, are not supported", name)
+		if len(hooks) > 1 {
+			p.c.refuse(p.at(s, name), "join them in one shell command", "%s: several commands are not supported", name)
 			continue
 		}
 		key := map[string]string{"post_start": "postStart", "pre_stop": "preStop"}[name]

@@ -27,7 +27,11 @@ func (p *pod) securityOf(s types.ServiceConfig) object {
 			out["allowPrivilegeEscalation"] = false
 		case "seccomp:unconfined":
 			out["seccompProfile"] = object{"type": "Unconfined"}
-		case "no-new-privileges:false", "apparmor:unconfined", "label:disable", "systempaths:unconfined":
+		case "no-new-privileges:false", "seccomp:builtin", "apparmor:unconfined", "label:disable":
+		case "systempaths:unconfined":
+			if !s.Privileged {
+				p.c.warn(at, "security_opt: %s is ignored: parts of /proc and /sys stay masked unless the service is privileged", option)
+			}
 		default:
 			p.c.refuse(at, "", "security_opt: %s is not supported", option)
 		}
@@ -94,9 +98,6 @@ func (p *pod) namespaces(s types.ServiceConfig) {
 	}
 	if !slices.Contains([]string{"", "host", "private", "shareable", "none"}, s.Ipc) && !together(s.Ipc) {
 		p.c.refuse(p.at(s, "ipc"), "give it the network of that service, too: then they share one Pod", "ipc: %s is not supported", s.Ipc)
-	}
-	if s.UserNSMode != "" && s.UserNSMode != "host" {
-		p.c.refuse(p.at(s, "userns_mode"), "", "userns_mode: %s is not supported", s.UserNSMode)
 	}
 	switch mode := s.NetworkMode; {
 	case mode == "", mode == "host", mode == "none", mode == "bridge", mode == "default", together(mode):

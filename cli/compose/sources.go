@@ -2,6 +2,7 @@ package compose
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
@@ -150,11 +151,31 @@ func (s *sources) explain(err error) error {
 		at = s.at("services", found[1])
 	}
 	text = strings.TrimPrefix(strings.TrimPrefix(text, "validating "+s.files[0].shown+": "), "failed to parse "+s.files[0].shown+": ")
-	if path, unknown := strings.CutSuffix(text, " false schema"); unknown { // what the schema knows no attribute for
+	if path, unknown := strings.CutSuffix(text, " false schema"); unknown {
 		dot := strings.LastIndexByte(path, '.')
-		return Refusals{{At: at, Text: path[:max(dot, 0)] + " has no attribute " + path[dot+1:], Hint: nearestAttribute(path[dot+1:])}}
+		return s.unknownKeys(path[:max(dot, 0)], path[dot+1:])
+	}
+	if found := additional().FindStringSubmatch(text); found != nil {
+		return s.unknownKeys(found[1], strings.Split(found[2], "', '")...)
 	}
 	return Refusals{{At: at, Text: text}}
+}
+
+// additional matches the schema's error for unknown keys. The library has no type for it.
+var additional = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^ ?(\S*) ?additional properties '(.+)' not allowed$`)
+})
+
+// unknownKeys refuses keys that the specification does not have below the dotted path parent.
+func (s *sources) unknownKeys(parent string, keys ...string) Refusals {
+	var notes []Note
+	for _, key := range keys {
+		path := joinKey(parent, key)
+		notes = append(notes, Note{
+			At: s.longest(strings.Split(path, ".")), Text: cmp.Or(parent, "a Compose file") + " has no attribute " + key, Hint: unknownKeyHint(path),
+		})
+	}
+	return sorted(notes)
 }
 
 // longest finds the line of an attribute whose names may have dots in them.

@@ -1,0 +1,138 @@
+package compose
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// labelReaders are programs that read their configuration from container labels through the Docker
+// API, by the prefix of those labels.
+var labelReaders = map[string]string{
+	"traefik.": "Traefik", "caddy": "Caddy", "swag": "SWAG", "tsdproxy.": "TSDProxy", "sablier.": "Sablier",
+	"com.centurylinklabs.watchtower.": "Watchtower", "diun.": "Diun", "wud.": "WUD", "io.containers.autoupdate": "Podman",
+	"autoheal": "autoheal", "deunhealth.": "deunhealth", "ofelia.": "Ofelia", "chadburn.": "Chadburn",
+	"docker-volume-backup.": "docker-volume-backup", "homepage.": "Homepage", "glance.": "Glance", "flame.": "Flame",
+	"kuma.": "AutoKuma", "dev.dozzle.": "Dozzle", "com.datadoghq.": "Datadog", "co.elastic.": "Elastic",
+	"com.github.nginx-proxy.": "nginx-proxy", "com.github.jrcs.": "acme-companion",
+}
+
+// labelReader returns the program that a label configures, or "" if it only describes the service.
+func labelReader(key, value string) string {
+	program, isSwitch := strings.CutSuffix(strings.TrimSuffix(key, "d"), ".enable")
+	if isSwitch && value == "false" {
+		return "" // the program is to ignore the service, and it will
+	}
+	for prefix, name := range labelReaders {
+		if strings.HasPrefix(key, prefix) {
+			return name
+		}
+	}
+	if isSwitch {
+		return program
+	}
+	return ""
+}
+
+var (
+	labelName   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?$`) })
+	labelDomain = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
+	})
+)
+
+// isMetadataKey reports whether a user may set key as a label or an annotation.
+func isMetadataKey(key string) bool {
+	domain, name, qualified := strings.Cut(key, "/")
+	if !qualified {
+		return labelName().MatchString(key)
+	}
+	return labelName().MatchString(name) && len(domain) <= 253 && labelDomain().MatchString(domain) &&
+		!strings.HasSuffix("."+domain, ".skein.dev")
+}
+
+// isSelectorLabel reports whether the project's objects or the cluster's controllers select by key.
+func isSelectorLabel(key string) bool {
+	return slices.Contains([]string{"app", PartOf, Component, "pod-template-hash", "controller-revision-hash", "job-name", "controller-uid"}, key) ||
+		strings.HasPrefix(key, networkLabel("")) || strings.HasPrefix(key, "batch.kubernetes.io/")
+}
+
+// applyLabels puts the labels of each service on its Pod template, and deploy.labels on its workload.
+// A Job gets both itself: a change of its template would run it again.
+func (c *converter) applyLabels() {
+	for _, group := range c.groups() {
+		i := slices.IndexFunc(c.out.Objects, func(o Object) bool { return o.Service == group[0].Name })
+		if i < 0 {
+			continue
+		}
+		workload := c.out.Objects[i].Fields
+		target := below(workload, "spec", "template", "metadata")
+		if workload["kind"] == "Job" {
+			target = below(workload, "metadata")
+		}
+		for _, s := range group {
+			var deployLabels types.Labels
+			if s.Deploy != nil {
+				deployLabels = s.Deploy.Labels
+			}
+			dropped := slices.Concat(addLabels(target, s.Labels), addLabels(below(workload, "metadata"), deployLabels))
+			c.warnLabels(s, deployLabels, dropped)
+		}
+	}
+}
+
+// addLabels adds each label to meta, as an annotation if it cannot be a Kubernetes label. It returns
+// the keys that can be neither.
+func addLabels(meta object, from types.Labels) (dropped []string) {
+	labels, annotations := object{}, object{}
+	for _, key := range sortedKeys(from) {
+		switch value := from[key]; {
+		case !isMetadataKey(key):
+			dropped = append(dropped, key)
+		case !isSelectorLabel(key) && (value == "" || labelName().MatchString(value)):
+			labels[key] = value
+		default:
+			annotations[key] = value
+		}
+	}
+	maps.Copy(labels, below(meta, "labels"))
+	maps.Copy(annotations, below(meta, "annotations"))
+	put(meta, "labels", labels)
+	put(meta, "annotations", annotations)
+	return dropped
+}
+
+// warnLabels emits one warning for the labels of a service that configure other programs, and one
+// for the remaining labels that were dropped.
+func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels, dropped []string) {
+	at := c.sources.at("services", s.Name, "labels")
+	switch {
+	case len(s.Labels) == 0:
+		at = c.sources.at("services", s.Name, "deploy", "labels")
+	case at == c.sources.at("services", s.Name):
+		at = c.sources.at("services", s.Name, "label_file")
+	}
+	readers := map[string]bool{}
+	for _, labels := range []types.Labels{s.Labels, deployLabels} {
+		for key, value := range labels {
+			if name := labelReader(key, value); name != "" {
+				readers[name] = true
+				dropped = slices.DeleteFunc(dropped, func(other string) bool { return other == key })
+			}
+		}
+	}
+	if len(readers) > 0 {
+		advice := ""
+		if readers["Traefik"] || readers["Caddy"] {
+			advice = "; put the routes in the proxy's configuration file, or publish a port"
+		}
+		c.warn(at, "labels for %s have no effect: there is no Docker API to read them from%s", strings.Join(sortedKeys(readers), ", "), advice)
+	}
+	if len(dropped) > 0 {
+		c.warn(at, "labels are ignored because Kubernetes does not allow their names: %s", strings.Join(dropped, ", "))
+	}
+}

@@ -1,0 +1,126 @@
+package compose
+
+import (
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+const (
+	hostnameLabel = "kubernetes.io/hostname"
+	archLabel     = "kubernetes.io/arch"
+)
+
+// architectures maps the names that Docker and uname use to those of Go, which nodes report.
+var architectures = map[string]string{
+	"amd64": "amd64", "x86_64": "amd64", "x86-64": "amd64",
+	"arm64": "arm64", "aarch64": "arm64",
+	"arm": "arm", "armhf": "arm", "armel": "arm", "armv6l": "arm", "armv7l": "arm",
+	"386": "386", "i386": "386", "i686": "386",
+	"riscv64": "riscv64", "ppc64le": "ppc64le", "s390x": "s390x", "loong64": "loong64", "mips64le": "mips64le",
+}
+
+// architectureOf returns the architecture of a platform such as "linux/x86_64" or "arm64". It is ""
+// if the platform names none. ok is false if no Linux node can have the platform.
+func architectureOf(platform string) (arch string, ok bool) {
+	if platform = strings.ToLower(platform); platform == "" || platform == "linux" {
+		return "", true
+	}
+	name, _, _ := strings.Cut(strings.TrimPrefix(platform, "linux/"), "/")
+	arch, ok = architectures[name]
+	return arch, ok
+}
+
+// placement restricts the Pod to the nodes that all of its services allow.
+func (p *pod) placement(spec object) {
+	var excluded, spread []any
+	for _, s := range p.group {
+		if arch, ok := architectureOf(s.Platform); !ok {
+			p.c.refuse(p.at(s, "platform"), "write a Linux platform, such as linux/amd64 or linux/arm64", "platform: %s is not supported", s.Platform)
+		} else if arch != "" {
+			p.requireLabel(p.at(s, "platform"), archLabel, arch)
+		}
+		if s.Deploy == nil {
+			continue
+		}
+		for i, constraint := range s.Deploy.Placement.Constraints {
+			excluded = append(excluded, p.constrain(p.at(s, "deploy", "placement", "constraints", strconv.Itoa(i)), constraint)...)
+		}
+		if !p.c.runsOnce(p.group[0]) {
+			spread = append(spread, p.spread(s)...)
+		}
+	}
+	if len(excluded) > 0 {
+		spec["affinity"] = object{"nodeAffinity": object{"requiredDuringSchedulingIgnoredDuringExecution": object{
+			"nodeSelectorTerms": []any{object{"matchExpressions": excluded}},
+		}}}
+	}
+	put(spec, "topologySpreadConstraints", spread)
+}
+
+// requireLabel adds a label to the Pod's node selector.
+func (p *pod) requireLabel(at, label, value string) {
+	if other, set := p.selector[label]; set && other != value {
+		p.c.refuse(at, "remove one of them: all constraints must hold", "no node can have both %s=%s and %s=%s", label, other, label, value)
+	}
+	p.selector[label] = value
+}
+
+// constrain applies a Swarm constraint. It adds "==" to the node selector, and returns "!=" as a
+// match expression.
+func (p *pod) constrain(at, constraint string) []any {
+	key, value, equal := strings.Cut(constraint, "==")
+	if !equal {
+		key, value, _ = strings.Cut(constraint, "!=")
+	}
+	key, value = strings.TrimSpace(key), strings.TrimSpace(value)
+	label, isLabel := strings.CutPrefix(key, "node.labels.")
+	arch := architectures[strings.ToLower(value)]
+	switch {
+	case isLabel && value != "":
+	case key == "node.hostname" && value != "":
+		label, value = hostnameLabel, strings.ToLower(value)
+	case key == "node.platform.arch" && arch != "":
+		label, value = archLabel, arch
+	case key == "node.platform.os" && value != "" && strings.EqualFold(value, "linux") == equal:
+		return nil
+	case key == "node.role" && slices.Contains([]string{"manager", "worker"}, strings.ToLower(value)):
+		if strings.EqualFold(value, "manager") != equal {
+			p.c.warn(at, "%s is ignored: all nodes have the same role; select nodes with node.labels.KEY", quote(constraint))
+		}
+		return nil
+	default:
+		p.c.refuse(at, "write node.hostname == NAME, node.labels.KEY == VALUE or node.platform.arch == ARCH", "the constraint %s is not supported", quote(constraint))
+		return nil
+	}
+	if equal {
+		p.requireLabel(at, label, value)
+		return nil
+	}
+	return []any{object{"key": label, "operator": "NotIn", "values": []any{value}}}
+}
+
+// spread returns the topology spread constraints for max_replicas_per_node and preferences.
+func (p *pod) spread(s types.ServiceConfig) []any {
+	var out []any
+	replicas := func() object { return object{"matchLabels": object{"app": p.app}} }
+	if limit := s.Deploy.Placement.MaxReplicas; limit > 0 {
+		// With fewer nodes than minDomains the skew is measured from zero, which makes it a limit.
+		out = append(out, object{
+			"maxSkew": int(min(limit, math.MaxInt32)), "minDomains": math.MaxInt32, "topologyKey": hostnameLabel,
+			"whenUnsatisfiable": "DoNotSchedule", "labelSelector": replicas(),
+		})
+	}
+	for i, preference := range s.Deploy.Placement.Preferences {
+		label, ok := strings.CutPrefix(preference.Spread, "node.labels.")
+		if !ok {
+			p.c.warn(p.at(s, "deploy", "placement", "preferences", strconv.Itoa(i)), "spread: %s is ignored: write node.labels.KEY", preference.Spread)
+			continue
+		}
+		out = append(out, object{"maxSkew": 1, "topologyKey": label, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": replicas()})
+	}
+	return out
+}
