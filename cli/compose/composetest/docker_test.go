@@ -143,6 +143,8 @@ func (d *docker) command(ctx context.Context, args []string) *exec.Cmd {
 		case args[0] == "up" && (arg == "-f" || arg == "--profile" || arg == "--env-file"):
 			global = append(global, arg, args[i+1])
 			i++
+		case arg == "--node": // Docker has only one
+			i++
 		case arg == "--pull":
 			rest = append(rest, "--pull", "always")
 		case arg != "--no-wait":
