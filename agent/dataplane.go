@@ -124,7 +124,7 @@ func (a *Agent) connect() error {
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkOf(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
 		Replica: a.replica, Table: wires.Table, Overlay: wires.Fabric, Names: wires.Names, Listener: wires.Listener, Listeners: wires.Listeners, Floating: wires.Floating, LeaseAddresses: a.leaseAddresses, Links: wires.Links, Listen: wires.Listen, Torn: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, Words: a.readinessReports,
-		Ack: a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, SelfTest: wires.Prober != nil, Logger: a.log,
+		Ack: a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: wires.Prober != nil, Logger: a.log,
 	})
 	if wires.Prober != nil {
 		a.selfTest, err = a.newSelfTest(wires.Prober)

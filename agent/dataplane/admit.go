@@ -104,8 +104,8 @@ func (t *DataPlane) passAll(ctx context.Context, all []*passage) error {
 	if len(before) == 0 || !t.begun {
 		return nil
 	}
-	here := t.pods()
-	change := loadbalancer.Change{Here: &here, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
+	here, aliases := t.pods(), t.aliases()
+	change := loadbalancer.Change{Here: &here, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
 	if len(t.model.selections) > 0 {
 		policy := t.policy()
 		change.Policy = &policy
@@ -131,6 +131,7 @@ func (t *DataPlane) passAll(ctx context.Context, all []*passage) error {
 		}
 		return err
 	}
+	t.cfg.Names.SetClients(t.dnsClients())
 	t.depart(gone...)
 	return nil
 }

@@ -66,7 +66,7 @@ func (b *brokenTable) Apply(ctx context.Context, change loadbalancer.Change) err
 
 func TestAPodIsOnTheNetworkOnlyOnceTheTableSaysSo(t *testing.T) {
 	table := &brokenTable{}
-	traffic := New(Config{Node: "n1", Table: table, Logger: slog.New(slog.DiscardHandler)})
+	traffic := New(Config{Node: "n1", Names: &dataplanetest.Names{}, Table: table, Logger: slog.New(slog.DiscardHandler)})
 	traffic.begun = true
 	close(traffic.ready)
 	admit := func() error { return traffic.Admit(t.Context(), pod("a", nil), netip.MustParseAddr("10.64.0.1")) }

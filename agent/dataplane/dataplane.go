@@ -87,6 +87,7 @@ type Floating interface {
 type Names interface {
 	Set(all map[string]dns.Entry)
 	Apply(put map[string]dns.Entry, gone []string)
+	SetClients(all map[netip.Addr]dns.Client)
 	Run(ctx context.Context) error
 }
 
@@ -112,6 +113,8 @@ type Config struct {
 	SelfTest bool
 	// Sandboxes are the Pods that an earlier agent has left here.
 	Sandboxes func(ctx context.Context) ([]container.Sandbox, error)
+	// DialFrom connects from inside the network of a local Pod, given by its UID.
+	DialFrom func(ctx context.Context, pod, network, address string) (net.Conn, error)
 	// Listener names the program of this machine that hears what comes to an address and
 	// port, as network.Listener does. nil: it is not looked for.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
@@ -339,6 +342,7 @@ func (t *DataPlane) begin(ctx context.Context) {
 	cfg := loadbalancer.Config{
 		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
 		Sealed: t.sealed(), Nodes: t.model.addresses(), Here: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
+		Aliases: t.aliases(),
 	}
 	names := map[string]dns.Entry{}
 	for _, key := range t.model.all() {
@@ -355,6 +359,7 @@ func (t *DataPlane) begin(ctx context.Context) {
 	}
 	t.addProbeService(cfg.Frontends)
 	t.cfg.Names.Set(names)
+	t.cfg.Names.SetClients(t.dnsClients())
 	t.loopback.take(&loadbalancer.Change{Put: cfg.Frontends}, t.cfg.Address)
 	if err := t.cfg.Table.Set(ctx, cfg); err != nil {
 		if ctx.Err() == nil {
@@ -374,6 +379,10 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 	put, gone := map[string]dns.Entry{}, []string(nil)
 	if change.Put == nil {
 		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
+	}
+	if t.affectsAliases(services) {
+		aliases := t.aliases()
+		change.Aliases = &aliases
 	}
 	for _, key := range services {
 		s := t.model.services[key]

@@ -17,6 +17,7 @@ import (
 // local is a Pod of this machine with an address of its own.
 type local struct {
 	loadbalancer.Pod
+	attachment
 	namespace string
 	labels    map[string]string
 	ports     map[string]loadbalancer.PortRange // by name
@@ -26,7 +27,7 @@ type local struct {
 func localOf(pod *corev1.Pod, addr netip.Addr) local {
 	l := local{
 		Pod: loadbalancer.Pod{Addr: addr, Link: network.LinkName(string(pod.UID))}, namespace: pod.Namespace, labels: pod.Labels,
-		ports: map[string]loadbalancer.PortRange{}, hostPorts: map[loadbalancer.Frontend]uint16{},
+		ports: map[string]loadbalancer.PortRange{}, hostPorts: map[loadbalancer.Frontend]uint16{}, attachment: attachmentOf(pod),
 	}
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
@@ -49,7 +50,8 @@ func localOf(pod *corev1.Pod, addr netip.Addr) local {
 }
 
 func (l local) same(o local) bool {
-	return l.Pod == o.Pod && l.namespace == o.namespace && maps.Equal(l.labels, o.labels) && maps.Equal(l.ports, o.ports) && maps.Equal(l.hostPorts, o.hostPorts)
+	return l.Pod == o.Pod && l.namespace == o.namespace && maps.Equal(l.labels, o.labels) && maps.Equal(l.ports, o.ports) && maps.Equal(l.hostPorts, o.hostPorts) &&
+		l.attachment.equal(o.attachment)
 }
 
 // pods lists this node's Pods and probe namespaces.

@@ -51,8 +51,9 @@ type node struct {
 // A service is a Service with what is in force of it.
 type service struct {
 	*corev1.Service
-	slices []*discoveryv1.EndpointSlice
-	fronts map[loadbalancer.Frontend]loadbalancer.Service
+	networks map[string]networking.Membership // its Compose networks
+	slices   []*discoveryv1.EndpointSlice
+	fronts   map[loadbalancer.Frontend]loadbalancer.Service
 }
 
 // news is what a step has made different.
@@ -144,6 +145,11 @@ func (m *model) put(row *state.Row, n *news, touched map[state.Key]bool) error {
 			return err
 		}
 		next := &service{Service: obj}
+		if networking.AllPorts(obj) {
+			if next.networks, err = networking.Memberships(obj); err != nil {
+				return err
+			}
+		}
 		if old := m.services[row.Key]; old != nil {
 			next.fronts, next.slices = old.fronts, old.slices
 		} else {

@@ -20,7 +20,10 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 	}
 	vip, err := netip.ParseAddr(s.Spec.ClusterIP)
 	headless := err != nil
-	list, last := t.candidates(s), t.leaving(s)
+	list, last := t.targets(s)
+	if networking.AllPorts(s.Service) && !headless {
+		out[loadbalancer.Frontend{Addr: vip, Protocol: loadbalancer.Any}] = allPortsFrontend(s, list, last)
+	}
 	for i := range s.Spec.Ports {
 		p := &s.Spec.Ports[i]
 		protocol := protocolOf(p.Protocol)
@@ -158,6 +161,10 @@ func (t *DataPlane) entry(s *service) dns.Entry {
 			p := &s.Spec.Ports[i]
 			e.Ports = append(e.Ports, dns.Port{Name: p.Name, Protocol: protocolOf(p.Protocol).String(), Number: uint16(p.Port)}) //nolint:gosec // validated
 		}
+	}
+	if networking.AllPorts(s.Service) {
+		t.addComposeNames(&e, s)
+		return e
 	}
 	for _, c := range t.candidates(s) {
 		host := dns.Host{Addr: c.addr, Name: hostName(c.Endpoint)}

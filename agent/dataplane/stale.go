@@ -30,7 +30,7 @@ func (t *DataPlane) depart(list ...removedEndpoint) {
 // lead has the kernel told to whom a frontend leads, if it knows of others: whoever sends
 // datagrams without a pause would never notice that it is another. With mu held.
 func (t *DataPlane) lead(f loadbalancer.Frontend, to []netip.Addr) {
-	if f.Protocol != loadbalancer.UDP {
+	if f.Protocol == loadbalancer.TCP {
 		return
 	}
 	t.led[f] = to
@@ -58,7 +58,7 @@ func (t *DataPlane) hosts(s *service) []netip.Addr {
 	for _, slice := range s.slices {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
-			if addr, ok := addrOf(e); ok && (t.serves(s, e) || isTrue(e.Conditions.Terminating)) {
+			if addr, ok := addrOf(e); ok && (t.serves(s, e) || isCompose(s) && !t.model.nodes[nodeName(e)].lost || isTrue(e.Conditions.Terminating)) {
 				out = append(out, addr)
 			}
 		}

@@ -272,6 +272,12 @@ const docsTail = `## Labels and annotations
 | ~` + object.AnnotationCapabilities + `~ | Namespace | ~NET_ADMIN,SYS_TIME~, or ~ALL~: capabilities that its containers may add to the default set. Role ~admin~ |
 | ~` + object.AnnotationPublish + `~ | Service | ~8080~, or ~8080:http,8443:443~: ports on 127.0.0.1 of a lab's host that lead to ports of the Service (default: its first TCP port) |
 | ~` + networking.AnnotationNames + `~ | Service | ~api_server,db1~: further names in DNS, which may have underscores and dots |
+| ~skein.dev/all-ports~ | Service | ~true~: the cluster IP [forwards every port and protocol](networking.md#services-with-all-ports) |
+| ~compose.skein.dev/names~, ~compose.skein.dev/addresses~ | Service with all ports | ~shop_default/web,…~ and ~shop_default/172.20.0.5,…~: its names and fixed addresses on [Compose networks](compose.md#names-and-addresses) |
+| ~compose.skein.dev/replica-prefix~ | Service with all ports | ~shop-web~: its Pods are ~shop-web-1~, ~shop-web-2~, … on those networks |
+| ~compose.skein.dev/networks~ | Pod, template | ~shop_default,proxy~: the Pod resolves the names on these networks instead of using cluster search domains, and ~dnsConfig.nameservers~ resolve all other names |
+| ~compose.skein.dev/links~ | Pod, template | ~db=postgres,nas=192.0.2.9~: names that only this Pod resolves |
+| ~compose.skein.dev/hostname~, ~compose.skein.dev/domainname~ | Pod, template | a host name that may contain dots and underscores, and the domain name |
 | ~` + storage.AnnotationImageFiles + `~ | Pod, template | ~data,www~: claims, by their own names or those of the volumes, that begin with the files that the image has at their paths, as Docker's do |
 | ~` + object.AnnotationTunnelKey + `~ | Node | its public WireGuard key |
 | ~` + podspec.AnnotationUser + `CONTAINER~ | Pod, template | ~redis~ or ~www-data:www-data~: the user and group that the container runs as, by the names that its image has. Immutable on a Pod |

@@ -153,6 +153,7 @@ func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 
 // keepAddress lets a Service that was made anew since have the address that it has.
 func keepAddress(next, old *corev1.Service) {
+	networking.KeepAllPorts(next, old)
 	for _, s := range []*corev1.Service{next, old} {
 		if s.Spec.Type == corev1.ServiceTypeExternalName || networking.Headless(s) {
 			return

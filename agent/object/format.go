@@ -63,6 +63,11 @@ func Format(obj Object) (format uint32, because string, err error) {
 			}
 		}
 	}
+	if makes && podspec.FormatComposeNetworks > format {
+		if key := podspec.ComposeNetworkAnnotation(template.Meta.Annotations); key != "" {
+			format, because = podspec.FormatComposeNetworks, "the annotation "+key
+		}
+	}
 	if setting := storage.NewIn(obj); setting != "" {
 		format, because = max(format, storage.FormatManual), setting
 	}

@@ -91,6 +91,7 @@ const (
 //	   backup schedules that end a week with Sunday (7, fri-sun) or spell a descriptor freely (@Daily)
 //	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims
 //	   the annotations compose.skein.dev/* of Pods, which older nodes ignore
+//	   Services that forward all ports; Compose networks, links and host names of Pods
 const FormatNewest = 12
 
 // kinds lists the kinds, in the order in which people see them. DESIGN.md

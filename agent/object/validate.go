@@ -40,6 +40,7 @@ func Validate(obj Object, p *schema.Problems) {
 // validateTemplate checks what an object's Pods are made from.
 func validateTemplate(p *schema.Problems, obj Object, t PodTemplate) {
 	if t.Path == "" { // its metadata is the object's own
+		podspec.ValidateComposeNetwork(p, obj.GetAnnotations(), "metadata.annotations")
 		podspec.Validate(p, t.Spec, obj.GetName(), obj.GetNamespace(), "spec")
 		return
 	}
@@ -60,6 +61,7 @@ func validateTemplate(p *schema.Problems, obj Object, t PodTemplate) {
 		}
 	}
 	validateVolumeSettings(p, t.Meta.Annotations, annotations, false, true)
+	podspec.ValidateComposeNetwork(p, t.Meta.Annotations, annotations)
 	podspec.ValidateUsers(p, t.Meta.Annotations, t.Spec, annotations)
 	podspec.Validate(p, t.Spec, PodName(RevisionName(obj.GetName(), "0123456789"), 0), obj.GetNamespace(), t.Path+".spec")
 }
@@ -123,7 +125,7 @@ func validateMetadata(p *schema.Problems, obj Object) {
 }
 
 // ours are the annotations of skein.dev that objects may carry.
-var ours = append([]string{AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationRestarted, AnnotationRevision, AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig, batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits, networking.AnnotationPodAddresses}, slices.Concat(storage.VolumeSettings, backup.Settings)...)
+var ours = append([]string{AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationRestarted, AnnotationRevision, AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames, networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig, batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits, networking.AnnotationPodAddresses}, slices.Concat(storage.VolumeSettings, backup.Settings)...)
 
 func validateAnnotations(p *schema.Problems, set map[string]string, path string) {
 	total := 0

@@ -64,6 +64,9 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 		}
 		if services {
 			s.serviceIPs.applied = poolsIn(manifests)
+			if err := s.serviceIPs.releasePorts(manifests); err != nil {
+				return nil, err
+			}
 		}
 		if set.allowed == nil {
 			set.given = set.manifests

@@ -26,6 +26,7 @@ type serviceIPs struct {
 	allocated allocations
 	pending   map[string]string     // what the transaction that is being made has given out; nil: there is none
 	leaving   []string              // Services that it deletes, as ownerOf names them: what they have is free
+	released  map[string]string     // ports that it takes from a Service, with that owner
 	hostPorts map[string]string     // of Pods, for this transaction; nil: nobody has asked yet
 	applied   []*object.AddressPool // pools that the transaction writes
 	store     func() *state.Store
@@ -44,7 +45,7 @@ func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, err
 			return nil, err
 		}
 		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
-		a.applied = nil
+		a.applied, a.released = nil, nil
 		a.turns = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortTurn
 		return plan()
 	})
@@ -62,6 +63,9 @@ func (s *Store) commitKinds(ctx context.Context, services bool, plan func() (*lo
 func (a *serviceIPs) owner(key, me string) string {
 	if who := a.pending[key]; who != "" && who != me {
 		return who
+	}
+	if who := a.released[key]; who != "" {
+		return a.allocated.owner(key, me, append([]string{who}, a.leaving...)...)
 	}
 	return a.allocated.owner(key, me, a.leaving...)
 }

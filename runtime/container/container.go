@@ -38,6 +38,7 @@ type Sandbox struct {
 	Namespace   string // of the Pod, for people who look at this machine
 	Name        string // of the Pod
 	Hostname    string
+	Domainname  string `json:",omitempty"` // the NIS domain name
 	Names       string `json:",omitempty"` // all its names in /etc/hosts, the canonical one first; empty: Hostname
 	HostNetwork bool   // share the machine's network; IPC and hostname stay the Pod's own
 	SharePIDs   bool   `json:",omitempty"` // the Pod's containers see each other's processes

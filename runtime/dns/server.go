@@ -53,11 +53,12 @@ const (
 
 // A Server answers for names. Until the first Set it knows none.
 type Server struct {
-	cfg    Config
-	log    *slog.Logger
-	zone   *zone
-	ahead  *forwarder
-	askers *askers
+	cfg     Config
+	log     *slog.Logger
+	zone    *zone
+	ahead   *forwarder
+	askers  *askers
+	clients clients
 }
 
 // New returns a server that does not listen yet.
@@ -250,6 +251,10 @@ func (s *Server) answer(asker netip.Addr, req *dns.Msg) *dns.Msg {
 		s.own(asker, out, q)
 		return out
 	}
+	client := s.clients.get(asker)
+	if client != nil && s.answerScoped(client, asker, out, q) {
+		return out
+	}
 	if name == HostName+"." && s.cfg.Host.Is4() {
 		if q.Qtype == dns.TypeA {
 			out.Answer = []dns.RR{&dns.A{Hdr: head(q.Name, dns.TypeA, s.cfg.TTL), A: s.cfg.Host.AsSlice()}}
@@ -274,20 +279,17 @@ func (s *Server) answer(asker netip.Addr, req *dns.Msg) *dns.Msg {
 			return out
 		}
 	}
+	if client != nil {
+		s.answerUnscoped(client, asker, out, req)
+		return out
+	}
 	if whole := s.zone.beside(asker, name); whole != "" {
-		asked := q.Name
-		q.Name = whole
-		s.own(asker, out, q)
-		for _, rr := range out.Answer {
-			if rr.Header().Name == whole {
-				rr.Header().Name = asked
-			}
-		}
+		s.ownAs(whole, asker, out, q)
 		return out
 	}
 	short, only := s.zone.short(name, q.Qtype)
 	if !only {
-		s.other(asker, out, req)
+		s.other(s.ahead, asker, out, req)
 	}
 	if only || short && out.Rcode == dns.RcodeServerFailure {
 		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.nothing(s.cfg.TTL)}
@@ -316,13 +318,13 @@ func (s *Server) own(asker netip.Addr, out *dns.Msg, q dns.Question) {
 	}
 }
 
-// other asks elsewhere.
-func (s *Server) other(asker netip.Addr, out, req *dns.Msg) {
+// other forwards a question.
+func (*Server) other(via *forwarder, asker netip.Addr, out, req *dns.Msg) {
 	if !req.RecursionDesired {
 		out.Rcode = dns.RcodeRefused
 		return
 	}
-	found := s.ahead.ask(asker, req)
+	found := via.ask(asker, req)
 	if found == nil {
 		out.Rcode = dns.RcodeServerFailure
 		return

@@ -21,6 +21,7 @@ type Entry struct {
 	Ports []Port       // of Name
 	Hosts []Host       // below Name
 	Alias string       // in place of all else: another name, of anywhere
+	Scope *Scope       // its names on Compose networks; nil if it is on none
 }
 
 // A Host is one of several below a Name.
@@ -42,6 +43,7 @@ type records struct {
 	addrs    []netip.Addr
 	services []service
 	alias    string
+	scoped   bool // the entry has a Scope
 }
 
 // A service is a place where a port is.
@@ -61,6 +63,7 @@ type zone struct {
 	also    map[string][]string    // by a further name: the names that it may stand for, in their order
 	above   map[string]int         // how many names are below one, which is there because of them
 	reverse map[netip.Addr][]owned // in the order of their owners: the first is told
+	scopes  scopes
 }
 
 // An owned is the name of an address, and whose it is.
@@ -74,7 +77,7 @@ func newZone(domain string) *zone {
 
 func (z *zone) clear() {
 	z.entries, z.names, z.above, z.reverse = map[string]Entry{}, map[string]*records{}, map[string]int{}, map[netip.Addr][]owned{}
-	z.also = map[string][]string{}
+	z.also, z.scopes = map[string][]string{}, scopes{}
 	z.above[z.domain]++
 }
 
@@ -115,7 +118,7 @@ func (z *zone) expand(e Entry) (names map[string]*records, reverse map[netip.Add
 		at(own).alias = dns.CanonicalName(e.Alias)
 		return names, reverse
 	}
-	at(own).addrs = e.Addrs
+	at(own).addrs, at(own).scoped = e.Addrs, e.Scope != nil
 	place := func(p Port, target string, addr netip.Addr) {
 		s := service{target, p.Number, addr}
 		at(own).services = append(at(own).services, s)
@@ -150,6 +153,7 @@ func (z *zone) expand(e Entry) (names map[string]*records, reverse map[netip.Add
 // put and remove are called with mu held.
 func (z *zone) put(key string, e Entry) {
 	z.entries[key] = e
+	z.scopes.put(e.Scope)
 	names, reverse := z.expand(e)
 	for name, r := range names {
 		if z.names[name] == nil {
@@ -175,6 +179,7 @@ func (z *zone) remove(key string) {
 		return
 	}
 	delete(z.entries, key)
+	z.scopes.remove(old.Scope)
 	names, reverse := z.expand(old)
 	for name := range names {
 		if z.names[name] != nil {

@@ -110,7 +110,7 @@ func missing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(e
 // expected is what was written to each set.
 func (t *Table) expected() map[*nftables.Set]map[string][]byte {
 	l := t.layout
-	out := map[*nftables.Set]map[string][]byte{l.svc: {}, l.nodeport: {}, l.counts: {}, l.eps: {}, l.dispatch: {}, l.fenced: {}, l.clients: {}}
+	out := map[*nftables.Set]map[string][]byte{l.svc: {}, l.nodeport: {}, l.counts: {}, l.eps: {}, l.dispatch: {}, l.fenced: {}, l.clients: {}, l.allPorts: {}, l.hosts: {}}
 	for count, chain := range l.special() {
 		out[l.dispatch][string(number(count))] = []byte(chain.Name)
 	}
@@ -126,7 +126,8 @@ func (t *Table) expected() map[*nftables.Set]map[string][]byte {
 			maps.Copy(out[l.clients], clientKeys(have.id, have.is.Sources))
 		}
 		for i, e := range have.slots {
-			out[l.eps][string(slotKey(have.id, i))] = endpoint(e)
+			set, key, val := t.slot(f, have.id, i, e)
+			out[set][string(key)] = val
 		}
 	}
 	for set, elems := range t.elems {

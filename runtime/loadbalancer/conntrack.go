@@ -57,6 +57,10 @@ func (s *Stale) has(f flow, own map[netip.Addr]bool) bool {
 	if slices.Contains(s.Gone, f.from.Addr()) {
 		return true
 	}
+	// The client was renamed by an Alias, whose next owner must get the packets for that address.
+	if f.seenAs != f.client && !own[f.seenAs] && slices.Contains(s.Gone, f.client) {
+		return true
+	}
 	if f.protocol != UDP {
 		return false
 	}
@@ -64,6 +68,9 @@ func (s *Stale) has(f flow, own map[netip.Addr]bool) bool {
 		return true
 	}
 	to, led := s.Led[Frontend{Addr: f.to.Addr(), Protocol: UDP, Port: f.to.Port()}]
+	if !led {
+		to, led = s.Led[Frontend{Addr: f.to.Addr()}]
+	}
 	if !led && own[f.to.Addr()] {
 		to, led = s.Led[Frontend{Protocol: UDP, Port: f.to.Port()}]
 	}
@@ -114,6 +121,8 @@ type flow struct {
 	to       netip.AddrPort // whom its client speaks to
 	from     netip.AddrPort // who was chosen to answer
 	answer   []byte         // how the packets look that come back, as the kernel writes it
+	client   netip.Addr
+	seenAs   netip.Addr // the client's address after source NAT
 }
 
 // flows lists those there are.
@@ -129,7 +138,11 @@ func (k tracker) flows() ([]flow, error) {
 		protocol := inner(answer, nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_NUM)
 		from := endOf(answer, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT)
 		if len(protocol) == 1 && from.IsValid() {
-			out = append(out, flow{Protocol(protocol[0]), endOf(inner(b, nl.CTA_TUPLE_ORIG), nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), from, answer})
+			request := inner(b, nl.CTA_TUPLE_ORIG)
+			out = append(out, flow{
+				protocol: Protocol(protocol[0]), to: endOf(request, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), from: from, answer: answer,
+				client: endOf(request, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT).Addr(), seenAs: endOf(answer, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT).Addr(),
+			})
 		}
 	}
 	return out, err

@@ -10,7 +10,7 @@ import (
 // written.
 func fitting(c Change) error {
 	for f, s := range c.Put {
-		if f.Addr.IsValid() && !f.Addr.Is4() {
+		if (f.Addr.IsValid() || f.Protocol == Any) && !f.Addr.Is4() {
 			return notIPv4("Service", f.Addr)
 		}
 		if len(s.Endpoints) > MaxEndpoints {
@@ -28,6 +28,15 @@ func fitting(c Change) error {
 	for _, f := range c.Delete {
 		if f.Addr.IsValid() && !f.Addr.Is4() {
 			return notIPv4("Service", f.Addr)
+		}
+	}
+	if c.Aliases != nil {
+		for _, a := range *c.Aliases {
+			for _, addr := range append([]netip.Addr{a.Pod, a.Addr}, a.Sources...) {
+				if !addr.Is4() {
+					return notIPv4("Service alias", addr)
+				}
+			}
 		}
 	}
 	if c.Nodes != nil {

@@ -48,6 +48,7 @@ type layout struct {
 	table *nftables.Table
 
 	svc, nodeport, counts, dispatch, eps         *nftables.Set
+	allPorts, hosts, aliases, sources            *nftables.Set
 	hairpin, nodes, here, ours, conns            *nftables.Set
 	shutIn, shutOut, classIn, classOut           *nftables.Set
 	peers, peerPorts, nets, netPorts             *nftables.Set
@@ -86,6 +87,11 @@ func newLayout() *layout {
 	l.counts = mapping("counts", mark, false, note)
 	l.dispatch = mapping("dispatch", note, false, nftables.TypeVerdict)
 	l.eps = mapping("eps", concat(mark, mark), true, concat(addr, port))
+	l.allPorts = mapping("all_ports", addr, false, mark)
+	l.allPorts.Counter = true
+	l.hosts = mapping("hosts", concat(mark, mark), true, addr)
+	l.aliases = mapping("aliases", concat(addr, addr), true, mark)
+	l.sources = mapping("sources", concat(addr, addr), true, addr)
 	l.hairpin = set("hairpin", concat(addr, addr), true)
 	l.nodes = set("nodes", addr, false)
 	l.tunneled = set("tunneled", addr, false)
@@ -130,6 +136,7 @@ func (l *layout) sets() []*nftables.Set {
 		l.svc, l.nodeport, l.counts, l.dispatch, l.eps, l.hairpin, l.nodes, l.here, l.ours, l.conns,
 		l.shutIn, l.shutOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts,
 		l.fenced, l.clients, l.floating, l.macs, l.ways, l.returning, l.tunneled,
+		l.allPorts, l.hosts, l.aliases, l.sources,
 	}
 }
 
@@ -173,7 +180,9 @@ func (l *layout) chainFor(c *nftables.Conn, n uint32) error {
 	chain := c.AddChain(&nftables.Chain{Table: l.table, Name: "n" + itoa(n)})
 	l.chains[n] = chain
 	l.rule(c, chain, forget()...)
-	l.rule(c, chain, append(ported(), concatKey(&expr.Numgen{Register: reg1, Modulus: n, Type: unix.NFT_NG_RANDOM}, l.eps)...)...)
+	slot := &expr.Numgen{Register: reg1, Modulus: n, Type: unix.NFT_NG_RANDOM}
+	l.rule(c, chain, append(ported(), concatKey(slot, l.eps)...)...)
+	l.rule(c, chain, l.translateAddress(slot)...)
 	return c.SetAddElements(l.dispatch, []nftables.SetElement{{Key: number(n), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain.Name}}})
 }
 

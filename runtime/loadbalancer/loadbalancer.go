@@ -14,17 +14,24 @@ import (
 // A Protocol is one of IP's, by its number there.
 type Protocol uint8
 
-// The protocols that have ports here.
+// The protocols of a Frontend.
 const (
+	// Any forwards every protocol and port of the Frontend's address, which must be set. Its port
+	// and those of its endpoints are 0.
+	Any Protocol = 0
 	TCP Protocol = 6
 	UDP Protocol = 17
 )
 
 func (p Protocol) String() string {
-	if p == UDP {
+	switch p {
+	case Any:
+		return "any"
+	case UDP:
 		return "udp"
+	default:
+		return "tcp"
 	}
-	return "tcp"
 }
 
 // A Frontend is a port that connections come to.
@@ -110,6 +117,7 @@ type Config struct {
 	Frontends map[Frontend]Service
 	Here      []Pod
 	Policy    Policy
+	Aliases   []Alias
 
 	returns bool // the kernel can hand answers back to Peers
 }
@@ -152,4 +160,6 @@ type Change struct {
 	Policy   *Policy
 	Peers    *[]Peer
 	Floating *[]netip.Addr
+	// Aliases must be set whenever a frontend that an Alias names is added or deleted.
+	Aliases *[]Alias
 }

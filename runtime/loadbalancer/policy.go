@@ -44,6 +44,10 @@ func (t *Table) plain(b *batch, cfg Config, change Change) {
 			want[l.floating][string(addrKey(a))] = nil
 		}
 	}
+	if change.Aliases != nil {
+		begin(l.aliases, l.sources)
+		t.aliasSets(want, cfg.Aliases)
+	}
 	if change.Policy != nil {
 		begin(l.shutIn, l.shutOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts)
 		t.classes(want, cfg.Policy)

@@ -31,13 +31,15 @@ func (l *layout) choosing(c *nftables.Conn, cfg Config) {
 	l.rule(c, l.refuse, &expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: 3})
 	l.rule(c, l.silence, drop())
 	l.rule(c, l.sticky, forget()...)
-	l.rule(c, l.sticky, append(ported(), append([]expr.Any{saddr(regB)}, concatKey(&expr.Hash{
-		SourceRegister: regB, DestRegister: reg1, Length: 4, Modulus: stickySlots, Seed: 0x5eed, Type: expr.HashTypeJenkins,
-	}, l.eps)...)...)...)
+	slot := &expr.Hash{SourceRegister: regB, DestRegister: reg1, Length: 4, Modulus: stickySlots, Seed: 0x5eed, Type: expr.HashTypeJenkins}
+	l.rule(c, l.sticky, slices.Concat(ported(), []expr.Any{saddr(regB)}, concatKey(slot, l.eps))...)
+	l.rule(c, l.sticky, append([]expr.Any{saddr(regB)}, l.translateAddress(slot)...)...)
 	l.rule(c, l.pick, loadConn(reg0), inSet(l.fenced), loadConn(reg0), highFirst(), saddr(reg1), notIn(l.clients), drop())
 	l.rule(c, l.pick, loadConn(reg0), mapTo(l.counts), setNote())
 	l.rule(c, l.pick, loadNote(reg0), verdictOf(l.dispatch))
 	l.rule(c, l.choose, daddr(reg0), l4proto(reg1), dport(reg2), mapTo(l.svc), setConn(), to(expr.VerdictGoto, l.pick))
+	l.rule(c, l.choose, daddr(reg0), mapTo(l.allPorts), setConn(), to(expr.VerdictGoto, l.pick))
+	l.rule(c, l.choose, saddr(reg0), daddr(reg1), mapTo(l.aliases), setConn(), to(expr.VerdictGoto, l.pick))
 	l.rule(c, l.choose, append(append([]expr.Any{daddr(reg0)}, within(cfg.Services, expr.CmpOpEq)...), to(expr.VerdictGoto, l.refuse))...)
 	l.rule(c, l.choose, append(ported(), daddr(reg0), inSet(l.floating), to(expr.VerdictGoto, l.refuse))...)
 	l.rule(c, l.choose,
@@ -50,6 +52,7 @@ func (l *layout) choosing(c *nftables.Conn, cfg Config) {
 
 // leaving is with whose address a packet goes on.
 func (l *layout) leaving(c *nftables.Conn, cfg Config) {
+	l.rule(c, l.post, l.translateSource()...)
 	l.rule(c, l.post, saddr(reg0), daddr(reg1), inSet(l.hairpin), &expr.Masq{})
 	l.rule(c, l.post,
 		&expr.Ct{Key: expr.CtKeySTATUS, Register: reg0}, mask(4, number(1<<5)), differs(number(0)...), // translated to an endpoint

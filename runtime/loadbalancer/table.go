@@ -149,7 +149,7 @@ func (t *Table) Apply(ctx context.Context, change Change) error {
 
 // whole is the change from nothing.
 func whole(cfg Config) Change {
-	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, Here: &cfg.Here, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating}
+	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, Here: &cfg.Here, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases}
 }
 
 // with is what the table is to be after a change, Frontends aside.
@@ -172,6 +172,9 @@ func (t *Table) with(change Change) Config {
 	}
 	if change.Floating != nil {
 		cfg.Floating = *change.Floating
+	}
+	if change.Aliases != nil {
+		cfg.Aliases = *change.Aliases
 	}
 	return cfg
 }
@@ -264,12 +267,12 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 	slots := slotsOf(s, have.slots)
 	for i, old := range have.slots {
 		if i >= len(slots) || slots[i] != old {
-			b.delete(t.layout.eps, slotKey(have.id, i), endpoint(old))
+			b.delete(t.slot(f, have.id, i, old))
 		}
 	}
 	for i, e := range slots {
 		if i >= len(have.slots) || have.slots[i] != e {
-			b.put(t.layout.eps, slotKey(have.id, i), endpoint(e))
+			b.put(t.slot(f, have.id, i, e))
 		}
 	}
 	count := uint32(len(slots)) //nolint:gosec // bounded
@@ -340,7 +343,7 @@ func (t *Table) remove(b *batch, f Frontend) {
 	b.delete(set, key, number(have.id))
 	b.delete(t.layout.counts, number(have.id), number(have.count))
 	for i, e := range have.slots {
-		b.delete(t.layout.eps, slotKey(have.id, i), endpoint(e))
+		b.delete(t.slot(f, have.id, i, e))
 	}
 	t.free = append(t.free, have.id&^uint32(markKind))
 	delete(t.fronts, f)
@@ -358,6 +361,9 @@ func (t *Table) number(kind uint32) uint32 {
 }
 
 func (t *Table) keyOf(f Frontend) (*nftables.Set, []byte) {
+	if f.Protocol == Any {
+		return t.layout.allPorts, addrKey(f.Addr)
+	}
 	if f.Addr.IsValid() {
 		return t.layout.svc, join(addrKey(f.Addr), protoKey(f.Protocol), portKey(f.Port))
 	}

@@ -45,6 +45,9 @@ func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 			return
 		}
 		f := Frontend{Addr: to.Addr(), Protocol: Protocol(protocol[0]), Port: to.Port()}
+		if _, all := out[Frontend{Addr: f.Addr}]; all {
+			f = Frontend{Addr: f.Addr}
+		}
 		if _, there := out[f]; !there && !services.Contains(f.Addr) {
 			f.Addr = netip.Addr{} // a node port
 		}
@@ -72,7 +75,7 @@ func (t *Table) begun(ctx context.Context) (out map[Frontend]Traffic, sum tally,
 		return nil, sum, fmt.Errorf("the table %s was not written yet", Name)
 	}
 	begun := map[*nftables.Set]map[string]uint64{}
-	for _, set := range []*nftables.Set{t.layout.svc, t.layout.nodeport} {
+	for _, set := range []*nftables.Set{t.layout.svc, t.layout.nodeport, t.layout.allPorts} {
 		elements, err := t.conn.GetSetElements(set)
 		if err != nil {
 			return nil, sum, fmt.Errorf("read the set %s: %w", set.Name, err)

@@ -82,9 +82,10 @@ func (p *Namespaces) Path(name string, kind Kind) string {
 
 // A Spec is a set of namespaces to pin.
 type Spec struct {
-	Name     string
-	Hostname string
-	Host     bool // share the machine's network: none is pinned
+	Name       string
+	Hostname   string
+	Domainname string
+	Host       bool // share the machine's network: none is pinned
 	// Users is the machine's user and group that root inside is, and Users+1 the next,
 	// so on for UserCount of them. 0: users are the machine's.
 	Users uint32
@@ -191,6 +192,11 @@ func furnish(s Spec) error {
 	if s.Hostname != "" {
 		if err := unix.Sethostname([]byte(s.Hostname)); err != nil {
 			return fmt.Errorf("set hostname %q: %w", s.Hostname, err)
+		}
+	}
+	if s.Domainname != "" {
+		if err := unix.Setdomainname([]byte(s.Domainname)); err != nil {
+			return fmt.Errorf("set domain name %q: %w", s.Domainname, err)
 		}
 	}
 	if !s.Host {

@@ -42,7 +42,7 @@ func (d *Driver) prepare(s container.Sandbox) error {
 		d.expectStart()
 	}
 	d.setReleased(s.Pod, false)
-	spec := network.Spec{Name: s.Pod, Hostname: s.Hostname, Host: s.HostNetwork, Address: s.Address, MTU: s.MTU, Resolver: s.Resolver}
+	spec := network.Spec{Name: s.Pod, Hostname: s.Hostname, Domainname: s.Domainname, Host: s.HostNetwork, Address: s.Address, MTU: s.MTU, Resolver: s.Resolver}
 	if s.Users {
 		var err error
 		if spec.Users, err = d.makeUsers(s.Pod); err != nil {

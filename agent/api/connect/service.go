@@ -39,7 +39,9 @@ func (c *ClusterHandler) serviceProgress(svc *corev1.Service) (Progress, error) 
 			return Progress{}, err
 		}
 		for i := range s.Endpoints {
-			if on := s.Endpoints[i].Conditions.Ready; on == nil || *on {
+			on, going := s.Endpoints[i].Conditions.Ready, s.Endpoints[i].Conditions.Terminating
+			// A Service with all ports also forwards to Pods that are not ready.
+			if on == nil || *on || networking.AllPorts(svc) && (going == nil || !*going) {
 				ready++
 			}
 		}

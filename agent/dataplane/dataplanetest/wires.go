@@ -65,6 +65,9 @@ func (t *Table) Apply(ctx context.Context, change loadbalancer.Change) error {
 	if change.Floating != nil {
 		t.cfg.Floating = *change.Floating
 	}
+	if change.Aliases != nil {
+		t.cfg.Aliases = *change.Aliases
+	}
 	return ctx.Err()
 }
 
@@ -251,8 +254,23 @@ func (f *Fabric) MTU() int {
 
 // A Names is names in memory, that nobody can ask for.
 type Names struct {
-	mu  sync.Mutex
-	all map[string]dns.Entry
+	mu      sync.Mutex
+	all     map[string]dns.Entry
+	clients map[netip.Addr]dns.Client
+}
+
+// SetClients records the clients.
+func (n *Names) SetClients(all map[netip.Addr]dns.Client) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.clients = all
+}
+
+// Clients returns the recorded clients.
+func (n *Names) Clients() map[netip.Addr]dns.Client {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.clients
 }
 
 // Set takes in the whole.

@@ -33,6 +33,9 @@ func Resolv(pod *corev1.Pod, at Place) string { return resolvOf(pod, at.Resolv, 
 // resolvOf is [Resolv] where machine reads this machine's own, and names tells whether it
 // answers for the cluster's.
 func resolvOf(pod *corev1.Pod, machine func(own bool) string, names bool) string {
+	if names && onComposeNetwork(pod) {
+		return composeResolver(pod, machine).String()
+	}
 	var r resolver
 	policy := pod.Spec.DNSPolicy
 	switch {

@@ -70,7 +70,7 @@ func SandboxOf(pod *corev1.Pod, at Place) container.Sandbox {
 		Pod: string(pod.UID), Namespace: pod.Namespace, Name: pod.Name,
 		Hostname: host, Names: namesOf(pod), HostNetwork: pod.Spec.HostNetwork, Hosts: hostsOf(pod), Users: podspec.OwnUsers(&pod.Spec), Resolv: Resolv(pod, at),
 		SharePIDs: isTrue(pod.Spec.ShareProcessNamespace), HostPIDs: pod.Spec.HostPID, HostIPC: pod.Spec.HostIPC,
-		CPUShares: podspec.Requests(&pod.Spec).CPU,
+		CPUShares: podspec.Requests(&pod.Spec).CPU, Domainname: pod.Annotations[podspec.AnnotationDomainname],
 	}
 	if addr, err := netip.ParseAddr(at.PodIP); err == nil && !pod.Spec.HostNetwork {
 		s.Address, s.MTU = addr, at.MTU
@@ -82,13 +82,16 @@ func SandboxOf(pod *corev1.Pod, at Place) container.Sandbox {
 // hostOf is the name that a Pod's programs find their host to have: that of the machine
 // where they are on its network.
 func (p Place) hostOf(pod *corev1.Pod) string {
-	if pod.Spec.HostNetwork && p.Hostname != "" {
+	if pod.Spec.HostNetwork && p.Hostname != "" && pod.Annotations[podspec.AnnotationHostname] == "" {
 		return p.Hostname
 	}
 	return hostnameOf(pod)
 }
 
 func hostnameOf(pod *corev1.Pod) string {
+	if name := pod.Annotations[podspec.AnnotationHostname]; name != "" {
+		return name
+	}
 	if whole := podspec.FQDN(pod); whole != "" && isTrue(pod.Spec.SetHostnameAsFQDN) {
 		return whole // which was seen to fit when the Pod was accepted
 	}
@@ -97,6 +100,9 @@ func hostnameOf(pod *corev1.Pod) string {
 
 // namesOf are the names in /etc/hosts of a Pod with a subdomain, as Kubernetes has them.
 func namesOf(pod *corev1.Pod) string {
+	if names := composeHostNames(pod); names != "" {
+		return names
+	}
 	if whole := podspec.FQDN(pod); whole != "" && !pod.Spec.HostNetwork {
 		return whole + " " + shortNameOf(pod)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
@@ -20,6 +21,9 @@ import (
 const FormatLoadBalancer = kind.FormatReleased + 4
 
 func newInService(s *corev1.Service) (format uint32, because string) {
+	if AllPorts(s) {
+		return podspec.FormatComposeNetworks, "the annotation " + AnnotationAllPorts
+	}
 	if AwaitsPorts(s) {
 		return FormatPortTurn, "waiting for a port of another Service"
 	}

@@ -124,7 +124,10 @@ func validateService(p *schema.Problems, s *corev1.Service) {
 	p.Each("metadata.name", s.Name, validation.IsDNS1035Label(s.Name))
 	p.Labels(spec.Selector, "spec.selector")
 	validateServiceType(p, spec)
-	validateServicePorts(p, spec)
+	if !AllPorts(s) {
+		validateServicePorts(p, spec)
+	}
+	validateAllPorts(p, s)
 	p.OneOf("spec.sessionAffinity", string(spec.SessionAffinity), "None", "ClientIP")
 	if spec.SessionAffinity != corev1.ServiceAffinityClientIP && spec.SessionAffinityConfig != nil {
 		p.Hint("spec.sessionAffinityConfig", "remove it, or write sessionAffinity: ClientIP", "no client stays with a Pod")
@@ -280,7 +283,8 @@ func Published(s *corev1.Service) ([]Publication, error) {
 func KeepService(next, old *corev1.Service) {
 	next.Status = old.Status
 	same := next.Spec.Type != corev1.ServiceTypeExternalName && old.Spec.Type != corev1.ServiceTypeExternalName
-	if same && next.Spec.ClusterIP == "" {
+	KeepAllPorts(next, old)
+	if same && next.Spec.ClusterIP == "" && !gainsAddress(next, old) {
 		next.Spec.ClusterIP, next.Spec.ClusterIPs = old.Spec.ClusterIP, old.Spec.ClusterIPs
 	}
 	if Balanced(next) && Balanced(old) && next.Spec.LoadBalancerIP == "" {
@@ -332,7 +336,7 @@ func DropService(next, old *corev1.Service) {
 }
 
 func immutableService(next, old *corev1.Service, p *schema.Problems) {
-	if old.Spec.ClusterIP != "" && next.Spec.ClusterIP != old.Spec.ClusterIP && next.Spec.Type != corev1.ServiceTypeExternalName {
+	if old.Spec.ClusterIP != "" && next.Spec.ClusterIP != old.Spec.ClusterIP && next.Spec.Type != corev1.ServiceTypeExternalName && !gainsAddress(next, old) {
 		p.Hint("spec.clusterIP", "delete the Service and apply it again", "%s cannot be changed", old.Spec.ClusterIP)
 	}
 	immutableLoadBalancer(next, old, p)
@@ -356,6 +360,9 @@ var serviceColumns = []kind.ColumnOf[corev1.Service]{
 
 // servicePortText lists ports as kubectl does: 80:30080/TCP.
 func servicePortText(s *corev1.Service) string {
+	if AllPorts(s) {
+		return "all"
+	}
 	var out []string
 	for _, p := range s.Spec.Ports {
 		text := strconv.Itoa(int(p.Port))

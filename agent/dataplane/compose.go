@@ -1,0 +1,238 @@
+package dataplane
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/runtime/dns"
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+)
+
+// labelService names the Compose service of a Pod, and is the selector of its Service.
+const labelService = "app"
+
+// dockerResolver is redirected to Resolver inside the Pods of a Compose project.
+var dockerResolver = netip.MustParseAddr("127.0.0.11")
+
+// An attachment describes a local Pod on Compose networks. It is empty for other Pods.
+type attachment struct {
+	networks  []string
+	links     map[string]string
+	upstreams []string
+}
+
+func attachmentOf(pod *corev1.Pod) attachment {
+	a := attachment{networks: podspec.SplitList(pod.Annotations[podspec.AnnotationNetworks])}
+	if len(a.networks) == 0 {
+		return a
+	}
+	a.links = podspec.Links(pod.Annotations)
+	if pod.Spec.DNSConfig != nil {
+		for _, text := range pod.Spec.DNSConfig.Nameservers {
+			if addr, err := netip.ParseAddr(text); err == nil && addr != Resolver && addr != dockerResolver {
+				a.upstreams = append(a.upstreams, netip.AddrPortFrom(addr, 53).String())
+			}
+		}
+	}
+	return a
+}
+
+func (a attachment) equal(b attachment) bool {
+	return slices.Equal(a.networks, b.networks) && maps.Equal(a.links, b.links) && slices.Equal(a.upstreams, b.upstreams)
+}
+
+// dnsClients returns the local Pods that are on Compose networks. The caller holds mu.
+func (t *DataPlane) dnsClients() map[netip.Addr]dns.Client {
+	out := map[netip.Addr]dns.Client{}
+	for uid, l := range t.here {
+		if len(l.networks) == 0 {
+			continue
+		}
+		out[l.Addr] = dns.Client{
+			ID: uid, Namespace: l.namespace, Service: l.labels[labelService], Networks: l.networks, Links: l.links, Upstreams: l.upstreams,
+			Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				return t.cfg.DialFrom(ctx, uid, network, addr)
+			},
+		}
+	}
+	return out
+}
+
+// isCompose reports whether a Service accepts connections before its Pods are healthy, as the
+// name and the published ports of a Docker container do.
+func isCompose(s *service) bool {
+	return networking.AllPorts(s.Service) || networking.ComposePorts(s.Service)
+}
+
+// members returns the endpoints of a Service on nodes that are not lost, ready or not, in the
+// order of their Pods' names.
+func (t *DataPlane) members(s *service) (running, terminating []candidate) {
+	for _, slice := range s.slices {
+		for i := range slice.Endpoints {
+			e := &slice.Endpoints[i]
+			addr, ok := addrOf(e)
+			switch {
+			case !ok || e.TargetRef == nil || t.model.nodes[nodeName(e)].lost:
+			case isTrue(e.Conditions.Terminating):
+				terminating = append(terminating, candidate{e, slice, addr})
+			default:
+				running = append(running, candidate{e, slice, addr})
+			}
+		}
+	}
+	slices.SortFunc(running, func(a, b candidate) int { return strings.Compare(a.TargetRef.Name, b.TargetRef.Name) })
+	return running, terminating
+}
+
+// targets returns the endpoints that get new connections, and those to use if there are none. A
+// Compose service prefers healthy Pods, and falls back to unhealthy ones as a last resort.
+func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
+	ready, fallback = t.candidates(s), t.leaving(s)
+	if !isCompose(s) {
+		return ready, fallback
+	}
+	// With publishNotReadyAddresses, which an older CLI sets, terminating endpoints are ready.
+	ready = slices.DeleteFunc(ready, func(c candidate) bool { return isTrue(c.Conditions.Terminating) })
+	if len(fallback) == 0 {
+		fallback, _ = t.members(s)
+	}
+	return ready, fallback
+}
+
+// allPortsFrontend returns the frontend that forwards the whole cluster IP of a Service.
+func allPortsFrontend(s *service, ready, fallback []candidate) loadbalancer.Service {
+	if len(ready) == 0 {
+		ready = fallback
+	}
+	out := loadbalancer.Service{Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
+	for _, c := range ready {
+		out.Endpoints = append(out.Endpoints, netip.AddrPortFrom(c.addr, 0))
+	}
+	slices.SortFunc(out.Endpoints, netip.AddrPort.Compare)
+	return out
+}
+
+func candidateAddrs(list []candidate) []netip.Addr {
+	var out []netip.Addr
+	for _, c := range list {
+		out = append(out, c.addr)
+	}
+	return out
+}
+
+// addComposeNames adds the names of a Service with all ports to its DNS entry.
+func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
+	running, _ := t.members(s)
+	for _, c := range running { // the server finds the namespace of a Pod by these
+		e.Hosts = append(e.Hosts, dns.Host{Addr: c.addr, Name: hostName(c.Endpoint)})
+	}
+	if len(s.networks) == 0 {
+		return
+	}
+	scope := &dns.Scope{Namespace: s.Namespace, Service: s.Spec.Selector[labelService], Members: candidateAddrs(running)}
+	prefix := s.Annotations[networking.AnnotationReplicaPrefix]
+	for _, network := range slices.Sorted(maps.Keys(s.networks)) {
+		m := s.networks[network]
+		stable := func(name string) dns.Record {
+			return dns.Record{Network: network, Name: name, Addrs: e.Addrs, Fixed: m.Addr, Service: true}
+		}
+		for _, name := range m.Names {
+			scope.Records = append(scope.Records, stable(name))
+		}
+		scope.Records = append(scope.Records, dns.Record{Network: network, Name: "tasks." + m.Names[0], Addrs: scope.Members})
+		for i, c := range running {
+			pod := []netip.Addr{c.addr}
+			scope.Records = append(scope.Records, dns.Record{Network: network, Name: c.TargetRef.Name, Addrs: pod}) // its default host name
+			if prefix != "" && len(running) > 1 {
+				scope.Records = append(scope.Records, dns.Record{Network: network, Name: prefix + "-" + strconv.Itoa(i+1), Addrs: pod, Pointer: true})
+			}
+		}
+		if len(running) <= 1 {
+			first := stable(m.Names[0])
+			if prefix != "" {
+				first.Name = prefix + "-1"
+			}
+			first.Pointer = true
+			scope.Records = append(scope.Records, first)
+		}
+	}
+	e.Scope = scope
+}
+
+// aliases computes the address by which each local Pod knows each service on its Compose networks.
+// Connections from a service with one replica come from that address too, so that an allowlist of
+// names works. Replicas keep their own addresses, by which they tell each other apart. The caller
+// holds mu.
+func (t *DataPlane) aliases() []loadbalancer.Alias {
+	var pods []local
+	for _, l := range t.here {
+		if len(l.networks) > 0 {
+			pods = append(pods, l)
+		}
+	}
+	if len(pods) == 0 {
+		return nil
+	}
+	var out []loadbalancer.Alias
+	for _, s := range t.model.services {
+		if len(s.networks) == 0 {
+			continue
+		}
+		vip, err := netip.ParseAddr(s.Spec.ClusterIP)
+		if err != nil {
+			continue
+		}
+		var sources []netip.Addr
+		if running, terminating := t.members(s); len(running) <= 1 {
+			sources = candidateAddrs(append(running, terminating...))
+		}
+		for _, l := range pods {
+			from := sources // apply to the first shared network, whose address DNS returns
+			for _, network := range l.networks {
+				m, shared := s.networks[network]
+				if !shared {
+					continue
+				}
+				alias := loadbalancer.Alias{Pod: l.Addr, Service: vip, Addr: vip, Sources: from}
+				if m.Addr.IsValid() && l.namespace == s.Namespace {
+					alias.Addr = m.Addr
+				}
+				out, from = append(out, alias), nil
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b loadbalancer.Alias) int {
+		return cmp.Or(a.Pod.Compare(b.Pod), a.Service.Compare(b.Service), a.Addr.Compare(b.Addr))
+	})
+	return out
+}
+
+// affectsAliases reports whether a change of these Services may change the result of aliases. It
+// must be called before their frontends are updated.
+func (t *DataPlane) affectsAliases(services []state.Key) bool {
+	return slices.ContainsFunc(services, func(key state.Key) bool {
+		fronts := t.model.forgotten[key]
+		if s := t.model.services[key]; s != nil {
+			if fronts = s.fronts; networking.AllPorts(s.Service) {
+				return true
+			}
+		}
+		for f := range fronts {
+			if f.Protocol == loadbalancer.Any {
+				return true
+			}
+		}
+		return false
+	})
+}

@@ -1,0 +1,63 @@
+package dataplane
+
+import (
+	"net/netip"
+	"testing"
+	"testing/synctest"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+)
+
+func composeService() *corev1.Service {
+	s := web()
+	s.Spec.Type, s.Spec.Ports = corev1.ServiceTypeClusterIP, nil
+	s.Annotations = map[string]string{networking.AnnotationAllPorts: "true", networking.AnnotationNetworkNames: "front/web"}
+	return s
+}
+
+func TestAllPortsServicePrefersHealthyPods(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		behind := w.behind(loadbalancer.Frontend{Addr: vip.Addr})
+		starting := end{addr: "10.64.0.2", node: "n1", unready: true}
+		w.put(composeService())
+		w.eventually("without Pods", "[]", behind)
+		w.put(slice(starting))
+		w.eventually("only an unhealthy Pod", "[10.64.0.2:0]", behind)
+		w.put(slice(end{addr: "10.64.0.1", node: "n1"}, starting))
+		w.eventually("a healthy Pod", "[10.64.0.1:0]", behind)
+		w.put(slice(end{addr: "10.64.0.1", node: "n1", going: true}, starting))
+		w.eventually("the healthy Pod has stopped", "[10.64.0.2:0]", behind)
+	})
+}
+
+func TestAliasesFollowPodsAndServices(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		aliases := func() any { return w.table.Config().Aliases }
+		s := composeService()
+		w.put(s, slice(end{addr: "10.64.1.1", node: "n2"}))
+		for addr, network := range map[string]string{"10.64.0.5": "front", "10.64.0.6": "back"} {
+			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Annotations: map[string]string{podspec.AnnotationNetworks: network}}}
+			pod.UID = types.UID(addr)
+			if err := w.traffic.Admit(t.Context(), pod, netip.MustParseAddr(addr)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.eventually("DNS clients", 2, func() any { return len(w.names.Clients()) })
+		w.eventually("one replica", "[{10.64.0.5 10.96.0.7 10.96.0.7 [10.64.1.1]}]", aliases)
+		s.Annotations[networking.AnnotationNetworkAddresses] = "front/172.20.0.5"
+		w.put(s, slice(end{addr: "10.64.1.1", node: "n2"}, end{addr: "10.64.1.2", node: "n2"}))
+		w.eventually("two replicas and a fixed address", "[{10.64.0.5 10.96.0.7 172.20.0.5 []}]", aliases)
+		w.remove(s)
+		w.eventually("after the Service is deleted", "[]", aliases)
+	})
+}

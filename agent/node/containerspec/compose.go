@@ -1,0 +1,51 @@
+package containerspec
+
+import (
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/podspec"
+)
+
+// onComposeNetwork reports whether a Pod resolves names as a Docker container does.
+func onComposeNetwork(pod *corev1.Pod) bool {
+	return pod.Annotations[podspec.AnnotationNetworks] != "" && !pod.Spec.HostNetwork
+}
+
+// composeResolver returns the resolv.conf of such a Pod. The node's DNS server identifies the Pod
+// by its address, so it needs no cluster search domains, and forwards to the Pod's nameservers.
+// Search domains of the Pod replace those of the node.
+func composeResolver(pod *corev1.Pod, machine func(own bool) string) resolver {
+	r := resolver{servers: []string{clusterResolver}, options: []string{"ndots:0"}}
+	if machine != nil {
+		r.domains = parseResolv(machine(false)).domains
+	}
+	if c := pod.Spec.DNSConfig; c != nil {
+		if len(c.Searches) > 0 {
+			r.domains = slices.DeleteFunc(slices.Clone(c.Searches), func(domain string) bool { return domain == "." })
+		}
+		for _, o := range c.Options {
+			r.option(o)
+		}
+	}
+	return r
+}
+
+// composeHostNames returns the Pod's names in /etc/hosts as Docker writes them: the full name, and
+// then its first label. It returns "" if the Pod has neither of the annotations.
+func composeHostNames(pod *corev1.Pod) string {
+	domain := pod.Annotations[podspec.AnnotationDomainname]
+	if domain == "" && pod.Annotations[podspec.AnnotationHostname] == "" {
+		return ""
+	}
+	full := hostnameOf(pod)
+	if domain != "" {
+		full += "." + domain
+	}
+	if first, _, dotted := strings.Cut(full, "."); dotted {
+		return full + " " + first
+	}
+	return full
+}

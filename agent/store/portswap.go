@@ -1,0 +1,40 @@
+package store
+
+import (
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
+)
+
+// releasePorts records the published ports that the Compose services of a transaction give up, so
+// that its other Services can take them regardless of their order.
+func (a *serviceIPs) releasePorts(manifests []manifest.Manifest) error {
+	a.released = map[string]string{}
+	for i := range manifests {
+		next, ok := manifests[i].Object.(*corev1.Service)
+		if !ok || !networking.ComposePorts(next) {
+			continue
+		}
+		row, ok := a.store().Get(manifests[i].Key())
+		if !ok {
+			continue
+		}
+		old, err := object.Decode[corev1.Service](row)
+		if err != nil {
+			return err
+		}
+		if !networking.OnNodes(old, false) {
+			continue
+		}
+		for _, p := range old.Spec.Ports {
+			if !slices.ContainsFunc(next.Spec.Ports, func(n corev1.ServicePort) bool { return n.Port == p.Port && n.Protocol == p.Protocol }) {
+				a.released[portKey(p.Port, p.Protocol)] = ownerOf(row.Key)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,292 @@
+package dns
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/miekg/dns"
+)
+
+// A Client is a Pod that resolves names as a Docker container does: without cluster search
+// domains, and limited to the networks that it is attached to.
+type Client struct {
+	ID        string // distinguishes Pods that reuse an address
+	Namespace string
+	Service   string // the Scope.Service that it belongs to, if any
+	Networks  []string
+	Links     map[string]string // lower-case aliases for a name or an address
+	// Upstreams replace the server's, as host:port. Dial reaches them from the Pod's network, so
+	// that its loopback and its egress policies apply.
+	Upstreams []string
+	Dial      func(ctx context.Context, network, addr string) (net.Conn, error)
+}
+
+// A Scope holds the names of an Entry on Compose networks. Only Clients resolve them.
+type Scope struct {
+	Namespace, Service string
+	Members            []netip.Addr // its Pods
+	Records            []Record
+}
+
+// A Record is a name on one network.
+type Record struct {
+	Network, Name string
+	Addrs         []netip.Addr
+	Fixed         netip.Addr // if set, replaces Addrs for clients of the same namespace
+	// Service marks a name of the service as a whole. Its own Pods get their real addresses instead
+	// of Addrs, because programs bind to the address of their name.
+	Service bool
+	// Pointer makes NAME.NETWORK the answer to reverse lookups of Addrs.
+	Pointer bool
+}
+
+type scopedRecord struct {
+	Record
+	scope *Scope
+}
+
+func (r scopedRecord) addrsFor(c *Client) []netip.Addr {
+	if r.Fixed.IsValid() && r.scope.Namespace == c.Namespace {
+		return []netip.Addr{r.Fixed}
+	}
+	return r.Addrs
+}
+
+// scopes indexes Records by network and canonical name. The zone's mutex guards it.
+type scopes map[string]map[string][]scopedRecord
+
+func (s scopes) put(scope *Scope) {
+	if scope == nil {
+		return
+	}
+	for _, r := range scope.Records {
+		if s[r.Network] == nil {
+			s[r.Network] = map[string][]scopedRecord{}
+		}
+		name := dns.CanonicalName(r.Name)
+		s[r.Network][name] = append(s[r.Network][name], scopedRecord{r, scope})
+	}
+}
+
+func (s scopes) remove(scope *Scope) {
+	if scope == nil {
+		return
+	}
+	for _, r := range scope.Records {
+		names, name := s[r.Network], dns.CanonicalName(r.Name)
+		if rest := slices.DeleteFunc(names[name], func(have scopedRecord) bool { return have.scope == scope }); len(rest) > 0 {
+			names[name] = rest
+			continue
+		}
+		if delete(names, name); len(names) == 0 {
+			delete(s, r.Network)
+		}
+	}
+}
+
+// visible returns the records of NAME or NAME.NETWORK on the first of the client's networks that
+// has any. The client's own namespace takes precedence. Other namespaces contribute single labels
+// only: they must not be able to capture a public name.
+func (s scopes) visible(c *Client, name string) []scopedRecord {
+	var foreign []scopedRecord
+	for _, network := range c.Networks {
+		records := s[network][name]
+		if short, ok := strings.CutSuffix(name, "."+dns.CanonicalName(network)); ok && len(records) == 0 {
+			records = s[network][short+"."]
+		}
+		var own, others []scopedRecord
+		for _, r := range records {
+			switch {
+			case r.scope.Namespace == c.Namespace:
+				own = append(own, r)
+			case !strings.Contains(r.Name, "."):
+				others = append(others, r)
+			}
+		}
+		if len(own) > 0 {
+			return own
+		}
+		if foreign == nil {
+			foreign = others
+		}
+	}
+	return foreign
+}
+
+// resolveScoped returns the addresses of a name on the client's networks.
+func (z *zone) resolveScoped(c *Client, asker netip.Addr, name string) (addrs []netip.Addr, found bool) {
+	z.mu.RLock()
+	defer z.mu.RUnlock()
+	records := z.scopes.visible(c, name)
+	// NAME.PROJECT selects one of the other projects on a shared network.
+	if label, namespace, _ := strings.Cut(strings.TrimSuffix(name, "."), "."); len(records) == 0 && namespace != c.Namespace {
+		for _, network := range c.Networks {
+			for _, r := range z.scopes[network][label+"."] {
+				if r.scope.Namespace == namespace {
+					records = append(records, r)
+				}
+			}
+		}
+	}
+	self := false
+	for _, r := range records {
+		if r.Service && r.scope.Namespace == c.Namespace && r.scope.Service == c.Service {
+			self, addrs = true, append(addrs, r.scope.Members...)
+		} else {
+			addrs = append(addrs, r.addrsFor(c)...)
+		}
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	addrs = slices.Compact(addrs)
+	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
+	if self { // first, and even before the Pod is an endpoint
+		addrs = slices.Insert(slices.DeleteFunc(addrs, func(a netip.Addr) bool { return a == asker }), 0, asker)
+	}
+	return addrs, len(records) > 0
+}
+
+// pointerScoped returns the name of an address on the client's networks, or "".
+func (z *zone) pointerScoped(c *Client, addr netip.Addr) string {
+	z.mu.RLock()
+	defer z.mu.RUnlock()
+	for _, network := range c.Networks {
+		for name, records := range z.scopes[network] {
+			for _, r := range records {
+				if r.Pointer && slices.Contains(r.addrsFor(c), addr) {
+					return name + dns.CanonicalName(network)
+				}
+			}
+		}
+	}
+	return ""
+}
+
+// clusterName expands a name as the search domains of a Kubernetes Pod would. It returns "" if
+// there is no such Service. A single label does not find a service on another Compose network.
+func (z *zone) clusterName(namespace, name string) string {
+	z.mu.RLock()
+	defer z.mu.RUnlock()
+	for _, suffix := range []string{namespace + ".svc.", "svc.", ""} {
+		full := name + suffix + z.domain
+		if r, ok := z.find(full); ok && (!r.scoped || suffix != namespace+".svc.") {
+			return full
+		}
+	}
+	return ""
+}
+
+// A client is a Client with the forwarder for its names outside the cluster.
+type client struct {
+	Client
+	forwarder *forwarder
+}
+
+type clients struct {
+	mu     sync.RWMutex
+	byAddr map[netip.Addr]*client
+}
+
+func (c *clients) get(addr netip.Addr) *client {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.byAddr[addr]
+}
+
+// SetClients replaces the Clients, which are keyed by address.
+func (s *Server) SetClients(all map[netip.Addr]Client) {
+	s.clients.mu.Lock()
+	defer s.clients.mu.Unlock()
+	next := make(map[netip.Addr]*client, len(all))
+	for addr, c := range all {
+		next[addr] = &client{Client: c, forwarder: s.ahead}
+		switch old := s.clients.byAddr[addr]; {
+		case len(c.Upstreams) == 0:
+		case old != nil && old.ID == c.ID && slices.Equal(old.Upstreams, c.Upstreams):
+			next[addr].forwarder = old.forwarder
+		default:
+			next[addr].forwarder = newForwarder(Config{Addr: s.cfg.Addr, Dial: c.Dial, Upstreams: func() []string { return c.Upstreams }})
+		}
+	}
+	s.clients.byAddr = next
+}
+
+// answerScoped answers from the client's links and networks, and reports whether it did.
+func (s *Server) answerScoped(c *client, asker netip.Addr, out *dns.Msg, q dns.Question) bool {
+	name := dns.CanonicalName(q.Name)
+	if addr, ok := reversed(name); ok && q.Qtype == dns.TypePTR {
+		target := s.zone.pointerScoped(&c.Client, addr)
+		if target != "" {
+			out.Authoritative, out.Answer = true, []dns.RR{&dns.PTR{Hdr: head(q.Name, dns.TypePTR, s.cfg.TTL), Ptr: target}}
+		}
+		return target != ""
+	}
+	// A mail server named mail.example.com must still see the MX and TXT records of that name.
+	if q.Qtype != dns.TypeA && q.Qtype != dns.TypeAAAA && dns.CountLabel(name) > 1 {
+		return false
+	}
+	addrs, found := s.resolveLink(c, asker, name)
+	if !found {
+		return false
+	}
+	out.Authoritative = true
+	for _, addr := range addrs {
+		if q.Qtype == dns.TypeA && addr.Is4() {
+			out.Answer = append(out.Answer, &dns.A{Hdr: head(q.Name, dns.TypeA, s.cfg.TTL), A: addr.AsSlice()})
+		}
+	}
+	if len(out.Answer) == 0 {
+		out.Ns = []dns.RR{s.zone.nothing(s.cfg.TTL)}
+	}
+	return true
+}
+
+// resolveLink resolves a name on the client's networks, after following its link if it has one.
+func (s *Server) resolveLink(c *client, asker netip.Addr, name string) ([]netip.Addr, bool) {
+	if target, ok := c.Links[strings.TrimSuffix(name, ".")]; ok {
+		if addr, err := netip.ParseAddr(target); err == nil {
+			return []netip.Addr{addr}, true
+		}
+		if target == HostName {
+			return []netip.Addr{s.cfg.Host}, true
+		}
+		name = target + "."
+	}
+	return s.zone.resolveScoped(&c.Client, asker, name)
+}
+
+// answerUnscoped answers a client's question for a name that is on none of its networks. A
+// Service never shadows a public name: NAME.NAMESPACE is used only if the upstreams do not have it.
+func (s *Server) answerUnscoped(c *client, asker netip.Addr, out, req *dns.Msg) {
+	q := req.Question[0]
+	name := dns.CanonicalName(q.Name)
+	full, single := s.zone.clusterName(c.Namespace, name), dns.CountLabel(name) == 1
+	switch {
+	case full != "" && (single || strings.HasSuffix(name, ".svc.")):
+	case single && len(c.Upstreams) == 0 && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
+		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.nothing(s.cfg.TTL)}
+		return
+	default:
+		if s.other(c.forwarder, asker, out, req); full == "" || out.Rcode == dns.RcodeSuccess {
+			return
+		}
+		out.Ns = nil
+	}
+	s.ownAs(full, asker, out, q)
+}
+
+// ownAs answers a question with the records of the cluster name full.
+func (s *Server) ownAs(full string, asker netip.Addr, out *dns.Msg, q dns.Question) {
+	asked := q.Name
+	q.Name = full
+	s.own(asker, out, q)
+	for _, rr := range out.Answer {
+		if rr.Header().Name == full {
+			rr.Header().Name = asked
+		}
+	}
+}

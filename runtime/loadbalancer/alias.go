@@ -1,0 +1,55 @@
+package loadbalancer
+
+import (
+	"net/netip"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+)
+
+// An Alias is the address by which a local Pod knows a frontend of protocol Any.
+type Alias struct {
+	Pod     netip.Addr
+	Service netip.Addr // the frontend's address
+	// Addr is Service, or another address that leads there for this Pod only.
+	Addr netip.Addr
+	// Sources are endpoints whose connections to the Pod appear to come from Addr. Policies still
+	// see their real addresses, because the source is translated after the filter chains.
+	Sources []netip.Addr
+}
+
+// aliasSets computes the elements for aliases. The frontends must be up to date. If aliases
+// conflict, the last one wins.
+func (t *Table) aliasSets(want map[*nftables.Set]map[string][]byte, aliases []Alias) {
+	for _, a := range aliases {
+		front := t.fronts[Frontend{Addr: a.Service}]
+		if front == nil {
+			continue
+		}
+		if a.Addr != a.Service {
+			want[t.layout.aliases][string(join(addrKey(a.Pod), addrKey(a.Addr)))] = number(front.id)
+		}
+		for _, source := range a.Sources {
+			want[t.layout.sources][string(join(addrKey(source), addrKey(a.Pod)))] = addrKey(a.Addr)
+		}
+	}
+}
+
+// translateAddress sends a connection to the address in a slot, and leaves its port unchanged.
+func (l *layout) translateAddress(slot expr.Any) []expr.Any {
+	return []expr.Any{loadConn(reg0), slot, mapTo(l.hosts), &expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: reg0}}
+}
+
+// translateSource applies Alias.Sources.
+func (l *layout) translateSource() []expr.Any {
+	return []expr.Any{saddr(reg0), daddr(reg1), mapTo(l.sources), &expr.NAT{Type: expr.NATTypeSourceNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: reg0}}
+}
+
+// slot returns the map, key and value of one endpoint of a frontend.
+func (t *Table) slot(f Frontend, id uint32, i int, e netip.AddrPort) (set *nftables.Set, key, val []byte) {
+	if f.Protocol == Any {
+		return t.layout.hosts, slotKey(id, i), addrKey(e.Addr())
+	}
+	return t.layout.eps, slotKey(id, i), endpoint(e)
+}
