@@ -29,7 +29,7 @@ type converter struct {
 	claims     map[string]string // that are among the objects already, with what they are of
 	mounted    map[string]string // paths of files by the objects that keep them, as KIND/NAME
 	objects    map[string]bool   // others, as KIND/NAME
-	taken      map[string]string // published ports, with their lines
+	bindings   []binding         // published ports
 }
 
 func (c *converter) refuse(at, hint, format string, args ...any) {
@@ -85,7 +85,7 @@ func (c *converter) labels(app string) object {
 func (c *converter) data() object { return object{PartOf: c.namespace, Component: Data} }
 
 func (c *converter) convert() {
-	c.claims, c.mounted, c.objects, c.taken = map[string]string{}, map[string]string{}, map[string]bool{}, map[string]string{}
+	c.claims, c.mounted, c.objects = map[string]string{}, map[string]string{}, map[string]bool{}
 	if c.namespace == "" {
 		c.refuse("", "name it with -p", "the project has no name")
 		return
@@ -190,11 +190,6 @@ func (c *converter) workload(group []types.ServiceConfig) {
 		c.checkRestart(s)
 		p.add(s)
 	}
-	if c.separate() {
-		for _, name := range networksOf(first) {
-			p.labels[networkLabel(name)] = "true"
-		}
-	}
 	spec := p.spec()
 	if p.nodePaths {
 		c.out.onNode = append(c.out.onNode, spec)
@@ -202,6 +197,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	template := object{"metadata": p.meta(), "spec": spec}
 	if c.runsOnce(first) {
 		c.job(first, app, template)
+		c.expose(p)
 		return
 	}
 	spec = object{"selector": object{"matchLabels": object{"app": app}}, "template": template}
@@ -215,36 +211,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	}
 	c.put(at, "apps/v1", kind, app, c.labels(app), object{"spec": spec})
 	c.starts(first)
-	if first.NetworkMode != "host" && first.NetworkMode != "none" {
-		c.service(first, p)
-		c.publish(first, p)
-	}
-}
-
-// publish opens the published ports of a Pod on every node, wherever it runs.
-func (c *converter) publish(s types.ServiceConfig, p *pod) {
-	if len(p.published) == 0 {
-		return
-	}
-	name := p.app + "-published"
-	for c.isService(name) {
-		name += "-ports"
-	}
-	service := c.put(c.sources.at("services", s.Name, "ports"), "v1", "Service", name, c.labels(p.app), object{"spec": object{
-		"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "selector": object{"app": p.app}, "ports": p.published,
-	}})
-	if meta, is := service["metadata"].(object); is {
-		meta["annotations"] = object{portsAnnotation: "true"}
-	}
-}
-
-// portsAnnotation has the cluster refuse a published port that is taken, as Docker does, and say what can
-// be written in the file.
-const portsAnnotation = "compose.skein.dev/ports"
-
-// isService tells whether a service of the project has a name for its objects.
-func (c *converter) isService(name string) bool {
-	return slices.ContainsFunc(c.project.ServiceNames(), func(s string) bool { return objectName(s) == name })
+	c.expose(p)
 }
 
 // job runs a service once for each version of it: a changed one has another name.
@@ -284,47 +251,6 @@ const (
 	Once      = "once"
 	Data      = "data"
 )
-
-// service makes the name by which others find a service. It leads to the Pods themselves, as in
-// Compose each port of a service can be reached, whether a line names it or not.
-//
-// A single Pod is found before it is ready, too, as Docker's are: the nodes of a database look for
-// each other first, and a proxy ends if it does not know whom it is for.
-func (c *converter) service(s types.ServiceConfig, p *pod) {
-	app := p.app
-	spec := object{"clusterIP": "None", "selector": object{"app": app}}
-	put(spec, "publishNotReadyAddresses", s.GetScale() <= 1 && p.isProbed())
-	made := c.put(c.sources.at("services", s.Name), "v1", "Service", app, c.labels(app), object{"spec": spec})
-	var further []string
-	for _, name := range c.names(s) {
-		if name != app {
-			further = append(further, name)
-		}
-	}
-	if meta, ok := made["metadata"].(object); ok && len(further) > 0 {
-		meta["annotations"] = object{"skein.dev/names": strings.Join(further, ",")}
-	}
-}
-
-// names are all that Docker answers with a service, and those by which others link to it.
-func (c *converter) names(s types.ServiceConfig) []string {
-	all := []string{s.Name, s.ContainerName, s.Hostname}
-	for _, name := range networksOf(s) {
-		if network := s.Networks[name]; network != nil {
-			all = append(all, network.Aliases...)
-		}
-	}
-	for _, other := range c.project.Services {
-		for _, link := range other.Links {
-			if of, name, ok := strings.Cut(link, ":"); ok && of == s.Name {
-				all = append(all, name)
-			}
-		}
-	}
-	all = slices.DeleteFunc(all, func(name string) bool { return name == "" })
-	slices.Sort(all)
-	return slices.Compact(all)
-}
 
 // sortedKeys are the keys of a map in their order.
 func sortedKeys[V any](m map[string]V) []string {

@@ -3,9 +3,7 @@ package compose
 import (
 	"fmt"
 	"math"
-	"net/netip"
 	"strconv"
-	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 )
@@ -94,7 +92,7 @@ func quantity(n types.UnitBytes) string {
 
 // update is how the Pods of a service are replaced.
 func (p *pod) update(s types.ServiceConfig) object {
-	if p.writes {
+	if p.writes || p.hostPorts {
 		return object{"type": "Recreate"}
 	}
 	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
@@ -112,46 +110,6 @@ func (p *pod) update(s types.ServiceConfig) object {
 		return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": count, "maxUnavailable": 0}}
 	}
 	return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": 0, "maxUnavailable": count}}
-}
-
-func (p *pod) dns(s types.ServiceConfig) object {
-	out := object{}
-	put(out, "nameservers", texts(s.DNS))
-	put(out, "searches", texts(s.DNSSearch))
-	var options []any
-	for _, option := range s.DNSOpts {
-		name, value, _ := strings.Cut(option, ":")
-		one := object{"name": name}
-		put(one, "value", value)
-		options = append(options, one)
-	}
-	put(out, "options", options)
-	return out
-}
-
-// hostName leads to the node of a Pod without a line that says so.
-const hostName = "host.docker.internal"
-
-// hosts are names that lead to fixed addresses.
-func (p *pod) hosts(s types.ServiceConfig) []any {
-	byAddress := map[string][]any{}
-	for _, host := range sortedKeys(s.ExtraHosts) {
-		for _, address := range s.ExtraHosts[host] {
-			if address == "host-gateway" && host == hostName {
-				continue // each node answers with itself
-			}
-			if _, err := netip.ParseAddr(address); err != nil {
-				p.c.warn(p.at(s, "extra_hosts"), "extra_hosts: %s is left out, as no address of a node is the same for all Pods: call the node %s", host, hostName)
-				continue
-			}
-			byAddress[address] = append(byAddress[address], host)
-		}
-	}
-	var out []any
-	for _, address := range sortedKeys(byAddress) {
-		out = append(out, object{"ip": address, "hostnames": byAddress[address]})
-	}
-	return out
 }
 
 func texts(list []string) []any {

@@ -143,18 +143,6 @@ func TestWhoWritesFoldersOfANodeIsStoppedFirst(t *testing.T) {
 	}
 }
 
-func TestASinglePodIsFoundBeforeItIsHealthy(t *testing.T) {
-	for attributes, want := range map[string]any{
-		"": nil, ", healthcheck: {test: [CMD, a]}": true, ", healthcheck: {test: [CMD, a]}, scale: 2": nil, ", healthcheck: {disable: true}": nil,
-	} {
-		objects := made(t, map[string]string{"compose.yaml": "services: {db: {image: db" + attributes + "}}\n"})
-		spec, _ := objects["Service/db"]["spec"].(object)
-		if got := spec["publishNotReadyAddresses"]; got != want {
-			t.Errorf("with %q it is %v, want %v", attributes, got, want)
-		}
-	}
-}
-
 func TestAContainerIsMeantByItsName(t *testing.T) {
 	objects := made(t, map[string]string{"compose.yaml": `
 services:

@@ -110,14 +110,14 @@ var decisions = []decision{
 	refuse(svc, "use_api_socket", "remove it: there is no Docker engine"),
 
 	// Names, ports and networks.
-	honour(svc, "container_name hostname links dns dns_opt dns_search extra_hosts expose ports networks network_mode"),
-	warn(svc, "domainname", "add the full name to the aliases of a network"),
+	honour(svc, "container_name hostname domainname links dns dns_opt dns_search extra_hosts expose ports networks network_mode"),
 	warn(svc+" "+svc+".networks.*", "mac_address", "the cluster assigns MAC addresses"),
-	refuse(svc, "external_links", "use the name SERVICE.PROJECT in the program's settings"),
+	honour(svc, "external_links").noting("to services of other projects on a shared network"),
 	honour(svc+".ports", "target published host_ip protocol"),
 	unused(svc+".ports", "name mode app_protocol"),
 	honour(svc+".networks.*", "aliases"),
-	warn(svc+".networks.*", "ipv4_address ipv6_address link_local_ips", "the cluster assigns addresses; use the service's name"),
+	honour(svc+".networks.*", "ipv4_address").noting("other services of the project reach it there; it cannot bind to the address"),
+	warn(svc+".networks.*", "ipv6_address link_local_ips", "the cluster assigns addresses; use the service's name"),
 	warn(svc+".networks.*", "priority gw_priority driver_opts", "a container has one network interface"),
 	warn(svc+".networks.*", "interface_name", "a container has one network interface, eth0").except("eth0"),
 	warn(svc+".networks.*", "use_service_name_alias", "a service's name always resolves").except("true"),
@@ -129,7 +129,7 @@ var decisions = []decision{
 	warn("networks.*", "enable_ipv4", "the cluster's network is IPv4").except("true"),
 	warn("networks.*", "enable_ipv6", "the cluster's network is IPv4").except("false"),
 	warn("networks.*.ipam", "driver", "the cluster assigns addresses").except("default"),
-	warn("networks.*.ipam", "config options", "the cluster assigns addresses"),
+	warn("networks.*.ipam", "config options", "services without an ipv4_address have addresses in 10.64.0.0/12 and 10.96.0.0/16, and there is no gateway address"),
 
 	// Storage.
 	honour(svc, "volumes volumes_from tmpfs devices secrets configs"),

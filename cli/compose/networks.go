@@ -1,17 +1,44 @@
 package compose
 
 import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"net/netip"
 	"slices"
-	"strconv"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// networksOf are the networks of a service by their names in the file.
+// networksOf returns the keys of the networks that the file gives a service.
 func networksOf(s types.ServiceConfig) []string { return sortedKeys(s.Networks) }
 
-// separate tells whether the networks keep services from each other, or from the world. Without
-// that no policy is needed.
+// attachedNetworks returns the keys of the networks on which a service resolves names, by priority.
+// With network_mode: bridge that is the default network.
+func attachedNetworks(s types.ServiceConfig) []string {
+	if len(s.Networks) == 0 {
+		return []string{"default"}
+	}
+	return s.NetworksByPriority()
+}
+
+// networkName returns the name that Docker gives a network. Projects that use the same name share
+// the network.
+func (c *converter) networkName(key string) string {
+	if name := c.project.Networks[key].Name; name != "" {
+		return name
+	}
+	return c.project.Name + "_" + key
+}
+
+// isShared reports whether the file marks a network as one that other projects use too.
+func (c *converter) isShared(key string) bool {
+	return bool(c.project.Networks[key].External) || c.networkName(key) != c.project.Name+"_"+key
+}
+
+// separate reports whether the networks isolate services from each other or from the outside. If
+// not, the project needs no NetworkPolicies.
 func (c *converter) separate() bool {
 	for _, a := range c.project.Services {
 		if a.NetworkMode == "none" {
@@ -31,35 +58,107 @@ func (c *converter) separate() bool {
 	return false
 }
 
-// networkLabel marks the Pods of a network.
-func networkLabel(name string) string { return "network-" + objectName(name) }
+// networkLabel marks the project's Pods on a network.
+func networkLabel(key string) string { return "network-" + objectName(key) }
 
-// policies keep apart what shares no network.
-func (c *converter) policies() {
-	for _, name := range sortedKeys(c.project.Networks) {
-		network := c.project.Networks[name]
-		if bool(network.External) && c.used(name) {
-			c.warn(c.sources.at("networks", name), "services of other projects in the network %s are reached as NAME.PROJECT", name)
+// sharedLabel marks the Pods of all projects on a network. The hash keeps names apart that
+// objectName makes equal.
+func (c *converter) sharedLabel(key string) string {
+	name := c.networkName(key)
+	sum := sha256.Sum256([]byte(name))
+	return strings.Replace(fmt.Sprintf("network.compose.skein.dev/%s-%x", objectName(name), sum[:4]), "/-", "/", 1)
+}
+
+// labelNetworks adds the labels that NetworkPolicies select. Another project may join any network as an
+// external one and select its members, so the shared label is always set.
+func (c *converter) labelNetworks(s types.ServiceConfig, labels object) {
+	separate := c.separate()
+	for _, key := range networksOf(s) {
+		if separate {
+			labels[networkLabel(key)] = "true"
 		}
+		labels[c.sharedLabel(key)] = "true"
 	}
+}
+
+// peers returns the NetworkPolicy peers for the members of a network.
+func (c *converter) peers(key string) []any {
+	own := object{"podSelector": object{"matchLabels": object{networkLabel(key): "true"}}}
+	if c.project.Networks[key].External {
+		own["namespaceSelector"] = object{} // projects that an older CLI applied have only this label
+	}
+	if !c.isShared(key) {
+		return []any{own}
+	}
+	return []any{own, object{"namespaceSelector": object{}, "podSelector": object{"matchLabels": object{c.sharedLabel(key): "true"}}}}
+}
+
+// policies adds the NetworkPolicies that isolate services without a common network.
+func (c *converter) policies() {
+	c.checkNetworks()
 	if !c.separate() {
 		return
 	}
-	for _, name := range sortedKeys(c.project.Networks) {
-		if !c.used(name) {
-			continue
+	for _, key := range sortedKeys(c.project.Networks) {
+		if c.used(key) {
+			c.policy(c.sources.at("networks", key), networkLabel(key), object{networkLabel(key): "true"}, object{
+				"policyTypes": []any{"Ingress"}, "ingress": []any{object{"from": c.peers(key)}},
+			})
 		}
-		members := object{"podSelector": object{"matchLabels": object{networkLabel(name): "true"}}}
-		if c.project.Networks[name].External {
-			members["namespaceSelector"] = object{}
-		}
-		c.policy(c.sources.at("networks", name), networkLabel(name), object{networkLabel(name): "true"}, object{
-			"policyTypes": []any{"Ingress"}, "ingress": []any{object{"from": []any{members}}},
-		})
 	}
 	for _, name := range c.project.ServiceNames() {
 		c.policyOf(c.project.Services[name])
 	}
+}
+
+// checkNetworks reports where the networks behave differently from Docker's.
+func (c *converter) checkNetworks() {
+	for _, key := range sortedKeys(c.project.Networks) {
+		switch at := c.sources.at("networks", key); {
+		case !bool(c.project.Networks[key].External) || !c.used(key):
+		case c.oldCluster:
+			c.warn(at, "services of other projects in the network %s are reached as NAME.PROJECT", key)
+		default:
+			c.warn(at, "the external network %s connects the projects in this cluster that use it; it is not a network of the host or of Docker", c.networkName(key))
+		}
+	}
+	owners := map[string]string{}
+	for _, name := range c.project.ServiceNames() {
+		s := c.project.Services[name]
+		for _, key := range networksOf(s) {
+			config := s.Networks[key]
+			if config == nil {
+				continue
+			}
+			if config.Ipv4Address != "" {
+				c.checkFixedAddress(s, key, owners)
+			}
+			if i := slices.IndexFunc(config.Aliases, func(alias string) bool { return strings.Contains(alias, ".") }); i >= 0 && c.isShared(key) {
+				c.warn(c.sources.at("services", name, "networks", key, "aliases"), "the alias %s resolves only in this project, because it contains a dot", config.Aliases[i])
+			}
+		}
+	}
+}
+
+// checkFixedAddress checks the ipv4_address of a service on a network. owners has the services of
+// the addresses that were checked before.
+func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners map[string]string) {
+	at, text := c.sources.at("services", s.Name, "networks", key, "ipv4_address"), s.Networks[key].Ipv4Address
+	addr, err := netip.ParseAddr(text)
+	other, taken := owners[text]
+	switch {
+	case err != nil || !addr.Is4() || !addr.IsGlobalUnicast():
+		c.refuse(at, "", "ipv4_address: %s is not a unicast IPv4 address", quote(text))
+	case c.oldCluster:
+		c.warn(at, "ipv4_address is ignored until all nodes are upgraded")
+	case netip.MustParsePrefix("10.64.0.0/12").Contains(addr), netip.MustParsePrefix("10.96.0.0/16").Contains(addr):
+		c.refuse(at, "choose an address outside 10.64.0.0/12 and 10.96.0.0/16", "ipv4_address: %s is reserved for the cluster's Pods and Services", addr)
+	case taken && other != s.Name:
+		c.refuse(at, "", "ipv4_address: %s is already the address of %s", addr, other)
+	default:
+		c.warn(at, "ipv4_address: only the services of this project reach %s at %s, and it cannot bind to that address", s.Name, addr)
+	}
+	owners[text] = s.Name
 }
 
 func (c *converter) used(network string) bool {
@@ -73,14 +172,12 @@ func (c *converter) used(network string) bool {
 
 func (c *converter) policy(at, name string, selects, rules object) {
 	spec := object{"podSelector": object{"matchLabels": selects}}
-	for key, value := range rules {
-		spec[key] = value
-	}
+	maps.Copy(spec, rules)
 	c.put(at, "networking.k8s.io/v1", "NetworkPolicy", name, c.labels(""), object{"spec": spec})
 }
 
-// policyOf opens the published ports of a service, and closes the world to one that is in internal
-// networks alone.
+// policyOf opens the published ports of a service, or blocks its egress if all of its networks are
+// internal.
 func (c *converter) policyOf(s types.ServiceConfig) {
 	app := objectName(s.Name)
 	at := c.sources.at("services", s.Name, "networks")
@@ -88,20 +185,17 @@ func (c *converter) policyOf(s types.ServiceConfig) {
 		c.policy(c.sources.at("services", s.Name, "network_mode"), app+"-closed", object{"app": app}, object{"policyTypes": []any{"Ingress", "Egress"}})
 		return
 	}
-	var ports []any
+	var ports, peers []any
 	for _, port := range s.Ports {
-		if number, err := strconv.Atoi(port.Published); err == nil && number > 0 {
-			ports = append(ports, object{"port": int(port.Target), "protocol": map[bool]string{true: "UDP", false: "TCP"}[port.Protocol == "udp"]})
-		}
+		ports = append(ports, object{"port": int(port.Target), "protocol": protocolOf(port)})
 	}
-	var peers []any
 	internal := len(s.Networks) > 0
-	for _, name := range networksOf(s) {
-		internal = internal && c.project.Networks[name].Internal
-		peers = append(peers, object{"podSelector": object{"matchLabels": object{networkLabel(name): "true"}}})
+	for _, key := range networksOf(s) {
+		internal = internal && c.project.Networks[key].Internal
+		peers = append(peers, c.peers(key)...)
 	}
 	if len(ports) > 0 && !internal && len(s.Networks) > 0 {
-		c.policy(at, app+"-published", object{"app": app}, object{"policyTypes": []any{"Ingress"}, "ingress": []any{object{"ports": ports}}})
+		c.policy(at, app+publishedSuffix, object{"app": app}, object{"policyTypes": []any{"Ingress"}, "ingress": []any{object{"ports": ports}}})
 	}
 	if internal {
 		c.policy(at, app+"-internal", object{"app": app}, object{"policyTypes": []any{"Egress"}, "egress": []any{object{"to": peers}}})

@@ -40,10 +40,7 @@ func (m *Manifest) Made(kind, name string) bool {
 	case "deployment", "daemonset":
 		return m.Has(name)
 	case "service":
-		for strings.HasSuffix(name, "-published-ports") {
-			name = strings.TrimSuffix(name, "-ports")
-		}
-		return m.Has(name) || m.Has(strings.TrimSuffix(name, "-published"))
+		return m.Has(name) || m.Has(workloadOfService(name))
 	case "networkpolicy":
 		for _, rule := range []string{"-published", "-closed", "-internal"} {
 			if service, ok := strings.CutSuffix(name, rule); ok && m.Has(service) {

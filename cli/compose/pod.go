@@ -1,8 +1,6 @@
 package compose
 
 import (
-	"cmp"
-	"fmt"
 	"maps"
 	"path/filepath"
 	"reflect"
@@ -23,12 +21,14 @@ type pod struct {
 	volumes     map[string]object
 	labels      object
 	annotations object
-	selector    object // of its node
-	security    object // of the whole Pod
-	groups      []any  // of its processes
-	published   []any  // ports that are open on every node
-	writes      bool   // to volumes that outlive it, so that no two may run at once
-	nodePaths   bool   // it has folders of a node, and the file does not say of which
+	selector    object   // of its node
+	security    object   // of the whole Pod
+	groups      []any    // of its processes
+	published   []any    // ports that are open on every node
+	ephemeral   []object // the same, on ports that the cluster chooses
+	hostPorts   bool     // it has ports of its node, so its successor cannot start beside it
+	writes      bool     // to volumes that outlive it, so that no two may run at once
+	nodePaths   bool     // it has folders of a node, and the file does not say of which
 }
 
 func (p *pod) meta() object {
@@ -39,7 +39,6 @@ func (p *pod) meta() object {
 
 // spec is all of the Pod's. What a Pod has once is taken from its first service.
 func (p *pod) spec() object {
-	first := p.group[0]
 	spec := object{"containers": p.containers, "enableServiceLinks": false}
 	put(spec, "initContainers", p.before)
 	var volumes []any
@@ -47,14 +46,7 @@ func (p *pod) spec() object {
 		volumes = append(volumes, p.volumes[name])
 	}
 	put(spec, "volumes", volumes)
-	put(spec, "hostNetwork", first.NetworkMode == "host")
-	if first.NetworkMode == "host" {
-		spec["dnsPolicy"] = "ClusterFirstWithHostNet"
-	} else if name := cmp.Or(first.Hostname, p.app); first.GetScale() <= 1 && objectName(name) == name {
-		spec["hostname"] = name
-	}
-	put(spec, "dnsConfig", p.dns(first))
-	put(spec, "hostAliases", p.hosts(first))
+	p.network(spec)
 	p.placement(spec)
 	put(spec, "nodeSelector", p.selector)
 	put(p.security, "supplementalGroups", p.groups)
@@ -179,56 +171,6 @@ func (p *pod) command(s types.ServiceConfig, container object) {
 	}
 	put(container, "command", literals(s.Entrypoint))
 	put(container, "args", literals(s.Command))
-}
-
-// ports are those of the container. What is published on one address is a port of the Pod's node, and
-// so it is for a Job; else it is one of all nodes, see [converter.publish].
-func (p *pod) ports(s types.ServiceConfig) []any {
-	var out []any
-	for i, port := range s.Ports {
-		at := p.at(s, "ports", strconv.Itoa(i))
-		entry := object{"containerPort": int(port.Target)}
-		if port.Protocol != "" && port.Protocol != "tcp" {
-			entry["protocol"] = strings.ToUpper(port.Protocol)
-		}
-		number, err := strconv.Atoi(port.Published)
-		switch {
-		case s.NetworkMode == "host":
-		case port.Published == "" || number == 0 && err == nil:
-			p.c.warn(at, "port %d is not published, as no port of the node is named; write \"%d:%d\"", port.Target, port.Target, port.Target)
-		case err != nil:
-			p.c.refuse(at, "name one port", "%s: no port is chosen out of a range", port.Published)
-		default:
-			p.c.published(port, at)
-			one := port.HostIP != "" && port.HostIP != "0.0.0.0" && port.HostIP != "::"
-			if !one && !p.c.runsOnce(p.group[0]) {
-				protocol := strings.ToUpper(cmp.Or(port.Protocol, "tcp"))
-				p.published = append(p.published, object{
-					"name": fmt.Sprintf("%s-%d", strings.ToLower(protocol), number), "port": number, "targetPort": int(port.Target), "protocol": protocol,
-				})
-				break
-			}
-			entry["hostPort"] = number
-			if one {
-				entry["hostIP"] = port.HostIP
-			}
-		}
-		out = append(out, entry)
-	}
-	return out
-}
-
-// published refuses a port that another line publishes already.
-func (c *converter) published(port types.ServicePortConfig, at string) {
-	key := port.Published + "/" + cmp.Or(port.Protocol, "tcp")
-	if other, taken := c.taken[key]; taken && other != at {
-		hint := "publish another one"
-		if fileOf(other) != fileOf(at) {
-			hint = "lists of several files are joined; to replace that of the first write \"ports: !override\" in the second"
-		}
-		c.refuse(at, hint, "port %s is published already, on %s", port.Published, other)
-	}
-	c.taken[key] = at
 }
 
 // probe says when a container is ready. It never ends one, as Docker does not either.

@@ -1,0 +1,282 @@
+package compose
+
+import (
+	"cmp"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// Annotations that give a service its Docker names. See docs/kubernetes.md.
+const (
+	allPortsAnnotation         = "skein.dev/all-ports"
+	extraNamesAnnotation       = "skein.dev/names"
+	networkNamesAnnotation     = "compose.skein.dev/names"
+	networkAddressesAnnotation = "compose.skein.dev/addresses"
+	replicaPrefixAnnotation    = "compose.skein.dev/replica-prefix"
+	networksAnnotation         = "compose.skein.dev/networks"
+	linksAnnotation            = "compose.skein.dev/links"
+	hostnameAnnotation         = "compose.skein.dev/hostname"
+	domainnameAnnotation       = "compose.skein.dev/domainname"
+)
+
+// dockerHost resolves to a Pod's node without an entry in extra_hosts.
+const dockerHost = "host.docker.internal"
+
+// hostAliasName matches the names that Kubernetes accepts in hostAliases.
+var hostAliasName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
+})
+
+// serviceName returns the name of a Service of the workload app. It must start with a letter, and
+// must not be the name of another service.
+func (c *converter) serviceName(app, suffix string) string {
+	name := app + suffix
+	if app != "" && app[0] <= '9' {
+		name = "svc-" + name
+	}
+	for name != app && c.isService(name) {
+		name += "-ports"
+	}
+	return name
+}
+
+// workloadOfService is the inverse of serviceName.
+func workloadOfService(name string) string {
+	base := name
+	for strings.HasSuffix(base, "-ports") {
+		base = strings.TrimSuffix(base, "-ports")
+	}
+	for _, suffix := range []string{publishedSuffix, ephemeralSuffix} {
+		if app, ok := strings.CutSuffix(base, suffix); ok {
+			name = app
+		}
+	}
+	if app, ok := strings.CutPrefix(name, "svc-"); ok && app != "" && app[0] <= '9' {
+		return app
+	}
+	return name
+}
+
+// isService reports whether name is the object name of one of the project's services.
+func (c *converter) isService(name string) bool {
+	return slices.ContainsFunc(c.project.ServiceNames(), func(s string) bool { return objectName(s) == name })
+}
+
+// putService adds a Service that selects the Pods of p.
+func (c *converter) putService(at, suffix string, p *pod, annotations, spec object) {
+	spec["selector"] = object{"app": p.app}
+	service := c.put(at, "v1", "Service", c.serviceName(p.app, suffix), c.labels(p.app), object{"spec": spec})
+	if meta, ok := service["metadata"].(object); ok {
+		put(meta, "annotations", annotations)
+	}
+}
+
+// expose adds the Services of a Pod: one for its names, and those for its published ports.
+func (c *converter) expose(p *pod) {
+	s := p.group[0]
+	if s.NetworkMode == "host" || s.NetworkMode == "none" {
+		return
+	}
+	annotations, spec := object{}, object{}
+	own := c.serviceName(p.app, "")
+	put(annotations, extraNamesAnnotation, strings.Join(slices.DeleteFunc(c.allNames(s), func(name string) bool { return name == own }), ","))
+	if c.oldCluster {
+		c.warn("", "some nodes have an older build, so a service's address changes when it restarts and all of its names resolve on all networks; upgrade all nodes and apply again")
+		spec["clusterIP"] = "None"
+		put(spec, "publishNotReadyAddresses", s.GetScale() <= 1 && p.isProbed())
+	} else {
+		c.annotateNames(s, annotations)
+	}
+	c.putService(p.at(s), "", p, annotations, spec)
+	c.publish(p)
+}
+
+// annotateNames sets the annotations for a stable address and the names on each network.
+func (c *converter) annotateNames(s types.ServiceConfig, annotations object) {
+	var names, addresses []string
+	for _, key := range attachedNetworks(s) {
+		network := c.networkName(key)
+		for _, name := range namesOn(s, key) {
+			names = append(names, network+"/"+name)
+		}
+		if config := s.Networks[key]; config != nil && config.Ipv4Address != "" {
+			addresses = append(addresses, network+"/"+config.Ipv4Address)
+		}
+	}
+	annotations[allPortsAnnotation] = "true"
+	annotations[networkNamesAnnotation] = strings.Join(names, ",")
+	put(annotations, networkAddressesAnnotation, strings.Join(addresses, ","))
+	if s.ContainerName == "" {
+		annotations[replicaPrefixAnnotation] = c.project.Name + "-" + s.Name
+	}
+}
+
+// namesOn returns the names of a service on one network, starting with the service's own.
+func namesOn(s types.ServiceConfig, network string) []string {
+	others := []string{objectName(s.Name), s.ContainerName, s.Hostname}
+	if config := s.Networks[network]; config != nil {
+		others = append(others, config.Aliases...)
+	}
+	slices.Sort(others)
+	others = slices.DeleteFunc(slices.Compact(others), func(name string) bool { return name == "" || name == s.Name })
+	return append([]string{s.Name}, others...)
+}
+
+// allNames returns the names of a service on all networks, and the aliases of links to it. Pods
+// that are on no Compose network resolve these.
+func (c *converter) allNames(s types.ServiceConfig) []string {
+	var all []string
+	for _, network := range attachedNetworks(s) {
+		all = append(all, namesOn(s, network)...)
+	}
+	for _, other := range c.project.Services {
+		for _, link := range other.Links {
+			if target, alias, ok := strings.Cut(link, ":"); ok && target == s.Name {
+				all = append(all, alias)
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// resolvesNetworks reports whether the node's DNS server answers the Pod as Docker's would.
+func (p *pod) resolvesNetworks() bool { return !p.c.oldCluster && p.group[0].NetworkMode != "host" }
+
+// network sets the Pod's host name, networks and name resolution.
+func (p *pod) network(spec object) {
+	s := p.group[0]
+	put(spec, "hostNetwork", s.NetworkMode == "host")
+	p.hostname(s, spec)
+	p.dns(s, spec)
+	links := p.links(s)
+	put(spec, "hostAliases", p.extraHosts(s, links))
+	p.c.labelNetworks(s, p.labels)
+	if !p.resolvesNetworks() {
+		return
+	}
+	var networks, aliases []string
+	for _, key := range attachedNetworks(s) {
+		networks = append(networks, p.c.networkName(key))
+	}
+	for _, alias := range sortedKeys(links) {
+		aliases = append(aliases, alias+"="+links[alias])
+	}
+	p.annotations[networksAnnotation] = strings.Join(networks, ",")
+	put(p.annotations, linksAnnotation, strings.Join(aliases, ","))
+}
+
+// hostname sets the host name. Without a hostname key, a single replica gets the service's name and
+// several replicas get the names of their Pods.
+func (p *pod) hostname(s types.ServiceConfig, spec object) {
+	name := s.Hostname
+	if name == "" && s.GetScale() <= 1 && s.NetworkMode != "host" {
+		name = p.app
+	}
+	const maxHostname = 64
+	switch {
+	case name == "":
+	case len(name) > maxHostname:
+		p.c.refuse(p.at(s, "hostname"), "", "hostname is longer than %d characters", maxHostname)
+	case objectName(name) == name && s.NetworkMode != "host":
+		spec["hostname"] = name
+	case p.c.oldCluster:
+		p.c.warn(p.at(s, "hostname"), "hostname is ignored until all nodes are upgraded")
+	default:
+		p.annotations[hostnameAnnotation] = name
+	}
+	if !p.c.oldCluster {
+		put(p.annotations, domainnameAnnotation, s.DomainName)
+	} else if s.DomainName != "" {
+		p.c.warn(p.at(s, "domainname"), "domainname is ignored until all nodes are upgraded")
+	}
+}
+
+// dns converts dns, dns_search and dns_opt.
+func (p *pod) dns(s types.ServiceConfig, spec object) {
+	const maxServers = 3
+	servers := s.DNS
+	if len(servers) > maxServers {
+		p.c.warn(p.at(s, "dns"), "dns: only the first %d servers are used", maxServers)
+		servers = servers[:maxServers]
+	}
+	var options []any
+	switch {
+	case s.NetworkMode == "host" && len(servers) > 0:
+		spec["dnsPolicy"] = "None"
+	case s.NetworkMode == "host":
+		spec["dnsPolicy"] = "ClusterFirstWithHostNet"
+		// Try a dotted name as it is first, so that a Service cannot shadow a public name.
+		if !slices.ContainsFunc(s.DNSOpts, func(option string) bool { return strings.HasPrefix(option, "ndots:") }) {
+			options = append(options, object{"name": "ndots", "value": "1"})
+		}
+	case p.c.oldCluster && len(servers) > 0:
+		p.c.warn(p.at(s, "dns"), "dns: these servers are only a fallback for the node's until all nodes are upgraded")
+	}
+	for _, option := range s.DNSOpts {
+		name, value, _ := strings.Cut(option, ":")
+		one := object{"name": name}
+		put(one, "value", value)
+		options = append(options, one)
+	}
+	config := object{}
+	put(config, "nameservers", texts(servers))
+	put(config, "searches", texts(s.DNSSearch))
+	put(config, "options", options)
+	put(spec, "dnsConfig", config)
+}
+
+// links returns the targets of links and external_links by alias.
+func (p *pod) links(s types.ServiceConfig) map[string]string {
+	links := map[string]string{}
+	for _, link := range slices.Concat(s.Links, s.ExternalLinks) {
+		if target, alias, ok := strings.Cut(link, ":"); ok && alias != target {
+			links[alias] = target
+		}
+	}
+	switch at := p.at(s, "external_links"); {
+	case len(s.ExternalLinks) == 0:
+	case !p.resolvesNetworks():
+		p.c.refuse(at, "use the name SERVICE.PROJECT in the program's settings", "external_links needs a network of its own, and all nodes upgraded")
+	case !slices.ContainsFunc(attachedNetworks(s), p.c.isShared):
+		p.c.warn(at, "external_links: the container must be a service in this cluster, on an external network that %s joins too", s.Name)
+	}
+	return links
+}
+
+// extraHosts returns the hostAliases for extra_hosts. Entries that a Pod's /etc/hosts cannot hold
+// are added to links, which DNS answers.
+func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
+	byAddress := map[string][]any{}
+	for _, host := range sortedKeys(s.ExtraHosts) {
+		name := strings.ToLower(host)
+		for _, address := range s.ExtraHosts[host] {
+			addr, err := netip.ParseAddr(address)
+			switch gateway := address == "host-gateway"; {
+			case gateway && name == dockerHost:
+			case err != nil && !gateway:
+				p.c.refuse(p.at(s, "extra_hosts"), "write an IP address or host-gateway", "extra_hosts: %s is not an address", quote(address))
+			case !gateway && hostAliasName().MatchString(name):
+				byAddress[address] = append(byAddress[address], name)
+			case gateway && p.resolvesNetworks():
+				links[name] = dockerHost
+			case gateway:
+				p.c.warn(p.at(s, "extra_hosts"), "extra_hosts: %s is ignored; use the name %s for the node", host, dockerHost)
+			case addr.Is4() && p.resolvesNetworks():
+				links[name] = cmp.Or(links[name], address)
+			default:
+				p.c.refuse(p.at(s, "extra_hosts"), "use letters, digits, dots and hyphens", "extra_hosts: %s is not a valid host name", quote(host))
+			}
+		}
+	}
+	var out []any
+	for _, address := range sortedKeys(byAddress) {
+		out = append(out, object{"ip": address, "hostnames": byAddress[address]})
+	}
+	return out
+}

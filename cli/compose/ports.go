@@ -1,0 +1,187 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// portsAnnotation makes the cluster refuse a published port that is taken, as Docker does, and
+// forward it before the service is healthy.
+const portsAnnotation = "compose.skein.dev/ports"
+
+// A binding is a published port of the nodes.
+type binding struct {
+	addr     netip.Addr // zero for all addresses
+	port     int
+	protocol string
+	target   uint32
+	service  string
+	at       string
+}
+
+func (b binding) overlaps(o binding) bool {
+	return b.port == o.port && b.protocol == o.protocol && (b.addr == o.addr || !b.addr.IsValid() || !o.addr.IsValid())
+}
+
+func protocolOf(port types.ServicePortConfig) string {
+	return strings.ToUpper(cmp.Or(port.Protocol, "tcp"))
+}
+
+// hostAddr returns the address that a port is published on, or zero for all addresses.
+func hostAddr(port types.ServicePortConfig) netip.Addr {
+	addr, err := netip.ParseAddr(strings.Trim(port.HostIP, "[]"))
+	if err != nil || addr.IsUnspecified() {
+		return netip.Addr{}
+	}
+	return addr
+}
+
+// ports returns the ports of a container. A port that is published on one address, or by a Job, is
+// a host port of the Pod. The others are collected for publish.
+func (p *pod) ports(s types.ServiceConfig) []any {
+	var out []any
+	for i, port := range s.Ports {
+		entry := object{"containerPort": int(port.Target)}
+		if protocol := protocolOf(port); protocol != "TCP" {
+			entry["protocol"] = protocol
+		}
+		if s.NetworkMode == "host" || p.bindPort(s, port, p.at(s, "ports", strconv.Itoa(i)), entry) {
+			out = append(out, entry)
+		}
+	}
+	return out
+}
+
+// bindPort publishes one port, and reports whether entry belongs in the container's ports.
+func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at string, entry object) bool {
+	b := binding{addr: hostAddr(port), protocol: protocolOf(port), target: port.Target, service: s.Name, at: at}
+	switch {
+	case b.addr.Is6():
+		p.c.warn(at, "port %d is not published on %s: the cluster's network is IPv4", port.Target, b.addr)
+		return false
+	case strings.Contains(port.HostIP, ":"):
+		p.c.warn(at, "port %d is published on IPv4 only", port.Target)
+	}
+	if port.Published == "" || port.Published == "0" {
+		p.bindEphemeral(b)
+		return true
+	}
+	if b.port = p.c.choosePort(b, port.Published); b.port == 0 || !p.c.take(b) {
+		return false
+	}
+	if !b.addr.IsValid() && !p.c.runsOnce(p.group[0]) {
+		p.published = append(p.published, servicePort(b.port, b))
+		return true
+	}
+	entry["hostPort"], p.hostPorts = b.port, true
+	if b.addr.IsValid() {
+		entry["hostIP"] = b.addr.String()
+	}
+	switch {
+	case b.addr.IsLoopback() && b.protocol == "UDP":
+		p.c.warn(at, "UDP port %d is not reachable on %s: only TCP is forwarded from the loopback", b.port, b.addr)
+	case b.addr.IsValid() && !b.addr.IsLoopback() && (s.Deploy == nil || len(s.Deploy.Placement.Constraints) == 0):
+		p.c.warn(at, "port %d is reachable only while %s runs on the node that has %s; add the constraint node.hostname == NAME, or remove the address", b.port, s.Name, b.addr)
+	}
+	return true
+}
+
+func servicePort(number int, b binding) object {
+	return object{"name": fmt.Sprintf("%s-%d", strings.ToLower(b.protocol), number), "port": number, "targetPort": int(b.target), "protocol": b.protocol}
+}
+
+// bindEphemeral publishes a port on a node port that the cluster chooses.
+func (p *pod) bindEphemeral(b binding) {
+	if b.addr.IsValid() {
+		p.c.warn(b.at, "port %d is not published: a port on one address must be named, as in \"%s:%d:%d\"", b.target, b.addr, b.target, b.target)
+		return
+	}
+	port := servicePort(int(b.target), b)
+	if !slices.ContainsFunc(p.ephemeral, func(have object) bool { return have["name"] == port["name"] }) {
+		p.ephemeral = append(p.ephemeral, port)
+	}
+	p.c.warn(b.at, "port %d is published on a free port of every node, which \"skein get svc/%s -n %s\" shows", b.target, p.c.serviceName(p.app, ephemeralSuffix), p.c.namespace)
+}
+
+// choosePort returns the published port, or 0 after a refusal. From a range it picks the first port
+// that no other line names.
+func (c *converter) choosePort(b binding, published string) int {
+	first, last, isRange := strings.Cut(published, "-")
+	from, err := strconv.ParseUint(first, 10, 16)
+	to := from
+	if isRange && err == nil {
+		to, err = strconv.ParseUint(last, 10, 16)
+	}
+	if err != nil || from == 0 || to < from {
+		c.refuse(b.at, "", "%s is not a port or a range of ports", quote(published))
+		return 0
+	}
+	if from == to {
+		return int(from)
+	}
+	for b.port = int(from); b.port <= int(to); b.port++ {
+		if !slices.ContainsFunc(c.bindings, b.overlaps) && !c.namesPort(b) {
+			c.warn(b.at, "of the range %s, port %d is published; it leads to all replicas", published, b.port)
+			return b.port
+		}
+	}
+	c.refuse(b.at, "publish another range", "all ports of %s are published already", published)
+	return 0
+}
+
+// namesPort reports whether some line of the project publishes exactly this port.
+func (c *converter) namesPort(b binding) bool {
+	for _, s := range c.project.Services {
+		for _, port := range s.Ports {
+			if port.Published == strconv.Itoa(b.port) && protocolOf(port) == b.protocol {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// take records a binding and reports whether it is new. It refuses one that conflicts with another.
+// The same mapping twice, as for 0.0.0.0 and [::], is no conflict.
+func (c *converter) take(b binding) bool {
+	i := slices.IndexFunc(c.bindings, b.overlaps)
+	if i < 0 {
+		c.bindings = append(c.bindings, b)
+		return true
+	}
+	if other := c.bindings[i]; other.service != b.service || other.target != b.target || other.addr != b.addr {
+		hint := "publish another one"
+		if fileOf(other.at) != fileOf(b.at) {
+			hint = "lists of several files are joined; to replace that of the first write \"ports: !override\" in the second"
+		}
+		c.refuse(b.at, hint, "port %d is published already, on %s", b.port, other.at)
+	}
+	return false
+}
+
+// Suffixes of the Services for published ports.
+const (
+	publishedSuffix = "-published"
+	ephemeralSuffix = "-ephemeral"
+)
+
+// publish opens the published ports of a Pod on every node, wherever it runs.
+func (c *converter) publish(p *pod) {
+	at := p.at(p.group[0], "ports")
+	if len(p.published) > 0 {
+		c.putService(at, publishedSuffix, p, object{portsAnnotation: "true"}, object{"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": p.published})
+	}
+	if len(p.ephemeral) > 0 {
+		ports := make([]any, len(p.ephemeral))
+		for i, port := range p.ephemeral {
+			ports[i] = port
+		}
+		c.putService(at, ephemeralSuffix, p, object{portsAnnotation: "true"}, object{"type": "NodePort", "ports": ports})
+	}
+}
