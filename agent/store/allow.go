@@ -13,6 +13,23 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
+// withUpdatedNamespaces returns a copy of manifests in which each existing Namespace is as it will be
+// after the update. It then has the permissions that were granted outside its manifest.
+func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.Manifest {
+	out := slices.Clone(manifests)
+	for i := range out {
+		if out[i].Kind.Name != object.KindNamespace {
+			continue
+		}
+		if row, ok := s.state().Get(out[i].Key()); ok {
+			if updated, _, err := out[i].Update(row); err == nil { // planObject reports the error
+				out[i].Object = updated
+			}
+		}
+	}
+	return out
+}
+
 // allow has namespaces allow what the objects of a set were refused for, if the request asks
 // for that and who makes it may. It reports whether the set is worth another look.
 func (s *Store) allow(set *applySet, lacks []lack) (bool, error) {
@@ -25,7 +42,6 @@ func (s *Store) allow(set *applySet, lacks []lack) (bool, error) {
 	for _, l := range lacks {
 		set.allowed[l.of.Namespace] = append(set.allowed[l.of.Namespace], l)
 	}
-	set.given = slices.Clone(set.manifests)
 	for name, lacks := range set.allowed {
 		ns := &corev1.Namespace{}
 		if row, ok := s.state().Get(state.Key{Kind: object.KindNamespace, Name: name}); ok {
@@ -34,8 +50,8 @@ func (s *Store) allow(set *applySet, lacks []lack) (bool, error) {
 				return false, err
 			}
 		}
-		for i := range set.manifests {
-			if given, ok := set.manifests[i].Object.(*corev1.Namespace); ok && given.Name == name {
+		for i := range set.given {
+			if given, ok := set.given[i].Object.(*corev1.Namespace); ok && given.Name == name {
 				ns = given
 			}
 		}

@@ -54,6 +54,33 @@ func TestANamespaceAllowsWhatAnAdministratorAppliesSo(t *testing.T) {
 	}
 }
 
+func TestPermissionsOutliveAManifestThatNamesTheNamespace(t *testing.T) {
+	t.Parallel()
+	s := withDefault(t)
+	apply := func(annotations, pod, capabilities string, allow bool) error {
+		text := "{apiVersion: v1, kind: Namespace, metadata: {name: ops, annotations: {" + annotations + "}}}\n---\n" +
+			"{apiVersion: v1, kind: Pod, metadata: {namespace: ops, name: " + pod + "}, spec: {containers: [" +
+			"{name: c, image: 'web:1', securityContext: {capabilities: {add: [" + capabilities + "]}}}]}}"
+		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{Allow: allow})
+		return err
+	}
+	for _, step := range []struct {
+		annotations, pod, capabilities string
+		allow, refused                 bool
+	}{
+		{pod: "granted", capabilities: "NET_ADMIN", allow: true},
+		{pod: "kept", capabilities: "NET_ADMIN"},
+		{pod: "more", capabilities: "NET_ADMIN, SYS_TIME", refused: true},
+		{pod: "more", capabilities: "NET_ADMIN, SYS_TIME", allow: true},
+		{annotations: "skein.dev/privileged: allow", pod: "named", capabilities: "SYS_ADMIN"},
+		{pod: "revoked", capabilities: "SYS_ADMIN", refused: true},
+	} {
+		if err := apply(step.annotations, step.pod, step.capabilities, step.allow); (err != nil) != step.refused {
+			t.Errorf("%+v: error = %v", step, err)
+		}
+	}
+}
+
 func TestWhatWasAskedForInADryRunIsNotAllowed(t *testing.T) {
 	s := withDefault(t)
 	before := s.state().Index()

@@ -69,7 +69,7 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 			}
 		}
 		if set.allowed == nil {
-			set.given = set.manifests
+			set.given = s.withUpdatedNamespaces(set.manifests)
 		}
 		if err := s.planApply(set); err != nil {
 			return nil, err
