@@ -71,6 +71,9 @@ func Format(obj Object) (format uint32, because string, err error) {
 	if setting := storage.NewIn(obj); setting != "" {
 		format, because = max(format, storage.FormatManual), setting
 	}
+	if makes && !podspec.SameSettings(template.Meta.Annotations, nil) && FormatCompose > format {
+		format, because = FormatCompose, "the annotation "+podspec.AnnotationSettings+"CONTAINER"
+	}
 	if k.NewIn != nil {
 		if since, path := k.NewIn(obj); since > format {
 			format, because = since, path

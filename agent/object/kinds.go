@@ -87,6 +87,7 @@ const (
 //	   leases of addresses that end within a second
 //	11 hosts that probes and hooks name; tokens of ServiceAccounts; PersistentVolumes of other drivers of CSI
 //	12 VolumeState, VolumeAssignment and BackupSchedule;
+//	   container settings of Compose services;
 //	   the annotations backup-verify, last-backup and last-backup-state;
 //	   backup schedules that end a week with Sunday (7, fri-sun) or spell a descriptor freely (@Daily)
 //	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims

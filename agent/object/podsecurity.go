@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
@@ -141,6 +142,10 @@ func PrivilegesOf(obj Object) []Privilege {
 		list []corev1.Container
 	}{{".initContainers", spec.InitContainers}, {".containers", spec.Containers}} {
 		for i := range set.list {
+			key := podspec.AnnotationSettings + set.list[i].Name
+			if s, err := podspec.ParseSettings(template.Meta.Annotations[key]); err == nil && s.RaisesLimits() {
+				want(AnnotationCapabilities, "SYS_RESOURCE", schema.Keyed(schema.Dotted(template.Path, "metadata.annotations"), key))
+			}
 			sc := set.list[i].SecurityContext
 			if sc == nil {
 				continue

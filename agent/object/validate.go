@@ -150,6 +150,10 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 			if err := podspec.CheckUlimit(strings.TrimPrefix(key, podspec.AnnotationUlimit), set[key]); err != nil {
 				p.Add(at, "%v", err)
 			}
+		case strings.HasPrefix(key, podspec.AnnotationSettings):
+			if _, err := podspec.ParseSettings(set[key]); err != nil {
+				p.Add(at, "%v", err)
+			}
 		case strings.HasPrefix(key, podspec.AnnotationUser):
 			if err := podspec.CheckUser(set[key]); err != nil {
 				p.Add(at, "%q: %v", schema.Clip(set[key]), err)

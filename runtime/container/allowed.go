@@ -53,6 +53,9 @@ func (s Security) check() error {
 	if s.Privileged && !s.Allowed.Privileged {
 		return fmt.Errorf("a privileged container: %w", ErrNotAllowed)
 	}
+	if s.RaisesLimits && !s.Allowed.Capability("SYS_RESOURCE") {
+		return fmt.Errorf("a raised process limit or a negative OOM score needs the capability SYS_RESOURCE: %w", ErrNotAllowed)
+	}
 	for _, name := range s.AddCapabilities {
 		if !s.Allowed.Capability(name) {
 			return fmt.Errorf("capability %s: %w", name, ErrNotAllowed)

@@ -70,14 +70,16 @@ type Features struct {
 // A Spec is one container to run. Nothing in it is interpreted any further than
 // said here: defaults have been filled in and policy has been applied.
 type Spec struct {
-	ID      ID
-	Sandbox Sandbox
-	RootFS  []Mount // one layered file system, as the image store gave it
-	Args    []string
-	Env     []string // K=V
-	Cwd     string
-	User    string   // "", "1000", "redis", "1000:1000", "redis:redis": names are looked up in the image
-	Groups  []uint32 // supplementary
+	ID         ID
+	Sandbox    Sandbox
+	RootFS     []Mount // one layered file system, as the image store gave it
+	Args       []string
+	Env        []string // K=V
+	Cwd        string
+	User       string   // "", "1000", "redis", "1000:1000", "redis:redis": names are looked up in the image
+	Groups     []uint32 // supplementary
+	GroupNames []string `json:",omitempty"` // supplementary too; looked up in the image
+	Umask      *uint32  `json:",omitempty"` // nil: 022
 	// UserGroups has the user be in the groups that the image says, though User names one.
 	UserGroups bool
 	Mounts     []Mount // into the container
@@ -126,6 +128,7 @@ type Resources struct {
 	MemoryBytes int64
 	PIDs        int64
 	OOMScoreAdj int
+	CPUSet      string `json:",omitempty"` // the CPUs it may use: "0-2,5"
 }
 
 // A Ulimit is a limit of the kernel's on each process of a container.
@@ -140,6 +143,8 @@ const Unlimited uint64 = math.MaxUint64
 // Security is what a container may do. The zero value is the default of
 // Docker: its capabilities, its seccomp profile, no new privileges, masked paths.
 type Security struct {
+	// RaisesLimits is set if Resources exceed what every container may have.
+	RaisesLimits             bool `json:",omitempty"`
 	Privileged               bool
 	AllowPrivilegeEscalation bool
 	ReadOnlyRoot             bool

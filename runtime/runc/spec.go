@@ -181,6 +181,12 @@ func makeResources(c container.Spec, f frame) *specs.LinuxResources {
 		shares := cpuShares(c.Resources.CPUShares)
 		r.CPU.Shares = &shares
 	}
+	if c.Resources.CPUSet != "" {
+		if r.CPU == nil {
+			r.CPU = &specs.LinuxCPU{}
+		}
+		r.CPU.Cpus = c.Resources.CPUSet
+	}
 	if n := c.Resources.PIDs; n > 0 {
 		r.Pids = &specs.LinuxPids{Limit: &n}
 	}

@@ -256,10 +256,7 @@ func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 	if err := checkUlimits(spec.Ulimits, d.host.limits); err != nil {
 		return nil, err
 	}
-	if f.User, err = lookupUser(f.Root, spec.User, spec.Groups); err == nil && spec.UserGroups {
-		f.User, err = withGroups(f.Root, spec.User, f.User)
-	}
-	if err != nil {
+	if f.User, err = processUser(f.Root, spec); err != nil {
 		return nil, err
 	}
 	if f.Caps, err = capabilities(spec.Security, d.host.caps); err != nil {

@@ -15,10 +15,30 @@ import (
 
 	specs "github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/container"
 )
 
 // maxAccounts bounds what is read of an image's passwd or group, in bytes.
 const maxAccounts = 4 << 20
+
+// processUser returns the user, groups and umask of a container whose root file system is at root.
+func processUser(root string, spec container.Spec) (specs.User, error) {
+	groups := slices.Clone(spec.Groups)
+	for _, name := range spec.GroupNames {
+		gid, err := findGroup(root, name)
+		if err != nil {
+			return specs.User{}, err
+		}
+		groups = append(groups, gid)
+	}
+	u, err := lookupUser(root, spec.User, groups)
+	if err == nil && spec.UserGroups {
+		u, err = withGroups(root, spec.User, u)
+	}
+	u.Umask = spec.Umask
+	return u, err
+}
 
 // lookupUser finds out as whom a container runs: "", "1000", "redis",
 // "1000:1000", "redis:redis", names being the image's. Numbers need no entry.

@@ -179,6 +179,8 @@ func Permit(namespace string, c container.Spec) error {
 		return nil
 	case (c.Sandbox.HostPIDs || c.Sandbox.HostIPC) && !c.Security.Allowed.Privileged:
 		return fmt.Errorf("the namespace %q does not allow hostPID and hostIPC (annotation %s)", namespace, object.AnnotationPrivileged)
+	case c.Security.RaisesLimits && !c.Security.Allowed.Capability("SYS_RESOURCE"):
+		return fmt.Errorf("%w, %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
 	case c.Security.Privileged:
 		return fmt.Errorf("the namespace %q does not allow securityContext.privileged (annotation %s)", namespace, object.AnnotationPrivileged)
 	}

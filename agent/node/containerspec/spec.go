@@ -47,6 +47,9 @@ func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, at Pl
 		return spec, errors.New("nothing to run: neither the container nor its image names a command")
 	}
 	spec.Resources = resources(pod, c, at.Machine.MemoryBytes)
+	if err := applySettings(&spec, pod, c); err != nil {
+		return spec, err
+	}
 	spec.Sysctls = sysctlsOf(pod)
 	limits, err := podspec.Ulimits(pod.Annotations)
 	if err != nil {
@@ -306,9 +309,7 @@ func resources(pod *corev1.Pod, c *corev1.Container, memory int64) container.Res
 	return r
 }
 
-// defaultPIDs bounds the processes of one container, so that a fork bomb stays
-// its own trouble.
-const defaultPIDs = 4096
+const defaultPIDs = podspec.DefaultPIDs
 
 func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) error {
 	sc := merged(pod.Spec.SecurityContext, c.SecurityContext)

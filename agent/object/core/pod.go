@@ -57,6 +57,9 @@ func immutablePod(next, old *corev1.Pod, p *schema.Problems) {
 	if !podspec.SameUlimits(next.Annotations, old.Annotations) {
 		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the limits ("+podspec.AnnotationUlimit+"...) of a Pod cannot be changed")
 	}
+	if !podspec.SameSettings(next.Annotations, old.Annotations) {
+		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the settings ("+podspec.AnnotationSettings+"...) of a Pod cannot be changed")
+	}
 	if !podspec.SameUsers(next.Annotations, old.Annotations) {
 		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the users ("+podspec.AnnotationUser+"...) of a Pod cannot be changed")
 	}

@@ -1,0 +1,29 @@
+package containerspec
+
+import (
+	"cmp"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/runtime/container"
+)
+
+// applySettings overrides the defaults in spec with the container's settings annotation.
+func applySettings(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) error {
+	key := podspec.AnnotationSettings + c.Name
+	s, err := podspec.ParseSettings(pod.Annotations[key])
+	if err != nil {
+		return fmt.Errorf("annotation %s: %w", key, err)
+	}
+	spec.Resources.PIDs = cmp.Or(s.PIDs, spec.Resources.PIDs)
+	spec.Resources.CPUSet = s.CPUSet
+	if s.OOMScoreAdj != nil {
+		// Stay above the agent and the shim, which the kernel must kill last.
+		spec.Resources.OOMScoreAdj = max(*s.OOMScoreAdj, oomGuaranteed)
+	}
+	spec.Umask, spec.LogLimit, spec.GroupNames = s.Umask, s.LogBytes, s.Groups
+	spec.Security.RaisesLimits = s.RaisesLimits()
+	return nil
+}

@@ -1,0 +1,93 @@
+package podspec
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/skein-dev/skein/agent/object/schema"
+)
+
+// AnnotationSettings, followed by a container's name, holds the settings of that container which
+// Docker has and Kubernetes lacks. It is set on a Pod or a Pod template; see [ParseSettings].
+const AnnotationSettings = "compose.skein.dev/settings."
+
+// DefaultPIDs limits the processes of a container, so that a fork bomb cannot exhaust the node.
+const DefaultPIDs = 4096
+
+// Settings is a parsed AnnotationSettings. Zero values are unset.
+type Settings struct {
+	PIDs        int64
+	CPUSet      string // in the kernel's list format: "0-2,5"
+	OOMScoreAdj *int
+	Umask       *uint32
+	LogBytes    int64
+	Groups      []string // supplementary groups, by their names in the image
+}
+
+// RaisesLimits reports whether the settings favour the container at the node's expense. The
+// namespace must then allow the capability SYS_RESOURCE.
+func (s Settings) RaisesLimits() bool {
+	return s.PIDs > DefaultPIDs || s.OOMScoreAdj != nil && *s.OOMScoreAdj < 0
+}
+
+var cpuList = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^\d{1,4}(-\d{1,4})?(,\d{1,4}(-\d{1,4})?)*$`)
+})
+
+// ParseSettings parses space-separated NAME=VALUE pairs: pids, cpuset, oom-score-adj, umask (octal),
+// log-bytes and group, which may be repeated.
+func ParseSettings(text string) (Settings, error) {
+	var s Settings
+	for pair := range strings.FieldsSeq(text) {
+		name, value, _ := strings.Cut(pair, "=")
+		if err := s.set(name, value); err != nil {
+			return Settings{}, fmt.Errorf("%q: %w", schema.Clip(pair), err)
+		}
+	}
+	return s, nil
+}
+
+func (s *Settings) set(name, value string) (err error) {
+	switch name {
+	case "pids":
+		s.PIDs, err = parseBetween(value, 1, 1<<22) // the kernel's PID_MAX_LIMIT
+	case "log-bytes":
+		s.LogBytes, err = parseBetween(value, 1, 1<<40)
+	case "oom-score-adj":
+		var n int64
+		n, err = parseBetween(value, -1000, 1000)
+		s.OOMScoreAdj = new(int(n))
+	case "umask":
+		n, err := strconv.ParseUint(value, 8, 9)
+		if err != nil {
+			return errors.New("want an octal number up to 777")
+		}
+		s.Umask = new(uint32(n))
+	case "cpuset":
+		if s.CPUSet = value; !cpuList().MatchString(value) {
+			return errors.New("want a list of CPUs, such as 0-2,5")
+		}
+	case "group":
+		if s.Groups = append(s.Groups, value); !account().MatchString(value) || strings.Contains(value, ":") {
+			return errors.New("want the name of a group")
+		}
+	default:
+		return errors.New("want pids, cpuset, oom-score-adj, umask, log-bytes or group")
+	}
+	return err
+}
+
+func parseBetween(value string, low, high int64) (int64, error) {
+	n, err := strconv.ParseInt(value, 10, 64)
+	if err != nil || n < low || n > high {
+		return 0, fmt.Errorf("want a number from %d to %d", low, high)
+	}
+	return n, nil
+}
+
+// SameSettings reports whether two sets of annotations have the same container settings.
+func SameSettings(a, b map[string]string) bool { return sameBelow(AnnotationSettings, a, b) }
