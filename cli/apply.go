@@ -23,10 +23,11 @@ cat web.yaml | skein apply -f -       what comes on standard input
 skein apply -f compose.yaml           a Compose file; "skein convert" shows what it becomes
 skein apply -f compose.yaml --node nas           whose folders, like /srv/media, are on the node nas
 skein apply -f compose.yaml --pull    and update the services whose tag has moved
+skein apply -f compose.yaml --build   and build its images first
 skein apply -f web.yaml --dry-run     check it, change nothing; "skein diff" shows what would change
 skein apply -f manifests/ --prune -l app=shop    and delete what they no longer name`,
 		Description: "Manifests are Kubernetes YAML or JSON. An unsupported field is refused with its path and line, and nothing is changed. The same applies to a value that somebody has set by another verb, such as \"skein scale\", and that the manifest would overwrite, unless --force is given. The output of \"skein get -o yaml\" can be edited and applied; its resourceVersion is checked only with --if-unchanged. The command also waits for Deployments that read a changed ConfigMap or Secret.",
-		Flags: append(append(append(append(manifestFlags(), projectFlags()...), nodeFlag(), pullFlag(),
+		Flags: append(append(append(append(manifestFlags(), projectFlags()...), nodeFlag(), pullFlag(), buildFlag(), builderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "of a Compose file: `SERVICE=N` replicas, whatever the file says; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "check all and fill in defaults, change nothing"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "print the objects alone, with --dry-run as they would be: `FORMAT` name, yaml or json"},

@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
-	"go.yaml.in/yaml/v3"
 
 	"github.com/skein-dev/skein/cli/compose"
 )
@@ -74,6 +73,10 @@ curl … | skein convert -f - -p shop`,
 			case manifest == nil:
 				return missing(c, "a Compose file")
 			case manifest.project == nil:
+				var invalid compose.Refusals
+				if len(manifest.parts) == 0 && errors.As(compose.CheckSyntax(manifest.name, manifest.data), &invalid) {
+					return refusals(invalid)
+				}
 				return usageError("\"skein apply\" takes it as it is", "%s is no Compose file", manifest.name)
 			}
 			if node := c.String("node"); node != "" {
@@ -85,6 +88,7 @@ curl … | skein convert -f - -p shop`,
 				fmt.Fprintf(s.stderr, "warning: %s: %s: skein -n %s %s\n", clean(one.At), clean(strings.Replace(one.Text, "and not there", "and has to be there", 1)),
 					manifest.project.Project, clean(strings.TrimPrefix(one.Hint, "skein ")))
 			}
+			s.warnUnbuilt(c, manifest.project)
 			if names := manifest.project.Secrets(); len(names) > 0 {
 				fmt.Fprintf(s.stderr, "warning: whoever has this output can read the files in its Secrets, which are encoded, not encrypted: %s\n", clean(strings.Join(names, ", ")))
 			}
@@ -95,37 +99,16 @@ curl … | skein convert -f - -p shop`,
 	}
 }
 
-// isCompose tells a Compose file from a manifest.
-func isCompose(name string, data []byte) bool {
-	var top struct {
-		Kind     string    `yaml:"kind"`
-		Services yaml.Node `yaml:"services"`
-		Include  yaml.Node `yaml:"include"`
-	}
-	if err := yaml.NewDecoder(bytes.NewReader(data)).Decode(&top); err != nil {
-		return compose.Named(name)
-	}
-	return top.Kind == "" && (top.Services.Kind == yaml.MappingNode || top.Include.Kind != 0)
-}
-
-// hasKind tells whether a file is a manifest, or could be none of Compose.
-func hasKind(data []byte) bool {
-	var top map[string]yaml.Node
-	if err := yaml.Unmarshal(data, &top); err != nil {
-		return true
-	}
-	_, has := top["kind"]
-	return has
-}
-
 // composed converts the Compose files among what -f names, nil if there are none.
 func (s *session) composed(c *cli.Context, files []string, texts map[string][]byte, inspect compose.Inspector) (*manifest, error) {
 	others := ""
 	var ours []string
-	some := slices.ContainsFunc(files, func(name string) bool { return isCompose(name, texts[name]) })
+	some := slices.ContainsFunc(files, func(name string) bool {
+		isCompose, _ := compose.Classify(name, texts[name])
+		return isCompose
+	})
 	for _, name := range files {
-		if isCompose(name, texts[name]) || some && !hasKind(texts[name]) { // beside others, one may have volumes alone
-
+		if _, isManifest := compose.Classify(name, texts[name]); some && !isManifest { // an override may have only volumes
 			ours = append(ours, name)
 		} else {
 			others = name

@@ -16,6 +16,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/compose"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -171,7 +172,7 @@ func (s *session) openEditor(ctx context.Context, file string, text []byte) ([]b
 	if err != nil {
 		return nil, unreadable(err)
 	}
-	return bytes.TrimPrefix(asUTF8(data), []byte("\ufeff")), nil
+	return compose.ToUTF8(data), nil
 }
 
 // editor is the command line of the person's editor.

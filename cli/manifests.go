@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"io/fs"
@@ -14,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"unicode/utf16"
 
 	"github.com/urfave/cli/v2"
 
@@ -205,29 +203,7 @@ func readText(from io.Reader, said string) ([]byte, error) {
 	if len(data) > maxManifest {
 		return nil, usageError("apply it in parts", "%s is larger than %d MB", said, maxManifest>>20)
 	}
-	return bytes.TrimPrefix(asUTF8(data), []byte("\ufeff")), nil
-}
-
-// asUTF8 decodes UTF-16, which is known by its byte-order mark or, as a manifest
-// begins with a letter of ASCII, by that letter's other byte.
-func asUTF8(data []byte) []byte {
-	if len(data) < 2 {
-		return data
-	}
-	var order binary.ByteOrder
-	switch {
-	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
-		order = binary.LittleEndian
-	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
-		order = binary.BigEndian
-	default:
-		return data
-	}
-	units := make([]uint16, len(data)/2)
-	for i := range units {
-		units[i] = order.Uint16(data[2*i:])
-	}
-	return []byte(string(utf16.Decode(units)))
+	return compose.ToUTF8(data), nil
 }
 
 func manifestFiles(c *cli.Context, name string) ([]string, error) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -39,6 +40,9 @@ func (s *session) inspector(c *cli.Context, dryRun bool) compose.Inspector {
 		if err != nil {
 			return nil, err
 		}
+		if err := s.buildImages(c, cluster, requests, dryRun); err != nil {
+			return nil, err
+		}
 		lookups := imageLookups(requests, c.Bool("pull"))
 		var group errgroup.Group
 		group.SetLimit(maxInspections)
@@ -68,10 +72,7 @@ func (s *session) inspected(c *cli.Context, lookups []*imageLookup) (map[string]
 			return nil, compose.ErrOldCluster
 		case code == connect.CodeNotFound, code == connect.CodeFailedPrecondition, code == connect.CodeInvalidArgument:
 			hint := "check the name and the nodes' registry credentials, or upload the image with \"skein image push " + quoted(first.Reference) + "\""
-			if first.BuildHint != "" {
-				hint = "build it: " + first.BuildHint
-			}
-			failures = append(failures, failed(hint, "%s: %s", first.At, explain(l.err).message))
+			failures = append(failures, failed(cmp.Or(buildHint(c, l.users), hint), "%s: %s", first.At, explain(l.err).message))
 			continue
 		default:
 			return nil, l.err

@@ -36,9 +36,14 @@ func (s *session) pushImage(c *cli.Context) error {
 		return err
 	}
 	defer remove()
+	return s.pushArchive(c, &skeinv1.PushStart{Reference: ref, Node: c.String("node")}, archive, s.stdout)
+}
+
+// pushArchive uploads the parts of an image archive that the cluster lacks, and reports to out.
+func (s *session) pushArchive(c *cli.Context, start *skeinv1.PushStart, archive io.ReadSeeker, out io.Writer) error {
 	entries, err := list(archive)
 	if err != nil {
-		return failed("it is made by \"docker save "+ref+" -o FILE.tar\", or is any OCI layout as a tar", "read the archive: %v", err)
+		return failed("it is made by \"docker save "+start.GetReference()+" -o FILE.tar\", or is any OCI layout as a tar", "read the archive: %v", err)
 	}
 	cluster, err := s.connect(c)
 	if err != nil {
@@ -49,7 +54,7 @@ func (s *session) pushImage(c *cli.Context) error {
 		return err
 	}
 	defer func() { _ = stream.Close() }()
-	start := &skeinv1.PushStart{Reference: ref, Node: c.String("node"), Entries: entries}
+	start.Entries = entries
 	if err := stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Start{Start: start}}); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -73,7 +78,7 @@ func (s *session) pushImage(c *cli.Context) error {
 		}
 	}
 	for _, name := range last.GetDone().GetReferences() {
-		fmt.Fprintf(s.stdout, "%s pushed to %s: %s sent, %s was there\n", clean(name), clean(last.GetDone().GetNode()), megabytes(sent), megabytes(max(0, there-sent)))
+		fmt.Fprintf(out, "%s pushed to %s: %s sent, %s was there\n", clean(name), clean(last.GetDone().GetNode()), megabytes(sent), megabytes(max(0, there-sent)))
 	}
 	return nil
 }

@@ -194,7 +194,7 @@ func otherFormat(doc *value) (msg, hint string) {
 	case kind != nil:
 		return "", ""
 	case has("services", mapping):
-		return "is a Compose file, not a manifest", "\"kompose convert --stdout -f FILE | skein apply -f -\" makes manifests of it; for one service: skein run NAME --image IMAGE --port PORT"
+		return "is a Compose file, not a manifest", "the command line converts it: skein apply -f FILE"
 	case version != nil && has("name", text) && doc.at("version") != nil:
 		return "describes a chart of Helm", "apply what Helm makes of it: helm template NAME CHART | skein apply -f -"
 	}

@@ -96,7 +96,7 @@ func TestCurlyQuotesThatAreKeptAreTold(t *testing.T) {
 
 func TestFilesOfOtherProgramsAreCalledByTheirName(t *testing.T) {
 	for name, tt := range map[string]struct{ text, want, hint string }{
-		"Compose":                      {"version: '3'\nservices:\n  web: {image: nginx}\n", "x.yaml:1: is a Compose file, not a manifest", "kompose"},
+		"Compose":                      {"version: '3'\nservices:\n  web: {image: nginx}\n", "x.yaml:1: is a Compose file, not a manifest", "skein apply -f FILE"},
 		"kustomize":                    {"apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\nresources: [a.yaml]\n", "x.yaml:1: is for kustomize", "kubectl kustomize FOLDER"},
 		"kustomize without a kind":     {"resources: [a.yaml]\n", "x.yaml:1: is for kustomize", "kustomize build"},
 		"a chart":                      {"apiVersion: v2\nname: web\nversion: 1.0.0\n", "x.yaml:1: describes a chart of Helm", "helm template"},

@@ -153,9 +153,9 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			return nil, err
 		}
 	}
-	whole, err := settings.LoadProject(ctx)
+	whole, err := sources.loadProject(ctx, settings)
 	if err != nil {
-		return nil, sources.faults(ctx, settings, err)
+		return nil, err
 	}
 	written, err := asWritten(ctx, settings)
 	if err != nil {
@@ -166,7 +166,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			// Without arguments, WithServicesDisabled returns a deep copy.
 			project: whole.WithServicesDisabled(), written: written.WithServicesDisabled(),
 			root: options.Root, fetched: place.fetched, sources: sources, namespace: objectName(whole.Name),
-			out: &Manifest{Project: objectName(whole.Name), Source: options.source(whole.ComposeFiles[0])},
+			out: &Manifest{Project: objectName(whole.Name), Source: options.source()},
 		}
 		c.tellUnset(settings)
 		return c
@@ -189,16 +189,20 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 // asWritten loads the project with its paths as they stand in the files, which tells a folder
 // beside them from one of a node.
 func asWritten(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
-	raw := *settings
-	for _, set := range []project.ProjectOptionsFn{
+	return loadWith(ctx, settings,
 		project.WithResolvedPaths(false), project.WithoutEnvironmentResolution, project.WithoutLabelsResolution,
-		project.WithLoadOptions(func(o *loader.Options) { o.SkipConsistencyCheck = true }),
-	} {
-		if err := set(&raw); err != nil {
+		project.WithLoadOptions(func(o *loader.Options) { o.SkipConsistencyCheck = true }))
+}
+
+// loadWith loads the project with further options. It does not modify settings.
+func loadWith(ctx context.Context, settings *project.ProjectOptions, options ...project.ProjectOptionsFn) (*types.Project, error) {
+	changed := *settings
+	for _, set := range options {
+		if err := set(&changed); err != nil {
 			return nil, err
 		}
 	}
-	return raw.LoadProject(ctx)
+	return changed.LoadProject(ctx)
 }
 
 // sorted returns each note once, in the order of the lines.

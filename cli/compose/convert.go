@@ -20,8 +20,9 @@ type converter struct {
 	written    *types.Project // with paths as they stand in the files
 	sources    *sources
 	namespace  string
-	root       string // of this machine's own files
-	fetched    bool   // the Compose file is from an address
+	root       string            // of this machine's own files
+	fetched    bool              // the Compose file is from an address
+	builds     map[string]*Build // by service name
 	out        *Manifest
 	refused    []Note
 	images     map[string]*Image // by service name; see image
@@ -103,6 +104,7 @@ func (c *converter) convert() {
 	}
 	c.checkNames()
 	c.byService()
+	c.planBuilds()
 	for _, group := range c.groups() {
 		c.workload(group)
 	}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -43,7 +42,7 @@ type ImageRequest struct {
 	Always       bool          // resolve the tag at the registry
 	MaxAge       time.Duration // with Always: only if it was last resolved longer ago
 	Never        bool          // do not contact the registry
-	BuildHint    string        // the commands that build the image, if the service has build
+	Build        *Build        // nil unless the service has build
 }
 
 // An Inspector returns the images of a project by service name. It must return all of them or an
@@ -96,11 +95,9 @@ func (p *pod) pinImage(s types.ServiceConfig, container object) {
 		Service: s.Name, At: p.at(s, "image"), Reference: s.Image, MaxAge: maxAge,
 		Always: policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh, Never: policy == types.PullPolicyNever,
 	}
-	if parts := strings.Split(s.Platform, "/"); len(parts) > 1 {
-		request.Architecture = parts[1]
-	}
-	if s.Build != nil {
-		request.BuildHint = p.c.build(s, s.Image)
+	request.Architecture, _ = architectureOf(s.Platform)
+	if request.Build = p.buildOf(s); request.Build != nil && request.At == p.at(s) {
+		request.At = request.Build.At
 	}
 	p.c.out.Images = append(p.c.out.Images, request)
 

@@ -34,7 +34,7 @@ var decisions = []decision{
 	unused(svc, "attach develop"),
 	honour(svc, "logging"),
 	warn(svc+".logging", "driver", `output stays on the node, where "skein logs" reads it`).except("json-file local"),
-	warn(svc+".logging", "options", "the last 10 MiB of output are kept").except("max-size max-file compress"),
+	warn(svc+".logging", "options", "output is kept as it is written, up to max-size times max-file").except("max-size max-file compress"),
 
 	// Start order, health and restarts.
 	honour(svc, "restart depends_on healthcheck"),
@@ -45,7 +45,7 @@ var decisions = []decision{
 	warn(svc+".deploy.restart_policy", "delay window max_attempts", "a crashed container is restarted with increasing backoff"),
 
 	// Building.
-	honour(svc, "build"),
+	honour(svc, "build").noting("built by `apply --build`, for one platform"),
 	honour(svc+".build", "context dockerfile dockerfile_inline args target labels tags platforms pull no_cache no_cache_filter"),
 	honour(svc+".build", "additional_contexts secrets ssh cache_from cache_to network extra_hosts shm_size ulimits"),
 	honour(svc+".build", "entitlements privileged"),
@@ -60,10 +60,9 @@ var decisions = []decision{
 	honour(svc, "cpus cpu_count cpu_period cpu_quota mem_limit mem_reservation shm_size ulimits"),
 	honour(svc+".ulimits.*", "single soft hard"),
 	honour(svc, "cpu_shares").noting("a CPU request of 1m for each 32 shares; the project's other services count as 1024"),
-	warn(svc, "pids_limit", "a container has at most 4096 processes"),
-	warn(svc, "cpuset", "a container may use every CPU"),
-	warn(svc, "oom_score_adj", "the score follows from mem_reservation"),
-	warn(svc, "umask", "the umask is 022").except("18"),
+	honour(svc, "cpuset umask"),
+	honour(svc, "pids_limit").noting("4096 if unset or -1; a higher limit needs `apply --allow`"),
+	honour(svc, "oom_score_adj").noting("at least -997; a negative value needs `apply --allow`"),
 	honour(svc, "memswap_limit").noting("a container with a memory limit gets no swap, so a value above that limit gets a warning"),
 	warn(svc, "mem_swappiness", "the node's setting applies"),
 	warn(svc, "oom_kill_disable", "a container that exceeds its memory limit is killed"),
@@ -90,14 +89,13 @@ var decisions = []decision{
 	honour(svc+".deploy.placement.preferences", "spread"),
 	honour(svc+".deploy.resources", "limits reservations"),
 	honour(limitsKey+" "+reservationsKey, "cpus memory"),
-	warn(limitsKey, "pids", "a container has at most 4096 processes"),
+	honour(limitsKey, "pids"),
 	refuse(reservationsKey, "pids", "move it to limits"),
 	refuse(limitsKey+" "+reservationsKey, "devices generic_resources", "list the device files under the service's devices"),
 
 	// Security.
-	honour(svc, "cap_add cap_drop privileged read_only"),
-	honour(svc, "group_add").noting("numbers only"),
-	honour(svc, "sysctls").noting("Kubernetes' safe set; others are refused"),
+	honour(svc, "cap_add cap_drop group_add privileged read_only"),
+	honour(svc, "sysctls").noting("Kubernetes' safe set, `net.core.somaxconn`, and forwarding and redirects; others are refused"),
 	honour(svc, "security_opt").noting("`no-new-privileges`, `seccomp:unconfined`, `apparmor:unconfined` and `label:disable`; profiles and labels are refused"),
 	honour(svc, "pid").noting("`host` only"),
 	honour(svc, "ipc").noting("`service:NAME` only together with `network_mode: service:NAME`"),

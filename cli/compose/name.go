@@ -2,6 +2,7 @@ package compose
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"path/filepath"
@@ -25,11 +26,11 @@ func ProjectName(options Options) (string, error) {
 		return "", err
 	}
 	defer place.leave()
-	settings, err := settingsOf(place, options)
+	sources, err := readSources(place)
 	if err != nil {
 		return "", err
 	}
-	sources, err := readSources(place)
+	settings, err := settingsOf(place, options)
 	if err != nil {
 		return "", err
 	}
@@ -47,7 +48,7 @@ func nameOf(place *place, sources *sources, settings *project.ProjectOptions, op
 	for _, file := range sources.files {
 		written, err := nameIn(file.text)
 		if err != nil {
-			return "", sources.explain(err)
+			return "", cmp.Or(CheckSyntax(file.shown, file.text), sources.explain(err))
 		}
 		if options.Name == "" && written != "" {
 			name = written
@@ -93,15 +94,18 @@ func nameIn(text []byte) (string, error) {
 // settingsOf are how the library reads a project, with its variables.
 func settingsOf(place *place, options Options) (*project.ProjectOptions, error) {
 	logrus.SetOutput(io.Discard) // what the library says of variables is told here with its lines
-	variables := project.WithEnvFiles()
-	if files := options.variablesOf(place.folder); len(files) > 0 {
-		variables = project.WithEnvFiles(files...)
+	registerRawFormat()
+	files := options.variablesOf(place.folder)
+	for _, file := range files {
+		if notes := checkEnvFile(file, file, ""); len(notes) > 0 {
+			return nil, Refusals(notes)
+		}
 	}
 	settings, err := project.NewProjectOptions(
 		place.paths(),
 		project.WithWorkingDirectory(place.folder),
 		project.WithEnv(options.Environ),
-		variables,
+		project.WithEnvFiles(files...),
 		project.WithDotEnv,
 		project.WithName(options.Name),
 		project.WithDefaultProfiles(options.Profiles...),

@@ -81,9 +81,10 @@ func (p *place) paths() []string {
 	return out
 }
 
-// source is the first file as the project remembers it.
-func (o Options) source(absolute string) string {
-	if _, given := o.Texts[o.Files[0]]; given {
+// source returns the first file as the project records it: its absolute path, if it has one.
+func (o Options) source() string {
+	absolute, err := filepath.Abs(o.Files[0])
+	if _, given := o.Texts[o.Files[0]]; given || err != nil {
 		return o.Files[0]
 	}
 	return absolute

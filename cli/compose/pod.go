@@ -2,7 +2,6 @@ package compose
 
 import (
 	"maps"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -73,11 +72,8 @@ func (p *pod) at(s types.ServiceConfig, path ...string) string {
 
 // add makes the container of a service.
 func (p *pod) add(s types.ServiceConfig) {
-	if s.Image == "" {
-		p.notBuilt(s) // and go on: all that stands in the way is told at once
-	} else if s.Build != nil {
-		p.c.out.Builds = append(p.c.out.Builds, Note{At: p.at(s, "build"), Text: s.Image, Hint: p.c.build(s, s.Image)})
-	}
+	p.checkEnvironment(s)
+	p.settings(s)
 	container := object{"name": objectName(s.Name), "image": s.Image}
 	p.command(s, container)
 	put(container, "workingDir", s.WorkingDir)
@@ -137,25 +133,6 @@ func (p *pod) volume(name string, source object) string {
 		}
 		name = strings.TrimSuffix(name, "-"+strconv.Itoa(i-1)) + "-" + strconv.Itoa(i)
 	}
-}
-
-// notBuilt refuses a service without an image, with the commands that make one.
-func (p *pod) notBuilt(s types.ServiceConfig) {
-	if s.Build == nil {
-		p.c.refuse(p.at(s), "", "%s has no image", s.Name)
-		return
-	}
-	image := p.c.namespace + "-" + objectName(s.Name) + ":v1"
-	p.c.refuse(p.at(s, "build"), p.c.build(s, image)+", and write \"image: "+image+"\" beside build", "%s has no image yet, and the cluster builds none", s.Name)
-}
-
-// build are the commands that build and upload an image.
-func (c *converter) build(s types.ServiceConfig, image string) string {
-	folder := c.shown(s.Build.Context)
-	if file := s.Build.Dockerfile; file != "" && file != "Dockerfile" {
-		folder = "-f " + filepath.Join(folder, file) + " " + folder
-	}
-	return "docker build -t " + image + " " + folder + " && skein image push " + image
 }
 
 // command sets what runs. As in Compose, an entrypoint of the file takes the image's command away.

@@ -73,12 +73,11 @@ func isNumber(account string) bool {
 	return err == nil || account == "" || account == "root"
 }
 
-// moreGroups are those of all processes of the Pod.
+// moreGroups adds the numeric groups of a service to the Pod. Names are left to [pod.settings].
 func (p *pod) moreGroups(s types.ServiceConfig) {
-	for i, name := range s.GroupAdd {
+	for _, name := range s.GroupAdd {
 		id, err := strconv.Atoi(name)
 		if err != nil {
-			p.c.refuse(p.at(s, "group_add", strconv.Itoa(i)), "", "group_add: the number of %s is needed", quote(name))
 			continue
 		}
 		if !slices.Contains(p.groups, any(id)) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -27,6 +28,9 @@ type sources struct {
 	folder string            // from which their relative paths lead
 	lines  map[string]string // by the attribute's path, like services/web/image: FILE:LINE
 	left   int
+
+	referenced []source                     // included and extended files
+	indexed    map[string]map[string]string // their lines, by path
 }
 
 type source struct {
@@ -34,9 +38,11 @@ type source struct {
 	text        []byte
 }
 
+// readSources reads and indexes the files. A file that the library could not read as it is saved is
+// replaced in p by a plain copy.
 func readSources(p *place) (*sources, error) {
-	s := &sources{folder: p.folder, lines: map[string]string{}, left: maxVisits}
-	for _, file := range p.files {
+	s := &sources{folder: p.folder, lines: map[string]string{}, left: maxVisits, indexed: map[string]map[string]string{}}
+	for i, file := range p.files {
 		info, err := os.Stat(file.path)
 		if err != nil {
 			return nil, err
@@ -44,68 +50,71 @@ func readSources(p *place) (*sources, error) {
 		if info.Size() > maxSource {
 			return nil, Refusals{{At: file.shown, Text: "the file is larger than 4 MB"}}
 		}
-		if file.text, err = os.ReadFile(file.path); err != nil {
+		saved, err := os.ReadFile(file.path)
+		if err != nil {
 			return nil, err
 		}
+		if file.text, err = plainYAML(file.shown, saved); err != nil {
+			return nil, err
+		}
+		if !bytes.Equal(file.text, saved) {
+			if file.path, err = p.write(file.text); err != nil {
+				return nil, err
+			}
+			p.files[i].path = file.path
+		}
 		s.files = append(s.files, file)
-		s.index(file.shown, file.text)
+		maps.Copy(s.lines, s.inherit(s.index(file.shown, file.text), file.text, p.folder))
 	}
 	return s, nil
 }
 
-// index notes the lines of a file. What it cannot read is told by the library, which reads it next.
-func (s *sources) index(shown string, text []byte) {
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	for {
-		var document yaml.Node
-		if err := decoder.Decode(&document); err != nil {
-			return
-		}
+// index returns FILE:LINE for each key and list item of a file, up to its first syntax error.
+func (s *sources) index(shown string, text []byte) map[string]string {
+	lines := map[string]string{}
+	documents, _ := parseYAML(text)
+	for _, document := range documents {
 		for _, node := range document.Content {
-			s.walk(shown, nil, node)
+			s.walk(nil, node, func(path []string, line int) { lines[strings.Join(path, "/")] = lineAt(shown, line) })
 		}
 	}
+	return lines
 }
 
-func (s *sources) walk(shown string, path []string, node *yaml.Node) {
+// walk calls add for everything below node. A scalar list item is added by index and as "=VALUE".
+func (s *sources) walk(path []string, node *yaml.Node, add func(path []string, line int)) {
 	if s.left--; s.left < 0 || len(path) > 20 {
 		return
 	}
 	switch node.Kind {
 	case yaml.AliasNode:
-		s.walk(shown, path, node.Alias)
+		s.walk(path, node.Alias, add)
 	case yaml.MappingNode:
 		for i := 0; i+1 < len(node.Content); i += 2 {
 			key, value := node.Content[i], node.Content[i+1]
-			if key.Tag == "!!merge" {
-				s.merge(shown, path, value)
-				continue
+			switch {
+			case key.Tag != "!!merge":
+				at := append(slices.Clone(path), key.Value)
+				add(at, key.Line)
+				s.walk(at, value, add)
+			case value.Kind == yaml.SequenceNode: // "<<" merges one mapping or a list of them
+				for _, item := range value.Content {
+					s.walk(path, item, add)
+				}
+			default:
+				s.walk(path, value, add)
 			}
-			at := append(slices.Clone(path), key.Value)
-			s.lines[strings.Join(at, "/")] = shown + ":" + strconv.Itoa(key.Line)
-			s.walk(shown, at, value)
 		}
 	case yaml.SequenceNode:
 		for i, item := range node.Content {
 			at := append(slices.Clone(path), strconv.Itoa(i))
-			s.lines[strings.Join(at, "/")] = shown + ":" + strconv.Itoa(item.Line)
+			add(at, item.Line)
 			if item.Kind == yaml.ScalarNode {
-				s.lines[strings.Join(append(slices.Clone(path), "="+item.Value), "/")] = shown + ":" + strconv.Itoa(item.Line)
+				add(append(slices.Clone(path), "="+item.Value), item.Line)
 			}
-			s.walk(shown, at, item)
+			s.walk(at, item, add)
 		}
 	}
-}
-
-// merge walks what "<<" brings: one mapping, or a list of them.
-func (s *sources) merge(shown string, path []string, value *yaml.Node) {
-	if value.Kind == yaml.SequenceNode {
-		for _, item := range value.Content {
-			s.walk(shown, path, item)
-		}
-		return
-	}
-	s.walk(shown, path, value)
 }
 
 // at returns where an attribute stands, or else the nearest one above it.

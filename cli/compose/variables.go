@@ -87,7 +87,7 @@ func (c *converter) tellUnset(settings *project.ProjectOptions) {
 		}
 		seen[path] = true
 		for _, u := range unsetIn(string(text), true, known) {
-			c.warn(fmt.Sprintf("%s:%d", c.shown(path), u.line), "%s is taken for a variable, which is not set: it is cut out of the value; write $%s, or the value in single quotes", u.text, u.text)
+			c.warn(fmt.Sprintf("%s:%d", c.sources.shown(path), u.line), "%s is taken for a variable, which is not set: it is cut out of the value; write $%s, or the value in single quotes", u.text, u.text)
 		}
 	}
 	for _, path := range settings.EnvFiles {
@@ -95,7 +95,7 @@ func (c *converter) tellUnset(settings *project.ProjectOptions) {
 	}
 	for _, service := range c.project.Services {
 		for i, file := range service.EnvFiles {
-			if c.keepsOut(file.Path, c.sources.at("services", service.Name, "env_file", strconv.Itoa(i))) {
+			if c.keepsOut(file.Path, c.sources.at("services", service.Name, "env_file", strconv.Itoa(i))) || file.Format == "raw" {
 				continue
 			}
 			read(file.Path, func(name string) bool {
@@ -106,14 +106,14 @@ func (c *converter) tellUnset(settings *project.ProjectOptions) {
 	}
 }
 
-// shown is the path of a file as a person would type it, from where the Compose file was named.
-func (c *converter) shown(path string) string {
-	root, err := filepath.Abs(c.sources.folder)
+// shown returns a path as the user would type it: relative if the Compose file's path is.
+func (s *sources) shown(path string) string {
+	root, err := filepath.Abs(s.folder)
 	if err != nil {
 		return path
 	}
 	if inside, err := filepath.Rel(root, path); err == nil && !strings.HasPrefix(inside, "..") {
-		return filepath.Join(c.sources.folder, inside)
+		return filepath.Join(s.folder, inside)
 	}
 	return path
 }

@@ -1,6 +1,6 @@
 services:
   web:
-    build: ./web
+    image: web
     volumes:
       - ./confg.yaml:/etc/app/config.yaml
     runtime: nvidia

@@ -1,0 +1,133 @@
+package compose
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	project "github.com/compose-spec/compose-go/v2/cli"
+	"github.com/compose-spec/compose-go/v2/dotenv"
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// registerRawFormat adds "format: raw" to the library, which leaves that format to its users.
+var registerRawFormat = sync.OnceFunc(func() { dotenv.RegisterFormat("raw", parseRaw) })
+
+// parseRaw reads an env_file as "docker run --env-file" does: a value is the rest of its line,
+// quotes and dollar signs included, and a name without a value is inherited.
+func parseRaw(r io.Reader, filename string, vars map[string]string, lookup func(string) (string, bool)) error {
+	scanner := bufio.NewScanner(r)
+	scanner.Buffer(nil, maxSource)
+	for number := 1; scanner.Scan(); number++ {
+		line := strings.TrimLeft(scanner.Text(), "\ufeff \t")
+		if line == "" || line[0] == '#' {
+			continue
+		}
+		name, value, set := strings.Cut(line, "=")
+		if name == "" || strings.ContainsAny(name, " \t") {
+			return fmt.Errorf("read %s: line %d: %q is not a variable name", filename, number, name)
+		}
+		if !set {
+			value, set = lookup(name)
+		}
+		if set {
+			vars[name] = value
+		}
+	}
+	return scanner.Err()
+}
+
+var envFileError = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bline (\d+): (.*)`) })
+
+// checkEnvFile returns the errors in the encoding and the syntax of a file of variables. The loader
+// reports a file that cannot be read.
+func checkEnvFile(path, shown, format string) []Note {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+		return nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil
+	}
+	if utf16Order(text) != nil {
+		return []Note{{At: lineAt(shown, 1), Text: "the file is in UTF-16", Hint: saveAsUTF8}}
+	}
+	vars := map[string]string{}
+	if err := dotenv.ParseWithFormat(bytes.NewReader(text), shown, vars, func(string) (string, bool) { return "x", true }, format); err != nil {
+		if found := envFileError().FindStringSubmatch(oneLine(err)); found != nil {
+			return []Note{{At: shown + ":" + found[1], Text: found[2]}}
+		}
+		return nil
+	}
+	valid := true
+	for _, value := range vars {
+		valid = valid && utf8.ValidString(value)
+	}
+	var notes []Note
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		if !valid && hasContent(line) && !utf8.Valid(line) {
+			notes = append(notes, Note{At: lineAt(shown, i+1), Text: notUTF8, Hint: saveAsUTF8})
+		}
+	}
+	return notes
+}
+
+// checkEnvFiles checks the env_file and label_file of every service.
+func (s *sources) checkEnvFiles(p *types.Project) []Note {
+	var notes []Note
+	checked := map[types.EnvFile]bool{}
+	check := func(file types.EnvFile) {
+		if !checked[file] {
+			checked[file] = true
+			notes = append(notes, checkEnvFile(file.Path, s.shown(file.Path), file.Format)...)
+		}
+	}
+	for _, service := range p.Services {
+		for _, file := range service.EnvFiles {
+			check(file)
+		}
+		for _, path := range service.LabelFiles {
+			check(types.EnvFile{Path: path})
+		}
+	}
+	return sorted(notes)
+}
+
+// loadProject loads the project. Errors name the file and the line that cause them.
+func (s *sources) loadProject(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
+	whole, loadErr := settings.LoadProject(ctx)
+	checked := whole
+	if loadErr != nil {
+		for _, file := range append(s.files[:len(s.files):len(s.files)], s.referenced...) {
+			if err := CheckSyntax(file.shown, file.text); err != nil {
+				return nil, err
+			}
+		}
+		checked, _ = loadWith(ctx, settings, project.WithoutEnvironmentResolution, project.WithoutLabelsResolution) // faults reports the error
+	}
+	if checked != nil {
+		if notes := s.checkEnvFiles(checked); len(notes) > 0 {
+			return nil, Refusals(notes)
+		}
+	}
+	if loadErr != nil {
+		return nil, s.faults(ctx, settings, loadErr)
+	}
+	return whole, nil
+}
+
+// checkEnvironment refuses values that came from the shell in another encoding.
+func (p *pod) checkEnvironment(s types.ServiceConfig) {
+	for name, value := range s.Environment {
+		if value != nil && !utf8.ValidString(*value) {
+			p.c.refuse(p.at(s, "environment", name), "", "the value of %s is not valid UTF-8", name)
+		}
+	}
+}

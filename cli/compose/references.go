@@ -1,0 +1,97 @@
+package compose
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// maxReferenced limits how many included and extended files are indexed.
+const maxReferenced = 100
+
+// references are the keys of a file that pull in keys from elsewhere.
+type references struct {
+	Include  []yaml.Node
+	Services map[string]struct{ Extends yaml.Node }
+}
+
+// inherit returns lines, the index of one file, extended by the keys that the file gets through
+// include and extends. The file's own lines win. dir is the base of its relative paths.
+func (s *sources) inherit(lines map[string]string, text []byte, dir string) map[string]string {
+	var refs references
+	_ = yaml.Unmarshal(text, &refs) // the loader reports errors; whatever was decoded is used
+	for _, include := range refs.Include {
+		for _, path := range includePaths(&include) {
+			copyLines(lines, s.indexReferenced(dir, path), "", "")
+		}
+	}
+	done := map[string]bool{}
+	var extend func(name string)
+	extend = func(name string) {
+		node := refs.Services[name].Extends
+		if done[name] || node.Kind == 0 {
+			return
+		}
+		done[name] = true
+		var base struct{ File, Service string }
+		_ = node.Decode(&base) // fails for the short form, a service's name
+		base.Service = cmp.Or(base.Service, node.Value)
+		from := lines
+		if base.File != "" {
+			from = s.indexReferenced(dir, base.File)
+		} else {
+			extend(base.Service)
+		}
+		copyLines(lines, from, "services/"+base.Service+"/", "services/"+name+"/")
+	}
+	for _, name := range sortedKeys(refs.Services) {
+		extend(name)
+	}
+	return lines
+}
+
+// includePaths returns the files of one include entry, in short or long form.
+func includePaths(node *yaml.Node) []string {
+	var long struct{ Path yaml.Node }
+	if node.Kind == yaml.MappingNode && node.Decode(&long) == nil {
+		node = &long.Path
+	}
+	var paths []string
+	if node.Decode(&paths) != nil {
+		return []string{node.Value}
+	}
+	return paths
+}
+
+// indexReferenced returns the index of an included or extended file, or nil if it cannot be read.
+func (s *sources) indexReferenced(dir, path string) map[string]string {
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(dir, path)
+	}
+	if lines, seen := s.indexed[path]; seen || len(s.referenced) >= maxReferenced {
+		return lines
+	}
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxSource {
+		return nil
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil
+	}
+	text = ToUTF8(text)
+	s.referenced = append(s.referenced, source{path: path, shown: path, text: text})
+	s.indexed[path] = s.index(path, text)
+	return s.inherit(s.indexed[path], text, filepath.Dir(path))
+}
+
+// copyLines adds the entries of from that start with prefix to lines, under another prefix.
+func copyLines(lines, from map[string]string, prefix, as string) {
+	for _, path := range sortedKeys(from) {
+		if rest, ok := strings.CutPrefix(path, prefix); ok && lines[as+rest] == "" {
+			lines[as+rest] = from[path]
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// settingsAnnotation, followed by a container's name, holds the settings that Kubernetes has no
+// field for.
+const settingsAnnotation = "compose.skein.dev/settings."
+
+var cpuList = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^\d+(-\d+)?(,\d+(-\d+)?)*$`) })
+
+// settings annotates the Pod with the settings of a service's container.
+func (p *pod) settings(s types.ServiceConfig) {
+	var pairs []string
+	set := func(name string, value any, path ...string) {
+		if p.c.oldCluster {
+			p.c.warn(p.at(s, path...), "%s is ignored while some nodes have an older build", strings.Join(path, "."))
+			return
+		}
+		pairs = append(pairs, fmt.Sprint(name, "=", value))
+	}
+	if s.PidsLimit > 0 {
+		set("pids", s.PidsLimit, "pids_limit")
+	} else if s.Deploy != nil && s.Deploy.Resources.Limits != nil && s.Deploy.Resources.Limits.Pids > 0 {
+		set("pids", s.Deploy.Resources.Limits.Pids, "deploy", "resources", "limits", "pids")
+	}
+	if cpuList().MatchString(s.CPUSet) {
+		set("cpuset", s.CPUSet, "cpuset")
+	} else if s.CPUSet != "" {
+		p.c.refuse(p.at(s, "cpuset"), "write a list such as 0-2,5", "cpuset: %s is not a list of CPUs", quote(s.CPUSet))
+	}
+	if s.OomScoreAdj != 0 {
+		set("oom-score-adj", s.OomScoreAdj, "oom_score_adj")
+	} else if p.c.raisesOOMScore() && !p.c.oldCluster {
+		set("oom-score-adj", 0)
+	}
+	if s.Umask != nil && *s.Umask != 0o022 {
+		set("umask", fmt.Sprintf("%03o", *s.Umask), "umask")
+	}
+	if size := p.logBytes(s); size > 0 {
+		set("log-bytes", size, "logging", "options")
+	}
+	for _, group := range s.GroupAdd {
+		if _, err := strconv.Atoi(group); err != nil {
+			set("group", group, "group_add")
+		}
+	}
+	put(p.annotations, settingsAnnotation+objectName(s.Name), strings.Join(pairs, " "))
+}
+
+// raisesOOMScore reports whether a service asks to be killed before the others. They then need
+// Docker's default score, because that of a Pod without a memory request is already the highest.
+func (c *converter) raisesOOMScore() bool {
+	for _, s := range c.project.Services {
+		if s.OomScoreAdj > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// logBytes returns max-size times max-file, or 0 if the service sets no size.
+func (p *pod) logBytes(s types.ServiceConfig) int64 {
+	if s.Logging == nil {
+		return 0
+	}
+	size, files := s.Logging.Options["max-size"], cmp.Or(s.Logging.Options["max-file"], "1")
+	if s.Logging.Driver == "local" && len(s.Logging.Options) > 0 { // this driver has other defaults
+		size, files = cmp.Or(size, "20m"), cmp.Or(s.Logging.Options["max-file"], "5")
+	}
+	if size == "" || size == "-1" {
+		return 0
+	}
+	var bytes types.UnitBytes
+	count, err := strconv.ParseUint(files, 10, 16)
+	if err != nil || count == 0 || bytes.DecodeMapstructure(size) != nil || bytes <= 0 || bytes > 1<<40 {
+		p.c.refuse(p.at(s, "logging", "options"), `write max-size: 10m and max-file: "3"`, "logging.options: max-size %s or max-file %s is not valid", quote(size), quote(files))
+		return 0
+	}
+	return min(int64(bytes)*int64(count), 1<<40)
+}

@@ -1,0 +1,158 @@
+package compose
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"sort"
+	"strings"
+	"sync"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// ToUTF8 decodes UTF-16, which PowerShell and Notepad write, and removes a byte-order mark. UTF-16
+// without a mark is recognised by the zero byte of its first character, which is ASCII in YAML.
+func ToUTF8(data []byte) []byte {
+	if order := utf16Order(data); order != nil {
+		units := make([]uint16, len(data)/2)
+		for i := range units {
+			units[i] = order.Uint16(data[2*i:])
+		}
+		data = []byte(string(utf16.Decode(units)))
+	}
+	return bytes.TrimPrefix(data, []byte("\ufeff"))
+}
+
+// utf16Order returns the byte order of UTF-16 text, and nil for any other.
+func utf16Order(data []byte) binary.ByteOrder {
+	switch {
+	case len(data) < 2:
+	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
+		return binary.LittleEndian
+	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
+		return binary.BigEndian
+	}
+	return nil
+}
+
+var (
+	// Inside a Compose file's block scalars a fence is indented, so one in the first column is never YAML.
+	fence       = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^(```|~~~)[\\w `~-]*\\s*$") })
+	servicesKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(services|include)\s*:`) })
+	kindKey     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(kind|apiVersion)\s*:`) })
+	yamlPrefix  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^yaml: (unmarshal errors: )?(line \d+: )?`) })
+)
+
+// Classify reports whether UTF-8 text is a Compose file or a Kubernetes manifest. Text that is not
+// valid YAML is judged by its top-level keys and its name, so that the right parser reports the error.
+// An override file without services is neither.
+func Classify(name string, text []byte) (isCompose, isManifest bool) {
+	var top map[string]yaml.Node
+	if err := yaml.Unmarshal(text, &top); err != nil || len(top) == 0 {
+		isManifest = kindKey().Match(text)
+		return !isManifest && (servicesKey().Match(text) || Named(name)), isManifest
+	}
+	_, isManifest = top["kind"]
+	return !isManifest && (top["services"].Kind != 0 || top["include"].Kind != 0 || Named(name)), isManifest
+}
+
+const saveAsUTF8 = "save the file as UTF-8"
+
+// plainYAML returns a Compose file as UTF-8 without Markdown fences. Line numbers are preserved.
+func plainYAML(shown string, data []byte) ([]byte, error) {
+	lines := slices.Collect(bytes.Lines(ToUTF8(data)))
+	var fences []int
+	for i, line := range lines {
+		if fence().Match(line) {
+			fences, lines[i] = append(fences, i), []byte("\n")
+		}
+	}
+	if len(fences) > 1 && slices.ContainsFunc(slices.Concat(lines[:fences[0]], lines[fences[1]:]), hasContent) {
+		return nil, Refusals{{
+			At: lineAt(shown, fences[0]+1), Text: "this is Markdown: there is text outside the code fence", Hint: "keep only the lines between the fences",
+		}}
+	}
+	text := bytes.Join(lines, nil)
+	if utf8.Valid(text) {
+		return text, nil
+	}
+	// Another encoding is harmless in comments. In a value, decoding it would be a guess.
+	const marker = "\uf8ff\ufffd"
+	text = bytes.ToValidUTF8(text, []byte(marker))
+	documents, _ := parseYAML(text) // the loader reports syntax errors
+	for len(documents) > 0 {
+		node := documents[0]
+		if documents = append(documents[1:], node.Content...); strings.Contains(node.Value, marker) {
+			line := node.Line + max(0, slices.IndexFunc(lines[min(node.Line-1, len(lines)):], func(l []byte) bool { return !utf8.Valid(l) }))
+			return nil, Refusals{{At: lineAt(shown, line), Text: notUTF8, Hint: saveAsUTF8}}
+		}
+	}
+	return text, nil
+}
+
+const notUTF8 = "the line is not valid UTF-8; the file may be in Latin-1 or Windows-1252"
+
+// hasContent reports whether a line is neither blank nor a comment.
+func hasContent(line []byte) bool {
+	line = bytes.TrimSpace(line)
+	return len(line) > 0 && line[0] != '#'
+}
+
+func lineAt(file string, line int) string { return fmt.Sprintf("%s:%d", file, line) }
+
+// parseYAML returns the documents of a file up to the first error.
+func parseYAML(text []byte) ([]*yaml.Node, error) {
+	var documents []*yaml.Node
+	for decoder := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		document := new(yaml.Node)
+		if err := decoder.Decode(document); errors.Is(err, io.EOF) {
+			return documents, nil
+		} else if err != nil {
+			return documents, err
+		}
+		documents = append(documents, document)
+	}
+}
+
+// yamlError returns the first syntax error or duplicate key in text as one line, or "".
+func yamlError(text []byte) string {
+	documents, err := parseYAML(text)
+	for _, document := range documents {
+		if err == nil {
+			err = document.Decode(new(any))
+		}
+	}
+	if err == nil {
+		return ""
+	}
+	return oneLine(err)
+}
+
+// CheckSyntax returns [Refusals] with the line at which text stops being valid YAML, or nil.
+func CheckSyntax(shown string, text []byte) error {
+	lines := slices.Collect(bytes.Lines(text))
+	for i, line := range lines {
+		if bytes.HasPrefix(bytes.TrimLeft(line, " "), []byte("\u00a0")) {
+			return Refusals{{At: lineAt(shown, i+1), Text: "the line is indented with no-break spaces, as copied from a web page", Hint: "replace them with ordinary spaces"}}
+		}
+	}
+	message := yamlError(text)
+	if message == "" {
+		return nil
+	}
+	// The parser often names the line where the enclosing block starts, or none. The shortest prefix
+	// of the file with the same error ends at the line that causes it.
+	i := sort.Search(len(lines)-1, func(i int) bool { return yamlError(bytes.Join(lines[:i+1], nil)) == message })
+	note := Note{At: lineAt(shown, i+1), Text: "invalid YAML: " + yamlPrefix().ReplaceAllString(message, "")}
+	if bytes.HasPrefix(bytes.TrimLeft(lines[i], " "), []byte("\t")) {
+		note.Hint = "indent with spaces, not tabs"
+	}
+	return Refusals{note}
+}
