@@ -281,6 +281,7 @@ const docsTail = `## Labels and annotations
 | ~` + storage.AnnotationImageFiles + `~ | Pod, template | ~data,www~: claims, by their own names or those of the volumes, that begin with the files that the image has at their paths, as Docker's do |
 | ~` + object.AnnotationTunnelKey + `~ | Node | its public WireGuard key |
 | ~` + podspec.AnnotationUser + `CONTAINER~ | Pod, template | ~redis~ or ~www-data:www-data~: the user and group that the container runs as, by the names that its image has. Immutable on a Pod |
+| ~` + podspec.AnnotationSettings + `CONTAINER~ | Pod, template | ~pids=100 cpuset=0-1~: [Docker's settings](workloads.md#containers) of one container. Immutable on a Pod |
 | ~` + podspec.AnnotationUlimit + `NAME~ | Pod, template | ~SOFT:HARD~, or one number for both, -1 for none: a [ulimit](workloads.md#ulimits) of its containers' processes. Immutable on a Pod |
 | ~` + networking.AnnotationComposePorts + `~ | Service | ~true~: its ports are published by a Compose file. They are refused where another Service has them, and it does not wait for its turn |
 | ~` + podspec.AnnotationFileOwners + `~ | Pod, template | ~VOLUME=UID:GID,…~: who has the files of a ConfigMap or Secret volume that not every user may read. A container whose user is not root has them itself |
