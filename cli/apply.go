@@ -112,7 +112,7 @@ func (s *session) applyManifest(c *cli.Context, cluster *cluster, manifest *mani
 	for _, applied := range response.GetApplied() {
 		if applied.GetAction() == "pruned" {
 			gone = append(gone, applied)
-		} else {
+		} else if !manifest.excused[shown(applied.GetObject())] {
 			there = append(there, applied)
 		}
 		if manifest.told[shown(applied.GetObject())] && applied.GetAction() == "unchanged" {

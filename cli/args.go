@@ -138,6 +138,9 @@ func (p *parser) word(arg string) error {
 				return nil
 			}
 			p.inv.args = append(p.inv.args, arg)
+			if p.startsServiceCommand() {
+				p.inv.args, p.left = append(p.inv.args, p.left...), nil
+			}
 			return nil
 		}
 	} else if arg == "help" && !p.inv.help {
@@ -157,6 +160,19 @@ func (p *parser) word(arg string) error {
 		return nil
 	}
 	return p.unknownVerb(arg, commands)
+}
+
+// startsServiceCommand reports whether the last argument is the first word of the command in
+// "run [FLAGS] SERVICE COMMAND…". As with Docker Compose, the remaining words then belong to that
+// command. They remain flags of run if one of them is --image, or a --rm that was not given before.
+func (p *parser) startsServiceCommand() bool {
+	has := func(words []string, flag string) bool {
+		return slices.ContainsFunc(words, func(word string) bool { return word == flag || strings.HasPrefix(word, flag+"=") })
+	}
+	if p.inv.name() != "skein run" || len(p.inv.args) != 2 || has(p.inv.flags, "--image") {
+		return false
+	}
+	return has(p.inv.flags, "--rm") || !has(p.left, "--image") && !has(p.left, "--rm")
 }
 
 func (p *parser) unknownVerb(arg string, commands []*cli.Command) error {

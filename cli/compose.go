@@ -66,7 +66,7 @@ curl … | skein convert -f - -p shop`,
 					return err
 				}
 			}
-			manifest, err := s.readManifests(c)
+			manifest, err := s.readManifestsWith(c, nil)
 			switch {
 			case err != nil:
 				return err

@@ -150,11 +150,7 @@ func (s *session) applyRequest(c *cli.Context, dryRun bool) (*skeinv1.ApplyReque
 		return nil, nil, nil, err
 	}
 	if manifest.project != nil {
-		cluster.namespace = manifest.project.Project
-		if manifest, err = s.chooseNode(c, cluster, manifest); err != nil {
-			return nil, nil, nil, err
-		}
-		if manifest, err = s.keepDone(c, cluster, manifest); err != nil {
+		if manifest, err = s.adaptProject(c, cluster, manifest); err != nil {
 			return nil, nil, nil, err
 		}
 	}
@@ -162,4 +158,14 @@ func (s *session) applyRequest(c *cli.Context, dryRun bool) (*skeinv1.ApplyReque
 		Manifest: manifest.data, Filename: manifest.name, FileLines: manifest.fileLines(),
 		Namespace: cluster.namespace, EnforceNamespace: s.inOne, PruneSelector: selector, AllowUnsupported: c.Bool("allow-unsupported"),
 	}, manifest, cluster, nil
+}
+
+// adaptProject adapts a converted project to what the cluster has of it, and enters its namespace.
+func (s *session) adaptProject(c *cli.Context, cluster *cluster, m *manifest) (*manifest, error) {
+	cluster.namespace = m.project.Project
+	m, err := s.chooseNode(c, cluster, m)
+	if err != nil {
+		return nil, err
+	}
+	return s.keepDone(c, cluster, m)
 }

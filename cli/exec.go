@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -30,9 +31,9 @@ skein exec -u root --index 2 web -- id           as another user, in the second 
 tar c . | skein exec -i web-1 -c app -- tar x -C /srv`,
 		Description: "Exits with the program's own code, or with 255 if the connection is lost.",
 		Flags: []cli.Flag{
-			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input on"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i", "interactive"}, Usage: "pass standard input on; for a Compose service this is the default, which --stdin=false turns off"},
 			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "give the program a terminal"},
-			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "changes nothing: without -t there is no terminal anyway"},
+			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "of a Compose service: do not allocate a terminal"},
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "in the container `NAME`; else the first"},
 			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "`NAME=VALUE` for the program, or NAME to take yours; may be repeated"},
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "as `USER[:GROUP]`, names of the image or numbers; else as the container's own"},
@@ -70,6 +71,7 @@ func (s *session) exec(c *cli.Context) error {
 		Command: s.trailing, Stdin: c.Bool("stdin"), Tty: c.Bool("tty"),
 		User: c.String("user"), Workdir: c.String("workdir"), Index: int32(c.Int("index")), //nolint:gosec // the server says how many there are
 	}
+	s.composeExec(c, cluster, name, start)
 	for _, one := range variables {
 		start.Env = append(start.Env, one.Name+"="+one.Value)
 	}
@@ -80,13 +82,14 @@ func (s *session) exec(c *cli.Context) error {
 	// Most often it is a Pod, and asking first would take a tenth of the time. But what was read
 	// from standard input cannot be sent twice.
 	if strings.Contains(name, "/") || start.GetStdin() || start.GetTty() {
-		start.Pod = cluster.podRef(c.Context, cluster.namespace, name)
+		ref, container := cluster.containerRef(c.Context, cluster.namespace, name)
+		start.Pod, start.Container = ref, cmp.Or(start.GetContainer(), container)
 		return s.meantName(c, cluster, s.runExec(c.Context, cluster, start), name)
 	}
 	err = s.runExec(c.Context, cluster, start)
 	if connect.CodeOf(err) == connect.CodeNotFound {
-		if other := cluster.podRef(c.Context, cluster.namespace, name); other.GetKind() != start.GetPod().GetKind() {
-			start.Pod = other
+		if other, container := cluster.containerRef(c.Context, cluster.namespace, name); other.GetKind() != start.GetPod().GetKind() {
+			start.Pod, start.Container = other, cmp.Or(start.GetContainer(), container)
 			err = s.runExec(c.Context, cluster, start)
 		}
 	}

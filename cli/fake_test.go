@@ -302,7 +302,7 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 	}
 	switch req.GetFormat() {
 	case skeinv1.Format_FORMAT_JSON:
-		if req.GetNamespace() == "empty" {
+		if req.GetNamespace() == "empty" || kind == "job" && strings.Contains(req.GetLabelSelector(), "/part-of=") {
 			answer.Document = []byte(`{"kind":"List","items":[]}`)
 			break
 		}

@@ -79,7 +79,10 @@ func (s *session) logs(c *cli.Context) error {
 		Batches: true,
 	}
 	for _, arg := range names {
-		request.Objects = append(request.Objects, cluster.podRef(c.Context, cluster.namespace, arg))
+		ref, own := cluster.containerRef(c.Context, cluster.namespace, arg)
+		if request.Objects = append(request.Objects, ref); len(names) == 1 && container == "" {
+			request.Container = own
+		}
 	}
 	to := s.stdout
 	if limit := c.Int64("limit-bytes"); limit > 0 {

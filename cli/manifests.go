@@ -30,6 +30,7 @@ type manifest struct {
 	project   *compose.Manifest
 	documents []compose.Document
 	told      map[string]bool
+	excused   map[string]bool // optional dependencies that have failed, which apply does not wait for
 }
 
 type part struct {
@@ -110,7 +111,11 @@ func manifestFlags() []cli.Flag {
 
 // readManifests reads all that -f names; nil when nothing is named.
 func (s *session) readManifests(c *cli.Context) (*manifest, error) {
-	return s.readManifestsWith(c, nil)
+	m, err := s.readManifestsWith(c, nil)
+	if err != nil || m == nil || m.project == nil {
+		return m, err
+	}
+	return s.withCurrentJobs(c, m)
 }
 
 // readManifestsWith is like readManifests, and inspects the images of a Compose file.

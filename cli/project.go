@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
@@ -62,10 +61,6 @@ func (s *session) applyProject(c *cli.Context, cluster *cluster, m *manifest, re
 	if err != nil {
 		return m.locate(err)
 	}
-	there := map[string]bool{}
-	for _, applied := range answer.GetApplied() {
-		there[shown(applied.GetObject())] = applied.GetAction() != "created" && stopped[applied.GetObject().GetName()] == nil
-	}
 	if len(stopped) > 0 {
 		if m, err = m.withReplicas(stopped); err != nil {
 			return err
@@ -76,11 +71,11 @@ func (s *session) applyProject(c *cli.Context, cluster *cluster, m *manifest, re
 		s.tellStarted(stopped)
 	}
 	m.told = map[string]bool{}
-	return s.applyChecked(c, cluster, m, request, there, formerOf(project, answer.GetApplied(), running, prunes))
+	return s.applyChecked(c, cluster, m, request, actionsOf(answer), formerOf(project, answer.GetApplied(), running, prunes))
 }
 
 // applyChecked applies a project of which it was seen that nothing speaks against it.
-func (s *session) applyChecked(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest, there map[string]bool, former formerSet) error {
+func (s *session) applyChecked(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest, actions map[string]string, former formerSet) error {
 	if err := s.copyFolders(c, cluster, m, request); err != nil {
 		return err
 	}
@@ -95,15 +90,12 @@ func (s *session) applyChecked(c *cli.Context, cluster *cluster, m *manifest, re
 			mounted = append(mounted, ref)
 		}
 	}
-	if err := s.forgetFailed(c, cluster, m, there); err != nil {
-		return err
-	}
 	if len(former.ports) > 0 { // another service may have the port from now on
 		if err := s.deleteAll(c, cluster, former.ports); err != nil {
 			return err
 		}
 	}
-	if err := s.applySteps(c, cluster, m, there, request); err != nil {
+	if err := s.startServices(c, cluster, m, request, actions); err != nil {
 		return err
 	}
 	if err := s.applyManifest(c, cluster, m, request); err != nil || len(mounted) == 0 {
@@ -144,51 +136,6 @@ func (s *session) tellOrphans(c *cli.Context, names []string) {
 		fmt.Fprintf(s.stderr, "warning: found orphans, which go on running though the file no longer names them: %s\nhint: \"%s\" deletes them, and no volumes\n",
 			clean(strings.Join(names, ", ")), clean(applyAgain(c, "--prune")))
 	}
-}
-
-// applySteps applies all but the last of what has to wait for others. It goes by what is there
-// already: depends_on is the order of the first start.
-func (s *session) applySteps(c *cli.Context, cluster *cluster, m *manifest, there map[string]bool, request *skeinv1.ApplyRequest) error {
-	steps := m.project.Order(func(object string) bool { return there[object] })
-	last := 0
-	for _, step := range steps {
-		last = max(last, step.Level)
-	}
-	for level := range last {
-		var some []compose.Document
-		awaited := map[string]bool{}
-		for _, document := range m.documents {
-			if step := steps[document.Service]; step.Level == level {
-				some = append(some, document)
-				awaited[document.Object] = step.Awaited
-			}
-		}
-		if err := s.applyLevel(c, cluster, joined(m.project, some), m.told, awaited, request); err != nil {
-			return joinFailures([]error{err, leftAlone(c, m, there, func(service string) bool { return steps[service].Level > level })})
-		}
-	}
-	return nil
-}
-
-// leftAlone says which services have not had their turn, and how to go on.
-func leftAlone(c *cli.Context, m *manifest, there map[string]bool, waits func(service string) bool) error {
-	var unstarted, unchanged, texts []string
-	for _, document := range m.documents {
-		switch {
-		case document.Service == "" || !waits(document.Service):
-		case there[document.Object]:
-			unchanged = append(unchanged, document.Service)
-		default:
-			unstarted = append(unstarted, document.Service)
-		}
-	}
-	if len(unstarted) > 0 {
-		texts = append(texts, "not started: "+strings.Join(unstarted, ", "))
-	}
-	if len(unchanged) > 0 {
-		texts = append(texts, "left as before: "+strings.Join(unchanged, ", "))
-	}
-	return &failure{message: strings.Join(texts, "; "), hint: "go on with \"" + applyAgain(c) + "\"", code: exitNotConverged}
 }
 
 // applyAgain is the command that applies the same project.
@@ -308,44 +255,6 @@ func refusals(notes []compose.Note) error {
 	return joinFailures(all)
 }
 
-// applyLevel applies some services, and returns when those that others wait for are ready or done.
-func (s *session) applyLevel(c *cli.Context, cluster *cluster, m *manifest, told, awaited map[string]bool, request *skeinv1.ApplyRequest) error {
-	wait, err := s.newWaiting(c, cluster)
-	if err != nil {
-		return err
-	}
-	part := m.request(request)
-	part.MoreFollows = true
-	answer, err := cluster.Apply(c.Context, part)
-	if err != nil {
-		return m.locate(err)
-	}
-	m.told = told
-	s.warnOnce(m, answer.GetWarnings())
-	var others []*skeinv1.Applied
-	var jobs []*skeinv1.Applied
-	for _, applied := range answer.GetApplied() {
-		told[shown(applied.GetObject())] = true
-		s.did(c, applied.GetObject(), applied.GetAction())
-		switch {
-		case !awaited[shown(applied.GetObject())]:
-		case applied.GetObject().GetKind() == "job":
-			jobs = append(jobs, applied)
-		default:
-			others = append(others, applied)
-		}
-	}
-	if err := wait.all(c.Context, others, false); err != nil || wait.off {
-		return err
-	}
-	for _, job := range jobs {
-		if err := s.finish(c, cluster, job); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // finish waits for the end of a Job. What it writes is shown as it runs, and not again when it
 // has ended before.
 func (s *session) finish(c *cli.Context, cluster *cluster, job *skeinv1.Applied) error {
@@ -373,39 +282,4 @@ func (t *cluster) jobNow(ctx context.Context, ref *skeinv1.ObjectRef) (*endedJob
 		return nil, fmt.Errorf("read the Job: %w", err)
 	}
 	return &job, nil
-}
-
-// forgetFailed deletes the Jobs of the project that have failed, so that they run again. Only those
-// that are complete remain among what is there.
-func (s *session) forgetFailed(c *cli.Context, cluster *cluster, m *manifest, there map[string]bool) error {
-	wait, err := s.newWaiting(c, cluster)
-	if err != nil {
-		return err
-	}
-	refs, err := s.refsOf(m, cluster.namespace)
-	if err != nil {
-		return err
-	}
-	for _, ref := range refs {
-		if ref.GetKind() != kindOf("job").words[0] {
-			continue
-		}
-		job, err := cluster.jobNow(c.Context, ref)
-		there[shown(ref)] = err == nil && job.condition() == "Complete"
-		if connect.CodeOf(err) == connect.CodeNotFound || err == nil && job.condition() != "Failed" {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		answer, err := cluster.Delete(c.Context, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}, Namespace: cluster.namespace, GraceSeconds: -1, IgnoreNotFound: true})
-		if err != nil {
-			return err
-		}
-		fmt.Fprintf(s.stdout, "%s had failed, and runs again\n", clean(shown(ref)))
-		if err := wait.all(c.Context, answer.GetDeleted(), true); err != nil {
-			return err
-		}
-	}
-	return nil
 }

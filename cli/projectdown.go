@@ -127,7 +127,7 @@ func (s *session) down(c *cli.Context) error {
 		fmt.Fprintf(s.stderr, "nothing of the project %s is there\n", clean(project))
 		s.tellOtherName(c, cluster)
 	} else if len(found) > 0 {
-		if err := s.deleteAll(c, cluster, found); err != nil {
+		if err := s.deleteInOrder(c, cluster, found); err != nil {
 			return err
 		}
 	}

@@ -121,7 +121,10 @@ func namesAlone(args []string) bool {
 
 // hasAll tells whether a namespace has all that has Pods and is called so.
 func (t *cluster) hasAll(ctx context.Context, namespace string, names []string) bool {
-	return !slices.ContainsFunc(names, func(name string) bool { return !t.has(ctx, t.podRef(ctx, namespace, name)) })
+	return !slices.ContainsFunc(names, func(name string) bool {
+		ref, _ := t.containerRef(ctx, namespace, name)
+		return !t.has(ctx, ref)
+	})
 }
 
 // tellNamespace says which of two namespaces was taken, and how to mean the other.

@@ -29,6 +29,7 @@ skein restart deploy                  all Deployments of the namespace
 skein restart web                     a service of the project in a folder with a Compose file; all without a name`,
 		Flags: slices.Concat(targetFlags(), allFlags(), []cli.Flag{
 			outcomeFlag(),
+			&cli.BoolFlag{Name: "no-deps", Usage: "of a Compose service: do not restart the services that depend on it with restart: true"},
 			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Usage: "changes nothing: `SECONDS` to end are those of each Pod, in a Compose file stop_grace_period"},
 		}, waitFlags()),
 		Action: func(c *cli.Context) error {
@@ -54,7 +55,7 @@ skein restart web                     a service of the project in a folder with 
 				}
 				return keeps
 			})
-			return joinFailures(append(failures, s.patchTargets(c, to, &skeinv1.PatchRequest{MergePatch: merge}, "restarted")))
+			return joinFailures(append(failures, s.restartInOrder(c, to, &skeinv1.PatchRequest{MergePatch: merge})))
 		},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -33,7 +34,7 @@ skein run migrate --once --image shop/app:v2 -- migrate  a Job: its output, and 
 skein run backup --every "0 3 * * *" --image app:v2      a CronJob: each day at three, UTC
 skein run sh -it --rm --image busybox -- sh              one Pod, at this terminal, deleted when it ends
 skein run --rm --from deploy/app -- env                  a command in a Pod like those of a Deployment
-skein run --rm app env                                   the same for a service, in a folder with its Compose file
+skein run --rm app sh -c env                             the same for a service, in a folder with its Compose file
 skein run web --image skein/demo:v1 --dry-run -o yaml    the manifest, to keep and edit`,
 		Description: "The Deployment and its Pods are labelled app=NAME. Words after -- are arguments for the image's entrypoint, or replace it with --command. The Pod of --from has the variables and volumes of the others, and none of their ports. Without --ready a Pod gets requests as soon as its process runs, though it may not listen yet; for other probes edit and apply the manifest that --dry-run -o yaml prints.\n\nA --volume names a PersistentVolumeClaim; one that is missing is made, for 10Gi and one Pod at a time, and outlives the Deployment. With it the old Pod ends before the next one starts. \"shared\" lets several Pods have it, all on the node that has the data, also where it was made for one.\n\nWith --once it is a Job, which runs to its end and is not tried again if it fails. The output is shown, and its exit code is that of skein. --timeout is for its start. Where its node is lost or drained it begins anew on another.",
 		Flags: append([]cli.Flag{
@@ -48,14 +49,14 @@ skein run web --image skein/demo:v1 --dry-run -o yaml    the manifest, to keep a
 			&cli.StringFlag{Name: "cpu", Usage: "request and limit of processor time: `CPUS` such as 500m or 2"},
 			&cli.StringFlag{Name: "memory", Aliases: []string{"m"}, Usage: "request and limit of memory: `SIZE` such as 256Mi"},
 			&cli.BoolFlag{Name: "once", Usage: "a Job that runs to its end, in place of a Deployment; with --rm it is deleted then"},
-			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "one Pod that never restarts, in place of a Deployment; pass standard input on"},
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i", "interactive"}, Usage: "one Pod that never restarts, in place of a Deployment; pass standard input on"},
 			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "the same, at a terminal"},
 			&cli.BoolFlag{Name: "rm", Usage: "the same, and delete it when it has ended"},
 			&cli.StringFlag{Name: "restart", Usage: "`POLICY` Always; Never or OnFailure: one Pod alone, in place of a Deployment"},
 			&cli.BoolFlag{Name: "command", Usage: "what follows -- replaces the image's entrypoint"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "check it, change nothing; with -o print the manifest"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "`FORMAT` name, or with --dry-run yaml or json"},
-		}, append(everyFlags(), waitFlags()...)...),
+		}, slices.Concat(composeRunFlags(), everyFlags(), waitFlags())...),
 		Action: s.runImage,
 	}
 }
@@ -73,6 +74,9 @@ func (s *session) runImage(c *cli.Context) error {
 	}
 	if !c.Args().Present() {
 		return missing(c, "a name")
+	}
+	if err := s.refuseComposeFlags(c); err != nil {
+		return err
 	}
 	if line := s.dockerRun(c); line != "" {
 		return usageError(line, "%s needs a name, and an --image", c.Command.HelpName)

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -16,61 +18,128 @@ import (
 // ofTemplate are flags of run for what "run --from" takes from the template.
 var ofTemplate = []string{"replicas", "port", "labels", "volume", "cpu", "memory", "once", "every", "time-zone", "no-wait", "output", "dry-run", "restart"}
 
-// runService runs a command in a Pod like those of a Deployment: the one that --from names, or a service
-// of the Compose file in this folder. It reports whether the command line means that.
+// runService runs a command in a Pod like those of a workload: the one that --from names, or a
+// service of a Compose project. It reports whether the command line asks for that.
 func (s *session) runService(c *cli.Context) (bool, error) {
-	words, from, usual := c.Args().Slice(), c.String("from"), c.String("namespace")
-	var ref *skeinv1.ObjectRef
-	var cluster *cluster
-	var err error
-	if from != "" {
-		if cluster, err = s.connectFor(c, []string{from}); err != nil {
-			return true, err
+	words, from := c.Args().Slice(), c.String("from")
+	var project string
+	if from == "" {
+		var err error
+		project, err = s.projectName(c)
+		if usual := c.String("namespace"); err != nil || project == "" || len(words) == 0 || strings.ContainsAny(words[0], "/:") || usual != "" && usual != project {
+			return false, nil //nolint:nilerr // the commands that need the file report its errors
 		}
-		ref = cluster.podRef(c.Context, cluster.namespace, from)
-	} else {
-		project, err := s.projectName(c)
-		if err != nil || project == "" || len(words) == 0 || strings.ContainsAny(words[0], "/:") || usual != "" && usual != project {
-			return false, nil //nolint:nilerr // a file that is wrong is told by those who need it
-		}
-		if cluster, err = s.connect(c); err != nil {
-			return true, err
-		}
-		ref = &skeinv1.ObjectRef{Kind: "deployment", Namespace: project, Name: compose.Namespace(words[0])} // objects are called by the same rule
-		if !cluster.has(c.Context, ref) {
-			ref = cluster.podRef(c.Context, project, words[0])
-		}
-		if ref.GetKind() == "pod" {
-			return false, nil // it is no service, or does not run yet
-		}
-		cluster.namespace, words = project, words[1:]
+		from, words = words[0], words[1:]
 	}
-	for _, name := range ofTemplate {
-		if c.IsSet(name) {
-			return true, usageError("leave --"+name+" out", "--%s: the Pod is like those of %s", name, shown(ref))
-		}
-	}
-	object, _, err := cluster.read(c.Context, ref)
+	made, err := s.podOfFlags(c, append(words, s.trailing...), project != "")
 	if err != nil {
 		return true, err
 	}
-	made := &podOfService{tty: s.ttyOfRun(c), stdin: c.Bool("stdin"), replaces: c.Bool("command"), command: append(words, s.trailing...)}
-	if made.env, err = parseEnv(c.StringSlice("env")); err != nil {
-		return true, err
+	cluster, object, err := s.templateToRun(c, project, from)
+	if err != nil || object == nil {
+		return err != nil, err
 	}
 	document, name, err := made.manifest(object, cluster.namespace)
 	if err != nil {
 		return true, err
 	}
+	if err := c.Set("stdin", strconv.FormatBool(made.stdin)); err != nil {
+		return true, err
+	}
 	return true, s.runPod(c, cluster, name, document, made.tty)
+}
+
+// templateToRun returns the workload that name refers to, or nil if it is not a service of project.
+// A service is taken from the Compose file if there is one, and otherwise from the cluster.
+func (s *session) templateToRun(c *cli.Context, project, name string) (*cluster, map[string]any, error) {
+	var cluster *cluster
+	var ref *skeinv1.ObjectRef
+	var err error
+	if project == "" {
+		if cluster, err = s.connectFor(c, []string{name}); err != nil {
+			return nil, nil, err
+		}
+		ref = cluster.podRef(c.Context, cluster.namespace, name)
+	} else {
+		if cluster, err = s.connect(c); err != nil {
+			return nil, nil, err
+		}
+		m, err := s.serviceInFile(c, project, name)
+		if err != nil {
+			return nil, nil, err
+		}
+		if m != nil {
+			if err := refuseTemplateFlags(c, name); err != nil {
+				return nil, nil, err
+			}
+			object, err := s.prepareRun(c, cluster, m, name)
+			return cluster, object, err
+		}
+		ref = &skeinv1.ObjectRef{Kind: "deployment", Namespace: project, Name: compose.Namespace(name)}
+		if !cluster.has(c.Context, ref) {
+			ref = cluster.podRef(c.Context, project, name)
+		}
+		if ref.GetKind() == "pod" {
+			return nil, nil, nil
+		}
+		cluster.namespace = project
+	}
+	if err := refuseTemplateFlags(c, shown(ref)); err != nil {
+		return nil, nil, err
+	}
+	object, _, err := cluster.read(c.Context, ref)
+	return cluster, object, err
+}
+
+func refuseTemplateFlags(c *cli.Context, workload string) error {
+	for _, name := range ofTemplate {
+		if c.IsSet(name) {
+			return usageError("leave --"+name+" out", "--%s: the Pod is like those of %s", name, workload)
+		}
+	}
+	return nil
+}
+
+// podOfFlags returns the overrides that the flags ask for. For a service of a project, the streams
+// and the command's words are treated as "docker compose run" does.
+func (s *session) podOfFlags(c *cli.Context, command []string, service bool) (*podOfService, error) { //nolint:revive // the kind of target
+	p := &podOfService{
+		tty: s.ttyOfRun(c), stdin: c.Bool("stdin"), replaces: c.Bool("command"), command: slices.Clone(command), user: c.String("user"), workdir: c.String("workdir"),
+	}
+	var err error
+	if p.env, err = parseEnv(c.StringSlice("env")); err != nil {
+		return nil, err
+	}
+	if c.IsSet("entrypoint") {
+		entrypoint, err := compose.SplitCommand(c.String("entrypoint"))
+		if err != nil {
+			return nil, usageError("", "--entrypoint: %s", err)
+		}
+		if p.command, p.replaces = append(entrypoint, command...), true; len(p.command) == 0 {
+			return nil, usageError("", "--entrypoint is empty and there is no command")
+		}
+	}
+	if !service {
+		return p, nil
+	}
+	p.stdin, p.tty = s.composeStreams(c)
+	p.tty = p.tty && (s.inTTY || !p.stdin)
+	for i, word := range p.command {
+		p.command[i] = compose.Literal(word)
+	}
+	for i, v := range p.env {
+		p.env[i].Value = compose.Literal(v.Value)
+	}
+	return p, nil
 }
 
 // podOfService is what differs in the Pod of "run --from" from those of its template.
 type podOfService struct {
-	command    []string
-	replaces   bool // the entrypoint, too
-	env        []variable
-	stdin, tty bool
+	command       []string
+	replaces      bool // the entrypoint, too
+	env           []variable
+	stdin, tty    bool
+	user, workdir string
 }
 
 // manifest is a Pod that ends, and that nobody takes for one of the service: it has neither its ports
@@ -83,10 +152,19 @@ func (p *podOfService) manifest(service map[string]any, namespace string) (docum
 		return nil, "", usageError("name a Deployment, StatefulSet, DaemonSet or Job", "%s has no template for Pods", owner)
 	}
 	main, _ := containers[0].(map[string]any)
-	for _, one := range containers {
-		if own, _ := one.(map[string]any); own["name"] == owner {
-			main = own
+	inits, _ := spec["initContainers"].([]any)
+	for i, one := range slices.Concat(containers, inits) {
+		// The first service of a shared Pod can be a sidecar that the others wait for.
+		sidecar := i >= len(containers) && field(one, "restartPolicy") == "Always" && field(service, "metadata", "labels", compose.PartOf) == namespace
+		if own, _ := one.(map[string]any); own["name"] == owner && (i < len(containers) || sidecar) {
+			if main = own; sidecar {
+				delete(spec, "initContainers")
+				delete(main, "restartPolicy")
+			}
 		}
+	}
+	if p.workdir != "" {
+		main["workingDir"] = p.workdir
 	}
 	for _, part := range []string{"ports", "livenessProbe", "readinessProbe", "startupProbe", "lifecycle"} {
 		delete(main, part)
@@ -100,6 +178,9 @@ func (p *podOfService) manifest(service map[string]any, namespace string) (docum
 	}
 	main["env"] = p.variables(main["env"])
 	main["stdin"], main["stdinOnce"], main["tty"] = p.stdin, p.stdin, p.tty
+	if spec["hostname"] == owner && field(service, "metadata", "labels", compose.PartOf) == namespace {
+		delete(spec, "hostname") // the service's name must resolve to the service, not to this Pod
+	}
 	spec["containers"], spec["restartPolicy"] = []any{main}, "Never"
 
 	labels, _ := field(service, "spec", "template", "metadata", "labels").(map[string]any)
@@ -110,6 +191,20 @@ func (p *podOfService) manifest(service map[string]any, namespace string) (docum
 	})
 	notes, _ := field(service, "spec", "template", "metadata", "annotations").(map[string]any)
 	delete(notes, restartedAt)
+	if p.user != "" {
+		if notes == nil {
+			notes = map[string]any{}
+		}
+		notes[fmt.Sprint("skein.dev/user.", main["name"])] = p.user
+		security, _ := main["securityContext"].(map[string]any)
+		delete(security, "runAsUser")
+		delete(security, "runAsGroup")
+	}
+	// The annotations of a container that the Pod does not have would be refused.
+	maps.DeleteFunc(notes, func(key string, _ any) bool {
+		container, ok := strings.CutPrefix(key, "skein.dev/user.")
+		return ok && container != main["name"] && !slices.ContainsFunc(inits, func(c any) bool { return spec["initContainers"] != nil && field(c, "name") == container })
+	})
 	name = fmt.Sprintf("%.50s-run-%s", owner, strings.ToLower(rand.Text()[:5]))
 	document, err = json.Marshal(map[string]any{
 		"apiVersion": "v1", "kind": "Pod", "spec": spec,

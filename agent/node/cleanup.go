@@ -60,7 +60,7 @@ func (n *Node) releaseOrphans(ctx context.Context) error {
 	}
 	used := map[string]bool{}
 	for _, s := range list {
-		used[s.ID.String()] = true
+		used[s.ID.String()], used[sharedRootKey(s.ID, s.Labels[labelImage])] = true, true
 	}
 	for _, key := range keys {
 		if used[key] || n.assigned(key) {

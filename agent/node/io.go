@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -51,16 +52,24 @@ func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send fu
 
 // readLogs reads one container and, following, each run that succeeds it.
 func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogOptions, req *skeinv1.PodLogsRequest, lines *podlogs.Queue) error {
+	put := func(l container.LogLine) error {
+		if !lines.Put(&skeinv1.LogsResponse{
+			Pod: req.Pod, Container: id.Name, TimeUnixNano: l.Time.UnixNano(),
+			Stderr: l.Stderr, Partial: l.Partial, Line: slices.Clone(l.Text),
+		}) {
+			return context.Cause(ctx)
+		}
+		return nil
+	}
+	// As in Docker, the whole log of a Compose service includes the attempt before a restart.
+	if pod, _ := n.pod(types.UID(id.Pod)); pod != nil && isComposeService(pod) && id.Attempt > 0 && opt.Tail < 0 && !req.Previous {
+		previous := container.ID{Pod: id.Pod, Name: id.Name, Attempt: id.Attempt - 1}
+		if err := n.cfg.Driver.Logs(ctx, previous, container.LogOptions{Tail: -1, Since: opt.Since}, put); err != nil && !errors.Is(err, container.ErrNotFound) {
+			return err
+		}
+	}
 	for {
-		err := n.cfg.Driver.Logs(ctx, id, opt, func(l container.LogLine) error {
-			if !lines.Put(&skeinv1.LogsResponse{
-				Pod: req.Pod, Container: id.Name, TimeUnixNano: l.Time.UnixNano(),
-				Stderr: l.Stderr, Partial: l.Partial, Line: slices.Clone(l.Text),
-			}) {
-				return context.Cause(ctx)
-			}
-			return nil
-		})
+		err := n.cfg.Driver.Logs(ctx, id, opt, put)
 		if err != nil || !opt.Follow || req.Previous {
 			return err
 		}

@@ -71,7 +71,7 @@ func (m measurement) judge(have []container.Status) string {
 		if len(attempts) == 0 {
 			continue
 		}
-		used, over := m.container(attempts[0].ID)
+		used, over := m.container(attempts[0].ID, rootKey(m.pod, attempts[0].ID, attempts[0].Labels[labelImage]))
 		switch {
 		case !has:
 		case over:
@@ -107,8 +107,8 @@ func (m measurement) volume(v *corev1.Volume) (used int64, why string) {
 }
 
 // container measures what a container has written besides its volumes.
-func (m measurement) container(id container.ID) (used int64, over bool) {
-	used, over, err := m.w.node.cfg.Images.Used(m.ctx, id.String(), maxEntries)
+func (m measurement) container(id container.ID, root string) (used int64, over bool) {
+	used, over, err := m.w.node.cfg.Images.Used(m.ctx, root, maxEntries)
 	if err != nil && m.ctx.Err() == nil {
 		m.w.log.Warn("cannot measure what a container has written", "container", id.String(), "err", err)
 	}

@@ -131,10 +131,10 @@ func (w *podWorker) probe(ctx context.Context, p *prober, t healthcheck.Target, 
 		both.Go(func() {
 			w.rounds(ctx, p, t, r, since, func(ok bool) bool {
 				if ok {
-					if p.set(func(h *health) { h.ready, h.why = true, "" }) {
+					if p.set(func(h *health) { h.ready, h.why, h.failing = true, "", false }) {
 						w.wake()
 					}
-				} else if p.set(func(h *health) { h.ready, h.why, h.told = false, cmp.Or(h.why, p.last), true }) {
+				} else if p.set(func(h *health) { h.ready, h.why, h.told, h.failing = false, cmp.Or(h.why, p.last), true, true }) {
 					w.tellUnready(p, t)
 				}
 				return false
@@ -218,6 +218,9 @@ func (w *podWorker) giveUp(p *prober, t healthcheck.Target, which string, probe 
 func (w *podWorker) rounds(ctx context.Context, p *prober, t healthcheck.Target, probe *corev1.Probe, since time.Time, tell func(ok bool) bool) bool {
 	fatal := probe != t.Container.ReadinessProbe
 	plan := healthcheck.NewSchedule(probe, since, time.Now())
+	if probe == t.Container.ReadinessProbe {
+		plan.AllowStartPeriod(t, since)
+	}
 	if probe == t.Container.LivenessProbe {
 		plan.Early = plan.Due // to know sooner that a container lives is of no use
 	}

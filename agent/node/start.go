@@ -62,7 +62,10 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 		_, err := w.hooked(attempts[0].ID)
 		unhealthy = unhealthy || err != nil
 	}
-	s := planContainer(func(last container.Status) bool { return containerspec.Restarts(pod, m, last) }, attempts, unhealthy, w.endOf(c.Name, attempts), now)
+	restarts := func(last container.Status) bool {
+		return containerspec.Restarts(pod, m, last) && !containerspec.StaysStopped(pod, m, last)
+	}
+	s := planContainer(restarts, attempts, unhealthy, w.endOf(c.Name, attempts), now)
 	switch s.do {
 	case doNothing:
 		delete(w.waitingReasons, c.Name)
@@ -275,7 +278,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		return "", errUnwanted
 	}
 	began := time.Now()
-	if spec.RootFS, err = w.node.cfg.Images.Mounts(ctx, spec.ID.String(), digest); err != nil {
+	if spec.RootFS, err = w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, digest), digest); err != nil {
 		return "CreateContainerError", fmt.Errorf("unpack image %s: %w", c.Image, err)
 	}
 	if w.unwanted() { // unpacking may have taken long

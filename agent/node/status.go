@@ -33,8 +33,9 @@ type view struct {
 type health struct {
 	started, ready bool
 
-	why  string // transcript of the failure that explains why not, "" if none is known
-	told bool   // as an event
+	why     string // transcript of the failure that explains why not, "" if none is known
+	told    bool   // as an event
+	failing bool   // the readiness probe has reached its failure threshold
 }
 
 // podStatus computes the whole status of a Pod from what was seen. Times of
@@ -52,6 +53,9 @@ func podStatus(v view) corev1.PodStatus {
 	}
 	if out.PodIP = v.podIP; v.pod.Spec.HostNetwork {
 		out.PodIP = v.hostIP
+	}
+	if containerspec.AllStopped(v.pod, v.have) {
+		out.PodIP = "" // so that Services do not send traffic to it
 	}
 	if out.PodIP != "" {
 		out.PodIPs = []corev1.PodIP{{IP: out.PodIP}}
@@ -113,7 +117,7 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	}
 	no := false
 	s.Started = &no
-	if !containerspec.Restarts(v.pod, m, last) || containerspec.Over(v.pod, v.have) || v.expired || v.evicted != "" {
+	if !containerspec.Restarts(v.pod, m, last) || containerspec.StaysStopped(v.pod, m, last) || containerspec.Over(v.pod, v.have) || v.expired || v.evicted != "" {
 		s.State.Terminated = v.terminated(last)
 		s.Ready = m.Role == containerspec.RoleInit && last.ExitCode == 0
 		return s
@@ -141,8 +145,9 @@ func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 		}
 	}
 	for _, s := range status.ContainerStatuses {
+		_, stopped := v.stopped(s.Name)
 		switch {
-		case s.State.Running != nil:
+		case s.State.Running != nil, stopped:
 			running++
 		case s.State.Terminated != nil && s.State.Terminated.ExitCode == 0:
 			succeeded++
@@ -175,7 +180,8 @@ func setConditions(out *corev1.PodStatus, v view) {
 		}
 	}
 	for _, s := range out.ContainerStatuses {
-		if !s.Ready {
+		// A Compose service that has succeeded is in its desired state.
+		if code, stopped := v.stopped(s.Name); !s.Ready && (!stopped || code != 0) {
 			unready = append(unready, s.Name)
 		}
 	}
@@ -191,6 +197,9 @@ func setConditions(out *corev1.PodStatus, v view) {
 		c := ready
 		if t == corev1.ContainersReady && probed {
 			c.Reason = object.ReasonProbeFailing
+		}
+		if t == corev1.PodReady {
+			v.explainCompose(&c, unready)
 		}
 		if t == corev1.PodInitialized {
 			c = corev1.PodCondition{Status: corev1.ConditionTrue}

@@ -200,6 +200,9 @@ func (w *podWorker) clean(ctx context.Context, by func() time.Time) error {
 	var errs []error
 	for _, s := range mine {
 		errs = append(errs, w.remove(ctx, s.ID))
+		if w.pod != nil && rootKey(w.pod, s.ID, s.Labels[labelImage]) != s.ID.String() {
+			errs = append(errs, w.node.cfg.Images.Release(ctx, sharedRootKey(s.ID, s.Labels[labelImage])))
+		}
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err

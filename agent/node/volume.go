@@ -168,7 +168,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 			keep := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Aside: bound.Aside, Owner: containerspec.OwnerOf(pod)}
 			if sub == "" && storage.BeginsWithImage(pod, v) {
 				keep.Begin = func(ctx context.Context) (volume.ImageFolder, error) {
-					root, err := w.node.cfg.Images.Mounts(ctx, spec.ID.String(), spec.Labels[labelImage])
+					root, err := w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, spec.Labels[labelImage]), spec.Labels[labelImage])
 					return volume.ImageFolder{Root: root, Path: m.MountPath}, err
 				}
 			}

@@ -31,6 +31,7 @@ type Options struct {
 	EnvFiles []string          // files of variables, in place of .env
 	Root     string            // of this machine's own files, whose time zone a service may ask for
 	Inspect  Inspector         // returns the images of the services; nil leaves them unknown
+	Service  string            // for "run": activate its profiles, and inspect only the images that it needs
 }
 
 // A Note says something of a line.
@@ -61,21 +62,22 @@ func (r Refusals) Error() string {
 
 // A Manifest is what a project becomes.
 type Manifest struct {
-	Project   string // the namespace
-	Objects   []Object
-	Warnings  []Note
-	Folders   []Folder // that are copied into volumes before anything starts
-	NodePaths []Note   // lines that need the folder of a certain node, which the file does not name
-	Builds    []Note   // images that the file can build, with the commands for it; they may be there
-	Volumes   []string // claims of named volumes, which outlive the project
-	Files     []string // Secrets that keep mounted files
-	Source    string   // absolute path of the first file
-	onNode    []object // specs of the Pods that have such lines
-	needs     map[string][]need
-	services  []string // as their objects are called
-	disabled  []string // services of other profiles, likewise
-	External  []External
-	Images    []ImageRequest // one for each service
+	Project      string // the namespace
+	Objects      []Object
+	Warnings     []Note
+	Folders      []Folder                // that are copied into volumes before anything starts
+	NodePaths    []Note                  // lines that need the folder of a certain node, which the file does not name
+	Builds       []Note                  // images that the file can build, with the commands for it; they may be there
+	Volumes      []string                // claims of named volumes, which outlive the project
+	Files        []string                // Secrets that keep mounted files
+	Source       string                  // absolute path of the first file
+	onNode       []object                // specs of the Pods that have such lines
+	owners       map[string]string       // of each service, the one that starts its Pod
+	dependencies map[string][]Dependency // by the service that starts the Pod
+	services     []string                // as their objects are called
+	disabled     []string                // services of other profiles, likewise
+	External     []External
+	Images       []ImageRequest // one for each service
 }
 
 // An External is an object that the file says is there, made by somebody else.
@@ -157,6 +159,10 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
+	if s, inactive := whole.DisabledServices[options.Service]; inactive && !slices.Contains(options.Profiles, s.Profiles[0]) {
+		options.Profiles = slices.Concat(whole.Profiles, s.Profiles)
+		return Convert(ctx, options)
+	}
 	written, err := asWritten(ctx, settings)
 	if err != nil {
 		return nil, sources.explain(err)
@@ -175,7 +181,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	c := fresh()
 	c.convert()
 	if len(c.refused) == 0 && options.Inspect != nil {
-		if c, err = c.withImages(ctx, options.Inspect, fresh); err != nil {
+		if c, err = c.withImages(ctx, options, fresh); err != nil {
 			return nil, &InspectError{err}
 		}
 	}

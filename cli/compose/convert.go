@@ -2,11 +2,8 @@ package compose
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -110,7 +107,7 @@ func (c *converter) convert() {
 	}
 	c.applyLabels()
 	c.policies()
-	c.out.needs = c.needs()
+	c.linkDependencies()
 	for _, name := range c.project.ServiceNames() {
 		c.out.services = append(c.out.services, objectName(name))
 	}
@@ -198,7 +195,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	}
 	template := object{"metadata": p.meta(), "spec": spec}
 	if c.runsOnce(first) {
-		c.job(first, app, template)
+		c.job(group, app, template)
 		c.expose(p)
 		return
 	}
@@ -214,28 +211,6 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	c.put(at, "apps/v1", kind, app, c.labels(app), object{"spec": spec})
 	c.starts(first)
 	c.expose(p)
-}
-
-// job runs a service once for each version of it: a changed one has another name.
-func (c *converter) job(s types.ServiceConfig, app string, template object) {
-	spec, _ := template["spec"].(object)
-	spec["restartPolicy"] = "Never"
-	text, err := json.Marshal(template)
-	if err != nil {
-		c.refuse(c.sources.at("services", s.Name), "", "%s: %s", s.Name, err)
-		return
-	}
-	retries := 0
-	if _, count, ok := strings.Cut(s.Restart, "on-failure:"); ok {
-		retries, _ = strconv.Atoi(count)
-	} else if s.Restart == "on-failure" || s.Restart == "always" || s.Restart == "unless-stopped" {
-		retries = 6
-	}
-	labels := c.labels(app)
-	labels[Component] = Once
-	c.put(c.sources.at("services", s.Name), "batch/v1", "Job", fmt.Sprintf("%s-%x", app, sha256.Sum256(text))[:len(app)+9], labels,
-		object{"spec": object{"backoffLimit": retries, "template": template}})
-	c.starts(s)
 }
 
 // FileAnnotation says on the namespace which file it was made of, by the name that Compose gives

@@ -96,7 +96,8 @@ func (p *pod) update(s types.ServiceConfig) object {
 		return object{"type": "Recreate"}
 	}
 	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
-		return nil
+		// As in Docker, a container stops before its replacement starts.
+		return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": 0, "maxUnavailable": 1}}
 	}
 	at := "100%"
 	if n := s.Deploy.UpdateConfig.Parallelism; n != nil && *n > 0 {

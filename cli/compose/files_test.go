@@ -133,7 +133,7 @@ secrets: {password: {file: ./server.key}, other: {file: ./server.key}}
 
 // What writes to a folder of a node must not run twice, as with any other volume.
 func TestWhoWritesFoldersOfANodeIsStoppedFirst(t *testing.T) {
-	for mount, want := range map[string]any{"/srv/db:/data": "Recreate", "/srv/db:/data:ro": nil, "/proc:/host": nil} {
+	for mount, want := range map[string]any{"/srv/db:/data": "Recreate", "/srv/db:/data:ro": "RollingUpdate", "/proc:/host": "RollingUpdate"} {
 		objects := made(t, map[string]string{"compose.yaml": "services: {db: {image: db, volumes: [\"" + mount + "\"]}}\n"})
 		spec, _ := objects["Deployment/db"]["spec"].(object)
 		strategy, _ := spec["strategy"].(object)
@@ -169,10 +169,9 @@ func TestWhoGoesOutByAVPNWaitsForIt(t *testing.T) {
 	if vpn, _ := before[0].(object); vpn["name"] != "vpn" || vpn["restartPolicy"] != "Always" || vpn["startupProbe"] == nil {
 		t.Errorf("first runs %v, want vpn until it is healthy, and on", vpn)
 	}
-	t.Chdir(write(t, map[string]string{"compose.yaml": strings.Replace(file, "%s", "", 1)}))
-	want := "refused: compose.yaml:3: app waits until vpn is healthy, which has no healthcheck\n  hint: write its healthcheck into the file: that of the image is not known here\n"
-	if got := refusalsOf(t, "compose.yaml"); got != want {
-		t.Errorf("got %q, want %q", got, want)
+	const want = "compose.yaml:3: app waits until vpn is healthy, but neither the file nor its image has a health check"
+	if _, err := convertWithImage(t, Image{}, map[string]string{"compose.yaml": strings.Replace(file, "%s", "", 1)}); err == nil || !strings.HasSuffix(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }
 

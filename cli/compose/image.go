@@ -66,8 +66,13 @@ func (c *converter) image(s types.ServiceConfig) *Image { return c.images[s.Name
 
 // withImages inspects the images of a project that has no refusals, and converts it again.
 // fresh returns a new converter for the project.
-func (c *converter) withImages(ctx context.Context, inspect Inspector, fresh func() *converter) (*converter, error) {
-	images, err := inspect(ctx, c.out.Images)
+func (c *converter) withImages(ctx context.Context, options Options, fresh func() *converter) (*converter, error) {
+	requests := c.out.Images
+	if options.Service != "" {
+		needed := append(c.out.Closure(options.Service), options.Service)
+		requests = slices.DeleteFunc(requests, func(r ImageRequest) bool { return !slices.Contains(needed, c.out.owners[r.Service]) })
+	}
+	images, err := options.Inspect(ctx, requests)
 	old := errors.Is(err, ErrOldCluster)
 	if err != nil && !old {
 		return nil, err

@@ -1,7 +1,7 @@
 package compose
 
 import (
-	"maps"
+	"cmp"
 	"reflect"
 	"slices"
 	"strconv"
@@ -50,18 +50,14 @@ func (p *pod) spec() object {
 	put(spec, "nodeSelector", p.selector)
 	put(p.security, "supplementalGroups", p.groups)
 	put(spec, "securityContext", p.security)
-	var grace *types.Duration
+	var grace types.Duration
 	for _, s := range p.group {
-		if s.StopGracePeriod != nil && (grace == nil || *s.StopGracePeriod > *grace) {
-			grace = s.StopGracePeriod
-		}
+		grace = max(grace, *cmp.Or(s.StopGracePeriod, new(defaultStopGrace)))
 		put(spec, "hostPID", s.Pid == "host")
 		put(spec, "hostIPC", s.Ipc == "host")
 		put(spec, "shareProcessNamespace", s.Init != nil && *s.Init && s.Pid != "host")
 	}
-	if grace != nil {
-		spec["terminationGracePeriodSeconds"] = seconds(grace)
-	}
+	spec["terminationGracePeriodSeconds"] = seconds(&grace)
 	return spec
 }
 
@@ -90,35 +86,10 @@ func (p *pod) add(s types.ServiceConfig) {
 	for _, name := range sortedKeys(s.Annotations) {
 		p.annotations[name] = s.Annotations[name]
 	}
-	if waits := p.waitsFor(s); waits != nil {
-		p.starts(s, *waits, container)
-		return
+	if !p.startsFirst(s, container) {
+		p.restart(s)
+		p.containers = append(p.containers, container)
 	}
-	p.containers = append(p.containers, container)
-}
-
-// waitsFor finds a service of the same Pod that may not start before this one is healthy.
-func (p *pod) waitsFor(s types.ServiceConfig) *types.ServiceConfig {
-	for _, other := range p.group {
-		if other.DependsOn[s.Name].Condition == types.ServiceConditionHealthy {
-			return &other
-		}
-	}
-	return nil
-}
-
-// starts has a container run before the others, and on beside them: a program that goes out by a VPN
-// must not do so by another way until that stands.
-func (p *pod) starts(s, waits types.ServiceConfig, container object) {
-	probe, _ := container["readinessProbe"].(object)
-	if probe == nil {
-		p.c.refuse(p.at(waits, "depends_on", s.Name), "write its healthcheck into the file: that of the image is not known here", "%s waits until %s is healthy, which has no healthcheck", waits.Name, s.Name)
-		return
-	}
-	startup := maps.Clone(probe)
-	startup["failureThreshold"] = 1_000_000 // it is not ended for being slow
-	container["startupProbe"], container["restartPolicy"] = startup, "Always"
-	p.before = append(p.before, container)
 }
 
 // volume adds a volume to the Pod, and returns its name there. Another one of that name gets a
@@ -133,51 +104,6 @@ func (p *pod) volume(name string, source object) string {
 		}
 		name = strings.TrimSuffix(name, "-"+strconv.Itoa(i-1)) + "-" + strconv.Itoa(i)
 	}
-}
-
-// command sets what runs. As in Compose, an entrypoint of the file takes the image's command away.
-func (p *pod) command(s types.ServiceConfig, container object) {
-	switch {
-	case s.Entrypoint != nil && len(s.Entrypoint) == 0 && len(s.Command) > 0:
-		container["command"] = literals(s.Command)
-		return
-	case s.Entrypoint != nil && len(s.Entrypoint) == 0:
-		p.c.refuse(p.at(s, "entrypoint"), "write what is to run under command", "the entrypoint of the image is taken away, and nothing is there in its place")
-	case s.Command != nil && len(s.Command) == 0 && len(s.Entrypoint) == 0:
-		p.c.warn(p.at(s, "command"), "command: it is empty, and the image's own is run")
-	}
-	put(container, "command", literals(s.Entrypoint))
-	put(container, "args", literals(s.Command))
-}
-
-// probe says when a container is ready. It never ends one, as Docker does not either.
-func (p *pod) probe(s types.ServiceConfig) object {
-	h := s.HealthCheck
-	if h == nil || h.Disable || len(h.Test) == 0 || h.Test[0] == "NONE" {
-		return nil
-	}
-	command := literals(h.Test)
-	switch h.Test[0] {
-	case "CMD":
-		command = literals(h.Test[1:])
-	case "CMD-SHELL":
-		command = []any{"/bin/sh", "-c", strings.Join(h.Test[1:], " ")}
-	}
-	if len(command) == 0 {
-		p.c.refuse(p.at(s, "healthcheck", "test"), "", "the test is empty")
-		return nil
-	}
-	probe := object{"exec": object{"command": command}, "periodSeconds": 30, "timeoutSeconds": 30}
-	if h.Interval != nil && *h.Interval > 0 {
-		probe["periodSeconds"] = seconds(h.Interval)
-	}
-	if h.Timeout != nil && *h.Timeout > 0 {
-		probe["timeoutSeconds"] = seconds(h.Timeout)
-	}
-	if h.Retries != nil && *h.Retries > 0 {
-		probe["failureThreshold"] = int(*h.Retries) //nolint:gosec // the server refuses what is too much
-	}
-	return probe
 }
 
 // isProbed tells whether a container is not ready as soon as it runs.
@@ -263,30 +189,4 @@ func put[V any](o object, key string, value V) {
 		}
 	}
 	o[key] = value
-}
-
-// runsOnce tells a service that does its work and ends from one that goes on.
-func (c *converter) runsOnce(s types.ServiceConfig) bool {
-	needed := false
-	for _, other := range c.project.Services {
-		d, depends := other.DependsOn[s.Name]
-		if depends && d.Condition == types.ServiceConditionCompletedSuccessfully {
-			return true
-		}
-		needed = needed || depends
-	}
-	restart := s.Restart
-	if s.Deploy != nil && s.Deploy.RestartPolicy != nil {
-		restart = s.Deploy.RestartPolicy.Condition
-	}
-	switch {
-	case needed, len(s.Ports)+len(s.Expose) > 0, s.HealthCheck != nil, s.GetScale() != 1, s.Deploy != nil && s.Deploy.Mode == "global":
-		return false
-	case restart == "no" || restart == "none":
-		return true
-	case restart == "" || strings.HasPrefix(restart, "on-failure"):
-		// A script that is given after what it needs prepares something.
-		return len(s.DependsOn) > 0 && slices.Contains(slices.Concat(s.Entrypoint, s.Command), "-c")
-	}
-	return false
 }

@@ -82,6 +82,7 @@ func (c *ClusterHandler) deploymentProgress(d *appsv1.Deployment, req *skeinv1.A
 	}
 	if lacks == "" { // else the leader has judged an older revision
 		c.rolloutOutcome(&s, rollout)
+		s.failIfStopped(rollout.Current(), pods)
 	}
 	return s, nil
 }

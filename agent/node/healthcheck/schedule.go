@@ -14,11 +14,15 @@ import (
 // wait out ten seconds. That takes a tenth of the time at most, and its failures do not
 // count.
 type schedule struct {
-	period time.Duration
-	Due    time.Time     // of the next probe that counts
-	Early  time.Time     // of the next early one
-	pause  time.Duration // between the last two early ones
+	period   time.Duration
+	Due      time.Time     // of the next probe that counts
+	Early    time.Time     // of the next early one
+	pause    time.Duration // between the last two early ones
+	maxPause time.Duration // limits pause, if positive
 }
+
+// minPause is the shortest time between two early probes.
+const minPause = 50 * time.Millisecond
 
 // newSchedule is the schedule of a container that has run since a time.
 func NewSchedule(probe *corev1.Probe, since, now time.Time) schedule {
@@ -52,7 +56,10 @@ func (s *schedule) Asked(ok bool, begun, now time.Time) {
 		s.Early = s.Due
 		return
 	}
-	s.pause = max(50*time.Millisecond, s.pause*3/2, 10*now.Sub(begun))
+	s.pause = max(minPause, s.pause*3/2, 10*now.Sub(begun))
+	if s.maxPause > 0 {
+		s.pause = min(s.pause, s.maxPause)
+	}
 	s.Early = now.Add(s.pause)
 }
 

@@ -100,8 +100,7 @@ type pod struct {
 		OwnerReferences   []struct{ Kind string }
 	}
 	Spec struct {
-		RestartPolicy string
-		Containers    []struct{ Name string }
+		Containers []struct{ Name string }
 	}
 	Status struct {
 		ContainerStatuses []struct {
@@ -119,7 +118,7 @@ func (p *pod) state(container string) string {
 	for _, c := range p.Status.ContainerStatuses {
 		switch {
 		case c.Name != container:
-		case c.State.Terminated != nil && p.Spec.RestartPolicy != "Always":
+		case c.State.Terminated != nil:
 			return fmt.Sprint("exited ", c.State.Terminated.ExitCode)
 		case c.State.Running != nil && c.Ready:
 			return "running"

@@ -75,6 +75,7 @@ func strategyOf(d *appsv1.Deployment) strategy {
 		w.unavailable = 1 // else nothing could ever move
 	}
 	w.stopFirst(writableHostPath(&d.Spec.Template.Spec))
+	w.noOverlap = w.surge == 0 && d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
 	return w
 }
 

@@ -82,7 +82,7 @@ func (e *rollout) inTheWay(fresh, old []*cache.Pod) *cache.Pod {
 
 // limitToRoom makes no more Pods than there is room for beside those that stop still.
 func (w strategy) limitToRoom(d *step, have podSets) {
-	if w.hostPath == "" {
+	if w.hostPath == "" && !w.noOverlap {
 		return
 	}
 	present := 0

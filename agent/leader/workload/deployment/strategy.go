@@ -25,6 +25,7 @@ type strategy struct {
 	failing     bool   // the current revision has failed, and is not rolled back
 	because     string // why old Pods go; empty: their template is replaced
 	hostPath    string // of the machine, that Pods write to: none begins before another is gone
+	noOverlap   bool   // a Compose service without surge: a terminating Pod still takes its place
 }
 
 // A podSets is what there is: the Pods of the current revision that may stay, and those

@@ -1,0 +1,34 @@
+package connect
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+)
+
+// failIfStopped ends the wait for a revision if one of its containers has failed and its Docker
+// restart policy leaves it stopped. The Pod will never become ready.
+func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
+	if s.Done || rev == nil {
+		return
+	}
+	for _, p := range pods {
+		if p.DeletionTimestamp != nil || !metav1.IsControlledBy(p, rev) {
+			continue
+		}
+		if c := core.PodCondition(p, corev1.PodReady); c.Reason == reasonStopped {
+			s.Done, s.exit = true, backend.ExitPending
+			s.err = fmt.Sprintf("pod/%s: %s", p.Name, c.Message)
+			s.hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
+			return
+		}
+	}
+}
+
+// reasonStopped is the reason that the node gives in the Ready condition of such a Pod.
+const reasonStopped = "ContainerStopped"

@@ -1,0 +1,45 @@
+package containerspec
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/runtime/container"
+)
+
+// annotationRestart, followed by a container's name, holds the Docker restart policy of a Compose
+// service: "no", "on-failure" or "on-failure:N". A Deployment replaces a Pod that has finished, so
+// Kubernetes' restartPolicy cannot keep such a container stopped.
+const annotationRestart = "compose.skein.dev/restart."
+
+// StaysStopped reports whether a container's Docker restart policy leaves it stopped after the
+// attempt last. Its Pod remains in the phase Running.
+func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
+	// A container that its node stopped, or lost in a reboot, did not exit by itself.
+	if last.State != container.Exited || last.Stale || last.LeaseLost || last.ExitCode < 0 {
+		return false
+	}
+	if m.Role != RoleApp || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways {
+		return false
+	}
+	switch policy, count, _ := strings.Cut(pod.Annotations[annotationRestart+m.Name], ":"); policy {
+	case "no":
+		return true
+	case "on-failure":
+		limit, err := strconv.Atoi(count)
+		return last.ExitCode == 0 || err == nil && limit > 0 && last.ID.Attempt >= limit
+	default:
+		return false
+	}
+}
+
+// AllStopped reports whether StaysStopped holds for all containers of a Pod.
+func AllStopped(pod *corev1.Pod, have []container.Status) bool {
+	return !slices.ContainsFunc(MembersOf(pod), func(m Member) bool {
+		attempts := AttemptsOf(m.Name, have)
+		return m.Role != RoleInit && (len(attempts) == 0 || !StaysStopped(pod, m, attempts[0]))
+	})
+}

@@ -1,0 +1,41 @@
+package compose
+
+import (
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// command sets the entrypoint and the arguments of a container as Docker Engine merges them with
+// the image's: an entrypoint discards the image's command, and an empty command is the same as none.
+func (p *pod) command(s types.ServiceConfig, container object) {
+	blank := slices.Equal(s.Entrypoint, []string{""})
+	if s.Entrypoint == nil || len(s.Entrypoint) > 0 && !blank {
+		put(container, "command", literals(s.Entrypoint))
+		put(container, "args", literals(s.Command))
+		return
+	}
+	// The file clears the entrypoint. Kubernetes cannot, so the command takes its place.
+	command, image := []string(s.Command), p.c.image(s)
+	if len(command) == 0 && !blank && image != nil {
+		command = image.Command
+	}
+	switch {
+	case len(command) > 0:
+		container["command"] = literals(command)
+	case image == nil && !blank && !p.c.oldCluster:
+		p.c.warn(p.at(s, "entrypoint"), "entrypoint: it is kept, because the image was not inspected and its command is unknown")
+	default:
+		p.c.refuse(p.at(s, "entrypoint"), "add a command", "the entrypoint is empty and there is no command")
+	}
+}
+
+// Literal escapes text so that Kubernetes does not expand $(NAME) in it.
+func Literal(text string) string { return literal(text) }
+
+// SplitCommand splits a command line into words as Compose does.
+func SplitCommand(line string) ([]string, error) {
+	var words types.ShellCommand
+	err := words.DecodeMapstructure(line)
+	return words, err
+}

@@ -1,0 +1,146 @@
+package compose
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// A Condition is the state that a service waits for in another one.
+type Condition string
+
+// The conditions of depends_on.
+const (
+	Started   Condition = types.ServiceConditionStarted
+	Healthy   Condition = types.ServiceConditionHealthy
+	Completed Condition = types.ServiceConditionCompletedSuccessfully
+)
+
+// A Dependency is an entry of depends_on, or one that links, volumes_from or network_mode implies.
+type Dependency struct {
+	Service   string // as in the file
+	Container string // of Service
+	Workload  string // the service whose Pod has that container, as in Document.Service
+	Condition Condition
+	Optional  bool          // required: false
+	Restart   bool          // restart: true
+	Timeout   time.Duration // that the health check may take to reach a verdict
+	OfMember  bool          // declared by a service that shares the Pod, not by the first one
+}
+
+// Dependencies returns the dependencies of the Pod that a service starts on other Pods.
+func (m *Manifest) Dependencies(service string) []Dependency { return m.dependencies[service] }
+
+const (
+	// DependsOnAnnotation lists the dependencies of a workload, so that down and restart can order
+	// services without the file. The value is like "cache,db:restart".
+	DependsOnAnnotation = "compose.skein.dev/depends-on"
+	// restartWithAnnotation holds a hash of the dependencies that have restart: true. A change to
+	// one of them thus changes the Pod template of the dependent service.
+	restartWithAnnotation = "compose.skein.dev/restart-with"
+)
+
+// ParseDependsOn returns the workloads in a DependsOnAnnotation, and whether each has restart: true.
+func ParseDependsOn(text string) map[string]bool {
+	out := map[string]bool{}
+	for entry := range strings.SplitSeq(text, ",") {
+		if name, restart := strings.CutSuffix(entry, ":restart"); name != "" {
+			out[name] = out[name] || restart
+		}
+	}
+	return out
+}
+
+// linkDependencies records the dependencies between the project's workloads.
+func (c *converter) linkDependencies() {
+	owners := map[string]string{}
+	for _, group := range c.groups() {
+		for _, s := range group {
+			owners[s.Name] = group[0].Name
+		}
+	}
+	c.out.owners, c.out.dependencies = owners, map[string][]Dependency{}
+	for _, name := range c.project.ServiceNames() {
+		s, owner := c.project.Services[name], owners[name]
+		c.checkHealthy(s)
+		for _, other := range sortedKeys(s.DependsOn) {
+			if owners[other] == "" || owners[other] == owner { // in an inactive profile, or in the same Pod
+				continue
+			}
+			d := s.DependsOn[other]
+			dependency := Dependency{
+				Service: other, Container: objectName(other), Workload: owners[other], Condition: Condition(d.Condition),
+				Optional: !d.Required, Restart: d.Restart, OfMember: name != owner,
+			}
+			if h := c.healthcheck(c.project.Services[other]); h != nil && dependency.Condition == Healthy {
+				dependency.Timeout = h.verdictTime()
+			}
+			c.out.dependencies[owner] = append(c.out.dependencies[owner], dependency)
+		}
+	}
+	c.annotateDependencies()
+}
+
+func (c *converter) annotateDependencies() {
+	versions := map[string]string{} // computed first, because the loop below changes the templates
+	for _, o := range c.out.Objects {
+		if o.Service != "" {
+			versions[o.Service] = hash(below(o.Fields, "spec", "template"), c.out.mountedData(o))
+		}
+	}
+	for _, o := range c.out.Objects {
+		var entries, restartWith []string
+		for _, d := range c.out.dependencies[o.Service] {
+			entry := objectName(d.Workload)
+			if d.Restart {
+				entry, restartWith = entry+":restart", append(restartWith, versions[d.Workload])
+			}
+			entries = append(entries, entry)
+		}
+		if slices.Sort(entries); len(entries) > 0 {
+			annotate(below(o.Fields, "metadata"), DependsOnAnnotation, strings.Join(slices.Compact(entries), ","))
+		}
+		if len(restartWith) > 0 && !o.IsJob() {
+			annotate(below(o.Fields, "spec", "template", "metadata"), restartWithAnnotation, hash(restartWith))
+		}
+	}
+}
+
+func annotate(metadata object, key, value string) {
+	if below(metadata, "annotations") == nil {
+		metadata["annotations"] = object{}
+	}
+	below(metadata, "annotations")[key] = value
+}
+
+// hash returns a short digest of values that consist of maps, slices, strings and numbers.
+func hash(values ...any) string {
+	text, _ := json.Marshal(values) //nolint:errchkjson // such values always encode
+	return fmt.Sprintf("%x", sha256.Sum256(text))[:8]
+}
+
+// Closure returns the services that start the Pods which service needs, directly or not.
+func (m *Manifest) Closure(service string) []string {
+	all := []string{service}
+	for i := 0; i < len(all); i++ {
+		for _, d := range m.dependencies[all[i]] {
+			if !slices.Contains(all, d.Workload) {
+				all = append(all, d.Workload)
+			}
+		}
+	}
+	return all[1:]
+}
+
+// Workload returns the object that runs a service, or nil if the project has no such service.
+func (m *Manifest) Workload(service string) *Object {
+	if i := slices.IndexFunc(m.Objects, func(o Object) bool { return o.Service != "" && o.Service == m.owners[service] }); i >= 0 {
+		return &m.Objects[i]
+	}
+	return nil
+}

@@ -1,0 +1,123 @@
+package compose
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// healthAnnotation, followed by a container's name, holds the start period and the start interval
+// of its health check. The node then also reports when the container is unhealthy.
+const healthAnnotation = "compose.skein.dev/healthcheck."
+
+// healthcheck returns the health check of a service, or nil. As in Docker, each field that the file
+// leaves unset comes from the image, and then from the defaults.
+func (c *converter) healthcheck(s types.ServiceConfig) *Healthcheck {
+	var h Healthcheck
+	if image := c.image(s); image != nil && image.Healthcheck != nil {
+		h = *image.Healthcheck
+	}
+	var file types.HealthCheckConfig
+	if s.HealthCheck != nil {
+		file = *s.HealthCheck
+	}
+	if len(file.Test) > 0 {
+		h.Test = file.Test
+	}
+	if file.Disable || len(h.Test) == 0 || h.Test[0] == "NONE" {
+		return nil
+	}
+	merge := func(file *types.Duration, image, fallback time.Duration) time.Duration {
+		if file != nil && *file > 0 {
+			return time.Duration(*file)
+		}
+		return cmp.Or(image, fallback)
+	}
+	h.Interval, h.Timeout = merge(file.Interval, h.Interval, 30*time.Second), merge(file.Timeout, h.Timeout, 30*time.Second)
+	h.StartPeriod, h.StartInterval = merge(file.StartPeriod, h.StartPeriod, 0), merge(file.StartInterval, h.StartInterval, 5*time.Second)
+	if file.Retries != nil && *file.Retries > 0 {
+		h.Retries = int64(min(*file.Retries, math.MaxInt32))
+	}
+	h.Retries = min(cmp.Or(h.Retries, 3), math.MaxInt32)
+	return &h
+}
+
+// verdictTime returns the longest time that the check can take to report healthy or unhealthy, up
+// to a day.
+func (h *Healthcheck) verdictTime() time.Duration {
+	total := h.StartPeriod.Seconds() + float64(h.Retries)*(h.Interval.Seconds()+h.Timeout.Seconds())
+	return time.Duration(min(total, 24*60*60)) * time.Second
+}
+
+// probe returns the readiness probe of a service, or nil. As in Docker, a failing check never
+// restarts the container.
+func (p *pod) probe(s types.ServiceConfig) object {
+	h := p.c.healthcheck(s)
+	if h == nil {
+		return nil
+	}
+	command := literals(h.Test)
+	switch h.Test[0] {
+	case "CMD":
+		command = literals(h.Test[1:])
+	case "CMD-SHELL":
+		command = []any{"/bin/sh", "-c", strings.Join(h.Test[1:], " ")}
+	}
+	if len(command) == 0 {
+		p.c.refuse(p.at(s, "healthcheck", "test"), "", "the test is empty")
+		return nil
+	}
+	p.annotations[healthAnnotation+objectName(s.Name)] = h.StartPeriod.String() + "," + h.StartInterval.String()
+	interval, timeout := types.Duration(h.Interval), types.Duration(h.Timeout)
+	return object{
+		"exec": object{"command": command}, "periodSeconds": seconds(&interval), "timeoutSeconds": seconds(&timeout), "failureThreshold": int(h.Retries),
+	}
+}
+
+// checkHealthy refuses a dependency on the health of a service that has no health check, for which
+// "docker compose up" fails too.
+func (c *converter) checkHealthy(s types.ServiceConfig) {
+	for _, name := range sortedKeys(s.DependsOn) {
+		other, active := c.project.Services[name]
+		d, at := s.DependsOn[name], c.sources.at("services", s.Name, "depends_on", name)
+		switch {
+		case !active || d.Condition != types.ServiceConditionHealthy || c.healthcheck(other) != nil:
+		case c.image(other) == nil:
+			c.warn(at, "%s waits until %s is healthy, but the file has no healthcheck for it and its image was not inspected", s.Name, name)
+		case d.Required:
+			c.refuse(at, "add a healthcheck to "+name+", or use condition: service_started", "%s waits until %s is healthy, but neither the file nor its image has a health check", s.Name, name)
+		default:
+			c.warn(at, "%s has no health check, so %s only waits for it to start", name, s.Name)
+		}
+	}
+}
+
+// startsFirst turns a container into an init container if another service of the same Pod waits
+// for its health or its completion. It reports whether it did. A program that goes out through a
+// VPN, for example, must not start before the VPN is up.
+func (p *pod) startsFirst(s types.ServiceConfig, container object) bool {
+	for _, other := range p.group {
+		probe, probed := container["readinessProbe"].(object)
+		switch condition := other.DependsOn[s.Name].Condition; {
+		case condition == types.ServiceConditionHealthy && probed:
+			startup := maps.Clone(probe)
+			startup["failureThreshold"] = 1_000_000 // a slow start must not restart it
+			container["startupProbe"], container["restartPolicy"] = startup, "Always"
+		case condition == types.ServiceConditionHealthy && p.c.oldCluster:
+			p.c.refuse(p.at(other, "depends_on", s.Name), "add its healthcheck to the file", "%s waits until %s is healthy, which has no healthcheck", other.Name, s.Name)
+			return false
+		case condition == types.ServiceConditionCompletedSuccessfully && s.Name != p.group[0].Name:
+			delete(container, "readinessProbe")
+			delete(container, "lifecycle")
+		default:
+			continue
+		}
+		p.before = append(p.before, container)
+		return true
+	}
+	return false
+}
