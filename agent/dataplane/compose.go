@@ -110,16 +110,37 @@ func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
 	return ready, fallback
 }
 
-// allPortsFrontend returns the frontend that forwards the whole cluster IP of a Service.
-func allPortsFrontend(s *service, ready, fallback []candidate) loadbalancer.Service {
-	if len(ready) == 0 {
-		ready = fallback
+// addAllPorts adds the frontends of a Service with all ports: its cluster IP, and an address for
+// each replica. The address of a replica that gets no connections leads to the others.
+func (t *DataPlane) addAllPorts(out map[loadbalancer.Frontend]loadbalancer.Service, s *service, vip netip.Addr) {
+	targets, fallback := t.targets(s)
+	if len(targets) == 0 {
+		targets = fallback
 	}
-	out := loadbalancer.Service{Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
-	for _, c := range ready {
-		out.Endpoints = append(out.Endpoints, netip.AddrPortFrom(c.addr, 0))
+	all := loadbalancer.Service{Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
+	for _, c := range targets {
+		all.Endpoints = append(all.Endpoints, netip.AddrPortFrom(c.addr, 0))
 	}
-	slices.SortFunc(out.Endpoints, netip.AddrPort.Compare)
+	slices.SortFunc(all.Endpoints, netip.AddrPort.Compare)
+	out[loadbalancer.Frontend{Addr: vip, Protocol: loadbalancer.Any}] = all
+	running, _ := t.members(s)
+	for i, addr := range replicaAddrs(s, len(running)) {
+		if one := netip.AddrPortFrom(running[i].addr, 0); slices.Contains(all.Endpoints, one) {
+			out[loadbalancer.Frontend{Addr: addr, Protocol: loadbalancer.Any}] = loadbalancer.Service{Endpoints: []netip.AddrPort{one}}
+		}
+	}
+}
+
+// replicaAddrs returns the stable addresses of a Compose service's replicas, or nil if it has only one.
+func replicaAddrs(s *service, replicas int) []netip.Addr {
+	vip, err := netip.ParseAddr(s.Spec.ClusterIP)
+	if err != nil || len(s.networks) == 0 || replicas < 2 || replicas > loadbalancer.MaxReplicas {
+		return nil
+	}
+	var out []netip.Addr
+	for n := range uint8(replicas) {
+		out = append(out, loadbalancer.ReplicaAddr(vip, n+1))
+	}
 	return out
 }
 
@@ -140,31 +161,38 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	if len(s.networks) == 0 {
 		return
 	}
-	scope := &dns.Scope{Namespace: s.Namespace, Service: s.Spec.Selector[labelService], Members: candidateAddrs(running)}
-	prefix := s.Annotations[networking.AnnotationReplicaPrefix]
+	scope := &dns.Scope{Namespace: s.Namespace, Service: s.Spec.Selector[labelService]}
+	members := candidateAddrs(running)
+	prefix, replicas := s.Annotations[networking.AnnotationReplicaPrefix], replicaAddrs(s, len(running))
+	// The second Pod of a rolling update does not make this a scaled service while it is starting.
+	addrs := e.Addrs
+	if ready, fallback := t.targets(s); len(replicas) > 0 && (len(ready) > 1 || len(ready) == 0 && len(fallback) > 1) {
+		addrs = replicas
+	}
 	for _, network := range slices.Sorted(maps.Keys(s.networks)) {
 		m := s.networks[network]
-		stable := func(name string) dns.Record {
-			return dns.Record{Network: network, Name: name, Addrs: e.Addrs, Fixed: m.Addr, Service: true}
+		add := func(r dns.Record) {
+			r.Network = network
+			scope.Records = append(scope.Records, r)
 		}
 		for _, name := range m.Names {
-			scope.Records = append(scope.Records, stable(name))
+			add(dns.Record{Name: name, Addrs: addrs, Fixed: m.Addr, Inside: members, Service: true})
 		}
-		scope.Records = append(scope.Records, dns.Record{Network: network, Name: "tasks." + m.Names[0], Addrs: scope.Members})
-		for i, c := range running {
-			pod := []netip.Addr{c.addr}
-			scope.Records = append(scope.Records, dns.Record{Network: network, Name: c.TargetRef.Name, Addrs: pod}) // its default host name
-			if prefix != "" && len(running) > 1 {
-				scope.Records = append(scope.Records, dns.Record{Network: network, Name: prefix + "-" + strconv.Itoa(i+1), Addrs: pod, Pointer: true})
-			}
+		add(dns.Record{Name: "tasks." + m.Names[0], Addrs: members})
+		for _, c := range running {
+			add(dns.Record{Name: c.TargetRef.Name, Addrs: []netip.Addr{c.addr}}) // its default host name
 		}
-		if len(running) <= 1 {
-			first := stable(m.Names[0])
+		switch {
+		case len(replicas) == 0:
+			name := m.Names[0]
 			if prefix != "" {
-				first.Name = prefix + "-1"
+				name = prefix + "-1"
 			}
-			first.Pointer = true
-			scope.Records = append(scope.Records, first)
+			add(dns.Record{Name: name, Addrs: e.Addrs, Fixed: m.Addr, Inside: members, Service: true, Pointer: true})
+		case prefix != "":
+			for i := range replicas {
+				add(dns.Record{Name: prefix + "-" + strconv.Itoa(i+1), Addrs: replicas[i : i+1], Inside: members[i : i+1], Pointer: true})
+			}
 		}
 	}
 	e.Scope = scope

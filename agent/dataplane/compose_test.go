@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -35,6 +36,22 @@ func TestAllPortsServicePrefersHealthyPods(t *testing.T) {
 		w.eventually("a healthy Pod", "[10.64.0.1:0]", behind)
 		w.put(slice(end{addr: "10.64.0.1", node: "n1", going: true}, starting))
 		w.eventually("the healthy Pod has stopped", "[10.64.0.2:0]", behind)
+	})
+}
+
+func TestReplicasHaveStableAddresses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		s := composeService()
+		name := func() any { return w.names.Entries()[object.KeyOf(s).String()].Scope.Records[0].Addrs }
+		second := w.behind(loadbalancer.Frontend{Addr: loadbalancer.ReplicaAddr(vip.Addr, 2)})
+		w.put(s, slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.0.2", node: "n1"}))
+		w.eventually("two replicas", "[240.1.0.7 240.2.0.7]", name)
+		w.eventually("the second address", "[10.64.0.2:0]", second)
+		w.put(slice(end{addr: "10.64.0.1", node: "n1"}, end{addr: "10.64.0.3", node: "n1", unready: true}))
+		w.eventually("one healthy replica", "[10.96.0.7]", name)
+		w.eventually("the second address falls back to the Service", "nothing", second)
 	})
 }
 

@@ -22,7 +22,7 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 	headless := err != nil
 	list, last := t.targets(s)
 	if networking.AllPorts(s.Service) && !headless {
-		out[loadbalancer.Frontend{Addr: vip, Protocol: loadbalancer.Any}] = allPortsFrontend(s, list, last)
+		t.addAllPorts(out, s, vip)
 	}
 	for i := range s.Spec.Ports {
 		p := &s.Spec.Ports[i]

@@ -249,8 +249,8 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 	return links
 }
 
-// extraHosts returns the hostAliases for extra_hosts. Entries that a Pod's /etc/hosts cannot hold
-// are added to links, which DNS answers.
+// extraHosts returns the hostAliases for extra_hosts. Entries that hostAliases cannot hold are
+// added to links.
 func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
 	byAddress := map[string][]any{}
 	for _, host := range sortedKeys(s.ExtraHosts) {

@@ -29,7 +29,6 @@ type Client struct {
 // A Scope holds the names of an Entry on Compose networks. Only Clients resolve them.
 type Scope struct {
 	Namespace, Service string
-	Members            []netip.Addr // its Pods
 	Records            []Record
 }
 
@@ -38,8 +37,10 @@ type Record struct {
 	Network, Name string
 	Addrs         []netip.Addr
 	Fixed         netip.Addr // if set, replaces Addrs for clients of the same namespace
-	// Service marks a name of the service as a whole. Its own Pods get their real addresses instead
-	// of Addrs, because programs bind to the address of their name.
+	// Inside, if set, replaces both for the service's own Pods. They get real addresses, because
+	// programs bind to the address of their name.
+	Inside []netip.Addr
+	// Service marks a name of the service as a whole. Its own Pods get their own address first.
 	Service bool
 	// Pointer makes NAME.NETWORK the answer to reverse lookups of Addrs.
 	Pointer bool
@@ -50,7 +51,15 @@ type scopedRecord struct {
 	scope *Scope
 }
 
+// contains reports whether the client is a Pod of the record's service.
+func (r scopedRecord) contains(c *Client) bool {
+	return r.scope.Namespace == c.Namespace && r.scope.Service == c.Service
+}
+
 func (r scopedRecord) addrsFor(c *Client) []netip.Addr {
+	if (r.Service || len(r.Inside) > 0) && r.contains(c) {
+		return r.Inside
+	}
 	if r.Fixed.IsValid() && r.scope.Namespace == c.Namespace {
 		return []netip.Addr{r.Fixed}
 	}
@@ -135,11 +144,8 @@ func (z *zone) resolveScoped(c *Client, asker netip.Addr, name string) (addrs []
 	}
 	self := false
 	for _, r := range records {
-		if r.Service && r.scope.Namespace == c.Namespace && r.scope.Service == c.Service {
-			self, addrs = true, append(addrs, r.scope.Members...)
-		} else {
-			addrs = append(addrs, r.addrsFor(c)...)
-		}
+		self = self || r.Service && r.contains(c)
+		addrs = append(addrs, r.addrsFor(c)...)
 	}
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	addrs = slices.Compact(addrs)
@@ -157,7 +163,7 @@ func (z *zone) pointerScoped(c *Client, addr netip.Addr) string {
 	for _, network := range c.Networks {
 		for name, records := range z.scopes[network] {
 			for _, r := range records {
-				if r.Pointer && slices.Contains(r.addrsFor(c), addr) {
+				if r.Pointer && (slices.Contains(r.addrsFor(c), addr) || slices.Contains(r.Inside, addr)) {
 					return name + dns.CanonicalName(network)
 				}
 			}

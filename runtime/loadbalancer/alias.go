@@ -2,6 +2,7 @@ package loadbalancer
 
 import (
 	"net/netip"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -17,6 +18,28 @@ type Alias struct {
 	// Sources are endpoints whose connections to the Pod appear to come from Addr. Policies still
 	// see their real addresses, because the source is translated after the filter chains.
 	Sources []netip.Addr
+}
+
+// MaxReplicas is the highest number that ReplicaAddr accepts.
+const MaxReplicas = 255
+
+// replicaRange is reserved by RFC 1112, so it hides no host. Its addresses never leave the node.
+var replicaRange = netip.MustParsePrefix("240.0.0.0/8")
+
+// ReplicaAddr returns the nth further address of a frontend of protocol Any, whose own address must
+// be in a range of at most 16 host bits. Unless it is a frontend itself, it leads where service does.
+func ReplicaAddr(service netip.Addr, n uint8) netip.Addr {
+	b := service.As4()
+	return netip.AddrFrom4([4]byte{replicaRange.Addr().As4()[0], n, b[2], b[3]})
+}
+
+// chooseByReplicaAddr maps a ReplicaAddr back to its Service's address, and chooses that frontend.
+func (l *layout) chooseByReplicaAddr(services netip.Prefix) []expr.Any {
+	base := services.Addr().As4()
+	return slices.Concat([]expr.Any{daddr(reg0)}, within(replicaRange, expr.CmpOpEq), []expr.Any{
+		daddr(reg0), &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: 4, Mask: []byte{0, 0, 255, 255}, Xor: []byte{base[0], base[1], 0, 0}},
+		mapTo(l.allPorts), setConn(), to(expr.VerdictGoto, l.pick),
+	})
 }
 
 // aliasSets computes the elements for aliases. The frontends must be up to date. If aliases

@@ -44,6 +44,12 @@ func TestAllPortsFrontend(t *testing.T) {
 		t.Errorf("Traffic = %v, %v; want at least 40 connections", traffic, err)
 	}
 
+	// A replica's address has its own endpoint, or else that of the Service.
+	first, second := ReplicaAddr(front.Addr, 1), ReplicaAddr(front.Addr, 2)
+	m.set(table, m.config(map[Frontend]Service{front: {Endpoints: ports("10.64.0.2:0")}, {Addr: first}: {Endpoints: ports("10.64.0.3:0")}}))
+	wants(t, client, "tcp", first.String()+":80", "10.64.0.1 to 10.64.0.3")
+	wants(t, client, "udp", second.String()+":80", "10.64.0.1 to 10.64.0.2")
+
 	m.set(table, m.config(map[Frontend]Service{front: {}}))
 	if _, err := ask(t, client, "tcp", "10.96.0.7:80"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("without endpoints: %v, want connection refused", err)

@@ -39,6 +39,7 @@ func (l *layout) choosing(c *nftables.Conn, cfg Config) {
 	l.rule(c, l.pick, loadNote(reg0), verdictOf(l.dispatch))
 	l.rule(c, l.choose, daddr(reg0), l4proto(reg1), dport(reg2), mapTo(l.svc), setConn(), to(expr.VerdictGoto, l.pick))
 	l.rule(c, l.choose, daddr(reg0), mapTo(l.allPorts), setConn(), to(expr.VerdictGoto, l.pick))
+	l.rule(c, l.choose, l.chooseByReplicaAddr(cfg.Services)...)
 	l.rule(c, l.choose, saddr(reg0), daddr(reg1), mapTo(l.aliases), setConn(), to(expr.VerdictGoto, l.pick))
 	l.rule(c, l.choose, append(append([]expr.Any{daddr(reg0)}, within(cfg.Services, expr.CmpOpEq)...), to(expr.VerdictGoto, l.refuse))...)
 	l.rule(c, l.choose, append(ported(), daddr(reg0), inSet(l.floating), to(expr.VerdictGoto, l.refuse))...)

@@ -1,6 +1,8 @@
 package containerspec
 
 import (
+	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -31,6 +33,19 @@ func composeResolver(pod *corev1.Pod, machine func(own bool) string) resolver {
 		}
 	}
 	return r
+}
+
+// linkHosts returns the lines of /etc/hosts for links to an address. They stand for extra_hosts whose
+// names hostAliases does not allow.
+func linkHosts(pod *corev1.Pod) string {
+	var out strings.Builder
+	links := podspec.Links(pod.Annotations)
+	for _, name := range slices.Sorted(maps.Keys(links)) {
+		if addr, err := netip.ParseAddr(links[name]); err == nil {
+			out.WriteString(addr.String() + "\t" + name + "\n")
+		}
+	}
+	return out.String()
 }
 
 // composeHostNames returns the Pod's names in /etc/hosts as Docker writes them: the full name, and

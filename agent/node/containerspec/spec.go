@@ -273,7 +273,7 @@ func hostsOf(pod *corev1.Pod) string {
 	for _, a := range pod.Spec.HostAliases {
 		out.WriteString(a.IP + "\t" + strings.Join(a.Hostnames, " ") + "\n")
 	}
-	return out.String()
+	return out.String() + linkHosts(pod)
 }
 
 // oomBurstable is Kubernetes' formula: the more of the machine's memory a container
