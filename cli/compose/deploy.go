@@ -90,7 +90,30 @@ func quantity(n types.UnitBytes) string {
 	return strconv.FormatInt(int64(n), 10)
 }
 
-// update is how the Pods of a service are replaced.
+// checkDeploy warns of the deploy keys that the Pod's workload cannot follow.
+func (p *pod) checkDeploy(s types.ServiceConfig) {
+	first := p.group[0]
+	if s.GetScale() != first.GetScale() && (s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil) {
+		at := p.at(s, "deploy", "replicas")
+		if s.Scale != nil {
+			at = p.at(s, "scale")
+		}
+		p.c.warn(at, "the number of replicas is ignored: %s runs in the Pods of %s", s.Name, first.Name)
+	}
+	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
+		return
+	}
+	switch at := p.at(s, "deploy", "update_config"); {
+	case s.Name != first.Name:
+		p.c.warn(at, "update_config is ignored: %s runs in the Pods of %s", s.Name, first.Name)
+	case s.Deploy.Mode == "global":
+		p.c.warn(at, "update_config is ignored: a global service is updated on one node at a time")
+	case (p.writes || p.hostPorts) && (s.Deploy.UpdateConfig.Order == "start-first" || s.GetScale() > 1):
+		p.c.warn(at, "update_config is ignored: %s writes to a volume or uses ports of its node, so all its replicas stop before the new ones start", s.Name)
+	}
+}
+
+// update returns the strategy by which the Pods of a service are replaced.
 func (p *pod) update(s types.ServiceConfig) object {
 	if p.writes || p.hostPorts {
 		return object{"type": "Recreate"}
@@ -99,13 +122,11 @@ func (p *pod) update(s types.ServiceConfig) object {
 		// As in Docker, a container stops before its replacement starts.
 		return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": 0, "maxUnavailable": 1}}
 	}
-	at := "100%"
-	if n := s.Deploy.UpdateConfig.Parallelism; n != nil && *n > 0 {
-		at = strconv.FormatUint(*n, 10)
-	}
-	var count any = at
-	if n, err := strconv.Atoi(at); err == nil {
-		count = n
+	var count any = 1
+	if n := s.Deploy.UpdateConfig.Parallelism; n != nil && *n == 0 {
+		count = "100%"
+	} else if n != nil {
+		count = int(min(*n, math.MaxInt32))
 	}
 	if s.Deploy.UpdateConfig.Order == "start-first" {
 		return object{"type": "RollingUpdate", "rollingUpdate": object{"maxSurge": count, "maxUnavailable": 0}}

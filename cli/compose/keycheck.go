@@ -66,7 +66,12 @@ func (d decision) paths() []string {
 	return out
 }
 
-func joinKey(parent, key string) string { return strings.TrimPrefix(parent+"."+key, ".") }
+func joinKey(parent, key string) string {
+	if parent == "" {
+		return key
+	}
+	return parent + "." + key
+}
 
 // decisionsByKey indexes decisions by path.
 var decisionsByKey = sync.OnceValue(func() map[string]decision {

@@ -42,7 +42,8 @@ var decisions = []decision{
 	honour(svc+".healthcheck", "test interval timeout retries disable start_period start_interval"),
 	honour(svc+".deploy", "restart_policy"),
 	honour(svc+".deploy.restart_policy", "condition"),
-	warn(svc+".deploy.restart_policy", "delay window max_attempts", "a crashed container is restarted with increasing backoff"),
+	honour(svc+".deploy.restart_policy", "max_attempts").noting("as `restart: on-failure:N`"),
+	warn(svc+".deploy.restart_policy", "delay window", "a crashed container is restarted with increasing backoff"),
 
 	// Building.
 	honour(svc, "build").noting("built by `apply --build`, for one platform"),

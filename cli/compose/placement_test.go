@@ -108,6 +108,21 @@ func TestLabels(t *testing.T) {
 	})
 }
 
+func TestUpdateConfig(t *testing.T) {
+	t.Parallel()
+	const rolling, startFirst = "spec strategy rollingUpdate", "deploy: {update_config: {order: start-first}}"
+	runKeyCases(t, []keyCase{
+		{startFirst, rolling, "{maxSurge: 1, maxUnavailable: 0}", ""},
+		{"deploy: {update_config: {parallelism: 0}}", rolling, "{maxSurge: 0, maxUnavailable: 100%}", ""},
+		{
+			startFirst + "\n    volumes: [data:/data]\nvolumes: {data: {}}", rolling, "null",
+			"stdin:4: update_config is ignored: web writes to a volume or uses ports of its node, so all its replicas stop before the new ones start",
+		},
+		{"deploy: {mode: global, update_config: {parallelism: 2}}", rolling, "null", "stdin:4: update_config is ignored: a global service is updated on one node at a time"},
+		{"\n  vpn: {image: vpn, network_mode: 'service:web', scale: 2}", "spec replicas", "null", "stdin:5: the number of replicas is ignored: vpn runs in the Pods of web"},
+	})
+}
+
 func TestResources(t *testing.T) {
 	t.Parallel()
 	const requests = "spec template spec containers resources requests"

@@ -52,6 +52,7 @@ func (p *pod) spec() object {
 	put(spec, "securityContext", p.security)
 	var grace types.Duration
 	for _, s := range p.group {
+		p.checkDeploy(s)
 		grace = max(grace, *cmp.Or(s.StopGracePeriod, new(defaultStopGrace)))
 		put(spec, "hostPID", s.Pid == "host")
 		put(spec, "hostIPC", s.Ipc == "host")
