@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"slices"
@@ -36,6 +37,31 @@ func (s *session) refuseComposeFlags(c *cli.Context) error {
 	return nil
 }
 
+// projectOfRun returns the project that "run SERVICE" refers to, or "": the one that -p or -n names,
+// or else that of the Compose file.
+func (s *session) projectOfRun(c *cli.Context) string {
+	if s.project = cmp.Or(s.project, projectInPortFlag(c)); s.project == "" && s.inOne {
+		s.project = c.String("namespace")
+		if cluster, err := s.connect(c); err != nil || !c.IsSet("filename") && !cluster.isProject(c.Context) {
+			return ""
+		}
+	}
+	project, err := s.projectName(c)
+	if usual := c.String("namespace"); err != nil || usual != "" && usual != project {
+		return "" // the commands that need the file report its errors
+	}
+	return project
+}
+
+// projectInPortFlag returns the value of -p if it is a project's name. For run, -p is also --port.
+func projectInPortFlag(c *cli.Context) string {
+	values := c.StringSlice("port")
+	if _, err := parsePorts(values); err == nil || len(values) > 1 || strings.ContainsAny(values[0], ":/") {
+		return ""
+	}
+	return values[0]
+}
+
 // serviceInFile converts the Compose file of the current directory, or of -f, with the profiles of
 // a service activated. It returns nil if there is no such file, project or service.
 func (s *session) serviceInFile(c *cli.Context, project, service string) (*manifest, error) {
@@ -65,7 +91,7 @@ func (s *session) appliedFrom(c *cli.Context, project string, options compose.Op
 	}
 	namespace, _, err := cluster.read(c.Context, &skeinv1.ObjectRef{Kind: "namespace", Name: project})
 	file, _ := field(namespace, "metadata", "annotations", compose.FileAnnotation).(string)
-	return err != nil || sameFile(file, options.Files[0])
+	return err != nil || file == "" || sameFile(file, options.Files[0])
 }
 
 // prepareRun creates what a one-off Pod of a service needs, starts the service's dependencies and

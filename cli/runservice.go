@@ -24,10 +24,11 @@ func (s *session) runService(c *cli.Context) (bool, error) {
 	words, from := c.Args().Slice(), c.String("from")
 	var project string
 	if from == "" {
-		var err error
-		project, err = s.projectName(c)
-		if usual := c.String("namespace"); err != nil || project == "" || len(words) == 0 || strings.ContainsAny(words[0], "/:") || usual != "" && usual != project {
-			return false, nil //nolint:nilerr // the commands that need the file report its errors
+		if len(words) == 0 || strings.ContainsAny(words[0], "/:") {
+			return false, nil
+		}
+		if project = s.projectOfRun(c); project == "" {
+			return false, nil
 		}
 		from, words = words[0], words[1:]
 	}
@@ -93,7 +94,7 @@ func (s *session) templateToRun(c *cli.Context, project, name string) (*cluster,
 
 func refuseTemplateFlags(c *cli.Context, workload string) error {
 	for _, name := range ofTemplate {
-		if c.IsSet(name) {
+		if c.IsSet(name) && (name != "port" || projectInPortFlag(c) == "") {
 			return usageError("leave --"+name+" out", "--%s: the Pod is like those of %s", name, workload)
 		}
 	}
