@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/mountopts"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/volume"
@@ -108,18 +109,34 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 	w.making.Lock() // containers of a Pod start beside each other
 	defer w.making.Unlock()
 	env := containerspec.ReadEnv(spec.Env)
+	options, err := mountopts.Parse(pod.Annotations[mountopts.Annotation])
+	if err != nil {
+		return err
+	}
+	var mounts, devices []container.Mount
+	single := corev1.Container{} // the volume mounts that correspond to mounts
 	for i := range c.VolumeMounts {
 		m := &c.VolumeMounts[i]
-		mount, err := w.mountOne(ctx, pod, m, spec, i, env)
+		v := containerspec.VolumeNamed(pod, m.Name)
+		if options[m.Name].Device && v != nil && v.HostPath != nil && spec.Security.Allowed.HostPaths {
+			found, err := w.mountDevices(m, v.HostPath.Path, spec, len(c.VolumeMounts)+len(devices))
+			if err != nil {
+				return fmt.Errorf("volume %s: %w", m.Name, err)
+			}
+			devices = append(devices, found...)
+			continue
+		}
+		mount, err := w.mountOne(ctx, pod, m, spec, i, env, options[m.Name])
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", m.Name, err)
 		}
-		spec.Mounts = append(spec.Mounts, mount)
+		mounts, single.VolumeMounts = append(mounts, mount), append(single.VolumeMounts, *m)
 	}
-	return containerspec.NestMounts(pod, c, spec.Mounts[len(spec.Mounts)-len(c.VolumeMounts):])
+	spec.Mounts = slices.Concat(spec.Mounts, mounts, devices)
+	return containerspec.NestMounts(pod, &single, mounts)
 }
 
-func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.VolumeMount, spec *container.Spec, number int, env *containerspec.Variables) (container.Mount, error) {
+func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.VolumeMount, spec *container.Spec, number int, env *containerspec.Variables, options mountopts.Options) (container.Mount, error) {
 	out := container.Mount{Type: "bind", Target: path.Clean("/" + m.MountPath)}
 	v := containerspec.VolumeNamed(pod, m.Name)
 	if v == nil {
@@ -166,6 +183,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		default:
 			// One that a container has been started with is there, or lost.
 			keep := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Aside: bound.Aside, Owner: containerspec.OwnerOf(pod)}
+			keep.Root, keep.Populate = rootOf(options), options.Populate && spec.ID.Attempt == 0
 			if sub == "" && storage.BeginsWithImage(pod, v) {
 				keep.Begin = func(ctx context.Context) (volume.ImageFolder, error) {
 					root, err := w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, spec.Labels[labelImage]), spec.Labels[labelImage])
@@ -175,6 +193,8 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 			out.Source, err = made.Persistent(ctx, uid, box, number, keep, sub)
 		}
 		sub = ""
+	case v.EmptyDir != nil && v.EmptyDir.Medium == corev1.StorageMediumMemory && options.Tmpfs:
+		return tmpfsMount(pod, m, v.EmptyDir, options), nil
 	case v.EmptyDir != nil:
 		out.Source, err = made.Empty(uid, v.Name, containerspec.EmptyOf(pod, v.EmptyDir))
 	default:
@@ -185,6 +205,9 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 	}
 	if err == nil && sub != "" {
 		out.Source, err = made.Sub(uid, box, number, out.Source, sub)
+		if err == nil && (v.Secret != nil || v.ConfigMap != nil) {
+			err = chownFile(out.Source, options)
+		}
 	}
 	out.Options = containerspec.MountOptions(m, readOnly, v.HostPath != nil)
 	return out, err

@@ -69,7 +69,7 @@ func (s *Store) find(ctx context.Context, v Persistent) (identity, error) {
 	case missing == nil:
 		return who, fmt.Errorf("volume %s: %w: there is only a copy of owner %d, and %d is the last that is known", v.ID, ErrNoData, copied.Generation, v.Generation)
 	case v.New:
-		return s.make(ctx, v.ID, max(1, v.Generation), v.Begin)
+		return s.make(ctx, v)
 	}
 	return who, fs.ErrNotExist
 }

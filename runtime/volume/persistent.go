@@ -33,6 +33,10 @@ type Persistent struct {
 	Owner Owner
 	// Begin is what a volume has that is made now; nil: nothing.
 	Begin func(context.Context) (ImageFolder, error)
+	// Populate also applies Begin to an existing volume that is empty.
+	Populate bool
+	// Root is the owner and mode of a new volume, before Begin. Nil lets any user write.
+	Root *Root
 	// Generation is that of the volume's owner: a copy that is here goes on as the volume, and
 	// what an earlier owner left is not mounted. 0: whatever is here.
 	Generation int64
@@ -72,6 +76,11 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 		return "", err
 	}
 	defer s.lockVolume(v.ID)()
+	if v.Populate && v.Begin != nil {
+		if err := s.populate(ctx, v); err != nil {
+			return "", err
+		}
+	}
 	if err := s.applyGroup(who, v.Owner); err != nil {
 		return "", err
 	}
@@ -119,9 +128,10 @@ func (s *Store) identify(id string) (identity, error) {
 	return who, nil
 }
 
-// make makes a volume, empty or with what begin has: whole, or not at all.
-func (s *Store) make(ctx context.Context, id string, generation int64, begin func(context.Context) (ImageFolder, error)) (identity, error) {
-	who := identity{ID: id, Generation: generation}
+// make creates a volume atomically, either empty or with the files of v.Begin.
+func (s *Store) make(ctx context.Context, v Persistent) (identity, error) {
+	id, begin := v.ID, v.Begin
+	who := identity{ID: id, Generation: max(1, v.Generation)}
 	part := filepath.Join(s.cfg.KeepDir, unmade+id)
 	if err := os.RemoveAll(part); err != nil { // of an agent that was killed: nobody has mounted it
 		return who, err
@@ -130,7 +140,7 @@ func (s *Store) make(ctx context.Context, id string, generation int64, begin fun
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		return who, err
 	}
-	if err := os.Chmod(data, 0o777); err != nil { //nolint:gosec // as of an empty folder: any user of the Pod's
+	if err := v.Root.apply(data); err != nil {
 		return who, err
 	}
 	if begin != nil {

@@ -31,6 +31,7 @@ type Pod struct {
 	Node        string
 	Shape       *place.Shape
 	Ephemeral   bool     // claims go with it
+	Replica     int      // index of its per-replica claims
 	lasting     []string // of such a Pod: those that do not
 	Created     time.Time
 	Phase       corev1.PodPhase

@@ -68,7 +68,7 @@ func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) place.Claim {
 	case len(offer.Volumes) == 0 && offer.Early && offer.Found != nil:
 		return place.Claim{Waits: "is about to get a new volume"}
 	case len(offer.Volumes) == 0:
-		return place.Claim{Size: storage.ReservedBytes(claim, c.projects[claim.Namespace])}
+		return place.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
 	}
 	return place.Claim{Reach: reachOf(offer.Volumes...)}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -11,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/mountopts"
 )
 
 // A Claim is what the leader keeps of a PersistentVolumeClaim.
@@ -83,11 +85,12 @@ func (p *Pod) Lasting() []string {
 }
 
 // addClaims adds the claims of full to p's shape. Siblings share a shape, which already has the
-// claims unless they are ephemeral.
+// claims unless they are ephemeral or per replica.
 func (p *Pod) addClaims(full *corev1.Pod) {
 	p.Ephemeral = slices.ContainsFunc(full.Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil })
 	lasting := ClaimsOf(full.Namespace, &full.Spec)
-	if !p.Ephemeral && (len(p.Shape.Claims) > 0 || len(lasting) == 0) {
+	p.Replica = mountopts.Replica(full.Annotations)
+	if !p.Ephemeral && slices.Equal(p.Shape.Claims, lasting) {
 		return
 	}
 	shape := *p.Shape
@@ -106,11 +109,22 @@ func (c *Cache) putClaim(row *state.Row) error {
 	out := &Claim{
 		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.GoesWithPod(claim),
 		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
-		sizeInProject: storage.ReservedBytes(claim, true), sizeElsewhere: storage.ReservedBytes(claim, false),
+		sizeInProject: reservedBytes(claim, true), sizeElsewhere: reservedBytes(claim, false),
 	}
 	c.Claims[row.Key] = out
 	c.reserve(out)
 	return nil
+}
+
+// reservedBytes is storage.ReservedBytes, lowered by the claim's annotation while the claim has its
+// default size.
+func reservedBytes(claim *corev1.PersistentVolumeClaim, inProject bool) int64 {
+	size := storage.ReservedBytes(claim, inProject)
+	limit, err := resource.ParseQuantity(claim.Annotations[mountopts.AnnotationReserve])
+	if err == nil && limit.Sign() > 0 && size < claim.Spec.Resources.Requests.Storage().Value() {
+		return min(size, limit.Value())
+	}
+	return size
 }
 
 // reserve sets the size of a claim and updates the view.

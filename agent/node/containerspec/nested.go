@@ -27,7 +27,11 @@ func NestMounts(pod *corev1.Pod, c *corev1.Container, mounts []container.Mount) 
 		if v.ConfigMap == nil && v.Secret == nil && v.Projected == nil && v.DownwardAPI == nil {
 			continue
 		}
-		if err := volume.MountPoint(outer.Source, strings.TrimPrefix(inner.Target, outer.Target+"/"), inner.Source); err != nil {
+		source := inner.Source
+		if inner.Type == "tmpfs" {
+			source = outer.Source // only its type matters: a directory
+		}
+		if err := volume.MountPoint(outer.Source, strings.TrimPrefix(inner.Target, outer.Target+"/"), source); err != nil {
 			return fmt.Errorf("volume %s, in volume %s: %w", c.VolumeMounts[i].Name, v.Name, err)
 		}
 	}

@@ -1,5 +1,6 @@
-// Package ephemeral owns the claims that go with their Pod: those of its volumes of the kind
-// ephemeral. To bind them, and to delete the data, it leaves to others.
+// Package ephemeral creates the claims that a Pod needs for itself: those of its ephemeral volumes,
+// which it also deletes with the Pod, and those of per-replica volumes, which outlive the Pod.
+// Other packages bind the claims and delete the data.
 package ephemeral
 
 import (
@@ -44,7 +45,7 @@ func (c *Controller) Controller() *controller.Controller {
 		Name: "ephemeral volumes", Queue: c.queue, Reconcile: c.reconcile, Keys: c.keys, Resync: controller.ResyncEvery,
 		Watches: cache.Watches{OnPod: func(old, now *cache.Pod) {
 			switch {
-			case now == nil && old.Ephemeral, now != nil && now.Ephemeral && (old == nil || old.Uid != now.Uid):
+			case now == nil && old.Ephemeral, now != nil && (now.Ephemeral || now.Replica > 0) && (old == nil || old.Uid != now.Uid):
 				c.queue.Add(cmp.Or(now, old).Key)
 			}
 		}},
@@ -56,7 +57,7 @@ func (c *Controller) keys() []state.Key {
 	var out []state.Key
 	c.Cache.Lock()
 	for key, p := range c.Cache.Pods {
-		if p.Ephemeral {
+		if p.Ephemeral || p.Replica > 0 {
 			out = append(out, key)
 		}
 	}
@@ -99,8 +100,12 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	}
 	waits := false
 	for i := range pod.Spec.Volumes {
-		if v := &pod.Spec.Volumes[i]; v.Ephemeral != nil && pod.DeletionTimestamp == nil && !core.PodFinished(pod) {
-			made, err := c.makeClaim(ctx, pod, v)
+		if v := &pod.Spec.Volumes[i]; pod.DeletionTimestamp == nil && !core.PodFinished(pod) {
+			create := c.createReplicaClaim
+			if v.Ephemeral != nil {
+				create = c.makeClaim
+			}
+			made, err := create(ctx, pod, v)
 			if err != nil {
 				return err
 			}
@@ -153,30 +158,36 @@ func (c *Controller) leftovers(key state.Key, uid types.UID) (ops []*logv1.Op, e
 func (c *Controller) makeClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (made bool, err error) {
 	template := v.Ephemeral.VolumeClaimTemplate
 	name := core.ClaimOf(pod, v)
-	refuse := func(why string) (bool, error) {
-		c.Events.Add(controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeWarning, "FailedCreate", "persistentvolumeclaim "+name+" has to wait: "+why))
-		return false, nil
-	}
 	if row, there := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}); there {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil || metav1.IsControlledBy(claim, pod) {
 			return true, err
 		}
-		return refuse("there is one of this name that is not the Pod's own")
+		return c.refuse(pod, name, "there is one of this name that is not the Pod's own")
 	}
-	claim := &corev1.PersistentVolumeClaim{
+	return c.create(ctx, pod, &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
-			Name: name, Namespace: pod.Namespace, UID: types.UID(c.UID()), CreationTimestamp: controller.Stamp(c.Now()), Generation: 1,
-			Labels: template.Labels, Annotations: template.Annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(pod)},
+			Name: name, Labels: template.Labels, Annotations: template.Annotations, OwnerReferences: []metav1.OwnerReference{object.Controls(pod)},
 		},
-		Spec:   template.Spec,
-		Status: corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending},
-	}
+		Spec: template.Spec,
+	})
+}
+
+// refuse records an event that explains why a Pod's claim was not created.
+func (c *Controller) refuse(pod *corev1.Pod, claim, why string) (created bool, err error) {
+	c.Events.Add(controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeWarning, "FailedCreate", "persistentvolumeclaim "+claim+" has to wait: "+why))
+	return false, nil
+}
+
+// create stores a new claim in the Pod's namespace, unless a quota or a LimitRange forbids it.
+func (c *Controller) create(ctx context.Context, pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) (created bool, err error) {
+	claim.Namespace, claim.UID, claim.CreationTimestamp, claim.Generation = pod.Namespace, types.UID(c.UID()), controller.Stamp(c.Now()), 1
+	claim.Status.Phase = corev1.ClaimPending
 	c.Cache.Lock()
 	ranges, _ := c.Cache.Limits(pod.Namespace)
 	c.Cache.Unlock()
 	if why := quota.ForbidClaim(claim, ranges); why != "" {
-		return refuse(why)
+		return c.refuse(pod, claim.Name, why)
 	}
 	op, err := object.Put(claim, 0)
 	if err != nil {
@@ -185,7 +196,7 @@ func (c *Controller) makeClaim(ctx context.Context, pod *corev1.Pod, v *corev1.V
 	guards, err := store.CheckCounts(c.Store, []*logv1.Op{op})
 	var refused *store.Error
 	if errors.As(err, &refused) {
-		return refuse(refused.Why)
+		return c.refuse(pod, claim.Name, refused.Why)
 	}
 	if err != nil {
 		return false, err

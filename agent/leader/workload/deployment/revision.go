@@ -58,6 +58,7 @@ func strategyOf(d *appsv1.Deployment) strategy {
 	w.recreate = d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType
 	if w.recreate {
 		w.unavailable, w.hostPath = w.replicas, writableHostPath(&d.Spec.Template.Spec)
+		w.noOverlap = d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
 		return w
 	}
 	w.surge, w.unavailable = share(w.replicas, "25%", true), share(w.replicas, "25%", false)

@@ -42,6 +42,7 @@ type rollout struct {
 	pods      podSets
 	without   map[state.Key]bool   // Pods that count as gone
 	toReplace []object.ReplacedPod // whom new Pods are yet to replace, nil before that is known
+	indexes   map[int]bool         // replica indexes in use, nil until assignReplicaClaims needs them
 	number    int64                // of the newest Revision, with those that are proposed
 	batched   bool                 // other Deployments are proposed in the same transaction
 
@@ -217,6 +218,7 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 		}
 		asked[i] = place.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: string(rev.UID), Shape: shape, Labels: labels}
 	}
+	e.assignReplicaClaims(made)
 	e.noteReplaced(made)
 	for i, p := range made {
 		old := object.Replaces(p)

@@ -1,0 +1,46 @@
+package deployment
+
+import (
+	"slices"
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/internal/mountopts"
+)
+
+// assignReplicaClaims gives each new Pod the lowest free replica index, and points its per-replica
+// volumes at the claims of that index. Package ephemeral creates the claims. A Pod holds its index
+// until it has finished or is gone, so a claim never has two users.
+func (e *rollout) assignReplicaClaims(pods []*corev1.Pod) {
+	options, _ := mountopts.Parse(pods[0].Annotations[mountopts.Annotation]) // the node reports errors
+	perReplica := func(v corev1.Volume) bool { return options[v.Name].PerReplica && v.PersistentVolumeClaim != nil }
+	if !slices.ContainsFunc(pods[0].Spec.Volumes, perReplica) {
+		return
+	}
+	if e.indexes == nil {
+		e.indexes = map[int]bool{}
+		for _, p := range slices.Concat(e.pods.current, e.pods.base, e.pods.old) {
+			if !p.Finished() {
+				e.indexes[p.Replica] = true
+			}
+		}
+	}
+	index := 0
+	for _, p := range pods {
+		for e.indexes[index] {
+			index++
+		}
+		e.indexes[index] = true
+		if index == 0 {
+			continue
+		}
+		p.Annotations[mountopts.AnnotationReplica] = strconv.Itoa(index)
+		p.Annotations[corev1.PodDeletionCost] = strconv.Itoa(-index) // scale down from the highest index
+		for _, v := range p.Spec.Volumes {
+			if perReplica(v) {
+				v.PersistentVolumeClaim.ClaimName = mountopts.ReplicaClaim(v.PersistentVolumeClaim.ClaimName, index)
+			}
+		}
+	}
+}
