@@ -126,6 +126,9 @@ func (s *session) composed(c *cli.Context, files []string, texts map[string][]by
 	}
 	options := projectOptions(c, namedFolder(c))
 	options.Name, options.Inspect = name, inspect
+	if c.Command.Name != "convert" {
+		options.Stored = s.storedFunc(c)
+	}
 	options.Files, options.Texts = projectFiles(ours, texts)
 	return s.convert(c.Context, options)
 }

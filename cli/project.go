@@ -76,7 +76,7 @@ func (s *session) applyProject(c *cli.Context, cluster *cluster, m *manifest, re
 
 // applyChecked applies a project of which it was seen that nothing speaks against it.
 func (s *session) applyChecked(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest, actions map[string]string, former formerSet) error {
-	if err := s.copyFolders(c, cluster, m, request); err != nil {
+	if err := s.prepareVolumes(c, cluster, m, request); err != nil {
 		return err
 	}
 	mounted, err := s.formerFiles(c, cluster, m)
@@ -202,7 +202,7 @@ func (t *cluster) checkExternal(c *cli.Context, project *compose.Manifest) error
 // checkData refuses a new project whose data is there under another name: its folder was renamed,
 // or the file has got a name.
 func (s *session) checkData(c *cli.Context, cluster *cluster, project *compose.Manifest) error {
-	if len(project.Volumes) == 0 || c.String("project-name") != "" || s.inOne {
+	if len(project.Volumes()) == 0 || c.String("project-name") != "" || s.inOne {
 		return nil
 	}
 	answer, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", AllNamespaces: true, LabelSelector: compose.Component + "=" + compose.Data})
@@ -218,7 +218,7 @@ func (s *session) checkData(c *cli.Context, cluster *cluster, project *compose.M
 		return nil
 	}
 	for _, other := range slices.Sorted(maps.Keys(claims)) {
-		if slices.ContainsFunc(project.Volumes, func(name string) bool { return !slices.Contains(claims[other], name) }) {
+		if !project.HasVolumesIn(claims[other]) {
 			continue
 		}
 		object, _, err := cluster.read(c.Context, &skeinv1.ObjectRef{Kind: "namespace", Name: other})
@@ -230,7 +230,7 @@ func (s *session) checkData(c *cli.Context, cluster *cluster, project *compose.M
 			continue // that is another project, whose file is still there, or never was on a disk
 		}
 		return usageError(fmt.Sprintf("-p %s goes on with them; -p %s begins anew", other, project.Project),
-			"the project %s is new, and %s has the volumes of such a file already (%s): %s", project.Project, other, file, strings.Join(project.Volumes, ", "))
+			"the project %s is new, and %s has the volumes of such a file already (%s): %s", project.Project, other, file, strings.Join(project.Volumes(), ", "))
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func (s *session) downCommand() *cli.Command {
 		UsageText: `skein down                            the project of the Compose file in this folder
 skein down -p shop                    a project by its name
 skein down -p shop -v                 and its volumes`,
-		Description: "It tells which volumes stay. Applying the file again goes on with them. What is deleted with -v is kept for up to seven days: see \"skein volume undelete\".",
+		Description: "Named volumes and directories stay, and the next apply uses them. Anonymous volumes are deleted. Deleted data is kept for up to seven days: see \"skein volume undelete\".",
 		Flags: append(append(manifestFlags(), projectFlags()...), append([]cli.Flag{
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "with all volumes, and the namespace"},
 			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` for services to end by themselves; -1: what each asks for"},
@@ -130,6 +130,9 @@ func (s *session) down(c *cli.Context) error {
 		if err := s.deleteInOrder(c, cluster, found); err != nil {
 			return err
 		}
+	}
+	if claims, err = s.removeAnonymousVolumes(c, cluster, claims); err != nil {
+		return err
 	}
 	return s.downVolumes(c, cluster, claims)
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"archive/tar"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -17,76 +18,36 @@ import (
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// copyFolders begins volumes with the folders beside a Compose file. One that is there already
-// stays as it is: the application may have changed it.
-func (s *session) copyFolders(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest) error {
-	project := m.project
-	if len(project.Folders) == 0 {
-		return nil
-	}
-	have, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.namespace})
+// copyFolder creates the volume of a claim from a local folder. It returns the volume's node, which
+// is the given one unless that is empty.
+func (v *volumeSetup) copyFolder(folder compose.Folder, node string) (string, error) {
+	state, stateErr := stateOf(folder) // before the copy, so that a concurrent edit is seen next time
+	files := 0
+	out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: folder.Claim, Node: node}, func(archive *volumeArchive) error {
+		defer func() { files = archive.files }()
+		return archive.addFolder(folder)
+	})
 	if err != nil {
-		return err
+		f := *explain(err)
+		f.message = folder.At + ": copy " + folder.Path + ": " + f.message
+		return "", &f
 	}
-	there, node := begunVolumes(have.GetVolumes())
-	begun := false
-	for _, folder := range project.Folders {
-		if there[folder.Claim] {
-			if err := s.tellChanged(c, cluster, folder); err != nil {
-				return err
-			}
-			continue
-		}
-		if !begun { // the namespace comes first
-			begun = true
-			first := joined(project, m.documents[:1])
-			answer, err := cluster.Apply(c.Context, first.request(request))
-			if err != nil {
-				return first.locate(err)
-			}
-			first.told = m.told
-			s.warnOnce(first, answer.GetWarnings())
-		}
-		if folder.Node != "" {
-			node = folder.Node
-		}
-		out, files, err := s.copyFolder(c, cluster, folder, node)
-		if err != nil {
-			f := *explain(err)
-			f.message = folder.At + ": copy " + folder.Path + ": " + f.message
-			return &f
-		}
-		node = out.GetNode()
-		if err := s.tellChanged(c, cluster, folder); err != nil { // it notes what was copied
-			return err
-		}
-		fmt.Fprintf(s.stdout, "persistentvolumeclaim/%s has the files of %s: %s, %s, on %s\n",
-			clean(folder.Claim), clean(folder.Path), filesText(files), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()), clean(out.GetNode()))
-	}
-	return nil
-}
-
-// begunVolumes tells which claims have data, or get it back, and on which node the volumes are:
-// services that share a Pod need theirs on one.
-func begunVolumes(volumes []*skeinv1.VolumeInfo) (there map[string]bool, node string) {
-	there = map[string]bool{}
-	for _, v := range volumes {
-		if v.GetPhase() == phaseLost || v.GetRemoving() {
-			continue // it has no data yet, or will have none
-		}
-		there[v.GetClaim()] = there[v.GetClaim()] || !v.GetDiscarded() // that of a deleted claim comes back
-		if node == "" && v.GetKeptUntil() == 0 {
-			node = v.GetNode()
+	if stateErr == nil {
+		if err := v.recordFolder(folder, state); err != nil {
+			return "", err
 		}
 	}
-	return there, node
+	fmt.Fprintf(v.stdout, "persistentvolumeclaim/%s has the files of %s: %s, %s, on %s\n",
+		clean(folder.Claim), clean(folder.Path), filesText(files), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()), clean(out.GetNode()))
+	if folder.IsFile {
+		fmt.Fprintf(v.stderr, "note: %s\n", clean(folder.At+": "+shownPath(folder.Path)+" is in a volume, which ties its services to a node; a small file that is mounted with :ro needs none"))
+	}
+	return out.GetNode(), nil
 }
 
 func filesText(n int) string {
@@ -96,119 +57,185 @@ func filesText(n int) string {
 	return fmt.Sprintf("%d files", n)
 }
 
-// copyFolder also counts the files of the folder: the server counts the folders, too.
-func (s *session) copyFolder(c *cli.Context, cluster *cluster, folder compose.Folder, node string) (out *skeinv1.RestoreVolumeResponse, files int, err error) {
-	stream, err := cluster.RestoreVolume(c.Context)
+// restore gives a claim a new volume with the files that fill adds. If fill fails, the claim is
+// unchanged.
+func (v *volumeSetup) restore(start *skeinv1.RestoreVolumeStart, fill func(*volumeArchive) error) (*skeinv1.RestoreVolumeResponse, error) {
+	if err := v.applyClaims(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(v.c.Context)
+	defer cancel()
+	stream, err := v.cluster.RestoreVolume(ctx)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
+	start.Namespace, start.Archives = v.cluster.namespace, 1
 	reader, writer := io.Pipe()
-	packed := make(chan int, 1)
+	packed := make(chan error, 1)
 	go func() {
-		files, err := packFolder(writer, folder, cluster.namespace, s.now())
-		packed <- files
-		_ = writer.CloseWithError(err) // it is told to the reader
+		err := writeArchive(writer, start, v.now(), fill)
+		packed <- err
+		_ = writer.CloseWithError(err) // always nil
 	}()
-	defer func() { _ = reader.Close() }() // ends the writer, if the server has had enough
-	start := &skeinv1.RestoreVolumeStart{Namespace: cluster.namespace, Claim: folder.Claim, Node: node, Archives: 1}
-	if err := sendArchives(stream.Send, start, []io.Reader{reader}); err != nil {
-		return nil, 0, err
+	err = sendArchives(stream.Send, start, []io.Reader{reader})
+	_ = reader.Close() // stops the writer if the server has ended the call
+	if packErr := <-packed; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
+		return nil, packErr
 	}
-	if out, err = stream.CloseAndReceive(); err != nil {
-		return nil, 0, err
+	if err != nil {
+		return nil, err
 	}
-	_ = reader.Close()
-	return out, <-packed, nil
+	return stream.CloseAndReceive()
 }
 
-// packFolder writes a folder as a backup of a volume, whose format docs/backups.md describes, and
-// counts the files in it.
-func packFolder(to io.Writer, folder compose.Folder, namespace string, now time.Time) (files int, err error) {
-	packed := &plainZstd{to: to}
-	out := tar.NewWriter(packed)
+// A volumeArchive writes files in the backup format that docs/backups.md describes.
+type volumeArchive struct {
+	out   *tar.Writer
+	sums  []string // lines of SHA256SUMS
+	files int      // without directories
+}
+
+func newVolumeArchive(w io.Writer) *volumeArchive { return &volumeArchive{out: tar.NewWriter(w)} }
+
+func writeArchive(w io.Writer, start *skeinv1.RestoreVolumeStart, now time.Time, fill func(*volumeArchive) error) error {
+	packed := &plainZstd{to: w}
+	a := newVolumeArchive(packed)
 	small := func(name string, text []byte) error {
-		if err := out.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(text)), ModTime: now, Format: tar.FormatPAX}); err != nil {
+		if err := a.out.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(text)), ModTime: now, Format: tar.FormatPAX}); err != nil {
 			return err
 		}
-		_, err := out.Write(text)
+		_, err := a.out.Write(text)
 		return err
 	}
-	about, err := json.Marshal(map[string]any{"format": 1, "id": folder.Claim, "claim": namespace + "/" + folder.Claim, "moment": now.UTC(), "size": claimOfRun})
+	about, err := json.Marshal(map[string]any{"format": 1, "id": start.GetClaim(), "claim": start.GetNamespace() + "/" + start.GetClaim(), "moment": now.UTC(), "size": claimOfRun})
 	if err != nil {
-		return 0, err
+		return err
 	}
 	if err := small("volume.json", about); err != nil {
-		return 0, err
-	}
-	var sums []string
-	err = filepath.WalkDir(folder.Path, func(at string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		below, err := filepath.Rel(folder.Path, at)
-		if err != nil {
-			return err
-		}
-		sum, err := packFile(out, at, path.Join("data", filepath.ToSlash(below)))
-		if sum != "" {
-			sums = append(sums, sum)
-		}
-		if entry.Type().IsRegular() || entry.Type() == fs.ModeSymlink {
-			files++
-		}
 		return err
-	})
-	if err != nil {
-		return 0, err
 	}
-	slices.SortFunc(sums, func(a, b string) int { return strings.Compare(a[sha256.Size*2:], b[sha256.Size*2:]) })
-	if err := small("SHA256SUMS", []byte(strings.Join(sums, ""))); err != nil {
-		return 0, err
+	if err := fill(a); err != nil {
+		return err
 	}
-	return files, errors.Join(out.Close(), packed.Close())
+	slices.SortFunc(a.sums, func(x, y string) int { return strings.Compare(x[sha256.Size*2:], y[sha256.Size*2:]) })
+	if err := small("SHA256SUMS", []byte(strings.Join(a.sums, ""))); err != nil {
+		return err
+	}
+	return errors.Join(a.out.Close(), packed.Close())
 }
 
-// packFile writes one file, and returns its line among the sums. Owners stay: a program that runs
-// as somebody has written there as somebody.
-func packFile(out *tar.Writer, at, name string) (sum string, err error) {
-	info, err := os.Lstat(at)
-	if err != nil {
-		return "", err
+// add writes one entry. name is relative to the volume's root, which is ".". Numeric owners are kept.
+func (a *volumeArchive) add(name string, h *tar.Header, content io.Reader) error {
+	h.Name, h.Format, h.Uname, h.Gname = path.Join("data", name), tar.FormatPAX, "", ""
+	if h.Typeflag == tar.TypeDir {
+		h.Name += "/"
+	} else {
+		a.files++
 	}
+	if err := a.out.WriteHeader(h); err != nil || h.Typeflag != tar.TypeReg {
+		return err
+	}
+	hash := sha256.New()
+	if _, err := io.CopyN(io.MultiWriter(a.out, hash), content, h.Size); err != nil {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+	line := hex.EncodeToString(hash.Sum(nil)) + "  " + h.Name + "\n"
+	if strings.ContainsAny(h.Name, "\\\n\r") { // as sha256sum writes such names
+		line = `\` + hex.EncodeToString(hash.Sum(nil)) + "  " + strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(h.Name) + "\n"
+	}
+	a.sums = append(a.sums, line)
+	return nil
+}
+
+// addFolder adds a local folder. Paths that other claims store become empty mount points.
+func (a *volumeArchive) addFolder(folder compose.Folder) error {
+	dirs := map[string]bool{}
+	var addDir func(name string) error
+	addDir = func(name string) error {
+		if dirs[name] {
+			return nil
+		}
+		if dirs[name] = true; name != "." {
+			if err := addDir(path.Dir(name)); err != nil {
+				return err
+			}
+		}
+		return a.add(name, &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}, nil)
+	}
+	err := walkFolder(folder, func(at, name string, info fs.FileInfo) error {
+		if info.IsDir() {
+			dirs[name] = true
+		} else if err := addDir(path.Dir(name)); err != nil {
+			return err
+		}
+		return a.addLocal(at, name, info)
+	})
+	for _, nested := range folder.Nested {
+		if err == nil && !nested.IsFile {
+			err = addDir(nested.Path)
+		} else if err == nil {
+			err = errors.Join(addDir(path.Dir(nested.Path)), a.add(nested.Path, &tar.Header{Typeflag: tar.TypeReg, Mode: 0o644}, strings.NewReader("")))
+		}
+	}
+	return err
+}
+
+func (a *volumeArchive) addLocal(at, name string, info fs.FileInfo) (err error) {
 	link := ""
 	switch mode := info.Mode(); {
 	case mode&fs.ModeSymlink != 0:
 		if link, err = os.Readlink(at); err != nil {
-			return "", err
+			return err
 		}
 	case !mode.IsRegular() && !mode.IsDir():
-		return "", nil // a socket or pipe is made by its program
+		return nil // programs recreate their sockets and pipes
 	}
-	header, err := tar.FileInfoHeader(info, filepath.ToSlash(link))
+	h, err := tar.FileInfoHeader(info, filepath.ToSlash(link))
 	if err != nil {
-		return "", err
+		return err
 	}
-	header.Name, header.Format, header.Uname, header.Gname = name, tar.FormatPAX, "", ""
-	if info.IsDir() {
-		header.Name += "/"
-	}
-	if err := out.WriteHeader(header); err != nil || !info.Mode().IsRegular() {
-		return "", err
+	if !info.Mode().IsRegular() {
+		return a.add(name, h, nil)
 	}
 	file, err := os.Open(at)
 	if err != nil {
-		return "", err
+		return err
 	}
 	defer file.Close()
-	hash := sha256.New()
-	if _, err := io.CopyN(io.MultiWriter(out, hash), file, header.Size); err != nil {
-		return "", fmt.Errorf("%s changed while it was read: %w", at, err)
+	return a.add(name, h, file)
+}
+
+// localPath returns the path of a folder, which may be a symbolic link, with links resolved.
+func localPath(folder compose.Folder) string {
+	if resolved, err := filepath.EvalSymlinks(folder.Path); err == nil {
+		return resolved
 	}
-	line := hex.EncodeToString(hash.Sum(nil)) + "  " + name + "\n"
-	if strings.ContainsAny(name, "\\\n\r") { // as sha256sum writes such names
-		line = `\` + hex.EncodeToString(hash.Sum(nil)) + "  " + strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(name) + "\n"
-	}
-	return line, nil
+	return folder.Path
+}
+
+// walkFolder calls visit with the local path and the name in the volume of everything that the
+// folder's claim stores. A missing directory is empty.
+func walkFolder(folder compose.Folder, visit func(at, name string, info fs.FileInfo) error) error {
+	root := localPath(folder)
+	return filepath.Walk(root, func(at string, info fs.FileInfo, err error) error {
+		if at == root && errors.Is(err, fs.ErrNotExist) && !folder.IsFile {
+			return nil
+		}
+		rel, relErr := filepath.Rel(root, at)
+		name := filepath.ToSlash(rel)
+		nested := slices.ContainsFunc(folder.Nested, func(n compose.Nested) bool { return n.Path == name })
+		switch {
+		case nested && info != nil && info.IsDir():
+			return fs.SkipDir
+		case nested:
+			return nil
+		case err != nil || relErr != nil:
+			return errors.Join(err, relErr)
+		case folder.IsFile:
+			name = filepath.Base(folder.Path)
+		}
+		return visit(at, name, info)
+	})
 }
 
 // plainZstd writes what zstd reads without compressing it, which needs no library: a frame of RFC

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,10 +16,7 @@ import (
 // that the user names, or named before. A new project needs no name while there is one node alone.
 func (s *session) chooseNode(c *cli.Context, cluster *cluster, m *manifest) (*manifest, error) {
 	paths, node := m.project.NodePaths, c.String("node")
-	if len(paths) == 0 {
-		if node != "" {
-			return nil, usageError("leave --node out", "no service mounts a folder of a node")
-		}
+	if len(paths) == 0 && node == "" {
 		return m, nil
 	}
 	answer, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "nodes"})
@@ -34,6 +32,8 @@ func (s *session) chooseNode(c *cli.Context, cluster *cluster, m *manifest) (*ma
 	switch {
 	case node != "" && !slices.Contains(nodes, node):
 		return nil, usageError("there are "+strings.Join(nodes, ", "), "there is no node %s", node)
+	case len(paths) == 0:
+		fmt.Fprintln(s.stderr, "warning: --node has no effect: no service mounts a directory or device of a node\nhint: to place a service, write deploy.placement.constraints: [node.hostname == "+clean(node)+"]")
 	case node != "":
 	case known != "":
 		node = known

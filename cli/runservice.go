@@ -192,6 +192,7 @@ func (p *podOfService) manifest(service map[string]any, namespace string) (docum
 	})
 	notes, _ := field(service, "spec", "template", "metadata", "annotations").(map[string]any)
 	delete(notes, restartedAt)
+	compose.RenewAnonymousVolumes(spec, notes)
 	if p.user != "" {
 		if notes == nil {
 			notes = map[string]any{}

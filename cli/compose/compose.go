@@ -32,6 +32,7 @@ type Options struct {
 	Root     string            // of this machine's own files, whose time zone a service may ask for
 	Inspect  Inspector         // returns the images of the services; nil leaves them unknown
 	Service  string            // for "run": activate its profiles, and inspect only the images that it needs
+	Stored   StoredFunc        // returns the existing claims; nil if there is no cluster
 }
 
 // A Note says something of a line.
@@ -65,10 +66,10 @@ type Manifest struct {
 	Project      string // the namespace
 	Objects      []Object
 	Warnings     []Note
-	Folders      []Folder                // that are copied into volumes before anything starts
-	NodePaths    []Note                  // lines that need the folder of a certain node, which the file does not name
-	Builds       []Note                  // images that the file can build, with the commands for it; they may be there
-	Volumes      []string                // claims of named volumes, which outlive the project
+	Folders      []Folder // that are copied into volumes before anything starts
+	NodePaths    []Note   // lines that need the folder of a certain node, which the file does not name
+	Builds       []Note   // images that the file can build, with the commands for it; they may be there
+	Claims       []Claim
 	Files        []string                // Secrets that keep mounted files
 	Source       string                  // absolute path of the first file
 	onNode       []object                // specs of the Pods that have such lines
@@ -76,6 +77,7 @@ type Manifest struct {
 	dependencies map[string][]Dependency // by the service that starts the Pod
 	services     []string                // as their objects are called
 	disabled     []string                // services of other profiles, likewise
+	remoteClaims map[string]bool
 	External     []External
 	Images       []ImageRequest // one for each service
 }
@@ -92,18 +94,6 @@ type Object struct {
 	At     string // the line that it was made of
 
 	Service string // that it starts, "" if it starts none
-}
-
-// A Folder of this machine begins a volume.
-type Folder struct {
-	Claim string
-	Path  string
-	Node  string // that is to have it, or ""
-	At    string
-
-	Service  string // that mounts it first, as its objects are called
-	Target   string // where
-	ReadOnly bool
 }
 
 // defaultFiles are the names that Compose looks for, with the overrides that stand beside them.
@@ -167,6 +157,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	if err != nil {
 		return nil, sources.explain(err)
 	}
+	var stored Stored
 	fresh := func() *converter {
 		c := &converter{
 			// Without arguments, WithServicesDisabled returns a deep copy.
@@ -174,12 +165,22 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			root: options.Root, fetched: place.fetched, sources: sources, namespace: objectName(whole.Name),
 			out: &Manifest{Project: objectName(whole.Name), Source: options.source()},
 		}
+		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
 		c.tellUnset(settings)
 		return c
 	}
 	// The first pass finds the errors in the file before any registry is contacted.
 	c := fresh()
 	c.convert()
+	if len(c.refused) == 0 && options.Stored != nil {
+		found, err := options.Stored(ctx, c.namespace)
+		if err != nil {
+			return nil, &InspectError{err}
+		}
+		stored = *found
+		c = fresh()
+		c.convert()
+	}
 	if len(c.refused) == 0 && options.Inspect != nil {
 		if c, err = c.withImages(ctx, options, fresh); err != nil {
 			return nil, &InspectError{err}

@@ -24,7 +24,7 @@ type converter struct {
 	refused    []Note
 	images     map[string]*Image // by service name; see image
 	oldCluster bool              // some nodes have a build of format 11 or older
-	claims     map[string]string // that are among the objects already, with what they are of
+	claims     claimSet
 	mounted    map[string]string // paths of files by the objects that keep them, as KIND/NAME
 	objects    map[string]bool   // others, as KIND/NAME
 	bindings   []binding         // published ports
@@ -83,7 +83,7 @@ func (c *converter) labels(app string) object {
 func (c *converter) data() object { return object{PartOf: c.namespace, Component: Data} }
 
 func (c *converter) convert() {
-	c.claims, c.mounted, c.objects = map[string]string{}, map[string]string{}, map[string]bool{}
+	c.mounted, c.objects = map[string]string{}, map[string]bool{}
 	if c.namespace == "" {
 		c.refuse("", "name it with -p", "the project has no name")
 		return
@@ -102,6 +102,8 @@ func (c *converter) convert() {
 	c.checkNames()
 	c.byService()
 	c.planBuilds()
+	c.planClaims()
+	c.out.remoteClaims = c.claims.remote
 	for _, group := range c.groups() {
 		c.workload(group)
 	}

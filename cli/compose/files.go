@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/skein-dev/skein/internal/mountopts"
 )
 
 // maxConfig is how much a ConfigMap or Secret holds, in bytes, less what its names need.
@@ -21,48 +22,6 @@ const maxConfig = 1<<20 - 16<<10
 
 // maxConfigFiles is how many files of a folder are kept in a Secret.
 const maxConfigFiles = 500
-
-// local mounts a file or folder that goes along with the Compose file.
-func (p *pod) local(s types.ServiceConfig, v types.ServiceVolumeConfig, at string, mount object) object {
-	if p.c.keepsOut(v.Source, at) {
-		return nil
-	}
-	info, err := os.Stat(v.Source)
-	switch {
-	case err == nil && !info.IsDir():
-		return p.file(v.Source, at, mount, secretKind)
-	case err == nil && v.ReadOnly:
-		if files, ok := smallFiles(v.Source); ok {
-			name := p.c.files(p.c.relative(v.Source), at, files, secretKind)
-			mount["name"] = p.volume(name, secretKind.source(name, object{"defaultMode": modeOf(files), "items": items(files)}))
-			p.owned(mount["name"], files...)
-			return mount
-		}
-	case err != nil && meansFile(v.Source, v.Target):
-		p.c.refuse(at, nearest(v.Source), "there is no file %s", v.Source)
-		return nil
-	case err != nil && v.Bind != nil && !bool(v.Bind.CreateHostPath):
-		p.c.refuse(at, nearest(v.Source), "there is no folder %s", v.Source)
-		return nil
-	}
-	if err != nil && v.ReadOnly {
-		text := "there is no folder " + v.Source + ": an empty one is mounted, and nothing can write to it"
-		if similar := nearest(v.Source); similar != "" {
-			text += "; " + similar
-		}
-		p.c.warn(at, "%s", text)
-	}
-	known := len(p.c.claims)
-	claim := p.c.claim(p.c.relative(v.Source), "folder "+v.Source, at, false)
-	if len(p.c.claims) > known && hasFiles(v.Source) {
-		p.c.out.Folders = append(p.c.out.Folders, Folder{
-			Claim: claim, Path: v.Source, At: at, Node: p.node(), Service: p.app, Target: v.Target, ReadOnly: v.ReadOnly,
-		})
-	}
-	p.writes = p.writes || !v.ReadOnly
-	mount["name"] = p.volume(claim, object{"persistentVolumeClaim": object{"claimName": claim}})
-	return mount
-}
 
 // relative names a path as from the Compose file, without dots.
 func (c *converter) relative(source string) string {
@@ -86,7 +45,7 @@ func (p *pod) file(source, at string, mount object, kind fileKind) object {
 	}
 	file.key = keyOf(filepath.Base(source))
 	file.path = file.key
-	name := p.c.files(p.c.relative(source), at, []configFile{file}, kind)
+	name := p.c.files(source, at, []configFile{file}, kind)
 	mount["name"], mount["subPath"] = p.volume(name, kind.source(name, object{"defaultMode": file.mode})), file.key
 	p.owned(mount["name"], file)
 	return mount
@@ -162,12 +121,21 @@ func keyOf(name string) string {
 	}, name)
 }
 
-// smallFiles reads a folder that fits into a Secret.
-func smallFiles(folder string) (files []configFile, ok bool) {
+// smallFiles reads a directory, except for the nested paths. It reports whether the files fit in a
+// Secret and there is anything to mount.
+func smallFiles(folder string, nested []Nested) (files []configFile, ok bool) {
 	size := 0
+	folder = resolveLinks(folder)
 	err := filepath.WalkDir(folder, func(at string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
+		if err != nil {
 			return err
+		}
+		skip := slices.ContainsFunc(nested, func(n Nested) bool { return filepath.Join(folder, n.Path) == at })
+		if skip && entry.IsDir() {
+			return fs.SkipDir
+		}
+		if skip || entry.IsDir() {
+			return nil
 		}
 		file, err := readFile(at)
 		if err != nil {
@@ -184,7 +152,7 @@ func smallFiles(folder string) (files []configFile, ok bool) {
 		files = append(files, file)
 		return err
 	})
-	return files, err == nil && len(files) > 0
+	return files, err == nil && len(files)+len(nested) > 0
 }
 
 func items(files []configFile) []any {
@@ -199,7 +167,12 @@ func items(files []configFile) []any {
 	return out
 }
 
-func modeOf(files []configFile) int { return files[0].mode }
+func modeOf(files []configFile) int {
+	if len(files) == 0 {
+		return 0o644
+	}
+	return files[0].mode
+}
 
 func hasFiles(folder string) bool {
 	list, err := os.ReadDir(folder)
@@ -212,7 +185,7 @@ func hasFiles(folder string) bool {
 // It is a Secret for all files of a person's own: a key or password can stand in any of them, and no
 // rule on names or contents would find each.
 func (c *converter) files(path, at string, files []configFile, kind fileKind) string {
-	name := cmp.Or(objectName(path), "files")
+	name := cmp.Or(objectName(c.relative(path)), "files")
 	other, taken := c.mounted[kind.kind+"/"+name]
 	for ; taken && other != path || c.defines(kind, name); other, taken = c.mounted[kind.kind+"/"+name] {
 		name += "-file"
@@ -345,7 +318,10 @@ var (
 
 func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, defined types.FileObjectConfig, kind fileKind, target string) object {
 	at := p.c.sources.at(kind.section, ref.Source)
-	name, key := objectName(ref.Source), keyOf(ref.Source)
+	name, key := p.c.fileObjectName(kind, ref.Source), keyOf(ref.Source)
+	if defined.External && defined.Name != "" {
+		name, key = objectName(defined.Name), keyOf(defined.Name)
+	}
 	file := configFile{key: key, mode: 0o444}
 	if ref.Mode != nil {
 		file.mode = int(*ref.Mode)
@@ -356,8 +332,17 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 	if file.private() && !(known && knownToo) {
 		p.c.warn(p.at(s, kind.section), "%s: uid and gid are numbers here, and root has the file", ref.Source)
 	}
-	volume := p.volume(objectName(kind.volume+"-"+name), kind.source(name, object{"defaultMode": file.mode}))
-	p.owned(volume, file)
+	volume := objectName(kind.volume + "-" + name)
+	explicit := ref.UID+ref.GID != "" && known && knownToo && !p.c.oldCluster
+	if explicit { // each owner needs its own copy
+		volume = uniqueName(volume, fmt.Sprint(name, ":", file.uid, ":", file.gid))
+	}
+	volume = p.volume(volume, kind.source(name, object{"defaultMode": file.mode}))
+	if explicit {
+		p.setOptions(volume, mountopts.Options{UID: &file.uid, GID: &file.gid})
+	} else {
+		p.owned(volume, file)
+	}
 	mount := object{"name": volume, "mountPath": target, "subPath": key, "readOnly": true}
 	if defined.External {
 		p.c.external(at, strings.ToLower(kind.kind), name, "the "+strings.TrimSuffix(kind.section, "s")+" "+ref.Source,
@@ -371,6 +356,20 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 		p.c.put(at, "v1", kind.kind, name, p.c.labels(""), kind.data([]configFile{file}))
 	}
 	return mount
+}
+
+// fileObjectName returns the name of the Secret or ConfigMap for a top-level key. Keys that differ
+// only in punctuation or case get different names.
+func (c *converter) fileObjectName(kind fileKind, key string) string {
+	keys := sortedKeys(c.project.Configs)
+	if kind == secretKind {
+		keys = sortedKeys(c.project.Secrets)
+	}
+	name := objectName(key)
+	if name == "" || name != key && slices.ContainsFunc(keys, func(other string) bool { return other != key && objectName(other) == name }) {
+		return uniqueName(key, key)
+	}
+	return name
 }
 
 // account is the number of a user or group, that of root where none is named.

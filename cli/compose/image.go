@@ -49,7 +49,7 @@ type ImageRequest struct {
 // error.
 type Inspector func(ctx context.Context, requests []ImageRequest) (map[string]*Image, error)
 
-// An InspectError is the error of an Inspector, as Convert returns it.
+// An InspectError is the error of an Inspector or a StoredFunc, as Convert returns it.
 type InspectError struct{ Err error }
 
 func (e *InspectError) Error() string { return e.Err.Error() }

@@ -11,11 +11,6 @@ func (m *Manifest) OnNode(node string) {
 		}
 		selector["kubernetes.io/hostname"] = node
 	}
-	for i := range m.Folders {
-		if m.Folders[i].Node == "" { // a service can use both
-			m.Folders[i].Node = node
-		}
-	}
 	meta, _ := m.Objects[0].Fields["metadata"].(object)
 	if annotations, ok := meta["annotations"].(object); ok {
 		annotations[NodeAnnotation] = node

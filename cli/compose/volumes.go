@@ -5,224 +5,294 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// claimSize is what a claim asks for where the file says nothing.
-const claimSize = "10Gi"
+// imageFilesAnnotation lists the volumes of a Pod that start with the image's files at their path.
+const imageFilesAnnotation = "skein.dev/image-files"
 
-// defaultSizeAnnotation marks a claim that requests claimSize by default. The scheduler reserves
-// only part of that size. A claim with an explicit size has the value "none", which distinguishes
-// it from a default-sized claim of an older converter.
-const defaultSizeAnnotation = "compose.skein.dev/default-size"
+// A volumeMount is an entry of a service's volumes, or a VOLUME of its image. Target is clean.
+type volumeMount struct {
+	types.ServiceVolumeConfig
+	owner     types.ServiceConfig // the service that declares it
+	at        string
+	relative  bool // the file writes the source relative to itself or to ~
+	inHome    bool // the file writes it with ~
+	fromImage bool
+	inherited bool // through volumes_from
+}
 
-// mounts are the volumes of a service in its container.
-func (p *pod) mounts(s types.ServiceConfig) []any {
-	var out []any
-	add := func(mount object) {
-		if mount != nil {
-			out = append(out, mount)
-		}
+// object returns the volume mount without the name of its volume.
+func (m volumeMount) object() object {
+	mount := object{"mountPath": m.Target}
+	put(mount, "readOnly", m.ReadOnly)
+	if m.Volume != nil {
+		put(mount, "subPath", m.Volume.Subpath)
 	}
+	return mount
+}
+
+func cleanTarget(target string) string { return path.Join("/", target) }
+
+func isGlobal(s types.ServiceConfig) bool { return s.Deploy != nil && s.Deploy.Mode == "global" }
+
+// allServices returns the services of all profiles, sorted by name.
+func (c *converter) allServices() []types.ServiceConfig {
+	var out []types.ServiceConfig
+	all := c.project.AllServices()
+	for _, name := range sortedKeys(all) {
+		out = append(out, all[name])
+	}
+	return out
+}
+
+// ownMounts returns the entries of a service's volumes.
+func (c *converter) ownMounts(s types.ServiceConfig) []volumeMount {
+	written, ok := c.written.Services[s.Name]
+	if !ok {
+		written = c.written.DisabledServices[s.Name]
+	}
+	var out []volumeMount
 	for i, v := range s.Volumes {
-		add(p.mount(s, v, p.at(s, "volumes", strconv.Itoa(i))))
-	}
-	for i, from := range s.VolumesFrom {
-		name, mode, _ := strings.Cut(from, ":")
-		other, ok := p.c.project.Services[name]
-		if !ok {
-			p.c.refuse(p.at(s, "volumes_from", strconv.Itoa(i)), "", "volumes_from: there is no service %s", name)
-			continue
-		}
-		for j, v := range other.Volumes {
-			v.ReadOnly = v.ReadOnly || mode == "ro"
-			add(p.mount(other, v, p.at(other, "volumes", strconv.Itoa(j))))
-		}
-	}
-	for i, text := range s.Tmpfs {
-		target, options, _ := strings.Cut(text, ":")
-		size := ""
-		for option := range strings.SplitSeq(options, ",") {
-			if value, ok := strings.CutPrefix(option, "size="); ok {
-				size = sizeOf(value)
+		m := volumeMount{ServiceVolumeConfig: v, owner: s, at: c.sources.at("services", s.Name, "volumes", strconv.Itoa(i))}
+		for _, raw := range written.Volumes {
+			if raw.Target == v.Target {
+				m.inHome = strings.HasPrefix(raw.Source, "~")
+				m.relative = m.inHome || strings.HasPrefix(raw.Source, ".")
 			}
 		}
-		add(p.memory("tmpfs-"+strconv.Itoa(i), s, target, size))
+		if m.Target = cleanTarget(v.Target); v.Type == types.VolumeTypeBind {
+			m.Source = filepath.Clean(v.Source)
+		}
+		out = append(out, m)
+	}
+	return out
+}
+
+// volumesFrom parses an entry of volumes_from: SERVICE or container:NAME, and an optional mode.
+func (c *converter) volumesFrom(line string) (from types.ServiceConfig, readOnly, ok bool) {
+	line, byContainer := strings.CutPrefix(line, types.ContainerPrefix)
+	name, mode, _ := strings.Cut(line, ":")
+	for _, s := range c.project.Services {
+		if byContainer && s.ContainerName == name || !byContainer && s.Name == name {
+			return s, mode == "ro", true
+		}
+	}
+	return from, false, false
+}
+
+// allMounts returns the mounts of a service in order of precedence: its own, those of volumes_from,
+// and those of its image. visiting lists the services that inherit from s.
+func (c *converter) allMounts(s types.ServiceConfig, visiting ...string) []volumeMount {
+	mounts := c.ownMounts(s)
+	visiting = append(slices.Clip(visiting), s.Name)
+	for i, line := range slices.Backward(s.VolumesFrom) { // the last entry wins
+		from, readOnly, ok := c.volumesFrom(line)
+		if !ok || slices.Contains(visiting, from.Name) {
+			c.refuse(c.sources.at("services", s.Name, "volumes_from", strconv.Itoa(i)), "", "volumes_from: %s is not another service of the project", line)
+			continue
+		}
+		for _, m := range c.allMounts(from, visiting...) {
+			if m.Type != types.VolumeTypeTmpfs && !slices.ContainsFunc(mounts, func(own volumeMount) bool { return own.Target == m.Target }) {
+				m.ReadOnly, m.inherited = m.ReadOnly || readOnly, true
+				mounts = append(mounts, m)
+			}
+		}
+	}
+	return append(mounts, c.imageMounts(s, mounts)...)
+}
+
+// mounts returns the volume mounts of a service's container, and adds their volumes to the Pod.
+func (p *pod) mounts(s types.ServiceConfig) []any {
+	var all, nested []object
+	for _, m := range p.c.allMounts(s) {
+		if found := p.mount(m); len(found) > 0 {
+			all, nested = append(all, found[0]), append(nested, found[1:]...)
+		}
+	}
+	for i := range s.Tmpfs {
+		all = append(all, p.tmpfsLine(s, i))
 	}
 	if s.ShmSize > 0 {
-		add(p.memory("shm", s, "/dev/shm", quantity(s.ShmSize)))
+		all = append(all, object{"name": p.memoryVolume(objectName(s.Name+"-shm"), quantity(s.ShmSize)), "mountPath": "/dev/shm"})
 	}
 	for _, file := range s.Secrets {
-		add(p.secret(s, types.FileReferenceConfig(file)))
+		all = append(all, p.secret(s, types.FileReferenceConfig(file)))
 	}
 	for _, file := range s.Configs {
-		add(p.config(s, types.FileReferenceConfig(file)))
+		all = append(all, p.config(s, types.FileReferenceConfig(file)))
 	}
-	for i, device := range s.Devices {
-		name := p.volume(objectName("device-"+device.Source), object{"hostPath": object{"path": device.Source, "type": "CharDevice"}})
-		mount := object{"name": name, "mountPath": device.Target}
-		put(mount, "readOnly", device.Permissions == "r")
-		add(mount)
-		if device.Source != "/dev/net/tun" && device.Source != "/dev/fuse" {
-			p.c.ofNode(p, p.at(s, "devices", strconv.Itoa(i)), device.Source)
+	for i := range s.Devices {
+		all = append(all, p.device(s, i))
+	}
+	for _, inner := range nested {
+		if !hidden(inner, all) {
+			all = append(all, inner)
+		}
+	}
+	if p.writes && s.Deploy != nil && s.Deploy.UpdateConfig != nil && s.Deploy.UpdateConfig.Order == "start-first" {
+		p.c.warn(p.at(s, "deploy", "update_config", "order"), "start-first is ignored: a service that writes to a volume stops before its next version starts")
+	}
+	var out []any
+	for _, mount := range all {
+		if mount != nil {
+			out = append(out, mount)
 		}
 	}
 	return out
 }
 
-var sizeWithUnit = regexp.MustCompile(`^([0-9.]+) ?([kmgtpe])i?b?$`)
-
-// sizeOf converts a size of mount(8) or Docker, whose units are binary, to a Kubernetes quantity.
-func sizeOf(text string) string {
-	text = strings.ToLower(text)
-	if text == "" || strings.HasSuffix(text, "%") {
-		return ""
-	}
-	if m := sizeWithUnit.FindStringSubmatch(text); m != nil {
-		return m[1] + strings.ToUpper(m[2]) + "i"
-	}
-	return text
+// hidden reports whether another mount has the path of a nested root.
+func hidden(inner object, mounts []object) bool {
+	return slices.ContainsFunc(mounts, func(m object) bool { return m["mountPath"] == inner["mountPath"] })
 }
 
-// memory mounts an empty folder that is kept in memory.
-func (p *pod) memory(name string, s types.ServiceConfig, target, size string) object {
-	empty := object{"medium": "Memory"}
-	put(empty, "sizeLimit", size)
-	return object{"name": p.volume(objectName(s.Name+"-"+name), object{"emptyDir": empty}), "mountPath": target}
-}
-
-// mount makes what one line of volumes asks for, nil if that is left out or refused.
-func (p *pod) mount(s types.ServiceConfig, v types.ServiceVolumeConfig, at string) object {
-	mount := object{"mountPath": v.Target}
-	put(mount, "readOnly", v.ReadOnly)
-	if v.Volume != nil {
-		put(mount, "subPath", v.Volume.Subpath)
-	}
+// mount converts one mount. The first result is at the mount's target and the others are below it.
+// There is none if the mount is skipped or refused.
+func (p *pod) mount(m volumeMount) []object {
+	var mount object
 	switch {
-	case v.Type == types.VolumeTypeBind:
-		return p.bind(s, v, at, mount)
-	case v.Type == types.VolumeTypeTmpfs:
-		size := ""
-		if v.Tmpfs != nil {
-			size = quantity(v.Tmpfs.Size)
-		}
-		return p.memory("tmpfs-"+v.Target, s, v.Target, size)
-	case v.Type != types.VolumeTypeVolume:
-		p.c.refuse(at, "", "volumes of the type %s are not supported", v.Type)
+	case p.c.isLocal(m):
+		return p.localMount(m)
+	case m.Type == types.VolumeTypeBind:
+		mount = p.nodeMount(m)
+	case m.Type == types.VolumeTypeTmpfs:
+		mount = p.tmpfsMount(m)
+	case m.Type != types.VolumeTypeVolume:
+		p.c.refuse(m.at, "", "volumes of the type %s are not supported", m.Type)
+	case m.Source == "":
+		mount = p.fill(m, p.anonymousVolume(m))
+	default:
+		mount = p.namedMount(m)
+	}
+	if mount == nil {
 		return nil
 	}
-	name := v.Source
-	if name == "" { // Compose keeps it from one container of the service to the next
-		name = s.Name + "-" + strings.Trim(v.Target, "/")
-	}
-	return p.named(name, at, mount, v)
+	return []object{mount}
 }
 
-// named mounts a volume that outlives the containers.
-func (p *pod) named(name, at string, mount object, v types.ServiceVolumeConfig) object {
-	defined := p.c.project.Volumes[name]
+// namedMount mounts a top-level volume.
+func (p *pod) namedMount(m volumeMount) object {
+	key, mount := m.Source, m.object()
+	defined := p.c.project.Volumes[key]
 	options := defined.DriverOpts
 	switch {
 	case defined.Driver != "" && defined.Driver != "local":
-		p.c.refuse(p.c.sources.at("volumes", name, "driver"), "leave driver out: the cluster keeps the data, with a copy on another node", "the volume driver %s is not supported", defined.Driver)
+		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "leave driver out: the cluster keeps the data, with a copy on another node", "the volume driver %s is not supported", defined.Driver)
 		return nil
 	case options["type"] == "none" && strings.Contains(options["o"], "bind"):
-		p.writes = p.writes || !v.ReadOnly
-		return p.hostPath(options["device"], "DirectoryOrCreate", p.c.sources.at("volumes", name), mount)
+		p.writes = p.writes || !m.ReadOnly
+		return p.hostPath(options["device"], "DirectoryOrCreate", p.c.sources.at("volumes", key), mount)
 	case options["type"] == "nfs" || options["type"] == "nfs4":
-		p.c.nfs(name, options)
+		mount["name"] = p.claimVolume(p.c.nfsClaim(key, options), m, mountopts.Options{})
+		return mount
 	case options["type"] == "tmpfs":
-		mount["name"] = p.volume(objectName(name), object{"emptyDir": object{"medium": "Memory"}})
+		mount["name"] = p.tmpfsVolume(key, m)
 		return mount
 	case options["type"] != "" || options["device"] != "":
-		p.c.refuse(p.c.sources.at("volumes", name, "driver_opts"), "mount it on a node, and write its folder", "volumes of the type %s are not supported", options["type"])
+		p.c.refuse(p.c.sources.at("volumes", key, "driver_opts"), "mount it on a node, and write its folder", "volumes of the type %s are not supported", options["type"])
 		return nil
+	case bool(defined.External):
+		return p.fill(m, p.claimVolume(p.c.externalClaim(key), m, volumeOptions(m)))
 	}
-	claim := p.c.claim(name, name, at, bool(defined.External))
-	mount["name"] = p.volume(claim, object{"persistentVolumeClaim": object{"claimName": claim}})
-	p.writes = p.writes || !v.ReadOnly
-	if !v.ReadOnly && (v.Volume == nil || !v.Volume.NoCopy && v.Volume.Subpath == "") && options["type"] == "" {
-		p.fills(claim)
+	claim, _ := p.c.addClaim(claimSpec{Claim: Claim{Source: p.c.volumeSource(key), At: m.at, legacyName: objectName(key)}, size: sizeOf(options["size"])})
+	return p.fill(m, p.claimVolume(claim, m, volumeOptions(m)))
+}
+
+// tmpfsVolume adds a top-level volume of the type tmpfs, which only the containers of one Pod share.
+func (p *pod) tmpfsVolume(key string, m volumeMount) string {
+	for _, s := range p.c.project.Services {
+		samePod := slices.ContainsFunc(p.group, func(member types.ServiceConfig) bool { return member.Name == s.Name })
+		if !samePod && slices.ContainsFunc(p.c.allMounts(s), func(other volumeMount) bool { return other.Type == m.Type && other.Source == key }) {
+			p.c.warn(m.at, "the volume %s is in memory and is not shared with other services; remove its driver_opts to share it", key)
+		}
 	}
+	size := ""
+	for option := range strings.SplitSeq(p.c.project.Volumes[key].DriverOpts["o"], ",") {
+		if value, ok := strings.CutPrefix(option, "size="); ok {
+			size = sizeOf(value)
+		} else if name, _, ok := strings.Cut(option, "="); ok {
+			p.c.warn(p.c.sources.at("volumes", key, "driver_opts"), "the option %s is ignored; the service's tmpfs key honours mode, uid and gid", name)
+		}
+	}
+	return p.memoryVolume(objectName(key), size)
+}
+
+// copiesImage reports whether an empty volume gets the image's files at this mount.
+func (m volumeMount) copiesImage() bool {
+	return !m.inherited && (m.Volume == nil || !m.Volume.NoCopy && m.Volume.Subpath == "")
+}
+
+// volumeOptions returns the options of a named or anonymous volume. Docker creates it for root.
+func volumeOptions(m volumeMount) mountopts.Options {
+	return mountopts.Options{Mode: new(uint32(0o755)), Populate: m.copiesImage()}
+}
+
+// fill returns the mount of a volume, and has the node copy the image's files into it.
+func (p *pod) fill(m volumeMount, volume string) object {
+	have, _ := p.annotations[imageFilesAnnotation].(string)
+	if m.copiesImage() && !slices.Contains(strings.Split(have, ","), volume) {
+		p.annotations[imageFilesAnnotation] = strings.TrimPrefix(have+","+volume, ",")
+	}
+	mount := m.object()
+	mount["name"] = volume
 	return mount
 }
 
-// fills notes a claim that begins with what the image has at its path.
-func (p *pod) fills(claim string) {
-	const imageFiles = "skein.dev/image-files"
-	have, _ := p.annotations[imageFiles].(string)
-	if list := strings.Split(have, ","); have == "" {
-		p.annotations[imageFiles] = claim
-	} else if !slices.Contains(list, claim) {
-		p.annotations[imageFiles] = have + "," + claim
+// claimVolume adds a volume for a claim to the Pod, and returns its name.
+func (p *pod) claimVolume(claim string, m volumeMount, options mountopts.Options) string {
+	volume := p.volume(strings.ReplaceAll(claim, ".", "-"), object{"persistentVolumeClaim": object{"claimName": claim}})
+	p.setOptions(volume, options)
+	p.writes = p.writes || !m.ReadOnly
+	if isGlobal(p.group[0]) && !p.c.claims.remote[claim] {
+		p.c.warn(m.at, "the volume at %s is on one node, so the global service can start only there", m.Target)
+	} else if !m.ReadOnly && !p.c.oldCluster && !p.c.runsOnce(p.group[0]) {
+		p.annotations[mountopts.AnnotationStopFirst] = "true"
 	}
+	return volume
 }
 
-// claim makes the claim of a volume at its first use, and returns its name. Two sources never
-// share one.
-func (c *converter) claim(volume, source, at string, external bool) string { //nolint:revive // as the file says
-	name := objectName(volume)
-	if name == "" {
-		name = "data"
-	}
-	for other, taken := c.claims[name]; taken && other != source; other, taken = c.claims[name] {
-		name += "-folder"
-	}
-	if _, made := c.claims[name]; made {
-		return name
-	}
-	c.claims[name] = source
-	if external {
-		c.external(c.sources.at("volumes", volume), "persistentvolumeclaim", name, "the volume "+volume, "skein create pvc "+name)
-		return name
-	}
-	c.out.Volumes = append(c.out.Volumes, name)
-	c.putClaim(at, name, sizeOf(c.project.Volumes[volume].DriverOpts["size"]), object{"accessModes": []any{"ReadWriteOnce"}})
-	return name
-}
-
-// putClaim adds a claim to the manifest. An empty size means the default.
-func (c *converter) putClaim(at, name, size string, spec object) {
-	spec["resources"] = object{"requests": object{"storage": cmp.Or(size, claimSize)}}
-	claim := c.put(at, "v1", "PersistentVolumeClaim", name, c.data(), object{"spec": spec})
-	if meta, ok := claim["metadata"].(object); ok {
-		defaulted := claimSize
-		if size != "" {
-			defaulted = "none"
-		}
-		meta["annotations"] = object{defaultSizeAnnotation: defaulted}
-	}
-}
-
-// nfs makes the volume of a folder on a server.
-func (c *converter) nfs(volume string, options types.Options) {
-	name := objectName(volume)
-	if _, made := c.claims[name]; made {
+// setOptions adds options to a volume of the Pod.
+func (p *pod) setOptions(volume string, options mountopts.Options) {
+	if p.c.oldCluster || options.String() == "" {
 		return
 	}
-	c.claims[name] = volume
-	at := c.sources.at("volumes", volume)
-	server := ""
-	var rest []any
-	for option := range strings.SplitSeq(options["o"], ",") {
-		if value, ok := strings.CutPrefix(option, "addr="); ok {
-			server = value
-		} else if option != "" && option != "rw" {
-			rest = append(rest, option)
+	text, _ := p.annotations[mountopts.Annotation].(string)
+	all, err := mountopts.Parse(text)
+	if err != nil {
+		return // the file sets the annotation, and the node reports the error
+	}
+	have := all[volume]
+	if err := have.Set(options.String()); err == nil {
+		all[volume] = have
+		p.annotations[mountopts.Annotation] = mountopts.Format(all)
+	}
+}
+
+// device mounts an entry of "devices": a character or block device, or a directory of devices.
+func (p *pod) device(s types.ServiceConfig, i int) object {
+	device, at := s.Devices[i], p.at(s, "devices", strconv.Itoa(i))
+	if !path.IsAbs(device.Source) {
+		p.c.refuse(at, "list the device files, such as /dev/dri", "devices: %s is not a path, and CDI devices are not supported", device.Source)
+		return nil
+	}
+	name := p.volume(objectName("device-"+device.Source), object{"hostPath": object{"path": device.Source, "type": "CharDevice"}})
+	mount := object{"name": name, "mountPath": cmp.Or(device.Target, device.Source)}
+	put(mount, "readOnly", device.Permissions != "" && !strings.Contains(device.Permissions, "w"))
+	if device.Source != "/dev/net/tun" && device.Source != "/dev/fuse" {
+		p.c.ofNode(p, at, device.Source)
+		p.setOptions(name, mountopts.Options{Device: true})
+		if p.c.oldCluster {
+			p.c.warn(at, "devices: %s must be a character device until all nodes are upgraded", device.Source)
 		}
 	}
-	spec := object{
-		"accessModes": []any{"ReadWriteMany"}, "capacity": object{"storage": claimSize},
-		"nfs": object{"server": server, "path": strings.TrimPrefix(options["device"], ":")}, "claimRef": object{"namespace": c.namespace, "name": name},
-	}
-	put(spec, "mountOptions", rest)
-	c.put(at, "v1", "PersistentVolume", c.namespace+"-"+name, nil, object{"spec": spec})
-	c.putClaim(at, name, "", object{"accessModes": []any{"ReadWriteMany"}, "storageClassName": "", "volumeName": c.namespace + "-" + name})
+	return mount
 }
 
 // engines are the sockets of container engines, which the nodes do not have.
@@ -231,27 +301,25 @@ var engines = []string{"/var/run/docker.sock", "/run/docker.sock", "/run/podman/
 // everywhere are folders that each node has alike.
 var everywhere = []string{"/", "/proc", "/sys", "/dev", "/run", "/boot", "/lib/modules", "/etc/machine-id", "/etc/os-release", "/etc/passwd", "/etc/group", "/var/log", "/run/udev"}
 
-// bind mounts a file or folder: one beside the Compose file goes along, another one is of a node.
-func (p *pod) bind(s types.ServiceConfig, v types.ServiceVolumeConfig, at string, mount object) object {
-	source := filepath.ToSlash(v.Source)
+// nodeMount mounts a file or directory of the node.
+func (p *pod) nodeMount(m volumeMount) object {
+	source := filepath.ToSlash(m.Source)
 	switch {
 	case slices.Contains(engines, source):
-		p.c.warn(at, "%s is left out: there is no Docker engine whose containers %s could see", source, s.Name)
+		p.c.warn(m.at, "%s is left out: there is no Docker engine whose containers %s could see", source, m.owner.Name)
 		return nil
-	case p.c.beside(s, v):
-		return p.local(s, v, at, mount)
 	case source == "/etc/localtime" || source == "/etc/timezone":
-		own := filepath.Join(p.c.root, v.Source)
+		own := filepath.Join(p.c.root, m.Source)
 		if _, err := os.Stat(own); err != nil {
-			return nil // this machine has no time zone to give
+			return nil // this machine has no time zone
 		}
-		return p.file(own, at, mount, configKind) // it is no secret
+		return p.file(own, m.at, m.object(), configKind) // it is not secret
 	}
-	if !slices.Contains(everywhere, path.Clean(source)) {
-		p.c.ofNode(p, at, source)
-		p.writes = p.writes || !v.ReadOnly
+	if !slices.Contains(everywhere, source) {
+		p.c.ofNode(p, m.at, source)
+		p.writes = p.writes || !m.ReadOnly
 	}
-	return p.hostPath(source, "", at, mount)
+	return p.hostPath(source, "", m.at, m.object())
 }
 
 func (p *pod) hostPath(source, kind, at string, mount object) object {
@@ -283,16 +351,4 @@ func (c *converter) ofNode(p *pod, at, source string) {
 		p.nodePaths = true
 		c.out.NodePaths = append(c.out.NodePaths, Note{At: at, Text: source + " is of one node, and there are several"})
 	}
-}
-
-// beside tells whether a path goes along with the Compose file: it is written relative to that, or
-// lies beside it.
-func (c *converter) beside(s types.ServiceConfig, v types.ServiceVolumeConfig) bool {
-	for _, raw := range c.written.Services[s.Name].Volumes {
-		if raw.Target == v.Target && (strings.HasPrefix(raw.Source, ".") || strings.HasPrefix(raw.Source, "~")) {
-			return true
-		}
-	}
-	inside, err := filepath.Rel(c.project.WorkingDir, v.Source)
-	return err == nil && filepath.IsLocal(inside)
 }

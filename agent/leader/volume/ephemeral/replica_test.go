@@ -1,0 +1,47 @@
+package ephemeral_test
+
+import (
+	"slices"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/internal/mountopts"
+)
+
+func TestEachReplicaKeepsItsOwnClaim(t *testing.T) {
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		perReplica := func(d *appsv1.Deployment) {
+			d.Spec.Template.Annotations = map[string]string{mountopts.Annotation: "v:per-replica", mountopts.AnnotationStopFirst: "true"}
+			d.Spec.Template.Spec.Volumes = []corev1.Volume{{
+				Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}},
+			}}
+		}
+		check := func(when string, want ...string) {
+			t.Helper()
+			w.Settle()
+			var got []string
+			for _, p := range w.Pods() {
+				if p.Spec.NodeName != "" {
+					got = append(got, p.Spec.Volumes[0].PersistentVolumeClaim.ClaimName)
+				}
+			}
+			if slices.Sort(got); !slices.Equal(got, want) {
+				t.Errorf("%s: the running Pods use the claims %v, want %v", when, got, want)
+			}
+		}
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("web", 3, "web:v1", leadertest.Recreate, perReplica)
+		check("at first", "data", "data.1", "data.2")
+		volume := w.VolumeOf("data.2").Name
+		w.EditDeployment("web", func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].Image = "web:v2" })
+		check("after an update", "data", "data.1", "data.2")
+		if got := w.VolumeOf("data.2").Name; got != volume {
+			t.Errorf("replica 2 has the volume %s after an update, want %s", got, volume)
+		}
+		w.EditDeployment("web", leadertest.Replicas(1))
+		check("after scaling down", "data")
+	})
+}

@@ -1,0 +1,111 @@
+package compose
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/mountopts"
+)
+
+// imageMounts returns an anonymous volume for each VOLUME of a service's image that needs one.
+func (c *converter) imageMounts(s types.ServiceConfig, mounts []volumeMount) []volumeMount {
+	image := c.image(s)
+	if image == nil || c.runsOnce(s) && !c.isVolumesFromSource(s) { // a Job's container is not restarted
+		return nil
+	}
+	var out []volumeMount
+	for _, target := range image.Volumes {
+		tmpfs := slices.ContainsFunc(s.Tmpfs, func(line string) bool {
+			at, _, _ := strings.Cut(line, ":")
+			return cleanTarget(at) == target
+		})
+		special := target == "/" || slices.ContainsFunc([]string{"/proc/", "/sys/", "/dev/"}, func(dir string) bool { return strings.HasPrefix(target+"/", dir) })
+		if tmpfs || special || slices.ContainsFunc(mounts, func(m volumeMount) bool { return c.replacesVolume(m, target) }) {
+			continue
+		}
+		out = append(out, volumeMount{
+			ServiceVolumeConfig: types.ServiceVolumeConfig{Type: types.VolumeTypeVolume, Target: target},
+			owner:               s, at: c.sources.at("services", s.Name, "image"), fromImage: true,
+		})
+	}
+	return out
+}
+
+// replacesVolume reports whether a mount takes the place of an image's VOLUME. Docker nests an
+// anonymous volume in any mount of a parent directory. Here that happens only in a local directory,
+// as for node_modules in a source tree. In other mounts, and in claims from older converters, it
+// would hide existing data.
+func (c *converter) replacesVolume(m volumeMount, target string) bool {
+	switch {
+	case m.Target == target:
+		return true
+	case !strings.HasPrefix(target, m.Target+"/") || m.Type == types.VolumeTypeTmpfs:
+		return false
+	case !c.isLocal(m):
+		return true
+	}
+	root, ok := c.rootAround(m.Source)
+	return ok && (m.ReadOnly || !strings.HasPrefix(c.claimName(root.source), preferredName(root.source)))
+}
+
+func (c *converter) isVolumesFromSource(s types.ServiceConfig) bool {
+	return slices.ContainsFunc(c.allServices(), func(other types.ServiceConfig) bool {
+		return slices.ContainsFunc(other.VolumesFrom, func(line string) bool {
+			from, _, ok := c.volumesFrom(line)
+			return ok && from.Name == s.Name
+		})
+	})
+}
+
+// anonymousVolume adds the volume of an anonymous mount to the Pod, and returns its name. A service
+// with volumes_from gets the volume of the owner's first replica.
+func (p *pod) anonymousVolume(m volumeMount) string {
+	source := anonymousSource(m.owner.Name, m.Target)
+	options := volumeOptions(m)
+	options.PerReplica = !m.inherited
+	if isGlobal(m.owner) && p.c.claims.names[source] == "" {
+		p.c.warn(m.at, "the anonymous volume at %s is emptied when a Pod of a global service is replaced; mount a directory of the node to keep it", m.Target)
+		options.PerReplica = false
+		volume := p.volume(preferredName(source), ephemeralVolume())
+		p.setOptions(volume, options)
+		return volume
+	}
+	if p.c.oldCluster && !m.inherited && m.owner.GetScale() > 1 {
+		p.c.warn(m.at, "the replicas share the anonymous volume at %s until all nodes are upgraded", m.Target)
+	}
+	want := claimSpec{Claim: Claim{Source: source, At: m.at}, annotations: object{mountopts.AnnotationReserve: smallReservation}}
+	claim, _ := p.c.addClaim(want)
+	if m.fromImage && !m.inherited {
+		added := &p.c.out.Claims[slices.IndexFunc(p.c.out.Claims, func(c Claim) bool { return c.Name == claim })]
+		added.App, added.Container, added.Target = p.app, objectName(m.owner.Name), m.Target
+	}
+	return p.claimVolume(claim, m, options)
+}
+
+// InspectedImages reports whether a Pod was converted with knowledge of its images' VOLUMEs.
+func InspectedImages(annotations map[string]string) bool {
+	return annotations[imageDigestsAnnotation] != ""
+}
+
+// ephemeralVolume returns a volume source for a claim that is deleted with its Pod.
+func ephemeralVolume() object {
+	return object{"ephemeral": object{"volumeClaimTemplate": object{
+		"metadata": object{"annotations": object{defaultSizeAnnotation: claimSize, mountopts.AnnotationReserve: smallReservation}},
+		"spec":     localClaimSpec(claimSize),
+	}}}
+}
+
+// RenewAnonymousVolumes gives a one-off Pod new anonymous volumes in place of those of its service.
+func RenewAnonymousVolumes(spec, annotations map[string]any) {
+	text, _ := annotations[mountopts.Annotation].(string)
+	options, _ := mountopts.Parse(text) // the node reports errors
+	volumes, _ := spec["volumes"].([]any)
+	for i, volume := range volumes {
+		if name, _ := below(volume)["name"].(string); options[name].PerReplica {
+			renewed := ephemeralVolume()
+			renewed["name"], volumes[i] = name, renewed
+		}
+	}
+}

@@ -1,0 +1,291 @@
+package compose
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/mountopts"
+)
+
+// SourceAnnotation records which volume of the Compose file a claim stores. Existing claims are
+// looked up by it, never by name. Its value is a prefix below and an identifier.
+const SourceAnnotation = "compose.skein.dev/source"
+
+const (
+	sourceVolume    = "volume:"    // a named volume of this project, by its key
+	sourceNamed     = "name:"      // a volume with "name:", by that name
+	sourceDirectory = "dir:"       // a local directory, by its path relative to the project or to ~
+	sourceFile      = "file:"      // a local file, likewise
+	sourceAnonymous = "anonymous:" // an anonymous volume, as SERVICE:TARGET
+	sourceNone      = "none"       // the user has detached the claim from the project's files
+)
+
+// IsAnonymous reports whether a value of SourceAnnotation names an anonymous volume.
+func IsAnonymous(source string) bool { return strings.HasPrefix(source, sourceAnonymous) }
+
+// GlobalName returns the name in a value of SourceAnnotation under which Docker would share the
+// volume between projects.
+func GlobalName(source string) (name string, ok bool) { return strings.CutPrefix(source, sourceNamed) }
+
+// IsVolumeOf reports whether Docker would call a source in another project by the given name.
+func IsVolumeOf(source, namespace, name string) bool {
+	key, ok := strings.CutPrefix(source, sourceVolume)
+	project, found := strings.CutSuffix(name, "_"+key)
+	return ok && found && objectName(project) == namespace
+}
+
+// claimSize is the size of a claim if the file specifies none.
+const claimSize = "10Gi"
+
+// smallReservation is the disk space reserved for anonymous volumes and single files, of which a
+// project can have many that the user never asked for.
+const smallReservation = "64Mi"
+
+// defaultSizeAnnotation marks a claim that requests claimSize by default. The scheduler reserves
+// only part of that size. A claim with an explicit size has the value "none", which distinguishes
+// it from a default-sized claim of an older converter.
+const defaultSizeAnnotation = "compose.skein.dev/default-size"
+
+// Stored is the storage that a project already has in the cluster.
+type Stored struct {
+	Claims []StoredClaim
+	Uses   []ClaimUse // needed only if a claim lacks SourceAnnotation
+}
+
+// A StoredClaim is a claim in the project's namespace.
+type StoredClaim struct {
+	Name        string
+	Annotations map[string]string
+	Deleted     bool // only its data is left, which the next claim of this name gets
+}
+
+// A ClaimUse is a mount of a claim in a stored workload.
+type ClaimUse struct {
+	Claim, Container, Target string
+	ReadOnly                 bool
+	FromImage                bool // the volume is filled from the image
+}
+
+// A StoredFunc returns the storage in a namespace.
+type StoredFunc func(ctx context.Context, namespace string) (*Stored, error)
+
+// A Claim is a PersistentVolumeClaim of the manifest.
+type Claim struct {
+	Name, Source, At string
+	legacyName       string // under converters that did not record sources
+
+	// For a VOLUME of an image: the workload and the container that mount it, and where.
+	App, Container, Target string
+}
+
+// claimSet maps the sources of a project to claims.
+type claimSet struct {
+	connected bool // the caller has a cluster, so it can copy local files into volumes
+	stored    Stored
+	names     map[string]string // claim names by source
+	remote    map[string]bool   // names of NFS claims, which do not tie Pods to a node
+	local     []localRoot
+}
+
+func (s *claimSet) find(name string) *StoredClaim {
+	if i := slices.IndexFunc(s.stored.Claims, func(c StoredClaim) bool { return c.Name == name }); i >= 0 {
+		return &s.stored.Claims[i]
+	}
+	return nil
+}
+
+// planClaims finds the existing claim of each source, and decides which local paths need claims.
+func (c *converter) planClaims() {
+	c.claims.names, c.claims.remote = map[string]string{}, map[string]bool{}
+	for _, claim := range c.claims.stored.Claims {
+		source := claim.Annotations[SourceAnnotation]
+		if source == "" || source == sourceNone || mountopts.Replica(claim.Annotations) > 0 {
+			continue
+		}
+		if other, ok := c.claims.names[source]; ok {
+			c.refuse("", "detach the one that is not needed: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
+		}
+		c.claims.names[source] = claim.Name
+	}
+	c.adoptLegacyClaims()
+	c.planLocalRoots()
+}
+
+func (c *converter) annotateCommand(claim, source string) string {
+	if strings.ContainsAny(source, " \t\"'$&;|<>()*?[]\\`#!") {
+		source = "'" + strings.ReplaceAll(source, "'", `'\''`) + "'"
+	}
+	return fmt.Sprintf("skein -n %s annotate pvc %s --overwrite %s=%s", c.namespace, claim, SourceAnnotation, source)
+}
+
+// volumeSource returns the source of a top-level volume. Compose names a volume PROJECT_KEY by
+// default, so "name: PROJECT_old" continues the volume that had the key "old".
+func (c *converter) volumeSource(key string) string {
+	name := c.project.Volumes[key].Name
+	if own, ok := strings.CutPrefix(name, c.project.Name+"_"); ok || name == "" {
+		return sourceVolume + cmp.Or(own, key)
+	}
+	return sourceNamed + name
+}
+
+func anonymousSource(service, target string) string { return sourceAnonymous + service + ":" + target }
+
+// maxName is the length to which objectName shortens a name.
+const maxName = 50
+
+// uniqueName returns an object name that is readable and differs for each identity.
+func uniqueName(readable, identity string) string {
+	name := objectName(readable)
+	name = strings.TrimRight(name[:min(len(name), maxName-9)], "-")
+	sum := sha256.Sum256([]byte(identity))
+	return strings.TrimLeft(fmt.Sprintf("%s-%x", name, sum[:4]), "-")
+}
+
+// preferredName returns the name of a new claim for a source. Only the names of top-level volumes
+// can coincide with others.
+func preferredName(source string) string {
+	kind, id, _ := strings.Cut(source, ":")
+	switch kind + ":" {
+	case sourceVolume, sourceNamed:
+		if name := objectName(id); name != "" && len(id) < maxName {
+			return name
+		}
+		return uniqueName(id, source)
+	case sourceAnonymous:
+		return uniqueName("anon-"+id, source)
+	}
+	if name := kind + "-" + id; objectName(name) == name {
+		return name
+	}
+	return uniqueName(kind+"-"+id, source)
+}
+
+// claimName returns the name of the claim that stores a source. A new claim never takes the name of
+// an existing one, or a name that another volume of the file would get.
+func (c *converter) claimName(source string) string {
+	if name, ok := c.claims.names[source]; ok {
+		return name
+	}
+	name := preferredName(source)
+	contested := slices.ContainsFunc(sortedKeys(c.project.Volumes), func(key string) bool {
+		other := c.volumeSource(key)
+		return other != source && preferredName(other) == name
+	})
+	if contested || c.claims.find(name) != nil {
+		name = uniqueName(name, source)
+	}
+	for c.claims.find(name) != nil { // the user has detached a claim of this source
+		name = uniqueName(preferredName(source), name)
+	}
+	c.claims.names[source] = name
+	return name
+}
+
+// externalClaim returns the claim of an external volume, which the user creates.
+func (c *converter) externalClaim(key string) string {
+	source := c.volumeSource(key)
+	name, recorded := c.claims.names[source]
+	if !recorded {
+		name = objectName(source[strings.IndexByte(source, ':')+1:])
+		// Older converters ignored "name:".
+		old := c.claims.find(objectName(key))
+		if old != nil && old.Annotations[SourceAnnotation] == "" && (c.claims.find(name) == nil || len(c.claims.usesOf(old.Name)) > 0) {
+			name = old.Name
+		}
+	}
+	at := c.sources.at("volumes", key)
+	if claim := c.claims.find(name); claim != nil && !recorded && !slices.Contains([]string{"", sourceNone}, claim.Annotations[SourceAnnotation]) {
+		c.refuse(at, "to use it for this volume: "+c.annotateCommand(name, source), "the volume %s is external, and the claim %s stores %s", key, name, claim.Annotations[SourceAnnotation])
+	}
+	c.external(at, "persistentvolumeclaim", name, "the volume "+key, "skein create pvc "+name)
+	return name
+}
+
+// A claimSpec describes a claim to add to the manifest.
+type claimSpec struct {
+	Claim
+	size        string // empty for the default
+	annotations object
+	spec        object // nil for a local volume
+}
+
+// addClaim adds the claim of a source to the manifest at its first use, and returns its name.
+func (c *converter) addClaim(want claimSpec) (name string, added bool) {
+	want.Name = c.claimName(want.Source)
+	if slices.ContainsFunc(c.out.Claims, func(have Claim) bool { return have.Name == want.Name }) {
+		return want.Name, false
+	}
+	c.out.Claims = append(c.out.Claims, want.Claim)
+	spec := localClaimSpec(cmp.Or(want.size, claimSize))
+	maps.Copy(spec, want.spec)
+	annotations := object{SourceAnnotation: want.Source, defaultSizeAnnotation: claimSize}
+	if want.size != "" {
+		annotations[defaultSizeAnnotation] = "none"
+	}
+	maps.Copy(annotations, want.annotations)
+	below(c.put(want.At, "v1", "PersistentVolumeClaim", want.Name, c.data(), object{"spec": spec}), "metadata")["annotations"] = annotations
+	return want.Name, true
+}
+
+func localClaimSpec(size string) object {
+	return object{"accessModes": []any{"ReadWriteOnce"}, "resources": object{"requests": object{"storage": size}}}
+}
+
+// nfsClaim adds a claim and a PersistentVolume for a directory on an NFS server.
+func (c *converter) nfsClaim(key string, options types.Options) string {
+	at, source := c.sources.at("volumes", key), c.volumeSource(key)
+	name := c.claimName(source)
+	if c.claims.remote[name] {
+		return name
+	}
+	c.claims.remote[name] = true
+	server := ""
+	var rest []any
+	for option := range strings.SplitSeq(options["o"], ",") {
+		if value, ok := strings.CutPrefix(option, "addr="); ok {
+			server = value
+		} else if option != "" && option != "rw" {
+			rest = append(rest, option)
+		}
+	}
+	spec := object{
+		"accessModes": []any{"ReadWriteMany"}, "capacity": object{"storage": claimSize},
+		"nfs": object{"server": server, "path": strings.TrimPrefix(options["device"], ":")}, "claimRef": object{"namespace": c.namespace, "name": name},
+	}
+	put(spec, "mountOptions", rest)
+	c.put(at, "v1", "PersistentVolume", c.namespace+"-"+name, nil, object{"spec": spec})
+	c.addClaim(claimSpec{
+		Claim: Claim{Source: source, At: at, legacyName: objectName(key)},
+		spec:  object{"accessModes": []any{"ReadWriteMany"}, "storageClassName": "", "volumeName": c.namespace + "-" + name},
+	})
+	return name
+}
+
+// Volumes returns the names of the claims for named volumes and directories.
+func (m *Manifest) Volumes() []string {
+	var names []string
+	for _, claim := range m.Claims {
+		if claim.holdsUserData() {
+			names = append(names, claim.Name)
+		}
+	}
+	return names
+}
+
+// HasVolumesIn reports whether claims, of another project, has a name for each of m.Volumes.
+func (m *Manifest) HasVolumesIn(claims []string) bool {
+	return !slices.ContainsFunc(m.Claims, func(c Claim) bool {
+		return c.holdsUserData() && !slices.Contains(claims, c.Name) && !slices.Contains(claims, c.legacyName)
+	})
+}
+
+func (c Claim) holdsUserData() bool {
+	return !IsAnonymous(c.Source) && !strings.HasPrefix(c.Source, sourceFile)
+}

@@ -1,0 +1,163 @@
+package compose
+
+import (
+	"cmp"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// Older converters did not record the source of a claim. They named it after the volume's key or
+// the directory's path, and appended "-folder" if an earlier service had taken that name. This file
+// matches those claims to sources.
+
+// A candidate is a mount in the file whose data may be in a claim without a recorded source.
+type candidate struct {
+	volumeMount
+	source, legacyName string
+	directory          bool
+}
+
+// candidates returns the mounts whose sources have no claim yet, including those of other profiles.
+func (c *converter) candidates() []candidate {
+	var out []candidate
+	for _, s := range c.allServices() {
+		for _, m := range c.ownMounts(s) {
+			one := candidate{volumeMount: m}
+			switch defined := c.project.Volumes[m.Source]; {
+			case c.isLocal(m) && !isFile(m.Source):
+				one.source, one.legacyName, one.directory = c.localSource(sourceDirectory, m.Source), c.legacyDirectoryName(m.Source), true
+			case m.Type != types.VolumeTypeVolume || bool(defined.External) || slices.Contains([]string{"none", "tmpfs"}, defined.DriverOpts["type"]):
+				continue
+			case m.Source == "":
+				one.source, one.legacyName = anonymousSource(s.Name, m.Target), objectName(s.Name+"-"+m.Target)
+			default:
+				one.source, one.legacyName = c.volumeSource(m.Source), cmp.Or(objectName(m.Source), "data")
+			}
+			if c.claims.names[one.source] == "" {
+				out = append(out, one)
+			}
+		}
+	}
+	return out
+}
+
+func (c *converter) legacyDirectoryName(path string) string {
+	return cmp.Or(objectName(c.relative(path)), "data")
+}
+
+func (s *claimSet) usesOf(claim string) []ClaimUse {
+	return slices.DeleteFunc(slices.Clone(s.stored.Uses), func(u ClaimUse) bool { return u.Claim != claim })
+}
+
+// mayStore reports whether a claim's name and contents are consistent with a mount.
+func (c *converter) mayStore(claim StoredClaim, m candidate) bool {
+	if preferred := preferredName(m.source); claim.Name == uniqueName(preferred, m.source) || claim.Name == preferred && preferred != m.legacyName {
+		return true // restored from a backup, or deleted with its data retained
+	} else if preferred != m.legacyName && c.claims.find(preferred) != nil {
+		return false
+	}
+	if suffix, ok := strings.CutPrefix(claim.Name, m.legacyName); !ok || strings.ReplaceAll(suffix, "-folder", "") != "" {
+		return false
+	}
+	uses := c.claims.usesOf(claim.Name)
+	if !m.directory {
+		return claim.Annotations[FolderAnnotation] == ""
+	}
+	if _, small := smallFiles(m.Source, nil); small && m.ReadOnly && !slices.ContainsFunc(uses, m.matches) {
+		return false // it was mounted from a Secret
+	}
+	return !slices.ContainsFunc(uses, func(u ClaimUse) bool { return u.FromImage })
+}
+
+// matches reports whether a stored workload has this very mount.
+func (m candidate) matches(u ClaimUse) bool {
+	return u.Container == objectName(m.owner.Name) && filepath.ToSlash(filepath.Clean(u.Target)) == m.Target
+}
+
+// adoptLegacyClaims assigns sources to the claims that have none. The mounts of stored workloads
+// decide first, then names alone. It refuses the file if either leaves a choice.
+func (c *converter) adoptLegacyClaims() {
+	open := slices.DeleteFunc(slices.Clone(c.claims.stored.Claims), func(claim StoredClaim) bool {
+		return claim.Annotations[SourceAnnotation] != "" || c.isExternal(claim.Name)
+	})
+	if len(open) == 0 {
+		return
+	}
+	mounts := c.candidates()
+	var adopted []candidate
+	for _, byUse := range []bool{true, false} {
+		var rest []StoredClaim
+		before := len(adopted)
+		for _, claim := range open {
+			var found []candidate
+			for _, m := range mounts {
+				sameSource := func(other candidate) bool { return other.source == m.source }
+				if !slices.ContainsFunc(found, sameSource) && !slices.ContainsFunc(adopted[:before], sameSource) &&
+					(!byUse || slices.ContainsFunc(c.claims.usesOf(claim.Name), m.matches)) && c.mayStore(claim, m) {
+					found = append(found, m)
+				}
+			}
+			switch {
+			case len(found) == 0:
+				rest = append(rest, claim)
+			case len(found) > 1:
+				c.refuse(found[0].at, "record which one it stores, for example: "+c.assignCommand(claim, found[0].source),
+					"the claim %s is from an older release, and may store %s or %s (%s)", claim.Name, found[0].source, found[1].source, found[1].at)
+			case c.claims.names[found[0].source] != "":
+				c.refuse(found[0].at, "record which one to use, for example: "+c.assignCommand(claim, found[0].source),
+					"the claims %s and %s are from an older release, and either may store %s", c.claims.names[found[0].source], claim.Name, found[0].source)
+			default:
+				c.claims.names[found[0].source], adopted = claim.Name, append(adopted, found[0])
+			}
+		}
+		open = rest
+	}
+	for _, m := range adopted {
+		if m.directory {
+			c.checkSeparateCopy(m)
+		}
+	}
+}
+
+// isExternal reports whether an external volume of the file has the name of a claim.
+func (c *converter) isExternal(claim string) bool {
+	return slices.ContainsFunc(sortedKeys(c.project.Volumes), func(key string) bool {
+		v := c.project.Volumes[key]
+		return bool(v.External) && objectName(v.Name) == claim
+	})
+}
+
+func (c *converter) assignCommand(claim StoredClaim, source string) string {
+	command := c.annotateCommand(claim.Name, source)
+	if claim.Deleted {
+		return "skein -n " + c.namespace + " volume undelete " + claim.Name + " && " + command
+	}
+	return command
+}
+
+// checkSeparateCopy refuses a directory that older converters stored twice: in its own claim, and
+// in the claim of a parent directory. Services may have written to both.
+func (c *converter) checkSeparateCopy(m candidate) {
+	claim := c.claims.find(c.claims.names[m.source])
+	if claim.Name == preferredName(m.source) {
+		return // not from an older converter
+	}
+	for _, source := range sortedKeys(c.claims.names) {
+		parent, ok := c.localRootOf(source)
+		if _, inside := parent.holds(m.Source); !ok || !inside || source == m.source {
+			continue
+		}
+		uses := c.claims.usesOf(claim.Name)
+		if len(uses) > 0 && !slices.ContainsFunc(uses, func(u ClaimUse) bool { return !u.ReadOnly }) {
+			c.warn(m.at, "%s now comes from the claim %s; its read-only copy in the claim %s is no longer used", c.shown(m.Source), c.claims.names[source], claim.Name)
+			delete(c.claims.names, m.source)
+			return
+		}
+		c.refuse(m.at, "merge them with \"skein cp\", then keep the first copy with \""+c.assignCommand(*claim, m.source)+"\", or the second with the value "+sourceNone,
+			"an older release stored %s twice, and the copies may differ: in the claim %s, and inside the claim %s", c.shown(m.Source), claim.Name, c.claims.names[source])
+		return
+	}
+}

@@ -1,0 +1,332 @@
+package compose
+
+import (
+	"cmp"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/mountopts"
+)
+
+// A local path is a bind mount whose files are on the user's machine. Small read-only ones are
+// sent as Secrets. All others are stored in claims, and every path is in exactly one place: in the
+// claim of the deepest root that contains it. A path below a root is mounted as a subPath. If a
+// root is below a mounted directory, because it got its claim first, it is mounted on top.
+
+// FolderAnnotation holds, on a claim, the checksum of its local directory at the last apply.
+const FolderAnnotation = "compose.skein.dev/folder"
+
+// rootAnnotation holds, on a claim, the owner and mode with which its volume was created. Without
+// it, later changes to the local directory would change the Pod templates.
+const rootAnnotation = "compose.skein.dev/root"
+
+// filesAnnotation holds, on a Pod template, a checksum of the single files that are mounted from
+// claims. A container keeps seeing a file that was replaced, so an edit must restart it.
+const filesAnnotation = "compose.skein.dev/files"
+
+// A Folder is a local directory or file that is copied into a claim.
+type Folder struct {
+	Claim, Path, At string
+	IsFile          bool     // the claim holds only this file, under its base name
+	Nested          []Nested // paths below Path that other claims store
+	Mounted         []string // paths below Path that services mount separately
+
+	App, Image string // of the first service that mounts it
+	Target     string // where that service mounts all of it writable, or ""
+}
+
+// A Nested is a file or directory below a Folder, as a slash-separated relative path.
+type Nested struct {
+	Path   string
+	IsFile bool
+}
+
+// A localRoot is a local path that has its own claim.
+type localRoot struct {
+	source, path string
+	file         bool
+}
+
+// holds returns the path of name relative to the root. A path that leaves the root through a
+// symbolic link is not in it.
+func (r localRoot) holds(name string) (rel string, ok bool) {
+	rel, err := filepath.Rel(r.path, name)
+	if err != nil || !filepath.IsLocal(rel) || r.file && rel != "." {
+		return "", false
+	}
+	return filepath.ToSlash(rel), filepath.Join(resolveLinks(r.path), rel) == resolveLinks(name)
+}
+
+// resolveLinks follows the symbolic links in the part of a path that exists.
+func resolveLinks(name string) string {
+	if resolved, err := filepath.EvalSymlinks(name); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(name); parent != name {
+		return filepath.Join(resolveLinks(parent), filepath.Base(name))
+	}
+	return name
+}
+
+func isFile(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && !info.IsDir()
+}
+
+// isLocal reports whether a mount is of a local path: one that is written relative to the Compose
+// file or to ~, or that is inside the project's directory.
+func (c *converter) isLocal(m volumeMount) bool {
+	if m.Type != types.VolumeTypeBind || slices.Contains(engines, filepath.ToSlash(m.Source)) {
+		return false
+	}
+	inside, err := filepath.Rel(c.project.WorkingDir, m.Source)
+	return m.relative || err == nil && filepath.IsLocal(inside)
+}
+
+// localSource returns the source of a local path.
+func (c *converter) localSource(kind, name string) string {
+	rel, err := filepath.Rel(c.project.WorkingDir, name)
+	if err != nil {
+		return kind + filepath.ToSlash(name)
+	}
+	if home, err := os.UserHomeDir(); err == nil && !filepath.IsLocal(rel) && c.writtenWithHome(name) {
+		if inHome, err := filepath.Rel(home, name); err == nil {
+			return kind + "~/" + filepath.ToSlash(inHome)
+		}
+	}
+	return kind + filepath.ToSlash(rel)
+}
+
+// writtenWithHome reports whether the file writes a path with ~. Such a path stays the same when
+// the project's directory is moved.
+func (c *converter) writtenWithHome(name string) bool {
+	return slices.ContainsFunc(c.allServices(), func(s types.ServiceConfig) bool {
+		return slices.ContainsFunc(c.ownMounts(s), func(m volumeMount) bool { return m.inHome && m.Source == name })
+	})
+}
+
+// localRootOf is the inverse of localSource. It returns false for other sources.
+func (c *converter) localRootOf(source string) (localRoot, bool) {
+	kind, name, _ := strings.Cut(source, ":")
+	if kind+":" != sourceDirectory && kind+":" != sourceFile {
+		return localRoot{}, false
+	}
+	base := c.project.WorkingDir
+	if rest, ok := strings.CutPrefix(name, "~/"); ok {
+		base, _ = os.UserHomeDir() // the source was written with it
+		name = rest
+	}
+	if name = filepath.FromSlash(name); !filepath.IsAbs(name) {
+		name = filepath.Join(base, name)
+	}
+	return localRoot{source: source, path: name, file: kind+":" == sourceFile}, true
+}
+
+// planLocalRoots lists the paths that have claims, and adds those that need one.
+func (c *converter) planLocalRoots() {
+	for _, source := range sortedKeys(c.claims.names) {
+		if root, ok := c.localRootOf(source); ok {
+			if info, err := os.Stat(root.path); err != nil || info.IsDir() != root.file {
+				c.claims.local = append(c.claims.local, root)
+			}
+		}
+	}
+	mounts := c.localMounts()
+	// Writable mounts go first, since a read-only directory around them may then fit in a Secret.
+	// Parents go before their children.
+	rank := map[bool]int{true: 1}
+	slices.SortStableFunc(mounts, func(a, b volumeMount) int {
+		return cmp.Or(rank[a.ReadOnly]-rank[b.ReadOnly], len(a.Source)-len(b.Source))
+	})
+	for _, m := range mounts {
+		if _, ok := c.rootAround(m.Source); ok || !c.needsClaim(m) {
+			continue
+		}
+		root := localRoot{source: c.localSource(sourceDirectory, m.Source), path: m.Source}
+		if isFile(m.Source) {
+			root.source, root.file = c.localSource(sourceFile, m.Source), true
+		}
+		c.claims.local = append(c.claims.local, root)
+	}
+}
+
+// localMounts returns the local mounts of the services that run.
+func (c *converter) localMounts() []volumeMount {
+	var mounts []volumeMount
+	for _, name := range c.project.ServiceNames() {
+		mounts = append(mounts, c.ownMounts(c.project.Services[name])...)
+	}
+	return slices.DeleteFunc(mounts, func(m volumeMount) bool { return !c.isLocal(m) })
+}
+
+func (c *converter) needsClaim(m volumeMount) bool {
+	info, err := os.Stat(m.Source)
+	switch {
+	case err != nil:
+		return !meansFile(m.Source, m.Target) && (m.Bind == nil || bool(m.Bind.CreateHostPath))
+	case info.IsDir() && m.ReadOnly:
+		_, small := smallFiles(m.Source, c.nestedIn(m.Source))
+		return !small
+	case info.IsDir():
+		return true
+	}
+	return info.Mode().IsRegular() && (info.Size() > maxConfig || !m.ReadOnly && c.claims.connected && !isGlobal(m.owner))
+}
+
+// rootAround returns the root whose claim stores a path.
+func (c *converter) rootAround(name string) (deepest localRoot, ok bool) {
+	for _, root := range c.claims.local {
+		if _, inside := root.holds(name); inside && len(root.path) > len(deepest.path) {
+			deepest, ok = root, true
+		}
+	}
+	return deepest, ok
+}
+
+// nestedIn returns the roots below a directory.
+func (c *converter) nestedIn(dir string) []Nested {
+	var nested []Nested
+	for _, root := range c.claims.local {
+		if rel, ok := (localRoot{path: dir}).holds(root.path); ok && rel != "." {
+			nested = append(nested, Nested{Path: rel, IsFile: root.file})
+		}
+	}
+	slices.SortFunc(nested, func(a, b Nested) int { return strings.Compare(a.Path, b.Path) })
+	return nested
+}
+
+// localMount returns the volume mounts for a local path: its own, then those of nested roots.
+func (p *pod) localMount(m volumeMount) []object {
+	if p.c.keepsOut(m.Source, m.at) {
+		return nil
+	}
+	var first object
+	if root, ok := p.c.rootAround(m.Source); ok {
+		first = p.mountRoot(root, m)
+	} else if first = p.mountSecret(m); first == nil {
+		return nil
+	}
+	mounts := []object{first}
+	for _, nested := range p.c.nestedIn(m.Source) {
+		inner := m
+		inner.Source, inner.Target = filepath.Join(m.Source, filepath.FromSlash(nested.Path)), path.Join(m.Target, nested.Path)
+		root, _ := p.c.rootAround(inner.Source)
+		mounts = append(mounts, p.mountRoot(root, inner))
+	}
+	return mounts
+}
+
+// mountSecret mounts a local path that no claim stores.
+func (p *pod) mountSecret(m volumeMount) object {
+	mount := m.object()
+	info, err := os.Stat(m.Source)
+	switch {
+	case err != nil && meansFile(m.Source, m.Target):
+		p.c.refuse(m.at, nearest(m.Source), "there is no file %s", m.Source)
+		return nil
+	case err != nil:
+		p.c.refuse(m.at, nearest(m.Source), "there is no folder %s", m.Source)
+		return nil
+	case info.IsDir():
+		files, _ := smallFiles(m.Source, p.c.nestedIn(m.Source))
+		name := p.c.files(m.Source, m.at, files, secretKind)
+		source := object{"defaultMode": modeOf(files)}
+		put(source, "items", items(files))
+		mount["name"] = p.volume(name, secretKind.source(name, source))
+		p.owned(mount["name"], files...)
+		return mount
+	case !m.ReadOnly && isGlobal(m.owner):
+		p.c.warn(m.at, "%s is mounted read-only, because the service runs on every node", p.c.shown(m.Source))
+	case !m.ReadOnly && !p.c.claims.connected:
+		p.c.warn(m.at, "%s is read-only in this output; \"skein apply\" copies it into a writable volume", p.c.shown(m.Source))
+	}
+	return p.file(m.Source, m.at, mount, secretKind)
+}
+
+// mountRoot mounts a local path from the claim of a root.
+func (p *pod) mountRoot(root localRoot, m volumeMount) object {
+	want := claimSpec{Claim: Claim{Source: root.source, At: m.at, legacyName: p.c.legacyDirectoryName(root.path)}, annotations: object{}}
+	mount := m.object()
+	var options mountopts.Options
+	if root.file {
+		want.annotations[mountopts.AnnotationReserve], mount["subPath"] = smallReservation, filepath.Base(root.path)
+	} else if rel, _ := root.holds(m.Source); rel != "." {
+		mount["subPath"] = rel
+	}
+	if text := p.c.initialRoot(root); text != "" && options.Set(text) == nil {
+		want.annotations[rootAnnotation] = text
+	}
+	claim, added := p.c.addClaim(want)
+	if added {
+		p.addFolder(root, claim, m)
+	}
+	if _, err := os.Stat(m.Source); err != nil && m.ReadOnly && p.c.claims.find(claim) == nil && !p.c.hasWriter(m.Source) {
+		text := "there is no folder " + m.Source + ": an empty one is mounted, and nothing can write to it"
+		if similar := nearest(m.Source); similar != "" {
+			text += "; " + similar
+		}
+		p.c.warn(m.at, "%s", text)
+	}
+	if file, err := readFile(m.Source); err == nil && !p.c.runsOnce(p.group[0]) {
+		sums, _ := p.annotations[filesAnnotation].(string)
+		p.annotations[filesAnnotation] = uniqueName("", sums+string(file.text))
+	}
+	mount["name"] = p.claimVolume(claim, m, options)
+	return mount
+}
+
+// hasWriter reports whether a service can write to a directory, or to a part of it.
+func (c *converter) hasWriter(dir string) bool {
+	return slices.ContainsFunc(c.localMounts(), func(m volumeMount) bool {
+		_, above := (localRoot{path: m.Source}).holds(dir)
+		_, inside := (localRoot{path: dir}).holds(m.Source)
+		return !m.ReadOnly && (above || inside)
+	})
+}
+
+// initialRoot returns the owner and mode of a directory that has no files to copy, as mount options.
+// Docker creates a missing directory for root. Only Docker on Linux enforces local owners.
+func (c *converter) initialRoot(root localRoot) string {
+	if claim := c.claims.find(c.claimName(root.source)); claim != nil {
+		return claim.Annotations[rootAnnotation]
+	}
+	if runtime.GOOS != "linux" || root.file || hasFiles(root.path) {
+		return ""
+	}
+	options := mountopts.Options{Mode: new(uint32(0o755))}
+	if info, err := os.Stat(root.path); err == nil {
+		uid, gid := ownerOf(info)
+		mode := uint32(info.Mode().Perm())
+		for flag, bit := range map[os.FileMode]uint32{os.ModeSetgid: 0o2000, os.ModeSticky: 0o1000} {
+			if info.Mode()&flag != 0 {
+				mode |= bit
+			}
+		}
+		options = mountopts.Options{Mode: &mode, UID: &uid, GID: &gid}
+	}
+	return options.String()
+}
+
+// addFolder asks the caller to copy a root into its claim. A root without files is copied only for
+// the mount points of nested roots, which cannot be created in a read-only mount.
+func (p *pod) addFolder(root localRoot, claim string, m volumeMount) {
+	folder := Folder{Claim: claim, Path: root.path, At: m.at, IsFile: root.file, Nested: p.c.nestedIn(root.path), App: p.app, Image: m.owner.Image}
+	if !isFile(root.path) && !hasFiles(root.path) && len(folder.Nested) == 0 || p.c.keepsOut(root.path, m.at) {
+		return
+	}
+	if m.Source == root.path && !m.ReadOnly {
+		folder.Target = m.Target
+	}
+	for _, other := range p.c.localMounts() {
+		if rel, ok := root.holds(other.Source); ok && rel != "." && !slices.Contains(folder.Mounted, rel) {
+			folder.Mounted = append(folder.Mounted, rel)
+		}
+	}
+	p.c.out.Folders = append(p.c.out.Folders, folder)
+}

@@ -1,0 +1,92 @@
+package compose
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/skein-dev/skein/internal/mountopts"
+)
+
+var sizeWithUnit = regexp.MustCompile(`^([0-9.]+) ?([kmgtpe])i?b?$`)
+
+// sizeOf converts a size of mount(8) or Docker, whose units are binary, to a Kubernetes quantity.
+func sizeOf(text string) string {
+	text = strings.ToLower(text)
+	if text == "" || strings.HasSuffix(text, "%") {
+		return ""
+	}
+	if m := sizeWithUnit.FindStringSubmatch(text); m != nil {
+		return m[1] + strings.ToUpper(m[2]) + "i"
+	}
+	return text
+}
+
+// memoryVolume adds an emptyDir in memory to the Pod, and returns its name.
+func (p *pod) memoryVolume(name, size string) string {
+	empty := object{"medium": "Memory"}
+	put(empty, "sizeLimit", size)
+	return p.volume(name, object{"emptyDir": empty})
+}
+
+// tmpfsLine converts an entry of "tmpfs": TARGET[:OPTIONS].
+func (p *pod) tmpfsLine(s types.ServiceConfig, i int) object {
+	at := p.at(s, "tmpfs", strconv.Itoa(i))
+	target, list, _ := strings.Cut(s.Tmpfs[i], ":")
+	mount := object{"mountPath": target}
+	var options mountopts.Options
+	size := ""
+	for option := range strings.SplitSeq(list, ",") {
+		switch key, value, _ := strings.Cut(option, "="); key {
+		case "", "rw", "defaults", "nosuid", "nodev", "relatime":
+		case "ro":
+			mount["readOnly"] = true
+		case "exec", "noexec":
+			options.Exec = key == "exec"
+		case "mode", "uid", "gid":
+			if err := options.Set(option); err != nil {
+				p.c.refuse(at, "write mode in octal, and uid and gid as numbers", "tmpfs: %s", err)
+			}
+		case "size":
+			if size = sizeOf(value); size == "" {
+				p.c.warn(at, "tmpfs: %s is ignored; write a size such as 64m", option)
+			}
+		default:
+			p.c.warn(at, "tmpfs: the option %s is ignored", option)
+		}
+	}
+	mount["name"] = p.tmpfs(s.Name+"-tmpfs-"+strconv.Itoa(i), size, options, at)
+	return mount
+}
+
+// tmpfsMount converts a mount of the type tmpfs.
+func (p *pod) tmpfsMount(m volumeMount) object {
+	var options mountopts.Options
+	size := ""
+	if m.Tmpfs != nil {
+		size = quantity(m.Tmpfs.Size)
+		if m.Tmpfs.Mode != 0 {
+			options.Mode = new(m.Tmpfs.Mode & 0o7777)
+		}
+	}
+	mount := m.object()
+	mount["name"] = p.tmpfs(m.owner.Name+"-tmpfs-"+m.Target, size, options, m.at)
+	return mount
+}
+
+// tmpfs adds a volume that is a new tmpfs at each start of the container, and returns its name.
+func (p *pod) tmpfs(name, size string, options mountopts.Options, at string) string {
+	if p.c.oldCluster && (options.Mode != nil || options.UID != nil || options.GID != nil) {
+		p.c.warn(at, "tmpfs: mode, uid and gid are ignored until all nodes are upgraded")
+	}
+	volume := objectName(name)
+	if _, taken := p.volumes[volume]; taken {
+		volume = uniqueName(name, name)
+	}
+	volume = p.memoryVolume(volume, size)
+	options.Tmpfs = true
+	p.setOptions(volume, options)
+	return volume
+}

@@ -1,0 +1,99 @@
+package compose
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// A VolumeGroup is a set of claims that must be on one node, because Pods share them directly or
+// through a chain of other Pods.
+type VolumeGroup struct {
+	Claims       []string
+	Specs        []map[string]any // of the Pods that use them
+	NodeSelector map[string]any   // of all those Pods
+	At           string
+	Conflict     *Note // set if no node can match NodeSelector
+}
+
+// VolumeGroups returns the groups of the manifest's claims. It omits NFS volumes, and claims for
+// which remote returns true.
+func (m *Manifest) VolumeGroups(remote func(claim string) bool) []VolumeGroup {
+	var groups []VolumeGroup
+	for _, o := range m.Objects {
+		spec := below(o.Fields, "spec", "template", "spec")
+		group := VolumeGroup{Specs: []object{spec}, At: o.At, NodeSelector: object{}}
+		maps.Copy(group.NodeSelector, below(spec, "nodeSelector"))
+		group.Claims = slices.DeleteFunc(claimsOf(spec), func(claim string) bool { return m.remoteClaims[claim] || remote(claim) })
+		if len(group.Claims) == 0 {
+			continue
+		}
+		groups = slices.DeleteFunc(groups, func(other VolumeGroup) bool { return group.merge(other) })
+		slices.Sort(group.Claims)
+		group.Claims = slices.Compact(group.Claims)
+		groups = append(groups, group)
+	}
+	return groups
+}
+
+// merge adds other to g if they share a claim.
+func (g *VolumeGroup) merge(other VolumeGroup) bool {
+	i := slices.IndexFunc(other.Claims, func(claim string) bool { return slices.Contains(g.Claims, claim) })
+	if i < 0 {
+		return false
+	}
+	if g.Conflict == nil {
+		g.Conflict = other.Conflict
+	}
+	for _, key := range sortedKeys(other.NodeSelector) {
+		if have, ok := g.NodeSelector[key]; ok && have != other.NodeSelector[key] {
+			g.Conflict = &Note{
+				At: g.At, Hint: "place both on the same node, or share an NFS volume",
+				Text: fmt.Sprintf("the service needs a node with %s=%s, but shares the volume %s with one that needs %s (%s)", key, have, other.Claims[i], other.NodeSelector[key], other.At),
+			}
+		}
+		g.NodeSelector[key] = other.NodeSelector[key]
+	}
+	g.Claims, g.Specs = append(g.Claims, other.Claims...), append(g.Specs, other.Specs...)
+	return true
+}
+
+// Constrained reports whether the Pods may run only on some nodes.
+func (g *VolumeGroup) Constrained() bool { return len(g.NodeSelector) > 0 || g.NodeAffinity() != nil }
+
+// NodeAffinity returns the affinity that satisfies all Pods of the group, or nil. The converter
+// writes at most one term for a Pod.
+func (g *VolumeGroup) NodeAffinity() map[string]any {
+	const required = "requiredDuringSchedulingIgnoredDuringExecution"
+	var all []any
+	for _, spec := range g.Specs {
+		if terms, _ := below(spec, "affinity", "nodeAffinity", required)["nodeSelectorTerms"].([]any); len(terms) > 0 {
+			expressions, _ := below(terms[0])["matchExpressions"].([]any)
+			all = append(all, expressions...)
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	return object{"nodeAffinity": object{required: object{"nodeSelectorTerms": []any{object{"matchExpressions": all}}}}}
+}
+
+// CanSplit reports whether placing the Pods one by one could leave one of them without a node: the
+// first might not bind all claims, or bind them where another may not run.
+func (g *VolumeGroup) CanSplit() bool {
+	return len(g.Specs) > 1 && (g.Constrained() || slices.ContainsFunc(g.Specs, func(spec object) bool {
+		own := claimsOf(spec)
+		return slices.ContainsFunc(g.Claims, func(claim string) bool { return !slices.Contains(own, claim) })
+	}))
+}
+
+func claimsOf(spec object) []string {
+	var claims []string
+	volumes, _ := spec["volumes"].([]any)
+	for _, volume := range volumes {
+		if name, ok := below(volume, "persistentVolumeClaim")["claimName"].(string); ok {
+			claims = append(claims, name)
+		}
+	}
+	return claims
+}

@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/internal/tarcopy"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Older releases left the VOLUME of an image in the container's own file system. This file copies
+// such a directory into its new claim before the container is replaced.
+
+// An unsavedVolume is the VOLUME of a running container that has no claim.
+type unsavedVolume struct {
+	claim compose.Claim
+	pod   *skeinv1.ObjectRef
+}
+
+// unsavedVolumes returns the containers from an older release that hold the data for a claim. A
+// claim that an interrupted apply has filled is filled again, since they have kept running.
+func (v *volumeSetup) unsavedVolumes(name string) []unsavedVolume {
+	i := slices.IndexFunc(v.m.project.Claims, func(c compose.Claim) bool { return c.Name == name && c.Target != "" })
+	if i < 0 {
+		return nil
+	}
+	claim := v.m.project.Claims[i]
+	var out []unsavedVolume
+	for _, pod := range v.pods {
+		mounted := slices.ContainsFunc(pod.mounts(), func(m storedMount) bool {
+			return m.container == claim.Container && strings.HasPrefix(claim.Target+"/", m.target+"/")
+		})
+		if pod.Metadata.Labels["app"] == claim.App && pod.runs(claim.Container) && !mounted && !compose.InspectedImages(pod.Metadata.Annotations) {
+			out = append(out, unsavedVolume{claim: claim, pod: pod.ref()})
+		}
+	}
+	return out
+}
+
+// errChanging reports that a directory differed between two reads.
+var errChanging = errors.New("the directory is changing")
+
+// copyAttempts is how often a changing directory is read before apply gives up.
+const copyAttempts = 3
+
+// saveImageVolumes copies a VOLUME into its claim on a node, and returns the node. The container
+// cannot be stopped first, as that deletes the files, so a copy counts only if two reads agree.
+func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string, error) {
+	claim := all[0].claim
+	hint := fmt.Sprintf("save it with \"skein cp %s:%s ./saved\" and mount ./saved there, or discard it with \"skein down\"", all[0].pod.GetName(), quoted(claim.Target))
+	for range copyAttempts {
+		var first []byte
+		for _, one := range all {
+			sum, err := v.readImageVolume(one, newVolumeArchive(io.Discard))
+			if connect.CodeOf(err) == connect.CodeNotFound { // the old image has no such directory
+				return node, nil
+			}
+			if err != nil {
+				return "", failed(v.hint(hint), "%s: read %s in %s: %s", claim.At, claim.Target, shown(one.pod), explain(err).message)
+			}
+			if first != nil && !bytes.Equal(first, sum) {
+				return "", failed(v.hint(hint), "%s: the replicas of %s have different data in %s, which is not in a volume and would be lost", claim.At, claim.App, claim.Target)
+			}
+			first = sum
+		}
+		out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: claim.Name, Node: node}, func(archive *volumeArchive) error {
+			second, err := v.readImageVolume(all[0], archive)
+			if err == nil && !bytes.Equal(first, second) {
+				return errChanging
+			}
+			return err
+		})
+		if errors.Is(err, errChanging) {
+			continue
+		}
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(v.stderr, "warning: %s\n", clean(fmt.Sprintf("%s: copied %s from %s into the new volume %s; what that Pod writes from now on is lost", claim.At, claim.Target, shown(all[0].pod), claim.Name)))
+		return out.GetNode(), nil
+	}
+	return "", failed(v.hint("stop what writes to it and apply again; or "+hint), "%s: %s of %s is not in a volume, and keeps changing while it is copied into one", claim.At, claim.Target, claim.App)
+}
+
+// readImageVolume adds the files of a VOLUME to an archive, and returns a checksum of their names and
+// contents.
+func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive) ([]byte, error) {
+	hash := sha256.New()
+	inData := func(name string) string {
+		_, rest, _ := strings.Cut(name, "/")
+		return path.Clean("./" + rest)
+	}
+	err := v.readFiles(from.pod, from.claim.Container, from.claim.Target, func(h *tar.Header, content io.Reader) error {
+		if inData(h.Name) == "." && h.Typeflag != tar.TypeDir {
+			return fmt.Errorf("%s is not a directory", from.claim.Target)
+		}
+		fmt.Fprintf(hash, "%q %q %d\n", h.Name, h.Linkname, h.Size)
+		delete(h.PAXRecords, tarcopy.RecordLink) // each name of a hard link has the content
+		return archive.add(inData(h.Name), h, io.TeeReader(content, hash))
+	})
+	return hash.Sum(nil), err
+}
+
+// readFiles calls each for a file or directory in a container, and for everything below it.
+func (v *volumeSetup) readFiles(pod *skeinv1.ObjectRef, container, name string, each func(*tar.Header, io.Reader) error) error {
+	ctx, cancel := context.WithCancel(v.c.Context)
+	defer cancel()
+	stream, err := v.cluster.CopyOut(ctx, &skeinv1.CopyOutRequest{Pod: pod, Container: container, Path: name})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = stream.Close() }() // Receive has returned any error
+	data := &incoming{session: v.session, stream: stream}
+	for in := tar.NewReader(data); ; {
+		h, err := in.Next()
+		if onlyEOF(err) {
+			_, err = io.Copy(io.Discard, data) // the stream may end with an error
+			return err
+		}
+		if err != nil {
+			return err
+		}
+		if err := each(h, in); err != nil {
+			return err
+		}
+	}
+}
