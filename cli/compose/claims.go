@@ -148,13 +148,14 @@ func uniqueName(readable, identity string) string {
 	return strings.TrimLeft(fmt.Sprintf("%s-%x", name, sum[:4]), "-")
 }
 
-// preferredName returns the name of a new claim for a source. Only the names of top-level volumes
-// can coincide with others.
+// preferredName returns the name of a new claim for a source. Only the names of two top-level
+// volumes can coincide.
 func preferredName(source string) string {
 	kind, id, _ := strings.Cut(source, ":")
 	switch kind + ":" {
 	case sourceVolume, sourceNamed:
-		if name := objectName(id); name != "" && len(id) < maxName {
+		name := objectName(id)
+		if first, _, _ := strings.Cut(name, "-"); !slices.Contains([]string{"", "dir", "file", "anon"}, first) && len(id) < maxName {
 			return name
 		}
 		return uniqueName(id, source)
