@@ -307,6 +307,12 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 			break
 		}
 		answer.Document = []byte(answers[kind] + "\n")
+		if answers[kind] == "" && req.GetName() == "" {
+			answer.Document = []byte(`{"kind":"List","items":[]}`)
+		}
+		if kind == "persistentvolumeclaim" && req.GetNamespace() == "copied" {
+			answer.Document = []byte(answers["dusty"])
+		}
 		if kind == "pod" && req.GetName() == "" {
 			answer.Document = []byte(answers["pods"])
 		}

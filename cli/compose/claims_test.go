@@ -92,7 +92,7 @@ volumes: {data: {}}`
 			stored: Stored{Claims: []StoredClaim{recorded("a-b", "volume:a_b")}}, want: []string{"a /1 a-b", "a /2 a-b-#"},
 		},
 		"name": {
-			file: "services: {a: {image: x, volumes: [p:/1, q:/2, r:/3]}}\nvolumes: {p: {name: shared}, q: {name: shop_old}, r: {name: made, external: true}}",
+			file: "services: {a: {image: x, volumes: [pp:/1, qq:/2, rr:/3]}}\nvolumes: {pp: {name: shared}, qq: {name: shop_old}, rr: {name: made, external: true}}",
 			want: []string{"a /1 shared", "a /2 old", "a /3 made"},
 		},
 		"nested directories": {file: nested, want: []string{"a /data dir-data", "b /up dir-data/up"}},
@@ -114,9 +114,9 @@ volumes: {data: {}}`
 			files: []string{"c/f"}, want: []string{"a /c files", "a /c/certs dir-c-certs-#", "b /certs dir-c-certs-#"},
 		},
 		"image volumes": {
-			file: `services: {a: {image: keeps}, b: {image: x, volumes_from: [a]}, c: {image: keeps, volumes: [v:/image]}, d: {image: keeps, tmpfs: [/image/data]}}
-volumes: {v: {}}`,
-			want: []string{"a /image/data anon-a-image-data-#", "b /image/data anon-a-image-data-#", "c /image v", "d /image/data other"},
+			file: `services: {a: {image: keeps}, b: {image: x, volumes_from: [a]}, c: {image: keeps, volumes: [all:/image]}, d: {image: keeps, tmpfs: [/image/data]}}
+volumes: {all: {}}`,
+			want: []string{"a /image/data anon-a-image-data-#", "b /image/data anon-a-image-data-#", "c /image all", "d /image/data other"},
 		},
 		"legacy claims follow the stored workloads": {
 			file: volumeAndDirectory,

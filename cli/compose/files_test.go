@@ -121,12 +121,12 @@ secrets: {password: {file: ./server.key}, other: {file: ./server.key}}
 			}
 		}
 	}
-	want := []string{"open-conf 644", "secret-other 444", "secret-password 400", "server-key 600", "tls 644", "own.key 640", "run 755"}
+	want := []string{"open-conf 644", "secret-other 444", uniqueName("secret-password", "password:999:0") + " 400", "server-key 600", "tls 644", "own.key 640", "run 755"}
 	if !slices.Equal(got, want) {
 		t.Errorf("the modes are %v, want %v", got, want)
 	}
 	me := fmt.Sprintf("%d:%d", os.Getuid(), os.Getgid())
-	if want := "server-key=" + me + ",tls=" + me + ",secret-password=999:0"; owners != want {
+	if want := "server-key=" + me + ",tls=" + me; owners != want {
 		t.Errorf("the owners are %v, want %s", owners, want)
 	}
 }
