@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -23,9 +24,9 @@ func (s *session) downCommand() *cli.Command {
 		UsageText: `skein down                            the project of the Compose file in this folder
 skein down -p shop                    a project by its name
 skein down -p shop -v                 and its volumes`,
-		Description: "Named volumes and directories stay, and the next apply uses them. Anonymous volumes are deleted. Deleted data is kept for up to seven days: see \"skein volume undelete\".",
+		Description: "Anonymous volumes are deleted, and named volumes with -v. The data of mounted directories stays, as with Docker. The next apply uses what stays. Deleted data is kept for up to seven days: see \"skein volume undelete\".",
 		Flags: append(append(manifestFlags(), projectFlags()...), append([]cli.Flag{
-			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "with all volumes, and the namespace"},
+			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete named volumes, and the namespace if nothing is left"},
 			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` for services to end by themselves; -1: what each asks for"},
 			&cli.BoolFlag{Name: "remove-orphans", Usage: "changes nothing: services that the file no longer names are deleted anyway"},
 			&cli.StringFlag{Name: "rmi", Usage: "changes nothing: whatever `IMAGES` it names, each node removes those that no Pod uses when it needs the room"},
@@ -131,9 +132,6 @@ func (s *session) down(c *cli.Context) error {
 			return err
 		}
 	}
-	if claims, err = s.removeAnonymousVolumes(c, cluster, claims); err != nil {
-		return err
-	}
 	return s.downVolumes(c, cluster, claims)
 }
 
@@ -192,10 +190,31 @@ func (s *session) deleteAll(c *cli.Context, cluster *cluster, refs []*skeinv1.Ob
 	return joinFailures(append(undeleted(answer, nil), wait.all(c.Context, answer.GetDeleted(), true)))
 }
 
-// downVolumes tells which volumes stay, or deletes them.
+// downVolumes deletes the volumes that "down" deletes in Docker, and lists the others. Deleted data
+// can be undeleted for the usual time.
 func (s *session) downVolumes(c *cli.Context, cluster *cluster, claims []string) error {
-	if c.Bool("volumes") && len(claims) > 0 {
-		removed, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.namespace, Claims: claims})
+	stored, err := listAs[storedClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.namespace, LabelSelector: ofProject(cluster.namespace)})
+	if err != nil {
+		return err
+	}
+	annotations := map[string]map[string]string{}
+	for _, claim := range stored {
+		annotations[claim.Metadata.Name] = claim.Metadata.Annotations
+	}
+	var remove, local []string
+	for _, name := range claims {
+		switch source := annotations[name][compose.SourceAnnotation]; {
+		case compose.IsLocal(source), source == "" && annotations[name][compose.FolderAnnotation] != "":
+			local = append(local, name)
+		case compose.IsAnonymous(source), c.Bool("volumes"):
+			remove = append(remove, name)
+		}
+	}
+	if len(remove) > 0 {
+		if err := s.awaitUsers(c, cluster, remove); err != nil {
+			return err
+		}
+		removed, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.namespace, Claims: remove})
 		if err != nil {
 			return err
 		}
@@ -203,7 +222,7 @@ func (s *session) downVolumes(c *cli.Context, cluster *cluster, claims []string)
 		for _, one := range removed.GetRemoved() {
 			s.tellRemoved(one)
 		}
-		claims = nil
+		claims = slices.DeleteFunc(claims, func(name string) bool { return slices.Contains(remove, name) })
 	}
 	if len(claims) == 0 {
 		return s.dropNamespace(c, cluster)
@@ -216,10 +235,14 @@ func (s *session) downVolumes(c *cli.Context, cluster *cluster, claims []string)
 			}
 		}
 	}
+	hint := "skein down -p " + cluster.namespace + " -v deletes them"
+	if len(local) > 0 {
+		hint = "\"skein volume rm " + strings.Join(local, " ") + "\" deletes the data of mounted files and directories; -v deletes named volumes"
+	}
 	for i, name := range claims {
 		claims[i] = clean(name) + sizes[name]
 	}
-	fmt.Fprintf(s.stderr, "volumes that stay: %s\nhint: %s\n", strings.Join(claims, ", "), clean(s.hint("skein down -p "+cluster.namespace+" -v deletes them")))
+	fmt.Fprintf(s.stderr, "volumes that stay: %s\nhint: %s\n", strings.Join(claims, ", "), clean(s.hint(hint)))
 	return nil
 }
 

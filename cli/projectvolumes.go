@@ -298,39 +298,6 @@ func (v *volumeSetup) stopReplacedWriters() error {
 	return v.wait.all(v.c.Context, pods, true)
 }
 
-// removeAnonymousVolumes deletes the anonymous volumes of a project that is down, and returns the
-// other claims. Their data can be undeleted for the usual time.
-func (s *session) removeAnonymousVolumes(c *cli.Context, cluster *cluster, claims []string) ([]string, error) {
-	if len(claims) == 0 {
-		return nil, nil
-	}
-	stored, err := listAs[storedClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.namespace, LabelSelector: ofProject(cluster.namespace)})
-	if err != nil {
-		return nil, err
-	}
-	var anonymous []string
-	for _, claim := range stored {
-		if compose.IsAnonymous(claim.Metadata.Annotations[compose.SourceAnnotation]) {
-			anonymous = append(anonymous, claim.Metadata.Name)
-		}
-	}
-	if len(anonymous) == 0 {
-		return claims, nil
-	}
-	if err := s.awaitUsers(c, cluster, anonymous); err != nil {
-		return nil, err
-	}
-	removed, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.namespace, Claims: anonymous})
-	if err != nil {
-		return nil, err
-	}
-	s.warn(removed.GetWarnings())
-	for _, one := range removed.GetRemoved() {
-		s.tellRemoved(one)
-	}
-	return slices.DeleteFunc(claims, func(name string) bool { return slices.Contains(anonymous, name) }), nil
-}
-
 // awaitUsers waits, even with --no-wait, until the Pods of deleted workloads have released claims.
 func (s *session) awaitUsers(c *cli.Context, cluster *cluster, claims []string) error {
 	pods, err := cluster.projectPods(c.Context)

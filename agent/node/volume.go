@@ -199,6 +199,9 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		out.Source, err = made.Empty(uid, v.Name, containerspec.EmptyOf(pod, v.EmptyDir))
 	default:
 		readOnly = true
+		if options.Plain && sub == "" {
+			sub = volume.CurrentFiles
+		}
 		if out.Source, err = w.fileVolume(pod, v); err == nil {
 			out.Owner, err = containerspec.FileOwner(pod, v.Name)
 		}
@@ -231,9 +234,10 @@ func (w *podWorker) refreshVolumes(pod *corev1.Pod) {
 	}
 	w.making.Lock()
 	defer w.making.Unlock()
+	options, _ := mountopts.Parse(pod.Annotations[mountopts.Annotation]) // mountVolumes reports errors
 	for i := range pod.Spec.Volumes {
 		v := &pod.Spec.Volumes[i]
-		if v.HostPath != nil || v.EmptyDir != nil || v.NFS != nil || core.ClaimOf(pod, v) != "" || !w.mounts(pod, v.Name) {
+		if options[v.Name].Plain || v.HostPath != nil || v.EmptyDir != nil || v.NFS != nil || core.ClaimOf(pod, v) != "" || !w.mounts(pod, v.Name) {
 			continue
 		}
 		_, err := w.fileVolume(pod, v)

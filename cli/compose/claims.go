@@ -30,6 +30,11 @@ const (
 // IsAnonymous reports whether a value of SourceAnnotation names an anonymous volume.
 func IsAnonymous(source string) bool { return strings.HasPrefix(source, sourceAnonymous) }
 
+// IsLocal reports whether a value of SourceAnnotation names a local file or directory.
+func IsLocal(source string) bool {
+	return strings.HasPrefix(source, sourceDirectory) || strings.HasPrefix(source, sourceFile)
+}
+
 // GlobalName returns the name in a value of SourceAnnotation under which Docker would share the
 // volume between projects.
 func GlobalName(source string) (name string, ok bool) { return strings.CutPrefix(source, sourceNamed) }

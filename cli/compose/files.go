@@ -323,6 +323,9 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 		name, key = objectName(defined.Name), keyOf(defined.Name)
 	}
 	file := configFile{key: key, mode: 0o444}
+	if info, err := os.Stat(defined.File); err == nil && info.Mode()&0o004 != 0 {
+		file.mode = fileMode(info.Mode()) // Compose bind-mounts the file
+	}
 	if ref.Mode != nil {
 		file.mode = int(*ref.Mode)
 	}

@@ -238,8 +238,11 @@ func (p *pod) mountSecret(m volumeMount) object {
 		name := p.c.files(m.Source, m.at, files, secretKind)
 		source := object{"defaultMode": modeOf(files)}
 		put(source, "items", items(files))
-		mount["name"] = p.volume(name, secretKind.source(name, source))
-		p.owned(mount["name"], files...)
+		volume := p.volume(name, secretKind.source(name, source))
+		mount["name"] = volume
+		p.owned(volume, files...)
+		// A DaemonSet is not restarted for a changed Secret, so it needs the links that updates swap.
+		p.setOptions(volume, mountopts.Options{Plain: !isGlobal(p.group[0])})
 		return mount
 	case !m.ReadOnly && isGlobal(m.owner):
 		p.c.warn(m.at, "%s is mounted read-only, because the service runs on every node", p.c.shown(m.Source))

@@ -31,6 +31,7 @@ type Options struct {
 	Exec       bool // allow programs to run from the tmpfs
 	Populate   bool // copy the image's files whenever a new Pod finds the volume empty
 	Device     bool // the hostPath is a device of any type, or a directory of devices
+	Plain      bool // mount the files of a Secret without links, and do not update them
 	PerReplica bool // each replica of the Deployment gets its own claim
 }
 
@@ -40,7 +41,9 @@ type flag struct {
 }
 
 func (o *Options) flags() []flag {
-	return []flag{{"tmpfs", &o.Tmpfs}, {"exec", &o.Exec}, {"populate", &o.Populate}, {"device", &o.Device}, {"per-replica", &o.PerReplica}}
+	return []flag{
+		{"tmpfs", &o.Tmpfs}, {"exec", &o.Exec}, {"populate", &o.Populate}, {"device", &o.Device}, {"plain", &o.Plain}, {"per-replica", &o.PerReplica},
+	}
 }
 
 type number struct {

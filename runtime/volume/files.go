@@ -31,6 +31,10 @@ const (
 	nextLink = "..data_next"
 )
 
+// CurrentFiles is the subPath of a file volume that has its current files without links. An update
+// of the volume deletes that directory.
+const CurrentFiles = dataLink
+
 // Files returns the folder of a volume that holds these files and no others, in
 // memory. One that is mounted already changes all at once for who reads it.
 func (s *Store) Files(pod, name string, files []File, owner Owner) (string, error) {
