@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"connectrpc.com/connect/v2"
-
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/internal/tarcopy"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -63,9 +61,6 @@ func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string
 		var first []byte
 		for _, one := range all {
 			sum, err := v.readImageVolume(one, newVolumeArchive(io.Discard))
-			if connect.CodeOf(err) == connect.CodeNotFound { // the old image has no such directory
-				return node, nil
-			}
 			if err != nil {
 				return "", failed(v.hint(hint), "%s: read %s in %s: %s", claim.At, claim.Target, shown(one.pod), explain(err).message)
 			}

@@ -266,7 +266,11 @@ func (v *volumeSetup) copyChanges(folder compose.Folder, names []string, before,
 	var stale []string
 	for _, name := range names {
 		sum, err := v.sumInVolume(folder, through, name)
-		switch {
+		switch unreadable := connect.CodeOf(err) == connect.CodeFailedPrecondition; {
+		case unreadable && before[name] == "": // a new file is not in the volume yet
+			stale = append(stale, name)
+		case unreadable:
+			return &conflictError{name}
 		case err != nil:
 			return err
 		case sum == now[name]:
@@ -291,8 +295,8 @@ func (v *volumeSetup) copyChanges(folder compose.Folder, names []string, before,
 	return err
 }
 
-// sumInVolume returns the checksum of a file in a volume, or "" if it is missing or there is no
-// container to read it.
+// sumInVolume returns the checksum of a file in a volume, or "" if there is no container to
+// read it.
 func (v *volumeSetup) sumInVolume(folder compose.Folder, through access, name string) (sum string, err error) {
 	if through.pod == nil {
 		return "", nil
@@ -308,9 +312,6 @@ func (v *volumeSetup) sumInVolume(folder compose.Folder, through access, name st
 		sum, err = shortSum(content)
 		return err
 	})
-	if connect.CodeOf(err) == connect.CodeNotFound {
-		return "", nil
-	}
 	return sum, err
 }
 
