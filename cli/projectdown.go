@@ -193,7 +193,7 @@ func (s *session) deleteAll(c *cli.Context, cluster *cluster, refs []*skeinv1.Ob
 // downVolumes deletes the volumes that "down" deletes in Docker, and lists the others. Deleted data
 // can be undeleted for the usual time.
 func (s *session) downVolumes(c *cli.Context, cluster *cluster, claims []string) error {
-	stored, err := listAs[storedClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.namespace, LabelSelector: ofProject(cluster.namespace)})
+	stored, err := listObjects[storedClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: cluster.namespace, LabelSelector: ofProject(cluster.namespace)})
 	if err != nil {
 		return err
 	}

@@ -87,8 +87,8 @@ func (p *storedPod) ref() *skeinv1.ObjectRef {
 	return &skeinv1.ObjectRef{Kind: "pod", Namespace: p.Metadata.Namespace, Name: p.Metadata.Name}
 }
 
-// listAs returns the objects that a request selects.
-func listAs[T any](ctx context.Context, cluster *cluster, request *skeinv1.GetRequest) ([]T, error) {
+// listObjects returns the objects that a request selects.
+func listObjects[T any](ctx context.Context, cluster *cluster, request *skeinv1.GetRequest) ([]T, error) {
 	request.Format = skeinv1.Format_FORMAT_JSON
 	answer, err := cluster.Get(ctx, request)
 	if err != nil {
@@ -110,7 +110,7 @@ func listAs[T any](ctx context.Context, cluster *cluster, request *skeinv1.GetRe
 type storedClaim struct{ Metadata storedMeta }
 
 func (t *cluster) projectPods(ctx context.Context) ([]storedPod, error) {
-	return listAs[storedPod](ctx, t, &skeinv1.GetRequest{Kind: "pods", Namespace: t.namespace, LabelSelector: ofProject(t.namespace)})
+	return listObjects[storedPod](ctx, t, &skeinv1.GetRequest{Kind: "pods", Namespace: t.namespace, LabelSelector: ofProject(t.namespace)})
 }
 
 // storedFunc returns a function that reads the claims of a project from the cluster.
@@ -120,7 +120,7 @@ func (s *session) storedFunc(c *cli.Context) compose.StoredFunc {
 		if err != nil {
 			return nil, err
 		}
-		claims, err := listAs[storedClaim](ctx, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: namespace})
+		claims, err := listObjects[storedClaim](ctx, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", Namespace: namespace})
 		if err != nil {
 			return nil, err
 		}
@@ -155,7 +155,7 @@ func (t *cluster) claimUses(ctx context.Context, namespace string) ([]compose.Cl
 	type stored struct{ Spec struct{ Template storedPod } }
 	var uses []compose.ClaimUse
 	for _, kind := range []string{"deployments", "daemonsets", "jobs"} {
-		workloads, err := listAs[stored](ctx, t, &skeinv1.GetRequest{Kind: kind, Namespace: namespace, LabelSelector: ofProject(namespace)})
+		workloads, err := listObjects[stored](ctx, t, &skeinv1.GetRequest{Kind: kind, Namespace: namespace, LabelSelector: ofProject(namespace)})
 		if err != nil {
 			return nil, err
 		}
@@ -181,7 +181,7 @@ func (s *session) warnSharedNames(c *cli.Context, cluster *cluster, project *com
 			continue
 		}
 		if all == nil { // a user who may not list other namespaces gets no warning
-			all, _ = listAs[storedClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", AllNamespaces: true, LabelSelector: compose.Component + "=" + compose.Data})
+			all, _ = listObjects[storedClaim](c.Context, cluster, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", AllNamespaces: true, LabelSelector: compose.Component + "=" + compose.Data})
 		}
 		for _, other := range all {
 			source, namespace := other.Metadata.Annotations[compose.SourceAnnotation], other.Metadata.Namespace

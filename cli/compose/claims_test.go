@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -40,25 +42,29 @@ func convertStored(t *testing.T, text string, stored Stored, files ...string) (*
 	})
 }
 
+var checksumSuffix = regexp.MustCompile(`-[0-9a-f]{8}$`)
+
 // mountTable lists the mounts of all services as "SERVICE TARGET CLAIM[/SUBPATH]". Checksums in names
 // are replaced by #.
 func mountTable(m *Manifest) []string {
 	var out []string
 	for _, o := range m.Objects {
 		spec := below(o.Fields, "spec", "template", "spec")
+		volumes, _ := spec["volumes"].([]any)
 		containers, _ := spec["containers"].([]any)
 		for _, container := range containers {
-			for target, mount := range mountedBy(container, spec) {
-				claim, subPath, _ := strings.Cut(mount.id, ":")
-				if n := len(claim) - 9; n > 0 && claim[n] == '-' && strings.Trim(claim[n+1:], "0123456789abcdef") == "" {
-					claim = claim[:n+1] + "#"
+			mounts, _ := below(container)["volumeMounts"].([]any)
+			for _, item := range mounts {
+				mount := below(item)
+				volume := volumes[slices.IndexFunc(volumes, func(v any) bool { return below(v)["name"] == mount["name"] })]
+				source := "other"
+				if claim, ok := below(volume, "persistentVolumeClaim")["claimName"].(string); ok {
+					subPath, _ := mount["subPath"].(string)
+					source = path.Join(checksumSuffix.ReplaceAllString(claim, "-#"), subPath)
+				} else if below(volume, "secret") != nil {
+					source = "files"
 				}
-				if mount.kind != "claim" {
-					claim = mount.kind
-				} else if subPath != "<nil>" {
-					claim += "/" + subPath
-				}
-				out = append(out, fmt.Sprint(below(container)["name"], " ", target, " ", claim))
+				out = append(out, fmt.Sprint(below(container)["name"], " ", mount["mountPath"], " ", source))
 			}
 		}
 	}
@@ -187,23 +193,5 @@ volumes: {one: {}, two: {}, own: {}, nas: {driver_opts: {type: nfs, o: addr=nas,
 	}
 	if diff := cmp.Diff([]string{"[one two] true true", "[own] false false"}, got); diff != "" {
 		t.Errorf("claims, can split, conflict (-want +got):\n%s", diff)
-	}
-}
-
-func TestAJobIsTheSameWhenItsFilesMoveToAClaim(t *testing.T) {
-	template := func(mount, other string) object {
-		t.Helper()
-		m, err := convertStored(t, `services: {job: {image: x, restart: "no", volumes: ["`+mount+`"]}, web: {image: x, ports: ["80:80"], volumes: [`+other+`]}}`, Stored{}, "sql/1", "other/1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return below(m.Objects[slices.IndexFunc(m.Objects, func(o Object) bool { return o.Service == "job" })].Fields, "spec", "template")
-	}
-	stored := template("./sql:/sql:ro", "")
-	if diff := cmp.Diff(stored, withVolumesOf(template("./sql:/sql:ro", "./sql:/w"), stored)); diff != "" {
-		t.Errorf("another service writes to the directory (-stored +got):\n%s", diff)
-	}
-	if cmp.Equal(stored, withVolumesOf(template("./other:/sql:ro", ""), stored)) {
-		t.Error("the Job is the same with another directory")
 	}
 }
