@@ -30,7 +30,7 @@ type unsavedVolume struct {
 // claim that an interrupted apply has filled is filled again, since they have kept running.
 func (v *volumeSetup) unsavedVolumes(name string) []unsavedVolume {
 	i := slices.IndexFunc(v.m.project.Claims, func(c compose.Claim) bool { return c.Name == name && c.Target != "" })
-	if i < 0 {
+	if i < 0 || v.oneOff {
 		return nil
 	}
 	claim := v.m.project.Claims[i]

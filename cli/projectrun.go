@@ -76,6 +76,7 @@ func (s *session) serviceInFile(c *cli.Context, project, service string) (*manif
 		return nil, nil // -p names another project than the one in this directory
 	}
 	options.Name, options.Service, options.Inspect = project, service, s.inspector(c, false)
+	options.Stored = s.storedFunc(c)
 	m, err := s.convert(c.Context, options)
 	if err != nil || m.project.Workload(service) == nil {
 		return nil, err
@@ -152,7 +153,7 @@ func (s *session) prepareObjects(c *cli.Context, cluster *cluster, m *manifest, 
 	for name, action := range actions {
 		m.told[name] = action == "unchanged"
 	}
-	return actions, s.copyFolders(c, cluster, m, request)
+	return actions, s.prepareRunVolumes(c, cluster, m, request)
 }
 
 func refOfObject(cluster *cluster, o compose.Object) *skeinv1.ObjectRef {

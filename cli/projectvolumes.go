@@ -29,26 +29,54 @@ type volumeSetup struct {
 
 	volumes map[string]*skeinv1.VolumeInfo // that hold data, by claim
 	pods    []storedPod
+	oneOff  bool // for "run": running containers are not about to be replaced
 	claimed bool // the claims of the manifest have been applied
+}
+
+func (s *session) newVolumeSetup(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest) (*volumeSetup, error) {
+	wait, err := s.newWaiting(c, cluster)
+	if err != nil {
+		return nil, err
+	}
+	wait.off = false
+	v := &volumeSetup{session: s, c: c, cluster: cluster, m: m, request: request, wait: wait}
+	if v.pods, err = cluster.projectPods(c.Context); err != nil {
+		return nil, err
+	}
+	return v, v.listVolumes()
 }
 
 // prepareVolumes puts the volumes that services share on one node, copies local files into them,
 // and stops the writers that the manifest replaces.
 func (s *session) prepareVolumes(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest) error {
 	s.warnSharedNames(c, cluster, m.project)
-	wait, err := s.newWaiting(c, cluster)
+	v, err := s.newVolumeSetup(c, cluster, m, request)
 	if err != nil {
 		return err
 	}
-	wait.off = false
-	v := &volumeSetup{session: s, c: c, cluster: cluster, m: m, request: request, wait: wait}
-	if err := v.listVolumes(); err != nil {
+	if err := v.prepareGroups(func(string) bool { return true }); err != nil {
 		return err
 	}
-	if v.pods, err = cluster.projectPods(c.Context); err != nil {
+	return v.stopReplacedWriters()
+}
+
+// prepareRunVolumes prepares only the volumes in m, which is the part of a project that a one-off
+// Pod needs. It replaces no workload.
+func (s *session) prepareRunVolumes(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest) error {
+	v, err := s.newVolumeSetup(c, cluster, m, request)
+	if err != nil {
 		return err
 	}
-	groups := m.project.VolumeGroups(func(claim string) bool { return v.volumes[claim] != nil && v.volumes[claim].GetNode() == "" })
+	v.oneOff = true
+	return v.prepareGroups(func(claim string) bool {
+		return slices.ContainsFunc(m.documents, func(d compose.Document) bool { return d.Object == "persistentvolumeclaim/"+claim })
+	})
+}
+
+// prepareGroups prepares the volume groups that have a needed claim.
+func (v *volumeSetup) prepareGroups(needed func(claim string) bool) error {
+	groups := v.m.project.VolumeGroups(func(claim string) bool { return v.volumes[claim] != nil && v.volumes[claim].GetNode() == "" })
+	groups = slices.DeleteFunc(groups, func(g compose.VolumeGroup) bool { return !slices.ContainsFunc(g.Claims, needed) })
 	for _, group := range groups {
 		if group.Conflict != nil {
 			return refusals([]compose.Note{*group.Conflict})
@@ -59,7 +87,7 @@ func (s *session) prepareVolumes(c *cli.Context, cluster *cluster, m *manifest, 
 			return err
 		}
 	}
-	return v.stopReplacedWriters()
+	return nil
 }
 
 func (v *volumeSetup) listVolumes() error {
@@ -121,7 +149,11 @@ func (v *volumeSetup) applyClaims() error {
 		return nil
 	}
 	v.claimed = true
-	documents := slices.DeleteFunc(slices.Clone(v.m.documents), func(d compose.Document) bool {
+	documents, err := v.m.project.Documents()
+	if err != nil {
+		return err
+	}
+	documents = slices.DeleteFunc(documents, func(d compose.Document) bool {
 		return !strings.HasPrefix(d.Object, "namespace/") && !strings.HasPrefix(d.Object, "persistentvolume")
 	})
 	part := joined(v.m.project, documents)
@@ -133,8 +165,10 @@ func (v *volumeSetup) applyClaims() error {
 	}
 	v.warnOnce(part, answer.GetWarnings())
 	for _, applied := range answer.GetApplied() {
-		v.m.told[shown(applied.GetObject())] = true
-		v.did(v.c, applied.GetObject(), applied.GetAction())
+		if name := shown(applied.GetObject()); !v.m.told[name] {
+			v.m.told[name] = true
+			v.did(v.c, applied.GetObject(), applied.GetAction())
+		}
 	}
 	return nil
 }

@@ -20,7 +20,9 @@ func (c *converter) job(group []types.ServiceConfig, app string, template object
 		object{"spec": object{"backoffLimit": c.jobRetries(s), "template": template}})
 	c.starts(s)
 
-	version := []any{c.out.mountedData(Object{Fields: fields})}
+	data := append(c.out.mountedData(Object{Fields: fields}), c.claimedData(group)...)
+	slices.Sort(data)
+	version := []any{data}
 	for _, member := range group {
 		digest := ""
 		if image := c.image(member); image != nil {

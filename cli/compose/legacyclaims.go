@@ -152,12 +152,12 @@ func (c *converter) checkSeparateCopy(m candidate) {
 		}
 		uses := c.claims.usesOf(claim.Name)
 		if len(uses) > 0 && !slices.ContainsFunc(uses, func(u ClaimUse) bool { return !u.ReadOnly }) {
-			c.warn(m.at, "%s now comes from the claim %s; its read-only copy in the claim %s is no longer used", c.shown(m.Source), c.claims.names[source], claim.Name)
+			c.warn(m.at, "%s now comes from the claim %s; its read-only copy in the claim %s is no longer used", c.shownPath(m.Source), c.claims.names[source], claim.Name)
 			delete(c.claims.names, m.source)
 			return
 		}
 		c.refuse(m.at, "merge them with \"skein cp\", then keep the first copy with \""+c.assignCommand(*claim, m.source)+"\", or the second with the value "+sourceNone,
-			"an older release stored %s twice, and the copies may differ: in the claim %s, and inside the claim %s", c.shown(m.Source), claim.Name, c.claims.names[source])
+			"an older release stored %s twice, and the copies may differ: in the claim %s, and inside the claim %s", c.shownPath(m.Source), claim.Name, c.claims.names[source])
 		return
 	}
 }

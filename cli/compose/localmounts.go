@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"encoding/base64"
 	"os"
 	"path"
 	"path/filepath"
@@ -101,6 +102,15 @@ func (c *converter) localSource(kind, name string) string {
 		}
 	}
 	return kind + filepath.ToSlash(rel)
+}
+
+// shownPath returns a local path as the Compose file would write it.
+func (c *converter) shownPath(name string) string {
+	text := c.localSource("", name)
+	if filepath.IsLocal(text) && !strings.HasPrefix(text, "~/") && text != "." {
+		return "./" + text
+	}
+	return text
 }
 
 // writtenWithHome reports whether the file writes a path with ~. Such a path stays the same when
@@ -245,9 +255,9 @@ func (p *pod) mountSecret(m volumeMount) object {
 		p.setOptions(volume, mountopts.Options{Plain: !isGlobal(p.group[0])})
 		return mount
 	case !m.ReadOnly && isGlobal(m.owner):
-		p.c.warn(m.at, "%s is mounted read-only, because the service runs on every node", p.c.shown(m.Source))
+		p.c.warn(m.at, "%s is mounted read-only, because the service runs on every node", p.c.shownPath(m.Source))
 	case !m.ReadOnly && !p.c.claims.connected:
-		p.c.warn(m.at, "%s is read-only in this output; \"skein apply\" copies it into a writable volume", p.c.shown(m.Source))
+		p.c.warn(m.at, "%s is read-only in this output; \"skein apply\" copies it into a writable volume", p.c.shownPath(m.Source))
 	}
 	return p.file(m.Source, m.at, mount, secretKind)
 }
@@ -282,6 +292,27 @@ func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 	}
 	mount["name"] = p.claimVolume(claim, m, options)
 	return mount
+}
+
+// claimedData returns the encoded contents of the small files and read-only directories that services
+// mount from claims. They count for a Job's version just as if they were in Secrets.
+func (c *converter) claimedData(services []types.ServiceConfig) []string {
+	var out []string
+	for _, s := range services {
+		for _, m := range c.allMounts(s) {
+			if _, claimed := c.rootAround(m.Source); !claimed || !c.isLocal(m) {
+				continue
+			}
+			files, small := smallFiles(m.Source, c.nestedIn(m.Source))
+			if !small || !m.ReadOnly && !isFile(m.Source) {
+				continue
+			}
+			for _, file := range files {
+				out = append(out, base64.StdEncoding.EncodeToString(file.text))
+			}
+		}
+	}
+	return out
 }
 
 // hasWriter reports whether a service can write to a directory, or to a part of it.

@@ -252,8 +252,6 @@ func (p *pod) claimVolume(claim string, m volumeMount, options mountopts.Options
 	p.writes = p.writes || !m.ReadOnly
 	if isGlobal(p.group[0]) && !p.c.claims.remote[claim] {
 		p.c.warn(m.at, "the volume at %s is on one node, so the global service can start only there", m.Target)
-	} else if !m.ReadOnly && !p.c.oldCluster && !p.c.runsOnce(p.group[0]) {
-		p.annotations[mountopts.AnnotationStopFirst] = "true"
 	}
 	return volume
 }
