@@ -136,9 +136,6 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 			all = append(all, inner)
 		}
 	}
-	if p.writes && s.Deploy != nil && s.Deploy.UpdateConfig != nil && s.Deploy.UpdateConfig.Order == "start-first" {
-		p.c.warn(p.at(s, "deploy", "update_config", "order"), "start-first is ignored: a service that writes to a volume stops before its next version starts")
-	}
 	var out []any
 	for _, mount := range all {
 		if mount != nil {
