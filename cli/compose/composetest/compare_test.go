@@ -61,6 +61,9 @@ func TestReplay(t *testing.T) {
 				o := p.run(step, step.difference)
 
 				if o.text == step.want() {
+					if o.failed && step.command == "up" && step.difference != nil {
+						return // skein deliberately refuses the project, so nothing is left to compare
+					}
 					continue
 				}
 				t.Errorf("%s\nwant:\n%sgot:\n%s%s", step.line, indent(step.want()), indent(o.text), o.detail)
