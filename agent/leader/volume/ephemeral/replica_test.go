@@ -14,7 +14,7 @@ import (
 func TestEachReplicaKeepsItsOwnClaim(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		perReplica := func(d *appsv1.Deployment) {
-			d.Spec.Template.Annotations = map[string]string{mountopts.Annotation: "v:per-replica", mountopts.AnnotationStopFirst: "true"}
+			d.Spec.Template.Annotations = map[string]string{mountopts.Annotation: "v:per-replica"}
 			d.Spec.Template.Spec.Volumes = []corev1.Volume{{
 				Name: "v", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}},
 			}}
