@@ -71,9 +71,9 @@ var decisions = []decision{
 	unused(svc, "cpu_percent"),
 	honour(svc, "blkio_config"),
 	warn(svc+".blkio_config", "weight weight_device", "all containers share the disks equally"),
-	refuse(svc+".blkio_config", "device_read_bps device_read_iops device_write_bps device_write_iops", "remove it: disk throughput cannot be limited"),
-	refuse(svc, "storage_opt", "remove it, or set read_only: true and mount a volume"),
-	refuse(svc, "cgroup_parent", "set cpus and mem_limit on the service instead"),
+	warn(svc+".blkio_config", "device_read_bps device_read_iops device_write_bps device_write_iops", "disk throughput cannot be limited"),
+	warn(svc, "storage_opt", "the size of the container's own file system is not limited; set read_only: true and mount a volume"),
+	warn(svc, "cgroup_parent", "skein manages the cgroups; set cpus and mem_limit on the service instead"),
 	refuse(svc, "gpus", "list the GPU's device files under devices"),
 
 	// Deployment.

@@ -81,7 +81,10 @@ func (p *pod) constrain(at, constraint string) []any {
 	arch := architectures[strings.ToLower(value)]
 	switch {
 	case isLabel && value != "":
-	case key == "node.hostname" && value != "":
+	case (key == "node.hostname" || key == "node.id") && value != "":
+		if key == "node.id" {
+			p.c.warn(at, "a node's ID is its name here; see \"skein node ls\"")
+		}
 		label, value = hostnameLabel, strings.ToLower(value)
 	case key == "node.platform.arch" && arch != "":
 		label, value = archLabel, arch

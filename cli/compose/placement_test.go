@@ -72,7 +72,7 @@ func TestPlacement(t *testing.T) {
 		},
 		{constraints("node.role == worker"), selector, "null", `stdin:4: "node.role == worker" is ignored: all nodes have the same role; select nodes with node.labels.KEY`},
 		{constraints("node.platform.os == windows"), selector, "", `stdin:4: the constraint "node.platform.os == windows" is not supported`},
-		{constraints("node.id == 2ivku8v2gvtg4"), selector, "", `stdin:4: the constraint "node.id == 2ivku8v2gvtg4" is not supported`},
+		{constraints("engine.labels.a == b"), selector, "", `stdin:4: the constraint "engine.labels.a == b" is not supported`},
 		{constraints("node.labels.disk"), selector, "", `stdin:4: the constraint "node.labels.disk" is not supported`},
 		{constraints("node.labels.a == b, node.labels.a == c"), selector, "", "stdin:4: no node can have both a=b and a=c"},
 		{
