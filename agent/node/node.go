@@ -27,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/imagepull"
+	"github.com/skein-dev/skein/internal/keylock"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/image"
@@ -131,6 +132,7 @@ type Node struct {
 	imageGC   *imagegc.Collector
 	freed     chan struct{} // something was removed that takes space
 	emptied   notify.Signal // the containers of a Pod that goes are gone
+	hookLocks keylock.Set   // volumes between their before-copy and after-copy hooks
 	started   time.Time     // when Run began
 	meter     *usage.Meter
 
@@ -200,6 +202,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.watchPodConfig(ctx) })
 	group.Go(func() error { return n.keepDeletedVolumes(ctx) })
 	group.Go(func() error { return n.writeLogFiles(ctx) })
+	n.gone.Go(func() { n.resumeAfterCopy(ctx) })
 	return group.Wait()
 }
 

@@ -110,7 +110,7 @@ func (r *records) forget(uid types.UID) {
 	if r.dir == "" {
 		return
 	}
-	for _, path := range []string{r.path(uid), r.path(uid) + unfinished, atomicfile.Aside(r.path(uid))} {
+	for _, path := range []string{r.path(uid), r.path(uid) + unfinished, atomicfile.Aside(r.path(uid)), r.marker(uid)} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			r.log.Warn("the record of a Pod that is gone stays", "uid", string(uid), "err", err)
 		}

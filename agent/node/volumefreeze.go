@@ -168,6 +168,11 @@ func (w *podWorker) stoodStill(since time.Time) bool {
 	return until != nil && !since.After(*until)
 }
 
+// LockVolumes waits until no other caller holds any of the volumes. unlock may be called twice.
+func (n *Node) LockVolumes(ctx context.Context, ids []string) (unlock func(), err error) {
+	return n.hookLocks.Lock(ctx, ids)
+}
+
 // hookPatience is how long a command before or after a copy may take: it may dump a database.
 const hookPatience = 30 * time.Minute
 
@@ -189,12 +194,20 @@ func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) 
 		if _, err := n.runningIn(string(pod.UID), name); errors.Is(err, container.ErrNotFound) {
 			continue // it is about to start, or in backoff
 		}
+		if annotation == storage.AnnotationBeforeCopy {
+			n.records.markAfterCopy(pods)
+		}
 		args, err := storage.CopyCommand(text)
 		if err == nil {
 			err = n.runHook(ctx, pod, name, args)
 		}
 		ran, errs = true, append(errs, err)
 		ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return core.UsesVolume(pod, id) })
+	}
+	if annotation == storage.AnnotationAfterCopy && ctx.Err() == nil {
+		for _, pod := range pods {
+			n.records.unmarkAfterCopy(pod.UID)
+		}
 	}
 	return ran, errors.Join(errs...)
 }

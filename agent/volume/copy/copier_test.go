@@ -222,6 +222,8 @@ func (w *world) FreezeVolumes(ctx context.Context, _ []string, _ time.Duration, 
 	return work(ctx)
 }
 
+func (*world) LockVolumes(context.Context, []string) (func(), error) { return func() {}, nil }
+
 func (w *world) VolumeHook(_ context.Context, _ []string, annotation string) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -20,6 +20,8 @@ type Pods interface {
 	// VolumeHook runs the command that Pods using the volumes have in an annotation, and reports
 	// whether there was one.
 	VolumeHook(ctx context.Context, ids []string, annotation string) (ran bool, err error)
+	// LockVolumes waits until no other caller holds any of the volumes. unlock may be called twice.
+	LockVolumes(ctx context.Context, ids []string) (unlock func(), err error)
 }
 
 // Hooks describes the hooks of one Run.
@@ -36,11 +38,20 @@ const afterGrace = 2 * time.Minute
 // hook has prepared the files, it calls read again with a nil Freezer.
 //
 // The after-copy hook also runs after an error or a cancellation, because it may have to release
-// a lock that the before-copy hook took.
+// a lock that the before-copy hook took. Calls that run hooks for the same volume take turns:
+// otherwise the first to finish would release that lock while the second still reads.
 func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Freezer) error) (hooks Hooks, err error) {
+	unlock, err := pods.LockVolumes(ctx, ids)
+	if err != nil {
+		return hooks, fmt.Errorf("wait for another copy or backup: %w", err)
+	}
+	defer unlock()
 	began := time.Now()
 	prepared, err := pods.VolumeHook(ctx, ids, storage.AnnotationBeforeCopy)
 	hooks.Took = time.Since(began)
+	if !prepared {
+		unlock()
+	}
 	if err != nil {
 		err = fmt.Errorf("%s: %w", storage.AnnotationBeforeCopy, err)
 	} else {

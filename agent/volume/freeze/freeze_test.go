@@ -3,11 +3,14 @@ package freeze
 import (
 	"context"
 	"errors"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/keylock"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
@@ -17,6 +20,8 @@ type app struct {
 	beforeErr error
 	locked    bool
 }
+
+func (*app) LockVolumes(context.Context, []string) (func(), error) { return func() {}, nil }
 
 func (*app) FreezeVolumes(context.Context, []string, time.Duration, func(context.Context) error) error {
 	return replication.ErrFreeze
@@ -65,6 +70,75 @@ func TestAfterHookAlwaysRuns(t *testing.T) {
 				})
 				if (err != nil) != tt.wantErr || tt.app.locked != tt.wantLocked || (hooks.AfterErr != nil) != tt.wantLocked {
 					t.Errorf("got error %v, after-copy error %v, locked %t", err, hooks.AfterErr, tt.app.locked)
+				}
+			})
+		})
+	}
+}
+
+// A recorder lists hooks and reads in order.
+type recorder struct {
+	app
+	hooks bool
+	locks keylock.Set
+	mu    sync.Mutex
+	steps []string
+}
+
+func (r *recorder) record(step string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.steps = append(r.steps, step)
+}
+
+func (r *recorder) LockVolumes(ctx context.Context, ids []string) (func(), error) {
+	return r.locks.Lock(ctx, ids)
+}
+
+func (r *recorder) VolumeHook(_ context.Context, _ []string, annotation string) (bool, error) {
+	if r.hooks {
+		r.record(strings.TrimPrefix(annotation, "skein.dev/"))
+	}
+	return r.hooks, nil
+}
+
+func TestOverlappingRuns(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		hooks   bool
+		second  []string
+		timeout time.Duration // of the second call
+		want    string
+	}{
+		"hooks take turns":        {true, []string{"wal"}, time.Hour, "before-copy start end after-copy before-copy start end after-copy"},
+		"cancelled while waiting": {true, []string{"wal"}, time.Second, "before-copy start end after-copy"},
+		"other volumes":           {true, []string{"other"}, time.Hour, "before-copy start before-copy start end after-copy end after-copy"},
+		"no hooks":                {false, []string{"wal"}, time.Hour, "start start end end"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := &recorder{hooks: tt.hooks}
+				read := func(replication.Freezer) error {
+					r.record("start")
+					time.Sleep(time.Minute)
+					r.record("end")
+					return nil
+				}
+				var first sync.WaitGroup
+				first.Go(func() {
+					if _, err := Run(t.Context(), r, []string{"data", "wal"}, read); err != nil {
+						t.Error(err)
+					}
+				})
+				time.Sleep(time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), tt.timeout)
+				defer cancel()
+				if _, err := Run(ctx, r, tt.second, read); !errors.Is(err, ctx.Err()) {
+					t.Errorf("the second call returned %v, want %v", err, ctx.Err())
+				}
+				first.Wait()
+				if got := strings.Join(r.steps, " "); got != tt.want {
+					t.Errorf("got %q, want %q", got, tt.want)
 				}
 			})
 		})
