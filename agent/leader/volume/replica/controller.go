@@ -105,6 +105,7 @@ func (c *Controller) look(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+	c.forgetRemovedNodes()
 	problems := []error{p.recoverVolumes()}
 	for _, v := range p.volumes {
 		for _, step := range steps {

@@ -141,7 +141,11 @@ func (p *pass) noteLeased(v *volume, wanted bool) error { //nolint:revive // wan
 func (p *pass) wayBack(g *group, v *volume) string {
 	if len(g.volumes) > 1 && len(g.pods) > 0 {
 		if p.plan(&group{volumes: []*volume{v}}).to != "" {
-			return "start node " + v.owner() + " again; if it is off for good, stop the Pods that use them together, and " + v.claimName() + " can go on without the others"
+			alone := "stop the Pods that use them together, and " + v.claimName() + " can go on without the others"
+			if p.nodes[v.owner()] == nil || g.missing() != nil {
+				return alone
+			}
+			return "start node " + v.owner() + " again; if it is off for good, " + alone
 		}
 	}
 	var away []string
@@ -241,7 +245,7 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 			return refuse(fmt.Sprintf("restore a backup, or accept that the claims may not match each other: \"skein volume failover %s -n %s --node-is-off --force\"", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace),
 				"%s cannot fail over: %s (%s)", v.claimName(), mixedProblem, g.times(plan.to))
 		}
-		its := storage.CopyOn(v.Copies, plan.to)
+		its := g.describedBy(v, plan.to)
 		if consent == Preview {
 			hint, newer := failoverCommand(v), ""
 			if left, instead := p.remains(g, its.At); left != "" {
@@ -259,6 +263,18 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 		return nil
 	})
 	return said, err
+}
+
+// describedBy returns v's replica on a node for a message about the whole group. If that replica is
+// empty it prefers another member's, so that the group is not reported as empty.
+func (g *group) describedBy(v *volume, node string) *storage.VolumeCopy {
+	c := storage.CopyOn(v.Copies, node)
+	for _, other := range v.group.volumes {
+		if its := storage.CopyOn(other.Copies, node); c.Empty() && slices.Contains(g.volumes, other) && !its.Empty() {
+			return its
+		}
+	}
+	return c
 }
 
 // remarks describes what is unusual about a plan, as a continuation of a message.

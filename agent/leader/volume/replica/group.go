@@ -151,6 +151,7 @@ func (g *group) names() string {
 	for _, v := range g.volumes {
 		out = append(out, v.claimName())
 	}
+	slices.Sort(out)
 	return strings.Join(out, ", ")
 }
 

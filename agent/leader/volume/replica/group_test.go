@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // keepLeaderFree cordons the leader, so that a test can turn off any node with data.
@@ -273,6 +274,42 @@ func TestIdleGroupFailsOverTogether(t *testing.T) {
 		time.Sleep(time.Minute)
 		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err != nil || w.VolumeNode("wal") != to {
 			t.Errorf("wal is on %s, want %s (%v)", w.VolumeNode("wal"), to, err)
+		}
+	})
+}
+
+func TestVolumeGivenUpWithItsNodeIsNotRecovered(t *testing.T) {
+	nodes := []string{"n1", "n2", "n3"}
+	leadertest.Run(t, nodes, func(w *leadertest.World) {
+		keepLeaderFree(w)
+		deployWithClaims(w, "data")
+		home, volume := w.VolumeNode("data"), object.KeyOf(w.VolumeOf("data"))
+		if _, err := w.Leader().PlaceVolumes(home, replica.Places{Own: map[string]int64{volume.Name: 1}}); err != nil {
+			t.Fatal(err)
+		}
+		w.PowerOff(home)
+		time.Sleep(2 * time.Minute)
+		w.Delete(state.Key{Kind: object.KindNode, Name: home})
+		w.Delete(volume)
+		time.Sleep(2 * time.Minute)
+		if _, exists := w.Store.Get(volume); exists {
+			t.Errorf("the volume exists again on %s, which was removed", w.VolumeNode("data"))
+		}
+	})
+}
+
+func TestGroupWithOneEmptyMemberIsNotReportedAsEmpty(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		keepLeaderFree(w)
+		deployWithClaims(w, "data", "wal")
+		to, at := copiesOf(w, "data")[0].Node, time.Now()
+		copied(w, "data", replica.Report{Node: to, At: at, Files: 100})
+		copied(w, "wal", replica.Report{Node: to, At: at, Files: 1})
+		w.PowerOff(w.VolumeNode("data"))
+		time.Sleep(time.Minute)
+		said, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("wal"), replica.NodeIsOff)
+		if err != nil || strings.Contains(said, "empty") {
+			t.Errorf("got %q, %v", said, err)
 		}
 	})
 }

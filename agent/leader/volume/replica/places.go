@@ -91,6 +91,19 @@ func (c *Controller) Placed(node string, has Places) map[string]int64 {
 	return out
 }
 
+// forgetRemovedNodes drops the reports of nodes that have left the cluster. Otherwise volumes that
+// were given up with a node would be recovered from its last report.
+func (c *Controller) forgetRemovedNodes() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name := range c.places {
+		if _, exists := c.Store.Get(state.Key{Kind: object.KindNode, Name: name}); !exists {
+			delete(c.places, name)
+			delete(c.absent, name)
+		}
+	}
+}
+
 // mayBeNewer tells whether a node can have a later generation of a volume than the log.
 func (c *Controller) mayBeNewer(v *volume, node string) bool {
 	return node == v.owner() || c.cfg.Recovered != nil && c.cfg.Recovered()
