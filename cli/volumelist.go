@@ -183,7 +183,9 @@ func (s *session) volumeStatus(v *skeinv1.VolumeInfo) string {
 		return "moving to " + clean(v.GetMovingTo())
 	case v.GetNodeStatus() == "Lost", v.GetNodeStatus() == "removed":
 		return "waits for node " + clean(v.GetNode()) + ", or for \"skein volume failover\""
-	case v.GetPhase() == phaseLost && v.GetMine():
+	case v.GetNodeStatus() == "no data" && slices.ContainsFunc(v.GetCopies(), func(c *skeinv1.VolumeCopyInfo) bool { return c.GetAt() > 0 }):
+		return "has no data here; waits for \"skein volume failover\""
+	case v.GetNodeStatus() == "no data", v.GetPhase() == phaseLost && v.GetMine():
 		return "has no data here; waits for \"skein volume restore\""
 	case v.GetPhase() == phaseLost:
 		return "waits for persistentvolume " + clean(v.GetVolume())

@@ -58,12 +58,12 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 		}
 	}
 	txn := &logv1.Txn{Ops: []*logv1.Op{object.Delete(state.Key{Kind: object.KindNode, Name: name}, object.Version(node))}}
-	var pods []*corev1.Pod
+	next, err := c.nextSteps(data, node)
+	if err != nil {
+		return nil, err
+	}
 	for _, row := range c.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(name)) {
 		pod, err := object.Decode[corev1.Pod](row)
-		if err == nil {
-			pods = append(pods, pod)
-		}
 		if err == nil && core.Exclusive(pod.Annotations) {
 			continue // the leader waits for its lease to run out
 		}
@@ -81,7 +81,7 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if len(lost) > 0 {
 		message += "\nlost with it: the data of " + claimNames(lost) + "; a claim that is deleted and made again begins empty"
 	}
-	return &skeinv1.RemoveNodeResponse{Message: message + lostImages + data.next(node, pods) + c.fewLeft()}, nil
+	return &skeinv1.RemoveNodeResponse{Message: message + lostImages + next + c.fewLeft()}, nil
 }
 
 // fewLeft says that too few nodes are left for the cluster to survive another failure, empty if they

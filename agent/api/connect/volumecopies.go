@@ -155,27 +155,37 @@ func (h holding) owned(node string) []*corev1.PersistentVolume {
 	return slices.DeleteFunc(slices.Clone(h.last), func(v *corev1.PersistentVolume) bool { return storage.VolumeNode(v) != node })
 }
 
-// next says how the work on data goes on whose node was removed. What its Pods used together goes on
-// by one command.
-func (h holding) next(node *corev1.Node, pods []*corev1.Pod) string {
+// nextSteps says how the volumes of a removed node fail over, with one line for the claims that
+// Pods use together.
+func (s *Server) nextSteps(h holding, node *corev1.Node) (string, error) {
 	var out strings.Builder
-	said := map[state.Key]bool{}
+	listed := map[state.Key]bool{}
 	for _, v := range h.copied {
-		if _, released := storage.KeptUntil(v); released || said[claimOf(v)] {
+		claim := claimOf(v)
+		if _, released := storage.KeptUntil(v); released || listed[claim] {
 			continue
 		}
-		names := claimOf(v).Namespace + "/" + claimOf(v).Name
-		said[claimOf(v)] = true
+		// Not only the node's Pods: those of a lost node may have been replaced by Pending ones.
+		pods, err := s.Pods(claim.Namespace, "", nil)
+		if err != nil {
+			return "", err
+		}
+		names := claim.Namespace + "/" + claim.Name
+		listed[claim] = true
 		for _, other := range h.copied {
-			if _, released := storage.KeptUntil(other); !released && !said[claimOf(other)] && usedTogether(pods, claimOf(v), claimOf(other)) {
-				said[claimOf(other)] = true
-				names += ", " + claimOf(other).Namespace + "/" + claimOf(other).Name
+			if _, released := storage.KeptUntil(other); !released && !listed[claimOf(other)] && usedTogether(pods, claim, claimOf(other)) {
+				listed[claimOf(other)] = true
+				names += ", " + claim.Namespace + "/" + claimOf(other).Name
 			}
 		}
+		if problem := s.VolumeState(v).FailoverProblem; problem != "" {
+			fmt.Fprintf(&out, "\n%s cannot fail over yet: %s; \"skein volume failover %s -n %s\" shows the options", names, problem, claim.Name, claim.Namespace)
+			continue
+		}
 		fmt.Fprintf(&out, "\nthe data of %s goes on from its copy by \"skein volume failover %s -n %s --node-is-off\": %s",
-			names, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, copyText(h.newest[v.Name], node))
+			names, claim.Name, claim.Namespace, copyText(h.newest[v.Name], node))
 	}
-	return out.String()
+	return out.String(), nil
 }
 
 // usedTogether tells whether one Pod uses both claims.

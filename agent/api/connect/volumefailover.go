@@ -8,18 +8,28 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
 // automaticFailover reports whether a volume fails over without a command, and how long after the
 // loss of its node. That requires copy-after on all claims of its group, and Pods with leases.
 func (s *Server) automaticFailover(v *corev1.PersistentVolume) (after time.Duration, automatic bool) {
+	if _, enabled := s.copyAfter(v); !enabled {
+		return 0, false
+	}
 	group, err := object.VolumeGroup(s.Cfg.Consensus.Store(), v)
 	if err != nil {
 		return 0, false
 	}
+	pods, err := s.Pods(v.Spec.ClaimRef.Namespace, "", nil)
+	if err != nil {
+		return 0, false
+	}
 	for _, member := range group {
-		if _, unused := storage.VolumeLastUsed(member); unused && member != v {
+		// Pending Pods count: they replace those of a lost node, and need all their claims.
+		uses := func(p *corev1.Pod) bool { return slices.Contains(core.Claims(p), claimOf(member).Name) }
+		if member != v && !slices.ContainsFunc(pods, uses) {
 			continue // it does not hold back the others
 		}
 		delay, enabled := s.copyAfter(member)

@@ -117,6 +117,9 @@ func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 	return out, nil
 }
 
+// statusNoData is the node status of a volume whose node is ready but has lost the data.
+const statusNoData = "no data"
+
 func infoOf(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 	info := &skeinv1.VolumeInfo{
 		Volume: v.Name, Node: storage.VolumeNode(v), Phase: string(v.Status.Phase), StorageClass: v.Spec.StorageClassName, SizeBytes: v.Spec.Capacity.Storage().Value(),
@@ -153,6 +156,9 @@ func infoOf(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo
 		}
 		info.Remains = append(info.Remains, left)
 	}
+	if recorded.Missing() {
+		info.NodeStatus = statusNoData
+	}
 	if recorded.Move != nil {
 		info.MovingTo = recorded.Move.To
 	}
@@ -179,7 +185,7 @@ func addNodes(store *state.Store, volumes []*skeinv1.VolumeInfo) {
 		return ""
 	}
 	for _, v := range volumes {
-		v.NodeStatus = status(v.GetNode())
+		v.NodeStatus = cmp.Or(status(v.GetNode()), v.GetNodeStatus())
 		for _, c := range v.GetCopies() {
 			c.NodeStatus = status(c.GetNode())
 		}

@@ -1,0 +1,91 @@
+package connect_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/volumes"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/storage"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// putGroup stores the claims data and wal on n2 with replicas on n3, and a Pending Pod that uses
+// both. Only data has copy-after. Both volumes get the other fields of recorded.
+func putGroup(t *testing.T, w *apitest.World, recorded storage.VolumeState) {
+	t.Helper()
+	putNode(w, "n3", corev1.ConditionTrue, "")
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}}
+	var members []*corev1.PersistentVolume
+	for _, name := range []string{"data", "wal"} {
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}}
+		if name == "data" {
+			metav1.SetMetaDataAnnotation(&claim.ObjectMeta, storage.AnnotationOnNodeLoss, "copy-after=1m")
+		}
+		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
+		delete(v.Annotations, storage.AnnotationVolumeNew)
+		storage.SetVolumeLeased(v, name == "data")
+		storage.NoteVolumeUse(v, false, time.Now())
+		storage.BindClaim(claim, v)
+		w.Put(v)
+		w.Put(claim)
+		members, recorded.Group = append(members, v), append(recorded.Group, v.Name)
+		source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: name}}
+		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: source})
+	}
+	for _, v := range members {
+		s := recorded
+		s.Name, s.UID, s.VolumeUID = v.Name, "s-"+v.UID, v.UID
+		s.Copies = []storage.VolumeCopy{{Node: "n3", At: time.Now()}}
+		w.Put(&s)
+	}
+	w.Put(pod)
+}
+
+func TestStatusPromisesNoAutomaticFailoverForPartOfAGroup(t *testing.T) {
+	t.Parallel()
+	w := apitest.Start(t)
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putGroup(t, w, storage.VolumeState{})
+	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Contains(text, "by itself") || !strings.Contains(text, "--node-is-off") {
+		t.Errorf("status: %s", text)
+	}
+}
+
+func TestRemoveNodePromisesNoFailoverThatWouldBeRefused(t *testing.T) {
+	t.Parallel()
+	w := apitest.Start(t)
+	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
+	putGroup(t, w, storage.VolumeState{FailoverProblem: "no room"})
+	removed, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text := removed.GetMessage(); !strings.Contains(text, "default/data, default/wal cannot fail over yet: no room") || strings.Contains(text, "--node-is-off") {
+		t.Errorf("message: %s", text)
+	}
+}
+
+func TestVolumeListShowsMissingData(t *testing.T) {
+	t.Parallel()
+	w := apitest.Start(t)
+	putNode(w, "n2", corev1.ConditionTrue, "")
+	putGroup(t, w, storage.VolumeState{MissingSince: time.Now()})
+	got, err := volumes.Known(w.Server.Cfg.Consensus.Store())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(got) != 2 || got[0].GetNodeStatus() != "no data" {
+		t.Errorf("volumes: %v", got)
+	}
+}
