@@ -22,7 +22,7 @@ func padTemplate(bytes int) func(*appsv1.Deployment) {
 
 func TestControllerErrorsBecomeEvents(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
-		w.Deploy("web", 1, "web:v1", padTemplate(1500<<10)) // earlier releases accepted it
+		w.Deploy("web", 1, "web:v1", padTemplate(2100<<10)) // does not fit into a transaction twice
 		w.Sleep(time.Second)
 		if got := w.Events("web"); got[core.ReasonReconcileFailed] == 0 || got[core.ReasonReconcileRecovered] != 0 {
 			t.Fatalf("events %v, want a failure", got)

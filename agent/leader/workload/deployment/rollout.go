@@ -129,6 +129,7 @@ func (e *rollout) write() error {
 		e.step.create, e.step.restore = min(e.step.create, most), min(e.step.restore, most)
 		e.step.remove = e.step.remove[:min(len(e.step.remove), most)]
 	}
+	e.splitLargeStep()
 	if err := e.revision(); err != nil {
 		return err
 	}

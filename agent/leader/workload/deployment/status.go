@@ -150,6 +150,9 @@ func (e *rollout) revisionStatus() error {
 		if e.trimmed[rev.uid] || e.made != nil && e.made.Name == rev.key.Name || *want == rev.status && !e.hasNewCause(rev) {
 			continue
 		}
+		if _, judged := e.health[rev.uid]; !judged && !e.hasNewCause(rev) && e.deferCounts() {
+			continue
+		}
 		full, err := e.read(rev)
 		if err != nil {
 			return err
@@ -169,7 +172,7 @@ func (e *rollout) revisionStatus() error {
 		e.noteCause(e.current, e.made)
 		e.changed = true
 	}
-	if e.current != nil && want == e.current.status && !e.changed {
+	if e.current != nil && !e.changed && (want == e.current.status || len(e.health) == 0 && e.deferCounts()) {
 		e.out.Ops = append(e.out.Ops, object.Check(object.KeyOf(e.made), expect))
 		return nil
 	}

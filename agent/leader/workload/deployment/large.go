@@ -1,0 +1,50 @@
+package deployment
+
+import (
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+)
+
+// A step can write the template seven times. For a template that does not fit into a transaction
+// that often, the step is split so that each part writes it three times.
+
+func (e *rollout) isLarge() bool { return controller.SpareBytes(e.largestObject()) == 0 }
+
+// splitLargeStep leaves a step with either changes to Revisions or one kind of change to Pods.
+// Removals come first, because new Pods may be waiting for their place.
+func (e *rollout) splitLargeStep() {
+	if !e.isLarge() {
+		return
+	}
+	s := &e.step
+	planned := s.create + s.restore + len(s.remove)
+	switch {
+	case e.current == nil && !e.lacksConfig(), slices.ContainsFunc(e.revisions, e.healthChanges):
+		s.create, s.restore, s.remove = 0, 0, nil
+	case len(s.remove) > 0:
+		s.create, s.restore = 0, 0
+	case s.restore > 0:
+		s.create = 0
+	}
+	if s.create+s.restore+len(s.remove) < planned {
+		e.out.Again = time.Nanosecond
+	}
+}
+
+func (e *rollout) healthChanges(rev *revision) bool {
+	return e.healthOf(rev) != revisionHealth{rev.status.Healthy, rev.status.Failure, rev.status.Failed}
+}
+
+// deferCounts reports whether a Revision in which only the Pod counts change must wait for a later
+// step, and schedules that step.
+func (e *rollout) deferCounts() bool {
+	if !e.isLarge() || controller.Bytes(e.out.Ops) == 0 && len(e.health) == 0 && !e.changed {
+		return false
+	}
+	if soon := countsEvery(0); e.out.Again == 0 || soon < e.out.Again {
+		e.out.Again = soon
+	}
+	return true
+}
