@@ -82,7 +82,7 @@ func TestNoFolderReachesWhatItMustNotKnow(t *testing.T) {
 }
 
 func TestSiblingsMeetOnlyInTheAgent(t *testing.T) {
-	shared := map[string]bool{"object": true, "manifest": true, "printer": true, "place": true, "store": true, "reconcile": true, "lease": true, "identity": true}
+	shared := map[string]bool{"object": true, "manifest": true, "printer": true, "place": true, "store": true, "reconcile": true, "lease": true, "identity": true, "imagecopies": true}
 	for _, p := range list(t, "./agent/...") {
 		rel := strings.TrimPrefix(p.ImportPath, module+"agent/")
 		own, _, _ := strings.Cut(rel, "/")

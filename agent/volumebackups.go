@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/volume/backup"
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
@@ -134,7 +135,11 @@ func (v *savedVolumes) read(ctx context.Context, ids []string, held []backup.Mom
 		return use(ctx, held)
 	}
 	return v.local.Read(ctx, ids[0], func(ctx context.Context, dir string, c replication.Copy) error {
-		return v.read(ctx, ids[1:], append(held, backup.Moment{Dir: dir, At: c.At, Bytes: c.Bytes}), use)
+		var allocated int64 // c.Bytes includes holes
+		if err := disk.Walk(dir, func(e *disk.Entry) error { allocated += e.Stat.Blocks * 512; return nil }); err != nil {
+			return err
+		}
+		return v.read(ctx, ids[1:], append(held, backup.Moment{Dir: dir, At: c.At, Bytes: min(c.Bytes, allocated)}), use)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -130,6 +131,9 @@ func TestAPodFollowsItsData(t *testing.T) {
 			return
 		}
 		for _, v := range decoded[corev1.PersistentVolume](c.stores.best(), object.KindPersistentVolume) {
+			if !strings.HasPrefix(v.Spec.ClaimRef.Name, "data-") {
+				continue // it moves with the data claim of its Pod
+			}
 			c.user(func(ctx context.Context, p *person) error {
 				_, err := moveVolume(ctx, p, v.Spec.ClaimRef.Name)
 				return err

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/api/images/copies"
+	"github.com/skein-dev/skein/agent/imagecopies"
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -283,7 +283,7 @@ func (i *Images) explainMissing(spec object.ImageSpec, err error) error {
 	case len(holders) == 0:
 		return fmt.Errorf("the image has no registry and must be pushed again: %w", missing)
 	case !slices.ContainsFunc(holders, i.cfg.Peers.IsAlive):
-		return errors.New("the image is " + copies.OnlyOnDown(holders))
+		return errors.New("the image is " + imagecopies.OnlyOnDown(holders))
 	}
 	return err
 }

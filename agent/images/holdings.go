@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/api/images/copies"
+	"github.com/skein-dev/skein/agent/imagecopies"
 	"github.com/skein-dev/skein/agent/images/pull"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -38,7 +38,7 @@ func (i *Images) Keeps(ctx context.Context, digest string) bool {
 	if i.unpulled(ctx, digest) {
 		return true
 	}
-	inv, err := copies.Read(i.cfg.Replica.Store())
+	inv, err := imagecopies.Read(i.cfg.Replica.Store())
 	if err != nil {
 		return true // it may be a pushed image
 	}

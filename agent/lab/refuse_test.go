@@ -179,13 +179,21 @@ func TestRulesReadAsMeant(t *testing.T) {
 		return errors.Join(l.Slow("n3", 0.055, 0), l.Partition([][]string{{"n1"}, {"n2", "n3"}}))
 	})
 	want := `table bridge skein_lab {
+	chain from_node {
+		type filter hook prerouting priority 0; policy accept;
+		iifname "n3" numgen random mod 10000 < 550 drop
+	}
+
 	chain forward {
 		type filter hook forward priority 0; policy accept;
 		iifname "n1" oifname "n2" drop
 		iifname "n1" oifname "n3" drop
 		iifname "n2" oifname "n1" drop
 		iifname "n3" oifname "n1" drop
-		iifname "n3" numgen random mod 10000 < 550 drop
+	}
+
+	chain to_node {
+		type filter hook postrouting priority 0; policy accept;
 		oifname "n3" numgen random mod 10000 < 550 drop
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent"
-	"github.com/skein-dev/skein/agent/api/images/copies"
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/imagecopies"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -25,7 +25,7 @@ func checkImages(dataDir string, confirmed bool, warnings io.Writer) error {
 // checkOnlyCopies refuses to delete the only copy of a pushed image. It only warns if the user has
 // confirmed the loss or if no other node is left to use the image.
 func checkOnlyCopies(store *state.Store, self string, confirmed bool, warnings io.Writer) error {
-	inv, err := copies.Read(store)
+	inv, err := imagecopies.Read(store)
 	if err != nil {
 		return err
 	}
@@ -34,11 +34,11 @@ func checkOnlyCopies(store *state.Store, self string, confirmed bool, warnings i
 		return nil
 	}
 	if confirmed || !slices.ContainsFunc(inv.Nodes, func(n *copies.Node) bool { return n.Up && n.Name != self }) {
-		fmt.Fprintf(warnings, "warning: deleting the only copy of pushed images: %s\n", copies.References(only))
+		fmt.Fprintf(warnings, "warning: deleting the only copy of pushed images: %s\n", imagecopies.References(only))
 		return nil
 	}
 	return &agent.UsageError{
-		Text: fmt.Sprintf("this node has the only copy of pushed images: %s; nothing was changed", copies.References(only)),
+		Text: fmt.Sprintf("this node has the only copy of pushed images: %s; nothing was changed", imagecopies.References(only)),
 		Hint: "with the agent running, \"skein node drain " + self + "\" copies them to another node; --images deletes them",
 	}
 }

@@ -72,8 +72,9 @@ func (b *Bucket) Remove(ctx context.Context, name string) error {
 }
 
 // Reclaim frees space that List does not show: uploads that a crash interrupted, and the versions
-// of removed backups that are older than keep, whose Object Lock may have expired.
-func (b *Bucket) Reclaim(ctx context.Context, now time.Time, keep time.Duration) error {
+// of removed backups that are older than keep, whose Object Lock may have expired. It purges only
+// backups of the schedule that created latest.
+func (b *Bucket) Reclaim(ctx context.Context, latest string, now time.Time, keep time.Duration) error {
 	olderThan := func(key string, age time.Duration) bool {
 		id := path.Dir(strings.TrimPrefix(key, b.prefix))
 		started, err := time.Parse(idTime, id[:min(len(id), len(idTime))])
@@ -83,5 +84,7 @@ func (b *Bucket) Reclaim(ctx context.Context, now time.Time, keep time.Duration)
 	if err != nil {
 		return err
 	}
-	return b.client.Purge(ctx, b.prefix, func(key string) bool { return olderThan(key, keep) })
+	return b.client.Purge(ctx, b.prefix, func(key string) bool {
+		return IsID(latest) && olderThan(key, keep) && strings.HasSuffix(path.Dir(key), latest[len(idTime):])
+	})
 }

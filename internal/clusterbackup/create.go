@@ -41,7 +41,7 @@ func Create(ctx context.Context, store Store, source Source, opt Options) (*Reco
 	if err != nil {
 		return nil, nil, fmt.Errorf("parse the backup key: %w", err)
 	}
-	id := newID(opt.Time)
+	id := newID(opt)
 	w := &writer{
 		store: store, opt: opt, recipient: recipient,
 		record:   Record{Format: format, ID: id, Time: opt.Time.UTC(), Namespace: opt.Namespace, Schedule: opt.Schedule},

@@ -17,6 +17,7 @@ package clusterbackup
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"regexp"
@@ -48,10 +49,16 @@ var (
 // IsID reports whether a name has the form of a backup ID.
 func IsID(name string) bool { return idPattern.MatchString(name) }
 
-// newID has a random suffix, so that backups that start in the same second do not collide.
-func newID(now time.Time) string {
+// newID has a suffix, so that backups that start in the same second do not collide. It is random,
+// except that all backups of one schedule share theirs: Reclaim recognizes them by it.
+func newID(opt Options) string {
+	now := opt.Time
 	var suffix [3]byte
 	_, _ = rand.Read(suffix[:]) // never fails
+	if opt.Schedule != "" {
+		sum := sha256.Sum256([]byte(opt.Schedule + "/" + opt.Key.Recipient))
+		suffix = [3]byte(sum[:3])
+	}
 	return fmt.Sprintf("%s-%x", now.UTC().Format(idTime), suffix)
 }
 

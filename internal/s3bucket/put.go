@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	minPartSize = 16 << 20
+	minPartSize      = 16 << 20
+	maxFirstPartSize = 128 << 20 // the size hint may be far too large
 	// Stores accept 10,000 parts. Some require them to have equal size, so the size grows only
 	// after plannedParts, when the size hint has turned out too small.
 	plannedParts  = 8000
@@ -33,7 +34,7 @@ const (
 // Each request has a known length and a Content-MD5 header. Buckets with Object Lock require a
 // checksum, and Google's endpoint rejects streaming signatures and trailing checksums.
 func (b *Bucket) Put(ctx context.Context, key string, r io.Reader, sizeHint int64) error {
-	partSize := int(max(minPartSize, sizeHint/plannedParts))
+	partSize := int(min(max(minPartSize, sizeHint/plannedParts), maxFirstPartSize))
 	part, err := readPart(r, nil, partSize)
 	if err != nil {
 		return err

@@ -13,12 +13,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect/v2"
 	"github.com/google/go-cmp/cmp"
 	"github.com/opencontainers/go-digest"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -429,5 +432,34 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 	}
 	if text := editor.GetText(); !strings.Contains(text, "nightly: the last backup failed") || strings.Contains(text, "s3://private") || !strings.Contains(admin.GetText(), "s3://private") {
 		t.Errorf("status for an editor:\n%s\nfor an administrator:\n%s", text, admin.GetText())
+	}
+}
+
+func TestReplaceStopsANewerVersionBeforeRestoringData(t *testing.T) {
+	w := startShop(t)
+	b := w.mustExport("")
+	w.MustApply(strings.Replace(shop, "db:1", "db:2", 1))
+	db := func() (int32, string) {
+		d := w.get(object.KindDeployment, "db").(*appsv1.Deployment)
+		return *d.Spec.Replicas, d.Spec.Template.Spec.Containers[0].Image
+	}
+	w.mustRestore(b, &request{Phase: prepare, Replace: true})
+	if replicas, _ := db(); replicas != 0 {
+		t.Errorf("before the data is restored: %d replicas, want 0", replicas)
+	}
+	w.mustRestore(b, &request{Phase: workloads, Replace: true})
+	if replicas, image := db(); replicas != 1 || image != "db:1" {
+		t.Errorf("afterwards: %d replicas of %s, want one of db:1", replicas, image)
+	}
+}
+
+func TestLostDataIsRestoredWithoutReplace(t *testing.T) {
+	w := startShop(t)
+	b := w.mustExport("")
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: w.claim("data").Spec.VolumeName})
+	w.Put(&storage.VolumeState{ObjectMeta: metav1.ObjectMeta{Name: row.Key.Name, UID: "s"}, VolumeUID: types.UID(row.UID), MissingSince: time.Now()})
+	groups := w.mustRestore(b, &request{Phase: plan, SkipExisting: true}).GetGroups()
+	if len(groups) != 1 || groups[0].GetClaims()[0] != "data" {
+		t.Errorf("the plan restores %v, want data", groups)
 	}
 }

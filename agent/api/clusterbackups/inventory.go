@@ -139,7 +139,7 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 	for _, pod := range all[*corev1.Pod](scope) {
 		for _, claim := range core.Claims(pod) {
 			key := pod.Namespace + "/" + claim
-			mounted[key] = mounted[key] || pod.Spec.NodeName != "" && pod.Status.Phase != corev1.PodPending
+			mounted[key] = mounted[key] || core.StartedWith(pod, claim)
 		}
 	}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](scope) {
@@ -162,6 +162,8 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 			if node, ok := s.Node(name); !ok || core.NodeStatus(node) == "Lost" {
 				inv.fail(fmt.Sprintf("bring the node back, or fail over with \"skein volume failover %s%s\"", claim.Name, flag),
 					"the data of %s is on node %s, which is lost", describe(claim), name)
+			} else if s.VolumeState(volume).Missing() {
+				inv.fail("see \"skein status\"", "node %s no longer has the data of %s", name, describe(claim))
 			}
 			inv.claims = append(inv.claims, claim)
 		}

@@ -90,6 +90,11 @@ func (r *restore) run(ctx context.Context) error {
 	case skeinv1.RestorePhase_RESTORE_PHASE_PLAN:
 		return r.plan(ctx, saved)
 	case skeinv1.RestorePhase_RESTORE_PHASE_PREPARE:
+		if r.req.GetReplace() {
+			if err := r.stopChanged(ctx, saved[late:]); err != nil {
+				return err
+			}
+		}
 		if err := r.nameImages(ctx); err != nil {
 			return err
 		}
@@ -165,7 +170,7 @@ func (r *restore) classifyGroups() error {
 	var conflicts []string
 	for _, g := range r.groups {
 		var withData []string
-		restored := 0
+		restored, lost := 0, 0
 		for _, name := range g.GetClaims() {
 			key := claimKey(g.GetNamespace(), name)
 			claim, volume, err := r.current(key)
@@ -175,13 +180,16 @@ func (r *restore) classifyGroups() error {
 			if r.awaitingData[key] = volume == nil; volume == nil {
 				continue
 			}
+			if r.VolumeState(volume).Unrecoverable() {
+				lost++
+			}
 			withData = append(withData, g.GetNamespace()+"/"+name)
 			if claim.Annotations[annotationRestoredFrom] == r.req.GetBackupId() {
 				restored++
 			}
 		}
 		switch {
-		case len(withData) == 0:
+		case len(withData) == lost:
 			r.out.Groups = append(r.out.Groups, g)
 		case r.req.GetReplace():
 			if err := r.checkReplaceable(g); err != nil {

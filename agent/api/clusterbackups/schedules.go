@@ -256,5 +256,5 @@ func (s *Server) PruneBackups(ctx context.Context, b *cluster.BackupSchedule, la
 	if errors.Is(err, s3bucket.ErrLocked) { // a later run removes it
 		err = nil
 	}
-	return removed, errors.Join(err, bucket.Reclaim(ctx, s.Cfg.Now(), b.Spec.Keep.Duration))
+	return removed, errors.Join(err, bucket.Reclaim(ctx, latest, s.Cfg.Now(), b.Spec.Keep.Duration))
 }

@@ -8,7 +8,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/images/copies"
+	"github.com/skein-dev/skein/agent/imagecopies"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -25,11 +25,11 @@ func (c *ClusterHandler) saveImages(ctx context.Context, req *skeinv1.RemoveNode
 	case err != nil || len(left) == 0:
 		return "", err
 	case req.GetForce():
-		return "\nwarning: it had the only reachable copy of these pushed images; push them again: " + copies.References(left), nil
+		return "\nwarning: it had the only reachable copy of these pushed images; push them again: " + imagecopies.References(left), nil
 	}
 	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe,
 		"push the images again or delete them with \"skein image rm\"; --force removes the node and loses them",
-		"node %s has the only copy of pushed images: %s (%s); nothing was changed", req.GetNode(), copies.References(left), reason)
+		"node %s has the only copy of pushed images: %s (%s); nothing was changed", req.GetNode(), imagecopies.References(left), reason)
 }
 
 // copyImages copies the pushed images that only the drained node has, and reports the result.
@@ -49,6 +49,6 @@ func (d *drain) copyImages(ctx context.Context, timeout time.Duration) error {
 		return nil
 	}
 	return d.told.Send(&skeinv1.AwaitResponse{
-		Line: fmt.Sprintf("warning: node %s has the only copy of pushed images: %s (%s)", d.node, copies.References(left), reason),
+		Line: fmt.Sprintf("warning: node %s has the only copy of pushed images: %s (%s)", d.node, imagecopies.References(left), reason),
 	})
 }

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/images/copies"
+	"github.com/skein-dev/skein/agent/imagecopies"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -76,7 +76,7 @@ func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageRespon
 			continue
 		}
 		seen[img.GetDigest()] = true
-		copyCtx, cancel := context.WithTimeout(ctx, copies.CopyTimeout(ImageOf(img)))
+		copyCtx, cancel := context.WithTimeout(ctx, imagecopies.CopyTimeout(ImageOf(img)))
 		err := s.replicator.Replicate(copyCtx, img.GetDigest(), upload.GetNode())
 		cancel()
 		if err != nil {
@@ -90,7 +90,7 @@ func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageRespon
 // EvacuateImages copies the pushed images that are only on a node to another node. It returns the
 // images that it copied and those that are still only there, with the reason for the first of these.
 func (s *Server) EvacuateImages(ctx context.Context, node string) (copied, left []object.ImageSpec, reason string, err error) {
-	inv, err := copies.Read(s.Cfg.Consensus.Store())
+	inv, err := imagecopies.Read(s.Cfg.Consensus.Store())
 	if err != nil {
 		return nil, nil, "", err
 	}
@@ -118,7 +118,7 @@ func (s *Server) ImageStatus() (problems, notes []string, err error) {
 
 // markPushed marks the pushed images in a listing, and adds those that no answering node has.
 func (s *Server) markPushed(list []*skeinv1.ImageEntry) ([]*skeinv1.ImageEntry, error) {
-	inv, err := copies.Read(s.Cfg.Consensus.Store())
+	inv, err := imagecopies.Read(s.Cfg.Consensus.Store())
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/images/copies"
+	"github.com/skein-dev/skein/agent/imagecopies"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -14,13 +14,13 @@ import (
 // A Server answers about images.
 type Server struct {
 	*backend.Server
-	replicator *copies.Replicator
+	replicator *imagecopies.Replicator
 }
 
 // New returns a Server.
 func New(b *backend.Server) *Server {
 	s := &Server{Server: b}
-	s.replicator = copies.NewReplicator(copies.Config{
+	s.replicator = imagecopies.NewReplicator(imagecopies.Config{
 		Store: func() *state.Store { return b.Cfg.Consensus.Store() }, Copy: s.copyTo, Logger: b.Log,
 	})
 	return s

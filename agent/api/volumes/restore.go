@@ -68,6 +68,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	for _, src := range plan.sources {
 		restore.Volumes = append(restore.Volumes, store.RestoredVolume{Claim: src.claim, ID: "pvc-" + s.Cfg.UID()})
 	}
+	restore.Replace = restore.Replace || s.onlyLostData(restore)
 	stranded, err := s.Store.CheckRestore(restore)
 	if err != nil {
 		if out := s.justRestored(restore, start.GetClaim()); out != nil {

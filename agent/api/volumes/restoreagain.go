@@ -21,20 +21,8 @@ const justRestoredFor = 10 * time.Minute
 // back the whole group and starts the Pod, so the next would fail because its claim is in use.
 // justRestored returns the response for that case, which changes nothing, and nil for any other.
 func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.RestoreVolumeResponse {
-	rows := s.Cfg.Consensus.Store()
-	row, ok := rows.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: restore.Namespace, Name: name})
-	if !ok || restore.Replace {
-		return nil
-	}
-	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
-	if err != nil || claim.DeletionTimestamp != nil {
-		return nil
-	}
-	if row, ok = rows.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !ok {
-		return nil
-	}
-	v, err := object.Decode[corev1.PersistentVolume](row)
-	if err != nil || s.Cfg.Now().Sub(v.CreationTimestamp.Time) > justRestoredFor {
+	v := s.boundVolume(restore.Namespace, name)
+	if v == nil || restore.Replace || s.Cfg.Now().Sub(v.CreationTimestamp.Time) > justRestoredFor {
 		return nil
 	}
 	with := s.VolumeState(v).RestoredWith
@@ -46,4 +34,31 @@ func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.Resto
 		Node: storage.VolumeNode(v), Volume: v.Name,
 		Filled: &skeinv1.FilledVolume{MomentUnixMs: with.At.UnixMilli(), Files: with.Files, Bytes: with.Bytes, Notices: []string{notice}},
 	}
+}
+
+// onlyLostData reports whether all claims of a restore have lost their data for good. Their Pods
+// cannot run, so the restore may restart them without --replace.
+func (s *Server) onlyLostData(restore store.Restore) bool {
+	return !slices.ContainsFunc(restore.Volumes, func(r store.RestoredVolume) bool {
+		v := s.boundVolume(restore.Namespace, r.Claim)
+		return v == nil || !s.VolumeState(v).Unrecoverable()
+	})
+}
+
+// boundVolume returns the volume of a claim that is not being deleted, or nil.
+func (s *Server) boundVolume(namespace, name string) *corev1.PersistentVolume {
+	rows := s.Cfg.Consensus.Store()
+	row, ok := rows.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
+	if !ok {
+		return nil
+	}
+	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	if err != nil || claim.DeletionTimestamp != nil {
+		return nil
+	}
+	if row, ok = rows.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !ok {
+		return nil
+	}
+	v, _ := object.Decode[corev1.PersistentVolume](row) // CheckRestore returns the error
+	return v
 }

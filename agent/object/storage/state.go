@@ -55,6 +55,11 @@ type GroupRestore struct {
 // Missing reports whether the owner of the volume has lost its data.
 func (s *VolumeState) Missing() bool { return !s.MissingSince.IsZero() }
 
+// Unrecoverable reports whether the owner has lost the data, and no other node has any of it.
+func (s *VolumeState) Unrecoverable() bool {
+	return s.Missing() && len(s.Asides) == 0 && !slices.ContainsFunc(s.Copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
+}
+
 // A VolumeAssignment lists the volumes that one node owns or replicates. It has the name of the
 // node. The leader writes it, and only that node follows it.
 type VolumeAssignment struct {

@@ -28,7 +28,7 @@ func (m groupMachine) Moment(ctx context.Context, volumes []replication.Member, 
 
 func TestArchiveOfAGroupRestoresEachVolume(t *testing.T) {
 	t.Parallel()
-	m := &machine{dir: t.TempDir(), at: time.Unix(1_800_000_000, 0)}
+	m := &machine{dir: t.TempDir(), at: time.Unix(1_800_000_000, 0), room: 1 << 30}
 	backups := New(Config{Volumes: groupMachine{m}, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	m.write(t, "v1/f", "data")
 	m.write(t, "v2/f", "wal")

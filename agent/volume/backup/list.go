@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"slices"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -16,6 +17,9 @@ const (
 	// listHashBudget limits the archive bytes that one listing downloads.
 	listHashBudget = 64 << 20
 )
+
+// listHashTimeout limits how long one listing hashes archives.
+const listHashTimeout = 30 * time.Second
 
 // A finding is what a listing has learned about one archive.
 type finding struct {
@@ -65,31 +69,20 @@ func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*find
 	for _, s := range list {
 		findings[s] = &finding{}
 	}
-	checkAll := func(list []*stored, check func(context.Context, *stored) error) error {
-		group, ctx := errgroup.WithContext(ctx)
-		group.SetLimit(listConcurrency)
-		for _, s := range list {
-			group.Go(func() error {
-				err, f := check(ctx, s), findings[s]
-				f.damage = asDamage(err)
-				f.unchecked = errors.Is(err, fs.ErrNotExist) // retention has removed it since the listing
-				if f.damage != nil || f.unchecked {
-					return nil
-				}
-				return err
-			})
-		}
-		return group.Wait()
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(listConcurrency)
+	for _, s := range list {
+		group.Go(func() error {
+			err, f := k.checkRecord(groupCtx, s), findings[s]
+			f.damage = asDamage(err)
+			f.unchecked = errors.Is(err, fs.ErrNotExist) // retention has removed it since the listing
+			if f.damage != nil || f.unchecked {
+				return nil
+			}
+			return err
+		})
 	}
-	if err := checkAll(list, func(ctx context.Context, s *stored) error {
-		if err := k.loadRecord(ctx, s); err != nil {
-			return err
-		}
-		if err := checkSize(s); err != nil {
-			return err
-		}
-		return k.checkMark(ctx, s)
-	}); err != nil {
+	if err := group.Wait(); err != nil {
 		return nil, err
 	}
 	var suspects []*stored
@@ -103,5 +96,24 @@ func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*find
 			findings[s].unchecked = true
 		}
 	}
-	return findings, checkAll(suspects, k.checkSum)
+	// An archive that cannot be read now, such as one in cold storage, must not hide the others.
+	hashCtx, cancel := context.WithTimeout(ctx, listHashTimeout)
+	defer cancel()
+	for _, s := range suspects {
+		err := k.checkSum(hashCtx, s)
+		findings[s].damage = asDamage(err)
+		findings[s].unchecked = err != nil && findings[s].damage == nil
+	}
+	return findings, ctx.Err()
+}
+
+// checkRecord loads the record of a backup, and compares it with the listing.
+func (k *bucket) checkRecord(ctx context.Context, s *stored) error {
+	if err := k.loadRecord(ctx, s); err != nil {
+		return err
+	}
+	if err := checkSize(s); err != nil {
+		return err
+	}
+	return k.checkMark(ctx, s)
 }

@@ -1,9 +1,9 @@
-// Package copies keeps each pushed image on two nodes. A pushed image is one that entered the
+// Package imagecopies keeps each pushed image on two nodes. A pushed image is one that entered the
 // cluster without a registry, so it cannot be pulled again.
 //
 // The package stores no state of its own: Image objects name the pushed images, and each Node's
 // status lists the images that it holds. Transferring blobs is left to package images.
-package copies
+package imagecopies
 
 import (
 	"bytes"
