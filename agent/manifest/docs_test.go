@@ -64,7 +64,7 @@ Fields that the cluster sets (~status~, ~uid~, ~resourceVersion~ …) may be pre
 ~skein get -o yaml~ can be edited and applied. Of a printed List, apply also skips what Deployments make by themselves:
 Pods that are gone, Revisions, and the ConfigMaps and Secrets kept with them.
 
-Limits: 4 MB and 5,000 documents a file; 2 MB, 20,000 values and 50 levels a document; 512 KiB of JSON for the
+Limits: 4 MB and 5,000 documents a file; 2 MB, 20,000 values and 50 levels a document; 1,280 KiB of JSON for the
 ~spec~ of a workload. Aliases and merge keys count as often as they are used. Custom YAML tags are refused.
 
 As in kubectl, a boolean may be written ~yes~, ~no~, ~on~, ~off~, ~y~ or ~n~, and a whole number ~1e+06~. The last value of a

@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -322,6 +323,7 @@ func TestAllThatIsDescribedIsTold(t *testing.T) {
 	s, a := newServer(t)
 	a.put(everything()...)
 	addBackedUpVolume(s, a)
+	a.put(&cluster.BackupSchedule{ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "nightly"}, Status: cluster.BackupScheduleStatus{LastSuccess: metav1.Unix(1e9, 0)}})
 	pod := webPod(1)
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}
 	a.put(pod)

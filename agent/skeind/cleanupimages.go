@@ -33,7 +33,7 @@ func checkOnlyCopies(store *state.Store, self string, confirmed bool, warnings i
 	if len(only) == 0 {
 		return nil
 	}
-	if confirmed || !slices.ContainsFunc(inv.Nodes, func(n *copies.Node) bool { return n.Up && n.Name != self }) {
+	if confirmed || !slices.ContainsFunc(inv.Nodes, func(n *imagecopies.Node) bool { return n.Up && n.Name != self }) {
 		fmt.Fprintf(warnings, "warning: deleting the only copy of pushed images: %s\n", imagecopies.References(only))
 		return nil
 	}
