@@ -58,7 +58,7 @@ func newBackupKey(c *cli.Context) (key clusterbackup.Key, err error) {
 }
 
 func (s *session) createClusterBackup(c *cli.Context) error {
-	at, err := backupLocationOf(c)
+	at, err := s.backupLocationOf(c)
 	switch {
 	case err != nil:
 		return err
@@ -86,6 +86,9 @@ func (s *session) createClusterBackup(c *cli.Context) error {
 	record, contents, err := clusterbackup.Create(c.Context, at, cluster.export(opt.Namespace), opt)
 	if damaged := (*clusterbackup.DamagedError)(nil); errors.As(err, &damaged) {
 		return failed("check the storage, and try again", "%s did not keep the data: %s; no backup was created", at.name, damaged.Reason)
+	}
+	if err != nil && c.Context.Err() != nil {
+		fmt.Fprintln(s.stderr, "interrupted; no backup was created")
 	}
 	if err != nil {
 		return at.explain(needsUpgrade(err))

@@ -42,7 +42,7 @@ func (s *session) listClusterBackups(c *cli.Context) error {
 	if err := checkBackupOutput(c); err != nil {
 		return err
 	}
-	at, err := backupLocationOf(c)
+	at, err := s.backupLocationOf(c)
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ type clusterRestore struct {
 }
 
 func (s *session) restoreClusterBackup(c *cli.Context) error {
-	at, err := backupLocationOf(c)
+	at, err := s.backupLocationOf(c)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -26,6 +27,26 @@ type backupLocation struct {
 
 func isBucket(name string) bool { return strings.HasPrefix(name, "s3://") }
 
+// remotePath matches the remote locations of other tools, such as s3:bucket, sftp:host:/dir and
+// user@host:dir, and URLs with a missing slash. It does not match a Windows drive letter.
+var remotePath = regexp.MustCompile(`^([\w.-]+@)?[\w.-]{2,}:`)
+
+// checkLocalDirectory refuses a name that would put a backup on this machine although the user
+// means another one.
+func checkLocalDirectory(name string) error {
+	const neither = "%q is neither a directory nor s3://BUCKET/PREFIX"
+	info, err := os.Stat(name)
+	switch {
+	case name == "-" || strings.Contains(name, "://"):
+		return usageError("", neither, name)
+	case err == nil && !info.IsDir():
+		return usageError("for a file, use \"skein snapshot\" or \"skein volume\"", neither, name)
+	case err != nil && remotePath.MatchString(name):
+		return usageError("for a directory on this machine, write ./"+name, neither, name)
+	}
+	return nil
+}
+
 // bucketConfig reads the variables that S3 tools have in common.
 func bucketConfig() (s3bucket.Config, error) {
 	cfg := s3bucket.Config{
@@ -40,7 +61,10 @@ func bucketConfig() (s3bucket.Config, error) {
 }
 
 // backupLocationOf opens the location that is the command's only argument.
-func backupLocationOf(c *cli.Context) (*backupLocation, error) {
+func (s *session) backupLocationOf(c *cli.Context) (*backupLocation, error) {
+	if err := s.checkBackupNamespace(); err != nil {
+		return nil, err
+	}
 	switch {
 	case c.Args().First() == "":
 		return nil, missing(c, "a directory or s3://BUCKET/PREFIX")
@@ -52,19 +76,16 @@ func backupLocationOf(c *cli.Context) (*backupLocation, error) {
 	if i := strings.LastIndexByte(trimmed, '/'); clusterbackup.IsID(trimmed[i+1:]) {
 		at.name, at.id = cmp.Or(trimmed[:i+1], "."), trimmed[i+1:]
 	}
-	switch {
-	case isBucket(at.name):
-		cfg, err := bucketConfig()
-		if err != nil {
-			return nil, err
-		}
-		if at.Store, err = clusterbackup.OpenBucket(at.name, cfg); err != nil {
-			return nil, usageError("", "%v", err)
-		}
-	case at.name == "-" || strings.Contains(at.name, "://"):
-		return nil, usageError("", "%q is neither a directory nor s3://BUCKET/PREFIX", at.name)
-	default:
+	if !isBucket(at.name) {
 		at.Store = clusterbackup.Dir(at.name)
+		return at, checkLocalDirectory(at.name)
+	}
+	cfg, err := bucketConfig()
+	if err != nil {
+		return nil, err
+	}
+	if at.Store, err = clusterbackup.OpenBucket(at.name, cfg); err != nil {
+		return nil, usageError("", "%v", err)
 	}
 	return at, nil
 }
@@ -96,6 +117,21 @@ func (at *backupLocation) list(ctx context.Context) ([]*clusterbackup.Listed, er
 	return all, at.explain(err)
 }
 
+// checkBackupNamespace refuses uses of -n that would cover less or more than the user expects.
+// Other commands take the last -n, and ignore an empty one.
+func (s *session) checkBackupNamespace() error {
+	const hint = "run the command once for each namespace, or omit -n for the whole cluster"
+	for _, namespace := range s.namespaces {
+		switch {
+		case namespace == "":
+			return usageError("omit -n for the whole cluster", "-n needs the name of a namespace")
+		case namespace != s.namespaces[0] || strings.Contains(namespace, ","):
+			return usageError(hint, "-n takes one namespace")
+		}
+	}
+	return nil
+}
+
 // backupNamespace returns the namespace that the command line names, or "" for the whole cluster.
 // The namespace of a context or of SKEIN_NAMESPACE must not silently narrow a backup.
 func (s *session) backupNamespace(c *cli.Context) string {
@@ -113,7 +149,7 @@ func (s *session) chooseBackup(c *cli.Context, at *backupLocation) (*clusterback
 		return nil, err
 	}
 	listHint := fmt.Sprintf("list them with \"skein backup ls %s\"", at.name)
-	if id := cmp.Or(c.String("from"), at.id); id != "" {
+	if id := cmp.Or(c.String("from"), at.id); id != "" && id != "latest" {
 		all = slices.DeleteFunc(all, func(b *clusterbackup.Listed) bool { return !strings.HasPrefix(b.ID, id) })
 		switch len(all) {
 		case 0:

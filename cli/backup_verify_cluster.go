@@ -25,7 +25,7 @@ func isBackupLocation(c *cli.Context, name string) bool {
 }
 
 func (s *session) verifyClusterBackup(c *cli.Context) error {
-	at, err := backupLocationOf(c)
+	at, err := s.backupLocationOf(c)
 	if err != nil {
 		return err
 	}

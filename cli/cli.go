@@ -55,6 +55,8 @@ type session struct {
 	lab      string                 // what to look at if the cluster, which is a lab, does not answer
 	project  string                 // that -p names, of verbs that take no Compose files
 	inOne    bool                   // the command line names the namespace; a context or the environment may, too
+
+	namespaces []string // the value of each -n on the command line
 }
 
 // Run does what args (without the program's name) ask for, and returns the exit
@@ -96,10 +98,12 @@ func (s *session) run(ctx context.Context, args []string) error {
 		return usageError(inv.name()+" --help", "%s needs a verb: %s", inv.name(), verbs(inv.leaf().Subcommands))
 	}
 	s.typed, s.trailing, s.project = args, inv.trailing, inv.project
-	s.inOne = slices.ContainsFunc(inv.globals, func(word string) bool {
-		namespace, ok := strings.CutPrefix(word, "--namespace=")
-		return ok && namespace != ""
-	})
+	for _, word := range inv.globals {
+		if namespace, ok := strings.CutPrefix(word, "--namespace="); ok {
+			s.namespaces = append(s.namespaces, namespace)
+		}
+	}
+	s.inOne = slices.ContainsFunc(s.namespaces, func(namespace string) bool { return namespace != "" })
 	return s.app.RunContext(ctx, inv.argv())
 }
 
