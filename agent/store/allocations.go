@@ -140,17 +140,3 @@ func allocatedBy(row *state.Row) ([]string, error) {
 	}
 	return keys, nil
 }
-
-// dropTaken takes from a Service the address and the node ports that another has by now:
-// it is given others.
-func (a *serviceIPs) dropTaken(svc *corev1.Service) {
-	me := ownerOf(object.KeyOf(svc))
-	if a.owner(svc.Spec.ClusterIP, me) != "" {
-		svc.Spec.ClusterIP, svc.Spec.ClusterIPs = "", nil
-	}
-	for i := range svc.Spec.Ports {
-		if p := &svc.Spec.Ports[i]; a.owner(portKey(p.NodePort, p.Protocol), me) != "" {
-			p.NodePort = 0
-		}
-	}
-}

@@ -2,25 +2,40 @@ package store
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Restore puts objects of a snapshot back, all or none. spaces are the namespaces that the
-// snapshot has.
-func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, spaces []manifest.Manifest, dryRun bool) ([]Result, error) { //nolint:revive // dryRun mirrors the request
+// IsPrerequisite reports whether the admission of other objects depends on this one.
+func IsPrerequisite(saved *manifest.Saved) bool {
+	return saved.Kind.Name == object.KindNamespace || saved.Kind.Name == object.KindAddressPool
+}
+
+// Restore writes objects of a snapshot or backup in one transaction. prerequisites are all objects
+// of the restore for which IsPrerequisite holds. They count as existing, because they may be in the
+// same transaction, and a dry run does not write them.
+func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, prerequisites []manifest.Manifest, dryRun bool) ([]Result, error) { //nolint:revive // dryRun mirrors the request
 	var out []Result
 	by.restoring = true
 	_, err := s.commitServices(ctx, func() (*logv1.Txn, error) {
 		txn := &logv1.Txn{}
 		out = nil
+		s.serviceIPs.applied = poolsIn(prerequisites)
 		for _, one := range saved {
-			op, result, err := s.restoreOne(by, one, spaces)
+			op, result, err := s.restoreOne(by, one, prerequisites)
+			if refusal := (*Error)(nil); errors.As(err, &refusal) && refusal.Field != "" {
+				refusal.Message = describeKey(one.Key()) + ": " + refusal.Message
+			}
 			if err != nil {
 				return nil, err
 			}
@@ -73,8 +88,58 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, spaces []manifest.M
 		}
 	}
 	if svc, ok := next.(*corev1.Service); ok {
-		s.serviceIPs.dropTaken(svc)
+		dropped, err := s.serviceIPs.dropUnavailable(svc)
+		if err != nil {
+			return nil, out, err
+		}
+		for _, text := range dropped {
+			out.Warnings = append(out.Warnings, describeKey(key)+" does not keep "+text)
+		}
 	}
 	op, err := s.admit(by, next, nil, row, spaces)
 	return op, out, err
+}
+
+func describeKey(key state.Key) string {
+	return fmt.Sprintf("%s %q%s", singular(key), key.Name, inNamespace(key.Namespace))
+}
+
+// dropUnavailable removes the addresses and node ports that a restored Service cannot have, so that
+// it gets others and does not block the restore. It describes those that outside clients use.
+func (a *serviceIPs) dropUnavailable(svc *corev1.Service) ([]string, error) {
+	pools, err := a.pools()
+	if err != nil {
+		return nil, err
+	}
+	var dropped []string
+	me, held := ownerOf(object.KeyOf(svc)), a.allocated.held[object.KeyOf(svc)].keys
+	unavailable := func(text string) bool {
+		addr, err := netip.ParseAddr(text)
+		switch who := a.owner(text, me); {
+		case err != nil || slices.Contains(held, text):
+			return false
+		case who != "":
+			dropped = append(dropped, fmt.Sprintf("the address %s, which %s has", text, who))
+		case pools[addr] == "":
+			dropped = append(dropped, fmt.Sprintf("the address %s, which is in no AddressPool", text))
+		default:
+			return false
+		}
+		return true
+	}
+	if unavailable(svc.Spec.LoadBalancerIP) {
+		svc.Spec.LoadBalancerIP = ""
+	}
+	svc.Spec.ExternalIPs = slices.DeleteFunc(svc.Spec.ExternalIPs, unavailable)
+	if a.owner(svc.Spec.ClusterIP, me) != "" {
+		svc.Spec.ClusterIP, svc.Spec.ClusterIPs = "", nil
+	}
+	for i := range svc.Spec.Ports {
+		p := &svc.Spec.Ports[i]
+		if who := a.owner(portKey(p.NodePort, p.Protocol), me); who != "" {
+			dropped = append(dropped, fmt.Sprintf("the node port %d, which %s has", p.NodePort, who))
+			p.NodePort = 0
+		}
+	}
+	return dropped, nil
 }

@@ -305,6 +305,39 @@ func TestMissingDataIsNeverDroppedSilently(t *testing.T) {
 	}
 }
 
+func TestServicesAreRestoredWithTheirAddressPool(t *testing.T) {
+	t.Parallel()
+	const (
+		pool    = "{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: lan}, spec: {addresses: [%s]}}\n---\n"
+		service = "{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: %s}, spec: {type: LoadBalancer, loadBalancerIP: 192.0.2.10, ports: [{port: 80}]}}"
+		lan     = "192.0.2.10-192.0.2.11"
+	)
+	old := start(t)
+	old.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n---\n" + fmt.Sprintf(pool+service, lan, "web", "shop"))
+	b := old.mustExport("")
+	for name, c := range map[string]struct{ existing, address, warning string }{
+		"new cluster":   {"", "192.0.2.10", ""},
+		"another pool":  {fmt.Sprintf(pool, "198.51.100.10"), "", "192.0.2.10, which is in no AddressPool"},
+		"taken address": {fmt.Sprintf(pool+service, lan, "other", "default"), "", "192.0.2.10, which service default/other has"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := start(t)
+			if c.existing != "" {
+				w.MustApply(c.existing)
+			}
+			warnings := strings.Join(w.mustRestore(b, &request{Phase: plan}).GetWarnings(), "\n")
+			if !strings.Contains(warnings, c.warning) || c.warning == "" && warnings != "" {
+				t.Errorf("warnings = %q, want %q", warnings, c.warning)
+			}
+			w.mustRestore(b, &request{Phase: prepare})
+			w.mustRestore(b, &request{Phase: workloads})
+			if got := w.get(object.KindService, "web").(*corev1.Service).Spec.LoadBalancerIP; got != c.address {
+				t.Errorf("address = %q, want %q", got, c.address)
+			}
+		})
+	}
+}
+
 func TestWorkloadsAreRestoredAfterTheirData(t *testing.T) {
 	b := startShop(t).mustExport("")
 	w := start(t)

@@ -346,7 +346,7 @@ func (r *restore) action(s *manifest.Saved) (string, error) {
 // write creates and updates objects. In the planning phase it only validates them.
 func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 	var changes []*manifest.Saved
-	var namespaces []manifest.Manifest
+	var prerequisites []manifest.Manifest
 	var kept []string
 	for _, s := range saved {
 		action, err := r.action(s)
@@ -363,8 +363,8 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 		case manifest.Created:
 			r.warnCreated(s)
 		}
-		if changes = append(changes, s); s.Kind.Name == object.KindNamespace {
-			namespaces = append(namespaces, s.Manifest)
+		if changes = append(changes, s); store.IsPrerequisite(s) {
+			prerequisites = append(prerequisites, s.Manifest)
 		}
 	}
 	if len(kept) > 0 {
@@ -373,8 +373,12 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 	dryRun := r.req.GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN
 	for len(changes) > 0 {
 		n := snapshots.NextBatch(changes)
-		if _, err := r.Store.Restore(ctx, r.Writer(ctx), changes[:n], namespaces, dryRun); err != nil {
+		results, err := r.Store.Restore(ctx, r.Writer(ctx), changes[:n], prerequisites, dryRun)
+		if err != nil {
 			return err
+		}
+		for _, result := range results {
+			r.out.Warnings = append(r.out.Warnings, result.Warnings...)
 		}
 		changes = changes[n:]
 	}

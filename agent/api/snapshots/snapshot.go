@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"connectrpc.com/connect/v2"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -237,10 +239,10 @@ func NextBatch(objects []*manifest.Saved) int {
 
 func (s *Server) restore(ctx context.Context, want *snapshotContent, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
 	slices.SortStableFunc(want.objects, func(a, b *manifest.Saved) int { return int(a.Kind.Restore) - int(b.Kind.Restore) })
-	spaces := []manifest.Manifest{}
+	prerequisites := []manifest.Manifest{}
 	for _, o := range want.objects {
-		if o.Kind.Name == object.KindNamespace {
-			spaces = append(spaces, o.Manifest)
+		if store.IsPrerequisite(o) {
+			prerequisites = append(prerequisites, o.Manifest)
 		}
 	}
 	if !dry {
@@ -253,11 +255,14 @@ func (s *Server) restore(ctx context.Context, want *snapshotContent, dry bool, o
 	for rest := want.objects; len(rest) > 0; {
 		batch := rest[:NextBatch(rest)]
 		rest = rest[len(batch):]
-		done, err := s.Store.Restore(ctx, s.Writer(ctx), batch, spaces, dry)
+		done, err := s.Store.Restore(ctx, s.Writer(ctx), batch, prerequisites, dry)
 		if err != nil {
 			return unfinished(len(out.GetApplied()), len(want.objects), err)
 		}
-		out.Applied = append(out.Applied, backend.Applied(done)...)
+		for _, result := range done {
+			result.Action = strings.Join(append([]string{result.Action}, result.Warnings...), "; ")
+			out.Applied = append(out.Applied, backend.AppliedOne(result))
+		}
 	}
 	return nil
 }
