@@ -107,11 +107,11 @@ func (s *session) restoreClusterBackup(c *cli.Context) error {
 }
 
 func (s *session) openClusterRestore(c *cli.Context, at *backupLocation) (*clusterRestore, error) {
-	keys, _, err := identities(c)
+	keys, err := readKeys(c)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(keys) == 0:
+	case len(keys.parsed) == 0:
 		return nil, usageError("", "backups are encrypted: give --passphrase-file FILE or --identity-file FILE")
 	case c.Bool("replace") && c.Bool("skip-existing"):
 		return nil, usageError("", "--replace and --skip-existing exclude each other")
@@ -126,7 +126,7 @@ func (s *session) openClusterRestore(c *cli.Context, at *backupLocation) (*clust
 	if c.Bool("quiet") {
 		r.out = io.Discard
 	}
-	if r.backup, err = clusterbackup.Open(c.Context, at, record, keys); err != nil {
+	if r.backup, err = clusterbackup.Open(c.Context, at, record, keys.parsed); err != nil {
 		return nil, err
 	}
 	if r.objects, err = r.backup.ReadAll(c.Context, r.backup.Contents.Of(clusterbackup.Objects)[0]); err != nil {

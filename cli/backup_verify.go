@@ -52,10 +52,7 @@ func (s *session) verifyBackups(c *cli.Context) error {
 	}
 	v := &verification{session: s, c: c}
 	var err error
-	if _, v.identity, err = identities(c); err != nil {
-		return err
-	}
-	if v.passphrase, err = passphrase(c); err != nil {
+	if v.keys, err = readKeys(c); err != nil {
 		return err
 	}
 	if name == "" {
@@ -91,10 +88,10 @@ func isBackupFile(name string) bool {
 // A verification is one run of "skein backup verify".
 type verification struct {
 	*session
-	c                    *cli.Context
-	cluster              *cluster
-	identity, passphrase string
-	total, bad           int
+	c          *cli.Context
+	cluster    *cluster
+	keys       decryptionKeys
+	total, bad int
 }
 
 func (v *verification) allClaims() (err error) {
@@ -131,7 +128,7 @@ func (v *verification) allClaims() (err error) {
 }
 
 func (v *verification) claim(namespace, name, id string) (*skeinv1.VerifyBackupResponse, error) {
-	return v.send(&skeinv1.VerifyBackupStart{Namespace: namespace, Claim: name, From: id, Identity: v.identity, Passphrase: v.passphrase})
+	return v.send(&skeinv1.VerifyBackupStart{Namespace: namespace, Claim: name, From: id, Identity: v.keys.identity, Passphrase: v.keys.passphrase})
 }
 
 func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Reader) (*skeinv1.VerifyBackupResponse, error) {
@@ -159,7 +156,7 @@ func (s *session) verifyFiles(c *cli.Context) error {
 	case c.IsSet("from"):
 		return usageError("", "--from and a file exclude each other")
 	}
-	keys, _, err := identities(c)
+	keys, err := readKeys(c)
 	if err != nil {
 		return err
 	}
@@ -174,7 +171,7 @@ func (s *session) verifyFiles(c *cli.Context) error {
 			defer f.Close()
 			file = f
 		}
-		archive, err := opened(name, file, keys)
+		archive, err := opened(name, file, keys.parsed)
 		if err != nil {
 			return err
 		}
@@ -219,7 +216,7 @@ func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
 	switch {
 	case id == "":
 		problem = cmp.Or(problem, "it has no backups")
-	case out.GetNoKey() && (v.identity != "" || v.passphrase != ""):
+	case out.GetNoKey() && (v.keys.identity != "" || v.keys.passphrase != ""):
 		problem = cmp.Or(problem, "the checksums match, but the given key does not decrypt it; no restore was tested")
 	}
 	if id != "" {

@@ -29,7 +29,7 @@ func (s *session) verifyClusterBackup(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	keys, _, err := identities(c)
+	keys, err := readKeys(c)
 	if err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func (s *session) verifyClusterBackup(c *cli.Context) error {
 		return err
 	}
 	size := bytesize.BinaryWithUnit(record.Size())
-	if len(keys) == 0 {
+	if len(keys.parsed) == 0 {
 		if err := clusterbackup.Check(c.Context, at, record); err != nil {
 			return at.explain(err)
 		}
@@ -46,7 +46,7 @@ func (s *session) verifyClusterBackup(c *cli.Context) error {
 		fmt.Fprintln(s.stderr, "hint: add --passphrase-file FILE or --identity-file FILE to decrypt and check every part")
 		return nil
 	}
-	backup, err := clusterbackup.Open(c.Context, at, record, keys)
+	backup, err := clusterbackup.Open(c.Context, at, record, keys.parsed)
 	if err != nil {
 		return at.explain(err)
 	}

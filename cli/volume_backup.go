@@ -62,7 +62,7 @@ skein volume restore copy data.tar.zst                     in another claim, whi
 				&cli.BoolFlag{Name: "only", Usage: "restore only this claim, without the others that were saved with it"},
 				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace: confirm that the lost node which ran the Pods is off"},
 				&cli.StringFlag{Name: "node", Usage: "`NAME` of the node that gets the data; by default one where the claim's Pods can run, with their other claims"},
-				passphraseFlag("that the file was encrypted with"),
+				passphraseFlag("that the backup was encrypted with"),
 				&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the secret key of age that opens the backup"},
 			}, waitFlags()...),
 			Action: s.restoreVolume,

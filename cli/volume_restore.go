@@ -55,32 +55,37 @@ func sealingWith(secret string, recipients []string) (sealer, error) {
 	return func(w io.Writer) (io.WriteCloser, error) { return crypt.Encrypt(w, to...) }, nil
 }
 
-// identities reads the flags that say how a backup is opened.
-func identities(c *cli.Context) (keys []crypt.Identity, text string, err error) {
-	secret, err := passphrase(c)
-	if err != nil {
-		return nil, "", err
+// decryptionKeys are the keys that the flags name, parsed and as text for a node.
+type decryptionKeys struct {
+	parsed               []crypt.Identity
+	identity, passphrase string
+}
+
+// readKeys reads the flags that say how a backup is decrypted. Call it once: a file may be a pipe.
+func readKeys(c *cli.Context) (keys decryptionKeys, err error) {
+	if keys.passphrase, err = passphrase(c); err != nil {
+		return keys, err
 	}
-	if secret != "" {
-		key, err := crypt.NewScryptIdentity(secret)
+	if keys.passphrase != "" {
+		key, err := crypt.NewScryptIdentity(keys.passphrase)
 		if err != nil {
-			return nil, "", err
+			return keys, err
 		}
-		keys = append(keys, key)
+		keys.parsed = append(keys.parsed, key)
 	}
 	if name := c.String("identity-file"); name != "" {
 		body, err := os.ReadFile(name)
 		if err != nil {
-			return nil, "", unreadable(err)
+			return keys, unreadable(err)
 		}
-		text = string(body)
-		list, err := crypt.ParseIdentities(strings.NewReader(text))
+		keys.identity = string(body)
+		list, err := crypt.ParseIdentities(strings.NewReader(keys.identity))
 		if err != nil {
-			return nil, "", usageError("\"age-keygen\" makes one", "%s holds no secret key of age, which begins with AGE-SECRET-KEY-", name)
+			return keys, usageError("\"age-keygen\" makes one", "%s holds no secret key of age, which begins with AGE-SECRET-KEY-", name)
 		}
-		keys = append(keys, list...)
+		keys.parsed = append(keys.parsed, list...)
 	}
-	return keys, text, nil
+	return keys, nil
 }
 
 // ageMark begins every file that age has encrypted.
@@ -117,10 +122,8 @@ func (s *session) restoreVolume(c *cli.Context) error {
 		return usageError("", "--from ID and a file exclude each other")
 	case len(files) > most:
 		return tooMany(c, files[most])
-	case from != "" && c.String("passphrase-file") != "":
-		return usageError("", "--passphrase-file is for a file; a bucket has its passphrase in a Secret")
 	}
-	keys, identity, err := identities(c)
+	keys, err := readKeys(c)
 	if err != nil {
 		return err
 	}
@@ -135,7 +138,7 @@ func (s *session) restoreVolume(c *cli.Context) error {
 			defer f.Close()
 			file = f
 		}
-		archive, err := opened(name, file, keys)
+		archive, err := opened(name, file, keys.parsed)
 		if err != nil {
 			return err
 		}
@@ -173,7 +176,7 @@ func (s *session) restoreVolume(c *cli.Context) error {
 		start.WaitMs = -1
 	}
 	if from != "" {
-		start.Identity = identity
+		start.Identity, start.Passphrase = keys.identity, keys.passphrase
 	}
 	out, err := restored.run(c.Context, start, archives)
 	if err != nil && c.Context.Err() != nil {

@@ -41,7 +41,7 @@ func (n *fakeNode) Fill(_ context.Context, start *skeinv1.FillVolumeStart, archi
 	if err != nil || string(body) == "damaged" {
 		return nil, errors.Join(err, grouparchive.ErrDamaged)
 	}
-	n.content[start.GetVolume()] = string(body) + start.GetTarget().GetPrefix()
+	n.content[start.GetVolume()] = string(body) + start.GetTarget().GetPrefix() + start.GetTarget().GetPassphrase()
 	return &skeinv1.FilledVolume{Size: "1Gi"}, nil
 }
 
@@ -179,10 +179,12 @@ func TestRestoreAGroupFromABucket(t *testing.T) {
 		bucket map[string]*skeinv1.StoredBackup
 		want   map[string]string
 		warns  bool
+		key    string
 	}{
-		"complete":            {map[string]*skeinv1.StoredBackup{data: {Id: id, Group: []string{"wal"}}, wal: {Id: id}}, map[string]string{"data": data, "wal": wal}, false},
-		"saved alone":         {map[string]*skeinv1.StoredBackup{data: {Id: id}, wal: {Id: id}}, map[string]string{"data": data}, true},
-		"a member is missing": {map[string]*skeinv1.StoredBackup{data: {Id: id, Group: []string{"wal"}}}, map[string]string{}, false},
+		"earlier passphrase":  {map[string]*skeinv1.StoredBackup{data: {Id: id, Group: []string{"wal"}}, wal: {Id: id}}, map[string]string{"data": data + "old", "wal": wal + "old"}, false, "old"},
+		"complete":            {map[string]*skeinv1.StoredBackup{data: {Id: id, Group: []string{"wal"}}, wal: {Id: id}}, map[string]string{"data": data, "wal": wal}, false, ""},
+		"saved alone":         {map[string]*skeinv1.StoredBackup{data: {Id: id}, wal: {Id: id}}, map[string]string{"data": data}, true, ""},
+		"a member is missing": {map[string]*skeinv1.StoredBackup{data: {Id: id, Group: []string{"wal"}}}, map[string]string{}, false, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newRestoreWorld(t)
@@ -194,7 +196,7 @@ func TestRestoreAGroupFromABucket(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			out, err := w.server.RestoreClaims(t.Context(), &skeinv1.RestoreVolumeStart{Claim: "data", From: id, Group: true})
+			out, err := w.server.RestoreClaims(t.Context(), &skeinv1.RestoreVolumeStart{Claim: "data", From: id, Group: true, Passphrase: tt.key})
 			if (err != nil) != (len(tt.want) == 0) || hasNotice(out.GetFilled().GetNotices(), "inconsistent") != tt.warns {
 				t.Errorf("got %v, %v", out, err)
 			}

@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -115,10 +116,9 @@ func (s *Server) planFromBucket(ctx context.Context, namespace string, start *sk
 			plan.sources = append(plan.sources, src)
 		}
 	}
-	if start.GetIdentity() != "" {
-		for _, src := range plan.sources {
-			src.target.Identity = start.GetIdentity()
-		}
+	for _, src := range plan.sources {
+		src.target.Identity = cmp.Or(start.GetIdentity(), src.target.GetIdentity())
+		src.target.Passphrase = cmp.Or(start.GetPassphrase(), src.target.GetPassphrase())
 	}
 	return plan, nil
 }

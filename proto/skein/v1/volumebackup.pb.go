@@ -372,7 +372,8 @@ type RestoreVolumeStart struct {
 	Group bool `protobuf:"varint,9,opt,name=group,proto3" json:"group,omitempty"`
 	// Whether the user confirms that a lost node which ran the claim's Pods is off. If false, a
 	// restore that cannot replace those Pods is refused. If absent, it proceeds with a warning.
-	NodeIsOff     *bool `protobuf:"varint,10,opt,name=node_is_off,json=nodeIsOff,proto3,oneof" json:"node_is_off,omitempty"`
+	NodeIsOff     *bool  `protobuf:"varint,10,opt,name=node_is_off,json=nodeIsOff,proto3,oneof" json:"node_is_off,omitempty"`
+	Passphrase    string `protobuf:"bytes,11,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // with from: replaces the passphrase in the claim's Secret
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -475,6 +476,13 @@ func (x *RestoreVolumeStart) GetNodeIsOff() bool {
 		return *x.NodeIsOff
 	}
 	return false
+}
+
+func (x *RestoreVolumeStart) GetPassphrase() string {
+	if x != nil {
+		return x.Passphrase
+	}
+	return ""
 }
 
 type RestoreVolumeResponse struct {
@@ -2002,7 +2010,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x14RestoreVolumeRequest\x122\n" +
 	"\x05start\x18\x01 \x01(\v2\x1c.skein.v1.RestoreVolumeStartR\x05start\x12\x14\n" +
 	"\x05chunk\x18\x02 \x01(\fR\x05chunk\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\bR\x04next\"\xa6\x02\n" +
+	"\x04next\x18\x03 \x01(\bR\x04next\"\xc6\x02\n" +
 	"\x12RestoreVolumeStart\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x12\n" +
@@ -2014,7 +2022,10 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\await_ms\x18\b \x01(\x03R\x06waitMs\x12\x14\n" +
 	"\x05group\x18\t \x01(\bR\x05group\x12#\n" +
 	"\vnode_is_off\x18\n" +
-	" \x01(\bH\x00R\tnodeIsOff\x88\x01\x01B\x0e\n" +
+	" \x01(\bH\x00R\tnodeIsOff\x88\x01\x01\x12\x1e\n" +
+	"\n" +
+	"passphrase\x18\v \x01(\tR\n" +
+	"passphraseB\x0e\n" +
 	"\f_node_is_off\"\x92\x02\n" +
 	"\x15RestoreVolumeResponse\x12.\n" +
 	"\x06filled\x18\x01 \x01(\v2\x16.skein.v1.FilledVolumeR\x06filled\x12\x12\n" +
