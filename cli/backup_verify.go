@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -114,6 +115,8 @@ func (v *verification) allClaims() (err error) {
 		switch {
 		case v.c.Context.Err() != nil:
 			return v.c.Context.Err()
+		case errors.Is(err, errNoVerification):
+			return err
 		case connect.CodeOf(err) == connect.CodeNotFound: // it has no bucket
 		case err == nil && out.GetBackup() == nil && info.GetBackup() == nil:
 			fmt.Fprintf(v.stderr, "%s: skipped: it has no backups\n", clean(claimText(info)))
@@ -131,6 +134,8 @@ func (v *verification) claim(namespace, name, id string) (*skeinv1.VerifyBackupR
 	return v.send(&skeinv1.VerifyBackupStart{Namespace: namespace, Claim: name, From: id, Identity: v.keys.identity, Passphrase: v.keys.passphrase})
 }
 
+var errNoVerification = failed("upgrade every node", "the cluster runs a version that cannot verify backups")
+
 func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Reader) (*skeinv1.VerifyBackupResponse, error) {
 	stream, err := v.cluster.VerifyBackup(v.c.Context)
 	if err != nil {
@@ -144,7 +149,11 @@ func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Rea
 	if err != nil {
 		return nil, err
 	}
-	return stream.CloseAndReceive()
+	out, err := stream.CloseAndReceive()
+	if older(err) {
+		return nil, errNoVerification
+	}
+	return out, err
 }
 
 // verifyFiles verifies a file, or a full archive followed by an incremental one.
