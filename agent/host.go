@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -20,6 +21,8 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/node/usage"
+	"github.com/skein-dev/skein/agent/volume/backup"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
@@ -40,6 +43,11 @@ type Host struct {
 	Images func(Config) (images.Store, error)
 	// Volumes opens what makes the folders that Pods mount.
 	Volumes func(Config) (VolumeStore, error)
+	// BackupVolumes is required if Volumes returns anything but a *volume.Store. It gives backups
+	// access to those volumes. pods must not be called before the agent runs.
+	BackupVolumes func(pods func() freeze.Pods) backup.Volumes
+	// Buckets sends the S3 requests of volume backups.
+	Buckets http.RoundTripper
 	// Registry returns how to open an image at its registry.
 	Registry func(Config) images.OpenRepository
 	// Machine reads what this machine is and has.

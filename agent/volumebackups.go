@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -23,25 +22,28 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// volumeBackups returns what saves volumes of this machine, and brings them back.
+// volumeBackups returns the component that backs up and restores this node's volumes.
 func (a *Agent) volumeBackups() backend.Backups {
-	store, is := a.volumes.(*volume.Store)
-	if !is {
-		return noBackups{}
+	cfg := backup.Config{
+		Dir: filepath.Join(a.cfg.DataDir, "backups"), Transport: a.cfg.Host.Buckets, Now: a.cfg.Host.Now, Logger: a.log,
+		Compatible: func() bool { return a.format.Writes() < storage.FormatVolumeState },
+	}
+	store, onDisk := a.volumes.(*volume.Store)
+	if !onDisk {
+		cfg.Volumes = a.cfg.Host.BackupVolumes(func() freeze.Pods { return a.node })
+		return backup.New(cfg)
 	}
 	if err := store.DropUnfilled(); err != nil {
-		a.log.Warn("what is left of a volume that was being restored stays on the disk", "err", err)
+		a.log.Warn("cannot remove a partly restored volume", "err", err)
 	}
-	backups := backup.New(backup.Config{
-		Volumes: &savedVolumes{agent: a, store: store, local: store.Copies.Local(), reserved: map[string]chan struct{}{}}, Dir: filepath.Join(a.cfg.DataDir, "backups"), Logger: a.log,
-		Compatible: func() bool { return a.format.Writes() < storage.FormatVolumeState },
-	})
+	cfg.Volumes = &savedVolumes{agent: a, store: store, local: store.Copies.Local(), reserved: map[string]chan struct{}{}}
+	backups := backup.New(cfg)
 	kept, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
 	if err == nil {
 		err = backups.Forget(func(id string) bool { return slices.Contains(kept, id) })
 	}
 	if err != nil {
-		a.log.Warn("what is known of the backups of volumes that are gone stays on the disk", "err", err)
+		a.log.Warn("cannot remove the backup indexes of deleted volumes", "err", err)
 	}
 	return backups
 }
@@ -191,33 +193,4 @@ func (v *savedVolumes) Aside(ctx context.Context, id, name string, use func(cont
 
 func (v *savedVolumes) Fill(id string, fill func(dir string, room int64) error) error {
 	return v.store.Fill(id, fill)
-}
-
-// noBackups are those of a machine whose volumes are a model.
-type noBackups struct{}
-
-var errNoBackups = errors.New("this machine has no volumes that can be saved")
-
-func (noBackups) Archive(context.Context, *skeinv1.BackupSource, io.Writer, ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
-	return nil, errNoBackups
-}
-
-func (noBackups) Fill(context.Context, *skeinv1.FillVolumeStart, []io.Reader) (*skeinv1.FilledVolume, error) {
-	return nil, errNoBackups
-}
-
-func (noBackups) Store(context.Context, *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
-	return nil, errNoBackups
-}
-
-func (noBackups) Verify(context.Context, *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error) {
-	return nil, errNoBackups
-}
-
-func (noBackups) VerifyArchives(context.Context, []io.Reader) (*skeinv1.VerifyBackupResponse, error) {
-	return nil, errNoBackups
-}
-
-func (noBackups) List(context.Context, *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error) {
-	return nil, errNoBackups
 }

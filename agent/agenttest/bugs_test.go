@@ -144,11 +144,17 @@ var bugs = []bug{
 	{name: "Pods whose data goes on elsewhere by itself need no lease", seed: 4, edits: []edit{{
 		"agent/leader/volume/binding/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
 	}}},
-	{name: "the volumes of a Pod are replicated without a common freeze", edits: []edit{{
+	{name: "the volumes of a Pod are replicated without a common freeze", seed: 2, edits: []edit{{
 		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",
 	}}},
-	{name: "a node's name is taken as proof that it has the data", edits: []edit{{
+	{name: "a node's name is taken as proof that it has the data", seed: 3, edits: []edit{{
 		"agent/leader/volume/replica/inventory.go", "err != nil || has.Inventory == nil {", "BUG || err != nil || has.Inventory == nil {",
+	}}},
+	{name: "a damaged full backup is extended", seed: 7, edits: []edit{{
+		"agent/volume/backup/chain.go", "if !usable || outgrown {", "if !usable && !(BUG && asDamage(err) != nil) || outgrown {",
+	}}},
+	{name: "status ignores a failed verification", seed: 1, edits: []edit{{
+		"agent/api/volumes/verify.go", "if err != nil || out.GetBackup() == nil {", "if BUG || err != nil || out.GetBackup() == nil {",
 	}}},
 	{name: "a failover tells that the copy is younger than it is", edits: []edit{{
 		"agent/leader/volume/replica/failover.go", "	text := at.UTC().Format(", "	text := at.Add(plantedIf(BUG, time.Minute, 0)).UTC().Format(",

@@ -45,6 +45,7 @@ type Cluster struct {
 	night       night        // in which it runs; zero: clocks do not change
 	itself      bool         // work on data goes on by itself once its node is lost
 	data        *ledger
+	bucket      *bucket
 
 	load atomic.Pointer[demand] // nil: there is none yet
 
@@ -99,6 +100,7 @@ func emptyCluster(t testing.TB, seed uint64) *Cluster {
 	events := newTrace()
 	c := &Cluster{
 		t: t, net: gossiptest.New(seed), random: rand.New(rand.NewPCG(seed, 1)), trace: events, told: make(chan struct{}), data: newLedger(events),
+		bucket: newBucket(t),
 	}
 	c.stores = &witness{cluster: c}
 	return c

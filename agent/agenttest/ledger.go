@@ -35,6 +35,9 @@ type ledger struct {
 type account struct {
 	last int64           // number of the last write
 	data volumetest.Data // that has to be there
+	// abandoned has what data was before each failover that lost writes.
+	abandoned []volumetest.Data
+	snapshots []snapshot // taken for backups
 	// moments is what copies have, by the moment that is told of them. Of two that are told to be
 	// of one moment, as clocks jump, it is the one that has less.
 	moments map[int64]volumetest.Data
@@ -74,6 +77,34 @@ func (l *ledger) sealed(id string, at time.Time, data volumetest.Data) {
 	if old, known := a.moments[at.UnixMilli()]; !known || data.Begins(old) {
 		a.moments[at.UnixMilli()] = data
 	}
+}
+
+// A snapshot is the data that a backup has read from a volume.
+type snapshot struct {
+	unixMilli int64
+	data      volumetest.Data
+}
+
+func (l *ledger) addSnapshot(id string, at time.Time, data volumetest.Data) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := l.account(id)
+	a.snapshots = append(a.snapshots, snapshot{at.UnixMilli(), data})
+}
+
+// checkRestored returns an error unless data is a prefix of the acknowledged writes, and is what
+// the volume had at the time that its backup is listed with.
+func (l *ledger) checkRestored(id string, unixMilli int64, data volumetest.Data) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := l.account(id)
+	if !data.Begins(a.data) && !slices.ContainsFunc(a.abandoned, data.Begins) {
+		return fmt.Errorf("it has %s, which is not a prefix of %s or of %v", data, a.data, a.abandoned)
+	}
+	if !slices.ContainsFunc(a.snapshots, func(s snapshot) bool { return s.unixMilli == unixMilli && slices.Equal(s.data, data) }) {
+		return fmt.Errorf("it has %s, which the volume did not have at %s", data, time.UnixMilli(unixMilli).UTC())
+	}
+	return nil
 }
 
 // follow hears all that one copy of the log says of volumes and their nodes, until ctx ends: a node may be lost for
@@ -151,7 +182,7 @@ func (l *ledger) write(machine, pod, id string, generation int64, had volumetest
 		if why := a.lost(generation, had); why != "" {
 			wrong = fmt.Sprintf("pod %s on %s writes to volume %s of generation %d, which has %s and not %s: %s", pod, machine, id, generation, had, a.data, why)
 		}
-		a.data = had
+		a.abandoned, a.data = append(a.abandoned, a.data), had
 	}
 	a.turn, a.by, a.generation = l.turn, pod, generation
 	a.last++

@@ -23,6 +23,8 @@ import (
 	"github.com/skein-dev/skein/agent/gossip/gossiptest"
 	imagestore "github.com/skein-dev/skein/agent/images"
 	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/volume/backup"
+	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/consensustest"
 	"github.com/skein-dev/skein/runtime/container"
@@ -161,7 +163,7 @@ func (m *Machine) now() time.Time {
 
 // world is the machine as an agent sees it.
 func (m *Machine) world(l *life) agent.Host {
-	disk := m.disk
+	disk, scratch := m.disk, filepath.Dir(m.dir)
 	stores := func(string, *slog.Logger) (*consensus.Stores, error) { return openStores(disk, l) }
 	if m.real {
 		stores = consensus.OpenStores
@@ -171,6 +173,10 @@ func (m *Machine) world(l *life) agent.Host {
 		Stores:  stores,
 		Driver:  func(agent.Config) (agent.Driver, error) { return &driver{Driver: m.driver, life: l}, nil },
 		Volumes: func(agent.Config) (agent.VolumeStore, error) { return newVolumes(l), nil },
+		BackupVolumes: func(pods func() freeze.Pods) backup.Volumes {
+			return &backupVolumes{disk: &volumetest.Replicator{Folders: m.volumes, Alive: l.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
+		},
+		Buckets: bucketClient{m.cluster.bucket, l.enter},
 		Images:  func(agent.Config) (imagestore.Store, error) { return images{}, nil },
 		Machine: func(agent.Config) (containerspec.Machine, error) {
 			return containerspec.Machine{CPUMilli: 8000, MemoryBytes: 16 << 30, DiskBytes: 100 << 30, Pods: 200, Info: corev1.NodeSystemInfo{MachineID: m.Name}}, nil

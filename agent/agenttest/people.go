@@ -21,6 +21,7 @@ type person struct {
 	skeinv1connect.RolloutServiceClient
 	skeinv1connect.ExplainServiceClient
 	skeinv1connect.VolumeServiceClient
+	skeinv1connect.VolumeBackupServiceClient
 	transport *http.Transport
 }
 
@@ -73,6 +74,6 @@ func (c *Cluster) person(number int, m *Machine) *person {
 	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "https://"+m.addr.String()), bearer)
 	return &person{
 		skeinv1connect.NewClusterServiceClient(client), skeinv1connect.NewRolloutServiceClient(client), skeinv1connect.NewExplainServiceClient(client),
-		skeinv1connect.NewVolumeServiceClient(client), transport,
+		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), transport,
 	}
 }

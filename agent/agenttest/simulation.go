@@ -50,6 +50,7 @@ func fullScenario(seed uint64) scenario {
 		func(c *Cluster, r *rand.Rand, _ *users) { c.interrupt(r) },
 		func(c *Cluster, r *rand.Rand, _ *users) { c.failOver(r) },
 		func(c *Cluster, r *rand.Rand, _ *users) { c.withoutDrains(func() { c.reinstall(r) }) },
+		func(c *Cluster, _ *rand.Rand, _ *users) { c.damageBackup(drawBackupFault(seed)) },
 	}}
 }
 
@@ -243,6 +244,7 @@ func (c *Cluster) recover(work *users) {
 	c.converges("no bad version runs", c.onlyGood)
 	c.converges("the watcher has every change", func() string { return c.watchSettled(work.watched) })
 	c.converges("the voters' stores are equal", c.copiesAgree)
+	c.converges("the backups can be restored", c.backupsAreTruthful)
 	c.scalingRests()
 	c.reserveOne()
 }

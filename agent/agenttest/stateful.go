@@ -3,6 +3,7 @@ package agenttest
 import (
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume"
+	"github.com/skein-dev/skein/runtime/volume/replication"
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
@@ -35,23 +37,25 @@ func (c *Cluster) statefulManifest(replicas, version int, good bool) []byte {
 	if c.itself {
 		onLoss = fmt.Sprintf("copy-after=%s", goneAfter)
 	}
+	annotations := "skein.dev/on-node-loss: " + onLoss + ", " + backupAnnotations
 	return []byte(manifest + `        volumeMounts: [{name: data, mountPath: /data}, {name: wal, mountPath: /wal}]
   volumeClaimTemplates:
-  - metadata: {name: data, annotations: {skein.dev/on-node-loss: ` + onLoss + `}}
+  - metadata: {name: data, annotations: {` + annotations + `}}
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
-  - metadata: {name: wal, annotations: {skein.dev/on-node-loss: ` + onLoss + `}}
+  - metadata: {name: wal, annotations: {` + annotations + `}}
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 `)
 }
 
-// askForStateful applies its manifest until that is done.
+// askForStateful applies the StatefulSet and the Secret for its backups.
 func (c *Cluster) askForStateful(version int) {
+	manifest := slices.Concat(c.bucket.secret(), []byte("---\n"), c.statefulManifest(statefulRest, version, true))
 	c.eventually(time.Minute, "a StatefulSet is asked for", func() string {
 		p := c.person(0, c.machines[0])
 		defer p.close()
 		ctx, cancel := context.WithTimeout(context.Background(), callPatience)
 		defer cancel()
-		return text(errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: c.statefulManifest(statefulRest, version, true), Force: true})))
+		return text(errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: manifest, Force: true})))
 	})
 }
 
@@ -101,7 +105,25 @@ func newVolumes(l *life) *volumes {
 	return &volumes{have, &volumetest.Replicator{Folders: have, Alive: l.enter}, l}
 }
 
-func (v *volumes) Replicas() agent.Replicas { return v.replicator }
+func (v *volumes) Replicas() agent.Replicas {
+	return checkedReplicas{v.replicator, v.life.machine.cluster}
+}
+
+// checkedReplicas checks every replica of a group when it is made. Few are ever used by a failover.
+type checkedReplicas struct {
+	*volumetest.Replicator
+	cluster *Cluster
+}
+
+func (r checkedReplicas) Send(ctx context.Context, conns []io.ReadWriteCloser, g replication.Group) ([]replication.Report, error) {
+	reports, err := r.Replicator.Send(ctx, conns, g)
+	for _, report := range reports {
+		if a, b := reports[0].Copy, report.Copy; err == nil && a.Bytes != b.Bytes {
+			r.cluster.fail("the replicas of %s and %s are from different times: they have %d and %d bytes", a.ID, b.ID, a.Bytes, b.Bytes)
+		}
+	}
+	return reports, err
+}
 
 func (v *volumes) Moved(id string, generation int64, at time.Time) error {
 	if err := v.life.enter(); err != nil {

@@ -23,6 +23,8 @@ const (
 	noticedIn = 15 * time.Second
 	// statusHealthy is what status prints if it finds no problem.
 	statusHealthy = "Everything is as wanted"
+	// statusProblems precedes the problems that status has found.
+	statusProblems = "Not as wanted:"
 )
 
 // strand takes a machine out of its leader's reach by one of the ways in which others

@@ -134,6 +134,18 @@ func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g rep
 	return out, err
 }
 
+// Snapshot returns the data of a group's members and the time at which they were read.
+func (r *Replicator) Snapshot(ctx context.Context, g replication.Group) (data []Data, at time.Time, err error) {
+	members := make([]sealedCopy, len(g.Members))
+	if _, err := r.seal(ctx, g, members); err != nil {
+		return nil, at, err
+	}
+	for _, m := range members {
+		data, at = append(data, m.Data), m.Copy.At
+	}
+	return data, at, nil
+}
+
 // seal reads the final state of each member. Reading takes time, so without a freeze the members
 // are from different times.
 func (r *Replicator) seal(ctx context.Context, g replication.Group, into []sealedCopy) (frozen time.Duration, err error) {
@@ -145,8 +157,12 @@ func (r *Replicator) seal(ctx context.Context, g replication.Group, into []seale
 	read := func(context.Context) error {
 		at := r.now()
 		for i, m := range g.Members {
+			// Sleep first, so that a write at the instant of the freeze precedes all reads.
+			if err := sleep(ctx, readTime); err != nil {
+				return err
+			}
 			data, err := r.source(m)
-			if err := errors.Join(err, sleep(ctx, readTime)); err != nil {
+			if err != nil {
 				return err
 			}
 			into[i].Data, into[i].Copy = data, replication.Copy{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}

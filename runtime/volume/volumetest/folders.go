@@ -82,6 +82,13 @@ func (f *Folders) Has(id string) (Data, int64) {
 	return nil, 0
 }
 
+// Restore creates a volume with the data of a backup.
+func (f *Folders) Restore(id string, data Data) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.own[id] = &folder{Copy: replication.Copy{ID: id, Generation: 1}, data: data}
+}
+
 // Holds reports whether the disk has a volume, or a replica of it.
 func (f *Folders) Holds(id string) bool {
 	f.mu.Lock()

@@ -1,0 +1,132 @@
+package agenttest
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/skein-dev/skein/agent/volume/backup"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/volume/volumetest"
+)
+
+// askLeader runs do with a client of the leader, and returns its error as text.
+func (c *Cluster) askLeader(do func(context.Context, *person) error) string {
+	lead := c.leader()
+	if lead == nil {
+		return "there is no leader"
+	}
+	p := c.person(54, lead)
+	defer p.close()
+	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	defer cancel()
+	return text(do(ctx, p))
+}
+
+// restoreBackup unpacks a backup with the agents' code, and compares it with the ledger.
+func (c *Cluster) restoreBackup(claim string, b *skeinv1.StoredBackup, keys []*age.X25519Identity) (volumetest.Data, error) {
+	const id = "restored"
+	disk := &volumetest.Replicator{Folders: volumetest.NewFolders(time.Now, nil)}
+	reader := backup.New(backup.Config{
+		Volumes:   &backupVolumes{disk: disk, scratch: filepath.Dir(c.machines[0].dir)},
+		Transport: bucketClient{c.bucket, func() error { return nil }}, Logger: slog.New(slog.DiscardHandler),
+	})
+	if _, err := reader.Fill(c.t.Context(), &skeinv1.FillVolumeStart{Volume: id, Target: target(claim, keys), From: b.GetId()}, nil); err != nil {
+		return nil, err
+	}
+	data, _ := disk.Has(id)
+	return data, c.data.checkRestored(b.GetVolume(), b.GetMomentUnixMs(), data)
+}
+
+// checkListed restores every backup of the claims that is listed without a problem, and returns
+// their IDs by claim. The other claims of a backup's group must have it too, with as many writes.
+func (c *Cluster) checkListed(claims ...string) (good map[string][]string, why string) {
+	good = map[string][]string{}
+	for _, claim := range claims {
+		var res *skeinv1.ListBackupsResponse
+		if why := c.askLeader(func(ctx context.Context, p *person) (err error) {
+			res, err = p.ListBackups(ctx, &skeinv1.ListBackupsRequest{Claim: claim})
+			return err
+		}); why != "" {
+			return nil, why
+		}
+		for _, b := range res.GetBackups() {
+			if b.GetProblem() != "" {
+				continue
+			}
+			if err := c.restoreGroup(claim, b); err != nil {
+				c.fail("backup %s of %s is listed without a problem: %v", b.GetId(), claim, err)
+			}
+			good[claim] = append(good[claim], b.GetId())
+		}
+		c.trace.add("CHECK", "restored %d of the %d backups of %s", len(good[claim]), len(res.GetBackups()), claim)
+	}
+	return good, ""
+}
+
+func (c *Cluster) restoreGroup(claim string, b *skeinv1.StoredBackup) error {
+	data, err := c.restoreBackup(claim, b, c.bucket.keys)
+	if err != nil {
+		return err
+	}
+	for _, other := range b.GetGroup() {
+		member := &skeinv1.StoredBackup{Id: b.GetId(), MomentUnixMs: b.GetMomentUnixMs(), Volume: c.volumeOfClaim(other).Name}
+		otherData, err := c.restoreBackup(other, member, c.bucket.keys)
+		if err != nil {
+			return fmt.Errorf("claim %s of its group: %w", other, err)
+		}
+		if data.Len() != otherData.Len() {
+			return fmt.Errorf("it has %d writes, and that of %s has %d", data.Len(), other, otherData.Len())
+		}
+	}
+	return nil
+}
+
+// volumeOfClaim returns the volume of a claim that is bound. The simulation deletes no claim.
+func (c *Cluster) volumeOfClaim(claim string) volumeWithState {
+	all := allVolumes(c.stores.best())
+	return all[slices.IndexFunc(all, func(v volumeWithState) bool { return v.Spec.ClaimRef.Name == claim })]
+}
+
+// backupProblems returns the problems that status reports with the backups of claims, by claim.
+func (c *Cluster) backupProblems() (problems map[string]string, why string) {
+	problems = map[string]string{}
+	return problems, c.askLeader(func(ctx context.Context, p *person) error {
+		res, err := p.Status(ctx, &skeinv1.StatusRequest{})
+		_, list, _ := strings.Cut(res.GetText(), statusProblems)
+		for line := range strings.Lines(list) {
+			if rest, ok := strings.CutPrefix(strings.TrimSpace(line), "persistentvolumeclaim default/"); ok {
+				claim, problem, _ := strings.Cut(rest, ": ")
+				problems[claim] += problem
+			}
+		}
+		return err
+	})
+}
+
+// backupsAreTruthful returns "" if every backup that is listed without a problem can be restored,
+// and if that includes the last backup of each claim for which status reports no problem.
+func (c *Cluster) backupsAreTruthful() string {
+	volumes := allVolumes(c.stores.best())
+	problems, why := c.backupProblems()
+	if why != "" {
+		return why
+	}
+	for _, v := range volumes {
+		claim, last := v.Spec.ClaimRef.Name, v.state.Backup.ID
+		good, why := c.checkListed(claim)
+		if why != "" {
+			return why
+		}
+		if last != "" && problems[claim] == "" && !slices.Contains(good[claim], last) {
+			return fmt.Sprintf("status reports no problem with %s, whose last backup %s cannot be restored", claim, last)
+		}
+	}
+	return ""
+}

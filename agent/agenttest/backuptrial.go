@@ -1,0 +1,205 @@
+package agenttest
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A backupFault describes one run of damageBackup.
+type backupFault struct {
+	claim     int  // selects the claim, modulo their number
+	encrypted bool // before the damage
+	how       damage
+	position  float64
+	base      bool // damage the full backup instead of the incremental one
+	verify    bool // before the next backup
+	newKey    bool // before the next backup
+	// killAfter is the number of objects after which an agent is killed during a backup; 0: never.
+	killAfter  int64
+	killLeader bool // instead of the volume's owner
+}
+
+func drawBackupFault(seed uint64) backupFault {
+	const objectsPerBackup = 6 // an archive, a record and a checksum for each of two claims
+	random := rand.New(rand.NewPCG(seed, 2))
+	oneIn := func(n int) bool { return random.IntN(n) == 0 }
+	damages := []damage{truncated, overwritten, rotten, archiveDeleted, allDeleted}
+	f := backupFault{
+		claim: random.IntN(2 * statefulRest), encrypted: oneIn(2), how: damages[random.IntN(len(damages))], position: random.Float64(),
+		base: !oneIn(3), verify: oneIn(3), newKey: oneIn(4), killLeader: oneIn(2),
+	}
+	f.verify = f.verify || f.how == rotten // a listing does not read archives that look unchanged
+	if oneIn(2) {
+		f.killAfter = 1 + random.Int64N(objectsPerBackup)
+	}
+	return f
+}
+
+// damageBackup destroys a backup of one claim of a Pod, and checks the listings, status and the
+// next backup. It requests backups itself, because waiting for the schedule would take minutes.
+func (c *Cluster) damageBackup(f backupFault) {
+	var claims []string
+	for _, v := range allVolumes(c.stores.best()) {
+		if v.Annotations[storage.AnnotationVolumeNew] == "" {
+			claims = append(claims, v.Spec.ClaimRef.Name)
+		}
+	}
+	if len(claims) == 0 {
+		return
+	}
+	claim := claims[f.claim%len(claims)]
+	if f.encrypted {
+		c.changeBackupKey()
+	}
+	last := c.backUp(claim, func(b *skeinv1.StoredBackup) bool { return b.GetBase() != "" && len(b.GetGroup()) > 0 })
+	if last == nil {
+		return
+	}
+	victim := last.GetId()
+	if f.base {
+		victim = last.GetBase()
+	}
+	c.pass(lookEvery) // so that a rewritten archive is newer than its checksum
+	c.trace.add("FATE", "%s backup %s of %s: %+v", f.how, victim, claim, f)
+	if err := c.bucket.damage(claim, last.GetVolume(), victim, f.how, f.position); err != nil {
+		c.fail("damage a backup: %v", err)
+	}
+	problem := ""
+	if f.verify {
+		problem = c.verifyDamaged(claim, last.GetId(), f.how == allDeleted && !f.base)
+	}
+	if f.newKey {
+		c.changeBackupKey()
+	}
+	if f.killAfter > 0 {
+		c.interruptBackup(claim, f)
+	}
+
+	next := c.backUp(claim, func(*skeinv1.StoredBackup) bool { return true })
+	if next == nil {
+		return
+	}
+	if next.GetBase() == victim {
+		c.fail("backup %s of %s extends the damaged backup %s", next.GetId(), claim, victim)
+	} else if _, err := c.restoreBackup(claim, next, c.bucket.currentKey()); err != nil {
+		c.fail("the new backup %s of %s cannot be restored with the current key: %v", next.GetId(), claim, err)
+	}
+	c.within(5*time.Second, "status no longer reports the damaged backup", func() string {
+		problems, why := c.backupProblems()
+		if problem != "" && strings.Contains(problems[claim], problem) {
+			return problems[claim]
+		}
+		return why
+	})
+	c.within(20*time.Second, "the backups of "+claim+" are listed", func() string {
+		_, why := c.checkListed(append(last.GetGroup(), claim)...)
+		return why
+	})
+}
+
+// backUp requests backups of a claim until one is accepted. It returns nil if a check has failed.
+func (c *Cluster) backUp(claim string, accept func(*skeinv1.StoredBackup) bool) (accepted *skeinv1.StoredBackup) {
+	c.within(time.Minute, claim+" is backed up", func() string {
+		return c.askLeader(func(ctx context.Context, p *person) error {
+			res, err := p.RunBackup(ctx, &skeinv1.RunBackupRequest{Claim: claim})
+			c.trace.add("user", "backed up %s: %v, %v", claim, res, err)
+			if err != nil {
+				return err
+			}
+			if !accept(res.GetBackup()) {
+				return fmt.Errorf("the backup is %v", res.GetBackup())
+			}
+			accepted = res.GetBackup()
+			return nil
+		})
+	})
+	return accepted
+}
+
+func (c *Cluster) changeBackupKey() {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		c.fail("%v", err)
+		return
+	}
+	c.trace.add("FATE", "change the key of backups")
+	c.bucket.keys = append(c.bucket.keys, key)
+	c.within(time.Minute, "the key of backups is changed", func() string {
+		return c.askLeader(func(ctx context.Context, p *person) error {
+			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: c.bucket.secret(), Force: true}))
+		})
+	})
+}
+
+// verifyDamaged verifies a backup that cannot be restored, and returns the problem that was found.
+// Status must report it as long as that backup is the claim's last.
+func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string) {
+	start := &skeinv1.VerifyBackupStart{Claim: claim, From: id}
+	if deleted { // it cannot be named, but the cluster remembers it as the newest
+		start.From = ""
+	}
+	var res *skeinv1.VerifyBackupResponse
+	if !c.within(time.Minute, "a backup of "+claim+" is verified", func() string {
+		return c.askLeader(func(ctx context.Context, p *person) error {
+			stream, err := p.VerifyBackup(ctx)
+			if err != nil {
+				return err
+			}
+			_ = stream.Send(&skeinv1.VerifyBackupRequest{Start: start}) // the response has the cause
+			res, err = stream.CloseAndReceive()
+			c.trace.add("user", "verified %s: %v, %v", claim, res, err)
+			return err
+		})
+	}) || res.GetBackup().GetId() != id { // a scheduled backup has followed it
+		return ""
+	}
+	if problem = res.GetProblem(); problem == "" {
+		c.fail("the damaged backup %s of %s passes verification", id, claim)
+	}
+	problems, why := c.backupProblems()
+	if why == "" && problems[claim] == "" && c.volumeOfClaim(claim).state.Backup.ID == id {
+		c.fail("status reports no problem with %s, whose last backup has failed verification: %s", claim, problem)
+	}
+	return problem
+}
+
+// interruptBackup kills the leader or the owner of a claim's volume while a backup is written.
+func (c *Cluster) interruptBackup(claim string, f backupFault) {
+	lead := c.leader()
+	if lead == nil {
+		return
+	}
+	p := c.person(55, lead)
+	defer p.close()
+	ctx, cancel := context.WithTimeout(c.t.Context(), callPatience)
+	defer cancel()
+	until := c.bucket.writes.Load() + f.killAfter
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer cancel()
+		res, err := p.RunBackup(ctx, &skeinv1.RunBackupRequest{Claim: claim})
+		c.trace.add("user", "backed up %s: %v, %v", claim, res, err)
+	}()
+	for c.bucket.writes.Load() < until && ctx.Err() == nil {
+		time.Sleep(bucketLatency)
+	}
+	victim := lead
+	if !f.killLeader {
+		victim = c.machine(storage.VolumeNode(c.volumeOfClaim(claim).PersistentVolume))
+	}
+	c.Kill(victim)
+	c.pass(lookEvery)
+	cancel()
+	<-done
+	c.Start(victim)
+	c.well(victim)
+}

@@ -1,0 +1,116 @@
+package agenttest
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/skein-dev/skein/agent/volume/backup"
+	"github.com/skein-dev/skein/agent/volume/freeze"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+	"github.com/skein-dev/skein/runtime/volume/volumetest"
+)
+
+// A model volume is backed up as a directory with two files.
+const (
+	writesFile = "writes" // volumetest.Data as JSON
+	// staticFile never changes, so an incremental backup needs its base. It is incompressible and
+	// large enough that the changes stay below half of the full backup.
+	staticFile = "static"
+)
+
+func staticData() []byte {
+	data := make([]byte, 8<<10)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // never fails
+	return data
+}
+
+// backupVolumes implements backup.Volumes for model volumes.
+type backupVolumes struct {
+	disk    *volumetest.Replicator
+	pods    func() freeze.Pods
+	ledger  *ledger
+	scratch string // the parent of temporary directories
+}
+
+func (v *backupVolumes) Moment(ctx context.Context, members []replication.Member, use func(context.Context, []backup.Moment) error) error {
+	var ids []string
+	for _, m := range members {
+		ids = append(ids, m.ID)
+	}
+	var data []volumetest.Data
+	var at time.Time
+	if _, err := freeze.Run(ctx, v.pods(), ids, func(freezer replication.Freezer) (err error) {
+		data, at, err = v.disk.Snapshot(ctx, replication.Group{Members: members, Freeze: freezer})
+		return err
+	}); err != nil {
+		return err
+	}
+	return v.inTempDir(func(root string) error {
+		var moments []backup.Moment
+		for i, id := range ids {
+			v.ledger.addSnapshot(id, at, data[i])
+			dir := filepath.Join(root, id)
+			if err := writeVolume(dir, data[i], at); err != nil {
+				return err
+			}
+			moments = append(moments, backup.Moment{Dir: dir, At: at})
+		}
+		return use(ctx, moments)
+	})
+}
+
+// Aside fails, because the model keeps no data of earlier owners.
+func (*backupVolumes) Aside(context.Context, string, string, func(context.Context, backup.Moment) error) error {
+	return errors.ErrUnsupported
+}
+
+func (v *backupVolumes) Fill(id string, fill func(dir string, room int64) error) error {
+	return v.inTempDir(func(dir string) error {
+		if err := fill(dir, 1<<30); err != nil {
+			return err
+		}
+		data, err := readVolume(dir)
+		if err == nil {
+			v.disk.Restore(id, data)
+		}
+		return err
+	})
+}
+
+func (v *backupVolumes) inTempDir(use func(dir string) error) error {
+	dir, err := os.MkdirTemp(v.scratch, "backup-")
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(dir), os.RemoveAll(dir))
+}
+
+func writeVolume(dir string, data volumetest.Data, at time.Time) error {
+	write := func(name string, body []byte, modified time.Time) error {
+		path := filepath.Join(dir, name)
+		return errors.Join(os.WriteFile(path, body, 0o600), os.Chtimes(path, modified, modified))
+	}
+	body, err := json.Marshal(data)
+	return errors.Join(err, os.Mkdir(dir, 0o700), write(writesFile, body, at), write(staticFile, staticData(), time.Unix(1, 0)))
+}
+
+func readVolume(dir string) (data volumetest.Data, err error) {
+	static, err := os.ReadFile(filepath.Join(dir, staticFile))
+	if err != nil {
+		return nil, err
+	}
+	if !bytes.Equal(static, staticData()) {
+		return nil, errors.New("the static file has changed")
+	}
+	body, err := os.ReadFile(filepath.Join(dir, writesFile))
+	if err == nil {
+		err = json.Unmarshal(body, &data)
+	}
+	return data, err
+}

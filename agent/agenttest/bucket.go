@@ -1,0 +1,182 @@
+package agenttest
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	bucketName     = "backups"
+	bucketEndpoint = "http://s3.invalid"
+	bucketRegion   = "us-east-1"
+	// bucketLatency passes before and after each request, so that a fault can hit between two.
+	bucketLatency = 2 * time.Millisecond
+
+	backupAnnotations = `skein.dev/backup: "* * * * *", skein.dev/backup-verify: "* * * * *", skein.dev/backup-to: "s3://` + bucketName + `"`
+)
+
+// A bucket is an S3 store in memory.
+type bucket struct {
+	handler http.Handler
+	writes  atomic.Int64
+	keys    []*age.X25519Identity // the last one encrypts new backups; none: they are not encrypted
+
+	mu      sync.Mutex
+	objects *s3mem.Backend
+	clock   bucketClock
+}
+
+// A bucketClock sets the modification times of objects. It follows the bubble unless it is fixed.
+type bucketClock struct{ fixed time.Time }
+
+func (c *bucketClock) Now() time.Time {
+	if c.fixed.IsZero() {
+		return time.Now().UTC()
+	}
+	return c.fixed
+}
+
+func (c *bucketClock) Since(t time.Time) time.Duration { return c.Now().Sub(t) }
+
+func newBucket(t testing.TB) *bucket {
+	b := &bucket{}
+	b.objects = s3mem.New(s3mem.WithTimeSource(&b.clock))
+	if err := b.objects.CreateBucket(bucketName); err != nil {
+		t.Fatal(err)
+	}
+	b.handler = gofakes3.New(b.objects, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()
+	return b
+}
+
+func claimPrefix(claim string) string { return "default/" + claim + "/" }
+
+// target returns the location of a claim's backups, with keys that decrypt them.
+func target(claim string, keys []*age.X25519Identity) *skeinv1.BackupTarget {
+	t := &skeinv1.BackupTarget{
+		Endpoint: bucketEndpoint, Region: bucketRegion, Bucket: bucketName, Prefix: claimPrefix(claim), AccessKey: "key", SecretKey: "secret",
+	}
+	for _, key := range keys {
+		t.Identity += key.String() + "\n"
+	}
+	return t
+}
+
+// currentKey returns the key of new backups, if they are encrypted.
+func (b *bucket) currentKey() []*age.X25519Identity { return b.keys[max(0, len(b.keys)-1):] }
+
+// secret returns the manifest of the Secret that claims use for the bucket.
+func (b *bucket) secret() []byte {
+	t, recipient := target("", b.keys), ""
+	for _, key := range b.currentKey() {
+		recipient = key.Recipient().String()
+	}
+	return fmt.Appendf(nil, `apiVersion: v1
+kind: Secret
+metadata: {name: volume-backup}
+stringData: {AWS_ENDPOINT_URL: %q, AWS_REGION: %q, AWS_ACCESS_KEY_ID: %q, AWS_SECRET_ACCESS_KEY: %q, AGE_RECIPIENTS: %q, AGE_IDENTITY: %q}
+`, t.GetEndpoint(), t.GetRegion(), t.GetAccessKey(), t.GetSecretKey(), recipient, t.GetIdentity())
+}
+
+// A bucketClient sends requests to a bucket without a socket.
+type bucketClient struct {
+	bucket *bucket
+	alive  func() error // blocks while the agent is paused, and fails once it is dead
+}
+
+func (c bucketClient) RoundTrip(req *http.Request) (*http.Response, error) {
+	in := req.Clone(req.Context())
+	if in.Body == nil {
+		in.Body = http.NoBody
+	}
+	defer in.Body.Close()
+	in.Header.Set("Content-Length", strconv.FormatInt(req.ContentLength, 10))
+	time.Sleep(bucketLatency)
+	if err := c.alive(); err != nil {
+		return nil, err
+	}
+	if err := req.Context().Err(); err != nil {
+		return nil, err
+	}
+	out := httptest.NewRecorder()
+	c.bucket.mu.Lock()
+	c.bucket.handler.ServeHTTP(out, in)
+	c.bucket.mu.Unlock()
+	if req.Method == http.MethodPut {
+		c.bucket.writes.Add(1)
+	}
+	time.Sleep(bucketLatency)
+	res := out.Result()
+	res.Request = req
+	return res, nil
+}
+
+// A damage is a way to destroy a backup.
+type damage string
+
+const (
+	truncated      damage = "truncate"
+	overwritten    damage = "flip a byte of"
+	rotten         damage = "silently flip a byte of" // the modification time stays
+	archiveDeleted damage = "delete the archive of"
+	allDeleted     damage = "delete all objects of"
+)
+
+// damage destroys the backup of a claim with an ID. position, in [0, 1), selects the byte.
+func (b *bucket) damage(claim, volume, id string, how damage, position float64) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	prefix := claimPrefix(claim) + volume + "/" + id
+	list, err := b.objects.ListBucket(bucketName, &gofakes3.Prefix{HasPrefix: true, Prefix: prefix}, gofakes3.ListBucketPage{})
+	if err != nil {
+		return err
+	}
+	if len(list.Contents) == 0 {
+		return fmt.Errorf("no object starts with %s", prefix)
+	}
+	archive := list.Contents[0] // the keys of the other objects extend its key
+	if how == archiveDeleted || how == allDeleted {
+		for _, o := range list.Contents {
+			if o == archive || how == allDeleted && strings.HasPrefix(o.Key, archive.Key) {
+				if _, err := b.objects.DeleteObject(bucketName, o.Key); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	}
+	object, err := b.objects.GetObject(bucketName, archive.Key, nil)
+	if err != nil {
+		return err
+	}
+	defer object.Contents.Close()
+	data, err := io.ReadAll(object.Contents)
+	if err != nil {
+		return err
+	}
+	if at := int(position * float64(len(data))); how == truncated {
+		data = data[:at]
+	} else {
+		data[at] ^= 0xff
+	}
+	if how == rotten {
+		b.clock.fixed = archive.LastModified.Time
+		defer func() { b.clock.fixed = time.Time{} }()
+	}
+	_, err = b.objects.PutObject(bucketName, archive.Key, object.Metadata, bytes.NewReader(data), int64(len(data)), nil)
+	return err
+}
