@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -154,8 +155,21 @@ func TestChecksRecogniseTheAgentsMessages(t *testing.T) {
 			}
 			return err
 		})
-		c.PowerOff(c.follower())
-		c.pass(5 * time.Second)
+		// If the leader notices the broken stream before enough nodes have missed a heartbeat, it
+		// declares the node lost without suspecting it first. That order is rare.
+		for range 5 {
+			m := c.follower()
+			c.PowerOff(m)
+			c.pass(5 * time.Second)
+			if slices.Contains(c.readyNodes(), m.Name) {
+				t.Errorf("%s is still ready without power", m.Name)
+			}
+			if c.trace.suspicions() > 0 {
+				break
+			}
+			c.Start(m)
+			c.eventually(time.Minute, "three nodes vote", c.settled)
+		}
 		if c.trace.suspicions() == 0 {
 			t.Error("the trace counted no suspicion of a node without power")
 		}
