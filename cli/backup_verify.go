@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -52,10 +53,7 @@ func (s *session) verifyBackups(c *cli.Context) error {
 	}
 	v := &verification{session: s, c: c}
 	var err error
-	if _, v.identity, err = identities(c); err != nil {
-		return err
-	}
-	if v.passphrase, err = passphrase(c); err != nil {
+	if v.keys, err = readKeys(c); err != nil {
 		return err
 	}
 	if name == "" {
@@ -91,10 +89,10 @@ func isBackupFile(name string) bool {
 // A verification is one run of "skein backup verify".
 type verification struct {
 	*session
-	c                    *cli.Context
-	cluster              *cluster
-	identity, passphrase string
-	total, bad           int
+	c          *cli.Context
+	cluster    *cluster
+	keys       decryptionKeys
+	total, bad int
 }
 
 func (v *verification) allClaims() (err error) {
@@ -117,6 +115,8 @@ func (v *verification) allClaims() (err error) {
 		switch {
 		case v.c.Context.Err() != nil:
 			return v.c.Context.Err()
+		case errors.Is(err, errNoVerification):
+			return err
 		case connect.CodeOf(err) == connect.CodeNotFound: // it has no bucket
 		case err == nil && out.GetBackup() == nil && info.GetBackup() == nil:
 			fmt.Fprintf(v.stderr, "%s: skipped: it has no backups\n", clean(claimText(info)))
@@ -131,8 +131,10 @@ func (v *verification) allClaims() (err error) {
 }
 
 func (v *verification) claim(namespace, name, id string) (*skeinv1.VerifyBackupResponse, error) {
-	return v.send(&skeinv1.VerifyBackupStart{Namespace: namespace, Claim: name, From: id, Identity: v.identity, Passphrase: v.passphrase})
+	return v.send(&skeinv1.VerifyBackupStart{Namespace: namespace, Claim: name, From: id, Identity: v.keys.identity, Passphrase: v.keys.passphrase})
 }
+
+var errNoVerification = failed("upgrade every node", "the cluster runs a version that cannot verify backups")
 
 func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Reader) (*skeinv1.VerifyBackupResponse, error) {
 	stream, err := v.cluster.VerifyBackup(v.c.Context)
@@ -147,7 +149,11 @@ func (v *verification) send(start *skeinv1.VerifyBackupStart, archives ...io.Rea
 	if err != nil {
 		return nil, err
 	}
-	return stream.CloseAndReceive()
+	out, err := stream.CloseAndReceive()
+	if older(err) {
+		return nil, errNoVerification
+	}
+	return out, err
 }
 
 // verifyFiles verifies a file, or a full archive followed by an incremental one.
@@ -159,7 +165,7 @@ func (s *session) verifyFiles(c *cli.Context) error {
 	case c.IsSet("from"):
 		return usageError("", "--from and a file exclude each other")
 	}
-	keys, _, err := identities(c)
+	keys, err := readKeys(c)
 	if err != nil {
 		return err
 	}
@@ -174,7 +180,7 @@ func (s *session) verifyFiles(c *cli.Context) error {
 			defer f.Close()
 			file = f
 		}
-		archive, err := opened(name, file, keys)
+		archive, err := opened(name, file, keys.parsed)
 		if err != nil {
 			return err
 		}
@@ -219,7 +225,7 @@ func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
 	switch {
 	case id == "":
 		problem = cmp.Or(problem, "it has no backups")
-	case out.GetNoKey() && (v.identity != "" || v.passphrase != ""):
+	case out.GetNoKey() && (v.keys.identity != "" || v.keys.passphrase != ""):
 		problem = cmp.Or(problem, "the checksums match, but the given key does not decrypt it; no restore was tested")
 	}
 	if id != "" {

@@ -90,6 +90,11 @@ func (r *restore) run(ctx context.Context) error {
 	case skeinv1.RestorePhase_RESTORE_PHASE_PLAN:
 		return r.plan(ctx, saved)
 	case skeinv1.RestorePhase_RESTORE_PHASE_PREPARE:
+		if r.req.GetReplace() {
+			if err := r.stopChanged(ctx, saved[late:]); err != nil {
+				return err
+			}
+		}
 		if err := r.nameImages(ctx); err != nil {
 			return err
 		}
@@ -165,7 +170,7 @@ func (r *restore) classifyGroups() error {
 	var conflicts []string
 	for _, g := range r.groups {
 		var withData []string
-		restored := 0
+		restored, lost := 0, 0
 		for _, name := range g.GetClaims() {
 			key := claimKey(g.GetNamespace(), name)
 			claim, volume, err := r.current(key)
@@ -175,13 +180,16 @@ func (r *restore) classifyGroups() error {
 			if r.awaitingData[key] = volume == nil; volume == nil {
 				continue
 			}
+			if r.VolumeState(volume).Unrecoverable() {
+				lost++
+			}
 			withData = append(withData, g.GetNamespace()+"/"+name)
 			if claim.Annotations[annotationRestoredFrom] == r.req.GetBackupId() {
 				restored++
 			}
 		}
 		switch {
-		case len(withData) == 0:
+		case len(withData) == lost:
 			r.out.Groups = append(r.out.Groups, g)
 		case r.req.GetReplace():
 			if err := r.checkReplaceable(g); err != nil {
@@ -338,7 +346,7 @@ func (r *restore) action(s *manifest.Saved) (string, error) {
 // write creates and updates objects. In the planning phase it only validates them.
 func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 	var changes []*manifest.Saved
-	var namespaces []manifest.Manifest
+	var prerequisites []manifest.Manifest
 	var kept []string
 	for _, s := range saved {
 		action, err := r.action(s)
@@ -355,8 +363,8 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 		case manifest.Created:
 			r.warnCreated(s)
 		}
-		if changes = append(changes, s); s.Kind.Name == object.KindNamespace {
-			namespaces = append(namespaces, s.Manifest)
+		if changes = append(changes, s); store.IsPrerequisite(s) {
+			prerequisites = append(prerequisites, s.Manifest)
 		}
 	}
 	if len(kept) > 0 {
@@ -365,8 +373,12 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 	dryRun := r.req.GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN
 	for len(changes) > 0 {
 		n := snapshots.NextBatch(changes)
-		if _, err := r.Store.Restore(ctx, r.Writer(ctx), changes[:n], namespaces, dryRun); err != nil {
+		results, err := r.Store.Restore(ctx, r.Writer(ctx), changes[:n], prerequisites, dryRun)
+		if err != nil {
 			return err
+		}
+		for _, result := range results {
+			r.out.Warnings = append(r.out.Warnings, result.Warnings...)
 		}
 		changes = changes[n:]
 	}
