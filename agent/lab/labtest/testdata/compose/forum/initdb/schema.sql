@@ -1,0 +1,1 @@
+create table if not exists records (key text primary key, value text);
