@@ -185,13 +185,18 @@ func blobDigest(name string) (digest.Digest, bool) {
 	return d, d.Validate() == nil
 }
 
-// legacyBlob tells whether an old docker save keeps layers or configurations
-// under such a name.
+// legacyBlob reports whether a file may be a layer or a configuration in an archive without an OCI
+// layout. Unlike docker save, tools such as crane and ko compress the layers, and name the
+// configuration after its digest.
 func legacyBlob(name string) bool {
 	if strings.HasPrefix(name, "blobs/") || name == "repositories" || name == ocispec.ImageLayoutFile {
 		return false
 	}
-	return strings.HasSuffix(name, ".tar") || strings.HasSuffix(name, ".json")
+	switch path.Ext(name) {
+	case ".tar", ".json", ".gz", ".tgz", ".zst":
+		return true
+	}
+	return digest.Digest(name).Validate() == nil
 }
 
 // small reads what must fit into memory.

@@ -93,6 +93,28 @@ func TestAnOldDockerSaveIsImportedUnderAllItsTags(t *testing.T) {
 	}
 }
 
+// crane, ko and similar tools write the manifest.json of docker save, but name the files differently.
+func TestImportWithCompressedLayers(t *testing.T) {
+	t.Parallel()
+	for name, compress := range map[string]func(testing.TB, []byte) []byte{"layer.tar.gz": gz, "layer.tgz": gz, "layer.tar.zst": zst} {
+		t.Run(name, func(t *testing.T) {
+			config, err := json.Marshal(ocispec.Image{
+				Platform: ocispec.Platform{OS: "linux", Architecture: runtime.GOARCH},
+				RootFS:   ocispec.RootFS{Type: "layers", DiffIDs: []digest.Digest{digest.FromBytes(hello(t))}},
+			})
+			must(t, err)
+			configName := digest.FromBytes(config).String()
+			manifest, err := json.Marshal([]saved{{Config: configName, RepoTags: []string{"web:1"}, Layers: []string{name}}})
+			must(t, err)
+			s := open(t, t.TempDir())
+			got := load(t, s, layer(t, file(configName, string(config)), file(name, string(compress(t, hello(t)))), file("manifest.json", string(manifest))))
+			if diff := cmp.Diff(map[string]string{"bin": "dir", "bin/demo": "a program"}, treeOf(t, mounted(t, s, "k", got[0].Digest))); diff != "" {
+				t.Errorf("root (-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
 func TestWhenAnImageWasUsedIsKeptToTheHour(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir())
