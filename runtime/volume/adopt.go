@@ -13,6 +13,7 @@ func (s *Store) Adopt(ctx context.Context, id string, generation int64, aside st
 	if err := plainName(id); err != nil {
 		return err
 	}
+	defer s.lockVolume(id)()
 	_, err := s.find(ctx, Persistent{ID: id, Generation: generation, Aside: aside})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrNoData) {
 		return nil

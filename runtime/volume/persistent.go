@@ -65,6 +65,7 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	if err := plainName(v.ID); err != nil {
 		return "", err
 	}
+	defer s.lockVolume(v.ID)() // Pods that share a new volume must not create it concurrently
 	who, err := s.find(ctx, v)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("volume %s: %w", v.ID, ErrNoData)
@@ -75,7 +76,6 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	if err := s.stay(v.ID); err != nil {
 		return "", err
 	}
-	defer s.lockVolume(v.ID)()
 	if v.Populate && v.Begin != nil {
 		if err := s.populate(ctx, v); err != nil {
 			return "", err
