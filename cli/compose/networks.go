@@ -69,28 +69,34 @@ func (c *converter) sharedLabel(key string) string {
 	return strings.Replace(fmt.Sprintf("network.compose.skein.dev/%s-%x", objectName(name), sum[:4]), "/-", "/", 1)
 }
 
-// labelNetworks adds the labels that NetworkPolicies select. Another project may join any network as an
-// external one and select its members, so the shared label is always set.
+// byNameLabel marks the Pods that have a sharedLabel for each of their networks.
+const byNameLabel = "network.compose.skein.dev/by-name"
+
+// labelNetworks adds the labels that NetworkPolicies select. They are set even if the project has no
+// policies, so that adding an isolated network does not restart the other services.
 func (c *converter) labelNetworks(s types.ServiceConfig, labels object) {
-	separate := c.separate()
 	for _, key := range networksOf(s) {
-		if separate {
-			labels[networkLabel(key)] = "true"
-		}
+		labels[networkLabel(key)] = "true"
 		labels[c.sharedLabel(key)] = "true"
+		labels[byNameLabel] = "true"
 	}
 }
 
 // peers returns the NetworkPolicy peers for the members of a network.
 func (c *converter) peers(key string) []any {
-	own := object{"podSelector": object{"matchLabels": object{networkLabel(key): "true"}}}
+	peers := []any{object{"podSelector": object{"matchLabels": object{networkLabel(key): "true"}}}}
+	if c.isShared(key) {
+		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{"matchLabels": object{c.sharedLabel(key): "true"}}})
+	}
 	if c.project.Networks[key].External {
-		own["namespaceSelector"] = object{} // projects that an older CLI applied have only this label
+		// Projects that an older CLI applied have only the label of the key. Other Pods must not match
+		// by it, because unrelated networks can have the same key.
+		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{
+			"matchLabels":      object{networkLabel(key): "true"},
+			"matchExpressions": []any{object{"key": byNameLabel, "operator": "DoesNotExist"}},
+		}})
 	}
-	if !c.isShared(key) {
-		return []any{own}
-	}
-	return []any{own, object{"namespaceSelector": object{}, "podSelector": object{"matchLabels": object{c.sharedLabel(key): "true"}}}}
+	return peers
 }
 
 // policies adds the NetworkPolicies that isolate services without a common network.

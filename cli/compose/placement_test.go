@@ -88,7 +88,7 @@ func TestPlacement(t *testing.T) {
 
 func TestLabels(t *testing.T) {
 	t.Parallel()
-	const meta, own = "spec template metadata ", "app: web, app.kubernetes.io/part-of: shop, network.compose.skein.dev/shop-default-4aececf0: \"true\""
+	const meta, own = "spec template metadata ", "app: web, app.kubernetes.io/part-of: shop, network-default: \"true\", network.compose.skein.dev/by-name: \"true\", network.compose.skein.dev/shop-default-4aececf0: \"true\""
 	runKeyCases(t, []keyCase{
 		{"labels: {tier: front}", meta + "labels", "{" + own + ", tier: front}", ""},
 		{"labels: {app: db, network-back: 'true'}", meta + "labels", "{" + own + "}", ""},
