@@ -131,3 +131,22 @@ func (p *pod) checkEnvironment(s types.ServiceConfig) {
 		}
 	}
 }
+
+// unsetEnvAnnotation, followed by a container's name, lists the variables that the container does not
+// inherit from its image, separated by spaces.
+const unsetEnvAnnotation = "compose.skein.dev/unset-env."
+
+// unsetEnvironment removes the variables that have a value neither in the file nor in the shell.
+func (p *pod) unsetEnvironment(s types.ServiceConfig) {
+	var names []string
+	for _, name := range sortedKeys(s.Environment) {
+		switch {
+		case s.Environment[name] != nil:
+		case p.c.oldCluster:
+			p.c.warn(p.at(s, "environment", name), "%s keeps the image's value, if any, until all nodes are upgraded", name)
+		default:
+			names = append(names, name)
+		}
+	}
+	put(p.annotations, unsetEnvAnnotation+objectName(s.Name), strings.Join(names, " "))
+}

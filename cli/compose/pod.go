@@ -70,6 +70,7 @@ func (p *pod) at(s types.ServiceConfig, path ...string) string {
 // add makes the container of a service.
 func (p *pod) add(s types.ServiceConfig) {
 	p.checkEnvironment(s)
+	p.unsetEnvironment(s)
 	p.settings(s)
 	container := object{"name": objectName(s.Name), "image": s.Image}
 	p.command(s, container)

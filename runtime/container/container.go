@@ -102,6 +102,7 @@ type Spec struct {
 	// for its Status. Empty: none.
 	MessagePath string
 	LogLimit    int64 // bytes kept on disk for this container's output; 0: 10 MiB in two files
+	DockerEnv   bool  `json:",omitempty"` // create the empty file /.dockerenv, as Docker does
 }
 
 // A Mount is as mount(2) understands it. Target is empty for a root file system.

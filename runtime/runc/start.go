@@ -108,6 +108,11 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 	if err := d.mountRoot(spec); err != nil {
 		return err
 	}
+	if spec.DockerEnv {
+		if err := createDockerEnv(d.rootfs(id)); err != nil {
+			return err
+		}
+	}
 	d.cfg.step("root")
 	if err := d.makeFiles(id, spec.Sandbox); err != nil {
 		return fmt.Errorf("make the files of /etc and for a last message: %w", err)

@@ -39,12 +39,17 @@ func (p Place) from() *PodConfig {
 	return p.Sources
 }
 
+// annotationUnsetEnv, followed by a container's name, lists the variables that the container does not
+// inherit from its image, separated by spaces. Kubernetes can only override them.
+const annotationUnsetEnv = "compose.skein.dev/unset-env."
+
 func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, at Place) (Variables, error) {
 	v := Variables{values: map[string]string{}, others: map[string]bool{}}
 	v.setOther("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
 	v.setOther("HOSTNAME", at.hostOf(pod))
+	unset := strings.Fields(pod.Annotations[annotationUnsetEnv+c.Name])
 	for _, kv := range img.Env {
-		if name, value, ok := strings.Cut(kv, "="); ok {
+		if name, value, ok := strings.Cut(kv, "="); ok && !slices.Contains(unset, name) {
 			v.setOther(name, value)
 		}
 	}

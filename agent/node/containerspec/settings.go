@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -26,4 +27,10 @@ func applySettings(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	spec.Umask, spec.LogLimit, spec.GroupNames = s.Umask, s.LogBytes, s.Groups
 	spec.Security.RaisesLimits = s.RaisesLimits()
 	return nil
+}
+
+// isComposeService reports whether a Pod was converted from a Compose file. The output of "skein
+// convert" has no digests, and a service on the host's network has no networks.
+func isComposeService(pod *corev1.Pod) bool {
+	return pod.Annotations[object.AnnotationImageDigests] != "" || pod.Annotations[podspec.AnnotationNetworks] != ""
 }

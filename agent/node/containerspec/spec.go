@@ -50,6 +50,7 @@ func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, at Pl
 	if err := applySettings(&spec, pod, c); err != nil {
 		return spec, err
 	}
+	spec.DockerEnv = isComposeService(pod)
 	spec.Sysctls = sysctlsOf(pod)
 	limits, err := podspec.Ulimits(pod.Annotations)
 	if err != nil {

@@ -1,0 +1,23 @@
+package runc
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// createDockerEnv creates /.dockerenv in a root file system, unless that name exists. Entrypoints
+// test for the file to detect a container.
+func createDockerEnv(root string) error {
+	// O_EXCL does not follow a symbolic link in the image.
+	file, err := os.OpenFile(filepath.Join(root, ".dockerenv"), os.O_CREATE|os.O_EXCL, 0o755) //nolint:gosec // Docker's mode
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("create /.dockerenv: %w", err)
+	}
+	return file.Close()
+}
