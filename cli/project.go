@@ -76,7 +76,7 @@ func (s *session) applyProject(c *cli.Context, cluster *cluster, m *manifest, re
 
 // applyChecked applies a project of which it was seen that nothing speaks against it.
 func (s *session) applyChecked(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest, actions map[string]string, former formerSet) error {
-	if err := s.prepareVolumes(c, cluster, m, request); err != nil {
+	if err := s.prepareVolumes(c, cluster, m, request, actions); err != nil {
 		return err
 	}
 	mounted, err := s.formerFiles(c, cluster, m)

@@ -47,8 +47,8 @@ func (s *session) newVolumeSetup(c *cli.Context, cluster *cluster, m *manifest, 
 }
 
 // prepareVolumes puts the volumes that services share on one node, copies local files into them,
-// and stops the writers that the manifest replaces.
-func (s *session) prepareVolumes(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest) error {
+// and stops the writers that the manifest replaces. It updates actions for the workloads it deletes.
+func (s *session) prepareVolumes(c *cli.Context, cluster *cluster, m *manifest, request *skeinv1.ApplyRequest, actions map[string]string) error {
 	s.warnSharedNames(c, cluster, m.project)
 	v, err := s.newVolumeSetup(c, cluster, m, request)
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *session) prepareVolumes(c *cli.Context, cluster *cluster, m *manifest, 
 	if err := v.prepareGroups(func(string) bool { return true }); err != nil {
 		return err
 	}
-	return v.stopReplacedWriters()
+	return v.stopReplacedWriters(actions)
 }
 
 // prepareRunVolumes prepares only the volumes in m, which is the part of a project that a one-off
@@ -297,8 +297,15 @@ func (v *volumeSetup) createPod(purpose string, spec map[string]any) (*skeinv1.A
 // stopReplacedWriters deletes the workloads that write to a volume and that this apply would delete
 // later: orphans with --prune, and workloads of a service that has changed its kind. It returns when
 // their Pods are gone, and those that an earlier "down" left terminating.
-func (v *volumeSetup) stopReplacedWriters() error {
+//
+// It also deletes a workload that hands a volume over to another service, and the apply creates it
+// again. An update would overlap with the new writer, and so would a rollback of that update.
+func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 	project := v.m.project
+	handsOver, err := handovers(v.pods, project.Objects)
+	if err != nil {
+		return err
+	}
 	var workloads []*skeinv1.ObjectRef
 	var pods []*skeinv1.Applied
 	for _, pod := range v.pods {
@@ -313,6 +320,9 @@ func (v *volumeSetup) stopReplacedWriters() error {
 		}
 		stays := slices.ContainsFunc(v.m.documents, func(d compose.Document) bool { return d.Object == shown(workload) })
 		replaced := !stays && (project.Has(app) || !project.Knows(app) && v.request.GetPruneSelector() == project.Orphans())
+		if stays && handsOver[app] && workload.GetKind() != "job" { // a Job with other mounts has another name
+			replaced, actions[shown(workload)] = true, "created"
+		}
 		if replaced && !slices.ContainsFunc(workloads, func(ref *skeinv1.ObjectRef) bool { return shown(ref) == shown(workload) }) {
 			workloads = append(workloads, workload)
 		}
@@ -326,7 +336,11 @@ func (v *volumeSetup) stopReplacedWriters() error {
 			return err
 		}
 		for _, deleted := range answer.GetDeleted() {
-			v.did(v.c, deleted.GetObject(), "pruned")
+			action := "pruned"
+			if actions[shown(deleted.GetObject())] == "created" {
+				action = "deleted to hand over a volume"
+			}
+			v.did(v.c, deleted.GetObject(), action)
 		}
 	}
 	return v.wait.all(v.c.Context, pods, true)
