@@ -53,13 +53,8 @@ func (s *session) apply(c *cli.Context) error {
 	}
 	request.DryRun, request.Force, request.IfUnchanged = c.Bool("dry-run"), c.Bool("force"), c.Bool("if-unchanged")
 	request.Allow = c.Bool("allow")
-	if asked := c.StringSlice("scale"); len(asked) > 0 {
-		if manifest, err = manifest.scaled(asked); err != nil {
-			return err
-		}
-		selector := request.GetPruneSelector()
-		request = manifest.request(request)
-		request.PruneSelector = selector
+	if err := manifest.checkScale(c.StringSlice("scale")); err != nil {
+		return err
 	}
 	if request.CreateOnly = c.Bool("create-only"); request.GetCreateOnly() && (manifest.project != nil || request.GetPruneSelector() != "") {
 		return usageError("skein apply -f FILE", "a Compose file, and manifests with --prune, are applied and not only created")

@@ -126,6 +126,10 @@ func (s *session) composed(c *cli.Context, files []string, texts map[string][]by
 	}
 	options := projectOptions(c, namedFolder(c))
 	options.Name, options.Inspect = name, inspect
+	options.Scale = map[string]int{}
+	for _, one := range numbered(c.StringSlice("scale")) { // manifest.checkScale reports errors
+		options.Scale[one.name] = max(one.replicas, 0)
+	}
 	if c.Command.Name != "convert" {
 		options.Stored = s.storedFunc(c)
 	}

@@ -33,27 +33,22 @@ func stoppedServices(project *compose.Manifest, there []workload) map[string]any
 	return stopped
 }
 
-// scaled is the manifest of a project with the replicas that --scale SERVICE=N asks for.
-func (m *manifest) scaled(asked []string) (*manifest, error) {
-	if len(asked) == 0 {
-		return m, nil
+// checkScale validates the values of --scale, which the converter has applied.
+func (m *manifest) checkScale(values []string) error {
+	if len(values) > 0 && m.project == nil {
+		return usageError("write spec.replicas into the manifest", "--scale is for Compose files")
 	}
-	if m.project == nil {
-		return nil, usageError("write spec.replicas into the manifest", "--scale is for Compose files")
-	}
-	numbers := map[string]any{}
-	for _, text := range asked {
+	for _, text := range values {
 		one := numbered([]string{text})
 		if len(one) == 0 || one[0].replicas < 0 {
-			return nil, usageError("", "--scale %q: want SERVICE=N", text)
+			return usageError("", "--scale %q: want SERVICE=N", text)
 		}
-		name := compose.Namespace(one[0].name) // objects are called by the same rule
+		name := compose.Namespace(one[0].name) // workloads are named by the same rule
 		if !slices.ContainsFunc(m.documents, func(d compose.Document) bool { return d.Object == "deployment/"+name }) {
-			return nil, usageError("", "--scale %s: no service of that name has replicas", text)
+			return usageError("", "--scale %s: no service of that name has replicas", text)
 		}
-		numbers[name] = one[0].replicas
 	}
-	return m.withReplicas(numbers)
+	return nil
 }
 
 // withReplicas is the manifest of a project in which some Deployments have other numbers of replicas;

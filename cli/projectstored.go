@@ -125,6 +125,9 @@ func (s *session) storedFunc(c *cli.Context) compose.StoredFunc {
 			return nil, err
 		}
 		stored := &compose.Stored{}
+		if stored.Scaled, err = cluster.scaledServices(ctx, namespace); err != nil {
+			return nil, err
+		}
 		for _, claim := range claims {
 			stored.Claims = append(stored.Claims, compose.StoredClaim{Name: claim.Metadata.Name, Annotations: claim.Metadata.Annotations})
 		}
@@ -143,6 +146,26 @@ func (s *session) storedFunc(c *cli.Context) compose.StoredFunc {
 		}
 		return stored, err
 	}
+}
+
+// scaledServices returns the Deployments of a project that have several replicas with distinct host
+// names.
+func (t *cluster) scaledServices(ctx context.Context, namespace string) ([]string, error) {
+	type deployment struct {
+		Metadata storedMeta
+		Spec     struct {
+			Replicas int
+			Template struct{ Spec struct{ Hostname string } }
+		}
+	}
+	list, err := listObjects[deployment](ctx, t, &skeinv1.GetRequest{Kind: "deployments", Namespace: namespace, LabelSelector: ofProject(namespace)})
+	var names []string
+	for _, d := range list {
+		if d.Spec.Replicas > 1 && d.Spec.Template.Spec.Hostname == "" {
+			names = append(names, d.Metadata.Name)
+		}
+	}
+	return names, err
 }
 
 // holdsData reports whether a volume has the data of its claim, or of the next claim of that name.

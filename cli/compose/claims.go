@@ -62,6 +62,7 @@ const defaultSizeAnnotation = "compose.skein.dev/default-size"
 type Stored struct {
 	Claims []StoredClaim
 	Uses   []ClaimUse // needed only if a claim lacks SourceAnnotation
+	Scaled []string   // Deployments with several replicas that have distinct host names
 }
 
 // A StoredClaim is a claim in the project's namespace.
@@ -78,7 +79,7 @@ type ClaimUse struct {
 	FromImage                bool // the volume is filled from the image
 }
 
-// A StoredFunc returns the storage in a namespace.
+// A StoredFunc returns the existing claims and scaled services of a namespace.
 type StoredFunc func(ctx context.Context, namespace string) (*Stored, error)
 
 // A Claim is a PersistentVolumeClaim of the manifest.

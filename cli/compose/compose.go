@@ -32,6 +32,7 @@ type Options struct {
 	Root     string            // of this machine's own files, whose time zone a service may ask for
 	Inspect  Inspector         // returns the images of the services; nil leaves them unknown
 	Service  string            // for "run": activate its profiles, and inspect only the images that it needs
+	Scale    map[string]int    // replicas by service name, in place of those in the files
 	Stored   StoredFunc        // returns the existing claims; nil if there is no cluster
 }
 
@@ -166,6 +167,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 			out: &Manifest{Project: objectName(whole.Name), Source: options.source()},
 		}
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
+		c.scale(options.Scale)
 		c.tellUnset(settings)
 		return c
 	}

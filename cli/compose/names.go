@@ -175,7 +175,7 @@ func (p *pod) network(spec object) {
 // several replicas get the names of their Pods.
 func (p *pod) hostname(s types.ServiceConfig, spec object) {
 	name := s.Hostname
-	if name == "" && s.GetScale() <= 1 && s.NetworkMode != "host" {
+	if name == "" && !p.c.hasReplicas(s) && s.NetworkMode != "host" {
 		name = p.app
 	}
 	const maxHostname = 64

@@ -1,0 +1,28 @@
+package compose
+
+import (
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// scale overrides the number of replicas of services. The caller reports unknown names.
+func (c *converter) scale(replicas map[string]int) {
+	for requested, count := range replicas {
+		for name, s := range c.project.Services {
+			if objectName(name) == objectName(requested) {
+				s.SetScale(count)
+				c.project.Services[name] = s
+			}
+		}
+	}
+}
+
+// hasReplicas reports whether a service's replicas need distinct host names. If the file gives no
+// number, the service keeps the replicas of an earlier "apply --scale".
+func (c *converter) hasReplicas(s types.ServiceConfig) bool {
+	if s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil {
+		return s.GetScale() > 1
+	}
+	return slices.Contains(c.claims.stored.Scaled, objectName(s.Name))
+}
