@@ -96,7 +96,7 @@ func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive
 		_, rest, _ := strings.Cut(name, "/")
 		return path.Clean("./" + rest)
 	}
-	err := v.readFiles(from.pod, from.claim.Container, from.claim.Target, func(h *tar.Header, content io.Reader) error {
+	err := v.readMount(from.pod, from.claim.Container, from.claim.Target, func(h *tar.Header, content io.Reader) error {
 		if inData(h.Name) == "." && h.Typeflag != tar.TypeDir {
 			return fmt.Errorf("%s is not a directory", from.claim.Target)
 		}
@@ -105,6 +105,41 @@ func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive
 		return archive.add(inData(h.Name), h, io.TeeReader(content, hash))
 	})
 	return hash.Sum(nil), err
+}
+
+// maxLinks is the number of symbolic links that Linux follows in one path.
+const maxLinks = 40
+
+// readMount is readFiles for the target of a mount. If the image has a symbolic link there, the
+// mount is at the link's destination.
+func (v *volumeSetup) readMount(pod *skeinv1.ObjectRef, container, target string, each func(*tar.Header, io.Reader) error) error {
+	return followLinks(target, each, func(name string, each func(*tar.Header, io.Reader) error) error {
+		return v.readFiles(pod, container, name, each)
+	})
+}
+
+// followLinks reads target, or its final destination if it is a symbolic link.
+func followLinks(target string, each func(*tar.Header, io.Reader) error, read func(string, func(*tar.Header, io.Reader) error) error) error {
+	for range maxLinks {
+		link, first := "", true
+		err := read(target, func(h *tar.Header, content io.Reader) error {
+			if first && h.Typeflag == tar.TypeSymlink {
+				link = h.Linkname
+				return nil
+			}
+			first = false
+			return each(h, content)
+		})
+		switch {
+		case err != nil || link == "":
+			return err
+		case path.IsAbs(link):
+			target = link
+		default:
+			target = path.Join(path.Dir(target), link)
+		}
+	}
+	return fmt.Errorf("read %s: too many levels of symbolic links", target)
 }
 
 // readFiles calls each for a file or directory in a container, and for everything below it.

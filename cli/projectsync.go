@@ -301,11 +301,11 @@ func (v *volumeSetup) sumInVolume(folder compose.Folder, through access, name st
 	if through.pod == nil {
 		return "", nil
 	}
-	target := through.target
+	read, target := v.readMount, through.target
 	if !folder.IsFile {
-		target = path.Join(target, name)
+		read, target = v.readFiles, path.Join(target, name)
 	}
-	err = v.readFiles(through.pod, through.container, target, func(h *tar.Header, content io.Reader) (err error) {
+	err = read(through.pod, through.container, target, func(h *tar.Header, content io.Reader) (err error) {
 		if h.Typeflag != tar.TypeReg {
 			return &conflictError{name}
 		}

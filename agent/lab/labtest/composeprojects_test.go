@@ -43,6 +43,7 @@ type composeProject struct {
 	load      string // the command that reads a dump from its input: psql, redis-cli or tar
 	extraSees string // a file that the added service shares with the others
 	uploads   bool   // the proxy serves each record as a file, and the project comes with one
+	greets    bool   // the configuration file of the proxy has the variable's value too
 	migration bool   // a migration adds a record for each release
 	anonymous bool   // the data is in an anonymous volume, which does not outlive "down"
 }
@@ -52,12 +53,12 @@ var composeProjects = []composeProject{
 	{name: "wiki", port: 8102, services: "proxy app db", rename: "app", store: "db", load: "psql -U postgres", migration: true},
 	{name: "reports", port: 8103, services: "app worker queue", rename: "worker", store: "worker", load: "tar -xC /results", extraSees: "/backup/results/up"},
 	{name: "ledger", port: 8104, services: "app db", rename: "db", store: "db", load: "psql -U postgres", extraSees: "/wal/archive_status"},
-	{name: "gallery", port: 8105, services: "proxy app cache", rename: "proxy", store: "app", load: "tar -xC /uploads", extraSees: "/srv/uploads/up", uploads: true},
+	{name: "gallery", port: 8105, services: "proxy app cache", rename: "proxy", store: "app", load: "tar -xC /uploads", extraSees: "/srv/uploads/up", uploads: true, greets: true},
 	{name: "cms", port: 8106, services: "proxy app", rename: "app", store: "app", load: "tar -xC /data/uploads", extraSees: "/project/data/uploads/up", uploads: true},
 	{name: "shop", port: 8107, services: "proxy app worker queue db", rename: "queue", store: "db", load: "psql -U postgres"},
 	{name: "sessions", port: 8108, services: "proxy app app app store", rename: "store", store: "store", load: "redis-cli", extraSees: "/state/appendonlydir"},
 	{name: "notes", port: 8109, services: "app store", rename: "app", store: "store", load: "redis-cli", extraSees: "/data/appendonlydir", anonymous: true},
-	{name: "forum", port: 8110, services: "proxy app cache db", rename: "db", store: "db", load: "psql -U postgres", extraSees: "/volumes/postgres/PG_VERSION"},
+	{name: "forum", port: 8110, services: "proxy app cache db", rename: "db", store: "db", load: "psql -U postgres", extraSees: "/volumes/postgres/PG_VERSION", greets: true},
 }
 
 // TestComposeProjects takes ten projects with real programs through a project's life and a drain.
@@ -389,6 +390,9 @@ func (p *runningProject) verify() {
 	}
 	for _, address := range p.addresses {
 		expect("configuration at "+address, map[string]string{"greeting": p.greeting, "release": p.release}, p.getMap(address, "/info"))
+	}
+	if p.greets {
+		expect("the proxy's configuration", p.greeting, p.answer(p.addresses[0], http.MethodGet, "/greeting", ""))
 	}
 	expect("records", p.records, p.getMap(p.addresses[0], "/records"))
 	if p.uploads {
