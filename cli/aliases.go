@@ -11,7 +11,6 @@ var aliases = map[string]string{
 	"skein kill":             "skein scale deploy/NAME --replicas 0",
 	"skein ls":               "skein get pods",
 	"skein login":            "skein ctx add",
-	"skein pull":             "skein image pull",
 	"skein push":             "skein image push",
 	"skein rm":               "skein delete",
 	"skein alloc":            "skein get pods",
@@ -26,7 +25,6 @@ var aliases = map[string]string{
 	"skein alloc restart":    "skein restart deploy/NAME",
 	"skein alloc status":     "skein describe pod/NAME",
 	"skein alloc stop":       "skein delete pod/NAME",
-	"skein build":            "docker build -t NAME . && skein image push NAME",
 	"skein container ls":     "skein get pods",
 	"skein eval":             "skein explain deploy/NAME",
 	"skein history":          "skein rollout history deploy/NAME",
@@ -78,6 +76,11 @@ var told = map[string]string{
 	"--kubeconfig":                    "clusters are kept as contexts: \"skein ctx ls\" lists them, --context NAME chooses one, and SKEIN_CONFIG names another file of them",
 	"skein port":                      "\"skein get svc\" lists the ports that are published, with -n PROJECT those of a Compose file; \"skein port-forward deploy/NAME PORT\" brings one to this machine",
 	"skein restore":                   "\"skein backup restore\" restores a cluster backup, \"skein volume restore\" one claim, and \"skein snapshot restore\" a snapshot",
+	"skein pull":                      `"skein apply -f . --pull" updates the images of a Compose project, and "skein image pull" pulls one image`,
+	"skein build":                     `"skein apply -f . --build" builds the images of a Compose project; for one image, run "docker build -t NAME . && skein image push NAME"`,
+	"skein apply -d":                  alwaysDetached,
+	"skein apply --detach":            alwaysDetached,
+	"skein apply --force-recreate":    `run "skein apply -f ." and then "skein restart", which creates new containers`,
 	"skein exec -d":                   background,
 	"skein exec --detach":             background,
 	"skein compose":                   composed,
@@ -100,6 +103,8 @@ var told = map[string]string{
 const (
 	ownGrace = "each Pod has the time that its terminationGracePeriodSeconds gives it; --timeout limits the wait"
 )
+
+const alwaysDetached = "leave it out: services always run in the background; --no-wait returns before they are ready"
 
 const background = "a program ends with its connection; let the shell here keep that in the background: \"skein exec POD -- COMMAND &\""
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -73,6 +74,12 @@ func (s *session) showDiff(c *cli.Context) error {
 			fmt.Fprint(s.stdout, s.coloured(clean(text)))
 		}
 	}
+	if manifest.project != nil {
+		for _, folder := range cluster.editedFolders(c.Context, manifest.project.Folders) {
+			differs = true
+			fmt.Fprintf(s.stdout, "Files %s and persistentvolumeclaim/%s differ\n", clean(shownPath(folder.Path)), clean(folder.Claim))
+		}
+	}
 	if differs {
 		return exitStatus(exitDiffers)
 	}
@@ -128,7 +135,12 @@ func pruneSelector(c *cli.Context, project *compose.Manifest) (string, error) {
 // applyRequest is what the flags of a set ask for.
 func (s *session) applyRequest(c *cli.Context, dryRun bool) (*skeinv1.ApplyRequest, *manifest, *cluster, error) {
 	if c.Args().Present() {
-		return nil, nil, nil, usageError(c.Command.HelpName+" -f "+c.Args().First(), "name files with -f")
+		name := c.Args().First()
+		hint := c.Command.HelpName + " -f " + name
+		if _, err := os.Stat(name); err != nil && c.IsSet("filename") && !strings.ContainsAny(name, "./") { // a service, as in "docker compose up web"
+			hint = "leave out " + quoted(name) + ": the command takes all services of a Compose file, and skips those that are unchanged"
+		}
+		return nil, nil, nil, usageError(hint, "name files with -f")
 	}
 	manifest, err := s.readManifestsWith(c, s.inspector(c, dryRun))
 	if err != nil {

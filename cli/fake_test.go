@@ -244,6 +244,7 @@ var answers = map[string]string{
 	"begins":     `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"begins"},"spec":{"initContainers":[{"name":"prepare"}],"containers":[{"name":"app"}]},"status":{"containerStatuses":[{"name":"app","state":{"waiting":{"reason":"PodInitializing"}}}]}}`,
 	"daemonset":  `{"kind":"List","items":[]}`,
 	"alone":      `{"kind":"PersistentVolumeClaim","metadata":{"name":"alone"},"spec":{"accessModes":["ReadWriteOncePod"]}}`,
+	"copied":     `{"kind":"Namespace","metadata":{"name":"copied","annotations":{"com.docker.compose.project.config_files":""}}}`,
 	"dusty":      `{"kind":"PersistentVolumeClaim","metadata":{"name":"dusty","annotations":{"compose.skein.dev/folder":"another"}}}`,
 	"deployment": `{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"name":"web","resourceVersion":"42"},"spec":{"replicas":3,"selector":{"matchLabels":{"app":"web"}},"template":{"spec":{"containers":[{"name":"web","image":"skein/demo:v1","ports":[{"containerPort":8080}]},{"name":"log","image":"x"}]}}}}`,
 	"cronjob":    `{"apiVersion":"batch/v1","kind":"CronJob","metadata":{"name":"backup"},"spec":{"schedule":"@daily","jobTemplate":{"spec":{"backoffLimit":0,"template":{"metadata":{"labels":{"app":"backup"}},"spec":{"restartPolicy":"Never","containers":[{"name":"backup","image":"app:v2"}]}}}}}}`,

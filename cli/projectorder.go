@@ -124,6 +124,7 @@ func (s *session) restartInOrder(c *cli.Context, to *targets, patch *skeinv1.Pat
 			to.refs = graph.withDependents(to.refs)
 		}
 		layers = graph.layers(to.refs)
+		s.warnUnappliedEdits(c, to.cluster, to.refs)
 	}
 	var failures []error
 	for _, layer := range layers {
