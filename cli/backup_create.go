@@ -102,9 +102,9 @@ func (s *session) createClusterBackup(c *cli.Context) error {
 	return nil
 }
 
-func (c *cluster) export(namespace string) clusterbackup.Source {
+func (t *cluster) export(namespace string) clusterbackup.Source {
 	return func(ctx context.Context, send func(*skeinv1.ExportClusterResponse) error) error {
-		stream, err := c.ExportCluster(ctx, &skeinv1.ExportClusterRequest{Namespace: namespace})
+		stream, err := t.ExportCluster(ctx, &skeinv1.ExportClusterRequest{Namespace: namespace})
 		if err != nil {
 			return err
 		}

@@ -284,7 +284,7 @@ func streamChunks(r io.Reader, send func([]byte) error) error {
 	for {
 		n, err := r.Read(buffer)
 		if n > 0 && send(buffer[:n]) != nil || errors.Is(err, io.EOF) {
-			return nil
+			return nil //nolint:nilerr // see above
 		}
 		if err != nil {
 			return err

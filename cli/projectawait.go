@@ -124,7 +124,7 @@ func (l *launch) await(c *cli.Context, d compose.Dependency, applied *skeinv1.Ap
 		}
 		if verdict = check(ctx); verdict != nil && !done {
 			cancel()
-			<-converged
+			<-converged //nolint:errcheck // the verdict replaces the cancelled wait's error
 		}
 	}
 	switch {

@@ -66,7 +66,9 @@ func TestSchedule(t *testing.T) {
 		w.Configure(func(cfg *leader.Config) { cfg.ClusterBackups = r })
 		w.StartLeader()
 		midnight := time.Now().Truncate(24 * time.Hour)
-		until := func(minutes time.Duration) { w.Sleep(time.Until(midnight.Add(minutes*time.Minute + 30*time.Second))) }
+		until := func(minutes int) {
+			w.Sleep(time.Until(midnight.Add(time.Duration(minutes)*time.Minute + 30*time.Second)))
+		}
 		b := &cluster.BackupSchedule{
 			ObjectMeta: metav1.ObjectMeta{Name: "nightly", UID: "u", CreationTimestamp: metav1.Now()},
 			Spec:       cluster.BackupScheduleSpec{Schedule: "*/10 * * * *"},

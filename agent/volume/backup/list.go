@@ -77,7 +77,7 @@ func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*find
 			f.damage = asDamage(err)
 			f.unchecked = errors.Is(err, fs.ErrNotExist) // retention has removed it since the listing
 			if f.damage != nil || f.unchecked {
-				return nil
+				return nil //nolint:nilerr // recorded in the finding
 			}
 			return err
 		})

@@ -133,7 +133,7 @@ func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequ
 			return false, err
 		}
 		if !s.committed() && s.record == nil || s.has(damageSuffix) || checkSize(s) != nil || req.GetFull() && s.base != "" {
-			return false, nil
+			return false, nil //nolint:nilerr // a damaged backup is not reused
 		}
 		found = append(found, s)
 	}

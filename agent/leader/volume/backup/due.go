@@ -94,7 +94,7 @@ func (s *Scheduler) addGroup(j *job, c *claim, now time.Time) *job {
 // updateStatus reports an overdue backup, and drops problems that no longer apply.
 func (s *Scheduler) updateStatus(ctx context.Context, c *claim) error {
 	if c.invalid != nil {
-		return nil
+		return nil //nolint:nilerr // the attempt to back up reports invalid settings
 	}
 	if !c.scheduled() {
 		delete(s.attempts, task{volume: c.Volume.Name})
