@@ -53,8 +53,9 @@ type publisher struct {
 
 type opened struct {
 	outlet
-	cancel context.CancelFunc
-	done   chan struct{}
+	listener net.Listener
+	cancel   context.CancelFunc
+	done     chan struct{}
 }
 
 // run keeps the outlets as the cluster's Services want them until ctx ends. Where
@@ -194,7 +195,7 @@ func (p *publisher) set(ctx context.Context, dir string, want []outlet) error {
 
 func (p *publisher) serve(ctx context.Context, ln net.Listener, o outlet) {
 	ctx, cancel := context.WithCancel(ctx)
-	one := &opened{outlet: o, cancel: cancel, done: make(chan struct{})}
+	one := &opened{outlet: o, listener: ln, cancel: cancel, done: make(chan struct{})}
 	p.open[o.Port] = one
 	to := &pass{name: p.name, log: p.log, to: func(n *node) string {
 		if o.addr != "" {
@@ -204,13 +205,16 @@ func (p *publisher) serve(ctx context.Context, ln net.Listener, o outlet) {
 	}}
 	go func() {
 		defer close(one.done)
-		if err := to.serve(ctx, ln); err != nil {
+		if err := to.serve(ctx, ln); err != nil && !errors.Is(err, net.ErrClosed) {
 			p.log.Warn("a published port is closed", "port", o.Port, "err", err)
 		}
 	}()
 }
 
+// close returns when the port is free. It closes the listener itself, because only the first Close
+// waits for that, and cancelling would call it on another goroutine.
 func (o *opened) close() {
+	_ = o.listener.Close()
 	o.cancel()
 	<-o.done
 }
