@@ -5,7 +5,7 @@
 #   SKEIN_CONFIG=.vagrant/skein.json bin/skein status
 #
 # It works with libvirt (plugin vagrant-libvirt) and VirtualBox. What it does to a
-# machine is what docs/getting-started.md does by hand.
+# machine is what docs/start/install.md does by hand.
 #
 # VM_BOX, VM_CPUS, VM_MEMORY (MB) and VM_SUBNET (three numbers) change the rest; with
 # VM_API_PORT the API of the first machine is on that port of this machine, too.

@@ -21,9 +21,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-const docsPath = "../../docs/kubernetes.md"
+const docsPath = "../../docs/reference/fields.md"
 
-// TestDocs keeps docs/kubernetes.md true to the verdicts. With -update it
+// TestDocs keeps docs/reference/fields.md true to the verdicts. With -update it
 // writes it.
 func TestDocs(t *testing.T) {
 	got := docs()
@@ -37,7 +37,7 @@ func TestDocs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(want), got); diff != "" {
-		t.Errorf("docs/kubernetes.md is not what the code does; run this test with -update (-docs +code):\n%s", diff)
+		t.Errorf("docs/reference/fields.md is not what the code does; run this test with -update (-docs +code):\n%s", diff)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestEveryKindThatPeopleWriteHasASection(t *testing.T) {
 	text, with := docs(), map[string]string{object.KindRole: object.KindClusterRole, object.KindClusterRoleBinding: object.KindRoleBinding}
 	for _, k := range object.Kinds() {
 		if k.Manifest && !strings.Contains(text, "\n### "+k.Name+"\n") && with[k.Name] == "" {
-			t.Errorf("docs/kubernetes.md has no section on %s", k.Name)
+			t.Errorf("docs/reference/fields.md has no section on %s", k.Name)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-var update = flag.Bool("update", false, "rewrite docs/metrics.md")
+var update = flag.Bool("update", false, "rewrite docs/reference/metrics.md")
 
 const docs = "../../docs"
 
@@ -58,7 +58,7 @@ func TestThePageOfMetricsIsCurrent(t *testing.T) {
 			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.name, labels, f.help)
 		}
 	}
-	path := filepath.Join(docs, "metrics.md")
+	path := filepath.Join(docs, "reference", "metrics.md")
 	if *update {
 		if err := os.WriteFile(path, []byte(b.String()), 0o644); err != nil {
 			t.Fatal(err)
@@ -69,7 +69,7 @@ func TestThePageOfMetricsIsCurrent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(b.String(), string(got)); diff != "" {
-		t.Errorf("docs/metrics.md is out of date: go test ./agent/metrics -run Page -update (-want +got):\n%s", diff)
+		t.Errorf("docs/reference/metrics.md is out of date: go test ./agent/metrics -run Page -update (-want +got):\n%s", diff)
 	}
 }
 

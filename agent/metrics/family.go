@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A family describes one metric. The name, help and labels are kept for docs/metrics.md,
+// A family describes one metric. The name, help and labels are kept for docs/reference/metrics.md,
 // because a prometheus.Desc does not expose them.
 type family struct {
 	name, help string

@@ -49,7 +49,7 @@ func PodTemplateOf(obj Object) (PodTemplate, bool) {
 // These lists say of every field of every kind that people may write whether it
 // is supported. They are kept by hand: TestEveryField walks Kubernetes' types
 // and fails for a field that is missing here, or that Kubernetes does not have.
-// docs/kubernetes.md is made from them.
+// docs/reference/fields.md is made from them.
 
 var metadataRules = []schema.Rule{
 	schema.Accept("name", "namespace", "labels", "annotations"),

@@ -2,7 +2,7 @@
 // the lab, by the programs that a person uses, and what the benchmarks of the
 // packages tell. Each figure is one line with the number of runs, the median, the
 // spread, its goal and, where there is one, a yardstick measured in the same run.
-// It owns how figures are obtained; what they should be is in docs/performance.md.
+// It owns how figures are obtained; what they should be is in docs/reference/performance.md.
 //
 // It needs root, and what "make" builds. It leaves nothing behind.
 package main

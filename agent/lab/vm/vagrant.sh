@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What `make vagrant-test` runs: the Vagrantfile as docs/getting-started.md has it, with a machine
+# What `make vagrant-test` runs: the Vagrantfile as docs/start/install.md has it, with a machine
 # that is emulated in software, or NODES of them. vagrant, libvirt and the machines live in
 # namespaces of their own, and end with them.
 set -euo pipefail

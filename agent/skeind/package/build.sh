@@ -72,7 +72,7 @@ install -d "$root/usr/share/man/man1" "$root/usr/share/man/man8"
 go run -buildvcs=false ./cli/man | gzip -9n >"$root/usr/share/man/man1/skein.1.gz"
 bin/skeind man | gzip -9n >"$root/usr/share/man/man8/skeind.8.gz"
 install -D -m 0644 $here/default "$root/usr/share/doc/skein/default"
-install -D -m 0644 -t "$root/usr/share/doc/skein" docs/*.md
+cp -R docs/. "$root/usr/share/doc/skein"
 cat NOTICE LICENSE >"$root/usr/share/doc/skein/copyright"
 chmod -R u=rwX,go=rX "$root"
 

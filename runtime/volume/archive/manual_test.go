@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
-// The commands of docs/backups.md that remove deleted files.
+// The commands of docs/reference/storage.md that remove deleted files.
 const (
 	removeDeleted = `xargs -rd '\n' rm -rf -- <deleted`
 	removeEscaped = `sed -n 's/^\\//p' deleted | xargs -rd '\n' printf '%b\0' | xargs -r0 rm -rf --`
