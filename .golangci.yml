@@ -117,7 +117,7 @@ linters:
             - "**/agent/lease/**"
             - "**/agent/manifest/**"
             - "**/agent/object/**"
-            - "**/agent/place/**"
+            - "**/agent/scheduling/**"
             - "**/agent/printer/**"
             - "**/agent/reconcile/**"
             - "**/agent/store/**"

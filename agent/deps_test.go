@@ -59,7 +59,7 @@ var bans = []struct{ from, never, because string }{
 	{"runtime/shim/skeeper", "net", "the shim knows no network, and stays small"},
 	{"runtime/shim/skeeper", "encoding/json", "the shim parses nothing, and stays small"},
 	{"agent/lease", module + "consensus", "the rule of leases is a pure function"},
-	{"agent/place", module + "consensus", "placement is a pure function"},
+	{"agent/scheduling", module + "consensus", "placement is a pure function"},
 	{"agent/leader/verdict", module + "consensus", "a verdict is a pure function"},
 	{"agent/gossip", module + "consensus", "gossip is advice, and knows nothing of what was agreed"},
 }
@@ -82,7 +82,7 @@ func TestNoFolderReachesWhatItMustNotKnow(t *testing.T) {
 }
 
 func TestSiblingsMeetOnlyInTheAgent(t *testing.T) {
-	shared := map[string]bool{"object": true, "manifest": true, "printer": true, "place": true, "store": true, "reconcile": true, "lease": true, "identity": true, "imagecopies": true}
+	shared := map[string]bool{"object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "identity": true, "imagecopies": true}
 	for _, p := range list(t, "./agent/...") {
 		rel := strings.TrimPrefix(p.ImportPath, module+"agent/")
 		own, _, _ := strings.Cut(rel, "/")

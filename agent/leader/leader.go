@@ -53,8 +53,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload/statefulset"
 	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -356,7 +356,7 @@ func (l *Leader) Controllers() map[string]reconcile.Stats {
 
 // Refusal says why no node takes a Pod, as the nodes are now; nil if one does. It
 // cannot tell where another leads, or of a Pod that is not there.
-func (l *Leader) Refusal(key state.Key) (refusal *place.Refusal, told bool) {
+func (l *Leader) Refusal(key state.Key) (refusal *scheduling.Refusal, told bool) {
 	r := l.leads()
 	if r == nil {
 		return nil, false

@@ -6,14 +6,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus"
 )
 
 // Simulate returns where the scheduler would place Pods that do not exist. The Pods of groups[i],
 // of which there must be at least one, share volumes[i] and therefore a node. Their own volumes,
 // priorities and quotas are ignored, because those may not exist yet either.
-func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []place.Claim) ([]place.Choice, error) {
+func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error) {
 	r := l.leads()
 	if r == nil {
 		return nil, consensus.ErrNotLeader
@@ -21,7 +21,7 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []place.Claim) ([]plac
 	r.Cache.Lock()
 	defer r.Cache.Unlock()
 	view := r.Cache.View
-	pods := make([]place.Pod, len(groups))
+	pods := make([]scheduling.Pod, len(groups))
 	for i, group := range groups {
 		key := "(simulated)/" + strconv.Itoa(i) // no real key has parentheses
 		first, volume := group[0], volumes[i]
@@ -33,7 +33,7 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []place.Claim) ([]plac
 			for name, node := range r.Cache.Nodes {
 				open[name] = view.Opens(name, s) && (reach == nil || reach.From(name, node.Place.Labels))
 			}
-			volume.Reach = &place.Reach{
+			volume.Reach = &scheduling.Reach{
 				Text: "the labels and taints that " + other.Name + " needs",
 				From: func(node string, _ map[string]string) bool { return open[node] },
 			}
@@ -41,15 +41,15 @@ func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []place.Claim) ([]plac
 		shape.Claims = []string{key}
 		view.PutClaim(key, volume)
 		defer view.RemoveClaim(key)
-		pods[i] = place.Pod{Key: key, Shape: shape, Labels: &place.Labels{Namespace: first.Namespace, Set: first.Labels}}
+		pods[i] = scheduling.Pod{Key: key, Shape: shape, Labels: &scheduling.Labels{Namespace: first.Namespace, Set: first.Labels}}
 		if len(first.OwnerReferences) > 0 {
 			pods[i].Owner = string(first.OwnerReferences[0].UID)
 		}
 	}
-	return place.Choose(view, pods), nil
+	return scheduling.Choose(view, pods), nil
 }
 
-func simulatedShape(pod *corev1.Pod) *place.Shape {
+func simulatedShape(pod *corev1.Pod) *scheduling.Shape {
 	shape := cache.ShapeOf(&pod.Spec)
 	shape.Class, shape.Priority, shape.Takes = "", nil, nil
 	return shape

@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 func TestSimulate(t *testing.T) {
@@ -26,7 +26,7 @@ func TestSimulate(t *testing.T) {
 		on := func(node string) *corev1.Pod {
 			return &corev1.Pod{Spec: corev1.PodSpec{NodeSelector: map[string]string{corev1.LabelHostname: node}}}
 		}
-		got, err := w.Leader().Simulate([][]*corev1.Pod{{replica}, {replica}, {replica}, {{}, on("n3")}, {on("gone")}}, make([]place.Claim, 5))
+		got, err := w.Leader().Simulate([][]*corev1.Pod{{replica}, {replica}, {replica}, {{}, on("n3")}, {on("gone")}}, make([]scheduling.Claim, 5))
 		if err != nil {
 			t.Fatal(err)
 		}

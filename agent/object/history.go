@@ -5,7 +5,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/kind"
-	placement "github.com/skein-dev/skein/agent/place"
+	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
 // What the cluster remembers of an object, and a node of its Pods, see package kind.

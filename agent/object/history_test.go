@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	placement "github.com/skein-dev/skein/agent/place"
+	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
 func TestWhatIsRememberedOfAPlacementIsBounded(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
-	placement "github.com/skein-dev/skein/agent/place"
+	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
 // noon is when explanations are asked for.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
-	placement "github.com/skein-dev/skein/agent/place"
+	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
 // PodFacts are what a test knows beside a Pod.

@@ -21,15 +21,15 @@ type quoted struct {
 
 var quotes = []quoted{
 	{
-		pkg: "./agent/place", bench: "BenchmarkChoose$/nodes=5000/present=0/owners=100$", time: "3x", count: 20,
+		pkg: "./agent/scheduling", bench: "BenchmarkChoose$/nodes=5000/present=0/owners=100$", time: "3x", count: 20,
 		metric: "Pods/s", figure: figure{name: "placement alone, 5,000 nodes", unit: "Pods/s", goal: "20,000 Pods/s"},
 	},
 	{
-		pkg: "./agent/place", bench: "BenchmarkChoose$/nodes=5000/present=100000/owners=100$", time: "3x", count: 20,
+		pkg: "./agent/scheduling", bench: "BenchmarkChoose$/nodes=5000/present=100000/owners=100$", time: "3x", count: 20,
 		metric: "Pods/s", figure: figure{name: "placement alone, 5,000 nodes, 100,000 Pods there", unit: "Pods/s", goal: "0.9 of the line above"},
 	},
 	{
-		pkg: "./agent/place", bench: "BenchmarkChooseWithRules/nodes=5000/present=100000/all$", time: "3x", count: 20,
+		pkg: "./agent/scheduling", bench: "BenchmarkChooseWithRules/nodes=5000/present=100000/all$", time: "3x", count: 20,
 		metric: "Pods/s", figure: figure{name: "the same with affinity, taints and spread", unit: "Pods/s", goal: "100,000 Pods/s"},
 	},
 	{

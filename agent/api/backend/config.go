@@ -13,7 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -155,10 +155,10 @@ type Config struct {
 	// Records tell what this machine has written down of its Pods; nil: nothing.
 	Records Records
 	// Refusal says why no node takes a Pod now, where this node leads; nil: nobody can tell.
-	Refusal func(state.Key) (why *place.Refusal, told bool)
+	Refusal func(state.Key) (why *scheduling.Refusal, told bool)
 	// Simulate returns where the leader would place groups of Pods that do not exist. The Pods of
 	// groups[i] share volumes[i].
-	Simulate func(groups [][]*corev1.Pod, volumes []place.Claim) ([]place.Choice, error)
+	Simulate func(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error)
 	// Pressure names what this machine is short of now, by the type of the
 	// condition that says so; nil: nothing.
 	Pressure func() map[string]string

@@ -28,7 +28,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -99,11 +99,11 @@ func (archiver) Archive(_ context.Context, src *skeinv1.BackupSource, w io.Write
 }
 
 // simulate puts each group on a node of its own, and refuses Pods with a node selector.
-func simulate(groups [][]*corev1.Pod, _ []place.Claim) ([]place.Choice, error) {
-	out := make([]place.Choice, len(groups))
+func simulate(groups [][]*corev1.Pod, _ []scheduling.Claim) ([]scheduling.Choice, error) {
+	out := make([]scheduling.Choice, len(groups))
 	for i, pods := range groups {
 		if out[i].Node = fmt.Sprint("new", i+1); len(pods[0].Spec.NodeSelector) > 0 {
-			out[i] = place.Choice{Refused: &place.Refusal{}}
+			out[i] = scheduling.Choice{Refused: &scheduling.Refusal{}}
 		}
 	}
 	return out, nil

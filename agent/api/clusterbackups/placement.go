@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -143,7 +143,7 @@ func (p futurePod) relaxed(level relaxation) *corev1.Pod {
 }
 
 // reach returns the nodes that can mount the unmanaged volumes of all the Pods; nil means all.
-func reach(pods ...futurePod) *place.Reach {
+func reach(pods ...futurePod) *scheduling.Reach {
 	var volumes []*corev1.PersistentVolume
 	for _, p := range pods {
 		volumes = append(volumes, p.volumes...)
@@ -151,7 +151,7 @@ func reach(pods ...futurePod) *place.Reach {
 	if len(volumes) == 0 {
 		return nil
 	}
-	return &place.Reach{Text: "access to volume " + volumes[0].Name, From: func(node string, labels map[string]string) bool {
+	return &scheduling.Reach{Text: "access to volume " + volumes[0].Name, From: func(node string, labels map[string]string) bool {
 		return !slices.ContainsFunc(volumes, func(v *corev1.PersistentVolume) bool { return !storage.Reaches(v, node, labels) })
 	}}
 }
@@ -163,7 +163,7 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 		if reported[p.workload] {
 			continue
 		}
-		choices, err := r.Cfg.Simulate([][]*corev1.Pod{{p.relaxed(nodeRulesOnly)}}, []place.Claim{{Reach: reach(p)}})
+		choices, err := r.Cfg.Simulate([][]*corev1.Pod{{p.relaxed(nodeRulesOnly)}}, []scheduling.Claim{{Reach: reach(p)}})
 		if err != nil {
 			return err
 		}
@@ -291,7 +291,7 @@ func (r *restore) chooseNodes(units []*unit) error {
 	})
 	levels := make([]relaxation, len(units))
 	for {
-		groups, volumes := make([][]*corev1.Pod, len(units)), make([]place.Claim, len(units))
+		groups, volumes := make([][]*corev1.Pod, len(units)), make([]scheduling.Claim, len(units))
 		for i, u := range units {
 			groups[i], volumes[i] = u.request(levels[i])
 		}
@@ -321,8 +321,8 @@ func (r *restore) chooseNodes(units []*unit) error {
 	}
 }
 
-func (u *unit) request(level relaxation) ([]*corev1.Pod, place.Claim) {
-	volume := place.Claim{Node: u.node}
+func (u *unit) request(level relaxation) ([]*corev1.Pod, scheduling.Claim) {
+	volume := scheduling.Claim{Node: u.node}
 	if level < nodeRulesOnly { // the data may be much smaller than its claims
 		volume.Size = u.size
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -67,15 +67,15 @@ func TestARecordWithoutEndIsLeftOut(t *testing.T) {
 func TestExplainAsksTheLeaderWhyAPodWaits(t *testing.T) {
 	w := apitest.New(t)
 	putPod(w, "web", 80, false, func(p *corev1.Pod) { p.Spec.NodeName = "" })
-	w.Server.Cfg.Refusal = func(key state.Key) (*place.Refusal, bool) {
+	w.Server.Cfg.Refusal = func(key state.Key) (*scheduling.Refusal, bool) {
 		if key.Name != "web" {
 			t.Errorf("asked of %v", key)
 		}
-		return &place.Refusal{Nodes: 2, Reasons: []place.Reason{{Filter: place.Cordoned, Nodes: 2}}, Change: "uncordon n1 to make it fit"}, true
+		return &scheduling.Refusal{Nodes: 2, Reasons: []scheduling.Reason{{Filter: scheduling.Cordoned, Nodes: 2}}, Change: "uncordon n1 to make it fit"}, true
 	}
 	wantExplanation(w, "pod", "web", "0 of 2 nodes can take it", "2 nodes  cordoned", "uncordon n1")
-	w.Server.Cfg.Refusal = func(state.Key) (*place.Refusal, bool) {
-		return &place.Refusal{Reasons: []place.Reason{{Filter: place.OverQuota, Detail: "its quota is used up"}}, Change: "raise it"}, true
+	w.Server.Cfg.Refusal = func(state.Key) (*scheduling.Refusal, bool) {
+		return &scheduling.Refusal{Reasons: []scheduling.Reason{{Filter: scheduling.OverQuota, Detail: "its quota is used up"}}, Change: "raise it"}, true
 	}
 	wantExplanation(w, "pod", "web", "Why it waits: its quota is used up", "The smallest change: raise it")
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -146,7 +146,7 @@ func (f *facts) Record(pod *corev1.Pod) (r *object.Record, missing string) {
 	return r, ""
 }
 
-func (f *facts) Refused(pod *corev1.Pod) (why *place.Refusal, known bool) {
+func (f *facts) Refused(pod *corev1.Pod) (why *scheduling.Refusal, known bool) {
 	if f.Cfg.Refusal == nil {
 		return nil, false
 	}

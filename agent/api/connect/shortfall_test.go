@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -31,8 +31,8 @@ func heldBack(w *apitest.World) {
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: why}}
 		w.Put(p)
 	}
-	w.Server.Cfg.Refusal = func(state.Key) (*place.Refusal, bool) {
-		return &place.Refusal{Reasons: []place.Reason{{Filter: place.OverQuota, Detail: "the quota is full"}}, Change: "raise it to 3"}, true
+	w.Server.Cfg.Refusal = func(state.Key) (*scheduling.Refusal, bool) {
+		return &scheduling.Refusal{Reasons: []scheduling.Reason{{Filter: scheduling.OverQuota, Detail: "the quota is full"}}, Change: "raise it to 3"}, true
 	}
 }
 

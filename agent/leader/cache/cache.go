@@ -15,7 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -57,7 +57,7 @@ type Cache struct {
 	Terminating      map[string]bool                 // namespaces that are being deleted
 	projects         map[string]bool                 // namespaces that are Compose projects
 	classes          map[string]*schedulingv1.PriorityClass
-	View             *place.View
+	View             *scheduling.View
 
 	watches []Watches
 	rank    map[string]int // of kinds
@@ -108,7 +108,7 @@ func (c *Cache) clear() {
 	c.ByNode, c.ByOwner, c.ByNamespace, c.Exclusive = map[string]Pods{}, map[string]Pods{}, map[string]Pods{}, map[string]Pods{}
 	c.Claims, c.Volumes, c.stock = map[state.Key]*Claim{}, map[string]*Volume{}, newStock()
 	c.volumeStates = map[string]*storage.VolumeState{}
-	c.Terminating, c.View = map[string]bool{}, place.NewView()
+	c.Terminating, c.View = map[string]bool{}, scheduling.NewView()
 	c.projects = map[string]bool{}
 	c.limits = map[string][]*corev1.LimitRange{}
 	c.clearClasses()

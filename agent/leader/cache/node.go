@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -19,8 +19,8 @@ import (
 type Node struct {
 	uid        string
 	version    uint64
-	Place      place.Node // Ready as the log says
-	Known      bool       // it has said what it has
+	Place      scheduling.Node // Ready as the log says
+	Known      bool            // it has said what it has
 	Ready      corev1.ConditionStatus
 	Reason     string
 	Since      time.Time    // of ready, by this agent's clock
@@ -70,7 +70,7 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 	}
 	out := &Node{
 		uid: row.UID, version: row.Version, Known: len(have) > 0, NeverVotes: n.Labels[object.LabelVoter] == "never",
-		Place: place.Node{
+		Place: scheduling.Node{
 			Name: n.Name, Zone: n.Labels[object.LabelZone], Labels: n.Labels, Taints: taintsOf(n), Cordoned: n.Spec.Unschedulable,
 			CPU: have.Cpu().MilliValue(), Memory: have.Memory().Value(), Disk: have.StorageEphemeral().Value(), Users: podspec.OffersUsers(&n.Status), Pods: have.Pods().Value(),
 			Ports: agentPorts(n),
@@ -107,14 +107,14 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 	return out, nil
 }
 
-func newImageInfo(row *state.Row) (place.Image, error) {
+func newImageInfo(row *state.Row) (scheduling.Image, error) {
 	img, err := object.Decode[object.Image](row)
 	if err != nil {
-		return place.Image{}, err
+		return scheduling.Image{}, err
 	}
-	out := place.Image{Name: img.Spec.Reference, Digest: img.Spec.Digest}
+	out := scheduling.Image{Name: img.Spec.Reference, Digest: img.Spec.Digest}
 	for _, l := range img.Spec.Layers {
-		out.Layers = append(out.Layers, place.Layer{Digest: l.Digest, Size: l.Size})
+		out.Layers = append(out.Layers, scheduling.Layer{Digest: l.Digest, Size: l.Size})
 	}
 	return out, nil
 }

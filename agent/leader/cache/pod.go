@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
-	"github.com/skein-dev/skein/agent/place"
-	"github.com/skein-dev/skein/agent/place/usage"
+	"github.com/skein-dev/skein/agent/scheduling"
+	"github.com/skein-dev/skein/agent/scheduling/usage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -29,7 +29,7 @@ type Pod struct {
 	Owner       string // uid of its controller, empty for a bare Pod
 	OwnerKind   string // of object that its controller is
 	Node        string
-	Shape       *place.Shape
+	Shape       *scheduling.Shape
 	Ephemeral   bool     // claims go with it
 	Replica     int      // index of its per-replica claims
 	lasting     []string // of such a Pod: those that do not
@@ -61,7 +61,7 @@ type Pod struct {
 	Connections Connections
 
 	// Neighbour is what the placement of others goes by. Pods that are alike share one.
-	Neighbour *place.Labels
+	Neighbour *scheduling.Labels
 
 	PodNetwork
 }
@@ -77,12 +77,12 @@ func (p *Pod) Waiting() bool { return p.Node == "" && p.Active() }
 // Holds tells whether the Pod takes room on its node.
 func (p *Pod) Holds() bool { return p.Node != "" && !p.Finished() }
 
-func (p *Pod) Placed() place.Pod {
-	return place.Pod{Key: p.Key.Namespace + "/" + p.Key.Name, Owner: p.Owner, Shape: p.Shape, Labels: p.Neighbour, Node: p.Node, Leaving: p.Deleting}
+func (p *Pod) Placed() scheduling.Pod {
+	return scheduling.Pod{Key: p.Key.Namespace + "/" + p.Key.Name, Owner: p.Owner, Shape: p.Shape, Labels: p.Neighbour, Node: p.Node, Leaving: p.Deleting}
 }
 
 // newPodInfo reads a Pod. shape is that of siblings which take as much, nil if there are none.
-func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *place.Shape) (*Pod, error) {
+func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *scheduling.Shape) (*Pod, error) {
 	p, err := object.Decode[corev1.Pod](row)
 	if err != nil {
 		return nil, err
@@ -173,8 +173,8 @@ func restartsOf(p *corev1.Pod) (restarts, initRetries int) {
 }
 
 // ShapeOf tells what a Pod asks of its node.
-func ShapeOf(spec *corev1.PodSpec) *place.Shape {
-	s := &place.Shape{Selector: selectorOf(spec), Users: podspec.OwnUsers(spec), Rules: rulesOf(spec), Pin: PinnedTo(spec), Class: spec.PriorityClassName, Priority: spec.Priority}
+func ShapeOf(spec *corev1.PodSpec) *scheduling.Shape {
+	s := &scheduling.Shape{Selector: selectorOf(spec), Users: podspec.OwnUsers(spec), Rules: rulesOf(spec), Pin: PinnedTo(spec), Class: spec.PriorityClassName, Priority: spec.Priority}
 	if absent := podspec.Absent(spec); len(absent) > 0 {
 		s.Absent = "Insufficient " + strings.Join(absent, ", Insufficient ") // in Kubernetes' words, which people look for
 	}
@@ -198,14 +198,14 @@ func ShapeOf(spec *corev1.PodSpec) *place.Shape {
 
 func hasMemoryLimit(c corev1.Container) bool { return c.Resources.Limits.Memory().Value() > 0 }
 
-func addImage(s *place.Shape, c *corev1.Container) {
+func addImage(s *scheduling.Shape, c *corev1.Container) {
 	if name := podspec.FamiliarImage(c.Image); !slices.Contains(s.Images, name) {
 		s.Images = append(s.Images, name)
 	}
 }
 
 // addPorts takes note of the ports of its node that a container has to itself.
-func addPorts(s *place.Shape, spec *corev1.PodSpec, c *corev1.Container) {
+func addPorts(s *scheduling.Shape, spec *corev1.PodSpec, c *corev1.Container) {
 	for _, p := range c.Ports {
 		number := p.HostPort
 		if spec.HostNetwork {
@@ -218,7 +218,7 @@ func addPorts(s *place.Shape, spec *corev1.PodSpec, c *corev1.Container) {
 		if protocol == "" {
 			protocol = string(corev1.ProtocolTCP)
 		}
-		s.Ports = append(s.Ports, place.Port{Protocol: protocol, Number: number})
+		s.Ports = append(s.Ports, scheduling.Port{Protocol: protocol, Number: number})
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -48,7 +48,7 @@ func TestStampsOfOtherClocksMeasureNothing(t *testing.T) {
 		for _, ahead := range []time.Duration{0, time.Hour, -time.Hour} {
 			m := New(slog.New(slog.DiscardHandler), func() time.Time { return time.Now().Round(0) })
 			close(m.Synced)
-			away := &Node{uid: "n", Place: place.Node{Name: "n1"}, Ready: corev1.ConditionUnknown, Since: time.Now().Add(ahead)}
+			away := &Node{uid: "n", Place: scheduling.Node{Name: "n1"}, Ready: corev1.ConditionUnknown, Since: time.Now().Add(ahead)}
 			m.ageNode(away)
 			m.Nodes["n1"] = away
 			p := &Pod{Uid: "p", Key: state.Key{Kind: object.KindPod, Name: "p"}, Ready: true, Since: time.Now().Add(ahead), Created: time.Now().Add(ahead)}

@@ -4,14 +4,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // agentPorts are the ports of a node that no Pod gets.
-func agentPorts(n *corev1.Node) []place.Port {
-	var out []place.Port
+func agentPorts(n *corev1.Node) []scheduling.Port {
+	var out []scheduling.Port
 	for _, p := range object.AgentPorts(n) {
-		out = append(out, place.Port{Protocol: string(p.Protocol), Number: p.Number})
+		out = append(out, scheduling.Port{Protocol: string(p.Protocol), Number: p.Number})
 	}
 	return out
 }

@@ -8,15 +8,15 @@ import (
 	schedulingv1 "k8s.io/api/scheduling/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/scheduling"
-	"github.com/skein-dev/skein/agent/place"
+	schedulingobject "github.com/skein-dev/skein/agent/object/scheduling"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 func (c *Cache) clearClasses() {
 	c.classes = map[string]*schedulingv1.PriorityClass{}
-	for name, value := range scheduling.System {
-		c.View.PutClass(name, place.Priority{Value: value})
+	for name, value := range schedulingobject.System {
+		c.View.PutClass(name, scheduling.Priority{Value: value})
 	}
 }
 
@@ -37,8 +37,8 @@ func (c *Cache) removePriorityClass(name string) {
 	c.showDefaultClass()
 }
 
-func priorityOf(class *schedulingv1.PriorityClass) place.Priority {
-	return place.Priority{Value: class.Value, Patient: class.PreemptionPolicy != nil && *class.PreemptionPolicy == corev1.PreemptNever}
+func priorityOf(class *schedulingv1.PriorityClass) scheduling.Priority {
+	return scheduling.Priority{Value: class.Value, Patient: class.PreemptionPolicy != nil && *class.PreemptionPolicy == corev1.PreemptNever}
 }
 
 // showDefaultClass tells the view what Pods count that name no class: of several defaults the lowest.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/quota"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -62,7 +62,7 @@ func (c *Cache) SetLimits(p *corev1.Pod) {
 }
 
 // ShapeNew is what a new Pod of a template would ask of its node, with what LimitRanges give it.
-func (c *Cache) ShapeNew(namespace string, template *corev1.PodSpec) *place.Shape {
+func (c *Cache) ShapeNew(namespace string, template *corev1.PodSpec) *scheduling.Shape {
 	p := &corev1.Pod{Spec: *template.DeepCopy()}
 	p.Namespace = namespace
 	c.SetLimits(p)

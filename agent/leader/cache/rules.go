@@ -7,45 +7,45 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-var nodeOperators = map[corev1.NodeSelectorOperator]place.Op{
-	corev1.NodeSelectorOpIn: place.In, corev1.NodeSelectorOpNotIn: place.NotIn, corev1.NodeSelectorOpExists: place.Exists,
-	corev1.NodeSelectorOpDoesNotExist: place.Missing, corev1.NodeSelectorOpGt: place.Greater, corev1.NodeSelectorOpLt: place.Less,
+var nodeOperators = map[corev1.NodeSelectorOperator]scheduling.Op{
+	corev1.NodeSelectorOpIn: scheduling.In, corev1.NodeSelectorOpNotIn: scheduling.NotIn, corev1.NodeSelectorOpExists: scheduling.Exists,
+	corev1.NodeSelectorOpDoesNotExist: scheduling.Missing, corev1.NodeSelectorOpGt: scheduling.Greater, corev1.NodeSelectorOpLt: scheduling.Less,
 }
 
-var tolerationOperators = map[corev1.TolerationOperator]place.Op{
-	"": place.In, corev1.TolerationOpEqual: place.In, corev1.TolerationOpExists: place.Exists,
-	corev1.TolerationOpGt: place.Greater, corev1.TolerationOpLt: place.Less,
+var tolerationOperators = map[corev1.TolerationOperator]scheduling.Op{
+	"": scheduling.In, corev1.TolerationOpEqual: scheduling.In, corev1.TolerationOpExists: scheduling.Exists,
+	corev1.TolerationOpGt: scheduling.Greater, corev1.TolerationOpLt: scheduling.Less,
 }
 
-var taintEffects = map[corev1.TaintEffect]place.Effect{
-	"": place.AnyEffect, corev1.TaintEffectNoSchedule: place.NoSchedule,
-	corev1.TaintEffectPreferNoSchedule: place.PreferNoSchedule, corev1.TaintEffectNoExecute: place.NoExecute,
+var taintEffects = map[corev1.TaintEffect]scheduling.Effect{
+	"": scheduling.AnyEffect, corev1.TaintEffectNoSchedule: scheduling.NoSchedule,
+	corev1.TaintEffectPreferNoSchedule: scheduling.PreferNoSchedule, corev1.TaintEffectNoExecute: scheduling.NoExecute,
 }
 
-func taintsOf(n *corev1.Node) []place.Taint {
-	var out []place.Taint
+func taintsOf(n *corev1.Node) []scheduling.Taint {
+	var out []scheduling.Taint
 	for _, t := range n.Spec.Taints {
-		out = append(out, place.Taint{Key: t.Key, Value: t.Value, Effect: taintEffects[t.Effect]})
+		out = append(out, scheduling.Taint{Key: t.Key, Value: t.Value, Effect: taintEffects[t.Effect]})
 	}
 	return out
 }
 
 // rulesOf tells what a Pod asks of its node beyond room, nil if nothing.
-func rulesOf(spec *corev1.PodSpec) *place.Rules {
-	var r place.Rules
+func rulesOf(spec *corev1.PodSpec) *scheduling.Rules {
+	var r scheduling.Rules
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil {
 		if required := a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution; required != nil {
-			r.Affinity = []place.Term{}
+			r.Affinity = []scheduling.Term{}
 			for i := range required.NodeSelectorTerms {
 				r.Affinity = append(r.Affinity, termOf(&required.NodeSelectorTerms[i]))
 			}
 		}
 		for i := range a.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution {
 			p := &a.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution[i]
-			r.Preferred = append(r.Preferred, place.PreferredTerm{Weight: p.Weight, Term: termOf(&p.Preference)})
+			r.Preferred = append(r.Preferred, scheduling.PreferredTerm{Weight: p.Weight, Term: termOf(&p.Preference)})
 		}
 	}
 	if a := spec.Affinity; a != nil && a.PodAffinity != nil {
@@ -60,25 +60,25 @@ func rulesOf(spec *corev1.PodSpec) *place.Rules {
 		r.Spreads = append(r.Spreads, spreadOf(&spec.TopologySpreadConstraints[i]))
 	}
 	for _, t := range spec.Tolerations {
-		one := place.Toleration{Key: t.Key, Op: tolerationOperators[t.Operator], Value: t.Value, Effect: taintEffects[t.Effect], Seconds: -1}
+		one := scheduling.Toleration{Key: t.Key, Op: tolerationOperators[t.Operator], Value: t.Value, Effect: taintEffects[t.Effect], Seconds: -1}
 		if t.TolerationSeconds != nil {
 			one.Seconds = max(0, *t.TolerationSeconds)
 		}
 		r.Tolerations = append(r.Tolerations, one)
 	}
-	return place.NewRules(r)
+	return scheduling.NewRules(r)
 }
 
-func neighbourhoodsOf(terms []corev1.PodAffinityTerm) []place.Neighbourhood {
-	var out []place.Neighbourhood
+func neighbourhoodsOf(terms []corev1.PodAffinityTerm) []scheduling.Neighbourhood {
+	var out []scheduling.Neighbourhood
 	for i := range terms {
 		out = append(out, neighbourhoodOf(&terms[i]))
 	}
 	return out
 }
 
-func neighbourhoodOf(t *corev1.PodAffinityTerm) place.Neighbourhood {
-	out := place.Neighbourhood{Topology: t.TopologyKey, Peers: place.Peers{Namespaces: t.Namespaces, Same: t.MatchLabelKeys, Differ: t.MismatchLabelKeys}}
+func neighbourhoodOf(t *corev1.PodAffinityTerm) scheduling.Neighbourhood {
+	out := scheduling.Neighbourhood{Topology: t.TopologyKey, Peers: scheduling.Peers{Namespaces: t.Namespaces, Same: t.MatchLabelKeys, Differ: t.MismatchLabelKeys}}
 	out.Peers.Labels, out.Peers.Nobody = selectorMatches(t.LabelSelector)
 	if t.NamespaceSelector != nil {
 		out.Peers.ByLabels = true
@@ -87,17 +87,17 @@ func neighbourhoodOf(t *corev1.PodAffinityTerm) place.Neighbourhood {
 	return out
 }
 
-func likedOf(terms []corev1.WeightedPodAffinityTerm, sign int32) []place.PreferredNeighbourhood {
-	var out []place.PreferredNeighbourhood
+func likedOf(terms []corev1.WeightedPodAffinityTerm, sign int32) []scheduling.PreferredNeighbourhood {
+	var out []scheduling.PreferredNeighbourhood
 	for i := range terms {
-		out = append(out, place.PreferredNeighbourhood{Weight: sign * terms[i].Weight, Neighbourhood: neighbourhoodOf(&terms[i].PodAffinityTerm)})
+		out = append(out, scheduling.PreferredNeighbourhood{Weight: sign * terms[i].Weight, Neighbourhood: neighbourhoodOf(&terms[i].PodAffinityTerm)})
 	}
 	return out
 }
 
-func spreadOf(c *corev1.TopologySpreadConstraint) place.Spread {
-	out := place.Spread{
-		Neighbourhood: place.Neighbourhood{Topology: c.TopologyKey, Peers: place.Peers{Same: c.MatchLabelKeys}},
+func spreadOf(c *corev1.TopologySpreadConstraint) scheduling.Spread {
+	out := scheduling.Spread{
+		Neighbourhood: scheduling.Neighbourhood{Topology: c.TopologyKey, Peers: scheduling.Peers{Same: c.MatchLabelKeys}},
 		MaxSkew:       c.MaxSkew, MinDomains: 1, Soft: c.WhenUnsatisfiable == corev1.ScheduleAnyway,
 		AllNodes:  c.NodeAffinityPolicy != nil && *c.NodeAffinityPolicy == corev1.NodeInclusionPolicyIgnore,
 		Tolerated: c.NodeTaintsPolicy != nil && *c.NodeTaintsPolicy == corev1.NodeInclusionPolicyHonor,
@@ -110,27 +110,27 @@ func spreadOf(c *corev1.TopologySpreadConstraint) place.Spread {
 }
 
 // selectorMatches returns the conditions of a selector. One that is absent selects nobody.
-func selectorMatches(s *metav1.LabelSelector) (all []place.Match, nobody bool) {
+func selectorMatches(s *metav1.LabelSelector) (all []scheduling.Match, nobody bool) {
 	if s == nil {
 		return nil, true
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
-		all = append(all, place.Match{Key: key, Op: place.In, Values: []string{s.MatchLabels[key]}})
+		all = append(all, scheduling.Match{Key: key, Op: scheduling.In, Values: []string{s.MatchLabels[key]}})
 	}
 	for _, r := range s.MatchExpressions {
-		all = append(all, place.Match{Key: r.Key, Op: nodeOperators[corev1.NodeSelectorOperator(r.Operator)], Values: r.Values})
+		all = append(all, scheduling.Match{Key: r.Key, Op: nodeOperators[corev1.NodeSelectorOperator(r.Operator)], Values: r.Values})
 	}
 	return all, false
 }
 
-func termOf(t *corev1.NodeSelectorTerm) place.Term {
-	return place.Term{Labels: matchesOf(t.MatchExpressions), Names: matchesOf(t.MatchFields)}
+func termOf(t *corev1.NodeSelectorTerm) scheduling.Term {
+	return scheduling.Term{Labels: matchesOf(t.MatchExpressions), Names: matchesOf(t.MatchFields)}
 }
 
-func matchesOf(all []corev1.NodeSelectorRequirement) []place.Match {
-	var out []place.Match
+func matchesOf(all []corev1.NodeSelectorRequirement) []scheduling.Match {
+	var out []scheduling.Match
 	for _, r := range all {
-		out = append(out, place.Match{Key: currentLabel(r.Key), Op: nodeOperators[r.Operator], Values: r.Values})
+		out = append(out, scheduling.Match{Key: currentLabel(r.Key), Op: nodeOperators[r.Operator], Values: r.Values})
 	}
 	return out
 }

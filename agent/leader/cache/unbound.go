@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -58,23 +58,23 @@ func (c *Cache) showUnbound() {
 }
 
 // offered is what the view is told of a claim without a volume.
-func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) place.Claim {
+func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
 	offer := c.stock.Offer(claim)
 	switch {
 	case offer.Waits != "":
-		return place.Claim{Waits: offer.Waits}
+		return scheduling.Claim{Waits: offer.Waits}
 	case len(offer.Volumes) > 0 && (offer.Early || claim.Spec.VolumeName != ""):
-		return place.Claim{Waits: "is about to get persistentvolume " + offer.Volumes[0].Name}
+		return scheduling.Claim{Waits: "is about to get persistentvolume " + offer.Volumes[0].Name}
 	case len(offer.Volumes) == 0 && offer.Early && offer.Found != nil:
-		return place.Claim{Waits: "is about to get a new volume"}
+		return scheduling.Claim{Waits: "is about to get a new volume"}
 	case len(offer.Volumes) == 0:
-		return place.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
+		return scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
 	}
-	return place.Claim{Reach: reachOf(offer.Volumes...)}
+	return scheduling.Claim{Reach: reachOf(offer.Volumes...)}
 }
 
 // reachOf says which nodes reach one of the volumes, nil if all do.
-func reachOf(volumes ...*corev1.PersistentVolume) *place.Reach {
+func reachOf(volumes ...*corev1.PersistentVolume) *scheduling.Reach {
 	var texts []string
 	for _, v := range volumes {
 		where := storage.Where(v)
@@ -86,7 +86,7 @@ func reachOf(volumes ...*corev1.PersistentVolume) *place.Reach {
 	if len(texts) == 0 {
 		return nil
 	}
-	return &place.Reach{Text: strings.Join(texts, ", or "), From: func(node string, labels map[string]string) bool {
+	return &scheduling.Reach{Text: strings.Join(texts, ", or "), From: func(node string, labels map[string]string) bool {
 		for _, v := range volumes {
 			if storage.Reaches(v, node, labels) {
 				return true

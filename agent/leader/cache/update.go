@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
-	"github.com/skein-dev/skein/agent/place/usage"
+	"github.com/skein-dev/skein/agent/scheduling"
+	"github.com/skein-dev/skein/agent/scheduling/usage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -218,7 +218,7 @@ func (c *Cache) ageNode(n *Node) {
 
 // shapeOf returns what the Pods of an owner ask of their node that take as much, nil if there is none
 // yet.
-func (c *Cache) shapeOf(owner string, takes *usage.Pod) *place.Shape {
+func (c *Cache) shapeOf(owner string, takes *usage.Pod) *scheduling.Shape {
 	for _, sibling := range c.ByOwner[owner] {
 		if sibling.Shape.Takes.Equal(takes) {
 			return sibling.Shape
@@ -229,7 +229,7 @@ func (c *Cache) shapeOf(owner string, takes *usage.Pod) *place.Shape {
 
 // neighbour returns the labels of a Pod as placement has them: those of its last version or of a
 // sibling if they are the same.
-func (c *Cache) neighbour(p *Pod) *place.Labels {
+func (c *Cache) neighbour(p *Pod) *scheduling.Labels {
 	same := func(o *Pod) bool {
 		return o != nil && o.Neighbour != nil && o.Neighbour.Namespace == p.Key.Namespace && maps.Equal(o.Neighbour.Set, p.Labels)
 	}
@@ -242,7 +242,7 @@ func (c *Cache) neighbour(p *Pod) *place.Labels {
 		}
 		break
 	}
-	return &place.Labels{Namespace: p.Key.Namespace, Set: p.Labels}
+	return &scheduling.Labels{Namespace: p.Key.Namespace, Set: p.Labels}
 }
 
 func (c *Cache) putNode(n *Node) {

@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/mountopts"
 )
@@ -57,19 +57,19 @@ func ClaimsOf(namespace string, spec *corev1.PodSpec) []string {
 }
 
 // ShapeIn tells what a Pod of a namespace asks of its node.
-func ShapeIn(namespace string, spec *corev1.PodSpec) *place.Shape {
+func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
 	s := ShapeOf(spec)
 	s.Claims = ClaimsOf(namespace, spec)
 	return s
 }
 
 // ShapeFor tells what a Pod asks of its node.
-func ShapeFor(p *corev1.Pod) *place.Shape {
+func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	s := ShapeOf(&p.Spec)
 	s.Claims = ClaimsOf(p.Namespace, &p.Spec)
 	for i := range p.Spec.Volumes {
 		if v := &p.Spec.Volumes[i]; v.Ephemeral != nil {
-			s.Claims = append(s.Claims, p.Namespace+"/"+core.ClaimOf(p, v)+place.OwnClaim)
+			s.Claims = append(s.Claims, p.Namespace+"/"+core.ClaimOf(p, v)+scheduling.OwnClaim)
 		}
 	}
 	slices.Sort(s.Claims)
@@ -240,15 +240,15 @@ func (c *Cache) showClaim(key state.Key) {
 		c.View.RemoveClaim(name)
 	}
 	if claim == nil || !claim.Own {
-		c.View.RemoveClaim(name + place.OwnClaim)
+		c.View.RemoveClaim(name + scheduling.OwnClaim)
 	}
 	if claim == nil {
 		return
 	}
 	if claim.Own {
-		name += place.OwnClaim
+		name += scheduling.OwnClaim
 	}
-	shown := place.Claim{Alone: claim.Alone}
+	shown := scheduling.Claim{Alone: claim.Alone}
 	if unbound := c.stock.unbound[key]; claim.Ending {
 		shown.Waits = "is being deleted"
 	} else if unbound != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -19,7 +19,7 @@ func Stamp(t time.Time) metav1.Time { return metav1.Time{Time: t.Truncate(time.S
 
 // SetScheduled writes into a Pod what placement decided. It answers whether that
 // changed the Pod.
-func SetScheduled(p *corev1.Pod, c place.Choice, now time.Time) bool {
+func SetScheduled(p *corev1.Pod, c scheduling.Choice, now time.Time) bool {
 	cond := corev1.PodCondition{Type: corev1.PodScheduled, Status: corev1.ConditionTrue, LastTransitionTime: Stamp(now)}
 	if c.Refused != nil {
 		cond.Status, cond.Reason, cond.Message = corev1.ConditionFalse, corev1.PodReasonUnschedulable, c.Refused.String()
@@ -61,7 +61,7 @@ func ReadPod(store *state.Store, p *cache.Pod) (*corev1.Pod, error) {
 
 // Replacement is the Pod that takes the place of another, as placement is asked for it. What
 // LimitRanges give and allow it is as they are now. The cache is locked.
-func (t *Term) Replacement(p *cache.Pod) place.Pod {
+func (t *Term) Replacement(p *cache.Pod) scheduling.Pod {
 	next := p.Placed()
 	next.Key, next.Node, next.Leaving, next.Instead = next.Key+"/again", "", false, true
 	if p.Ephemeral { // it gets others
@@ -79,7 +79,7 @@ func (t *Term) Replacement(p *cache.Pod) place.Pod {
 
 // RefuseReplacement says why no other node would take an evicted Pod, nil if one does. The cache is
 // locked.
-func (t *Term) RefuseReplacement(p *cache.Pod) (why *place.Refusal) {
+func (t *Term) RefuseReplacement(p *cache.Pod) (why *scheduling.Refusal) {
 	t.UpdateLoads()
 	next := t.Replacement(p)
 	t.Cache.View.Without([]string{p.Placed().Key}, func() { why = t.Cache.View.Refuse(next) })

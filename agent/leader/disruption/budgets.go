@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/policy"
-	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -42,11 +42,11 @@ type Controller struct {
 	evictions *reconcile.Queue[state.Key]
 
 	// With the cache's lock held.
-	budgets map[string]map[state.Key]*budget     // by namespace
-	Held    map[state.Key]heldWorkload           // those that a budget keeps from replacing Pods
-	drains  map[string]drainState                // by node
-	tainted map[string]map[place.Taint]time.Time // since when nodes have those that Pods leave for
-	evicted cache.Pods                           // Pods that are to leave
+	budgets map[string]map[state.Key]*budget          // by namespace
+	Held    map[state.Key]heldWorkload                // those that a budget keeps from replacing Pods
+	drains  map[string]drainState                     // by node
+	tainted map[string]map[scheduling.Taint]time.Time // since when nodes have those that Pods leave for
+	evicted cache.Pods                                // Pods that are to leave
 }
 
 // A heldWorkload waits for a budget.
@@ -64,7 +64,7 @@ func New(t *controller.Term, owners workload.Planners) *Controller {
 func (d *Controller) clear() {
 	d.budgets, d.Held = map[string]map[state.Key]*budget{}, map[state.Key]heldWorkload{}
 	d.drains, d.evicted = map[string]drainState{}, cache.Pods{}
-	d.tainted = map[string]map[place.Taint]time.Time{}
+	d.tainted = map[string]map[scheduling.Taint]time.Time{}
 }
 
 func (d *Controller) Controllers() []*controller.Controller {

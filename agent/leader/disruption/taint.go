@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -19,9 +19,9 @@ func (d *Controller) taintChanged(before, n *cache.Node) {
 		return
 	}
 	name := n.Place.Name
-	old, now := d.tainted[name], map[place.Taint]time.Time{}
+	old, now := d.tainted[name], map[scheduling.Taint]time.Time{}
 	for _, t := range n.Place.Taints {
-		if t.Effect != place.NoExecute {
+		if t.Effect != scheduling.NoExecute {
 			continue
 		}
 		since, known := old[t]

@@ -4,25 +4,25 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // Outlook says what preemption does for a Pod that waits and that no node takes, nil if nobody has
 // tried to place it yet. The cache is locked.
-func (p *Controller) Outlook(pod *cache.Pod) (out *place.Outlook) {
+func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 	view := p.Cache.View
 	rank, known := view.Priority(pod.Shape)
 	if !known || p.waiting[pod.Key] == nil {
 		return nil
 	}
 	if pod.Nominated != "" {
-		return &place.Outlook{Priority: rank.Value, Node: pod.Nominated, Kept: true, Ending: true, Victims: view.Victims(p.ending(pod.Nominated))}
+		return &scheduling.Outlook{Priority: rank.Value, Node: pod.Nominated, Kept: true, Ending: true, Victims: view.Victims(p.ending(pod.Nominated))}
 	}
-	p.each(func(one *cache.Pod, asked place.Pod, c place.Choice) (done bool) {
+	p.each(func(one *cache.Pod, asked scheduling.Pod, c scheduling.Choice) (done bool) {
 		if one != pod {
 			return false
 		}
-		out = &place.Outlook{Priority: rank.Value, Never: rank.Patient}
+		out = &scheduling.Outlook{Priority: rank.Value, Never: rank.Patient}
 		if c.Refused == nil {
 			out.Node, out.Ending = c.Node, true
 			return true

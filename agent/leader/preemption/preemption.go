@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -154,19 +154,19 @@ func (p *Controller) podOf(key string) *cache.Pod {
 // plan returns the most important Pod that waits for room that nobody is about to leave, and who may
 // be stopped for it. Nobody is where room is kept for a Pod in vain: on another node there will be
 // enough, or, if the plan names none, nowhere. The cache is locked.
-func (p *Controller) plan() (pod *cache.Pod, plan *place.Preemption) {
+func (p *Controller) plan() (pod *cache.Pod, plan *scheduling.Preemption) {
 	if !p.urgent() {
 		return nil, nil
 	}
-	p.each(func(one *cache.Pod, asked place.Pod, c place.Choice) (done bool) {
+	p.each(func(one *cache.Pod, asked scheduling.Pod, c scheduling.Choice) (done bool) {
 		switch kept := one.Nominated; {
 		case c.Refused == nil && (kept == "" || kept == c.Node):
 			return false
 		case c.Refused == nil:
-			plan = &place.Preemption{Node: c.Node}
+			plan = &scheduling.Preemption{Node: c.Node}
 		default:
 			if plan = p.Cache.View.Preempt(asked, p.guard); plan == nil && kept != "" {
-				plan = &place.Preemption{}
+				plan = &scheduling.Preemption{}
 			}
 		}
 		if plan != nil {
@@ -180,7 +180,7 @@ func (p *Controller) plan() (pod *cache.Pod, plan *place.Preemption) {
 // each shows do the Pods that wait, the most important first, with where they fit once those are gone
 // that are being stopped. Meanwhile the view is as it will be then, with those placed that came before.
 // The cache is locked.
-func (p *Controller) each(do func(one *cache.Pod, asked place.Pod, c place.Choice) (done bool)) {
+func (p *Controller) each(do func(one *cache.Pod, asked scheduling.Pod, c scheduling.Choice) (done bool)) {
 	var leaving []string
 	for _, one := range p.Cache.Pods {
 		if one.Deleting && one.Holds() {
@@ -194,12 +194,12 @@ func (p *Controller) each(do func(one *cache.Pod, asked place.Pod, c place.Choic
 	})
 	view := p.Cache.View
 	view.Without(leaving, func() {
-		asked := make([]place.Pod, len(waiting))
+		asked := make([]scheduling.Pod, len(waiting))
 		for i, one := range waiting {
 			asked[i] = one.Placed()
 		}
-		choices := place.Choose(view, asked)
-		view.Suppose(func(put func(place.Pod)) {
+		choices := scheduling.Choose(view, asked)
+		view.Suppose(func(put func(scheduling.Pod)) {
 			for i, c := range choices {
 				if do(waiting[i], asked[i], c) {
 					return

@@ -15,7 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -76,7 +76,7 @@ func TestARefusalTellsWhatPreemptionDoes(t *testing.T) {
 	}
 }
 
-func outlookText(o *place.Outlook) string {
+func outlookText(o *scheduling.Outlook) string {
 	futile := fmt.Sprintf(", of %d nodes %d without victims", o.Nodes, o.Victimless)
 	switch {
 	case o.Kept && len(o.Victims) == 1:

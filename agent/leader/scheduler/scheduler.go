@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/volume/binding"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
 	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -115,7 +115,7 @@ func (p *Scheduler) batch(ctx context.Context) (more bool, err error) {
 	return more, nil
 }
 
-func (p *Scheduler) choose() (waiting []*cache.Pod, choices []place.Choice, more bool) {
+func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice, more bool) {
 	m := p.Cache
 	m.Lock()
 	defer m.Unlock()
@@ -136,13 +136,13 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []place.Choice, more
 	}
 	waiting, more = waiting[:n], n < len(waiting)
 	p.UpdateLoads()
-	asked := make([]place.Pod, len(waiting))
+	asked := make([]scheduling.Pod, len(waiting))
 	for i, one := range waiting {
 		asked[i] = one.Placed()
 		old := m.Pods[state.Key{Kind: object.KindPod, Namespace: one.Key.Namespace, Name: one.Replaces}]
 		asked[i].Instead = old != nil && old.Node != "" && old.Evicted != ""
 	}
-	choices = place.Choose(m.View, asked)
+	choices = scheduling.Choose(m.View, asked)
 	for i, c := range choices {
 		if c.Refused != nil {
 			p.tried[waiting[i]] = true
@@ -153,7 +153,7 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []place.Choice, more
 
 // bind proposes what was chosen. A Pod that has changed meanwhile is left out: the
 // change wakes this loop again.
-func (p *Scheduler) bind(pods []*cache.Pod, choices []place.Choice, now time.Time) (ops []*logv1.Op, events []controller.Event, err error) {
+func (p *Scheduler) bind(pods []*cache.Pod, choices []scheduling.Choice, now time.Time) (ops []*logv1.Op, events []controller.Event, err error) {
 	volumes := binding.NewTransaction(p.Term, now)
 	for i, one := range pods {
 		c := choices[i]

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -22,7 +22,7 @@ type Proposal struct {
 	Again  time.Duration      // look again then, without anything having changed; 0: no need
 	Events []controller.Event // to be recorded once it is written
 	About  controller.Subject // the workload
-	Made   []place.Pod        // new Pods that have a node
+	Made   []scheduling.Pod   // new Pods that have a node
 }
 
 // AddEvent has an Event recorded once the proposal is written.
@@ -66,7 +66,7 @@ func (p *Proposal) Finish(obj object.Object, row *state.Row) error {
 
 // Create writes a new Pod with what placement chose for it, if it was asked. of says what it is made
 // of, for the workload's Event; expect is the version of what goes under its name.
-func (p *Proposal) Create(pod *corev1.Pod, expect uint64, asked place.Pod, c place.Choice, now time.Time, of string) error {
+func (p *Proposal) Create(pod *corev1.Pod, expect uint64, asked scheduling.Pod, c scheduling.Choice, now time.Time, of string) error {
 	if c.Node != "" || c.Refused != nil {
 		controller.SetScheduled(pod, c, now)
 		object.NotePlaced(pod, c)

@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -29,7 +29,7 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 		return false, nil
 	}
 	strays := cache.Pods{}
-	var matched *place.Labels // Pods with equal labels share it
+	var matched *scheduling.Labels // Pods with equal labels share it
 	for key, pod := range pods {
 		switch {
 		case matched != nil && pod.Neighbour == matched, !pod.Active(), pod.Exclusive:

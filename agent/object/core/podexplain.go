@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
-	placement "github.com/skein-dev/skein/agent/place"
+	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
 // A maker is what controls a Pod and can say why it made it at a time, "" if that wants no

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	placement "github.com/skein-dev/skein/agent/place"
+	placement "github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/internal/printable"
 )
 

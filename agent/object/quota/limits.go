@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/skein-dev/skein/agent/place/usage"
+	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
 // AnnotationLimits is on a Pod. It lists the figures of its containers that LimitRanges have set, each as

@@ -14,7 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/schema"
-	"github.com/skein-dev/skein/agent/place/usage"
+	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
 // format is the stored format that brought both kinds.

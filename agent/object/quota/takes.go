@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/podspec"
-	"github.com/skein-dev/skein/agent/place/usage"
+	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
 // Takes is what a Pod takes of the quotas of its namespace, and what LimitRanges look at.

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/skein-dev/skein/agent/place/usage"
+	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
 // Charged tells whether a Pod counts for the quotas of its namespace: it has a node, is to stay there,

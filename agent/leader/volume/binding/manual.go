@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -199,7 +199,7 @@ func (s *settling) give(m storage.Match) error {
 // has most room. It says why there is none.
 func (s *settling) provision(c *corev1.PersistentVolumeClaim, stock *storage.Stock) (waits, remedy string, err error) {
 	s.Cache.Lock()
-	choice := place.Choose(s.Cache.View, []place.Pod{{Key: "volume of " + c.Namespace + "/" + c.Name, Shape: &place.Shape{}}})[0]
+	choice := scheduling.Choose(s.Cache.View, []scheduling.Pod{{Key: "volume of " + c.Namespace + "/" + c.Name, Shape: &scheduling.Shape{}}})[0]
 	s.Cache.Unlock()
 	if choice.Refused != nil {
 		return "gets no volume", "no node can have it: " + choice.Refused.String(), nil

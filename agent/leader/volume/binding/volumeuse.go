@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // claimsInUse are the claims of all Pods that have a node, as placement names them.
@@ -17,7 +17,7 @@ func (s *settling) claimsInUse() map[string]bool {
 	for _, p := range s.Cache.Pods {
 		if p.Holds() {
 			for _, claim := range p.Shape.Claims {
-				out[strings.TrimSuffix(claim, place.OwnClaim)] = true
+				out[strings.TrimSuffix(claim, scheduling.OwnClaim)] = true
 			}
 		}
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // All data may be with its next owner before the log has forgotten the last Pod. The node that sent it
@@ -13,7 +13,7 @@ import (
 func TestAMoveGoesOnOnceItsLastPodIsForgotten(t *testing.T) {
 	for claim, want := range map[string]int{"default/data": 1, "": 0} {
 		c := New(&controller.Term{}, Config{})
-		pod := &cache.Pod{Shape: &place.Shape{}}
+		pod := &cache.Pod{Shape: &scheduling.Shape{}}
 		if claim != "" {
 			pod.Shape.Claims = []string{claim}
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // siblings counts the other Pods of the same workloads on each node: the loss of one node should not
@@ -60,13 +60,13 @@ func (p *pass) target(g *group) (best, refused string) {
 
 // fits returns why a node does not take the Pods of a group now, or "" if it does.
 func (p *pass) fits(g *group, node string) (why string) {
-	return p.refusal(g, node, func(*place.Shape) {})
+	return p.refusal(g, node, func(*scheduling.Shape) {})
 }
 
 // refusal asks the scheduler's algorithm to place the Pods of a group on a node, after relax has
 // changed their requirements.
-func (p *pass) refusal(g *group, node string, relax func(*place.Shape)) (why string) {
-	var asked []place.Pod
+func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (why string) {
+	var asked []scheduling.Pod
 	var moved []string
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
@@ -77,11 +77,11 @@ func (p *pass) refusal(g *group, node string, relax func(*place.Shape)) (why str
 		shape := *p.Replacement(pod).Shape
 		shape.Claims, shape.Pin = nil, node
 		relax(&shape)
-		asked = append(asked, place.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbour})
+		asked = append(asked, scheduling.Pod{Key: pod.Placed().Key + "/moved", Shape: &shape, Labels: pod.Neighbour})
 		moved = append(moved, pod.Placed().Key)
 	}
 	p.Cache.View.Without(moved, func() {
-		for _, c := range place.Choose(p.Cache.View, asked) {
+		for _, c := range scheduling.Choose(p.Cache.View, asked) {
 			if c.Refused != nil && why == "" {
 				why = c.Refused.String()
 			}
@@ -118,7 +118,7 @@ func (p *pass) suitability(g *group, node string) suitability {
 		return s
 	case p.fits(g, node) == "":
 		s = suitable
-	case p.refusal(g, node, func(s *place.Shape) { s.CPU, s.Memory, s.Disk, s.Ports, s.Takes = 0, 0, 0, nil, nil }) == "":
+	case p.refusal(g, node, func(s *scheduling.Shape) { s.CPU, s.Memory, s.Disk, s.Ports, s.Takes = 0, 0, 0, nil, nil }) == "":
 		s = crowded
 	}
 	p.suitable[key] = s

@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -52,7 +52,7 @@ func (c *chooser) simulate(do func()) {
 	}
 	view := c.cache.View
 	view.Without(keys, func() {
-		view.Suppose(func(put func(place.Pod)) {
+		view.Suppose(func(put func(scheduling.Pod)) {
 			for _, u := range c.ns.users {
 				if nodes := c.nodesOf(u.claims); !u.placed && len(nodes) > 0 && !slices.Contains(c.users, u) {
 					pod := c.pod(u)
@@ -66,13 +66,13 @@ func (c *chooser) simulate(do func()) {
 }
 
 // pod returns the next Pod of a user, without its claims.
-func (c *chooser) pod(u *user) place.Pod {
+func (c *chooser) pod(u *user) scheduling.Pod {
 	shape := c.cache.ShapeNew(c.req.Namespace, u.spec)
 	shape.Claims, shape.Takes = nil, nil
 	if !u.placed && u.spec.NodeName != "" { // set in a template
 		shape.Pin = u.spec.NodeName
 	}
-	return place.Pod{Key: u.key + "/restored", Owner: u.owner, Shape: shape, Labels: &place.Labels{Namespace: c.req.Namespace, Set: u.labels}, Instead: true}
+	return scheduling.Pod{Key: u.key + "/restored", Owner: u.owner, Shape: shape, Labels: &scheduling.Labels{Namespace: c.req.Namespace, Set: u.labels}, Instead: true}
 }
 
 func (c *chooser) ready(node string) bool {
@@ -132,7 +132,7 @@ func (c *chooser) refusal(node string, level fit) string {
 			continue
 		}
 		for _, reason := range choice.Refused.Reasons {
-			if reason.Filter > place.Pinned { // the earlier filters may have refused other nodes
+			if reason.Filter > scheduling.Pinned { // the earlier filters may have refused other nodes
 				return strings.TrimSuffix("it counts as \""+reason.Filter.String()+"\": "+reason.Detail, ": ")
 			}
 		}
@@ -148,17 +148,17 @@ func (c *chooser) refusal(node string, level fit) string {
 func (c *chooser) schedulersChoice() string { return c.schedule("", fitFully)[0].Node }
 
 // schedule asks the scheduler to place the Pods on a node, or anywhere if node is empty.
-func (c *chooser) schedule(node string, level fit) []place.Choice {
+func (c *chooser) schedule(node string, level fit) []scheduling.Choice {
 	users := c.users
 	if len(users) == 0 {
 		users = []*user{{spec: &corev1.PodSpec{}}}
 	}
-	var pods []place.Pod
+	var pods []scheduling.Pod
 	for _, u := range users {
 		pod := c.pod(u)
 		if node != "" {
 			if pod.Shape.Pin != "" && pod.Shape.Pin != node {
-				return []place.Choice{{Refused: &place.Refusal{}}}
+				return []scheduling.Choice{{Refused: &scheduling.Refusal{}}}
 			}
 			pod.Shape.Pin = node
 		}
@@ -168,9 +168,9 @@ func (c *chooser) schedule(node string, level fit) []place.Choice {
 		pods = append(pods, pod)
 	}
 	if level < fitRules {
-		c.cache.View.PutClaim(pendingClaim, place.Claim{Size: c.need(node)})
+		c.cache.View.PutClaim(pendingClaim, scheduling.Claim{Size: c.need(node)})
 		defer c.cache.View.RemoveClaim(pendingClaim)
 		pods[0].Shape.Claims = []string{pendingClaim}
 	}
-	return place.Choose(c.cache.View, pods)
+	return scheduling.Choose(c.cache.View, pods)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // conditions says how the Deployment is, and with what comes first of all that is
@@ -107,7 +107,7 @@ func (e *rollout) blockedBy() string {
 	if why := e.needsUnavailable(waiting); why != "" {
 		return cmp.Or(e.held, why)
 	}
-	if before := e.lastHealthy(); before != nil && e.Cache.View.Refuse(place.Pod{Shape: e.shapeOf(before), Labels: before.labels}) != nil {
+	if before := e.lastHealthy(); before != nil && e.Cache.View.Refuse(scheduling.Pod{Shape: e.shapeOf(before), Labels: before.labels}) != nil {
 		return cmp.Or(e.held, "there is no room for its predecessor either")
 	}
 	return ""

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // clockSkew is how long before a Pod is marked its siblings may have been made that
@@ -89,7 +89,7 @@ func (e *rollout) stopsAllAtOnce(p *cache.Pod) bool {
 // keepUnplaceable keeps Pods that are to be stopped before they are made again, where no node
 // would take them then. Of those that go at once it keeps all or none.
 func (e *rollout) keepUnplaceable() {
-	var asked []place.Pod
+	var asked []scheduling.Pod
 	var gone []string // who ends before the next one begins
 	var leaving, kept []removal
 	for _, r := range e.step.remove {
@@ -109,9 +109,9 @@ func (e *rollout) keepUnplaceable() {
 		return
 	}
 	e.UpdateLoads()
-	var choices []place.Choice
-	e.Cache.View.Without(gone, func() { choices = place.Choose(e.Cache.View, asked) })
-	var first *place.Refusal
+	var choices []scheduling.Choice
+	e.Cache.View.Without(gone, func() { choices = scheduling.Choose(e.Cache.View, asked) })
+	var first *scheduling.Refusal
 	for _, c := range choices {
 		first = cmp.Or(first, c.Refused)
 	}
@@ -132,7 +132,7 @@ func (e *rollout) keepUnplaceable() {
 }
 
 // shape is what new Pods ask of their node.
-func (e *rollout) shape() *place.Shape {
+func (e *rollout) shape() *scheduling.Shape {
 	if e.current != nil {
 		return e.shapeOf(e.current)
 	}
@@ -140,7 +140,7 @@ func (e *rollout) shape() *place.Shape {
 }
 
 // shapeOf is what a new Pod of a revision would ask of its node.
-func (e *rollout) shapeOf(rev *revision) *place.Shape {
+func (e *rollout) shapeOf(rev *revision) *scheduling.Shape {
 	if _, limited := e.Cache.Limits(rev.key.Namespace); limited {
 		if full, err := e.read(rev); err == nil { // else it has changed, and is looked at again
 			return e.Cache.ShapeNew(rev.key.Namespace, &full.Spec.Template.Spec)

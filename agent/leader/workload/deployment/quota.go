@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -64,7 +64,7 @@ func (e *rollout) fillsQuota(p *cache.Pod) bool {
 func (e *rollout) lacksQuota(p *cache.Pod) bool {
 	like := p.Placed()
 	like.Node = ""
-	return overQuota(place.Choice{Refused: e.Cache.View.Forbids(&like)})
+	return overQuota(scheduling.Choice{Refused: e.Cache.View.Forbids(&like)})
 }
 
 // yieldsToQuota tells whether a full quota lets one Pod go first beyond maxUnavailable. It does not where
@@ -116,24 +116,26 @@ func (e *rollout) goesFirst() string {
 	return ""
 }
 
-func overQuota(c place.Choice) bool { return c.Refused != nil && c.Refused.Has(place.OverQuota) }
+func overQuota(c scheduling.Choice) bool {
+	return c.Refused != nil && c.Refused.Has(scheduling.OverQuota)
+}
 
 // choose places new Pods.
-func (e *rollout) choose(asked []place.Pod) (choices []place.Choice) {
+func (e *rollout) choose(asked []scheduling.Pod) (choices []scheduling.Choice) {
 	view, lost := e.Cache.View, workload.PlacedKeys(e.without)
-	view.Without(lost, func() { choices = place.Choose(view, asked) })
+	view.Without(lost, func() { choices = scheduling.Choose(view, asked) })
 	if len(e.freed) == 0 || !slices.ContainsFunc(choices, overQuota) {
 		return choices
 	}
-	var later []place.Choice
-	view.Without(slices.Concat(lost, e.freed), func() { later = place.Choose(view, asked) })
+	var later []scheduling.Choice
+	view.Without(slices.Concat(lost, e.freed), func() { later = scheduling.Choose(view, asked) })
 	for i := range asked {
 		if overQuota(choices[i]) && later[i].Refused == nil && len(e.freed) > 0 {
 			asked[i].Instead, e.freed = true, e.freed[1:]
 		}
 	}
 	// What stops has its room on the node until it has stopped.
-	view.Without(lost, func() { choices = place.Choose(view, asked) })
+	view.Without(lost, func() { choices = scheduling.Choose(view, asked) })
 	return choices
 }
 
@@ -143,7 +145,7 @@ func (e *rollout) takeQuota() error {
 		return nil
 	}
 	var waiting []*cache.Pod
-	var asked []place.Pod
+	var asked []scheduling.Pod
 	for _, p := range slices.Concat(e.pods.current, e.pods.base) {
 		leaves := slices.ContainsFunc(e.step.remove, func(r removal) bool { return r.pod == p })
 		if p.Waiting() && !leaves && len(p.Shape.Claims) == 0 && e.Cache.View.Forbids(new(p.Placed())) != nil {
@@ -187,7 +189,7 @@ func (e *rollout) needsUnavailable(waiting *cache.Pod) string {
 		if old.Node == "" || !old.Active() || old.Evicted != "" {
 			continue
 		}
-		var refused *place.Refusal
+		var refused *scheduling.Refusal
 		e.Cache.View.Without([]string{old.Placed().Key}, func() { refused = e.Cache.View.Refuse(waiting.Placed()) })
 		if refused == nil {
 			return "the old Pods stay until there is room beside them; maxUnavailable: 1 lets one go first"

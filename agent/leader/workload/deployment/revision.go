@@ -10,7 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -23,8 +23,8 @@ type revision struct {
 	number     int64
 	hash       string // of the template and what it reads, as this build writes it, whatever the name says
 	template   string // of the template alone
-	shape      *place.Shape
-	labels     *place.Labels // of its Pods
+	shape      *scheduling.Shape
+	labels     *scheduling.Labels // of its Pods
 	status     object.RevisionStatus
 	cause      string    // why it was asked for, as people have written
 	pinned     bool      // its image digests are recorded
@@ -40,7 +40,7 @@ func newRevisionInfo(row *state.Row) (*revision, error) {
 	out := &revision{
 		key: row.Key, uid: row.UID, version: row.Version, number: r.Spec.Number,
 		hash: object.RevisionHash(template, r.Spec.Config), template: template, shape: cache.ShapeIn(r.Namespace, &r.Spec.Template.Spec),
-		labels: &place.Labels{Namespace: r.Namespace, Set: r.Spec.Template.Labels}, status: r.Status,
+		labels: &scheduling.Labels{Namespace: r.Namespace, Set: r.Spec.Template.Labels}, status: r.Status,
 		cause: r.Annotations[object.AnnotationCause], pinned: r.Annotations[object.AnnotationImages] != "",
 	}
 	if owner := metav1.GetControllerOf(r); owner != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -208,16 +208,16 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 		return nil
 	}
 	made := make([]*corev1.Pod, n)
-	asked := make([]place.Pod, len(made))
-	var shape *place.Shape
-	var labels *place.Labels
+	asked := make([]scheduling.Pod, len(made))
+	var shape *scheduling.Shape
+	var labels *scheduling.Labels
 	for i := range made {
 		made[i] = NewPod(rev, e.Random(), e.UID(), e.now)
 		e.Cache.SetLimits(made[i])
 		if i == 0 {
-			shape, labels = cache.ShapeFor(made[i]), &place.Labels{Namespace: rev.Namespace, Set: made[i].Labels}
+			shape, labels = cache.ShapeFor(made[i]), &scheduling.Labels{Namespace: rev.Namespace, Set: made[i].Labels}
 		}
-		asked[i] = place.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: string(rev.UID), Shape: shape, Labels: labels}
+		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: string(rev.UID), Shape: shape, Labels: labels}
 	}
 	e.assignReplicaClaims(made)
 	e.noteReplaced(made)

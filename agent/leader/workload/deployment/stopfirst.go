@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/workload"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // A new Pod begins before an old one ends, as far as the strategy allows. Two things
@@ -43,12 +43,12 @@ func (w *strategy) stopFirst(folder string) {
 }
 
 // portsWanted returns the ports of nodes for which Pods wait that others have.
-func (e *rollout) portsWanted(pods []*cache.Pod) (out []place.Port) {
+func (e *rollout) portsWanted(pods []*cache.Pod) (out []scheduling.Port) {
 	for _, p := range pods {
 		if p.Node != "" || len(p.Shape.Ports) == 0 || !p.Active() {
 			continue
 		}
-		if refused := e.Cache.View.Refuse(p.Placed()); refused != nil && refused.Has(place.Ports) {
+		if refused := e.Cache.View.Refuse(p.Placed()); refused != nil && refused.Has(scheduling.Ports) {
 			out = append(out, p.Shape.Ports...)
 		}
 	}
@@ -63,7 +63,7 @@ func (e *rollout) inTheWay(fresh, old []*cache.Pod) *cache.Pod {
 			continue
 		}
 		refused := e.Cache.View.Refuse(p.Placed())
-		if refused == nil || !refused.Has(place.Apart) && !refused.Has(place.Repelled) && !refused.Has(place.Skewed) {
+		if refused == nil || !refused.Has(scheduling.Apart) && !refused.Has(scheduling.Repelled) && !refused.Has(scheduling.Skewed) {
 			return nil // nor are the others, which are alike
 		}
 		for _, o := range old {
@@ -118,7 +118,7 @@ func (w strategy) freeHostPort(d *step, current podCounts, old []*cache.Pod, ava
 	var holders []*cache.Pod
 	for _, p := range old {
 		// The node of an evicted one takes no Pod.
-		if p.Evicted == "" && p.Node != "" && slices.ContainsFunc(p.Shape.Ports, func(port place.Port) bool { return slices.Contains(wants, port) }) {
+		if p.Evicted == "" && p.Node != "" && slices.ContainsFunc(p.Shape.Ports, func(port scheduling.Port) bool { return slices.Contains(wants, port) }) {
 			holders = append(holders, p)
 		}
 	}

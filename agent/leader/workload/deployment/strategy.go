@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/workload"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // A strategy is what a Deployment asks for.
@@ -34,13 +34,13 @@ type podSets struct {
 	current    []*cache.Pod
 	base       []*cache.Pod // of the revision that keeps what the current one may not have yet
 	old        []*cache.Pod
-	currentUID string       // uid of the current revision
-	present    int          // of exclusive ones: all in their slot, those that stop and those that ended too
-	hasBase    bool         // there is such a revision
-	proven     string       // uid of the revision among the old ones that was healthy last, while the current one is on trial
-	wantPorts  []place.Port // of nodes, for which new Pods wait, as others have them
-	inTheWay   *cache.Pod   // an old one that a new one may not run beside, see [rollout.inTheWay]
-	holdsQuota *cache.Pod   // an old one whose part of a quota a new one needs, see [rollout.holdsQuota]
+	currentUID string            // uid of the current revision
+	present    int               // of exclusive ones: all in their slot, those that stop and those that ended too
+	hasBase    bool              // there is such a revision
+	proven     string            // uid of the revision among the old ones that was healthy last, while the current one is on trial
+	wantPorts  []scheduling.Port // of nodes, for which new Pods wait, as others have them
+	inTheWay   *cache.Pod        // an old one that a new one may not run beside, see [rollout.inTheWay]
+	holdsQuota *cache.Pod        // an old one whose part of a quota a new one needs, see [rollout.holdsQuota]
 }
 
 // isOutdated tells whether an old Pod is of another revision, and has not merely to leave its
@@ -114,7 +114,7 @@ type podCounts struct {
 	available  int
 	idle       int // active ones that are not available
 	spent      int // failed ones that wait for their replacement
-	wantPorts  []place.Port
+	wantPorts  []scheduling.Port
 	inTheWay   *cache.Pod
 	holdsQuota *cache.Pod
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/quota"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/testtier"
 )
@@ -312,16 +312,16 @@ func TestShapeIsWhatAPodAsksOfItsNode(t *testing.T) {
 			{Image: "a", Resources: ask("250m", "128Mi")},
 		},
 	}
-	want := &place.Shape{
+	want := &scheduling.Shape{
 		CPU: 1100, Memory: (64 + 256) << 20, Selector: map[string]string{"disk": "ssd"},
-		Ports: []place.Port{{Protocol: "TCP", Number: 9090}, {Protocol: "UDP", Number: 5353}}, Images: []string{"side:latest", "init:latest", "a:latest"},
+		Ports: []scheduling.Port{{Protocol: "TCP", Number: 9090}, {Protocol: "UDP", Number: 5353}}, Images: []string{"side:latest", "init:latest", "a:latest"},
 		Takes: quota.Takes(spec),
 	}
-	if diff := cmp.Diff(want, cache.ShapeOf(spec), cmp.AllowUnexported(place.Shape{})); diff != "" {
+	if diff := cmp.Diff(want, cache.ShapeOf(spec), cmp.AllowUnexported(scheduling.Shape{})); diff != "" {
 		t.Errorf("shape (-want +got):\n%s", diff)
 	}
 	spec.HostNetwork = true
-	if got := cache.ShapeOf(spec).Ports; len(got) != 3 || got[1] != (place.Port{Protocol: "TCP", Number: 80}) {
+	if got := cache.ShapeOf(spec).Ports; len(got) != 3 || got[1] != (scheduling.Port{Protocol: "TCP", Number: 80}) {
 		t.Errorf("ports on the host's network: %v", got)
 	}
 }
@@ -381,7 +381,7 @@ func TestCanaryPlanKeepsItsBoundsAndEnds(t *testing.T) {
 // Whatever there is: Pods that write to their machine are never more than wanted, and
 // where each machine has one port, all are replaced in the end, one missing at most.
 func TestOnlyOneHoldsWhatOnlyOneMayHold(t *testing.T) {
-	shape := &place.Shape{Ports: []place.Port{{Protocol: "TCP", Number: 80}}}
+	shape := &scheduling.Shape{Ports: []scheduling.Port{{Protocol: "TCP", Number: 80}}}
 	testtier.Check(t, func(t *rapid.T) {
 		replicas := rapid.IntRange(1, 5).Draw(t, "replicas")
 		w := strategy{replicas: replicas, surge: rapid.IntRange(1, 3).Draw(t, "surge")}
@@ -419,7 +419,7 @@ func TestOnlyOneHoldsWhatOnlyOneMayHold(t *testing.T) {
 
 // onOwnNodes finds a node for each Pod, as long as there is one without any, where it
 // gets ready.
-func onOwnNodes(c podSets, nodes int, shape *place.Shape) podSets {
+func onOwnNodes(c podSets, nodes int, shape *scheduling.Shape) podSets {
 	taken := map[string]bool{}
 	for _, side := range [][]*cache.Pod{c.current, c.old} {
 		for _, p := range side {

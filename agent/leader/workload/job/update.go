@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -178,16 +178,16 @@ func (u *update) createPods() error {
 		return nil
 	}
 	made := make([]*corev1.Pod, len(u.create))
-	asked := make([]place.Pod, len(made))
+	asked := make([]scheduling.Pod, len(made))
 	for i, index := range u.create {
 		made[i] = newPod(u.job, index, u.record.Indexes[index].N, u.Random(), u.UID(), u.now)
 		u.Cache.SetLimits(made[i])
-		asked[i] = place.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(made[i]), Labels: &place.Labels{Namespace: u.job.Namespace, Set: made[i].Labels}}
+		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(made[i]), Labels: &scheduling.Labels{Namespace: u.job.Namespace, Set: made[i].Labels}}
 	}
 	u.UpdateLoads()
-	choices := make([]place.Choice, len(made))
+	choices := make([]scheduling.Choice, len(made))
 	if len(asked[0].Shape.Claims) == 0 { // else the scheduler places them, as it binds their claims with them
-		choices = place.Choose(u.Cache.View, asked)
+		choices = scheduling.Choose(u.Cache.View, asked)
 	}
 	for i, c := range choices {
 		if err := u.out.Create(made[i], 0, asked[i], c, u.now, ""); err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -172,15 +172,15 @@ func (u *update) createPods() error {
 			leaving = append(leaving, p)
 		}
 	}
-	made, asked := make([]*corev1.Pod, u.step.create), make([]place.Pod, u.step.create)
-	var shape *place.Shape
+	made, asked := make([]*corev1.Pod, u.step.create), make([]scheduling.Pod, u.step.create)
+	var shape *scheduling.Shape
 	for i := range made {
 		made[i] = u.newPod()
 		u.Cache.SetLimits(made[i])
 		if i == 0 {
 			shape = cache.ShapeFor(made[i])
 		}
-		asked[i] = place.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: shape, Labels: &place.Labels{Namespace: made[i].Namespace, Set: made[i].Labels}}
+		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: shape, Labels: &scheduling.Labels{Namespace: made[i].Namespace, Set: made[i].Labels}}
 		if i < len(leaving) {
 			old := leaving[i]
 			object.NoteReplacedPod(made[i], object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
@@ -188,9 +188,9 @@ func (u *update) createPods() error {
 		}
 	}
 	u.UpdateLoads()
-	choices := make([]place.Choice, len(made))
+	choices := make([]scheduling.Choice, len(made))
 	if len(shape.Claims) == 0 { // else the scheduler places them, as it binds their claims with them
-		choices = place.Choose(u.Cache.View, asked)
+		choices = scheduling.Choose(u.Cache.View, asked)
 	}
 	for i, c := range choices {
 		p := made[i]

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 )
 
 // keeps tells whether a healthy Pod stays although its template was replaced, as no node would take
@@ -22,12 +22,12 @@ func (u *update) keeps(p *cache.Pod) bool {
 
 // refuseSuccessor says why no node would take the Pod that replaces another once that is gone, nil if
 // one does, or others would make room for it.
-func (u *update) refuseSuccessor(p *cache.Pod) (why *place.Refusal) {
+func (u *update) refuseSuccessor(p *cache.Pod) (why *scheduling.Refusal) {
 	rev := u.revisions[slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == u.strategy.update })]
 	next := newPod(u.set, rev.obj, ordinalIn(u.set, p), u.UID(), u.now)
 	u.Cache.SetLimits(next)
-	asked := place.Pod{
-		Key: p.Placed().Key + "/again", Owner: u.row.UID, Shape: cache.ShapeFor(next), Labels: &place.Labels{Namespace: u.set.Namespace, Set: next.Labels},
+	asked := scheduling.Pod{
+		Key: p.Placed().Key + "/again", Owner: u.row.UID, Shape: cache.ShapeFor(next), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: next.Labels},
 	}
 	if p.Ephemeral { // it gets others
 		shape := *asked.Shape
@@ -43,7 +43,7 @@ func (u *update) refuseSuccessor(p *cache.Pod) (why *place.Refusal) {
 		if !known || rank.Patient || !view.Less(rank.Value) {
 			return
 		}
-		outlook := place.Outlook{Priority: rank.Value}
+		outlook := scheduling.Outlook{Priority: rank.Value}
 		if view.Futile(asked, &outlook); outlook.Without == nil {
 			why = nil
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/place"
+	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -202,7 +202,7 @@ func (u *update) createPods() error {
 		return nil
 	}
 	made := make([]*corev1.Pod, len(u.step.create))
-	asked := make([]place.Pod, len(made))
+	asked := make([]scheduling.Pod, len(made))
 	for i, c := range u.step.create {
 		if err := u.tellAge(c.ordinal); err != nil {
 			return err
@@ -211,12 +211,12 @@ func (u *update) createPods() error {
 		made[i] = newPod(u.set, rev.obj, c.ordinal, u.UID(), u.now)
 		u.Cache.SetLimits(made[i])
 		u.noteMade(rev, string(made[i].UID))
-		asked[i] = place.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(made[i]), Labels: &place.Labels{Namespace: u.set.Namespace, Set: made[i].Labels}}
+		asked[i] = scheduling.Pod{Key: made[i].Namespace + "/" + made[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(made[i]), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: made[i].Labels}}
 	}
 	u.UpdateLoads()
-	choices := make([]place.Choice, len(made))
+	choices := make([]scheduling.Choice, len(made))
 	if len(asked[0].Shape.Claims) == 0 { // else the scheduler places them, as it binds their claims with them
-		u.Cache.View.Without(workload.PlacedKeys(u.gone), func() { choices = place.Choose(u.Cache.View, asked) })
+		u.Cache.View.Without(workload.PlacedKeys(u.gone), func() { choices = scheduling.Choose(u.Cache.View, asked) })
 	}
 	for i, c := range choices {
 		p := made[i]
