@@ -11,26 +11,26 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// A Queue holds the keys of what is to be reconciled, each once, in the order in which
-// they were added. Any number may add keys, one takes them.
+// Queue is a deduplicating FIFO queue of keys to reconcile. Any number of goroutines may add keys;
+// only one may take them.
 type Queue[K comparable] struct {
 	signal notify.Signal
 
 	mu       sync.Mutex
 	ready    []K
-	queued   map[K]bool      // what is in ready
-	due      map[K]time.Time // when a key is ready that has to wait
-	failures map[K]int       // in a row
-	done     Stats
+	queued   map[K]bool      // the set of keys in ready
+	due      map[K]time.Time // when each delayed key becomes ready
+	failures map[K]int       // consecutive failures by key
+	stats    Stats
 }
 
-// Stats are what a queue has to do, and what it has done.
+// Stats describes a queue's backlog and the work it has done.
 type Stats struct {
-	Ready      int // keys to be reconciled now
-	Waiting    int // keys to be reconciled later
+	Ready      int // keys that are ready now
+	Waiting    int // keys that are delayed
 	Reconciled uint64
-	Failed     uint64        // of those
-	Busy       time.Duration // all of them together
+	Failed     uint64        // reconciles that failed, included in Reconciled
+	Busy       time.Duration // total time spent reconciling
 }
 
 // NewQueue returns an empty queue.
@@ -38,8 +38,8 @@ func NewQueue[K comparable]() *Queue[K] {
 	return &Queue[K]{signal: notify.New(), queued: map[K]bool{}, due: map[K]time.Time{}, failures: map[K]int{}}
 }
 
-// Add has a key reconciled as soon as possible. One that failed waits until its
-// pause is over, however often it is added.
+// Add queues key for immediate reconciliation. A key that is backing off keeps its delay, however
+// often it is added.
 func (q *Queue[K]) Add(key K) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -52,20 +52,20 @@ func (q *Queue[K]) Add(key K) {
 	q.signal.Notify()
 }
 
-// AddAfter has a key reconciled in d, or earlier if it is added.
+// AddAfter queues key after d. A call to Add in the meantime queues it earlier.
 func (q *Queue[K]) AddAfter(key K, d time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	at := time.Now().Add(d)
-	if have, waits := q.due[key]; q.queued[key] || waits && have.Before(at) {
+	if existing, delayed := q.due[key]; q.queued[key] || delayed && existing.Before(at) {
 		return
 	}
 	q.due[key] = at
 	q.signal.Notify()
 }
 
-// Retry has a key that failed reconciled after a pause, which doubles with each
-// failure in a row, and returns how many those are.
+// Retry queues a failed key after a backoff that doubles with each consecutive failure. It returns
+// the number of consecutive failures.
 func (q *Queue[K]) Retry(key K) (failures int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -74,19 +74,19 @@ func (q *Queue[K]) Retry(key K) (failures int) {
 		q.ready = slices.DeleteFunc(q.ready, func(k K) bool { return k == key })
 	}
 	q.failures[key]++
-	q.due[key] = time.Now().Add(pause(q.failures[key]))
+	q.due[key] = time.Now().Add(backoff(q.failures[key]))
 	q.signal.Notify()
 	return q.failures[key]
 }
 
-// Forget ends the count of a key's failures: it was reconciled.
+// Forget resets the failure count of key.
 func (q *Queue[K]) Forget(key K) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.failures, key)
 }
 
-// Take returns up to n keys that are ready, and removes them.
+// Take removes and returns up to n ready keys.
 func (q *Queue[K]) Take(n int) []K {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -109,58 +109,58 @@ func (q *Queue[K]) Take(n int) []K {
 	return taken
 }
 
-// Len is how many keys are ready or wait.
+// Len returns the number of ready and delayed keys.
 func (q *Queue[K]) Len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.ready) + len(q.due)
 }
 
-// Stats returns what the queue has to do, and what Run has done.
+// Stats returns the current statistics.
 func (q *Queue[K]) Stats() Stats {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	s := q.done
+	s := q.stats
 	s.Ready, s.Waiting = len(q.ready), len(q.due)
 	return s
 }
 
-func (q *Queue[K]) count(took time.Duration, failed bool) {
+func (q *Queue[K]) record(took time.Duration, failed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.done.Reconciled++
-	q.done.Busy += took
+	q.stats.Reconciled++
+	q.stats.Busy += took
 	if failed {
-		q.done.Failed++
+		q.stats.Failed++
 	}
 }
 
-// Run reconciles each key that is added, one after the other, until ctx ends. An error
-// made by After has the key looked at again then; any other is a failure, see Retry.
-// name and log, which may be nil, tell of failures.
+// Run reconciles keys one at a time until ctx is done. If reconcile returns the result of [After],
+// the key is requeued after that delay. Any other error is a failure and is handled by Retry.
+// Failures are logged under name; log may be nil.
 func (q *Queue[K]) Run(ctx context.Context, name string, log *slog.Logger, reconcile func(context.Context, K) error) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for ctx.Err() == nil {
 		keys := q.Take(1)
 		if len(keys) == 0 {
-			in, waits := q.next()
-			if waits {
-				in = max(in, time.Nanosecond)
+			delay, delayed := q.next()
+			if delayed {
+				delay = max(delay, time.Nanosecond)
 			}
-			sleep(ctx, timer, in, q.signal.C())
+			sleep(ctx, timer, delay, q.signal.C())
 			continue
 		}
-		begun := time.Now()
+		start := time.Now()
 		err := reconcile(ctx, keys[0])
-		later, due := err.(*laterError) //nolint:errorlint // one that is joined to a failure is a failure
-		q.count(time.Since(begun), err != nil && !due)
+		requeue, isRequeue := err.(*requeueError) //nolint:errorlint // a requeue that is joined with another error is a failure
+		q.record(time.Since(start), err != nil && !isRequeue)
 		switch {
 		case ctx.Err() != nil:
 			return
-		case due:
+		case isRequeue:
 			q.Forget(keys[0])
-			q.AddAfter(keys[0], later.in)
+			q.AddAfter(keys[0], requeue.delay)
 		case err != nil:
 			failures := q.Retry(keys[0])
 			report(ctx, log, failures, err, "loop", name, "key", fmt.Sprint(keys[0]))
@@ -170,8 +170,8 @@ func (q *Queue[K]) Run(ctx context.Context, name string, log *slog.Logger, recon
 	}
 }
 
-// next is how long it takes until a key is ready. ok is false while there is none.
-func (q *Queue[K]) next() (in time.Duration, ok bool) {
+// next returns the time until a key is ready. ok is false if the queue is empty.
+func (q *Queue[K]) next() (delay time.Duration, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.ready) > 0 {

@@ -11,18 +11,18 @@ import (
 	"time"
 )
 
-// A seen notes which keys were reconciled, and how long after the beginning.
-type seen struct {
+// recorder records each reconciled key with the time since the start of the test.
+type recorder struct {
 	mu    sync.Mutex
-	began time.Time
+	start time.Time
 	keys  []string
 	do    func(key string, times int) error
 }
 
-func (s *seen) reconcile(_ context.Context, key string) error {
+func (s *recorder) reconcile(_ context.Context, key string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keys = append(s.keys, key+"@"+time.Since(s.began).Truncate(time.Millisecond).String())
+	s.keys = append(s.keys, key+"@"+time.Since(s.start).Truncate(time.Millisecond).String())
 	if s.do == nil {
 		return nil
 	}
@@ -35,7 +35,7 @@ func (s *seen) reconcile(_ context.Context, key string) error {
 	return s.do(key, n)
 }
 
-func (s *seen) want(t *testing.T, want ...string) {
+func (s *recorder) want(t *testing.T, want ...string) {
 	t.Helper()
 	synctest.Wait()
 	s.mu.Lock()
@@ -45,8 +45,8 @@ func (s *seen) want(t *testing.T, want ...string) {
 	}
 }
 
-func runQueue(t *testing.T, do func(key string, times int) error) (*Queue[string], *seen) {
-	q, s := NewQueue[string](), &seen{began: time.Now(), do: do}
+func runQueue(t *testing.T, do func(key string, times int) error) (*Queue[string], *recorder) {
+	q, s := NewQueue[string](), &recorder{start: time.Now(), do: do}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); q.Run(ctx, "test", nil, s.reconcile) }()
@@ -61,7 +61,7 @@ func TestAQueueHoldsEachKeyOnce(t *testing.T) {
 		synctest.Wait()
 		for range 3 {
 			q.Add("b")
-			q.Add("a") // while it is reconciled: it may have been read already
+			q.Add("a") // added during its own reconcile, which may have read stale state
 		}
 		time.Sleep(time.Minute)
 		s.want(t, "a@0s", "b@1s", "a@2s")
@@ -105,16 +105,16 @@ func TestAKeyThatFailsWaitsHoweverOftenItIsAdded(t *testing.T) {
 		s.mu.Lock()
 		n := len(s.keys)
 		if last := s.keys[n-1]; last != "good@1s" {
-			t.Errorf("reconciled last %s, want good at once", last)
+			t.Errorf("last reconciled key = %s, want good without delay", last)
 		}
 		s.mu.Unlock()
 		if n < 4 || n > 8 {
-			t.Errorf("%d looks within a second, want the pause to double from %s", n-1, FirstPause)
+			t.Errorf("%d reconciles in one second, want a backoff that doubles from %s", n-1, FirstPause)
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if got := q.Len(); got != 0 {
-			t.Errorf("%d keys are left after all went well", got)
+			t.Errorf("%d keys remain after all succeeded", got)
 		}
 		if got, want := q.Stats(), (Stats{Reconciled: 10, Failed: 8}); got != want {
 			t.Errorf("stats are %+v, want %+v", got, want)
@@ -124,7 +124,7 @@ func TestAKeyThatFailsWaitsHoweverOftenItIsAdded(t *testing.T) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if len(s.keys) != 11 {
-			t.Errorf("%d looks in the end, want nine of bad until it went well, one of good, and one without a pause", len(s.keys))
+			t.Errorf("%d reconciles, want 11: nine of bad, one of good, and one more of bad without backoff", len(s.keys))
 		}
 	})
 }

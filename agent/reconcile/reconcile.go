@@ -1,7 +1,6 @@
-// Package reconcile owns how level-triggered reconcilers run: look, act on the
-// difference, sleep until told to look again. A Loop looks at everything, a Queue at
-// one key after the other. What to look at, and what to do about it, it leaves to
-// those who own them.
+// Package reconcile runs level-triggered reconcilers: read the state, act on the difference, and
+// sleep until woken. A Loop reconciles everything at once; a Queue reconciles one key at a time.
+// The caller decides what to read and how to act.
 package reconcile
 
 import (
@@ -12,30 +11,28 @@ import (
 	"time"
 )
 
-// Bounds of the pause after a failure. It doubles from the first to the last,
-// and half of it is drawn by lot, so that loops which failed together do not
-// try again together.
+// Bounds of the backoff after a failure. The backoff doubles from the minimum to the maximum. Half
+// of it is random, so that loops that failed together do not retry together.
 const (
 	FirstPause = 50 * time.Millisecond
 	LastPause  = 30 * time.Second
 )
 
-// A Loop drives one reconciler. Wake says only "look again", so wake-ups may be
-// merged, repeated or spurious without harm, and Resync repairs whatever a lost
-// one would have left behind.
+// Loop drives one reconciler. A wake-up carries no data, so wake-ups may be coalesced, repeated or
+// spurious. Resync covers lost wake-ups.
 type Loop struct {
 	Name   string
-	Wake   func() <-chan struct{} // taken before Do reads, so no change falls between; nil: never woken
-	Resync time.Duration          // look again after this long at the latest; 0: only when woken
-	// Do is idempotent; a failure is retried, with back-off and jitter. An
-	// error made by After is no failure.
+	Wake   func() <-chan struct{} // called before Do so that no change is missed; may be nil
+	Resync time.Duration          // maximum time between runs; 0 disables resync
+	// Do must be idempotent. Failures are retried with backoff and jitter. The result of [After] is
+	// not a failure.
 	Do func(context.Context) error
-	// Logger hears of failures; nil for nobody.
+	// Logger receives failures. It may be nil.
 	Logger *slog.Logger
 }
 
-// Run looks once at once and then whenever it is time to, until ctx ends. It
-// always returns nil: no failure of Do is the end of the loop.
+// Run calls Do immediately, then on each wake-up, resync or retry, until ctx is done. It always
+// returns nil: a failure of Do never stops the loop.
 func (l *Loop) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -50,16 +47,16 @@ func (l *Loop) Run(ctx context.Context) error {
 			return nil
 		}
 		wait, failed := l.Resync, false
-		later, due := err.(*laterError) //nolint:errorlint // one that is joined to a failure is a failure
+		requeue, isRequeue := err.(*requeueError) //nolint:errorlint // a requeue that is joined with another error is a failure
 		switch {
-		case due:
-			if wait == 0 || later.in < wait {
-				wait = max(later.in, time.Nanosecond)
+		case isRequeue:
+			if wait == 0 || requeue.delay < wait {
+				wait = max(requeue.delay, time.Nanosecond)
 			}
 		case err != nil:
 			failures++
 			failed = true
-			wait, wake = pause(failures), nil // busy as the store may be
+			wait, wake = backoff(failures), nil // ignore wake-ups while backing off
 		}
 		if failed {
 			report(ctx, l.Logger, failures, err, "loop", l.Name, "wait", wait)
@@ -73,19 +70,19 @@ func (l *Loop) Run(ctx context.Context) error {
 	return nil
 }
 
-func report(ctx context.Context, log *slog.Logger, failures int, err error, about ...any) {
+func report(ctx context.Context, log *slog.Logger, failures int, err error, attrs ...any) {
 	if log == nil {
 		return
 	}
-	level := slog.LevelDebug // the first failures are mostly a conflict that the next look resolves
+	level := slog.LevelDebug // the first failures are usually conflicts that a retry resolves
 	if failures > 2 {
 		level = slog.LevelWarn
 	}
-	log.Log(ctx, level, "reconciler failed and tries again", append(about, "failures", failures, "err", err)...)
+	log.Log(ctx, level, "reconcile failed, retrying", append(attrs, "failures", failures, "err", err)...)
 }
 
-// sleep waits for the first of wake and wait (0 for ever). It answers false
-// when ctx has ended.
+// sleep blocks until wake fires or wait has passed; a zero wait means no timeout. It returns false
+// if ctx is done.
 func sleep(ctx context.Context, timer *time.Timer, wait time.Duration, wake <-chan struct{}) bool {
 	var expired <-chan time.Time
 	if wait > 0 {
@@ -101,8 +98,8 @@ func sleep(ctx context.Context, timer *time.Timer, wait time.Duration, wake <-ch
 	return true
 }
 
-// pause is how long to wait after so many failures in a row, the first being 1.
-func pause(failures int) time.Duration {
+// backoff returns the delay after the given number of consecutive failures, starting at 1.
+func backoff(failures int) time.Duration {
 	p := LastPause
 	if failures < 16 {
 		p = min(FirstPause<<(failures-1), LastPause)
@@ -110,16 +107,15 @@ func pause(failures int) time.Duration {
 	return p/2 + rand.N(p/2+1)
 }
 
-type laterError struct{ in time.Duration }
+type requeueError struct{ delay time.Duration }
 
-func (e *laterError) Error() string { return fmt.Sprintf("look again in %s", e.in) }
+func (e *requeueError) Error() string { return fmt.Sprintf("requeue after %s", e.delay) }
 
-// Failed reports whether a reconciler's result is a failure, and not nil or the result of [After].
+// Failed reports whether err is a failure, that is, neither nil nor the result of [After].
 func Failed(err error) bool {
-	_, later := err.(*laterError) //nolint:errorlint // one that is joined to a failure is a failure
-	return err != nil && !later
+	_, isRequeue := err.(*requeueError) //nolint:errorlint // a requeue that is joined with another error is a failure
+	return err != nil && !isRequeue
 }
 
-// After lets Do say that something falls due in d: the loop looks again then,
-// or earlier when woken.
-func After(d time.Duration) error { return &laterError{in: d} }
+// After returns an error that asks the loop to run again after d, or earlier if it is woken.
+func After(d time.Duration) error { return &requeueError{delay: d} }

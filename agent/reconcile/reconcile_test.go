@@ -29,21 +29,21 @@ func start(t *testing.T, l *Loop) {
 
 func TestLoopLooksOnceAtOnceAndThenWhenWoken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int32
+		var runs atomic.Int32
 		signal := notify.New()
-		start(t, &Loop{Name: "x", Wake: signal.C, Do: func(context.Context) error { looks.Add(1); return nil }})
+		start(t, &Loop{Name: "x", Wake: signal.C, Do: func(context.Context) error { runs.Add(1); return nil }})
 		synctest.Wait()
-		if got := looks.Load(); got != 1 {
-			t.Fatalf("looked %d times after start, want 1", got)
+		if got := runs.Load(); got != 1 {
+			t.Fatalf("%d runs after start, want 1", got)
 		}
 		time.Sleep(time.Hour)
-		if got := looks.Load(); got != 1 {
-			t.Fatalf("looked %d times though nobody rang, want 1", got)
+		if got := runs.Load(); got != 1 {
+			t.Fatalf("%d runs without a notification, want 1", got)
 		}
 		signal.Notify()
 		synctest.Wait()
-		if got := looks.Load(); got != 2 {
-			t.Errorf("looked %d times after a notification, want 2", got)
+		if got := runs.Load(); got != 2 {
+			t.Errorf("%d runs after a notification, want 2", got)
 		}
 	})
 }
@@ -51,9 +51,9 @@ func TestLoopLooksOnceAtOnceAndThenWhenWoken(t *testing.T) {
 func TestLoopMissesNoChangeThatFallsIntoDo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signal := notify.New()
-		var looks atomic.Int32
+		var runs atomic.Int32
 		start(t, &Loop{Name: "x", Wake: signal.C, Do: func(context.Context) error {
-			if looks.Add(1) == 1 {
+			if runs.Add(1) == 1 {
 				signal.Notify() // after Do has read
 				signal.Notify()
 				signal.Notify()
@@ -62,49 +62,50 @@ func TestLoopMissesNoChangeThatFallsIntoDo(t *testing.T) {
 			return nil
 		}})
 		time.Sleep(2 * time.Second)
-		if got := looks.Load(); got != 2 {
-			t.Errorf("looked %d times, want 2", got)
+		if got := runs.Load(); got != 2 {
+			t.Errorf("%d runs, want 2", got)
 		}
 	})
 }
 
 func TestLoopResyncsWithoutBeingWoken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int32
-		start(t, &Loop{Name: "x", Resync: time.Minute, Do: func(context.Context) error { looks.Add(1); return nil }})
+		var runs atomic.Int32
+		start(t, &Loop{Name: "x", Resync: time.Minute, Do: func(context.Context) error { runs.Add(1); return nil }})
 		time.Sleep(10*time.Minute + time.Second)
-		if got := looks.Load(); got != 11 {
-			t.Errorf("looked %d times in ten minutes, want 11", got)
+		if got := runs.Load(); got != 11 {
+			t.Errorf("%d runs in ten minutes, want 11", got)
 		}
 	})
 }
 
 func TestLoopBacksOffHoweverOftenItIsWoken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int32
+		var runs atomic.Int32
 		signal := notify.New()
 		start(t, &Loop{Name: "x", Wake: signal.C, Resync: time.Millisecond, Do: func(context.Context) error {
-			looks.Add(1)
+			runs.Add(1)
 			return errors.New("no")
 		}})
 		for range 100 * 60 {
 			time.Sleep(10 * time.Millisecond)
 			signal.Notify()
 		}
-		// 50 ms doubling, at least half of each: at most 11 pauses begin within 60 s.
-		if got := looks.Load(); got < 8 || got > 14 {
-			t.Errorf("looked %d times in a minute of failures, want about 10", got)
+		// The backoff doubles from 50 ms and jitter at most halves it, so at most 11 backoffs start
+		// within 60 s.
+		if got := runs.Load(); got < 8 || got > 14 {
+			t.Errorf("%d runs in a minute of failures, want about 10", got)
 		}
 	})
 }
 
 func TestLoopForgetsFailuresOnceItSucceeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int32
+		var runs atomic.Int32
 		var healthy atomic.Bool
 		signal := notify.New()
 		start(t, &Loop{Name: "x", Wake: signal.C, Do: func(context.Context) error {
-			looks.Add(1)
+			runs.Add(1)
 			if healthy.Load() {
 				return nil
 			}
@@ -116,30 +117,30 @@ func TestLoopForgetsFailuresOnceItSucceeds(t *testing.T) {
 		healthy.Store(false)
 		signal.Notify()
 		synctest.Wait()
-		before := looks.Load()
+		before := runs.Load()
 		time.Sleep(FirstPause)
-		if got := looks.Load(); got <= before {
-			t.Errorf("did not try again within the first pause after a success in between")
+		if got := runs.Load(); got <= before {
+			t.Errorf("no retry within the minimum backoff after an intervening success")
 		}
 	})
 }
 
 func TestLoopLooksAgainWhenSomethingFallsDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var looks atomic.Int32
+		var runs atomic.Int32
 		signal := notify.New()
 		start(t, &Loop{Name: "x", Wake: signal.C, Resync: time.Hour, Do: func(context.Context) error {
-			looks.Add(1)
+			runs.Add(1)
 			return After(10 * time.Second)
 		}})
 		time.Sleep(35 * time.Second)
-		if got := looks.Load(); got != 4 {
-			t.Errorf("looked %d times in 35 s, want 4", got)
+		if got := runs.Load(); got != 4 {
+			t.Errorf("%d runs in 35 s, want 4", got)
 		}
 		signal.Notify()
 		synctest.Wait()
-		if got := looks.Load(); got != 5 {
-			t.Errorf("a notification did not cut the wait short: %d looks, want 5", got)
+		if got := runs.Load(); got != 5 {
+			t.Errorf("a notification did not interrupt the delay: %d runs, want 5", got)
 		}
 	})
 }
@@ -157,11 +158,11 @@ func TestLoopSaysWhatFailsOnceItIsNoPassingThing(t *testing.T) {
 		}
 		for _, want := range []string{"loop=nodes", `err="disk full"`, "failures=3"} {
 			if !strings.Contains(out.String(), want) {
-				t.Errorf("log lacks %q:\n%s", want, out.String())
+				t.Errorf("log does not contain %q:\n%s", want, out.String())
 			}
 		}
 		if strings.Contains(out.String(), "failures=1 ") {
-			t.Errorf("log tells the first failure:\n%s", out.String())
+			t.Errorf("the first failure was logged:\n%s", out.String())
 		}
 	})
 }

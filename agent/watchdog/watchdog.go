@@ -1,5 +1,4 @@
-// Package watchdog tells the shim that an agent is well, so that the shim starts one again
-// that is stuck.
+// Package watchdog sends liveness notifications to the shim, which restarts the agent if they stop.
 package watchdog
 
 import (
@@ -11,20 +10,20 @@ import (
 
 const (
 	interval      = 2 * time.Second
-	startInterval = 50 * time.Millisecond // until the agent serves
+	startInterval = 50 * time.Millisecond // used until the agent accepts connections
 )
 
-// Config is what a watchdog needs.
+// Config configures the watchdog.
 type Config struct {
-	Notify func() error // tells the shim; nil: there is none
-	Socket string       // by which the agent serves people; empty: it has none
-	// Check takes the locks that everything else in the agent takes. It blocks in an agent
-	// that is stuck in one.
+	Notify func() error // notifies the shim; nil if there is no shim
+	Socket string       // path of the agent's client socket; may be empty
+	// Check acquires the agent's central locks, so it blocks if the agent is deadlocked.
 	Check  func()
 	Logger *slog.Logger
 }
 
-// Run notifies the shim until ctx ends, for the first time once the agent serves people.
+// Run notifies the shim periodically until ctx is done. The first notification is sent once the
+// agent accepts client connections.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Notify == nil {
 		<-ctx.Done()
@@ -33,12 +32,12 @@ func Run(ctx context.Context, cfg Config) error {
 	serving := false
 	for {
 		next := interval
-		if serving = serving || serves(ctx, cfg.Socket); !serving {
+		if serving = serving || listening(ctx, cfg.Socket); !serving {
 			next = startInterval
 		} else {
 			cfg.Check()
 			if err := cfg.Notify(); err != nil {
-				cfg.Logger.Warn("cannot tell the shim that this agent is well", "err", err)
+				cfg.Logger.Warn("failed to send watchdog notification", "err", err)
 			}
 		}
 		select {
@@ -49,8 +48,8 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 }
 
-// serves tells whether a local socket takes connections.
-func serves(ctx context.Context, socket string) bool {
+// listening reports whether the Unix socket accepts connections.
+func listening(ctx context.Context, socket string) bool {
 	if socket == "" {
 		return true
 	}
@@ -58,6 +57,6 @@ func serves(ctx context.Context, socket string) bool {
 	if err != nil {
 		return false
 	}
-	_ = conn.Close() // it was only a question
+	_ = conn.Close()
 	return true
 }

@@ -32,7 +32,7 @@ func TestAnAgentThatIsStuckFallsSilent(t *testing.T) {
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if notified != 3 {
-			t.Errorf("notified %d times, want none after it is stuck", notified)
+			t.Errorf("notified %d times, want no more after the deadlock", notified)
 		}
 		close(stuck)
 	})
@@ -44,7 +44,7 @@ func TestAnAgentIsNotWellBeforeItServes(t *testing.T) {
 		defer cancel()
 		err := Run(ctx, Config{
 			Logger: slog.New(slog.DiscardHandler), Socket: filepath.Join(t.TempDir(), "absent"),
-			Notify: func() error { t.Error("the shim is told that it is well"); return nil },
+			Notify: func() error { t.Error("notified the shim before the socket was listening"); return nil },
 		})
 		if err != nil {
 			t.Error(err)
