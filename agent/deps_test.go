@@ -101,6 +101,24 @@ func TestSiblingsMeetOnlyInTheAgent(t *testing.T) {
 	}
 }
 
+// commandImports lists the CLI command packages that are built on another one.
+var commandImports = map[string][]string{
+	"run":     {"exec"},   // run -it attaches to its Pod
+	"compose": {"volume"}, // down --volumes deletes volumes
+}
+
+func TestCLICommandsAreIndependent(t *testing.T) {
+	const commands = module + "cli/cmd/"
+	for _, p := range list(t, "./cli/cmd/...", "./cli/internal/...") {
+		own := strings.TrimPrefix(p.ImportPath, commands)
+		for _, dep := range p.Deps {
+			if name, ok := strings.CutPrefix(dep, commands); ok && !slices.Contains(commandImports[own], name) {
+				t.Errorf("%s depends on %s: move the shared code to cli/internal", p.ImportPath, dep)
+			}
+		}
+	}
+}
+
 // leaderImports are the packages below agent/leader that each of them may reach.
 var leaderImports = map[string][]string{
 	"cache":                nil,

@@ -27,9 +27,9 @@ var messageSearches = map[string]string{
 	// Libraries and programs that tell something as text alone. Each has a test that
 	// compares this with what they really say.
 	"consensus.isStaleMembership":              "raft has no type for it",
-	"cli.isReset":                              "net/http has no type for a GOAWAY",
-	"cli.onUsageError":                         "package flag has no types",
-	"(*cli.session).refsOf":                    "the YAML parser gives lines as text",
+	"cli/internal/client.isReset":              "net/http has no type for a GOAWAY",
+	"cli/internal/cmdline.OnUsageError":        "package flag has no types",
+	"cli/internal/manifest.Refs":               "the YAML parser gives lines as text",
 	"(agent/manifest.chunk).syntax":            "the YAML parser gives lines as text",
 	"(agent/manifest.chunk).unreadableFrom":    "the YAML parser gives its reasons as text",
 	"(*cli/compose.sources).explain":           "compose-go gives lines as text",
@@ -48,14 +48,14 @@ var messageSearches = map[string]string{
 	// Nothing depends on these but how a message is laid out.
 	"agent/object/schema.Terse":                   "leaves out examples",
 	"runtime/image/registry.shorten":              "leaves out what wraps a cause",
-	"(*cli.session).createTLS":                    "leaves out the name of a package",
-	"cli.oneOf":                                   "leaves out what is said of the whole request, as older nodes write it",
+	"cli/cmd/create.createTLS":                    "leaves out the name of a package",
+	"cli/internal/clierr.ForObject":               "leaves out what is said of the whole request, as older nodes write it",
 	"(*agent/api/connect.ClusterHandler).failure": "leaves out what is said of the whole request",
 	"(*agent/api/connect.ClusterHandler).toApply": "leaves out what is said of the whole request",
 	"(*agent/store.refusals).err":                 "leaves out what is said of the whole request",
-	"cli.verdict":                                 "names the object unless the message does, as older nodes write it",
-	"cli.givenUp":                                 "leaves out that the Job stays, as nodes write it of all that is awaited",
-	"(*cli.progress).print":                       "names the object unless the line names another",
+	"cli/internal/wait.verdict":                   "names the object unless the message does, as older nodes write it",
+	"cli/cmd/run.givenUp":                         "leaves out that the Job stays, as nodes write it of all that is awaited",
+	"(*cli/internal/output.Progress).print":       "names the object unless the line names another",
 	"(*agent/object/kind.Run).How":                "shortens it to one line",
 
 	// Builds of format 4 store these as text.

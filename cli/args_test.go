@@ -10,6 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 	"pgregory.net/rapid"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdline"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
@@ -46,21 +49,21 @@ func TestParsePutsFlagsWhereTheyAreRead(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			inv, err := parse(testApp(), strings.Fields(tt.line))
+			inv, err := cmdline.Parse(testApp(), strings.Fields(tt.line))
 			if err != nil {
 				t.Fatalf("parse: %v", err)
 			}
-			if diff := cmp.Diff(strings.Fields(tt.argv), inv.argv()); diff != "" {
+			if diff := cmp.Diff(strings.Fields(tt.argv), inv.Argv()); diff != "" {
 				t.Errorf("argv (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.trailing, inv.trailing); diff != "" {
+			if diff := cmp.Diff(tt.trailing, inv.Trailing); diff != "" {
 				t.Errorf("trailing (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func testApp() *cli.App { return newApp(&session{}) }
+func testApp() *cli.App { return newApp(&cmdutil.Session{}) }
 
 func TestParseRefusesWhatItDoesNotKnow(t *testing.T) {
 	for line, want := range map[string]string{
@@ -73,9 +76,9 @@ func TestParseRefusesWhatItDoesNotKnow(t *testing.T) {
 		"get pods -n":        "-n needs a value",
 		"--replicas 3 scale": `"skein" has no flag --replicas`,
 	} {
-		_, err := parse(testApp(), strings.Fields(line))
-		var f *failure
-		if !errors.As(err, &f) || f.code != exitUsage || f.message != want || f.hint == "" {
+		_, err := cmdline.Parse(testApp(), strings.Fields(line))
+		var f *clierr.Failure
+		if !errors.As(err, &f) || f.Code != clierr.ExitUsage || f.Message != want || f.Hint == "" {
 			t.Errorf("parse(%q) = %#v, want usage error %q with a hint", line, err, want)
 		}
 	}
@@ -108,12 +111,12 @@ func TestParseIsBlindToWhereFlagsStand(t *testing.T) {
 			}
 			return nil
 		}
-		inv, err := parse(app, line)
+		inv, err := cmdline.Parse(app, line)
 		if err != nil {
 			t.Fatalf("parse(%q): %v", line, err)
 		}
-		if err := app.Run(inv.argv()); err != nil {
-			t.Fatalf("run %q: %v", inv.argv(), err)
+		if err := app.Run(inv.Argv()); err != nil {
+			t.Fatalf("run %q: %v", inv.Argv(), err)
 		}
 		if want := append(slices.Clone(words), behind...); !slices.Equal(got, want) {
 			t.Errorf("%q: arguments %q, want %q", line, got, want)
@@ -128,34 +131,6 @@ func TestParseIsBlindToWhereFlagsStand(t *testing.T) {
 			if values[name] != want {
 				t.Errorf("%q: --%s = %q, want %q", line, name, values[name], want)
 			}
-		}
-	})
-}
-
-func TestNearest(t *testing.T) {
-	words := []string{"get", "delete", "describe", "node", "namespace"}
-	for typed, want := range map[string]string{
-		"gte": "get", "gett": "get", "delte": "delete", "namespce": "namespace", "nod": "node", "xyzzy": "", "q": "", "pods": "",
-	} {
-		if got := nearest(typed, words); got != want {
-			t.Errorf("nearest(%q) = %q, want %q", typed, got, want)
-		}
-	}
-}
-
-func TestDistanceIsAMetric(t *testing.T) {
-	word := rapid.StringMatching(`[a-c]{0,6}`)
-	testtier.Check(t, func(t *rapid.T) {
-		a, b := word.Draw(t, "a"), word.Draw(t, "b")
-		d := distance(a, b)
-		if d != distance(b, a) {
-			t.Errorf("distance(%q, %q) = %d, the other way %d", a, b, d, distance(b, a))
-		}
-		if (d == 0) != (a == b) {
-			t.Errorf("distance(%q, %q) = %d", a, b, d)
-		}
-		if most := max(len(a), len(b)); d > most {
-			t.Errorf("distance(%q, %q) = %d, above %d", a, b, d, most)
 		}
 	})
 }

@@ -1,7 +1,10 @@
 // Package cli is the skein command: it turns what a person types into calls to
 // any agent's API, and the answers into text and exit codes.
 //
-// It owns words (verbs, flags, help, completion), the file of contexts, tables
+// This package only assembles the command tree. The commands are in the packages
+// under cmd, and the code that they share is under internal.
+//
+// The CLI owns words (verbs, flags, help, completion), the file of contexts, tables
 // as drawn on this terminal, and the waiting. It leaves to the server what an
 // object means: manifests are sent as they are, and rows of tables, documents,
 // descriptions and the judgement of whether something has converged come back.
@@ -14,7 +17,6 @@ package cli
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -23,7 +25,38 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/cli/cmd/apply"
+	"github.com/skein-dev/skein/cli/cmd/auth"
+	"github.com/skein-dev/skein/cli/cmd/backup"
+	"github.com/skein-dev/skein/cli/cmd/completion"
+	"github.com/skein-dev/skein/cli/cmd/compose"
+	"github.com/skein-dev/skein/cli/cmd/contexts"
+	"github.com/skein-dev/skein/cli/cmd/cp"
+	"github.com/skein-dev/skein/cli/cmd/create"
+	deletecmd "github.com/skein-dev/skein/cli/cmd/delete"
+	"github.com/skein-dev/skein/cli/cmd/describe"
+	"github.com/skein-dev/skein/cli/cmd/doctor"
+	"github.com/skein-dev/skein/cli/cmd/edit"
+	"github.com/skein-dev/skein/cli/cmd/exec"
+	"github.com/skein-dev/skein/cli/cmd/expose"
+	"github.com/skein-dev/skein/cli/cmd/forward"
+	"github.com/skein-dev/skein/cli/cmd/get"
+	"github.com/skein-dev/skein/cli/cmd/image"
+	"github.com/skein-dev/skein/cli/cmd/logs"
+	"github.com/skein-dev/skein/cli/cmd/node"
+	"github.com/skein-dev/skein/cli/cmd/rollout"
+	"github.com/skein-dev/skein/cli/cmd/run"
+	"github.com/skein-dev/skein/cli/cmd/scale"
+	"github.com/skein-dev/skein/cli/cmd/set"
+	"github.com/skein-dev/skein/cli/cmd/snapshot"
+	"github.com/skein-dev/skein/cli/cmd/token"
+	versioncmd "github.com/skein-dev/skein/cli/cmd/version"
+	"github.com/skein-dev/skein/cli/cmd/volume"
+	"github.com/skein-dev/skein/cli/cmd/wait"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdline"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/output"
 )
 
 // Console is where a command reads and writes.
@@ -32,165 +65,125 @@ type Console struct {
 	Out, Err *os.File
 }
 
-// session is one invocation of skein.
-type session struct {
-	stdin    *os.File
-	stdout   io.Writer
-	stderr   io.Writer
-	outFile  *os.File // behind stdout, asked for its size
-	errFile  *os.File // behind stderr
-	inTTY    bool
-	outTTY   bool
-	errTTY   bool
-	now      func() time.Time
-	app      *cli.App
-	typed    []string               // the command line
-	trailing []string               // what followed "--", for verbs that run a program
-	cluster  *cluster               // that the command line is about, nil before it is known
-	chosen   string                 // " --context NAME", if flags say which cluster is meant
-	usual    string                 // the namespace that a command line without flags is about
-	changed  []*skeinv1.ObjectRef   // by this command, to be printed as -o says
-	previews []*skeinv1.GetResponse // likewise, what --dry-run did not change
-	left     int                    // files that "cp" has left out
-	lab      string                 // what to look at if the cluster, which is a lab, does not answer
-	project  string                 // that -p names, of verbs that take no Compose files
-	inOne    bool                   // the command line names the namespace; a context or the environment may, too
-
-	namespaces []string // the value of each -n on the command line
-}
-
 // Run does what args (without the program's name) ask for, and returns the exit
 // code. It returns 130 soon after ctx has ended.
 func Run(ctx context.Context, args []string, console Console) int {
-	out := &outlet{ctx: ctx, w: console.Out}
-	s := &session{
-		stdin:   console.In,
-		stdout:  out,
-		stderr:  &outlet{ctx: ctx, w: console.Err},
-		outFile: console.Out,
-		errFile: console.Err,
-		inTTY:   term.IsTerminal(int(console.In.Fd())),
-		outTTY:  term.IsTerminal(int(console.Out.Fd())),
-		errTTY:  term.IsTerminal(int(console.Err.Fd())),
-		now:     time.Now,
+	out := output.NewWriter(ctx, console.Out)
+	s := &cmdutil.Session{
+		Stdin:   console.In,
+		Stdout:  out,
+		Stderr:  output.NewWriter(ctx, console.Err),
+		OutFile: console.Out,
+		ErrFile: console.Err,
+		InTTY:   term.IsTerminal(int(console.In.Fd())),
+		OutTTY:  term.IsTerminal(int(console.Out.Fd())),
+		ErrTTY:  term.IsTerminal(int(console.Err.Fd())),
+		Now:     time.Now,
+
+		Version: clientVersion(),
 	}
-	if s.outTTY || s.errTTY {
-		enableEscapes(console.Out, console.Err)
+	if s.OutTTY || s.ErrTTY {
+		output.EnableEscapes(console.Out, console.Err)
 	}
-	s.app = newApp(s)
-	code := s.report(ctx, s.run(ctx, args))
-	if err := out.failure(); err != nil && code == 0 {
-		return s.report(ctx, fmt.Errorf("print: %w", err))
+	s.NewApp = func() *cli.App { return newApp(s) }
+	s.App = newApp(s)
+	code := s.Report(ctx, execute(ctx, s, args))
+	if err := out.Err(); err != nil && code == 0 {
+		return s.Report(ctx, fmt.Errorf("print: %w", err))
 	}
 	return code
 }
 
-func (s *session) run(ctx context.Context, args []string) error {
-	inv, err := parse(s.app, args)
-	s.chosen = sameCluster(inv.globals)
+func execute(ctx context.Context, s *cmdutil.Session, args []string) error {
+	inv, err := cmdline.Parse(s.App, args)
+	s.ClusterArgs = cmdutil.ClusterArgs(inv.Globals)
 	if err != nil {
 		return err
 	}
-	if inv.help {
-		return s.printHelp(inv.path)
+	if inv.Help {
+		return cmdline.PrintHelp(s, inv.Path)
 	}
-	if len(inv.path) > 0 && len(inv.leaf().Subcommands) > 0 {
-		return usageError(inv.name()+" --help", "%s needs a verb: %s", inv.name(), verbs(inv.leaf().Subcommands))
+	if len(inv.Path) > 0 && len(inv.Leaf().Subcommands) > 0 {
+		return clierr.Usage(inv.Name()+" --help", "%s needs a verb: %s", inv.Name(), cmdline.JoinNames(inv.Leaf().Subcommands))
 	}
-	s.typed, s.trailing, s.project = args, inv.trailing, inv.project
-	for _, word := range inv.globals {
+	s.Args, s.Trailing, s.Project = args, inv.Trailing, inv.Project
+	for _, word := range inv.Globals {
 		if namespace, ok := strings.CutPrefix(word, "--namespace="); ok {
-			s.namespaces = append(s.namespaces, namespace)
+			s.Namespaces = append(s.Namespaces, namespace)
 		}
 	}
-	s.inOne = slices.ContainsFunc(s.namespaces, func(namespace string) bool { return namespace != "" })
-	return s.app.RunContext(ctx, inv.argv())
+	s.NamespaceSet = slices.ContainsFunc(s.Namespaces, func(namespace string) bool { return namespace != "" })
+	return s.App.RunContext(ctx, inv.Argv())
 }
 
 // newApp builds the tree of verbs. It is built anew for every run, because
 // flags of urfave/cli keep what was parsed into them.
-func newApp(s *session) *cli.App {
+func newApp(s *cmdutil.Session) *cli.App {
 	app := &cli.App{
 		Name:                      "skein",
 		Usage:                     "run containers on a handful of machines",
-		Flags:                     globalFlags(),
-		Writer:                    s.stdout,
-		ErrWriter:                 s.stderr,
+		Flags:                     cmdutil.GlobalFlags(),
+		Writer:                    s.Stdout,
+		ErrWriter:                 s.Stderr,
 		HideHelp:                  true, // help is ours: examples come first
 		HideVersion:               true,
 		DisableSliceFlagSeparator: true, // "--env A=1,2" is one variable
 		ExitErrHandler:            func(*cli.Context, error) {},
 		Commands: []*cli.Command{
-			s.getCommand(),
-			s.describeCommand(),
-			s.explainCommand(),
-			s.statusCommand(),
-			s.eventsCommand(),
-			s.logsCommand(),
-			s.psCommand(),
-			s.runsCommand(),
-			s.runCommand(),
-			s.createCommand(),
-			s.exposeCommand(),
-			s.applyCommand(),
-			s.convertCommand(),
-			s.downCommand(),
-			s.diffCommand(),
-			s.deleteCommand(),
-			s.scaleCommand(),
-			s.autoscaleCommand(),
-			s.setCommand(),
-			s.restartCommand(),
-			s.waitCommand(),
-			s.rolloutCommand(),
-			s.editCommand(), s.patchCommand(),
-			s.labelCommand(), s.annotateCommand(),
-			s.topCommand(),
-			s.doctorCommand(),
-			s.execCommand(), s.attachCommand(), s.copyCommand(), s.forwardCommand(),
-			s.nodeCommand(), s.drainCommand("skein"), s.cordonCommand("skein"), s.uncordonCommand("skein"), s.taintCommand(), s.tokenCommand(), s.authCommand(),
-			s.imageCommand(), s.volumeCommand(), s.backupCommand(), s.snapshotCommand(),
-			s.ctxCommand(), s.versionCommand(), s.completionCommand(), s.completeCommand(),
+			get.NewCommand(s),
+			describe.NewCommand(s),
+			describe.NewExplainCommand(s),
+			describe.NewStatusCommand(s),
+			get.NewEventsCommand(s),
+			logs.NewCommand(s),
+			compose.NewPsCommand(s),
+			get.NewRunsCommand(s),
+			run.NewCommand(s),
+			create.NewCommand(s),
+			expose.NewCommand(s),
+			apply.NewCommand(s),
+			compose.NewConvertCommand(s),
+			compose.NewDownCommand(s),
+			apply.NewDiffCommand(s),
+			deletecmd.NewCommand(s),
+			scale.NewCommand(s),
+			scale.NewAutoscaleCommand(s),
+			set.NewCommand(s),
+			rollout.NewRestartCommand(s),
+			wait.NewCommand(s),
+			rollout.NewCommand(s),
+			edit.NewCommand(s),
+			edit.NewPatchCommand(s),
+			edit.NewLabelCommand(s),
+			edit.NewAnnotateCommand(s),
+			get.NewTopCommand(s),
+			doctor.NewCommand(s),
+			exec.NewCommand(s),
+			exec.NewAttachCommand(s),
+			cp.NewCommand(s),
+			forward.NewCommand(s),
+			node.NewCommand(s),
+			node.NewDrainCommand(s, "skein"),
+			node.NewCordonCommand(s, "skein"),
+			node.NewUncordonCommand(s, "skein"),
+			node.NewTaintCommand(s),
+			token.NewCommand(s),
+			auth.NewCommand(s),
+			image.NewCommand(s),
+			volume.NewCommand(s),
+			backup.NewCommand(s),
+			snapshot.NewCommand(s),
+			contexts.NewCommand(s),
+			versioncmd.NewCommand(s),
+			completion.NewCommand(s),
+			completion.NewCompleteCommand(s),
 		},
 	}
-	app.OnUsageError = onUsageError
-	each(app.Commands, func(c *cli.Command) {
+	app.OnUsageError = cmdline.OnUsageError
+	cmdutil.WalkCommands(app.Commands, func(c *cli.Command) {
 		c.HideHelp = true
 		c.HideHelpCommand = true
-		c.OnUsageError = onUsageError
+		c.OnUsageError = cmdline.OnUsageError
 	})
 	return app
-}
-
-// each calls f for every command below, parents first.
-func each(commands []*cli.Command, f func(*cli.Command)) {
-	for _, c := range commands {
-		f(c)
-		each(c.Subcommands, f)
-	}
-}
-
-// The groups of "skein --help", in this order.
-const (
-	groupSee      = "See"
-	groupChange   = "Change"
-	groupInside   = "Inside a container"
-	groupMachines = "Machines"
-	groupImages   = "Images"
-	groupCluster  = "Cluster"
-)
-
-var groups = []string{groupSee, groupChange, groupInside, groupMachines, groupImages, groupCluster}
-
-func globalFlags() []cli.Flag {
-	return []cli.Flag{
-		&cli.StringFlag{Name: "namespace", Aliases: []string{"n"}, EnvVars: []string{"SKEIN_NAMESPACE"}, Usage: "look in `NAMESPACE` instead of the context's own"},
-		&cli.StringFlag{Name: "project-name", Aliases: []string{"p"}, Usage: "look in the namespace of the Compose project `NAME`"},
-		&cli.StringFlag{Name: "context", EnvVars: []string{"SKEIN_CONTEXT"}, Usage: "use the context `NAME` instead of the current one"},
-		&cli.StringFlag{Name: "server", EnvVars: []string{"SKEIN_SERVER"}, Usage: "any node's API, as `URL` https://HOST:PORT"},
-		&cli.StringFlag{Name: "token", EnvVars: []string{"SKEIN_TOKEN"}, Usage: "who you are: a `TOKEN` of \"skein token create --role\""},
-		&cli.StringFlag{Name: "ca", EnvVars: []string{"SKEIN_CA"}, Usage: "`FILE` with the cluster's CA certificate, PEM"},
-		&cli.StringFlag{Name: "request-timeout", Usage: "give up a request after `DURATION`; waiting and following have no part in it"},
-		&cli.StringFlag{Name: "socket", EnvVars: []string{"SKEIN_SOCKET"}, Usage: "`PATH` of the agent's socket on this machine"},
-	}
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 
+	"github.com/skein-dev/skein/cli/internal/resource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -11,7 +12,7 @@ func (f *fake) ReviewAccess(_ context.Context, req *skeinv1.ReviewAccessRequest)
 	answer := &skeinv1.ReviewAccessResponse{Name: "token 7f3k9q", Person: "anna", Role: "edit"}
 	if req.GetVerb() != "" {
 		answer.Needs, answer.Allowed = "edit", true
-		if kindOf(req.GetKind()).clusterOwn {
+		if resource.LookupKind(req.GetKind()).ClusterScoped {
 			answer.Needs, answer.Allowed = "admin", false
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -51,7 +52,7 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 			return nil, err
 		}
 		if start := msg.GetStart(); start.GetClaim() == "stranded" && !start.GetNodeIsOff() {
-			return nil, refuse(connect.CodeFailedPrecondition, exitUnsafe, "add --node-is-off", "node n2 is lost")
+			return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitUnsafe, "add --node-is-off", "node n2 is lost")
 		}
 		if msg.GetNext() {
 			body = append(body, '+')
@@ -76,7 +77,7 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 			out.Others = append(out.Others, &skeinv1.RestoredClaim{Claim: m.Name(), Made: true, Filled: &skeinv1.FilledVolume{MomentUnixMs: 1e12, Files: 1, Claim: m.Claim}})
 		}
 	} else if text := string(body); text != "" && text != "archive" && text != "archive+archive" {
-		return nil, refuse(connect.CodeFailedPrecondition, exitFailed, "", "the backup is damaged: %q", text)
+		return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "the backup is damaged: %q", text)
 	}
 	return out, nil
 }

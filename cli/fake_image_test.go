@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -53,9 +54,9 @@ func (f *fake) InspectImage(_ context.Context, req *skeinv1.InspectImageRequest)
 	ref := req.GetReference()
 	switch {
 	case strings.HasPrefix(ref, "missing"):
-		return nil, refuse(connect.CodeNotFound, exitFailed, "", "image %s: no such image or tag", ref)
+		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "image %s: no such image or tag", ref)
 	case strings.HasPrefix(ref, "oldcluster"):
-		return nil, refuse(connect.CodeUnimplemented, exitFailed, "", "unimplemented")
+		return nil, refuse(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
 	case strings.HasSuffix(ref, ":moving") && req.GetPullPolicy() == skeinv1.PullPolicy_PULL_POLICY_ALWAYS:
 		ref += " moved"
 	}

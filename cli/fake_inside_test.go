@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -30,7 +31,7 @@ func (f *fake) Attach(_ context.Context, stream skeinv1connect.InsideServiceAtta
 	}
 	start := first.GetStart()
 	if start.GetPod().GetName() == "deaf" && start.GetStdin() {
-		return refuse(connect.CodeFailedPrecondition, exitFailed, "", "attach to deaf: it has no standard input")
+		return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "attach to deaf: it has no standard input")
 	}
 	if !start.GetStdin() {
 		return errors.Join(out("looking on\n"), exit(0))
@@ -72,7 +73,7 @@ func (f *fake) CopyOut(_ context.Context, req *skeinv1.CopyOutRequest, stream sk
 		"/deep":     {folder("deep/"), file("deep/" + string(bytes.Repeat([]byte("d/"), 3000)) + "evil")},
 	}[path.Clean(req.GetPath())]
 	if entries == nil {
-		return refuse(connect.CodeFailedPrecondition, exitFailed, "", "copy: %s is not in the container", req.GetPath())
+		return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: %s is not in the container", req.GetPath())
 	}
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
@@ -113,7 +114,7 @@ func (f *fake) CopyIn(_ context.Context, stream skeinv1connect.InsideServiceCopy
 			return nil, err
 		}
 		if msg.GetStart().GetPath() == "/readonly" {
-			return nil, refuse(connect.CodeFailedPrecondition, exitFailed, "", "copy: open /readonly: read-only file system")
+			return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "copy: open /readonly: read-only file system")
 		}
 		all.Write(msg.GetChunk())
 	}
@@ -139,14 +140,14 @@ func (f *fake) CopyIn(_ context.Context, stream skeinv1connect.InsideServiceCopy
 // on port 9.
 func (f *fake) PortForward(_ context.Context, stream skeinv1connect.InsideServicePortForwardServerStream) error {
 	if f.modeNow() == "viewer" {
-		return refuse(connect.CodePermissionDenied, exitForbidden, "", "ann may not do this: it takes the role edit")
+		return refuse(connect.CodePermissionDenied, clierr.ExitForbidden, "", "ann may not do this: it takes the role edit")
 	}
 	first, err := stream.Receive()
 	if err != nil {
 		return err
 	}
 	if first.GetPort() == 9 {
-		return refuse(connect.CodeFailedPrecondition, exitFailed, "", "nothing listens on port 9 of the Pod")
+		return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "nothing listens on port 9 of the Pod")
 	}
 	if err := stream.Send(&skeinv1.PortForwardResponse{}); err != nil {
 		return err

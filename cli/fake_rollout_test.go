@@ -7,6 +7,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -44,7 +45,7 @@ func (f *fake) RolloutHistory(_ context.Context, req *skeinv1.RolloutHistoryRequ
 	case 2:
 		return &skeinv1.RolloutHistoryResponse{Text: "Name:  web-a\nState:  current\n"}, nil
 	}
-	return nil, refuse(connect.CodeNotFound, exitFailed, "there are 3, 2", "deployment %q has no revision %d; nothing was changed", req.GetObject().GetName(), req.GetRevision())
+	return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "there are 3, 2", "deployment %q has no revision %d; nothing was changed", req.GetObject().GetName(), req.GetRevision())
 }
 
 func (f *fake) ChangeRollout(_ context.Context, req *skeinv1.ChangeRolloutRequest) (*skeinv1.ChangeRolloutResponse, error) {

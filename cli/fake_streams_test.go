@@ -12,6 +12,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/resource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -35,13 +37,13 @@ func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skei
 	}
 	switch name {
 	case "stuck":
-		return say(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}, done(exitNotConverged, "0 of 1 ready after 2m0s", `see why with "skein describe pod/stuck-1"`))
+		return say(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}, done(clierr.ExitNotConverged, "0 of 1 ready after 2m0s", `see why with "skein describe pod/stuck-1"`))
 	case "unbegun":
-		return say(done(exitNotConverged, "job/unbegun is not as wanted after 5s (0 of 1 complete); it stays accepted", `see why with "skein describe job/unbegun"`))
+		return say(done(clierr.ExitNotConverged, "job/unbegun is not as wanted after 5s (0 of 1 complete); it stays accepted", `see why with "skein describe job/unbegun"`))
 	case "bad":
 		return say(done(4, "the new version never became ready, so the old one runs again", ""))
 	case "crash":
-		return say(&skeinv1.AwaitResponse{Line: "pod/crash-1: container app has ended with exit code 7 (Error)\nlast lines:\n  no such file"}, done(exitFailed, "its Pods end as soon as they start", ""))
+		return say(&skeinv1.AwaitResponse{Line: "pod/crash-1: container app has ended with exit code 7 (Error)\nlast lines:\n  no such file"}, done(clierr.ExitFailed, "its Pods end as soon as they start", ""))
 	case "flaky": // the leader's machine loses its power in between
 		if f.count("flaky") == 0 {
 			if err := say(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}); err != nil {
@@ -64,7 +66,7 @@ func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skei
 }
 
 func leadsNoMore() error {
-	return refuse(connect.CodeUnavailable, exitNoLeader, "", "this node leads no more")
+	return refuse(connect.CodeUnavailable, clierr.ExitNoLeader, "", "this node leads no more")
 }
 
 func (f *fake) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
@@ -87,7 +89,7 @@ func (f *fake) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skei
 
 // Watch breaks once in the middle, and ends with a refusal that stops the watch.
 func (f *fake) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv1connect.ClusterServiceWatchServerStream) error {
-	if kindOf(req.GetKind()).name == "Job" {
+	if resource.LookupKind(req.GetKind()).Name == "Job" {
 		return f.watchJob(ctx, req.GetName(), stream)
 	}
 	row := func(name, ready, status string) *skeinv1.TableRow {
@@ -141,7 +143,7 @@ func (f *fake) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv
 	case first && req.GetFormat() == skeinv1.Format_FORMAT_UNSPECIFIED:
 		return leadsNoMore()
 	}
-	return refuse(connect.CodePermissionDenied, exitForbidden, "", "the token was revoked")
+	return refuse(connect.CodePermissionDenied, clierr.ExitForbidden, "", "the token was revoked")
 }
 
 // Logs writes two Pods' lines; one that is followed breaks once and repeats some.
@@ -161,16 +163,16 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 		}
 		return stream.Send(line("starts", "a", 1, "first words"))
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "never":
-		return refuse(connect.CodeNotFound, exitFailed, "", "no output of pod %q is kept", "never")
+		return refuse(connect.CodeNotFound, clierr.ExitFailed, "", "no output of pod %q is kept", "never")
 	case len(req.GetObjects()) == 1 && slices.Contains([]string{"two", "begins"}, req.GetObjects()[0].GetName()):
 		lines = append(lines, line("two", "prepare", 1, "done"), line("two", "app", 2, "hello"), line("two", "sidecar", 3, "proxying"))
 		lines = slices.DeleteFunc(lines, func(l *skeinv1.LogsResponse) bool {
 			return req.GetContainer() != "" && l.GetContainer() != req.GetContainer()
 		})
-	case len(req.GetObjects()) == 1 && kindOf(req.GetObjects()[0].GetKind()).name == "Pod":
+	case len(req.GetObjects()) == 1 && resource.LookupKind(req.GetObjects()[0].GetKind()).Name == "Pod":
 		first := req.GetObjects()[0].GetName()
 		if slices.Contains([]string{"ghost", "till", "wbe"}, first) {
-			return refuse(connect.CodeNotFound, exitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", first)
+			return refuse(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", first)
 		}
 		begin := line(first, "web", 1, "one ")
 		begin.Partial = true
@@ -204,7 +206,7 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 	}
 	start := cmp.Or(first.GetStart(), first.GetStartExactly())
 	if name := start.GetPod().GetName(); strings.HasPrefix(name, "wbe") || name == "shop" && start.GetPod().GetKind() == "pod" {
-		return refuse(connect.CodeNotFound, exitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", name)
+		return refuse(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get pods"`, "pod %q not found in namespace default", name)
 	}
 	out := func(format string, args ...any) error {
 		return stream.Send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_Stdout{Stdout: fmt.Appendf(nil, format, args...)}})
@@ -257,5 +259,5 @@ func (f *fake) Exec(_ context.Context, stream skeinv1connect.ClusterServiceExecS
 			}
 		}
 	}
-	return refuse(connect.CodeFailedPrecondition, exitFailed, "", "exec: %q is not in the container", start.GetCommand()[0])
+	return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "exec: %q is not in the container", start.GetCommand()[0])
 }

@@ -20,6 +20,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/resource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -85,11 +87,11 @@ func (f *fake) intercept(next connect.ServerFunc) connect.ServerFunc {
 			return refuse(connect.CodePermissionDenied, 0, "", "role view may not do this")
 		case "noleader":
 			if !slices.Contains([]string{"Get", "Status", "Describe", "Watch", "Version"}, name) {
-				return refuse(connect.CodeUnavailable, exitNoLeader, `see which machines are missing with "skein status"`, "no leader: a majority of the voters cannot be reached; nothing was changed")
+				return refuse(connect.CodeUnavailable, clierr.ExitNoLeader, `see which machines are missing with "skein status"`, "no leader: a majority of the voters cannot be reached; nothing was changed")
 			}
 		case "verbs":
 			info, _ := connect.CallInfoForServerContext(ctx)
-			return refuse(connect.CodeFailedPrecondition, exitFailed, "", "asked by %q", info.RequestHeader().Get("Skein-Verb"))
+			return refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "", "asked by %q", info.RequestHeader().Get("Skein-Verb"))
 		case "hangs":
 			<-ctx.Done()
 			return ctx.Err()
@@ -97,7 +99,7 @@ func (f *fake) intercept(next connect.ServerFunc) connect.ServerFunc {
 			return errors.New("a cause that stays on the server")
 		}
 		if info, ok := connect.CallInfoForServerContext(ctx); ok && f.modeNow() == "token" && info.RequestHeader().Get("Authorization") != "Bearer "+f.secret() {
-			return refuse(connect.CodeUnauthenticated, exitForbidden, "", "the token is not known here")
+			return refuse(connect.CodeUnauthenticated, clierr.ExitForbidden, "", "the token is not known here")
 		}
 		return next(ctx, spec, noted{stream, f, name})
 	}
@@ -172,7 +174,7 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 			response.Warnings = append(response.Warnings, fmt.Sprintf("%s:%d: keeps its curly quotes", req.GetFilename(), i+1))
 		}
 		if strings.Contains(line, badField) {
-			return nil, refuse(connect.CodeInvalidArgument, exitUsage, `did you mean "replicas"?`, "%s:%d: spec.%s: unknown field; nothing was changed", req.GetFilename(), i+1, badField)
+			return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, `did you mean "replicas"?`, "%s:%d: spec.%s: unknown field; nothing was changed", req.GetFilename(), i+1, badField)
 		}
 	}
 	if req.GetDryRun() && strings.Contains(text, `"kind":"CronJob"`) {
@@ -188,7 +190,7 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 	for _, document := range strings.Split(strings.TrimPrefix(text, "---\n"), "---\n") {
 		name := manifestName.FindStringSubmatch(document)[1]
 		if name == "taken" && req.GetCreateOnly() {
-			return nil, refuse(connect.CodeAlreadyExists, exitFailed, "what the server says of all kinds", "deployment %q exists already; nothing was changed", name)
+			return nil, refuse(connect.CodeAlreadyExists, clierr.ExitFailed, "what the server says of all kinds", "deployment %q exists already; nothing was changed", name)
 		}
 		ref := deploy(name)
 		if strings.Contains(document, `"kind":"Service"`) {
@@ -210,7 +212,7 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 	}
 	for _, applied := range f.pruned(req.GetPruneSelector()) {
 		if req.GetDiff() {
-			applied.Diff = "--- " + shown(applied.GetObject()) + "\n+++ /dev/null\n"
+			applied.Diff = "--- " + resource.FormatRef(applied.GetObject()) + "\n+++ /dev/null\n"
 		}
 		response.Applied = append(response.Applied, applied)
 	}
@@ -282,7 +284,7 @@ var names = map[string]string{
 }
 
 func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
-	kind := kindOf(req.GetKind()).words[0]
+	kind := resource.LookupKind(req.GetKind()).Names[0]
 	answer := &skeinv1.GetResponse{}
 	if req.GetWithoutCopies() && kind == "configmap" {
 		answer.Copies = 6
@@ -291,12 +293,12 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 		answer.AgeMs = 3200
 	}
 	switch {
-	case strings.HasPrefix(req.GetKind(), "podz"), f.modeNow() == "released" && slices.Contains(laterKinds, req.GetKind()):
-		return nil, refuse(connect.CodeInvalidArgument, exitUsage, "did you mean pods?", "there is no kind %q", req.GetKind())
+	case strings.HasPrefix(req.GetKind(), "podz"), f.modeNow() == "released" && slices.Contains(resource.NewerKinds, req.GetKind()):
+		return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "there is no kind %q", req.GetKind())
 	case req.GetName() == "till" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
-		return nil, refuse(connect.CodeNotFound, exitFailed, "there is one with -n shop", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
+		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "there is one with -n shop", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	case req.GetName() == "ghost", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.modeNow() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "alone" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
-		return nil, refuse(connect.CodeNotFound, exitFailed, `see what there is with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
+		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, `see what there is with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	}
 	if document := f.projectNow(kind); document != "" && req.GetFormat() == skeinv1.Format_FORMAT_JSON {
 		return &skeinv1.GetResponse{Document: []byte(document)}, nil
@@ -396,25 +398,25 @@ func (f *fake) Patch(ctx context.Context, req *skeinv1.PatchRequest) (*skeinv1.P
 		return f.dryRunPatch(ctx, req.GetDryRun())
 	}
 	if f.modeNow() == "conflict" && f.count("conflict") == 0 {
-		return nil, refuse(connect.CodeAborted, exitFailed, "try again", "it has changed since it was read; nothing was changed")
+		return nil, refuse(connect.CodeAborted, clierr.ExitFailed, "try again", "it has changed since it was read; nothing was changed")
 	}
 	if strings.Contains(string(req.GetEdit().GetAfter()), badField) {
-		return nil, refuse(connect.CodeInvalidArgument, exitUsage, "", "%s:3: pod \"web-1\": %s: unknown field", req.GetEdit().GetFilename(), badField)
+		return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, "", "%s:3: pod \"web-1\": %s: unknown field", req.GetEdit().GetFilename(), badField)
 	}
 	if req.GetObject().GetName() == "ghost" {
-		return nil, refuse(connect.CodeNotFound, exitFailed, "", "%s %q not found", req.GetObject().GetKind(), "ghost")
+		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "%s %q not found", req.GetObject().GetKind(), "ghost")
 	}
 	action := "configured"
 	if f.modeNow() == "same" {
 		action = "unchanged"
 	}
 	var followers []*skeinv1.Applied
-	if kindOf(req.GetObject().GetKind()).name == "ConfigMap" {
+	if resource.LookupKind(req.GetObject().GetKind()).Name == "ConfigMap" {
 		followers = []*skeinv1.Applied{{Object: &skeinv1.ObjectRef{Kind: "deployment", Namespace: req.GetObject().GetNamespace(), Name: "reader"}, Action: "follows", Awaitable: true}}
 	}
 	return &skeinv1.PatchResponse{Followers: followers, Applied: &skeinv1.Applied{
-		Object: &skeinv1.ObjectRef{Kind: kindOf(req.GetObject().GetKind()).words[0], Namespace: req.GetObject().GetNamespace(), Name: req.GetObject().GetName()},
-		Action: action, Generation: 2, Awaitable: kindOf(req.GetObject().GetKind()).name == "Deployment",
+		Object: &skeinv1.ObjectRef{Kind: resource.LookupKind(req.GetObject().GetKind()).Names[0], Namespace: req.GetObject().GetNamespace(), Name: req.GetObject().GetName()},
+		Action: action, Generation: 2, Awaitable: resource.LookupKind(req.GetObject().GetKind()).Name == "Deployment",
 	}}, nil
 }
 
@@ -436,18 +438,18 @@ func (f *fake) Delete(_ context.Context, req *skeinv1.DeleteRequest) (*skeinv1.D
 			}
 			if req.GetKeepGoing() {
 				response.Failures = append(response.Failures, &skeinv1.Failure{
-					Object: ref, Message: fmt.Sprintf("pod %q not found in namespace default", ref.GetName()), Info: &skeinv1.ErrorInfo{Hint: "look", ExitCode: exitUsage},
+					Object: ref, Message: fmt.Sprintf("pod %q not found in namespace default", ref.GetName()), Info: &skeinv1.ErrorInfo{Hint: "look", ExitCode: clierr.ExitUsage},
 				})
 				continue
 			}
-			return nil, refuse(connect.CodeNotFound, exitFailed, "", "pod %q not found in namespace default", ref.GetName())
+			return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "pod %q not found in namespace default", ref.GetName())
 		}
 		name := ref.GetName()
 		if name == "" {
 			name = "web-1"
 		}
 		response.Deleted = append(response.Deleted, &skeinv1.Applied{
-			Object: &skeinv1.ObjectRef{Kind: kindOf(ref.GetKind()).words[0], Namespace: ref.GetNamespace(), Name: name}, Awaitable: true,
+			Object: &skeinv1.ObjectRef{Kind: resource.LookupKind(ref.GetKind()).Names[0], Namespace: ref.GetNamespace(), Name: name}, Awaitable: true,
 		})
 	}
 	if len(req.GetManifest()) > 0 {
@@ -458,7 +460,7 @@ func (f *fake) Delete(_ context.Context, req *skeinv1.DeleteRequest) (*skeinv1.D
 
 func (f *fake) Describe(_ context.Context, req *skeinv1.DescribeRequest) (*skeinv1.TextResponse, error) {
 	if req.GetObject().GetName() == "ghost" {
-		return nil, refuse(connect.CodeNotFound, exitFailed, "", "pod %q not found in namespace default", "ghost")
+		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "pod %q not found in namespace default", "ghost")
 	}
 	return &skeinv1.TextResponse{Text: "Name:  " + req.GetObject().GetName() + "\nEvents:  none\n"}, nil
 }
@@ -520,7 +522,7 @@ func (f *fake) ImportImage(_ context.Context, stream skeinv1connect.ClusterServi
 		}
 		image.Write(req.GetChunk())
 		if bytes.HasPrefix(image.Bytes(), []byte("no image")) {
-			return nil, refuse(connect.CodeInvalidArgument, exitUsage, "", "that is neither a docker-save archive nor an OCI layout")
+			return nil, refuse(connect.CodeInvalidArgument, clierr.ExitUsage, "", "that is neither a docker-save archive nor an OCI layout")
 		}
 	}
 	f.mu.Lock()

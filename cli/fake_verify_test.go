@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -50,7 +51,7 @@ func (f *fake) VerifyBackup(_ context.Context, stream skeinv1connect.VolumeBacku
 	case "new":
 		out = &skeinv1.VerifyBackupResponse{}
 	default:
-		return nil, refuse(connect.CodeNotFound, exitFailed, "", "persistentvolumeclaim %q has no bucket for backups", start.GetClaim())
+		return nil, refuse(connect.CodeNotFound, clierr.ExitFailed, "", "persistentvolumeclaim %q has no bucket for backups", start.GetClaim())
 	}
 	return out, nil
 }

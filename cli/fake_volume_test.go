@@ -7,6 +7,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/cli/cmd/volume"
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -15,7 +17,7 @@ const gib = 1 << 30
 
 func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
 	if f.modeNow() == "released" {
-		return nil, refuse(connect.CodeUnimplemented, exitFailed, "", "unimplemented")
+		return nil, refuse(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
 	}
 	in := func(d time.Duration) int64 { return time.Now().Add(d).Unix() }
 	all := []*skeinv1.VolumeInfo{
@@ -31,7 +33,7 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 	}
 	deleted := time.Date(2026, 5, 2, 12, 0, 0, 0, time.UTC)
 	replaced := &skeinv1.VolumeInfo{
-		Volume: "pvc-2", Namespace: "default", Claim: "data", Node: "n1", UsedBytes: 4096, Measured: true, Mine: true, KeptUntil: deleted.Add(keepDeleted).Unix(), Replaced: true,
+		Volume: "pvc-2", Namespace: "default", Claim: "data", Node: "n1", UsedBytes: 4096, Measured: true, Mine: true, KeptUntil: deleted.Add(volume.DeletedRetention).Unix(), Replaced: true,
 		Made: deleted.Add(-24 * time.Hour).Unix(), UnusedSince: deleted.Add(-5 * time.Second).Unix(), Remains: []*skeinv1.VolumeRemains{{Node: "n3", Since: deleted.Unix(), Written: deleted.Unix() - 9}},
 	}
 	if len(req.GetClaims()) > 0 {
@@ -55,7 +57,7 @@ func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (
 func (f *fake) RemoveVolumes(_ context.Context, req *skeinv1.RemoveVolumesRequest) (*skeinv1.RemoveVolumesResponse, error) {
 	one := &skeinv1.RemovedVolume{Claim: req.GetClaims()[0], Volume: "pvc-1"}
 	if one.GetClaim() == "busy" {
-		return nil, refuse(connect.CodeFailedPrecondition, exitFailed, "end what uses it first", "persistentvolumeclaim %q is in use by pod/db-1; nothing was changed", "busy")
+		return nil, refuse(connect.CodeFailedPrecondition, clierr.ExitFailed, "end what uses it first", "persistentvolumeclaim %q is in use by pod/db-1; nothing was changed", "busy")
 	}
 	if !req.GetNow() {
 		one.KeptUntil = time.Date(2026, 5, 8, 12, 0, 0, 0, time.UTC).Unix()

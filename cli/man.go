@@ -6,13 +6,15 @@ import (
 	"io"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
 // Man returns the manual page of skein, made of the help of its verbs.
 func Man() (string, error) {
-	app := newApp(&session{stdout: io.Discard, stderr: io.Discard})
+	app := newApp(&cmdutil.Session{Stdout: io.Discard, Stderr: io.Discard})
 	app.Version = clientVersion()
-	each(app.Commands, func(c *cli.Command) {
+	cmdutil.WalkCommands(app.Commands, func(c *cli.Command) {
 		c.Category = "" // the page lists verbs by name
 	})
 	return app.ToManWithSection(1)

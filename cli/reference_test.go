@@ -11,6 +11,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/cmdline"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
 var update = flag.Bool("update", false, "rewrite docs/cli.md")
@@ -38,7 +41,7 @@ func TestTheReferencePageIsCurrent(t *testing.T) {
 
 func TestEveryVerbExplainsItself(t *testing.T) {
 	app := testApp()
-	each(app.Commands, func(c *cli.Command) {
+	cmdutil.WalkCommands(app.Commands, func(c *cli.Command) {
 		if c.Usage == "" && !c.Hidden {
 			t.Errorf("%s says not what it does", c.Name)
 		}
@@ -46,14 +49,14 @@ func TestEveryVerbExplainsItself(t *testing.T) {
 			t.Errorf("%s has no example", c.Name)
 		}
 		for _, f := range c.Flags {
-			if left, usage, ok := describeFlag(f); !ok || usage == "" {
+			if left, usage, ok := cmdline.DescribeFlag(f); !ok || usage == "" {
 				t.Errorf("%s: flag %s says not what it does", c.Name, left)
 			}
 		}
 	})
 	for _, c := range app.Commands {
 		known := false
-		for _, group := range groups {
+		for _, group := range cmdutil.Groups {
 			known = known || c.Category == group
 		}
 		if !known && !c.Hidden {
@@ -64,8 +67,8 @@ func TestEveryVerbExplainsItself(t *testing.T) {
 
 // Every example in the help is a command line that the parser takes.
 func TestExamplesAreTakenAsTheyStand(t *testing.T) {
-	each(testApp().Commands, func(c *cli.Command) {
-		for line := range strings.SplitSeq(examples(c), "\n") {
+	cmdutil.WalkCommands(testApp().Commands, func(c *cli.Command) {
+		for line := range strings.SplitSeq(cmdline.Examples(c), "\n") {
 			_, line, ok := strings.Cut(" "+line, " skein ")
 			if !ok || strings.Contains(line, "…") {
 				continue
@@ -75,7 +78,7 @@ func TestExamplesAreTakenAsTheyStand(t *testing.T) {
 			for _, end := range []string{" | ", " && "} {
 				line, _, _ = strings.Cut(line, end)
 			}
-			if _, err := parse(testApp(), strings.Fields(line)); err != nil {
+			if _, err := cmdline.Parse(testApp(), strings.Fields(line)); err != nil {
 				t.Errorf("skein %s: %v", line, err)
 			}
 		}
@@ -88,8 +91,8 @@ func reference() string {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(referenceHead, "~", "`"))
 	b.WriteString("| flag of every verb | variable | |\n|---|---|---|\n")
-	for _, f := range globalFlags() {
-		left, usage, _ := describeFlag(f)
+	for _, f := range cmdutil.GlobalFlags() {
+		left, usage, _ := cmdline.DescribeFlag(f)
 		variable := ""
 		for _, name := range f.(cli.DocGenerationFlag).GetEnvVars() { //nolint:forcetypeassert // all are
 			variable = "`" + name + "`"
@@ -101,7 +104,7 @@ func reference() string {
 		b.WriteString(row)
 	}
 	b.WriteString(strings.ReplaceAll(exitCodes, "~", "`"))
-	for _, group := range groups {
+	for _, group := range cmdutil.Groups {
 		fmt.Fprintf(&b, "\n## %s\n", group)
 		for _, c := range app.Commands {
 			if c.Category == group && !c.Hidden {
@@ -166,7 +169,7 @@ func commonFlags(app *cli.App) []string {
 	verbs := make(map[string]int) // by row
 	rows := make(map[string]string)
 	var order []string
-	each(app.Commands, func(c *cli.Command) {
+	cmdutil.WalkCommands(app.Commands, func(c *cli.Command) {
 		if c.Hidden || len(c.Subcommands) > 0 {
 			return
 		}
@@ -188,7 +191,7 @@ func commonFlags(app *cli.App) []string {
 }
 
 func flagRow(f cli.Flag) string {
-	left, usage, _ := describeFlag(f)
+	left, usage, _ := cmdline.DescribeFlag(f)
 	escape := strings.NewReplacer("|", `\|`)
 	return fmt.Sprintf("| `%s` | %s |\n", escape.Replace(strings.TrimSpace(left)), escape.Replace(usage))
 }
@@ -201,12 +204,12 @@ func referVerb(b *strings.Builder, path []*cli.Command, common []string) {
 		}
 		return
 	}
-	name := commandName(path)
+	name := cmdline.CommandName(path)
 	fmt.Fprintf(b, "\n### %s\n\n`%s`: %s.", name, strings.TrimSpace(name+" "+c.ArgsUsage), c.Usage)
 	if c.Description != "" {
 		fmt.Fprintf(b, " %s", c.Description)
 	}
-	fmt.Fprintf(b, "\n\n```\n%s\n```\n", examples(c))
+	fmt.Fprintf(b, "\n\n```\n%s\n```\n", cmdline.Examples(c))
 	var own, shared []string
 	for _, f := range c.Flags {
 		if row := flagRow(f); slices.Contains(common, row) {

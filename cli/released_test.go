@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skein-dev/skein/cli/internal/cmdline"
 	"github.com/skein-dev/skein/internal/commandtree"
 )
 
@@ -69,11 +70,11 @@ func TestReleasedCommandLinesMeanTheSame(t *testing.T) {
 }
 
 func meaning(line string) string {
-	inv, err := parse(testApp(), strings.Fields(line)[1:])
+	inv, err := cmdline.Parse(testApp(), strings.Fields(line)[1:])
 	if err != nil {
 		return "error"
 	}
-	return strings.Join(append(inv.argv(), inv.trailing...), " ")
+	return strings.Join(append(inv.Argv(), inv.Trailing...), " ")
 }
 
 // scriptLines are the command lines of the scripts that need no shell to be read, and

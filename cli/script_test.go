@@ -2,18 +2,11 @@ package cli
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/binary"
-	"encoding/pem"
 	"errors"
 	"io"
 	"log"
-	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -31,6 +24,7 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/skein-dev/skein/cli/internal/clitest"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
@@ -100,7 +94,7 @@ func TestScripts(t *testing.T) {
 				ts.Check(err)
 			},
 			"saved": func(ts *testscript.TestScript, _ bool, args []string) {
-				data, err := os.ReadFile(aBackup(t, args[0], args[2:]...))
+				data, err := os.ReadFile(clitest.BackupFile(t, args[0], args[2:]...))
 				ts.Check(err)
 				ts.Check(os.WriteFile(ts.MkAbs(args[1]), data, 0o600))
 			},
@@ -156,7 +150,7 @@ func setupCluster(env *testscript.Env, f *fake) error {
 		return err
 	}
 	f.mu.Lock()
-	f.token = personToken(ca)
+	f.token = clitest.UserToken(ca)
 	f.mu.Unlock()
 	stranger, otherCA, err := serveTLS(env, newFake())
 	if err != nil {
@@ -176,7 +170,7 @@ func setupCluster(env *testscript.Env, f *fake) error {
 
 // serveTLS serves on a port of its own, as a node does, and on what else is given.
 func serveTLS(env *testscript.Env, f *fake, also ...net.Listener) (address, caPEM string, err error) {
-	certificate, caPEM, err := newCertificate()
+	certificate, caPEM, err := clitest.NewCertificate()
 	if err != nil {
 		return "", "", err
 	}
@@ -221,35 +215,4 @@ func serve(f *fake, listeners ...net.Listener) func() {
 			<-done
 		}
 	}
-}
-
-// newCertificate makes a CA and a node's certificate by it.
-func newCertificate() (tls.Certificate, string, error) {
-	caKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return tls.Certificate{}, "", err
-	}
-	ca := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "skein CA"}, IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-	}
-	caDER, err := x509.CreateCertificate(rand.Reader, ca, ca, caKey.Public(), caKey)
-	if err != nil {
-		return tls.Certificate{}, "", err
-	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return tls.Certificate{}, "", err
-	}
-	node := &x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "n1"}, DNSNames: []string{serverName},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-		NotBefore: ca.NotBefore, NotAfter: ca.NotAfter,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, node, ca, key.Public(), caKey)
-	if err != nil {
-		return tls.Certificate{}, "", err
-	}
-	caPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: caDER})
-	return tls.Certificate{Certificate: [][]byte{der, caDER}, PrivateKey: key}, string(caPEM), nil
 }

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skein-dev/skein/cli/cmd/snapshot"
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -32,7 +34,7 @@ func (f *fake) RestoreSnapshot(_ context.Context, stream skeinv1connect.ClusterS
 
 func TestARestorationNamesTheJobsThatRunAgain(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "c.snap")
-	_, _, err := keepSnapshot(file, func(w io.Writer) error {
+	_, _, err := snapshot.Save(file, func(w io.Writer) error {
 		out, err := snapshotfile.NewWriter(w, &skeinv1.SnapshotHeader{Counts: map[string]uint64{"Job": 4}})
 		if err != nil {
 			return err
@@ -54,7 +56,7 @@ func TestARestorationNamesTheJobsThatRunAgain(t *testing.T) {
 		code, warnings int
 		then           string
 	}{
-		"":          {exitUsage, 2, "it would run again, unless it is still in the cluster"},
+		"":          {clierr.ExitUsage, 2, "it would run again, unless it is still in the cluster"},
 		"--dry-run": {0, 1, "it would run again"},
 		"--yes":     {0, 1, "it runs again"},
 	} {

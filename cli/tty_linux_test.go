@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/cli/internal/clitest"
 )
 
 // A console is a terminal with skein running on it, as its own session.
@@ -187,7 +189,7 @@ func TestWaitingIsDrawnOverAndOver(t *testing.T) {
 		t.Errorf("nothing was redrawn: %q", shown)
 	}
 	want := "deployment/web scaled to 1\npod/web-1 is ready on n1\ndeployment/web: 1 of 1 ready\n"
-	if got := screen(strings.ReplaceAll(shown, "\r\n", "\n")); got != want {
+	if got := clitest.Screen(strings.ReplaceAll(shown, "\r\n", "\n")); got != want {
 		t.Errorf("screen:\n%s\nwant:\n%s", got, want)
 	}
 }

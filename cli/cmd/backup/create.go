@@ -1,0 +1,153 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/encryption"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/clusterbackup"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// minBackupPassphrase is in bytes, and the same as for snapshots.
+const minBackupPassphrase = 12
+
+func backupCreateCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name: "create", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "back up objects, Secrets, volumes and pushed images, now or on a schedule",
+		UsageText: `skein backup create backups/ --passphrase-file backup.pass           the whole cluster
+skein backup create backups/ --passphrase-file backup.pass -n shop   one namespace
+skein backup create s3://bucket/skein --recipient age1…
+skein backup create s3://bucket/skein --passphrase-file backup.pass --schedule @daily --keep 30d`,
+		Description: "Requires the role admin. Only -n limits the backup to a namespace; the context's namespace does not. " +
+			"A bucket needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_ENDPOINT_URL unless it is at Amazon. " +
+			"With --schedule the cluster stores these credentials and creates the backups itself, the first one at once.",
+		Flags: []cli.Flag{
+			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
+			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup for a public `KEY` of age; may be repeated"},
+			&cli.StringFlag{Name: "schedule", Usage: "have the cluster back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
+			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule: remove scheduled backups after `DURATION`, but never the last good one"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
+		},
+		Action: s.Action(createClusterBackup),
+	}
+}
+
+// newBackupKey generates a backup key and encrypts it as the flags specify.
+func newBackupKey(c *cli.Context) (key clusterbackup.Key, err error) {
+	const hint = "create a passphrase with \"openssl rand -base64 24 >backup.pass\", and keep a copy outside the cluster"
+	secret, err := encryption.ReadPassphrase(c)
+	if err != nil {
+		return key, err
+	}
+	if secret != "" && len(secret) < minBackupPassphrase {
+		return key, clierr.Usage(hint, "the passphrase has %d characters; use at least %d", len(secret), minBackupPassphrase)
+	}
+	encrypt, err := encryption.New(secret, c.StringSlice("recipient"))
+	if err != nil {
+		return key, err
+	}
+	if encrypt == nil {
+		return key, clierr.Usage(hint, "a backup contains Secrets, and needs --passphrase-file FILE or --recipient KEY")
+	}
+	return clusterbackup.NewKey(encrypt)
+}
+
+func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
+	at, err := backupLocationOf(s, c)
+	switch {
+	case err != nil:
+		return err
+	case at.id != "":
+		return clierr.Usage("use "+at.name, "%s is the directory of one backup", c.Args().First())
+	case c.IsSet("schedule"):
+		return scheduleClusterBackup(s, c, at)
+	case c.IsSet("keep"):
+		return clierr.Usage("", "--keep needs --schedule; skein never removes a backup that was created by hand")
+	}
+	key, err := newBackupKey(c)
+	if err != nil {
+		return err
+	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	opt := clusterbackup.Options{Key: key, Time: s.Now(), Namespace: backupNamespace(s, c)}
+	if !c.Bool("quiet") {
+		opt.Stored = func(p clusterbackup.Part, size int64) {
+			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), bytesize.BinaryWithUnit(size))
+		}
+	}
+	record, contents, err := clusterbackup.Create(c.Context, at, export(cluster, opt.Namespace), opt)
+	if damaged := (*clusterbackup.DamagedError)(nil); errors.As(err, &damaged) {
+		return clierr.Failed("check the storage, and try again", "%s did not keep the data: %s; no backup was created", at.name, damaged.Reason)
+	}
+	if err != nil && c.Context.Err() != nil {
+		fmt.Fprintln(s.Stderr, "interrupted; no backup was created")
+	}
+	if err != nil {
+		return at.explain(needsUpgrade(err))
+	}
+	s.Warn(contents.Warnings)
+	if c.Bool("quiet") {
+		fmt.Fprintln(s.Stdout, record.ID)
+		return nil
+	}
+	fmt.Fprintf(s.Stdout, "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), at.name, backupSummary(contents), bytesize.BinaryWithUnit(record.Size()))
+	return nil
+}
+
+func export(t *client.Cluster, namespace string) clusterbackup.Source {
+	return func(ctx context.Context, send func(*skeinv1.ExportClusterResponse) error) error {
+		stream, err := t.ExportCluster(ctx, &skeinv1.ExportClusterRequest{Namespace: namespace})
+		if err != nil {
+			return err
+		}
+		defer func() { _ = stream.Close() }() // the result is already decided
+		for {
+			msg, err := stream.Receive()
+			if errors.Is(err, io.EOF) {
+				return nil // Create notices an export that ended early
+			}
+			if err == nil {
+				err = send(msg)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// needsUpgrade explains the error of an agent that does not know ClusterBackupService.
+func needsUpgrade(err error) error {
+	if !client.IsUnimplemented(err) {
+		return err
+	}
+	return clierr.Failed("upgrade every node, or use \"skein snapshot\" and \"skein volume backup\"", "the cluster runs a version without cluster backups")
+}
+
+func backupSummary(contents *clusterbackup.Contents) string {
+	volumes := 0
+	for _, p := range contents.Of(clusterbackup.Volumes) {
+		volumes += len(p.Claims)
+	}
+	return fmt.Sprintf("objects, %s, %s", countOf(volumes, "volume"), countOf(len(contents.Of(clusterbackup.Image)), "image"))
+}
+
+func countOf(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}

@@ -1,0 +1,324 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/encryption"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/upload"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/clusterbackup"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func backupRestoreCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name: "restore", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "restore a cluster backup, and wait until its applications are ready",
+		UsageText: `skein backup restore backups/ --passphrase-file backup.pass            the newest backup
+skein backup restore s3://bucket/skein --identity-file key.txt -n shop  one namespace of it
+skein backup restore backups/ --passphrase-file backup.pass --from 2026-12-20T03 --dry-run`,
+		Description: "Requires the role admin. Checks the whole backup first, then restores images, configuration, data and finally workloads. " +
+			"Repeat it after an interruption. Without --replace it overwrites nothing: it keeps objects that exist, and fails if a claim has other data. " +
+			"A bucket needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment, and AWS_ENDPOINT_URL unless it is at Amazon.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "from", Usage: "the backup's `ID`, or a unique prefix of it; the default is the newest backup"},
+			encryption.PassphraseFlag("that the backup was created with"),
+			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the secret key of age for one of the backup's recipients"},
+			&cli.BoolFlag{Name: "replace", Usage: "overwrite objects, images and data that exist; replaced data is kept for seven days"},
+			&cli.BoolFlag{Name: "skip-existing", Usage: "keep claims that have data, and restore the rest"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "check the backup and print the plan, but change nothing"},
+			&cli.BoolFlag{Name: "no-verify", Usage: "read the backup only once; damage is then found during the restore"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready"},
+			&cli.StringFlag{Name: "timeout", Value: "10m", Usage: "stop waiting for the workloads after `DURATION`; 0: never"},
+			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print no progress"},
+		},
+		Action: s.Action(restoreClusterBackup),
+	}
+}
+
+// A clusterRestore is one run of "skein backup restore".
+type clusterRestore struct {
+	*cmdutil.Session
+	cluster *client.Cluster
+	backup  *clusterbackup.Backup
+	objects []byte
+	start   *skeinv1.RestoreClusterStart
+	out     io.Writer // for progress
+}
+
+func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
+	at, err := backupLocationOf(s, c)
+	if err != nil {
+		return err
+	}
+	r, err := openClusterRestore(s, c, at)
+	if err != nil {
+		return at.explain(err)
+	}
+	wait, err := wait.New(s, c, r.cluster)
+	if err != nil {
+		return err
+	}
+	plan, err := r.phase(c.Context, skeinv1.RestorePhase_RESTORE_PHASE_PLAN)
+	if err != nil {
+		return needsUpgrade(err)
+	}
+	parts := r.partsOf(plan)
+	if !c.Bool("no-verify") {
+		for _, part := range parts {
+			if err := r.backup.Verify(c.Context, part); err != nil {
+				return at.explain(fmt.Errorf("%w; nothing was changed", err))
+			}
+		}
+	}
+	s.Warn(slices.Concat(r.backup.Contents.Warnings, plan.GetWarnings()))
+	var unschedulable []error
+	for _, u := range plan.GetUnschedulable() {
+		s.Warn([]string{u.GetReason()})
+		unschedulable = append(unschedulable, &clierr.Failure{Message: u.GetReason(), Hint: u.GetHint(), Code: clierr.ExitNotConverged})
+	}
+	for _, g := range plan.GetKept() {
+		fmt.Fprintf(r.out, "kept the current data of %s\n", claimsOf(g))
+	}
+	if c.Bool("dry-run") {
+		r.printPlan(plan)
+		return nil
+	}
+	workloads, err := r.apply(c.Context, plan)
+	if err != nil {
+		fmt.Fprintln(s.Stderr, "the restore is incomplete; run the same command again to continue")
+		return clierr.ForObject(at.explain(err), true) // earlier steps did change something
+	}
+	workloads = slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool {
+		return slices.ContainsFunc(plan.GetUnschedulable(), func(u *skeinv1.UnschedulableWorkload) bool {
+			return resource.Named(u.GetObject()) == resource.Named(a.GetObject())
+		})
+	})
+	err = clierr.Join(append(unschedulable, waitByNamespace(c.Context, wait, workloads)))
+	fmt.Fprintf(s.Stdout, "backup %s restored\n", r.backup.Record.ID)
+	if r.backup.Record.Schedule != "" {
+		fmt.Fprintln(s.Stderr, s.Qualify("note: a restore does not create backup schedules; check \"skein backup schedules\""))
+	}
+	return err
+}
+
+func openClusterRestore(s *cmdutil.Session, c *cli.Context, at *backupLocation) (*clusterRestore, error) {
+	keys, err := encryption.ReadKeys(c)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(keys.Parsed) == 0:
+		return nil, clierr.Usage("", "backups are encrypted: give --passphrase-file FILE or --identity-file FILE")
+	case c.Bool("replace") && c.Bool("skip-existing"):
+		return nil, clierr.Usage("", "--replace and --skip-existing exclude each other")
+	}
+	record, err := chooseBackup(s, c, at)
+	if err != nil {
+		return nil, err
+	}
+	r := &clusterRestore{Session: s, out: s.Stdout, start: &skeinv1.RestoreClusterStart{
+		BackupId: record.ID, Namespace: backupNamespace(s, c), Replace: c.Bool("replace"), SkipExisting: c.Bool("skip-existing"),
+	}}
+	if c.Bool("quiet") {
+		r.out = io.Discard
+	}
+	if r.backup, err = clusterbackup.Open(c.Context, at, record, keys.Parsed); err != nil {
+		return nil, err
+	}
+	if r.objects, err = r.backup.ReadAll(c.Context, r.backup.Contents.Of(clusterbackup.Objects)[0]); err != nil {
+		return nil, err
+	}
+	for _, part := range r.backup.Contents.Of(clusterbackup.Volumes) {
+		r.start.Groups = append(r.start.Groups, &skeinv1.RestoreGroup{Namespace: part.Namespace, Claims: part.Claims})
+	}
+	fmt.Fprintf(r.out, "using backup %s of %s, from %s\n", record.ID, backupScope(record.Namespace), record.Time.UTC().Format(time.RFC3339))
+	r.cluster, err = s.Connect(c)
+	return r, err
+}
+
+// partsOf returns the images and then the volume archives that a plan needs.
+func (r *clusterRestore) partsOf(plan *skeinv1.RestoreClusterResponse) []clusterbackup.Part {
+	parts := r.imagesOf(plan)
+	for _, g := range plan.GetGroups() {
+		parts = append(parts, r.archiveOf(g))
+	}
+	return parts
+}
+
+func (r *clusterRestore) imagesOf(plan *skeinv1.RestoreClusterResponse) []clusterbackup.Part {
+	return slices.DeleteFunc(r.backup.Contents.Of(clusterbackup.Image), func(p clusterbackup.Part) bool { return !slices.Contains(plan.GetImages(), p.Image) })
+}
+
+// archiveOf returns the part with a group's data. Reading the zero Part fails.
+func (r *clusterRestore) archiveOf(g *skeinv1.RestoreGroup) clusterbackup.Part {
+	for _, part := range r.backup.Contents.Of(clusterbackup.Volumes) {
+		if part.Namespace == g.GetNamespace() && len(g.GetClaims()) > 0 && slices.Contains(part.Claims, g.GetClaims()[0]) {
+			return part
+		}
+	}
+	return clusterbackup.Part{}
+}
+
+func claimsOf(g *skeinv1.RestoreGroup) string {
+	return textutil.Sanitize(g.GetNamespace() + "/" + strings.Join(g.GetClaims(), ", "+g.GetNamespace()+"/"))
+}
+
+func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
+	for _, image := range plan.GetImages() {
+		fmt.Fprintf(r.Stdout, "image %s imported (dry run)\n", textutil.Sanitize(image))
+	}
+	for _, g := range plan.GetGroups() {
+		fmt.Fprintf(r.Stdout, "data of %s restored on %s (dry run)\n", claimsOf(g), textutil.Sanitize(g.GetNode()))
+	}
+	printRestoredObjects(r.Stdout, plan, " (dry run)")
+}
+
+func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, suffix string) {
+	for _, a := range phase.GetApplied() {
+		if a.GetAction() != "unchanged" {
+			fmt.Fprintf(w, "%s %s%s\n", resource.Named(a.GetObject()), textutil.Sanitize(a.GetAction()), suffix)
+		}
+	}
+}
+
+// apply carries out a plan, and returns the objects of the last phase.
+func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse) ([]*skeinv1.Applied, error) {
+	for _, part := range r.imagesOf(plan) {
+		if err := r.importImage(ctx, part); err != nil {
+			return nil, err
+		}
+		fmt.Fprintf(r.out, "image %s imported\n", textutil.Sanitize(part.Image))
+	}
+	prepared, err := r.phase(ctx, skeinv1.RestorePhase_RESTORE_PHASE_PREPARE)
+	if err != nil {
+		return nil, err
+	}
+	printRestoredObjects(r.out, prepared, "")
+	for _, g := range plan.GetGroups() {
+		if err := r.restoreGroup(ctx, g); err != nil {
+			return nil, err
+		}
+	}
+	workloads, err := r.phase(ctx, skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS)
+	printRestoredObjects(r.out, workloads, "")
+	return workloads.GetApplied(), err
+}
+
+func (r *clusterRestore) phase(ctx context.Context, phase skeinv1.RestorePhase) (*skeinv1.RestoreClusterResponse, error) {
+	stream, err := r.cluster.RestoreCluster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	r.start.Phase = phase
+	if stream.Send(&skeinv1.RestoreClusterRequest{Start: r.start}) == nil {
+		if err := streamChunks(bytes.NewReader(r.objects), func(b []byte) error { return stream.Send(&skeinv1.RestoreClusterRequest{Chunk: b}) }); err != nil {
+			return nil, err
+		}
+	}
+	return stream.CloseAndReceive()
+}
+
+func (r *clusterRestore) importImage(ctx context.Context, part clusterbackup.Part) error {
+	ctx, cancel := context.WithCancel(ctx) // aborts the import after a read error
+	defer cancel()
+	archive, err := r.backup.Read(ctx, part)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	stream, err := r.cluster.ImportImage(ctx)
+	if err != nil {
+		return err
+	}
+	if err := streamChunks(archive, func(b []byte) error { return stream.Send(&skeinv1.ImportImageRequest{Chunk: b}) }); err != nil {
+		return err
+	}
+	out, err := stream.CloseAndReceive()
+	r.Warn(out.GetWarnings())
+	return err
+}
+
+func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGroup) error {
+	ctx, cancel := context.WithCancel(ctx) // aborts the restore after a read error
+	defer cancel()
+	part := r.archiveOf(g)
+	archive, err := r.backup.Read(ctx, part)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	stream, err := r.cluster.RestoreVolume(ctx)
+	if err != nil {
+		return err
+	}
+	start := &skeinv1.RestoreVolumeStart{
+		Namespace: g.GetNamespace(), Claim: g.GetClaims()[0], Group: true, Node: g.GetNode(), Archives: 1, Replace: r.start.GetReplace(),
+	}
+	if stream.Send(&skeinv1.RestoreVolumeRequest{Start: start}) == nil {
+		if err := streamChunks(archive, func(b []byte) error { return stream.Send(&skeinv1.RestoreVolumeRequest{Chunk: b}) }); err != nil {
+			return err
+		}
+	}
+	out, err := stream.CloseAndReceive()
+	if err != nil {
+		return err
+	}
+	r.Warn(out.GetFilled().GetNotices())
+	files, size := out.GetFilled().GetFiles(), out.GetFilled().GetBytes()
+	for _, other := range out.GetOthers() {
+		r.Warn(other.GetFilled().GetNotices())
+		files, size = files+other.GetFilled().GetFiles(), size+other.GetFilled().GetBytes()
+	}
+	fmt.Fprintf(r.out, "data of %s restored on %s: %d files, %s\n", claimsOf(g), textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(size))
+	return nil
+}
+
+// streamChunks sends everything in r. It returns only read errors: after a failed send, the
+// stream's response has the cause.
+func streamChunks(r io.Reader, send func([]byte) error) error {
+	buffer := make([]byte, upload.ChunkSize)
+	for {
+		n, err := r.Read(buffer)
+		if n > 0 && send(buffer[:n]) != nil || errors.Is(err, io.EOF) {
+			return nil //nolint:nilerr // see above
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// waitByNamespace waits for workloads within one timeout. It takes one namespace at a time, because
+// progress lines name objects without their namespace.
+func waitByNamespace(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) error {
+	objects = slices.DeleteFunc(objects, func(a *skeinv1.Applied) bool { return !a.GetAwaitable() })
+	slices.SortStableFunc(objects, func(a, b *skeinv1.Applied) int {
+		return strings.Compare(a.GetObject().GetNamespace(), b.GetObject().GetNamespace())
+	})
+	deadline := w.Session.Now().Add(w.Timeout)
+	var errs []error
+	for len(objects) > 0 && ctx.Err() == nil {
+		n := 1
+		for n < len(objects) && objects[n].GetObject().GetNamespace() == objects[0].GetObject().GetNamespace() {
+			n++
+		}
+		w.Timeout = max(deadline.Sub(w.Session.Now()).Round(time.Second), time.Second)
+		errs = append(errs, w.All(ctx, objects[:n], false))
+		objects = objects[n:]
+	}
+	return clierr.Join(errs)
+}

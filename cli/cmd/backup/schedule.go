@@ -1,0 +1,174 @@
+package backup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func backupSchedulesCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name: "schedules", Usage: "list the schedules of cluster backups, with their last results",
+		UsageText:   "skein backup schedules",
+		Description: "Requires the role admin.",
+		Flags:       backupOutputFlags(),
+		Action:      s.Action(listBackupSchedules),
+	}
+}
+
+func backupUnscheduleCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name: "unschedule", ArgsUsage: "NAME|s3://BUCKET/PREFIX", Usage: "remove a schedule of cluster backups; its backups stay in the bucket",
+		UsageText: `skein backup unschedule s3://bucket/skein
+skein backup unschedule s3://bucket/skein -n shop   the schedule of one namespace`,
+		Description: "Requires the role admin.",
+		Action:      s.Action(deleteBackupSchedule),
+	}
+}
+
+func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, at *backupLocation) error {
+	if !isBucket(at.name) {
+		return clierr.Usage("for a directory, run \"skein backup create\" from cron or a systemd timer", "--schedule needs a bucket: s3://BUCKET/PREFIX")
+	}
+	keep, err := cmdutil.ParseDuration("--keep", c.String("keep"))
+	if err != nil {
+		return err
+	}
+	bucket, err := bucketConfig()
+	if err != nil {
+		return err
+	}
+	key, err := newBackupKey(c)
+	if err != nil {
+		return err
+	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	out, err := cluster.PutBackupSchedule(c.Context, &skeinv1.PutBackupScheduleRequest{
+		Destination: at.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
+		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
+		Recipient: key.Recipient, EncryptedKey: key.Encrypted,
+	})
+	if err != nil {
+		return needsUpgrade(err)
+	}
+	if bucket.SessionToken != "" {
+		s.Warn([]string{"AWS_SESSION_TOKEN is set; the backups will fail when these credentials expire"})
+	}
+	action, info := "created", out.GetSchedule()
+	if out.GetReplaced() {
+		action = "replaced"
+	}
+	fmt.Fprintf(s.Stdout, "backup schedule %s %s: %s to %s\n", textutil.Sanitize(info.GetName()), action, backupScope(info.GetNamespace()), textutil.Sanitize(info.GetDestination()))
+	fmt.Fprintln(s.Stderr, s.Qualify("the first backup starts now; \"skein backup schedules\" shows the result"))
+	return nil
+}
+
+type listedSchedule struct {
+	Name        string    `json:"name"`
+	Destination string    `json:"destination"`
+	Namespace   string    `json:"namespace,omitempty"`
+	Schedule    string    `json:"schedule"`
+	KeepSeconds int64     `json:"keepSeconds"`
+	Status      string    `json:"status"`
+	LastBackup  string    `json:"lastBackup,omitempty"`
+	LastSuccess time.Time `json:"lastSuccess,omitzero"`
+	Next        time.Time `json:"next,omitzero"`
+	Error       string    `json:"error,omitempty"`
+}
+
+func backupSchedules(s *cmdutil.Session, c *cli.Context) (*client.Cluster, []*skeinv1.BackupScheduleInfo, error) {
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	out, err := cluster.ListBackupSchedules(c.Context, &skeinv1.ListBackupSchedulesRequest{})
+	return cluster, out.GetSchedules(), needsUpgrade(err)
+}
+
+func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
+	if c.Args().Present() {
+		return clierr.UnexpectedArg(c, c.Args().First())
+	}
+	if err := checkBackupOutput(c); err != nil {
+		return err
+	}
+	_, schedules, err := backupSchedules(s, c)
+	if err != nil {
+		return err
+	}
+	unix := func(seconds int64) time.Time {
+		if seconds == 0 {
+			return time.Time{}
+		}
+		return time.Unix(seconds, 0).UTC()
+	}
+	items := []listedSchedule{}
+	var rows [][]string
+	for _, b := range schedules {
+		items = append(items, listedSchedule{
+			Name: b.GetName(), Destination: b.GetDestination(), Namespace: b.GetNamespace(), Schedule: b.GetSchedule(), KeepSeconds: b.GetKeepSeconds(),
+			Status: scheduleStatus(b), LastBackup: b.GetLastBackup(), LastSuccess: unix(b.GetLastSuccessUnix()), Next: unix(b.GetNextUnix()), Error: b.GetError(),
+		})
+		rows = append(rows, []string{
+			textutil.Sanitize(b.GetName()), textutil.Sanitize(b.GetDestination()), namespaceCell(b.GetNamespace()), textutil.Sanitize(b.GetSchedule()),
+			textutil.Age(time.Duration(b.GetKeepSeconds()) * time.Second), textutil.OrNone(textutil.Sanitize(b.GetLastBackup())), scheduleStatus(b),
+		})
+		if b.GetError() != "" {
+			s.Warn([]string{fmt.Sprintf("the last backup of %s failed: %s", b.GetName(), b.GetError())})
+		}
+	}
+	return printBackupList(s, c, items, []string{"NAME", "DESTINATION", "NAMESPACE", "SCHEDULE", "KEEP", "LAST BACKUP", "STATUS"}, rows, "no backup schedules")
+}
+
+func scheduleStatus(b *skeinv1.BackupScheduleInfo) string {
+	switch {
+	case b.GetError() != "":
+		return "Failed"
+	case b.GetOverdue():
+		return "Overdue"
+	case b.GetLastBackup() == "":
+		return "Pending"
+	}
+	return "OK"
+}
+
+func deleteBackupSchedule(s *cmdutil.Session, c *cli.Context) error {
+	switch {
+	case !c.Args().Present():
+		return clierr.MissingArg(c, "the name or the destination of a schedule")
+	case c.NArg() > 1:
+		return clierr.UnexpectedArg(c, c.Args().Get(1))
+	}
+	cluster, schedules, err := backupSchedules(s, c)
+	if err != nil {
+		return err
+	}
+	name := c.Args().First()
+	if isBucket(name) {
+		namespace := backupNamespace(s, c)
+		schedules = slices.DeleteFunc(schedules, func(b *skeinv1.BackupScheduleInfo) bool {
+			return b.GetDestination() != strings.TrimRight(name, "/") || b.GetNamespace() != namespace
+		})
+		if len(schedules) != 1 {
+			return clierr.Failed("use a name from \"skein backup schedules\"", "%d schedules back up %s to %s", len(schedules), backupScope(namespace), name)
+		}
+		name = schedules[0].GetName()
+	}
+	if _, err := cluster.DeleteBackupSchedule(c.Context, &skeinv1.DeleteBackupScheduleRequest{Name: name}); err != nil {
+		return err
+	}
+	fmt.Fprintf(s.Stdout, "backup schedule %s removed; its backups stay in the bucket\n", textutil.Sanitize(name))
+	return nil
+}

@@ -1,0 +1,198 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/clusterbackup"
+	"github.com/skein-dev/skein/internal/s3bucket"
+)
+
+// A backupLocation is a directory or a bucket with cluster backups.
+type backupLocation struct {
+	clusterbackup.Store
+	name string
+	id   string // set if the user named the directory of one backup
+}
+
+func isBucket(name string) bool { return strings.HasPrefix(name, "s3://") }
+
+// remotePath matches the remote locations of other tools, such as s3:bucket, sftp:host:/dir and
+// user@host:dir, and URLs with a missing slash. It does not match a Windows drive letter.
+var remotePath = regexp.MustCompile(`^([\w.-]+@)?[\w.-]{2,}:`)
+
+// checkLocalDirectory refuses a name that would put a backup on this machine although the user
+// means another one.
+func checkLocalDirectory(name string) error {
+	const neither = "%q is neither a directory nor s3://BUCKET/PREFIX"
+	info, err := os.Stat(name)
+	switch {
+	case name == "-" || strings.Contains(name, "://"):
+		return clierr.Usage("", neither, name)
+	case err == nil && !info.IsDir():
+		return clierr.Usage("for a file, use \"skein snapshot\" or \"skein volume\"", neither, name)
+	case err != nil && remotePath.MatchString(name):
+		return clierr.Usage("for a directory on this machine, write ./"+name, neither, name)
+	}
+	return nil
+}
+
+// bucketConfig reads the variables that S3 tools have in common.
+func bucketConfig() (s3bucket.Config, error) {
+	cfg := s3bucket.Config{
+		Endpoint:  cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")),
+		Region:    cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		AccessKey: os.Getenv("AWS_ACCESS_KEY_ID"), SecretKey: os.Getenv("AWS_SECRET_ACCESS_KEY"), SessionToken: os.Getenv("AWS_SESSION_TOKEN"),
+	}
+	if cfg.AccessKey == "" || cfg.SecretKey == "" {
+		return cfg, clierr.Usage("also set AWS_ENDPOINT_URL unless the bucket is at Amazon", "a bucket needs the environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	}
+	return cfg, nil
+}
+
+// backupLocationOf opens the location that is the command's only argument.
+func backupLocationOf(s *cmdutil.Session, c *cli.Context) (*backupLocation, error) {
+	if err := checkBackupNamespace(s); err != nil {
+		return nil, err
+	}
+	switch {
+	case c.Args().First() == "":
+		return nil, clierr.MissingArg(c, "a directory or s3://BUCKET/PREFIX")
+	case c.NArg() > 1:
+		return nil, clierr.UnexpectedArg(c, c.Args().Get(1))
+	}
+	at := &backupLocation{name: c.Args().First()}
+	trimmed := strings.TrimRight(filepath.ToSlash(at.name), "/")
+	if i := strings.LastIndexByte(trimmed, '/'); clusterbackup.IsID(trimmed[i+1:]) {
+		at.name, at.id = cmp.Or(trimmed[:i+1], "."), trimmed[i+1:]
+	}
+	if !isBucket(at.name) {
+		at.Store = clusterbackup.Dir(at.name)
+		return at, checkLocalDirectory(at.name)
+	}
+	cfg, err := bucketConfig()
+	if err != nil {
+		return nil, err
+	}
+	if at.Store, err = clusterbackup.OpenBucket(at.name, cfg); err != nil {
+		return nil, clierr.Usage("", "%v", err)
+	}
+	return at, nil
+}
+
+// explain adds a hint to an error of the store or of a backup.
+func (at *backupLocation) explain(err error) error {
+	var (
+		bucket  *s3bucket.Error
+		damaged *clusterbackup.DamagedError
+	)
+	switch {
+	case errors.Is(err, context.Canceled):
+		return err
+	case errors.Is(err, clusterbackup.ErrWrongKey):
+		return clierr.Failed("use the passphrase, or an identity for a recipient, that the backup was created with", "%v", err)
+	case errors.As(err, &damaged), errors.Is(err, clusterbackup.ErrIncomplete):
+		return clierr.Failed(fmt.Sprintf("\"skein backup ls %s\" lists the other backups; choose one with --from ID", at.name), "%v", err)
+	case errors.As(err, &bucket):
+		return clierr.Failed(bucket.Remedy(), "%v", err)
+	}
+	return err
+}
+
+func (at *backupLocation) list(ctx context.Context) ([]*clusterbackup.Listed, error) {
+	all, err := clusterbackup.List(ctx, at)
+	if errors.Is(err, fs.ErrNotExist) && !isBucket(at.name) {
+		return nil, clierr.Failed("", "%s does not exist", at.name)
+	}
+	return all, at.explain(err)
+}
+
+// checkBackupNamespace refuses uses of -n that would cover less or more than the user expects.
+// Other commands take the last -n, and ignore an empty one.
+func checkBackupNamespace(s *cmdutil.Session) error {
+	const hint = "run the command once for each namespace, or omit -n for the whole cluster"
+	for _, namespace := range s.Namespaces {
+		switch {
+		case namespace == "":
+			return clierr.Usage("omit -n for the whole cluster", "-n needs the name of a namespace")
+		case namespace != s.Namespaces[0] || strings.Contains(namespace, ","):
+			return clierr.Usage(hint, "-n takes one namespace")
+		}
+	}
+	return nil
+}
+
+// backupNamespace returns the namespace that the command line names, or "" for the whole cluster.
+// The namespace of a context or of SKEIN_NAMESPACE must not silently narrow a backup.
+func backupNamespace(s *cmdutil.Session, c *cli.Context) string {
+	if !s.NamespaceSet {
+		return ""
+	}
+	return c.String("namespace")
+}
+
+// chooseBackup returns the backup that --from names, or else the newest one with the namespace. It
+// never passes over a damaged backup, because the user must choose to restore older data.
+func chooseBackup(s *cmdutil.Session, c *cli.Context, at *backupLocation) (*clusterbackup.Record, error) {
+	all, err := at.list(c.Context)
+	if err != nil {
+		return nil, err
+	}
+	listHint := fmt.Sprintf("list them with \"skein backup ls %s\"", at.name)
+	if id := cmp.Or(c.String("from"), at.id); id != "" && id != "latest" {
+		all = slices.DeleteFunc(all, func(b *clusterbackup.Listed) bool { return !strings.HasPrefix(b.ID, id) })
+		switch len(all) {
+		case 0:
+			return nil, clierr.Failed(listHint, "%s has no backup %q", at.name, id)
+		case 1:
+			return all[0].Record, at.explain(all[0].Err)
+		}
+		return nil, clierr.Usage(listHint, "%d backups have an ID that starts with %q", len(all), id)
+	}
+	namespace := backupNamespace(s, c)
+	others := map[string]*clusterbackup.Listed{} // the newest backup of each other namespace
+	for _, b := range all {
+		switch {
+		case errors.Is(b.Err, clusterbackup.ErrIncomplete):
+			s.Warn([]string{b.Err.Error()})
+		case b.Record == nil || b.Record.Namespace == "" || b.Record.Namespace == namespace:
+			if namespace == "" && len(others) > 0 {
+				s.Warn([]string{"using the newest backup of the whole cluster; there are newer backups of single namespaces"})
+			}
+			return b.Record, at.explain(b.Err)
+		case others[b.Record.Namespace] == nil:
+			others[b.Record.Namespace] = b
+		}
+	}
+	switch {
+	case len(others) == 0:
+		return nil, clierr.Failed("", "%s has no complete cluster backup", at.name)
+	case namespace != "":
+		return nil, clierr.Failed(listHint, "%s has no backup of namespace %q", at.name, namespace)
+	case len(others) == 1:
+		for _, b := range others {
+			return b.Record, at.explain(b.Err)
+		}
+	}
+	return nil, clierr.Usage("choose with -n NAMESPACE or --from ID", "%s has backups of %d namespaces, and none of the whole cluster", at.name, len(others))
+}
+
+func backupScope(namespace string) string {
+	if namespace == "" {
+		return "the whole cluster"
+	}
+	return "namespace " + textutil.Sanitize(namespace)
+}

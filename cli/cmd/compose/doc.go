@@ -1,0 +1,2 @@
+// Package compose implements the convert, ps and down commands for Compose projects.
+package compose

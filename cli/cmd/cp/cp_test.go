@@ -1,0 +1,19 @@
+package cp
+
+import "testing"
+
+func TestAPlaceIsHereOrInAPod(t *testing.T) {
+	for text, want := range map[string]place{
+		"web.conf":          {path: "web.conf"},
+		"./a:b":             {path: "./a:b"},
+		"web-1:/srv":        {pod: "web-1", path: "/srv"},
+		"shop/web-1:/srv":   {namespace: "shop", pod: "web-1", path: "/srv"},
+		"deploy/db:/tmp/":   {pod: "deploy/db", path: "/tmp/"},
+		"statefulset/db:/x": {pod: "statefulset/db", path: "/x"},
+		"services/db:/x":    {namespace: "services", pod: "db", path: "/x"},
+	} {
+		if got, err := parsePlace(text); err != nil || got != want {
+			t.Errorf("%s is %+v, %v, want %+v", text, got, err, want)
+		}
+	}
+}

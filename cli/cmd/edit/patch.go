@@ -1,0 +1,58 @@
+package edit
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/patch"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func NewPatchCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "patch",
+		Category:  cmdutil.GroupChange,
+		Usage:     "patch objects, and wait until they have converged",
+		ArgsUsage: "-p PATCH KIND NAME… | KIND/NAME… | -f FILE",
+		UsageText: `skein patch deploy/web -p '{"spec":{"replicas":3}}'
+skein patch deploy web -p 'spec: {template: {spec: {containers: [{name: web, image: "skein/demo:v2"}]}}}'
+skein patch deploy/web --type json -p '[{"op":"remove","path":"/spec/template/spec/containers/0/args"}]'
+skein patch svc web --type merge --patch-file ports.yaml
+skein patch deploy/web -p '{"spec":{"replicas":3}}' --dry-run -o yaml     what it would be`,
+		Description: "A strategic merge patch, as in Kubernetes, merges lists by the names of their items; a merge patch (RFC 7386) replaces lists; a JSON patch (RFC 6902) is a list of operations. Each may be JSON or YAML.",
+		Flags: append(append(cmdutil.ManifestFlags(),
+			&cli.StringFlag{Name: "patch", Aliases: []string{"p"}, Usage: "the `PATCH` itself"},
+			&cli.StringFlag{Name: "patch-file", Usage: "the `FILE` that it stands in, or -"},
+			&cli.StringFlag{Name: "type", Value: "strategic", Usage: "`TYPE` strategic, merge or json"},
+			cmdutil.ResultFormatFlag(), cmdutil.DryRunFlag(),
+		), cmdutil.WaitFlags()...),
+		Action: s.Action(runPatch),
+	}
+}
+
+func runPatch(s *cmdutil.Session, c *cli.Context) error {
+	text := []byte(c.String("patch"))
+	if (len(text) == 0) == (c.String("patch-file") == "") {
+		return clierr.MissingArg(c, "either --patch or --patch-file")
+	}
+	if file := c.String("patch-file"); file != "" {
+		var err error
+		if text, err = manifest.ReadFile(c.Context, s, file); err != nil {
+			return err
+		}
+	}
+	request := &skeinv1.PatchRequest{}
+	switch kind := c.String("type"); kind {
+	case "strategic":
+		request.StrategicPatch = text
+	case "merge":
+		request.MergePatch = text
+	case "json":
+		request.JsonPatch = text
+	default:
+		return clierr.Usage("", "there is no --type %q: want strategic, merge or json", kind)
+	}
+	return patch.All(s, c, c.Args().Slice(), request, "patched")
+}

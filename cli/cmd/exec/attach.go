@@ -1,0 +1,170 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/target"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+func NewAttachCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "attach",
+		Category:  cmdutil.GroupInside,
+		Usage:     "attach to the input and output of a container",
+		ArgsUsage: "[-it] POD [-c CONTAINER]",
+		UsageText: `skein attach web-1                    what it writes from now on
+skein attach -it shell-1              with keyboard and terminal; Ctrl-P Ctrl-Q leaves it running
+echo hello | skein attach -i reader-1`,
+		Description: "Exits with the container's own code. Several clients can attach at once. Input requires stdin: true in the container, a terminal tty: true.",
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input on"},
+			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "standard input is a terminal, and so is the container's"},
+			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "the container `NAME`; else the first"},
+		},
+		Action: s.Action(runAttach),
+	}
+}
+
+func runAttach(s *cmdutil.Session, c *cli.Context) error {
+	switch {
+	case !c.Args().Present():
+		return clierr.MissingArg(c, "a Pod")
+	case c.NArg() > 1:
+		return clierr.UnexpectedArg(c, c.Args().Get(1))
+	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	target.EnterProject(s, c, cluster, c.Args().First())
+	tty := c.Bool("tty")
+	if tty && c.Bool("stdin") && !s.InTTY {
+		fmt.Fprintln(s.Stderr, "warning: standard input is no terminal; going on without one")
+		tty = false
+	}
+	return target.SuggestName(s, c, cluster, Attach(c.Context, s, cluster, &skeinv1.AttachStart{
+		Pod: resource.PodRef(c.Context, cluster, cluster.Namespace, c.Args().First()), Container: c.String("container"), Stdin: c.Bool("stdin"),
+	}, tty), c.Args().First())
+}
+
+// attachStream is a stream of Attach as one of Exec, once it has begun.
+type attachStream struct {
+	skeinv1connect.InsideServiceAttachClientStream
+}
+
+func (a attachStream) Send(msg *skeinv1.ExecRequest) error {
+	return a.InsideServiceAttachClientStream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Input{Input: msg}})
+}
+
+// errDetached says that the person has left what goes on.
+var errDetached = errors.New("detached")
+
+func Attach(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, start *skeinv1.AttachStart, tty bool) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var (
+		sizes <-chan struct{}
+		input <-chan []byte
+	)
+	if start.GetStdin() {
+		input = readInput(ctx, s.Stdin)
+	}
+	if tty {
+		start.Size = terminalSize(s)
+		sizes = output.NotifyResize(ctx)
+		if start.GetStdin() {
+			before, err := term.MakeRaw(int(s.Stdin.Fd()))
+			if err != nil {
+				return fmt.Errorf("prepare the terminal: %w", err)
+			}
+			defer term.Restore(int(s.Stdin.Fd()), before) //nolint:errcheck // nothing is left to do about it
+			input = watchDetach(ctx, input, func() { cancel(errDetached) })
+		}
+	}
+	stream, err := cluster.Attach(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = stream.Close() }() // what matters was said by Receive
+	err = stream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Start{Start: start}})
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	if tty && start.GetStdin() {
+		fmt.Fprint(s.Stderr, "If no prompt shows, press Enter. Ctrl-P Ctrl-Q leaves it running.\r\n")
+	}
+	go sendExec(ctx, s, attachStream{stream}, input, sizes)
+	err = receiveExec(s, attachStream{stream})
+	if errors.Is(context.Cause(ctx), errDetached) {
+		fmt.Fprint(s.Stderr, "\r\ndetached; it runs on\r\n")
+		return nil
+	}
+	return err
+}
+
+// The keys that leave an attached container: Ctrl-P, Ctrl-Q.
+const (
+	detachFirst = 0x10
+	detachThen  = 0x11
+)
+
+// watchDetach passes on what is typed, but for the two keys that leave. The
+// first is held back until it is known what follows.
+func watchDetach(ctx context.Context, from <-chan []byte, leave func()) <-chan []byte {
+	to := make(chan []byte)
+	go func() {
+		defer close(to)
+		held := false
+		for {
+			var chunk []byte
+			select {
+			case next, ok := <-from:
+				if !ok {
+					return
+				}
+				chunk = next
+			case <-ctx.Done():
+				return
+			}
+			var out []byte
+			for _, key := range chunk {
+				switch {
+				case held && key == detachThen:
+					leave()
+					return
+				case held:
+					out, held = append(out, detachFirst), key == detachFirst
+					if !held {
+						out = append(out, key)
+					}
+				case key == detachFirst:
+					held = true
+				default:
+					out = append(out, key)
+				}
+			}
+			if len(out) == 0 {
+				continue
+			}
+			select {
+			case to <- out:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return to
+}

@@ -1,0 +1,29 @@
+package exec
+
+import (
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/project"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// composeExec applies the defaults of "docker compose exec" if name is a service of a project.
+// Other targets, and a Pod that is named without -T, keep the defaults of kubectl.
+func composeExec(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string, start *skeinv1.ExecStart) {
+	stdin, tty := project.StreamDefaults(s, c)
+	if stdin == start.GetStdin() && tty == start.GetTty() || !project.Exists(c.Context, cluster) {
+		return
+	}
+	ref, _ := project.ContainerRef(c.Context, cluster, cluster.Namespace, name)
+	if resource.LookupKind(ref.GetKind()).Name == "Pod" && !c.Bool("no-tty") {
+		return
+	}
+	if object, _, err := resource.Read(c.Context, cluster, ref); err == nil && output.Field(object, "metadata", "labels", compose.PartOf) == cluster.Namespace {
+		start.Stdin, start.Tty = stdin, tty
+	}
+}

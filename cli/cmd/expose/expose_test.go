@@ -1,0 +1,76 @@
+package expose
+
+import (
+	"encoding/json"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestAPublishedPortBelongsToWhoAskedFirst(t *testing.T) {
+	got, err := firstToPublish([]byte(`{"items":[
+		{"metadata":{"name":"late","namespace":"shop","creationTimestamp":"2026-01-02T00:00:00Z","annotations":{"skein.dev/publish":"8080, 9000:api"}}},
+		{"metadata":{"name":"plain","namespace":"shop","creationTimestamp":"2025-01-01T00:00:00Z"}},
+		{"metadata":{"name":"web","namespace":"default","creationTimestamp":"2026-01-01T00:00:00Z","annotations":{"skein.dev/publish":"8080:http"}}}
+	]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(map[string]string{"8080": "default/web", "9000": "shop/late"}, got); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestExposeRefusesAPortThatAnotherServiceHas(t *testing.T) {
+	first := map[string]string{"8080": "default/web"}
+	if err := publishedBy(first, "8080", "default/web2"); err == nil || !strings.Contains(err.Error(), "port 8080 of the lab's machine is that of service default/web") {
+		t.Errorf("a port that is taken: %v", err)
+	}
+	for host, me := range map[string]string{"8080": "default/web", "9090": "default/web2"} {
+		if err := publishedBy(first, host, me); err != nil {
+			t.Errorf("%s for %s: %v", host, me, err)
+		}
+	}
+}
+
+func TestAPortThatAnotherProgramHasIsTaken(t *testing.T) {
+	l, err := net.Listen("tcp4", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, port, err := net.SplitHostPort(l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !isTaken(port) {
+		t.Errorf("port %s is free, though this test listens on it", port)
+	}
+	if l.Close(); isTaken(port) {
+		t.Errorf("port %s is taken, though nothing listens on it", port)
+	}
+}
+
+func TestEveryWorkloadIsExposedByItsSelector(t *testing.T) {
+	const selected = `"spec":{"selector":{"matchLabels":{"app":"web"}}}}`
+	web := map[string]any{"app": "web"}
+	for text, want := range map[string]map[string]any{
+		`{"kind":"StatefulSet",` + selected:                                  web,
+		`{"kind":"DaemonSet",` + selected:                                    web,
+		`{"kind":"ReplicaSet",` + selected:                                   web,
+		`{"kind":"ReplicationController","spec":{"selector":{"app":"web"}}}`: web,
+		`{"kind":"Job","spec":{}}`:                                           {"batch.kubernetes.io/job-name": "x"},
+		`{"kind":"PodDisruptionBudget",` + selected:                          nil,
+	} {
+		var object map[string]any
+		if err := json.Unmarshal([]byte(text), &object); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := selectorOf(&skeinv1.ObjectRef{Name: "x"}, object); !cmp.Equal(want, got) {
+			t.Errorf("of %s: %v, %v; want %v", text, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,89 @@
+// Package get implements the get, events, runs and top commands.
+package get
+
+import (
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/listing"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/target"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func NewCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name:      "get",
+		Category:  cmdutil.GroupSee,
+		Usage:     "list or print objects",
+		ArgsUsage: "KIND[,KIND…] [NAME…] | KIND/NAME… | -f FILE",
+		UsageText: `skein get pods                        those of the namespace; -A: of all
+skein get pods -l app=web -o wide     with node, address and more
+skein get pod web-1 -o yaml           one object, whole
+skein get po,deploy                   several kinds; "all": Pods, Services, all that makes Pods, Revisions and HorizontalPodAutoscalers
+skein get pods --sort-by .status.startTime -L app
+skein get pods -o jsonpath='{.items[*].status.podIP}'
+skein get pods -o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName
+skein get pods -w                     and then every change
+skein get -f web.yaml                 what a manifest names`,
+		Description: "KIND may be singular, plural or short: " + kindWords() + ".",
+		Flags: append(append(cmdutil.ListFlags(), cmdutil.ManifestFlags()...),
+			&cli.BoolFlag{Name: "show-managed-fields", Usage: "with -o yaml or json: and who changed which field"},
+			&cli.BoolFlag{Name: "ignore-not-found", Usage: "objects that are not there are no failure"},
+			&cli.BoolFlag{Name: "show-kind", Usage: "names with their kind, as of several kinds"},
+			&cli.StringFlag{Name: "template", Usage: "the `TEMPLATE` of -o go-template or jsonpath, or the file of theirs"},
+			&cli.BoolFlag{Name: "watch-only", Usage: "changes alone, not what is there"},
+		),
+		Action: s.Action(runGet),
+	}
+}
+
+func kindWords() string {
+	var words []string
+	for _, k := range resource.Kinds {
+		word := k.Names[1]
+		if len(k.Names) > 2 {
+			word += " (" + k.Names[2] + ")"
+		}
+		words = append(words, word)
+	}
+	return strings.Join(words, ", ")
+}
+
+func runGet(s *cmdutil.Session, c *cli.Context) error {
+	manifest, err := target.ReadManifests(s, c)
+	if err != nil {
+		return err
+	}
+	if manifest == nil && !c.Args().Present() {
+		return clierr.MissingArg(c, "a kind")
+	}
+	cluster, err := target.ConnectFor(s, c, c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	requests, err := getRequests(s, c, manifest, cluster.Namespace)
+	if err != nil {
+		return err
+	}
+	return listing.Run(s, c, cluster, requests)
+}
+
+func getRequests(s *cmdutil.Session, c *cli.Context, manifest *manifest.Manifest, namespace string) ([]*skeinv1.GetRequest, error) {
+	refs, err := target.Refs(s, c, manifest, namespace)
+	if err != nil {
+		return nil, err
+	}
+	var requests []*skeinv1.GetRequest
+	for _, ref := range refs {
+		if ref.GetName() != "" && (c.Bool("all-namespaces") || c.String("selector") != "") {
+			return nil, clierr.Usage("", "a name goes neither with -A nor with a selector")
+		}
+		requests = append(requests, listing.NewRequest(c, ref))
+	}
+	return requests, nil
+}

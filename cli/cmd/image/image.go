@@ -1,0 +1,110 @@
+// Package image implements the image commands.
+package image
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/upload"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func NewCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name:     "image",
+		Category: cmdutil.GroupImages,
+		Usage:    "manage images",
+		Subcommands: append(imageVerbs(s), []*cli.Command{
+			{
+				Name: "import", ArgsUsage: "FILE.tar|-", Usage: "import images from an archive",
+				UsageText: `skein image import web.tar
+docker save web:v1 | skein image import -
+skein image import web.tar.gz --node n2     keep it there first; others fetch it from it`,
+				Description: "The file is the output of \"docker save\", or a tar with an OCI layout; plain, gzip or zstd.",
+				Flags: []cli.Flag{
+					&cli.StringFlag{Name: "node", Usage: "the `NODE` to keep it on; else any"},
+					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "no progress, names alone"},
+				},
+				Action: s.Action(importImage),
+			},
+		}...),
+	}
+}
+
+func importImage(s *cmdutil.Session, c *cli.Context) error {
+	if !c.Args().Present() {
+		return clierr.MissingArg(c, "a file")
+	}
+	if c.NArg() > 1 {
+		return clierr.UnexpectedArg(c, c.Args().Get(1))
+	}
+	file, size := s.Stdin, int64(0)
+	if name := c.Args().First(); name != "-" {
+		var err error
+		if file, err = os.Open(name); err != nil {
+			return clierr.Unreadable(err)
+		}
+		defer file.Close()
+		if info, err := file.Stat(); err == nil {
+			size = info.Size()
+		}
+	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	stream, err := cluster.ImportImage(c.Context)
+	if err != nil {
+		return err
+	}
+	meter := &upload.Meter{Progress: output.NewProgress(io.Discard, false, s.Columns), Size: size}
+	if s.ErrTTY && !c.Bool("quiet") {
+		meter.Progress = output.NewProgress(s.Stderr, true, s.Columns)
+	}
+	err = sendChunks(file, c.String("node"), stream.Send, meter)
+	meter.Progress.Done(meter.Subject(), "")
+	if err != nil && !errors.Is(err, io.EOF) { // io.EOF: the server ended it, and says why below
+		return err
+	}
+	response, err := stream.CloseAndReceive()
+	if err != nil {
+		return err
+	}
+	upload.PrintWarnings(s, response)
+	for _, reference := range response.GetReferences() {
+		if c.Bool("quiet") {
+			fmt.Fprintln(s.Stdout, textutil.Sanitize(reference))
+		} else {
+			fmt.Fprintf(s.Stdout, "%s imported (%s, on %s)\n", textutil.Sanitize(reference), textutil.Megabytes(response.GetBytes()), textutil.Sanitize(response.GetNode()))
+		}
+	}
+	return nil
+}
+
+func sendChunks(r io.Reader, node string, send func(*skeinv1.ImportImageRequest) error, meter *upload.Meter) error {
+	buffer := make([]byte, upload.ChunkSize)
+	for first := true; ; first = false {
+		n, err := io.ReadFull(r, buffer)
+		ended := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+		if err != nil && !ended {
+			return fmt.Errorf("read the image: %w", err)
+		}
+		if n > 0 || first {
+			if err := send(&skeinv1.ImportImageRequest{Chunk: buffer[:n], Node: node}); err != nil {
+				return err
+			}
+			meter.Add(n)
+		}
+		if ended {
+			return nil
+		}
+	}
+}

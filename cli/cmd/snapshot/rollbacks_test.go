@@ -1,0 +1,52 @@
+package snapshot
+
+import (
+	"bytes"
+	"io"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/snapshotfile"
+)
+
+func TestASnapshotWarnsOfDeploymentsThatWereRolledBack(t *testing.T) {
+	_, gone, err := Save(filepath.Join(t.TempDir(), "c.snap"), func(w io.Writer) error {
+		out, err := snapshotfile.NewWriter(w, &skeinv1.SnapshotHeader{Counts: map[string]uint64{"Deployment": 3}})
+		if err != nil {
+			return err
+		}
+		for name, reason := range map[string]string{"good": "NewRevisionAvailable", "bad": "RolledBack", "hangs": "ReplicaSetUpdated"} {
+			pods := map[string]int{"hangs": 3}[name]
+			body := `{"status":{"replicas":` + strconv.Itoa(pods) + `,"updatedReplicas":` + strconv.Itoa(pods/2) + `,"conditions":[{"type":"Available","reason":"x"},{"type":"Progressing","reason":"` + reason + `"}]}}`
+			if err := out.Add(&logv1.Object{Key: &logv1.Key{Kind: "Deployment", Namespace: "shop", Name: name}, Body: []byte(body)}); err != nil {
+				return err
+			}
+		}
+		return out.Close()
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	s := &cmdutil.Session{Stderr: &b}
+	noteRolledBack(s, gone)
+	if got := b.String(); strings.Count(got, "note: ") != 2 || !strings.Contains(got, "deployment/bad in shop is not complete") || !strings.Contains(got, "deployment/hangs in shop is not complete") {
+		t.Errorf("it says:\n%s", got)
+	}
+	made := func(action string) []*skeinv1.Applied {
+		return []*skeinv1.Applied{{Object: &skeinv1.ObjectRef{Kind: "deployment", Namespace: "shop", Name: "bad"}, Action: action}}
+	}
+	if n := len(gone.created(made("created"))); n != 1 {
+		t.Errorf("made anew by a restoration, %d are told of", n)
+	}
+	for _, action := range []string{"unchanged", "created with revision 2, which was complete last"} {
+		if n := len(gone.created(made(action))); n != 0 {
+			t.Errorf("%s: %d are told of", action, n)
+		}
+	}
+}

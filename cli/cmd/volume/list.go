@@ -1,0 +1,277 @@
+package volume
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/listing"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/spec"
+	"github.com/skein-dev/skein/cli/internal/target"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/bytesize"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// listVolumes shows volumes as people see them. In every other form they are the
+// PersistentVolumes of the API.
+func listVolumes(s *cmdutil.Session, c *cli.Context) error {
+	if c.String("output") != "" || c.String("selector") != "" || c.Bool("quiet") {
+		return listing.ListKind(s, c, "persistentvolumes")
+	}
+	if c.Args().Present() {
+		return clierr.UnexpectedArg(c, c.Args().First())
+	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	request := &skeinv1.ListVolumesRequest{}
+	if c.IsSet("namespace") && !c.Bool("all-namespaces") {
+		request.Namespace = cluster.Namespace
+	}
+	answer, err := cluster.ListVolumes(c.Context, request)
+	if client.IsUnimplemented(err) {
+		return listing.ListKind(s, c, "persistentvolumes")
+	}
+	if err != nil {
+		return err
+	}
+	s.Warn(answer.GetNotices())
+	if len(answer.GetVolumes()) == 0 {
+		fmt.Fprintln(s.Stderr, "no volumes")
+		return nil
+	}
+	var rows [][]string
+	for _, v := range answer.GetVolumes() {
+		rows = append(rows, []string{
+			textutil.Sanitize(resource.ClaimName(v)), textutil.OrNone(v.GetNode()) + away(v.GetNodeStatus()), bytesize.BinaryWithUnit(v.GetSizeBytes()), usedText(v), copiesText(s, v), volumeStatus(s, v),
+		})
+	}
+	table := &output.Table{Columns: []string{"CLAIM", "NODE", "SIZE", "USED", "COPY", "STATUS"}, Now: s.Now}
+	// Without backups STATUS stays the last column, which scripts may rely on.
+	if slices.ContainsFunc(answer.GetVolumes(), func(v *skeinv1.VolumeInfo) bool { return v.GetBackup() != nil }) {
+		table.Columns = append(table.Columns, "BACKUP")
+		for i, v := range answer.GetVolumes() {
+			rows[i] = append(rows[i], backupText(s, v.GetBackup()))
+		}
+	}
+	if err := table.Print(s.Stdout, !c.Bool("no-headers"), rows); err != nil {
+		return err
+	}
+	explainMarks(s, answer.GetVolumes())
+	return nil
+}
+
+// explainMarks says why copies are marked by (!).
+func explainMarks(s *cmdutil.Session, volumes []*skeinv1.VolumeInfo) {
+	for _, v := range volumes {
+		for _, c := range v.GetCopies() {
+			if c.GetProblem() != "" {
+				fmt.Fprintf(s.Stderr, "(!) %s: no newer copy on %s: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(c.GetNode()), textutil.Sanitize(c.GetProblem()))
+			}
+		}
+	}
+}
+
+func usedText(v *skeinv1.VolumeInfo) string {
+	switch {
+	case !v.GetMeasured():
+		return "-"
+	case v.GetSizeBytes() <= 0:
+		return bytesize.BinaryWithUnit(v.GetUsedBytes())
+	}
+	return fmt.Sprintf("%s (%d%%)", bytesize.BinaryWithUnit(v.GetUsedBytes()), 100*v.GetUsedBytes()/v.GetSizeBytes())
+}
+
+// away marks a node that is not there: " (lost)".
+func away(status string) string {
+	if status == "" {
+		return ""
+	}
+	return " (" + strings.ToLower(textutil.Sanitize(status)) + ")"
+}
+
+// copiesText says where the newest copies are and how old.
+func copiesText(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
+	var out []string
+	for _, c := range v.GetCopies() {
+		node := textutil.Sanitize(c.GetNode()) + away(c.GetNodeStatus())
+		text := node + ": none yet"
+		if c.GetAt() > 0 {
+			text = node + ": " + textutil.Age(s.Now().Sub(time.Unix(c.GetAt(), 0))) + " old"
+		}
+		if c.GetProblem() != "" {
+			text += " (!)"
+		}
+		out = append(out, text)
+	}
+	return textutil.OrNone(strings.Join(out, ", "))
+}
+
+// backupText returns the age of the last backup and its state.
+func backupText(s *cmdutil.Session, b *skeinv1.VolumeBackupInfo) string {
+	if b == nil {
+		return "-"
+	}
+	text := "none"
+	if b.GetAt() > 0 {
+		text = textutil.Age(s.Now().Sub(time.Unix(b.GetAt(), 0))) + " ago"
+	}
+	if b.GetState() != "" {
+		text += " (" + textutil.Sanitize(b.GetState()) + ")"
+	}
+	return text
+}
+
+// describeBackup returns the last backup, its verification and any problem.
+func describeBackup(b *skeinv1.VolumeBackupInfo) string {
+	text := cmp.Or(textutil.Sanitize(b.GetId()), "none yet")
+	if b.GetVerifiedAt() > 0 {
+		text += "; last verified " + dateOf(b.GetVerifiedAt())
+		if !b.GetRestoreTested() {
+			text += ", without a test restore"
+		}
+	}
+	if b.GetProblem() != "" {
+		text += "; " + textutil.Sanitize(b.GetProblem())
+	}
+	return text
+}
+
+func volumeStatus(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
+	switch pods := v.GetPods(); {
+	case v.GetRemoving():
+		return "deleted, being removed"
+	case v.GetKeptUntil() > 0:
+		until := time.Unix(v.GetKeptUntil(), 0).UTC()
+		text := endOf(v, until)
+		if until.Year() < retainedYear {
+			text += ", kept for " + textutil.Age(until.Sub(s.Now())) + " more"
+		}
+		return text + " as " + textutil.Sanitize(shortID(v.GetVolume()))
+	case v.GetPhase() == "Terminating" && len(pods) == 1:
+		return "being deleted, once pod/" + textutil.Sanitize(pods[0]) + " has ended"
+	case v.GetPhase() == "Terminating":
+		return "being deleted, once its Pods have ended"
+	case v.GetMovingTo() != "":
+		return "moving to " + textutil.Sanitize(v.GetMovingTo())
+	case v.GetNodeStatus() == "Lost", v.GetNodeStatus() == "removed":
+		return "waits for node " + textutil.Sanitize(v.GetNode()) + ", or for \"skein volume failover\""
+	case v.GetNodeStatus() == "no data" && slices.ContainsFunc(v.GetCopies(), func(c *skeinv1.VolumeCopyInfo) bool { return c.GetAt() > 0 }):
+		return "has no data here; waits for \"skein volume failover\""
+	case v.GetNodeStatus() == "no data", v.GetPhase() == spec.PhaseLost && v.GetMine():
+		return "has no data here; waits for \"skein volume restore\""
+	case v.GetPhase() == spec.PhaseLost:
+		return "waits for persistentvolume " + textutil.Sanitize(v.GetVolume())
+	case v.GetVolume() == "":
+		return "waits for a Pod that uses it"
+	case len(pods) == 1:
+		return "used by pod/" + textutil.Sanitize(pods[0])
+	case len(pods) > 1:
+		return fmt.Sprintf("used by %d Pods", len(pods))
+	case v.GetPhase() != "Bound":
+		return textutil.Sanitize(v.GetPhase())
+	}
+	return "not in use"
+}
+
+func describeVolume(s *cmdutil.Session, c *cli.Context) error {
+	if !c.Args().Present() {
+		return clierr.MissingArg(c, "a claim")
+	}
+	cluster, err := target.ConnectForClaims(s, c, c.Args().Slice()...)
+	if err != nil {
+		return err
+	}
+	names := c.Args().Slice()
+	answer, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: names})
+	if err != nil {
+		return err
+	}
+	s.Warn(answer.GetNotices())
+	var failures []error
+	for i, name := range names {
+		found := slices.DeleteFunc(slices.Clone(answer.GetVolumes()), func(v *skeinv1.VolumeInfo) bool { return v.GetClaim() != name })
+		if len(found) == 0 {
+			failures = append(failures, clierr.Failed("\"skein volume ls\" lists the claims, and what is kept of deleted ones", "persistentvolumeclaim %q not found in namespace %s", name, cluster.Namespace))
+			continue
+		}
+		for j, v := range found {
+			if i+j > 0 {
+				fmt.Fprintln(s.Stdout)
+			}
+			printVolume(s, v)
+			if v.GetKeptUntil() > 0 || v.GetRemoving() {
+				continue
+			}
+			text, err := cluster.Describe(c.Context, &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: name}})
+			if err != nil {
+				failures = append(failures, err)
+				continue
+			}
+			fmt.Fprintln(s.Stdout)
+			s.PrintText(text)
+		}
+	}
+	return clierr.Join(failures)
+}
+
+// printVolume tells of the data; what the claim says of itself follows.
+func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
+	line := func(name, text string) { fmt.Fprintf(s.Stdout, "%-9s %s\n", name+":", text) }
+	line("Data", textutil.Sanitize(resource.ClaimName(v))+", "+volumeStatus(s, v))
+	line("Volume", textutil.OrNone(v.GetVolume()))
+	line("Node", textutil.OrNone(v.GetNode())+away(v.GetNodeStatus()))
+	size := bytesize.BinaryWithUnit(v.GetSizeBytes())
+	switch {
+	case v.GetLimitBytes() > 0:
+		size += ", which the file system enforces"
+	case v.GetMeasured():
+		size += " asked for; the disk alone bounds it"
+	}
+	line("Size", size)
+	used := usedText(v)
+	if v.GetFiles() > 0 {
+		used += fmt.Sprintf(", %d files", v.GetFiles())
+	}
+	line("Used", used)
+	if len(v.GetPods()) > 0 {
+		line("Pods", textutil.Sanitize(strings.Join(v.GetPods(), ", ")))
+	}
+	for _, copied := range v.GetCopies() {
+		node := textutil.Sanitize(copied.GetNode()) + away(copied.GetNodeStatus())
+		text := node + ", none yet"
+		if copied.GetAt() > 0 {
+			text = fmt.Sprintf("%s, of %s, %s old, %s", node, dateOf(copied.GetAt()), textutil.Age(s.Now().Sub(time.Unix(copied.GetAt(), 0))), bytesize.BinaryWithUnit(copied.GetBytes()))
+		}
+		if copied.GetProblem() != "" {
+			text += "; no newer one: " + textutil.Sanitize(copied.GetProblem())
+		}
+		line("Copy", text)
+	}
+	if v.GetBackup() != nil {
+		line("Backup", describeBackup(v.GetBackup()))
+	}
+	for _, old := range v.GetRemains() {
+		line("Remains", remainsText(v, old))
+	}
+	if until := v.GetKeptUntil(); until > 0 && !v.GetRemoving() {
+		text := "until " + dateOf(until) + ", or until its disk is 90% full; \"skein volume undelete " + textutil.Sanitize(v.GetClaim()) + " --volume " + textutil.Sanitize(v.GetVolume()) + "\" brings it back"
+		if v.GetDiscarded() {
+			text += ", a new claim of its name does not"
+		}
+		line("Kept", text)
+	}
+}
+
+func dateOf(seconds int64) string { return time.Unix(seconds, 0).UTC().Format("2006-01-02 15:04 MST") }

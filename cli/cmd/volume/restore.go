@@ -1,0 +1,188 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/encryption"
+	"github.com/skein-dev/skein/cli/internal/target"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/upload"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/grouparchive"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
+	const most = 2 // a full archive, and its changes
+	from, files := c.String("from"), c.Args().Tail()
+	switch {
+	case !c.Args().Present():
+		return clierr.MissingArg(c, "a claim")
+	case from == "" && len(files) == 0:
+		return clierr.Usage("\"skein volume backups "+c.Args().First()+"\" lists those in its bucket", "restore needs a FILE, or --from ID")
+	case from != "" && len(files) > 0:
+		return clierr.Usage("", "--from ID and a file exclude each other")
+	case len(files) > most:
+		return clierr.UnexpectedArg(c, files[most])
+	}
+	keys, err := encryption.ReadKeys(c)
+	if err != nil {
+		return err
+	}
+	var archives []io.Reader
+	for _, name := range files {
+		file := io.Reader(s.Stdin)
+		if name != "-" {
+			f, err := os.Open(name)
+			if err != nil {
+				return clierr.Unreadable(err)
+			}
+			defer f.Close()
+			file = f
+		}
+		archive, err := encryption.Open(name, file, keys.Parsed)
+		if err != nil {
+			return err
+		}
+		archives = append(archives, archive)
+	}
+	cluster, err := target.ConnectForClaims(s, c, c.Args().First())
+	if err != nil {
+		return err
+	}
+	wait, err := wait.New(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	ns := cluster.Namespace
+	restored, err := newRestoring(c.Context, s, cluster, c.Args().First())
+	if err != nil {
+		return err
+	}
+	groupFile := false
+	if len(archives) > 0 {
+		file, err := grouparchive.NewReader(archives[0])
+		if err != nil {
+			return clierr.Failed("", "read the backup: %v", err)
+		}
+		if err := restored.allow(c, &file.Index); err != nil {
+			return err
+		}
+		archives[0], groupFile = file.File(), len(file.Others) > 0
+	}
+	start := &skeinv1.RestoreVolumeStart{
+		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)), //nolint:gosec // two at most
+		WaitMs: wait.Timeout.Milliseconds(), Group: !c.Bool("only"), NodeIsOff: new(c.Bool("node-is-off")),
+	}
+	if wait.Disabled {
+		start.WaitMs = -1
+	}
+	if from != "" {
+		start.Identity, start.Passphrase = keys.Identity, keys.Passphrase
+	}
+	out, err := restored.run(c.Context, start, archives)
+	if err != nil && c.Context.Err() != nil {
+		return restored.brokenOff(c.Context)
+	}
+	if err != nil {
+		switch f := clierr.From(err); {
+		case f.Code == clierr.ExitUnsafe:
+			f.Hint = "if the machine is off and stays off: " + confirmedRestore(c)
+			return f
+		case f.Code == clierr.ExitFailed && f.Hint == "" && groupFile && otherBuild(c.Context, cluster, s.Version):
+			f.Hint = "older builds cannot read the backup of several claims: upgrade the cluster, or extract each claim as docs/backups.md describes"
+			return f
+		}
+		return err
+	}
+	printRestored(s, c.Args().First(), ns, out)
+	return nil
+}
+
+// confirmedRestore returns the restore command with --node-is-off added.
+func confirmedRestore(c *cli.Context) string {
+	words := []string{"skein volume restore"}
+	for _, arg := range c.Args().Slice() {
+		words = append(words, textutil.ShellQuote(arg))
+	}
+	for _, flag := range []string{"from", "node", "identity-file", "passphrase-file"} {
+		if value := c.String(flag); value != "" {
+			words = append(words, "--"+flag, textutil.ShellQuote(value))
+		}
+	}
+	for _, flag := range []string{"only", "force"} {
+		if c.Bool(flag) {
+			words = append(words, "--"+flag)
+		}
+	}
+	return strings.Join(append(words, "--replace --node-is-off"), " ")
+}
+
+// otherBuild reports whether the cluster runs a different version than this program.
+func otherBuild(ctx context.Context, cluster *client.Cluster, version string) bool {
+	answer, err := cluster.Version(ctx, &skeinv1.VersionRequest{})
+	return err == nil && answer.GetVersion() != version
+}
+
+func (r *restoring) run(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
+	stream, err := r.cluster.RestoreVolume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := upload.SendArchives(stream.Send, start, archives); err != nil {
+		return nil, err
+	}
+	r.sent = ctx.Err() == nil
+	return stream.CloseAndReceive()
+}
+
+func printRestored(s *cmdutil.Session, claim, namespace string, out *skeinv1.RestoreVolumeResponse) {
+	s.WarnAll(out.GetFilled().GetNotices())
+	for _, other := range out.GetOthers() {
+		for _, notice := range other.GetFilled().GetNotices() {
+			s.WarnAll([]string{other.GetClaim() + ": " + notice})
+		}
+	}
+	named := &skeinv1.RestoredClaim{Claim: claim, Filled: out.GetFilled(), Replaced: out.GetReplaced(), Made: out.GetMade()}
+	var names []string
+	for _, one := range append([]*skeinv1.RestoredClaim{named}, out.GetOthers()...) {
+		names = append(names, one.GetClaim())
+		did, filled := "has", one.GetFilled()
+		if one.GetMade() {
+			did = "was made, and has"
+		}
+		fmt.Fprintf(s.Stdout, "persistentvolumeclaim/%s %s the data of %s on %s: %d files, %s\n",
+			textutil.Sanitize(one.GetClaim()), did, time.UnixMilli(filled.GetMomentUnixMs()).UTC().Format(time.RFC3339), textutil.Sanitize(out.GetNode()), filled.GetFiles(), bytesize.BinaryWithUnit(filled.GetBytes()))
+		if of := filled.GetClaim(); of != "" && of != namespace+"/"+one.GetClaim() {
+			fmt.Fprintf(s.Stdout, "the backup is of another claim, %s\n", textutil.Sanitize(of))
+		}
+		if one.GetReplaced() == "" {
+			continue
+		}
+		period := "for seven days"
+		if out.GetReplacedAtRisk() {
+			period = "for now"
+		}
+		var old deletedVolume
+		old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = one.GetReplaced(), one.GetClaim(), namespace
+		fmt.Fprintf(s.Stdout, "what it had before is kept %s as volume %s\n", period, textutil.Sanitize(one.GetReplaced()))
+		fmt.Fprintf(s.Stdout, "the way back, once no Pod uses it: %s\n", insteadOf(&old))
+	}
+	if len(names) > 1 {
+		fmt.Fprintf(s.Stdout, "%s were restored together, as one consistency group\n", textutil.Sanitize(strings.Join(names, ", ")))
+	}
+	if len(out.GetPods()) > 0 {
+		fmt.Fprintf(s.Stdout, "restarted: pod/%s\n", textutil.Sanitize(strings.Join(out.GetPods(), ", pod/")))
+	}
+}

@@ -1,0 +1,117 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// namespaceSettings is what a volume records about its namespace when that is deleted.
+type namespaceSettings struct {
+	Labels      map[string]string `json:"labels"`
+	Annotations map[string]string `json:"annotations"`
+	Policies    map[string]string `json:"policies"` // annotations that only an administrator may set
+}
+
+func (v *deletedVolume) namespaceSettings() (out namespaceSettings) {
+	_ = json.Unmarshal([]byte(v.Metadata.Annotations["volume.skein.dev/namespace"]), &out) // absent if there were none
+	return out
+}
+
+// undeleteNamespace creates the namespace of a deleted claim with its settings, unless it exists.
+func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, v *deletedVolume) error {
+	ref := &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace}
+	settings := v.namespaceSettings()
+	if !resource.IsMissing(ctx, cluster, ref) {
+		if len(settings.Annotations) == 0 {
+			return nil
+		}
+		// The namespace was created again in another way. Do not override that.
+		have := annotationsOf(ctx, cluster, ref)
+		maps.DeleteFunc(settings.Annotations, func(key, _ string) bool { return have[key] != "" })
+		if len(settings.Annotations) > 0 {
+			s.WarnAll([]string{fmt.Sprintf("namespace %s lacks settings that it had before it was deleted; \"%s\" restores them", ref.GetName(), annotateNamespace(ref, settings.Annotations))})
+		}
+		return nil
+	}
+	document := fmt.Appendf(nil, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":%q}}`, ref.GetName())
+	if _, err := cluster.Apply(ctx, &skeinv1.ApplyRequest{Manifest: document, Filename: "undelete " + v.Spec.ClaimRef.Name, Namespace: cluster.Namespace, CreateOnly: true}); err != nil {
+		return err
+	}
+	fmt.Fprintf(s.Stdout, "%s created\n", textutil.Sanitize(resource.FormatRef(ref)))
+
+	// Patch the settings in: if they were applied, the next manifest without them would remove them.
+	var restored []string
+	for _, part := range []struct{ labels, annotations map[string]string }{{settings.Labels, settings.Annotations}, {nil, settings.Policies}} {
+		if len(part.labels)+len(part.annotations) == 0 {
+			continue
+		}
+		var patch struct {
+			Metadata struct {
+				Labels      map[string]string `json:"labels,omitempty"`
+				Annotations map[string]string `json:"annotations,omitempty"`
+			} `json:"metadata"`
+		}
+		patch.Metadata.Labels, patch.Metadata.Annotations = part.labels, part.annotations
+		body, err := json.Marshal(patch)
+		if err != nil {
+			return err
+		}
+		if _, err := cluster.Patch(ctx, &skeinv1.PatchRequest{Object: ref, MergePatch: body}); err != nil {
+			s.WarnAll([]string{fmt.Sprintf("settings of namespace %s were not restored (%s); to restore them, run \"%s\"", ref.GetName(), clierr.From(err).Message, annotateNamespace(ref, part.annotations))})
+			continue
+		}
+		restored = append(restored, slices.Sorted(maps.Keys(part.annotations))...)
+	}
+	if len(restored) > 0 {
+		fmt.Fprintf(s.Stderr, "note: namespace %s has its settings again: %s\n", textutil.Sanitize(ref.GetName()), textutil.Sanitize(strings.Join(restored, ", ")))
+	}
+	return nil
+}
+
+func annotateNamespace(ref *skeinv1.ObjectRef, annotations map[string]string) string {
+	command := "skein annotate namespace " + textutil.ShellQuote(ref.GetName())
+	for _, key := range slices.Sorted(maps.Keys(annotations)) {
+		command += " " + textutil.ShellQuote(key+"="+annotations[key])
+	}
+	return command
+}
+
+// annotationsOf returns the annotations of an object, or nil if it cannot be read.
+func annotationsOf(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) map[string]string {
+	var object struct {
+		Metadata struct {
+			Annotations map[string]string `json:"annotations"`
+		} `json:"metadata"`
+	}
+	answer, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: ref.GetKind(), Namespace: ref.GetNamespace(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON})
+	if err != nil || json.Unmarshal(answer.GetDocument(), &object) != nil {
+		return nil
+	}
+	return object.Metadata.Annotations
+}
+
+// warnMissingBackupSecret warns if a claim is backed up to a bucket whose Secret does not exist.
+// Secrets are deleted with their namespace and cannot be undeleted.
+func warnMissingBackupSecret(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim string) {
+	own := annotationsOf(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: claim})
+	inherited := annotationsOf(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
+	setting := func(key string) string { return cmp.Or(own[key], inherited[key]) }
+	secret := cmp.Or(setting("skein.dev/backup-secret"), "volume-backup")
+	if setting("skein.dev/backup-to") == "" || !resource.IsMissing(ctx, cluster, &skeinv1.ObjectRef{Kind: "secret", Namespace: cluster.Namespace, Name: secret}) {
+		return
+	}
+	s.WarnAll([]string{fmt.Sprintf("backups of %s will fail: secret %s with the keys of the bucket is missing. Create it with \"skein create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…\", and any endpoint and encryption keys that it had",
+		claim, secret, textutil.ShellQuote(secret), textutil.ShellQuote(cluster.Namespace))})
+}

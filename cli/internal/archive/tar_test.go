@@ -1,0 +1,165 @@
+package archive
+
+import (
+	"archive/tar"
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/skein-dev/skein/internal/tarcopy"
+)
+
+// sent is a tar as a container sends it: b is another name of a, and c claims to be one
+// of a file that was here before.
+func sent(t *testing.T) []byte {
+	t.Helper()
+	var out bytes.Buffer
+	w := tar.NewWriter(&out)
+	for _, f := range []struct{ name, link string }{{"d/a", ""}, {"d/b", "d/a"}, {"d/c", "d/mine"}} {
+		h := &tar.Header{Typeflag: tar.TypeReg, Name: f.name, Size: 4, Mode: 0o644, Format: tar.FormatPAX}
+		if f.link != "" {
+			h.PAXRecords = map[string]string{tarcopy.RecordLink: f.link}
+		}
+		err := w.WriteHeader(h)
+		if err == nil {
+			_, err = io.WriteString(w, "text")
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return out.Bytes()
+}
+
+func TestALinkAloneIsNoCopy(t *testing.T) {
+	var sent bytes.Buffer
+	w := tar.NewWriter(&sent)
+	err := errors.Join(w.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: "app.conf", Linkname: "..data/app.conf"}), w.Close())
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	for _, to := range []string{filepath.Join(dir, "mine.conf"), dir} {
+		_, _, err := Unpack(bytes.NewReader(sent.Bytes()), to, false, func(what string) { t.Errorf("left out: %s", what) })
+		if err == nil || !strings.Contains(err.Error(), "..data/app.conf") {
+			t.Errorf("to %s: got %v, want an error that names what the link leads to", to, err)
+		}
+	}
+	if made, err := os.ReadDir(dir); err != nil || len(made) > 0 {
+		t.Errorf("made %v, %v", made, err)
+	}
+	link := filepath.Join(dir, "link")
+	if err := os.Symlink("app.conf", link); err != nil {
+		t.Skip("no links here:", err)
+	}
+	if err := CheckReadable(link); err == nil || !strings.Contains(err.Error(), "app.conf") {
+		t.Errorf("into a container: got %v, want an error that names what the link leads to", err)
+	}
+}
+
+func TestWhatTheKernelMakesUpIsSentWhole(t *testing.T) {
+	const at = "/proc/version"
+	want, err := os.ReadFile(at)
+	if err != nil {
+		t.Skip("no /proc here:", err)
+	}
+	var out bytes.Buffer
+	if err := (&Packer{}).Pack(&out, at); err != nil {
+		t.Fatal(err)
+	}
+	in := tar.NewReader(&out)
+	_, err = in.Next()
+	got, err2 := io.ReadAll(in)
+	if err := errors.Join(err, err2); err != nil || len(got) == 0 || !bytes.Equal(got, want) {
+		t.Errorf("sent %q, want %q (%v)", got, want, err)
+	}
+}
+
+func TestOtherNamesOfAFileComeOutAsSuch(t *testing.T) {
+	dir := t.TempDir()
+	to := filepath.Join(dir, "d")
+	if err := errors.Join(os.Mkdir(to, 0o750), os.WriteFile(filepath.Join(to, "mine"), []byte("mine"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := Unpack(bytes.NewReader(sent(t)), dir, false, func(what string) { t.Errorf("left out: %s", what) }); err != nil {
+		t.Fatal(err)
+	}
+	same := func(a, b string) bool {
+		x, err1 := os.Stat(filepath.Join(to, a))
+		y, err2 := os.Stat(filepath.Join(to, b))
+		if err := errors.Join(err1, err2); err != nil {
+			t.Fatal(err)
+		}
+		return os.SameFile(x, y)
+	}
+	if !same("a", "b") || same("c", "mine") {
+		t.Errorf("b is a: %t, want true; c is a file of the person's: %t, want false", same("a", "b"), same("c", "mine"))
+	}
+
+	var rewritten bytes.Buffer
+	if err := RestoreHardLinks(&rewritten, bytes.NewReader(sent(t))); err != nil {
+		t.Fatal(err)
+	}
+	in := tar.NewReader(&rewritten)
+	for _, want := range []string{"", "d/a", "d/mine"} {
+		h, err := in.Next()
+		if err != nil || h.Linkname != want || h.PAXRecords[tarcopy.RecordLink] != "" {
+			t.Fatalf("got %v, %v, want a link to %q", h, err, want)
+		}
+	}
+}
+
+func TestAFileWithTwoNamesIsSentOnce(t *testing.T) {
+	dir := t.TempDir()
+	a := filepath.Join(dir, "a")
+	if err := errors.Join(os.WriteFile(a, make([]byte, 100_000), 0o600), os.Link(a, filepath.Join(dir, "b"))); err != nil {
+		t.Skip("no links here:", err)
+	}
+	var out bytes.Buffer
+	if err := (&Packer{}).Pack(&out, dir); err != nil || out.Len() > 150_000 {
+		t.Errorf("%d bytes are sent, %v", out.Len(), err)
+	}
+}
+
+func TestOnlyLinksWithinTheCopyAreCreated(t *testing.T) {
+	t.Parallel()
+	links := []struct {
+		name, target string
+		created      bool
+	}{
+		{"sibling", "file", true},
+		{"sub/up", "../file", true},
+		{"sub/top", "..", true},
+		{"absolute", "/etc/passwd", false},
+		{"out", "../x", false},
+		{"through", "sub/top/../x", false},
+		{"sub/top/inside", "../../x", false},
+	}
+	var sent bytes.Buffer
+	w := tar.NewWriter(&sent)
+	w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "d/", Mode: 0o755})
+	w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: "d/sub/", Mode: 0o755})
+	for _, l := range links {
+		w.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: "d/" + l.name, Linkname: l.target})
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for name, to := range map[string]string{"existing directory": t.TempDir(), "new directory": filepath.Join(t.TempDir(), "out")} {
+		if _, _, err := Unpack(bytes.NewReader(sent.Bytes()), to, true, func(string) {}); err != nil {
+			t.Fatal(err)
+		}
+		for _, l := range links {
+			if _, err := os.Readlink(filepath.Join(to, l.name)); (err == nil) != l.created {
+				t.Errorf("%s: %s -> %s: %v, want created = %v", name, l.name, l.target, err, l.created)
+			}
+		}
+	}
+}

@@ -1,0 +1,2 @@
+// Package clitest provides fixtures that the tests of several CLI packages share.
+package clitest

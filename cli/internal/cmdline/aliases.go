@@ -1,0 +1,111 @@
+package cmdline
+
+// aliases are what the fingers of people who know kubectl, docker or nomad type, and
+// what it is here.
+var aliases = map[string]string{
+	"skein api-resources":    "skein get --help",
+	"skein cluster-info":     "skein status",
+	"skein create secret":    "skein create secret generic",
+	"skein images":           "skein image ls",
+	"skein inspect":          "skein describe",
+	"skein kill":             "skein scale deploy/NAME --replicas 0",
+	"skein ls":               "skein get pods",
+	"skein login":            "skein ctx add",
+	"skein push":             "skein image push",
+	"skein rm":               "skein delete",
+	"skein alloc":            "skein get pods",
+	"skein container":        "skein get pods",
+	"skein job":              "skein get deploy",
+	"skein stack":            "skein apply -f FILE",
+	"skein swarm":            "skein status",
+	"skein system":           "skein status",
+	"skein alloc exec":       "skein exec POD -- COMMAND",
+	"skein alloc fs":         "skein exec POD -- ls",
+	"skein alloc logs":       "skein logs POD",
+	"skein alloc restart":    "skein restart deploy/NAME",
+	"skein alloc status":     "skein describe pod/NAME",
+	"skein alloc stop":       "skein delete pod/NAME",
+	"skein container ls":     "skein get pods",
+	"skein eval":             "skein explain deploy/NAME",
+	"skein history":          "skein rollout history deploy/NAME",
+	"skein info":             "skein status",
+	"skein job history":      "skein rollout history deploy/NAME",
+	"skein job inspect":      "skein get deploy/NAME -o yaml",
+	"skein job plan":         "skein diff -f FILE",
+	"skein job revert":       "skein rollout undo deploy/NAME",
+	"skein job run":          "skein apply -f FILE",
+	"skein job scale":        "skein scale deploy/NAME --replicas N",
+	"skein job status":       "skein get deploy",
+	"skein job stop":         "skein delete deploy/NAME",
+	"skein load":             "skein image import FILE.tar",
+	"skein node eligibility": "skein node cordon",
+	"skein node inspect":     "skein describe node/NAME",
+	"skein node status":      "skein get nodes",
+	"skein plan":             "skein diff -f FILE",
+	"skein prune":            "skein image prune",
+	"skein rmi":              "skein image rm",
+	"skein secret create":    "skein create secret generic",
+	"skein server members":   "skein get nodes",
+	"skein service create":   "skein run NAME --image IMAGE --replicas N",
+	"skein service logs":     "skein logs deploy/NAME",
+	"skein service ps":       "skein get pods",
+	"skein service scale":    "skein scale deploy/NAME --replicas N",
+	"skein service update":   "skein set image deploy/NAME",
+	"skein stack deploy":     "skein apply -f FILE",
+	"skein stats":            "skein top pods",
+	"skein swarm init":       "skeind run --init",
+	"skein swarm join":       "skeind run --join",
+	"skein system prune":     "skein image prune",
+	"skein apply -k":         "kubectl kustomize FOLDER | skein apply -f -\", or \"kustomize build FOLDER | skein apply -f -",
+	"skein delete -k":        "kubectl kustomize FOLDER | skein delete -f -\", or \"kustomize build FOLDER | skein delete -f -",
+	"skein diff -k":          "kubectl kustomize FOLDER | skein diff -f -\", or \"kustomize build FOLDER | skein diff -f -",
+	"skein --version":        "skein version",
+	"skein -v":               "skein version",
+
+	"skein config current-context": "skein ctx show",
+	"skein config delete-context":  "skein ctx rm",
+	"skein config get-contexts":    "skein ctx ls",
+	"skein config set-context":     "skein ctx add",
+	"skein config use-context":     "skein ctx use",
+	"skein config view":            "skein ctx show",
+}
+
+// told are words and flags for which nothing stands here, and what to do instead.
+var told = map[string]string{
+	"skein config":                    "\"skein convert -f compose.yaml\" shows what a Compose file becomes; contexts are chosen with \"skein ctx use\"",
+	"--kubeconfig":                    "clusters are kept as contexts: \"skein ctx ls\" lists them, --context NAME chooses one, and SKEIN_CONFIG names another file of them",
+	"skein port":                      "\"skein get svc\" lists the ports that are published, with -n PROJECT those of a Compose file; \"skein port-forward deploy/NAME PORT\" brings one to this machine",
+	"skein restore":                   "\"skein backup restore\" restores a cluster backup, \"skein volume restore\" one claim, and \"skein snapshot restore\" a snapshot",
+	"skein pull":                      `"skein apply -f . --pull" updates the images of a Compose project, and "skein image pull" pulls one image`,
+	"skein build":                     `"skein apply -f . --build" builds the images of a Compose project; for one image, run "docker build -t NAME . && skein image push NAME"`,
+	"skein apply -d":                  alwaysDetached,
+	"skein apply --detach":            alwaysDetached,
+	"skein apply --force-recreate":    `run "skein apply -f ." and then "skein restart", which creates new containers`,
+	"skein exec -d":                   background,
+	"skein exec --detach":             background,
+	"skein compose":                   composed,
+	"skein drain --grace-period":      ownGrace,
+	"skein node drain --grace-period": ownGrace,
+	"skein debug":                     "no container can be added to a Pod that runs; look into it with \"skein exec POD -- sh\", or beside it with \"skein run NAME -it --rm --image IMAGE -- sh\"",
+	"skein compose down":              "\"skein down\" deletes what a Compose file became",
+	"skein install":                   "a chart of Helm: \"helm template NAME CHART | skein apply -f -\"",
+	"skein kustomize":                 "apply what it makes: \"kubectl kustomize FOLDER | skein apply -f -\", or \"kustomize build FOLDER | skein apply -f -\"",
+	"skein network":                   "there is one network, on which all Pods reach each other; who may is said by NetworkPolicies: \"skein get netpol -A\"",
+	"skein replace":                   "\"skein apply -f FILE\" changes what is there; to make it anew as --force does, which runs a Job again: \"skein delete -f FILE && skein apply -f FILE\"",
+	"skein start":                     "\"skein apply -f compose.yaml\" starts what has been stopped of a project, \"skein scale deploy/NAME --replicas 1\" one Deployment",
+	"skein stop":                      "\"skein scale deploy/NAME --replicas 0\" stops one, \"skein scale SERVICE=0\" a service of the Compose file in this folder",
+	"skein up":                        composed,
+	"skein upgrade":                   "a chart of Helm: \"helm template NAME CHART | skein apply -f -\"; a new image: \"skein set image deploy/NAME CONTAINER=IMAGE\"",
+	"skein volume create":             "\"skein create pvc NAME\"; \"skein run NAME --image IMAGE --volume data:/PATH\" makes the claims that it uses",
+	"skein volume prune":              "the data of deleted claims goes by itself, after seven days or on a full disk; \"skein volume ls\" lists it, \"skein volume rm NAME --now\" removes it",
+}
+
+const (
+	ownGrace = "each Pod has the time that its terminationGracePeriodSeconds gives it; --timeout limits the wait"
+)
+
+const alwaysDetached = "leave it out: services always run in the background; --no-wait returns before they are ready"
+
+const background = "a program ends with its connection; let the shell here keep that in the background: \"skein exec POD -- COMMAND &\""
+
+const composed = "\"skein apply -f compose.yaml\" takes a Compose file, and \"skein convert -f compose.yaml\" shows what it becomes"

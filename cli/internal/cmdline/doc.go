@@ -1,0 +1,3 @@
+// Package cmdline parses the command line, suggests replacements for unknown commands and flags,
+// and prints help.
+package cmdline

@@ -1,0 +1,132 @@
+package logstream
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// startPoll is how often "logs -f" looks whether a container has started.
+const startPoll = time.Second
+
+// Follow prints the output of containers. Where none has started yet it says why, and with -f
+// waits for that.
+func Follow(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, merged *Merger, request *skeinv1.LogsRequest) error {
+	told := ""
+	for {
+		err := merged.Follow(ctx, cluster, request)
+		if len(merged.Lines) > 0 || request.GetPrevious() || err != nil && connect.CodeOf(err) != connect.CodeNotFound {
+			return err
+		}
+		pod, waits := notStarted(ctx, cluster, request)
+		switch {
+		case waits == "" && told == "":
+			return err
+		case waits == "": // it has started since its output was asked for
+			told = ""
+			continue
+		case !request.GetFollow():
+			return clierr.Failed("see why with \"skein explain pod/"+pod+"\", or wait for it with -f", "%s", waits)
+		case waits != told:
+			fmt.Fprintln(s.Stderr, textutil.Sanitize(waits))
+			told = waits
+		}
+		if !client.Sleep(ctx, startPoll) {
+			return ctx.Err()
+		}
+	}
+}
+
+// notStarted says of the first Pod that is meant what its container waits for. It says nothing if a
+// container has started in any of them, or none ever will.
+func notStarted(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRequest) (pod, waits string) {
+	for _, object := range podsMeant(ctx, t, request) {
+		name, _ := output.Field(object, "metadata", "name").(string)
+		reason := waitingToStart(object, request.GetContainer())
+		if reason == "" {
+			return "", ""
+		}
+		if waits == "" {
+			pod, waits = name, reason
+		}
+	}
+	return pod, waits
+}
+
+// podsMeant are the Pods of which a request wants the output, as far as they can be read.
+func podsMeant(ctx context.Context, t *client.Cluster, request *skeinv1.LogsRequest) []map[string]any {
+	var pods []map[string]any
+	selectors := []string{request.GetLabelSelector()}
+	for _, ref := range request.GetObjects() {
+		object, _, err := resource.Read(ctx, t, ref)
+		switch {
+		case err != nil:
+		case resource.LookupKind(ref.GetKind()).Name == "Pod":
+			pods = append(pods, object)
+		default:
+			selectors = append(selectors, resource.PodSelector(object))
+		}
+	}
+	for _, selector := range slices.DeleteFunc(selectors, func(text string) bool { return text == "" }) {
+		answer, err := t.Get(ctx, &skeinv1.GetRequest{Kind: "pods", Namespace: request.GetNamespace(), LabelSelector: selector, Format: skeinv1.Format_FORMAT_JSON})
+		if err != nil {
+			continue
+		}
+		objects, _ := output.SplitList(answer.GetDocument())
+		for _, raw := range objects {
+			var pod map[string]any
+			if json.Unmarshal(raw, &pod) == nil {
+				pods = append(pods, pod)
+			}
+		}
+	}
+	return pods
+}
+
+// waitingToStart says what a container of a Pod, the first without a name, waits for, "" if it has
+// started or the Pod has ended.
+func waitingToStart(pod map[string]any, container string) string {
+	if phase := output.Field(pod, "status", "phase"); phase != nil && phase != "Pending" && phase != "Running" {
+		return ""
+	}
+	name, _ := output.Field(pod, "metadata", "name").(string)
+	reason := ""
+	for _, list := range []string{"initContainerStatuses", "containerStatuses"} {
+		statuses, _ := output.Field(pod, "status", list).([]any)
+		for _, status := range statuses {
+			if container != "" && output.Field(status, "name") != container {
+				continue
+			}
+			if output.Field(status, "state", "running") != nil || output.Field(status, "state", "terminated") != nil || output.Field(status, "lastState", "terminated") != nil {
+				return ""
+			}
+			if why, _ := output.Field(status, "state", "waiting", "reason").(string); why != "" && why != "PodInitializing" {
+				reason = why
+				container = cmp.Or(container, fmt.Sprint(output.Field(status, "name")))
+			}
+		}
+	}
+	conditions, _ := output.Field(pod, "status", "conditions").([]any)
+	for _, condition := range conditions {
+		if output.Field(condition, "type") == "PodScheduled" && output.Field(condition, "status") == "False" {
+			return fmt.Sprintf("pod %q is waiting for a node: %v", name, cmp.Or(output.Field(condition, "message"), output.Field(condition, "reason")))
+		}
+	}
+	if names := resource.ObjectContainers(pod); container == "" && len(names) > 0 {
+		container = names[len(names)-1]
+	}
+	return fmt.Sprintf("container %q in pod %q is waiting to start: %s", container, name, cmp.Or(reason, "ContainerCreating"))
+}

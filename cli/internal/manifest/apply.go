@@ -1,0 +1,97 @@
+package manifest
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/listing"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Apply sends a manifest, tells what it did and waits.
+func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manifest *Manifest, request *skeinv1.ApplyRequest) error {
+	wait, err := wait.New(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	response, err := cluster.Apply(c.Context, request)
+	if err != nil {
+		return manifest.Locate(err)
+	}
+	WarnOnce(s, manifest, response.GetWarnings())
+	if len(response.GetDocument()) > 0 {
+		_, err := s.Stdout.Write(response.GetDocument())
+		return err
+	}
+	if len(response.GetApplied()) == 0 && len(response.GetWarnings()) > 0 && c.String("output") == "" {
+		fmt.Fprintln(s.Stdout, "nothing to do")
+	}
+	note := ""
+	if request.GetDryRun() {
+		note = " (dry run)"
+	}
+	var there, gone []*skeinv1.Applied
+	for _, applied := range response.GetApplied() {
+		if applied.GetAction() == "pruned" {
+			gone = append(gone, applied)
+		} else if !manifest.Excused[resource.FormatRef(applied.GetObject())] {
+			there = append(there, applied)
+		}
+		if manifest.Warned[resource.FormatRef(applied.GetObject())] && applied.GetAction() == "unchanged" {
+			continue
+		}
+		if applied.GetAction() != "pruned" || c.String("output") == "" {
+			s.PrintResult(c, applied.GetObject(), applied.GetAction()+note)
+		}
+	}
+	if request.GetPruneSelector() != "" && !response.GetHeeded() {
+		fmt.Fprintln(s.Stderr, "warning: the leader has an older build, which prunes nothing")
+	}
+	if request.GetDryRun() {
+		for _, text := range response.GetNotes() {
+			if !c.Bool("quiet") {
+				fmt.Fprintf(s.Stderr, "note: %s\n", textutil.Sanitize(text))
+			}
+		}
+		return nil
+	}
+	return clierr.Join([]error{listing.PrintChanged(s, c, cluster), wait.All(c.Context, there, false), wait.All(c.Context, gone, true)})
+}
+
+// WarnOnce tells what the server says of a manifest, but for what was told of another part of the
+// same project.
+func WarnOnce(s *cmdutil.Session, m *Manifest, warnings []string) {
+	for _, text := range m.LocateAll(warnings) {
+		if m.Warned[text] {
+			continue
+		}
+		if m.Warned != nil {
+			m.Warned[text] = true
+		}
+		s.Warn([]string{text})
+	}
+}
+
+// DeleteError is what could not be deleted. One of several that is refused is no wrong
+// command line.
+func DeleteError(response *skeinv1.DeleteResponse, manifest *Manifest) []error {
+	var failures []error
+	for _, one := range response.GetFailures() {
+		f := &clierr.Failure{Message: one.GetMessage(), Hint: one.GetInfo().GetHint(), Code: int(one.GetInfo().GetExitCode())}
+		if manifest != nil {
+			f.Message = manifest.LocateText(f.Message)
+		}
+		if f.Code == 0 || f.Code == clierr.ExitUsage {
+			f.Code = clierr.ExitFailed
+		}
+		failures = append(failures, f)
+	}
+	return failures
+}

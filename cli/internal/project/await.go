@@ -1,0 +1,139 @@
+package project
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A servicePod holds the fields of a Pod that show the state of a Compose service.
+type servicePod struct {
+	Metadata struct {
+		Name    string            `json:"name"`
+		Labels  map[string]string `json:"labels"`
+		Deleted *time.Time        `json:"deletionTimestamp"`
+	} `json:"metadata"`
+	Status struct {
+		Phase      string `json:"phase"`
+		Conditions []struct {
+			Type    string `json:"type"`
+			Reason  string `json:"reason"`
+			Message string `json:"message"`
+		} `json:"conditions"`
+		InitContainerStatuses []containerStatus `json:"initContainerStatuses"`
+		ContainerStatuses     []containerStatus `json:"containerStatuses"`
+	} `json:"status"`
+}
+
+type containerStatus struct {
+	Name        string `json:"name"`
+	Image       string `json:"image"`
+	ImageID     string `json:"imageID"`
+	ContainerID string `json:"containerID"` // set once it has started
+	State       struct {
+		Terminated *struct {
+			ExitCode int `json:"exitCode"`
+		} `json:"terminated"`
+	} `json:"state"`
+}
+
+// exited reports whether the Pod's restart policy has left all of its containers stopped.
+func (p *servicePod) exited() bool {
+	list := p.Status.ContainerStatuses
+	return p.Status.Phase == "Running" && p.Metadata.Deleted == nil && len(list) > 0 &&
+		!slices.ContainsFunc(list, func(s containerStatus) bool { return s.State.Terminated == nil })
+}
+
+// errGoalMet ends the wait for a dependency early.
+var errGoalMet = errors.New("the dependency is met")
+
+// verdict returns errGoalMet if the Pod meets a dependency, an error if it fails it, and nil if that
+// is still open. Only the cluster reports success for Healthy, because all replicas must be ready.
+func (p *servicePod) verdict(d compose.Dependency) error {
+	list := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
+	at := slices.IndexFunc(list, func(s containerStatus) bool { return s.Name == d.Container })
+	if at < 0 || list[at].ContainerID == "" {
+		return nil
+	}
+	fail := func(format string, args ...any) error {
+		return &clierr.Failure{Message: "dependency " + d.Service + " " + fmt.Sprintf(format, args...), Hint: "skein logs " + p.Metadata.Name, Code: clierr.ExitNotConverged}
+	}
+	switch exit := list[at].State.Terminated; {
+	case d.Condition == compose.Started, d.Condition == compose.Completed && exit != nil && exit.ExitCode == 0:
+		return errGoalMet
+	case exit != nil:
+		return fail("exited with code %d", exit.ExitCode)
+	}
+	for _, c := range p.Status.Conditions {
+		if d.Condition == compose.Healthy && c.Type == "Ready" && c.Reason == "Unhealthy" {
+			return fail("is unhealthy: %s", c.Message)
+		}
+	}
+	return nil
+}
+
+// dependencyPoll is the interval at which the Pods of a dependency are read.
+const dependencyPoll = 250 * time.Millisecond
+
+// await waits until a dependency is met.
+//
+// The cluster's wait reports progress, and ends when the workload has converged or failed. The Pods
+// show earlier that a container has started, has exited or is unhealthy.
+func (l *launch) await(c *cli.Context, d compose.Dependency, applied *skeinv1.Applied) error {
+	workload, changed := l.workload(d.Workload)
+	if workload.IsJob() && d.Condition == compose.Completed {
+		return finish(l.session, c, l.cluster, applied)
+	}
+	check := func(ctx context.Context) error {
+		pods, err := listAs[servicePod](ctx, l.cluster, "pods", compose.PartOf+"="+l.cluster.Namespace+",app="+workload.App())
+		if err != nil {
+			return nil //nolint:nilerr // the cluster's wait reports a lasting failure
+		}
+		for _, pod := range pods {
+			old := changed && slices.ContainsFunc(l.pods, func(p servicePod) bool { return p.Metadata.Name == pod.Metadata.Name })
+			if err := pod.verdict(d); err != nil && !old && pod.Metadata.Deleted == nil {
+				return err
+			}
+		}
+		return nil
+	}
+	wait := *l.wait
+	if !c.IsSet("timeout") {
+		wait.Timeout += d.Timeout
+	}
+	ctx, cancel := context.WithTimeout(c.Context, wait.Timeout+2*cmdutil.WaitGrace)
+	defer cancel()
+	converged := make(chan error, 1)
+	go func() { converged <- wait.All(ctx, []*skeinv1.Applied{applied}, false) }()
+
+	var verdict, waited error
+	for done := false; verdict == nil && (!done || waited == nil && d.Condition == compose.Completed); {
+		select {
+		case waited = <-converged:
+			done = true
+		case <-time.After(dependencyPoll):
+		case <-ctx.Done():
+			return &clierr.Failure{Message: "no longer waiting for dependency " + d.Service, Code: clierr.ExitNotConverged}
+		}
+		if verdict = check(ctx); verdict != nil && !done {
+			cancel()
+			<-converged //nolint:errcheck // the verdict replaces the cancelled wait's error
+		}
+	}
+	switch {
+	case errors.Is(verdict, errGoalMet):
+		return nil
+	case verdict != nil && waited == nil:
+		return verdict
+	}
+	return waited
+}

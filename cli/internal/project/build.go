@@ -1,0 +1,226 @@
+package project
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/upload"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func BuildFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "build", Usage: "of a Compose file: build the images of the services that have build, push them to the cluster, and update the services whose image has changed"}
+}
+
+func BuilderFlag() cli.Flag {
+	return &cli.StringFlag{Name: "builder", EnvVars: []string{"SKEIN_BUILDER"}, Usage: "`PROGRAM` for --build: docker, podman, buildah or the path of one; by default the first that is installed"}
+}
+
+// buildImages builds and pushes the images that --build or "pull_policy: build" asks for. It pushes
+// nothing unless every build succeeds.
+func buildImages(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests []compose.ImageRequest, dryRun bool) error {
+	var builds []*compose.Build
+	for _, r := range requests {
+		if r.Build != nil && (c.Bool("build") || r.Build.Always) {
+			builds = append(builds, r.Build)
+		}
+	}
+	switch {
+	case dryRun && c.Bool("build"):
+		return clierr.Usage("leave one of them out", "--build pushes images, so it cannot be combined with --dry-run")
+	case dryRun || len(builds) == 0:
+		return nil
+	case builds[0].Fetched:
+		return clierr.Usage("download the Compose file, review it, and apply the copy", "%s: a file from the web is not built, because a build reads local files", builds[0].At)
+	}
+	b, err := findBuilder(c.String("builder"), s.Stderr)
+	if err != nil {
+		return err
+	}
+	platforms, err := buildPlatforms(c.Context, cluster, builds)
+	if err != nil {
+		return err
+	}
+	var tags []string
+	for _, build := range builds {
+		if err := b.build(c.Context, build, platforms); err != nil {
+			return err
+		}
+		tags = append(tags, build.Tags...)
+	}
+	slices.Sort(tags)
+	for _, tag := range slices.Compact(tags) {
+		if err := pushBuilt(s, c, b, tag); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// buildPlatforms returns the platform of each build.
+func buildPlatforms(ctx context.Context, t *client.Cluster, builds []*compose.Build) (map[*compose.Build]string, error) {
+	response, err := t.Get(ctx, &skeinv1.GetRequest{Kind: "node", Format: skeinv1.Format_FORMAT_JSON})
+	if err != nil {
+		return nil, err
+	}
+	var nodes struct {
+		Items []struct {
+			Metadata struct{ Labels map[string]any }
+		}
+	}
+	if err := json.Unmarshal(response.GetDocument(), &nodes); err != nil {
+		return nil, fmt.Errorf("decode nodes: %w", err)
+	}
+	var labels []map[string]any
+	for _, node := range nodes.Items {
+		labels = append(labels, node.Metadata.Labels)
+	}
+	platforms := map[*compose.Build]string{}
+	for _, build := range builds {
+		var refused compose.Refusals
+		if platforms[build], err = build.Platform(labels); errors.As(err, &refused) {
+			return nil, ValidationError(refused)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return platforms, nil
+}
+
+// pushBuilt uploads an image from the builder's store.
+func pushBuilt(s *cmdutil.Session, c *cli.Context, b *builder, tag string) error {
+	dir, err := os.MkdirTemp("", "skein-build-")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	path := filepath.Join(dir, "image.tar")
+	if err := b.save(c.Context, tag, path); err != nil {
+		return clierr.Failed("", "export %s from %s: %v", tag, b.name(), err)
+	}
+	archive, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer archive.Close()
+	// Standard output is for the applied objects, which -o may ask for in another format.
+	return upload.PushArchive(s, c, &skeinv1.PushStart{Reference: tag}, archive, s.Stderr)
+}
+
+// A builder runs the user's docker, podman or buildah.
+type builder struct {
+	path   string
+	output io.Writer
+	built  map[string]bool // by image
+}
+
+// findBuilder looks up the chosen program, or the first that is installed.
+func findBuilder(chosen string, output io.Writer) (*builder, error) {
+	programs := []string{"docker", "podman", "buildah"}
+	if chosen != "" {
+		programs = []string{chosen}
+	}
+	for _, program := range programs {
+		if path, err := exec.LookPath(program); err == nil {
+			return &builder{path: path, output: output, built: map[string]bool{}}, nil
+		}
+	}
+	return nil, clierr.Failed(`install docker, podman or buildah, or build elsewhere and run "skein image push NAME -f FILE.tar"`,
+		"no builder found: looked for %s", strings.Join(programs, ", "))
+}
+
+func (b *builder) name() string { return filepath.Base(b.path) }
+
+// builderDefaults make the builders behave as under Docker Compose. The user's environment overrides
+// them. They are variables and not flags because "docker" may be an alias of podman.
+var builderDefaults = []string{
+	"DOCKER_BUILDKIT=1",                // for secrets, ssh and platforms
+	"BUILDX_NO_DEFAULT_ATTESTATIONS=1", // attestations change the digest on every build
+	"BUILDAH_LAYERS=true",              // so does a build without a cache
+	"BUILDAH_FORMAT=docker",            // the OCI format drops HEALTHCHECK
+}
+
+func (b *builder) run(ctx context.Context, env []string, args ...string) error {
+	cmd := exec.CommandContext(ctx, b.path, args...) //nolint:gosec // the user chose the program
+	cmd.Env = slices.Concat(builderDefaults, os.Environ(), env)
+	cmd.Stdout, cmd.Stderr = b.output, b.output
+	return cmd.Run()
+}
+
+// build builds an image once, after the images that it needs. A base image that has no entry in
+// platforms gets the platform of the image that needs it.
+func (b *builder) build(ctx context.Context, build *compose.Build, platforms map[*compose.Build]string) error {
+	if b.built[build.Tags[0]] {
+		return nil
+	}
+	b.built[build.Tags[0]] = true
+	for _, base := range build.After {
+		if _, known := platforms[base]; !known {
+			platforms[base] = platforms[build]
+		}
+		if err := b.build(ctx, base, platforms); err != nil {
+			return err
+		}
+	}
+	args := append([]string{"build"}, build.Flags...)
+	if platform := platforms[build]; platform != "" {
+		args = append(args, "--platform="+platform)
+	}
+	if build.Dockerfile != "" {
+		dir, err := os.MkdirTemp("", "skein-build-")
+		if err != nil {
+			return err
+		}
+		defer func() { _ = os.RemoveAll(dir) }()
+		path := filepath.Join(dir, "Dockerfile")
+		if err := os.WriteFile(path, []byte(build.Dockerfile), 0o600); err != nil {
+			return err
+		}
+		args = append(args, "--file="+path)
+	}
+	fmt.Fprintf(b.output, "building %s with %s\n", textutil.Sanitize(build.Tags[0]), textutil.Sanitize(b.name()))
+	if err := b.run(ctx, build.Env, append(args, "--", build.Context)...); err != nil {
+		return clierr.Failed("", "%s: build %s: %s: %v; nothing was changed", build.At, build.Service, b.name(), err)
+	}
+	return nil
+}
+
+// save writes an image to path in the format of "docker save".
+func (b *builder) save(ctx context.Context, tag, path string) error {
+	if strings.HasPrefix(b.name(), "buildah") {
+		return b.run(ctx, nil, "push", "--quiet", "--", tag, "docker-archive:"+path)
+	}
+	return b.run(ctx, nil, "save", "--output="+path, "--", tag)
+}
+
+// buildHint returns the hint for a missing image if one of its users can build it, and "" otherwise.
+func buildHint(c *cli.Context, users []compose.ImageRequest) string {
+	if !slices.ContainsFunc(users, func(r compose.ImageRequest) bool { return r.Build != nil }) {
+		return ""
+	}
+	return "build it: " + applyAgain(c, "--build")
+}
+
+// WarnUnbuilt warns of the images that a converted manifest needs and no registry may have.
+func WarnUnbuilt(s *cmdutil.Session, c *cli.Context, project *compose.Manifest) {
+	for _, r := range project.Images {
+		if r.Build != nil {
+			s.Warn([]string{fmt.Sprintf("%s: the manifest only names the image %s; \"%s\" builds it", r.Build.At, r.Reference, applyAgain(c, "--build"))})
+		}
+	}
+}

@@ -1,0 +1,3 @@
+// Package project deploys and manages Compose projects: their images, volumes, files and start
+// order. Package compose converts the Compose files.
+package project

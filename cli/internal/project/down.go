@@ -1,0 +1,84 @@
+package project
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Name is the project that is meant: by its name, by its file, or by that of this folder.
+func Name(s *cmdutil.Session, c *cli.Context) (string, error) {
+	if name := cmp.Or(c.String("project-name"), s.Project); name != "" {
+		return compose.Namespace(name), nil
+	}
+	options := manifest.ComposeOptions(c, NamedFolder(c))
+	files := c.StringSlice("filename")
+	if len(files) == 0 && s.NamespaceSet {
+		return "", nil
+	}
+	if found := options.Find(); len(found) > 0 {
+		files = found
+	}
+	if len(files) == 0 {
+		return compose.Namespace(os.Getenv("COMPOSE_PROJECT_NAME")), nil
+	}
+	texts := map[string][]byte{}
+	for _, name := range files {
+		if name == compose.Stdin || manifest.IsURL(name) {
+			text, err := manifest.ReadFile(c.Context, s, name)
+			if err != nil {
+				return "", err
+			}
+			texts[name] = text
+		}
+	}
+	options.Files, options.Texts = projectFiles(files, texts)
+	name, err := compose.ProjectName(options)
+	var refused compose.Refusals
+	switch {
+	case errors.As(err, &refused):
+		return "", ValidationError(refused)
+	case err != nil:
+		return "", clierr.Unreadable(err)
+	}
+	return name, nil
+}
+
+// Kinds are what a project is made of, but for its data.
+var Kinds = []string{"deployments", "daemonsets", "jobs", "services", "networkpolicies", "configmaps", "secrets"}
+
+// Selector selects the objects of a project, without the copies that revisions keep.
+func Selector(project string) string { return compose.PartOf + "=" + project + ",!skein.dev/copy" }
+
+func DeleteAll(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, refs []*skeinv1.ObjectRef) error {
+	wait, err := wait.New(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	grace := int64(-1)
+	if c.IsSet("grace-period") {
+		grace = c.Int64("grace-period")
+	}
+	answer, err := cluster.Delete(c.Context, &skeinv1.DeleteRequest{Objects: refs, Namespace: cluster.Namespace, GraceSeconds: grace, IgnoreNotFound: true, KeepGoing: true})
+	if err != nil {
+		return err
+	}
+	for _, object := range answer.GetDeleted() {
+		fmt.Fprintf(s.Stdout, "%s deleted\n", textutil.Sanitize(resource.FormatRef(object.GetObject())))
+	}
+	s.Warn(answer.GetWarnings())
+	return clierr.Join(append(manifest.DeleteError(answer, nil), wait.All(c.Context, answer.GetDeleted(), true)))
+}

@@ -1,0 +1,87 @@
+package project
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// EditedFolders returns the local files and directories that have changed since apply last copied
+// them into their claims. It skips those that it cannot compare; apply reports them.
+func EditedFolders(ctx context.Context, t *client.Cluster, folders []compose.Folder) []compose.Folder {
+	return slices.DeleteFunc(slices.Clone(folders), func(folder compose.Folder) bool {
+		claim, _, err := resource.Read(ctx, t, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: t.Namespace, Name: folder.Claim})
+		recorded, _ := output.Field(claim, "metadata", "annotations", compose.FolderAnnotation).(string)
+		if err != nil || recorded == "" {
+			return true
+		}
+		sum, err := folderSum(localPath(folder))
+		return err != nil || sum == recorded
+	})
+}
+
+// WarnUnappliedEdits warns if workloads mount local files that were edited after the last apply. In
+// Docker, a restart picks such edits up. A restart needs no Compose file, so errors are ignored.
+func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, workloads []*skeinv1.ObjectRef) {
+	options := manifest.ComposeOptions(c, NamedFolder(c))
+	if options.Files = options.Find(); len(options.Files) == 0 || !appliedFrom(s, c, cluster.Namespace, options) {
+		return
+	}
+	options.Name, options.Stored = cluster.Namespace, storedFunc(s, c)
+	project, err := compose.Convert(c.Context, options)
+	if err != nil {
+		return
+	}
+	var mounts []string
+	for _, o := range project.Objects {
+		if slices.ContainsFunc(workloads, func(ref *skeinv1.ObjectRef) bool {
+			return resource.FormatRef(ref) == resource.FormatRef(refOfObject(cluster, o))
+		}) {
+			mounts = append(mounts, o.Mounts()...)
+		}
+	}
+	folders := slices.DeleteFunc(slices.Clone(project.Folders), func(f compose.Folder) bool {
+		return !slices.Contains(mounts, "persistentvolumeclaim/"+f.Claim)
+	})
+	var edits []string
+	for _, folder := range EditedFolders(c.Context, cluster, folders) {
+		edits = append(edits, folder.At+": "+DisplayPath(folder.Path))
+	}
+	for _, d := range editedFileObjects(c.Context, cluster, project, mounts) {
+		edits = append(edits, d.At+": the source of "+d.Object)
+	}
+	for _, edit := range edits {
+		fmt.Fprintf(s.Stderr, "warning: %s has changed since the last apply; the restart uses the old files\n", textutil.Sanitize(edit))
+	}
+	if len(edits) > 0 {
+		fmt.Fprintln(s.Stderr, `hint: run "skein apply -f ." before the restart`)
+	}
+}
+
+// editedFileObjects returns the Secrets and ConfigMaps among mounts that apply would change.
+func editedFileObjects(ctx context.Context, t *client.Cluster, project *compose.Manifest, mounts []string) []compose.Document {
+	documents, err := project.Documents()
+	documents = slices.DeleteFunc(documents, func(d compose.Document) bool { return !isFiles(d) || !slices.Contains(mounts, d.Object) })
+	if err != nil || len(documents) == 0 {
+		return nil
+	}
+	request := newApplyRequest(joined(project, documents), &skeinv1.ApplyRequest{Namespace: t.Namespace})
+	request.DryRun = true
+	answer, err := t.Apply(ctx, request)
+	if err != nil {
+		return nil
+	}
+	actions := actionsOf(answer)
+	return slices.DeleteFunc(documents, func(d compose.Document) bool { return actions[d.Object] != "configured" })
+}

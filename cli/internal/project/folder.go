@@ -1,0 +1,285 @@
+package project
+
+import (
+	"archive/tar"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/spec"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/upload"
+	"github.com/skein-dev/skein/internal/bytesize"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// copyFolder creates the volume of a claim from a local folder. It returns the volume's node, which
+// is the given one unless that is empty.
+func (v *volumeSetup) copyFolder(folder compose.Folder, node string) (string, error) {
+	state, stateErr := stateOf(folder) // before the copy, so that a concurrent edit is seen next time
+	files := 0
+	out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: folder.Claim, Node: node}, func(archive *volumeArchive) error {
+		defer func() { files = archive.files }()
+		return archive.addFolder(folder)
+	})
+	if err != nil {
+		f := *clierr.From(err)
+		f.Message = folder.At + ": copy " + folder.Path + ": " + f.Message
+		return "", &f
+	}
+	if stateErr == nil {
+		if err := v.recordFolder(folder, state); err != nil {
+			return "", err
+		}
+	}
+	fmt.Fprintf(v.Stdout, "persistentvolumeclaim/%s has the files of %s: %s, %s, on %s\n",
+		textutil.Sanitize(folder.Claim), textutil.Sanitize(folder.Path), filesText(files), bytesize.BinaryWithUnit(out.GetFilled().GetBytes()), textutil.Sanitize(out.GetNode()))
+	if folder.IsFile {
+		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(folder.At+": "+DisplayPath(folder.Path)+" is in a volume, which ties its services to a node; a small file that is mounted with :ro needs none"))
+	}
+	return out.GetNode(), nil
+}
+
+func filesText(n int) string {
+	if n == 1 {
+		return "1 file"
+	}
+	return fmt.Sprintf("%d files", n)
+}
+
+// restore gives a claim a new volume with the files that fill adds. If fill fails, the claim is
+// unchanged.
+func (v *volumeSetup) restore(start *skeinv1.RestoreVolumeStart, fill func(*volumeArchive) error) (*skeinv1.RestoreVolumeResponse, error) {
+	if err := v.applyClaims(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(v.c.Context)
+	defer cancel()
+	stream, err := v.cluster.RestoreVolume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	start.Namespace, start.Archives = v.cluster.Namespace, 1
+	reader, writer := io.Pipe()
+	packed := make(chan error, 1)
+	go func() {
+		err := writeArchive(writer, start, v.Now(), fill)
+		packed <- err
+		_ = writer.CloseWithError(err) // always nil
+	}()
+	err = upload.SendArchives(stream.Send, start, []io.Reader{reader})
+	_ = reader.Close() // stops the writer if the server has ended the call
+	if packErr := <-packed; packErr != nil && !errors.Is(packErr, io.ErrClosedPipe) {
+		return nil, packErr
+	}
+	if err != nil {
+		return nil, err
+	}
+	return stream.CloseAndReceive()
+}
+
+// A volumeArchive writes files in the backup format that docs/backups.md describes.
+type volumeArchive struct {
+	out   *tar.Writer
+	sums  []string // lines of SHA256SUMS
+	files int      // without directories
+}
+
+func newVolumeArchive(w io.Writer) *volumeArchive { return &volumeArchive{out: tar.NewWriter(w)} }
+
+func writeArchive(w io.Writer, start *skeinv1.RestoreVolumeStart, now time.Time, fill func(*volumeArchive) error) error {
+	packed := &plainZstd{to: w}
+	a := newVolumeArchive(packed)
+	small := func(name string, text []byte) error {
+		if err := a.out.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(text)), ModTime: now, Format: tar.FormatPAX}); err != nil {
+			return err
+		}
+		_, err := a.out.Write(text)
+		return err
+	}
+	about, err := json.Marshal(map[string]any{"format": 1, "id": start.GetClaim(), "claim": start.GetNamespace() + "/" + start.GetClaim(), "moment": now.UTC(), "size": spec.DefaultClaimSize})
+	if err != nil {
+		return err
+	}
+	if err := small("volume.json", about); err != nil {
+		return err
+	}
+	if err := fill(a); err != nil {
+		return err
+	}
+	slices.SortFunc(a.sums, func(x, y string) int { return strings.Compare(x[sha256.Size*2:], y[sha256.Size*2:]) })
+	if err := small("SHA256SUMS", []byte(strings.Join(a.sums, ""))); err != nil {
+		return err
+	}
+	return errors.Join(a.out.Close(), packed.Close())
+}
+
+// add writes one entry. name is relative to the volume's root, which is ".". Numeric owners are kept.
+func (a *volumeArchive) add(name string, h *tar.Header, content io.Reader) error {
+	h.Name, h.Format, h.Uname, h.Gname = path.Join("data", name), tar.FormatPAX, "", ""
+	if h.Typeflag == tar.TypeDir {
+		h.Name += "/"
+	} else {
+		a.files++
+	}
+	if err := a.out.WriteHeader(h); err != nil || h.Typeflag != tar.TypeReg {
+		return err
+	}
+	hash := sha256.New()
+	if _, err := io.CopyN(io.MultiWriter(a.out, hash), content, h.Size); err != nil {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+	line := hex.EncodeToString(hash.Sum(nil)) + "  " + h.Name + "\n"
+	if strings.ContainsAny(h.Name, "\\\n\r") { // as sha256sum writes such names
+		line = `\` + hex.EncodeToString(hash.Sum(nil)) + "  " + strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(h.Name) + "\n"
+	}
+	a.sums = append(a.sums, line)
+	return nil
+}
+
+// addFolder adds a local folder. Paths that other claims store become empty mount points.
+func (a *volumeArchive) addFolder(folder compose.Folder) error {
+	dirs := map[string]bool{}
+	var addDir func(name string) error
+	addDir = func(name string) error {
+		if dirs[name] {
+			return nil
+		}
+		if dirs[name] = true; name != "." {
+			if err := addDir(path.Dir(name)); err != nil {
+				return err
+			}
+		}
+		return a.add(name, &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}, nil)
+	}
+	err := walkFolder(folder, func(at, name string, info fs.FileInfo) error {
+		if info.IsDir() {
+			dirs[name] = true
+		} else if err := addDir(path.Dir(name)); err != nil {
+			return err
+		}
+		return a.addLocal(at, name, info)
+	})
+	for _, nested := range folder.Nested {
+		if err == nil && !nested.IsFile {
+			err = addDir(nested.Path)
+		} else if err == nil {
+			err = errors.Join(addDir(path.Dir(nested.Path)), a.add(nested.Path, &tar.Header{Typeflag: tar.TypeReg, Mode: 0o644}, strings.NewReader("")))
+		}
+	}
+	return err
+}
+
+func (a *volumeArchive) addLocal(at, name string, info fs.FileInfo) (err error) {
+	link := ""
+	switch mode := info.Mode(); {
+	case mode&fs.ModeSymlink != 0:
+		if link, err = os.Readlink(at); err != nil {
+			return err
+		}
+	case !mode.IsRegular() && !mode.IsDir():
+		return nil // programs recreate their sockets and pipes
+	}
+	h, err := tar.FileInfoHeader(info, filepath.ToSlash(link))
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return a.add(name, h, nil)
+	}
+	file, err := os.Open(at)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return a.add(name, h, file)
+}
+
+// localPath returns the path of a folder, which may be a symbolic link, with links resolved.
+func localPath(folder compose.Folder) string {
+	if resolved, err := filepath.EvalSymlinks(folder.Path); err == nil {
+		return resolved
+	}
+	return folder.Path
+}
+
+// walkFolder calls visit with the local path and the name in the volume of everything that the
+// folder's claim stores. A missing directory is empty.
+func walkFolder(folder compose.Folder, visit func(at, name string, info fs.FileInfo) error) error {
+	root := localPath(folder)
+	return filepath.Walk(root, func(at string, info fs.FileInfo, err error) error {
+		if at == root && errors.Is(err, fs.ErrNotExist) && !folder.IsFile {
+			return nil
+		}
+		rel, relErr := filepath.Rel(root, at)
+		name := filepath.ToSlash(rel)
+		nested := slices.ContainsFunc(folder.Nested, func(n compose.Nested) bool { return n.Path == name })
+		switch {
+		case nested && info != nil && info.IsDir():
+			return fs.SkipDir
+		case nested:
+			return nil
+		case err != nil || relErr != nil:
+			return errors.Join(err, relErr)
+		case folder.IsFile:
+			name = filepath.Base(folder.Path)
+		}
+		return visit(at, name, info)
+	})
+}
+
+// plainZstd writes what zstd reads without compressing it, which needs no library: a frame of RFC
+// 8878 with raw blocks.
+type plainZstd struct {
+	to      io.Writer
+	started bool
+}
+
+// A raw block has at most 128 KiB, and so has the window.
+const (
+	zstdBlock  = 128 << 10
+	zstdWindow = (17 - 10) << 3 // the logarithm of its size
+)
+
+func (z *plainZstd) Write(text []byte) (int, error) {
+	written := 0
+	for part := range slices.Chunk(text, zstdBlock) {
+		if err := z.block(part, 0); err != nil {
+			return written, err
+		}
+		written += len(part)
+	}
+	return written, nil
+}
+
+func (z *plainZstd) block(part []byte, last uint32) error {
+	if !z.started {
+		z.started = true
+		if _, err := z.to.Write([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, zstdWindow}); err != nil {
+			return err
+		}
+	}
+	header := binary.LittleEndian.AppendUint32(nil, uint32(len(part))<<3|last) //nolint:gosec // at most a block
+	if _, err := z.to.Write(header[:3]); err != nil {
+		return err
+	}
+	_, err := z.to.Write(part)
+	return err
+}
+
+// Close ends the frame by an empty block.
+func (z *plainZstd) Close() error { return z.block(nil, 1) }

@@ -1,0 +1,58 @@
+package project
+
+import (
+	"archive/tar"
+	"io"
+	"io/fs"
+	"maps"
+	"slices"
+	"testing"
+
+	"github.com/skein-dev/skein/cli/internal/spec"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestAFolderIsCopiedUnlessItsClaimHasData(t *testing.T) {
+	got := slices.Sorted(maps.Keys(volumesByClaim([]*skeinv1.VolumeInfo{
+		{Claim: "removing", Node: "n1", Removing: true},
+		{Claim: "lost", Node: "n1", Phase: spec.PhaseLost},
+		{Claim: "deleted", Node: "n2", KeptUntil: 1},
+		{Claim: "discarded", Node: "n2", KeptUntil: 1, Discarded: true},
+		{Claim: "used", Node: "n3"},
+	})))
+	if want := []string{"deleted", "used"}; !slices.Equal(got, want) {
+		t.Errorf("claims with data: %v, want %v", got, want)
+	}
+}
+
+func TestFollowLinks(t *testing.T) {
+	link := func(name, to string) *tar.Header {
+		return &tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: to}
+	}
+	files := map[string][]*tar.Header{
+		"/etc/enabled/site":   {link("site", "../available/site")},
+		"/etc/available/site": {link("site", "/srv/site")},
+		"/srv/site":           {{Name: "site/", Typeflag: tar.TypeDir}, link("site/inner", "/loop")},
+		"/loop":               {link("loop", "loop")},
+	}
+	read := func(name string, each func(*tar.Header, io.Reader) error) error {
+		if files[name] == nil {
+			return fs.ErrNotExist
+		}
+		for _, h := range files[name] {
+			if err := each(h, nil); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	var got []string
+	collect := func(h *tar.Header, _ io.Reader) error { got = append(got, h.Name); return nil }
+	err := followLinks("/etc/enabled/site", collect, read)
+	if want := []string{"site/", "site/inner"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("read %v (%v), want %v", got, err, want)
+	}
+	if err := followLinks("/loop", collect, read); err == nil {
+		t.Error("a loop of links returned no error")
+	}
+}

@@ -1,0 +1,59 @@
+package project
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/output"
+)
+
+// A writerSet maps the label app of a service to the claims and node paths that it mounts writable.
+type writerSet map[string][]string
+
+func (w writerSet) add(app string, pod *storedPod) {
+	for _, m := range pod.mounts() {
+		if volume := m.claim + m.hostPath; volume != "" && !m.readOnly {
+			w[app] = append(w[app], volume)
+		}
+	}
+}
+
+// handovers returns the services whose Pods write to a volume that the objects take from them and
+// give to a new writer.
+func handovers(pods []storedPod, objects []compose.Object) (map[string]bool, error) {
+	current, desired := writerSet{}, writerSet{}
+	for _, pod := range pods {
+		if pod.Status.Phase != "Succeeded" && pod.Status.Phase != "Failed" {
+			current.add(pod.Metadata.Labels["app"], &pod)
+		}
+	}
+	for _, o := range objects {
+		if o.Service == "" {
+			continue
+		}
+		var template storedPod
+		data, err := json.Marshal(output.Field(o.Fields, "spec", "template"))
+		if err == nil {
+			err = json.Unmarshal(data, &template)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read the mounts of %s: %w", o.Service, err)
+		}
+		desired.add(o.App(), &template)
+	}
+	acquired := map[string]bool{}
+	for app, volumes := range desired {
+		for _, volume := range volumes {
+			acquired[volume] = acquired[volume] || !slices.Contains(current[app], volume)
+		}
+	}
+	services := map[string]bool{}
+	for app, volumes := range current {
+		if slices.ContainsFunc(volumes, func(volume string) bool { return acquired[volume] && !slices.Contains(desired[app], volume) }) {
+			services[app] = true
+		}
+	}
+	return services, nil
+}

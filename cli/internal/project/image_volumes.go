@@ -1,0 +1,172 @@
+package project
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/archive"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/internal/tarcopy"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Older releases left the VOLUME of an image in the container's own file system. This file copies
+// such a directory into its new claim before the container is replaced.
+
+// An unsavedVolume is the VOLUME of a running container that has no claim.
+type unsavedVolume struct {
+	claim compose.Claim
+	pod   *skeinv1.ObjectRef
+}
+
+// unsavedVolumes returns the containers from an older release that hold the data for a claim. A
+// claim that an interrupted apply has filled is filled again, since they have kept running.
+func (v *volumeSetup) unsavedVolumes(name string) []unsavedVolume {
+	i := slices.IndexFunc(v.m.Project.Claims, func(c compose.Claim) bool { return c.Name == name && c.Target != "" })
+	if i < 0 || v.oneOff {
+		return nil
+	}
+	claim := v.m.Project.Claims[i]
+	var out []unsavedVolume
+	for _, pod := range v.pods {
+		mounted := slices.ContainsFunc(pod.mounts(), func(m storedMount) bool {
+			return m.container == claim.Container && strings.HasPrefix(claim.Target+"/", m.target+"/")
+		})
+		if pod.Metadata.Labels["app"] == claim.App && pod.runs(claim.Container) && !mounted && !compose.InspectedImages(pod.Metadata.Annotations) {
+			out = append(out, unsavedVolume{claim: claim, pod: pod.ref()})
+		}
+	}
+	return out
+}
+
+// errChanging reports that a directory differed between two reads.
+var errChanging = errors.New("the directory is changing")
+
+// copyAttempts is how often a changing directory is read before apply gives up.
+const copyAttempts = 3
+
+// saveImageVolumes copies a VOLUME into its claim on a node, and returns the node. The container
+// cannot be stopped first, as that deletes the files, so a copy counts only if two reads agree.
+func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string, error) {
+	claim := all[0].claim
+	hint := fmt.Sprintf("save it with \"skein cp %s:%s ./saved\" and mount ./saved there, or discard it with \"skein down\"", all[0].pod.GetName(), textutil.ShellQuote(claim.Target))
+	for range copyAttempts {
+		var first []byte
+		for _, one := range all {
+			sum, err := v.readImageVolume(one, newVolumeArchive(io.Discard))
+			if err != nil {
+				return "", clierr.Failed(v.QualifyHint(hint), "%s: read %s in %s: %s", claim.At, claim.Target, resource.FormatRef(one.pod), clierr.From(err).Message)
+			}
+			if first != nil && !bytes.Equal(first, sum) {
+				return "", clierr.Failed(v.QualifyHint(hint), "%s: the replicas of %s have different data in %s, which is not in a volume and would be lost", claim.At, claim.App, claim.Target)
+			}
+			first = sum
+		}
+		out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: claim.Name, Node: node}, func(archive *volumeArchive) error {
+			second, err := v.readImageVolume(all[0], archive)
+			if err == nil && !bytes.Equal(first, second) {
+				return errChanging
+			}
+			return err
+		})
+		if errors.Is(err, errChanging) {
+			continue
+		}
+		if err != nil {
+			return "", err
+		}
+		fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: copied %s from %s into the new volume %s; what that Pod writes from now on is lost", claim.At, claim.Target, resource.FormatRef(all[0].pod), claim.Name)))
+		return out.GetNode(), nil
+	}
+	return "", clierr.Failed(v.QualifyHint("stop what writes to it and apply again; or "+hint), "%s: %s of %s is not in a volume, and keeps changing while it is copied into one", claim.At, claim.Target, claim.App)
+}
+
+// readImageVolume adds the files of a VOLUME to an archive, and returns a checksum of their names and
+// contents.
+func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive) ([]byte, error) {
+	hash := sha256.New()
+	inData := func(name string) string {
+		_, rest, _ := strings.Cut(name, "/")
+		return path.Clean("./" + rest)
+	}
+	err := v.readMount(from.pod, from.claim.Container, from.claim.Target, func(h *tar.Header, content io.Reader) error {
+		if inData(h.Name) == "." && h.Typeflag != tar.TypeDir {
+			return fmt.Errorf("%s is not a directory", from.claim.Target)
+		}
+		fmt.Fprintf(hash, "%q %q %d\n", h.Name, h.Linkname, h.Size)
+		delete(h.PAXRecords, tarcopy.RecordLink) // each name of a hard link has the content
+		return archive.add(inData(h.Name), h, io.TeeReader(content, hash))
+	})
+	return hash.Sum(nil), err
+}
+
+// maxLinks is the number of symbolic links that Linux follows in one path.
+const maxLinks = 40
+
+// readMount is readFiles for the target of a mount. If the image has a symbolic link there, the
+// mount is at the link's destination.
+func (v *volumeSetup) readMount(pod *skeinv1.ObjectRef, container, target string, each func(*tar.Header, io.Reader) error) error {
+	return followLinks(target, each, func(name string, each func(*tar.Header, io.Reader) error) error {
+		return v.readFiles(pod, container, name, each)
+	})
+}
+
+// followLinks reads target, or its final destination if it is a symbolic link.
+func followLinks(target string, each func(*tar.Header, io.Reader) error, read func(string, func(*tar.Header, io.Reader) error) error) error {
+	for range maxLinks {
+		link, first := "", true
+		err := read(target, func(h *tar.Header, content io.Reader) error {
+			if first && h.Typeflag == tar.TypeSymlink {
+				link = h.Linkname
+				return nil
+			}
+			first = false
+			return each(h, content)
+		})
+		switch {
+		case err != nil || link == "":
+			return err
+		case path.IsAbs(link):
+			target = link
+		default:
+			target = path.Join(path.Dir(target), link)
+		}
+	}
+	return fmt.Errorf("read %s: too many levels of symbolic links", target)
+}
+
+// readFiles calls each for a file or directory in a container, and for everything below it.
+func (v *volumeSetup) readFiles(pod *skeinv1.ObjectRef, container, name string, each func(*tar.Header, io.Reader) error) error {
+	ctx, cancel := context.WithCancel(v.c.Context)
+	defer cancel()
+	stream, err := v.cluster.CopyOut(ctx, &skeinv1.CopyOutRequest{Pod: pod, Container: container, Path: name})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = stream.Close() }() // Receive has returned any error
+	data := &archive.StreamReader{Session: v.Session, Stream: stream}
+	for in := tar.NewReader(data); ; {
+		h, err := in.Next()
+		if archive.OnlyEOF(err) {
+			_, err = io.Copy(io.Discard, data) // the stream may end with an error
+			return err
+		}
+		if err != nil {
+			return err
+		}
+		if err := each(h, in); err != nil {
+			return err
+		}
+	}
+}

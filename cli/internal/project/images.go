@@ -1,0 +1,149 @@
+package project
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// PullFlag belongs to the commands that inspect the images of a Compose file.
+func PullFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "pull", Usage: "of a Compose file: resolve all tags at their registries again, and update the services whose image has changed"}
+}
+
+// maxInspections limits how many images are inspected at once.
+const maxInspections = 4
+
+// An imageLookup inspects one reference for all the services that use it, so that they get the
+// same digest.
+type imageLookup struct {
+	request  *skeinv1.InspectImageRequest
+	users    []compose.ImageRequest
+	response *skeinv1.InspectImageResponse
+	err      error
+}
+
+// Inspector returns a function that asks the cluster for the images of a project. With dryRun the
+// cluster does not record the digests.
+func Inspector(s *cmdutil.Session, c *cli.Context, dryRun bool) compose.Inspector {
+	return func(ctx context.Context, requests []compose.ImageRequest) (map[string]*compose.Image, error) {
+		cluster, err := s.Connect(c)
+		if err != nil {
+			return nil, err
+		}
+		if err := buildImages(s, c, cluster, requests, dryRun); err != nil {
+			return nil, err
+		}
+		lookups := imageLookups(requests, c.Bool("pull"))
+		var group errgroup.Group
+		group.SetLimit(maxInspections)
+		for _, l := range lookups {
+			l.request.DryRun = dryRun
+			group.Go(func() error {
+				l.response, l.err = cluster.InspectImage(ctx, l.request)
+				return nil
+			})
+		}
+		_ = group.Wait() // each lookup keeps its own error
+		return inspected(s, c, lookups)
+	}
+}
+
+// inspected returns the images by service, or all the lookups that failed.
+func inspected(s *cmdutil.Session, c *cli.Context, lookups []*imageLookup) (map[string]*compose.Image, error) {
+	images := map[string]*compose.Image{}
+	var failures []error
+	for _, l := range lookups {
+		first := l.users[0]
+		switch code := connect.CodeOf(l.err); {
+		case l.err == nil:
+		case code == connect.CodeUnimplemented && c.Bool("pull"):
+			return nil, clierr.Failed("upgrade all nodes", "--pull is not supported while some nodes have an older build")
+		case code == connect.CodeUnimplemented:
+			return nil, compose.ErrOldCluster
+		case code == connect.CodeNotFound, code == connect.CodeFailedPrecondition, code == connect.CodeInvalidArgument:
+			hint := "check the name and the nodes' registry credentials, or upload the image with \"skein image push " + textutil.ShellQuote(first.Reference) + "\""
+			failures = append(failures, clierr.Failed(cmp.Or(buildHint(c, l.users), hint), "%s: %s", first.At, clierr.From(l.err).Message))
+			continue
+		default:
+			return nil, l.err
+		}
+		if stale := l.response.GetStale(); stale != "" {
+			fmt.Fprintf(s.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: using the last known digest of %s: %s", first.At, first.Reference, stale)))
+		}
+		for _, user := range l.users {
+			images[user.Service] = imageOf(l.response)
+		}
+	}
+	if len(failures) > 0 {
+		return nil, clierr.Join(failures)
+	}
+	return images, nil
+}
+
+// imageLookups merges the requests for the same image. The policy that pulls most often wins.
+func imageLookups(requests []compose.ImageRequest, pull bool) []*imageLookup {
+	var lookups []*imageLookup
+next:
+	for _, r := range requests {
+		request := &skeinv1.InspectImageRequest{Reference: r.Reference, Architecture: r.Architecture, PullPolicy: skeinv1.PullPolicy_PULL_POLICY_MISSING}
+		switch {
+		case r.Never:
+			request.PullPolicy = skeinv1.PullPolicy_PULL_POLICY_NEVER
+		case pull:
+			request.PullPolicy = skeinv1.PullPolicy_PULL_POLICY_ALWAYS
+		case r.Always:
+			request.PullPolicy, request.MaxAgeSeconds = skeinv1.PullPolicy_PULL_POLICY_ALWAYS, int64(r.MaxAge/time.Second)
+		}
+		for _, l := range lookups {
+			if sameImage(l.request.GetReference(), r.Reference) {
+				if pullInterval(request) < pullInterval(l.request) {
+					l.request = request
+				}
+				l.users = append(l.users, r)
+				continue next
+			}
+		}
+		lookups = append(lookups, &imageLookup{request: request, users: []compose.ImageRequest{r}})
+	}
+	return lookups
+}
+
+// pullInterval orders requests by how often they contact the registry.
+func pullInterval(r *skeinv1.InspectImageRequest) int64 {
+	switch r.GetPullPolicy() {
+	case skeinv1.PullPolicy_PULL_POLICY_ALWAYS:
+		return r.GetMaxAgeSeconds()
+	case skeinv1.PullPolicy_PULL_POLICY_NEVER:
+		return math.MaxInt64
+	default:
+		return math.MaxInt64 - 1
+	}
+}
+
+func imageOf(response *skeinv1.InspectImageResponse) *compose.Image {
+	config := response.GetConfig()
+	image := &compose.Image{
+		Digest: response.GetDigest(), Entrypoint: config.GetEntrypoint(), Command: config.GetCommand(), User: config.GetUser(),
+		WorkingDir: config.GetWorkingDir(), ExposedPorts: config.GetExposedPorts(), Volumes: config.GetVolumes(), StopSignal: config.GetStopSignal(),
+	}
+	if h := config.GetHealthcheck(); h != nil {
+		image.Healthcheck = &compose.Healthcheck{
+			Test: h.GetTest(), Interval: time.Duration(h.GetIntervalNs()), Timeout: time.Duration(h.GetTimeoutNs()),
+			StartPeriod: time.Duration(h.GetStartPeriodNs()), StartInterval: time.Duration(h.GetStartIntervalNs()), Retries: h.GetRetries(),
+		}
+	}
+	return image
+}

@@ -1,0 +1,165 @@
+package project
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/output"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// listAs returns the objects of a kind that match a selector, decoded from JSON.
+func listAs[T any](ctx context.Context, t *client.Cluster, kind, selector string) ([]T, error) {
+	answer, err := t.Get(ctx, &skeinv1.GetRequest{Kind: kind, Namespace: t.Namespace, LabelSelector: selector, Format: skeinv1.Format_FORMAT_JSON})
+	if err != nil {
+		return nil, err
+	}
+	documents, err := output.SplitList(answer.GetDocument())
+	if err != nil {
+		return nil, err
+	}
+	list := make([]T, len(documents))
+	for i, document := range documents {
+		if err := json.Unmarshal(document, &list[i]); err != nil {
+			return nil, fmt.Errorf("decode %s: %w", kind, err)
+		}
+	}
+	return list, nil
+}
+
+// projectJobs returns the Jobs of the project's services that run once.
+func projectJobs(ctx context.Context, t *client.Cluster) ([]compose.Object, error) {
+	list, err := listAs[map[string]any](ctx, t, "jobs", compose.Component+"="+compose.Once+","+compose.PartOf+"="+t.Namespace)
+	jobs := make([]compose.Object, 0, len(list))
+	for _, fields := range list {
+		jobs = append(jobs, compose.Object{Fields: fields})
+	}
+	return jobs, err
+}
+
+// jobHas reports whether a Job has the condition Complete or Failed.
+func jobHas(job compose.Object, condition string) bool {
+	conditions, _ := output.Field(job.Fields, "status", "conditions").([]any)
+	return slices.ContainsFunc(conditions, func(c any) bool { return output.Field(c, "type") == condition && output.Field(c, "status") == "True" })
+}
+
+// keepDone replaces each Job of the manifest with the existing Job of the same version of its
+// service, so that a migration does not run again when only its Pod template has changed.
+func keepDone(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
+	if !slices.ContainsFunc(m.Project.Objects, compose.Object.IsJob) {
+		return m, nil
+	}
+	jobs, err := projectJobs(c.Context, cluster)
+	if err != nil {
+		return nil, err
+	}
+	for i, want := range m.Project.Objects {
+		for _, job := range jobs {
+			if !want.IsJob() || job.App() != want.App() {
+				continue
+			}
+			same := job.Named() == want.Named() || job.Named() == want.Retry().Named()
+			if jobHas(job, "Failed") {
+				if job.Named() == want.Named() {
+					m.Project.Objects[i] = want.Retry()
+				}
+				continue
+			}
+			if !same {
+				if same, err = sameVersion(s, c, cluster, m, want, job); err != nil {
+					return nil, err
+				}
+			}
+			if same {
+				m.Project.Objects[i] = want.Keeping(job)
+				break
+			}
+		}
+	}
+	documents, err := m.Project.Documents()
+	if err != nil {
+		return nil, err
+	}
+	return joined(m.Project, documents), nil
+}
+
+// sameVersion compares Jobs whose names cannot be compared, because one of them was converted by an
+// older build or without inspecting its image.
+func sameVersion(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, want, job compose.Object) (bool, error) {
+	if len(job.Digests()) > 0 && len(want.Digests()) > 0 || !want.SameProgram(job) {
+		return false, nil
+	}
+	pods, err := listAs[servicePod](c.Context, cluster, "pods", compose.PartOf+"="+cluster.Namespace)
+	if err != nil {
+		return false, err
+	}
+	for image, digest := range want.Digests() {
+		// The Job's Pod is deleted with its node. The services that waited for it ran the same image.
+		var own, others string
+		for _, pod := range pods {
+			for _, status := range pod.Status.ContainerStatuses {
+				if status.Image == image && pod.Metadata.Labels["batch.kubernetes.io/job-name"] == job.Named() {
+					own = cmp.Or(status.ImageID, own)
+				} else if status.Image == image {
+					others = cmp.Or(status.ImageID, others)
+				}
+			}
+		}
+		if ran := cmp.Or(own, others); ran != digest && (ran != "" || c.Bool("pull")) {
+			return false, nil
+		}
+	}
+	return sameFiles(c.Context, cluster, m, want)
+}
+
+// sameFiles reports whether the files that a workload mounts are unchanged in the cluster.
+func sameFiles(ctx context.Context, t *client.Cluster, m *manifest.Manifest, workload compose.Object) (bool, error) {
+	mounts := workload.Mounts()
+	files := slices.DeleteFunc(slices.Clone(m.Documents), func(d compose.Document) bool { return !isFiles(d) || !slices.Contains(mounts, d.Object) })
+	if len(files) == 0 {
+		return true, nil
+	}
+	part := joined(m.Project, files)
+	answer, err := t.Apply(ctx, newApplyRequest(part, &skeinv1.ApplyRequest{Namespace: t.Namespace, DryRun: true, Force: true}))
+	if err != nil {
+		return false, part.Locate(err)
+	}
+	// "created" means that an older build kept the files in another object.
+	return !slices.ContainsFunc(answer.GetApplied(), func(a *skeinv1.Applied) bool { return a.GetAction() == "configured" }), nil
+}
+
+// WithCurrentJobs renames the Jobs of a project that was converted without its images to those that
+// exist, for commands such as "get -f" and "delete -f". A Job's name depends on its image's digest.
+func WithCurrentJobs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest) (*manifest.Manifest, error) {
+	if !slices.ContainsFunc(m.Project.Objects, compose.Object.IsJob) {
+		return m, nil
+	}
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	cluster.Namespace = m.Project.Project
+	jobs, err := projectJobs(c.Context, cluster)
+	if err != nil {
+		return nil, err
+	}
+	for i, want := range m.Project.Objects {
+		if at := slices.IndexFunc(jobs, func(job compose.Object) bool { return job.App() == want.App() }); want.IsJob() && at >= 0 {
+			m.Project.Objects[i] = want.Keeping(jobs[at])
+		}
+	}
+	documents, err := m.Project.Documents()
+	if err != nil {
+		return nil, err
+	}
+	return joined(m.Project, documents), nil
+}

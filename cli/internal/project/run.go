@@ -1,0 +1,203 @@
+package project
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdline"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/spec"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// RunFlags are the flags of "docker compose run" that apply only to an existing template.
+func RunFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T", "no-TTY"}, Usage: "of a service: do not allocate a terminal"},
+		&cli.BoolFlag{Name: "no-deps", Usage: "of a service: do not start its dependencies"},
+		&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "of a service: run as `USER[:GROUP]`"},
+		&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "of a service: run in the directory `DIR`"},
+		&cli.StringFlag{Name: "entrypoint", Usage: "of a service: `COMMAND` that replaces its entrypoint"},
+		&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, Usage: "of a service: its Compose `FILE`; may be repeated"},
+		&cli.StringSliceFlag{Name: "profile", Usage: "of a service: also activate the profile `NAME`; may be repeated"},
+		&cli.StringSliceFlag{Name: "env-file", Usage: "of a service: `FILE` with the variables of the Compose file, in place of .env; may be repeated"},
+	}
+}
+
+// RejectRunFlags refuses the flags of RunFlags if run has no service.
+func RejectRunFlags(s *cmdutil.Session, c *cli.Context) error {
+	for _, flag := range RunFlags() {
+		if name := flag.Names()[0]; c.IsSet(name) {
+			return clierr.Usage(cmdline.FromDocker(s.Args), "--%s applies only to a service of a Compose file", name)
+		}
+	}
+	return nil
+}
+
+// NameForRun returns the project that "run SERVICE" refers to, or "": the one that -p or -n names,
+// or else that of the Compose file.
+func NameForRun(s *cmdutil.Session, c *cli.Context) string {
+	if s.Project = cmp.Or(s.Project, NameInPortFlag(c)); s.Project == "" && s.NamespaceSet {
+		s.Project = c.String("namespace")
+		if cluster, err := s.Connect(c); err != nil || !c.IsSet("filename") && !Exists(c.Context, cluster) {
+			return ""
+		}
+	}
+	project, err := Name(s, c)
+	if usual := c.String("namespace"); err != nil || usual != "" && usual != project {
+		return "" // the commands that need the file report its errors
+	}
+	return project
+}
+
+// NameInPortFlag returns the value of -p if it is a project's name. For run, -p is also --port.
+func NameInPortFlag(c *cli.Context) string {
+	values := c.StringSlice("port")
+	if _, err := spec.ParsePorts(values); err == nil || len(values) > 1 || strings.ContainsAny(values[0], ":/") {
+		return ""
+	}
+	return values[0]
+}
+
+// ServiceInFile converts the Compose file of the current directory, or of -f, with the profiles of
+// a service activated. It returns nil if there is no such file, project or service.
+func ServiceInFile(s *cmdutil.Session, c *cli.Context, project, service string) (*manifest.Manifest, error) {
+	options := manifest.ComposeOptions(c, NamedFolder(c))
+	if options.Files = options.Find(); len(options.Files) == 0 {
+		options.Files = c.StringSlice("filename")
+	}
+	if len(options.Files) == 0 {
+		return nil, nil
+	}
+	if !c.IsSet("filename") && s.Project != "" && !appliedFrom(s, c, project, options) {
+		return nil, nil // -p names another project than the one in this directory
+	}
+	options.Name, options.Service, options.Inspect = project, service, Inspector(s, c, false)
+	options.Stored = storedFunc(s, c)
+	m, err := convert(c.Context, s, options)
+	if err != nil || m.Project.Workload(service) == nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// appliedFrom reports whether a project is new or was applied from the files in options.
+func appliedFrom(s *cmdutil.Session, c *cli.Context, project string, options compose.Options) bool {
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return false
+	}
+	namespace, _, err := resource.Read(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project})
+	file, _ := output.Field(namespace, "metadata", "annotations", compose.FileAnnotation).(string)
+	return err != nil || file == "" || sameFile(file, options.Files[0])
+}
+
+// PrepareRun creates what a one-off Pod of a service needs, starts the service's dependencies and
+// returns its workload. Services that exist are not updated; that is left to apply.
+func PrepareRun(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, service string) (map[string]any, error) {
+	stdout := s.Stdout
+	s.Stdout = s.Stderr // standard output is reserved for the program
+	defer func() { s.Stdout = stdout }()
+
+	workload := *m.Project.Workload(service) // before adaptProject replaces it with a completed Job
+	if workload.Service != service {
+		return nil, clierr.Usage("skein exec "+textutil.ShellQuote(service), "%s shares the network of %s, which a separate Pod cannot", service, workload.Service)
+	}
+	m, err := Adapt(s, c, cluster, m)
+	if err != nil {
+		return nil, err
+	}
+	var missing []compose.Object
+	existing := map[string]*skeinv1.Applied{}
+	for _, name := range m.Project.Closure(service) {
+		o := *m.Project.Workload(name)
+		switch ref := refOfObject(cluster, o); {
+		case c.Bool("no-deps"):
+		case resource.IsMissing(c.Context, cluster, ref):
+			missing = append(missing, o)
+		default:
+			existing[name] = &skeinv1.Applied{Object: ref, Awaitable: true}
+		}
+	}
+	m = neededToRun(c.Context, cluster, m, workload, missing)
+	request := newApplyRequest(m, &skeinv1.ApplyRequest{Namespace: cluster.Namespace})
+	actions, err := prepareObjects(s, c, cluster, m, request)
+	if err != nil {
+		return nil, err
+	}
+	l, err := newLaunch(s, c, cluster, m, request, actions)
+	if err != nil {
+		return nil, err
+	}
+	l.applied, l.wait.Disabled = existing, c.Bool("no-deps")
+	return workload.Fields, l.run(c, append(manifestServices(m), service))
+}
+
+// prepareObjects checks a part of a project and copies its directories. It returns the actions that
+// applying it would take.
+func prepareObjects(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) (map[string]string, error) {
+	if err := checkExternal(cluster, c, m.Project); err != nil {
+		return nil, err
+	}
+	check := newApplyRequest(m, request)
+	check.DryRun = true
+	answer, err := cluster.Apply(c.Context, check)
+	if err != nil {
+		return nil, m.Locate(err)
+	}
+	actions := actionsOf(answer)
+	m.Warned = map[string]bool{}
+	for name, action := range actions {
+		m.Warned[name] = action == "unchanged"
+	}
+	return actions, prepareRunVolumes(s, c, cluster, m, request)
+}
+
+func refOfObject(cluster *client.Cluster, o compose.Object) *skeinv1.ObjectRef {
+	kind, _ := o.Fields["kind"].(string)
+	return &skeinv1.ObjectRef{Kind: strings.ToLower(kind), Namespace: cluster.Namespace, Name: o.Named()}
+}
+
+// neededToRun returns the part of a project that a one-off Pod of workload needs: the namespace, the
+// missing dependencies, the files that they all mount, and the claims and policies that are missing.
+func neededToRun(ctx context.Context, t *client.Cluster, m *manifest.Manifest, workload compose.Object, missing []compose.Object) *manifest.Manifest {
+	mounts, apps := workload.Mounts(), []string{}
+	for _, o := range missing {
+		mounts, apps = append(mounts, o.Mounts()...), append(apps, o.App())
+	}
+	documents := []compose.Document{m.Documents[0]}
+	for i, o := range m.Project.Objects[1:] {
+		d := m.Documents[i+1]
+		mounted := slices.Contains(mounts, d.Object)
+		if mounted && isFiles(d) || slices.Contains(apps, o.App()) || (mounted || o.Fields["kind"] == "NetworkPolicy") && resource.IsMissing(ctx, t, refOfObject(t, o)) {
+			documents = append(documents, d)
+		}
+	}
+	project := *m.Project
+	project.Folders = slices.DeleteFunc(slices.Clone(project.Folders), func(f compose.Folder) bool {
+		return !slices.Contains(mounts, "persistentvolumeclaim/"+f.Claim)
+	})
+	project.External = slices.DeleteFunc(slices.Clone(project.External), func(e compose.External) bool {
+		return !slices.Contains(mounts, resource.LookupKind(e.Kind).Names[0]+"/"+e.Name)
+	})
+	return joined(&project, documents)
+}
+
+// sameFile reports whether two paths name the same file.
+func sameFile(a, b string) bool {
+	one, errOne := os.Stat(a)
+	two, errTwo := os.Stat(b)
+	return errOne == nil && errTwo == nil && os.SameFile(one, two)
+}

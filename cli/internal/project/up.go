@@ -1,0 +1,316 @@
+package project
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A launch applies the services of a project in the order of their dependencies, as "docker compose
+// up" does. Each service is applied as soon as its own dependencies allow.
+type launch struct {
+	session  *cmdutil.Session
+	cluster  *client.Cluster
+	manifest *manifest.Manifest
+	request  *skeinv1.ApplyRequest
+	wait     *wait.Waiter
+	actions  map[string]string // from a dry run, by Document.Object
+
+	jobs    []compose.Object            // before the first change
+	pods    []servicePod                // before the first change
+	sent    map[string]bool             // by Document.Object
+	applied map[string]*skeinv1.Applied // by service
+	awaited map[goal]bool
+	results map[goal]error
+}
+
+// A goal is a state that a dependency has to reach.
+type goal struct {
+	service   string
+	condition compose.Condition
+}
+
+func goalOf(d compose.Dependency) goal { return goal{d.Service, d.Condition} }
+
+type goalResult struct {
+	goal goal
+	err  error
+}
+
+// actionsOf returns what an apply does with each object, by Document.Object.
+func actionsOf(answer *skeinv1.ApplyResponse) map[string]string {
+	actions := map[string]string{}
+	for _, applied := range answer.GetApplied() {
+		actions[resource.FormatRef(applied.GetObject())] = applied.GetAction()
+	}
+	return actions
+}
+
+// startServices applies all objects of m, and returns when the last service has been applied.
+func startServices(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, actions map[string]string) error {
+	l, err := newLaunch(s, c, cluster, m, request, actions)
+	if err != nil {
+		return err
+	}
+	return l.run(c, manifestServices(m))
+}
+
+// manifestServices returns the services that the documents of a project start.
+func manifestServices(m *manifest.Manifest) []string {
+	var names []string
+	for _, d := range m.Documents {
+		if d.Service != "" {
+			names = append(names, d.Service)
+		}
+	}
+	return names
+}
+
+func newLaunch(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, actions map[string]string) (*launch, error) {
+	l := &launch{
+		session: s, cluster: cluster, manifest: m, request: request, actions: actions,
+		sent: map[string]bool{}, applied: map[string]*skeinv1.Applied{}, awaited: map[goal]bool{}, results: map[goal]error{},
+	}
+	var err error
+	if l.wait, err = wait.New(s, c, cluster); err != nil {
+		return nil, err
+	}
+	if l.jobs, err = projectJobs(c.Context, cluster); err != nil {
+		return nil, err
+	}
+	if l.pods, err = listAs[servicePod](c.Context, cluster, "pods", compose.PartOf+"="+cluster.Namespace); err != nil {
+		return nil, err
+	}
+	return l, nil
+}
+
+// run applies the pending services as their dependencies are met.
+func (l *launch) run(c *cli.Context, pending []string) error {
+	var waits sync.WaitGroup
+	defer waits.Wait()
+	ctx, cancel := context.WithCancel(c.Context)
+	defer cancel()
+	scoped := *c
+	scoped.Context = ctx
+
+	results, active := make(chan goalResult), 0
+	for len(pending) > 0 {
+		ready := l.ready(pending, active == 0)
+		pending = slices.DeleteFunc(pending, func(service string) bool { return slices.Contains(ready, service) })
+		if err := l.apply(c, ready, pending); err != nil {
+			return clierr.Join([]error{err, l.unfinished(c, pending)})
+		}
+		for _, d := range l.newGoals(pending) {
+			applied := l.applied[d.Workload]
+			active++
+			waits.Go(func() {
+				result := goalResult{goalOf(d), l.await(&scoped, d, applied)}
+				select {
+				case results <- result:
+				case <-ctx.Done():
+				}
+			})
+		}
+		if len(pending) == 0 || len(ready) > 0 && active == 0 {
+			continue
+		}
+		if active == 0 {
+			return clierr.Failed("", "the dependencies of %s form a cycle", strings.Join(pending, ", "))
+		}
+		select {
+		case result := <-results:
+			active--
+			if err := l.record(result, pending); err != nil {
+				return clierr.Join([]error{err, l.unfinished(c, pending)})
+			}
+		case <-ctx.Done():
+			return clierr.Join([]error{&clierr.Failure{Message: "interrupted", Code: clierr.ExitCanceled}, l.unfinished(c, pending)})
+		}
+	}
+	return nil
+}
+
+// ready returns the pending services whose dependencies are met. Services that share a Pod can form
+// a cycle with another Pod. If nothing else can progress, only the Pod's first service counts.
+func (l *launch) ready(pending []string, idle bool) []string { //nolint:revive // a state, not a mode
+	blocked := func(d compose.Dependency) bool {
+		_, done := l.results[goalOf(d)]
+		return !done && !l.wait.Disabled
+	}
+	without := func(blocks func(compose.Dependency) bool) []string {
+		return slices.DeleteFunc(slices.Clone(pending), func(service string) bool {
+			return slices.ContainsFunc(l.manifest.Project.Dependencies(service), blocks)
+		})
+	}
+	if ready := without(blocked); len(ready) > 0 || !idle {
+		return ready
+	}
+	return without(func(d compose.Dependency) bool { return blocked(d) && !d.OfMember })
+}
+
+// newGoals returns the dependencies of pending services that have been applied and are not awaited
+// yet, and marks them as awaited.
+func (l *launch) newGoals(pending []string) []compose.Dependency {
+	var out []compose.Dependency
+	for _, service := range pending {
+		for _, d := range l.manifest.Project.Dependencies(service) {
+			if _, applied := l.applied[d.Workload]; applied && !l.awaited[goalOf(d)] {
+				l.awaited[goalOf(d)] = true
+				out = append(out, d)
+			}
+		}
+	}
+	return out
+}
+
+// record stores a result. It returns the error if a pending service requires the goal.
+func (l *launch) record(result goalResult, pending []string) error {
+	l.results[result.goal] = result.err
+	if result.err == nil {
+		return nil
+	}
+	for _, service := range pending {
+		for _, d := range l.manifest.Project.Dependencies(service) {
+			if goalOf(d) == result.goal && !d.Optional {
+				return result.err
+			}
+		}
+	}
+	if l.manifest.Excused == nil {
+		l.manifest.Excused = map[string]bool{}
+	}
+	l.manifest.Excused[resource.FormatRef(l.applied[l.manifest.Project.Workload(result.goal.service).Service].GetObject())] = true
+	fmt.Fprintf(l.session.Stderr, "warning: optional dependency %s failed: %s\n", textutil.Sanitize(result.goal.service), textutil.Sanitize(clierr.From(result.err).Message))
+	return nil
+}
+
+// apply applies some services, and the other objects that are due. A changed Secret or ConfigMap
+// restarts the services that mount it, so it is held back until the first of them has its turn.
+func (l *launch) apply(c *cli.Context, services, pending []string) error {
+	if len(services) == 0 {
+		return nil
+	}
+	m := l.manifest
+	var documents []compose.Document
+	for _, d := range m.Documents {
+		held := isFiles(d) && l.actions[d.Object] == "configured" && l.mountedBy(d, pending) && !l.mountedBy(d, services)
+		if slices.Contains(services, d.Service) || d.Service == "" && !held && !l.sent[d.Object] {
+			documents, l.sent[d.Object] = append(documents, d), true
+		}
+	}
+	if len(documents) == 0 {
+		return nil
+	}
+	if err := l.deleteReplaced(c, services); err != nil {
+		return err
+	}
+	part := joined(m.Project, documents)
+	request := newApplyRequest(part, l.request)
+	request.MoreFollows, part.Warned = true, m.Warned
+	answer, err := l.cluster.Apply(c.Context, request)
+	if err != nil {
+		return part.Locate(err)
+	}
+	manifest.WarnOnce(l.session, part, answer.GetWarnings())
+	for _, service := range services {
+		l.applied[service] = nil
+	}
+	for _, applied := range answer.GetApplied() {
+		name := resource.FormatRef(applied.GetObject())
+		if !m.Warned[name] {
+			l.session.PrintResult(c, applied.GetObject(), applied.GetAction())
+		}
+		m.Warned[name] = true
+		if at := slices.IndexFunc(documents, func(d compose.Document) bool { return d.Object == name && d.Service != "" }); at >= 0 {
+			l.applied[documents[at].Service] = applied
+		}
+	}
+	return nil
+}
+
+func isFiles(d compose.Document) bool {
+	return strings.HasPrefix(d.Object, "secret/") || strings.HasPrefix(d.Object, "configmap/")
+}
+
+func (l *launch) mountedBy(d compose.Document, services []string) bool {
+	return slices.ContainsFunc(l.manifest.Project.Objects, func(o compose.Object) bool {
+		return slices.Contains(services, o.Service) && slices.Contains(o.Mounts(), d.Object)
+	})
+}
+
+// workload returns the object that starts a service, and whether this apply changes it or the files
+// that it mounts.
+func (l *launch) workload(service string) (o compose.Object, changed bool) {
+	o = *l.manifest.Project.Workload(service)
+	return o, slices.ContainsFunc(l.manifest.Documents, func(d compose.Document) bool {
+		return l.actions[d.Object] != "unchanged" && (d.Service == service || isFiles(d) && slices.Contains(o.Mounts(), d.Object))
+	})
+}
+
+// deleteReplaced deletes what services are about to replace: their other Jobs, so that two versions
+// never run at once, and their exited Pods, which "docker compose up" starts again.
+func (l *launch) deleteReplaced(c *cli.Context, services []string) error {
+	var refs []*skeinv1.ObjectRef
+	for _, service := range services {
+		want, changed := l.workload(service)
+		if !slices.Contains(manifestServices(l.manifest), service) {
+			continue
+		}
+		for _, job := range l.jobs {
+			if job.App() != want.App() || want.IsJob() && job.Named() == want.Named() {
+				continue
+			}
+			if jobHas(job, "Failed") {
+				fmt.Fprintf(l.session.Stdout, "job/%s had failed, and runs again\n", textutil.Sanitize(job.Named()))
+			}
+			refs = append(refs, &skeinv1.ObjectRef{Kind: "job", Namespace: l.cluster.Namespace, Name: job.Named()})
+		}
+		for _, pod := range l.pods {
+			if !changed && !want.IsJob() && pod.Metadata.Labels["app"] == want.App() && pod.exited() {
+				refs = append(refs, &skeinv1.ObjectRef{Kind: "pod", Namespace: l.cluster.Namespace, Name: pod.Metadata.Name})
+			}
+		}
+	}
+	if len(refs) == 0 {
+		return nil
+	}
+	return DeleteAll(l.session, c, l.cluster, refs)
+}
+
+// unfinished returns an error that names the services that were not applied, or nil.
+func (l *launch) unfinished(c *cli.Context, pending []string) error {
+	var unstarted, unchanged, texts []string
+	for _, d := range l.manifest.Documents {
+		switch {
+		case !slices.Contains(pending, d.Service):
+		case l.actions[d.Object] == "created":
+			unstarted = append(unstarted, d.Service)
+		default:
+			unchanged = append(unchanged, d.Service)
+		}
+	}
+	if len(unstarted) > 0 {
+		texts = append(texts, "not started: "+strings.Join(unstarted, ", "))
+	}
+	if len(unchanged) > 0 {
+		texts = append(texts, "left as before: "+strings.Join(unchanged, ", "))
+	}
+	if len(texts) == 0 {
+		return nil
+	}
+	return &clierr.Failure{Message: strings.Join(texts, "; "), Hint: "go on with \"" + applyAgain(c) + "\"", Code: clierr.ExitNotConverged}
+}

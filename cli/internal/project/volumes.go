@@ -1,0 +1,375 @@
+package project
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/job"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const hostnameLabel = "kubernetes.io/hostname"
+
+// volumeSetup prepares the volumes of a project before its workloads are applied.
+type volumeSetup struct {
+	*cmdutil.Session
+	c       *cli.Context
+	cluster *client.Cluster
+	m       *manifest.Manifest
+	request *skeinv1.ApplyRequest
+	wait    *wait.Waiter // also with --no-wait: later steps depend on these
+
+	volumes map[string]*skeinv1.VolumeInfo // that hold data, by claim
+	pods    []storedPod
+	oneOff  bool // for "run": running containers are not about to be replaced
+	claimed bool // the claims of the manifest have been applied
+}
+
+func newVolumeSetup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) (*volumeSetup, error) {
+	wait, err := wait.New(s, c, cluster)
+	if err != nil {
+		return nil, err
+	}
+	wait.Disabled = false
+	v := &volumeSetup{Session: s, c: c, cluster: cluster, m: m, request: request, wait: wait}
+	if v.pods, err = projectPods(c.Context, cluster); err != nil {
+		return nil, err
+	}
+	return v, v.listVolumes()
+}
+
+// prepareVolumes puts the volumes that services share on one node, copies local files into them,
+// and stops the writers that the manifest replaces. It updates actions for the workloads it deletes.
+func prepareVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, actions map[string]string) error {
+	warnSharedNames(s, c, cluster, m.Project)
+	v, err := newVolumeSetup(s, c, cluster, m, request)
+	if err != nil {
+		return err
+	}
+	if err := v.prepareGroups(func(string) bool { return true }); err != nil {
+		return err
+	}
+	return v.stopReplacedWriters(actions)
+}
+
+// prepareRunVolumes prepares only the volumes in m, which is the part of a project that a one-off
+// Pod needs. It replaces no workload.
+func prepareRunVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
+	v, err := newVolumeSetup(s, c, cluster, m, request)
+	if err != nil {
+		return err
+	}
+	v.oneOff = true
+	return v.prepareGroups(func(claim string) bool {
+		return slices.ContainsFunc(m.Documents, func(d compose.Document) bool { return d.Object == "persistentvolumeclaim/"+claim })
+	})
+}
+
+// prepareGroups prepares the volume groups that have a needed claim.
+func (v *volumeSetup) prepareGroups(needed func(claim string) bool) error {
+	groups := v.m.Project.VolumeGroups(func(claim string) bool { return v.volumes[claim] != nil && v.volumes[claim].GetNode() == "" })
+	groups = slices.DeleteFunc(groups, func(g compose.VolumeGroup) bool { return !slices.ContainsFunc(g.Claims, needed) })
+	for _, group := range groups {
+		if group.Conflict != nil {
+			return ValidationError([]compose.Note{*group.Conflict})
+		}
+	}
+	for _, group := range groups {
+		if err := v.prepareGroup(&group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (v *volumeSetup) listVolumes() error {
+	list, err := v.cluster.ListVolumes(v.c.Context, &skeinv1.ListVolumesRequest{Namespace: v.cluster.Namespace})
+	v.volumes = volumesByClaim(list.GetVolumes())
+	return err
+}
+
+// volumesByClaim returns the volume that each claim has, or gets back when it is created again.
+func volumesByClaim(list []*skeinv1.VolumeInfo) map[string]*skeinv1.VolumeInfo {
+	out := map[string]*skeinv1.VolumeInfo{}
+	for _, info := range list {
+		if holdsData(info) && (out[info.GetClaim()] == nil || info.GetKeptUntil() == 0) {
+			out[info.GetClaim()] = info
+		}
+	}
+	return out
+}
+
+func (v *volumeSetup) prepareGroup(group *compose.VolumeGroup) error {
+	node, err := v.gather(group)
+	if err != nil {
+		return err
+	}
+	var copies []func(node string) (string, error)
+	var empty []string
+	for _, claim := range group.Claims {
+		folder := slices.IndexFunc(v.m.Project.Folders, func(f compose.Folder) bool { return f.Claim == claim })
+		switch old := v.unsavedVolumes(claim); {
+		case len(old) > 0:
+			copies = append(copies, func(node string) (string, error) { return v.saveImageVolumes(old, node) })
+		case folder >= 0 && v.volumes[claim] == nil:
+			copies = append(copies, func(node string) (string, error) { return v.copyFolder(v.m.Project.Folders[folder], node) })
+		case folder >= 0:
+			if err := v.syncFolder(v.m.Project.Folders[folder]); err != nil {
+				return err
+			}
+		case v.volumes[claim] == nil:
+			empty = append(empty, claim)
+		}
+	}
+	if len(empty) > 0 && group.CanSplit() || len(copies) > 0 && node == "" && group.Constrained() {
+		if node, err = v.bind(group, empty, node); err != nil {
+			return err
+		}
+	}
+	for _, run := range copies {
+		if node, err = run(node); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyClaims applies the namespace and the claims, so that their sources are recorded before they
+// get data.
+func (v *volumeSetup) applyClaims() error {
+	if v.claimed {
+		return nil
+	}
+	v.claimed = true
+	documents, err := v.m.Project.Documents()
+	if err != nil {
+		return err
+	}
+	documents = slices.DeleteFunc(documents, func(d compose.Document) bool {
+		return !strings.HasPrefix(d.Object, "namespace/") && !strings.HasPrefix(d.Object, "persistentvolume")
+	})
+	part := joined(v.m.Project, documents)
+	request := newApplyRequest(part, v.request)
+	request.MoreFollows, part.Warned = true, v.m.Warned
+	answer, err := v.cluster.Apply(v.c.Context, request)
+	if err != nil {
+		return part.Locate(err)
+	}
+	manifest.WarnOnce(v.Session, part, answer.GetWarnings())
+	for _, applied := range answer.GetApplied() {
+		if name := resource.FormatRef(applied.GetObject()); !v.m.Warned[name] {
+			v.m.Warned[name] = true
+			v.PrintResult(v.c, applied.GetObject(), applied.GetAction())
+		}
+	}
+	return nil
+}
+
+// gather moves the existing volumes of a group to one node: the one that the file names, or else the
+// one with the most data. It returns that node, or "" if any will do.
+func (v *volumeSetup) gather(group *compose.VolumeGroup) (string, error) {
+	used := map[string]int64{}
+	for _, claim := range group.Claims {
+		if info := v.volumes[claim]; info != nil {
+			used[info.GetNode()] += info.GetUsedBytes() + 1
+		}
+	}
+	node, named := group.NodeSelector[hostnameLabel].(string)
+	for _, other := range slices.Sorted(maps.Keys(used)) {
+		if !named && used[other] > used[node] {
+			node = other
+		}
+	}
+	for _, claim := range group.Claims {
+		info := v.volumes[claim]
+		if info == nil || info.GetNode() == node {
+			continue
+		}
+		if err := v.applyClaims(); err != nil {
+			return "", err
+		}
+		fmt.Fprintf(v.Stderr, "note: %s\n", textutil.Sanitize(fmt.Sprintf("%s: moving the volume %s from %s to %s, where the services that use it must run", group.At, claim, info.GetNode(), node)))
+		waiter := *v.wait
+		waiter.Asks = true
+		err := waiter.Follow(v.c.Context, "persistentvolumeclaim/"+claim, v.Now().Add(waiter.Timeout), func(ctx context.Context, left time.Duration) (wait.AwaitStream, error) {
+			return v.cluster.MoveVolume(ctx, &skeinv1.MoveVolumeRequest{Namespace: v.cluster.Namespace, Claim: claim, To: node, TimeoutMs: left.Milliseconds()})
+		})
+		if err != nil {
+			return "", err
+		}
+		if err := v.listVolumes(); err != nil { // its consistency group has moved with it
+			return "", err
+		}
+	}
+	return node, nil
+}
+
+// Timing of the wait for a placeholder Pod.
+const (
+	placementTimeout = 15 * time.Second
+	placementPoll    = 100 * time.Millisecond
+)
+
+// bind has the scheduler bind claims on a node that suits all Pods of a group, and returns the node.
+// It uses a placeholder Pod with all their constraints, which never starts. If no node suits, the
+// claims stay unbound, and the services' own Pods report why.
+func (v *volumeSetup) bind(group *compose.VolumeGroup, claims []string, node string) (string, error) {
+	if err := v.applyClaims(); err != nil {
+		return "", err
+	}
+	ref, err := v.createPod("placement", placeholderSpec(group, claims, node))
+	if err != nil {
+		return "", err
+	}
+	defer job.Remove(v.c.Context, v.Session, v.cluster, ref.GetObject())
+	for deadline := v.Now().Add(placementTimeout); v.Now().Before(deadline); {
+		pod, _, err := resource.Read(v.c.Context, v.cluster, ref.GetObject())
+		if err != nil {
+			return "", err
+		}
+		if placed, _ := output.Field(pod, "spec", "nodeName").(string); placed != "" {
+			return placed, nil
+		}
+		if !client.Sleep(v.c.Context, placementPoll) {
+			return "", v.c.Context.Err()
+		}
+	}
+	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: no node suits all services that share the volumes %s", group.At, strings.Join(group.Claims, ", "))))
+	return node, nil
+}
+
+func placeholderSpec(group *compose.VolumeGroup, claims []string, node string) map[string]any {
+	var volumes, containers []any
+	for i, claim := range claims {
+		volumes = append(volumes, map[string]any{"name": fmt.Sprint("v", i), "persistentVolumeClaim": map[string]any{"claimName": claim}})
+	}
+	for _, spec := range group.Specs {
+		list, _ := spec["containers"].([]any)
+		for _, own := range list {
+			container := map[string]any{"name": fmt.Sprint("c", len(containers)), "image": "skein.invalid/placeholder", "imagePullPolicy": "Never"}
+			// If the node is known, the services may run there already and would count twice.
+			if resources := output.Field(own, "resources"); resources != nil && node == "" {
+				container["resources"] = resources
+			}
+			containers = append(containers, container)
+		}
+	}
+	selector := maps.Clone(group.NodeSelector)
+	if node != "" {
+		selector[hostnameLabel] = node
+	}
+	spec := map[string]any{"containers": containers, "nodeSelector": selector}
+	if len(volumes) > 0 {
+		spec["volumes"] = volumes
+	}
+	if affinity := group.NodeAffinity(); affinity != nil {
+		spec["affinity"] = affinity
+	}
+	return spec
+}
+
+// createPod creates a short-lived Pod. The caller deletes it.
+func (v *volumeSetup) createPod(purpose string, spec map[string]any) (*skeinv1.Applied, error) {
+	spec["restartPolicy"], spec["terminationGracePeriodSeconds"], spec["activeDeadlineSeconds"] = "Never", 0, 600
+	name := "skein-" + purpose + "-" + strings.ToLower(rand.Text()[:5])
+	document, err := json.Marshal(map[string]any{"apiVersion": "v1", "kind": "Pod", "metadata": map[string]any{"name": name}, "spec": spec})
+	if err != nil {
+		return nil, fmt.Errorf("encode pod %s: %w", name, err)
+	}
+	answer, err := v.cluster.Apply(v.c.Context, &skeinv1.ApplyRequest{Manifest: document, Filename: name, Namespace: v.cluster.Namespace, CreateOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	return &skeinv1.Applied{
+		Object:    &skeinv1.ObjectRef{Kind: "pod", Namespace: v.cluster.Namespace, Name: name},
+		Awaitable: slices.ContainsFunc(answer.GetApplied(), (*skeinv1.Applied).GetAwaitable),
+	}, nil
+}
+
+// stopReplacedWriters deletes the workloads that write to a volume and that this apply would delete
+// later: orphans with --prune, and workloads of a service that has changed its kind. It returns when
+// their Pods are gone, and those that an earlier "down" left terminating.
+//
+// It also deletes a workload that hands a volume over to another service, and the apply creates it
+// again. An update would overlap with the new writer, and so would a rollback of that update.
+func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
+	project := v.m.Project
+	handsOver, err := handovers(v.pods, project.Objects)
+	if err != nil {
+		return err
+	}
+	var workloads []*skeinv1.ObjectRef
+	var pods []*skeinv1.Applied
+	for _, pod := range v.pods {
+		app := pod.Metadata.Labels["app"]
+		writes := slices.ContainsFunc(pod.mounts(), func(m storedMount) bool { return !m.readOnly && m.claim+m.hostPath != "" })
+		if !writes || pod.Status.Phase == "Succeeded" || pod.Status.Phase == "Failed" || len(pod.Metadata.OwnerReferences) == 0 {
+			continue
+		}
+		workload := &skeinv1.ObjectRef{Kind: "deployment", Namespace: v.cluster.Namespace, Name: app}
+		if owner := pod.Metadata.OwnerReferences[0]; owner.Kind == "Job" || owner.Kind == "DaemonSet" {
+			workload.Kind, workload.Name = strings.ToLower(owner.Kind), owner.Name
+		}
+		stays := slices.ContainsFunc(v.m.Documents, func(d compose.Document) bool { return d.Object == resource.FormatRef(workload) })
+		replaced := !stays && (project.Has(app) || !project.Knows(app) && v.request.GetPruneSelector() == project.Orphans())
+		if stays && handsOver[app] && workload.GetKind() != "job" { // a Job with other mounts has another name
+			replaced, actions[resource.FormatRef(workload)] = true, "created"
+		}
+		if replaced && !slices.ContainsFunc(workloads, func(ref *skeinv1.ObjectRef) bool { return resource.FormatRef(ref) == resource.FormatRef(workload) }) {
+			workloads = append(workloads, workload)
+		}
+		if replaced || resource.IsMissing(v.c.Context, v.cluster, workload) {
+			pods = append(pods, &skeinv1.Applied{Object: pod.ref(), Uid: pod.Metadata.UID, Awaitable: true})
+		}
+	}
+	if len(workloads) > 0 {
+		answer, err := v.cluster.Delete(v.c.Context, &skeinv1.DeleteRequest{Objects: workloads, Namespace: v.cluster.Namespace, GraceSeconds: -1, IgnoreNotFound: true})
+		if err != nil {
+			return err
+		}
+		for _, deleted := range answer.GetDeleted() {
+			action := "pruned"
+			if actions[resource.FormatRef(deleted.GetObject())] == "created" {
+				action = "deleted to hand over a volume"
+			}
+			v.PrintResult(v.c, deleted.GetObject(), action)
+		}
+	}
+	return v.wait.All(v.c.Context, pods, true)
+}
+
+// AwaitUsers waits, even with --no-wait, until the Pods of deleted workloads have released claims.
+func AwaitUsers(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, claims []string) error {
+	pods, err := projectPods(c.Context, cluster)
+	if err != nil {
+		return err
+	}
+	var users []*skeinv1.Applied
+	for _, pod := range pods {
+		if len(pod.Metadata.OwnerReferences) > 0 && slices.ContainsFunc(pod.mounts(), func(m storedMount) bool { return slices.Contains(claims, m.claim) }) {
+			users = append(users, &skeinv1.Applied{Object: pod.ref(), Uid: pod.Metadata.UID, Awaitable: true})
+		}
+	}
+	wait, err := wait.New(s, c, cluster)
+	if err != nil {
+		return err
+	}
+	wait.Disabled = false
+	return wait.All(c.Context, users, true)
+}

@@ -1,0 +1,90 @@
+package spec
+
+// Pod is what "run -it" makes in the place of a Deployment.
+type Pod struct {
+	APIVersion string        `json:"apiVersion"`
+	Kind       string        `json:"kind"`
+	Metadata   Meta          `json:"metadata"`
+	Spec       OneOffPodSpec `json:"spec"`
+}
+
+type OneOffPodSpec struct {
+	RestartPolicy string                 `json:"restartPolicy"`
+	Containers    []InteractiveContainer `json:"containers"`
+	Volumes       []PodVolume            `json:"volumes,omitempty"`
+}
+
+type InteractiveContainer struct {
+	Container
+	Stdin     bool `json:"stdin,omitempty"`
+	StdinOnce bool `json:"stdinOnce,omitempty"`
+	TTY       bool `json:"tty,omitempty"`
+}
+
+// What run fills in of a readiness probe.
+type (
+	Probe struct {
+		HTTP   *ProbeHTTP `json:"httpGet,omitempty"`
+		TCP    *ProbePort `json:"tcpSocket,omitempty"`
+		Period int        `json:"periodSeconds"`
+	}
+	ProbePort struct {
+		Port int `json:"port"`
+	}
+	ProbeHTTP struct {
+		Path string `json:"path"`
+		ProbePort
+	}
+)
+
+// A MountedVolume is a --volume of run.
+type MountedVolume struct {
+	Claim, Path      string
+	Size             string
+	ReadOnly, Shared bool
+}
+
+// What run fills in of volumes.
+type (
+	VolumeMount struct {
+		Name      string `json:"name"`
+		MountPath string `json:"mountPath"`
+		ReadOnly  bool   `json:"readOnly,omitempty"`
+	}
+	PodVolume struct {
+		Name  string    `json:"name"`
+		Claim ClaimName `json:"persistentVolumeClaim"`
+	}
+	ClaimName struct {
+		Name string `json:"claimName"`
+	}
+	Strategy struct {
+		Type string `json:"type"`
+	}
+	VolumeClaim struct {
+		APIVersion string    `json:"apiVersion"`
+		Kind       string    `json:"kind"`
+		Metadata   Meta      `json:"metadata"`
+		Spec       ClaimSpec `json:"spec"`
+	}
+	ClaimSpec struct {
+		AccessModes []string      `json:"accessModes"`
+		Resources   ClaimRequests `json:"resources"`
+	}
+	ClaimRequests struct {
+		Requests map[string]string `json:"requests"`
+	}
+)
+
+// Mount adds the volumes to a container and names them for its Pod.
+func (c *Container) Mount(volumes []MountedVolume) (ofPod []PodVolume) {
+	named := map[string]bool{}
+	for _, v := range volumes {
+		c.VolumeMounts = append(c.VolumeMounts, VolumeMount{Name: v.Claim, MountPath: v.Path, ReadOnly: v.ReadOnly})
+		if !named[v.Claim] {
+			named[v.Claim] = true
+			ofPod = append(ofPod, PodVolume{Name: v.Claim, Claim: ClaimName{v.Claim}})
+		}
+	}
+	return ofPod
+}

@@ -1,0 +1,81 @@
+package target
+
+import (
+	"bytes"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/compose"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/manifest"
+	"github.com/skein-dev/skein/cli/internal/project"
+	"github.com/skein-dev/skein/cli/internal/resource"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Refs are the objects that a manifest names, or without one the arguments, where a kind
+// alone means all of it.
+func Refs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest, namespace string) ([]*skeinv1.ObjectRef, error) {
+	if m == nil {
+		return resource.ParseRefs(c.Args().Slice(), namespace)
+	}
+	if c.Args().Present() {
+		return nil, clierr.UnexpectedArg(c, c.Args().First())
+	}
+	return manifest.Refs(s, m, namespace)
+}
+
+// ReadManifests reads all that -f names; nil when nothing is named.
+func ReadManifests(s *cmdutil.Session, c *cli.Context) (*manifest.Manifest, error) {
+	m, err := ReadManifestsWith(s, c, nil)
+	if err != nil || m == nil || m.Project == nil {
+		return m, err
+	}
+	return project.WithCurrentJobs(s, c, m)
+}
+
+// ReadManifestsWith is like ReadManifests, and inspects the images of a Compose file.
+func ReadManifestsWith(s *cmdutil.Session, c *cli.Context, inspect compose.Inspector) (*manifest.Manifest, error) {
+	var files []string
+	for _, name := range manifest.SplitNames(c.StringSlice("filename")) {
+		found, err := manifest.Files(c, name)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, found...)
+	}
+	if len(files) == 0 {
+		return nil, nil
+	}
+	texts := map[string][]byte{}
+	for _, name := range files {
+		data, err := manifest.ReadFile(c.Context, s, name)
+		if err != nil {
+			return nil, err
+		}
+		texts[name] = data
+	}
+	if m, err := project.ConvertFiles(s, c, files, texts, inspect); m != nil || err != nil {
+		return m, err
+	}
+	m := &manifest.Manifest{Name: manifest.MultiFileName}
+	var all bytes.Buffer
+	for _, name := range files {
+		data := texts[name]
+		if name == "-" {
+			name = "stdin"
+		}
+		if len(files) == 1 {
+			return &manifest.Manifest{Data: data, Name: name}, nil
+		}
+		all.WriteString("---\n")
+		m.Parts = append(m.Parts, manifest.Part{Name: name, Line: bytes.Count(all.Bytes(), []byte("\n")) + 1})
+		all.Write(data)
+		if !bytes.HasSuffix(data, []byte("\n")) {
+			all.WriteByte('\n')
+		}
+	}
+	m.Data = all.Bytes()
+	return m, nil
+}
