@@ -7,7 +7,13 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := build
 
 GO ?= go
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+# RELEASE is the version under development. Until it is tagged, builds are numbered by commit.
+RELEASE := 0.3.0
+ifndef VERSION
+VERSION := $(shell git describe --tags --dirty --match 'v$(RELEASE)' --match 'v$(RELEASE)-*' 2>/dev/null || \
+	{ n=$$(git rev-list --count HEAD) && echo "v$(RELEASE)-dev-$$n-g$$(git describe --always --dirty --exclude '*')"; } 2>/dev/null || \
+	echo v$(RELEASE)-dev)
+endif
 CACHE := $(CURDIR)/.cache
 
 # Builds, tests and linters use the same settings. The tests then exercise the code that is
@@ -36,7 +42,7 @@ build: deps payload ## Build bin/skeind and bin/skein (default)
 
 .PHONY: deps
 deps: ## Install the Debian packages that the build and the tests need
-	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables iptables e2fsprogs xfsprogs btrfs-progs jq procps zstd
+	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables iptables e2fsprogs xfsprogs btrfs-progs jq procps zstd curl
 
 PACKAGE_ARCHES ?= amd64 arm64
 CROSS_amd64 := gcc-x86-64-linux-gnu libc6-dev-amd64-cross
@@ -47,6 +53,11 @@ HOST_ARCH := $(shell $(GO) env GOHOSTARCH)
 package: build ## Build a .deb and a tar archive in bin/package for each of PACKAGE_ARCHES
 	@$(INSTALL) git dpkg $(foreach arch,$(filter-out $(HOST_ARCH),$(PACKAGE_ARCHES)),$(CROSS_$(arch)))
 	for arch in $(PACKAGE_ARCHES); do bash agent/skeind/package/build.sh '$(VERSION)' $$arch bin/package; done
+
+.PHONY: release
+release: package ## Build the packages, the CLI for all platforms and checksums in bin/release
+	@$(INSTALL) zip
+	bash agent/skeind/package/release.sh '$(VERSION)' bin/package bin/release
 
 .PHONY: generate
 generate: tools ## Regenerate the code in proto
@@ -71,6 +82,10 @@ include agent/skeind/payload/payload.mk
 .PHONY: demo
 demo: root build ## Run a three-node cluster through failures and updates, then remove it
 	bash agent/lab/demo.sh
+
+.PHONY: demo-svg
+demo-svg: root build ## Record "make demo" for the README
+	$(GO) run ./agent/lab/record -o docs/images/demo.svg -title 'make demo' bash agent/lab/demo.sh
 
 .PHONY: lab
 lab: root build ## Start a three-node cluster on this machine and leave it running
@@ -210,7 +225,7 @@ host-package:
 	@$(MAKE) --no-print-directory package PACKAGE_ARCHES=$(HOST_ARCH)
 
 .PHONY: package-test
-package-test: root host-package ## Install skein on bare systems, from the package and with "go install"
+package-test: root host-package ## Install skein on bare systems, from the package, from the archive and with "go install"
 	@$(INSTALL) mmdebstrap
 	bash agent/skeind/package/test.sh
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# build.sh VERSION ARCH OUT leaves in OUT, for one architecture (amd64 or arm64), a Debian
-# package and a tar archive with both programs, the systemd unit, completion and
-# manual pages. "make package" runs it after "make", whose bin/ it uses.
+# build.sh VERSION ARCH OUT writes a Debian package and a tar archive for amd64 or arm64 to OUT.
+# Both contain the agent, the CLI, the systemd unit, shell completion and the manual. The script
+# uses the binaries in bin/, so "make package" runs it after "make build".
 set -euo pipefail
 export LC_ALL=C CGO_ENABLED=0
 cd "$(dirname "$0")/../../.."
@@ -76,9 +76,9 @@ cp -R docs/. "$root/usr/share/doc/skein"
 cat NOTICE LICENSE >"$root/usr/share/doc/skein/copyright"
 chmod -R u=rwX,go=rX "$root"
 
-# The archive unfolds into /usr/local, the package into /usr.
+# The archive is installed in /usr/local, and the package in /usr.
 mkdir -p "$out"
-rm -f "$out"/skein_*_"$arch".deb "$out"/skein-*-linux-"$arch".tar.gz # of earlier versions
+rm -f "$out"/skein_*_"$arch".deb "$out"/skein-*-linux-"$arch".tar.gz # left over from earlier versions
 name=skein-${version#v}-linux-$arch
 tar -C "$root/usr" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
 	--transform "s|^\.|$name|" -cf - . | gzip -9n >"$out/$name.tar.gz"
@@ -90,16 +90,15 @@ cat >"$root/DEBIAN/control" <<END
 Package: skein
 Version: $debian
 Architecture: $arch
-Maintainer: The skein authors <packages@skein.dev>
+Maintainer: The skein authors
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f1)
 Recommends: ca-certificates
 Section: admin
 Priority: optional
-Homepage: https://github.com/skein-dev/skein
-Description: run containers on a handful of machines
- skein runs containers on 1 to 20 machines and keeps them running. One agent,
- skeind, is on each machine; skein is the command line. It takes Kubernetes'
- manifests and needs no etcd, container daemon or network plugin.
+Description: container orchestrator for small clusters
+ skein runs Kubernetes manifests and Compose files on 1 to 20 nodes. Each node
+ runs one agent, skeind, and needs no etcd, container daemon or network plugin.
+ This package also contains the command-line client, skein.
 END
 dpkg-deb --root-owner-group -Zxz --build "$root" "$out/skein_${debian}_$arch.deb" >/dev/null
 ls "$out/$name.tar.gz" "$out/skein_${debian}_$arch.deb"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# What "make package-test" runs. Two bare machines of Debian's packages, in namespaces
-# of their own, get skein as people install it: by the package, and by "go install" from
-# a git URL. Both times they form a cluster and do the first lines of the README.
+# "make package-test" runs this script. It installs skein on two minimal Debian systems in their
+# own namespaces: first with install.sh, from the package and from the archive, and then with
+# "go install" from a git URL. Each time, the hosts form a cluster and run an application.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."
@@ -23,7 +23,7 @@ finish() {
 	code=$?
 	trap - EXIT
 	if ((code != 0)); then
-		echo "package-test: failed; the last words of the agents:" >&2
+		echo "package-test: failed. The end of each log:" >&2
 		tail -n 15 "$work"/*.log >&2 || true
 	fi
 	halt
@@ -36,7 +36,7 @@ step() { printf '%4d s  %s\n' "$SECONDS" "$*"; }
 
 . /etc/os-release
 if [[ ! -f $cache/$VERSION_CODENAME.tar ]]; then
-	step "make a Debian of packages alone (once)"
+	step "create a minimal Debian system (cached)"
 	mkdir -p "$cache"
 	sources=/etc/apt/sources.list.d/debian.sources
 	[[ -s $sources ]] || sources=/etc/apt/sources.list
@@ -45,8 +45,8 @@ if [[ ! -f $cache/$VERSION_CODENAME.tar ]]; then
 	mv "$cache/new.tar" "$cache/$VERSION_CODENAME.tar"
 fi
 
-# machine NAME boots a bare machine: its own files, processes, network and name.
-machine() {
+# boot NAME starts a host with its own file system, processes, network and host name.
+boot() {
 	local name=$1 root=$work/$1 shell
 	rm -rf --one-file-system "$root"
 	mkdir -p "$root/.host"
@@ -65,21 +65,21 @@ machine() {
 		cd /
 		umount -l /.host
 		: >/run/booted
-		exec sleep infinity' machine "$root" "$name" &
+		exec sleep infinity' boot "$root" "$name" &
 	shell=$!
 	until pids[$name]=$(pgrep -P "$shell") && on "$name" test -e /run/booted 2>/dev/null; do sleep 0.1; done
 }
 
-# on NAME COMMAND… runs it there, as root who has just logged in.
+# on NAME COMMAND… runs COMMAND on a host as root, with a clean environment.
 on() {
 	local pid=${pids[$1]}
 	shift
-	nsenter -t "$pid" -m -u -i -n -p -r -w -- env -i HOME=/root PATH=/root/go/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+	nsenter -t "$pid" -m -u -i -n -p -r -w -- env -i HOME=/root PATH=/root/go/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
 		SKEIN_CGROUP_PARENT="/$group/$pid" "$@"
 }
 
-# wire puts a cable between the two.
-wire() {
+# connect links the two hosts with a veth pair.
+connect() {
 	ip link add eth0 netns "${pids[first]}" type veth peer name eth0 netns "${pids[other]}"
 	local number=1 name
 	for name in first other; do
@@ -90,18 +90,18 @@ wire() {
 	done
 }
 
-# await TEXT FILE waits for a line of an agent that runs in the background.
+# await TEXT FILE waits until TEXT appears in the log FILE.
 await() {
 	for _ in $(seq 1200); do
 		! grep -q -- "$1" "$2" || return 0
 		sleep 0.1
 	done
-	echo "nobody said: $1" >&2
+	echo "timed out waiting for: $1" >&2
 	return 1
 }
 
-# readme does its first lines: two machines, a Deployment, and a Service before it.
-readme() {
+# smoke_test creates a two-node cluster with a Deployment and a Service.
+smoke_test() {
 	step "skeind run --init"
 	on first skeind run --init --advertise 192.0.2.1 --demo-images >"$work/first.log" 2>&1 &
 	await 'skeind run --join' "$work/first.log"
@@ -117,26 +117,29 @@ readme() {
 	step "skein run web"
 	on first skein run web --image skein/demo:v1 --replicas 6 --port 8080
 	on first skein get pods -o wide
-	[[ $(on first skein get pods -o wide | grep -c ' other ') -gt 0 ]] # the second machine has the image from the first
+	[[ $(on first skein get pods -o wide | grep -c ' other ') -gt 0 ]] # the second node pulled the image from the first
 	on first skein expose deploy/web --port 80 --type NodePort
 	on first skein exec deploy/web -- /bin/demo ask --rate 20 --for 2s http://web/
 	on first skein status
 }
 
-step "a package on two bare machines"
-machine first
-machine other
-wire
+step "install the package on one host and the archive on the other"
+boot first
+boot other
+connect
 package=$(ls bin/package/skein_*_"$(dpkg --print-architecture)".deb)
+archive=$(ls bin/package/skein-*-linux-"$(dpkg --print-architecture)".tar.gz)
+declare -A files=([first]=$package [other]=$archive)
 for name in first other; do
-	cp "$package" "$work/$name/root/skein.deb"
-	on "$name" apt-get -qq install --no-install-recommends -y /root/skein.deb >"$work/apt.log" 2>&1 || { cat "$work/apt.log"; exit 1; }
+	file=${files[$name]}
+	cp install.sh "$file" "$work/$name/root/"
+	on "$name" sh /root/install.sh --sha256 "$(sha256sum <"$file" | cut -d' ' -f1)" "/root/${file##*/}"
 	on "$name" test -s /etc/default/skein
 done
-readme
-step "apt-get remove ends what ran"
+smoke_test
+step "apt-get remove stops the containers"
 on first apt-get -qq remove -y skein >"$work/apt.log" 2>&1 || { cat "$work/apt.log"; exit 1; }
-! on first sh -c 'readlink /proc/[0-9]*/exe' | grep -q demo || { echo "containers run on without skein" >&2; exit 1; }
+! on first sh -c 'readlink /proc/[0-9]*/exe' | grep -q demo || { echo "containers are still running" >&2; exit 1; }
 on first test -d /var/lib/skein/identity
 on first dpkg --purge skein >/dev/null
 on first test ! -e /var/lib/skein
@@ -151,17 +154,17 @@ GOBIN=$work/gobin GOFLAGS=-trimpath GOPRIVATE=$module CGO_ENABLED=0 \
 	GIT_CONFIG_KEY_1=safe.directory GIT_CONFIG_VALUE_1='*' \
 	bash -c 'cd / && go install "$@"' install $module/agent/skeind@"$commit" $module/cli/skein@"$commit" \
 	$module/runtime/shim/skeeper@"$commit" $module/runtime/image/demo@"$commit"
-machine first
-machine other
-wire
+boot first
+boot other
+connect
 for name in first other; do
 	mkdir -p "$work/$name/root/go"
 	cp -r "$work/gobin" "$work/$name/root/go/bin"
 	code=0
-	said=$(on "$name" skeind run --init --check 2>&1) || code=$?
-	[[ $code == 2 && $said == *"without runc"* ]] || { echo "a machine without runc: exit code $code, $said" >&2; exit 1; }
+	output=$(on "$name" skeind run --init --check 2>&1) || code=$?
+	[[ $code == 2 && $output == *"without runc"* ]] || { echo "without runc: exit code $code, $output" >&2; exit 1; }
 	cp "$cache"/runc_*.deb "$work/$name/root/runc.deb"
 	on "$name" dpkg -i /root/runc.deb >/dev/null
 done
-readme
-step "both ways work"
+smoke_test
+step "passed"

@@ -1,0 +1,53 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  # The targets of "make nightly" run as separate jobs, to stay within the time limit of a job.
+  targets:
+    runs-on: ubuntu-24.04
+    outputs:
+      list: ${{ steps.list.outputs.list }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "list=$(sed -n 's/^NIGHTLY := //p' Makefile | jq -cR 'split(" ")')" >>"$GITHUB_OUTPUT"
+
+  test:
+    needs: targets
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        target: ${{ fromJSON(needs.targets.outputs.list) }}
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --cgroupns=host --init # see gate.yml
+      volumes:
+        - /tmp
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - if: matrix.target == 'test-long'
+        uses: mamba-org/setup-micromamba@v2
+      - run: make "$TARGET"
+        env:
+          TARGET: ${{ matrix.target }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.target }}
+          path: |
+            .cache/sim
+            **/testdata/fuzz
+          include-hidden-files: true
+          if-no-files-found: ignore
