@@ -1,14 +1,14 @@
-# Three machines with skein on them: "make package && vagrant up".
+# Creates a three-node skein cluster in virtual machines: "make package && vagrant up".
 #
-#   NODES=5 vagrant up            as many machines as you like, up to 9
-#   vagrant provision             after "make package": takes the new build into use
+#   NODES=5 vagrant up            create up to 9 nodes
+#   vagrant provision             upgrade the nodes after "make package"
 #   SKEIN_CONFIG=.vagrant/skein.json bin/skein status
 #
-# It works with libvirt (plugin vagrant-libvirt) and VirtualBox. What it does to a
-# machine is what docs/start/install.md does by hand.
+# It supports libvirt (with the vagrant-libvirt plugin) and VirtualBox, and automates the steps
+# in docs/start/install.md.
 #
-# VM_BOX, VM_CPUS, VM_MEMORY (MB) and VM_SUBNET (three numbers) change the rest; with
-# VM_API_PORT the API of the first machine is on that port of this machine, too.
+# VM_BOX, VM_CPUS, VM_MEMORY (MB) and VM_SUBNET (three octets) configure the VMs. VM_API_PORT
+# forwards a port on the host to the API of the first node.
 
 require "fileutils"
 require "shellwords"
@@ -16,22 +16,21 @@ require "shellwords"
 subnet = ENV.fetch("VM_SUBNET", "192.168.56")
 address = ->(i) { "#{subnet}.#{10 + i}" }
 
-# Machines that are there stay known, whatever NODES says this time, so that
-# "vagrant destroy" finds all of them.
-made = Dir[File.join(ENV.fetch("VAGRANT_DOTFILE_PATH", File.expand_path(".vagrant", __dir__)), "machines/n[1-9]/*/id")]
+# Include existing VMs regardless of NODES, so that "vagrant destroy" finds all of them.
+existing = Dir[File.join(ENV.fetch("VAGRANT_DOTFILE_PATH", File.expand_path(".vagrant", __dir__)), "machines/n[1-9]/*/id")]
 nodes = Integer(ENV.fetch("NODES", "3"))
 abort "NODES must be between 1 and 9" unless nodes.between?(1, 9)
-nodes = [nodes, *made.map { |id| id[%r{/machines/n(\d)/}, 1].to_i }].max
+nodes = [nodes, *existing.map { |id| id[%r{/machines/n(\d)/}, 1].to_i }].max
 
-# The first machine is there before the others join it, with every provider.
+# Start the VMs in order, so that the first node is up before the others join it.
 ENV["VAGRANT_NO_PARALLEL"] = "yes"
 
-# What "make package" left for machines like this one.
+# The package that "make package" built for the host's architecture.
 arch = { "x86_64" => "amd64", "aarch64" => "arm64", "arm64" => "arm64" }[RbConfig::CONFIG["host_cpu"]]
 package = Dir[File.expand_path("bin/package/skein_*_#{arch}.deb", __dir__)].first
 
-# Run as often as you like: who is in the cluster takes the new build into use, and no
-# container ends. All know of all, so whoever gets a new disk finds the cluster.
+# This script is idempotent. On a cluster member, it upgrades the agent without stopping
+# containers. Every node lists all others, so a node with a new disk finds the cluster.
 install = <<~'SH'
   set -eu
   { echo "SKEIN_NAME=$1"; echo "SKEIN_ADVERTISE=$2"; echo "SKEIN_JOIN=$3"
@@ -45,19 +44,19 @@ SH
 
 IN_CLUSTER = "test -e /var/lib/skein/identity/identity.json".freeze
 
-# An error of Vagrant's own kind is shown without a trace.
+# Vagrant prints its own error class without a stack trace.
 stop = ->(text) { raise Class.new(Vagrant::Errors::VagrantError) { error_message(text) } }
 
-# run returns what a command of root's prints, nil where it fails.
+# run runs a command as root and returns its output, or nil if it fails.
 run = lambda do |machine, command|
   out = +""
   code = machine.communicate.sudo(command, error_check: false) { |kind, data| out << data if kind == :stdout }
   code.zero? ? out.strip : nil
 end
 
-# The token goes from a machine of the cluster to another through this one, and is in
-# no file of it. It lasts an hour and lets one machine in. Where a machine of this name
-# was in the cluster before, that one is gone; if it led, another does in a moment.
+# token_for requests a single-use join token, valid for an hour, from a cluster member. The token
+# is never written to the host's disk. Any earlier node of the same name is removed first. That
+# node may have been the leader, so the request is retried until a new leader is elected.
 token_for = lambda do |env, machine|
   others = env.active_machines.reject { |name, _| name == machine.name }.map { |name, provider| env.machine(name, provider) }
   off = others.reject { |other| other.state.id == :running }
@@ -71,46 +70,45 @@ token_for = lambda do |env, machine|
 
     sleep 2
   end
-  stop.call("no machine that runs can let #{machine.name} into the cluster: " +
-            (off.any? ? "#{off.map(&:name).join(", ")} may, and is off" : "it has no leader; if its voters are gone for good, \"vagrant destroy -f && vagrant up\" begins a new one"))
+  stop.call("no running node can issue a join token for #{machine.name}: " +
+            (off.any? ? "start #{off.map(&:name).join(", ")} and try again" : "the cluster has no leader; if its voters are permanently lost, create a new cluster with \"vagrant destroy -f && vagrant up\""))
 end
 
-# Who is given a token joins, the first machine too.
+# start starts the agent. If a cluster already exists, even the first node joins it.
 start = lambda do |env, machine|
   unless machine.communicate.test(IN_CLUSTER, sudo: true)
     token = token_for.call(env, machine)
     machine.communicate.sudo("umask 077; printf %s #{token.shellescape} > /etc/skein/join.token; sed -i /^SKEIN_INIT=/d /etc/default/skein") if token
   end
-  said = +""
-  code = machine.communicate.sudo("systemctl start skein", error_check: false) { |_, data| said << data }
+  output = +""
+  code = machine.communicate.sudo("systemctl start skein", error_check: false) { |_, data| output << data }
   machine.communicate.sudo("rm -f /etc/skein/join.token")
   next if code.zero?
 
-  stop.call("skein does not start on #{machine.name}: #{said}\n#{run.call(machine, "journalctl --unit skein --lines 8 --output cat --no-pager")}")
+  stop.call("skein failed to start on #{machine.name}: #{output}\n#{run.call(machine, "journalctl --unit skein --lines 8 --output cat --no-pager")}")
 end
 
-# The context for the command line on this machine, in a file beside the machines. Any
-# machine will do: one is written by the first that is up.
+# context writes a CLI context for the host, pointing to the first node that is up.
 context = lambda do |_env, machine|
   config = File.expand_path(".vagrant/skein.json", __dir__)
   next if File.exist?(config)
 
   server = "https://#{address.call(machine.name.to_s.delete("n").to_i)}:7373"
   token = run.call(machine, "skein token create --quiet --role admin --description vagrant")
-  next unless token # it has no vote, and may only look
+  next unless token # the local socket of a non-voter is read-only
 
-  said = IO.popen({ "SKEIN_CONFIG" => config }, [File.expand_path("bin/skein", __dir__), "ctx", "add", "vagrant", "--server", server, "--token", token],
+  output = IO.popen({ "SKEIN_CONFIG" => config }, [File.expand_path("bin/skein", __dir__), "ctx", "add", "vagrant", "--server", server, "--token", token],
                   err: [:child, :out], &:read)
   if $?.success?
-    machine.ui.success("SKEIN_CONFIG=.vagrant/skein.json bin/skein status   asks this cluster")
+    machine.ui.success("To use this cluster, run: SKEIN_CONFIG=.vagrant/skein.json bin/skein status")
   else
-    machine.ui.warn("no context for the command line was written: #{said.strip}")
+    machine.ui.warn("cannot write the CLI context: #{output.strip}")
   end
 rescue SystemCallError => e
-  machine.ui.warn("bin/skein does not run here (#{e.message}): build it for this machine with \"go build -o bin/skein ./cli/skein\", then vagrant provision")
+  machine.ui.warn("cannot run bin/skein (#{e.message}): build it for this host with \"go build -o bin/skein ./cli/skein\", then run vagrant provision")
 end
 
-# A context that led to a machine that is gone is made anew by the next "up" or "provision".
+# forget deletes a context that points to a destroyed VM. The next "up" or "provision" recreates it.
 forget = lambda do |_env, machine|
   config = File.expand_path(".vagrant/skein.json", __dir__)
   server = "#{address.call(machine.name.to_s.delete("n").to_i)}:7373"
@@ -120,7 +118,7 @@ end
 Vagrant.configure("2") do |config|
   config.vm.box = ENV.fetch("VM_BOX", "debian/bookworm64")
   config.vm.synced_folder ".", "/vagrant", disabled: true
-  # A machine that goes down has its Pods moved first, for up to a minute.
+  # On shutdown, a node first moves its Pods, which can take up to a minute.
   config.vm.graceful_halt_timeout = 150
 
   %i[libvirt virtualbox].each do |kind|
@@ -143,7 +141,7 @@ Vagrant.configure("2") do |config|
         node.vm.provision "package", type: "file", source: package, destination: "/tmp/skein.deb"
         node.vm.provision "install", type: "shell", inline: install, args: ["n#{i}", address[i], others.join(",")]
       else
-        node.vm.provision "package", type: "shell", inline: "echo 'there is no package to install: run \"make package\" first' >&2; exit 1"
+        node.vm.provision "package", type: "shell", inline: "echo 'no package found: run \"make package\" first' >&2; exit 1"
       end
 
       node.trigger.after %i[up provision reload] do |t|
@@ -154,7 +152,7 @@ Vagrant.configure("2") do |config|
         end
       end
       node.trigger.after :destroy do |t|
-        t.name = "forget the context"
+        t.name = "delete the CLI context"
         t.ruby(&forget)
       end
     end

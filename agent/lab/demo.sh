@@ -1,32 +1,31 @@
 #!/usr/bin/env bash
-# What `make demo` shows: an artifact server, a build server and a web server on
-# three machines, and what becomes of them on bad days and on working days, without
-# anybody minding them. Each act checks what it claims. It leaves nothing behind, and
-# exits 0 only if all of it was true.
+# `make demo` runs this script. It deploys an artifact server, a build server and a web server on
+# three nodes, and takes them through crashes, power failures, updates and a drain. Each step checks
+# its own result. The script removes the lab when it exits, and exits 0 only if all checks passed.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../.."
 
-limit=30  # seconds that Pods may take to come back
-rate=200  # requests a second, while an act is to cost none
+limit=30  # timeout of each wait, in seconds
+rate=200  # requests per second during steps that must not drop any
 port=${PORT:-7391}
-demo=$PWD/bin/payload/demo # the program of the images, which can ask, too
+demo=$PWD/bin/payload/demo # the program in the demo images, which is also an HTTP client
 config=$(mktemp -d)
-export SKEIN_CONFIG=$config/config.json # yours stays as it is
+export SKEIN_CONFIG=$config/config.json # do not touch the user's contexts
 
 skein() { bin/skein "$@"; }
 skeind() { bin/skeind "$@"; }
-act() { step=$1; printf '\n== %s\n' "$1"; }
-tell() { printf '   %s\n' "$*"; }
+section() { step=$1; printf '\n== %s\n' "$1"; }
+note() { printf '   %s\n' "$*"; }
 show() { printf '\n$ %s\n' "$*"; "$@"; }
 fail() { printf '\nthe demo failed: %s\n' "$1" >&2; exit 1; }
 
 finish() {
 	code=$?
 	trap - EXIT INT TERM
-	[[ -z $asking ]] || kill "$asking" 2>/dev/null || true
+	[[ -z $client_pid ]] || kill "$client_pid" 2>/dev/null || true
 	if ((code != 0)); then
-		printf '\n"%s" did not work. The last words of each agent:\n' "$step" >&2
+		printf '\nStep "%s" failed. The end of each agent log:\n' "$step" >&2
 		for log in /run/skein/lab/demo/*/agent.log; do
 			[[ -f $log ]] && printf -- '--- %s\n' "$log" >&2 && tail -n 8 "$log" >&2
 		done
@@ -36,24 +35,24 @@ finish() {
 	exit "$((code != 0))"
 }
 step=start
-asking=
+client_pid=
 trap finish EXIT
 trap 'exit 130' INT TERM
 
-# --- asking the cluster --------------------------------------------------------
+# --- cluster queries -----------------------------------------------------------
 
-# pods prints "name node" of every Pod that runs and is ready; those of one app, if $1 names it.
+# pods prints "name node" for each ready Pod, or only for those of the app $1.
 pods() {
 	skein get pods ${1:+-l "app=$1"} --no-headers -o wide 2>/dev/null |
 		awk '{ split($2, r, "/") } r[1] == r[2] && $3 == "Running" { print $1, $(NF-1) }' || true
 }
 
-# ready_nodes counts the machines that are.
+# ready_nodes prints the number of ready nodes.
 ready_nodes() { skein get nodes --no-headers 2>/dev/null | awk '$2 == "Ready"' | wc -l || true; }
 
 leader() { skein get nodes --no-headers | awk '$4 == "yes" { print $1 }'; } # column LEADER
 
-# other prints a machine that is none of those named.
+# other prints a ready node that is not among its arguments.
 other() { skein get nodes --no-headers | awk -v not=" $* " '$2 == "Ready" && !index(not, " " $1 " ") { print $1; exit }'; }
 
 address() { skein get svc "$1" -o json | jq -r .spec.clusterIP; }
@@ -68,50 +67,50 @@ elapsed() {
 	printf '%d.%02d s' $((us / 1000000)) $((us % 1000000 / 10000))
 }
 
-# await repeats a command until it succeeds; $1 says what is waited for.
+# await repeats a command until it succeeds; $1 describes the condition.
 await() {
 	local what=$1 start
 	start=$(now)
 	shift
 	until "$@"; do
-		(($(now) - start < limit * 1000000)) || fail "after $limit s still not so: $what"
+		(($(now) - start < limit * 1000000)) || fail "timed out after $limit s waiting until $what"
 		sleep 0.1
 	done
 }
 
-# --- being a client --------------------------------------------------------------
+# --- clients ---------------------------------------------------------------------
 
-# from runs the demo program in the network of the machine $1.
+# from runs the demo program in the network namespace of node $1.
 from() { skeind lab exec "$1" --name demo -- "$demo" "${@:2}"; }
 
-# order has the text $3 built under the name $2, asked for from the machine $1.
-order() {
+# build_artifact requests, from node $1, a build of the source $3 under the name $2.
+build_artifact() {
 	local start answer
 	start=$(now)
-	answer=$(from "$1" post "http://$web/build?name=$2" "$3") || fail "nobody built $2: $answer"
+	answer=$(from "$1" post "http://$web/build?name=$2" "$3") || fail "build $2 failed: $answer"
 	digest=$(jq -r .digest <<<"$answer")
-	tell "$(jq -r '"\(.name) is built by \(.by)"' <<<"$answer"), $(elapsed "$start") after it was ordered"
+	note "$(jq -r '"Build \(.name) completed on \(.by)"' <<<"$answer") in $(elapsed "$start")."
 }
 
-# load asks for the page and, past the web server, for an artifact, without ever
-# asking twice, until unload tells what came of it.
-load() {
-	bin/skeind lab exec "$1" --name demo -- "$demo" ask --rate "$rate" "http://$web/" "http://$artifacts/artifacts/$digest" >"$config/tally" &
-	asking=$!
+# start_load sends requests, without retries, to the web server and directly to the artifact
+# server. stop_load ends the load and fails if any request failed.
+start_load() {
+	bin/skeind lab exec "$1" --name demo -- "$demo" ask --rate "$rate" "http://$web/" "http://$artifacts/artifacts/$digest" >"$config/results" &
+	client_pid=$!
 }
 
-unload() {
-	kill "$asking"
-	wait "$asking" || true # what failed is in the tally
-	asking=
-	jq -r '"   \(.requests) requests meanwhile, \(.failed) failed; the slowest took \(.slowest.ms) ms"' "$config/tally"
-	jq -e '.requests > 0 and .failed == 0' "$config/tally" >/dev/null || fail "requests were lost: $(jq -c .failures "$config/tally")"
+stop_load() {
+	kill "$client_pid"
+	wait "$client_pid" || true # failures are in the results
+	client_pid=
+	jq -r '"   \(.requests) requests, \(.failed) failed. The slowest took \(.slowest.ms) ms."' "$config/results"
+	jq -e '.requests > 0 and .failed == 0' "$config/results" >/dev/null || fail "requests failed: $(jq -c .failures "$config/results")"
 }
 
-# --- the acts ----------------------------------------------------------------------
+# --- steps -------------------------------------------------------------------------
 
-# cut_power kills the machine $1 and watches until all Pods run on others.
-# What follows is done as soon as the machine is dead.
+# cut_power kills node $1 and waits until all Pods run on other nodes. The remaining arguments are
+# a command to run as soon as the node is down.
 cut_power() {
 	local node=$1 name where start killing count=0 all
 	shift
@@ -122,136 +121,136 @@ cut_power() {
 	{ skeind lab kill "$node" --name demo && "$@"; } &
 	killing=$!
 	until ((count == all)); do
-		(($(now) - start < limit * 1000000)) || fail "after $limit s only $count of $all Pods run"
+		(($(now) - start < limit * 1000000)) || fail "after $limit s only $count of $all Pods are ready"
 		count=0
 		while read -r name where; do
 			[[ $where != "$node" ]] || continue
 			count=$((count + 1))
-			[[ -n ${known[$name]:-} ]] || tell "$(printf '%-28s' "$name") runs on $where, $(elapsed "$start") after the power went"
+			[[ -n ${known[$name]:-} ]] || note "$(printf '%-28s' "$name") is ready on $where after $(elapsed "$start")"
 			known[$name]=1
 		done < <(pods)
 	done
-	wait "$killing" || fail "machine $node could not be killed, or what was asked for meanwhile was not done"
-	tell "all $all Pods run again after $(elapsed "$start")"
+	wait "$killing" || fail "killing $node failed, or the command that followed it failed"
+	note "All $all Pods are ready after $(elapsed "$start")."
 }
 
 power_returns() {
 	skeind lab heal --name demo
-	await "three machines are ready" three_ready
+	await "three nodes are ready" three_ready
 }
 three_ready() { (($(ready_nodes) == 3)); }
 
 begin() {
-	act "Three machines, made of network namespaces, with a real agent on each"
+	section "Start three nodes in network namespaces, each with a real agent"
 	show skeind lab up --name demo --port "$port"
 
-	act "An artifact server, a build server, and a web server before them"
+	section "Deploy an artifact server, a build server and a web server"
 	show skein apply -f agent/lab/story --timeout "${limit}s"
 	show skein get pods -o wide
 	web=$(address web) artifacts=$(address artifacts) build=$(address build)
-	order n1 hello 'print "hello"'
-	[[ $(from n2 get "http://$web/artifacts/$digest" | sha256sum) == "$digest  -" ]] || fail "the artifact is not what was built"
-	tell "and the web server hands out exactly that: sha256 ${digest:0:12}…"
+	build_artifact n1 hello 'print "hello"'
+	[[ $(from n2 get "http://$web/artifacts/$digest" | sha256sum) == "$digest  -" ]] || fail "the artifact does not match its digest"
+	note "The web server returns the artifact with sha256 ${digest:0:12}…"
 }
 
 restarted() { [[ $(skein get pods -l app=build -o json | jq '[.items[].status.containerStatuses[].restartCount] | add') == 1 ]]; }
 
 build_server_crashes() {
-	act "The build server crashes, and is built anew"
+	section "The build server crashes and is restarted"
 	local before=$digest
 	from n1 get "http://$build/exit?code=3" >/dev/null
-	order n1 hello 'print "hello"'
-	[[ $digest == "$before" ]] || fail "the same source gave another artifact"
-	await "the Pod tells of its restart" restarted
+	build_artifact n1 hello 'print "hello"'
+	[[ $digest == "$before" ]] || fail "the same source produced a different artifact"
+	await "the Pod reports its restart" restarted
 	show skein get pods -l app=build
 }
 
-build_machine_dies() {
-	act "The machine of the build server loses its power, and it moves"
+build_node_fails() {
+	section "The build server's node loses power"
 	local node
 	node=$(pods build | awk '{ print $2 }')
-	[[ -n $node ]] || fail "no build server runs"
-	tell "that is $node; somebody orders a build while it is dark"
-	cut_power "$node" order "$(other "$node")" meanwhile 'print "in the dark"'
+	[[ -n $node ]] || fail "no build server is running"
+	note "Killing $node, and requesting a build during the outage."
+	cut_power "$node" build_artifact "$(other "$node")" outage 'print "outage"'
 	power_returns
 	show skein get nodes
 }
 
 new_version() {
-	act "The artifact server gets a new version, while it is asked $rate times a second"
-	load n1
+	section "Update the artifact server at $rate requests per second"
+	start_load n1
 	show skein set image deploy/artifacts artifacts=skein/demo:v2
-	unload
-	jq -r '.servers | "   \(.["artifacts/v1"]) artifacts came from v1, and \(.["artifacts/v2"]) from v2"' "$config/tally"
-	jq -e '.servers["artifacts/v2"] > 0' "$config/tally" >/dev/null || fail "the new version never answered"
+	stop_load
+	jq -r '.servers | "   \(.["artifacts/v1"]) responses came from v1 and \(.["artifacts/v2"]) from v2."' "$config/results"
+	jq -e '.servers["artifacts/v2"] > 0' "$config/results" >/dev/null || fail "the new version received no requests"
 }
 
 bad_version() {
-	act "Then a bad version, which rolls itself back"
+	section "Deploy a broken version, which is rolled back automatically"
 	local code=0
-	load n1
+	start_load n1
 	show skein set image deploy/artifacts artifacts=skein/demo:bad || code=$?
-	unload
+	stop_load
 	((code == 4)) || fail "exit code $code, want 4: rolled back"
-	jq -e '.servers["artifacts/bad"] == null' "$config/tally" >/dev/null || fail "the bad version was asked"
+	jq -e '.servers["artifacts/bad"] == null' "$config/results" >/dev/null || fail "the broken version received requests"
 	show skein rollout history deploy/artifacts
 }
 
 maintenance() {
-	act "A machine is drained for maintenance, and nobody notices"
+	section "Drain a node without dropping a request"
 	local node
 	node=$(pods | awk '$2 != "n1" { print $2 }' | sort | uniq -c | sort -k1,1nr -k2 | awk 'NR == 1 { print $2 }')
-	[[ -n $node ]] || fail "no Pod runs but on n1"
-	tell "that is $node, which runs $(pods | awk -v node="$node" '$2 == node' | wc -l) Pods"
-	load n1
+	[[ -n $node ]] || fail "all Pods are on n1"
+	note "Pods on $node: $(pods | awk -v node="$node" '$2 == node' | wc -l)"
+	start_load n1
 	show skein node drain "$node"
-	unload
-	[[ -z $(pods | awk -v node="$node" '$2 == node') ]] || fail "Pods still run on $node"
+	stop_load
+	[[ -z $(pods | awk -v node="$node" '$2 == node') ]] || fail "Pods are still running on $node"
 	show skein node uncordon "$node"
 }
 
-busy_hours() {
-	act "Traffic rises, and Pods are added; it falls, and they go"
+autoscaling() {
+	section "Scale up under load, and back down"
 	local start
 	show skein autoscale deploy/web --min 2 --max 6 --cpu 30m
-	skein patch hpa/web -p '{"spec":{"behavior":{"scaleDown":{"stabilizationWindowSeconds":5}}}}' >/dev/null # a minute, by default
+	skein patch hpa/web -p '{"spec":{"behavior":{"scaleDown":{"stabilizationWindowSeconds":5}}}}' >/dev/null # the default is 60
 	start=$(now)
-	bin/skeind lab exec n1 --name demo -- "$demo" ask --rate 25 "http://$web/burn?ms=10" >"$config/tally" &
-	asking=$!
+	bin/skeind lab exec n1 --name demo -- "$demo" ask --rate 25 "http://$web/burn?ms=10" >"$config/results" &
+	client_pid=$!
 	await "the web server has more Pods" more_pods
-	tell "$(pods web | wc -l) Pods carry it, $(elapsed "$start") after it began"
-	unload
+	note "Scaled up to $(pods web | wc -l) Pods in $(elapsed "$start")."
+	stop_load
 	start=$(now)
 	await "the web server has two Pods again" two_pods
-	tell "two Pods are left, $(elapsed "$start") after it ended"
+	note "Scaled down to 2 Pods in $(elapsed "$start")."
 	show skein describe hpa/web
 	skein delete hpa/web >/dev/null
 }
 more_pods() { (($(pods web | wc -l) >= 4)); }
 two_pods() { (($(pods web | wc -l) == 2)); }
 
-leader_dies() {
-	act "The leader's machine loses its power"
+leader_fails() {
+	section "The leader's node loses power"
 	local node
 	node=$(leader)
-	[[ -n $node ]] || fail "no machine says that it leads"
-	tell "that is $node"
+	[[ -n $node ]] || fail "there is no leader"
+	note "Killing $node."
 	cut_power "$node"
-	order "$(other "$node")" afterwards 'print "all is well"'
+	build_artifact "$(other "$node")" recovered 'print "recovered"'
 	show skein get nodes
 	show skein get pods -o wide
 }
 
-# explains shows why $1 is as it is, and checks that the answer has the words $2.
+# explains runs "skein explain $1" and checks that the output contains $2.
 explains() {
 	local text
 	text=$(skein explain "$1")
 	printf '\n$ skein explain %s\n%s\n' "$1" "$text"
-	[[ $text == *"$2"* ]] || fail "nothing says that $1 $2"
+	[[ $text == *"$2"* ]] || fail "the explanation of $1 does not contain: $2"
 }
 
 what_happened() {
-	act "What happened, and why? The new leader knows"
+	section "Ask the new leader what happened"
 	show skein describe deploy/artifacts
 	explains deploy/artifacts "was rolled back"
 	explains "pod/$(pods build | awk '{ print $1 }')" "moved here from"
@@ -259,12 +258,12 @@ what_happened() {
 
 begin
 build_server_crashes
-build_machine_dies
+build_node_fails
 new_version
 bad_version
 maintenance
-busy_hours
-leader_dies
+autoscaling
+leader_fails
 what_happened
 
-act "That was all, in $SECONDS s: the lab goes, and leaves nothing"
+section "Finished in $SECONDS s; removing the lab"
