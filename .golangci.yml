@@ -110,7 +110,9 @@ linters:
           files:
             - "**/agent/api/**"
             - "**/agent/cluster/**"
+            - "**/agent/diagnose/**"
             - "**/agent/gossip/**"
+            - "**/agent/hostnet/**"
             - "**/agent/identity/**"
             - "**/agent/images/pull/**"
             - "**/agent/leader/**"

@@ -94,6 +94,10 @@ func TestSiblingsMeetOnlyInTheAgent(t *testing.T) {
 			if !ok {
 				continue
 			}
+			// The API's handlers call diagnose, which shares their backend but must not import a handler.
+			if own == "api" && sibling == "diagnose" || own == "diagnose" && sibling == "api/backend" {
+				continue
+			}
 			if name, _, _ := strings.Cut(sibling, "/"); name != own && !shared[name] {
 				t.Errorf("agent/%s reaches agent/%s: siblings declare what they need, and meet in agent", rel, sibling)
 			}

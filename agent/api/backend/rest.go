@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"errors"
 	"time"
 )
 
@@ -17,3 +18,5 @@ func Rest(ctx context.Context, took time.Duration) {
 	case <-time.After(min(30*took, restAtMost)):
 	}
 }
+
+var ErrTimedOut = errors.New("it is too late")

@@ -1,10 +1,14 @@
 package backend
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // VolumeState returns the state of a PersistentVolume for use in messages. A state that cannot be
@@ -12,4 +16,48 @@ import (
 func (s *Server) VolumeState(v *corev1.PersistentVolume) *storage.VolumeState {
 	recorded, _ := object.VolumeStateOf(s.Cfg.Consensus.Store(), v)
 	return recorded
+}
+
+// VolumeOf returns the PersistentVolume of a claim, nil if it has none.
+func (s *Server) VolumeOf(namespace, claim string) *corev1.PersistentVolume {
+	row, there := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: claim})
+	if !there {
+		return nil
+	}
+	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	if err != nil || c.Spec.VolumeName == "" {
+		return nil
+	}
+	if row, there = s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); !there {
+		return nil
+	}
+	v, err := object.Decode[corev1.PersistentVolume](row)
+	if err != nil {
+		return nil
+	}
+	return v
+}
+
+// ClaimOf names the claim that a volume is bound to.
+func ClaimOf(v *corev1.PersistentVolume) state.Key {
+	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}
+}
+
+// NewestCopy returns the newest replica that is not on one of the excluded nodes. Its time is zero
+// if none is complete.
+func NewestCopy(copies []storage.VolumeCopy, excluded []string) (newest storage.VolumeCopy) {
+	for _, c := range copies {
+		if c.At.After(newest.At) && !slices.Contains(excluded, c.Node) {
+			newest = c
+		}
+	}
+	return newest
+}
+
+// UsedTogether tells whether one Pod uses both claims.
+func UsedTogether(pods []*corev1.Pod, a, b state.Key) bool {
+	return a.Namespace == b.Namespace && slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
+		claims := core.Claims(p)
+		return p.Namespace == a.Namespace && slices.Contains(claims, a.Name) && slices.Contains(claims, b.Name)
+	})
 }

@@ -55,7 +55,7 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 		out.Warnings = append(out.Warnings, r.Warnings...)
 	}
 	if !req.GetDryRun() && !req.GetDiff() && !req.GetMoreFollows() {
-		lacking, err := c.portWarnings(done.Results)
+		lacking, err := c.Diagnoser.PortWarnings(done.Results)
 		if err != nil {
 			c.Log.Warn("cannot check the ports of Services", "err", err) // what was asked for is done
 		}

@@ -12,9 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/apps"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -193,36 +191,6 @@ func TestAwaitTellsThatTheOldRevisionComesBack(t *testing.T) {
 	}
 }
 
-func TestAwaitShowsWhatAFailingPodWroteOnce(t *testing.T) {
-	t.Parallel()
-	var lines []string
-	told := &objects.Reporter{Seen: map[string]bool{}, Send: func(msg *skeinv1.AwaitResponse) error {
-		if msg.GetLine() != "" {
-			lines = append(lines, msg.GetLine())
-		}
-		return nil
-	}}
-	for _, wrote := range []string{"a\nb\n", "a\nc\n"} {
-		err := told.Report(objects.PodProgress(&corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u"},
-			Status: corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{
-				Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
-				LastTerminationState: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error", Message: wrote}},
-			}}},
-		}))
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := told.Report(objects.Progress{Lines: []string{apps.LastOutput("q", "c", []string{"a", "b"})}}); err != nil { // another fails alike
-		t.Fatal(err)
-	}
-	want := []string{"pod/p: container c has ended with exit code 1 (Error)", "pod/p: last output of container c:\n  a\n  b"}
-	if diff := cmp.Diff(want, lines); diff != "" {
-		t.Errorf("lines (-want +got):\n%s", diff)
-	}
-}
-
 // chatter is a machine whose Pods all write the same.
 type chatter struct{ backend.Pods }
 
@@ -277,9 +245,9 @@ func TestWhoScalesDoesNotWaitForAConfigMapThatIsMissing(t *testing.T) {
 	if want := []string{"stuck: " + missingMap}; last.GetExitCode() != 0 || !slices.Equal(lines, want) {
 		t.Errorf("%v after %q, want success after %q", last, lines, want)
 	}
-	handler := clusterHandler(p.World)
+	dg := p.World.Server.Diagnoser
 	for scaled, want := range map[bool]string{true: "", false: missingMap} {
-		s, err := handler.ProgressOf(*object.KindsByName[object.KindDeployment], &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.AwaitRequest{Scaled: scaled})
+		s, err := dg.ProgressOf(*object.KindsByName[object.KindDeployment], &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.AwaitRequest{Scaled: scaled})
 		if err != nil || s.Lacks != want {
 			t.Errorf("scaled %t: it waits for %q (%v), want %q", scaled, s.Lacks, err, want)
 		}
@@ -297,9 +265,9 @@ func TestAwaitKnowsWhatAPodCannotBeginWithout(t *testing.T) {
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CreateContainerConfigError"}}}}
 	})
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "there", Namespace: "default", UID: "there"}})
-	handler := clusterHandler(w)
+	dg := w.Server.Diagnoser
 	for _, want := range []string{`pod p waits for the ConfigMap "must", which is not there`, ""} {
-		s, err := handler.ProgressOf(*object.KindsByName[object.KindPod], &skeinv1.ObjectRef{Kind: "pod", Namespace: "default", Name: "p"}, &skeinv1.AwaitRequest{})
+		s, err := dg.ProgressOf(*object.KindsByName[object.KindPod], &skeinv1.ObjectRef{Kind: "pod", Namespace: "default", Name: "p"}, &skeinv1.AwaitRequest{})
 		if err != nil || s.Lacks != want {
 			t.Errorf("it waits for %q (%v), want %q", s.Lacks, err, want)
 		}

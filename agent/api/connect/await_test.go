@@ -9,9 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	objects "github.com/skein-dev/skein/agent/api/connect"
-	"github.com/skein-dev/skein/agent/api/images"
-	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/agent/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -36,10 +34,10 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 		}
 		return kind.Progress{Summary: fmt.Sprintf("%d of %d ready", ready, len(pods)), Done: ready == len(pods)}
 	}
-	handler := clusterHandler(w)
-	look := func() objects.Progress {
+	dg := w.Server.Diagnoser
+	look := func() diagnose.Progress {
 		t.Helper()
-		s, err := handler.ProgressOf(k, &skeinv1.ObjectRef{Kind: "revision", Namespace: "default", Name: "db"}, &skeinv1.AwaitRequest{})
+		s, err := dg.ProgressOf(k, &skeinv1.ObjectRef{Kind: "revision", Namespace: "default", Name: "db"}, &skeinv1.AwaitRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,7 +52,7 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 	}
 	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress { return kind.Progress{Failure: "it gave up"} }
 	var said []*skeinv1.AwaitResponse
-	reporter := &objects.Reporter{Seen: map[string]bool{}, Send: func(r *skeinv1.AwaitResponse) error { said = append(said, r); return nil }}
+	reporter := &diagnose.Reporter{Seen: map[string]bool{}, Send: func(r *skeinv1.AwaitResponse) error { said = append(said, r); return nil }}
 	if err := reporter.Report(look()); err != nil {
 		t.Fatal(err)
 	}
@@ -70,9 +68,4 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 	if last := said[len(said)-1]; last.GetExitCode() != 4 {
 		t.Errorf("of what was rolled back it says %v, want exit code 4", last)
 	}
-}
-
-// clusterHandler returns a handler on w's backend, for calls that bypass HTTP.
-func clusterHandler(w *apitest.World) *objects.ClusterHandler {
-	return &objects.ClusterHandler{Server: objects.New(w.Backend, streaming.New(w.Backend), images.New(w.Backend))}
 }

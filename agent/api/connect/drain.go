@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -51,7 +52,7 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 	}
 	timeout := time.Duration(req.GetTimeoutMs()) * time.Millisecond
 	if timeout <= 0 {
-		timeout = awaitDefault
+		timeout = diagnose.DefaultAwaitTimeout
 	}
 	leaving := &object.DrainRequest{Reason: object.ReasonDrain, Force: req.GetForce(), Volumes: req.GetVolumes(), Until: c.Cfg.Now().Add(timeout + leaderLate).UTC().Truncate(time.Millisecond)}
 	if req.GetShutdown() {
@@ -66,7 +67,7 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 	}); err != nil {
 		return err
 	}
-	d := &drain{ClusterHandler: c, node: name, leaving: leaving, begun: time.Now(), seen: map[string]*corev1.Pod{}, before: map[state.Key]int32{}, read: map[state.Key]readDeployment{}, told: &Reporter{Send: stream.Send, Seen: map[string]bool{}}}
+	d := &drain{ClusterHandler: c, node: name, leaving: leaving, begun: time.Now(), seen: map[string]*corev1.Pod{}, before: map[state.Key]int32{}, read: map[state.Key]readDeployment{}, told: &diagnose.Reporter{Send: stream.Send, Seen: map[string]bool{}}}
 	if err := stream.Send(&skeinv1.AwaitResponse{Line: "node/" + name + " takes no new Pods"}); err != nil {
 		return err
 	}
@@ -121,7 +122,7 @@ func (s *Server) handOver(ctx context.Context) string {
 	health := s.Cfg.Peers.Health()
 	slices.SortStableFunc(members, func(a, b consensus.Member) int { return s.unfit(a.Name) - s.unfit(b.Name) })
 	for _, m := range members {
-		if !m.Voter || m.Name == s.Cfg.Name || health[m.Name].State != "alive" || s.unreached(m.Name) {
+		if !m.Voter || m.Name == s.Cfg.Name || health[m.Name].State != "alive" || s.Diagnoser.Unresponsive(m.Name) {
 			continue
 		}
 		if err := s.Cfg.Consensus.TransferLeadership(ctx, m.Name); err != nil {
@@ -154,7 +155,7 @@ type drain struct {
 	stays    int       // Pods that belong to the node, as those of DaemonSets do
 	anchored anchored  // those of them that stay for their data
 	stuck    time.Time // since when nothing that is left could run elsewhere; zero: something may
-	told     *Reporter
+	told     *diagnose.Reporter
 }
 
 // A readDeployment is a Deployment and the row that it was read from.
@@ -232,14 +233,14 @@ func (d *drain) emptyText() string {
 }
 
 // progress sees how far the drain is.
-func (d *drain) progress() (Progress, error) {
+func (d *drain) progress() (diagnose.Progress, error) {
 	node, ok := d.ClusterHandler.Node(d.node)
 	if !ok {
-		return Progress{}, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: d.node})
+		return diagnose.Progress{}, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: d.node})
 	}
 	pods, err := d.Pods("", object.NodeIndex(d.node), nil)
 	if err != nil {
-		return Progress{}, err
+		return diagnose.Progress{}, err
 	}
 	d.left, d.stays = nil, 0
 	for _, p := range pods {
@@ -256,7 +257,7 @@ func (d *drain) progress() (Progress, error) {
 		here[string(p.UID)], d.seen[string(p.UID)] = true, p
 	}
 	moved := make([]*corev1.Pod, 0, len(d.seen))
-	var s Progress
+	var s diagnose.Progress
 	for uid, p := range d.seen {
 		moved = append(moved, p)
 		if !here[uid] {
@@ -266,12 +267,12 @@ func (d *drain) progress() (Progress, error) {
 	slices.Sort(s.Lines)
 	short, err := d.shortDeployments(moved)
 	if err != nil {
-		return Progress{}, err
+		return diagnose.Progress{}, err
 	}
 	held, forGood, stuck := d.blockers()
 	volumes, err := d.volumesLeft()
 	if err != nil {
-		return Progress{}, err
+		return diagnose.Progress{}, err
 	}
 	s.Lines = slices.Concat(s.Lines, d.anchored.lines, held)
 	if stuck < len(d.left) {
@@ -290,18 +291,18 @@ func (d *drain) progress() (Progress, error) {
 	case len(d.left) == 0:
 		s.Summary = d.emptyText() + "; waiting for " + strings.Join(short, ", ")
 	case d.leaving.Reason == object.ReasonDrain && !node.Spec.Unschedulable:
-		s.Done, s.exit = true, backend.ExitFailed
-		s.err = fmt.Sprintf("node %s was uncordoned meanwhile; %s there", d.node, podsStay(len(d.left)))
+		s.Done, s.ExitCode = true, backend.ExitFailed
+		s.Error = fmt.Sprintf("node %s was uncordoned meanwhile; %s there", d.node, podsStay(len(d.left)))
 	case d.leaving.Reason == object.ReasonShutdown && !d.stuck.IsZero() && (d.anchored.count() == len(d.left) && volumes == "" || time.Since(d.stuck) > stuckFor):
 		s.Done, s.Summary = true, fmt.Sprintf("%s on %s and end with its machine: nothing else would run them", podsStay(len(d.left)), d.node)
 	case forGood == len(d.left) && volumes == "":
-		s.Done, s.exit = true, backend.ExitUnsafe
-		s.err = fmt.Sprintf("%s on %s, which is cordoned: %s", podsStay(len(d.left)), d.node, strings.Join(append(d.anchored.reasons(d.node), held...), "; "))
+		s.Done, s.ExitCode = true, backend.ExitUnsafe
+		s.Error = fmt.Sprintf("%s on %s, which is cordoned: %s", podsStay(len(d.left)), d.node, strings.Join(append(d.anchored.reasons(d.node), held...), "; "))
 		if d.anchored.count() == len(d.left) {
-			s.hint = "\"skein node uncordon " + d.node + "\" takes the drain back"
+			s.Hint = "\"skein node uncordon " + d.node + "\" takes the drain back"
 			return s, nil
 		}
-		s.hint = "let the budget allow one Pod to be away, or delete the Pod yourself; \"skein node uncordon " + d.node + "\" takes the drain back"
+		s.Hint = "let the budget allow one Pod to be away, or delete the Pod yourself; \"skein node uncordon " + d.node + "\" takes the drain back"
 	}
 	return s, nil
 }
@@ -415,9 +416,9 @@ func (d *drain) unplaced(evicted *corev1.Pod) string {
 }
 
 // tooLate says what is left at the deadline, and why.
-func (d *drain) tooLate(s Progress, timeout time.Duration) *skeinv1.AwaitResponse {
+func (d *drain) tooLate(s diagnose.Progress, timeout time.Duration) *skeinv1.AwaitResponse {
 	out := &skeinv1.AwaitResponse{
-		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary, Error: s.Summary + " after " + FormatDuration(timeout),
+		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary, Error: s.Summary + " after " + diagnose.FormatDuration(timeout),
 		Hint: "see them with \"skein get pods -A --field-selector spec.nodeName=" + d.node + "\"; the node stays cordoned",
 	}
 	held, forGood, _ := d.blockers()

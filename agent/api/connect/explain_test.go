@@ -13,7 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	objects "github.com/skein-dev/skein/agent/api/connect"
+	"github.com/skein-dev/skein/agent/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -59,7 +59,7 @@ func TestExplainTakesTheNodesWordOfAPod(t *testing.T) {
 // What a machine says of its Pods is not believed at any length.
 func TestARecordWithoutEndIsLeftOut(t *testing.T) {
 	w := apitest.New(t)
-	w.Server.Cfg.Records = diary{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", objects.MaxRecord) + `"]}]}}`}
+	w.Server.Cfg.Records = diary{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", diagnose.MaxRecord) + `"]}]}}`}
 	putPod(w, "web", 80, true, nil)
 	wantExplanation(w, "pod", "web", "pod/web runs on n1", "is missing here", "it is more than 1 MB")
 }

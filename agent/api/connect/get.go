@@ -100,7 +100,7 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 	}
 	out := &skeinv1.GetResponse{AgeMs: age.Milliseconds(), Note: c.PartialNote()}
 	if sel.kind.PodTemplate != nil || sel.kind.Name == object.KindNode {
-		out.Note = cmp.Or(out.GetNote(), silence(c.silentNodes()))
+		out.Note = cmp.Or(out.GetNote(), c.Diagnoser.SilentNodesNote())
 	}
 	kept, index := c.Store.List(sel.kind, sel.ns, sel.name, c.view(sel))
 	if out.Index = index; sel.name != "" && len(kept) == 0 {
@@ -322,7 +322,7 @@ func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequ
 	if err != nil {
 		return nil, err
 	}
-	with := c.related(kind, row)
+	with := c.Diagnoser.Related(kind, row)
 	if kind.Name == object.KindHorizontalPodAutoscaler {
 		if with.Ready, err = c.readyReplicas(row); err != nil {
 			return nil, fmt.Errorf("describe %s: %w", row.Key, err)

@@ -132,7 +132,7 @@ func (c *ClusterHandler) removable(node *corev1.Node, force bool) error {
 			continue
 		}
 		voters++
-		if m.Name == c.Cfg.Name || health[m.Name].State == "alive" && !c.unreached(m.Name) {
+		if m.Name == c.Cfg.Name || health[m.Name].State == "alive" && !c.Diagnoser.Unresponsive(m.Name) {
 			alive++
 		}
 	}

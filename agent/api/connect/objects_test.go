@@ -3,7 +3,6 @@ package connect_test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -215,15 +213,6 @@ func TestAwaitTellsNoNewsOfWhatWasReadyBefore(t *testing.T) {
 	last, lines := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}})
 	if !last.GetDone() || last.GetSummary() != "Running" || strings.Join(lines, "") != "" {
 		t.Errorf("got %v after lines %q, want the summary alone", last, lines)
-	}
-}
-
-func TestDurationsAreSpelledShort(t *testing.T) {
-	t.Parallel()
-	for d, want := range map[time.Duration]string{2 * time.Minute: "2m", 4999 * time.Millisecond: "5s", time.Hour: "1h", 90 * time.Second: "1m30s"} {
-		if got := objects.FormatDuration(d); got != want {
-			t.Errorf("%v is spelled %s, want %s", d, got, want)
-		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/rollouts"
 	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/agent/diagnose"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -30,13 +31,19 @@ type Server struct {
 	*imageServer
 	*rolloutServer
 	*snapshotServer
-	renders *renderer
+	Diagnoser *diagnose.Diagnoser
+	renders   *renderer
 }
 
 // New returns a Server. What is asked of containers and images goes to c and i.
 func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
+	r := rollouts.New(b)
 	return &Server{
-		Server: b, streamServer: c, imageServer: i, rolloutServer: rollouts.New(b), snapshotServer: snapshots.New(b, i), renders: NewRenderer(),
+		Server: b, streamServer: c, imageServer: i, rolloutServer: r, snapshotServer: snapshots.New(b, i), renders: NewRenderer(),
+		Diagnoser: diagnose.New(diagnose.Config{
+			Backend: b, Containers: c, Images: i, Rollouts: r,
+			WatchPulls: func(ctx context.Context) diagnose.PullWatcher { return i.NewPullsOf(ctx) },
+		}),
 	}
 }
 
@@ -76,4 +83,13 @@ func (c *ClusterHandler) SaveSnapshot(ctx context.Context, req *skeinv1.SaveSnap
 // RestoreSnapshot puts back what a snapshot holds.
 func (c *ClusterHandler) RestoreSnapshot(ctx context.Context, stream skeinv1connect.ClusterServiceRestoreSnapshotServerStream) (*skeinv1.RestoreSnapshotResponse, error) {
 	return c.Server.RestoreSnapshot(ctx, stream)
+}
+
+// Version tells what runs here.
+func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
+	v := c.Cfg.Versions
+	return &skeinv1.VersionResponse{
+		Version: v.GetVersion(), GoVersion: v.GetGoVersion(), RuncVersion: v.GetRuncVersion(),
+		Node: c.Cfg.Name, Leader: c.Cfg.Consensus.Leader(),
+	}, nil
 }

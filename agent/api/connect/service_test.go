@@ -130,12 +130,12 @@ func TestAwaitOfAService(t *testing.T) {
 			if tt.slice != nil {
 				w.Put(tt.slice)
 			}
-			c := clusterHandler(w)
+			dg := w.Server.Diagnoser
 			row, kind, err := w.Server.Row(&skeinv1.ObjectRef{Kind: "svc", Name: "web"})
 			if err != nil {
 				t.Fatal(err)
 			}
-			got, err := c.ProgressOf(kind, &skeinv1.ObjectRef{Kind: "service", Namespace: row.Key.Namespace, Name: "web"}, &skeinv1.AwaitRequest{})
+			got, err := dg.ProgressOf(kind, &skeinv1.ObjectRef{Kind: "service", Namespace: row.Key.Namespace, Name: "web"}, &skeinv1.AwaitRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}

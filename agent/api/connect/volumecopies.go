@@ -9,63 +9,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
-
-// copyTroubles says which claims have no recent copy of their data; others is how many nodes there
-// are beside one. Of data whose node is lost more is to be said than that.
-func (s *Server) copyTroubles(others int) (string, error) {
-	var all []*storage.CopyState
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
-		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
-		if err != nil {
-			return "", err
-		}
-		volume := s.volumeOf(claim.Namespace, claim.Name)
-		if volume == nil || volume.Annotations[storage.AnnotationVolumeNew] != "" {
-			continue // there is nothing to copy yet
-		}
-		if node, there := s.Node(storage.VolumeNode(volume)); !there || core.NodeStatus(node) != "Ready" {
-			continue
-		}
-		recorded, err := object.VolumeStateOf(s.Cfg.Consensus.Store(), volume)
-		if err != nil {
-			return "", err
-		}
-		if one := storage.CopyStateOf(claim, volume, recorded); one != nil && !recorded.Missing() {
-			all = append(all, one)
-		}
-	}
-	if s.Cfg.Format != nil && s.Cfg.Format() < storage.FormatVolumeCopies {
-		return "", nil // an older build is there, of which the status tells
-	}
-	return storage.CopyTroubles(all, others, s.Cfg.Now()), nil
-}
-
-// copiesOf tells of the copies of a PersistentVolume, or of that of a claim, for its description.
-func (s *Server) copiesOf(row *state.Row) []string {
-	volume := &corev1.PersistentVolume{}
-	obj, err := object.DecodeAny(row)
-	if err != nil {
-		return nil // the description tells
-	}
-	switch o := obj.(type) {
-	case *corev1.PersistentVolume:
-		volume = o
-	case *corev1.PersistentVolumeClaim:
-		if volume = s.volumeOf(o.Namespace, o.Name); volume == nil {
-			return nil
-		}
-	}
-	recorded, err := object.VolumeStateOf(s.Cfg.Consensus.Store(), volume)
-	if err != nil {
-		return []string{err.Error()}
-	}
-	return storage.CopyLines(recorded.Copies, s.Cfg.Now())
-}
 
 // A holding is what a node has of the data of volumes.
 type holding struct {
@@ -98,7 +47,7 @@ func (s *Server) holdingOf(name string) (h holding, err error) {
 		others := slices.ContainsFunc(copies, func(c storage.VolumeCopy) bool { return !c.At.IsZero() && there(c.Node) })
 		switch {
 		case owner == name && others:
-			h.copied, h.newest[v.Name] = append(h.copied, v), newestCopy(copies, nil)
+			h.copied, h.newest[v.Name] = append(h.copied, v), backend.NewestCopy(copies, nil)
 		case owner == name, own != nil && !own.At.IsZero() && (!there(owner) || recorded.Missing()) && !others:
 			h.last = append(h.last, v)
 		}
@@ -161,7 +110,7 @@ func (s *Server) nextSteps(h holding, node *corev1.Node) (string, error) {
 	var out strings.Builder
 	listed := map[state.Key]bool{}
 	for _, v := range h.copied {
-		claim := claimOf(v)
+		claim := backend.ClaimOf(v)
 		if _, released := storage.KeptUntil(v); released || listed[claim] {
 			continue
 		}
@@ -173,9 +122,9 @@ func (s *Server) nextSteps(h holding, node *corev1.Node) (string, error) {
 		names := claim.Namespace + "/" + claim.Name
 		listed[claim] = true
 		for _, other := range h.copied {
-			if _, released := storage.KeptUntil(other); !released && !listed[claimOf(other)] && usedTogether(pods, claim, claimOf(other)) {
-				listed[claimOf(other)] = true
-				names += ", " + claim.Namespace + "/" + claimOf(other).Name
+			if _, released := storage.KeptUntil(other); !released && !listed[backend.ClaimOf(other)] && backend.UsedTogether(pods, claim, backend.ClaimOf(other)) {
+				listed[backend.ClaimOf(other)] = true
+				names += ", " + claim.Namespace + "/" + backend.ClaimOf(other).Name
 			}
 		}
 		if problem := s.VolumeState(v).FailoverProblem; problem != "" {
@@ -183,15 +132,7 @@ func (s *Server) nextSteps(h holding, node *corev1.Node) (string, error) {
 			continue
 		}
 		fmt.Fprintf(&out, "\nthe data of %s goes on from its copy by \"skein volume failover %s -n %s --node-is-off\": %s",
-			names, claim.Name, claim.Namespace, copyText(h.newest[v.Name], node))
+			names, claim.Name, claim.Namespace, diagnose.DescribeCopy(h.newest[v.Name], node))
 	}
 	return out.String(), nil
-}
-
-// usedTogether tells whether one Pod uses both claims.
-func usedTogether(pods []*corev1.Pod, a, b state.Key) bool {
-	return a.Namespace == b.Namespace && slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
-		claims := core.Claims(p)
-		return p.Namespace == a.Namespace && slices.Contains(claims, a.Name) && slices.Contains(claims, b.Name)
-	})
 }

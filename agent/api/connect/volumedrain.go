@@ -12,34 +12,13 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/consensus/state"
 )
-
-// volumeOf returns the PersistentVolume of a claim, nil if it has none.
-func (s *Server) volumeOf(namespace, claim string) *corev1.PersistentVolume {
-	row, there := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: claim})
-	if !there {
-		return nil
-	}
-	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
-	if err != nil || c.Spec.VolumeName == "" {
-		return nil
-	}
-	if row, there = s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); !there {
-		return nil
-	}
-	v, err := object.Decode[corev1.PersistentVolume](row)
-	if err != nil {
-		return nil
-	}
-	return v
-}
 
 // dataHere returns a volume that a Pod uses and whose data is on the Pod's own node, nil if there
 // is none. One that cannot move comes before others.
 func (s *Server) dataHere(p *corev1.Pod) (here *corev1.PersistentVolume) {
 	for _, claim := range podspec.Claims(&p.Spec) {
-		v := s.volumeOf(p.Namespace, claim)
+		v := s.VolumeOf(p.Namespace, claim)
 		if v == nil || storage.VolumeNode(v) != p.Spec.NodeName {
 			continue
 		}

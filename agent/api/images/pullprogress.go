@@ -3,7 +3,6 @@ package images
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/internal/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -115,8 +115,6 @@ func (p *pullsOf) Close() {
 	p.done.Wait()
 }
 
-var ErrTimedOut = errors.New("it is too late")
-
 // Until tells how the images of the Pods that hold up what is awaited get on,
 // until something else changes, it is to be looked at again, or it is too late: errTooLate.
 func (p *pullsOf) Until(ctx context.Context, changed <-chan struct{}, late <-chan time.Time, unready []*corev1.Pod, recheck time.Duration, send func(*skeinv1.AwaitResponse) error) error {
@@ -136,7 +134,7 @@ func (p *pullsOf) Until(ctx context.Context, changed <-chan struct{}, late <-cha
 		case <-again:
 			return nil
 		case <-late:
-			return ErrTimedOut
+			return backend.ErrTimedOut
 		case <-p.soon.C:
 			p.begun = true
 			p.follow(unready)

@@ -334,22 +334,6 @@ func (s *Server) wanted(d *appsv1.Deployment) object.Wanted {
 	return object.WantRevision(d, s.Cfg.Consensus.Store().Get, object.ContentHash(s.Cfg.Sealer))
 }
 
-// FailureHint says what to do about a revision that has failed.
-func FailureHint(rollout *object.Rollout) string {
-	d := rollout.Deployment
-	name := "deploy/" + d.Name + backend.InOther(d.Namespace)
-	hint := "see why with \"skein explain " + name + "\""
-	switch failed := rollout.Asked(); {
-	case apps.Progress(d).Reason == object.ReasonRolledBack && failed != nil:
-		return fmt.Sprintf("%s; try it again with \"skein rollout undo %s --to-revision %d\"", hint, name, failed.Spec.Number)
-	case apps.Progress(d).Reason == object.ReasonRolledBack:
-		return hint + "; try it again with \"skein restart " + name + "\""
-	case rollout.Good() != nil:
-		return hint + ", or go back with \"skein rollout undo " + name + "\""
-	}
-	return hint
-}
-
 // HistoryHint says how to see the revisions of a Deployment.
 func HistoryHint(rollout *object.Rollout) string {
 	d := rollout.Deployment

@@ -1,11 +1,9 @@
-package connect_test
+package diagnose
 
 import (
 	"strings"
 	"testing"
 
-	"github.com/skein-dev/skein/agent/api/apitest"
-	objects "github.com/skein-dev/skein/agent/api/connect"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -32,7 +30,7 @@ func TestTheDoctorSaysWhatDiffers(t *testing.T) {
 			said := map[string]*skeinv1.InspectResponse{"n1": well(), "n2": well(), "n3": well()}
 			tt.spoil(said)
 			out := &skeinv1.DoctorResponse{}
-			objects.CompareAnswers(said, map[string]string{"n2": "10.64.1.1"}, out)
+			compareAnswers(said, map[string]string{"n2": "10.64.1.1"}, out)
 			var got []string
 			for _, f := range out.GetFindings() {
 				got = append(got, f.GetNode()+": "+f.GetText())
@@ -44,14 +42,5 @@ func TestTheDoctorSaysWhatDiffers(t *testing.T) {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
 		})
-	}
-}
-
-func TestAnInspectionTriesPodsAlone(t *testing.T) {
-	w := apitest.New(t)
-	for _, addr := range []string{"192.0.2.1", "169.254.169.254", "no address", "10.96.0.1"} {
-		if _, err := w.Server.Inspect(t.Context(), &skeinv1.InspectRequest{Pods: map[string]string{"n2": addr}}); err == nil || !strings.Contains(err.Error(), "is no address of a Pod") {
-			t.Errorf("%s: %v", addr, err)
-		}
 	}
 }

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -14,25 +15,25 @@ import (
 
 // automaticFailover reports whether a volume fails over without a command, and how long after the
 // loss of its node. That requires copy-after on all claims of its group, and Pods with leases.
-func (s *Server) automaticFailover(v *corev1.PersistentVolume) (after time.Duration, automatic bool) {
-	if _, enabled := s.copyAfter(v); !enabled {
+func (dg *Diagnoser) automaticFailover(v *corev1.PersistentVolume) (after time.Duration, automatic bool) {
+	if _, enabled := dg.copyAfter(v); !enabled {
 		return 0, false
 	}
-	group, err := object.VolumeGroup(s.Cfg.Consensus.Store(), v)
+	group, err := object.VolumeGroup(dg.Cfg.Consensus.Store(), v)
 	if err != nil {
 		return 0, false
 	}
-	pods, err := s.Pods(v.Spec.ClaimRef.Namespace, "", nil)
+	pods, err := dg.Pods(v.Spec.ClaimRef.Namespace, "", nil)
 	if err != nil {
 		return 0, false
 	}
 	for _, member := range group {
 		// Pending Pods count: they replace those of a lost node, and need all their claims.
-		uses := func(p *corev1.Pod) bool { return slices.Contains(core.Claims(p), claimOf(member).Name) }
+		uses := func(p *corev1.Pod) bool { return slices.Contains(core.Claims(p), backend.ClaimOf(member).Name) }
 		if member != v && !slices.ContainsFunc(pods, uses) {
 			continue // it does not hold back the others
 		}
-		delay, enabled := s.copyAfter(member)
+		delay, enabled := dg.copyAfter(member)
 		if !enabled || !storage.VolumeLeased(member) {
 			return 0, false
 		}
@@ -43,20 +44,20 @@ func (s *Server) automaticFailover(v *corev1.PersistentVolume) (after time.Durat
 
 // failoverNotes returns a note for each available volume whose failover would not work as its
 // replica or its annotations suggest.
-func (s *Server) failoverNotes() (notes []string, err error) {
+func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 	var noted []string // volumes whose group has a note
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
 		_, released := storage.KeptUntil(v)
-		if released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || slices.Contains(noted, v.Name) || s.lostData(v) != "" {
+		if released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || slices.Contains(noted, v.Name) || dg.lostData(v) != "" {
 			continue
 		}
-		claim, recorded := claimOf(v), s.VolumeState(v)
-		_, requested := s.copyAfter(v)
-		_, automatic := s.automaticFailover(v)
+		claim, recorded := backend.ClaimOf(v), dg.VolumeState(v)
+		_, requested := dg.copyAfter(v)
+		_, automatic := dg.automaticFailover(v)
 		var note string
 		switch {
 		case recorded.FailoverProblem != "":

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	corev1 "k8s.io/api/core/v1"
@@ -9,14 +9,14 @@ import (
 )
 
 // about finds the events about an object.
-func (s *Server) about(uid string) []*state.Row {
-	return s.Cfg.Consensus.Store().List(object.KindEvent, "", object.AboutIndex(uid))
+func (dg *Diagnoser) about(uid string) []*state.Row {
+	return dg.Cfg.Consensus.Store().List(object.KindEvent, "", object.AboutIndex(uid))
 }
 
-// related gathers what a description tells beside the object itself.
-func (s *Server) related(kind object.Kind, row *state.Row) printer.Related {
-	store := s.Cfg.Consensus.Store()
-	out := printer.Related{Events: s.about(row.UID)}
+// Related gathers what a description tells beside the object itself.
+func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
+	store := dg.Cfg.Consensus.Store()
+	out := printer.Related{Events: dg.about(row.UID)}
 	switch kind.Name {
 	case object.KindDeployment:
 		out.Revisions = store.List(object.KindRevision, row.Key.Namespace, object.OwnerIndex(row.UID))
@@ -28,23 +28,23 @@ func (s *Server) related(kind object.Kind, row *state.Row) printer.Related {
 	case object.KindService:
 		out.Slices = store.List(object.KindEndpointSlice, row.Key.Namespace, object.LabelIndex(object.LabelServiceName, row.Key.Name))
 		if svc, err := object.Decode[corev1.Service](row); err == nil { // else the description tells
-			out.Warnings, _, _ = s.newPodSources().misled(svc)
-			if why, err := s.unled(svc); err == nil && why != "" {
+			out.Warnings, _, _ = dg.newPodSources().misled(svc)
+			if why, err := dg.unled(svc); err == nil && why != "" {
 				out.Warnings = append(out.Warnings, why)
 			}
 		}
 	case object.KindNamespace:
 		out.Pods = store.List(object.KindPod, row.Key.Name, "")
 		for _, q := range store.List(object.KindResourceQuota, row.Key.Name, "") {
-			out.Quotas = append(out.Quotas, s.Store.WithUsage(q))
+			out.Quotas = append(out.Quotas, dg.Store.WithUsage(q))
 		}
 		out.LimitRanges = store.List(object.KindLimitRange, row.Key.Name, "")
 	case object.KindPersistentVolume:
-		out.Copies = s.copiesOf(row)
+		out.Copies = dg.copiesOf(row)
 	case object.KindPersistentVolumeClaim:
-		out.Copies = s.copiesOf(row)
+		out.Copies = dg.copiesOf(row)
 		if claim, err := object.Decode[corev1.PersistentVolumeClaim](row); err == nil { // else the description tells
-			for _, pod := range (&facts{Server: s}).usersOf(claim) {
+			for _, pod := range (&facts{Diagnoser: dg}).usersOf(claim) {
 				out.Users = append(out.Users, "pod/"+pod.Name)
 			}
 		}

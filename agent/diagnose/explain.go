@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"context"
@@ -6,15 +6,13 @@ import (
 	"errors"
 	"time"
 
-	"github.com/skein-dev/skein/agent/printer"
-
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/printer"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 const (
@@ -22,38 +20,13 @@ const (
 	MaxRecord     = 1 << 20         // bytes: ten runs of twenty containers with all their words
 )
 
-type explainHandler struct {
-	*Server
-	skeinv1connect.UnimplementedExplainServiceHandler
-}
-
-// Explain tells why an object is as it is.
-func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
-	age, err := x.Freshness(ctx)
-	if err != nil {
-		return nil, err
-	}
-	out := &skeinv1.TextResponse{AgeMs: age.Milliseconds(), Note: x.PartialNote()}
-	story, err := x.explanation(ctx, req.GetObject())
-	if err != nil {
-		return nil, err
-	}
-	if !req.GetJson() {
-		out.Text = story.String()
-		return out, nil
-	}
-	out.Json, err = json.MarshalIndent(story, "", "  ")
-	return out, err
-}
-
-func (x *explainHandler) explanation(ctx context.Context, ref *skeinv1.ObjectRef) (*printer.Explanation, error) {
-	row, kind, err := x.Row(ref)
+// ExplainObject explains why an object is in its current state. For a Pod that no longer exists, it
+// explains the replacement.
+func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) (*printer.Explanation, error) {
+	row, kind, err := dg.Row(ref)
 	var obj object.Object
 	if kind.Name == object.KindPod && backend.HasCode(err, connect.CodeNotFound) {
-		if next := x.replacementOf(ref); next != nil {
+		if next := dg.replacementOf(ref); next != nil {
 			obj, err = next, nil
 		}
 	}
@@ -65,12 +38,12 @@ func (x *explainHandler) explanation(ctx context.Context, ref *skeinv1.ObjectRef
 			return nil, err
 		}
 	}
-	from := &facts{Server: x.Server, ctx: ctx}
+	from := &facts{Diagnoser: dg, ctx: ctx}
 	if story := from.Explain(obj); story != nil {
-		x.explainLostData(story, obj)
+		dg.explainLostData(story, obj)
 		from.explainDeletedClaims(story, obj)
 		from.explainThrottling(story, obj)
-		x.explainControllerFailure(story, obj)
+		dg.explainControllerFailure(story, obj)
 		return story, from.err
 	}
 	return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "see it with \"skein describe "+kind.Singular+"/"+row.Key.Name+"\"",
@@ -78,8 +51,8 @@ func (x *explainHandler) explanation(ctx context.Context, ref *skeinv1.ObjectRef
 }
 
 // replacementOf finds the Pod that runs instead of one that is gone.
-func (x *explainHandler) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
-	for _, row := range x.Cfg.Consensus.Store().List(object.KindPod, backend.NamespaceOr(ref.GetNamespace()), "") {
+func (dg *Diagnoser) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPod, backend.NamespaceOr(ref.GetNamespace()), "") {
 		if !object.MayHave(row, object.ReplacesHint(ref.GetName())) {
 			continue
 		}
@@ -95,8 +68,8 @@ func (x *explainHandler) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
 }
 
 // recordOf asks a Pod's node what it has written down of it; nil: nothing.
-func (s *Server) recordOf(ctx context.Context, pod *corev1.Pod) (*object.Record, error) {
-	body, err := s.askRecord(ctx, pod.Spec.NodeName, string(pod.UID))
+func (dg *Diagnoser) recordOf(ctx context.Context, pod *corev1.Pod) (*object.Record, error) {
+	body, err := dg.askRecord(ctx, pod.Spec.NodeName, string(pod.UID))
 	var missing backend.NotFound
 	if errors.As(err, &missing) || connect.CodeOf(err) == connect.CodeNotFound || len(body) == 0 && err == nil {
 		return nil, nil
@@ -111,18 +84,18 @@ func (s *Server) recordOf(ctx context.Context, pod *corev1.Pod) (*object.Record,
 	return out, json.Unmarshal(body, out)
 }
 
-func (s *Server) askRecord(ctx context.Context, node, uid string) ([]byte, error) {
-	if node == s.Cfg.Name {
-		if s.Cfg.Records == nil {
+func (dg *Diagnoser) askRecord(ctx context.Context, node, uid string) ([]byte, error) {
+	if node == dg.Cfg.Name {
+		if dg.Cfg.Records == nil {
 			return nil, nil
 		}
-		return s.Cfg.Records.PodRecord(uid)
+		return dg.Cfg.Records.PodRecord(uid)
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	answer, err := s.Cfg.Peers.Records(node).PodRecord(ctx, &skeinv1.PodRecordRequest{Uid: uid})
+	answer, err := dg.Cfg.Peers.Records(node).PodRecord(ctx, &skeinv1.PodRecordRequest{Uid: uid})
 	if err != nil {
-		return nil, s.Unreachable(node, err)
+		return nil, dg.Unreachable(node, err)
 	}
 	return answer.GetRecord(), nil
 }

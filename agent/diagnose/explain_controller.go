@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"slices"
@@ -17,9 +17,9 @@ const failureExpiry = 4 * reconcile.LastPause
 
 // controllerFailure returns the error that currently blocks a controller from acting on the object
 // with this UID, or "".
-func (s *Server) controllerFailure(uid string) string {
+func (dg *Diagnoser) controllerFailure(uid string) string {
 	var last *corev1.Event
-	for _, row := range s.about(uid) {
+	for _, row := range dg.about(uid) {
 		e, err := object.Decode[corev1.Event](row)
 		if err != nil || e.Reason != core.ReasonReconcileFailed && e.Reason != core.ReasonReconcileRecovered {
 			continue
@@ -28,14 +28,14 @@ func (s *Server) controllerFailure(uid string) string {
 			last = e
 		}
 	}
-	if last == nil || last.Reason != core.ReasonReconcileFailed || s.Cfg.Now().Sub(core.LastSeen(last)) > failureExpiry {
+	if last == nil || last.Reason != core.ReasonReconcileFailed || dg.Cfg.Now().Sub(core.LastSeen(last)) > failureExpiry {
 		return ""
 	}
 	return kind.OneLine(last.Message)
 }
 
-func (s *Server) explainControllerFailure(e *kind.Explanation, obj object.Object) {
-	if why := s.controllerFailure(string(obj.GetUID())); why != "" {
+func (dg *Diagnoser) explainControllerFailure(e *kind.Explanation, obj object.Object) {
+	if why := dg.controllerFailure(string(obj.GetUID())); why != "" {
 		addProblems(e, kind.Matter{About: "controller", At: e.Now, Title: "Why the leader cannot act on it", Lines: []string{why}})
 	}
 }

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/rollouts"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -21,8 +20,8 @@ import (
 // exitRolledBack is the exit code of a rollout that failed and was rolled back.
 const exitRolledBack = 4
 
-func (c *ClusterHandler) deploymentProgress(d *appsv1.Deployment, req *skeinv1.AwaitRequest) (Progress, error) {
-	pods, err := c.PodsOwnedBy(d.Namespace, string(d.UID))
+func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.AwaitRequest) (Progress, error) {
+	pods, err := dg.PodsOwnedBy(d.Namespace, string(d.UID))
 	if err != nil {
 		return Progress{}, err
 	}
@@ -30,13 +29,13 @@ func (c *ClusterHandler) deploymentProgress(d *appsv1.Deployment, req *skeinv1.A
 	if d.Spec.Replicas != nil {
 		want = *d.Spec.Replicas
 	}
-	rollout, err := c.RolloutOf(d)
+	rollout, err := dg.rollouts.RolloutOf(d)
 	if err != nil {
 		return Progress{}, err
 	}
 	st := d.Status
 	s := Progress{Summary: readyCount(rollout.Current(), pods, st.AvailableReplicas, want)}
-	observed := st.ObservedGeneration >= max(req.GetGeneration(), d.Generation) && c.observed(rollout)
+	observed := st.ObservedGeneration >= max(req.GetGeneration(), d.Generation) && dg.observed(rollout)
 	if !observed {
 		s.Summary = "" // the numbers are those of what was wanted before
 	}
@@ -71,7 +70,7 @@ func (c *ClusterHandler) deploymentProgress(d *appsv1.Deployment, req *skeinv1.A
 	case lacks != "" && (!req.GetScaled() || rollout.Current() == nil):
 		s.Lacks, s.lacksHint = lacks, lacksHint(rollout)
 	case len(s.unready) > 0:
-		s.Lacks = c.missingFor(s.unready[0])
+		s.Lacks = dg.missingFor(s.unready[0])
 	}
 	if onlyCounts {
 		if s.Done {
@@ -81,7 +80,7 @@ func (c *ClusterHandler) deploymentProgress(d *appsv1.Deployment, req *skeinv1.A
 		return s, nil
 	}
 	if lacks == "" { // else the leader has judged an older revision
-		c.rolloutOutcome(&s, rollout)
+		dg.rolloutOutcome(&s, rollout)
 		s.failIfStopped(rollout.Current(), pods)
 	}
 	return s, nil
@@ -103,15 +102,15 @@ func cannotStart(p *corev1.Pod) bool {
 
 // observed tells whether the leader has seen what a Deployment asks for, of which the
 // contents of ConfigMaps and Secrets are a part.
-func (c *ClusterHandler) observed(r *object.Rollout) bool {
+func (dg *Diagnoser) observed(r *object.Rollout) bool {
 	if r.Deployment.Spec.Paused || missingConfig(r.Deployment) != "" {
 		return true
 	}
 	if r.RollbackTarget != nil {
-		return r.RollbackTarget.Wanted == c.WantedHash(r.Deployment)
+		return r.RollbackTarget.Wanted == dg.rollouts.WantedHash(r.Deployment)
 	}
 	newest := r.Current()
-	return newest != nil && newest.Hash() == c.WantedHash(r.Deployment)
+	return newest != nil && newest.Hash() == dg.rollouts.WantedHash(r.Deployment)
 }
 
 // readyCount counts the Pods that are as wanted, and those of before that serve until then.
@@ -149,13 +148,13 @@ var heldReasons = map[string]bool{object.ReasonRolledBack: true, object.ReasonCa
 
 // rolloutOutcome ends the wait where the leader has said how the rollout ended, or that it waits
 // for somebody itself.
-func (c *ClusterHandler) rolloutOutcome(s *Progress, rollout *object.Rollout) {
+func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 	d := rollout.Deployment
 	name := "deploy/" + d.Name + backend.InOther(d.Namespace)
 	progress := apps.Progress(d)
 	says := strings.Join(strings.Fields(progress.Message), " ")
 	reason := progress.Reason
-	if d.Spec.Paused && rollout.RollbackTarget != nil && rollout.RollbackTarget.Wanted != c.WantedHash(d) {
+	if d.Spec.Paused && rollout.RollbackTarget != nil && rollout.RollbackTarget.Wanted != dg.rollouts.WantedHash(d) {
 		reason = object.ReasonPaused // something else is asked for by now, and waits
 	}
 	switch reason {
@@ -168,12 +167,12 @@ func (c *ClusterHandler) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 			s.Lines = append(s.Lines, rollbackText(rollout, failed, says))
 			return
 		}
-		s.exit, s.err, s.hint = backend.ExitPending, says, rollouts.FailureHint(rollout)
+		s.ExitCode, s.Error, s.Hint = backend.ExitPending, says, failureHint(rollout)
 		if progress.Reason == object.ReasonRolledBack {
-			s.exit, s.Summary = exitRolledBack, "" // that counts Pods of the old revision
+			s.ExitCode, s.Summary = exitRolledBack, "" // that counts Pods of the old revision
 		}
 	case object.ReasonCanary:
-		if d.Annotations[object.AnnotationPromoted] != c.WantedHash(d) { // else the leader has not seen it yet
+		if d.Annotations[object.AnnotationPromoted] != dg.rollouts.WantedHash(d) { // else the leader has not seen it yet
 			s.Done, s.Summary = true, ""
 			s.Lines = append(s.Lines, fmt.Sprintf("%s; go on with \"skein rollout promote %s\", or back with \"skein rollout abort %s\"", says, name, name))
 		}
@@ -205,13 +204,13 @@ func probeFailure(p *corev1.Pod) string {
 
 // showOutput adds the last lines of a Pod that runs and is not well, once: when it is
 // given up they are gone with it.
-func (c *ClusterHandler) showOutput(ctx context.Context, told *Reporter, look *Progress) {
+func (dg *Diagnoser) showOutput(ctx context.Context, told *Reporter, look *Progress) {
 	if told.shown != "" || len(look.unready) == 0 || probeFailure(look.unready[0]) == "" {
 		return
 	}
 	p := look.unready[0]
 	told.shown = p.Name
-	if lines := c.Tail(ctx, p, maxLastLines); len(lines) > 0 {
+	if lines := dg.containers.Tail(ctx, p, maxLastLines); len(lines) > 0 {
 		look.Lines = append(look.Lines, "pod/"+p.Name+": last output:\n  "+strings.Join(lines, "\n  "))
 	}
 }
@@ -245,4 +244,20 @@ func missingConfig(d *appsv1.Deployment) string {
 		return c.Message
 	}
 	return ""
+}
+
+// failureHint says what to do about a revision that has failed.
+func failureHint(rollout *object.Rollout) string {
+	d := rollout.Deployment
+	name := "deploy/" + d.Name + backend.InOther(d.Namespace)
+	hint := "see why with \"skein explain " + name + "\""
+	switch failed := rollout.Asked(); {
+	case apps.Progress(d).Reason == object.ReasonRolledBack && failed != nil:
+		return fmt.Sprintf("%s; try it again with \"skein rollout undo %s --to-revision %d\"", hint, name, failed.Spec.Number)
+	case apps.Progress(d).Reason == object.ReasonRolledBack:
+		return hint + "; try it again with \"skein restart " + name + "\""
+	case rollout.Good() != nil:
+		return hint + ", or go back with \"skein rollout undo " + name + "\""
+	}
+	return hint
 }

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"fmt"
@@ -47,8 +47,8 @@ func (l *standstill) judge(s *Progress) {
 			s.recheck = left
 		}
 	case s.Lacks != "":
-		s.Done, s.exit = true, backend.ExitPending
-		s.err, s.hint = s.Lacks+"; the change stays accepted, and goes on once that is there", s.lacksHint
+		s.Done, s.ExitCode = true, backend.ExitPending
+		s.Error, s.Hint = s.Lacks+"; the change stays accepted, and goes on once that is there", s.lacksHint
 	default:
 		s.Lines = append(s.Lines, "what is left is the end of old Pods: one that does not heed its signal has terminationGracePeriodSeconds")
 		s.Done = s.enough
@@ -56,7 +56,7 @@ func (l *standstill) judge(s *Progress) {
 }
 
 // missingFor tells which ConfigMap or Secret a Pod cannot begin without, "" if it waits for none.
-func (c *ClusterHandler) missingFor(p *corev1.Pod) (why string) {
+func (dg *Diagnoser) missingFor(p *corev1.Pod) (why string) {
 	if core.ProblemOf(p).Severity != core.Blocked {
 		return ""
 	}
@@ -64,7 +64,7 @@ func (c *ClusterHandler) missingFor(p *corev1.Pod) (why string) {
 		if why != "" || *name == "" || optional != nil && *optional {
 			return
 		}
-		if _, there := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind, Namespace: p.Namespace, Name: *name}); !there {
+		if _, there := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind, Namespace: p.Namespace, Name: *name}); !there {
 			why = fmt.Sprintf("pod %s waits for the %s %q, which is not there", p.Name, kind, *name)
 		}
 	})

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"context"
@@ -25,21 +25,18 @@ const (
 )
 
 // Doctor compares what the nodes believe of the network.
-func (c *ClusterHandler) Doctor(ctx context.Context, _ *skeinv1.DoctorRequest) (*skeinv1.DoctorResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
-	nodes, pods, out, err := c.inspectTargets()
+func (dg *Diagnoser) Doctor(ctx context.Context) (*skeinv1.DoctorResponse, error) {
+	nodes, pods, out, err := dg.inspectTargets()
 	if err != nil {
 		return nil, err
 	}
-	said, silent := c.inspectAll(ctx, nodes, pods)
+	said, silent := dg.inspectAll(ctx, nodes, pods)
 	for end := time.Now().Add(settleTimeout); !sameNames(said) && time.Now().Before(end) && pause(ctx, settlePause); {
 		// Something has changed just now: nodes hear of it one after the other.
-		said, silent = c.inspectAll(ctx, nodes, pods)
+		said, silent = dg.inspectAll(ctx, nodes, pods)
 	}
 	out.Findings = append(out.Findings, silent...)
-	CompareAnswers(said, pods, out)
+	compareAnswers(said, pods, out)
 	out.Summary = append(out.Summary, fmt.Sprintf("%d nodes: the table of Services, routes, addresses and names of each, and a packet from each to each that has Pods (%d)", len(said), len(pods)))
 	slices.SortStableFunc(out.Findings, func(a, b *skeinv1.Finding) int {
 		switch {
@@ -55,9 +52,9 @@ func (c *ClusterHandler) Doctor(ctx context.Context, _ *skeinv1.DoctorRequest) (
 
 // inspectTargets lists the nodes that are there, and of each the address of a Pod that no
 // NetworkPolicy keeps to itself. Those that are not there are told.
-func (c *ClusterHandler) inspectTargets() (nodes []string, pods map[string]string, out *skeinv1.DoctorResponse, err error) {
+func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, out *skeinv1.DoctorResponse, err error) {
 	out, pods = &skeinv1.DoctorResponse{}, map[string]string{}
-	store := c.Cfg.Consensus.Store()
+	store := dg.Cfg.Consensus.Store()
 	for _, row := range store.List(object.KindNode, "", "") {
 		n, err := object.Decode[corev1.Node](row)
 		if err != nil {
@@ -116,7 +113,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 }
 
 // inspectAll asks all nodes at the same time. Who does not answer is told.
-func (c *ClusterHandler) inspectAll(ctx context.Context, nodes []string, pods map[string]string) (said map[string]*skeinv1.InspectResponse, silent []*skeinv1.Finding) {
+func (dg *Diagnoser) inspectAll(ctx context.Context, nodes []string, pods map[string]string) (said map[string]*skeinv1.InspectResponse, silent []*skeinv1.Finding) {
 	ctx, cancel := context.WithTimeout(ctx, backend.InspectTimeout)
 	defer cancel()
 	var mu sync.Mutex
@@ -128,10 +125,10 @@ func (c *ClusterHandler) inspectAll(ctx context.Context, nodes []string, pods ma
 			delete(ask.GetPods(), name)
 			var answer *skeinv1.InspectResponse
 			var err error
-			if name == c.Cfg.Name {
-				answer, err = c.Inspect(ctx, ask)
+			if name == dg.Cfg.Name {
+				answer, err = dg.Inspect(ctx, ask)
 			} else {
-				answer, err = c.Cfg.Peers.Client(name).Inspect(ctx, ask)
+				answer, err = dg.Cfg.Peers.Client(name).Inspect(ctx, ask)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -158,8 +155,8 @@ func sameNames(said map[string]*skeinv1.InspectResponse) bool {
 	return true
 }
 
-// CompareAnswers says in words what is wrong.
-func CompareAnswers(said map[string]*skeinv1.InspectResponse, pods map[string]string, out *skeinv1.DoctorResponse) {
+// compareAnswers says in words what is wrong.
+func compareAnswers(said map[string]*skeinv1.InspectResponse, pods map[string]string, out *skeinv1.DoctorResponse) {
 	most, newest := map[string]int{}, uint64(0)
 	for _, s := range said {
 		most[s.GetNames()]++

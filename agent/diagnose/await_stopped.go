@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"fmt"
@@ -22,9 +22,9 @@ func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
 			continue
 		}
 		if c := core.PodCondition(p, corev1.PodReady); c.Reason == reasonStopped {
-			s.Done, s.exit = true, backend.ExitPending
-			s.err = fmt.Sprintf("pod/%s: %s", p.Name, c.Message)
-			s.hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
+			s.Done, s.ExitCode = true, backend.ExitPending
+			s.Error = fmt.Sprintf("pod/%s: %s", p.Name, c.Message)
+			s.Hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
 			return
 		}
 	}

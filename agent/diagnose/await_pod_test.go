@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"testing"
@@ -35,8 +35,8 @@ func TestWhenAPodIsAsWanted(t *testing.T) {
 			p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default"}}
 			p.Spec = corev1.PodSpec{RestartPolicy: tt.policy, Containers: []corev1.Container{{Name: "a"}, {Name: "b"}}}
 			p.Status = corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: tt.have, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse}}}
-			if got := PodProgress(p); got.Done != tt.done || got.exit != tt.exit {
-				t.Errorf("done: %t with exit code %d (%s), want %t with %d", got.Done, got.exit, got.err, tt.done, tt.exit)
+			if got := podProgress(p); got.Done != tt.done || got.ExitCode != tt.exit {
+				t.Errorf("done: %t with exit code %d (%s), want %t with %d", got.Done, got.ExitCode, got.Error, tt.done, tt.exit)
 			}
 		})
 	}
@@ -54,7 +54,7 @@ func TestAPodThatNoProbeAsksMustLast(t *testing.T) {
 		l := &settling{}
 		look := func(what string, done bool, again time.Duration) {
 			t.Helper()
-			s := PodProgress(p)
+			s := podProgress(p)
 			if l.delay(&s); s.Done != done || s.recheck != again {
 				t.Errorf("%s: done %t, again in %s, want %t and %s", what, s.Done, s.recheck, done, again)
 			}
@@ -104,8 +104,8 @@ func TestAWaitDoesNotLastWhereNothingComesByItself(t *testing.T) {
 				for time.Since(began) < time.Minute {
 					s := tt.look
 					if still.judge(&s); s.Done {
-						if took := time.Since(began); took != tt.after || s.exit != tt.exit {
-							t.Errorf("it ends after %s with %d, want %s and %d", took, s.exit, tt.after, tt.exit)
+						if took := time.Since(began); took != tt.after || s.ExitCode != tt.exit {
+							t.Errorf("it ends after %s with %d, want %s and %d", took, s.ExitCode, tt.after, tt.exit)
 						}
 						return
 					}

@@ -1,10 +1,11 @@
-package connect
+package diagnose
 
 import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -32,7 +33,7 @@ func (f *facts) explainDeletedClaims(story *printer.Explanation, obj object.Obje
 func (f *facts) keepsDataOf(claim state.Key) bool {
 	for _, obj := range f.All(object.KindPersistentVolume) {
 		v, is := obj.(*corev1.PersistentVolume)
-		if !is || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || claimOf(v) != claim {
+		if !is || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || backend.ClaimOf(v) != claim {
 			continue
 		}
 		if _, kept := storage.KeptUntil(v); kept {

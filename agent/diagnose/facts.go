@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 // facts tells a kind what it asks for to explain an object: what is agreed, and what the leader
 // and the nodes know beside. The first failure to read an object is kept in err.
 type facts struct {
-	*Server
+	*Diagnoser
 	ctx context.Context //nolint:containedctx // of one explanation
 	err error
 }

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 
 // addBackupScheduleProblems reports the schedules whose last backup failed or is overdue. Only
 // administrators see the error, which may name the bucket.
-func (s *Server) addBackupScheduleProblems(ctx context.Context, o *overview) error {
-	for _, row := range s.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
+func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview) error {
+	for _, row := range dg.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)
 		if err != nil {
 			return err
@@ -23,7 +23,7 @@ func (s *Server) addBackupScheduleProblems(ctx context.Context, o *overview) err
 			problem = "the last backup failed: " + b.Status.Error
 		case b.Status.Error != "":
 			problem = "the last backup failed"
-		case b.Overdue(s.Cfg.Now()):
+		case b.Overdue(dg.Cfg.Now()):
 			problem = "a backup is overdue"
 		default:
 			continue

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"fmt"
@@ -24,16 +24,16 @@ import (
 
 // serviceProgress waits for the Service's address, and until it leads somewhere: to an
 // endpoint, unless it selects no Pod that there is.
-func (c *ClusterHandler) serviceProgress(svc *corev1.Service) (Progress, error) {
+func (dg *Diagnoser) serviceProgress(svc *corev1.Service) (Progress, error) {
 	if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return Progress{Done: true}, nil
 	}
-	pods, err := c.PodsOfService(svc)
+	pods, err := dg.PodsOfService(svc)
 	if err != nil {
 		return Progress{}, err
 	}
 	ready := 0
-	for _, row := range c.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
 		s, err := object.Decode[discoveryv1.EndpointSlice](row)
 		if err != nil {
 			return Progress{}, err
@@ -68,13 +68,13 @@ type podSource struct {
 
 // podSources reads what makes Pods, once for each namespace that is asked for.
 type podSources struct {
-	*Server
+	*Diagnoser
 	in   map[string][]podSource
 	lone map[string]bool // whether a namespace has a workload to which no Service leads
 }
 
-func (s *Server) newPodSources() podSources {
-	return podSources{s, map[string][]podSource{}, map[string]bool{}}
+func (dg *Diagnoser) newPodSources() podSources {
+	return podSources{dg, map[string][]podSource{}, map[string]bool{}}
 }
 
 func (p podSources) of(namespace string) ([]podSource, error) {
@@ -195,12 +195,12 @@ func (p podSources) trouble(svc *corev1.Service) (string, error) {
 }
 
 // unled says why a Service without a selector leads nowhere, empty if it does not.
-func (s *Server) unled(svc *corev1.Service) (string, error) {
+func (dg *Diagnoser) unled(svc *corev1.Service) (string, error) {
 	if len(svc.Spec.Selector) > 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return "", nil
 	}
 	var all []*discoveryv1.EndpointSlice
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
 		one, err := object.Decode[discoveryv1.EndpointSlice](row)
 		if err != nil {
 			return "", err
@@ -210,11 +210,11 @@ func (s *Server) unled(svc *corev1.Service) (string, error) {
 	return networking.Unled(svc, all), nil
 }
 
-// portWarnings tells of Services that were applied, or that select the Pods of what was, whether they or
+// PortWarnings tells of Services that were applied, or that select the Pods of what was, whether they or
 // some of their ports lead nowhere.
-func (s *Server) portWarnings(results []store.Result) ([]string, error) {
+func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 	var out []string
-	seen, sources := map[string]bool{}, s.newPodSources()
+	seen, sources := map[string]bool{}, dg.newPodSources()
 	check := func(svc *corev1.Service) error {
 		if key := svc.Namespace + "/" + svc.Name; !seen[key] {
 			seen[key] = true
@@ -227,7 +227,7 @@ func (s *Server) portWarnings(results []store.Result) ([]string, error) {
 		return nil
 	}
 	for _, r := range results {
-		row, ok := s.Cfg.Consensus.Store().Get(r.Key)
+		row, ok := dg.Cfg.Consensus.Store().Get(r.Key)
 		if !ok || r.Action == manifest.Unchanged || r.Key.Kind != object.KindService && object.KindsByName[r.Key.Kind].PodTemplate == nil {
 			continue
 		}
@@ -242,7 +242,7 @@ func (s *Server) portWarnings(results []store.Result) ([]string, error) {
 			continue
 		}
 		template, _ := object.PodTemplateOf(obj)
-		for _, row := range s.Cfg.Consensus.Store().List(object.KindService, r.Key.Namespace, "") {
+		for _, row := range dg.Cfg.Consensus.Store().List(object.KindService, r.Key.Namespace, "") {
 			svc, err := object.Decode[corev1.Service](row)
 			if err == nil && networking.Selects(svc, template.Meta.Labels) {
 				err = check(svc)

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"cmp"
@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -18,13 +19,13 @@ import (
 
 // lostData says of a volume whose node is lost, or was removed, how old its copy is, and how the work
 // goes on from that. It is empty of a volume whose node is there, or whose claim is gone.
-func (s *Server) lostData(v *corev1.PersistentVolume) string {
+func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	name := storage.VolumeNode(v)
 	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 		return ""
 	}
-	node, there := s.Node(name)
-	recorded := s.VolumeState(v)
+	node, there := dg.Node(name)
+	recorded := dg.VolumeState(v)
 	text := fmt.Sprintf("persistentvolumeclaim/%s waits for node %s, which was removed from the cluster with its data: ", v.Spec.ClaimRef.Name, name)
 	var startable []string // nodes that have the data and could be started again
 	switch {
@@ -36,22 +37,22 @@ func (s *Server) lostData(v *corev1.PersistentVolume) string {
 		text = fmt.Sprintf("persistentvolumeclaim/%s waits for node %s, which is lost and has its data: ", v.Spec.ClaimRef.Name, name)
 		startable = []string{name}
 	}
-	newest, away := newestCopy(recorded.Copies, nil), s.copiesAway(recorded.Copies)
+	newest, away := backend.NewestCopy(recorded.Copies, nil), dg.copiesAway(recorded.Copies)
 	if newest.At.IsZero() {
 		if recorded.Missing() {
 			return text + "there is no whole copy of it; " + storage.BringBack(v, nil) + remains(v, recorded)
 		}
 		return text + "there is no whole copy of it" + remains(v, recorded)
 	}
-	reachable := newestCopy(recorded.Copies, away)
+	reachable := backend.NewestCopy(recorded.Copies, away)
 	if reachable.At.IsZero() {
-		return text + copyText(newest, node) + ", and no node with a copy is there either: " + storage.BringBack(v, append(startable, away...)) + remains(v, recorded)
+		return text + DescribeCopy(newest, node) + ", and no node with a copy is there either: " + storage.BringBack(v, append(startable, away...)) + remains(v, recorded)
 	}
-	text += copyText(reachable, node)
+	text += DescribeCopy(reachable, node)
 	if recorded.FailoverProblem != "" {
 		return fmt.Sprintf("%s, but %s; \"skein volume failover %s -n %s\" shows the options", text, recorded.FailoverProblem, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	}
-	if after, automatic := s.automaticFailover(v); there && automatic {
+	if after, automatic := dg.automaticFailover(v); there && automatic {
 		return text + "; the work goes on from it by itself " + FormatDuration(after) + " after the loss"
 	}
 	return text + failoverOf(v)
@@ -63,16 +64,16 @@ func failoverOf(v *corev1.PersistentVolume) string {
 }
 
 // usedWith names the first of some claims that a Pod uses together with another one, empty if none is.
-func (s *Server) usedWith(claim state.Key, others []state.Key) (string, error) {
+func (dg *Diagnoser) usedWith(claim state.Key, others []state.Key) (string, error) {
 	if len(others) == 0 {
 		return "", nil
 	}
-	pods, err := s.Pods(claim.Namespace, "", nil)
+	pods, err := dg.Pods(claim.Namespace, "", nil)
 	if err != nil {
 		return "", err
 	}
 	for _, other := range others {
-		if usedTogether(pods, claim, other) {
+		if backend.UsedTogether(pods, claim, other) {
 			return other.Name, nil
 		}
 	}
@@ -81,8 +82,8 @@ func (s *Server) usedWith(claim state.Key, others []state.Key) (string, error) {
 
 // missingData says of a claim whose volume is not in this cluster how it gets data. It is empty of any
 // other, and of one whose volume a person can make again.
-func (s *Server) missingData(claim state.Key) string {
-	row, there := s.Cfg.Consensus.Store().Get(claim)
+func (dg *Diagnoser) missingData(claim state.Key) string {
+	row, there := dg.Cfg.Consensus.Store().Get(claim)
 	if !there {
 		return ""
 	}
@@ -90,7 +91,7 @@ func (s *Server) missingData(claim state.Key) string {
 	if err != nil || c.DeletionTimestamp != nil || !storage.Provisioned(c.Spec.VolumeName) {
 		return ""
 	}
-	if _, there := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); there {
+	if _, there := dg.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); there {
 		return ""
 	}
 	return fmt.Sprintf("persistentvolumeclaim/%s has no data in this cluster, as its volume %s is missing: %s", c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
@@ -107,17 +108,17 @@ func remains(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
 
 // remainsNotes tells what earlier owners have left of volumes that go on elsewhere: it may have data that
 // the copy did not. Where the present owner is lost, too, that is told with its loss.
-func (s *Server) remainsNotes() (out []string, err error) {
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
+func (dg *Diagnoser) remainsNotes() (out []string, err error) {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
-		asides := s.VolumeState(v).Asides
-		if _, released := storage.KeptUntil(v); len(asides) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || s.lostData(v) != "" {
+		asides := dg.VolumeState(v).Asides
+		if _, released := storage.KeptUntil(v); len(asides) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || dg.lostData(v) != "" {
 			continue
 		}
-		claim := claimOf(v)
+		claim := backend.ClaimOf(v)
 		for i := range asides {
 			left := &asides[i]
 			if storage.AsideOn(asides, left.Node) != left {
@@ -130,21 +131,10 @@ func (s *Server) remainsNotes() (out []string, err error) {
 	return out, nil
 }
 
-// newestCopy returns the newest replica that is not on one of the excluded nodes. Its time is zero
-// if none is complete.
-func newestCopy(copies []storage.VolumeCopy, excluded []string) (newest storage.VolumeCopy) {
-	for _, c := range copies {
-		if c.At.After(newest.At) && !slices.Contains(excluded, c.Node) {
-			newest = c
-		}
-	}
-	return newest
-}
-
 // copiesAway returns the nodes that have a complete replica and are down.
-func (s *Server) copiesAway(copies []storage.VolumeCopy) (out []string) {
+func (dg *Diagnoser) copiesAway(copies []storage.VolumeCopy) (out []string) {
 	for _, c := range copies {
-		n, there := s.Node(c.Node)
+		n, there := dg.Node(c.Node)
 		if !there || c.At.IsZero() {
 			continue
 		}
@@ -155,9 +145,9 @@ func (s *Server) copiesAway(copies []storage.VolumeCopy) (out []string) {
 	return out
 }
 
-// copyText says of which moment a copy is, and how long before the loss of the data's node that was;
+// DescribeCopy says of which moment a copy is, and how long before the loss of the data's node that was;
 // nil: nobody knows when that was.
-func copyText(c storage.VolumeCopy, node *corev1.Node) string {
+func DescribeCopy(c storage.VolumeCopy, node *corev1.Node) string {
 	text := "the copy on " + c.Node + " is of " + c.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	if c.Empty() {
 		text += ", when the volume was empty"
@@ -172,8 +162,8 @@ func copyText(c storage.VolumeCopy, node *corev1.Node) string {
 }
 
 // copyAfter tells how long after the loss of its node the work on a volume goes on from its copy.
-func (s *Server) copyAfter(v *corev1.PersistentVolume) (after time.Duration, itself bool) {
-	row, there := s.Cfg.Consensus.Store().Get(claimOf(v))
+func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration, itself bool) {
+	row, there := dg.Cfg.Consensus.Store().Get(backend.ClaimOf(v))
 	if !there {
 		return 0, false
 	}
@@ -185,24 +175,24 @@ func (s *Server) copyAfter(v *corev1.PersistentVolume) (after time.Duration, its
 }
 
 // lostVolumes says so of all volumes whose nodes are lost, and of claims whose volumes are missing.
-func (s *Server) lostVolumes() ([]string, error) {
+func (dg *Diagnoser) lostVolumes() ([]string, error) {
 	var out []string
 	var lost []state.Key // claims for which a failover is named
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
-		text := s.lostData(v)
+		text := dg.lostData(v)
 		if text == "" {
 			continue
 		}
 		if before, named := strings.CutSuffix(text, failoverOf(v)); named {
-			with, err := s.usedWith(claimOf(v), lost)
+			with, err := dg.usedWith(backend.ClaimOf(v), lost)
 			if err != nil {
 				return nil, err
 			}
-			if lost = append(lost, claimOf(v)); with != "" {
+			if lost = append(lost, backend.ClaimOf(v)); with != "" {
 				text = before + "; it goes on together with persistentvolumeclaim/" + with
 			}
 		}
@@ -210,8 +200,8 @@ func (s *Server) lostVolumes() ([]string, error) {
 	}
 	var missing []string
 	first := ""
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
-		if text := s.missingData(row.Key); text != "" {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
+		if text := dg.missingData(row.Key); text != "" {
 			missing = append(missing, row.Key.Namespace+"/"+row.Key.Name)
 			first = cmp.Or(first, text)
 		}
@@ -232,23 +222,23 @@ func (s *Server) lostVolumes() ([]string, error) {
 
 // explainLostData adds to the story of a claim or a Pod, and of what makes Pods, that their data is on
 // a lost node, or missing.
-func (s *Server) explainLostData(story *printer.Explanation, obj object.Object) {
+func (dg *Diagnoser) explainLostData(story *printer.Explanation, obj object.Object) {
 	var lines []string
 	switch o := obj.(type) {
 	case *corev1.PersistentVolume:
-		lines = append(lines, s.lostData(o))
+		lines = append(lines, dg.lostData(o))
 	case *corev1.PersistentVolumeClaim:
-		if v := s.volumeOf(o.Namespace, o.Name); v != nil { // else the story tells why it has none
-			lines = append(lines, s.lostData(v))
+		if v := dg.VolumeOf(o.Namespace, o.Name); v != nil { // else the story tells why it has none
+			lines = append(lines, dg.lostData(v))
 		}
 	case *corev1.Pod:
-		lines = s.awaitedData(o)
+		lines = dg.awaitedData(o)
 	default:
-		pods, err := s.PodsOwnedBy(obj.GetNamespace(), string(obj.GetUID()))
+		pods, err := dg.PodsOwnedBy(obj.GetNamespace(), string(obj.GetUID()))
 		if err != nil {
 			return // the story tells of Pods that cannot be read
 		}
-		lines = s.awaitedData(pods...)
+		lines = dg.awaitedData(pods...)
 	}
 	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" })
 	if len(lines) > 0 {
@@ -257,15 +247,15 @@ func (s *Server) explainLostData(story *printer.Explanation, obj object.Object) 
 }
 
 // awaitedData tells of the data that Pods lack which are not ready, of each claim once.
-func (s *Server) awaitedData(pods ...*corev1.Pod) (lines []string) {
+func (dg *Diagnoser) awaitedData(pods ...*corev1.Pod) (lines []string) {
 	for _, pod := range pods {
 		if core.PodReady(pod) || core.PodFinished(pod) {
 			continue
 		}
 		for _, claim := range core.Claims(pod) {
-			text := s.missingData(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: claim})
-			if v := s.volumeOf(pod.Namespace, claim); v != nil {
-				text = cmp.Or(s.lostData(v), s.heldData(pod, v))
+			text := dg.missingData(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: claim})
+			if v := dg.VolumeOf(pod.Namespace, claim); v != nil {
+				text = cmp.Or(dg.lostData(v), dg.heldData(pod, v))
 			}
 			if !slices.Contains(lines, text) {
 				lines = append(lines, text)
@@ -277,13 +267,13 @@ func (s *Server) awaitedData(pods ...*corev1.Pod) (lines []string) {
 
 // heldData says of a Pod that waits for a node that the one with its data takes no Pods now, and how the
 // data gets to another. It is empty of any other.
-func (s *Server) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
-	node, there := s.Node(storage.VolumeNode(v))
+func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
+	node, there := dg.Node(storage.VolumeNode(v))
 	if pod.Spec.NodeName != "" || !there || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
 		return ""
 	}
 	if disk := core.StuckDisk(node); disk != "" {
-		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.PastStuckDisk(v, s.VolumeState(v), disk))
+		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.PastStuckDisk(v, dg.VolumeState(v), disk))
 	}
 	for _, c := range node.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && core.Short(c.Type) {
@@ -296,17 +286,12 @@ func (s *Server) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
 
 // heldByLostNode says of a Pod that is being stopped that its node is lost, and what ends that; empty:
 // the node is there.
-func (s *Server) heldByLostNode(p *corev1.Pod) string {
+func (dg *Diagnoser) heldByLostNode(p *corev1.Pod) string {
 	if p.DeletionTimestamp == nil || p.Spec.NodeName == "" {
 		return ""
 	}
-	if node, there := s.Node(p.Spec.NodeName); !there || !core.NodeLost(node) {
+	if node, there := dg.Node(p.Spec.NodeName); !there || !core.NodeLost(node) {
 		return ""
 	}
 	return core.StoppingOnLostNode(p)
-}
-
-// claimOf names the claim that a volume is bound to.
-func claimOf(v *corev1.PersistentVolume) state.Key {
-	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}
 }

@@ -1,8 +1,7 @@
-package connect
+package diagnose
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -16,16 +15,15 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// An overview is the cluster on one screen, also for programs.
-type overview struct {
+// An Overview is the cluster on one screen, also for programs.
+type Overview struct {
 	Leader    string             `json:"leader"`
 	Voters    []string           `json:"voters"`
 	Survives  int                `json:"survives"` // failures of voters that leave a majority
-	Nodes     []nodeOverview     `json:"nodes"`
-	Pods      podOverview        `json:"pods"`
+	Nodes     []NodeOverview     `json:"nodes"`
+	Pods      PodOverview        `json:"pods"`
 	Throttles []backend.Throttle `json:"brakes"` // what the leader holds back now
 	Troubles  []string           `json:"troubles"`
 	Notes     []string           `json:"notes,omitempty"`   // what is as wanted, and a person may want to know
@@ -35,7 +33,8 @@ type overview struct {
 	mute []string // voters that are up and take no part, with the cause: "n3: its disk is read-only"
 }
 
-type nodeOverview struct {
+// A NodeOverview is one node of an Overview.
+type NodeOverview struct {
 	Name    string  `json:"name"`
 	Status  string  `json:"status"`
 	Role    string  `json:"role"` // leader, voter or empty
@@ -47,81 +46,59 @@ type nodeOverview struct {
 	Heard   bool    `json:"heard"` // by gossip
 }
 
-type podOverview struct {
+// A PodOverview counts the Pods of the cluster.
+type PodOverview struct {
 	Wanted int `json:"wanted"`
 	Ready  int `json:"ready"` // of those that are wanted; in a partial answer, of all
 	Total  int `json:"total"`
 }
 
-// Status tells the whole cluster on one screen: the machines, who leads, how
-// many failures it survives, and what is not as wanted.
-func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
-	age, err := c.Freshness(ctx)
-	if err != nil {
-		return nil, err
-	}
-	o, err := c.overview(ctx)
-	if err != nil {
-		return nil, err
-	}
-	o.AgeMillis = age.Milliseconds()
-	out := &skeinv1.TextResponse{Text: o.text(), AgeMs: o.AgeMillis, Note: o.Partial}
-	if req.GetJson() {
-		if out.Json, err = json.MarshalIndent(o, "", "    "); err != nil {
-			return nil, err
-		}
-	}
-	return out, nil
-}
-
-func (s *Server) overview(ctx context.Context) (*overview, error) {
-	o := &overview{Leader: s.Cfg.Consensus.Leader(), Troubles: []string{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: s.PartialNote()}
+// Overview summarizes the cluster. It leaves AgeMillis to the caller.
+func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
+	o := &Overview{Leader: dg.Cfg.Consensus.Leader(), Troubles: []string{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: dg.PartialNote()}
 	voters := map[string]bool{}
-	if members, _, err := s.Cfg.Consensus.Members(); err == nil {
+	if members, _, err := dg.Cfg.Consensus.Members(); err == nil {
 		for _, m := range members {
 			if m.Voter {
 				voters[m.Name] = true
 			}
 		}
 	}
-	if s.FromReplica {
-		for name, h := range s.Cfg.Peers.Health() {
+	if dg.FromReplica {
+		for name, h := range dg.Cfg.Peers.Health() {
 			if h.Voter {
 				voters[name] = true
 			}
 		}
 	}
 	o.Voters = slices.Sorted(maps.Keys(voters))
-	if s.Cfg.Throttles != nil {
-		o.Throttles = append(o.Throttles, s.Cfg.Throttles()...)
+	if dg.Cfg.Throttles != nil {
+		o.Throttles = append(o.Throttles, dg.Cfg.Throttles()...)
 	}
-	silent := s.silentNodes()
-	perNode, err := s.summarize(o, silent)
+	silent := dg.silentNodes()
+	perNode, err := dg.summarize(o, silent)
 	if err != nil {
 		return nil, err
 	}
-	health := s.Cfg.Peers.Health()
+	health := dg.Cfg.Peers.Health()
 	down := 0
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {
 			return nil, err
 		}
-		staying, err := s.staying(ctx, node)
+		staying, err := dg.staying(ctx, node)
 		if err != nil {
 			return nil, err
 		}
 		o.Troubles = append(o.Troubles, staying...)
 		h := health[node.Name]
-		n := nodeOverview{
+		n := NodeOverview{
 			Name: node.Name, Status: core.NodeStatus(node), Address: node.Annotations[object.AnnotationAdvertise],
 			Pods: perNode[node.Name], CPU: h.CPU, Memory: h.Memory, Disk: h.Disk, Heard: h.State == "alive",
 		}
 		switch {
-		case n.Status != "Ready" || node.Name == s.Cfg.Name:
+		case n.Status != "Ready" || node.Name == dg.Cfg.Name:
 		case o.Leader == "" && !n.Heard:
 			n.Status = "Unknown"
 		case h.State == "suspect":
@@ -136,40 +113,40 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 		case voters[node.Name]:
 			n.Role = "voter"
 		}
-		if n.Role != "" && !s.checkVoter(o, node, present(node, n.Heard || node.Name == s.Cfg.Name)) {
+		if n.Role != "" && !dg.checkVoter(o, node, present(node, n.Heard || node.Name == dg.Cfg.Name)) {
 			down++
 		}
 		o.Nodes = append(o.Nodes, n)
 	}
 	o.Survives = max(0, (len(voters)-1)/2-down)
-	if s.Cfg.FormatHeldBack != nil {
-		if why := s.Cfg.FormatHeldBack(); why != "" {
+	if dg.Cfg.FormatHeldBack != nil {
+		if why := dg.Cfg.FormatHeldBack(); why != "" {
 			o.Troubles = append(o.Troubles, why)
 		}
 	}
-	lost, err := s.lostVolumes()
+	lost, err := dg.lostVolumes()
 	if err != nil {
 		return nil, err
 	}
 	o.Troubles = append(o.Troubles, lost...)
-	if why, err := s.copyTroubles(len(o.Nodes) - 1); err != nil {
+	if why, err := dg.copyTroubles(len(o.Nodes) - 1); err != nil {
 		return nil, err
 	} else if why != "" {
 		o.Troubles = append(o.Troubles, why)
 	}
-	problems, notes, err := s.ImageStatus()
+	problems, notes, err := dg.images.ImageStatus()
 	if err != nil {
 		return nil, err
 	}
 	o.Troubles, o.Notes = append(o.Troubles, problems...), append(o.Notes, notes...)
-	if err := s.addBackupScheduleProblems(ctx, o); err != nil {
+	if err := dg.addBackupScheduleProblems(ctx, o); err != nil {
 		return nil, err
 	}
-	remains, err := s.remainsNotes()
+	remains, err := dg.remainsNotes()
 	if err != nil {
 		return nil, err
 	}
-	failovers, err := s.failoverNotes()
+	failovers, err := dg.failoverNotes()
 	if err != nil {
 		return nil, err
 	}
@@ -185,13 +162,13 @@ func (s *Server) overview(ctx context.Context) (*overview, error) {
 
 // checkVoter tells whether a voter counts towards the quorum. If it does not, o gets the cause, unless
 // that is only that the node is not up.
-func (s *Server) checkVoter(o *overview, node *corev1.Node, up bool) bool { //nolint:revive // up is a fact, not a mode
-	fault, unreached := writeFault(s.withPressure(node)), s.unreached(node.Name)
+func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { //nolint:revive // up is a fact, not a mode
+	fault, unreached := writeFault(dg.withPressure(node)), dg.Unresponsive(node.Name)
 	switch {
 	case fault != "":
 	case !up:
 		return false
-	case core.StuckDisk(node) == core.DiskHangs && (unreached || !s.Cfg.Consensus.IsLeader()):
+	case core.StuckDisk(node) == core.DiskHangs && (unreached || !dg.Cfg.Consensus.IsLeader()):
 		fault = "its disk hangs" // a voter that still answers has its log on another disk
 	case unreached:
 		fault = "it does not answer the leader"
@@ -207,25 +184,29 @@ func (s *Server) checkVoter(o *overview, node *corev1.Node, up bool) bool { //no
 // each second, and their answers do not wait for a slow disk.
 const unreachedAfter = 3 * time.Second
 
-// unreached tells whether this node leads and has no recent answer from a member of raft. Gossip does
+// Unresponsive tells whether this node leads and has no recent answer from a member of raft. Gossip does
 // not tell that: a node whose log hangs leaves raft and goes on gossiping.
-func (s *Server) unreached(member string) bool {
-	if member == s.Cfg.Name {
+func (dg *Diagnoser) Unresponsive(member string) bool {
+	if member == dg.Cfg.Name {
 		return false
 	}
-	p, answered := s.Cfg.Consensus.Progress(member)
-	return s.Cfg.Consensus.IsLeader() && (!answered || time.Since(p.LastContact) > unreachedAfter)
+	p, answered := dg.Cfg.Consensus.Progress(member)
+	return dg.Cfg.Consensus.IsLeader() && (!answered || time.Since(p.LastContact) > unreachedAfter)
 }
 
+// SilentNodesNote warns that the state of Pods on unreachable nodes is stale while there is no
+// leader. It returns "" if there are no such nodes.
+func (dg *Diagnoser) SilentNodesNote() string { return silence(dg.silentNodes()) }
+
 // silentNodes are those that gossip does not hear while there is no leader to declare them lost.
-func (s *Server) silentNodes() map[string]bool {
+func (dg *Diagnoser) silentNodes() map[string]bool {
 	out := map[string]bool{}
-	if s.Cfg.Consensus.Leader() != "" {
+	if dg.Cfg.Consensus.Leader() != "" {
 		return out
 	}
-	health := s.Cfg.Peers.Health()
-	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		if name := row.Key.Name; name != s.Cfg.Name && health[name].State != "alive" {
+	health := dg.Cfg.Peers.Health()
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
+		if name := row.Key.Name; name != dg.Cfg.Name && health[name].State != "alive" {
 			out[name] = true
 		}
 	}
@@ -265,12 +246,12 @@ func writeFault(node *corev1.Node) string {
 
 // withPressure adds to this very node what it could not write down: a cluster whose
 // only disk is full or hangs has no other place to say so.
-func (s *Server) withPressure(node *corev1.Node) *corev1.Node {
-	if node.Name != s.Cfg.Name || s.Cfg.Pressure == nil {
+func (dg *Diagnoser) withPressure(node *corev1.Node) *corev1.Node {
+	if node.Name != dg.Cfg.Name || dg.Cfg.Pressure == nil {
 		return node
 	}
 	now := node.DeepCopy()
-	for kind, why := range s.Cfg.Pressure() {
+	for kind, why := range dg.Cfg.Pressure() {
 		now.Status.Conditions = slices.DeleteFunc(now.Status.Conditions, func(c corev1.NodeCondition) bool { return string(c.Type) == kind })
 		now.Status.Conditions = append(now.Status.Conditions, corev1.NodeCondition{
 			Type: corev1.NodeConditionType(kind), Status: corev1.ConditionTrue, Message: why,
@@ -281,20 +262,20 @@ func (s *Server) withPressure(node *corev1.Node) *corev1.Node {
 
 // summarize asks each kind how its objects are, and counts the Pods of each node. What silent nodes last
 // said of theirs counts for nothing.
-func (s *Server) summarize(o *overview, silent map[string]bool) (map[string]int, error) {
-	perNode, sources := map[string]int{}, s.newPodSources()
+func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]int, error) {
+	perNode, sources := map[string]int{}, dg.newPodSources()
 	for _, k := range object.Kinds() {
 		if k.Health == nil {
 			continue
 		}
-		for _, row := range s.Cfg.Consensus.Store().List(k.Name, "", "") {
+		for _, row := range dg.Cfg.Consensus.Store().List(k.Name, "", "") {
 			obj, err := object.DecodeAny(row)
 			if err != nil {
 				return nil, err
 			}
 			switch one := obj.(type) {
 			case *corev1.Node:
-				obj = s.withPressure(one)
+				obj = dg.withPressure(one)
 			case *corev1.Pod:
 				o.Pods.Total++
 				if o.Partial != "" {
@@ -303,7 +284,7 @@ func (s *Server) summarize(o *overview, silent map[string]bool) (map[string]int,
 				if one.Spec.NodeName != "" && !core.PodFinished(one) {
 					perNode[one.Spec.NodeName]++
 				}
-				if why := s.heldByLostNode(one); why != "" {
+				if why := dg.heldByLostNode(one); why != "" {
 					o.Troubles = append(o.Troubles, fmt.Sprintf("pod %s/%s is being stopped: %s", one.Namespace, one.Name, why))
 				}
 			case *corev1.Service:
@@ -317,7 +298,7 @@ func (s *Server) summarize(o *overview, silent map[string]bool) (map[string]int,
 				if self, is := obj.(*corev1.Pod); is {
 					return []*corev1.Pod{self}
 				}
-				pods, err = s.PodsOwnedBy(row.Key.Namespace, row.UID)
+				pods, err = dg.PodsOwnedBy(row.Key.Namespace, row.UID)
 				return pods
 			})
 			health := k.Health(obj, pods)
@@ -345,11 +326,11 @@ func countReady(silent map[string]bool, pods ...*corev1.Pod) (n int) {
 }
 
 // staying tells of the Pods that stay on a node against its taints.
-func (s *Server) staying(ctx context.Context, node *corev1.Node) (out []string, err error) {
+func (dg *Diagnoser) staying(ctx context.Context, node *corev1.Node) (out []string, err error) {
 	if !core.Evicts(node) {
 		return nil, nil
 	}
-	from := &facts{Server: s, ctx: ctx}
+	from := &facts{Diagnoser: dg, ctx: ctx}
 	for _, p := range from.Pods(node) {
 		if why := core.WhyStays(p, node, from); why != "" {
 			out = append(out, fmt.Sprintf("pod %s/%s stays on %s, whose taint it does not tolerate: %s", p.Namespace, p.Name, node.Name, why))
@@ -358,7 +339,8 @@ func (s *Server) staying(ctx context.Context, node *corev1.Node) (out []string, 
 	return out, from.err
 }
 
-func (o *overview) text() string {
+// Text formats the overview as "skein status" prints it.
+func (o *Overview) Text() string {
 	var b strings.Builder
 	leader := o.Leader
 	if leader == "" {
@@ -400,7 +382,7 @@ func (o *overview) text() string {
 }
 
 // throttles tells what is held back, since when and until when.
-func (o *overview) throttles(b *strings.Builder) {
+func (o *Overview) throttles(b *strings.Builder) {
 	for _, one := range o.Throttles {
 		until := "until"
 		if one.Open {
@@ -418,7 +400,7 @@ func (o *overview) throttles(b *strings.Builder) {
 func present(node *corev1.Node, heard bool) bool { return heard && core.NodeStatus(node) == "Ready" }
 
 // survival says in words how many failures more there may be.
-func (o *overview) survival() string {
+func (o *Overview) survival() string {
 	n, mute := o.Survives, strings.Join(o.mute, ", ")
 	switch {
 	case o.Leader == "" && mute != "":
@@ -435,13 +417,4 @@ func (o *overview) survival() string {
 		return "survives the loss of 1 machine"
 	}
 	return fmt.Sprintf("survives the loss of %d machines", n)
-}
-
-// Version tells what runs here.
-func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
-	v := c.Cfg.Versions
-	return &skeinv1.VersionResponse{
-		Version: v.GetVersion(), GoVersion: v.GetGoVersion(), RuncVersion: v.GetRuncVersion(),
-		Node: c.Cfg.Name, Leader: c.Cfg.Consensus.Leader(),
-	}, nil
 }

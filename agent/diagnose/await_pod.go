@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"fmt"
@@ -12,15 +12,15 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// PodProgress tells of a Pod by itself what its kind says, and what it waits for.
-func PodProgress(p *corev1.Pod) Progress {
+// podProgress tells of a Pod by itself what its kind says, and what it waits for.
+func podProgress(p *corev1.Pod) Progress {
 	said := object.KindOf(p).Progress(p, nil)
 	s := Progress{Summary: said.Summary, Lines: podNotes(p), Done: said.Done}
 	switch {
 	case said.Failure != "":
-		s.Done, s.exit = true, backend.ExitFailed
-		s.err = fmt.Sprintf("pod/%s has failed: %s", p.Name, said.Failure)
-		s.hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
+		s.Done, s.ExitCode = true, backend.ExitFailed
+		s.Error = fmt.Sprintf("pod/%s has failed: %s", p.Name, said.Failure)
+		s.Hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
 	case said.Done:
 		s.initial = s.Lines
 		if core.PodReady(p) && !podspec.Probed(&p.Spec) {

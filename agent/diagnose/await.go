@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"cmp"
@@ -14,45 +14,40 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// awaitDefault bounds an Await that names no time.
-const awaitDefault = 2 * time.Minute
+// DefaultAwaitTimeout bounds an Await that names no time.
+const DefaultAwaitTimeout = 2 * time.Minute
 
 // Await follows an object until it is as wanted and says on the way what
 // changes. It looks again at every change of what it watches; by the clock only to see
 // whether a container lasts that has just begun.
-func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skeinv1connect.ClusterServiceAwaitServerStream) error {
-	if err := backend.Need(ctx, backend.RoleView); err != nil {
-		return err
-	}
-	ref, kind, err := c.Resolve(req.GetObject())
+func (dg *Diagnoser) Await(ctx context.Context, req *skeinv1.AwaitRequest, send func(*skeinv1.AwaitResponse) error) error {
+	ref, kind, err := dg.Resolve(req.GetObject())
 	if err != nil {
 		return err
 	}
 	timeout := time.Duration(req.GetTimeoutMs()) * time.Millisecond
 	if timeout <= 0 {
-		timeout = awaitDefault
+		timeout = DefaultAwaitTimeout
 	}
-	store := c.Cfg.Consensus.Store()
+	store := dg.Cfg.Consensus.Store()
 	watch := store.Changed(watched(kind, ref)...)
 	defer watch.Close()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	told := &Reporter{Send: stream.Send, Seen: map[string]bool{}}
-	pulls := c.NewPullsOf(ctx)
+	told := &Reporter{Send: send, Seen: map[string]bool{}}
+	pulls := dg.watchPulls(ctx)
 	defer pulls.Close()
 	lasts, still := &settling{}, &standstill{}
 	for first := true; ; first = false {
 		began := time.Now()
-		look, err := c.ProgressOf(kind, ref, req)
+		look, err := dg.ProgressOf(kind, ref, req)
 		took := time.Since(began)
 		if err != nil {
 			return err
@@ -62,10 +57,10 @@ func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, s
 		if first {
 			told.skip(look.initial)
 		}
-		if err := pulls.Last(look.Done, stream.Send); err != nil {
+		if err := pulls.Last(look.Done, send); err != nil {
 			return err
 		}
-		c.showOutput(ctx, told, &look)
+		dg.showOutput(ctx, told, &look)
 		if err := told.Report(look); err != nil {
 			return err
 		}
@@ -73,11 +68,11 @@ func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, s
 			return nil
 		}
 		backend.Rest(ctx, took)
-		if err := pulls.Until(ctx, watch.C(), timer.C, look.unready, look.recheck, stream.Send); err != nil {
-			if errors.Is(err, images.ErrTimedOut) {
-				outcome := c.timedOut(ctx, look, ref, timeout, told.shown)
+		if err := pulls.Until(ctx, watch.C(), timer.C, look.unready, look.recheck, send); err != nil {
+			if errors.Is(err, backend.ErrTimedOut) {
+				outcome := dg.timedOut(ctx, look, ref, timeout, told.shown)
 				if row, ok := store.Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}); ok {
-					if why := c.controllerFailure(row.UID); why != "" {
+					if why := dg.controllerFailure(row.UID); why != "" {
 						outcome.Error += "; " + why
 					}
 				}
@@ -85,7 +80,7 @@ func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, s
 			}
 			return err
 		}
-		if !c.Cfg.Consensus.IsLeader() {
+		if !dg.Cfg.Consensus.IsLeader() {
 			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "what was asked for goes on; see it with \"skein get "+ref.GetKind()+" "+ref.GetName()+"\"",
 				"this node leads no more")
 		}
@@ -105,9 +100,9 @@ type Progress struct {
 	Lines    []string // facts, each told once
 	initial  []string // those of them that are no news when they are there from the start
 	Done     bool
-	exit     int32
-	err      string
-	hint     string
+	ExitCode int32
+	Error    string
+	Hint     string
 	unready  []*corev1.Pod // the Pods that hold it up, worst first
 	unprobed *corev1.Pod   // the one awaited, if it is ready as nobody asks it
 	kept     bool          // it is to be gone, and nobody has deleted it
@@ -144,6 +139,7 @@ func (t *Reporter) skip(lines []string) {
 	}
 }
 
+// Report sends the lines of s that are new, and its summary if that has changed.
 func (t *Reporter) Report(s Progress) error {
 	if len(s.unready) > 0 && (t.shown == "" || t.shown == s.unready[0].Name) {
 		if last := lastOutputs(s.unready[0]); len(last) > 0 {
@@ -162,7 +158,7 @@ func (t *Reporter) Report(s Progress) error {
 		}
 	}
 	if s.Done {
-		return t.Send(&skeinv1.AwaitResponse{Summary: s.Summary, Done: true, ExitCode: s.exit, Error: s.err, Hint: s.hint})
+		return t.Send(&skeinv1.AwaitResponse{Summary: s.Summary, Done: true, ExitCode: s.ExitCode, Error: s.Error, Hint: s.Hint})
 	}
 	if s.Summary == t.summary {
 		return nil
@@ -172,8 +168,8 @@ func (t *Reporter) Report(s Progress) error {
 }
 
 // ProgressOf sees how far an object is.
-func (c *ClusterHandler) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *skeinv1.AwaitRequest) (Progress, error) {
-	row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
+func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *skeinv1.AwaitRequest) (Progress, error) {
+	row, ok := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
 	if req.GetGone() {
 		if ok = ok && (req.GetUid() == "" || row.UID == req.GetUid()); ok {
 			obj, err := object.DecodeAny(row)
@@ -184,7 +180,7 @@ func (c *ClusterHandler) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, re
 				return Progress{Summary: "not deleted", kept: true}, nil
 			}
 		}
-		return c.deletionProgress(kind, ref, ok)
+		return dg.deletionProgress(kind, ref, ok)
 	}
 	if !ok {
 		return Progress{}, backend.NoSuchObject(ref)
@@ -195,20 +191,20 @@ func (c *ClusterHandler) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, re
 		if err != nil {
 			return Progress{}, err
 		}
-		return c.deploymentProgress(d, req)
+		return dg.deploymentProgress(d, req)
 	case object.KindService:
 		svc, err := object.Decode[corev1.Service](row)
 		if err != nil {
 			return Progress{}, err
 		}
-		return c.serviceProgress(svc)
+		return dg.serviceProgress(svc)
 	}
-	return c.progressByKind(&kind, row, req.GetScaled())
+	return dg.progressByKind(&kind, row, req.GetScaled())
 }
 
 // progressByKind tells what the kind of an object says of it, and what its Pods wait for. Who has only
 // scaled it waits for no version.
-func (c *ClusterHandler) progressByKind(kind *object.Kind, row *state.Row, scaled bool) (Progress, error) {
+func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bool) (Progress, error) {
 	if kind.Progress == nil {
 		return Progress{Done: true}, nil
 	}
@@ -217,11 +213,11 @@ func (c *ClusterHandler) progressByKind(kind *object.Kind, row *state.Row, scale
 		return Progress{}, err
 	}
 	if pod, ok := obj.(*corev1.Pod); ok {
-		s := PodProgress(pod)
-		s.Lacks = c.missingFor(pod)
+		s := podProgress(pod)
+		s.Lacks = dg.missingFor(pod)
 		return s, nil
 	}
-	pods, err := c.PodsOwnedBy(row.Key.Namespace, row.UID)
+	pods, err := dg.PodsOwnedBy(row.Key.Namespace, row.UID)
 	if err != nil {
 		return Progress{}, err
 	}
@@ -232,34 +228,34 @@ func (c *ClusterHandler) progressByKind(kind *object.Kind, row *state.Row, scale
 		case core.PodFinished(p):
 		case p.DeletionTimestamp != nil:
 			s.unready = append(s.unready, p)
-			s.Lines = append(s.Lines, c.heldByLostNodes([]*corev1.Pod{p})...)
+			s.Lines = append(s.Lines, dg.heldByLostNodes([]*corev1.Pod{p})...)
 		default:
 			s.addPod(p)
 		}
 	}
 	slices.SortStableFunc(s.unready, core.WorstFirst)
 	if len(s.unready) > 0 {
-		s.Lacks = c.missingFor(s.unready[0])
+		s.Lacks = dg.missingFor(s.unready[0])
 	}
 	switch {
 	case said.Failure != "" && scaled:
 		s.Lines = append(s.Lines, said.Failure)
 	case said.Failure != "":
 		name := kind.Singular + "/" + row.Key.Name
-		s.Done, s.exit, s.err = true, backend.ExitFailed, name+" has failed: "+said.Failure
+		s.Done, s.ExitCode, s.Error = true, backend.ExitFailed, name+" has failed: "+said.Failure
 		if said.RolledBack {
-			s.exit = exitRolledBack
+			s.ExitCode = exitRolledBack
 		}
-		s.hint = "see more with \"skein describe " + name + backend.InOther(row.Key.Namespace) + "\""
+		s.Hint = "see more with \"skein describe " + name + backend.InOther(row.Key.Namespace) + "\""
 	}
 	return s, nil
 }
 
-func (c *ClusterHandler) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, there bool) (Progress, error) {
+func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, there bool) (Progress, error) {
 	var left []*corev1.Pod
 	switch kind.Deletion {
 	case object.DeleteOwned:
-		pods, err := c.Pods(ref.GetNamespace(), "", nil)
+		pods, err := dg.Pods(ref.GetNamespace(), "", nil)
 		if err != nil {
 			return Progress{}, err
 		}
@@ -269,7 +265,7 @@ func (c *ClusterHandler) deletionProgress(kind object.Kind, ref *skeinv1.ObjectR
 			}
 		}
 	case object.DeleteContents:
-		pods, err := c.Pods(ref.GetName(), "", nil)
+		pods, err := dg.Pods(ref.GetName(), "", nil)
 		if err != nil {
 			return Progress{}, err
 		}
@@ -281,16 +277,16 @@ func (c *ClusterHandler) deletionProgress(kind object.Kind, ref *skeinv1.ObjectR
 	out := Progress{Summary: "stopping", unready: left}
 	if len(left) > 0 {
 		out.Summary = backend.Plural(len(left), "Pod") + " still stopping"
-	} else if pod := c.podNamed(kind, ref); pod != nil {
+	} else if pod := dg.podNamed(kind, ref); pod != nil {
 		left = []*corev1.Pod{pod}
 	}
-	out.Lines = c.heldByLostNodes(left)
+	out.Lines = dg.heldByLostNodes(left)
 	return out, nil
 }
 
 // podNamed returns the Pod that a reference is to, nil if it is to anything else.
-func (c *ClusterHandler) podNamed(kind object.Kind, ref *skeinv1.ObjectRef) *corev1.Pod {
-	row, there := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
+func (dg *Diagnoser) podNamed(kind object.Kind, ref *skeinv1.ObjectRef) *corev1.Pod {
+	row, there := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
 	if kind.Name != object.KindPod || !there {
 		return nil
 	}
@@ -302,9 +298,9 @@ func (c *ClusterHandler) podNamed(kind object.Kind, ref *skeinv1.ObjectRef) *cor
 }
 
 // heldByLostNodes tells of the Pods among some that cannot end, as their nodes are lost.
-func (c *ClusterHandler) heldByLostNodes(pods []*corev1.Pod) (lines []string) {
+func (dg *Diagnoser) heldByLostNodes(pods []*corev1.Pod) (lines []string) {
 	for _, p := range pods {
-		if why := c.heldByLostNode(p); why != "" {
+		if why := dg.heldByLostNode(p); why != "" {
 			lines = append(lines, "pod/"+p.Name+" is still there: "+why)
 		}
 	}
@@ -340,7 +336,7 @@ func podNotes(p *corev1.Pod) []string {
 
 // timedOut ends an Await at its deadline, with the one Pod that explains it best, and its
 // last output unless that is the Pod of which it was shown.
-func (c *ClusterHandler) timedOut(ctx context.Context, s Progress, ref *skeinv1.ObjectRef, timeout time.Duration, shown string) *skeinv1.AwaitResponse {
+func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.ObjectRef, timeout time.Duration, shown string) *skeinv1.AwaitResponse {
 	out := &skeinv1.AwaitResponse{
 		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary,
 		Error: fmt.Sprintf("%s/%s is not as wanted after %s (%s); it stays accepted", ref.GetKind(), ref.GetName(), FormatDuration(timeout), cmp.Or(s.Summary, "not begun")),
@@ -361,7 +357,7 @@ func (c *ClusterHandler) timedOut(ctx context.Context, s Progress, ref *skeinv1.
 		out.Error += fmt.Sprintf("; pod/%s: %s", worst.Name, core.WhyNotReady(worst))
 	}
 	if worst.Spec.NodeName != "" && (worst.Name != shown || probeFailure(worst) != "") {
-		if lines := c.Tail(ctx, worst, 10); len(lines) > 0 {
+		if lines := dg.containers.Tail(ctx, worst, 10); len(lines) > 0 {
 			out.Line = "last output of pod " + worst.Name + ":\n  " + strings.Join(lines, "\n  ")
 		}
 	}

@@ -1,4 +1,4 @@
-package connect
+package diagnose
 
 import (
 	"cmp"
@@ -87,7 +87,7 @@ func (f *facts) usageOn(nodes map[string]bool) (all []*skeinv1.ContainerUsage) {
 	)
 	for node := range nodes {
 		calls.Go(func() {
-			if usage, err := f.UsageOf(ctx, node); err == nil {
+			if usage, err := f.containers.UsageOf(ctx, node); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				all = append(all, usage...)

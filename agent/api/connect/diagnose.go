@@ -1,0 +1,77 @@
+package connect
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// Status tells the whole cluster on one screen: the machines, who leads, how
+// many failures it survives, and what is not as wanted.
+func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
+	if err := backend.Need(ctx, backend.RoleView); err != nil {
+		return nil, err
+	}
+	age, err := c.Freshness(ctx)
+	if err != nil {
+		return nil, err
+	}
+	o, err := c.Diagnoser.Overview(ctx)
+	if err != nil {
+		return nil, err
+	}
+	o.AgeMillis = age.Milliseconds()
+	out := &skeinv1.TextResponse{Text: o.Text(), AgeMs: o.AgeMillis, Note: o.Partial}
+	if req.GetJson() {
+		if out.Json, err = json.MarshalIndent(o, "", "    "); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+// Doctor compares what the nodes believe of the network.
+func (c *ClusterHandler) Doctor(ctx context.Context, _ *skeinv1.DoctorRequest) (*skeinv1.DoctorResponse, error) {
+	if err := backend.Need(ctx, backend.RoleView); err != nil {
+		return nil, err
+	}
+	return c.Diagnoser.Doctor(ctx)
+}
+
+// Await streams an object's progress until it reaches the desired state.
+func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skeinv1connect.ClusterServiceAwaitServerStream) error {
+	if err := backend.Need(ctx, backend.RoleView); err != nil {
+		return err
+	}
+	return c.Diagnoser.Await(ctx, req, stream.Send)
+}
+
+type explainHandler struct {
+	*Server
+	skeinv1connect.UnimplementedExplainServiceHandler
+}
+
+// Explain tells why an object is as it is.
+func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainRequest) (*skeinv1.TextResponse, error) {
+	if err := backend.Need(ctx, backend.RoleView); err != nil {
+		return nil, err
+	}
+	age, err := x.Freshness(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.TextResponse{AgeMs: age.Milliseconds(), Note: x.PartialNote()}
+	story, err := x.Diagnoser.ExplainObject(ctx, req.GetObject())
+	if err != nil {
+		return nil, err
+	}
+	if !req.GetJson() {
+		out.Text = story.String()
+		return out, nil
+	}
+	out.Json, err = json.MarshalIndent(story, "", "  ")
+	return out, err
+}
