@@ -26,13 +26,14 @@ import (
 	"github.com/skein-dev/skein/agent/cluster"
 	"github.com/skein-dev/skein/agent/dataplane"
 	"github.com/skein-dev/skein/agent/gossip"
+	"github.com/skein-dev/skein/agent/hostnet"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/images"
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/readiness"
-	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
+	nodevolume "github.com/skein-dev/skein/agent/volume"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -56,7 +57,7 @@ type Agent struct {
 	format      *bootstrap.Format
 	formed      *bootstrap.GenerationWatch
 
-	ports     *ports
+	ports     *hostnet.Ports
 	stores    *consensus.Stores
 	raft      *consensus.Node
 	replica   *consensus.Replica
@@ -66,7 +67,7 @@ type Agent struct {
 	volumes   VolumeStore
 	duties    *leader.Leader
 	node      *node.Node
-	copies    *volumecopy.Copier // nil: this machine keeps none
+	copies    *nodevolume.Manager
 	dataplane *dataplane.DataPlane
 	selfTest  *selfTest
 	readiness *readiness.Store
@@ -157,7 +158,7 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	}
 	a.formed = bootstrap.NewGenerationWatch(a.cfg.DataDir, a.id, a.cfg.Host.Network.Dial, a.log)
 	a.cluster = cluster.New(cluster.Config{Identity: a.id, Dial: a.cfg.Host.Network.Dial, Refused: a.formed.Refused, Logger: a.log})
-	if a.ports, err = listen(ctx, a.cfg.Host.Network, a.cfg.Listen, a.id, a.cluster.Verify, a.log); err != nil {
+	if a.ports, err = hostnet.Listen(ctx, a.cfg.Host.Network, a.cfg.Listen, a.id, a.cluster.Verify, a.log); err != nil {
 		return a, err
 	}
 	for _, open := range []func() error{a.openConsensus, a.openGossip, a.prepareRuntime, a.connect} {
@@ -175,7 +176,7 @@ func (a *Agent) openConsensus() error {
 		return fmt.Errorf("open the raft log: %w", err)
 	}
 	transport := consensus.NewTransport(consensus.TransportConfig{
-		Name: a.cfg.Name, Listener: a.ports.mux.Listener(identity.ProtoRaft), Logger: a.log,
+		Name: a.cfg.Name, Listener: a.ports.Mux.Listener(identity.ProtoRaft), Logger: a.log,
 		Dial: func(ctx context.Context, name string) (net.Conn, error) {
 			return a.cluster.Dial(ctx, identity.ProtoRaft, name)
 		},
@@ -223,7 +224,7 @@ func (a *Agent) openGossip() error {
 	a.load = gossip.NewLoadCache(a.cfg.Host.Load(a.cfg), a.log)
 	a.gossip, err = gossip.New(gossip.Config{
 		Name: a.cfg.Name, Advertise: a.cfg.Advertise, Incarnation: incarnation,
-		Packets: a.ports.packets, Streams: a.ports.mux.Listener(identity.ProtoGossip),
+		Packets: a.ports.Packets, Streams: a.ports.Mux.Listener(identity.ProtoGossip),
 		Dial: func(ctx context.Context, name string, addr netip.AddrPort) (net.Conn, error) {
 			return a.cluster.DialAt(ctx, addr, identity.ProtoGossip, name)
 		},
@@ -244,7 +245,7 @@ func (a *Agent) openGossip() error {
 	if err != nil {
 		return fmt.Errorf("open gossip: %w", err)
 	}
-	a.cluster.Connect(cluster.Parts{Raft: a.raft, Replica: a.replica, Gossip: a.gossip, Recheck: a.ports.mux.Recheck})
+	a.cluster.Connect(cluster.Parts{Raft: a.raft, Replica: a.replica, Gossip: a.gossip, Recheck: a.ports.Mux.Recheck})
 	a.peers = peers{a.cluster, a.gossip}
 	return nil
 }
@@ -311,7 +312,7 @@ func (a *Agent) assemble() error {
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
 		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(),
 	})
-	a.openCopies()
+	a.copies = a.newVolumeManager()
 	a.raft.Lead(a.seed)
 	a.raft.Lead(a.format.Raise)
 	a.raft.Lead(a.duties.Run)
@@ -342,11 +343,11 @@ func (a *Agent) Run(ctx context.Context) error {
 	defer a.close()
 	a.log.Info("agent starts", "node", a.cfg.Name, "addr", a.cfg.Advertise, "version", a.cfg.Version, "format", a.cfg.Format)
 	err := runLayers(ctx,
-		together(a.ports.mux.Run, a.disk.Run, a.volumesDisk.Run),
+		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run),
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.enter, a.watchGeneration, a.keepSnapshots),
-		together(a.node.Run, a.runCopies, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig),
+		together(a.node.Run, a.copies.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig),
 		together(a.servePeople, a.watchdog),
 	)
 	var removed *RemovedError
@@ -366,7 +367,7 @@ func (a *Agent) Run(ctx context.Context) error {
 func (a *Agent) close() {
 	var errs []error
 	if a.ports != nil {
-		errs = append(errs, a.ports.close())
+		errs = append(errs, a.ports.Close())
 	}
 	if a.store != nil {
 		errs = append(errs, a.store.Close())

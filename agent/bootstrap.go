@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"crypto"
+	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/identity"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/preflight"
 )
 
 // Check refuses a configuration that cannot work, without changing anything.
@@ -76,4 +78,43 @@ func (a *Agent) renew(ctx context.Context, key crypto.PublicKey) ([]byte, error)
 		return nil, a.reattest(ctx)
 	}
 	return a.cluster.Renew(ctx, key)
+}
+
+// CheckHost returns a UsageError if the host lacks something without which it cannot run Pods.
+func CheckHost(cfg Config) error { return bootstrap.CheckHost(cfg.preflight()) }
+
+// CheckListen returns an error if the agent cannot listen on its address. It must not be called
+// while an agent runs. See [bootstrap.CheckListen].
+func CheckListen(cfg Config) error { return bootstrap.CheckListen(cfg.DataDir, cfg.Listen) }
+
+func (c *Config) preflight() preflight.Config {
+	return preflight.Config{DataDir: c.DataDir, VXLAN: c.PodNetwork != "direct" && !c.EncryptPods}
+}
+
+// seeds are the addresses that the operator named, also of a node that joined
+// long ago: after a change of every address they are where to look.
+func (a *Agent) seeds(ctx context.Context) []string {
+	return bootstrap.JoinAddresses(ctx, a.cfg.Join, a.log)
+}
+
+// reattest gets a certificate after the old one has expired.
+func (a *Agent) reattest(ctx context.Context) error {
+	var errs []error
+	addrs := a.seeds(ctx)
+	for _, p := range a.cluster.Peers() {
+		addrs = append(addrs, p.Addr.String())
+	}
+	for _, addr := range addrs {
+		err := a.id.Reattest(ctx, addr, a.cfg.Advertise.String(), a.cfg.Host.Network.Dial)
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// watchGeneration ends the agent when the cluster goes on without this node.
+func (a *Agent) watchGeneration(ctx context.Context) error {
+	return a.formed.Run(ctx, a.cluster.Enrolled)
 }

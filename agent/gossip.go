@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/cluster"
 	"github.com/skein-dev/skein/agent/gossip"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/watchdog"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -130,20 +128,9 @@ func (a *Agent) watchKeys(ctx context.Context) error {
 }
 
 func (a *Agent) useKeys() error {
-	row, ok := a.replica.Store().Get(state.Key{Kind: object.KindKeyring, Name: object.KeyringName})
-	if !ok {
-		return nil
-	}
-	ring, err := object.Decode[object.Keyring](row)
-	if err != nil {
+	keys, err := bootstrap.GossipKeys(a.replica.Store())
+	if err != nil || len(keys) == 0 {
 		return err
-	}
-	var keys [][]byte
-	for _, k := range ring.Spec.Keys {
-		keys = append(keys, k.Key)
-	}
-	if len(keys) == 0 {
-		return nil
 	}
 	return errors.Join(a.id.SetGossipKeys(keys), a.gossip.SetKeys(keys))
 }
@@ -169,77 +156,10 @@ func (a *Agent) enter(ctx context.Context) error {
 	return nil
 }
 
-// seeds are the addresses that the operator named, also of a node that joined
-// long ago: after a change of every address they are where to look.
-func (a *Agent) seeds(ctx context.Context) []string {
-	return bootstrap.JoinAddresses(ctx, a.cfg.Join, a.log)
-}
-
-// watchdog tells the shim for as long as this agent gets on that it is well.
-func (a *Agent) watchdog(ctx context.Context) error {
-	return watchdog.Run(ctx, watchdog.Config{Notify: a.cfg.Heartbeat, Socket: a.cfg.Socket, Logger: a.log, Check: func() {
-		a.gossip.Members()
-		a.cluster.LeaderChanged()
-	}})
-}
-
-// reattest gets a certificate after the old one has expired.
-func (a *Agent) reattest(ctx context.Context) error {
-	var errs []error
-	addrs := a.seeds(ctx)
-	for _, p := range a.cluster.Peers() {
-		addrs = append(addrs, p.Addr.String())
-	}
-	for _, addr := range addrs {
-		err := a.id.Reattest(ctx, addr, a.cfg.Advertise.String(), a.cfg.Host.Network.Dial)
-		if err == nil {
-			return nil
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
-}
-
-// bringDemo keeps the carried images and, on the leader, names them.
-func (a *Agent) bringDemo(ctx context.Context) error {
-	archive, err := a.cfg.Demo()
-	if err != nil {
-		return err
-	}
-	list, err := a.images.Import(ctx, bytes.NewReader(archive))
-	if err != nil {
-		return err
-	}
-	for {
-		changed := a.raft.LeaderChanged()
-		if a.raft.IsLeader() {
-			for _, img := range list {
-				if err := a.api.Name(ctx, img); err != nil {
-					return err
-				}
-			}
-			return nil
-		}
-		if a.cluster.Leader() != "" {
-			return nil // that one names them, being the same program
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-changed:
-		}
-	}
-}
-
 // formatOf is the newest format that another node reads, if it is there.
 func (a *Agent) formatOf(name string) (format uint32, alive bool) {
 	m, ok := a.gossip.Member(name)
 	return m.Meta.Format, ok && m.State == gossip.StateAlive
-}
-
-// watchGeneration ends the agent when the cluster goes on without this node.
-func (a *Agent) watchGeneration(ctx context.Context) error {
-	return a.formed.Run(ctx, a.cluster.Enrolled)
 }
 
 // gossipPeers lists all other nodes.

@@ -2,20 +2,16 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/gossip"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/hostnet"
 	"github.com/skein-dev/skein/agent/images"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/containerspec"
@@ -66,19 +62,8 @@ type Host struct {
 	Now func() time.Time
 }
 
-// A Network reaches other machines, and is reached by them.
-type Network interface {
-	Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error)
-	ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error)
-	// ListenLocal opens the socket of this machine's root at a path.
-	ListenLocal(ctx context.Context, path string) (net.Listener, error)
-	// Dial opens a stream; network is "tcp".
-	Dial(ctx context.Context, network, addr string) (net.Conn, error)
-	// DialPacket opens a datagram socket that is told of refusals.
-	DialPacket(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
-	// ProbeTCP tells whether the kernel of a machine takes or refuses a stream.
-	ProbeTCP(ctx context.Context, addr netip.AddrPort) bool
-}
+// A Network connects an agent to other hosts.
+type Network = hostnet.Network
 
 // A Driver runs containers, and notices what becomes of them until ctx ends.
 type Driver = bootstrap.Driver
@@ -102,7 +87,7 @@ func (w *Host) complete(log *slog.Logger) {
 		w.Now = time.Now
 	}
 	if w.Network == nil {
-		w.Network = kernelNetwork{}
+		w.Network = hostnet.Kernel{}
 	}
 	if w.Stores == nil {
 		w.Stores = consensus.OpenStores
@@ -184,38 +169,6 @@ func openRunc(cfg Config, log *slog.Logger) (Driver, error) {
 // volumeDirs are where the volumes of Pods are: those on disk, and those in memory.
 func volumeDirs(cfg Config) []string {
 	return []string{filepath.Join(cfg.DataDir, "volumes"), filepath.Join(cfg.RunDir, "volumes")}
-}
-
-// kernelNetwork is this machine's own.
-type kernelNetwork struct{}
-
-func (kernelNetwork) Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error) {
-	return identity.ListenTCP(ctx, addr.String())
-}
-
-func (kernelNetwork) ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error) {
-	return new(net.ListenConfig).ListenPacket(ctx, "udp", addr.String())
-}
-
-func (kernelNetwork) ListenLocal(ctx context.Context, path string) (net.Listener, error) {
-	return socket(ctx, path)
-}
-
-func (kernelNetwork) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	return identity.TCPDialer()(ctx, network, addr)
-}
-
-func (kernelNetwork) DialPacket(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "udp", addr.String())
-}
-
-func (kernelNetwork) ProbeTCP(ctx context.Context, addr netip.AddrPort) bool {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr.String())
-	if err == nil {
-		_ = conn.Close() // it was only a question
-		return true
-	}
-	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
 // openRegistry joins the registry's client with what the operator says of it.

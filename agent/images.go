@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"time"
@@ -11,12 +12,11 @@ import (
 	"github.com/skein-dev/skein/agent/gossip"
 	"github.com/skein-dev/skein/agent/images"
 	"github.com/skein-dev/skein/agent/images/pull"
+	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/imagegc"
-	"github.com/skein-dev/skein/agent/node/pulls"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/runtime/image"
-
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/image"
 )
 
 // nodeImages are this machine's images as its node asks for them.
@@ -80,7 +80,7 @@ func (imageService) Familiar(ref string) (string, error) { return image.Familiar
 
 // PullHere brings an image here.
 func (h imageService) PullHere(ctx context.Context, ref string, tell func(*skeinv1.ImagePull) error) error {
-	return h.agent.node.Pull(ctx, ref, func(p pulls.Pull) error { return tell(pullOf(h.agent.cfg.Name, p)) })
+	return h.agent.node.Pull(ctx, ref, func(p node.ImagePull) error { return tell(pullOf(h.agent.cfg.Name, p)) })
 }
 
 // GiveUp takes images away.
@@ -118,7 +118,7 @@ func (a *Agent) pulls() (out []*skeinv1.ImagePull, changed <-chan struct{}) {
 	return out, changed
 }
 
-func pullOf(name string, p pulls.Pull) *skeinv1.ImagePull {
+func pullOf(name string, p node.ImagePull) *skeinv1.ImagePull {
 	out := &skeinv1.ImagePull{
 		Node: name, Image: p.Image, LayersDone: int32(min(p.Done, math.MaxInt32)), Layers: int32(min(p.All, math.MaxInt32)),
 		BytesDone: p.Bytes, Bytes: p.Size, Fetched: p.Fetched, ElapsedMs: p.Took.Milliseconds(),
@@ -128,4 +128,35 @@ func pullOf(name string, p pulls.Pull) *skeinv1.ImagePull {
 		out.Pods = append(out.Pods, string(uid))
 	}
 	return out
+}
+
+// bringDemo keeps the carried images and, on the leader, names them.
+func (a *Agent) bringDemo(ctx context.Context) error {
+	archive, err := a.cfg.Demo()
+	if err != nil {
+		return err
+	}
+	list, err := a.images.Import(ctx, bytes.NewReader(archive))
+	if err != nil {
+		return err
+	}
+	for {
+		changed := a.raft.LeaderChanged()
+		if a.raft.IsLeader() {
+			for _, img := range list {
+				if err := a.api.Name(ctx, img); err != nil {
+					return err
+				}
+			}
+			return nil
+		}
+		if a.cluster.Leader() != "" {
+			return nil // that one names them, being the same program
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+	}
 }

@@ -3,6 +3,7 @@ package agent
 import (
 	"time"
 
+	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/object"
@@ -13,7 +14,7 @@ func machine(cfg Config) (containerspec.Machine, error) {
 	m, err := sysinfo.Read(sysinfo.Config{
 		DataDir: cfg.DataDir, Pods: cfg.PodLimit, Labels: cfg.Labels, Version: cfg.Version, RuncVersion: cfg.RuncVersion,
 	})
-	m.Missing = missingPrerequisites(cfg)
+	m.Missing = bootstrap.MissingPrerequisites(cfg.preflight(), cfg.Logger)
 	return m, err
 }
 

@@ -13,7 +13,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
-	"github.com/skein-dev/skein/agent/node/podlogs"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -39,7 +38,7 @@ func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send fu
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	lines := podlogs.New()
+	lines := newLogQueue()
 	for _, id := range ids {
 		lines.Begin()
 		go func() { lines.End(n.readLogs(ctx, id, opt, req, lines)) }()
@@ -51,7 +50,7 @@ func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send fu
 }
 
 // readLogs reads one container and, following, each run that succeeds it.
-func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogOptions, req *skeinv1.PodLogsRequest, lines *podlogs.Queue) error {
+func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogOptions, req *skeinv1.PodLogsRequest, lines *logQueue) error {
 	put := func(l container.LogLine) error {
 		if !lines.Put(&skeinv1.LogsResponse{
 			Pod: req.Pod, Container: id.Name, TimeUnixNano: l.Time.UnixNano(),

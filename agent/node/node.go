@@ -20,9 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/node/podip"
-	"github.com/skein-dev/skein/agent/node/pulls"
 	"github.com/skein-dev/skein/agent/node/report"
-	"github.com/skein-dev/skein/agent/node/startqueue"
 	"github.com/skein-dev/skein/agent/node/usage"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -128,7 +126,7 @@ type Node struct {
 	leases    *leases
 	podConfig *containerspec.PodConfig
 	turn      atomic.Int64 // counts news of sources
-	pulling   *pulls.List  // images that are on their way
+	pulling   *pullList    // images that are on their way
 	imageGC   *imagegc.Collector
 	freed     chan struct{} // something was removed that takes space
 	emptied   notify.Signal // the containers of a Pod that goes are gone
@@ -144,7 +142,7 @@ type Node struct {
 
 	addresses *podip.Pool
 
-	turns *startqueue.Queue
+	turns *startQueue
 
 	mu      sync.Mutex
 	workers map[types.UID]*podWorker
@@ -166,7 +164,7 @@ func New(cfg Config) *Node {
 	n := &Node{
 		cfg:     cfg,
 		log:     cfg.Logger.With("component", "node"),
-		pulling: pulls.New(),
+		pulling: newPullList(),
 		freed:   make(chan struct{}, 1),
 		emptied: notify.New(),
 		workers: map[types.UID]*podWorker{},
@@ -180,7 +178,7 @@ func New(cfg Config) *Node {
 		Synced: cfg.Replica.SyncedC, Now: cfg.Now, Logger: n.log,
 		Event: func(kind, reason, message string) { n.reports.NodeEvent(cfg.Name, kind, reason, message) },
 	})
-	n.turns = startqueue.New(4*runtime.NumCPU(), n.wake) // the driver starts half as many containers at once
+	n.turns = newStartQueue(4*runtime.NumCPU(), n.wake) // the driver starts half as many containers at once
 	n.reports = report.New(cfg.Reporter, n.turns.Backlog, cfg.Logger)
 	n.records = newRecords(cfg.Records, n.log)
 	n.leases = newLeases(n, n.log)

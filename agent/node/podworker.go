@@ -16,7 +16,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/podip"
-	"github.com/skein-dev/skein/agent/node/startqueue"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
@@ -224,7 +223,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		}
 	}
 	if len(acts) > 0 && !w.made {
-		defer time.AfterFunc(startqueue.Patience, func() { w.node.turns.Give(w.uid) }).Stop()
+		defer time.AfterFunc(startTurnTimeout, func() { w.node.turns.Give(w.uid) }).Stop()
 		if err := w.makeSandbox(ctx, pod, addr); err != nil {
 			w.asks = false // others may fare better
 			return time.Time{}, false, err

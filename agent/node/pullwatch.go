@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/node/pulls"
 	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -19,9 +18,9 @@ type arrival struct {
 	pod    *corev1.Pod
 	image  string
 
-	pull *pulls.Pull // once it is fetched
-	came *pulls.Pull // how it ended
-	gone bool        // it was told
+	pull *ImagePull // once it is fetched
+	came *ImagePull // how it ended
+	gone bool       // it was told
 }
 
 // Pulling tells the leader, and whoever follows.
@@ -65,7 +64,7 @@ const tellEvery = 250 * time.Millisecond
 type order struct {
 	node *Node
 	ref  string
-	pull chan *pulls.Pull
+	pull chan *ImagePull
 	why  chan error
 }
 
@@ -88,10 +87,10 @@ func (*order) Gone(string, string) {}
 // Pull brings an image here that a person asks for, whatever its name means at its
 // registry now, and tells how far it is, at the end for certain. What tell returns
 // ends it.
-func (n *Node) Pull(ctx context.Context, ref string, tell func(pulls.Pull) error) error {
+func (n *Node) Pull(ctx context.Context, ref string, tell func(ImagePull) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	o := &order{node: n, ref: ref, pull: make(chan *pulls.Pull, 1), why: make(chan error, 1)}
+	o := &order{node: n, ref: ref, pull: make(chan *ImagePull, 1), why: make(chan error, 1)}
 	done := make(chan error, 1)
 	began := time.Now()
 	n.gone.Go(func() {
@@ -100,7 +99,7 @@ func (n *Node) Pull(ctx context.Context, ref string, tell func(pulls.Pull) error
 	})
 	tick := time.NewTicker(tellEvery)
 	defer tick.Stop()
-	var mine *pulls.Pull
+	var mine *ImagePull
 	for {
 		select {
 		case mine = <-o.pull:
@@ -117,7 +116,7 @@ func (n *Node) Pull(ctx context.Context, ref string, tell func(pulls.Pull) error
 				err = errors.Join(err, stale)
 			default:
 			}
-			end := pulls.Pull{Image: ref, Over: true, Took: time.Since(began)}
+			end := ImagePull{Image: ref, Over: true, Took: time.Since(began)}
 			if mine != nil {
 				end = n.pulling.Finish(mine, err)
 			} else if err != nil {
@@ -130,4 +129,4 @@ func (n *Node) Pull(ctx context.Context, ref string, tell func(pulls.Pull) error
 
 // Pulls lists the images that are on their way to this node, and those that just
 // came. changed is closed when one begins or ends.
-func (n *Node) Pulls() (out []pulls.Pull, changed <-chan struct{}) { return n.pulling.All() }
+func (n *Node) Pulls() (out []ImagePull, changed <-chan struct{}) { return n.pulling.All() }

@@ -17,7 +17,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
-	"github.com/skein-dev/skein/agent/node/pulls"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/internal/atomicfile"
@@ -163,7 +162,7 @@ func (r *record) sandboxed(took time.Duration) {
 }
 
 // pulled notes how an image came.
-func (r *record) pulled(name string, took time.Duration, p *pulls.Pull) {
+func (r *record) pulled(name string, took time.Duration, p *ImagePull) {
 	f := object.Fetched{Took: took.Milliseconds()}
 	if p != nil {
 		f.Bytes, f.From = p.Fetched, p.From

@@ -12,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/node/startqueue"
 	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
@@ -24,7 +23,7 @@ func mass(t *testing.T, pods int, start func(container.Spec) time.Duration) (w *
 		return containertest.Process{StartTime: start(spec), Runs: containertest.Forever}
 	})
 	n := w.newNode()
-	n.turns = startqueue.New(2, n.wake)
+	n.turns = newStartQueue(2, n.wake)
 	stop = w.runNode(n)
 	for i := range pods {
 		w.putObject(newPod(fmt.Sprint(i)))
@@ -115,7 +114,7 @@ func TestAStartThatHangsKeepsNobodyFromStarting(t *testing.T) {
 		defer stop()
 		pass(time.Second)
 		w.putObject(newPod("last"))
-		pass(startqueue.Patience + 2*time.Second)
+		pass(startTurnTimeout + 2*time.Second)
 		if len(w.running("last")) == 0 {
 			t.Error("it waits for others whose start hangs")
 		}

@@ -204,3 +204,31 @@ func Silent(err error) bool {
 	var remote *connect.Error
 	return !errors.As(err, &remote) || !remote.IsRemote() || remote.Code() == connect.CodeUnavailable
 }
+
+// ErrorWithHint turns an error into a message for users that includes its hint.
+func (s *Server) ErrorWithHint(ctx context.Context, err error) error {
+	if err == nil {
+		return nil
+	}
+	text := s.ErrorText(ctx, err)
+	if remedy := s.remedy(ctx, err); remedy != "" {
+		text += "; " + remedy
+	}
+	return errors.New(text)
+}
+
+// remedy is what this node, or the other, says to do about an error.
+func (s *Server) remedy(ctx context.Context, err error) string {
+	var remote *connect.Error
+	if !errors.As(err, &remote) {
+		_, _, info := s.Explain(ctx, err)
+		return info.GetHint()
+	}
+	for _, detail := range remote.Details() {
+		message, err := connectproto.UnmarshalErrorDetail(detail)
+		if info, is := message.(*skeinv1.ErrorInfo); err == nil && is {
+			return info.GetHint()
+		}
+	}
+	return ""
+}

@@ -1,5 +1,4 @@
-// Package startqueue bounds how many Pods begin at once on a node, and keeps the order of the others.
-package startqueue
+package node
 
 import (
 	"slices"
@@ -10,13 +9,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// Patience is how long a start may keep others from theirs. One that takes longer
+// startTurnTimeout is how long a start may keep others from theirs. One that takes longer
 // waits for something else than this machine, as a volume that is being filled.
-const Patience = 30 * time.Second
+const startTurnTimeout = 30 * time.Second
 
-// A Queue bounds how many Pods begin at once. The others wait with nothing made of them:
+// A startQueue bounds how many Pods begin at once. The others wait with nothing made of them:
 // each sandbox makes the next start dearer, and a lease has to be renewed.
-type Queue struct {
+type startQueue struct {
 	wake func(types.UID)
 
 	mu    sync.Mutex
@@ -30,13 +29,13 @@ type waitingPod struct {
 	priority int32
 }
 
-// New returns a Queue with so many turns. wake is told of a Pod that has waited for its turn.
-func New(atOnce int, wake func(types.UID)) *Queue {
-	return &Queue{wake: wake, free: atOnce, taken: map[types.UID]bool{}}
+// newStartQueue returns a startQueue with so many turns. wake is told of a Pod that has waited for its turn.
+func newStartQueue(atOnce int, wake func(types.UID)) *startQueue {
+	return &startQueue{wake: wake, free: atOnce, taken: map[types.UID]bool{}}
 }
 
 // Take tells whether it is a Pod's turn. If not, the Pod is woken once it is.
-func (t *Queue) Take(pod *corev1.Pod) bool {
+func (t *startQueue) Take(pod *corev1.Pod) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
@@ -62,28 +61,28 @@ func (t *Queue) Take(pod *corev1.Pod) bool {
 }
 
 // Idle tells whether the next one that asks would have its turn.
-func (t *Queue) Idle() bool {
+func (t *startQueue) Idle() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.free > 0
 }
 
 // Backlog tells whether Pods wait for their turn.
-func (t *Queue) Backlog() bool {
+func (t *startQueue) Backlog() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.queue) > 0
 }
 
 // Give ends the turn of a Pod, or its wait for one.
-func (t *Queue) Give(uid types.UID) {
+func (t *startQueue) Give(uid types.UID) {
 	if next, ok := t.pass(uid); ok {
 		t.wake(next)
 	}
 }
 
 // pass gives the turn of a Pod to the next that waits, if there is one.
-func (t *Queue) pass(uid types.UID) (next types.UID, ok bool) {
+func (t *startQueue) pass(uid types.UID) (next types.UID, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.taken[uid] {

@@ -1,5 +1,4 @@
-// Package pulls tells how far the images are that are on their way to a node.
-package pulls
+package node
 
 import (
 	"fmt"
@@ -13,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A Pull tells how far one image is on its way to this node.
-type Pull struct {
+// An ImagePull tells how far one image is on its way to this node.
+type ImagePull struct {
 	Image      string // as the Pod names it
 	Pods       []types.UID
 	Done, All  int   // layers that are here, and in all; none: not known yet
@@ -37,25 +36,25 @@ const (
 	maxComing = 100
 )
 
-// A List keeps account of the images that are on their way.
-type List struct {
+// A pullList keeps account of the images that are on their way.
+type pullList struct {
 	mu      sync.Mutex
-	pulls   []*Pull
+	pulls   []*ImagePull
 	changed chan struct{} // closed when one begins or ends
 }
 
-// New returns a List without pulls.
-func New() *List { return &List{changed: make(chan struct{})} }
+// newPullList returns a pullList without pulls.
+func newPullList() *pullList { return &pullList{changed: make(chan struct{})} }
 
 // wake is called with mu held.
-func (c *List) wake() {
+func (c *pullList) wake() {
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
 
 // Begin takes note of a pull for a Pod.
-func (c *List) Begin(name string, pod types.UID, progress *image.Progress) *Pull {
-	p := &Pull{Image: name, Pods: []types.UID{pod}, progress: progress, began: time.Now()}
+func (c *pullList) Begin(name string, pod types.UID, progress *image.Progress) *ImagePull {
+	p := &ImagePull{Image: name, Pods: []types.UID{pod}, progress: progress, began: time.Now()}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forget()
@@ -67,7 +66,7 @@ func (c *List) Begin(name string, pod types.UID, progress *image.Progress) *Pull
 }
 
 // Finish takes note of how a pull ended, and returns its end.
-func (c *List) Finish(p *Pull, err error) Pull {
+func (c *pullList) Finish(p *ImagePull, err error) ImagePull {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p.Over, p.end = true, time.Now()
@@ -79,20 +78,20 @@ func (c *List) Finish(p *Pull, err error) Pull {
 }
 
 // forget drops those that are over for long. The caller holds mu.
-func (c *List) forget() {
-	c.pulls = slices.DeleteFunc(c.pulls, func(p *Pull) bool { return p.Over && time.Since(p.end) > overFor })
+func (c *pullList) forget() {
+	c.pulls = slices.DeleteFunc(c.pulls, func(p *ImagePull) bool { return p.Over && time.Since(p.end) > overFor })
 }
 
 // All lists the images that are on their way to this node, and those that just
 // came, the first to begin first. Where several Pods wait for one, it is there
 // once. changed is closed when one begins or ends.
-func (c *List) All() (out []Pull, changed <-chan struct{}) {
+func (c *pullList) All() (out []ImagePull, changed <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.forget()
 	for _, p := range c.pulls {
 		now := p.look()
-		at := slices.IndexFunc(out, func(q Pull) bool { return q.Image == p.Image })
+		at := slices.IndexFunc(out, func(q ImagePull) bool { return q.Image == p.Image })
 		if at < 0 {
 			out = append(out, now)
 			continue
@@ -109,14 +108,14 @@ func (c *List) All() (out []Pull, changed <-chan struct{}) {
 }
 
 // Look tells how far one of the pulls is.
-func (c *List) Look(p *Pull) Pull {
+func (c *pullList) Look(p *ImagePull) ImagePull {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return p.look()
 }
 
-// look sums up how far the layers are. The caller holds mu of the List.
-func (p *Pull) look() Pull {
+// look sums up how far the layers are. The caller holds mu of the pullList.
+func (p *ImagePull) look() ImagePull {
 	out := *p
 	end := p.end
 	if !p.Over {
@@ -142,7 +141,7 @@ func (p *Pull) look() Pull {
 }
 
 // Sentence says in one line what came, as the event does.
-func (p *Pull) Sentence() string {
+func (p *ImagePull) Sentence() string {
 	text := fmt.Sprintf("pulled image %q in %s: ", p.Image, p.Took.Round(time.Millisecond))
 	if p.Fetched == 0 {
 		return text + "all its layers were here"

@@ -1,6 +1,8 @@
-package agent
+package bootstrap
 
 import (
+	"log/slog"
+	"net/netip"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,8 +12,8 @@ import (
 )
 
 // CheckHost returns a UsageError if the host lacks something without which it cannot run Pods.
-func CheckHost(cfg Config) error {
-	if usage := usageErrorOf(preflight.Required(cfg.preflight())); usage != nil {
+func CheckHost(cfg preflight.Config) error {
+	if usage := usageErrorOf(preflight.Required(cfg)); usage != nil {
 		return usage
 	}
 	return nil
@@ -22,12 +24,12 @@ func CheckHost(cfg Config) error {
 //
 // Before the first join the error is a UsageError, so that the cluster gains no node that cannot be
 // reached. A member's error is temporary, so that the node returns as soon as its port is free.
-func CheckListen(cfg Config) error {
-	usage := usageErrorOf(preflight.Listen(cfg.Listen))
+func CheckListen(dataDir string, addr netip.AddrPort) error {
+	usage := usageErrorOf(preflight.Listen(addr))
 	switch {
 	case usage == nil:
 		return nil
-	case Joined(cfg):
+	case Joined(dataDir):
 		return &temporaryError{text: usage.Text, hint: usage.Hint}
 	}
 	return usage
@@ -37,7 +39,8 @@ func CheckListen(cfg Config) error {
 type temporaryError struct{ text, hint string }
 
 func (e *temporaryError) Error() string { return e.text }
-func (e *temporaryError) Hint() string  { return e.hint }
+
+func (e *temporaryError) Hint() string { return e.hint }
 
 // usageErrorOf combines findings into one message. It returns nil if there are none.
 func usageErrorOf(found []preflight.Finding) *UsageError {
@@ -51,15 +54,11 @@ func usageErrorOf(found []preflight.Finding) *UsageError {
 	return &UsageError{Text: strings.Join(problems, "; "), Hint: strings.Join(fixes, "; ")}
 }
 
-func (c *Config) preflight() preflight.Config {
-	return preflight.Config{DataDir: c.DataDir, VXLAN: c.PodNetwork != "direct" && !c.EncryptPods}
-}
-
-// missingPrerequisites logs the optional features that the host lacks, and returns their conditions.
-func missingPrerequisites(cfg Config) []corev1.NodeCondition {
+// MissingPrerequisites logs the optional features that the host lacks, and returns their conditions.
+func MissingPrerequisites(cfg preflight.Config, log *slog.Logger) []corev1.NodeCondition {
 	var conditions []corev1.NodeCondition
-	for _, f := range preflight.Optional(cfg.preflight()) {
-		cfg.Logger.Warn("host prerequisite is missing", "name", f.Name, "problem", f.Problem, "fix", f.Fix)
+	for _, f := range preflight.Optional(cfg) {
+		log.Warn("host prerequisite is missing", "name", f.Name, "problem", f.Problem, "fix", f.Fix)
 		feature := f.Name
 		if feature == preflight.MemoryCgroup {
 			feature = string(core.NodeMemoryCgroup) // the scheduler reads this one

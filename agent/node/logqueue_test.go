@@ -1,4 +1,4 @@
-package podlogs
+package node
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 func TestLinesComeInOrderAndMoreAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := New()
+		q := newLogQueue()
 		q.Begin()
 		go func() {
 			for i := range int64(1000) {
@@ -48,7 +48,7 @@ func TestLinesComeInOrderAndMoreAtOnce(t *testing.T) {
 // lets them go.
 func TestASlowClientHoldsLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := New()
+		q := newLogQueue()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		stop := context.AfterFunc(ctx, q.Close)

@@ -1,4 +1,4 @@
-package pulls
+package node
 
 import (
 	"testing"
@@ -7,14 +7,14 @@ import (
 
 func TestAPullSaysHowItWent(t *testing.T) {
 	tests := map[string]struct {
-		pull Pull
+		pull ImagePull
 		want string
 	}{
 		"from everywhere": {
-			Pull{Image: "nginx:1.27", Took: 3200 * time.Millisecond, Fetched: 60_000_000, Size: 67_300_000, From: []string{"n1", "registry.example"}},
+			ImagePull{Image: "nginx:1.27", Took: 3200 * time.Millisecond, Fetched: 60_000_000, Size: 67_300_000, From: []string{"n1", "registry.example"}},
 			`pulled image "nginx:1.27" in 3.2s: 60.0 of its 67.3 MB from n1, registry.example`,
 		},
-		"from nowhere": {Pull{Image: "web", Took: 15 * time.Millisecond, Size: 5}, `pulled image "web" in 15ms: all its layers were here`},
+		"from nowhere": {ImagePull{Image: "web", Took: 15 * time.Millisecond, Size: 5}, `pulled image "web" in 15ms: all its layers were here`},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -1,5 +1,4 @@
-// Package podlogs merges what the containers of a Pod write into one stream.
-package podlogs
+package node
 
 import (
 	"cmp"
@@ -10,11 +9,11 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A Queue collects the lines of a Pod's containers between those who read
+// A logQueue collects the lines of a Pod's containers between those who read
 // them and the one that sends them, so that many go in one message: a message a
 // line costs more than all else. Readers wait while it is full, and with that
 // leave the output where it is, in the shim's files.
-type Queue struct {
+type logQueue struct {
 	mu      sync.Mutex
 	moved   sync.Cond
 	lines   []*skeinv1.LogsResponse
@@ -31,22 +30,22 @@ const (
 	gatherIdle = 50 * time.Millisecond // what comes after such a silence goes at once
 )
 
-// New returns a Queue without readers.
-func New() *Queue {
-	q := &Queue{}
+// newLogQueue returns a logQueue without readers.
+func newLogQueue() *logQueue {
+	q := &logQueue{}
 	q.moved.L = &q.mu
 	return q
 }
 
 // Begin says that a reader begins. All have to before Send is called.
-func (q *Queue) Begin() {
+func (q *logQueue) Begin() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.readers++
 }
 
 // Put adds a line, or says that nobody wants it any more.
-func (q *Queue) Put(l *skeinv1.LogsResponse) bool {
+func (q *logQueue) Put(l *skeinv1.LogsResponse) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.bytes >= maxQueued && !q.closed {
@@ -64,7 +63,7 @@ func (q *Queue) Put(l *skeinv1.LogsResponse) bool {
 }
 
 // End says that a reader has ended.
-func (q *Queue) End(err error) {
+func (q *logQueue) End(err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.readers--
@@ -73,7 +72,7 @@ func (q *Queue) End(err error) {
 }
 
 // Close lets go of readers that wait.
-func (q *Queue) Close() {
+func (q *logQueue) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
@@ -82,7 +81,7 @@ func (q *Queue) Close() {
 
 // take waits for lines and takes all there are; none once all readers have
 // ended, or the queue was closed and they have.
-func (q *Queue) take() []*skeinv1.LogsResponse {
+func (q *logQueue) take() []*skeinv1.LogsResponse {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for len(q.lines) == 0 && q.readers > 0 {
@@ -96,7 +95,7 @@ func (q *Queue) take() []*skeinv1.LogsResponse {
 
 // Send sends what is put until all readers have ended, and returns the first
 // error. When send fails it calls cancel, and waits for the readers.
-func (q *Queue) Send(ctx context.Context, cancel context.CancelFunc, batches bool, send func(*skeinv1.LogsResponse) error) error {
+func (q *logQueue) Send(ctx context.Context, cancel context.CancelFunc, batches bool, send func(*skeinv1.LogsResponse) error) error {
 	var failed error
 	var last time.Time
 	for {

@@ -1,0 +1,127 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"github.com/skein-dev/skein/agent/volume/freeze"
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
+
+// diskVolumes are the volumes of this machine for those who save them.
+type diskVolumes struct {
+	pods  func() freeze.Pods
+	log   *slog.Logger
+	store *volume.Store
+	local *replication.Store
+
+	mu       sync.Mutex
+	reserved map[string]chan struct{} // by volume; closed when its backup ends
+}
+
+// DiskVolumes returns the Volumes of a store on disk. pods is first called during a backup.
+func DiskVolumes(store *volume.Store, pods func() freeze.Pods, log *slog.Logger) Volumes {
+	return &diskVolumes{pods: pods, log: log, store: store, local: store.Copies.Local(), reserved: map[string]chan struct{}{}}
+}
+
+// Moment replicates a group of volumes to the local disk and calls use with the replicas, which
+// are removed afterwards.
+func (v *diskVolumes) Moment(ctx context.Context, volumes []replication.Member, use func(context.Context, []Moment) error) (err error) {
+	ids := make([]string, len(volumes))
+	for i, m := range volumes {
+		ids[i] = m.ID
+	}
+	if err := v.reserve(ctx, ids); err != nil {
+		return err
+	}
+	defer func() {
+		for _, id := range ids {
+			err = errors.Join(err, v.local.Remove(context.WithoutCancel(ctx), id))
+		}
+		v.release(ids)
+	}()
+	hooks, err := freeze.Run(ctx, v.pods(), ids, func(freezer replication.Freezer) error {
+		_, err := v.local.CopyFrom(ctx, v.store.Copies, replication.Group{Members: volumes, Freeze: freezer})
+		return err
+	})
+	if hooks.AfterErr != nil {
+		v.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
+	}
+	if errors.Is(err, replication.ErrNoVolume) {
+		return errors.New("it has no data yet: no Pod has used it")
+	}
+	if err != nil {
+		return err
+	}
+	return v.read(ctx, ids, nil, use)
+}
+
+// read calls use while it holds the local replicas of all volumes.
+func (v *diskVolumes) read(ctx context.Context, ids []string, held []Moment, use func(context.Context, []Moment) error) error {
+	if len(ids) == 0 {
+		return use(ctx, held)
+	}
+	return v.local.Read(ctx, ids[0], func(ctx context.Context, dir string, c replication.Copy) error {
+		var allocated int64 // c.Bytes includes holes
+		if err := disk.Walk(dir, func(e *disk.Entry) error { allocated += e.Stat.Blocks * 512; return nil }); err != nil {
+			return err
+		}
+		return v.read(ctx, ids[1:], append(held, Moment{Dir: dir, At: c.At, Bytes: min(c.Bytes, allocated)}), use)
+	})
+}
+
+// reserve waits until no other backup uses any of the volumes. A volume has one local replica,
+// and the backup that ends first would remove it under the other.
+func (v *diskVolumes) reserve(ctx context.Context, ids []string) error {
+	for {
+		v.mu.Lock()
+		var busy chan struct{}
+		for _, id := range ids {
+			busy = cmp.Or(busy, v.reserved[id])
+		}
+		if busy == nil {
+			done := make(chan struct{})
+			for _, id := range ids {
+				v.reserved[id] = done
+			}
+			v.mu.Unlock()
+			return nil
+		}
+		v.mu.Unlock()
+		select {
+		case <-busy:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for another backup of the volume: %w", context.Cause(ctx))
+		}
+	}
+}
+
+func (v *diskVolumes) release(ids []string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	close(v.reserved[ids[0]])
+	for _, id := range ids {
+		delete(v.reserved, id)
+	}
+}
+
+// Aside reads what nobody writes to any more.
+func (v *diskVolumes) Aside(ctx context.Context, id, name string, use func(context.Context, Moment) error) error {
+	return v.store.Copies.ReadAside(ctx, id, name, func(ctx context.Context, a replication.Aside) error {
+		at := a.Written
+		if at.IsZero() {
+			at = a.Since
+		}
+		return use(ctx, Moment{Dir: a.Dir, At: at})
+	})
+}
+
+func (v *diskVolumes) Fill(id string, fill func(dir string, room int64) error) error {
+	return v.store.Fill(id, fill)
+}

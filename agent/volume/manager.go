@@ -1,0 +1,179 @@
+// Package volume manages the persistent volumes of one node. It runs replication (package copy)
+// and reconciliation (package reconcile), and connects them to the disk, the leader and other nodes.
+package volume
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/skein-dev/skein/agent/object/storage"
+	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
+	"github.com/skein-dev/skein/agent/volume/reconcile"
+	"github.com/skein-dev/skein/internal/streamconn"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// Config holds the dependencies of a Manager.
+type Config struct {
+	Name    string             // of this node
+	Store   Store              // nil if the node keeps no replicas
+	Replica volumecopy.Replica // the node's local state
+	Pods    volumecopy.Pods
+	// Peer returns a client for another node.
+	Peer func(node string) skeinv1connect.VolumePeerServiceClient
+	// ReportCopies sends the leader the state of the replicas of this node's volumes.
+	ReportCopies func(ctx context.Context, copies []*skeinv1.CopyReport) error
+	// ReportDisk sends the leader what is on this node's disk. It returns the generations of the
+	// volumes that other nodes own.
+	ReportDisk func(ctx context.Context, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error)
+	// Prepare makes an image available on this node.
+	Prepare func(ctx context.Context, reference, digest string) error
+	// DiskUsed returns the fraction of the disk that is in use, from 0 to 1.
+	DiskUsed func() float64
+	Now      func() time.Time
+	Logger   *slog.Logger
+}
+
+// A Manager replicates a node's volumes and reconciles them with their owners.
+type Manager struct {
+	cfg    Config
+	copier *volumecopy.Copier // nil if cfg.Store is nil
+}
+
+var errNoCopies = errors.New("this machine keeps no copies")
+
+// New returns a Manager that is ready to run.
+func New(cfg Config) *Manager {
+	m := &Manager{cfg: cfg}
+	if cfg.Store != nil {
+		m.copier = volumecopy.New(volumecopy.Config{
+			Name: cfg.Name, Replica: cfg.Replica, Copies: cfg.Store.Replicas(), Volumes: cfg.Store, Pods: cfg.Pods,
+			Connect: m.sendCopy, Prepare: cfg.Prepare, Report: m.reportCopies, DiskUsed: cfg.DiskUsed, Logger: cfg.Logger,
+		})
+	}
+	return m
+}
+
+// Run replicates and reconciles volumes until ctx is done.
+func (m *Manager) Run(ctx context.Context) error {
+	if m.copier == nil {
+		<-ctx.Done()
+		return nil
+	}
+	reconciler := reconcile.New(reconcile.Config{
+		Name: m.cfg.Name, Volumes: placedVolumes{m.cfg.Store}, Store: m.cfg.Replica.Store(), Synced: m.cfg.Replica.SyncedC(),
+		Tell: m.reportDisk, Keep: storage.KeepDeleted, Now: m.cfg.Now, Logger: m.cfg.Logger,
+	})
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return m.copier.Run(ctx) })
+	group.Go(func() error { return reconciler.Run(ctx) })
+	return group.Wait()
+}
+
+// Take receives a replica of a volume from its owner over conn.
+func (m *Manager) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
+	if m.copier == nil {
+		return errNoCopies
+	}
+	return m.copier.Take(ctx, from, id, generation, images, conn)
+}
+
+// CopyNow makes the node that owns a volume update its replicas, and calls tell with the progress.
+func (m *Manager) CopyNow(ctx context.Context, node, id string, tell func(*skeinv1.CopyVolumeResponse) error) error {
+	if node == m.cfg.Name {
+		if m.copier == nil {
+			return errNoCopies
+		}
+		return m.copier.Now(ctx, id, tell)
+	}
+	stream, err := m.cfg.Peer(node).CopyNow(ctx, &skeinv1.CopyNowRequest{Volume: id})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = stream.Close() }() // it has ended, or nobody waits for it
+	for {
+		msg, err := stream.Receive()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if err := tell(msg); err != nil {
+			return err
+		}
+	}
+}
+
+// RemoveAside removes what an earlier owner of a volume has left on this machine, and has the leader know.
+func (m *Manager) RemoveAside(ctx context.Context, id, name string) error {
+	volumes := m.cfg.Store
+	if volumes == nil {
+		return errNoCopies
+	}
+	if err := volumes.Replicas().RemoveAside(id, name); err != nil {
+		return err
+	}
+	own, err := volumes.Owned()
+	if err != nil {
+		return err
+	}
+	left, err := placedVolumes{volumes}.Asides(time.Time{})
+	if err != nil {
+		return err
+	}
+	_, err = m.reportDisk(ctx, &skeinv1.PlaceVolumesRequest{Volumes: own, Asides: left})
+	return err
+}
+
+// sendCopy opens a connection to where a node takes a copy of a volume of this one.
+func (m *Manager) sendCopy(ctx context.Context, node, id string, generation int64, images map[string]string) (io.ReadWriteCloser, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	stream, err := m.cfg.Peer(node).TakeCopy(ctx)
+	if err == nil {
+		err = stream.Send(&skeinv1.TakeCopyRequest{Volume: id, Generation: generation, Images: images})
+	}
+	if err != nil && !errors.Is(err, io.EOF) { // after an EOF the first read tells why
+		cancel()
+		return nil, err
+	}
+	receive := func() ([]byte, error) {
+		msg, err := stream.Receive()
+		return msg.GetData(), err
+	}
+	send := func(data []byte) error { return stream.Send(&skeinv1.TakeCopyRequest{Data: data}) }
+	return streamconn.New(receive, send, func() error {
+		defer cancel()
+		return stream.CloseSend()
+	}), nil
+}
+
+// reportPatience is how long the leader may take to write down what it is told of copies.
+const reportPatience = 10 * time.Second
+
+func (m *Manager) reportCopies(ctx context.Context, copies []*skeinv1.CopyReport) error {
+	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+	defer cancel()
+	return m.cfg.ReportCopies(ctx, copies)
+}
+
+// reportDisk adds the volumes' origins and the inventory of replicas to has, and sends it to the leader.
+func (m *Manager) reportDisk(ctx context.Context, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+	defer cancel()
+	origins, err := placedVolumes{m.cfg.Store}.origins(has.GetVolumes())
+	if err != nil {
+		return nil, err
+	}
+	has.Origins = origins
+	if has.Inventory, err = (placedVolumes{m.cfg.Store}).inventory(); err != nil {
+		m.cfg.Logger.Warn("cannot list the replicas on this node", "err", err) // the rest of the report is valid
+	}
+	return m.cfg.ReportDisk(ctx, has)
+}

@@ -1,0 +1,215 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"io"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/cluster"
+	"github.com/skein-dev/skein/agent/gossip"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/volume/restore"
+	"github.com/skein-dev/skein/agent/object/storage"
+	nodevolume "github.com/skein-dev/skein/agent/volume"
+	"github.com/skein-dev/skein/agent/volume/backup"
+	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
+	"github.com/skein-dev/skein/agent/volume/freeze"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/volume"
+)
+
+// Replicas are the replicas of other nodes' volumes. A VolumeStore that has them implements
+// [nodevolume.Store].
+type Replicas = nodevolume.Replicas
+
+// newVolumeManager returns the component that replicates this node's volumes.
+func (a *Agent) newVolumeManager() *nodevolume.Manager {
+	cfg := nodevolume.Config{
+		Name: a.cfg.Name, Replica: a.replica, Pods: a.node, Peer: a.cluster.Volumes, ReportCopies: a.reportCopies, ReportDisk: a.tellPlaces,
+		Prepare: a.images.Prepare, DiskUsed: func() float64 { return share(a.load.Load().Disk) }, Now: a.cfg.Host.Now, Logger: a.log,
+	}
+	switch volumes := a.volumes.(type) {
+	case *volume.Store:
+		cfg.Store = nodevolume.DiskStore(volumes)
+	case nodevolume.Store:
+		cfg.Store = volumes
+	}
+	return nodevolume.New(cfg)
+}
+
+// diskUsedOf tells which share of its disk a node uses, by its own word.
+func (a *Agent) diskUsedOf(name string) (float64, bool) {
+	m, ok := a.gossip.Member(name)
+	if !ok || m.State != gossip.StateAlive {
+		return 0, false
+	}
+	return share(m.Meta.Load.Disk), true
+}
+
+// reportCopies tells the leader of the copies of this node's volumes.
+func (a *Agent) reportCopies(ctx context.Context, copies []*skeinv1.CopyReport) error {
+	switch leader := a.cluster.Leader(); leader {
+	case "":
+		return errors.New("there is no leader")
+	case a.cfg.Name:
+		return volumeCopies{a}.Reported(ctx, leader, copies)
+	default:
+		_, err := a.cluster.Volumes(leader).ReportCopies(ctx, &skeinv1.ReportCopiesRequest{Copies: copies})
+		return err
+	}
+}
+
+// volumeCopies are the copies of volumes for the API.
+type volumeCopies struct{ agent *Agent }
+
+func (v volumeCopies) Reported(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
+	reports := make([]replica.Report, len(copies))
+	for i, c := range copies {
+		reports[i] = replica.Report{
+			Volume: c.GetVolume(), Generation: c.GetGeneration(), Node: c.GetNode(), Bytes: c.GetBytes(), Files: c.GetFiles(),
+			Problem: c.GetProblem(), Warning: c.GetWarning(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
+		}
+		if c.GetMoveNs() != 0 {
+			reports[i].Move = time.Unix(0, c.GetMoveNs())
+		}
+		if c.GetTimeMs() > 0 {
+			reports[i].At = time.UnixMilli(c.GetTimeMs())
+		}
+	}
+	return v.agent.duties.ReportVolumes(ctx, node, reports)
+}
+
+func (v volumeCopies) Take(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
+	return v.agent.copies.Take(ctx, from, id, generation, images, conn)
+}
+
+func (v volumeCopies) RemoveAside(ctx context.Context, id, name string) error {
+	return v.agent.copies.RemoveAside(ctx, id, name)
+}
+
+func (v volumeCopies) CopyNow(ctx context.Context, node, id string, tell func(*skeinv1.CopyVolumeResponse) error) error {
+	err := v.agent.copies.CopyNow(ctx, node, id, tell)
+	if errors.Is(err, volumecopy.ErrNoCopies) {
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", err)
+	}
+	return err
+}
+
+func (v volumeCopies) MoveVolume(ctx context.Context, claim state.Key, to string) (string, error) {
+	return v.agent.duties.MoveVolume(ctx, claim, to)
+}
+
+func (v volumeCopies) FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error) {
+	consent := replica.Preview
+	if req.GetNodeIsOff() {
+		consent = replica.NodeIsOff
+		if req.GetForce() {
+			consent = replica.Force
+		}
+	}
+	if node := req.GetRemains(); node != "" {
+		return v.agent.duties.FailoverRemains(ctx, claim, node, consent)
+	}
+	return v.agent.duties.FailoverVolume(ctx, claim, consent)
+}
+
+func (v volumeCopies) PlaceVolumes(_ context.Context, node string, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
+	places := replica.Places{Own: has.GetVolumes()}
+	if inventory := has.GetInventory(); inventory != nil {
+		places.Inventory = &replica.Inventory{Replicas: inventory.GetReplicas(), Deleted: inventory.GetDeleted()}
+	}
+	for _, a := range has.GetAsides() {
+		aside := storage.VolumeAside{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
+		if at := a.GetWrittenUnix(); at != 0 {
+			aside.Written = time.Unix(at, 0).UTC()
+		}
+		places.Asides = append(places.Asides, aside)
+	}
+	for _, o := range has.GetOrigins() {
+		places.Origins = append(places.Origins, replica.Origin{ID: o.GetVolume(), Generation: o.GetGeneration(), At: time.UnixMilli(o.GetAtUnixMs())})
+	}
+	return v.agent.duties.PlaceVolumes(node, places)
+}
+
+// tellPlaces brings the leader what is on this machine's disk.
+func (a *Agent) tellPlaces(ctx context.Context, has *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
+	switch leads := a.cluster.Leader(); leads {
+	case "":
+		return nil, cluster.ErrNoLeader
+	case a.cfg.Name:
+		return volumeCopies{a}.PlaceVolumes(ctx, leads, has)
+	default:
+		answer, err := a.cluster.Volumes(leads).PlaceVolumes(ctx, has)
+		return answer.GetOthers(), err
+	}
+}
+
+// restorePlacer connects the API to the leader's placement of restores.
+type restorePlacer struct{ agent *Agent }
+
+func (r restorePlacer) PlaceRestore(ctx context.Context, req backend.RestoreRequest) (backend.RestorePlacement, error) {
+	placement, err := r.agent.duties.PlaceRestore(ctx, restore.Request(req))
+	return backend.RestorePlacement(placement), err
+}
+
+// VolumeUsage tells what the persistent volumes of this machine hold.
+func (p pods) VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
+	return p.agent.node.VolumeUsage(ctx, sizes)
+}
+
+// volumeAsker asks nodes about their disks, for the leader.
+type volumeAsker struct{ agent *Agent }
+
+func (v volumeAsker) VolumeUsage(ctx context.Context, node string, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
+	if node == v.agent.cfg.Name {
+		return v.agent.node.VolumeUsage(ctx, sizes)
+	}
+	return v.agent.peers.Storage(node).VolumeUsage(ctx, &skeinv1.VolumeUsageRequest{Sizes: sizes})
+}
+
+// volumeBackups returns the component that backs up and restores this node's volumes.
+func (a *Agent) volumeBackups() backend.Backups {
+	cfg := backup.Config{
+		Dir: filepath.Join(a.cfg.DataDir, "backups"), Transport: a.cfg.Host.Buckets, Now: a.cfg.Host.Now, Logger: a.log,
+		Compatible: func() bool { return a.format.Writes() < storage.FormatVolumeState },
+	}
+	pods := func() freeze.Pods { return a.node }
+	store, onDisk := a.volumes.(*volume.Store)
+	if !onDisk {
+		cfg.Volumes = a.cfg.Host.BackupVolumes(pods)
+		return backup.New(cfg)
+	}
+	if err := store.DropUnfilled(); err != nil {
+		a.log.Warn("cannot remove a partly restored volume", "err", err)
+	}
+	cfg.Volumes = backup.DiskVolumes(store, pods, a.log)
+	backups := backup.New(cfg)
+	kept, err := volume.Kept(filepath.Join(a.cfg.DataDir, VolumesDir))
+	if err == nil {
+		err = backups.Forget(func(id string) bool { return slices.Contains(kept, id) })
+	}
+	if err != nil {
+		a.log.Warn("cannot remove the backup indexes of deleted volumes", "err", err)
+	}
+	return backups
+}
+
+// dueBackups runs the backups and verifications that the leader schedules.
+type dueBackups struct{ agent *Agent }
+
+func (d dueBackups) RunBackup(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	out, err := d.agent.api.StoreVolume(ctx, node, req)
+	return out, d.agent.api.ErrorWithHint(ctx, err)
+}
+
+func (d dueBackups) VerifyBackup(ctx context.Context, namespace, claim string) (*skeinv1.VerifyBackupResponse, error) {
+	out, err := d.agent.api.VerifyClaim(ctx, &skeinv1.VerifyBackupStart{Namespace: namespace, Claim: claim})
+	return out, d.agent.api.ErrorWithHint(ctx, err)
+}
