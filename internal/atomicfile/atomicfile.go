@@ -1,6 +1,6 @@
-// Package atomicfile replaces files whole: who opens one finds the old content or the
-// new, never a part. It imports nothing heavy, as the shim uses it, and
-// builds wherever the command line does.
+// Package atomicfile replaces files atomically: a reader sees either the old or the new content,
+// never a partial write. The shim uses it, so it has no heavy dependencies, and it must build on
+// every platform that the CLI supports.
 package atomicfile
 
 import (
@@ -11,71 +11,71 @@ import (
 	"path/filepath"
 )
 
-// A Promise is what a new content outlives once its write has returned.
+// Durability specifies which failures the new content survives once a write has returned.
 type Promise int
 
 const (
-	// Unsynced promises that it outlives this process. A loss of power may leave the
-	// old content, the new, or an empty file.
+	// Unsynced content survives a crash of this process. A power failure may leave the old content,
+	// the new content or an empty file.
 	Unsynced Promise = iota
-	// Synced promises that it outlives a loss of power, too, which leaves the old content
-	// or the new whatever happens before.
+	// Synced content also survives a power failure. A power failure during the write leaves either
+	// the old or the new content.
 	Synced
 )
 
-// Aside is the name beside a file under which its next content is written. A write that
-// was cut off leaves it behind, and the next one of that file takes its place.
+// TempPath returns the path of the temporary file, next to path, that receives the new content. An
+// interrupted write leaves it behind, and the next write to path replaces it.
 func Aside(path string) string {
 	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
 }
 
-// Replace gives a file, readable by its owner alone, the content that fill writes. When it
-// fails the file is as it was, and nothing is left beside it. Two may not write one file at
-// the same time.
-func Replace(path string, promise Promise, fill func(io.Writer) error) error {
-	aside := Aside(path)
+// Replace atomically replaces a file with the content that fill writes. The file has mode 0600. On
+// failure the file is unchanged and the temporary file is removed. Concurrent writes to the same
+// file are not allowed.
+func Replace(path string, durability Promise, fill func(io.Writer) error) error {
+	tmp := Aside(path)
 	const flags = os.O_WRONLY | os.O_CREATE | os.O_EXCL
-	f, err := os.OpenFile(aside, flags, 0o600)
+	f, err := os.OpenFile(tmp, flags, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		if err = os.Remove(aside); err == nil {
-			f, err = os.OpenFile(aside, flags, 0o600)
+		if err = os.Remove(tmp); err == nil {
+			f, err = os.OpenFile(tmp, flags, 0o600)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	err = replace(f, path, promise, func(f *os.File) error { return fill(f) })
-	if err != nil || promise != Synced {
+	err = replace(f, path, durability, func(f *os.File) error { return fill(f) })
+	if err != nil || durability != Synced {
 		return err
 	}
 	return SyncDir(filepath.Dir(path))
 }
 
-// ReplaceShared is Replace for a file that several programs may write at the same time, in
-// any folder of a person's: the last one to end has its way. fill can read back what it has
-// written. A loss of power leaves the old content or the new; the new one outlives it
-// wherever the file system can promise that.
+// ReplaceShared is like Replace, but several processes may write the file concurrently, and it may
+// be in any user directory. The last writer to finish wins. fill may read back what it has written.
+// A power failure leaves either the old or the new content; the new content is durable if the file
+// system supports it.
 func ReplaceShared(path string, fill func(*os.File) error) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(Aside(path))+"-*") // readable by its owner alone
+	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(Aside(path))+"-*") // mode 0600
 	if err != nil {
 		return err
 	}
 	if err := replace(f, path, Synced, fill); err != nil {
 		return err
 	}
-	_ = SyncDir(filepath.Dir(path)) // not every system can
+	_ = SyncDir(filepath.Dir(path)) // not supported on every system
 	return nil
 }
 
-// replace fills a file and gives it its name. When it fails it removes it.
-func replace(f *os.File, path string, promise Promise, fill func(*os.File) error) (err error) {
+// replace fills f and renames it to path. It removes f on failure.
+func replace(f *os.File, path string, durability Promise, fill func(*os.File) error) (err error) {
 	defer func() {
 		if err != nil {
-			_ = os.Remove(f.Name()) // the first error is the one to tell
+			_ = os.Remove(f.Name()) // report the original error
 		}
 	}()
 	err = fill(f)
-	if err == nil && promise == Synced {
+	if err == nil && durability == Synced {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -84,20 +84,20 @@ func replace(f *os.File, path string, promise Promise, fill func(*os.File) error
 	return os.Rename(f.Name(), path)
 }
 
-// Write replaces a file, [Synced].
+// Write replaces a file with [Synced] durability.
 func Write(path string, data []byte) error { return write(path, Synced, data) }
 
-// WriteUnsynced replaces a file, [Unsynced].
+// WriteUnsynced replaces a file with [Unsynced] durability.
 func WriteUnsynced(path string, data []byte) error { return write(path, Unsynced, data) }
 
-func write(path string, promise Promise, data []byte) error {
-	return Replace(path, promise, func(w io.Writer) error {
+func write(path string, durability Promise, data []byte) error {
+	return Replace(path, durability, func(w io.Writer) error {
 		_, err := w.Write(data)
 		return err
 	})
 }
 
-// SyncDir makes the names in a folder outlive a loss of power.
+// SyncDir flushes a directory's entries to disk so that they survive a power failure.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

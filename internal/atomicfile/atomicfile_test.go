@@ -13,17 +13,18 @@ import (
 	"github.com/skein-dev/skein/consensus/consensustest/power"
 )
 
-// workDir makes this program write versions of a file there, instead of the tests.
-const workDir = "SKEIN_ATOMICFILE_DIR"
+// workDirEnv, if set, makes the test binary write versions of a file in that directory instead of
+// running tests.
+const workDirEnv = "SKEIN_ATOMICFILE_DIR"
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv(workDir); dir != "" {
-		said := os.NewFile(3, "promises")
+	if dir := os.Getenv(workDirEnv); dir != "" {
+		acks := os.NewFile(3, "promises")
 		for i := 1; i <= 3; i++ {
 			if err := Write(filepath.Join(dir, "file"), version(i)); err != nil {
 				panic(err)
 			}
-			fmt.Fprintln(said, "written", i)
+			fmt.Fprintln(acks, "written", i)
 		}
 		os.Exit(0)
 	}
@@ -32,50 +33,51 @@ func TestMain(m *testing.M) {
 
 func version(i int) []byte { return []byte(strings.Repeat(fmt.Sprint(i), 5000)) }
 
-// writing is this program when it writes.
-func writing(t *testing.T, skip func(string) bool) power.Life {
+// writerProcess describes a run of the test binary in writer mode.
+func writerProcess(t *testing.T, skip func(string) bool) power.Life {
 	t.Helper()
 	dir := t.TempDir()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return power.Life{Args: []string{program}, Env: append(os.Environ(), workDir+"="+dir), Root: dir, Skip: skip}
+	return power.Life{Args: []string{program}, Env: append(os.Environ(), workDirEnv+"="+dir), Root: dir, Skip: skip}
 }
 
-// left tells what is wrong with the file after the power went.
-func left(dir, said string) error {
-	promised := strings.Count(said, "written")
+// checkAfterCut verifies that the file holds the last acknowledged version, or the next one, after
+// a power failure.
+func checkAfterCut(dir, acks string) error {
+	acked := strings.Count(acks, "written")
 	got, err := os.ReadFile(filepath.Join(dir, "file"))
-	if errors.Is(err, os.ErrNotExist) && promised == 0 {
+	if errors.Is(err, os.ErrNotExist) && acked == 0 {
 		return nil
 	}
-	for i := max(promised, 1); i <= promised+1; i++ {
+	for i := max(acked, 1); i <= acked+1; i++ {
 		if string(got) == string(version(i)) {
 			return nil
 		}
 	}
-	return fmt.Errorf("version %d was written, %d bytes are left (%w)", promised, len(got), err)
+	return fmt.Errorf("version %d was acknowledged, but the file has %d bytes (%w)", acked, len(got), err)
 }
 
 func TestAWrittenFileOutlivesAPowerCutAtEverySync(t *testing.T) {
-	cuts, wrong, err := power.Survives(writing(t, nil), 1, left)
+	cuts, violations, err := power.Survives(writerProcess(t, nil), 1, checkAfterCut)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range wrong {
+	for _, err := range violations {
 		t.Error(err)
 	}
 	if len(cuts) < 5 {
-		t.Errorf("the power was cut at %d moments: the test shows less than it should", len(cuts))
+		t.Errorf("got %d power cuts, want at least 5", len(cuts))
 	}
-	for _, forgotten := range []string{".", ".file.new"} {
-		death, err := power.Run(writing(t, func(path string) bool { return path == forgotten }))
+	for _, skipped := range []string{".", ".file.new"} {
+		result, err := power.Run(writerProcess(t, func(path string) bool { return path == skipped }))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(death.Wrong(1, left)) == 0 {
-			t.Errorf("nobody notices that %s is not synced", forgotten)
+		if len(result.Wrong(1, checkAfterCut)) == 0 {
+			t.Errorf("skipping the sync of %s was not detected", skipped)
 		}
 	}
 }
@@ -85,7 +87,7 @@ func TestAFailedWriteLeavesTheFileAsItWas(t *testing.T) {
 	if err := WriteUnsynced(path, []byte("old")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(Aside(path), []byte("half"), 0o644); err != nil { //nolint:gosec // that it is readable is the point
+	if err := os.WriteFile(Aside(path), []byte("half"), 0o644); err != nil { //nolint:gosec // the test needs a world-readable file
 		t.Fatal(err)
 	}
 	full := errors.New("full")
@@ -94,24 +96,24 @@ func TestAFailedWriteLeavesTheFileAsItWas(t *testing.T) {
 		return full
 	})
 	if got, _ := os.ReadFile(path); !errors.Is(err, full) || string(got) != "old" {
-		t.Errorf("%v, and the file holds %q", err, got)
+		t.Errorf("got error %v and content %q, want the fill error and the old content", err, got)
 	}
-	if left, _ := os.ReadDir(filepath.Dir(path)); len(left) != 1 {
-		t.Errorf("%d files are left", len(left))
+	if entries, _ := os.ReadDir(filepath.Dir(path)); len(entries) != 1 {
+		t.Errorf("got %d files, want 1", len(entries))
 	}
 	if err := Write(path, []byte("new")); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v: want it readable by its owner alone", info.Mode(), err)
+		t.Errorf("got mode %v, error %v, want mode 0600", info.Mode(), err)
 	}
 }
 
 func TestManyMayReplaceASharedFileAtOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range 8 {
-		all.Go(func() {
+		wg.Go(func() {
 			err := ReplaceShared(path, func(f *os.File) error {
 				for _, b := range version(i) {
 					if _, err := f.Write([]byte{b}); err != nil {
@@ -125,19 +127,19 @@ func TestManyMayReplaceASharedFileAtOnce(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	got, err := os.ReadFile(path)
 	if err != nil || len(got) != 5000 || strings.Trim(string(got), string(got[:1])) != "" {
-		t.Errorf("the file holds %d bytes (%v), want those of one writer", len(got), err)
+		t.Errorf("got %d bytes (%v), want the content of a single writer", len(got), err)
 	}
 	full := errors.New("full")
 	if err := ReplaceShared(path, func(*os.File) error { return full }); !errors.Is(err, full) {
-		t.Errorf("got %v, want what the writer says", err)
+		t.Errorf("got %v, want the fill error", err)
 	}
 	if again, _ := os.ReadFile(path); string(again) != string(got) {
-		t.Error("a write that failed has changed the file")
+		t.Error("a failed write changed the file")
 	}
-	if left, _ := os.ReadDir(filepath.Dir(path)); len(left) != 1 {
-		t.Errorf("%d files are left", len(left))
+	if entries, _ := os.ReadDir(filepath.Dir(path)); len(entries) != 1 {
+		t.Errorf("got %d files, want 1", len(entries))
 	}
 }

@@ -27,7 +27,7 @@ type message = skeinv1.ExportClusterResponse
 
 const testObjects = `{"items":[{"kind":"Secret","password":"hunter2"}]}`
 
-func tarOf(name, content string) []byte {
+func buildTar(name, content string) []byte {
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)
 	w.WriteHeader(&tar.Header{Name: name, Size: int64(len(content))})
@@ -50,19 +50,19 @@ func partMessages(part *skeinv1.ExportPart, data []byte, claims ...string) []*me
 func export(cluster, blob string) []*message {
 	var volume bytes.Buffer
 	z, _ := zstd.NewWriter(&volume, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(1<<16))
-	z.Write(tarOf("data/file", "rows"))
+	z.Write(buildTar("data/file", "rows"))
 	z.Close()
 	return slices.Concat(
 		[]*message{{Message: &skeinv1.ExportClusterResponse_Start{Start: &skeinv1.ExportStart{ClusterId: cluster}}}},
 		partMessages(&skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS}, []byte(testObjects)),
 		partMessages(&skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES}, volume.Bytes(), "ledger", "wal"),
 		partMessages(&skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: "storefront:1"},
-			tarOf(fmt.Sprintf("blobs/sha256/%x", sha256.Sum256([]byte("layer"))), blob)),
+			buildTar(fmt.Sprintf("blobs/sha256/%x", sha256.Sum256([]byte("layer"))), blob)),
 		[]*message{{Message: &skeinv1.ExportClusterResponse_Done{Done: true}}},
 	)
 }
 
-func sourceOf(messages []*message, end error) Source {
+func fakeSource(messages []*message, end error) Source {
 	return func(_ context.Context, send func(*message) error) error {
 		for _, m := range messages {
 			if err := send(m); err != nil {
@@ -97,7 +97,7 @@ func newFixture(t *testing.T) *fixture {
 
 func (f *fixture) create(messages []*message) *Record {
 	f.Helper()
-	r, _, err := Create(f.Context(), f.dir, sourceOf(messages, nil), f.opt)
+	r, _, err := Create(f.Context(), f.dir, fakeSource(messages, nil), f.opt)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -180,7 +180,7 @@ func TestInterruptedBackupIsNeverListed(t *testing.T) {
 	messages := export("c1", "layer")
 	for n := range messages {
 		for _, end := range []error{nil, io.EOF} {
-			if _, _, err := Create(t.Context(), noRemove{f.dir}, sourceOf(messages[:n], end), f.opt); err == nil {
+			if _, _, err := Create(t.Context(), noRemove{f.dir}, fakeSource(messages[:n], end), f.opt); err == nil {
 				t.Fatalf("Create succeeded after %d messages and %v", n, end)
 			}
 		}
@@ -210,7 +210,7 @@ func (c corrupting) Put(ctx context.Context, name string, r io.Reader, size int6
 func TestBackupIsReadBack(t *testing.T) {
 	f := newFixture(t)
 	for _, file := range []string{keyFile, "volumes-1.tar.zst.age", contentsFile, recordFile} {
-		if _, _, err := Create(t.Context(), corrupting{f.dir, file}, sourceOf(export("c1", "layer"), nil), f.opt); !isDamaged(err) {
+		if _, _, err := Create(t.Context(), corrupting{f.dir, file}, fakeSource(export("c1", "layer"), nil), f.opt); !isDamaged(err) {
 			t.Errorf("store corrupts %s: %v, want a DamagedError", file, err)
 		}
 		if left, _ := os.ReadDir(string(f.dir)); len(left) > 0 {

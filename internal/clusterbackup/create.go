@@ -25,7 +25,7 @@ type Source func(ctx context.Context, send func(*skeinv1.ExportClusterResponse) 
 type Options struct {
 	Key       Key
 	Time      time.Time
-	Namespace string // that the Source exports; empty: the whole cluster
+	Namespace string // the namespace that the Source exports; empty for the whole cluster
 	Schedule  string // see Record
 	// Stored is called after each part. It may be nil.
 	Stored func(p Part, size int64)
@@ -62,8 +62,8 @@ type writer struct {
 	contents  Contents
 
 	started []string // names in the store that may exist
-	part    Part     // being written
-	upload  *upload  // of part; nil between parts
+	part    Part     // the part being written
+	upload  *upload  // the upload of part; nil between parts
 	done    bool     // the Source has sent everything
 }
 
@@ -78,7 +78,7 @@ func (w *writer) run(ctx context.Context, source Source) error {
 		return err
 	}
 	if err := Check(ctx, w.store, &w.record); err != nil {
-		return fmt.Errorf("read the backup back: %w", err)
+		return fmt.Errorf("read back the backup: %w", err)
 	}
 	data, err := json.MarshalIndent(w.record, "", "  ")
 	if err != nil {
@@ -133,7 +133,7 @@ func (w *writer) beginPart(ctx context.Context, p *skeinv1.ExportPart) (err erro
 	case skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES:
 		w.part.Kind, w.part.File = Volumes, fmt.Sprintf("volumes-%d.tar.zst.age", len(w.contents.Of(Volumes))+1)
 	default:
-		return errors.New("the cluster exports a kind of data that this build does not know; upgrade skein")
+		return errors.New("the cluster exported an unknown kind of data; upgrade skein")
 	}
 	w.upload, err = w.startUpload(ctx, w.part.File, p.GetSizeHint())
 	return err

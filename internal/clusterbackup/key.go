@@ -11,11 +11,11 @@ import (
 
 // A Key is enough to write a backup, but not to decrypt one.
 type Key struct {
-	Recipient string `json:"recipient"` // the public half of the backup key
-	Encrypted []byte `json:"encrypted"` // the secret half, as stored in key.txt.age
+	Recipient string `json:"recipient"` // the public key
+	Encrypted []byte `json:"encrypted"` // the encrypted private key, as stored in key.txt.age
 }
 
-// NewKey generates a backup key and protects its secret half with encrypt.
+// NewKey generates a backup key and protects its private half with encrypt.
 func NewKey(encrypt func(io.Writer) (io.WriteCloser, error)) (Key, error) {
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {

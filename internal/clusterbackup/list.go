@@ -15,7 +15,7 @@ import (
 // ErrIncomplete reports a backup without a record: it was interrupted, or is still being written.
 var ErrIncomplete = errors.New("it was interrupted or is still being written")
 
-// A Listed is a backup in a Store.
+// Listed describes a backup found in a Store.
 type Listed struct {
 	ID     string
 	Record *Record // nil if it is missing or invalid
@@ -23,7 +23,7 @@ type Listed struct {
 	Err error
 
 	files    map[string]int64 // sizes by file name
-	modified time.Time        // of the newest file
+	modified time.Time        // modification time of the newest file
 }
 
 // List returns the backups in a store, newest first, including incomplete and damaged ones.

@@ -39,7 +39,7 @@ type fileReader struct {
 	id   string
 	want File
 	sum  *checksum
-	err  error // the first one other than EOF
+	err  error // the first error other than EOF
 }
 
 func openFile(ctx context.Context, store Store, id string, f File) (*fileReader, error) {
@@ -134,7 +134,7 @@ func (b *Backup) Read(ctx context.Context, p Part) (io.ReadCloser, error) {
 type partReader struct {
 	stored *fileReader
 	plain  io.Reader
-	want   string // empty for the contents, which have no entry in themselves
+	want   string // expected SHA-256; empty for the contents file, which does not list itself
 	sum    *checksum
 }
 

@@ -49,8 +49,9 @@ var (
 // IsID reports whether a name has the form of a backup ID.
 func IsID(name string) bool { return idPattern.MatchString(name) }
 
-// newID has a suffix, so that backups that start in the same second do not collide. It is random,
-// except that all backups of one schedule share theirs: Reclaim recognizes them by it.
+// newID returns a backup ID. A suffix keeps backups that start in the same second from colliding.
+// The suffix is random, except that all backups of a schedule share one, which is how Reclaim
+// recognizes them.
 func newID(opt Options) string {
 	now := opt.Time
 	var suffix [3]byte
@@ -103,7 +104,7 @@ func parseRecord(id string, data []byte) (*Record, error) {
 		return nil, damaged(id, "%s is not valid JSON", recordFile)
 	}
 	if r.Format > format {
-		return nil, fmt.Errorf("backup %s has format %d, and this build reads up to %d; upgrade skein", id, r.Format, format)
+		return nil, fmt.Errorf("backup %s has format %d, but this build supports only formats up to %d; upgrade skein", id, r.Format, format)
 	}
 	if r.ID != id {
 		return nil, damaged(id, "%s belongs to backup %.40q", recordFile, r.ID)
@@ -125,9 +126,9 @@ func parseRecord(id string, data []byte) (*Record, error) {
 type Contents struct {
 	ID        string   `json:"id"`
 	Namespace string   `json:"namespace,omitempty"`
-	Version   string   `json:"version"` // of the agent that exported the data
+	Version   string   `json:"version"` // version of the agent that exported the data
 	Parts     []Part   `json:"parts"`
-	Warnings  []string `json:"warnings,omitempty"` // about data that is not in the backup
+	Warnings  []string `json:"warnings,omitempty"` // describe data that is missing from the backup
 }
 
 // A PartKind is the type of a part's data.
@@ -147,7 +148,7 @@ type Part struct {
 	Namespace string   `json:"namespace,omitempty"`
 	Claims    []string `json:"claims,omitempty"`
 	Image     string   `json:"image,omitempty"`
-	SHA256    string   `json:"sha256"` // of the decrypted file
+	SHA256    string   `json:"sha256"` // checksum of the decrypted file
 }
 
 // String describes the part's data.

@@ -29,7 +29,7 @@ func (b *Backup) Verify(ctx context.Context, p Part) error {
 	case Volumes:
 		invalid = checkVolumeArchive(r)
 	default:
-		return fmt.Errorf("backup %s has a part of the unknown kind %q; upgrade skein", b.Record.ID, p.Kind)
+		return fmt.Errorf("backup %s has a part of unknown kind %q; upgrade skein", b.Record.ID, p.Kind)
 	}
 	// Errors of the reader are sticky, and explain a parse error better than the parser.
 	if _, err := io.Copy(io.Discard, r); err != nil {

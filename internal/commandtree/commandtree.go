@@ -1,5 +1,5 @@
-// Package commandtree writes down what a program takes on its command line, so that a
-// test can tell what a later build takes no more, or takes otherwise.
+// Package commandtree describes a program's command-line interface as text, so that a test can
+// detect commands and flags that a later build removes or changes.
 package commandtree
 
 import (
@@ -10,9 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Facts are what can be typed, a fact a line: each command, its aliases, and of each flag
-// its type and default, its short names and its variables. More of them than before is no
-// harm, fewer are.
+// Facts returns one line for each command and alias, and for each flag's type and default, short
+// names and environment variables. Adding a line is compatible; removing one is not.
 func Facts(app *cli.App) []string {
 	facts := flagFacts(app.Name, app.Flags)
 	var walk func(parent string, commands []*cli.Command)
@@ -37,7 +36,7 @@ func flagFacts(command string, flags []cli.Flag) []string {
 		names := flag.Names()
 		name := command + " --" + names[0]
 		kind := strings.TrimSuffix(reflect.TypeOf(flag).Elem().Name(), "Flag")
-		facts = append(facts, fmt.Sprintf("%s: %s, else %q", name, kind, defaultOf(flag)))
+		facts = append(facts, fmt.Sprintf("%s: %s, else %q", name, kind, defaultValue(flag)))
 		for _, other := range names[1:] {
 			facts = append(facts, command+" -"+other+" is --"+names[0])
 		}
@@ -50,8 +49,8 @@ func flagFacts(command string, flags []cli.Flag) []string {
 	return facts
 }
 
-// defaultOf is the value of a flag that is not given.
-func defaultOf(flag cli.Flag) string {
+// defaultValue returns the flag's default value as a string.
+func defaultValue(flag cli.Flag) string {
 	if value := reflect.ValueOf(flag).Elem().FieldByName("Value"); value.IsValid() && (value.Kind() != reflect.Pointer || !value.IsNil()) {
 		return fmt.Sprint(value.Interface())
 	}

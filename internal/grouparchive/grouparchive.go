@@ -68,13 +68,13 @@ func (x *Index) Find(name string) (Member, bool) {
 
 func (x *Index) validate() error {
 	if x.Format > format {
-		return fmt.Errorf("the backup was written by a newer build: its group format is %d, and this build reads %d", x.Format, format)
+		return fmt.Errorf("the backup was written by a newer build: it has group format %d, but this build supports only %d", x.Format, format)
 	}
 	validName := regexp.MustCompile(`^[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$`)
 	seen := map[string]bool{}
 	for _, m := range x.Members() {
 		if !validName.MatchString(m.Name()) || seen[m.Name()] {
-			return fmt.Errorf("%w: %s lists the invalid or repeated claim %.300q", ErrDamaged, indexFile, m.Claim)
+			return fmt.Errorf("%w: %s lists an invalid or duplicate claim %.300q", ErrDamaged, indexFile, m.Claim)
 		}
 		seen[m.Name()] = true
 	}

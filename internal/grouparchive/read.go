@@ -23,7 +23,7 @@ const (
 )
 
 // ErrUnknown is returned for a file that starts with neither group.json nor volume.json.
-var ErrUnknown = errors.New("not a backup of a volume")
+var ErrUnknown = errors.New("not a volume backup")
 
 // Describe reads the index from the start of a file. For the archive of a single volume it returns
 // an index with format 0 and no other members.
@@ -140,7 +140,7 @@ func (p *partReader) Read(b []byte) (int, error) {
 	for {
 		n, err := p.tar.Read(b)
 		if n > 0 || err == nil {
-			return n, nil // the tar reader returns an error again
+			return n, nil // the tar reader repeats the error on the next call
 		}
 		if !errors.Is(err, io.EOF) {
 			return 0, p.wrap(err)

@@ -25,14 +25,14 @@ type Watcher interface {
 	Stale(err error)
 	// Gone is called when the requested digest is no longer available and the reference's
 	// current digest is used instead.
-	Gone(was, now string)
+	Gone(requested, current string)
 }
 
 // An Error explains why an image is not present.
 type Error struct {
 	Reason string // as in Kubernetes: ErrImagePull, ErrImageNeverPull or InvalidImageName
-	// Passing is true for a temporary failure, such as an unreachable registry or a full disk.
-	// A rollout waits for a temporary failure to end, and fails on any other.
+	// Temporary is true for a failure such as an unreachable registry or a full disk. A rollout
+	// waits for a temporary failure to end, and fails on any other.
 	Passing bool
 	Err     error
 }

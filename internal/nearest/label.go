@@ -7,52 +7,53 @@ import (
 	"strings"
 )
 
-// Key returns the key in some sets of labels that key is probably a typing error for. It is empty if
-// a set has key itself, or none has one like it.
+// Key returns the label key in sets that key is probably a typo of. It returns "" if a set contains
+// key itself or if no key is similar.
 func Key(key string, sets iter.Seq[map[string]string]) string {
 	return keyWith(key, sets, func(string) bool { return true })
 }
 
-// keyWith is Key among the labels whose value fits.
-func keyWith(key string, sets iter.Seq[map[string]string], fits func(value string) bool) string {
+// keyWith is like Key, but considers only labels whose value satisfies match.
+func keyWith(key string, sets iter.Seq[map[string]string], match func(value string) bool) string {
 	others := map[string]bool{}
 	for set := range sets {
-		if _, there := set[key]; there {
+		if _, ok := set[key]; ok {
 			return ""
 		}
 		for k, v := range set {
-			if fits(v) {
+			if match(v) {
 				others[k] = true
 			}
 		}
 	}
-	// Each part by itself: a long prefix that two keys share does not make their names alike.
+	// Compare prefix and name separately, so that a long shared prefix does not make two keys look
+	// similar.
 	prefix, name := split(key)
 	for _, other := range slices.Sorted(maps.Keys(others)) {
-		if p, n := split(other); alike(name, n) && (prefix == "" || alike(prefix, p) || strings.HasSuffix(p, "."+prefix)) {
+		if p, n := split(other); similar(name, n) && (prefix == "" || similar(prefix, p) || strings.HasSuffix(p, "."+prefix)) {
 			return other
 		}
 	}
 	return ""
 }
 
-// Label returns, as KEY=VALUE, the label in some sets that another is probably a typing error for. It is
-// empty if a set has that very label, or none has one like it.
+// Label returns the label in sets, as KEY=VALUE, that key=value is probably a typo of. It returns
+// "" if a set contains that exact label or if no label is similar.
 func Label(key, value string, sets iter.Seq[map[string]string]) string {
 	values := map[string]bool{}
 	for set := range sets {
-		if have, there := set[key]; there && have == value {
+		if actual, ok := set[key]; ok && actual == value {
 			return ""
-		} else if there {
-			values[have] = true
+		} else if ok {
+			values[actual] = true
 		}
 	}
-	for _, have := range slices.Sorted(maps.Keys(values)) {
-		if alike(value, have) {
-			return key + "=" + have
+	for _, actual := range slices.Sorted(maps.Keys(values)) {
+		if similar(value, actual) {
+			return key + "=" + actual
 		}
 	}
-	if other := keyWith(key, sets, func(have string) bool { return have == value }); other != "" {
+	if other := keyWith(key, sets, func(actual string) bool { return actual == value }); other != "" {
 		return other + "=" + value
 	}
 	return ""
@@ -63,8 +64,8 @@ func split(key string) (prefix, name string) {
 	return key[:max(i, 0)], key[i+1:]
 }
 
-// alike tells whether one word may be a typing error for another. Short words and those with digits
-// differ on purpose: zones a and b, the nodes node1 and node2.
-func alike(word, other string) bool {
+// similar reports whether word could be a typo of other. Short words and words with digits usually
+// differ on purpose, such as zones a and b or nodes node1 and node2.
+func similar(word, other string) bool {
 	return strings.EqualFold(word, other) || len(other) > 3 && !strings.ContainsAny(other, "0123456789") && Name(word, []string{other}) != ""
 }

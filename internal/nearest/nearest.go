@@ -1,5 +1,5 @@
-// Package nearest finds the name or label that a person has probably meant by one that does not exist.
-// How that is told it leaves to its callers.
+// Package nearest finds the existing name or label that a mistyped one most likely refers to.
+// Callers word the suggestion.
 package nearest
 
 import (
@@ -7,9 +7,8 @@ import (
 	"strings"
 )
 
-// Name returns the candidate that fewest edits turn word into, of equals the
-// one that begins most like it, or nothing if more than a third of its letters
-// would have to change.
+// Name returns the candidate with the smallest edit distance from word. Ties go to the longest
+// common prefix. It returns "" if more than a third of the letters in word would have to change.
 func Name(word string, candidates []string) string {
 	if len(word) > 64 {
 		return ""
@@ -19,16 +18,16 @@ func Name(word string, candidates []string) string {
 		if strings.EqualFold(c, word) {
 			return c
 		}
-		d := edits(word, c)
-		if d < distance || d == distance && best != "" && common(word, c) > common(word, best) {
+		d := editDistance(word, c)
+		if d < distance || d == distance && best != "" && commonPrefixLen(word, c) > commonPrefixLen(word, best) {
 			best, distance = c, d
 		}
 	}
 	return best
 }
 
-// common counts the letters with which both words begin.
-func common(a, b string) int {
+// commonPrefixLen returns the length of the common prefix of a and b.
+func commonPrefixLen(a, b string) int {
 	n := 0
 	for n < min(len(a), len(b)) && a[n] == b[n] {
 		n++
@@ -36,25 +35,25 @@ func common(a, b string) int {
 	return n
 }
 
-// edits counts the letters to insert, delete, replace or swap with their
-// neighbour.
-func edits(a, b string) int {
-	var before, last []int
+// editDistance returns the number of insertions, deletions, substitutions and adjacent
+// transpositions that turn a into b.
+func editDistance(a, b string) int {
+	var prev2, prev []int
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}
 	for i := range len(a) {
-		before, last = last, slices.Clone(row)
+		prev2, prev = prev, slices.Clone(row)
 		row[0] = i + 1
 		for j := range len(b) {
 			cost := 1
 			if a[i] == b[j] {
 				cost = 0
 			}
-			row[j+1] = min(last[j]+cost, last[j+1]+1, row[j]+1)
+			row[j+1] = min(prev[j]+cost, prev[j+1]+1, row[j]+1)
 			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], before[j-1]+1)
+				row[j+1] = min(row[j+1], prev2[j-1]+1)
 			}
 		}
 	}

@@ -1,15 +1,14 @@
-// Package notify wakes goroutines that look again by themselves.
+// Package notify provides a coalescing wake-up signal for goroutines that re-read their state when
+// woken.
 package notify
 
-// A Signal wakes one listener, which receives from it. Its zero value does not work; see
-// New.
+// A Signal wakes one receiver. The zero value is not usable; call New.
 type Signal chan struct{}
 
 // New returns a Signal that has not been notified.
 func New() Signal { return make(Signal, 1) }
 
-// Notify wakes the listener, or the next one. It never blocks; notifications that have not
-// been received yet are one.
+// Notify wakes the current or next receiver. It never blocks: pending notifications are coalesced.
 func (s Signal) Notify() {
 	select {
 	case s <- struct{}{}:
@@ -17,5 +16,5 @@ func (s Signal) Notify() {
 	}
 }
 
-// C is the Signal for a listener that only receives.
+// C returns the Signal as a receive-only channel.
 func (s Signal) C() <-chan struct{} { return s }

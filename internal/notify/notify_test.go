@@ -9,11 +9,11 @@ func TestNotificationsThatWaitAreOne(t *testing.T) {
 	<-s.C()
 	select {
 	case <-s:
-		t.Error("there is a second one")
+		t.Error("got a second notification, want one")
 	default:
 	}
 	s.Notify()
 	if len(s) != 1 {
-		t.Error("what comes after is lost")
+		t.Error("a later notification was lost")
 	}
 }

@@ -42,7 +42,7 @@ func (e *Error) Is(target error) bool {
 func (e *Error) Remedy() string {
 	switch e.Code {
 	case minio.AccessDenied:
-		return "the access key needs permission to list, read, write and delete there"
+		return "the access key needs permission to list, read, write and delete objects in this bucket"
 	case "InvalidAccessKeyId":
 		return "check AWS_ACCESS_KEY_ID"
 	case "SignatureDoesNotMatch":
@@ -50,7 +50,7 @@ func (e *Error) Remedy() string {
 	case minio.NoSuchBucket:
 		return "create the bucket, or check its name and AWS_ENDPOINT_URL"
 	case "QuotaExceeded", "XMinioStorageFull":
-		return "make room in the bucket, or keep backups for fewer days"
+		return "free up space in the bucket, or keep backups for fewer days"
 	}
 	if errors.Is(e.Err, ErrStalled) {
 		return "check the store and any proxy in front of it"

@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-var errLocalAddress = errors.New("the bucket has a loopback or link-local address: use an address that other nodes can reach too")
+var errLocalAddress = errors.New("the bucket has a loopback or link-local address; use an address that other nodes can reach")
 
 func checkRemote(address string) error {
-	at, err := netip.ParseAddrPort(address)
+	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return err
 	}
-	if ip := at.Addr().Unmap(); ip.IsLoopback() || ip.IsLinkLocalUnicast() || ip.IsUnspecified() || ip.IsMulticast() {
+	if ip := addr.Addr().Unmap(); ip.IsLoopback() || ip.IsLinkLocalUnicast() || ip.IsUnspecified() || ip.IsMulticast() {
 		return errLocalAddress
 	}
 	return nil

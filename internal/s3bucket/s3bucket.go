@@ -42,7 +42,7 @@ const maxAttempts = 3
 func Open(cfg Config) (*Bucket, error) {
 	u, err := url.Parse(cmp.Or(cfg.Endpoint, "https://s3.amazonaws.com"))
 	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" || u.Path != "" && u.Path != "/" || u.User != nil {
-		return nil, errors.New("the endpoint of the bucket must be a URL such as https://s3.example.com")
+		return nil, errors.New("the bucket endpoint must be a URL such as https://s3.example.com")
 	}
 	if cfg.Transport == nil {
 		cfg.Transport = http.DefaultTransport
@@ -68,7 +68,7 @@ type Object struct {
 	Modified time.Time // by the store's clock
 }
 
-func objectOf(o minio.ObjectInfo) Object {
+func toObject(o minio.ObjectInfo) Object {
 	return Object{Key: o.Key, Size: o.Size, ETag: o.ETag, Modified: o.LastModified}
 }
 
@@ -79,7 +79,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 		if o.Err != nil {
 			return nil, b.wrap("list", prefix, o.Err)
 		}
-		objects = append(objects, objectOf(o))
+		objects = append(objects, toObject(o))
 	}
 	// The iterator ends without an error when ctx is cancelled.
 	if err := ctx.Err(); err != nil {
@@ -91,7 +91,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 // Stat describes an object. The error matches fs.ErrNotExist if the object does not exist.
 func (b *Bucket) Stat(ctx context.Context, key string) (Object, error) {
 	info, err := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
-	return objectOf(info), b.wrap("stat", key, err)
+	return toObject(info), b.wrap("stat", key, err)
 }
 
 // Get opens an object for reading. The error matches fs.ErrNotExist if the object does not exist.

@@ -1,4 +1,4 @@
-// Package streamconn makes a connection of the two streams of messages of a call.
+// Package streamconn adapts a bidirectional streaming call to a byte stream.
 package streamconn
 
 import (
@@ -7,69 +7,70 @@ import (
 	"sync"
 )
 
-// MaxMessage is how many bytes one message carries at most.
+// MaxMessage is the maximum payload of one message, in bytes.
 const MaxMessage = 128 << 10
 
-// A Conn reads and writes what the messages of a call carry. One may read while another writes.
+// A Conn reads and writes the payloads of a call's messages. Read and Write may be called
+// concurrently.
 type Conn struct {
 	receive func() ([]byte, error)
 	send    func([]byte) error
 	close   func() error
 
-	reading sync.Mutex
-	rest    []byte
-	end     error // why nothing more can be read
+	readMu  sync.Mutex
+	buf     []byte
+	readErr error // sticky receive error
 
-	writing sync.Mutex
+	writeMu sync.Mutex
 	once    sync.Once
 }
 
-// New returns a connection over a call. send keeps what it is given; receive answers io.EOF once
-// the other side has ended the call, or says why it broke; close, which may be nil, ends the call.
+// New returns a Conn for a call. send may retain its argument. receive returns io.EOF when the peer
+// ends the call, and another error if the call fails. closeCall ends the call and may be nil.
 func New(receive func() ([]byte, error), send func([]byte) error, closeCall func() error) *Conn {
 	return &Conn{receive: receive, send: send, close: closeCall}
 }
 
-// Read reads what the other side has written.
+// Read reads data sent by the peer.
 func (c *Conn) Read(p []byte) (int, error) {
-	c.reading.Lock()
-	defer c.reading.Unlock()
+	c.readMu.Lock()
+	defer c.readMu.Unlock()
 	if len(p) == 0 {
 		return 0, nil
 	}
-	for len(c.rest) == 0 {
+	for len(c.buf) == 0 {
 		if err := c.fill(); err != nil {
 			return 0, err
 		}
 	}
-	n := copy(p, c.rest)
-	c.rest = c.rest[n:]
+	n := copy(p, c.buf)
+	c.buf = c.buf[n:]
 	return n, nil
 }
 
-// fill receives a message. The caller holds reading.
+// fill receives the next message. The caller must hold readMu.
 func (c *Conn) fill() error {
-	if c.end != nil {
-		return c.end
+	if c.readErr != nil {
+		return c.readErr
 	}
 	data, err := c.receive()
 	if errors.Is(err, io.EOF) {
-		err = io.EOF // readers know the bare one only
+		err = io.EOF // io.Reader requires an unwrapped EOF
 	}
-	c.rest, c.end = data, err
+	c.buf, c.readErr = data, err
 	return err
 }
 
-// Write sends to the other side. Where that has ended the call, the error says why.
+// Write sends data to the peer. If the peer has ended the call, it returns the reason.
 func (c *Conn) Write(p []byte) (int, error) {
-	c.writing.Lock()
-	defer c.writing.Unlock()
+	c.writeMu.Lock()
+	defer c.writeMu.Unlock()
 	sent := 0
 	for len(p) > 0 {
 		n := min(len(p), MaxMessage)
 		err := c.send(append([]byte(nil), p[:n]...))
 		if errors.Is(err, io.EOF) {
-			return sent, c.why()
+			return sent, c.closeReason()
 		}
 		if err != nil {
 			return sent, err
@@ -79,19 +80,20 @@ func (c *Conn) Write(p []byte) (int, error) {
 	return sent, nil
 }
 
-// why returns the reason for which the other side has ended the call.
-func (c *Conn) why() error {
-	c.reading.Lock()
-	defer c.reading.Unlock()
-	for c.end == nil {
-		rest := c.rest
-		_ = c.fill() // it is in end
-		c.rest = append(rest, c.rest...)
+// closeReason drains the stream, buffering its data, and returns the reason the peer ended the
+// call.
+func (c *Conn) closeReason() error {
+	c.readMu.Lock()
+	defer c.readMu.Unlock()
+	for c.readErr == nil {
+		buf := c.buf
+		_ = c.fill() // recorded in c.readErr
+		c.buf = append(buf, c.buf...)
 	}
-	if errors.Is(c.end, io.EOF) {
+	if errors.Is(c.readErr, io.EOF) {
 		return io.ErrClosedPipe
 	}
-	return c.end
+	return c.readErr
 }
 
 // Close ends the call.

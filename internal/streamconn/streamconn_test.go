@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// call is one side of a call, as channels.
-func call(in <-chan []byte, out chan<- []byte, end error) *Conn {
+// chanConn returns one side of a call that is backed by channels.
+func chanConn(in <-chan []byte, out chan<- []byte, end error) *Conn {
 	return New(func() ([]byte, error) {
 		if data, open := <-in; open {
 			return data, nil
@@ -18,13 +18,13 @@ func call(in <-chan []byte, out chan<- []byte, end error) *Conn {
 }
 
 func TestAConnectionCarriesAllBytes(t *testing.T) {
-	there, back := make(chan []byte, 1), make(chan []byte, 1)
-	a, b := call(back, there, io.EOF), call(there, back, io.EOF)
+	aToB, bToA := make(chan []byte, 1), make(chan []byte, 1)
+	a, b := chanConn(bToA, aToB, io.EOF), chanConn(aToB, bToA, io.EOF)
 	want := bytes.Repeat([]byte("0123456789"), MaxMessage/4)
 	go func() {
 		_, _ = a.Write(want)
 		_ = a.Close()
-		_ = a.Close() // does nothing
+		_ = a.Close() // a second Close is a no-op
 	}()
 	got, err := io.ReadAll(b)
 	if err != nil || !bytes.Equal(got, want) {
@@ -34,17 +34,17 @@ func TestAConnectionCarriesAllBytes(t *testing.T) {
 
 func TestAWriterLearnsWhyTheCallHasEnded(t *testing.T) {
 	refused := errors.New("refused")
-	answers := [][]byte{[]byte("so far")}
+	responses := [][]byte{[]byte("so far")}
 	c := New(func() ([]byte, error) {
-		if len(answers) == 0 {
+		if len(responses) == 0 {
 			return nil, refused
 		}
-		next := answers[0]
-		answers = answers[1:]
+		next := responses[0]
+		responses = responses[1:]
 		return next, nil
 	}, func([]byte) error { return io.EOF }, nil)
 	if _, err := c.Write([]byte("x")); !errors.Is(err, refused) {
-		t.Errorf("the write fails with %v, want %v", err, refused)
+		t.Errorf("Write: got %v, want %v", err, refused)
 	}
 	got, err := io.ReadAll(c)
 	if string(got) != "so far" || !errors.Is(err, refused) {
