@@ -7,18 +7,18 @@ import (
 	"strings"
 )
 
-// Allowed is what the namespace of a container allows beyond the defaults. It is
-// filled in from the namespace alone, never from what a Pod asks for, so that a
-// Driver can hold what is to run against it.
+// Allowed lists the privileges that a container's namespace grants beyond the defaults. It is
+// derived only from the namespace, never from the Pod, so that a Driver can check a Spec against
+// it.
 type Allowed struct {
-	HostPaths    bool     // mount folders of the machine
-	NFS          bool     // mount exports of NFS servers that nobody but the Pod names
-	Privileged   bool     // be privileged, and so have any capability, and the machine's processes and IPC
-	Capabilities []string // beyond DefaultCapabilities, without CAP_; "ALL": any
+	HostPaths    bool     // mount host directories
+	NFS          bool     // mount NFS exports that are named only by the Pod
+	Privileged   bool     // run privileged; implies all capabilities and host PID and IPC
+	Capabilities []string // in addition to DefaultCapabilities, without CAP_; "ALL" allows any
 }
 
-// DefaultCapabilities are those that Docker leaves to a container, without CAP_.
-// A container may ask for them without anybody's word.
+// DefaultCapabilities returns Docker's default capabilities, without the CAP_ prefix. Any container
+// may request them.
 func DefaultCapabilities() []string {
 	return []string{
 		"AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD",
@@ -26,35 +26,35 @@ func DefaultCapabilities() []string {
 	}
 }
 
-// Capability tells whether a capability may be had: by a name with or without
-// CAP_, or "ALL".
+// HasCapability reports whether a capability is allowed. name is "ALL" or a capability name, with
+// or without the CAP_ prefix.
 func (a Allowed) Capability(name string) bool {
 	name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")
 	return a.Privileged || slices.Contains(DefaultCapabilities(), name) ||
 		slices.Contains(a.Capabilities, "ALL") || slices.Contains(a.Capabilities, name)
 }
 
-// ErrNoProfile says that a machine has no seccomp profile of that name, or none
-// that it can read.
+// ErrNoProfile indicates that the named seccomp profile is missing or unreadable on this node.
 var ErrNoProfile = errors.New("no such seccomp profile")
 
-// ErrNotAllowed says that a container asks for more than its namespace allows.
+// ErrNotAllowed indicates that a container requests a privilege that its namespace does not allow.
 var ErrNotAllowed = errors.New("not allowed by its namespace")
 
-// Check refuses what is asked for and not allowed, as ErrNotAllowed.
+// Check returns an error wrapping ErrNotAllowed if the spec requests a privilege that is not
+// allowed.
 func (c Spec) Check() error {
 	if (c.Sandbox.HostPIDs || c.Sandbox.HostIPC) && !c.Security.Allowed.Privileged {
-		return fmt.Errorf("processes or IPC of the machine: %w", ErrNotAllowed)
+		return fmt.Errorf("host PID or IPC namespace: %w", ErrNotAllowed)
 	}
 	return c.Security.check()
 }
 
 func (s Security) check() error {
 	if s.Privileged && !s.Allowed.Privileged {
-		return fmt.Errorf("a privileged container: %w", ErrNotAllowed)
+		return fmt.Errorf("privileged container: %w", ErrNotAllowed)
 	}
 	if s.RaisesLimits && !s.Allowed.Capability("SYS_RESOURCE") {
-		return fmt.Errorf("a raised process limit or a negative OOM score needs the capability SYS_RESOURCE: %w", ErrNotAllowed)
+		return fmt.Errorf("raising the process limit or setting a negative OOM score requires the SYS_RESOURCE capability: %w", ErrNotAllowed)
 	}
 	for _, name := range s.AddCapabilities {
 		if !s.Allowed.Capability(name) {

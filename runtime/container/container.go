@@ -1,6 +1,5 @@
-// Package container owns the words in which this machine's containers are
-// spoken of: what to run, what runs, and the Driver that makes it so. It knows
-// no kernel and no cluster.
+// Package container defines the types that describe a node's containers and the Driver interface
+// that runs them. It depends on neither the kernel nor the cluster.
 package container
 
 import (
@@ -17,134 +16,137 @@ import (
 	"unicode"
 )
 
-// ErrNotFound says that this machine has no such container or sandbox.
+// ErrNotFound indicates that a container or sandbox does not exist on this node.
 var ErrNotFound = errors.New("not found")
 
-// An ID names one run of one container: a restart is another attempt and so
-// another container.
+// An ID identifies one run of a container. A restart is a new attempt, and therefore a new
+// container.
 type ID struct {
-	Pod     string // the Pod's uid
-	Name    string // the container's name in the Pod
-	Attempt int    // 0 the first time
+	Pod     string // Pod UID
+	Name    string // container name within the Pod
+	Attempt int    // 0 for the first run
 }
 
 func (id ID) String() string { return fmt.Sprintf("%s.%s.%d", id.Pod, id.Name, id.Attempt) }
 
-// A Sandbox is what the containers of one Pod share: network, IPC and hostname,
-// and processes if it is told to. It holds no process but then, and that one is
-// no container.
+// A Sandbox holds what a Pod's containers share: network, IPC, hostname and optionally the PID
+// namespace. It has a process of its own only if it shares PIDs, and that process is not a
+// container.
 type Sandbox struct {
-	Pod         string // the Pod's uid
-	Namespace   string // of the Pod, for people who look at this machine
-	Name        string // of the Pod
+	Pod         string // Pod UID
+	Namespace   string // Pod namespace, for users inspecting the host
+	Name        string // Pod name
 	Hostname    string
 	Domainname  string `json:",omitempty"` // the NIS domain name
-	Names       string `json:",omitempty"` // all its names in /etc/hosts, the canonical one first; empty: Hostname
-	HostNetwork bool   // share the machine's network; IPC and hostname stay the Pod's own
-	SharePIDs   bool   `json:",omitempty"` // the Pod's containers see each other's processes
-	HostPIDs    bool   `json:",omitempty"` // they see those of the machine
-	HostIPC     bool   `json:",omitempty"` // they share IPC and /dev/shm with the machine
-	Hosts       string `json:",omitempty"` // more lines of /etc/hosts, each ended by a newline
-	Users       bool   `json:",omitempty"` // have users of its own, who are nobody on this machine
-	Resolv      string `json:",omitempty"` // the text of /etc/resolv.conf; empty: what the image has
-	// Address is the Pod's on the cluster's network; zero: it has none of its own, and
-	// without HostNetwork its loopback alone. MTU is that of its link, in bytes.
+	Names       string `json:",omitempty"` // names in /etc/hosts, canonical first; defaults to Hostname
+	HostNetwork bool   // use the host network; IPC and hostname remain private
+	SharePIDs   bool   `json:",omitempty"` // share one PID namespace among the Pod's containers
+	HostPIDs    bool   `json:",omitempty"` // use the host's PID namespace
+	HostIPC     bool   `json:",omitempty"` // share IPC and /dev/shm with the host
+	Hosts       string `json:",omitempty"` // extra /etc/hosts lines, each ending in a newline
+	Users       bool   `json:",omitempty"` // use a user namespace whose IDs map to no host user
+	Resolv      string `json:",omitempty"` // content of /etc/resolv.conf; empty keeps the image's
+	// Address is the Pod's IP address on the cluster network. If it is zero and HostNetwork is
+	// false, the Pod has only a loopback interface. MTU is the MTU of the Pod's interface, in
+	// bytes.
 	Address netip.Addr `json:",omitzero"`
 	MTU     int        `json:",omitempty"`
-	// CPUShares is the Pod's weight beside other Pods, as that of a container beside others
-	// of its Pod: in thousandths of a core. 0: the least there is.
+	// CPUShares is the Pod's CPU weight relative to other Pods, in millicores, like a container's
+	// weight within its Pod. Zero selects the minimum.
 	CPUShares int64 `json:",omitempty"`
-	// Resolver leads questions about names that programs send to an address of their loopback to
-	// a nameserver. It needs an Address; zero: nobody answers there.
+	// Resolver redirects DNS queries sent to a loopback address in the Pod to a nameserver. It
+	// requires Address. The zero value sets up no redirect.
 	Resolver Redirect `json:",omitzero"`
 }
 
-// A Redirect leads what is sent to one address to another.
+// A Redirect forwards traffic from one address to another.
 type Redirect struct{ From, To netip.Addr }
 
-// Features are what not every machine can do for containers.
+// Features describes container features that not every node supports.
 type Features struct {
-	Users error // why no Sandbox can have users of its own; nil: it can
+	Users error // why user namespaces are unavailable; nil if they work
 }
 
-// A Spec is one container to run. Nothing in it is interpreted any further than
-// said here: defaults have been filled in and policy has been applied.
+// A Spec describes a container to run. The Driver takes it literally: the caller has already
+// applied defaults and policy.
 type Spec struct {
 	ID         ID
 	Sandbox    Sandbox
-	RootFS     []Mount // one layered file system, as the image store gave it
+	RootFS     []Mount // one layered file system, as returned by the image store
 	Args       []string
 	Env        []string // K=V
 	Cwd        string
-	User       string   // "", "1000", "redis", "1000:1000", "redis:redis": names are looked up in the image
-	Groups     []uint32 // supplementary
-	GroupNames []string `json:",omitempty"` // supplementary too; looked up in the image
-	Umask      *uint32  `json:",omitempty"` // nil: 022
-	// UserGroups has the user be in the groups that the image says, though User names one.
+	User       string   // "", "1000", "redis", "1000:1000" or "redis:redis"; names are resolved in the image
+	Groups     []uint32 // supplementary group IDs
+	GroupNames []string `json:",omitempty"` // supplementary groups, resolved in the image
+	Umask      *uint32  `json:",omitempty"` // nil means 022
+	// UserGroups adds the user's supplementary groups from the image even if User specifies a
+	// group.
 	UserGroups bool
-	Mounts     []Mount // into the container
-	// Volumes are folders of the root, absolute, that are made if missing and can be
-	// written even where the root cannot. They are a part of the root, and go with
-	// it. One in what Mounts cover, or among the kernel's own, is left as it is.
+	Mounts     []Mount
+	// Volumes are absolute paths of directories in the root file system that are created if missing
+	// and are writable even if the root is read-only. They belong to the root and are deleted with
+	// it. Paths under Mounts or under a kernel file system are left alone.
 	Volumes   []string
 	Resources Resources
 	Security  Security
-	Ulimits   []Ulimit          // on each of its processes, beside the Driver's own on open files
-	Sysctls   map[string]string // the kernel's settings in the Pod's namespaces, by name with dots
-	Labels    map[string]string // kept with the container, returned by List
-	Stdin     bool              // keep an input open that Attach can write to
-	StdinOnce bool              // close it once the first who attached has no more
-	TTY       bool              // run it at a terminal
-	// StopSignal is what Stop sends first: "SIGQUIT", "QUIT" or "3". Empty, or one
-	// that this machine's kernel does not have: SIGTERM.
+	Ulimits   []Ulimit          // per process, in addition to the Driver's open file limit
+	Sysctls   map[string]string // sysctls for the Pod's namespaces, by dotted name
+	Labels    map[string]string // stored with the container and returned by List
+	Stdin     bool              // keep stdin open for Attach
+	StdinOnce bool              // close stdin when the first attached client's input ends
+	TTY       bool              // allocate a terminal
+	// StopSignal is the signal that Stop sends first: "SIGQUIT", "QUIT" or "3". If it is empty or
+	// unknown to the kernel, SIGTERM is used.
 	StopSignal string
-	// MessagePath is a file in the container that it may leave a last message in,
-	// for its Status. Empty: none.
+	// MessagePath is the file in which the container may write a termination message for its
+	// Status. Empty disables the message.
 	MessagePath string
-	LogLimit    int64 // bytes kept on disk for this container's output; 0: 10 MiB in two files
+	LogLimit    int64 // bytes of logs kept on disk; 0 means 10 MiB in two files
 	DockerEnv   bool  `json:",omitempty"` // create the empty file /.dockerenv, as Docker does
 }
 
-// A Mount is as mount(2) understands it. Target is empty for a root file system.
+// A Mount holds the arguments of mount(2). Target is empty for a root file system.
 type Mount struct {
 	Type    string
 	Source  string
 	Target  string
 	Options []string
-	// Device says that Source is a device of the machine that the container may
-	// use: to read, write and make it, or to read it only with the option "ro".
+	// Device marks Source as a host device. The container may read, write and mknod it, or only
+	// read it if Options contains "ro".
 	Device bool
-	// Owner has the files of a bind that not every user may read; nil: they stay as they are.
+	// Owner sets the owner of those files in a bind mount that are not world-readable. Nil leaves
+	// them unchanged.
 	Owner *Owner
 }
 
-// An Owner is whose files are: those of the container's user, or of this one if that is root, who
-// may hand its work on to another.
+// An Owner is the fallback owner of mounted files. The files belong to the container's user, unless
+// that is root, which may drop privileges to another user. In that case they belong to Owner.
 type Owner struct{ UID, GID uint32 }
 
-// Resources are limits. Zero means none.
+// Resources holds a container's resource limits. Zero means unlimited.
 type Resources struct {
-	CPUMilli    int64 // thousandths of a core
-	CPUShares   int64 // relative weight in thousandths of a core, from the request; 0: the least there is
+	CPUMilli    int64 // millicores
+	CPUShares   int64 // relative weight in millicores, from the request; 0 selects the minimum
 	MemoryBytes int64
 	PIDs        int64
 	OOMScoreAdj int
-	CPUSet      string `json:",omitempty"` // the CPUs it may use: "0-2,5"
+	CPUSet      string `json:",omitempty"` // allowed CPUs, such as "0-2,5"
 }
 
-// A Ulimit is a limit of the kernel's on each process of a container.
+// A Ulimit is a resource limit that applies to each process in a container.
 type Ulimit struct {
-	Name       string // as docker names it: "nofile"
-	Soft, Hard uint64 // in the kernel's own unit; Unlimited: none
+	Name       string // Docker's name, such as "nofile"
+	Soft, Hard uint64 // in the kernel's unit, or Unlimited
 }
 
-// Unlimited is no limit.
+// Unlimited disables a Ulimit.
 const Unlimited uint64 = math.MaxUint64
 
-// Security is what a container may do. The zero value is the default of
-// Docker: its capabilities, its seccomp profile, no new privileges, masked paths.
+// Security holds a container's security settings. The zero value selects Docker's default
+// capabilities, seccomp profile and masked paths, and sets no_new_privs.
 type Security struct {
-	// RaisesLimits is set if Resources exceed what every container may have.
+	// RaisesLimits is set if Resources exceeds what an unprivileged container may request.
 	RaisesLimits             bool `json:",omitempty"`
 	Privileged               bool
 	AllowPrivilegeEscalation bool
@@ -152,202 +154,199 @@ type Security struct {
 	AddCapabilities          []string // "NET_ADMIN", without CAP_
 	DropCapabilities         []string // "ALL" drops all
 	Unconfined               bool     // no seccomp profile
-	SeccompProfile           string   // one of the machine's, by its path among them; empty: Docker's
-	Allowed                  Allowed  // what of all this may be
+	SeccompProfile           string   // path in the node's profile directory; empty selects Docker's profile
+	Allowed                  Allowed  // which of the above the namespace permits
 }
 
-// State is where a container is in its life.
+// State is a container's lifecycle state.
 type State string
 
-// The states. A container that was never started is not listed.
+// Container states. A container that was never started is not listed.
 const (
 	Running State = "running"
 	Exited  State = "exited"
 )
 
-// A Status is one container as found on disk and in the kernel.
+// Status is the state of a container as observed on disk and in the kernel.
 type Status struct {
 	ID         ID
 	State      State
 	PID        int
 	StartedAt  time.Time
 	FinishedAt time.Time
-	// ExitCode is 128+n after signal n, and -1 when nobody could tell.
+	// ExitCode is 128+n if the container was killed by signal n, and -1 if it is unknown.
 	ExitCode  int
 	Signal    int
 	OOMKilled bool
-	LeaseLost bool // killed because its Pod's lease had run out
-	// Stale says that its sandbox is no more: the machine was started anew since.
-	// What a stale container has done for the others of its Pod may be lost.
+	LeaseLost bool // killed because the Pod's lease expired
+	// Stale is true if the host has rebooted since the container ran, so its sandbox no longer
+	// exists. Work that it did for the Pod's other containers may be lost.
 	Stale   bool
-	Message string // the end of what it left at its MessagePath: at most MaxMessage bytes, valid UTF-8
+	Message string // tail of the file at MessagePath; valid UTF-8, at most MaxMessage bytes
 	Labels  map[string]string
 }
 
-// MaxMessage is how much of a container's last message is kept, in bytes, as in
-// Kubernetes.
+// MaxMessage is the maximum size of a termination message in bytes, as in Kubernetes.
 const MaxMessage = 4096
 
-// Clip gives the end of a text that a container wrote: at most so many bytes, as
-// UTF-8, without the zeros and white space around it.
-func Clip(text []byte, most int) string {
-	text = text[max(0, len(text)-most):]
+// Clip returns the last limit bytes of text as valid UTF-8, without leading and trailing NUL bytes
+// and white space.
+func Clip(text []byte, limit int) string {
+	text = text[max(0, len(text)-limit):]
 	text = bytes.TrimFunc(text, func(r rune) bool { return r == 0 || unicode.IsSpace(r) })
 	return strings.ToValidUTF8(string(text), "?")
 }
 
-// An ExecSpec is a program to run inside a running container.
+// An ExecSpec describes a command to run in a running container.
 type ExecSpec struct {
 	Args   []string
-	User   string // as Spec.User; empty: the container's own
-	Dir    string // where it begins; empty: where the container does
+	User   string // same syntax as Spec.User; defaults to the container's user
+	Dir    string // working directory; defaults to the container's
 	Env    []string
 	TTY    bool
-	Stdin  io.Reader // nil: none
+	Stdin  io.Reader // may be nil
 	Stdout io.Writer
 	Stderr io.Writer // unused with TTY
 	Resize <-chan Size
-	Size   Size // of the terminal as the program begins; zero: not known
+	Size   Size // initial terminal size; zero if unknown
 }
 
-// An AttachSpec is what is joined to a running container.
+// An AttachSpec holds the streams to attach to a running container.
 type AttachSpec struct {
-	Stdin  io.Reader // nil: none; its end closes the container's input if that is to be closed once
+	Stdin  io.Reader // may be nil; with StdinOnce, EOF closes the container's stdin
 	Stdout io.Writer
-	Stderr io.Writer // unused where the container has a terminal
+	Stderr io.Writer // unused if the container has a terminal
 	Resize <-chan Size
-	Size   Size // of the terminal as it is joined; zero: not known
-	Replay bool // begin with all output that is kept
+	Size   Size // initial terminal size; zero if unknown
+	Replay bool // first send all retained output
 }
 
-// A CopySpec says where to unpack. With Archive all of the tar goes into the
-// folder Path, which is made if missing. Otherwise the tar holds one file or
-// folder, which goes into the folder of that path where there is one, and else
-// takes the path itself.
+// A CopySpec specifies where to extract a tar stream. With Archive, all entries go into the
+// directory Path, which is created if missing. Otherwise the stream holds a single file or
+// directory. It is placed inside Path if that is an existing directory, and is created as Path
+// otherwise.
 type CopySpec struct {
 	Path    string
 	Archive bool
 }
 
-// ErrNoInput says that a container was started without standard input.
-var ErrNoInput = errors.New("it has no standard input")
+// ErrNoInput indicates that a container was started without stdin.
+var ErrNoInput = errors.New("the container was started without stdin")
 
-// ErrOldShim says that what keeps terminals and input on this machine is of an
-// older build, and must be reloaded before it can.
-var ErrOldShim = errors.New("not supported by this machine's shim until it is reloaded")
+// ErrOldShim indicates that the running shim is too old to support terminals and stdin, and must be
+// reloaded.
+var ErrOldShim = errors.New("not supported until this node's shim is reloaded")
 
-// ErrThawed says that Pods went on before the work was done for which they were frozen.
-var ErrThawed = errors.New("the Pod went on too early")
+// ErrThawed indicates that frozen Pods resumed before the work passed to Freeze had finished.
+var ErrThawed = errors.New("the Pod resumed too early")
 
-// A Size is that of a terminal, in characters.
+// Size is a terminal size, in characters.
 type Size struct{ Columns, Rows uint16 }
 
-// LogOptions choose what of a container's output to read.
+// LogOptions selects which part of a container's output to read.
 type LogOptions struct {
-	Since  time.Time // zero: from the first that is kept
-	Tail   int64     // last lines only; -1: all
-	Follow bool      // until the container has exited and all was read
+	Since  time.Time // zero starts at the oldest retained line
+	Tail   int64     // number of lines from the end; -1 for all
+	Follow bool      // read until the container exits and its output is drained
 }
 
-// A LogLine is one line of output without its newline, or a piece of a long one.
+// A LogLine is one line of output without its newline, or a fragment of a long line.
 type LogLine struct {
 	Time    time.Time
 	Stderr  bool
-	Partial bool // goes on in the next LogLine
+	Partial bool // continued in the next LogLine
 	Text    []byte
 }
 
-// A Driver runs containers on this machine. Every method may be repeated:
-// asking for what is already so is not an error.
+// A Driver runs containers on this node. All methods are idempotent.
 type Driver interface {
-	// Features tells what this machine can do that not all can.
+	// Features returns the optional features that this node supports.
 	Features() Features
-	// Prepare makes the sandbox of a Pod.
+	// Prepare creates a Pod's sandbox.
 	Prepare(ctx context.Context, sandbox Sandbox) error
-	// Start runs a container in its Pod's sandbox, which must be there, and
-	// returns once its process runs. A container that ran before with this ID
-	// is left as it is, whatever became of it.
+	// Start starts a container in its Pod's sandbox, which must exist, and returns once the process
+	// is running. It does nothing if a container with this ID was started before, whatever its
+	// state.
 	Start(ctx context.Context, spec Spec) error
-	// Stop sends the stop signal and, after grace, SIGKILL to all of the container, and
-	// returns when it has exited. Stopping an exited one does nothing.
+	// Stop sends the stop signal, sends SIGKILL to all of the container's processes after grace,
+	// and waits for the container to exit. It does nothing if the container has already exited.
 	Stop(ctx context.Context, id ID, grace time.Duration) error
-	// Remove forgets an exited container, its root and its output. It stops a
-	// running one at once.
+	// Remove deletes a container, its root file system and its logs. A running container is killed
+	// first.
 	Remove(ctx context.Context, id ID) error
-	// ReleaseSandbox gives back what a Pod holds of the kernel that has ended for good:
-	// its namespaces, its shared memory and its cgroup. Its containers are listed as
-	// before, with their output. It fails while one of them runs.
+	// ReleaseSandbox frees the kernel resources of a terminated Pod: its namespaces, shared memory
+	// and cgroup. Its containers remain listed and keep their logs. It fails if a container is
+	// running.
 	ReleaseSandbox(ctx context.Context, pod string) error
-	// RemoveSandbox lets go of a Pod's namespaces, its cgroup and its folder,
-	// with any container that is left in it.
+	// RemoveSandbox deletes a Pod's namespaces, cgroup and directory, and any remaining containers.
 	RemoveSandbox(ctx context.Context, pod string) error
-	// List reports our containers as found on disk and in the kernel, so it is
-	// as right after a restart of the agent as before. With pods it asks for theirs alone.
+	// List returns the Driver's containers, or only those of the given Pods. It reflects the state
+	// on disk and in the kernel, so it is accurate after an agent restart.
 	List(ctx context.Context, pods ...string) ([]Status, error)
-	// Sandboxes reports the Pods that have a sandbox here.
+	// Sandboxes returns the sandboxes on this node.
 	Sandboxes(ctx context.Context) ([]Sandbox, error)
-	// Changed returns a channel closed when List would answer differently.
-	// Take it before calling List.
+	// Changed returns a channel that is closed when the result of List changes. Call it before
+	// List.
 	Changed() <-chan struct{}
-	// Watch tells of which Pods it would, from now on.
+	// Watch returns a Watch that collects the Pods whose List results change from now on.
 	Watch() *Watch
-	// Exec runs a program in a running container and returns its exit code.
+	// Exec runs a command in a running container and returns its exit code.
 	Exec(ctx context.Context, id ID, spec ExecSpec) (int, error)
-	// Attach joins the input and output of a running container, and returns its
-	// exit code once it has ended and all was given. Any number may do so at once.
+	// Attach connects to the stdin and output of a running container. It returns the exit code once
+	// the container has exited and all output is delivered. Several clients may attach at once.
 	Attach(ctx context.Context, id ID, spec AttachSpec) (int, error)
-	// CopyOut writes a tar of what is at a path in a running container, as its
-	// own user sees it: names begin with the last element of the path, links stay
-	// links. It returns, for a person, what it left out.
+	// CopyOut writes a tar archive of a path in a running container, read as the container's user.
+	// Entry names start with the last element of the path, and links are preserved. It returns
+	// user-facing notices about skipped files.
 	CopyOut(ctx context.Context, id ID, path string, w io.Writer) (notices []string, err error)
-	// CopyIn unpacks a tar in a running container, as its own user may. It
-	// returns, for a person, what it left out.
+	// CopyIn extracts a tar archive in a running container, with the permissions of the container's
+	// user. It returns user-facing notices about skipped files.
 	CopyIn(ctx context.Context, id ID, spec CopySpec, r io.Reader) (notices []string, err error)
-	// Logs calls each for the container's output, in order. It returns when all
-	// was read, each fails, or ctx ends.
+	// Logs calls each for every line of the container's output, in order. It returns when the
+	// output is exhausted, each fails or ctx is done.
 	Logs(ctx context.Context, id ID, opt LogOptions, each func(LogLine) error) error
-	// Dial connects from inside the Pod's network.
+	// Dial connects to address from inside the Pod's network namespace.
 	Dial(ctx context.Context, pod, network, address string) (net.Conn, error)
-	// Quiet waits until the Pod's programs have accepted and answered whoever came to
-	// their TCP ports. One that shares the machine's network is never waited for.
+	// WaitIdle waits until the Pod has accepted and answered all pending connections to its TCP
+	// ports. It returns immediately for a Pod on the host network.
 	Quiet(ctx context.Context, pod string) error
-	// SinceBoot reads the clock that leases are counted on. It goes on while the
-	// machine sleeps, and no wall clock moves it.
+	// SinceBoot reads the clock used for leases. It advances during suspend and is not affected by
+	// changes to the wall clock.
 	SinceBoot() time.Duration
-	// Lease lets all that runs in a Pod's sandbox run until then, both since
-	// boot: at freeze its processes stop, and go on if a later lease comes; at
-	// kill they end, and what is started is killed too. That happens whatever
-	// becomes of the caller. A Pod that never had a lease runs without end.
+	// Lease sets two deadlines, as durations since boot, for all processes in a Pod's sandbox. At
+	// freeze they are frozen until a later lease arrives. At kill they are killed, as is anything
+	// started afterwards. The deadlines are enforced even if the caller dies. A Pod that never had
+	// a lease runs indefinitely.
 	Lease(ctx context.Context, pod string, freeze, kill time.Duration) error
-	// Freeze has all that runs in some Pods stand still, calls work and lets them go on. They
-	// do so after most whatever becomes of the caller; ctx of work ends then, and the answer
-	// is ErrThawed, as it is if one of them was killed meanwhile. Programs that are run in a
-	// frozen Pod, and connections to it, wait.
-	Freeze(ctx context.Context, pods []string, most time.Duration, work func(context.Context) error) error
-	// Usage reports what the running containers of some Pods use now, by their uids; of
-	// all Pods where none is named.
+	// Freeze pauses all processes of the given Pods, calls work, and resumes them. The Pods resume
+	// after timeout even if the caller dies. In that case work's context is canceled and Freeze
+	// returns ErrThawed, as it does if one of the Pods is killed in the meantime. Commands run in a
+	// frozen Pod and connections to it block.
+	Freeze(ctx context.Context, pods []string, timeout time.Duration, work func(context.Context) error) error
+	// Usage returns the current resource usage of the running containers in the Pods with the given
+	// UIDs, or in all Pods if none is given.
 	Usage(ctx context.Context, pods ...string) ([]Usage, error)
 }
 
-// Usage is what one container has used and uses now.
+// Usage is a container's cumulative and current resource usage.
 type Usage struct {
 	ID  ID
-	At  time.Time     // when it was read
-	CPU time.Duration // in all, over its life
+	At  time.Time     // sample time
+	CPU time.Duration // cumulative CPU time
 
-	// In each period, the kernel gives a container as much CPU time as its limit allows,
-	// and holds it back for the rest. One without a limit has no periods.
+	// Periods counts CPU quota periods. In each period the container runs until it reaches its
+	// limit and is throttled for the remainder. A container without a limit has no periods.
 	Periods       int64
-	Throttled     int64         // periods in which it was held back
-	ThrottledTime time.Duration // for how long, over all its threads
+	Throttled     int64         // periods in which it was throttled
+	ThrottledTime time.Duration // time throttled, summed over all threads
 
-	MemoryBytes      int64 // all but the pages of files that were not used lately
-	ChargedBytes     int64 // all that the kernel charges it with
-	AnonymousBytes   int64 // of no file
-	FileBytes        int64 // pages of files, with those of a tmpfs
-	UnreclaimedBytes int64 // what the kernel cannot take back: all but pages of files that are on a disk
+	MemoryBytes      int64 // working set: excludes inactive file pages
+	ChargedBytes     int64 // all memory charged to the cgroup
+	AnonymousBytes   int64 // not backed by a file
+	FileBytes        int64 // page cache, including tmpfs
+	UnreclaimedBytes int64 // not reclaimable: excludes disk-backed file pages
 
-	// These are only counted in the usage of all Pods.
-	PIDs      int64 // threads of all processes
+	// PIDs and Processes are set only when Usage is called for all Pods.
+	PIDs      int64 // threads in all processes
 	Processes int64
 }

@@ -25,7 +25,7 @@ func TestClip(t *testing.T) {
 			t.Errorf("Clip(%q) = %q, want %q", text, got, want)
 		}
 	}
-	// A cut inside a letter, and much of it.
+	// A long input that is cut in the middle of a rune.
 	if got := Clip([]byte(strings.Repeat("é", 9000)), 4095); !utf8.ValidString(got) || len(got) > 4095 {
 		t.Errorf("%d bytes, valid %v", len(got), utf8.ValidString(got))
 	}

@@ -8,55 +8,56 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// Watches is how a Driver tells of which Pods List would answer differently. The zero value has no watch.
+// Watches is a Driver's set of open watches. The zero value is an empty set.
 type Watches struct {
 	mu   sync.Mutex
-	pods map[*Watch]map[string]bool // not taken yet
+	pods map[*Watch]map[string]bool // changed Pods not yet returned by Take
 }
 
-// A Watch collects the Pods whose containers have started, ended or were removed. Close it after use.
+// A Watch collects the Pods whose containers have started, exited or been removed. Close it after
+// use.
 type Watch struct {
-	of *Watches
-	c  notify.Signal
+	set *Watches
+	c   notify.Signal
 }
 
-// Watch begins one.
-func (all *Watches) Watch() *Watch {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.pods == nil {
-		all.pods = map[*Watch]map[string]bool{}
+// Watch opens a new watch.
+func (ws *Watches) Watch() *Watch {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if ws.pods == nil {
+		ws.pods = map[*Watch]map[string]bool{}
 	}
-	w := &Watch{of: all, c: notify.New()}
-	all.pods[w] = map[string]bool{}
+	w := &Watch{set: ws, c: notify.New()}
+	ws.pods[w] = map[string]bool{}
 	return w
 }
 
-// Tell is called once List answers differently of a Pod.
-func (all *Watches) Tell(pod string) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	for w, pods := range all.pods {
+// Notify records a change to a Pod in every watch. Call it after the change is visible to List.
+func (ws *Watches) Tell(pod string) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	for w, pods := range ws.pods {
 		pods[pod] = true
 		w.c.Notify()
 	}
 }
 
-// C delivers a signal when Take may have something to tell.
+// C returns a channel that receives a value when Take may have new results.
 func (w *Watch) C() <-chan struct{} { return w.c }
 
-// Take returns the Pods that have changed since it was last called.
+// Take returns the Pods that have changed since the previous call.
 func (w *Watch) Take() []string {
-	w.of.mu.Lock()
-	defer w.of.mu.Unlock()
-	pods := slices.Sorted(maps.Keys(w.of.pods[w]))
-	clear(w.of.pods[w])
+	w.set.mu.Lock()
+	defer w.set.mu.Unlock()
+	pods := slices.Sorted(maps.Keys(w.set.pods[w]))
+	clear(w.set.pods[w])
 	return pods
 }
 
-// Close ends the watch.
+// Close stops the watch.
 func (w *Watch) Close() {
-	w.of.mu.Lock()
-	defer w.of.mu.Unlock()
-	delete(w.of.pods, w)
+	w.set.mu.Lock()
+	defer w.set.mu.Unlock()
+	delete(w.set.pods, w)
 }

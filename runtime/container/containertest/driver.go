@@ -1,7 +1,6 @@
-// Package containertest owns a container.Driver that runs nothing, for tests of
-// whole clusters in virtual time, and the suite that every Driver must pass.
-// The driver keeps time by package time and starts no goroutine, so a synctest
-// bubble ends cleanly with containers still running in it.
+// Package containertest provides a fake container.Driver for cluster tests in virtual time, and a
+// conformance suite that every Driver must pass. The fake uses package time and starts no
+// goroutines, so a synctest bubble can end while containers are still running.
 package containertest
 
 import (
@@ -18,72 +17,72 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Forever is how long a program runs that does not end by itself.
+// Forever is the run time of a program that never exits on its own.
 const Forever time.Duration = 1<<63 - 1
 
-// A Process is what a container's program does.
+// A Process describes the behavior of a fake container.
 type Process struct {
-	Err       error         // Start fails with it
-	StartTime time.Duration // until Start returns
-	Runs      time.Duration // until it ends by itself: 0 at once, Forever never
-	Code      int           // exit code then; 128+n tells of signal n
+	Err       error         // returned by Start
+	StartTime time.Duration // how long Start takes
+	Runs      time.Duration // time until it exits on its own; may be 0 or Forever
+	Code      int           // exit code after Runs; 128+n means signal n
 	OOMKilled bool
-	Stubborn  bool          // does nothing on SIGTERM
-	TermTime  time.Duration // from SIGTERM to its end, with exit code TermCode
+	Stubborn  bool          // ignores SIGTERM
+	TermTime  time.Duration // time from SIGTERM until it exits with TermCode
 	TermCode  int
-	Output    []container.LogLine // written at once; Time is filled in
-	Message   string              // left at the MessagePath of its Spec, if that has one
+	Output    []container.LogLine // written at start; the Driver sets Time
+	Message   string              // termination message, used if the Spec has a MessagePath
 	Usage     container.Usage
-	// Dial answers connections to the container's Pod, or is nil: nobody
-	// listens. It serves its end of the pipe as it likes.
+	// Dial handles connections to the container's Pod and is responsible for serving its end of the
+	// connection. Nil means that the container does not listen.
 	Dial func(network, address string) (net.Conn, error)
-	// Quiet waits until it has answered whoever came to it. Nil: it always has.
+	// WaitIdle waits until the process has answered all pending connections. Nil means always idle.
 	Quiet func(ctx context.Context) error
-	Echo  bool // writes each line that it reads, and ends with its input
-	// Exec runs a program in the container. Nil: exit code 0 at once.
+	Echo  bool // echoes each line of stdin and exits at EOF
+	// Exec runs a command in the container. If nil, every command exits immediately with code 0.
 	Exec func(ctx context.Context, spec container.ExecSpec) (int, error)
 }
 
-// A Program says what a container does that is started.
+// A Program returns the behavior of a container that is being started.
 type Program func(spec container.Spec) Process
 
-// RunForever is the program that runs until it is stopped.
+// RunForever is a Program that runs until it is stopped.
 func RunForever(container.Spec) Process { return Process{Runs: Forever} }
 
-// A Driver is a container.Driver that runs nothing.
+// Driver is a fake container.Driver that starts no real processes.
 type Driver struct {
 	program Program
-	now     func() time.Time // the wall clock, for stamps
+	now     func() time.Time // wall clock for timestamps
 
-	freezing chan struct{} // holds one element while Pods are frozen
+	freezing chan struct{} // semaphore held during Freeze
 
 	watches container.Watches
 
 	mu        sync.Mutex
 	sandboxes map[string]container.Sandbox
-	released  map[string]bool // of them, those that hold nothing any more
+	released  map[string]bool // sandboxes that have been released
 	instances map[container.ID]*instance
 	changed   chan struct{}
 	starts    map[container.ID]int
 	leases    map[string]*lease // by Pod
 	frozen    map[string]bool   // by Pod
-	profiles  map[string]bool   // of seccomp, by name
+	profiles  map[string]bool   // seccomp profiles by name
 	pid       int
 }
 
 var _ container.Driver = (*Driver)(nil)
 
 type instance struct {
-	status container.Status
-	spec   container.Spec
-	proc   Process
-	lines  []container.LogLine
-	files  map[string]entry // what was copied in, by path
-	input  bool             // its standard input is open
-	timer  *time.Timer      // its own end, or the one that SIGTERM brings
+	status    container.Status
+	spec      container.Spec
+	proc      Process
+	lines     []container.LogLine
+	files     map[string]entry // files copied in, by path
+	stdinOpen bool             // stdin is open
+	timer     *time.Timer      // fires when the process exits, on its own or after SIGTERM
 }
 
-// New makes a driver whose containers do as program says.
+// New returns a Driver whose containers behave as program specifies.
 func New(program Program) *Driver {
 	return &Driver{
 		program: program, now: time.Now, freezing: make(chan struct{}, 1), sandboxes: map[string]container.Sandbox{}, instances: map[container.ID]*instance{},
@@ -92,10 +91,10 @@ func New(program Program) *Driver {
 	}
 }
 
-// SetClock has stamps come from another wall clock than time.Now. Call it first.
+// SetClock replaces time.Now as the source of timestamps. Call it before any other method.
 func (d *Driver) SetClock(now func() time.Time) { d.now = now }
 
-// AddProfile gives the machine a seccomp profile.
+// AddProfile installs a seccomp profile on the fake node.
 func (d *Driver) AddProfile(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -109,20 +108,20 @@ func (d *Driver) notify(pod string) {
 	d.changed = make(chan struct{})
 }
 
-// Watch tells of which Pods List would answer differently.
+// Watch implements container.Driver.
 func (d *Driver) Watch() *container.Watch { return d.watches.Watch() }
 
-// Changed returns a channel closed when List would answer differently.
+// Changed implements container.Driver.
 func (d *Driver) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.changed
 }
 
-// Features are all that there are.
+// Features reports that all features are supported.
 func (d *Driver) Features() container.Features { return container.Features{} }
 
-// Prepare makes the sandbox of a Pod.
+// Prepare creates a Pod's sandbox.
 func (d *Driver) Prepare(ctx context.Context, s container.Sandbox) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -139,7 +138,7 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) error {
 		return nil
 	}
 	if _, ok := d.sandboxes[spec.ID.Pod]; !ok {
-		return fmt.Errorf("start %s: the sandbox of %s: %w", spec.ID, spec.ID.Pod, container.ErrNotFound)
+		return fmt.Errorf("start %s: sandbox of %s: %w", spec.ID, spec.ID.Pod, container.ErrNotFound)
 	}
 	spec.Sandbox = d.sandboxes[spec.ID.Pod]
 	if err := spec.Check(); err != nil {
@@ -157,7 +156,7 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) error {
 			return fmt.Errorf("start %s: %w", spec.ID, err)
 		}
 		if _, ok := d.sandboxes[spec.ID.Pod]; !ok || d.instances[spec.ID] != nil {
-			return nil // meanwhile removed, or started by another
+			return nil // removed or started concurrently
 		}
 	}
 	if p.Err != nil {
@@ -171,23 +170,23 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) error {
 	for i := range b.lines {
 		b.lines[i].Time = now
 	}
-	b.input = spec.Stdin
+	b.stdinOpen = spec.Stdin
 	if p.Echo && !spec.Stdin {
-		p.Runs = 0 // there is nothing to read
+		p.Runs = 0 // stdin is at EOF
 	}
-	for _, at := range spec.Volumes {
-		b.folder(path.Clean("/" + at))
+	for _, dir := range spec.Volumes {
+		b.mkdir(path.Clean("/" + dir))
 	}
 	d.instances[spec.ID] = b
 	if l := d.leases[spec.ID.Pod]; l != nil && d.SinceBoot() >= l.kill {
-		p.Runs, p.Code = 0, killed // whoever enforces leases is not asked whether it has started
+		p.Runs, p.Code = 0, exitKilled // the lease is enforced even on containers started after it expired
 		b.status.LeaseLost = true
 	}
 	d.starts[spec.ID]++
 	if p.Runs == 0 {
-		d.end(b, p.Code, p.OOMKilled)
+		d.exit(b, p.Code, p.OOMKilled)
 	} else if p.Runs != Forever {
-		b.timer = time.AfterFunc(p.Runs, func() { d.endLater(b, p.Code, p.OOMKilled) })
+		b.timer = time.AfterFunc(p.Runs, func() { d.lockAndExit(b, p.Code, p.OOMKilled) })
 	}
 	d.notify(spec.ID.Pod)
 	return nil
@@ -204,21 +203,21 @@ func sleep(ctx context.Context, wait time.Duration) error {
 	}
 }
 
-func (d *Driver) endLater(b *instance, code int, oom bool) {
+func (d *Driver) lockAndExit(b *instance, code int, oom bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.end(b, code, oom)
+	d.exit(b, code, oom)
 }
 
-// end ends a program, once. It must be called with mu held.
-func (d *Driver) end(b *instance, code int, oom bool) {
+// exit marks a container as exited, unless it already is. The caller must hold mu.
+func (d *Driver) exit(b *instance, code int, oom bool) {
 	if b.status.State == container.Exited {
 		return
 	}
 	if b.timer != nil {
 		b.timer.Stop()
 	}
-	delete(d.frozen, b.status.ID.Pod) // what is killed goes on for that
+	delete(d.frozen, b.status.ID.Pod) // killing a container thaws its Pod
 	b.status.State, b.status.PID, b.status.FinishedAt = container.Exited, 0, d.now()
 	b.status.ExitCode, b.status.OOMKilled = code, oom
 	if code > 128 && code < 128+65 {
@@ -240,12 +239,12 @@ func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration)
 	}
 	if b.status.State == container.Running && grace > 0 && !b.proc.Stubborn {
 		if b.proc.TermTime == 0 {
-			d.end(b, b.proc.TermCode, false)
+			d.exit(b, b.proc.TermCode, false)
 		} else {
 			if b.timer != nil {
 				b.timer.Stop()
 			}
-			b.timer = time.AfterFunc(b.proc.TermTime, func() { d.endLater(b, b.proc.TermCode, false) })
+			b.timer = time.AfterFunc(b.proc.TermTime, func() { d.lockAndExit(b, b.proc.TermCode, false) })
 		}
 	}
 	d.mu.Unlock()
@@ -253,64 +252,64 @@ func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration)
 	defer deadline.Stop()
 	for {
 		changed := d.Changed()
-		if d.ended(b) {
+		if d.hasExited(b) {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("stop %s: %w", id, ctx.Err())
 		case <-deadline.C:
-			d.endLater(b, 137, false)
+			d.lockAndExit(b, 137, false)
 		case <-changed:
 		}
 	}
 }
 
-func (d *Driver) ended(b *instance) bool {
+func (d *Driver) hasExited(b *instance) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return b.status.State == container.Exited
 }
 
-// Remove forgets a container.
+// Remove deletes a container.
 func (d *Driver) Remove(ctx context.Context, id container.ID) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if b := d.instances[id]; b != nil {
-		d.end(b, 137, false)
+		d.exit(b, 137, false)
 		delete(d.instances, id)
 		d.notify(id.Pod)
 	}
 	return ctx.Err()
 }
 
-// ReleaseSandbox notes that a Pod holds nothing any more.
+// ReleaseSandbox marks a Pod's sandbox as released.
 func (d *Driver) ReleaseSandbox(ctx context.Context, pod string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for id, b := range d.instances {
 		if id.Pod == pod && b.status.State == container.Running {
-			return fmt.Errorf("release the sandbox of %s: container %s runs", pod, id.Name)
+			return fmt.Errorf("release sandbox of %s: container %s is running", pod, id.Name)
 		}
 	}
 	d.released[pod] = true
 	return ctx.Err()
 }
 
-// Released tells whether a Pod holds nothing any more.
+// Released reports whether a Pod's sandbox has been released.
 func (d *Driver) Released(pod string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.released[pod]
 }
 
-// RemoveSandbox forgets a Pod.
+// RemoveSandbox deletes a Pod's sandbox and containers.
 func (d *Driver) RemoveSandbox(ctx context.Context, pod string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for id, b := range d.instances {
 		if id.Pod == pod {
-			d.end(b, 137, false)
+			d.exit(b, 137, false)
 			delete(d.instances, id)
 			d.notify(pod)
 		}
@@ -318,13 +317,13 @@ func (d *Driver) RemoveSandbox(ctx context.Context, pod string) error {
 	delete(d.sandboxes, pod)
 	delete(d.released, pod)
 	if l := d.leases[pod]; l != nil {
-		l.end.Stop()
+		l.killTimer.Stop()
 		delete(d.leases, pod)
 	}
 	return ctx.Err()
 }
 
-// List reports the containers, or those of some Pods.
+// List returns all containers, or those of the given Pods.
 func (d *Driver) List(ctx context.Context, pods ...string) ([]container.Status, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -343,7 +342,7 @@ func (d *Driver) List(ctx context.Context, pods ...string) ([]container.Status, 
 	return out, ctx.Err()
 }
 
-// Sandboxes reports the Pods.
+// Sandboxes returns all sandboxes.
 func (d *Driver) Sandboxes(ctx context.Context) ([]container.Sandbox, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

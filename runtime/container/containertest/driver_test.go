@@ -26,7 +26,7 @@ func TestTimeIsVirtual(t *testing.T) {
 				return Process{Runs: time.Hour, Code: 3, OOMKilled: true}
 			}
 		})
-		ctx, begin := t.Context(), time.Now()
+		ctx, start := t.Context(), time.Now()
 		if err := d.Prepare(ctx, container.Sandbox{Pod: "p"}); err != nil {
 			t.Fatal(err)
 		}
@@ -36,18 +36,18 @@ func TestTimeIsVirtual(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(begin); took != 10*time.Second {
+		if took := time.Since(start); took != 10*time.Second {
 			t.Errorf("started after %v", took)
 		}
 		if err := d.Stop(ctx, slow, time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(begin); took != 30*time.Second {
+		if took := time.Since(start); took != 30*time.Second {
 			t.Errorf("stopped after %v", took)
 		}
 		<-d.Changed()
-		if took := time.Since(begin); took != time.Hour {
-			t.Errorf("ended by itself after %v", took)
+		if took := time.Since(start); took != time.Hour {
+			t.Errorf("exited after %v, want 1h", took)
 		}
 		list, err := d.List(ctx)
 		if err != nil || len(list) != 2 || list[0].ExitCode != 3 || !list[0].OOMKilled || list[1].ExitCode != 143 || list[1].Signal != 15 {
@@ -64,7 +64,7 @@ func TestDoingsFromOutside(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !d.Exit(a, 1) || d.Exit(a, 1) || d.Exit(container.ID{}, 1) {
-			t.Error("a program ends once")
+			t.Error("Exit must succeed once, and only for a running container")
 		}
 		d.Reboot()
 		list, err := d.List(ctx)
@@ -88,6 +88,6 @@ func TestAFailedStartLeavesNothing(t *testing.T) {
 		t.Errorf("got %v, want %v", err, want)
 	}
 	if list, err := d.List(ctx); err != nil || len(list) != 0 {
-		t.Errorf("listed: %v, %v", list, err)
+		t.Errorf("List = %v, %v, want none", list, err)
 	}
 }

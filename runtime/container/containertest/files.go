@@ -16,24 +16,24 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// An entry is a file, a folder or a link.
+// An entry is a file, directory or link.
 type entry struct {
 	header tar.Header
 	data   []byte
 }
 
-// running finds a container that runs.
+// running returns the container with the given ID, or an error if it is not running.
 func (d *Driver) running(id container.ID) (*instance, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	b := d.instances[id]
 	if b == nil || b.status.State != container.Running {
-		return nil, fmt.Errorf("container %s does not run: %w", id, container.ErrNotFound)
+		return nil, fmt.Errorf("container %s is not running: %w", id, container.ErrNotFound)
 	}
 	return b, nil
 }
 
-// Attach joins the input and output of a container.
+// Attach implements container.Driver.
 func (d *Driver) Attach(ctx context.Context, id container.ID, spec container.AttachSpec) (int, error) {
 	b, err := d.running(id)
 	if err != nil {
@@ -43,17 +43,17 @@ func (d *Driver) Attach(ctx context.Context, id container.ID, spec container.Att
 		return 0, fmt.Errorf("attach to %s: %w", id, container.ErrNoInput)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	var wait sync.WaitGroup
-	defer wait.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer cancel()
 	if spec.Stdin != nil {
 		stop := context.AfterFunc(ctx, func() {
 			if c, ok := spec.Stdin.(io.Closer); ok {
-				_ = c.Close() // so that the reading ends
+				_ = c.Close() // unblocks feed
 			}
 		})
 		defer stop()
-		wait.Go(func() { d.feed(b, spec.Stdin) })
+		wg.Go(func() { d.feed(b, spec.Stdin) })
 	}
 	opt := container.LogOptions{Follow: true}
 	if spec.Replay {
@@ -78,7 +78,7 @@ func (d *Driver) Attach(ctx context.Context, id container.ID, spec container.Att
 	return b.status.ExitCode, nil
 }
 
-// feed gives a container what it reads.
+// feed passes r to the container's stdin.
 func (d *Driver) feed(b *instance, r io.Reader) {
 	for in := bufio.NewScanner(r); in.Scan(); {
 		if b.proc.Echo {
@@ -87,30 +87,30 @@ func (d *Driver) feed(b *instance, r io.Reader) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if b.spec.StdinOnce && b.input {
-		b.input = false
+	if b.spec.StdinOnce && b.stdinOpen {
+		b.stdinOpen = false
 		if b.proc.Echo {
-			d.end(b, b.proc.Code, false)
+			d.exit(b, b.proc.Code, false)
 		}
 	}
 }
 
-// folder makes one that is there from the beginning.
-func (b *instance) folder(at string) {
+// mkdir adds an empty directory to the container.
+func (b *instance) mkdir(dir string) {
 	if b.files == nil {
 		b.files = map[string]entry{}
 	}
-	b.files[at] = entry{header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}}
+	b.files[dir] = entry{header: tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}}
 }
 
-// CopyIn keeps what is in a tar.
+// CopyIn stores the entries of a tar archive in memory.
 func (d *Driver) CopyIn(ctx context.Context, id container.ID, spec container.CopySpec, r io.Reader) ([]string, error) {
 	b, err := d.running(id)
 	if err != nil {
 		return nil, err
 	}
 	d.mu.Lock()
-	_, folder := b.files[spec.Path]
+	_, isDir := b.files[spec.Path]
 	d.mu.Unlock()
 	for in := tar.NewReader(r); ; {
 		h, err := in.Next()
@@ -125,7 +125,7 @@ func (d *Driver) CopyIn(ctx context.Context, id container.ID, spec container.Cop
 			return nil, err
 		}
 		name := path.Join(spec.Path, h.Name)
-		if !spec.Archive && !folder {
+		if !spec.Archive && !isDir {
 			_, rest, _ := strings.Cut(path.Clean(h.Name), "/")
 			name = path.Join(spec.Path, rest)
 		}
@@ -138,8 +138,8 @@ func (d *Driver) CopyIn(ctx context.Context, id container.ID, spec container.Cop
 	}
 }
 
-// CopyOut gives what was copied in.
-func (d *Driver) CopyOut(ctx context.Context, id container.ID, at string, w io.Writer) ([]string, error) {
+// CopyOut returns files stored by CopyIn.
+func (d *Driver) CopyOut(ctx context.Context, id container.ID, src string, w io.Writer) ([]string, error) {
 	b, err := d.running(id)
 	if err != nil {
 		return nil, err
@@ -147,17 +147,17 @@ func (d *Driver) CopyOut(ctx context.Context, id container.ID, at string, w io.W
 	d.mu.Lock()
 	files := maps.Clone(b.files)
 	d.mu.Unlock()
-	at = path.Clean(at)
-	if _, ok := files[at]; !ok {
-		return nil, fmt.Errorf("copy: %s is not in the container", at)
+	src = path.Clean(src)
+	if _, ok := files[src]; !ok {
+		return nil, fmt.Errorf("copy: %s does not exist in the container", src)
 	}
 	out := tar.NewWriter(w)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if name != at && !strings.HasPrefix(name, at+"/") {
+		if name != src && !strings.HasPrefix(name, src+"/") {
 			continue
 		}
 		e := files[name]
-		e.header.Name = path.Base(at) + strings.TrimPrefix(name, at)
+		e.header.Name = path.Base(src) + strings.TrimPrefix(name, src)
 		if e.header.Typeflag == tar.TypeDir {
 			e.header.Name += "/"
 		}

@@ -7,31 +7,30 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// killed is the exit code after SIGKILL.
-const killed = 137
+// exitKilled is the exit code after SIGKILL.
+const exitKilled = 137
 
-// boot is when the machine of every Driver was started, as far as its clock
-// tells.
+// boot is the boot time of every fake node.
 var boot = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// A lease is how long the containers of a Pod may run.
+// A lease holds the deadlines for a Pod's containers.
 type lease struct {
 	freeze, kill time.Duration
-	end          *time.Timer
+	killTimer    *time.Timer
 }
 
-// SinceBoot reads the clock that leases are counted on.
+// SinceBoot reads the clock used for leases.
 func (d *Driver) SinceBoot() time.Duration { return time.Since(boot) }
 
-// Lease lets a Pod run until then. Its programs do nothing that could be frozen.
+// Lease sets a Pod's deadlines. Fake processes have no activity to pause; see Frozen.
 func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Duration) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if old := d.leases[pod]; old != nil {
-		old.end.Stop()
+		old.killTimer.Stop()
 	}
 	l := &lease{freeze: freeze, kill: kill}
-	l.end = time.AfterFunc(kill-d.SinceBoot(), func() {
+	l.killTimer = time.AfterFunc(kill-d.SinceBoot(), func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.leases[pod] != l {
@@ -40,7 +39,7 @@ func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Durati
 		for id, b := range d.instances {
 			if id.Pod == pod && b.status.State == container.Running {
 				b.status.LeaseLost = true
-				d.end(b, killed, false)
+				d.exit(b, exitKilled, false)
 			}
 		}
 	})
@@ -48,7 +47,7 @@ func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Durati
 	return ctx.Err()
 }
 
-// Frozen tells whether a Pod's programs are to stand still now.
+// Frozen reports whether a Pod is currently frozen.
 func (d *Driver) Frozen(pod string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

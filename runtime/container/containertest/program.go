@@ -14,26 +14,25 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Words is the program of the suite: a container's arguments, after the path of
-// a program, are words that do one thing each, with ";" between them. Real
-// drivers run a program that understands the same.
+// Script is the Program used by the suite. A container's arguments, after the program path, are
+// commands separated by ";". Tests of real drivers run a binary that implements the same commands.
 //
-//	say TEXT       a line on stdout
-//	shout TEXT     a line on stderr
-//	mumble TEXT    on stdout, without a newline
-//	count N        N lines, from 0
-//	hostname       the host name, as a line
-//	serve ADDRESS  answers TCP connections with "hello", from now on
-//	ignore ADDRESS  lets TCP connections come, and never accepts any
-//	cat            stdin to stdout
-//	lines          each line of stdin to stdout, after "got "
-//	sleep          says "sleeping", and ends on SIGTERM
-//	stubborn       says "stubborn", and ends on SIGKILL
-//	heed SIGNAL    says "heeding", and ends on that signal, not on SIGTERM
-//	leave PATH TEXT  writes the text to a file
-//	exit N         ends with exit code N
+//	say TEXT         print a line to stdout
+//	shout TEXT       print a line to stderr
+//	mumble TEXT      print to stdout without a newline
+//	count N          print N numbered lines, starting at 0
+//	hostname         print the hostname
+//	serve ADDRESS    answer TCP connections with "hello" in the background
+//	ignore ADDRESS   listen for TCP connections but never accept them
+//	cat              copy stdin to stdout
+//	lines            print each line of stdin, prefixed with "got "
+//	sleep            print "sleeping" and wait for SIGTERM
+//	stubborn         print "stubborn" and ignore SIGTERM
+//	heed SIGNAL      print "heeding", ignore SIGTERM and exit on SIGNAL
+//	leave PATH TEXT  write TEXT to a file
+//	exit N           exit with code N
 func Words(spec container.Spec) Process {
-	p := Process{Exec: func(ctx context.Context, e container.ExecSpec) (int, error) { return execWords(ctx, spec, e) }}
+	p := Process{Exec: func(ctx context.Context, e container.ExecSpec) (int, error) { return execScript(ctx, spec, e) }}
 	p.Usage = container.Usage{MemoryBytes: 1, PIDs: 1, Processes: 1}
 	for _, w := range split(spec.Args) {
 		switch text := strings.Join(w[1:], " "); w[0] {
@@ -63,7 +62,7 @@ func Words(spec container.Spec) Process {
 				p.Message = strings.Join(w[2:], " ")
 			}
 		default:
-			p.Output = append(p.Output, linesOf(spec, w)...)
+			p.Output = append(p.Output, stdoutLines(spec, w)...)
 		}
 	}
 	return p
@@ -71,19 +70,19 @@ func Words(spec container.Spec) Process {
 
 func split(args []string) [][]string {
 	var out [][]string
-	var word []string
+	var command []string
 	for _, arg := range append(slices.Clone(args[1:]), ";") {
 		if arg != ";" {
-			word = append(word, arg)
-		} else if len(word) > 0 {
-			out, word = append(out, word), nil
+			command = append(command, arg)
+		} else if len(command) > 0 {
+			out, command = append(out, command), nil
 		}
 	}
 	return out
 }
 
-// linesOf is what a word writes to stdout.
-func linesOf(spec container.Spec, w []string) []container.LogLine {
+// stdoutLines returns the lines that a command prints to stdout.
+func stdoutLines(spec container.Spec, w []string) []container.LogLine {
 	text := strings.Join(w[1:], " ")
 	switch w[0] {
 	case "say", "mumble":
@@ -98,51 +97,51 @@ func linesOf(spec container.Spec, w []string) []container.LogLine {
 		}
 		return out
 	}
-	panic("no such word: " + w[0])
+	panic("unknown command: " + w[0])
 }
 
-func serve(at string) func(string, string) (net.Conn, error) {
+func serve(listenAddr string) func(string, string) (net.Conn, error) {
 	return func(network, address string) (net.Conn, error) {
-		if network != "tcp" || address != at {
+		if network != "tcp" || address != listenAddr {
 			return nil, syscall.ECONNREFUSED
 		}
-		near, far := net.Pipe()
-		return &greeting{Conn: near, far: far, text: strings.NewReader("hello")}, nil
+		local, remote := net.Pipe()
+		return &greeting{Conn: local, remote: remote, text: strings.NewReader("hello")}, nil
 	}
 }
 
-func ignore(at string) (dial func(string, string) (net.Conn, error), quiet func(context.Context) error) {
-	var came atomic.Bool
-	answer := serve(at)
+func ignore(listenAddr string) (dial func(string, string) (net.Conn, error), waitIdle func(context.Context) error) {
+	var connected atomic.Bool
+	accept := serve(listenAddr)
 	dial = func(network, address string) (net.Conn, error) {
-		conn, err := answer(network, address)
-		came.Store(came.Load() || err == nil)
+		conn, err := accept(network, address)
+		connected.Store(connected.Load() || err == nil)
 		return conn, err
 	}
-	quiet = func(ctx context.Context) error {
-		if came.Load() {
+	waitIdle = func(ctx context.Context) error {
+		if connected.Load() {
 			<-ctx.Done()
 		}
 		return ctx.Err()
 	}
-	return dial, quiet
+	return dial, waitIdle
 }
 
-// greeting gives what the other end would have sent.
+// greeting is a connection that reads a fixed text.
 type greeting struct {
 	net.Conn
-	far  net.Conn
-	text io.Reader
+	remote net.Conn
+	text   io.Reader
 }
 
 func (g *greeting) Read(b []byte) (int, error) { return g.text.Read(b) }
 
 func (g *greeting) Close() error {
-	_ = g.far.Close()
+	_ = g.remote.Close()
 	return g.Conn.Close()
 }
 
-func execWords(ctx context.Context, spec container.Spec, e container.ExecSpec) (int, error) {
+func execScript(ctx context.Context, spec container.Spec, e container.ExecSpec) (int, error) {
 	write := func(w io.Writer, text []byte) {
 		if w != nil {
 			_, _ = w.Write(text)
@@ -165,7 +164,7 @@ func execWords(ctx context.Context, spec container.Spec, e container.ExecSpec) (
 			<-ctx.Done()
 			return 0, ctx.Err()
 		default:
-			for _, l := range linesOf(spec, w) {
+			for _, l := range stdoutLines(spec, w) {
 				write(e.Stdout, append(l.Text, '\n'))
 			}
 		}

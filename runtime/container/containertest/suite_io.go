@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// logs reads a container's output, stderr marked.
-func (p *play) logs(id container.ID, opt container.LogOptions) []string {
+// logs returns a container's output, with stderr lines prefixed by "! ".
+func (p *harness) logs(id container.ID, opt container.LogOptions) []string {
 	p.t.Helper()
 	var out []string
 	p.must(p.Driver.Logs(p.ctx, id, opt, func(l container.LogLine) error {
@@ -33,10 +33,10 @@ func (p *play) logs(id container.ID, opt container.LogOptions) []string {
 	return out
 }
 
-func testLogs(p *play) {
+func testLogs(p *harness) {
 	id := p.start("pod", "c", "say", "one", ";", "say", "two", ";", "mumble", "three")
 	p.exited(id)
-	// Once with Follow: then the output is whole.
+	// Read with Follow first, which waits for the complete output.
 	all := container.LogOptions{Tail: -1, Follow: true}
 	if diff := cmp.Diff([]string{"one", "two", "three"}, p.logs(id, all)); diff != "" {
 		p.t.Errorf("all (-want +got):\n%s", diff)
@@ -45,7 +45,7 @@ func testLogs(p *play) {
 		p.t.Errorf("tail (-want +got):\n%s", diff)
 	}
 	if got := p.logs(id, container.LogOptions{Tail: -1, Since: time.Now().Add(time.Hour)}); len(got) > 0 {
-		p.t.Errorf("of the future: %v", got)
+		p.t.Errorf("Since in the future: got %v, want no lines", got)
 	}
 	loud := p.start("pod", "loud", "shout", "help")
 	if diff := cmp.Diff([]string{"! help"}, p.logs(loud, all)); diff != "" {
@@ -54,42 +54,42 @@ func testLogs(p *play) {
 	many := p.start("pod", "many", "count", "5000")
 	got := p.logs(many, all)
 	if len(got) != 5000 || got[0] != "0" || got[4999] != "4999" {
-		p.t.Errorf("%d lines of 5000", len(got))
+		p.t.Errorf("got %d lines, want 5000", len(got))
 	}
 }
 
-func testFollow(p *play) {
+func testFollow(p *harness) {
 	id := p.start("pod", "c", "say", "one", ";", "sleep")
 	var got []string
 	p.must(p.Driver.Logs(p.ctx, id, container.LogOptions{Tail: -1, Follow: true}, func(l container.LogLine) error {
 		if got = append(got, string(l.Text)); len(got) == 2 {
-			return p.Driver.Stop(p.ctx, id, time.Minute) // so that following ends
+			return p.Driver.Stop(p.ctx, id, time.Minute) // ends the follow
 		}
 		return nil
 	}))
 	if diff := cmp.Diff([]string{"one", "sleeping"}, got); diff != "" {
 		p.t.Errorf("followed (-want +got):\n%s", diff)
 	}
-	runs := p.start("pod", "runs", "sleep")
+	running := p.start("pod", "runs", "sleep")
 	ctx, cancel := context.WithCancel(p.ctx)
-	err := p.Driver.Logs(ctx, runs, container.LogOptions{Tail: -1, Follow: true}, func(container.LogLine) error {
+	err := p.Driver.Logs(ctx, running, container.LogOptions{Tail: -1, Follow: true}, func(container.LogLine) error {
 		cancel()
 		return nil
 	})
 	if !errors.Is(err, context.Canceled) {
-		p.t.Errorf("following ended with %v", err)
+		p.t.Errorf("canceled follow: got %v, want context.Canceled", err)
 	}
 }
 
-func testExec(p *play) {
+func testExec(p *harness) {
 	id := p.start("pod", "c", "sleep")
 	var stdout, stderr bytes.Buffer
-	run := func(stdin io.Reader, words ...string) int {
+	run := func(stdin io.Reader, args ...string) int {
 		p.t.Helper()
 		stdout.Reset()
 		stderr.Reset()
 		code, err := p.Driver.Exec(p.ctx, id, container.ExecSpec{
-			Args: append([]string{p.Program}, words...), Stdin: stdin, Stdout: &stdout, Stderr: &stderr,
+			Args: append([]string{p.Program}, args...), Stdin: stdin, Stdout: &stdout, Stderr: &stderr,
 		})
 		p.must(err)
 		return code
@@ -99,38 +99,38 @@ func testExec(p *play) {
 	}
 	text := strings.Repeat("there and back\n", 10000)
 	if code := run(strings.NewReader(text), "cat"); code != 0 || stdout.String() != text {
-		p.t.Errorf("exit code %d, %d bytes of %d came back", code, stdout.Len(), len(text))
+		p.t.Errorf("got exit code %d and %d bytes, want 0 and %d", code, stdout.Len(), len(text))
 	}
 	p.must(p.Driver.Stop(p.ctx, id, time.Minute))
 	_, err := p.Driver.Exec(p.ctx, id, container.ExecSpec{Args: []string{p.Program}})
 	if !errors.Is(err, container.ErrNotFound) {
-		p.t.Errorf("in an exited container: %v", err)
+		p.t.Errorf("Exec in an exited container: got %v, want ErrNotFound", err)
 	}
 }
 
-// cancels is a writer that ends a context.
-type cancels struct{ cancel context.CancelFunc }
+// cancelWriter cancels a context on the first write.
+type cancelWriter struct{ cancel context.CancelFunc }
 
-func (c cancels) Write(b []byte) (int, error) {
+func (c cancelWriter) Write(b []byte) (int, error) {
 	c.cancel()
 	return len(b), nil
 }
 
-func testExecCancelled(p *play) {
+func testExecCancelled(p *harness) {
 	id := p.start("pod", "c", "sleep")
 	ctx, cancel := context.WithCancel(p.ctx)
-	_, err := p.Driver.Exec(ctx, id, container.ExecSpec{Args: []string{p.Program, "stubborn"}, Stdout: cancels{cancel}})
+	_, err := p.Driver.Exec(ctx, id, container.ExecSpec{Args: []string{p.Program, "stubborn"}, Stdout: cancelWriter{cancel}})
 	if !errors.Is(err, context.Canceled) {
 		p.t.Errorf("got %v, want %v", err, context.Canceled)
 	}
 	if s, _ := p.status(id); s.State != container.Running {
-		p.t.Errorf("the container itself: %+v", s)
+		p.t.Errorf("container after a canceled Exec: got %+v, want running", s)
 	}
 }
 
-func testDial(p *play) {
+func testDial(p *harness) {
 	id := p.start("pod", "c", "serve", "127.0.0.1:7000", ";", "sleep")
-	p.heard(id, 1)
+	p.awaitLines(id, 1)
 	p.await(func() bool {
 		_, err := p.Driver.Dial(p.ctx, "pod", "tcp", "127.0.0.1:7000")
 		return err == nil || !errors.Is(err, syscall.ECONNREFUSED)
@@ -142,16 +142,16 @@ func testDial(p *play) {
 		p.t.Errorf("read %q, %v", got, err)
 	}
 	if _, err := p.Driver.Dial(p.ctx, "pod", "tcp", "127.0.0.1:7001"); !errors.Is(err, syscall.ECONNREFUSED) {
-		p.t.Errorf("where nobody listens: %v", err)
+		p.t.Errorf("Dial to a closed port: got %v, want ECONNREFUSED", err)
 	}
 	if _, err := p.Driver.Dial(p.ctx, "nowhere", "tcp", "127.0.0.1:7000"); !errors.Is(err, container.ErrNotFound) {
-		p.t.Errorf("in a Pod that is not there: %v", err)
+		p.t.Errorf("missing Pod: got %v, want ErrNotFound", err)
 	}
 }
 
-func testQuiet(p *play) {
+func testWaitIdle(p *harness) {
 	id := p.start("pod", "c", "ignore", "127.0.0.1:7000", ";", "sleep")
-	p.heard(id, 1)
+	p.awaitLines(id, 1)
 	p.must(p.Driver.Quiet(p.ctx, "pod"))
 	conn, err := p.Driver.Dial(p.ctx, "pod", "tcp", "127.0.0.1:7000")
 	p.must(err)
@@ -159,34 +159,34 @@ func testQuiet(p *play) {
 	ctx, cancel := context.WithTimeout(p.ctx, 100*time.Millisecond)
 	defer cancel()
 	if err := p.Driver.Quiet(ctx, "pod"); !errors.Is(err, context.DeadlineExceeded) {
-		p.t.Errorf("with a connection that nobody accepts: %v", err)
+		p.t.Errorf("with an unaccepted connection: got %v, want DeadlineExceeded", err)
 	}
 	if err := p.Driver.Quiet(p.ctx, "nowhere"); !errors.Is(err, container.ErrNotFound) {
-		p.t.Errorf("in a Pod that is not there: %v", err)
+		p.t.Errorf("missing Pod: got %v, want ErrNotFound", err)
 	}
 }
 
-func testPod(p *play) {
+func testPod(p *harness) {
 	first := p.start("pod", "first", "hostname", ";", "sleep")
 	second := p.start("pod", "second", "hostname")
 	for _, id := range []container.ID{first, second} {
-		p.heard(id, 1)
+		p.awaitLines(id, 1)
 		if got := p.logs(id, container.LogOptions{Tail: -1}); len(got) == 0 || got[0] != "host-pod" {
-			p.t.Errorf("%s is called %v", id, got)
+			p.t.Errorf("hostname of %s = %v, want host-pod", id, got)
 		}
 	}
 	p.exited(second)
 	usage, err := p.Driver.Usage(p.ctx)
 	p.must(err)
 	if len(usage) != 1 || usage[0].ID != first || usage[0].PIDs < 1 || usage[0].Processes != 1 || usage[0].MemoryBytes <= 0 {
-		p.t.Errorf("usage %s, want that of %s alone", fmt.Sprint(usage), first)
+		p.t.Errorf("Usage = %s, want only %s", fmt.Sprint(usage), first)
 	}
 	named, err := p.Driver.Usage(p.ctx, "another", first.Pod)
 	p.must(err)
 	if len(named) != 1 || named[0].ID != first || named[0].At.Before(usage[0].At) {
-		p.t.Errorf("usage %s, want that of %s, read later", fmt.Sprint(named), first)
+		p.t.Errorf("Usage = %s, want a newer sample of %s", fmt.Sprint(named), first)
 	}
 	if others, err := p.Driver.Usage(p.ctx, "another"); err != nil || len(others) > 0 {
-		p.t.Errorf("usage of a Pod that is not here: %s, %v", fmt.Sprint(others), err)
+		p.t.Errorf("Usage of a missing Pod = %s, %v, want none", fmt.Sprint(others), err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Exit ends a running container's program, with 128+n as of signal n. It says
-// whether there was one.
+// Exit makes a running container exit with code, where 128+n means signal n. It reports whether the
+// container was running.
 func (d *Driver) Exit(id container.ID, code int) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -20,30 +20,29 @@ func (d *Driver) Exit(id container.ID, code int) bool {
 	if b == nil || b.status.State == container.Exited {
 		return false
 	}
-	d.end(b, code, false)
+	d.exit(b, code, false)
 	return true
 }
 
-// Reboot is what a loss of power does: nothing runs any more, and nobody can
-// tell how it ended.
+// Reboot simulates a power failure: all containers exit with an unknown exit code and become stale.
 func (d *Driver) Reboot() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, b := range d.instances {
-		d.end(b, -1, false)
+		d.exit(b, -1, false)
 		b.status.Stale = true
 	}
 }
 
-// Starts counts how often a container was really started: at most once, if its
-// callers and this driver keep their word.
+// Starts returns how many times a container was actually started. More than once indicates a bug in
+// the caller or in this Driver.
 func (d *Driver) Starts(id container.ID) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.starts[id]
 }
 
-// Spec gives what a container was started with.
+// Spec returns the spec that a container was started with.
 func (d *Driver) Spec(id container.ID) (container.Spec, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -54,7 +53,7 @@ func (d *Driver) Spec(id container.ID) (container.Spec, bool) {
 	return b.spec, true
 }
 
-// Write adds a line to a container's output.
+// Write appends a line to a container's output.
 func (d *Driver) Write(id container.ID, line container.LogLine) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -65,7 +64,7 @@ func (d *Driver) Write(id container.ID, line container.LogLine) {
 	}
 }
 
-// Exec runs a program in a running container.
+// Exec runs a command in a running container.
 func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecSpec) (int, error) {
 	d.mu.Lock()
 	b := d.instances[id]
@@ -73,7 +72,7 @@ func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecS
 	d.mu.Unlock()
 	switch {
 	case !running:
-		return 0, fmt.Errorf("container %s does not run: %w", id, container.ErrNotFound)
+		return 0, fmt.Errorf("container %s is not running: %w", id, container.ErrNotFound)
 	case b.proc.Exec == nil:
 		return 0, ctx.Err()
 	}
@@ -87,21 +86,21 @@ func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecS
 	return code, nil
 }
 
-// Logs calls each for the container's output.
+// Logs calls each for every line of the container's output.
 func (d *Driver) Logs(ctx context.Context, id container.ID, opt container.LogOptions, each func(container.LogLine) error) error {
 	d.mu.Lock()
 	b := d.instances[id]
 	d.mu.Unlock()
 	if b == nil {
-		return fmt.Errorf("read the output of %s: %w", id, container.ErrNotFound)
+		return fmt.Errorf("read logs of %s: %w", id, container.ErrNotFound)
 	}
-	given, first := 0, true
+	sent, first := 0, true
 	for {
 		d.mu.Lock()
 		changed := d.changed
-		lines := b.lines[given:]
-		given = len(b.lines)
-		ended := b.status.State == container.Exited || d.instances[id] != b
+		lines := b.lines[sent:]
+		sent = len(b.lines)
+		exited := b.status.State == container.Exited || d.instances[id] != b
 		d.mu.Unlock()
 		var out []container.LogLine
 		for _, l := range lines {
@@ -118,7 +117,7 @@ func (d *Driver) Logs(ctx context.Context, id container.ID, opt container.LogOpt
 				return err
 			}
 		}
-		if !opt.Follow || ended {
+		if !opt.Follow || exited {
 			return ctx.Err()
 		}
 		select {
@@ -129,21 +128,21 @@ func (d *Driver) Logs(ctx context.Context, id container.ID, opt container.LogOpt
 	}
 }
 
-// Dial connects to whichever container of the Pod answers.
+// Dial connects to the first container in the Pod that accepts the connection.
 func (d *Driver) Dial(ctx context.Context, pod, network, address string) (net.Conn, error) {
 	d.mu.Lock()
 	_, ok := d.sandboxes[pod]
-	var answer []func(network, address string) (net.Conn, error)
+	var dialers []func(network, address string) (net.Conn, error)
 	for id, b := range d.instances {
 		if id.Pod == pod && b.status.State == container.Running && b.proc.Dial != nil {
-			answer = append(answer, b.proc.Dial)
+			dialers = append(dialers, b.proc.Dial)
 		}
 	}
 	d.mu.Unlock()
 	if !ok {
-		return nil, fmt.Errorf("the sandbox of %s: %w", pod, container.ErrNotFound)
+		return nil, fmt.Errorf("sandbox of %s: %w", pod, container.ErrNotFound)
 	}
-	for _, dial := range answer {
+	for _, dial := range dialers {
 		if conn, err := dial(network, address); err == nil {
 			return conn, ctx.Err()
 		}
@@ -151,21 +150,21 @@ func (d *Driver) Dial(ctx context.Context, pod, network, address string) (net.Co
 	return nil, fmt.Errorf("dial %s %s: %w", network, address, syscall.ECONNREFUSED)
 }
 
-// Quiet waits for all containers of the Pod that run.
+// WaitIdle waits until all running containers in the Pod are idle.
 func (d *Driver) Quiet(ctx context.Context, pod string) error {
 	d.mu.Lock()
 	_, ok := d.sandboxes[pod]
-	var quiet []func(context.Context) error
+	var waiters []func(context.Context) error
 	for id, b := range d.instances {
 		if id.Pod == pod && b.status.State == container.Running && b.proc.Quiet != nil {
-			quiet = append(quiet, b.proc.Quiet)
+			waiters = append(waiters, b.proc.Quiet)
 		}
 	}
 	d.mu.Unlock()
 	if !ok {
-		return fmt.Errorf("the sandbox of %s: %w", pod, container.ErrNotFound)
+		return fmt.Errorf("sandbox of %s: %w", pod, container.ErrNotFound)
 	}
-	for _, wait := range quiet {
+	for _, wait := range waiters {
 		if err := wait(ctx); err != nil {
 			return err
 		}
@@ -173,7 +172,7 @@ func (d *Driver) Quiet(ctx context.Context, pod string) error {
 	return ctx.Err()
 }
 
-// Usage reports what the running containers say they use.
+// Usage returns the configured usage of the running containers.
 func (d *Driver) Usage(ctx context.Context, pods ...string) ([]container.Usage, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

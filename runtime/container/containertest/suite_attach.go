@@ -15,103 +15,103 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A heard is a writer that tells when what was written to it holds a text.
-type heard struct {
-	mu    sync.Mutex
-	text  strings.Builder
-	await string
-	then  func()
+// A matchWriter buffers its input and calls onMatch once the input contains substr.
+type matchWriter struct {
+	mu      sync.Mutex
+	text    strings.Builder
+	substr  string
+	onMatch func()
 }
 
-func (h *heard) Write(b []byte) (int, error) {
+func (h *matchWriter) Write(b []byte) (int, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.text.Write(b)
-	if h.then != nil && strings.Contains(h.text.String(), h.await) {
-		h.then()
-		h.then = nil
+	if h.onMatch != nil && strings.Contains(h.text.String(), h.substr) {
+		h.onMatch()
+		h.onMatch = nil
 	}
 	return len(b), nil
 }
 
-func (h *heard) String() string {
+func (h *matchWriter) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.text.String()
 }
 
-func (p *play) startSpec(pod string, change func(*container.Spec), words ...string) container.ID {
+func (p *harness) startSpec(pod string, change func(*container.Spec), args ...string) container.ID {
 	p.t.Helper()
 	id := container.ID{Pod: pod, Name: "c"}
 	p.must(p.Driver.Prepare(p.ctx, p.sandbox(pod)))
-	spec := p.spec(id, words...)
+	spec := p.spec(id, args...)
 	change(&spec)
 	p.must(p.Driver.Start(p.ctx, spec))
 	return id
 }
 
-func testAttach(p *play) {
+func testAttach(p *harness) {
 	id := p.startSpec("pod", func(s *container.Spec) { s.Stdin = true }, "lines")
-	// Two at once: what one types, both hear.
+	// Attach two clients. Both see the output caused by one client's input.
 	ctx, cancel := context.WithCancel(p.ctx)
-	keys, typed := io.Pipe()
-	first := &heard{await: "got two", then: cancel}
-	second := &heard{}
-	joined := &heard{}
-	var wait sync.WaitGroup
-	wait.Go(func() {
-		_, err := p.Driver.Attach(ctx, id, container.AttachSpec{Stdin: keys, Stdout: first, Replay: true})
+	stdinR, stdinW := io.Pipe()
+	first := &matchWriter{substr: "got two", onMatch: cancel}
+	second := &matchWriter{}
+	stderr := &matchWriter{}
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		_, err := p.Driver.Attach(ctx, id, container.AttachSpec{Stdin: stdinR, Stdout: first, Replay: true})
 		if !errors.Is(err, context.Canceled) {
-			p.t.Errorf("attached until it was called off: %v", err)
+			p.t.Errorf("canceled Attach: got %v, want context.Canceled", err)
 		}
-		_ = keys.Close()
+		_ = stdinR.Close()
 	})
-	wait.Go(func() {
-		code, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdout: second, Stderr: joined, Replay: true})
+	wg.Go(func() {
+		code, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdout: second, Stderr: stderr, Replay: true})
 		if err != nil || code == 0 {
-			p.t.Errorf("attached to the end: exit code %d, %v", code, err)
+			p.t.Errorf("Attach until exit: got exit code %d, error %v", code, err)
 		}
 	})
-	_, _ = io.WriteString(typed, "one\n")
-	_, _ = io.WriteString(typed, "two\n")
+	_, _ = io.WriteString(stdinW, "one\n")
+	_, _ = io.WriteString(stdinW, "two\n")
 	<-ctx.Done()
-	// Whoever leaves takes nothing along: the input is open for the next.
+	// Detaching leaves stdin open for the next client.
 	ctx, cancel = context.WithCancel(p.ctx)
-	again := &heard{await: "got three", then: cancel}
-	_, err := p.Driver.Attach(ctx, id, container.AttachSpec{Stdin: strings.NewReader("three\n"), Stdout: again, Replay: true})
+	third := &matchWriter{substr: "got three", onMatch: cancel}
+	_, err := p.Driver.Attach(ctx, id, container.AttachSpec{Stdin: strings.NewReader("three\n"), Stdout: third, Replay: true})
 	if !errors.Is(err, context.Canceled) {
-		p.t.Errorf("attached once more: %v", err)
+		p.t.Errorf("second canceled Attach: got %v, want context.Canceled", err)
 	}
 	p.must(p.Driver.Stop(p.ctx, id, 0))
-	wait.Wait()
+	wg.Wait()
 	if want := "got one\ngot two\ngot three\n"; second.String() != want {
-		p.t.Errorf("who looked on read %q, want %q", second, want)
+		p.t.Errorf("the read-only client got %q, want %q", second, want)
 	}
 	if _, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdout: second}); !errors.Is(err, container.ErrNotFound) {
-		p.t.Errorf("to one that has ended: %v", err)
+		p.t.Errorf("Attach to an exited container: got %v, want ErrNotFound", err)
 	}
 }
 
-func testAttachOnce(p *play) {
+func testAttachOnce(p *harness) {
 	id := p.startSpec("pod", func(s *container.Spec) { s.Stdin, s.StdinOnce = true, true }, "lines")
-	out := &heard{}
+	out := &matchWriter{}
 	code, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdin: strings.NewReader("one\n"), Stdout: out, Replay: true})
 	if err != nil || code != 0 || out.String() != "got one\n" {
 		p.t.Errorf("exit code %d, %v, wrote %q", code, err, out)
 	}
-	deaf := p.start("pod2", "c", "sleep")
-	if _, err := p.Driver.Attach(p.ctx, deaf, container.AttachSpec{Stdin: strings.NewReader("x"), Stdout: out}); !errors.Is(err, container.ErrNoInput) {
-		p.t.Errorf("typing to one without input: %v", err)
+	noStdin := p.start("pod2", "c", "sleep")
+	if _, err := p.Driver.Attach(p.ctx, noStdin, container.AttachSpec{Stdin: strings.NewReader("x"), Stdout: out}); !errors.Is(err, container.ErrNoInput) {
+		p.t.Errorf("Attach with input to a container without stdin: got %v, want ErrNoInput", err)
 	}
 }
 
-// archive makes a tar.
-func archive(p *play, entries ...tar.Header) io.Reader {
+// archive builds a tar archive.
+func archive(p *harness, entries ...tar.Header) io.Reader {
 	p.t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, h := range entries {
-		text := h.Uname // carries the text of a file
+		text := h.Uname // Uname carries the file content
 		h.Uname, h.Size = "", int64(len(text))
 		h.ModTime = time.Unix(1700000000, 0)
 		p.must(w.WriteHeader(&h))
@@ -122,10 +122,10 @@ func archive(p *play, entries ...tar.Header) io.Reader {
 	return &b
 }
 
-func (p *play) copyOut(id container.ID, at string) []string {
+func (p *harness) copyOut(id container.ID, src string) []string {
 	p.t.Helper()
 	var b bytes.Buffer
-	_, err := p.Driver.CopyOut(p.ctx, id, at, &b)
+	_, err := p.Driver.CopyOut(p.ctx, id, src, &b)
 	p.must(err)
 	var out []string
 	for r := tar.NewReader(&b); ; {
@@ -137,13 +137,13 @@ func (p *play) copyOut(id container.ID, at string) []string {
 		text, err := io.ReadAll(r)
 		p.must(err)
 		if !h.ModTime.Equal(time.Unix(1700000000, 0)) && h.Typeflag != tar.TypeSymlink {
-			p.t.Errorf("%s is of %s", h.Name, h.ModTime)
+			p.t.Errorf("%s has unexpected mtime %s", h.Name, h.ModTime)
 		}
 		out = append(out, strings.TrimSpace(h.Name+" "+h.FileInfo().Mode().String()+" "+h.Linkname+string(text)))
 	}
 }
 
-func testCopy(p *play) {
+func testCopy(p *harness) {
 	id := p.start("pod", "c", "sleep")
 	in := archive(p,
 		tar.Header{Name: "tree/", Typeflag: tar.TypeDir, Mode: 0o750},
@@ -159,27 +159,27 @@ func testCopy(p *play) {
 		"here/sub/ drwx------", "here/sub/b -rwxr-xr-x \x00\xff",
 	}
 	if diff := cmp.Diff(want, p.copyOut(id, "/here")); diff != "" {
-		p.t.Errorf("came back (-want +got):\n%s", diff)
+		p.t.Errorf("round trip (-want +got):\n%s", diff)
 	}
 	_, err = p.Driver.CopyIn(p.ctx, id, container.CopySpec{Path: "/here"}, archive(p, tar.Header{Name: "c", Typeflag: tar.TypeReg, Mode: 0o600, Uname: "in it"}))
 	p.must(err)
 	if diff := cmp.Diff([]string{"c -rw------- in it"}, p.copyOut(id, "/here/c")); diff != "" {
-		p.t.Errorf("into a folder (-want +got):\n%s", diff)
+		p.t.Errorf("copy into a directory (-want +got):\n%s", diff)
 	}
 	_, err = p.Driver.CopyIn(p.ctx, id, container.CopySpec{Path: "/new", Archive: true}, archive(p, tar.Header{Name: "d", Typeflag: tar.TypeReg, Mode: 0o600, Uname: "x"}))
 	p.must(err)
 	if diff := cmp.Diff([]string{"d -rw------- x"}, p.copyOut(id, "/new/d")); diff != "" {
-		p.t.Errorf("an archive (-want +got):\n%s", diff)
+		p.t.Errorf("copy with Archive (-want +got):\n%s", diff)
 	}
 }
 
-func testCopyNothing(p *play) {
+func testCopyMissing(p *harness) {
 	id := p.start("pod", "c", "sleep")
 	if _, err := p.Driver.CopyOut(p.ctx, id, "/no/such", io.Discard); err == nil {
-		p.t.Error("what is not there was copied")
+		p.t.Error("CopyOut of a missing path succeeded")
 	}
 	p.must(p.Driver.Stop(p.ctx, id, 0))
 	if _, err := p.Driver.CopyOut(p.ctx, id, "/", io.Discard); !errors.Is(err, container.ErrNotFound) {
-		p.t.Errorf("out of one that has ended: %v", err)
+		p.t.Errorf("CopyOut from an exited container: got %v, want ErrNotFound", err)
 	}
 }
