@@ -1,7 +1,6 @@
-// Package disk watches over the disks that an agent keeps its state and volumes
-// on: it tells whether one is full, read-only, failing, slow or hangs, by what
-// becomes of the agent's own writes, and it keeps a reserve that is given up when
-// there is no room left. What follows from it is decided elsewhere.
+// Package disk monitors the disks that hold an agent's state and volumes. From the results of the
+// agent's own writes it detects a disk that is full, read-only, failing, slow or hung. It also
+// keeps a space reserve, which it frees when the disk fills up. Callers decide how to react.
 package disk
 
 import (
@@ -16,205 +15,202 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// A Medium is a disk as far as this package uses it. None of its methods but
-// Space may be called by who must not wait.
+// A Medium is the interface to a disk. All methods except Space may block indefinitely.
 type Medium interface {
-	// Space tells the bytes that are free, and whether the disk is mounted
-	// read-only.
+	// Space returns the free bytes and whether the disk is mounted read-only.
 	Space() (free uint64, readOnly bool, err error)
-	// Probe writes a little and syncs it.
+	// Probe writes and syncs a small file.
 	Probe() error
-	// Touch writes as little as shows whether the disk takes writes.
+	// Touch performs the smallest write that shows whether the disk accepts writes.
 	Touch() error
-	// Reserve tells how many bytes the reserve has, and should have.
-	Reserve() (have, want uint64)
+	// Reserve returns the current and desired size of the reserve, in bytes.
+	Reserve() (size, want uint64)
 	MakeReserve() error
 	FreeReserve() error
 }
 
 const (
-	lookEvery  = 10 * time.Second // at a disk that is well
-	probeEvery = time.Second      // a disk that is not
-	keptWrites = 64               // between two looks, the oldest go first
-	farewell   = time.Second      // for a probe that hangs
+	sampleInterval  = 10 * time.Second // for a healthy disk
+	probeInterval   = time.Second      // for an unhealthy disk
+	maxWrites       = 64               // writes recorded between samples; the oldest are dropped
+	shutdownTimeout = time.Second      // wait for a hung probe at shutdown
 )
 
-// A Disk is one disk under watch.
+// A Disk monitors one disk.
 type Disk struct {
-	dir    string
-	medium Medium
-	log    *slog.Logger
-	woken  notify.Signal
-	needed func() bool
-	pace   func() time.Duration
-	beside *Disk
-	upon   *Disk // the one that this is beside
+	dir           string
+	medium        Medium
+	log           *slog.Logger
+	wakeup        notify.Signal
+	needed        func() bool
+	touchInterval func() time.Duration
+	included      *Disk
+	parent        *Disk // the Disk that includes this one
 
-	mu      sync.Mutex
-	waiting map[*time.Time]struct{} // when the writes began that have not ended
-	done    []Write
-	last    time.Time // when a write ended
-	touched time.Time // when a write or a touch ended
-	state   State
-	told    map[string]string
-	changed chan struct{}
+	mu        sync.Mutex
+	inFlight  map[*time.Time]struct{} // start times of writes in progress
+	completed []Write
+	lastWrite time.Time // when the last write finished
+	lastTouch time.Time // when the last write or touch finished
+	state     State
+	problems  map[string]string
+	changed   chan struct{}
 }
 
-// New watches a medium that holds a folder; the folder is what people are told.
+// New returns a monitor for the medium that holds dir. dir is used only in messages.
 func New(dir string, medium Medium, log *slog.Logger) *Disk {
 	return &Disk{
 		dir: dir, medium: medium, log: log.With("component", "disk"),
-		woken: notify.New(), waiting: map[*time.Time]struct{}{}, changed: make(chan struct{}),
+		wakeup: notify.New(), inFlight: map[*time.Time]struct{}{}, changed: make(chan struct{}),
 	}
 }
 
-// ProbeWhile has a disk that is well probed, too, while needed returns true and nothing else
-// is written for lookEvery: others rest on it. It is called before Run.
+// ProbeWhile enables probes of a healthy disk while needed returns true and nothing has been
+// written for sampleInterval. Use it when other nodes depend on the disk. Call it before Run.
 func (d *Disk) ProbeWhile(needed func() bool) { d.needed = needed }
 
-// TouchEvery has a disk that is well touched when nothing was written for as long as pace
-// says: programs write to it whose writes are not told here. A touch shows whether the disk
-// hangs or refuses, not how fast it is. It is called before Run.
-func (d *Disk) TouchEvery(pace func() time.Duration) { d.pace = pace }
+// TouchEvery touches a healthy disk whenever nothing has been written for the duration that
+// interval returns. Use it for disks written by programs whose writes are not reported here. A
+// touch detects a hung or failing disk, but not a slow one. Call it before Run.
+func (d *Disk) TouchEvery(interval func() time.Duration) { d.touchInterval = interval }
 
-// Beside has d tell what is wrong with another disk, too. It is called before Run.
-func (d *Disk) Beside(other *Disk) { d.beside, other.upon = other, d }
+// Include makes d also report the problems of another disk. Call it before Run.
+func (d *Disk) Beside(other *Disk) { d.included, other.parent = other, d }
 
-// Write is told that a write begins, and what it returns how it ended. Where
-// there was no room the reserve is freed before that returns, so that another
-// attempt may succeed.
-func (d *Disk) Write() (ended func(error)) { return d.begin(Write{}) }
+// Write records the start of a write and returns a function to call with its result. If the write
+// ran out of space, that function frees the reserve before it returns, so a retry may succeed.
+func (d *Disk) Write() (finish func(error)) { return d.begin(Write{}) }
 
-func (d *Disk) begin(w Write) (ended func(error)) {
-	begun := time.Now()
+func (d *Disk) begin(w Write) (finish func(error)) {
+	start := time.Now()
 	d.mu.Lock()
-	d.waiting[&begun] = struct{}{}
+	d.inFlight[&start] = struct{}{}
 	d.mu.Unlock()
-	alarm := time.AfterFunc(hangsAfter, d.wake)
+	alarm := time.AfterFunc(hungThreshold, d.wake)
 	return func(err error) {
 		alarm.Stop()
-		w.Took, w.Err = time.Since(begun), err
-		if have, _ := d.medium.Reserve(); noRoom(err) && have > 0 {
+		w.Took, w.Err = time.Since(start), err
+		if size, _ := d.medium.Reserve(); isNoSpace(err) && size > 0 {
 			d.freeReserve()
 		}
 		d.mu.Lock()
-		delete(d.waiting, &begun)
-		if len(d.done) == keptWrites {
-			d.done = d.done[1:]
+		delete(d.inFlight, &start)
+		if len(d.completed) == maxWrites {
+			d.completed = d.completed[1:]
 		}
-		d.done, d.touched = append(d.done, w), time.Now()
+		d.completed, d.lastTouch = append(d.completed, w), time.Now()
 		if !w.Touch {
-			d.last = d.touched
+			d.lastWrite = d.lastTouch
 		}
-		unwell := d.state.unwell()
+		unhealthy := d.state.unhealthy()
 		d.mu.Unlock()
-		if err != nil || unwell || w.Took >= lateAfter {
+		if err != nil || unhealthy || w.Took >= slowThreshold {
 			d.wake()
 		}
 	}
 }
 
-// Do writes, and once more if there was no room the first time.
+// Do calls write and records the result. It retries once if the disk was full.
 func (d *Disk) Do(write func() error) error {
-	ended := d.Write()
+	finish := d.Write()
 	err := write()
-	ended(err)
-	if noRoom(err) {
-		ended = d.Write()
+	finish(err)
+	if isNoSpace(err) {
+		finish = d.Write()
 		err = write()
-		ended(err)
+		finish(err)
 	}
 	return err
 }
 
 func (d *Disk) wake() {
-	d.woken.Notify()
+	d.wakeup.Notify()
 }
 
 func (d *Disk) freeReserve() {
 	if err := d.medium.FreeReserve(); err != nil {
-		d.log.Error("the reserve on the disk cannot be freed", "err", err)
+		d.log.Error("failed to free the disk reserve", "err", err)
 		return
 	}
-	d.log.Warn("the disk is full, its reserve is freed: the agent goes on with it")
+	d.log.Warn("disk is full; freed the reserve so that the agent can continue")
 }
 
-// Troubles says by kind what is wrong with the disk now, and with the one beside it. It
-// never waits.
+// Problems returns a message for each kind of problem that this disk or the included one has. It
+// never blocks.
 func (d *Disk) Troubles() map[string]string {
 	d.mu.Lock()
-	out := maps.Clone(d.told)
+	out := maps.Clone(d.problems)
 	d.mu.Unlock()
-	if d.beside == nil {
+	if d.included == nil {
 		return out
 	}
-	for kind, why := range d.beside.Troubles() {
+	for kind, msg := range d.included.Troubles() {
 		if out == nil {
 			out = map[string]string{}
 		}
 		if out[kind] != "" {
-			why = out[kind] + "; " + why
+			msg = out[kind] + "; " + msg
 		}
-		out[kind] = why
+		out[kind] = msg
 	}
 	return out
 }
 
-// Hangs tells whether the disk, or the one beside it, does not answer at all.
+// Hung reports whether this disk or the included one has stopped responding.
 func (d *Disk) Hangs() bool {
 	d.mu.Lock()
-	hangs := d.state.hangs
+	hung := d.state.hung
 	d.mu.Unlock()
-	return hangs || d.beside != nil && d.beside.Hangs()
+	return hung || d.included != nil && d.included.Hangs()
 }
 
-// Changed returns a channel that is closed when Troubles will answer
-// differently. Take it before asking.
+// Changed returns a channel that is closed when the result of Problems changes. Call it before
+// Problems.
 func (d *Disk) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.changed
 }
 
-// tell is called with the lock held.
-func (d *Disk) tell() {
+// broadcast wakes the callers of Changed. The caller must hold mu.
+func (d *Disk) broadcast() {
 	close(d.changed)
 	d.changed = make(chan struct{})
 }
 
-// Run watches until ctx ends.
+// Run monitors the disk until ctx is done.
 func (d *Disk) Run(ctx context.Context) error {
-	var busy chan struct{} // closed when what was begun on the disk has ended; nil: nothing was
+	var busy chan struct{} // closed when the running disk operation finishes; nil if there is none
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			d.leave(busy)
+			d.awaitWork(busy)
 			return nil
-		case <-d.woken:
+		case <-d.wakeup:
 		case <-busy:
 			busy = nil
 		case <-timer.C:
 		}
-		orders, next := d.look(ctx)
+		actions, next := d.sample(ctx)
 		timer.Reset(next)
-		if orders.Free {
+		if actions.Free {
 			d.freeReserve()
 		}
-		if busy == nil && (orders.Make || orders.Probe || orders.Touch) {
+		if busy == nil && (actions.Make || actions.Probe || actions.Touch) {
 			busy = make(chan struct{})
-			go d.work(ctx, orders, busy)
+			go d.work(ctx, actions, busy)
 		}
 	}
 }
 
-// leave waits for what was begun, but not for a disk that never answers.
-func (d *Disk) leave(busy <-chan struct{}) {
+// awaitWork waits for the running disk operation, but gives up on a hung disk.
+func (d *Disk) awaitWork(busy <-chan struct{}) {
 	if busy == nil {
 		return
 	}
-	timer := time.NewTimer(farewell)
+	timer := time.NewTimer(shutdownTimeout)
 	defer timer.Stop()
 	select {
 	case <-busy:
@@ -222,79 +218,80 @@ func (d *Disk) leave(busy <-chan struct{}) {
 	}
 }
 
-// work does on the disk what may hang, and ends no sooner than the next may
-// begin.
-func (d *Disk) work(ctx context.Context, orders Orders, done chan<- struct{}) {
+// work performs the disk operations that may hang. It takes at least probeInterval, which limits
+// their rate.
+func (d *Disk) work(ctx context.Context, actions Orders, done chan<- struct{}) {
 	defer close(done)
-	pace := time.NewTimer(probeEvery)
-	defer pace.Stop()
-	if orders.Make {
+	rateLimit := time.NewTimer(probeInterval)
+	defer rateLimit.Stop()
+	if actions.Make {
 		if err := d.medium.MakeReserve(); err != nil {
-			d.log.Debug("the reserve on the disk cannot be made", "err", err)
+			d.log.Debug("failed to create the disk reserve", "err", err)
 		}
 	}
-	if orders.Touch {
-		ended := d.begin(Write{Touch: true})
-		ended(d.medium.Touch())
+	if actions.Touch {
+		finish := d.begin(Write{Touch: true})
+		finish(d.medium.Touch())
 	} else {
-		ended := d.Write()
-		ended(d.medium.Probe())
+		finish := d.Write()
+		finish(d.medium.Probe())
 	}
 	select {
-	case <-pace.C:
+	case <-rateLimit.C:
 	case <-ctx.Done():
 	}
 }
 
-// look takes one look, and says when to take the next.
-func (d *Disk) look(ctx context.Context) (Orders, time.Duration) {
+// sample updates the disk's state. It returns the actions to take and the delay until the next
+// sample.
+func (d *Disk) sample(ctx context.Context) (Orders, time.Duration) {
 	free, readOnly, err := d.medium.Space()
 	if err != nil {
-		d.log.DebugContext(ctx, "cannot measure the disk", "err", err)
+		d.log.DebugContext(ctx, "failed to measure the disk", "err", err)
 	}
-	now := Look{ReadOnly: readOnly, Free: free}
-	now.Reserve, now.Want = d.medium.Reserve()
+	sample := Look{ReadOnly: readOnly, Free: free}
+	sample.Reserve, sample.Want = d.medium.Reserve()
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for begun := range d.waiting {
-		now.Waiting = max(now.Waiting, time.Since(*begun))
+	for start := range d.inFlight {
+		sample.Waiting = max(sample.Waiting, time.Since(*start))
 	}
-	now.Done, d.done = d.done, nil
-	var orders Orders
-	d.state, orders = Step(d.state, now)
-	next := lookEvery
-	if now.Waiting == 0 && !orders.Make && !orders.Probe {
-		orders.Probe = time.Since(d.last) >= lookEvery && d.needed != nil && d.needed()
-		if !orders.Probe && d.pace != nil {
-			orders.Touch, next = d.touchDue()
+	sample.Done, d.completed = d.completed, nil
+	var actions Orders
+	d.state, actions = Step(d.state, sample)
+	next := sampleInterval
+	if sample.Waiting == 0 && !actions.Make && !actions.Probe {
+		actions.Probe = time.Since(d.lastWrite) >= sampleInterval && d.needed != nil && d.needed()
+		if !actions.Probe && d.touchInterval != nil {
+			actions.Touch, next = d.touchDue()
 		}
 	}
-	if told := d.state.troubles(d.dir); !maps.Equal(told, d.told) {
-		if len(told) == 0 {
-			d.log.InfoContext(ctx, "the disk is well again")
+	if problems := d.state.problems(d.dir); !maps.Equal(problems, d.problems) {
+		if len(problems) == 0 {
+			d.log.InfoContext(ctx, "disk has recovered")
 		} else {
-			d.log.WarnContext(ctx, "the disk is in trouble", "why", strings.Join(slices.Sorted(maps.Values(told)), "; "))
+			d.log.WarnContext(ctx, "disk is unhealthy", "why", strings.Join(slices.Sorted(maps.Values(problems)), "; "))
 		}
-		d.told = told
-		d.tell()
-		if d.upon != nil {
-			d.upon.mu.Lock()
-			d.upon.tell()
-			d.upon.mu.Unlock()
+		d.problems = problems
+		d.broadcast()
+		if d.parent != nil {
+			d.parent.mu.Lock()
+			d.parent.broadcast()
+			d.parent.mu.Unlock()
 		}
 	}
-	if d.state.unwell() {
-		return orders, probeEvery
+	if d.state.unhealthy() {
+		return actions, probeInterval
 	}
-	return orders, next
+	return actions, next
 }
 
-// touchDue tells whether the disk is to be touched now, and when to look again.
+// touchDue reports whether a touch is due, and returns the delay until the next sample.
 func (d *Disk) touchDue() (now bool, next time.Duration) {
-	pace := d.pace()
-	if left := pace - time.Since(d.touched); left > 0 {
-		return false, min(left, lookEvery)
+	interval := d.touchInterval()
+	if left := interval - time.Since(d.lastTouch); left > 0 {
+		return false, min(left, sampleInterval)
 	}
-	return true, min(pace, lookEvery)
+	return true, min(interval, sampleInterval)
 }

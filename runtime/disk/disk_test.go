@@ -20,10 +20,10 @@ const mb = 1 << 20
 
 type errnoError struct{ errno syscall.Errno }
 
-func (e *errnoError) Error() string { return "write somewhere: " + e.errno.Error() }
+func (e *errnoError) Error() string { return "write: " + e.errno.Error() }
 func (e *errnoError) Unwrap() error { return e.errno }
 
-// A fake disk.
+// fake is an in-memory Medium.
 type fake struct {
 	mu       sync.Mutex
 	free     uint64
@@ -31,7 +31,7 @@ type fake struct {
 	err      error
 	delay    time.Duration
 	hold     chan struct{}
-	have     uint64
+	reserve  uint64
 	probes   int
 	touches  int
 }
@@ -71,7 +71,7 @@ func (f *fake) Probe() error {
 func (f *fake) Touch() error {
 	f.mu.Lock()
 	f.touches++
-	f.probes-- // it goes the same way, and is none
+	f.probes-- // Touch reuses Probe but must not count as a probe
 	f.mu.Unlock()
 	return f.Probe()
 }
@@ -79,7 +79,7 @@ func (f *fake) Touch() error {
 func (f *fake) Reserve() (uint64, uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.have, 64 * mb
+	return f.reserve, 64 * mb
 }
 
 func (f *fake) MakeReserve() error {
@@ -88,15 +88,15 @@ func (f *fake) MakeReserve() error {
 	if f.free < 64*mb {
 		return syscall.ENOSPC
 	}
-	f.have, f.free = 64*mb, f.free-64*mb
+	f.reserve, f.free = 64*mb, f.free-64*mb
 	return nil
 }
 
 func (f *fake) FreeReserve() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.free += f.have
-	f.have = 0
+	f.free += f.reserve
+	f.reserve = 0
 	return nil
 }
 
@@ -105,17 +105,17 @@ func inBubble(t *testing.T, f *fake, test func(*testing.T, *Disk)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New("/data", f, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
-		go func() { ended <- d.Run(ctx) }()
+		done := make(chan error, 1)
+		go func() { done <- d.Run(ctx) }()
 		test(t, d)
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-func within(t *testing.T, d *Disk, limit time.Duration, want ...string) {
+func awaitProblems(t *testing.T, d *Disk, limit time.Duration, want ...string) {
 	t.Helper()
 	deadline := time.After(limit)
 	for {
@@ -127,7 +127,7 @@ func within(t *testing.T, d *Disk, limit time.Duration, want ...string) {
 		select {
 		case <-changed:
 		case <-deadline:
-			t.Fatalf("after %v: troubles %v, want %v", limit, got, want)
+			t.Fatalf("after %v: got problems %v, want %v", limit, got, want)
 		}
 	}
 }
@@ -136,10 +136,10 @@ func TestAFullDiskGivesItsReserveAndTakesItBack(t *testing.T) {
 	f := &fake{free: 1000 * mb}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		time.Sleep(time.Minute)
-		if have, want := f.Reserve(); have != want {
-			t.Fatalf("the reserve has %d bytes, want %d", have, want)
+		if reserve, want := f.Reserve(); reserve != want {
+			t.Fatalf("the reserve has %d bytes, want %d", reserve, want)
 		}
-		f.set(func() { f.free = 0 }) // others have taken it all
+		f.set(func() { f.free = 0 }) // other programs filled the disk
 		attempts := 0
 		err := d.Do(func() error {
 			attempts++
@@ -149,15 +149,15 @@ func TestAFullDiskGivesItsReserveAndTakesItBack(t *testing.T) {
 			return nil
 		})
 		if err != nil || attempts != 2 {
-			t.Errorf("%d attempts, %v: want a second one that succeeds", attempts, err)
+			t.Errorf("got %d attempts and error %v, want a successful second attempt", attempts, err)
 		}
-		within(t, d, time.Second, Full)
+		awaitProblems(t, d, time.Second, Full)
 		time.Sleep(time.Minute)
-		within(t, d, 0, Full)
+		awaitProblems(t, d, 0, Full)
 		f.set(func() { f.free = 500 * mb })
-		within(t, d, 5*time.Second)
-		if have, want := f.Reserve(); have != want {
-			t.Errorf("the reserve has %d bytes again, want %d", have, want)
+		awaitProblems(t, d, 5*time.Second)
+		if reserve, want := f.Reserve(); reserve != want {
+			t.Errorf("the recreated reserve has %d bytes, want %d", reserve, want)
 		}
 	})
 }
@@ -167,38 +167,38 @@ func TestADiskThatHangsIsToldAndHoldsNobodyUp(t *testing.T) {
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		hold := make(chan struct{})
 		time.Sleep(time.Minute)
-		ended := d.Write()
-		within(t, d, hangsAfter+time.Second, Slow)
+		done := d.Write()
+		awaitProblems(t, d, hungThreshold+time.Second, Slow)
 		time.Sleep(time.Minute)
 		f.set(func() { f.hold = hold })
-		ended(nil) // this one came back, and what comes next hangs again
+		done(nil) // this write returns, but the next one hangs
 		time.Sleep(time.Minute)
-		within(t, d, 0, Slow)
+		awaitProblems(t, d, 0, Slow)
 		f.set(func() { f.hold = nil })
 		close(hold)
-		within(t, d, 20*time.Second)
+		awaitProblems(t, d, 20*time.Second)
 	})
 }
 
 func TestAnEndDoesNotWaitForADiskThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fake{free: 1000 * mb, have: 64 * mb, readOnly: true, hold: make(chan struct{})}
+		f := &fake{free: 1000 * mb, reserve: 64 * mb, readOnly: true, hold: make(chan struct{})}
 		d := New("/data", f, slog.New(slog.DiscardHandler))
 		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
-		go func() { ended <- d.Run(ctx) }()
+		done := make(chan error, 1)
+		go func() { done <- d.Run(ctx) }()
 		time.Sleep(time.Minute)
 		cancel()
-		begin := time.Now()
-		if err := <-ended; err != nil || time.Since(begin) > farewell {
-			t.Errorf("ended after %v: %v", time.Since(begin), err)
+		start := time.Now()
+		if err := <-done; err != nil || time.Since(start) > shutdownTimeout {
+			t.Errorf("Run returned after %v: %v", time.Since(start), err)
 		}
 		close(f.hold)
 	})
 }
 
 func TestADiskThatIsWellIsNotWrittenTo(t *testing.T) {
-	f := &fake{free: 1000 * mb, have: 64 * mb}
+	f := &fake{free: 1000 * mb, reserve: 64 * mb}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		time.Sleep(time.Hour)
 		for range 100 {
@@ -208,57 +208,57 @@ func TestADiskThatIsWellIsNotWrittenTo(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		if f.probes != 0 {
-			t.Errorf("%d probes of a disk in no trouble", f.probes)
+			t.Errorf("got %d probes of a healthy disk, want none", f.probes)
 		}
-		if err := d.Do(func() error { return errors.New("not the disk's fault") }); err == nil || f.probes != 0 {
-			t.Errorf("%v, and %d probes", err, f.probes)
+		if err := d.Do(func() error { return errors.New("not a disk error") }); err == nil || f.probes != 0 {
+			t.Errorf("got error %v and %d probes, want an error and no probes", err, f.probes)
 		}
 	})
 }
 
 func TestADiskThatIsNeededIsProbed(t *testing.T) {
-	f := &fake{free: 1000 * mb, have: 64 * mb}
+	f := &fake{free: 1000 * mb, reserve: 64 * mb}
 	synctest.Test(t, func(t *testing.T) {
 		d := New("/data", f, slog.New(slog.DiscardHandler))
 		var needed atomic.Bool
 		d.ProbeWhile(needed.Load)
 		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan error, 1)
-		go func() { ended <- d.Run(ctx) }()
+		done := make(chan error, 1)
+		go func() { done <- d.Run(ctx) }()
 		needed.Store(true)
 		time.Sleep(time.Hour)
 		var probes int
 		f.set(func() { probes = f.probes })
-		if most := int(time.Hour / lookEvery); probes == 0 || probes > most {
-			t.Errorf("%d probes in an hour, want some and at most %d", probes, most)
+		if limit := int(time.Hour / sampleInterval); probes == 0 || probes > limit {
+			t.Errorf("got %d probes in an hour, want between 1 and %d", probes, limit)
 		}
 		hold := make(chan struct{})
 		f.set(func() { f.hold = hold })
-		within(t, d, 2*lookEvery+hangsAfter, Slow)
+		awaitProblems(t, d, 2*sampleInterval+hungThreshold, Slow)
 		cancel()
 		close(hold)
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	})
 }
 
 func TestADiskThatOnlyProgramsWriteToIsTouched(t *testing.T) {
-	const pace = 5 * time.Second
+	const interval = 5 * time.Second
 	for name, tt := range map[string]struct {
-		fault func(*fake)
-		want  string
+		inject func(*fake)
+		want   string
 	}{
-		"it hangs":        {func(f *fake) { f.hold = make(chan struct{}) }, Slow},
-		"it is read-only": {func(f *fake) { f.err = syscall.EROFS }, ReadOnly},
-		"it fails":        {func(f *fake) { f.err = syscall.EIO }, Failing},
+		"hung":      {func(f *fake) { f.hold = make(chan struct{}) }, Slow},
+		"read-only": {func(f *fake) { f.err = syscall.EROFS }, ReadOnly},
+		"failing":   {func(f *fake) { f.err = syscall.EIO }, Failing},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := &fake{free: 1000 * mb, have: 64 * mb}
-				main, d := New("/data", &fake{free: 1000 * mb, have: 64 * mb}, slog.New(slog.DiscardHandler)), New("/data/volumes", f, slog.New(slog.DiscardHandler))
+				f := &fake{free: 1000 * mb, reserve: 64 * mb}
+				main, d := New("/data", &fake{free: 1000 * mb, reserve: 64 * mb}, slog.New(slog.DiscardHandler)), New("/data/volumes", f, slog.New(slog.DiscardHandler))
 				main.Beside(d)
-				d.TouchEvery(func() time.Duration { return pace })
+				d.TouchEvery(func() time.Duration { return interval })
 				ctx, cancel := context.WithCancel(t.Context())
 				var running sync.WaitGroup
 				for _, d := range []*Disk{main, d} {
@@ -266,26 +266,26 @@ func TestADiskThatOnlyProgramsWriteToIsTouched(t *testing.T) {
 				}
 				time.Sleep(time.Hour)
 				f.set(func() {
-					if most := int(time.Hour / pace); f.touches < most-1 || f.touches > most+1 || f.probes != 0 {
-						t.Errorf("%d touches and %d probes in an hour, want %d and none", f.touches, f.probes, most)
+					if limit := int(time.Hour / interval); f.touches < limit-1 || f.touches > limit+1 || f.probes != 0 {
+						t.Errorf("got %d touches and %d probes in an hour, want %d touches and no probes", f.touches, f.probes, limit)
 					}
 					f.touches = 0
-					tt.fault(f)
+					tt.inject(f)
 				})
-				within(t, main, pace+hangsAfter+time.Second, tt.want) // the one tells of the other; a touch may have ended just before
+				awaitProblems(t, main, interval+hungThreshold+time.Second, tt.want) // main reports d's problem; a touch may have just finished
 				time.Sleep(time.Hour)
-				within(t, main, 0, tt.want)
+				awaitProblems(t, main, 0, tt.want)
 				var hold chan struct{}
 				f.set(func() {
 					if f.touches != 1 || f.hold != nil && f.probes != 0 {
-						t.Errorf("%d touches and %d probes of a disk in trouble, want one that hangs, or one and then probes", f.touches, f.probes)
+						t.Errorf("got %d touches and %d probes of an unhealthy disk, want one touch, followed by probes unless it hangs", f.touches, f.probes)
 					}
 					hold, f.hold, f.err = f.hold, nil, nil
 				})
 				if hold != nil {
 					close(hold)
 				}
-				within(t, main, 10*time.Second)
+				awaitProblems(t, main, 10*time.Second)
 				cancel()
 				running.Wait()
 			})
@@ -305,52 +305,52 @@ func TestATouchTakesNoBlockMoreThanTheFirst(t *testing.T) {
 		}
 	}
 	if list, err := os.ReadDir(dir); err != nil || len(list) != 1 {
-		t.Errorf("%d files, %v: want one", len(list), err)
+		t.Errorf("got %d files, %v, want 1", len(list), err)
 	}
 	if info, err := os.Stat(filepath.Join(dir, touchFile)); err != nil || info.Size() > 16 {
-		t.Errorf("%v, %v: want a few bytes", info, err)
+		t.Errorf("got %v, %v, want a file of a few bytes", info, err)
 	}
 }
 
 func TestAFolderOnTheDiskOfItsParentIsNotTouched(t *testing.T) {
 	dir := t.TempDir()
-	for _, at := range []string{dir, filepath.Join(dir, "absent")} {
-		if err := Mounted(at).Touch(); err != nil {
+	for _, target := range []string{dir, filepath.Join(dir, "absent")} {
+		if err := Mounted(target).Touch(); err != nil {
 			t.Error(err)
 		}
 	}
 	if list, err := os.ReadDir(dir); err != nil || len(list) != 0 {
-		t.Errorf("%v, %v: want no file", list, err)
+		t.Errorf("got %v, %v, want no files", list, err)
 	}
 }
 
 func TestADiskFailsUntilSomethingCanBeWritten(t *testing.T) {
-	f := &fake{free: 1000 * mb, have: 64 * mb, err: syscall.EIO}
+	f := &fake{free: 1000 * mb, reserve: 64 * mb, err: syscall.EIO}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		if err := d.Do(f.Probe); !errors.Is(err, syscall.EIO) {
 			t.Errorf("got %v", err)
 		}
-		within(t, d, time.Second, Failing)
+		awaitProblems(t, d, time.Second, Failing)
 		time.Sleep(time.Minute)
-		within(t, d, 0, Failing)
+		awaitProblems(t, d, 0, Failing)
 		f.set(func() { f.err = nil })
-		within(t, d, 5*time.Second)
+		awaitProblems(t, d, 5*time.Second)
 	})
 }
 
 func TestASlowDiskIsSlowUntilItIsNot(t *testing.T) {
-	f := &fake{free: 1000 * mb, have: 64 * mb, delay: 500 * time.Millisecond}
+	f := &fake{free: 1000 * mb, reserve: 64 * mb, delay: 500 * time.Millisecond}
 	inBubble(t, f, func(t *testing.T, d *Disk) {
 		for range 3 {
 			if err := d.Do(f.Probe); err != nil {
 				t.Error(err)
 			}
 		}
-		within(t, d, time.Second, Slow)
+		awaitProblems(t, d, time.Second, Slow)
 		time.Sleep(time.Minute)
-		within(t, d, 0, Slow)
+		awaitProblems(t, d, 0, Slow)
 		f.set(func() { f.delay = 0 })
-		within(t, d, 10*time.Second)
+		awaitProblems(t, d, 10*time.Second)
 	})
 }
 
@@ -369,26 +369,26 @@ func TestAFolderKeepsItsReserve(t *testing.T) {
 	}
 	_, want := m.Reserve()
 	if want == 0 {
-		t.Logf("%s lies in memory, where no reserve is kept", dir)
+		t.Logf("%s is in memory, so it has no reserve", dir)
 		return
 	}
 	if err := m.MakeReserve(); err != nil {
 		t.Fatal(err)
 	}
-	again, err := Folder(dir)
+	reopened, err := Folder(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if have, _ := again.Reserve(); have != want {
-		t.Errorf("after a restart the reserve has %d bytes, want %d", have, want)
+	if reserve, _ := reopened.Reserve(); reserve != want {
+		t.Errorf("after a restart the reserve has %d bytes, want %d", reserve, want)
 	}
 	if after, _, err := m.Space(); err != nil || after+want/2 > before {
-		t.Errorf("%d bytes are free after %d of %d were reserved (%v)", after, want, before, err)
+		t.Errorf("got %d free bytes after reserving %d of %d (%v)", after, want, before, err)
 	}
-	if err := again.FreeReserve(); err != nil {
+	if err := reopened.FreeReserve(); err != nil {
 		t.Error(err)
 	}
-	if have, _ := again.Reserve(); have != 0 {
-		t.Errorf("the reserve has %d bytes although it was freed", have)
+	if reserve, _ := reopened.Reserve(); reserve != 0 {
+		t.Errorf("the freed reserve has %d bytes, want 0", reserve)
 	}
 }

@@ -6,13 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// df calls a disk 69 % full of which a large part is reserved.
+// df reports 69% usage for this file system, which has many reserved blocks.
 func TestReservedBlocksAreNotInUse(t *testing.T) {
 	used, total := InUse(&unix.Statfs_t{Bsize: 4096, Blocks: 66053021, Bfree: 49793468, Bavail: 7615763})
 	if percent := 100 * used / total; percent != 68 {
-		t.Errorf("%d of %d bytes are in use, %d %%, want 68 %%", used, total, percent)
+		t.Errorf("got %d of %d bytes in use (%d%%), want 68%%", used, total, percent)
 	}
 	if used, total = InUse(&unix.Statfs_t{Bsize: 4096, Blocks: 100, Bfree: 5}); used != total {
-		t.Errorf("%d of %d bytes are in use once only reserved ones are left", used, total)
+		t.Errorf("got %d of %d bytes in use with only reserved blocks left, want all", used, total)
 	}
 }

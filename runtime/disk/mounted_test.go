@@ -21,12 +21,12 @@ func TestAFolderOnItsOwnDiskIsTouched(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, touchFile)); err != nil {
-		t.Errorf("the disk that is mounted there is not touched: %v", err)
+		t.Errorf("the mounted disk was not touched: %v", err)
 	}
 	if err := unix.Mount("", dir, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
 	if err := Mounted(dir).Touch(); !errors.Is(err, unix.EROFS) {
-		t.Errorf("%v, want that it is read-only", err)
+		t.Errorf("got %v, want EROFS", err)
 	}
 }

@@ -7,85 +7,87 @@ import (
 	"time"
 )
 
-// What counts as what.
+// Thresholds for a disk's health.
 const (
-	hangsAfter = 2 * time.Second        // a write that has not come back
-	lateAfter  = 250 * time.Millisecond // a write that came back
-	soonBefore = 100 * time.Millisecond
-	lateWrites = 3 // that make a disk slow
-	soonWrites = 5 // in a row that make it a good one again
+	hungThreshold       = 2 * time.Second        // a write in progress for this long is hung
+	slowThreshold       = 250 * time.Millisecond // a write that took this long is slow
+	fastThreshold       = 100 * time.Millisecond
+	slowWriteLimit      = 3 // slow writes that mark the disk as slow
+	fastWritesToRecover = 5 // consecutive fast writes that clear the mark
 )
 
-// The kinds of trouble, as keys of Troubles.
+// Kinds of problems, used as keys in the result of Problems.
 const (
 	Full     = "full"
 	ReadOnly = "read-only"
-	Failing  = "failing" // it answers with errors
-	Slow     = "slow"    // or does not answer at all
+	Failing  = "failing" // returns I/O errors
+	Slow     = "slow"    // slow or hung
 )
 
-// A Write is one that has ended.
+// A Write is the result of a completed write.
 type Write struct {
 	Took  time.Duration
 	Err   error
-	Touch bool // of Medium.Touch
+	Touch bool // performed by Medium.Touch
 }
 
-// A Look is what can be seen of a disk at one moment.
+// A Sample is an observation of a disk.
 type Look struct {
-	Done     []Write       // since the look before
-	Waiting  time.Duration // since the oldest write began that has not ended; 0: there is none
-	ReadOnly bool          // mounted so
+	Done     []Write       // writes completed since the previous sample
+	Waiting  time.Duration // age of the oldest write in progress; 0 if there is none
+	ReadOnly bool          // mounted read-only
 	Free     uint64        // bytes
-	Reserve  uint64        // bytes that the reserve has, 0: it was freed, or never made
-	Want     uint64        // bytes that it should have, 0: none is kept here
+	Reserve  uint64        // size of the reserve in bytes; 0 if freed or never created
+	Want     uint64        // desired size of the reserve in bytes; 0 disables it
 }
 
-// A State is what is known of a disk. It is a value; Step returns another.
+// State is the health of a disk. Step returns a new State and does not modify the old one.
 type State struct {
-	full, readOnly, hangs, slow bool
-	failing                     string
-	late, soon                  int // writes in a row, or nearly
+	full, readOnly, hung, slow bool
+	failing                    string
+	slowWrites, fastWrites     int // recent slow writes, and consecutive fast writes
 }
 
-// Orders are what is to be done now.
+// Actions are the operations that a disk needs now.
 type Orders struct {
-	Free  bool // the reserve
-	Make  bool // the reserve
-	Probe bool // write something, to learn how the disk does
-	Touch bool // the same of a disk that is well; never ordered by Step
+	Free  bool
+	Make  bool
+	Probe bool // write to the disk to check its health
+	Touch bool // a minimal write to a healthy disk; never set by Step
 }
 
-// Step judges a disk anew. A disk in trouble is probed until it is well: nobody
-// else may write to it meanwhile. One that is well is not: see ProbeWhile and
+// Step computes a disk's new state from a sample. An unhealthy disk is probed until it recovers,
+// because there may be no other writes to observe. A healthy disk is not probed; see ProbeWhile and
 // TouchEvery.
-func Step(s State, now Look) (State, Orders) {
-	refusedRoom := false
-	for _, w := range now.Done {
-		s = s.wrote(w)
-		refusedRoom = refusedRoom || noRoom(w.Err)
+func Step(s State, sample Look) (State, Orders) {
+	outOfSpace := false
+	for _, w := range sample.Done {
+		s = s.record(w)
+		outOfSpace = outOfSpace || isNoSpace(w.Err)
 	}
-	waits := now.Waiting >= hangsAfter
-	s.hangs = s.hangs || waits
-	s.readOnly = s.readOnly || now.ReadOnly
-	orders := Orders{Free: s.full && now.Reserve > 0 && refusedRoom}
+	blocked := sample.Waiting >= hungThreshold
+	s.hung = s.hung || blocked
+	s.readOnly = s.readOnly || sample.ReadOnly
+	actions := Orders{Free: s.full && sample.Reserve > 0 && outOfSpace}
 	switch {
-	case orders.Free:
-	case now.Want > now.Reserve && !refusedRoom && !s.readOnly && !waits && now.Free >= 2*(now.Want-now.Reserve):
-		orders.Make = true
-	case now.Reserve >= now.Want && !refusedRoom && len(now.Done) > 0:
-		s.full = false // the reserve is whole, and something could be written
+	case actions.Free:
+	case sample.Want > sample.Reserve && !outOfSpace && !s.readOnly && !blocked && sample.Free >= 2*(sample.Want-sample.Reserve):
+		actions.Make = true
+	case sample.Reserve >= sample.Want && !outOfSpace && len(sample.Done) > 0:
+		s.full = false // the reserve is complete and a write succeeded
 	}
-	orders.Probe = s.unwell() && !waits && !orders.Make
-	return s, orders
+	actions.Probe = s.unhealthy() && !blocked && !actions.Make
+	return s, actions
 }
 
-func noRoom(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+func isNoSpace(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
 
-// wrote takes in one write.
-func (s State) wrote(w Write) State {
+// record returns the state after one write.
+func (s State) record(w Write) State {
 	switch {
-	case noRoom(w.Err):
+	case isNoSpace(w.Err):
 		s.full = true
 		return s
 	case errors.Is(w.Err, syscall.EROFS):
@@ -93,51 +95,51 @@ func (s State) wrote(w Write) State {
 		return s
 	case w.Err != nil:
 		var errno syscall.Errno
-		if errors.As(w.Err, &errno) { // else it was not the disk that failed
-			s.failing = errno.Error() // the kernel's word, the same for every file
+		if errors.As(w.Err, &errno) { // other errors do not come from the disk
+			s.failing = errno.Error() // the same text for every file
 		}
 		return s
 	}
 	s.readOnly, s.failing = false, ""
-	s.hangs = s.hangs && w.Took >= hangsAfter // a disk that goes on, and stops again, was not well between
+	s.hung = s.hung && w.Took >= hungThreshold // a write that returns after hanging is not a recovery
 	switch {
-	case w.Touch: // a disk that programs keep busy is not slow by that alone
-	case w.Took >= lateAfter:
-		s.late, s.soon = s.late+1, 0
-		s.slow = s.slow || s.late >= lateWrites || w.Took >= hangsAfter
-	case w.Took < soonBefore:
-		s.soon++
-		if s.soon >= soonWrites {
-			s.slow, s.late, s.soon = false, 0, 0
+	case w.Touch: // a disk that programs keep busy is not necessarily slow
+	case w.Took >= slowThreshold:
+		s.slowWrites, s.fastWrites = s.slowWrites+1, 0
+		s.slow = s.slow || s.slowWrites >= slowWriteLimit || w.Took >= hungThreshold
+	case w.Took < fastThreshold:
+		s.fastWrites++
+		if s.fastWrites >= fastWritesToRecover {
+			s.slow, s.slowWrites, s.fastWrites = false, 0, 0
 		}
 	default:
-		s.soon = 0
+		s.fastWrites = 0
 	}
 	return s
 }
 
-func (s State) unwell() bool {
-	return s.full || s.readOnly || s.hangs || s.slow || s.failing != ""
+func (s State) unhealthy() bool {
+	return s.full || s.readOnly || s.hung || s.slow || s.failing != ""
 }
 
-// troubles says by kind what is wrong. The words stay the same while the trouble
-// does: they travel to all who look on.
-func (s State) troubles(dir string) map[string]string {
+// problems returns a message for each kind of problem. A message stays the same while the problem
+// lasts, because every change is sent to all observers.
+func (s State) problems(dir string) map[string]string {
 	out := map[string]string{}
 	if s.full {
-		out[Full] = fmt.Sprintf("the disk of %s is full", dir)
+		out[Full] = fmt.Sprintf("the disk holding %s is full", dir)
 	}
 	if s.readOnly {
-		out[ReadOnly] = fmt.Sprintf("the disk of %s is read-only", dir)
+		out[ReadOnly] = fmt.Sprintf("the disk holding %s is read-only", dir)
 	}
 	if s.failing != "" {
-		out[Failing] = fmt.Sprintf("the disk of %s fails: %s", dir, s.failing)
+		out[Failing] = fmt.Sprintf("the disk holding %s is failing: %s", dir, s.failing)
 	}
 	switch {
-	case s.hangs:
-		out[Slow] = fmt.Sprintf("the disk of %s hangs: a write has not come back for %s and more", dir, hangsAfter)
+	case s.hung:
+		out[Slow] = fmt.Sprintf("the disk holding %s is not responding: a write has been blocked for at least %s", dir, hungThreshold)
 	case s.slow:
-		out[Slow] = fmt.Sprintf("the disk of %s is slow: writes take %s and more", dir, lateAfter)
+		out[Slow] = fmt.Sprintf("the disk holding %s is slow: writes take at least %s", dir, slowThreshold)
 	}
 	return out
 }

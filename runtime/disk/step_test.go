@@ -11,102 +11,102 @@ import (
 )
 
 func TestStep(t *testing.T) {
-	good, late := Write{Took: 10 * time.Millisecond}, Write{Took: 500 * time.Millisecond}
-	refused := func(errno syscall.Errno) Write { return Write{Err: &errnoError{errno}} }
+	good, slow := Write{Took: 10 * time.Millisecond}, Write{Took: 500 * time.Millisecond}
+	failed := func(errno syscall.Errno) Write { return Write{Err: &errnoError{errno}} }
 	touch := func(took time.Duration) Write { return Write{Took: took, Touch: true} }
-	roomy := Look{Free: 1000 * mb, Reserve: 64 * mb, Want: 64 * mb}
-	look := func(base Look, change func(*Look)) Look { change(&base); return base }
-	wrote := func(w ...Write) Look { return look(roomy, func(l *Look) { l.Done = w }) }
+	healthy := Look{Free: 1000 * mb, Reserve: 64 * mb, Want: 64 * mb}
+	with := func(base Look, change func(*Look)) Look { change(&base); return base }
+	wrote := func(w ...Write) Look { return with(healthy, func(l *Look) { l.Done = w }) }
 	freed := func(free uint64, w ...Write) Look {
 		return Look{Free: free, Want: 64 * mb, Done: w}
 	}
 	tests := map[string]struct {
-		looks  []Look
-		want   []string // kinds of trouble
-		orders Orders   // of the last look
+		samples []Look
+		want    []string // kinds of problems
+		actions Orders   // after the last sample
 	}{
-		"a disk nobody writes to is left alone": {looks: []Look{roomy, roomy}},
-		"one that is used and well too":         {looks: []Look{wrote(good), wrote(good)}},
-		"the reserve is made when it can be":    {looks: []Look{freed(200 * mb)}, orders: Orders{Make: true}},
-		"but not of the last room":              {looks: []Look{freed(100 * mb)}},
-		"no room frees the reserve": {
-			looks: []Look{wrote(good, refused(syscall.ENOSPC))},
-			want:  []string{Full}, orders: Orders{Free: true, Probe: true},
+		"idle healthy disk":                         {samples: []Look{healthy, healthy}},
+		"busy healthy disk":                         {samples: []Look{wrote(good), wrote(good)}},
+		"reserve is created":                        {samples: []Look{freed(200 * mb)}, actions: Orders{Make: true}},
+		"reserve does not take the last free space": {samples: []Look{freed(100 * mb)}},
+		"ENOSPC frees the reserve": {
+			samples: []Look{wrote(good, failed(syscall.ENOSPC))},
+			want:    []string{Full}, actions: Orders{Free: true, Probe: true},
 		},
-		"a quota is a disk too": {
-			looks: []Look{wrote(refused(syscall.EDQUOT))},
-			want:  []string{Full}, orders: Orders{Free: true, Probe: true},
+		"EDQUOT frees the reserve": {
+			samples: []Look{wrote(failed(syscall.EDQUOT))},
+			want:    []string{Full}, actions: Orders{Free: true, Probe: true},
 		},
-		"the reserve alone is no room": {
-			looks: []Look{wrote(refused(syscall.ENOSPC)), freed(64*mb, good)},
-			want:  []string{Full}, orders: Orders{Probe: true},
+		"still full with only the reserve's space": {
+			samples: []Look{wrote(failed(syscall.ENOSPC)), freed(64*mb, good)},
+			want:    []string{Full}, actions: Orders{Probe: true},
 		},
-		"room is back, and the reserve made again": {
-			looks: []Look{wrote(refused(syscall.ENOSPC)), freed(300*mb, good)},
-			want:  []string{Full}, orders: Orders{Make: true},
+		"reserve is recreated when space returns": {
+			samples: []Look{wrote(failed(syscall.ENOSPC)), freed(300*mb, good)},
+			want:    []string{Full}, actions: Orders{Make: true},
 		},
-		"with it all is well": {looks: []Look{wrote(refused(syscall.ENOSPC)), freed(300*mb, good), wrote(good)}},
-		"read-only by its mount": {
-			looks: []Look{look(roomy, func(l *Look) { l.ReadOnly = true })},
-			want:  []string{ReadOnly}, orders: Orders{Probe: true},
+		"healthy once the reserve is recreated": {samples: []Look{wrote(failed(syscall.ENOSPC)), freed(300*mb, good), wrote(good)}},
+		"mounted read-only": {
+			samples: []Look{with(healthy, func(l *Look) { l.ReadOnly = true })},
+			want:    []string{ReadOnly}, actions: Orders{Probe: true},
 		},
-		"read-only by its answer": {
-			looks: []Look{wrote(refused(syscall.EROFS))},
-			want:  []string{ReadOnly}, orders: Orders{Probe: true},
+		"write returns EROFS": {
+			samples: []Look{wrote(failed(syscall.EROFS))},
+			want:    []string{ReadOnly}, actions: Orders{Probe: true},
 		},
-		"read-only until something was written": {
-			looks: []Look{wrote(refused(syscall.EROFS)), roomy},
-			want:  []string{ReadOnly}, orders: Orders{Probe: true},
+		"read-only until a write succeeds": {
+			samples: []Look{wrote(failed(syscall.EROFS)), healthy},
+			want:    []string{ReadOnly}, actions: Orders{Probe: true},
 		},
-		"writable again": {looks: []Look{wrote(refused(syscall.EROFS)), wrote(good)}},
-		"a disk that fails": {
-			looks: []Look{wrote(refused(syscall.EIO))},
-			want:  []string{Failing}, orders: Orders{Probe: true},
+		"writable again": {samples: []Look{wrote(failed(syscall.EROFS)), wrote(good)}},
+		"write returns EIO": {
+			samples: []Look{wrote(failed(syscall.EIO))},
+			want:    []string{Failing}, actions: Orders{Probe: true},
 		},
-		"a write that takes its time is none that hangs": {
-			looks: []Look{look(roomy, func(l *Look) { l.Waiting = 1900 * time.Millisecond })},
+		"write below the hang threshold": {
+			samples: []Look{with(healthy, func(l *Look) { l.Waiting = 1900 * time.Millisecond })},
 		},
-		"a write that hangs": {
-			looks: []Look{look(roomy, func(l *Look) { l.Waiting = 2 * time.Second })},
-			want:  []string{Slow},
+		"hung write": {
+			samples: []Look{with(healthy, func(l *Look) { l.Waiting = 2 * time.Second })},
+			want:    []string{Slow},
 		},
-		"a disk that hung has to show that it is well": {
-			looks: []Look{look(roomy, func(l *Look) { l.Waiting = 9 * time.Second }), wrote(Write{Took: 9 * time.Second})},
-			want:  []string{Slow}, orders: Orders{Probe: true},
+		"still slow after a hung write returns": {
+			samples: []Look{with(healthy, func(l *Look) { l.Waiting = 9 * time.Second }), wrote(Write{Took: 9 * time.Second})},
+			want:    []string{Slow}, actions: Orders{Probe: true},
 		},
-		"two late writes are none":            {looks: []Look{wrote(late, good, late, good)}},
-		"three are":                           {looks: []Look{wrote(late), wrote(good, late), wrote(late)}, want: []string{Slow}, orders: Orders{Probe: true}},
-		"four prompt ones prove little":       {looks: []Look{wrote(late, late, late, good, good, good, good)}, want: []string{Slow}, orders: Orders{Probe: true}},
-		"five do":                             {looks: []Look{wrote(late, late, late), wrote(good, good, good, good, good)}},
-		"touches do not tell that it is slow": {looks: []Look{wrote(touch(500*time.Millisecond), touch(time.Second), touch(time.Second))}},
-		"but that it hangs": {
-			looks: []Look{look(roomy, func(l *Look) { l.Waiting = 9 * time.Second }), wrote(touch(9 * time.Second))},
-			want:  []string{Slow}, orders: Orders{Probe: true},
+		"two slow writes":                 {samples: []Look{wrote(slow, good, slow, good)}},
+		"three slow writes":               {samples: []Look{wrote(slow), wrote(good, slow), wrote(slow)}, want: []string{Slow}, actions: Orders{Probe: true}},
+		"four fast writes do not recover": {samples: []Look{wrote(slow, slow, slow, good, good, good, good)}, want: []string{Slow}, actions: Orders{Probe: true}},
+		"five fast writes recover":        {samples: []Look{wrote(slow, slow, slow), wrote(good, good, good, good, good)}},
+		"slow touches are ignored":        {samples: []Look{wrote(touch(500*time.Millisecond), touch(time.Second), touch(time.Second))}},
+		"hung touch": {
+			samples: []Look{with(healthy, func(l *Look) { l.Waiting = 9 * time.Second }), wrote(touch(9 * time.Second))},
+			want:    []string{Slow}, actions: Orders{Probe: true},
 		},
-		"and refuses": {
-			looks: []Look{wrote(Write{Touch: true, Err: syscall.EROFS})},
-			want:  []string{ReadOnly}, orders: Orders{Probe: true},
+		"touch returns EROFS": {
+			samples: []Look{wrote(Write{Touch: true, Err: syscall.EROFS})},
+			want:    []string{ReadOnly}, actions: Orders{Probe: true},
 		},
-		"late ones long ago do not add up": {
-			looks: []Look{wrote(late, late, good, good, good, good, good, late)},
+		"old slow writes are forgotten": {
+			samples: []Look{wrote(slow, slow, good, good, good, good, good, slow)},
 		},
-		"without a reserve a write is proof enough": {
-			looks: []Look{{Free: mb, Done: []Write{refused(syscall.ENOSPC)}}, {Free: mb, Done: []Write{good}}},
+		"without a reserve one write recovers": {
+			samples: []Look{{Free: mb, Done: []Write{failed(syscall.ENOSPC)}}, {Free: mb, Done: []Write{good}}},
 		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			var s State
-			var orders Orders
-			for _, l := range tt.looks {
-				s, orders = Step(s, l)
+			var actions Orders
+			for _, l := range tt.samples {
+				s, actions = Step(s, l)
 			}
-			got := slices.Sorted(maps.Keys(s.troubles("/data")))
+			got := slices.Sorted(maps.Keys(s.problems("/data")))
 			if diff := cmp.Diff(tt.want, got); diff != "" {
-				t.Errorf("troubles (-want +got):\n%s", diff)
+				t.Errorf("problems (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.orders, orders); diff != "" {
-				t.Errorf("orders (-want +got):\n%s", diff)
+			if diff := cmp.Diff(tt.actions, actions); diff != "" {
+				t.Errorf("actions (-want +got):\n%s", diff)
 			}
 		})
 	}
