@@ -18,18 +18,18 @@ import (
 )
 
 const (
-	// stampFormat has all digits, so that times have one length and can be sorted as text.
+	// stampFormat keeps trailing zeros, so that timestamps have a fixed length and sort as text.
 	stampFormat = "2006-01-02T15:04:05.000000000Z07:00"
-	// maxSize is when a file is put aside for a new one. One is kept, so that a collector can
-	// read it to its end.
+	// maxSize is the size at which a file is rotated. One rotated file is kept, so that a collector
+	// can finish reading it.
 	maxSize = 10 << 20
-	// flushEvery is how long a line may wait for others.
-	flushEvery = 200 * time.Millisecond
-	// tailSize is how much is read of a file to go on where it ends; more than the longest line.
+	// flushInterval is the longest that a line stays buffered.
+	flushInterval = 200 * time.Millisecond
+	// tailSize is how much of an existing file is read to resume it. It exceeds the longest line.
 	tailSize = 256 << 10
 )
 
-var errIrregular = errors.New("it is no regular file")
+var errNotRegular = errors.New("not a regular file")
 
 // A file is written by one goroutine and flushed by another.
 type file struct {
@@ -40,14 +40,15 @@ type file struct {
 	f    *os.File
 	buf  *bufio.Writer
 	size int64
-	err  error // of a flush that nobody has heard of
+	err  error // sticky flush error
 
-	// What is there from before: the time of the last line, and how many lines have that.
-	last  time.Time
-	twins int
+	// The resume point in an existing file: the timestamp of its last line, and the number of lines
+	// with that timestamp.
+	last        time.Time
+	linesAtLast int
 }
 
-// openFile opens a file to go on where it ends.
+// openFile opens a log file and resumes after its last line.
 func openFile(root *os.Root, name string) (*file, error) {
 	if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
 		return nil, err
@@ -58,7 +59,7 @@ func openFile(root *os.Root, name string) (*file, error) {
 	}
 	err := w.resume(w.f)
 	if err == nil && w.last.IsZero() {
-		err = w.resumeAside()
+		err = w.resumeRotated()
 	}
 	if err != nil {
 		_ = w.f.Close()
@@ -74,48 +75,48 @@ func (w *file) open() error {
 	}
 	st, err := f.Stat()
 	if err != nil || !st.Mode().IsRegular() {
-		return errors.Join(err, f.Close(), errIrregular)
+		return errors.Join(err, f.Close(), errNotRegular)
 	}
 	w.f, w.buf, w.size = f, bufio.NewWriterSize(f, 32<<10), st.Size()
 	return nil
 }
 
-// resume finds out up to where the output was written. A line that was cut off is taken back.
+// resume finds the resume point in f. It truncates a partial last line in the current file.
 func (w *file) resume(f *os.File) error {
 	st, err := f.Stat()
 	if err != nil || !st.Mode().IsRegular() {
-		return errors.Join(err, errIrregular)
+		return errors.Join(err, errNotRegular)
 	}
 	from := max(0, st.Size()-tailSize)
 	text := make([]byte, st.Size()-from)
 	if _, err := f.ReadAt(text, from); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	whole := bytes.LastIndexByte(text, '\n') + 1
-	if whole < len(text) && f == w.f {
-		if err := f.Truncate(from + int64(whole)); err != nil {
+	complete := bytes.LastIndexByte(text, '\n') + 1
+	if complete < len(text) && f == w.f {
+		if err := f.Truncate(from + int64(complete)); err != nil {
 			return err
 		}
-		w.size = from + int64(whole)
+		w.size = from + int64(complete)
 	}
-	lines := strings.Split(strings.TrimSuffix(string(text[:whole]), "\n"), "\n")
-	stampOf := func(line string) string {
+	lines := strings.Split(strings.TrimSuffix(string(text[:complete]), "\n"), "\n")
+	timestamp := func(line string) string {
 		stamp, _, _ := strings.Cut(line, " ")
 		return stamp
 	}
-	last := stampOf(lines[len(lines)-1])
+	last := timestamp(lines[len(lines)-1])
 	if w.last, err = time.Parse(stampFormat, last); err != nil {
-		return nil //nolint:nilerr // there is no whole line
+		return nil //nolint:nilerr // no complete line
 	}
-	for i := len(lines) - 1; i >= 0 && stampOf(lines[i]) == last; i-- {
-		w.twins++
+	for i := len(lines) - 1; i >= 0 && timestamp(lines[i]) == last; i-- {
+		w.linesAtLast++
 	}
 	return nil
 }
 
-// resumeAside does so for a file that was begun and has nothing yet.
-func (w *file) resumeAside() error {
-	f, err := w.root.OpenFile(w.aside(), os.O_RDONLY|syscall.O_NONBLOCK, 0) // a collector may have left a pipe there, for which nobody waits
+// resumeRotated finds the resume point in the rotated file, for when the current file is empty.
+func (w *file) resumeRotated() error {
+	f, err := w.root.OpenFile(w.rotatedName(), os.O_RDONLY|syscall.O_NONBLOCK, 0) // do not block if a collector left a FIFO here
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -126,10 +127,10 @@ func (w *file) resumeAside() error {
 	return w.resume(f)
 }
 
-// aside is where the file before this one is.
-func (w *file) aside() string { return w.name + ".1" }
+// rotatedName returns the name of the previous file.
+func (w *file) rotatedName() string { return w.name + ".1" }
 
-// write adds one line, or a piece of a long one.
+// write appends a line or a fragment of a long line.
 func (w *file) write(l container.LogLine) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -138,13 +139,13 @@ func (w *file) write(l container.LogLine) error {
 	}
 	if !w.last.IsZero() {
 		if l.Time.Before(w.last) {
-			return nil // it was written before
+			return nil // already written
 		}
-		if l.Time.Equal(w.last) && w.twins > 0 {
-			w.twins--
+		if l.Time.Equal(w.last) && w.linesAtLast > 0 {
+			w.linesAtLast--
 			return nil
 		}
-		w.last = time.Time{} // from here on all is new, whatever becomes of the clock
+		w.last = time.Time{} // all later lines are new, even if the clock goes back
 	}
 	stream, tag := " stdout", " F "
 	if l.Stderr {
@@ -167,7 +168,7 @@ func (w *file) write(l container.LogLine) error {
 }
 
 func (w *file) rotate() error {
-	if err := errors.Join(w.buf.Flush(), w.f.Close(), w.root.Rename(w.name, w.aside())); err != nil {
+	if err := errors.Join(w.buf.Flush(), w.f.Close(), w.root.Rename(w.name, w.rotatedName())); err != nil {
 		return err
 	}
 	return w.open()
@@ -182,21 +183,21 @@ func (w *file) flush() error {
 	return w.err
 }
 
-func (w *file) flushNowAndThen(ctx context.Context) {
-	ticker := time.NewTicker(flushEvery)
+func (w *file) flushLoop(ctx context.Context) {
+	ticker := time.NewTicker(flushInterval)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			_ = w.flush() // who writes next is told
+			_ = w.flush() // the next write returns the error
 		}
 	}
 }
 
 func (w *file) close() {
-	_ = w.flush() // it was told, or the next one begins where this one ends
+	_ = w.flush() // already reported, or the next writer resumes from here
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	_ = w.f.Close()

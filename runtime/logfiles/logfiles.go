@@ -1,11 +1,10 @@
-// Package logfiles writes the output of containers to the files in which Kubernetes' nodes
-// have it, for programs that collect logs from there:
+// Package logfiles writes container output to the paths used on Kubernetes nodes, so that log
+// collectors can find it:
 //
-//	/var/log/pods/NAMESPACE_POD_UID/CONTAINER/ATTEMPT.log       "TIME stdout F text" a line
-//	/var/log/containers/POD_NAMESPACE_CONTAINER-ID.log          leads to it
+//	/var/log/pods/NAMESPACE_POD_UID/CONTAINER/ATTEMPT.log   lines of "TIME stdout F text"
+//	/var/log/containers/POD_NAMESPACE_CONTAINER-ID.log      symlink to that file
 //
-// The output itself is kept by the shim. These files are copies of it, made while somebody
-// wants them.
+// The shim stores the original output. These files are copies, written only on request.
 package logfiles
 
 import (
@@ -30,162 +29,164 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// Root is where the files are, as on Kubernetes' nodes.
+// Root is the base directory of the files, as on Kubernetes nodes.
 const Root = "/var/log"
 
-// Records is the folder for a [Config] in an agent's data.
+// Records returns the Config.Records directory within an agent's data directory.
 func Records(data string) string { return filepath.Join(data, "logfiles") }
 
-// Remove removes the files of an agent that does not run, by its data.
+// Remove deletes the log files of a stopped agent, given its data directory.
 func Remove(data string) error {
 	f := New(Config{Root: Root, Records: Records(data), Logger: slog.New(slog.DiscardHandler)})
 	return f.Set(context.Background(), nil)
 }
 
-// Folders of a [Config]'s Root.
+// Subdirectories of Config.Root.
 const (
 	podsDir       = "pods"
 	containersDir = "containers"
 )
 
-// A Config says from where to where.
+// Config specifies the source and destination of the logs.
 type Config struct {
 	Root string
-	// Records is a folder with an empty file for each folder of a Pod that is ours: others may
-	// write there, too.
+	// Records is a directory with an empty marker file for each Pod directory created by this
+	// package. Other programs may also write under Root.
 	Records string
 	Logs    func(ctx context.Context, id container.ID, opt container.LogOptions, each func(container.LogLine) error) error
 	Logger  *slog.Logger
 }
 
-// A Source is a container whose output is wanted.
+// A Source is a container whose output should be written.
 type Source struct {
 	ID             container.ID
 	Namespace, Pod string // names
 }
 
-// folder is that of its Pod.
-func (s Source) folder() string { return s.Namespace + "_" + s.Pod + "_" + s.ID.Pod }
+// podDir returns the name of the Pod's directory.
+func (s Source) podDir() string { return s.Namespace + "_" + s.Pod + "_" + s.ID.Pod }
 
 func (s Source) file() string {
-	return path.Join(podsDir, s.folder(), s.ID.Name, strconv.Itoa(s.ID.Attempt)+".log")
+	return path.Join(podsDir, s.podDir(), s.ID.Name, strconv.Itoa(s.ID.Attempt)+".log")
 }
 
-// link has an ID of 64 digits in its name, by which collectors find its parts.
+// link returns the symlink's path. Collectors rely on the 64-digit ID to parse the name.
 func (s Source) link() string {
 	sum := sha256.Sum256([]byte(s.ID.String()))
 	return path.Join(containersDir, s.Pod+"_"+s.Namespace+"_"+s.ID.Name+"-"+hex.EncodeToString(sum[:])+".log")
 }
 
-// Files are those of this machine.
+// Files manages this node's log files.
 type Files struct {
-	cfg  Config
-	log  *slog.Logger
-	busy sync.WaitGroup
+	cfg Config
+	log *slog.Logger
+	wg  sync.WaitGroup
 
-	mu    sync.Mutex
-	each  map[Source]context.CancelFunc
-	clean bool // nothing of others than these is left
+	mu      sync.Mutex
+	cancels map[Source]context.CancelFunc
+	clean   bool // no files of other containers remain
 }
 
-// New returns Files that write nothing yet.
+// New returns a Files with no sources.
 func New(cfg Config) *Files {
-	return &Files{cfg: cfg, log: cfg.Logger.With("component", "logfiles"), each: map[Source]context.CancelFunc{}}
+	return &Files{cfg: cfg, log: cfg.Logger.With("component", "logfiles"), cancels: map[Source]context.CancelFunc{}}
 }
 
-// retry is how long a file rests that could not be written.
-const retry = 10 * time.Second
+// retryDelay is the delay before a failed write is retried.
+const retryDelay = 10 * time.Second
 
-// Set has the output of these containers written from now on until ctx ends, and removes the
-// files of all others. An error says what could not be removed or made.
-func (f *Files) Set(ctx context.Context, wanted []Source) error {
+// Set writes the output of the given containers until ctx is done, and removes the files of all
+// other containers. It returns an error if a file cannot be removed or a directory cannot be
+// created.
+func (f *Files) Set(ctx context.Context, desired []Source) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	want, news := map[Source]bool{}, !f.clean
-	for _, s := range wanted {
+	want, changed := map[Source]bool{}, !f.clean
+	for _, s := range desired {
 		want[s] = true
-		news = news || f.each[s] == nil
+		changed = changed || f.cancels[s] == nil
 	}
-	if !news && len(want) == len(f.each) {
+	if !changed && len(want) == len(f.cancels) {
 		return nil
 	}
-	for s, stop := range f.each {
+	for s, stop := range f.cancels {
 		if !want[s] {
 			stop()
-			delete(f.each, s)
+			delete(f.cancels, s)
 		}
 	}
-	if len(wanted) == 0 {
-		if left, err := os.ReadDir(f.cfg.Records); err != nil || len(left) == 0 {
-			return nil // nothing was ever made
+	if len(desired) == 0 {
+		if entries, err := os.ReadDir(f.cfg.Records); err != nil || len(entries) == 0 {
+			return nil // no files were ever created
 		}
 	}
 	root, err := f.open()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = root.Close() }() // a descriptor
-	err = f.sweep(root, wanted)
+	defer func() { _ = root.Close() }() // only releases a descriptor
+	err = f.sweep(root, desired)
 	if f.clean = err == nil; err != nil {
 		return err
 	}
 	for s := range want {
-		if f.each[s] != nil {
+		if f.cancels[s] != nil {
 			continue
 		}
-		own, stop := context.WithCancel(ctx)
-		f.each[s] = stop
-		f.busy.Go(func() { f.follow(own, s) })
+		followCtx, stop := context.WithCancel(ctx)
+		f.cancels[s] = stop
+		f.wg.Go(func() { f.follow(followCtx, s) })
 	}
 	return nil
 }
 
-// Wait returns once nothing is written any more, after the end of the context of [Files.Set].
-func (f *Files) Wait() { f.busy.Wait() }
+// Wait waits for all writers to stop after the context passed to [Files.Set] is done.
+func (f *Files) Wait() { f.wg.Wait() }
 
-// open opens the folder that nothing may lead out of: containers that collect logs may write there.
+// open opens Root as an os.Root, because log collectors can write there and must not be able to
+// redirect our writes with symlinks.
 func (f *Files) open() (*os.Root, error) {
 	for _, dir := range []string{f.cfg.Records, f.cfg.Root} {
-		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // as /var/log is
+		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // same mode as /var/log
 			return nil, err
 		}
 	}
 	return os.OpenRoot(f.cfg.Root)
 }
 
-// sweep removes what is left of containers that are not wanted.
-func (f *Files) sweep(root *os.Root, wanted []Source) error {
-	files, folders := map[string]bool{}, map[string]bool{}
-	for _, s := range wanted {
-		files[s.file()], folders[s.folder()] = true, true
+// sweep removes the files of containers that are not in desired.
+func (f *Files) sweep(root *os.Root, desired []Source) error {
+	files, podDirs := map[string]bool{}, map[string]bool{}
+	for _, s := range desired {
+		files[s.file()], podDirs[s.podDir()] = true, true
 	}
 	records, err := os.ReadDir(f.cfg.Records)
 	if err != nil {
 		return err
 	}
 	for _, r := range records {
-		if folders[r.Name()] {
+		if podDirs[r.Name()] {
 			err = errors.Join(err, f.sweepPod(root, path.Join(podsDir, r.Name()), files))
 			continue
 		}
-		gone := root.RemoveAll(path.Join(podsDir, r.Name()))
-		if gone == nil {
-			gone = os.Remove(filepath.Join(f.cfg.Records, r.Name()))
+		removeErr := root.RemoveAll(path.Join(podsDir, r.Name()))
+		if removeErr == nil {
+			removeErr = os.Remove(filepath.Join(f.cfg.Records, r.Name()))
 		}
-		err = errors.Join(err, gone)
+		err = errors.Join(err, removeErr)
 	}
 	return errors.Join(err, f.sweepLinks(root))
 }
 
-// sweepPod removes the files of containers that are gone from a Pod that is not.
-func (f *Files) sweepPod(root *os.Root, dir string, wanted map[string]bool) error {
+// sweepPod removes the files of deleted containers from the directory of a Pod that still exists.
+func (f *Files) sweepPod(root *os.Root, dir string, desired map[string]bool) error {
 	var errs []error
 	err := disk.Walk(filepath.Join(root.Name(), dir), func(e *disk.Entry) error {
 		if e.Type() == unix.S_IFDIR {
 			return nil
 		}
 		name := path.Join(dir, e.Path())
-		if first, _, rotated := strings.Cut(name, ".log."); !wanted[name] && !(rotated && wanted[first+".log"]) {
+		if first, _, rotated := strings.Cut(name, ".log."); !desired[name] && !(rotated && desired[first+".log"]) {
 			errs = append(errs, root.Remove(name))
 		}
 		return nil
@@ -196,44 +197,44 @@ func (f *Files) sweepPod(root *os.Root, dir string, wanted map[string]bool) erro
 	return errors.Join(errs...)
 }
 
-// sweepLinks removes links that lead to files of Pods which are gone.
+// sweepLinks removes symlinks to Pod log files that no longer exist.
 func (f *Files) sweepLinks(root *os.Root) error {
 	links, err := fs.ReadDir(root.FS(), containersDir)
 	if err != nil {
-		return nil //nolint:nilerr // there are none yet
+		return nil //nolint:nilerr // the directory does not exist yet
 	}
 	var errs []error
 	for _, l := range links {
 		name := path.Join(containersDir, l.Name())
-		to, err := root.Readlink(name)
+		target, err := root.Readlink(name)
 		if err != nil {
 			continue // not a link
 		}
-		inside, ours := strings.CutPrefix(to, filepath.Join(f.cfg.Root, podsDir)+"/")
-		if !ours {
+		rel, isPodLog := strings.CutPrefix(target, filepath.Join(f.cfg.Root, podsDir)+"/")
+		if !isPodLog {
 			continue
 		}
-		if _, err := root.Lstat(path.Join(podsDir, inside)); errors.Is(err, fs.ErrNotExist) {
+		if _, err := root.Lstat(path.Join(podsDir, rel)); errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, root.Remove(name))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// follow writes the output of one container until it has ended and all was written.
+// follow copies a container's output until it exits, retrying after errors.
 func (f *Files) follow(ctx context.Context, s Source) {
-	for told := false; ctx.Err() == nil; {
+	for warned := false; ctx.Err() == nil; {
 		err := f.copy(ctx, s)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if !told {
-			f.log.Warn("the log of a container is not written for collectors; trying on", "container", s.ID.String(), "err", err)
-			told = true
+		if !warned {
+			f.log.Warn("failed to write container log file for collectors; retrying", "container", s.ID.String(), "err", err)
+			warned = true
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(retry):
+		case <-time.After(retryDelay):
 		}
 	}
 }
@@ -243,8 +244,8 @@ func (f *Files) copy(ctx context.Context, s Source) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = root.Close() }() // a descriptor
-	if err := os.WriteFile(filepath.Join(f.cfg.Records, s.folder()), nil, 0o600); err != nil {
+	defer func() { _ = root.Close() }() // only releases a descriptor
+	if err := os.WriteFile(filepath.Join(f.cfg.Records, s.podDir()), nil, 0o600); err != nil {
 		return err
 	}
 	w, err := openFile(root, s.file())
@@ -257,12 +258,12 @@ func (f *Files) copy(ctx context.Context, s Source) error {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	var flushing sync.WaitGroup
-	flushing.Go(func() { w.flushNowAndThen(ctx) })
+	flushing.Go(func() { w.flushLoop(ctx) })
 	defer flushing.Wait()
 	defer stop()
 	err = f.cfg.Logs(ctx, s.ID, container.LogOptions{Since: w.last, Tail: -1, Follow: true}, w.write)
 	if err != nil {
-		return fmt.Errorf("read its output: %w", err)
+		return fmt.Errorf("read container output: %w", err)
 	}
 	return w.flush()
 }

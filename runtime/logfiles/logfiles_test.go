@@ -16,20 +16,20 @@ import (
 )
 
 var (
-	began = time.Date(2026, 3, 1, 12, 0, 0, 5, time.UTC)
-	web   = Source{ID: container.ID{Pod: "u1", Name: "web", Attempt: 2}, Namespace: "shop", Pod: "web-1"}
+	baseTime = time.Date(2026, 3, 1, 12, 0, 0, 5, time.UTC)
+	web      = Source{ID: container.ID{Pod: "u1", Name: "web", Attempt: 2}, Namespace: "shop", Pod: "web-1"}
 )
 
-// A stage has containers that have written lines, and the files of a node.
-type stage struct {
+// A fixture holds fake container output and a log directory.
+type fixture struct {
 	*testing.T
 	cfg   Config
 	lines map[container.ID][]container.LogLine
 }
 
-func newStage(t *testing.T) *stage {
+func newFixture(t *testing.T) *fixture {
 	dir := t.TempDir()
-	s := &stage{T: t, lines: map[container.ID][]container.LogLine{}}
+	s := &fixture{T: t, lines: map[container.ID][]container.LogLine{}}
 	s.cfg = Config{
 		Root: filepath.Join(dir, "log"), Records: filepath.Join(dir, "records"), Logger: slog.New(slog.DiscardHandler),
 		Logs: func(_ context.Context, id container.ID, opt container.LogOptions, each func(container.LogLine) error) error {
@@ -47,21 +47,21 @@ func newStage(t *testing.T) *stage {
 	return s
 }
 
-func (s *stage) says(id container.ID, at time.Duration, text string) {
-	s.lines[id] = append(s.lines[id], container.LogLine{Time: began.Add(at), Text: []byte(text)})
+func (s *fixture) addLine(id container.ID, at time.Duration, text string) {
+	s.lines[id] = append(s.lines[id], container.LogLine{Time: baseTime.Add(at), Text: []byte(text)})
 }
 
-// set has the output written, by an agent that ends afterwards.
-func (s *stage) set(wanted ...Source) {
+// set writes the output of the sources with a new Files, like a restarted agent, and waits for it.
+func (s *fixture) set(sources ...Source) {
 	s.Helper()
 	f := New(s.cfg)
-	if err := f.Set(s.Context(), wanted); err != nil {
+	if err := f.Set(s.Context(), sources); err != nil {
 		s.Fatal(err)
 	}
 	f.Wait()
 }
 
-func (s *stage) read(name string) string {
+func (s *fixture) read(name string) string {
 	text, err := os.ReadFile(filepath.Join(s.cfg.Root, name))
 	if err != nil {
 		return "none"
@@ -70,32 +70,33 @@ func (s *stage) read(name string) string {
 }
 
 func TestOutputIsWhereCollectorsLookForIt(t *testing.T) {
-	s := newStage(t)
+	s := newFixture(t)
 	s.lines[web.ID] = []container.LogLine{
-		{Time: began, Text: []byte("one")},
-		{Time: began.Add(time.Second), Stderr: true, Partial: true, Text: []byte("tw")},
-		{Time: began.Add(time.Second), Stderr: true, Text: []byte("o")},
+		{Time: baseTime, Text: []byte("one")},
+		{Time: baseTime.Add(time.Second), Stderr: true, Partial: true, Text: []byte("tw")},
+		{Time: baseTime.Add(time.Second), Stderr: true, Text: []byte("o")},
 	}
 	s.set(web)
 	want := "2026-03-01T12:00:00.000000005Z stdout F one\n2026-03-01T12:00:01.000000005Z stderr P tw\n2026-03-01T12:00:01.000000005Z stderr F o\n"
 	if got := s.read("pods/shop_web-1_u1/web/2.log"); got != want {
-		t.Errorf("it has\n%s\nwant\n%s", got, want)
+		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	links, err := filepath.Glob(filepath.Join(s.cfg.Root, "containers", "web-1_shop_web-*.log"))
 	if err != nil || len(links) != 1 || len(filepath.Base(links[0])) != len("web-1_shop_web-.log")+64 {
-		t.Fatalf("links are %v, %v: want one with an ID of 64 digits", links, err)
+		t.Fatalf("got links %v, %v, want one with a 64-digit ID", links, err)
 	}
 	if got, err := os.ReadFile(links[0]); err != nil || string(got) != want {
-		t.Errorf("it leads to %q, %v", got, err)
+		t.Errorf("link target has content %q, %v", got, err)
 	}
 }
 
 func TestTheNextAgentGoesOnWhereTheFileEnds(t *testing.T) {
-	s := newStage(t)
-	s.says(web.ID, 0, "one")
-	s.says(web.ID, time.Second, "two")
+	s := newFixture(t)
+	s.addLine(web.ID, 0, "one")
+	s.addLine(web.ID, time.Second, "two")
 	s.set(web)
-	// The last line was cut off, and the next one has the time of the last whole one.
+	// The last line is truncated, and the next line has the same timestamp as the last complete
+	// one.
 	path := filepath.Join(s.cfg.Root, web.file())
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
@@ -105,8 +106,8 @@ func TestTheNextAgentGoesOnWhereTheFileEnds(t *testing.T) {
 	if err := errors.Join(werr, f.Close()); err != nil {
 		t.Fatal(err)
 	}
-	s.says(web.ID, time.Second, "three")
-	s.says(web.ID, 2*time.Second, "four")
+	s.addLine(web.ID, time.Second, "three")
+	s.addLine(web.ID, 2*time.Second, "four")
 	s.set(web)
 	s.set(web)
 	var words []string
@@ -114,16 +115,16 @@ func TestTheNextAgentGoesOnWhereTheFileEnds(t *testing.T) {
 		words = append(words, strings.Fields(line)[3])
 	}
 	if got := strings.Join(words, " "); got != "one two three four" {
-		t.Errorf("the file has %s", got)
+		t.Errorf("got lines %s, want each line once", got)
 	}
 }
 
 func TestAFileIsBounded(t *testing.T) {
-	s := newStage(t)
+	s := newFixture(t)
 	const n = 250
 	long := strings.Repeat("x", 100<<10)
 	for i := range n {
-		s.says(web.ID, time.Duration(i)*time.Second, fmt.Sprint(i, " ", long))
+		s.addLine(web.ID, time.Duration(i)*time.Second, fmt.Sprint(i, " ", long))
 	}
 	s.set(web)
 	s.set(web) // nothing is written twice
@@ -141,16 +142,16 @@ func TestAFileIsBounded(t *testing.T) {
 		}
 	}
 	if len(numbers) < 110 {
-		t.Errorf("%d lines are left", len(numbers))
+		t.Errorf("got %d lines, want at least 110", len(numbers))
 	}
 }
 
 func TestWhatIsGoneLeavesNothingAndOthersStay(t *testing.T) {
-	s := newStage(t)
+	s := newFixture(t)
 	old, other := web, Source{ID: container.ID{Pod: "u2", Name: "db"}, Namespace: "shop", Pod: "db-0"}
 	old.ID.Attempt = 1
-	for _, one := range []Source{web, old, other} {
-		s.says(one.ID, 0, "x")
+	for _, src := range []Source{web, old, other} {
+		s.addLine(src.ID, 0, "x")
 	}
 	foreign := filepath.Join(s.cfg.Root, "pods", "kube-system_of-others_u9", "c")
 	if err := os.MkdirAll(foreign, 0o755); err != nil {
@@ -159,23 +160,23 @@ func TestWhatIsGoneLeavesNothingAndOthersStay(t *testing.T) {
 	s.set(web, old, other)
 	s.set(web)
 	if s.read(web.file()) == "none" || s.read(old.file()) != "none" || s.read(other.file()) != "none" {
-		t.Error("the files of a container that is gone are there, or those of another one are not")
+		t.Error("want only the files of the remaining container")
 	}
 	if links, _ := filepath.Glob(filepath.Join(s.cfg.Root, "containers", "*")); len(links) != 1 {
-		t.Errorf("links are %v, want one", links)
+		t.Errorf("got links %v, want one", links)
 	}
 	s.set()
 	left, _ := filepath.Glob(filepath.Join(s.cfg.Root, "*", "*"))
 	if _, err := os.Stat(foreign); err != nil || len(left) != 1 {
-		t.Errorf("left are %v, want what others have written (%v)", left, err)
+		t.Errorf("got %v, want only the foreign directory (%v)", left, err)
 	}
 }
 
 func TestAPipeOfACollectorHoldsUpNothing(t *testing.T) {
-	s := newStage(t)
-	s.says(web.ID, 0, "x")
-	aside := filepath.Join(s.cfg.Root, web.file()+".1")
-	if err := errors.Join(os.MkdirAll(filepath.Dir(aside), 0o755), syscall.Mkfifo(aside, 0o600)); err != nil {
+	s := newFixture(t)
+	s.addLine(web.ID, 0, "x")
+	rotated := filepath.Join(s.cfg.Root, web.file()+".1")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(rotated), 0o755), syscall.Mkfifo(rotated, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -184,18 +185,18 @@ func TestAPipeOfACollectorHoldsUpNothing(t *testing.T) {
 	if err := f.Set(ctx, []Source{web}); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan struct{})
-	go func() { f.Wait(); close(ended) }()
+	done := make(chan struct{})
+	go func() { f.Wait(); close(done) }()
 	select {
-	case <-ended:
+	case <-done:
 	case <-time.After(10 * time.Second):
-		t.Error("the agent does not end, as it waits for who writes into the pipe")
+		t.Error("shutdown is blocked on the FIFO")
 	}
 }
 
 func TestNothingIsWrittenElsewhere(t *testing.T) {
-	s := newStage(t)
-	s.says(web.ID, 0, "x")
+	s := newFixture(t)
+	s.addLine(web.ID, 0, "x")
 	outside := t.TempDir()
 	if err := errors.Join(os.MkdirAll(s.cfg.Root, 0o755), os.Symlink(outside, filepath.Join(s.cfg.Root, podsDir))); err != nil {
 		t.Fatal(err)
@@ -206,6 +207,6 @@ func TestNothingIsWrittenElsewhere(t *testing.T) {
 	_ = f.Set(ctx, []Source{web})
 	f.Wait()
 	if left, err := os.ReadDir(outside); err != nil || len(left) > 0 {
-		t.Errorf("through a link of a collector it has written %v, %v", left, err)
+		t.Errorf("wrote %v through a symlink, %v", left, err)
 	}
 }

@@ -72,7 +72,7 @@ func checkDataDirMount(dataDir string) []Finding {
 	if st.Type == unix.TMPFS_MAGIC {
 		found = append(found, Finding{
 			Name:    "DataDirectoryPersistent",
-			Problem: fmt.Sprintf("the data directory %s is on tmpfs, so a reboot loses the node's identity and volumes", dataDir),
+			Problem: fmt.Sprintf("the data directory %s is on tmpfs, so the node's identity and volumes will be lost on reboot", dataDir),
 			Fix:     fixDataDir,
 		})
 	}

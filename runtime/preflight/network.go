@@ -64,7 +64,7 @@ func checkNetwork() []Finding {
 	case isAny(err, unix.ENOSPC):
 		return []Finding{{
 			Name:    "NetworkNamespaces",
-			Problem: "user.max_net_namespaces allows no more network namespaces",
+			Problem: "the limit user.max_net_namespaces has been reached",
 			Fix:     `run "sysctl -w user.max_net_namespaces=15000" and set it in /etc/sysctl.d`,
 		}}
 	case isAny(err, unix.EINVAL):

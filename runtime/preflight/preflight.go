@@ -20,7 +20,7 @@ import (
 
 // A Finding is a prerequisite that the host does not meet.
 type Finding struct {
-	Name    string // of the prerequisite, in CamelCase
+	Name    string // the prerequisite, in CamelCase
 	Problem string // what is missing, and the consequence
 	Fix     string
 }
@@ -129,7 +129,7 @@ func requiredCgroups() []Finding {
 	case slices.Contains(missing, "devices"):
 		return []Finding{{
 			Name:    "DevicesCgroup",
-			Problem: "the devices cgroup is not available, and runc starts no container without it",
+			Problem: "the devices cgroup is not available, and runc cannot start containers without it",
 			Fix:     enableController("devices"),
 		}}
 	}
@@ -144,9 +144,9 @@ func optionalCgroups() []Finding {
 	var found []Finding
 	for _, c := range []struct{ controller, name, effect string }{
 		{"memory", MemoryCgroup, "Pods with a memory limit cannot run on this node and containers' memory usage is not measured"},
-		{"cpu", "CPUCgroup", "containers with a CPU limit do not start and CPU requests are not enforced"},
+		{"cpu", "CPUCgroup", "containers with a CPU limit cannot start and CPU requests are not enforced"},
 		{"cpuacct", "CPUAccountingCgroup", "containers' CPU usage is not measured"},
-		{"pids", "PIDsCgroup", "the number of a container's processes is not limited"},
+		{"pids", "PIDsCgroup", "the number of processes in a container is not limited"},
 		{"freezer", "FreezerCgroup", "volumes that are in use cannot be replicated or backed up"},
 	} {
 		if slices.Contains(missing, c.controller) {
