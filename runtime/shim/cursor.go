@@ -7,31 +7,31 @@ import (
 	"os"
 )
 
-// A cursor reads frames from one file. What is no frame, as a loss of power can
-// leave behind, is passed over.
+// A cursor reads frames from one file. It skips invalid data, such as a power failure can leave
+// behind.
 type cursor struct {
 	file *os.File
-	off  int64  // of buf in the file
-	buf  []byte // read ahead
+	off  int64  // file offset of buf
+	buf  []byte // unread data
 	mem  []byte
 }
 
-// next gives the next whole frame, or io.EOF while there is none yet.
+// next returns the next complete frame, or io.EOF if there is none yet.
 func (c *cursor) next() (Header, []byte, error) {
 	for {
-		if err := c.want(HeaderLen); err != nil {
+		if err := c.fill(HeaderLen); err != nil {
 			return Header{}, nil, err
 		}
 		h, ok := parseHeader(c.buf)
 		if ok {
 			end := HeaderLen + h.Len
-			if err := c.want(end); err != nil {
+			if err := c.fill(end); err != nil {
 				return Header{}, nil, err
 			}
-			if err := c.want(end + HeaderLen); err != nil && !errors.Is(err, io.EOF) {
+			if err := c.fill(end + HeaderLen); err != nil && !errors.Is(err, io.EOF) {
 				return Header{}, nil, err
 			}
-			if borders(c.buf[end:min(len(c.buf), end+HeaderLen)]) {
+			if isFrameBoundary(c.buf[end:min(len(c.buf), end+HeaderLen)]) {
 				data := c.buf[HeaderLen:end]
 				c.drop(end)
 				return h, data, nil
@@ -45,10 +45,10 @@ func (c *cursor) next() (Header, []byte, error) {
 	}
 }
 
-// borders says that a frame may end before these bytes: at the next one, at
-// zeroes never written, or at the end of the file. A frame cut short would take
-// the head of the next one as its data.
-func borders(after []byte) bool {
+// isFrameBoundary reports whether a frame can end just before these bytes, which must be the next
+// frame, unwritten zeros or the end of the file. Without this check, a truncated frame would
+// swallow the start of the next one.
+func isFrameBoundary(after []byte) bool {
 	return bytes.HasPrefix(after, magic[:min(len(after), len(magic))]) || bytes.Equal(after, zeroes[:len(after)])
 }
 
@@ -62,17 +62,17 @@ func (c *cursor) drop(n int) {
 	c.off += int64(n)
 }
 
-// want sees to n bytes in buf.
-func (c *cursor) want(n int) error {
+// fill reads until buf holds at least n bytes.
+func (c *cursor) fill(n int) error {
 	if len(c.buf) >= n {
 		return nil
 	}
 	if c.mem == nil {
 		c.mem = make([]byte, 2*(HeaderLen+MaxFrame))
 	}
-	have := copy(c.mem, c.buf)
-	got, err := c.file.ReadAt(c.mem[have:], c.off+int64(have))
-	c.buf = c.mem[:have+got]
+	buffered := copy(c.mem, c.buf)
+	got, err := c.file.ReadAt(c.mem[buffered:], c.off+int64(buffered))
+	c.buf = c.mem[:buffered+got]
 	if len(c.buf) >= n {
 		return nil
 	}

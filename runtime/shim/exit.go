@@ -13,15 +13,15 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// An Exit tells how a process ended.
+// An Exit is the exit status of a process.
 type Exit struct {
 	PID    int
-	Start  uint64 // ticks of 10 ms since boot
+	Start  uint64 // 10 ms ticks since boot
 	Status syscall.WaitStatus
 	Time   time.Time
 }
 
-// Code is the exit code as shells have it: 128+n after signal n.
+// Code returns the exit code as a shell reports it: 128+n for signal n.
 func (e Exit) Code() int {
 	if e.Status.Signaled() {
 		return 128 + int(e.Status.Signal())
@@ -29,7 +29,7 @@ func (e Exit) Code() int {
 	return e.Status.ExitStatus()
 }
 
-// Signal is what ended the process, or 0.
+// Signal returns the signal that killed the process, or 0.
 func (e Exit) Signal() int {
 	if e.Status.Signaled() {
 		return int(e.Status.Signal())
@@ -41,21 +41,20 @@ func exitName(pid int, start uint64) string {
 	return strconv.Itoa(pid) + "-" + strconv.FormatUint(start, 10)
 }
 
-// WriteExit keeps an exit, synced. The shim calls it before it reaps, so that
-// a process is either still there or its exit is.
+// WriteExit durably stores an exit status. The shim calls it before reaping, so that either the
+// process or its exit file always exists.
 func (d Dir) WriteExit(e Exit) error {
 	text := strconv.FormatUint(uint64(e.Status), 10) + " " + strconv.FormatInt(e.Time.UnixNano(), 10) + "\n"
 	return atomicfile.Write(filepath.Join(d.Exits(), exitName(e.PID, e.Start)), []byte(text))
 }
 
-// ReadExit reads how a process ended. The error is [fs.ErrNotExist] when the
-// shim has not reaped such a process.
+// ReadExit reads the exit status of a process. It returns [fs.ErrNotExist] if the shim has not
+// reaped that process.
 func (d Dir) ReadExit(pid int, start uint64) (Exit, error) {
 	return d.readExit(exitName(pid, start))
 }
 
-// FindExit is ReadExit for a caller who only knows that the process started at
-// or after a tick.
+// FindExit is like ReadExit, for a process that is only known to have started at or after since.
 func (d Dir) FindExit(pid int, since uint64) (Exit, error) {
 	all, err := d.ListExits()
 	if err != nil {
@@ -69,7 +68,7 @@ func (d Dir) FindExit(pid int, since uint64) (Exit, error) {
 	return Exit{}, fs.ErrNotExist
 }
 
-// ListExits reads all exits that are kept.
+// ListExits returns all stored exit statuses.
 func (d Dir) ListExits() ([]Exit, error) {
 	entries, err := os.ReadDir(d.Exits())
 	if err != nil {
@@ -87,7 +86,7 @@ func (d Dir) ListExits() ([]Exit, error) {
 	return out, nil
 }
 
-// RemoveExit forgets an exit.
+// RemoveExit deletes a stored exit status.
 func (d Dir) RemoveExit(pid int, start uint64) error {
 	err := os.Remove(filepath.Join(d.Exits(), exitName(pid, start)))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -106,11 +105,11 @@ func (d Dir) readExit(name string) (Exit, error) {
 	return parseExit(name, string(text))
 }
 
-// parseExit reads an exit file by its name and text.
+// parseExit parses an exit file, given its name and content.
 func parseExit(name, text string) (Exit, error) {
 	pid, start, ok := strings.Cut(name, "-")
 	f := strings.Fields(text)
-	if !ok || len(f) < 2 { // a later shim may say more
+	if !ok || len(f) < 2 { // a newer shim may add fields
 		return Exit{}, errMalformed
 	}
 	var e Exit

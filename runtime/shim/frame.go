@@ -1,6 +1,7 @@
 package shim
 
-// Output is kept in frames: what one read of a FIFO gave, with where and when.
+// Output is stored in frames. Each holds the result of one read from a FIFO, with its stream and
+// time:
 //
 //	0  magic      F5 's' 'k'
 //	3  stream     1 stdout, 2 stderr, 3 lost, 4 rotated
@@ -8,11 +9,11 @@ package shim
 //	8  time       nanoseconds since 1970, little-endian
 //	16 data
 //
-// The data of a lost frame is a decimal number: so many bytes were dropped
-// before it because they could not be written. A rotated frame begins a file that
-// takes the place of another; its data is a [Mark], what was written before.
+// The data of a lost frame is the decimal number of preceding bytes that were dropped because they
+// could not be written. A rotated frame starts each file after a rotation. Its data is a [Position]
+// that describes the output before it.
 
-// The streams.
+// Frame streams.
 const (
 	Stdout  byte = 1
 	Stderr  byte = 2
@@ -21,11 +22,11 @@ const (
 )
 
 const (
-	// HeaderLen is that of a frame, in bytes.
+	// HeaderLen is the size of a frame header in bytes.
 	HeaderLen = 16
-	// MaxFrame bounds the data of a frame, in bytes.
+	// MaxFrame is the maximum size of a frame's data in bytes.
 	MaxFrame = 64 << 10
-	// DefaultLogLimit bounds what is kept of a container's output, in bytes.
+	// DefaultLogLimit is the default number of bytes of output kept for a container.
 	DefaultLogLimit = 10 << 20
 )
 
@@ -34,7 +35,7 @@ const magic0, magic1, magic2 = 0xf5, 's', 'k'
 // A Header describes a frame.
 type Header struct {
 	Stream byte
-	Len    int   // of the data, in bytes
+	Len    int   // data length in bytes
 	Time   int64 // nanoseconds since 1970
 }
 
@@ -43,14 +44,14 @@ func (h Header) Put(b []byte) {
 	_ = b[HeaderLen-1]
 	b[0], b[1], b[2], b[3] = magic0, magic1, magic2, h.Stream
 	for i := range 4 {
-		b[4+i] = byte(h.Len >> (8 * i)) //nolint:gosec // the byte is meant
+		b[4+i] = byte(h.Len >> (8 * i)) //nolint:gosec // truncation is intended
 	}
 	for i := range 8 {
-		b[8+i] = byte(h.Time >> (8 * i)) //nolint:gosec // the byte is meant
+		b[8+i] = byte(h.Time >> (8 * i)) //nolint:gosec // truncation is intended
 	}
 }
 
-// parseHeader reads a header, or says that b does not begin with one.
+// parseHeader parses a header and reports whether b starts with a valid one.
 func parseHeader(b []byte) (Header, bool) {
 	if len(b) < HeaderLen || b[0] != magic0 || b[1] != magic1 || b[2] != magic2 || b[3] < Stdout || b[3] > Rotated {
 		return Header{}, false

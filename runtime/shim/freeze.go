@@ -10,21 +10,21 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A Freeze has all processes of one Pod stand still until then. The shim freezes them and
-// lets them go on, so that they never stand for longer, whatever became of the agent.
+// A Freeze pauses all processes of a Pod until a deadline. The shim freezes and thaws them, so they
+// resume on time even if the agent dies.
 //
-// As a file it is memory/freezes/POD: the boot, the end in nanoseconds since boot, and the
-// Pod's control groups as in a [Lease].
+// It is stored in memory/freezes/POD as the boot ID, the deadline in nanoseconds since boot, and
+// the Pod's cgroups as in a [Lease].
 type Freeze struct {
 	Boot   string
-	Until  time.Duration // since boot; what has passed ends it
+	Until  time.Duration // since boot; a time in the past ends the freeze
 	Groups []string
 }
 
-// Freezes is where they are.
+// Freezes returns the directory of freeze files.
 func (d Dir) Freezes() string { return filepath.Join(d.Memory(), "freezes") }
 
-// WriteFreeze has the shim freeze a Pod, or let it go on.
+// WriteFreeze asks the shim to freeze or thaw a Pod.
 func (d Dir) WriteFreeze(pod string, f Freeze) error {
 	if err := os.MkdirAll(d.Freezes(), 0o700); err != nil {
 		return err
@@ -33,7 +33,7 @@ func (d Dir) WriteFreeze(pod string, f Freeze) error {
 	return atomicfile.WriteUnsynced(filepath.Join(d.Freezes(), pod), []byte(text))
 }
 
-// ReadFreeze reads that of a Pod, as [Dir.WriteFreeze] wrote it.
+// ReadFreeze reads a Pod's freeze file.
 func (d Dir) ReadFreeze(pod string) (Freeze, error) {
 	text, err := os.ReadFile(filepath.Join(d.Freezes(), pod))
 	if err != nil {
@@ -41,14 +41,14 @@ func (d Dir) ReadFreeze(pod string) (Freeze, error) {
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	f := strings.Fields(lines[0])
-	if len(f) < 2 || len(lines) < 2 { // a later agent may say more
+	if len(f) < 2 || len(lines) < 2 { // a newer agent may add fields
 		return Freeze{}, errMalformedFreeze
 	}
 	until, err := strconv.ParseInt(f[1], 10, 64)
 	return Freeze{Boot: f[0], Until: time.Duration(until), Groups: lines[1:]}, err
 }
 
-// RemoveFreeze forgets that of a Pod.
+// RemoveFreeze deletes a Pod's freeze file.
 func (d Dir) RemoveFreeze(pod string) error { return remove(filepath.Join(d.Freezes(), pod)) }
 
-const errMalformedFreeze = malformed("malformed file of a freeze")
+const errMalformedFreeze = malformed("malformed freeze file")

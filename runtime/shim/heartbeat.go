@@ -6,14 +6,12 @@ import (
 	"syscall"
 )
 
-// HeartbeatEnv names the descriptor by which an agent tells its shim that it is
-// well: an eventfd. An agent that has told once and then falls silent is
-// started again.
+// HeartbeatEnv names the eventfd on which an agent sends heartbeats to its shim. An agent that has
+// sent one and then stops is restarted.
 const HeartbeatEnv = "SKEIN_BEAT_FD"
 
-// TakeHeartbeat gives the function by which this agent tells that it is well. It is
-// to be called before this process has children, who must not have the
-// descriptor. Without a shim that listens, it gives one that does nothing.
+// TakeHeartbeat returns a function that sends a heartbeat, or a no-op if no shim is listening. Call
+// it before starting any child process, which must not inherit the descriptor.
 func TakeHeartbeat() func() error {
 	fd, err := strconv.Atoi(os.Getenv(HeartbeatEnv))
 	_ = os.Unsetenv(HeartbeatEnv)
@@ -22,7 +20,7 @@ func TakeHeartbeat() func() error {
 	}
 	syscall.CloseOnExec(fd)
 	return func() error {
-		one := [8]byte{0: 1, 7: 1} // not zero in either byte order
+		one := [8]byte{0: 1, 7: 1} // nonzero in either byte order
 		_, err := syscall.Write(fd, one[:])
 		return os.NewSyscallError("write heartbeat", err)
 	}

@@ -13,33 +13,34 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A Lease is how long the processes of one Pod may run. The shim freezes and
-// kills them by itself, so that it does not matter what became of the agent.
+// A Lease limits how long a Pod's processes may run. The shim freezes and kills them itself, so the
+// lease holds even if the agent dies.
 //
-// As a file it is leases/POD, in memory, as a disk that refuses or hangs must not end
-// what runs; where the shim does not look there, on disk. It has the boot, when to freeze and when to kill, in
-// nanoseconds since boot, then the Pod's control groups, one a line, the one
-// that freezes first. It is written aside and renamed, never in place.
+// It is stored in memory/leases/POD, because a failing or hung disk must not kill running Pods. For
+// a shim that does not read that directory, it is stored on disk in leases/POD. The first line
+// holds the boot ID and the freeze and kill times in nanoseconds since boot. The Pod's cgroups
+// follow, one per line, starting with the one used for freezing. The file is always replaced
+// atomically.
 type Lease struct {
 	Boot         string
-	Freeze, Kill time.Duration // since boot, by CLOCK_BOOTTIME
-	// Groups are folders. With "cgroup.freeze" or "freezer.state" in the first it
-	// is frozen so, else its processes are stopped one by one.
+	Freeze, Kill time.Duration // since boot, on CLOCK_BOOTTIME
+	// Groups are cgroup directories. If the first has a "cgroup.freeze" or "freezer.state" file,
+	// the Pod is frozen through it. Otherwise its processes are stopped individually.
 	Groups []string
 }
 
-// Leases is where leases are on disk.
+// Leases returns the on-disk lease directory.
 func (d Dir) Leases() string { return d.join("leases") }
 
-// MemoryLeases is where they are in memory. It is there once there is one.
+// MemoryLeases returns the in-memory lease directory, which is created with the first lease.
 func (d Dir) MemoryLeases() string { return filepath.Join(d.Memory(), "leases") }
 
-// SinceBoot reads CLOCK_BOOTTIME, which no wall clock moves and which goes on
-// while the machine sleeps.
+// SinceBoot reads CLOCK_BOOTTIME, which advances during suspend and is not affected by changes to
+// the wall clock.
 func SinceBoot() time.Duration {
 	const bootTime = 7
 	var ts syscall.Timespec
-	_, _, _ = syscall.Syscall(syscall.SYS_CLOCK_GETTIME, bootTime, uintptr(unsafe.Pointer(&ts)), 0) //nolint:gosec // the kernel writes it; it never fails
+	_, _, _ = syscall.Syscall(syscall.SYS_CLOCK_GETTIME, bootTime, uintptr(unsafe.Pointer(&ts)), 0) //nolint:gosec // written by the kernel; never fails
 	return time.Duration(ts.Nano())
 }
 
@@ -55,14 +56,14 @@ func (d Dir) WriteLease(pod string, l Lease) error {
 		return err
 	}
 	err := atomicfile.WriteUnsynced(filepath.Join(d.MemoryLeases(), pod), []byte(text))
-	if exists(onDisk) { // of an agent before this one
-		_ = os.Remove(onDisk) // the later one counts
+	if exists(onDisk) { // written by a previous agent
+		_ = os.Remove(onDisk) // if this fails, ReadLease picks the later one
 	}
 	return err
 }
 
-// ReadLease reads the lease of a Pod, as [Dir.WriteLease] wrote it. Where agents of two
-// builds have written one each it is that which lasts longer.
+// ReadLease reads a Pod's lease. If agents of different builds have written one in each directory,
+// it returns the one that expires later.
 func (d Dir) ReadLease(pod string) (Lease, error) {
 	inMemory, err := readLease(filepath.Join(d.MemoryLeases(), pod))
 	onDisk, err2 := readLease(filepath.Join(d.Leases(), pod))
@@ -87,7 +88,7 @@ func readLease(path string) (Lease, error) {
 	return l, nil
 }
 
-// RemoveLease forgets a lease: nothing is frozen or killed for it any more.
+// RemoveLease deletes a Pod's lease, so that the shim no longer enforces it.
 func (d Dir) RemoveLease(pod string) error {
 	return errors.Join(remove(filepath.Join(d.MemoryLeases(), pod)), remove(filepath.Join(d.Leases(), pod)))
 }
@@ -101,7 +102,7 @@ func (m malformed) Error() string { return string(m) }
 func parseLease(text string) (Lease, bool) {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	f := strings.Fields(lines[0])
-	if len(f) < 3 || len(lines) < 2 { // a later agent may say more
+	if len(f) < 3 || len(lines) < 2 { // a newer agent may add fields
 		return Lease{}, false
 	}
 	freeze, err1 := strconv.ParseInt(f[1], 10, 64)

@@ -5,71 +5,73 @@ import (
 	"time"
 )
 
-// An assembler makes lines of frames. A line may span frames, and a frame may
-// hold many lines; the two streams do not touch each other.
+// An assembler turns frames into lines. A line may span several frames, and a frame may hold
+// several lines. The two streams are assembled independently.
 type assembler struct {
 	each func(Line) error
-	part [2]pending // by stream, less one
+	part [2]pending // indexed by stream-1
 }
 
 type pending struct {
-	text  []byte
-	time  time.Time // of the first byte
-	given bool      // a piece of this line was given before
+	text    []byte
+	time    time.Time // time of the first byte
+	emitted bool      // a fragment of this line has been emitted
 }
 
 func newAssembler(each func(Line) error) *assembler { return &assembler{each: each} }
 
 func (a *assembler) add(stream byte, t time.Time, data []byte) error {
-	if remark := Remark(stream, data); remark != "" {
+	if notice := Remark(stream, data); notice != "" {
 		if err := a.cut(stream); err != nil {
 			return err
 		}
-		return a.each(Line{Time: t, Stream: Lost, Text: []byte(remark)})
+		return a.each(Line{Time: t, Stream: Lost, Text: []byte(notice)})
 	}
 	p := &a.part[stream-1]
 	for len(data) > 0 {
-		line, rest, whole := bytes.Cut(data, []byte{'\n'})
+		line, rest, complete := bytes.Cut(data, []byte{'\n'})
 		if len(p.text) == 0 {
 			p.time = t
 		}
 		if room := MaxLine - len(p.text); len(line) > room {
-			// The rest is looked at again with the newline that may follow it.
-			line, rest, whole = line[:room], data[room:], false
+			// Emit a full fragment, and process the remainder, including any newline, in the next
+			// iteration.
+			line, rest, complete = line[:room], data[room:], false
 		}
 		data = rest
 		switch {
-		case len(p.text) > 0 || !whole:
+		case len(p.text) > 0 || !complete:
 			p.text = append(p.text, line...)
 			line = p.text
 		}
-		if !whole && len(line) < MaxLine {
-			return nil // data is used up
+		if !complete && len(line) < MaxLine {
+			return nil // data is exhausted
 		}
-		if err := a.each(Line{Time: p.time, Stream: stream, Partial: !whole, Text: line}); err != nil {
+		if err := a.each(Line{Time: p.time, Stream: stream, Partial: !complete, Text: line}); err != nil {
 			return err
 		}
-		p.text, p.given = p.text[:0], !whole
+		p.text, p.emitted = p.text[:0], !complete
 	}
 	return nil
 }
 
-// cut ends the lines of which the rest is missing, so that no other is taken for it. Of
-// one that was rotated away the beginning counts among what is missing.
-func (a *assembler) cut(why byte) error {
+// cut terminates lines whose remainder is missing, so that later output is not joined to them. If
+// the remainder was lost to rotation, a beginning that has not been emitted is dropped and counts
+// as missing.
+func (a *assembler) cut(gap byte) error {
 	for i := range a.part {
 		p := &a.part[i]
-		if p.given || len(p.text) > 0 && why == Lost {
+		if p.emitted || len(p.text) > 0 && gap == Lost {
 			if err := a.each(Line{Time: p.time, Stream: byte(i + 1), Text: p.text}); err != nil { //nolint:gosec // 1 or 2
 				return err
 			}
 		}
-		p.text, p.given = p.text[:0], false
+		p.text, p.emitted = p.text[:0], false
 	}
 	return nil
 }
 
-// flush gives what has no newline yet. More may follow it.
+// flush emits buffered text that has no newline yet. more indicates that the line may continue.
 func (a *assembler) flush(more bool) error {
 	for i := range a.part {
 		p := &a.part[i]

@@ -12,31 +12,31 @@ import (
 	"syscall"
 )
 
-// The names in the folder of one container's output.
+// File names in a container's log directory.
 const (
-	PipeOut  = "stdout" // FIFOs, gone once the shim has closed them; see [Dir.Pipe]
+	PipeOut  = "stdout" // FIFOs, removed when the shim closes them; see [Dir.Pipe]
 	PipeErr  = "stderr"
 	LimitAt  = "limit"    // bytes to keep, in decimal
-	OpenedAt = "open"     // the shim reads the FIFOs
-	ClosedAt = "closed"   // nothing will follow
-	Input    = "stdin"    // FIFO of a container's standard input, if it has one
-	Terminal = "terminal" // there: the container runs at a terminal
-	Console  = "console"  // the socket by which the shim is given the terminal, and gives it on
-	LogNow   = "log"      // frames
-	LogOld   = "log.1"    // the frames before those
-	EndMark  = ".end"     // logs/ID.end: drain and close
-	InputEnd = ".eof"     // logs/ID.eof: close the standard input
+	OpenedAt = "open"     // exists once the shim is reading the FIFOs
+	ClosedAt = "closed"   // exists once the log is complete
+	Input    = "stdin"    // FIFO for the container's stdin, if it has one
+	Terminal = "terminal" // exists if the container has a terminal
+	Console  = "console"  // socket on which the shim receives and hands out the terminal
+	LogNow   = "log"      // current frames
+	LogOld   = "log.1"    // frames before the last rotation
+	EndMark  = ".end"     // logs/ID.end requests a drain and close
+	InputEnd = ".eof"     // logs/ID.eof requests that stdin be closed
 )
 
-// LogDir is the folder of one container's output.
+// LogDir returns a container's log directory.
 func (d Dir) LogDir(id string) string { return filepath.Join(d.Logs(), id) }
 
-// A write to a FIFO updates its inode. So FIFOs are not on the disk, where that would
-// make a container wait for as long as the disk hangs, but in memory, by container;
-// in the folder of the output only where a shim or an agent does not know of this.
+// pipes returns the in-memory directory for a container's FIFOs. A write to a FIFO updates its
+// inode, so a FIFO on a hung disk would block the container. FIFOs are in the log directory only if
+// the shim or the agent is too old to use this one.
 func (d Dir) pipes(id string) string { return filepath.Join(d.Memory(), "pipes", id) }
 
-// Pipe is where a container's FIFO is.
+// Pipe returns the path of a container's FIFO.
 func (d Dir) Pipe(id, name string) string {
 	if path := filepath.Join(d.pipes(id), name); exists(path) {
 		return path
@@ -44,44 +44,44 @@ func (d Dir) Pipe(id, name string) string {
 	return filepath.Join(d.LogDir(id), name)
 }
 
-// RemovePipe removes a container's FIFO. Whoever has it open goes on.
+// RemovePipe removes a container's FIFO. Open descriptors remain usable.
 func (d Dir) RemovePipe(id, name string) error {
 	err := errors.Join(remove(filepath.Join(d.pipes(id), name)), remove(filepath.Join(d.LogDir(id), name)))
-	_ = os.Remove(d.pipes(id)) // with the last one
+	_ = os.Remove(d.pipes(id)) // succeeds after the last FIFO
 	return err
 }
 
-// makePipes makes the folder for a container's FIFOs: that of the output, as it is made
-// aside, for a shim that would not look elsewhere.
-func (d Dir) makePipes(id, aside string) (string, error) {
+// createPipeDir creates the directory for a container's FIFOs. For a shim that does not support
+// in-memory FIFOs it returns tmp, the log directory under construction.
+func (d Dir) createPipeDir(id, tmp string) (string, error) {
 	if !d.Can(FeatureMemory) || !exists(d.Memory()) {
-		return aside, nil
+		return tmp, nil
 	}
 	return d.pipes(id), os.MkdirAll(d.pipes(id), 0o700)
 }
 
-// LogOptions say what a container's output is, and what belongs to it.
+// LogOptions configures a container's log and standard streams.
 type LogOptions struct {
-	Limit    int64 // bytes to keep; 0: [DefaultLogLimit]
-	Input    bool  // a standard input that the shim holds open
-	Terminal bool  // a terminal, which the shim holds, in place of all three
+	Limit    int64 // bytes to keep; 0 selects [DefaultLogLimit]
+	Input    bool  // create a stdin that the shim holds open
+	Terminal bool  // use a terminal, held by the shim, instead of the three streams
 }
 
-// Streams are a container's standard input, output and error; nil at a terminal,
-// and the input where there is none.
+// Streams holds a container's stdin, stdout and stderr. All are nil with a terminal, and stdin is
+// nil unless it was requested.
 type Streams [3]*os.File
 
-// Close closes them.
+// Close closes the streams.
 func (s Streams) Close() {
 	for _, f := range s {
-		_ = f.Close() // of nothing, or of a FIFO
+		_ = f.Close() // f is nil or a FIFO
 	}
 }
 
-// OpenLog makes the folder of a container's output, which the shim then finds
-// complete, and opens both ends of its FIFOs. Held by the container, they never
-// break, whoever dies: at worst they are full after 1 MiB, and the container
-// waits. Of its input it gets the end to read alone, so that it can end.
+// OpenLog atomically creates a container's log directory and returns its streams. The output FIFOs
+// are open for both reading and writing, so they never break when another process dies. At worst
+// they fill up after 1 MiB and block the container. Stdin is open only for reading, so that the
+// container can see EOF.
 func (d Dir) OpenLog(id string, opt LogOptions) (s Streams, err error) {
 	if err := d.RemoveLog(id); err != nil {
 		return s, err
@@ -89,51 +89,51 @@ func (d Dir) OpenLog(id string, opt LogOptions) (s Streams, err error) {
 	if opt.Limit <= 0 {
 		opt.Limit = DefaultLogLimit
 	}
-	aside := filepath.Join(d.Logs(), ".new-"+id)
-	if err := os.RemoveAll(aside); err != nil {
+	tmp := filepath.Join(d.Logs(), ".new-"+id)
+	if err := os.RemoveAll(tmp); err != nil {
 		return s, err
 	}
-	if err := os.Mkdir(aside, 0o700); err != nil {
+	if err := os.Mkdir(tmp, 0o700); err != nil {
 		return s, err
 	}
 	defer func() {
 		if err != nil {
 			s.Close()
-			_ = errors.Join(os.RemoveAll(aside), os.RemoveAll(d.pipes(id)))
+			_ = errors.Join(os.RemoveAll(tmp), os.RemoveAll(d.pipes(id)))
 		}
 	}()
-	if err := os.WriteFile(filepath.Join(aside, LimitAt), strconv.AppendInt(nil, opt.Limit, 10), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(tmp, LimitAt), strconv.AppendInt(nil, opt.Limit, 10), 0o600); err != nil {
 		return s, err
 	}
 	if opt.Terminal {
-		if err := os.WriteFile(filepath.Join(aside, Terminal), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(tmp, Terminal), nil, 0o600); err != nil {
 			return s, err
 		}
-		return s, os.Rename(aside, d.LogDir(id))
+		return s, os.Rename(tmp, d.LogDir(id))
 	}
-	pipes, err := d.makePipes(id, aside)
+	pipes, err := d.createPipeDir(id, tmp)
 	if err != nil {
 		return s, err
 	}
-	if s[1], err = makePipe(filepath.Join(pipes, PipeOut), syscall.O_RDWR); err != nil {
+	if s[1], err = createPipe(filepath.Join(pipes, PipeOut), syscall.O_RDWR); err != nil {
 		return s, err
 	}
-	if s[2], err = makePipe(filepath.Join(pipes, PipeErr), syscall.O_RDWR); err != nil {
+	if s[2], err = createPipe(filepath.Join(pipes, PipeErr), syscall.O_RDWR); err != nil {
 		return s, err
 	}
 	if opt.Input {
-		if s[0], err = makePipe(filepath.Join(pipes, Input), syscall.O_RDONLY|syscall.O_NONBLOCK); err != nil {
+		if s[0], err = createPipe(filepath.Join(pipes, Input), syscall.O_RDONLY|syscall.O_NONBLOCK); err != nil {
 			return s, err
 		}
-		if err := syscall.SetNonblock(int(s[0].Fd()), false); err != nil { //nolint:gosec // a descriptor is small
+		if err := syscall.SetNonblock(int(s[0].Fd()), false); err != nil { //nolint:gosec // file descriptors fit in an int
 			return s, err
 		}
 	}
-	return s, os.Rename(aside, d.LogDir(id))
+	return s, os.Rename(tmp, d.LogDir(id))
 }
 
-// EndInput asks the shim to let go of a container's standard input, which ends
-// once nobody else holds it.
+// EndInput asks the shim to close its end of a container's stdin. The container sees EOF once no
+// other writer remains.
 func (d Dir) EndInput(id string) error {
 	if !exists(d.Pipe(id, Input)) {
 		return nil
@@ -141,9 +141,9 @@ func (d Dir) EndInput(id string) error {
 	return os.WriteFile(d.LogDir(id)+InputEnd, nil, 0o600)
 }
 
-// makePipe makes a FIFO and opens it. It blocks when full, as programs expect of
-// their output, so Go's poller must not have it.
-func makePipe(path string, flags int) (*os.File, error) {
+// createPipe creates and opens a FIFO. Programs expect their output to block when it is full, so
+// the file must not be registered with Go's poller.
+func createPipe(path string, flags int) (*os.File, error) {
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		return nil, &os.PathError{Op: "mkfifo", Path: path, Err: err}
 	}
@@ -151,17 +151,16 @@ func makePipe(path string, flags int) (*os.File, error) {
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
-	return os.NewFile(uintptr(fd), path), nil //nolint:gosec // a descriptor is not negative
+	return os.NewFile(uintptr(fd), path), nil //nolint:gosec // descriptors are not negative
 }
 
-// AwaitLog waits until the shim reads a container's output.
+// AwaitLog waits until the shim is reading a container's output.
 func (d Dir) AwaitLog(ctx context.Context, id string) error {
 	return await(ctx, d.LogDir(id), func() bool { return exists(filepath.Join(d.LogDir(id), OpenedAt)) })
 }
 
-// EndLog asks the shim to read what is left of a container's output and to
-// close it, and waits until it has. When ctx ends before, as it will without a
-// shim, the output is closed as it is.
+// EndLog asks the shim to drain and close a container's log, and waits for it to do so. If ctx is
+// done first, as happens without a shim, the log is marked as closed without draining.
 func (d Dir) EndLog(ctx context.Context, id string) error {
 	dir := d.LogDir(id)
 	closed := filepath.Join(dir, ClosedAt)
@@ -179,23 +178,23 @@ func (d Dir) EndLog(ctx context.Context, id string) error {
 	return errors.Join(remove(mark), os.WriteFile(closed, nil, 0o600))
 }
 
-// RemoveLog forgets a container's output. The folder is moved aside first: the
-// shim lets go of it, and cannot make another file in it.
+// RemoveLog deletes a container's log. It renames the directory first, so that the shim releases it
+// and cannot create new files in it.
 func (d Dir) RemoveLog(id string) error {
-	aside := filepath.Join(d.Logs(), ".gone-"+id)
-	err := os.Rename(d.LogDir(id), aside)
+	tmp := filepath.Join(d.Logs(), ".gone-"+id)
+	err := os.Rename(d.LogDir(id), tmp)
 	if errors.Is(err, fs.ErrExist) || errors.Is(err, syscall.ENOTEMPTY) {
-		if err = os.RemoveAll(aside); err == nil {
-			err = os.Rename(d.LogDir(id), aside)
+		if err = os.RemoveAll(tmp); err == nil {
+			err = os.Rename(d.LogDir(id), tmp)
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return errors.Join(os.RemoveAll(aside), os.RemoveAll(d.pipes(id)), remove(d.LogDir(id)+EndMark), remove(d.LogDir(id)+InputEnd))
+	return errors.Join(os.RemoveAll(tmp), os.RemoveAll(d.pipes(id)), remove(d.LogDir(id)+EndMark), remove(d.LogDir(id)+InputEnd))
 }
 
-// ListLogs lists the containers of which output is kept, or FIFOs are.
+// ListLogs returns the IDs of the containers that have a log or FIFOs.
 func (d Dir) ListLogs() ([]string, error) {
 	entries, err := os.ReadDir(d.Logs())
 	if err != nil {

@@ -11,31 +11,31 @@ import (
 	"time"
 )
 
-// MaxLine is the longest line given in one piece, in bytes.
+// MaxLine is the maximum length of a Line's text in bytes. Longer lines are split.
 const MaxLine = 16 << 10
 
-// A Line is one line of output without its newline, or a piece of a long one.
+// A Line is one line of output without its newline, or a fragment of a long line.
 type Line struct {
 	Time    time.Time
 	Stream  byte
-	Partial bool   // goes on in the stream's next Line
+	Partial bool   // continued in the stream's next Line
 	Text    []byte // valid until the callback returns
 }
 
-// ReadOptions choose what of a container's output to read.
+// ReadOptions selects which part of a container's output to read.
 type ReadOptions struct {
-	Since  time.Time // zero: from the first that is kept
-	Tail   int64     // last lines only; -1: all
-	Follow bool      // until the shim has closed the output and all was read
+	Since  time.Time // zero starts at the oldest retained line
+	Tail   int64     // number of lines from the end; -1 for all
+	Follow bool      // read until the shim closes the log
 }
 
-// ReadLog calls each for the lines of a container's output. It returns when all
-// was read, with the error of each, or with that of ctx.
+// ReadLog calls each for every line of a container's output. It returns when the output is
+// exhausted, each fails or ctx is done.
 func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(Line) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id), since: opt.Since}
 	defer r.close()
 	var err error
-	if r.watch, err = NewWatch(r.dir, watched); err != nil {
+	if r.watch, err = NewWatch(r.dir, watchMask); err != nil {
 		return err
 	}
 	closed := exists(filepath.Join(r.dir, ClosedAt))
@@ -52,18 +52,18 @@ func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(
 	if err != nil {
 		return err
 	}
-	r.place = place{}
-	var starts starts
+	r.progress = progress{}
+	var counter lineCounter
 	lines := newAssembler(func(l Line) error {
-		if starts.take(l) <= skip {
+		if counter.number(l) <= skip {
 			return nil
 		}
-		l.Stream = min(l.Stream, Stderr) // where remarks are given
+		l.Stream = min(l.Stream, Stderr) // notices are delivered on stderr
 		return each(l)
 	})
 	for _, f := range files {
-		r.now = cursor{file: f}
-		if err := r.read(&r.now, size(f), lines.add); err != nil {
+		r.current = cursor{file: f}
+		if err := r.read(&r.current, size(f), lines.add); err != nil {
 			return err
 		}
 	}
@@ -76,17 +76,16 @@ func (d Dir) ReadLog(ctx context.Context, id string, opt ReadOptions, each func(
 	return lines.flush(!closed)
 }
 
-// A taker is given what one read of a stream gave, valid until it returns.
-type taker func(stream byte, t time.Time, data []byte) error
+// A frameFunc receives the data of one frame, which is valid until it returns.
+type frameFunc func(stream byte, t time.Time, data []byte) error
 
-// FollowLog calls each for a container's output as it was written, whole lines
-// or not, until the shim has closed it and all was read: from the first that
-// is kept, or else from what is written from now on.
+// FollowLog calls each with a container's raw output, without splitting it into lines, until the
+// shim closes the log. from selects whether retained output is included.
 func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(stream byte, t time.Time, data []byte) error) error {
 	r := &reader{ctx: ctx, dir: d.LogDir(id)}
 	defer r.close()
 	var err error
-	if r.watch, err = NewWatch(r.dir, watched); err != nil {
+	if r.watch, err = NewWatch(r.dir, watchMask); err != nil {
 		return err
 	}
 	closed := exists(filepath.Join(r.dir, ClosedAt))
@@ -94,9 +93,9 @@ func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(
 	if err != nil {
 		return err
 	}
-	to := func(stream byte, t time.Time, data []byte) error {
-		for i, open := range r.place.mark.Open {
-			if stream == Rotated && open { // what comes next is of another line
+	emit := func(stream byte, t time.Time, data []byte) error {
+		for i, open := range r.progress.pos.Open {
+			if stream == Rotated && open { // terminate the line: what follows belongs to another one
 				if err := each(byte(i+1), t, []byte{'\n'}); err != nil { //nolint:gosec // 1 or 2
 					return err
 				}
@@ -104,7 +103,7 @@ func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(
 		}
 		return each(stream, t, data)
 	}
-	first := to
+	first := emit
 	if from == FromNow {
 		first = func(byte, time.Time, []byte) error { return nil }
 	}
@@ -112,7 +111,7 @@ func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(
 		c := cursor{file: f}
 		err = errors.Join(err, r.read(&c, size(f), first))
 		if i == len(files)-1 {
-			r.now = c // and closed with the reader
+			r.current = c // closed with the reader
 			break
 		}
 		err = errors.Join(err, f.Close())
@@ -120,74 +119,74 @@ func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(
 	if err != nil {
 		return err
 	}
-	return r.follow(closed, to)
+	return r.follow(closed, emit)
 }
 
-// LogStart is where to begin to follow.
+// LogStart selects where FollowLog starts.
 type LogStart int
 
-// The first that is kept, or what comes from now on.
+// Start at the oldest retained output, or at the current end.
 const (
 	FromFirst LogStart = iota
 	FromNow
 )
 
-const watched = syscall.IN_MODIFY | syscall.IN_CREATE | syscall.IN_MOVED_TO | syscall.IN_MOVE_SELF | syscall.IN_DELETE_SELF
+const watchMask = syscall.IN_MODIFY | syscall.IN_CREATE | syscall.IN_MOVED_TO | syscall.IN_MOVE_SELF | syscall.IN_DELETE_SELF
 
-// A reader reads the two files of one container's output.
+// A reader reads the two files of a container's log.
 type reader struct {
-	ctx   context.Context //nolint:containedctx // lives as long as one call of ReadLog
-	dir   string
-	since time.Time
-	watch *Watch
-	now   cursor // in the newer file
-	place place
+	ctx      context.Context //nolint:containedctx // scoped to one call of ReadLog or FollowLog
+	dir      string
+	since    time.Time
+	watch    *Watch
+	current  cursor // cursor in the newer file
+	progress progress
 }
 
 func (r *reader) close() {
 	if r.watch != nil {
 		_ = r.watch.Close()
 	}
-	if r.now.file != nil {
-		_ = r.now.file.Close()
+	if r.current.file != nil {
+		_ = r.current.file.Close()
 	}
 }
 
-// open opens the files, the older first. A rotation in between is seen by the
-// newer one no longer being the newer.
+// open opens the log files and returns the older one first. It retries if a rotation happens in
+// between.
 func (r *reader) open() ([]*os.File, error) {
 	for {
-		now, err := os.Open(filepath.Join(r.dir, LogNow))
+		current, err := os.Open(filepath.Join(r.dir, LogNow))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
 		old, err := os.Open(filepath.Join(r.dir, LogOld))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			_ = now.Close()
+			_ = current.Close()
 			return nil, err
 		}
 		switch {
-		case now == nil && old == nil:
+		case current == nil && old == nil:
 			return nil, nil
-		case now == nil:
+		case current == nil:
 			return []*os.File{old}, nil
-		case old == nil && same(now, filepath.Join(r.dir, LogNow)):
-			return []*os.File{now}, nil
-		case old != nil && same(now, filepath.Join(r.dir, LogNow)):
-			return []*os.File{old, now}, nil
+		case old == nil && isFileAt(current, filepath.Join(r.dir, LogNow)):
+			return []*os.File{current}, nil
+		case old != nil && isFileAt(current, filepath.Join(r.dir, LogNow)):
+			return []*os.File{old, current}, nil
 		}
-		_ = now.Close()
+		_ = current.Close()
 		_ = old.Close()
 	}
 }
 
-// skip counts how many lines to leave out so that Tail lines remain.
+// skip returns the number of lines to skip so that Tail lines remain.
 func (r *reader) skip(files []*os.File, opt ReadOptions) (int64, error) {
 	if opt.Tail < 0 {
 		return 0, nil
 	}
-	var starts starts
-	count := newAssembler(func(l Line) error { starts.take(l); return nil })
+	var counter lineCounter
+	count := newAssembler(func(l Line) error { counter.number(l); return nil })
 	for _, f := range files {
 		if err := r.read(&cursor{file: f}, size(f), count.add); err != nil {
 			return 0, err
@@ -196,32 +195,32 @@ func (r *reader) skip(files []*os.File, opt ReadOptions) (int64, error) {
 	if err := count.flush(true); err != nil {
 		return 0, err
 	}
-	return max(starts.n-opt.Tail, 0), nil
+	return max(counter.n-opt.Tail, 0), nil
 }
 
-// starts numbers lines, from 1, by where they begin: a long one comes in pieces,
-// and those of the other stream may stand between.
-type starts struct {
+// lineCounter numbers lines from 1 in the order in which they start. A long line arrives in
+// fragments, which may be interleaved with the other stream.
+type lineCounter struct {
 	n    int64
-	open [Lost]int64 // by stream, less one: the line that goes on; 0: none
+	open [Lost]int64 // indexed by stream-1: number of the unfinished line, or 0
 }
 
-// take is the number of the line that a piece belongs to.
-func (s *starts) take(l Line) int64 {
+// number returns the number of the line to which l belongs.
+func (s *lineCounter) number(l Line) int64 {
 	open := &s.open[l.Stream-1]
-	of := *open
-	if of == 0 {
+	line := *open
+	if line == 0 {
 		s.n++
-		of = s.n
+		line = s.n
 	}
 	if *open = 0; l.Partial {
-		*open = of
+		*open = line
 	}
-	return of
+	return line
 }
 
-// read feeds the frames before end; end < 0 is all there are.
-func (r *reader) read(c *cursor, end int64, to taker) error {
+// read passes the frames before offset end to emit. A negative end reads all frames.
+func (r *reader) read(c *cursor, end int64, emit frameFunc) error {
 	for end < 0 || c.off < end {
 		first := c.off == 0
 		h, data, err := c.next()
@@ -231,34 +230,34 @@ func (r *reader) read(c *cursor, end int64, to taker) error {
 		if err != nil {
 			return err
 		}
-		if data = r.place.pass(h, data, first); len(data) == 0 {
+		if data = r.progress.advance(h, data, first); len(data) == 0 {
 			continue
 		}
 		t := time.Unix(0, h.Time)
 		if t.Before(r.since) {
-			r.place.leave(h.Stream)
+			r.progress.skipLine(h.Stream)
 			continue
 		}
-		if err := to(h.Stream, t, data); err != nil {
+		if err := emit(h.Stream, t, data); err != nil {
 			return err
 		}
 	}
 	return r.ctx.Err()
 }
 
-// While a container writes all the time its output is looked at so often. What
-// comes after a silence is given at once.
+// While a container writes continuously, its log is read once per pollInterval. Output that follows
+// an idle period is delivered immediately.
 const (
-	lookAgain = 10 * time.Millisecond
-	silence   = 50 * time.Millisecond
+	pollInterval  = 10 * time.Millisecond
+	idleThreshold = 50 * time.Millisecond
 )
 
-// follow reads on until the output is closed or its folder is gone. It asks
-// whether it is closed before it reads, so nothing written before that is missed.
-func (r *reader) follow(closed bool, to taker) error {
+// follow reads until the log is closed or its directory is removed. It checks for closure before
+// each read, so it misses no output.
+func (r *reader) follow(closed bool, emit frameFunc) error {
 	var last time.Time
 	for {
-		if err := r.advance(to); err != nil {
+		if err := r.advance(emit); err != nil {
 			return err
 		}
 		if closed || !exists(r.dir) {
@@ -267,8 +266,8 @@ func (r *reader) follow(closed bool, to taker) error {
 		if err := r.watch.Wait(r.ctx); err != nil {
 			return err
 		}
-		if time.Since(last) < silence {
-			if err := r.pause(lookAgain); err != nil {
+		if time.Since(last) < idleThreshold {
+			if err := r.sleep(pollInterval); err != nil {
 				return err
 			}
 		}
@@ -277,7 +276,7 @@ func (r *reader) follow(closed bool, to taker) error {
 	}
 }
 
-func (r *reader) pause(d time.Duration) error {
+func (r *reader) sleep(d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -288,13 +287,12 @@ func (r *reader) pause(d time.Duration) error {
 	}
 }
 
-// advance reads to the end of the newest file, through a rotation where there
-// was one.
-func (r *reader) advance(to taker) error {
+// advance reads to the end of the newest file, following any rotation.
+func (r *reader) advance(emit frameFunc) error {
 	for {
-		rotated := r.now.file == nil || !same(r.now.file, filepath.Join(r.dir, LogNow))
-		if r.now.file != nil {
-			if err := r.read(&r.now, -1, to); err != nil {
+		rotated := r.current.file == nil || !isFileAt(r.current.file, filepath.Join(r.dir, LogNow))
+		if r.current.file != nil {
+			if err := r.read(&r.current, -1, emit); err != nil {
 				return err
 			}
 		}
@@ -305,20 +303,20 @@ func (r *reader) advance(to taker) error {
 		if err != nil || len(files) == 0 {
 			return err
 		}
-		if len(files) == 2 && r.now.file != nil && sameFile(files[0], r.now.file) {
-			_ = files[0].Close() // read to its end above
+		if len(files) == 2 && r.current.file != nil && sameFile(files[0], r.current.file) {
+			_ = files[0].Close() // already read to the end
 			files = files[1:]
 		}
-		if len(files) == 1 && r.now.file != nil && sameFile(files[0], r.now.file) {
-			_ = files[0].Close() // rotated away, and the next one is not there yet
+		if len(files) == 1 && r.current.file != nil && sameFile(files[0], r.current.file) {
+			_ = files[0].Close() // rotated, but the new file does not exist yet
 			return nil
 		}
-		if r.now.file != nil {
-			_ = r.now.file.Close()
+		if r.current.file != nil {
+			_ = r.current.file.Close()
 		}
-		r.now = cursor{file: files[0]}
+		r.current = cursor{file: files[0]}
 		for _, f := range files[1:] {
-			_ = f.Close() // comes again as the next one
+			_ = f.Close() // reopened in the next iteration
 		}
 	}
 }
@@ -330,7 +328,7 @@ func size(f *os.File) int64 {
 	return 0
 }
 
-func same(f *os.File, path string) bool {
+func isFileAt(f *os.File, path string) bool {
 	a, err1 := f.Stat()
 	b, err2 := os.Stat(path)
 	return err1 == nil && err2 == nil && os.SameFile(a, b)

@@ -13,28 +13,28 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// A page is the file of one container's output, as a shim writes it.
-type page struct {
+// A fakeLog writes a container's log files as the shim does.
+type fakeLog struct {
 	t   *testing.T
 	dir string
 }
 
-func newPage(t *testing.T, d Dir, id string) page {
+func newFakeLog(t *testing.T, d Dir, id string) fakeLog {
 	t.Helper()
 	dir := d.LogDir(id)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return page{t, dir}
+	return fakeLog{t, dir}
 }
 
-func frame(stream byte, at int64, text string) []byte {
+func frame(stream byte, seconds int64, text string) []byte {
 	var head [HeaderLen]byte
-	Header{Stream: stream, Len: len(text), Time: at * int64(time.Second)}.Put(head[:])
+	Header{Stream: stream, Len: len(text), Time: seconds * int64(time.Second)}.Put(head[:])
 	return append(head[:], text...)
 }
 
-func (p page) add(data ...[]byte) {
+func (p fakeLog) add(data ...[]byte) {
 	p.t.Helper()
 	f, err := os.OpenFile(filepath.Join(p.dir, LogNow), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -48,14 +48,14 @@ func (p page) add(data ...[]byte) {
 	}
 }
 
-func (p page) rotate() {
+func (p fakeLog) rotate() {
 	p.t.Helper()
 	if err := os.Rename(filepath.Join(p.dir, LogNow), filepath.Join(p.dir, LogOld)); err != nil {
 		p.t.Fatal(err)
 	}
 }
 
-func (p page) end() {
+func (p fakeLog) end() {
 	p.t.Helper()
 	if err := os.WriteFile(filepath.Join(p.dir, ClosedAt), nil, 0o600); err != nil {
 		p.t.Fatal(err)
@@ -73,86 +73,86 @@ func show(l Line) string {
 func TestReadLog(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
-		write func(p page)
+		write func(p fakeLog)
 		opt   ReadOptions
 		want  []string
 	}{
-		"nothing yet": {write: func(page) {}, opt: ReadOptions{Tail: -1}},
-		"both streams in the order they were read": {
-			write: func(p page) { p.add(frame(1, 1, "a\nb\n"), frame(2, 2, "oops\n"), frame(1, 3, "c\n")) },
+		"empty log": {write: func(fakeLog) {}, opt: ReadOptions{Tail: -1}},
+		"streams keep their order": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "a\nb\n"), frame(2, 2, "oops\n"), frame(1, 3, "c\n")) },
 			opt:   ReadOptions{Tail: -1}, want: []string{"1 1 a", "1 1 b", "2 2 oops", "3 1 c"},
 		},
-		"a line over frames has the time of its first byte": {
-			write: func(p page) { p.add(frame(1, 1, "hel"), frame(2, 2, "x\n"), frame(1, 3, "lo\n")) },
+		"split line has the time of its first byte": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "hel"), frame(2, 2, "x\n"), frame(1, 3, "lo\n")) },
 			opt:   ReadOptions{Tail: -1}, want: []string{"2 2 x", "1 1 hello"},
 		},
-		"what has no newline yet is partial": {
-			write: func(p page) { p.add(frame(1, 1, "a\nprompt> ")) },
+		"unterminated line is partial": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "a\nprompt> ")) },
 			opt:   ReadOptions{Tail: -1}, want: []string{"1 1 a", "1 1 prompt> …"},
 		},
-		"the end of a closed output is no part": {
-			write: func(p page) { p.add(frame(1, 1, "bye")); p.end() },
+		"last line of a closed log is complete": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "bye")); p.end() },
 			opt:   ReadOptions{Tail: -1}, want: []string{"1 1 bye"},
 		},
-		"the older file comes first": {
-			write: func(p page) { p.add(frame(1, 1, "old\nhal")); p.rotate(); p.add(frame(1, 2, "f\nnew\n")) },
+		"older file comes first": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "old\nhal")); p.rotate(); p.add(frame(1, 2, "f\nnew\n")) },
 			opt:   ReadOptions{Tail: -1}, want: []string{"1 1 old", "1 1 half", "2 1 new"},
 		},
 		"tail": {
-			write: func(p page) { p.add(frame(1, 1, "1\n2\n")); p.rotate(); p.add(frame(1, 2, "3\n4\n")) },
+			write: func(p fakeLog) { p.add(frame(1, 1, "1\n2\n")); p.rotate(); p.add(frame(1, 2, "3\n4\n")) },
 			opt:   ReadOptions{Tail: 3}, want: []string{"1 1 2", "2 1 3", "2 1 4"},
 		},
-		"tail of more than there is": {
-			write: func(p page) { p.add(frame(1, 1, "1\n")) }, opt: ReadOptions{Tail: 5}, want: []string{"1 1 1"},
+		"tail longer than the log": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "1\n")) }, opt: ReadOptions{Tail: 5}, want: []string{"1 1 1"},
 		},
-		"tail of nothing": {write: func(p page) { p.add(frame(1, 1, "1\n")) }, opt: ReadOptions{Tail: 0}},
+		"tail zero": {write: func(p fakeLog) { p.add(frame(1, 1, "1\n")) }, opt: ReadOptions{Tail: 0}},
 		"since": {
-			write: func(p page) { p.add(frame(1, 1, "1\n"), frame(1, 2, "2\n"), frame(1, 3, "3\n")) },
+			write: func(p fakeLog) { p.add(frame(1, 1, "1\n"), frame(1, 2, "2\n"), frame(1, 3, "3\n")) },
 			opt:   ReadOptions{Tail: -1, Since: time.Unix(2, 0)}, want: []string{"2 1 2", "3 1 3"},
 		},
 		"since and tail": {
-			write: func(p page) { p.add(frame(1, 1, "1\n"), frame(1, 2, "2\n"), frame(1, 3, "3\n")) },
+			write: func(p fakeLog) { p.add(frame(1, 1, "1\n"), frame(1, 2, "2\n"), frame(1, 3, "3\n")) },
 			opt:   ReadOptions{Tail: 1, Since: time.Unix(2, 0)}, want: []string{"3 1 3"},
 		},
-		"a frame cut short by a loss of power is passed over": {
-			write: func(p page) { p.add(frame(1, 1, "1\n"), frame(1, 2, "torn apart\n")[:20], frame(1, 3, "3\n")) },
+		"truncated frame is skipped": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "1\n"), frame(1, 2, "torn apart\n")[:20], frame(1, 3, "3\n")) },
 			opt:   ReadOptions{Tail: -1}, want: []string{"1 1 1", "3 1 3"},
 		},
-		"so are zeroes": {
-			write: func(p page) { p.add(frame(1, 1, "1\n"), make([]byte, 5000), frame(1, 3, "3\n")) },
+		"zeros are skipped": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "1\n"), make([]byte, 5000), frame(1, 3, "3\n")) },
 			opt:   ReadOptions{Tail: -1}, want: []string{"1 1 1", "3 1 3"},
 		},
-		"what was lost is told": {
-			write: func(p page) { p.add(frame(1, 1, "1\n"), frame(Lost, 2, "77"), frame(1, 3, "3\n")) },
+		"lost output is reported": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "1\n"), frame(Lost, 2, "77"), frame(1, 3, "3\n")) },
 			opt:   ReadOptions{Tail: -1},
 			want:  []string{"1 1 1", "2 2 [skein: lost 77 bytes of output that could not be written]", "3 1 3"},
 		},
-		"what stands before a loss and after it is no line": {
-			write: func(p page) { p.add(frame(1, 1, "ha"), frame(Lost, 2, "7"), frame(1, 3, "lf\n")) },
+		"line is not joined across a loss": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "ha"), frame(Lost, 2, "7"), frame(1, 3, "lf\n")) },
 			opt:   ReadOptions{Tail: -1},
 			want:  []string{"1 1 ha", "2 2 [skein: lost 7 bytes of output that could not be written]", "3 1 lf"},
 		},
-		"what is kept begins with a whole line": {
-			write: func(p page) {
+		"partial first line is dropped": {
+			write: func(p fakeLog) {
 				p.add(Mark{File: 7, Lines: 90, Open: [2]bool{true, false}}.Frame(), frame(1, 1, "rest of "), frame(2, 1, "oops\n"), frame(1, 2, "one\nwhole\n"))
 			},
 			opt: ReadOptions{Tail: -1}, want: []string{"1 2 oops", "2 1 whole"},
 		},
-		"or with the rest of a line without end": {
-			write: func(p page) {
+		"partial first line is dropped only up to MaxLine": {
+			write: func(p fakeLog) {
 				p.add(Mark{File: 7, Open: [2]bool{true, false}}.Frame(), frame(1, 1, strings.Repeat(".", MaxLine)+"100%"))
 			},
 			opt: ReadOptions{Tail: -1}, want: []string{"1 1 100%…"},
 		},
-		"since a time within a line": {
-			write: func(p page) { p.add(frame(1, 1, "hal"), frame(1, 2, "f\n2\n")) },
+		"since in the middle of a line": {
+			write: func(p fakeLog) { p.add(frame(1, 1, "hal"), frame(1, 2, "f\n2\n")) },
 			opt:   ReadOptions{Tail: -1, Since: time.Unix(2, 0)}, want: []string{"2 1 2"},
 		},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			d := newDir(t)
-			tt.write(newPage(t, d, "c"))
+			tt.write(newFakeLog(t, d, "c"))
 			var got []string
 			if err := d.ReadLog(t.Context(), "c", tt.opt, func(l Line) error { got = append(got, show(l)); return nil }); err != nil {
 				t.Fatal(err)
@@ -167,7 +167,7 @@ func TestReadLog(t *testing.T) {
 func TestReadLogFollowsThroughRotations(t *testing.T) {
 	t.Parallel()
 	d := newDir(t)
-	p := newPage(t, d, "c")
+	p := newFakeLog(t, d, "c")
 	p.add(frame(1, 1, "0\n"))
 	n := 0
 	err := d.ReadLog(t.Context(), "c", ReadOptions{Tail: -1, Follow: true}, func(l Line) error {
@@ -177,7 +177,7 @@ func TestReadLogFollowsThroughRotations(t *testing.T) {
 		if n++; n > 200 {
 			return nil
 		}
-		// The next line comes only now, and every third time into a new file.
+		// Write the next line only now, rotating every third time.
 		if n%3 == 0 {
 			p.rotate()
 		}
@@ -196,26 +196,26 @@ func TestReadLogFollowsThroughRotations(t *testing.T) {
 
 func TestReadLogEnds(t *testing.T) {
 	t.Parallel()
-	t.Run("with the error of the caller", func(t *testing.T) {
+	t.Run("callback error", func(t *testing.T) {
 		d := newDir(t)
-		newPage(t, d, "c").add(frame(1, 1, "1\n2\n"))
+		newFakeLog(t, d, "c").add(frame(1, 1, "1\n2\n"))
 		want := errors.New("enough")
 		if err := d.ReadLog(t.Context(), "c", ReadOptions{Tail: -1}, func(Line) error { return want }); !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	})
-	t.Run("with its context while following", func(t *testing.T) {
+	t.Run("canceled while following", func(t *testing.T) {
 		d := newDir(t)
-		newPage(t, d, "c").add(frame(1, 1, "1\n"))
+		newFakeLog(t, d, "c").add(frame(1, 1, "1\n"))
 		ctx, cancel := context.WithCancel(t.Context())
 		err := d.ReadLog(ctx, "c", ReadOptions{Tail: -1, Follow: true}, func(Line) error { cancel(); return nil })
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, want %v", err, context.Canceled)
 		}
 	})
-	t.Run("when the output is removed", func(t *testing.T) {
+	t.Run("log removed", func(t *testing.T) {
 		d := newDir(t)
-		newPage(t, d, "c").add(frame(1, 1, "1\n"))
+		newFakeLog(t, d, "c").add(frame(1, 1, "1\n"))
 		err := d.ReadLog(t.Context(), "c", ReadOptions{Tail: -1, Follow: true}, func(Line) error { return d.RemoveLog("c") })
 		if err != nil {
 			t.Error(err)
@@ -249,9 +249,9 @@ func FuzzCursor(f *testing.F) {
 			}
 			last = string(text)
 		}
-		// Bytes that look like the head of a frame longer than the file may hide it.
+		// Bytes that look like the header of a frame longer than the file can hide the last frame.
 		if !strings.Contains(string(data), "\xf5sk") && last != "the last line stands\n" {
-			t.Errorf("the frame behind %q was not found", data)
+			t.Errorf("the frame after %q was not found", data)
 		}
 	})
 }

@@ -7,13 +7,13 @@ import (
 	"strconv"
 )
 
-// ReloadOf is where a process that is about to become the shim writes what
-// [Dir.Reload] shall hold. It counts only once that process serves the folder: a
-// start by mistake beside a shim that runs changes nothing.
+// PendingReload returns the file in which a process that is about to become the shim writes the
+// content for [Dir.Reload]. It takes effect only once that process serves the directory, so
+// starting a second shim by mistake changes nothing.
 func (d Dir) ReloadOf(pid int) string { return d.Reload() + "." + strconv.Itoa(pid) }
 
-// TakeReload makes what was written for this process count. Where nothing was,
-// what counted before still does.
+// CommitReload activates this process's pending reload file. If there is none, the existing file
+// stays in effect.
 func (d Dir) TakeReload() error {
 	err := os.Rename(d.ReloadOf(os.Getpid()), d.Reload())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -22,5 +22,6 @@ func (d Dir) TakeReload() error {
 	return err
 }
 
-// DropReload forgets what was written for this process, which serves no folder.
+// DiscardReload removes the pending reload file of this process, which failed to take over the
+// directory.
 func (d Dir) DropReload() { _ = os.Remove(d.ReloadOf(os.Getpid())) }

@@ -10,7 +10,7 @@ import (
 	"syscall"
 )
 
-// ReloadArgs is what SIGHUP makes the shim of this folder execute.
+// ReloadArgs returns the command that this directory's shim executes on SIGHUP.
 func (d Dir) ReloadArgs() ([]string, error) {
 	text, err := os.ReadFile(d.Reload())
 	if err != nil {
@@ -18,37 +18,37 @@ func (d Dir) ReloadArgs() ([]string, error) {
 	}
 	args := strings.Split(strings.TrimRight(string(text), "\x00"), "\x00")
 	if args[0] == "" {
-		return nil, errors.New("the file that says what to execute is empty")
+		return nil, errors.New("the reload file is empty")
 	}
 	return args, nil
 }
 
-// Replace has the shim of this folder replaced in place, and its agent with
-// it, and returns once the new agent serves. The containers run on.
+// Replace makes this directory's shim replace itself and its agent in place, and returns once the
+// new agent is ready. Containers keep running.
 func (d Dir) Replace(ctx context.Context) error {
 	pid, err := ReadPID(d.ShimPID())
 	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New("no shim runs here")
+		return errors.New("no shim is running")
 	}
 	if err != nil {
 		return err
 	}
-	self, err := Find(pid)
+	proc, err := Find(pid)
 	if err != nil {
-		return errors.New("the shim that ran here is gone: pid " + strconv.Itoa(pid))
+		return errors.New("the shim is no longer running: pid " + strconv.Itoa(pid))
 	}
-	before, _ := ReadPID(d.AgentReady()) // 0: none serves
+	before, _ := ReadPID(d.AgentReady()) // 0 if no agent is ready
 	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
 		return os.NewSyscallError("signal the shim", err)
 	}
-	var gone error
+	var exitErr error
 	err = await(ctx, string(d), func() bool {
-		if stat, err := self.Stat(); err != nil || stat.State == 'Z' {
-			gone = errors.New("the shim ended instead of being replaced: its log says why")
+		if stat, err := proc.Stat(); err != nil || stat.State == 'Z' {
+			exitErr = errors.New("the shim exited instead of reloading; see its log")
 			return true
 		}
-		now, err := ReadPID(d.AgentReady())
-		return err == nil && now != before
+		current, err := ReadPID(d.AgentReady())
+		return err == nil && current != before
 	})
-	return errors.Join(gone, err)
+	return errors.Join(exitErr, err)
 }

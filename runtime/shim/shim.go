@@ -1,25 +1,25 @@
-// Package shim owns the folder in which the shim and its agents meet, and
-// the formats of the files in it: pid files, exit files, output of containers.
-// The shim itself, the one process of a node that outlives every agent, is
-// in skeeper; the two sides may be of different builds, so they share files and
-// never calls. It imports nothing heavy: fmt or net would double the shim.
+// Package shim defines the directory that the shim shares with its agents, and the formats of the
+// files in it: PID files, exit files and container logs. The shim itself, the only process on a
+// node that outlives every agent, is the command skeeper. The two sides may be from different
+// builds, so they communicate only through files. This package avoids heavy imports: fmt or net
+// would double the size of the shim.
 //
-//	keeper.pid, agent.pid   a pid and a newline
-//	agent.ready             the agent's pid, once it serves
-//	agent.state             the agent's pid, start time and boot, for the next shim
-//	lock                    held while a shim serves this folder
-//	hold                    while it is there no agent is started
-//	reload                  what SIGHUP executes in place, NUL-separated, to replace shim and
-//	                        agent; absent: the same program, and the agent stays
-//	features                the shim's pid, and what it can that older ones cannot
-//	exits/PID-START         how an orphan ended
-//	logs/ID/                output of one container, see [Dir.OpenLog]
-//	logs/ID.end             the agent's wish to finish that output
-//	logs/ID.eof             the agent's wish to close that container's input
-//	memory/                 a file system in memory, which the runtime mounts; gone with the boot
+//	keeper.pid, agent.pid   a PID and a newline
+//	agent.ready             the agent's PID, once it is ready
+//	agent.state             the agent's PID, start time and boot ID, for the next shim
+//	lock                    held while a shim serves this directory
+//	hold                    prevents agents from being started while it exists
+//	reload                  NUL-separated command that SIGHUP executes to replace the shim and
+//	                        the agent; if absent, the shim re-executes itself and keeps the agent
+//	features                the shim's PID and the features that older shims lack
+//	exits/PID-START         exit status of an orphan
+//	logs/ID/                log of one container; see [Dir.OpenLog]
+//	logs/ID.end             the agent's request to finish that log
+//	logs/ID.eof             the agent's request to close that container's stdin
+//	memory/                 a tmpfs mounted by the runtime; lost on reboot
 //	memory/pipes/ID/        FIFOs of one container
-//	memory/freezes/POD      until when a Pod stands still, see [Freeze]
-//	leases/POD              until when a Pod may run, see [Lease]
+//	memory/freezes/POD      end of a Pod's freeze; see [Freeze]
+//	leases/POD              end of a Pod's lease; see [Lease]
 package shim
 
 import (
@@ -34,10 +34,10 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A Dir is the folder in which shim and agent meet.
+// A Dir is the directory shared by the shim and the agent.
 type Dir string
 
-// The paths in it.
+// These methods return the paths listed in the package documentation.
 func (d Dir) ShimPID() string    { return d.join("keeper.pid") }
 func (d Dir) AgentPID() string   { return d.join("agent.pid") }
 func (d Dir) AgentReady() string { return d.join("agent.ready") }
@@ -52,7 +52,7 @@ func (d Dir) Memory() string     { return d.join("memory") }
 
 func (d Dir) join(name string) string { return filepath.Join(string(d), name) }
 
-// Make creates the folder and those in it, readable by its owner alone.
+// Create creates the directory and its subdirectories with mode 0700.
 func (d Dir) Make() error {
 	for _, path := range []string{string(d), d.Exits(), d.Logs(), d.Leases()} {
 		if err := os.MkdirAll(path, 0o700); err != nil {
@@ -62,43 +62,43 @@ func (d Dir) Make() error {
 	return os.Chmod(string(d), 0o700)
 }
 
-// PauseVerb is the one argument with which the shim's program is the first
-// process of a Pod whose containers share processes.
+// PauseCommand is the argument that makes the shim binary act as the pause process of a Pod that
+// shares PIDs.
 const PauseVerb = "hold"
 
-// How an agent ends that is of no use to start again: as it is called it cannot
-// work, or its node has been removed from the cluster. The shim ends with it.
+// Exit codes of an agent that must not be restarted, because its command line is invalid or its
+// node was removed from the cluster. The shim exits with the agent.
 const (
-	ExitUsage   = 64 // the shim's own is 2
+	ExitUsage   = 64 // the shim uses 2 for its own usage errors
 	ExitRemoved = 65
 )
 
-// A Process is a process for certain: a pid is used again, a pid that started
-// at a given tick of a given boot is not.
+// A Process identifies a process uniquely. PIDs are reused, but not with the same start time and
+// boot ID.
 type Process struct {
 	PID   int
-	Start uint64 // ticks of 10 ms since boot
-	Boot  string // the kernel's boot id
+	Start uint64 // 10 ms ticks since boot
+	Boot  string // the kernel's boot ID
 }
 
-// ErrNoProcess says that a process is gone, or another one has its pid.
+// ErrNoProcess indicates that a process no longer exists or that its PID was reused.
 var ErrNoProcess = errors.New("no such process")
 
-// A Stat is what the kernel says of a process.
+// Stat holds fields from /proc/PID/stat.
 type Stat struct {
-	State   byte // 'Z' once it has ended and nobody has reaped it
+	State   byte // 'Z' for a zombie
 	Parent  int
 	Session int
-	Start   uint64 // ticks of 10 ms since boot
+	Start   uint64 // 10 ms ticks since boot
 }
 
-// ReadStat asks the kernel about a process, or answers [ErrNoProcess].
+// ReadStat reads /proc/PID/stat, or returns [ErrNoProcess].
 func ReadStat(pid int) (Stat, error) {
 	text, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	if err != nil {
 		return Stat{}, ErrNoProcess
 	}
-	// The name stands in parentheses and may hold any, blanks too.
+	// The command name is in parentheses and may itself contain parentheses and spaces.
 	_, rest, ok := strings.Cut(string(text[strings.LastIndexByte(string(text), ')')+1:]), " ")
 	f := strings.Fields(rest)
 	if !ok || len(f) < 20 {
@@ -111,7 +111,7 @@ func ReadStat(pid int) (Stat, error) {
 	return s, err
 }
 
-// Find makes a Process of a living pid.
+// Find returns the Process that currently has the given PID.
 func Find(pid int) (Process, error) {
 	s, err := ReadStat(pid)
 	if err != nil {
@@ -120,7 +120,7 @@ func Find(pid int) (Process, error) {
 	return Process{PID: pid, Start: s.Start, Boot: BootID()}, nil
 }
 
-// Stat asks the kernel about this very process, or answers [ErrNoProcess].
+// Stat is like ReadStat, but also returns [ErrNoProcess] if the PID was reused.
 func (p Process) Stat() (Stat, error) {
 	if p.PID <= 0 || p.Boot != BootID() {
 		return Stat{}, ErrNoProcess
@@ -132,9 +132,9 @@ func (p Process) Stat() (Stat, error) {
 	return s, err
 }
 
-var boot atomic.Pointer[string] // nil: not read yet
+var boot atomic.Pointer[string] // nil until first read
 
-// BootID names this boot of the machine, "" if the kernel does not say just now.
+// BootID returns the kernel's boot ID, or "" if it cannot be read right now.
 func BootID() string {
 	if id := boot.Load(); id != nil {
 		return *id
@@ -148,7 +148,7 @@ func BootID() string {
 	return id
 }
 
-// ReadPID reads a pid file.
+// ReadPID reads a PID file.
 func ReadPID(path string) (int, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -157,30 +157,30 @@ func ReadPID(path string) (int, error) {
 	return strconv.Atoi(strings.TrimSpace(string(text)))
 }
 
-// TracebackEnv tells Go how to end a program that panics or is aborted.
+// TracebackEnv controls how a Go program exits when it panics or is aborted.
 const TracebackEnv = "GOTRACEBACK"
 
-// Environ is what to start a shim with: one that panics, or that a watchdog
-// aborts, ends by the signal then. Go's own exit code for that is the one of a
-// wrong command line, after which a service manager does not start it again.
+// Environ returns the environment for starting a shim. It makes a shim that panics, or is aborted
+// by a watchdog, die of SIGABRT. Go's default exit code for a panic equals that of a usage error,
+// after which a service manager does not restart the shim.
 func Environ() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, TracebackEnv+"=") })
 	return append(env, TracebackEnv+"=crash")
 }
 
-// What shims can that older ones cannot.
+// Features that older shims lack.
 const (
-	FeatureInput  = "input"  // holds terminals and standard inputs
-	FeatureMemory = "memory" // finds FIFOs and leases in [Dir.Memory]
-	FeatureFreeze = "freeze" // freezes Pods for a while, see [Freeze]
+	FeatureInput  = "input"  // holds terminals and stdin
+	FeatureMemory = "memory" // reads FIFOs and leases from [Dir.Memory]
+	FeatureFreeze = "freeze" // freezes Pods on request; see [Freeze]
 )
 
-// WriteFeatures says what this shim can. It is written once it can.
+// WriteFeatures advertises this shim's features. The shim calls it once they are usable.
 func (d Dir) WriteFeatures(pid int) error {
 	return atomicfile.WriteUnsynced(d.Features(), []byte(strconv.Itoa(pid)+" "+strings.Join([]string{FeatureInput, FeatureMemory, FeatureFreeze}, " ")+"\n"))
 }
 
-// Can tells whether the shim that serves this folder has a feature.
+// Supports reports whether the shim that serves this directory has a feature.
 func (d Dir) Can(feature string) bool {
 	text, err := os.ReadFile(d.Features())
 	if err != nil {

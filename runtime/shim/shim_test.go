@@ -40,13 +40,13 @@ func TestExitSurvivesDisk(t *testing.T) {
 		t.Errorf("code %d, signal %d; want 3, 0", got.Code(), got.Signal())
 	}
 	if _, err := d.ReadExit(42, 1234568); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the exit of another process with that pid: %v, want not there", err)
+		t.Errorf("ReadExit with another start time: got %v, want ErrNotExist", err)
 	}
 	if got, err := d.FindExit(42, 1234560); err != nil || got != want {
 		t.Errorf("FindExit = %+v, %v", got, err)
 	}
 	if _, err := d.FindExit(42, 1234568); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("FindExit of a later one: %v", err)
+		t.Errorf("FindExit with a later start time: got %v, want ErrNotExist", err)
 	}
 	if err := errors.Join(d.RemoveExit(42, 1234567), d.RemoveExit(42, 1234567)); err != nil {
 		t.Errorf("remove twice: %v", err)
@@ -102,17 +102,17 @@ func TestStatReadsAnyName(t *testing.T) {
 	other := p
 	other.Start++
 	if _, err := other.Stat(); !errors.Is(err, ErrNoProcess) {
-		t.Errorf("one that started later with that pid: %v", err)
+		t.Errorf("Stat with another start time: got %v, want ErrNoProcess", err)
 	}
 	other = p
 	other.Boot = "another"
 	if _, err := other.Stat(); !errors.Is(err, ErrNoProcess) {
-		t.Errorf("one of another boot: %v", err)
+		t.Errorf("Stat with another boot ID: got %v, want ErrNoProcess", err)
 	}
 	_ = cmd.Process.Kill()
 	_ = cmd.Wait()
 	if _, err := p.Stat(); !errors.Is(err, ErrNoProcess) {
-		t.Errorf("after its end: %v", err)
+		t.Errorf("Stat after exit: got %v, want ErrNoProcess", err)
 	}
 }
 
@@ -128,7 +128,7 @@ func TestHeaderIsReadAsWritten(t *testing.T) {
 		want.Put(b[:])
 		got, ok := parseHeader(b[:])
 		if !ok {
-			t.Fatalf("%+v was not read", want)
+			t.Fatalf("failed to parse %+v", want)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Fatal(diff)
@@ -136,14 +136,14 @@ func TestHeaderIsReadAsWritten(t *testing.T) {
 	})
 }
 
-// Whatever the frames, the lines put together are what was written.
+// However the output is split into frames, the assembled lines equal what was written.
 func TestLinesHoldAllThatWasWritten(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
 		var want, got [2]strings.Builder
 		a := newAssembler(func(l Line) error {
 			if len(l.Text) > MaxLine {
-				t.Fatalf("a line of %d bytes", len(l.Text))
+				t.Fatalf("got a line of %d bytes, longer than MaxLine", len(l.Text))
 			}
 			got[l.Stream-1].Write(l.Text)
 			if !l.Partial {
@@ -164,7 +164,7 @@ func TestLinesHoldAllThatWasWritten(t *testing.T) {
 			}
 		}
 		for i := range want {
-			want[i].WriteString("\n") // so that nothing is left for flush to guess
+			want[i].WriteString("\n") // terminate the last line, so that no flush is needed
 			if err := a.add(byte(i+1), time.Time{}, []byte("\n")); err != nil {
 				t.Fatal(err)
 			}
@@ -175,7 +175,7 @@ func TestLinesHoldAllThatWasWritten(t *testing.T) {
 	})
 }
 
-// A loss of power may leave the file empty. The shim executes itself then.
+// A power failure may leave the file empty. The shim then re-executes itself.
 func TestAnEmptyReloadFileSaysNothing(t *testing.T) {
 	t.Parallel()
 	d := newDir(t)
@@ -183,6 +183,6 @@ func TestAnEmptyReloadFileSaysNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if args, err := d.ReloadArgs(); err == nil {
-		t.Errorf("it says to execute %q", args)
+		t.Errorf("ReloadArgs = %q, want an error", args)
 	}
 }

@@ -9,8 +9,7 @@ import (
 	"unsafe"
 )
 
-// A Watch waits for changes below one path. The kernel queues what happens
-// between two waits.
+// A Watch waits for inotify events on one path. The kernel queues events between calls to Wait.
 type Watch struct {
 	file *os.File
 	buf  [4096]byte
@@ -26,11 +25,10 @@ func NewWatch(path string, mask uint32) (*Watch, error) {
 		_ = syscall.Close(fd)
 		return nil, &os.PathError{Op: "watch", Path: path, Err: err}
 	}
-	return &Watch{file: os.NewFile(uintptr(fd), "inotify")}, nil //nolint:gosec // a descriptor is not negative
+	return &Watch{file: os.NewFile(uintptr(fd), "inotify")}, nil //nolint:gosec // descriptors are not negative
 }
 
-// Wait returns when something has happened since the last Wait, or with the
-// error of ctx.
+// Wait blocks until an event has occurred since the previous call, or until ctx is done.
 func (w *Watch) Wait(ctx context.Context) error {
 	_ = w.file.SetReadDeadline(time.Time{})
 	stop := context.AfterFunc(ctx, func() { _ = w.file.SetReadDeadline(time.Unix(1, 0)) })
@@ -42,13 +40,13 @@ func (w *Watch) Wait(ctx context.Context) error {
 	return err
 }
 
-// Close ends the watch.
+// Close stops the watch.
 func (w *Watch) Close() error { return w.file.Close() }
 
 // Events calls each for the inotify events in buf.
 func Events(buf []byte, each func(watch int32, mask uint32, name string)) {
 	for len(buf) >= syscall.SizeofInotifyEvent {
-		e := (*syscall.InotifyEvent)(unsafe.Pointer(&buf[0])) //nolint:gosec // the kernel wrote it there
+		e := (*syscall.InotifyEvent)(unsafe.Pointer(&buf[0])) //nolint:gosec // layout written by the kernel
 		end := syscall.SizeofInotifyEvent + int(e.Len)
 		if end > len(buf) {
 			return
@@ -62,8 +60,8 @@ func Events(buf []byte, each func(watch int32, mask uint32, name string)) {
 	}
 }
 
-// await waits until ready says so; ready is asked again whenever something
-// happens below path.
+// await waits until ready returns true, checking again whenever an entry is created in path or path
+// is removed.
 func await(ctx context.Context, path string, ready func() bool) error {
 	if ready() {
 		return nil

@@ -13,35 +13,34 @@ import (
 )
 
 const (
-	pipeSize = 1 << 20 // what a container may write while nobody reads
+	pipeSize = 1 << 20 // output that a container can buffer while no shim is reading
 	minLimit = 4 << 10
 )
 
-// A collector moves the output of containers from their FIFOs to disk. It is
-// one loop with one buffer: a hundred containers that write at once cost a
-// hundred times two descriptors and nothing else. It never syncs and never
-// waits: what cannot be written is dropped and counted.
+// A collector copies container output from FIFOs to disk. It uses one loop and one buffer, so each
+// container costs only two descriptors. It never syncs or waits: output that cannot be written is
+// dropped and counted.
 type collector struct {
 	dir   shim.Dir
 	poll  int // epoll
-	watch int // inotify on the folder of all output
-	wake  int // eventfd: stop
-	ended chan struct{}
+	watch int // inotify on the logs directory
+	wake  int // eventfd that stops run
+	done  chan struct{}
 
-	sinks map[string]*sink // by container
-	pipes map[int32]*sink  // by descriptor
-	doors map[int32]*sink  // by descriptor: sockets where terminals are given, see terminal.go
-	given map[string]int   // terminals that an earlier shim held, by container
-	swept time.Time
-	buf   []byte // a frame
-	news  []byte // inotify events
+	sinks     map[string]*sink // by container
+	pipes     map[int32]*sink  // by descriptor
+	consoles  map[int32]*sink  // console sockets and connections by descriptor; see terminal.go
+	inherited map[string]int   // terminals inherited from the previous shim, by container
+	lastSweep time.Time
+	buf       []byte // holds one frame
+	eventBuf  []byte // holds inotify events
 }
 
 func newCollector(dir shim.Dir, terminals map[string]int) (*collector, error) {
 	c := &collector{
-		dir: dir, sinks: map[string]*sink{}, pipes: map[int32]*sink{}, ended: make(chan struct{}),
-		doors: map[int32]*sink{}, given: terminals, swept: time.Now(),
-		buf: make([]byte, shim.HeaderLen+shim.MaxFrame), news: make([]byte, 8<<10),
+		dir: dir, sinks: map[string]*sink{}, pipes: map[int32]*sink{}, done: make(chan struct{}),
+		consoles: map[int32]*sink{}, inherited: terminals, lastSweep: time.Now(),
+		buf: make([]byte, shim.HeaderLen+shim.MaxFrame), eventBuf: make([]byte, 8<<10),
 	}
 	var err error
 	if c.poll, err = syscall.EpollCreate1(syscall.EPOLL_CLOEXEC); err != nil {
@@ -59,57 +58,58 @@ func newCollector(dir shim.Dir, terminals map[string]int) (*collector, error) {
 		return nil, os.NewSyscallError("eventfd", e)
 	}
 	c.wake = int(wake)
-	if err := errors.Join(c.poll1(c.watch), c.poll1(c.wake)); err != nil {
+	if err := errors.Join(c.addToPoll(c.watch), c.addToPoll(c.wake)); err != nil {
 		return nil, err
 	}
 	c.scan()
-	for _, fd := range c.given {
-		_ = syscall.Close(fd) // its container has gone
+	for _, fd := range c.inherited {
+		_ = syscall.Close(fd) // its container no longer exists
 	}
 	return c, nil
 }
 
-func (c *collector) poll1(fd int) error {
-	return syscall.EpollCtl(c.poll, syscall.EPOLL_CTL_ADD, fd, &syscall.EpollEvent{Events: syscall.EPOLLIN, Fd: int32(fd)}) //nolint:gosec // small
+func (c *collector) addToPoll(fd int) error {
+	return syscall.EpollCtl(c.poll, syscall.EPOLL_CTL_ADD, fd, &syscall.EpollEvent{Events: syscall.EPOLLIN, Fd: int32(fd)}) //nolint:gosec // descriptors are small
 }
 
-// run serves until stop is called.
+// run processes events until stop is called.
 func (c *collector) run() {
-	defer close(c.ended)
+	defer close(c.done)
 	events := make([]syscall.EpollEvent, 64)
 	for {
 		c.sweep()
-		n, err := syscall.EpollWait(c.poll, events, int(expireEvery/time.Millisecond))
+		n, err := syscall.EpollWait(c.poll, events, int(expireInterval/time.Millisecond))
 		if err != nil && !errors.Is(err, syscall.EINTR) {
-			say("wait for output: " + err.Error())
+			logLine("wait for output: " + err.Error())
 			return
 		}
 		for _, e := range events[:max(n, 0)] {
 			switch int(e.Fd) {
 			case c.wake:
-				_, _ = syscall.Read(c.wake, c.news[:8])
+				_, _ = syscall.Read(c.wake, c.eventBuf[:8])
 				return
 			case c.watch:
-				c.look()
+				c.handleDirEvents()
 			default:
 				if s := c.pipes[e.Fd]; s != nil {
-					c.settle(s, int(e.Fd), c.move(s, int(e.Fd)))
-				} else if s := c.doors[e.Fd]; s != nil {
-					c.knock(s, int(e.Fd))
+					c.updateTerminalPoll(s, int(e.Fd), c.copyFrame(s, int(e.Fd)))
+				} else if s := c.consoles[e.Fd]; s != nil {
+					c.handleConsole(s, int(e.Fd))
 				}
 			}
 		}
 	}
 }
 
-// stop ends run between two frames.
+// stop makes run return at a frame boundary, and waits for it.
 func (c *collector) stop() {
 	_, _ = syscall.Write(c.wake, []byte{1, 0, 0, 0, 0, 0, 0, 0})
-	<-c.ended
+	<-c.done
 }
 
-// hold stops, and keeps the FIFOs open for the program that is executed next.
-func (c *collector) hold() string {
+// prepareExec stops the collector and keeps its FIFOs and terminals open across exec. It returns
+// the value for heldFDsEnv.
+func (c *collector) prepareExec() string {
 	c.stop()
 	var list []string
 	keep := func(fd int, name string) {
@@ -130,7 +130,7 @@ func (c *collector) hold() string {
 	return strings.Join(list, " ")
 }
 
-// resume goes on after hold.
+// resume undoes prepareExec.
 func (c *collector) resume() {
 	for _, s := range c.sinks {
 		for _, fd := range []int{s.pipes[0], s.pipes[1], s.input} {
@@ -139,18 +139,18 @@ func (c *collector) resume() {
 			}
 		}
 	}
-	c.ended = make(chan struct{})
+	c.done = make(chan struct{})
 	go c.run()
 }
 
-// look follows what happened in the folder.
-func (c *collector) look() {
+// handleDirEvents processes pending inotify events for the logs directory.
+func (c *collector) handleDirEvents() {
 	for {
-		n, err := syscall.Read(c.watch, c.news)
+		n, err := syscall.Read(c.watch, c.eventBuf)
 		if err != nil || n <= 0 {
 			return
 		}
-		shim.Events(c.news[:n], func(_ int32, mask uint32, name string) {
+		shim.Events(c.eventBuf[:n], func(_ int32, mask uint32, name string) {
 			switch {
 			case mask&syscall.IN_Q_OVERFLOW != 0:
 				c.scan()
@@ -168,11 +168,11 @@ func (c *collector) look() {
 	}
 }
 
-// scan brings the collector in line with the folder, whatever it missed.
+// scan resynchronizes the collector with the logs directory, to cover any missed events.
 func (c *collector) scan() {
 	entries, err := os.ReadDir(c.dir.Logs())
 	if err != nil {
-		say("list the output: " + err.Error())
+		logLine("list logs: " + err.Error())
 		return
 	}
 	found := map[string]bool{}
@@ -197,7 +197,7 @@ func (c *collector) scan() {
 	}
 }
 
-// open starts to read a container's output.
+// open starts reading a container's output.
 func (c *collector) open(id string) {
 	dir := c.dir.LogDir(id)
 	if c.sinks[id] != nil || exists(dir+"/"+shim.ClosedAt) {
@@ -205,7 +205,7 @@ func (c *collector) open(id string) {
 	}
 	s := newSink(dir)
 	if err := c.openInput(s, id); err != nil {
-		say("open the input of " + id + ": " + err.Error())
+		logLine("open stdin of " + id + ": " + err.Error())
 		c.close(s)
 		return
 	}
@@ -217,35 +217,35 @@ func (c *collector) open(id string) {
 	for i, name := range []string{shim.PipeOut, shim.PipeErr} {
 		fd, err := syscall.Open(c.dir.Pipe(id, name), syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC|syscall.O_NOFOLLOW, 0)
 		if err == nil {
-			_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), setPipeSize, pipeSize) //nolint:gosec // as large as we may
+			_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), setPipeSize, pipeSize) //nolint:gosec // best effort
 			s.pipes[i] = fd
-			err = c.poll1(fd)
+			err = c.addToPoll(fd)
 		}
-		if errors.Is(err, syscall.ENOENT) { // gone with an earlier boot, as whoever wrote to it
+		if errors.Is(err, syscall.ENOENT) { // the FIFO and its writer disappeared in a reboot
 			c.close(s)
 			c.finish(id)
 			return
 		}
 		if err != nil {
-			say("open the output of " + id + ": " + err.Error())
+			logLine("open output of " + id + ": " + err.Error())
 			c.close(s)
 			return
 		}
-		c.pipes[int32(fd)] = s //nolint:gosec // small
+		c.pipes[int32(fd)] = s //nolint:gosec // descriptors are small
 	}
 	c.sinks[id] = s
 	touch(dir + "/" + shim.OpenedAt)
 }
 
-// finish reads what is left of a container's output and closes it.
+// finish drains a container's output and closes its log.
 func (c *collector) finish(id string) {
 	dir := c.dir.LogDir(id)
 	if s := c.sinks[id]; s != nil {
 		for _, fd := range s.pipes {
-			for fd >= 0 && c.move(s, fd) {
+			for fd >= 0 && c.copyFrame(s, fd) {
 			}
 		}
-		s.settle()
+		s.flushLost()
 		c.close(s)
 		delete(c.sinks, id)
 	}
@@ -270,7 +270,7 @@ func (c *collector) forget(id string) {
 func (c *collector) close(s *sink) {
 	for _, fd := range s.pipes {
 		if fd >= 0 {
-			delete(c.pipes, int32(fd)) //nolint:gosec // small
+			delete(c.pipes, int32(fd)) //nolint:gosec // descriptors are small
 			_ = syscall.Close(fd)
 		}
 	}
@@ -278,8 +278,8 @@ func (c *collector) close(s *sink) {
 	s.close()
 }
 
-// move moves one frame's worth, and says whether there was any.
-func (c *collector) move(s *sink, fd int) bool {
+// copyFrame copies at most one frame from fd to the log, and reports whether there may be more.
+func (c *collector) copyFrame(s *sink, fd int) bool {
 	n, err := syscall.Read(fd, c.buf[shim.HeaderLen:shim.HeaderLen+s.chunk])
 	if errors.Is(err, syscall.EINTR) {
 		return true
@@ -300,7 +300,7 @@ func touch(path string) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			say(err.Error())
+			logLine(err.Error())
 		}
 		return
 	}

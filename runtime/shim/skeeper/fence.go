@@ -11,46 +11,45 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A fence freezes and kills the Pods whose lease has run out. All it knows is
-// in files, so that a shim which is executed in place goes on where the last
-// one was. The leases on disk, of agents that know no other place, have a fence of
-// their own, as a look at them may take as long as the disk hangs.
+// A fence freezes and kills Pods whose lease has expired. All of its state is in files, so a
+// re-executed shim continues where the previous one stopped. On-disk leases, written by older
+// agents, get a separate fence because reading them blocks while the disk hangs.
 type fence struct {
 	dir    shim.Dir
-	leases string // the folder
+	leases string // lease directory
 	boot   string
 	now    func() time.Duration
-	frozen map[string]shim.Lease // those that this shim may have frozen
+	frozen map[string]shim.Lease // Pods that this shim may have frozen
 }
 
 const (
-	// sweepEvery is how often a Pod without a lease is looked at again: a start
-	// that hung may still put a process there.
-	sweepEvery = 50 * time.Millisecond
-	// leasesEvery repairs what a lost notice would leave behind.
-	leasesEvery = time.Second
-	// gather is how long news wait for more while no Pod is frozen: the agent renews all
-	// leases of a node at once, and each look reads them all.
-	gather = 20 * time.Millisecond
+	// sweepInterval is how often a Pod with an expired lease is checked again, because a hung start
+	// may still add a process to it.
+	sweepInterval = 50 * time.Millisecond
+	// resyncInterval limits the effect of a missed inotify event.
+	resyncInterval = time.Second
+	// coalesceDelay batches lease changes while no Pod is frozen. The agent renews all of a node's
+	// leases at once, and each sync reads all of them.
+	coalesceDelay = 20 * time.Millisecond
 )
 
 func newFence(dir shim.Dir, leases, boot string) *fence {
 	return &fence{dir: dir, leases: leases, boot: boot, now: shim.SinceBoot, frozen: map[string]shim.Lease{}}
 }
 
-// run enforces for ever. It wakes when a lease falls due and when one is
-// written; a lease that is renewed in time costs a look at a small folder.
+// run enforces leases forever. It wakes when a lease is due or is written, so a timely renewal
+// costs one scan of a small directory.
 func (f *fence) run() {
-	news := make(chan struct{}, 1)
-	go watchLeases(f.leases, news)
+	changed := make(chan struct{}, 1)
+	go watchLeases(f.leases, changed)
 	first := true
 	for {
-		timer := time.NewTimer(f.look(first))
+		timer := time.NewTimer(f.sync(first))
 		first = false
 		select {
-		case <-news:
+		case <-changed:
 			if len(f.frozen) == 0 {
-				time.Sleep(gather)
+				time.Sleep(coalesceDelay)
 			}
 		case <-timer.C:
 		}
@@ -58,17 +57,17 @@ func (f *fence) run() {
 	}
 }
 
-// look enforces what is due and returns when to look again.
-func (f *fence) look(thawAll bool) time.Duration {
+// sync enforces all leases and returns the delay until the next sync.
+func (f *fence) sync(thawAll bool) time.Duration {
 	entries, err := os.ReadDir(f.leases)
 	if errors.Is(err, os.ErrNotExist) {
-		return leasesEvery // there is none yet
+		return resyncInterval // no leases yet
 	}
 	if err != nil {
-		say("list the leases: " + err.Error())
-		return leasesEvery
+		logLine("list leases: " + err.Error())
+		return resyncInterval
 	}
-	next := leasesEvery
+	next := resyncInterval
 	found := map[string]bool{}
 	for _, e := range entries {
 		pod := e.Name()
@@ -83,7 +82,7 @@ func (f *fence) look(thawAll bool) time.Duration {
 		next = min(next, f.enforce(pod, l, thawAll))
 	}
 	for pod, l := range f.frozen {
-		if !found[pod] { // its Pod is being cleared away
+		if !found[pod] { // the Pod is being removed
 			freeze(l.Groups, false)
 			delete(f.frozen, pod)
 		}
@@ -91,40 +90,40 @@ func (f *fence) look(thawAll bool) time.Duration {
 	return next
 }
 
-// enforce does what one lease asks for now, and says when it asks for more. An
-// earlier shim may have frozen what is to run again.
+// enforce applies one lease and returns the delay until it needs attention again. thaw resumes a
+// Pod with a valid lease even if this shim did not freeze it, because a previous shim may have.
 func (f *fence) enforce(pod string, l shim.Lease, thaw bool) time.Duration {
 	_, frozen := f.frozen[pod]
 	switch now := f.now(); {
 	case now >= l.Kill:
 		if n := len(pidsIn(l.Groups)); !frozen || n > 0 {
 			if !frozen && n > 0 {
-				say("the lease of Pod " + pod + " has run out: killing it")
+				logLine("lease of Pod " + pod + " expired; killing the Pod")
 			}
 			f.frozen[pod] = l
 			killAll(l.Groups, func() bool { return f.expired(pod) })
 		}
 		if !f.expired(pod) {
-			return 0 // renewed meanwhile
+			return 0 // renewed concurrently
 		}
-		if freeze(l.Groups, true) { // whatever still comes must not run
-			return leasesEvery // the kernel freezes it as it comes
+		if freeze(l.Groups, true) { // processes that arrive later must not run
+			return resyncInterval // the kernel freezes new processes
 		}
-		return sweepEvery
+		return sweepInterval
 	case now >= l.Freeze:
 		if !frozen {
-			if len(pidsIn(l.Groups)) > 0 { // a Pod that has ended needs none
-				say("the lease of Pod " + pod + " was not renewed: freezing it")
+			if len(pidsIn(l.Groups)) > 0 { // a terminated Pod needs no lease
+				logLine("lease of Pod " + pod + " was not renewed; freezing the Pod")
 			}
 			f.frozen[pod] = l
 		}
 		if freeze(l.Groups, true) {
 			return l.Kill - now
 		}
-		return min(l.Kill-now, sweepEvery)
+		return min(l.Kill-now, sweepInterval)
 	default:
 		if frozen || thaw {
-			if !standing(f.dir, pod, f.boot, now) {
+			if !freezeActive(f.dir, pod, f.boot, now) {
 				freeze(l.Groups, false)
 			}
 			delete(f.frozen, pod)
@@ -133,20 +132,20 @@ func (f *fence) enforce(pod string, l shim.Lease, thaw bool) time.Duration {
 	}
 }
 
-// expired tells whether the lease that a Pod has at this moment is over.
+// expired reports whether the Pod's current lease has expired.
 func (f *fence) expired(pod string) bool {
 	l, err := f.dir.ReadLease(pod)
 	return err != nil || l.Boot != f.boot || f.now() >= l.Kill
 }
 
-// freeze stops or continues all processes of a Pod. byKernel tells that it does so with
-// those that are still to come.
+// freeze stops or resumes all processes of a Pod. byKernel reports whether the cgroup freezer was
+// used, which also covers processes added later.
 func freeze(groups []string, stop bool) (byKernel bool) {
 	v2, v1, sig := "0", "THAWED", syscall.SIGCONT
 	if stop {
 		v2, v1, sig = "1", "FROZEN", syscall.SIGSTOP
 	}
-	if put(groups[0]+"/cgroup.freeze", v2) || put(groups[0]+"/freezer.state", v1) {
+	if writeControl(groups[0]+"/cgroup.freeze", v2) || writeControl(groups[0]+"/freezer.state", v1) {
 		return true
 	}
 	for _, pid := range pidsIn(groups) {
@@ -155,10 +154,10 @@ func freeze(groups []string, stop bool) (byKernel bool) {
 	return false
 }
 
-// killAll kills the processes of a Pod and those that they make meanwhile. One
-// that the freezer of cgroup v1 holds dies when it is let go, before it runs
-// another instruction of its own. It ends once the Pod may run again: what it has
-// listed before it asks is older than the new lease.
+// killAll kills a Pod's processes, including any that they fork in the meantime. A process frozen
+// by cgroup v1 dies when it is thawed, before it runs another instruction. killAll stops as soon as
+// the lease is renewed. It lists processes before it checks the lease, so it never kills one that
+// was started under the new lease.
 func killAll(groups []string, expired func() bool) {
 	for range 50 {
 		freeze(groups, true)
@@ -166,18 +165,18 @@ func killAll(groups []string, expired func() bool) {
 		if len(pids) == 0 || !expired() {
 			return
 		}
-		if !put(groups[0]+"/cgroup.kill", "1") {
+		if !writeControl(groups[0]+"/cgroup.kill", "1") {
 			for _, pid := range pids {
 				_ = syscall.Kill(pid, syscall.SIGKILL)
 			}
-			put(groups[0]+"/freezer.state", "THAWED")
+			writeControl(groups[0]+"/freezer.state", "THAWED")
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
 }
 
-// put writes to a file of the kernel's, if there is one.
-func put(path, text string) bool {
+// writeControl writes to a cgroup control file and reports whether that succeeded.
+func writeControl(path, text string) bool {
 	fd, err := syscall.Open(path, syscall.O_WRONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return false
@@ -187,7 +186,7 @@ func put(path, text string) bool {
 	return err == nil
 }
 
-// pidsIn lists the processes in groups and below them.
+// pidsIn returns the processes in the given cgroups and their descendants.
 func pidsIn(groups []string) []int {
 	var out []int
 	for _, g := range groups {
@@ -207,18 +206,19 @@ func pidsIn(groups []string) []int {
 	return out
 }
 
-// watchLeases tells when a lease was written, once there is a folder for them.
-func watchLeases(dir string, news chan<- struct{}) {
+// watchLeases signals changed whenever a file in dir is written or deleted. It waits for dir to be
+// created.
+func watchLeases(dir string, changed chan<- struct{}) {
 	fd, err := syscall.InotifyInit1(syscall.IN_CLOEXEC)
 	for err == nil {
 		if _, err = syscall.InotifyAddWatch(fd, dir, syscall.IN_MOVED_TO|syscall.IN_DELETE); !errors.Is(err, syscall.ENOENT) {
 			break
 		}
 		err = nil
-		time.Sleep(leasesEvery)
+		time.Sleep(resyncInterval)
 	}
 	if err != nil {
-		say("watch the leases: " + err.Error())
+		logLine("watch leases: " + err.Error())
 		return
 	}
 	buf := make([]byte, 4096)
@@ -227,8 +227,8 @@ func watchLeases(dir string, news chan<- struct{}) {
 			return
 		}
 		select {
-		case news <- struct{}{}:
-		default: // it is about to look
+		case changed <- struct{}{}:
+		default: // a sync is already pending
 		}
 	}
 }

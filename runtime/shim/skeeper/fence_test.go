@@ -17,16 +17,16 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A ward is a Pod of one process that counts, in a control group of its own.
-type ward struct {
+// A testPod is a counting process in its own cgroup.
+type testPod struct {
 	t      *testing.T
 	dir    shim.Dir
 	group  string
-	counts string // file that grows while it runs
+	counts string // file that grows while the process runs
 	now    time.Duration
 }
 
-// newGroup makes a group that can be frozen, by either version of cgroups.
+// newGroup creates a cgroup that can be frozen, on v1 or v2.
 func newGroup(t *testing.T) string {
 	t.Helper()
 	root := "/sys/fs/cgroup/freezer"
@@ -42,180 +42,180 @@ func newGroup(t *testing.T) string {
 			if err := syscall.Rmdir(group); err == nil {
 				return
 			}
-			time.Sleep(2 * time.Millisecond) // until what was killed has gone
+			time.Sleep(2 * time.Millisecond) // wait for killed processes to exit
 		}
-		t.Errorf("group %s cannot be removed", group)
+		t.Errorf("failed to remove cgroup %s", group)
 	})
 	return group
 }
 
-func newWard(t *testing.T) *ward {
+func newTestPod(t *testing.T) *testPod {
 	t.Helper()
-	w := &ward{t: t, dir: shim.Dir(t.TempDir()), group: newGroup(t), counts: filepath.Join(t.TempDir(), "counts")}
-	for _, dir := range []string{w.dir.Leases(), w.dir.Memory()} {
+	p := &testPod{t: t, dir: shim.Dir(t.TempDir()), group: newGroup(t), counts: filepath.Join(t.TempDir(), "counts")}
+	for _, dir := range []string{p.dir.Leases(), p.dir.Memory()} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
-	err := errors.Join(os.WriteFile(w.dir.ShimPID(), fmt.Append(nil, os.Getpid(), "\n"), 0o600), w.dir.WriteFeatures(os.Getpid()))
+	err := errors.Join(os.WriteFile(p.dir.ShimPID(), fmt.Append(nil, os.Getpid(), "\n"), 0o600), p.dir.WriteFeatures(os.Getpid()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.begin()
-	return w
+	p.startProcess()
+	return p
 }
 
-// begin starts a process in the group.
-func (w *ward) begin() {
-	w.t.Helper()
+// startProcess starts a counting process in the cgroup.
+func (p *testPod) startProcess() {
+	p.t.Helper()
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), "SKEEPER_TEST_ROLE=ward", "SKEEPER_TEST_GROUP="+w.group, "SKEEPER_TEST_COUNTS="+w.counts)
+	cmd.Env = append(os.Environ(), "SKEEPER_TEST_ROLE=counter", "SKEEPER_TEST_GROUP="+p.group, "SKEEPER_TEST_COUNTS="+p.counts)
 	if err := cmd.Start(); err != nil {
-		w.t.Fatal(err)
+		p.t.Fatal(err)
 	}
-	ended := make(chan struct{})
-	go func() { _ = cmd.Wait(); close(ended) }()
-	w.t.Cleanup(func() {
+	exited := make(chan struct{})
+	go func() { _ = cmd.Wait(); close(exited) }()
+	p.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
-		freeze([]string{w.group}, false) // what is frozen does not die
-		<-ended
+		freeze([]string{p.group}, false) // a frozen process does not die
+		<-exited
 	})
 }
 
-// shim is a shim that has just begun, whose clock is the ward's.
-func (w *ward) keeper() *fence {
-	f := newFence(w.dir, w.dir.MemoryLeases(), "this-boot")
-	f.now = func() time.Duration { return w.now }
+// fence returns the fence of a newly started shim, using the Pod's fake clock.
+func (p *testPod) fence() *fence {
+	f := newFence(p.dir, p.dir.MemoryLeases(), "this-boot")
+	f.now = func() time.Duration { return p.now }
 	return f
 }
 
-func (w *ward) lease(freeze, kill time.Duration) {
-	w.t.Helper()
-	l := shim.Lease{Boot: "this-boot", Freeze: freeze, Kill: kill, Groups: []string{w.group}}
-	if err := w.dir.WriteLease("pod", l); err != nil {
-		w.t.Fatal(err)
+func (p *testPod) lease(freeze, kill time.Duration) {
+	p.t.Helper()
+	l := shim.Lease{Boot: "this-boot", Freeze: freeze, Kill: kill, Groups: []string{p.group}}
+	if err := p.dir.WriteLease("pod", l); err != nil {
+		p.t.Fatal(err)
 	}
 }
 
-// frozen tells what the kernel says.
-func (w *ward) frozen() bool {
-	v1, _ := os.ReadFile(w.group + "/freezer.state")
-	v2, _ := os.ReadFile(w.group + "/cgroup.events")
+// frozen reports whether the kernel has frozen the cgroup.
+func (p *testPod) frozen() bool {
+	v1, _ := os.ReadFile(p.group + "/freezer.state")
+	v2, _ := os.ReadFile(p.group + "/cgroup.events")
 	return strings.HasPrefix(string(v1), "FROZEN") || strings.Contains(string(v2), "frozen 1")
 }
 
-func (w *ward) count() int64 {
-	info, err := os.Stat(w.counts)
+func (p *testPod) count() int64 {
+	info, err := os.Stat(p.counts)
 	if err != nil {
 		return 0
 	}
 	return info.Size()
 }
 
-// runs waits until it counts on.
-func (w *ward) runs(when string) {
-	w.t.Helper()
-	for before, end := w.count(), time.Now().Add(10*time.Second); w.count() <= before; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("%s: it does not run", when)
+// expectRunning waits until the count increases.
+func (p *testPod) expectRunning(when string) {
+	p.t.Helper()
+	for before, deadline := p.count(), time.Now().Add(10*time.Second); p.count() <= before; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			p.t.Fatalf("%s: the process is not running", when)
 		}
 	}
 }
 
-// stands waits until the kernel says that all is frozen, or nothing is left, and
-// looks for a while whether it counts on.
-func (w *ward) stands(when string) (at int64) {
-	w.t.Helper()
-	for end := time.Now().Add(10 * time.Second); !w.frozen() && len(pidsIn([]string{w.group})) > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			w.t.Fatalf("%s: it is not frozen", when)
+// expectStopped waits until the cgroup is frozen or empty, verifies that the count stays the same
+// for a while, and returns it.
+func (p *testPod) expectStopped(when string) (frozenCount int64) {
+	p.t.Helper()
+	for deadline := time.Now().Add(10 * time.Second); !p.frozen() && len(pidsIn([]string{p.group})) > 0; time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			p.t.Fatalf("%s: the cgroup is not frozen", when)
 		}
 	}
-	at = w.count()
-	for end := time.Now().Add(100 * time.Millisecond); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if now := w.count(); now != at {
-			w.t.Fatalf("%s: it counted on from %d to %d", when, at, now)
+	frozenCount = p.count()
+	for deadline := time.Now().Add(100 * time.Millisecond); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+		if now := p.count(); now != frozenCount {
+			p.t.Fatalf("%s: count increased from %d to %d", when, frozenCount, now)
 		}
 	}
-	return at
+	return frozenCount
 }
 
 func TestALeaseThatRunsOutFreezesAndThenKills(t *testing.T) {
 	t.Parallel()
-	w := newWard(t)
-	f := w.keeper()
-	w.lease(8*time.Second, 10*time.Second)
-	w.now = 5 * time.Second
-	if next := f.look(true); next > time.Second {
-		t.Errorf("it looks again after %v, want a second at most", next)
+	p := newTestPod(t)
+	f := p.fence()
+	p.lease(8*time.Second, 10*time.Second)
+	p.now = 5 * time.Second
+	if next := f.sync(true); next > time.Second {
+		t.Errorf("next sync in %v, want at most 1s", next)
 	}
-	w.runs("under a lease")
+	p.expectRunning("valid lease")
 
-	w.now = 8 * time.Second
-	f.look(false)
-	w.stands("not renewed")
-	w.lease(12*time.Second, 14*time.Second)
-	f.look(false)
-	w.runs("renewed while frozen")
+	p.now = 8 * time.Second
+	f.sync(false)
+	p.expectStopped("not renewed")
+	p.lease(12*time.Second, 14*time.Second)
+	f.sync(false)
+	p.expectRunning("renewed while frozen")
 
-	w.now = 12 * time.Second
-	f.look(false)
-	at := w.stands("not renewed again")
-	w.now = 14 * time.Second
-	f.look(false)
-	if pids := pidsIn([]string{w.group}); len(pids) > 0 {
-		t.Errorf("%v live on after the lease", pids)
+	p.now = 12 * time.Second
+	f.sync(false)
+	frozenCount := p.expectStopped("not renewed again")
+	p.now = 14 * time.Second
+	f.sync(false)
+	if pids := pidsIn([]string{p.group}); len(pids) > 0 {
+		t.Errorf("processes %v survived the lease", pids)
 	}
-	if now := w.stands("killed"); now != at {
-		t.Errorf("it counted from %d to %d between being frozen and dying", at, now)
+	if now := p.expectStopped("killed"); now != frozenCount {
+		t.Errorf("count increased from %d to %d between the freeze and the kill", frozenCount, now)
 	}
 
-	w.begin() // a start that hung until now
-	for end := time.Now().Add(200 * time.Millisecond); time.Now().Before(end); time.Sleep(time.Millisecond) {
-		f.look(false)
+	p.startProcess() // simulates a start that hung until now
+	for deadline := time.Now().Add(200 * time.Millisecond); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+		f.sync(false)
 	}
-	if now := w.count(); now != at {
-		t.Errorf("what came after the lease counted from %d to %d", at, now)
+	if now := p.count(); now != frozenCount {
+		t.Errorf("a process started after expiry counted from %d to %d", frozenCount, now)
 	}
-	w.lease(time.Hour, 2*time.Hour)
-	f.look(false)
-	w.begin()
-	w.runs("a new lease")
+	p.lease(time.Hour, 2*time.Hour)
+	f.sync(false)
+	p.startProcess()
+	p.expectRunning("new lease")
 }
 
 func TestAShimThatBeginsFindsALeaseThatHasRunOut(t *testing.T) {
 	t.Parallel()
-	for name, fate := range map[string]struct {
-		frozen bool // by the shim before
-		now    time.Duration
-		lives  bool
+	for name, tt := range map[string]struct {
+		frozen      bool // by the previous shim
+		now         time.Duration
+		wantRunning bool
 	}{
-		"frozen, and over":              {frozen: true, now: 11 * time.Second},
-		"running, and over":             {now: 11 * time.Second},
-		"frozen, and not over":          {frozen: true, now: 9 * time.Second},
-		"frozen, and renewed meanwhile": {frozen: true, now: 7 * time.Second, lives: true},
+		"frozen and expired":          {frozen: true, now: 11 * time.Second},
+		"running and expired":         {now: 11 * time.Second},
+		"frozen before the kill time": {frozen: true, now: 9 * time.Second},
+		"frozen and renewed":          {frozen: true, now: 7 * time.Second, wantRunning: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWard(t)
-			w.runs("to begin with")
-			w.lease(8*time.Second, 10*time.Second)
+			p := newTestPod(t)
+			p.expectRunning("at the start")
+			p.lease(8*time.Second, 10*time.Second)
 			before := int64(-1)
-			if fate.frozen {
-				w.now = 8 * time.Second
-				w.keeper().look(true)
-				before = w.stands("frozen by the shim before")
+			if tt.frozen {
+				p.now = 8 * time.Second
+				p.fence().sync(true)
+				before = p.expectStopped("frozen by the previous shim")
 			}
-			w.now = fate.now
-			w.keeper().look(true)
-			if fate.lives {
-				w.runs("its lease lasts")
+			p.now = tt.now
+			p.fence().sync(true)
+			if tt.wantRunning {
+				p.expectRunning("lease is valid")
 				return
 			}
-			if after := w.stands("its lease is over"); fate.frozen && after != before {
-				t.Errorf("it counted from %d to %d while shims changed", before, after)
+			if after := p.expectStopped("lease has lapsed"); tt.frozen && after != before {
+				t.Errorf("count increased from %d to %d while the shim was replaced", before, after)
 			}
-			if pids := pidsIn([]string{w.group}); fate.now >= 10*time.Second && len(pids) > 0 {
-				t.Errorf("%v live on", pids)
+			if pids := pidsIn([]string{p.group}); tt.now >= 10*time.Second && len(pids) > 0 {
+				t.Errorf("processes %v survived", pids)
 			}
 		})
 	}
@@ -223,22 +223,22 @@ func TestAShimThatBeginsFindsALeaseThatHasRunOut(t *testing.T) {
 
 func TestALeaseOfAnotherBootMeansNothing(t *testing.T) {
 	t.Parallel()
-	w := newWard(t)
-	w.lease(time.Second, 2*time.Second)
-	f := newFence(w.dir, w.dir.MemoryLeases(), "another-boot")
+	p := newTestPod(t)
+	p.lease(time.Second, 2*time.Second)
+	f := newFence(p.dir, p.dir.MemoryLeases(), "another-boot")
 	f.now = func() time.Duration { return time.Hour }
-	f.look(true)
-	w.runs("the lease is of an earlier boot")
+	f.sync(true)
+	p.expectRunning("lease from a previous boot")
 }
 
-// An older agent, after a way back, writes its leases where it knows. What a newer one
-// has left in memory ends nothing then, nor the other way round.
+// After a downgrade, an older agent writes its leases to disk. A stale lease that a newer agent
+// left in memory must not kill the Pod, and vice versa.
 func TestOfTwoLeasesTheLaterCounts(t *testing.T) {
 	t.Parallel()
-	w := newWard(t)
-	w.lease(8*time.Second, 10*time.Second)
-	old := filepath.Join(w.dir.Leases(), "pod")
-	text, err := os.ReadFile(filepath.Join(w.dir.MemoryLeases(), "pod"))
+	p := newTestPod(t)
+	p.lease(8*time.Second, 10*time.Second)
+	old := filepath.Join(p.dir.Leases(), "pod")
+	text, err := os.ReadFile(filepath.Join(p.dir.MemoryLeases(), "pod"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -246,37 +246,37 @@ func TestOfTwoLeasesTheLaterCounts(t *testing.T) {
 	if err := atomicfile.WriteUnsynced(old, []byte(later)); err != nil {
 		t.Fatal(err)
 	}
-	w.now = 12 * time.Second
-	fences := []*fence{w.keeper(), newFence(w.dir, w.dir.Leases(), "this-boot")}
+	p.now = 12 * time.Second
+	fences := []*fence{p.fence(), newFence(p.dir, p.dir.Leases(), "this-boot")}
 	fences[1].now = fences[0].now
 	for _, f := range fences {
-		f.look(true)
+		f.sync(true)
 	}
-	w.runs("under the later one, on disk")
-	w.lease(28*time.Second, 30*time.Second)
+	p.expectRunning("later lease on disk")
+	p.lease(28*time.Second, 30*time.Second)
 	if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the lease on disk is still there: %v", err)
+		t.Errorf("the on-disk lease was not removed: %v", err)
 	}
-	w.now = 22 * time.Second
+	p.now = 22 * time.Second
 	for _, f := range fences {
-		f.look(false)
+		f.sync(false)
 	}
-	w.runs("under the later one, in memory")
+	p.expectRunning("later lease in memory")
 }
 
 func TestAFenceSparesAPodWhoseLeaseIsRenewedWhileItLooks(t *testing.T) {
 	t.Parallel()
-	w := newWard(t)
-	w.runs("at the beginning")
-	f := w.keeper()
-	w.lease(time.Second, 2*time.Second)
-	old, err := w.dir.ReadLease("pod")
+	p := newTestPod(t)
+	p.expectRunning("at the start")
+	f := p.fence()
+	p.lease(time.Second, 2*time.Second)
+	old, err := p.dir.ReadLease("pod")
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.now = 3 * time.Second
-	w.lease(time.Hour, 2*time.Hour)
+	p.now = 3 * time.Second
+	p.lease(time.Hour, 2*time.Hour)
 	f.enforce("pod", old, false)
-	f.look(false)
-	w.runs("after its lease was renewed")
+	f.sync(false)
+	p.expectRunning("after the renewal")
 }

@@ -8,78 +8,78 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A freezer has Pods stand still for as long as the agent asks for and no longer. Whom it has
-// frozen is in the agent's files, so that a shim which is executed in place, or comes after,
-// lets them go on.
+// A freezer pauses Pods for exactly as long as the agent requests. The requests are files, so a
+// re-executed or restarted shim can resume the Pods.
 type freezer struct {
-	dir  shim.Dir
-	boot string
-	now  func() time.Duration
-	done map[string]frozen // by Pod, what this shim did last
+	dir     shim.Dir
+	boot    string
+	now     func() time.Duration
+	applied map[string]freezeState // last state that this shim applied, by Pod
 }
 
-type frozen struct {
-	until time.Duration
-	now   bool
+type freezeState struct {
+	until  time.Duration
+	active bool
 }
 
 func newFreezer(dir shim.Dir, boot string) *freezer {
-	return &freezer{dir: dir, boot: boot, now: shim.SinceBoot, done: map[string]frozen{}}
+	return &freezer{dir: dir, boot: boot, now: shim.SinceBoot, applied: map[string]freezeState{}}
 }
 
-// run freezes and thaws for ever.
+// run applies freeze requests forever.
 func (f *freezer) run() {
-	news := make(chan struct{}, 1)
-	go watchLeases(f.dir.Freezes(), news)
+	changed := make(chan struct{}, 1)
+	go watchLeases(f.dir.Freezes(), changed)
 	for {
-		timer := time.NewTimer(f.look())
+		timer := time.NewTimer(f.sync())
 		select {
-		case <-news:
+		case <-changed:
 		case <-timer.C:
 		}
 		timer.Stop()
 	}
 }
 
-// look does what is due and returns when to look again.
-func (f *freezer) look() time.Duration {
-	next := leasesEvery
-	entries, _ := os.ReadDir(f.dir.Freezes()) // there may be none yet
-	found := map[string]frozen{}
+// sync applies all freeze requests and returns the delay until the next sync.
+func (f *freezer) sync() time.Duration {
+	next := resyncInterval
+	entries, _ := os.ReadDir(f.dir.Freezes()) // may not exist yet
+	found := map[string]freezeState{}
 	for _, e := range entries {
 		pod := e.Name()
 		if strings.HasPrefix(pod, ".") {
 			continue
 		}
-		z, err := f.dir.ReadFreeze(pod)
-		if err != nil || z.Boot != f.boot {
+		req, err := f.dir.ReadFreeze(pod)
+		if err != nil || req.Boot != f.boot {
 			continue
 		}
 		now := f.now()
-		want := frozen{until: z.Until, now: now < z.Until}
-		if want.now {
-			next = min(next, z.Until-now)
+		want := freezeState{until: req.Until, active: now < req.Until}
+		if want.active {
+			next = min(next, req.Until-now)
 		}
-		// A lease that has run out goes on freezing a Pod, and thaws it when it is renewed.
-		if f.done[pod] != want && (want.now || !f.leaseOver(pod, now)) {
-			freeze(z.Groups, want.now)
-			if want.now && !standing(f.dir, pod, f.boot, f.now()) {
-				freeze(z.Groups, false) // the agent has given it up meanwhile, and may look no more
+		// A Pod with an expired lease stays frozen. The fence thaws it when the lease is renewed.
+		if f.applied[pod] != want && (want.active || !f.leaseExpired(pod, now)) {
+			freeze(req.Groups, want.active)
+			if want.active && !freezeActive(f.dir, pod, f.boot, f.now()) {
+				freeze(req.Groups, false) // the agent withdrew the request in the meantime and may not thaw again
 			}
 		}
 		found[pod] = want
 	}
-	f.done = found
+	f.applied = found
 	return next
 }
 
-func (f *freezer) leaseOver(pod string, now time.Duration) bool {
+func (f *freezer) leaseExpired(pod string, now time.Duration) bool {
 	l, err := f.dir.ReadLease(pod)
 	return err == nil && l.Boot == f.boot && now >= l.Freeze
 }
 
-// standing tells whether a freezer holds a Pod, and will let it go on.
-func standing(dir shim.Dir, pod, boot string, now time.Duration) bool {
-	z, err := dir.ReadFreeze(pod)
-	return err == nil && z.Boot == boot && now < z.Until
+// freezeActive reports whether a Pod has an active freeze request, in which case the freezer will
+// thaw it.
+func freezeActive(dir shim.Dir, pod, boot string, now time.Duration) bool {
+	req, err := dir.ReadFreeze(pod)
+	return err == nil && req.Boot == boot && now < req.Until
 }

@@ -9,64 +9,64 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-func (w *ward) freezer() *freezer {
-	f := newFreezer(w.dir, "this-boot")
-	f.now = func() time.Duration { return w.now }
+func (p *testPod) freezer() *freezer {
+	f := newFreezer(p.dir, "this-boot")
+	f.now = func() time.Duration { return p.now }
 	return f
 }
 
-func (w *ward) freeze(until time.Duration) {
-	w.t.Helper()
-	if err := w.dir.WriteFreeze("pod", shim.Freeze{Boot: "this-boot", Until: until, Groups: []string{w.group}}); err != nil {
-		w.t.Fatal(err)
+func (p *testPod) freeze(until time.Duration) {
+	p.t.Helper()
+	if err := p.dir.WriteFreeze("pod", shim.Freeze{Boot: "this-boot", Until: until, Groups: []string{p.group}}); err != nil {
+		p.t.Fatal(err)
 	}
 }
 
 func TestAFrozenPodGoesOnAtTheEndWhateverBecameOfTheAgent(t *testing.T) {
 	t.Parallel()
-	for name, restarted := range map[string]bool{"the same shim": false, "the next shim": true} {
+	for name, restarted := range map[string]bool{"same shim": false, "restarted shim": true} {
 		t.Run(name, func(t *testing.T) {
-			w := newWard(t)
-			w.runs("to begin with")
-			f := w.freezer()
-			w.freeze(3 * time.Second)
-			if next := f.look(); next > 3*time.Second {
-				t.Errorf("it looks again after %v, want 3 s at most", next)
+			p := newTestPod(t)
+			p.expectRunning("at the start")
+			f := p.freezer()
+			p.freeze(3 * time.Second)
+			if next := f.sync(); next > 3*time.Second {
+				t.Errorf("next sync in %v, want at most 3s", next)
 			}
-			w.stands("frozen")
+			p.expectStopped("frozen")
 			if restarted {
-				w.keeper().look(true) // the fence of the new shim leaves it
-				f = w.freezer()
-				f.look()
-				w.stands("frozen, with a new shim")
+				p.fence().sync(true) // the new shim's fence must not thaw it
+				f = p.freezer()
+				f.sync()
+				p.expectStopped("frozen, with a new shim")
 			}
-			w.now = 3 * time.Second
-			f.look()
-			w.runs("at the end")
+			p.now = 3 * time.Second
+			f.sync()
+			p.expectRunning("after the deadline")
 		})
 	}
 }
 
 func TestAFreezeAndALeaseDoNotEndEachOther(t *testing.T) {
 	t.Parallel()
-	w := newWard(t)
-	w.runs("to begin with")
-	fence, freezer := w.keeper(), w.freezer()
-	w.lease(time.Second, time.Hour)
-	w.now = time.Second
-	fence.look(false)
-	w.freeze(2 * time.Second)
-	freezer.look()
-	w.now = 2 * time.Second
-	freezer.look()
-	w.stands("its lease has run out, and the freeze as well")
+	p := newTestPod(t)
+	p.expectRunning("at the start")
+	fence, freezer := p.fence(), p.freezer()
+	p.lease(time.Second, time.Hour)
+	p.now = time.Second
+	fence.sync(false)
+	p.freeze(2 * time.Second)
+	freezer.sync()
+	p.now = 2 * time.Second
+	freezer.sync()
+	p.expectStopped("lease lapsed and freeze ended")
 
-	w.freeze(4 * time.Second)
-	freezer.look()
-	w.lease(time.Hour, 2*time.Hour)
-	fence.look(false)
-	w.stands("its lease was renewed, and the freeze lasts")
-	w.now = 4 * time.Second
-	freezer.look()
-	w.runs("both let it go")
+	p.freeze(4 * time.Second)
+	freezer.sync()
+	p.lease(time.Hour, 2*time.Hour)
+	fence.sync(false)
+	p.expectStopped("lease renewed during the freeze")
+	p.now = 4 * time.Second
+	freezer.sync()
+	p.expectRunning("lease valid and freeze ended")
 }

@@ -12,51 +12,50 @@ import (
 )
 
 const (
-	// wedgedAfter is how long an agent that has told that it is well may then
-	// be silent, before it is ended and started again. Its containers run on.
-	wedgedAfter = 20 * time.Second
-	// stopWithin is how long an agent may take to stop.
-	stopWithin = 15 * time.Second
-	// lookEvery is how often all that is looked at.
-	lookEvery = 5 * time.Second
+	// heartbeatTimeout is how long an agent that has sent a heartbeat may stay silent before it is
+	// killed and restarted. Its containers keep running.
+	heartbeatTimeout = 20 * time.Second
+	// stopTimeout is how long an agent may take to stop.
+	stopTimeout = 15 * time.Second
+	// checkInterval is how often these timeouts are checked.
+	checkInterval = 5 * time.Second
 )
 
-// beatFD hands the agent's heartbeat to the shim that is executed in place.
-// reloaded tells it that the agent is to be of the new build too.
+// heartbeatFDEnv passes the heartbeat descriptor to a re-executed shim. reloadedEnv tells it to
+// restart the agent too, with the new build.
 const (
-	beatFD   = "SKEEPER_BEAT"
-	reloaded = "SKEEPER_RELOADED"
+	heartbeatFDEnv = "SKEEPER_BEAT"
+	reloadedEnv    = "SKEEPER_RELOADED"
 )
 
-// health is what the supervisor knows of how its agent is. The agent tells by
-// an eventfd: no disk, which may hang, lies in between.
+// health tracks the agent's liveness. Heartbeats use an eventfd, so they do not depend on a disk
+// that may hang.
 type health struct {
-	fd     int           // the eventfd, to read and for the agent to write
-	beats  chan struct{} // one for every read of it
-	last   time.Time     // of the last beat of this agent; zero: none yet
-	looked time.Time
-	asked  time.Time // when the agent was told to end; zero: it was not
+	fd            int           // eventfd that the agent writes to
+	heartbeats    chan struct{} // receives a value for each read of fd
+	last          time.Time     // time of this agent's last heartbeat; zero if none
+	lastCheck     time.Time
+	stopRequested time.Time // when the agent was asked to stop; zero if it was not
 }
 
-// newHealth takes the heartbeat that an earlier shim of this process left, or
-// makes one.
+// newHealth reuses the eventfd inherited from the previous shim in this process, or creates one.
 func newHealth() (*health, error) {
-	h := &health{beats: make(chan struct{})}
-	fd, err := strconv.Atoi(os.Getenv(beatFD))
-	_ = os.Unsetenv(beatFD)
+	h := &health{heartbeats: make(chan struct{})}
+	fd, err := strconv.Atoi(os.Getenv(heartbeatFDEnv))
+	_ = os.Unsetenv(heartbeatFDEnv)
 	if err != nil || fd <= 2 {
-		made, _, e := syscall.Syscall(syscall.SYS_EVENTFD2, 0, syscall.O_CLOEXEC, 0)
+		newFD, _, e := syscall.Syscall(syscall.SYS_EVENTFD2, 0, syscall.O_CLOEXEC, 0)
 		if e != 0 {
 			return nil, os.NewSyscallError("eventfd", e)
 		}
-		fd = int(made)
+		fd = int(newFD)
 	}
 	syscall.CloseOnExec(fd)
 	h.fd = fd
 	return h, nil
 }
 
-// listen passes on the agent's beats for as long as this process is there.
+// listen forwards the agent's heartbeats for the lifetime of the process.
 func (h *health) listen() {
 	var count [8]byte
 	for {
@@ -64,34 +63,34 @@ func (h *health) listen() {
 		switch {
 		case err == syscall.EINTR:
 		case err != nil || n != len(count):
-			say("the agent's heartbeat cannot be heard any more")
+			logLine("failed to read the agent's heartbeat")
 			return
 		default:
-			h.beats <- struct{}{}
+			h.heartbeats <- struct{}{}
 		}
 	}
 }
 
-// beat notes that the agent is well. The first one means that it serves.
-func (s *supervisor) beat() {
-	if s.agent == 0 || !s.health.asked.IsZero() {
-		return // of one that has ended since, or is about to
+// handleHeartbeat records a heartbeat. The first one marks the agent as ready.
+func (s *supervisor) handleHeartbeat() {
+	if s.agent == 0 || !s.health.stopRequested.IsZero() {
+		return // from an agent that has exited or is stopping
 	}
 	if s.health.last.IsZero() {
 		if err := atomicfile.WriteUnsynced(s.dir.AgentReady(), pidLine(s.agent)); err != nil {
-			say("note that the agent serves: " + err.Error())
+			logLine("write agent.ready: " + err.Error())
 		}
-		notify("READY=1\nSTATUS=serving, agent " + strconv.Itoa(s.agent))
+		notify("READY=1\nSTATUS=running, agent pid " + strconv.Itoa(s.agent))
 	}
 	s.health.last = time.Now()
 }
 
-// look ends an agent that is wedged, or that does not stop. Who is late itself
-// forgives: a machine that slept proves nothing.
-func (s *supervisor) look() {
+// checkHealth kills an agent that is hung or does not stop. If the check itself is late, for
+// example after a suspend, the agent's silence proves nothing and is ignored.
+func (s *supervisor) checkHealth() {
 	h, now := s.health, time.Now()
-	late := !h.looked.IsZero() && now.Sub(h.looked) > 2*lookEvery
-	h.looked = now
+	late := !h.lastCheck.IsZero() && now.Sub(h.lastCheck) > 2*checkInterval
+	h.lastCheck = now
 	notify("WATCHDOG=1")
 	switch {
 	case s.agent == 0:
@@ -99,35 +98,35 @@ func (s *supervisor) look() {
 		if !h.last.IsZero() {
 			h.last = now
 		}
-	case !h.asked.IsZero() && now.Sub(h.asked) > stopWithin:
-		say("the agent does not stop: it is killed")
+	case !h.stopRequested.IsZero() && now.Sub(h.stopRequested) > stopTimeout:
+		logLine("the agent did not stop in time; killing it")
 		_ = syscall.Kill(s.agent, syscall.SIGKILL)
-	case h.asked.IsZero() && !h.last.IsZero() && now.Sub(h.last) > wedgedAfter:
-		say("the agent is wedged: no sign of life for " + strconv.Itoa(int(now.Sub(h.last)/time.Second)) + " s; it is killed and started again")
+	case h.stopRequested.IsZero() && !h.last.IsZero() && now.Sub(h.last) > heartbeatTimeout:
+		logLine("the agent sent no heartbeat for " + strconv.Itoa(int(now.Sub(h.last)/time.Second)) + "s; killing and restarting it")
 		_ = syscall.Kill(s.agent, syscall.SIGKILL)
 	}
 }
 
-// begun forgets the agent before.
-func (h *health) begun() {
-	h.last, h.asked = time.Time{}, time.Time{}
+// reset clears the state of the previous agent.
+func (h *health) reset() {
+	h.last, h.stopRequested = time.Time{}, time.Time{}
 	select {
-	case <-h.beats:
+	case <-h.heartbeats:
 	default:
 	}
 }
 
-// end tells the agent to end.
-func (s *supervisor) end() {
+// stopAgent asks the agent to stop.
+func (s *supervisor) stopAgent() {
 	if s.agent != 0 {
-		s.health.asked = time.Now()
+		s.health.stopRequested = time.Now()
 		_ = syscall.Kill(s.agent, syscall.SIGTERM)
 	}
 }
 
-// agentEnv is the environment of the agent: its heartbeat is descriptor 3, and
-// what the service manager told was told to the shim alone. Nor does it leave a
-// core when it panics, as the shim may: its memory holds keys.
+// agentEnv returns the agent's environment. Its heartbeat is descriptor 3. The service manager's
+// variables are meant only for the shim and are removed. So is GOTRACEBACK: unlike the shim, the
+// agent must not dump core, because its memory holds keys.
 func agentEnv() []string {
 	env := []string{shim.HeartbeatEnv + "=3"}
 	for _, v := range os.Environ() {
@@ -142,8 +141,7 @@ func agentEnv() []string {
 
 const notifySocket = "NOTIFY_SOCKET"
 
-// notify tells the service manager, where there is one, in the words of
-// sd_notify(3). It never waits.
+// notify sends an sd_notify(3) message to the service manager, if there is one. It never blocks.
 func notify(text string) {
 	path := os.Getenv(notifySocket)
 	if path == "" {
@@ -155,6 +153,6 @@ func notify(text string) {
 		_ = syscall.Close(fd)
 	}
 	if err != nil {
-		say("tell the service manager: " + err.Error())
+		logLine("notify service manager: " + err.Error())
 	}
 }

@@ -17,13 +17,13 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A manager is a service manager as a shim knows it.
+// A manager is a fake service manager.
 type manager struct {
 	t    *testing.T
 	conn *net.UnixConn
 }
 
-func (s *stage) newManager() *manager {
+func (s *fixture) newManager() *manager {
 	t := s.t
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "notify")
@@ -36,8 +36,8 @@ func (s *stage) newManager() *manager {
 	return &manager{t: t, conn: conn}
 }
 
-// hear reads on until one datagram has the line.
-func (m *manager) hear(line string) string {
+// expect reads datagrams until one contains line, and returns it.
+func (m *manager) expect(line string) string {
 	m.t.Helper()
 	_ = m.conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 	buf := make([]byte, 4096)
@@ -54,58 +54,58 @@ func (m *manager) hear(line string) string {
 
 func TestServiceManagerIsTold(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "beating")
+	s := newFixture(t, "heartbeat")
 	m := s.newManager()
 	s.start()
-	m.hear("READY=1")
-	agent := s.hear("agent")
+	m.expect("READY=1")
+	agent := s.expect("agent")
 	if ready, err := shim.ReadPID(s.dir.AgentReady()); err != nil || ready != agent {
-		t.Errorf("agent.ready holds %d, %v; want %d", ready, err, agent)
+		t.Errorf("agent.ready = %d, %v; want %d", ready, err, agent)
 	}
-	m.hear("WATCHDOG=1")
+	m.expect("WATCHDOG=1")
 	_ = s.cmd.Process.Signal(syscall.SIGTERM)
-	m.hear("STOPPING=1")
+	m.expect("STOPPING=1")
 	if err := s.cmd.Wait(); err != nil {
-		t.Errorf("the shim ended with %v", err)
+		t.Errorf("unexpected shim exit: %v", err)
 	}
 	if exists(s.dir.AgentReady()) {
-		t.Error("agent.ready is left")
+		t.Error("agent.ready was not removed")
 	}
 }
 
 func TestAgentWithoutABeatIsNotReady(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	m := s.newManager()
 	s.start()
-	s.hear("agent")
-	if text := m.hear("WATCHDOG=1"); strings.Contains(text, "READY") {
-		t.Errorf("told %q", text)
+	s.expect("agent")
+	if text := m.expect("WATCHDOG=1"); strings.Contains(text, "READY") {
+		t.Errorf("unexpected notification %q", text)
 	}
 	if exists(s.dir.AgentReady()) {
-		t.Error("an agent that has not said so is ready")
+		t.Error("the agent is ready without a heartbeat")
 	}
 }
 
-// What the manager told is for the shim: a container runtime below the agent
-// would take it for itself.
+// The service manager's variables are meant for the shim. A container runtime under the agent would
+// act on them.
 func TestAgentIsSparedTheServiceManager(t *testing.T) {
 	t.Setenv(notifySocket, "/nowhere")
 	t.Setenv("WATCHDOG_USEC", "30000000")
 	t.Setenv("KEPT", "1")
 	env := strings.Join(agentEnv(), "\n")
 	if strings.Contains(env, notifySocket) || strings.Contains(env, "WATCHDOG") || !strings.Contains(env, "KEPT=1") {
-		t.Errorf("the agent gets\n%s", env)
+		t.Errorf("agent environment:\n%s", env)
 	}
 }
 
 func TestReplaceChangesShimAndAgent(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "beating")
+	s := newFixture(t, "heartbeat")
 	m := s.newManager()
 	s.start()
-	m.hear("READY=1")
-	old := s.hear("agent")
+	m.expect("READY=1")
+	old := s.expect("agent")
 	// The new build is another file, executed in the same process.
 	next := filepath.Join(t.TempDir(), "skeeper")
 	s.must(os.Link(binary, next)) // executing a fresh copy can fail with ETXTBSY while other tests fork
@@ -121,33 +121,33 @@ func TestReplaceChangesShimAndAgent(t *testing.T) {
 	if err := s.dir.Replace(ctx); err != nil {
 		t.Fatal(err)
 	}
-	m.hear("RELOADING=1")
-	m.hear("READY=1")
-	if next := s.hear("agent"); next == old {
-		t.Error("the agent is the old one")
+	m.expect("RELOADING=1")
+	m.expect("READY=1")
+	if next := s.expect("agent"); next == old {
+		t.Error("the agent was not restarted")
 	}
 	if exe, err := os.Readlink("/proc/" + strconv.Itoa(s.cmd.Process.Pid) + "/exe"); err != nil || exe != next {
-		t.Errorf("the shim is %s, %v; want %s", exe, err, next)
+		t.Errorf("shim executable = %s, %v; want %s", exe, err, next)
 	}
 }
 
-// A build that cannot be executed leaves all as it was.
+// If the new build cannot be executed, the shim and the agent keep running.
 func TestFailedReloadChangesNothing(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "beating")
+	s := newFixture(t, "heartbeat")
 	m := s.newManager()
 	s.start()
-	m.hear("READY=1")
-	old := s.hear("agent")
+	m.expect("READY=1")
+	old := s.expect("agent")
 	if err := atomicfile.WriteUnsynced(s.dir.Reload(), []byte("/nonexistent")); err != nil {
 		t.Fatal(err)
 	}
 	_ = s.cmd.Process.Signal(syscall.SIGHUP)
-	if text := m.hear("READY=1"); !strings.Contains(text, "reload failed") {
-		t.Errorf("told %q", text)
+	if text := m.expect("READY=1"); !strings.Contains(text, "reload failed") {
+		t.Errorf("unexpected notification %q", text)
 	}
-	if now, err := shim.ReadPID(s.dir.AgentPID()); err != nil || now != old {
-		t.Errorf("agent %d, %v; want %d", now, err, old)
+	if got, err := shim.ReadPID(s.dir.AgentPID()); err != nil || got != old {
+		t.Errorf("agent %d, %v; want %d", got, err, old)
 	}
 }
 
@@ -163,33 +163,33 @@ func TestSilentAgentIsEnded(t *testing.T) {
 	t.Parallel()
 	ago := func(d time.Duration) time.Time { return time.Now().Add(-d) }
 	for _, c := range []struct {
-		name   string
-		health health
-		ended  bool
+		name       string
+		health     health
+		wantKilled bool
 	}{
-		{"well", health{last: ago(time.Second), looked: ago(lookEvery)}, false},
-		{"never told", health{looked: ago(lookEvery)}, false},
-		{"silent", health{last: ago(wedgedAfter + time.Second), looked: ago(lookEvery)}, true},
-		{"silent, but so was the shim", health{last: ago(wedgedAfter + time.Second), looked: ago(time.Minute)}, false},
-		{"asked to stop", health{last: ago(wedgedAfter + time.Second), asked: ago(time.Second), looked: ago(lookEvery)}, false},
-		{"does not stop", health{asked: ago(stopWithin + time.Second), looked: ago(lookEvery)}, true},
+		{"healthy", health{last: ago(time.Second), lastCheck: ago(checkInterval)}, false},
+		{"no heartbeat yet", health{lastCheck: ago(checkInterval)}, false},
+		{"silent", health{last: ago(heartbeatTimeout + time.Second), lastCheck: ago(checkInterval)}, true},
+		{"silent during a late check", health{last: ago(heartbeatTimeout + time.Second), lastCheck: ago(time.Minute)}, false},
+		{"asked to stop", health{last: ago(heartbeatTimeout + time.Second), stopRequested: ago(time.Second), lastCheck: ago(checkInterval)}, false},
+		{"does not stop", health{stopRequested: ago(stopTimeout + time.Second), lastCheck: ago(checkInterval)}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "sleep", "100")
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			_ = cmd.Process.Signal(syscall.SIGSTOP) // as wedged as can be
+			_ = cmd.Process.Signal(syscall.SIGSTOP) // simulate a hung agent
 			s := supervisor{agent: cmd.Process.Pid, health: &c.health}
-			s.look()
-			if !c.ended {
+			s.checkHealth()
+			if !c.wantKilled {
 				_ = cmd.Process.Signal(syscall.SIGTERM)
 				_ = cmd.Process.Signal(syscall.SIGCONT)
 			}
 			_ = cmd.Wait()
-			got := cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL //nolint:forcetypeassert // on Linux
-			if got != c.ended {
-				t.Errorf("killed: %v, want %v", got, c.ended)
+			got := cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL //nolint:forcetypeassert // Linux only
+			if got != c.wantKilled {
+				t.Errorf("killed: %v, want %v", got, c.wantKilled)
 			}
 		})
 	}

@@ -1,21 +1,20 @@
-// Command skeeper is the shim: the one process of a node that outlives its
-// agents. It starts the agent and starts it again, reaps every orphan and keeps
-// how it ended, moves the output of containers from FIFOs to disk, ends the
-// Pods whose lease has run out, and freezes others for as long as they may be. It parses nothing and knows no network. What it writes, and how it is spoken to,
-// is package shim's.
+// Command skeeper is the shim, the only process on a node that outlives its agents. It starts and
+// restarts the agent, reaps orphans and records their exit statuses, copies container output from
+// FIFOs to disk, kills Pods whose lease has expired, and freezes Pods on request. It parses no
+// complex input and does not use the network. Package shim defines the files through which it
+// communicates.
 //
-//	skeeper KEEPER-DIR -- AGENT [ARG...]
+//	skeeper SHIM-DIR -- AGENT [ARG...]
 //	skeeper hold
 //
-// The second is another program in the same file: the first process of a Pod
-// whose containers share processes, see hold.
+// The second form is a separate program in the same binary: the pause process of a Pod whose
+// containers share a PID namespace. See pause.
 //
-// SIGTERM stops the agent and then the shim; containers run on. SIGHUP
-// executes a new shim in place, which goes on with the containers: what the
-// file reload says, and then the agent is started anew as well, or else itself.
-// An agent that says that it will never work, or that its node was removed,
-// ends the shim too, with a code of its own.
-// Under a service manager it speaks sd_notify for the agent.
+// SIGTERM stops the agent and then the shim. Containers keep running. SIGHUP executes a new shim in
+// place, which takes over the containers. If the reload file exists, the shim executes the command
+// in it and restarts the agent; otherwise it re-executes itself. If the agent exits because its
+// configuration is invalid or its node was removed, the shim exits too, with a distinct code. Under
+// a service manager, the shim sends sd_notify messages on behalf of the agent.
 package main
 
 import (
@@ -28,8 +27,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// The agent is told when the thread that started it ends, so all is started,
-// and executed in place, from the main thread.
+// The agent gets its parent-death signal when the thread that started it exits, so all forks and
+// execs happen on the main thread.
 func init() { runtime.LockOSThread() }
 
 func main() {
@@ -37,18 +36,18 @@ func main() {
 		pause()
 	}
 	if len(os.Args) < 4 || os.Args[2] != "--" {
-		say("usage: skeeper KEEPER-DIR -- AGENT [ARG...]")
+		logLine("usage: skeeper SHIM-DIR -- AGENT [ARG...]")
 		os.Exit(usageCode)
 	}
 	code, err := run(shim.Dir(os.Args[1]), os.Args[3:])
 	if err != nil {
-		say(err.Error())
+		logLine(err.Error())
 		code = 1
 	}
 	os.Exit(code)
 }
 
-// run returns what to end with.
+// run runs the shim and returns its exit code.
 func run(dir shim.Dir, argv []string) (int, error) {
 	inherited, terminals := takeInherited()
 	if err := dir.Make(); err != nil {
@@ -66,10 +65,10 @@ func run(dir shim.Dir, argv []string) (int, error) {
 	if err := becomeSubreaper(); err != nil {
 		return 0, err
 	}
-	children := make(chan os.Signal, 1) // one is enough: reaping takes all there are
+	children := make(chan os.Signal, 1) // one slot is enough: reap handles all children
 	signal.Notify(children, syscall.SIGCHLD)
-	orders := make(chan os.Signal, 8)
-	signal.Notify(orders, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
+	signals := make(chan os.Signal, 8)
+	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	if err := atomicfile.WriteUnsynced(dir.ShimPID(), pidLine(os.Getpid())); err != nil {
 		return 0, err
 	}
@@ -78,26 +77,26 @@ func run(dir shim.Dir, argv []string) (int, error) {
 		return 0, err
 	}
 	for _, fd := range inherited {
-		_ = syscall.Close(fd) // the collector has opened them anew
+		_ = syscall.Close(fd) // the collector has reopened them
 	}
 	if err := dir.WriteFeatures(os.Getpid()); err != nil {
 		return 0, err
 	}
-	heart, err := newHealth()
+	agentHealth, err := newHealth()
 	if err != nil {
 		return 0, err
 	}
-	s := supervisor{dir: dir, argv: argv, out: out, health: heart, boot: shim.BootID()}
+	s := supervisor{dir: dir, argv: argv, out: out, health: agentHealth, boot: shim.BootID()}
 	if err := s.adopt(); err != nil {
 		return 0, err
 	}
-	_ = os.Unsetenv(reloaded)
+	_ = os.Unsetenv(reloadedEnv)
 	go out.run()
 	go newFence(dir, dir.MemoryLeases(), s.boot).run()
 	go newFence(dir, dir.Leases(), s.boot).run()
 	go newFreezer(dir, s.boot).run()
-	err = s.run(children, orders)
+	err = s.run(children, signals)
 	return s.code, err
 }
 
-func say(text string) { _, _ = os.Stderr.WriteString("skeeper: " + text + "\n") }
+func logLine(text string) { _, _ = os.Stderr.WriteString("skeeper: " + text + "\n") }

@@ -15,12 +15,12 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// binary is the shim as it ships, built for these tests.
+// binary is the path of the shim, built for these tests with the release flags.
 var binary string
 
 func TestMain(m *testing.M) {
 	if role := os.Getenv("SKEEPER_TEST_ROLE"); role != "" {
-		play(role)
+		playRole(role)
 		return
 	}
 	os.Exit(func() int {
@@ -40,43 +40,43 @@ func TestMain(m *testing.M) {
 	}())
 }
 
-// play is what this test binary does as a shim's agent: it says that it
-// started, obeys what is written to its own FIFO, and ends on SIGTERM.
-func play(role string) {
+// playRole runs the test binary as a shim's agent. It reports its start on a FIFO and exits on
+// SIGTERM.
+func playRole(role string) {
 	dir := os.Getenv("SKEEPER_TEST_DIR")
-	note := func(text string) {
-		f, err := os.OpenFile(filepath.Join(dir, "said"), os.O_WRONLY, 0) // a FIFO
+	report := func(text string) {
+		f, err := os.OpenFile(filepath.Join(dir, "reports"), os.O_WRONLY, 0) // a FIFO
 		if err == nil {
 			fmt.Fprintln(f, text)
 			_ = f.Close()
 		}
 	}
 	switch role {
-	case "ward":
-		countOn(os.Getenv("SKEEPER_TEST_GROUP"), os.Getenv("SKEEPER_TEST_COUNTS"))
+	case "counter":
+		countForever(os.Getenv("SKEEPER_TEST_GROUP"), os.Getenv("SKEEPER_TEST_COUNTS"))
 	case "agent":
-		note(fmt.Sprintf("agent %d", os.Getpid()))
+		report(fmt.Sprintf("agent %d", os.Getpid()))
 		pauseForever()
-	case "hopeless", "outcast":
-		note(fmt.Sprintf("agent %d", os.Getpid()))
-		os.Exit(map[string]int{"hopeless": shim.ExitUsage, "outcast": shim.ExitRemoved}[role])
-	case "beating":
+	case "misconfigured", "removed":
+		report(fmt.Sprintf("agent %d", os.Getpid()))
+		os.Exit(map[string]int{"misconfigured": shim.ExitUsage, "removed": shim.ExitRemoved}[role])
+	case "heartbeat":
 		beat := shim.TakeHeartbeat()
 		if err := beat(); err != nil {
 			panic(err)
 		}
-		note(fmt.Sprintf("agent %d", os.Getpid()))
+		report(fmt.Sprintf("agent %d", os.Getpid()))
 		pauseForever()
 	case "orphans":
-		// A child of a child that ends at once: the grandchildren are orphans.
+		// Each shell exits immediately, which orphans its background child.
 		for _, script := range []string{"exit 7", "exec sh -c 'kill -9 $$'", "exit 0"} {
 			out, err := exec.Command("sh", "-c", "(read x < "+dir+"/go; "+script+") >/dev/null 2>&1 & echo $!").Output()
 			if err != nil {
 				panic(err)
 			}
-			note("orphan " + strings.TrimSpace(string(out)))
+			report("orphan " + strings.TrimSpace(string(out)))
 		}
-		note(fmt.Sprintf("agent %d", os.Getpid()))
+		report(fmt.Sprintf("agent %d", os.Getpid()))
 		pauseForever()
 	}
 }
@@ -88,33 +88,33 @@ func pauseForever() {
 	}
 }
 
-// A stage is a shim's folder and how its agent speaks.
-type stage struct {
-	t    *testing.T
-	dir  shim.Dir
-	role string
-	env  []string // added to the shim's environment
-	said *bufio.Scanner
-	cmd  *exec.Cmd
+// A fixture is a shim, its directory and the FIFO on which its agent reports.
+type fixture struct {
+	t       *testing.T
+	dir     shim.Dir
+	role    string
+	env     []string // added to the shim's environment
+	reports *bufio.Scanner
+	cmd     *exec.Cmd
 }
 
-func newStage(t *testing.T, role string) *stage {
+func newFixture(t *testing.T, role string) *fixture {
 	t.Helper()
-	s := &stage{t: t, dir: shim.Dir(t.TempDir()), role: role}
-	said := filepath.Join(string(s.dir), "said")
-	if err := syscall.Mkfifo(said, 0o600); err != nil {
+	s := &fixture{t: t, dir: shim.Dir(t.TempDir()), role: role}
+	reports := filepath.Join(string(s.dir), "reports")
+	if err := syscall.Mkfifo(reports, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f, err := os.OpenFile(said, os.O_RDWR, 0)
+	f, err := os.OpenFile(reports, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.Close() })
-	s.said = bufio.NewScanner(f)
+	s.reports = bufio.NewScanner(f)
 	return s
 }
 
-func (s *stage) start() {
+func (s *fixture) start() {
 	s.t.Helper()
 	s.cmd = exec.Command(binary, string(s.dir), "--", os.Args[0])
 	s.cmd.Env = append(shim.Environ(), "SKEEPER_TEST_ROLE="+s.role, "SKEEPER_TEST_DIR="+string(s.dir))
@@ -130,25 +130,25 @@ func (s *stage) start() {
 	})
 }
 
-// hear gives the number behind a word that the agent says next.
-func (s *stage) hear(word string) int {
+// expect reads the agent's next report, which must be word and a number, and returns the number.
+func (s *fixture) expect(word string) int {
 	s.t.Helper()
-	if !s.said.Scan() {
-		s.t.Fatalf("the agent says no more: %v", s.said.Err())
+	if !s.reports.Scan() {
+		s.t.Fatalf("no more reports from the agent: %v", s.reports.Err())
 	}
 	var n int
-	if _, err := fmt.Sscanf(s.said.Text(), word+" %d", &n); err != nil {
-		s.t.Fatalf("the agent says %q, want %q", s.said.Text(), word)
+	if _, err := fmt.Sscanf(s.reports.Text(), word+" %d", &n); err != nil {
+		s.t.Fatalf("the agent reported %q, want %q", s.reports.Text(), word)
 	}
 	// The shim writes the PID file after it has started the agent. These two roles exit at once.
-	if word == "agent" && s.role != "hopeless" && s.role != "outcast" {
+	if word == "agent" && s.role != "misconfigured" && s.role != "removed" {
 		s.await(string(s.dir), func() bool { pid, _ := shim.ReadPID(s.dir.AgentPID()); return pid == n })
 	}
 	return n
 }
 
-// await looks again, whenever the folder at path has changed, until ready.
-func (s *stage) await(path string, ready func() bool) {
+// await waits until ready returns true, checking after each change in path.
+func (s *fixture) await(path string, ready func() bool) {
 	s.t.Helper()
 	w, err := shim.NewWatch(path, syscall.IN_CREATE|syscall.IN_MOVED_TO|syscall.IN_DELETE|syscall.IN_MODIFY)
 	if err != nil {
@@ -164,17 +164,17 @@ func (s *stage) await(path string, ready func() bool) {
 
 func TestAnAgentThatWillNeverWorkEndsItsShim(t *testing.T) {
 	t.Parallel()
-	for role, want := range map[string]int{"hopeless": 2, "outcast": shim.ExitRemoved} {
+	for role, want := range map[string]int{"misconfigured": 2, "removed": shim.ExitRemoved} {
 		t.Run(role, func(t *testing.T) {
-			s := newStage(t, role)
+			s := newFixture(t, role)
 			s.start()
-			s.hear("agent")
+			s.expect("agent")
 			state, err := s.cmd.Process.Wait()
 			if err != nil || state.ExitCode() != want {
-				t.Errorf("the shim ended with %v, %v, want exit code %d", state, err, want)
+				t.Errorf("the shim exited with %v, %v, want exit code %d", state, err, want)
 			}
 			if _, err := os.Stat(s.dir.ShimPID()); err == nil {
-				t.Error("its pid file is still there")
+				t.Error("the PID file was not removed")
 			}
 		})
 	}
@@ -182,27 +182,27 @@ func TestAnAgentThatWillNeverWorkEndsItsShim(t *testing.T) {
 
 func TestAgentIsStartedAgain(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	first := s.hear("agent")
+	first := s.expect("agent")
 	if got, err := shim.ReadPID(s.dir.ShimPID()); err != nil || got != s.cmd.Process.Pid {
-		t.Errorf("keeper.pid holds %d, %v; want %d", got, err, s.cmd.Process.Pid)
+		t.Errorf("keeper.pid = %d, %v; want %d", got, err, s.cmd.Process.Pid)
 	}
-	begin := time.Now()
+	start := time.Now()
 	_ = syscall.Kill(first, syscall.SIGKILL)
-	second := s.hear("agent")
-	t.Logf("started again after %v", time.Since(begin))
+	second := s.expect("agent")
+	t.Logf("restarted after %v", time.Since(start))
 	_ = syscall.Kill(second, syscall.SIGKILL)
-	if third := s.hear("agent"); third == second || third == first {
-		t.Errorf("the third agent is an earlier one")
+	if third := s.expect("agent"); third == second || third == first {
+		t.Errorf("the third agent has the PID of an earlier one")
 	}
 }
 
 func TestAgentIsHeldBack(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	first := s.hear("agent")
+	first := s.expect("agent")
 	if err := os.WriteFile(s.dir.Hold(), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -211,54 +211,54 @@ func TestAgentIsHeldBack(t *testing.T) {
 	if err := os.Remove(s.dir.Hold()); err != nil {
 		t.Fatal(err)
 	}
-	if second := s.hear("agent"); second == first {
-		t.Error("the agent came back from the dead")
+	if second := s.expect("agent"); second == first {
+		t.Error("got the PID of the killed agent")
 	}
 }
 
 func TestTermStopsAgentThenShim(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	agent, err := shim.Find(s.hear("agent"))
+	agent, err := shim.Find(s.expect("agent"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = s.cmd.Process.Signal(syscall.SIGTERM)
 	if err := s.cmd.Wait(); err != nil {
-		t.Errorf("the shim ended with %v", err)
+		t.Errorf("unexpected shim exit: %v", err)
 	}
 	if _, err := agent.Stat(); err == nil {
-		t.Error("the agent runs on")
+		t.Error("the agent is still running")
 	}
 	for _, path := range []string{s.dir.AgentPID(), s.dir.ShimPID(), s.dir.AgentState()} {
 		if exists(path) {
-			t.Errorf("%s is left", path)
+			t.Errorf("%s was left behind", path)
 		}
 	}
 }
 
 func TestAnAbortedShimEndsByTheSignal(t *testing.T) {
-	t.Setenv(shim.TracebackEnv, "single") // of an operator: Go takes the first that there is
-	s := newStage(t, "agent")
+	t.Setenv(shim.TracebackEnv, "single") // set by an operator; Go uses the first value in the environment
+	s := newFixture(t, "agent")
 	s.start()
-	agent := s.hear("agent")
+	agent := s.expect("agent")
 	_ = s.cmd.Process.Signal(syscall.SIGABRT)
 	err := s.cmd.Wait()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) {
-		t.Fatalf("the shim ended with %v", err)
+		t.Fatalf("unexpected shim exit: %v", err)
 	}
 	status, ok := exit.Sys().(syscall.WaitStatus)
 	if !ok || !status.Signaled() || status.Signal() != syscall.SIGABRT {
-		t.Errorf("the shim ended with %v: a service manager takes that for an exit code of its own", err)
+		t.Errorf("the shim exited with %v, want SIGABRT; a service manager would misread an exit code", err)
 	}
 	_ = syscall.Kill(agent, syscall.SIGKILL)
 }
 
 func TestOrphansAreReapedAndTheirEndIsKept(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "orphans")
+	s := newFixture(t, "orphans")
 	release := filepath.Join(string(s.dir), "go")
 	if err := syscall.Mkfifo(release, 0o600); err != nil {
 		t.Fatal(err)
@@ -266,14 +266,14 @@ func TestOrphansAreReapedAndTheirEndIsKept(t *testing.T) {
 	s.start()
 	var orphans []shim.Process
 	for range 3 {
-		p, err := shim.Find(s.hear("orphan"))
+		p, err := shim.Find(s.expect("orphan"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		orphans = append(orphans, p)
 	}
-	s.hear("agent")
-	// A shim that is executed in place keeps its children, the agent too.
+	s.expect("agent")
+	// A re-executed shim keeps its children, including the agent.
 	agent, err := shim.ReadPID(s.dir.AgentPID())
 	if err != nil {
 		t.Fatal(err)
@@ -299,53 +299,53 @@ func TestOrphansAreReapedAndTheirEndIsKept(t *testing.T) {
 			t.Errorf("orphan %d: code %d, signal %d; want %d, %d", i, got.Code(), got.Signal(), want.code, want.signal)
 		}
 		if time.Since(got.Time) > time.Minute {
-			t.Errorf("orphan %d ended at %v", i, got.Time)
+			t.Errorf("orphan %d has exit time %v", i, got.Time)
 		}
 	}
-	if now, err := shim.ReadPID(s.dir.AgentPID()); err != nil || now != agent {
-		t.Errorf("agent %d, %v; want %d as before the reload", now, err, agent)
+	if got, err := shim.ReadPID(s.dir.AgentPID()); err != nil || got != agent {
+		t.Errorf("agent %d, %v; want %d as before the reload", got, err, agent)
 	}
 	_ = syscall.Kill(agent, syscall.SIGKILL)
 	for range 3 {
-		s.hear("orphan")
+		s.expect("orphan")
 	}
-	if next := s.hear("agent"); next == agent {
-		t.Error("the agent came back from the dead")
+	if next := s.expect("agent"); next == agent {
+		t.Error("got the PID of the killed agent")
 	}
 }
 
 func TestAnotherShimDismissesTheAgentOfADeadOne(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	agent, err := shim.Find(s.hear("agent"))
+	agent, err := shim.Find(s.expect("agent"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_ = s.cmd.Process.Kill()
 	_ = s.cmd.Wait()
 	s.start()
-	if next := s.hear("agent"); next == agent.PID {
-		t.Error("the agent came back from the dead")
+	if next := s.expect("agent"); next == agent.PID {
+		t.Error("got the PID of the killed agent")
 	}
 	if stat, err := agent.Stat(); err == nil && stat.State != 'Z' {
-		t.Error("two agents run")
+		t.Error("two agents are running")
 	}
 }
 
 func TestTwoShimsDoNotShareAFolder(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	out, err := exec.Command(binary, string(s.dir), "--", "/bin/true").CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "another shim") {
-		t.Errorf("the second one: %v, %s", err, out)
+		t.Errorf("second shim: got %v, %s, want a lock error", err, out)
 	}
 }
 
-// countOn is the process of a ward: it enters the cgroup and appends to a file for ever.
-func countOn(group, counts string) {
+// countForever is the process of a testPod. It joins the cgroup and appends to a file forever.
+func countForever(group, counts string) {
 	if err := os.WriteFile(group+"/cgroup.procs", fmt.Append(nil, os.Getpid()), 0o644); err != nil {
 		panic(err)
 	}

@@ -11,11 +11,11 @@ import (
 	"testing"
 )
 
-// A full disk costs lines, never time: the container writes on, and how much
-// was lost is told once there is room.
+// A full disk drops output but never blocks the container. The loss is reported once there is space
+// again.
 func TestFullDiskDropsAndCounts(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	if err := s.dir.Make(); err != nil {
 		t.Fatal(err)
 	}
@@ -24,10 +24,10 @@ func TestFullDiskDropsAndCounts(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(s.dir.Logs(), syscall.MNT_DETACH) })
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	stdout, _ := s.open("c", 0)
 	ballast := filepath.Join(s.dir.Logs(), ".ballast")
-	_ = os.WriteFile(ballast, make([]byte, 1<<20), 0o600) // until it is full
+	_ = os.WriteFile(ballast, make([]byte, 1<<20), 0o600) // fills the disk
 	chunk := bytes.Repeat([]byte("0123456789abcde\n"), 1<<12)
 	const chunks = 64 // 4 MiB: more than the FIFO and the disk hold
 	for range chunks {
@@ -41,6 +41,6 @@ func TestFullDiskDropsAndCounts(t *testing.T) {
 	_, _ = stdout.WriteString("room again\n")
 	text := s.text("c")
 	if !strings.Contains(text, "2[skein: lost ") {
-		t.Errorf("no word of what was lost in %d bytes", len(text))
+		t.Errorf("no loss notice in %d bytes of output", len(text))
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// open gives both FIFOs once the shim reads them.
-func (s *stage) open(id string, limit int64) (stdout, stderr *os.File) {
+// open creates a container's log and returns both FIFOs once the shim is reading them.
+func (s *fixture) open(id string, limit int64) (stdout, stderr *os.File) {
 	s.t.Helper()
 	streams, err := s.dir.OpenLog(id, shim.LogOptions{Limit: limit})
 	stdout, stderr = streams[1], streams[2]
@@ -33,8 +33,8 @@ func (s *stage) open(id string, limit int64) (stdout, stderr *os.File) {
 	return stdout, stderr
 }
 
-// text is all that was kept of a container's output.
-func (s *stage) text(id string) string {
+// text closes a container's log and returns all retained output.
+func (s *fixture) text(id string) string {
 	s.t.Helper()
 	if err := s.dir.EndLog(s.t.Context(), id); err != nil {
 		s.t.Fatal(err)
@@ -52,81 +52,80 @@ func (s *stage) text(id string) string {
 
 func TestOutputReachesTheDisk(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	stdout, stderr := s.open("c", 0)
 	_, _ = stdout.WriteString("hello\n")
 	_, _ = stderr.WriteString("oops\n")
 	if got := s.text("c"); got != "1hello\n2oops\n" && got != "2oops\n1hello\n" {
-		t.Errorf("kept %q", got)
+		t.Errorf("log = %q", got)
 	}
 	for _, name := range []string{shim.PipeOut, shim.PipeErr} {
 		if exists(filepath.Join(s.dir.LogDir("c"), name)) {
-			t.Errorf("%s is left", name)
+			t.Errorf("%s was left behind", name)
 		}
 	}
 	if err := s.dir.RemoveLog("c"); err != nil {
 		t.Error(err)
 	}
-	if left, err := os.ReadDir(s.dir.Logs()); err != nil || len(left) != 0 {
-		t.Errorf("left: %v, %v", left, err)
+	if entries, err := os.ReadDir(s.dir.Logs()); err != nil || len(entries) != 0 {
+		t.Errorf("left behind: %v, %v", entries, err)
 	}
 }
 
-// What a container writes while no shim reads, or while one gives way to the
-// next, waits in its FIFO.
+// Output written while no shim is running, or during a reload, stays in the FIFO.
 func TestOutputOutlivesShims(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	stdout, _ := s.open("c", 0)
 	var want strings.Builder
-	say := func(n int) {
+	writeLines := func(n int) {
 		for range n {
 			line := strconv.Itoa(want.Len()) + "\n"
 			want.WriteString("1" + line)
 			_, _ = stdout.WriteString(line)
 		}
 	}
-	say(100)
+	writeLines(100)
 	for range 5 { // SIGHUP while the container writes
 		if err := os.Remove(s.dir.ShimPID()); err != nil {
 			t.Fatal(err)
 		}
 		_ = s.cmd.Process.Signal(syscall.SIGHUP)
-		say(2000)
+		writeLines(2000)
 		s.await(string(s.dir), func() bool { return exists(s.dir.ShimPID()) })
 	}
 	_ = s.cmd.Process.Kill()
 	_ = s.cmd.Wait()
-	say(1000)
+	writeLines(1000)
 	s.start()
-	s.hear("agent")
-	say(100)
+	s.expect("agent")
+	writeLines(100)
 	if got := s.text("c"); got != want.String() {
-		t.Errorf("%d bytes kept, want %d", len(got), want.Len())
+		t.Errorf("got %d bytes, want %d", len(got), want.Len())
 	}
 }
 
-// FIFOs are in memory where there is a place for them, for a shim that knows of it.
-// Those that are elsewhere, and those of an earlier boot, which are gone, are no trouble.
+// FIFOs are in memory if the directory exists and the shim supports it. The shim also handles FIFOs
+// on disk, and FIFOs that disappeared in a reboot.
 func TestFIFOsAreInMemory(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	before, _ := s.open("before", 0)
 	s.must(os.Mkdir(s.dir.Memory(), 0o700))
 	s.must(atomicfile.WriteUnsynced(s.dir.Features(), []byte(strconv.Itoa(s.cmd.Process.Pid)+" "+shim.FeatureInput+"\n")))
-	old, _ := s.open("old", 0) // of an older shim
+	old, _ := s.open("old", 0) // as for an older shim
 	s.must(s.dir.WriteFeatures(s.cmd.Process.Pid))
 	c, _ := s.open("c", 0)
 	_, _ = s.open("boot", 0)
 	for id, want := range map[string]string{"before": s.dir.LogDir("before"), "old": s.dir.LogDir("old"), "c": s.dir.Memory(), "boot": s.dir.Memory()} {
-		if at := s.dir.Pipe(id, shim.PipeOut); !exists(at) || !strings.HasPrefix(at, want+"/") {
-			t.Errorf("the FIFO of %s is %s, want it in %s", id, at, want)
+		if path := s.dir.Pipe(id, shim.PipeOut); !exists(path) || !strings.HasPrefix(path, want+"/") {
+			t.Errorf("the FIFO of %s is %s, want it in %s", id, path, want)
 		}
 	}
 	_ = s.cmd.Process.Kill()
@@ -136,21 +135,21 @@ func TestFIFOsAreInMemory(t *testing.T) {
 	}
 	s.must(os.RemoveAll(filepath.Dir(s.dir.Pipe("boot", shim.PipeOut))))
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	for _, id := range []string{"before", "old", "c"} {
 		if got := s.text(id); got != "1hello\n" {
-			t.Errorf("kept of %s: %q", id, got)
+			t.Errorf("log of %s = %q", id, got)
 		}
 	}
 	if !exists(filepath.Join(s.dir.LogDir("boot"), shim.ClosedAt)) {
-		t.Error("output that nobody can write to any more is open")
+		t.Error("the log of a container from a previous boot is still open")
 	}
-	if left, err := os.ReadDir(filepath.Join(s.dir.Memory(), "pipes")); err != nil || len(left) > 0 {
-		t.Errorf("left in memory: %v, %v", left, err)
+	if entries, err := os.ReadDir(filepath.Join(s.dir.Memory(), "pipes")); err != nil || len(entries) > 0 {
+		t.Errorf("left in memory: %v, %v", entries, err)
 	}
 }
 
-func (s *stage) must(err error) {
+func (s *fixture) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
@@ -159,9 +158,9 @@ func (s *stage) must(err error) {
 
 func TestOutputIsBounded(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	const limit = 64 << 10
 	stdout, _ := s.open("c", limit)
 	for i := range 40000 {
@@ -180,50 +179,50 @@ func TestOutputIsBounded(t *testing.T) {
 		size += info.Size()
 	}
 	if size > limit || size < limit/3 {
-		t.Errorf("%d bytes on disk, want at most %d and not much less", size, limit)
+		t.Errorf("got %d bytes on disk, want at most %d and at least a third of that", size, limit)
 	}
 }
 
-// Whoever follows and is slower than a container misses what was rotated away: it is told
-// how many lines, in their place, and is given no line that nobody wrote.
+// A follower that is slower than the container misses rotated output. It gets a notice with the
+// number of missed lines in their place, and never a line that was not written.
 func TestWhatWasRotatedAwayIsTold(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	const lines, limit = 40000, 64 << 10
-	// The reader has the first line, and all else is written before it takes the next.
+	// All remaining output is written between the reader's first and second line.
 	write := func(id string, stdout *os.File) {
 		var all []byte
 		for i := 1; i < lines; i++ {
 			all = fmt.Appendf(all, "a line of %d\n", i)
 		}
-		for piece := range slices.Chunk(all, 1000) { // and files end within lines
+		for piece := range slices.Chunk(all, 1000) { // so that files end in the middle of lines
 			_, _ = stdout.Write(piece)
 		}
 		s.must(s.dir.EndLog(t.Context(), id))
 	}
 	check := func(raw bool, got []string) {
 		t.Helper()
-		next, remarks := 0, 0
+		next, notices := 0, 0
 		for i, line := range got {
 			var n int
-			if _, err := fmt.Sscanf(strings.ReplaceAll(line, ",", ""), "[skein: %d lines were rotated away before they were read]", &n); err == nil {
+			if _, err := fmt.Sscanf(strings.ReplaceAll(line, ",", ""), "[skein: %d lines were lost to log rotation before they were read]", &n); err == nil {
 				next += n
-				remarks++
+				notices++
 				continue
 			}
 			want := "a line of " + strconv.Itoa(next)
 			if raw && line != want && strings.HasPrefix(want, line) && strings.HasPrefix(got[i+1], "[skein: ") {
-				continue // it was passed on as it came, and counts among those that are missing
+				continue // raw output includes the start of a line that counts as missed
 			}
 			if line != want {
 				t.Fatalf("line %q, want %q", line, want)
 			}
 			next++
 		}
-		if next != lines || remarks == 0 {
-			t.Errorf("%d lines were given or told of in %d remarks, want %d", next, remarks, lines)
+		if next != lines || notices == 0 {
+			t.Errorf("got %d lines, delivered or counted in %d notices, want %d", next, notices, lines)
 		}
 	}
 	stdout, _ := s.open("lines", limit)
@@ -241,8 +240,8 @@ func TestWhatWasRotatedAwayIsTold(t *testing.T) {
 	_, _ = stdout.WriteString("a line of 0\n")
 	var text strings.Builder
 	s.must(s.dir.FollowLog(t.Context(), "bytes", shim.FromFirst, func(stream byte, _ time.Time, data []byte) error {
-		if remark := shim.Remark(stream, data); remark != "" {
-			data = []byte(remark + "\n")
+		if notice := shim.Remark(stream, data); notice != "" {
+			data = []byte(notice + "\n")
 		}
 		if text.Write(data); text.Len() == len(data) {
 			write("bytes", stdout)
@@ -254,9 +253,9 @@ func TestWhatWasRotatedAwayIsTold(t *testing.T) {
 
 func TestAHundredWritersCostLittle(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
+	s := newFixture(t, "agent")
 	s.start()
-	s.hear("agent")
+	s.expect("agent")
 	const containers = 100
 	var files []*os.File
 	for i := range containers {
@@ -284,18 +283,18 @@ func TestAHundredWritersCostLittle(t *testing.T) {
 		if rest, ok := strings.CutPrefix(line, "VmHWM:"); ok {
 			var kb int
 			_, _ = fmt.Sscan(rest, &kb)
-			t.Logf("at most %d KiB resident", kb)
+			t.Logf("peak RSS %d KiB", kb)
 			if kb > 8<<10 {
-				t.Errorf("at most %d KiB resident, want 8 MiB", kb)
+				t.Errorf("peak RSS %d KiB, want at most 8 MiB", kb)
 			}
 		}
 	}
 	if info, err := os.Stat(binary); err != nil || info.Size() > 3<<20 {
-		t.Errorf("the shim's program: %v, %v; want 3 MiB at most", info.Size(), err)
+		t.Errorf("shim binary size = %v, %v; want at most 3 MiB", info.Size(), err)
 	}
 }
 
-// Without a shim the output of a container that has ended is closed as it is.
+// Without a shim, EndLog closes the log without draining it.
 func TestEndLogDoesNotWaitForADeadShim(t *testing.T) {
 	t.Parallel()
 	d := shim.Dir(t.TempDir())
@@ -334,7 +333,7 @@ func TestTheShimCarriesNothingHeavy(t *testing.T) {
 	}
 }
 
-// The older file of a container that writes little does not stay for ever.
+// The rotated file of a container with little output eventually expires.
 func TestOldOutputOfAQuietContainerGoes(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -345,15 +344,15 @@ func TestOldOutputOfAQuietContainerGoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	now := time.Now()
-	s.expire(now.Add(keepOld - time.Hour))
+	s.expire(now.Add(rotatedLogRetention - time.Hour))
 	if _, err := os.Stat(old); err != nil {
-		t.Errorf("gone before its time: %v", err)
+		t.Errorf("removed too early: %v", err)
 	}
-	s.expire(now.Add(keepOld + time.Hour))
+	s.expire(now.Add(rotatedLogRetention + time.Hour))
 	if _, err := os.Stat(old); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("it is kept: %v", err)
+		t.Errorf("not removed after the retention period: %v", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, shim.LogNow)); err != nil {
-		t.Errorf("the newer one: %v", err)
+		t.Errorf("the current file was removed: %v", err)
 	}
 }

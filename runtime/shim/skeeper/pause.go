@@ -5,24 +5,23 @@ import (
 	"unsafe"
 )
 
-// hold is the first process of the namespace that a Pod's containers share: the
-// namespace lasts as long as it does, whichever container ends. What is orphaned
-// in it becomes its child, and the kernel reaps it. No signal from inside ends
-// it: the kernel drops, for the first process of a namespace, whatever that has
-// no handler for. It never returns.
+// pause is the init process of a PID namespace that a Pod's containers share. It keeps the
+// namespace alive when containers exit. Orphans are reparented to it, and the kernel reaps them. No
+// signal from inside the namespace can kill it, because the kernel discards signals for which an
+// init process has no handler. It never returns.
 func pause() {
 	const (
 		signals   = 64
 		ignore    = 1  // SIG_IGN
-		maskBytes = 8  // of the kernel's signal set
-		actBytes  = 64 // more than any kernel's struct sigaction; all zero: SIG_DFL
+		maskBytes = 8  // size of the kernel's signal set
+		actBytes  = 64 // larger than any struct sigaction; all zeros is SIG_DFL
 	)
 	for n := 1; n <= signals; n++ {
 		var act [actBytes / 8]uint64
 		if syscall.Signal(n) == syscall.SIGCHLD {
-			act[0] = ignore // children are reaped unasked
+			act[0] = ignore // the kernel reaps children automatically
 		}
-		_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(n), uintptr(unsafe.Pointer(&act)), 0, maskBytes, 0, 0) //nolint:gosec // as the kernel wants it
+		_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(n), uintptr(unsafe.Pointer(&act)), 0, maskBytes, 0, 0) //nolint:gosec // required by the system call
 	}
 	for {
 		_ = syscall.Pause()

@@ -9,9 +9,9 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// become starts a shim as "skeind run" does: the process notes what a reload
-// shall execute, and becomes the shim.
-func become(s *stage, reload string) *exec.Cmd {
+// execShim starts a shim as "skeind run" does: the process writes its pending reload file and then
+// executes the shim.
+func execShim(s *fixture, reload string) *exec.Cmd {
 	cmd := exec.Command("/bin/sh", "-c", `printf %s "$1" >"$2/reload.$$"; exec "$3" "$2" -- "$4"`, "sh", reload, string(s.dir), binary, os.Args[0])
 	cmd.Env = append(shim.Environ(), "SKEEPER_TEST_ROLE="+s.role, "SKEEPER_TEST_DIR="+string(s.dir))
 	return cmd
@@ -19,8 +19,8 @@ func become(s *stage, reload string) *exec.Cmd {
 
 func TestAStartByMistakeDoesNotChangeWhatAReloadExecutes(t *testing.T) {
 	t.Parallel()
-	s := newStage(t, "agent")
-	first := become(s, "first")
+	s := newFixture(t, "agent")
+	first := execShim(s, "first")
 	if err := first.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -28,12 +28,12 @@ func TestAStartByMistakeDoesNotChangeWhatAReloadExecutes(t *testing.T) {
 		_ = first.Process.Signal(os.Interrupt)
 		_ = first.Wait()
 	})
-	s.hear("agent")
-	if out, err := become(s, "second").CombinedOutput(); err == nil {
-		t.Errorf("a second shim served the same folder: %s", out)
+	s.expect("agent")
+	if out, err := execShim(s, "second").CombinedOutput(); err == nil {
+		t.Errorf("a second shim started in the same directory: %s", out)
 	}
 	if text, err := os.ReadFile(s.dir.Reload()); err != nil || string(text) != "first" {
-		t.Errorf("a reload would execute %q, %v, want what the shim that runs was started with", text, err)
+		t.Errorf("reload file = %q, %v, want the running shim's command", text, err)
 	}
 	if left, err := filepath.Glob(s.dir.Reload() + ".*"); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %v, %v", left, err)

@@ -10,40 +10,40 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A sink is the two files of one container's output.
+// A sink writes a container's output to its two log files.
 type sink struct {
-	dir   string
-	pipes [2]int // stdout, stderr; -1 while closed
-	input int    // stdin, held open; -1: none
-	door  int    // the socket where the terminal is given, -1: none
-	calls []int  // who has come to it and not yet given any
+	dir     string
+	pipes   [2]int // stdout and stderr; -1 if closed
+	input   int    // stdin, held open; -1 if none
+	console int    // console socket; -1 if none
+	conns   []int  // console connections that have not sent a terminal yet
 
-	terminal bool  // there is one, and it is pipes[0]
-	quiet    bool  // nobody is at it, and it is only looked at when that changes
-	half     int64 // bytes, of each file
-	chunk    int   // bytes read at once, so that a frame fits well into a file
-	file     int   // -1 while it could not be opened
-	size     int64
-	lost     int64 // bytes that could not be written since the last that could
+	terminal    bool  // the container has a terminal, which is pipes[0]
+	idle        bool  // the terminal is unused and is polled edge-triggered
+	maxFileSize int64 // size limit of each file
+	chunk       int   // bytes per read, so that a frame is much smaller than a file
+	file        int   // -1 if it could not be opened
+	size        int64
+	lost        int64 // bytes dropped since the last successful write
 
-	mark   shim.Mark // behind what was written
-	behind bool      // an earlier shim has written to the file, and mark does not know of that
+	pos      shim.Mark // position after the last written frame
+	posStale bool      // pos does not include what a previous shim wrote to the file
 }
 
 func newSink(dir string) *sink {
-	s := &sink{dir: dir, pipes: [2]int{-1, -1}, input: -1, door: -1, file: -1}
+	s := &sink{dir: dir, pipes: [2]int{-1, -1}, input: -1, console: -1, file: -1}
 	limit := int64(shim.DefaultLogLimit)
 	if text, err := os.ReadFile(dir + "/" + shim.LimitAt); err == nil {
 		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
 			limit = max(n, minLimit)
 		}
 	}
-	s.half = limit / 2
-	s.chunk = int(min(s.half/4, shim.MaxFrame))
+	s.maxFileSize = limit / 2
+	s.chunk = int(min(s.maxFileSize/4, shim.MaxFrame))
 	s.open()
-	if old := s.dir + "/" + shim.LogOld; s.size == 0 && exists(old) { // an earlier shim ended as it rotated
-		s.mark = shim.EndOf(old)
-		s.mark.File++
+	if old := s.dir + "/" + shim.LogOld; s.size == 0 && exists(old) { // a previous shim exited during a rotation
+		s.pos = shim.EndOf(old)
+		s.pos.File++
 	}
 	return s
 }
@@ -59,7 +59,7 @@ func (s *sink) open() {
 		return
 	}
 	s.file, s.size = fd, stat.Size
-	s.behind = s.size > 0
+	s.posStale = s.size > 0
 }
 
 func (s *sink) close() {
@@ -69,27 +69,27 @@ func (s *sink) close() {
 	}
 }
 
-// write keeps a frame or counts it as lost.
+// write stores a frame, or counts it as lost.
 func (s *sink) write(frame []byte) {
 	if s.file < 0 {
 		s.open()
 	}
-	if s.size > 0 && s.size+int64(len(frame)) > s.half {
+	if s.size > 0 && s.size+int64(len(frame)) > s.maxFileSize {
 		s.rotate()
 	}
-	if s.size == 0 && s.mark.File > 0 {
-		s.append(s.mark.Frame())
+	if s.size == 0 && s.pos.File > 0 {
+		s.append(s.pos.Frame())
 	}
-	s.settle()
+	s.flushLost()
 	if s.lost > 0 || !s.append(frame) {
 		s.lost += int64(len(frame) - shim.HeaderLen)
 		return
 	}
-	s.mark.Pass(frame[3], frame[shim.HeaderLen:])
+	s.pos.Pass(frame[3], frame[shim.HeaderLen:])
 }
 
-// settle writes down how much was lost.
-func (s *sink) settle() {
+// flushLost writes a frame that records the number of lost bytes, if any.
+func (s *sink) flushLost() {
 	if s.lost == 0 {
 		return
 	}
@@ -100,7 +100,7 @@ func (s *sink) settle() {
 	}
 }
 
-// append writes a whole frame or nothing.
+// append writes a complete frame or nothing, and reports whether it succeeded.
 func (s *sink) append(frame []byte) bool {
 	if s.file < 0 {
 		return false
@@ -116,25 +116,25 @@ func (s *sink) append(frame []byte) bool {
 	return false
 }
 
-// rotate makes room: the newer file takes the place of the older.
+// rotate replaces the rotated file with the current one and starts a new file.
 func (s *sink) rotate() {
-	if s.behind {
-		s.mark, s.behind = shim.EndOf(s.dir+"/"+shim.LogNow), false
+	if s.posStale {
+		s.pos, s.posStale = shim.EndOf(s.dir+"/"+shim.LogNow), false
 	}
-	s.mark.File++
+	s.pos.File++
 	s.close()
 	_ = os.Rename(s.dir+"/"+shim.LogNow, s.dir+"/"+shim.LogOld)
 	s.size = 0
 	s.open()
 }
 
-// keepOld is how long the older file of a container is kept that writes little.
-const keepOld = 7 * 24 * time.Hour
+// rotatedLogRetention is how long the rotated file of a container with little output is kept.
+const rotatedLogRetention = 7 * 24 * time.Hour
 
-// expire removes the older file once nothing in it is younger than keepOld.
+// expire removes the rotated file once its newest output is older than rotatedLogRetention.
 func (s *sink) expire(now time.Time) {
 	old := s.dir + "/" + shim.LogOld
-	if info, err := os.Lstat(old); err == nil && now.Sub(info.ModTime()) > keepOld {
-		_ = os.Remove(old) // another time
+	if info, err := os.Lstat(old); err == nil && now.Sub(info.ModTime()) > rotatedLogRetention {
+		_ = os.Remove(old) // retried at the next sweep
 	}
 }

@@ -13,20 +13,19 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// An agent that dies is started again at once, and after each further death
-// within calm twice as late as before.
+// An agent that dies is restarted immediately. The delay then doubles each time it dies within
+// backoffReset of starting.
 const (
-	firstDelay = 100 * time.Millisecond
-	lastDelay  = 3 * time.Second
-	calm       = 10 * time.Second
-	patience   = 5 * time.Second // for the agent of a shim that died
+	minRestartDelay      = 100 * time.Millisecond
+	maxRestartDelay      = 3 * time.Second
+	backoffReset         = 10 * time.Second
+	orphanedAgentTimeout = 5 * time.Second // for the agent of a dead shim to stop
 )
 
-// usageCode is how a program ends that was called in a way that cannot work.
+// usageCode is the exit code for an invalid command line.
 const usageCode = 2
 
-// A supervisor keeps the agent running and reaps. All of it runs on the main
-// thread.
+// A supervisor keeps the agent running and reaps children. It runs entirely on the main thread.
 type supervisor struct {
 	dir  shim.Dir
 	argv []string
@@ -35,21 +34,21 @@ type supervisor struct {
 
 	health *health
 
-	agent    int // pid, 0 while none runs
-	since    time.Time
-	delay    time.Duration
-	due      <-chan time.Time // when to start the agent
-	stopping bool
-	code     int // to end with
+	agent     int // PID; 0 if no agent is running
+	startedAt time.Time
+	delay     time.Duration
+	restart   <-chan time.Time // fires when the agent should be started
+	stopping  bool
+	code      int // the shim's exit code
 }
 
-// run serves until a SIGTERM was obeyed.
-func (s *supervisor) run(children, orders <-chan os.Signal) error {
+// run supervises the agent until it has stopped after a SIGTERM.
+func (s *supervisor) run(children, signals <-chan os.Signal) error {
 	released := make(chan struct{}, 1)
 	go watchHold(s.dir, released)
 	go s.health.listen()
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	ticker := time.NewTicker(checkInterval)
+	defer ticker.Stop()
 	s.reap()
 	if s.agent == 0 {
 		s.start()
@@ -62,74 +61,74 @@ func (s *supervisor) run(children, orders <-chan os.Signal) error {
 			if s.agent == 0 && !s.stopping {
 				s.start()
 			}
-		case <-s.due:
+		case <-s.restart:
 			s.start()
-		case <-s.health.beats:
-			s.beat()
-		case <-look.C:
-			s.look()
-		case sig := <-orders:
-			s.obey(sig)
+		case <-s.health.heartbeats:
+			s.handleHeartbeat()
+		case <-ticker.C:
+			s.checkHealth()
+		case sig := <-signals:
+			s.handleSignal(sig)
 		}
 	}
 	s.out.stop()
-	left := leftRunning(len(s.out.sinks))
-	say(left)
-	notify("STATUS=" + left)
+	msg := stopMessage(len(s.out.sinks))
+	logLine(msg)
+	notify("STATUS=" + msg)
 	_ = os.Remove(s.dir.AgentState())
 	_ = os.Remove(s.dir.AgentPID())
 	return os.Remove(s.dir.ShimPID())
 }
 
-func (s *supervisor) obey(sig os.Signal) {
+func (s *supervisor) handleSignal(sig os.Signal) {
 	switch {
 	case sig == syscall.SIGHUP:
 		if !s.stopping {
 			s.reload()
 		}
 	case s.stopping && s.agent != 0:
-		_ = syscall.Kill(s.agent, syscall.SIGKILL) // asked twice
+		_ = syscall.Kill(s.agent, syscall.SIGKILL) // second stop signal
 	default:
-		s.stopping, s.due = true, nil
+		s.stopping, s.restart = true, nil
 		notify("STOPPING=1")
-		s.end()
+		s.stopAgent()
 	}
 }
 
-// leftRunning says what a shim that stops leaves behind.
-func leftRunning(containers int) string {
+// stopMessage returns the shim's final status message.
+func stopMessage(containers int) string {
 	if containers == 0 {
-		return "stopped; no containers run"
+		return "stopped; no containers are running"
 	}
-	return "stopped; containers that run on: " + strconv.Itoa(containers) + "; the next start takes them up again"
+	return "stopped; containers still running: " + strconv.Itoa(containers) + "; they will be adopted at the next start"
 }
 
-// start starts the agent unless it is held back. It is told when this shim
-// dies: its successor starts its own.
+// start starts the agent, unless the hold file exists. The agent gets SIGTERM if this shim dies,
+// because the next shim starts its own.
 func (s *supervisor) start() {
-	s.due = nil
+	s.restart = nil
 	if exists(s.dir.Hold()) {
 		return
 	}
 	pid, err := syscall.ForkExec(s.argv[0], s.argv, &syscall.ProcAttr{
-		Env: agentEnv(), Files: []uintptr{0, 1, 2, uintptr(s.health.fd)}, //nolint:gosec // a descriptor is small
+		Env: agentEnv(), Files: []uintptr{0, 1, 2, uintptr(s.health.fd)}, //nolint:gosec // file descriptors fit in an int
 		Sys: &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM},
 	})
-	s.since = time.Now()
+	s.startedAt = time.Now()
 	if err != nil {
-		say("start the agent: " + err.Error())
-		s.again()
+		logLine("start agent: " + err.Error())
+		s.scheduleRestart()
 		return
 	}
 	s.agent = pid
-	s.health.begun()
-	notify("STATUS=the agent starts, pid " + strconv.Itoa(pid))
-	if err := s.note(); err != nil {
-		say("note the agent's pid: " + err.Error())
+	s.health.reset()
+	notify("STATUS=starting, agent pid " + strconv.Itoa(pid))
+	if err := s.recordAgent(); err != nil {
+		logLine("record agent pid: " + err.Error())
 	}
 }
 
-func (s *supervisor) note() error {
+func (s *supervisor) recordAgent() error {
 	stat, err := shim.ReadStat(s.agent)
 	if err != nil {
 		return err
@@ -138,24 +137,23 @@ func (s *supervisor) note() error {
 	return errors.Join(atomicfile.WriteUnsynced(s.dir.AgentState(), []byte(state)), atomicfile.WriteUnsynced(s.dir.AgentPID(), pidLine(s.agent)))
 }
 
-// again plans the next start.
-func (s *supervisor) again() {
+// scheduleRestart schedules the next start of the agent.
+func (s *supervisor) scheduleRestart() {
 	if s.stopping {
 		return
 	}
-	if time.Since(s.since) >= calm {
+	if time.Since(s.startedAt) >= backoffReset {
 		s.delay = 0
 	}
-	s.due = time.After(s.delay)
-	s.delay = min(max(2*s.delay, firstDelay), lastDelay)
+	s.restart = time.After(s.delay)
+	s.delay = min(max(2*s.delay, minRestartDelay), maxRestartDelay)
 }
 
-// reap takes every child that has ended. How an orphan ended is on disk before
-// it is reaped; should the disk refuse, whoever holds a pidfd of it can still
-// ask the kernel.
+// reap reaps all children that have exited. An orphan's exit status is written to disk first. If
+// that fails, a process that holds a pidfd can still get the status from the kernel.
 func (s *supervisor) reap() {
 	for {
-		pid, status := ended()
+		pid, status := peekExited()
 		if pid == 0 {
 			return
 		}
@@ -165,11 +163,11 @@ func (s *supervisor) reap() {
 			_ = os.Remove(s.dir.AgentPID())
 			_ = os.Remove(s.dir.AgentReady())
 			if !s.stopping {
-				say("the agent ended: " + how(status))
-				notify("STATUS=the agent ended, " + how(status) + "; containers run on")
+				logLine("the agent exited: " + describeStatus(status))
+				notify("STATUS=agent exited (" + describeStatus(status) + "); containers are still running")
 			}
-			s.giveUp(status)
-			s.again()
+			s.stopIfFatal(status)
+			s.scheduleRestart()
 			continue
 		}
 		stat, err := shim.ReadStat(pid)
@@ -177,40 +175,40 @@ func (s *supervisor) reap() {
 			err = s.dir.WriteExit(shim.Exit{PID: pid, Start: stat.Start, Status: status, Time: time.Now()})
 		}
 		if err != nil {
-			say("keep the exit of " + strconv.Itoa(pid) + " (" + how(status) + "): " + err.Error())
+			logLine("record exit status of " + strconv.Itoa(pid) + " (" + describeStatus(status) + "): " + err.Error())
 		}
 		reap(pid)
 	}
 }
 
-// giveUp ends the shim with an agent that would end the same way for ever.
-func (s *supervisor) giveUp(status syscall.WaitStatus) {
+// stopIfFatal stops the shim if the agent's exit code means that a restart would not help.
+func (s *supervisor) stopIfFatal(status syscall.WaitStatus) {
 	if s.stopping || !status.Exited() {
 		return
 	}
-	var why string
+	var reason string
 	switch status.ExitStatus() {
 	case shim.ExitUsage:
-		s.code, why = usageCode, "its settings cannot work"
+		s.code, reason = usageCode, "its configuration is invalid"
 	case shim.ExitRemoved:
-		s.code, why = shim.ExitRemoved, "this node was removed from its cluster"
+		s.code, reason = shim.ExitRemoved, "this node was removed from its cluster"
 	default:
 		return
 	}
-	say("the agent is not started again: " + why)
+	logLine("not restarting the agent: " + reason)
 	s.stopping = true
 	notify("STOPPING=1")
 }
 
-func how(status syscall.WaitStatus) string {
+func describeStatus(status syscall.WaitStatus) string {
 	if status.Signaled() {
 		return "signal " + strconv.Itoa(int(status.Signal()))
 	}
 	return "exit code " + strconv.Itoa(status.ExitStatus())
 }
 
-// adopt finds the agent that an earlier shim has left: its own, when that
-// shim was this very process before SIGHUP, goes on; another's is ended.
+// adopt looks for the agent of a previous shim. If that shim was this process before a SIGHUP, the
+// agent is kept. Otherwise it is stopped.
 func (s *supervisor) adopt() error {
 	text, err := os.ReadFile(s.dir.AgentState())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -227,28 +225,28 @@ func (s *supervisor) adopt() error {
 	}
 	stat, err := p.Stat()
 	if err != nil {
-		return nil //nolint:nilerr // it is gone
+		return nil //nolint:nilerr // it has exited
 	}
 	if stat.Parent == os.Getpid() {
-		s.agent, s.since = p.PID, time.Now()
-		if os.Getenv(reloaded) != "" {
-			s.end() // the next one is of the new build
+		s.agent, s.startedAt = p.PID, time.Now()
+		if os.Getenv(reloadedEnv) != "" {
+			s.stopAgent() // restart it with the new build
 		}
 		return atomicfile.WriteUnsynced(s.dir.AgentPID(), pidLine(p.PID))
 	}
-	return dismiss(p)
+	return stopOrphanedAgent(p)
 }
 
-// dismiss ends an agent that is nobody's child.
-func dismiss(p shim.Process) error {
-	say("an agent was left by a shim that died: pid " + strconv.Itoa(p.PID))
+// stopOrphanedAgent stops an agent whose shim has died.
+func stopOrphanedAgent(p shim.Process) error {
+	logLine("stopping an agent left by a shim that died: pid " + strconv.Itoa(p.PID))
 	sig := syscall.SIGTERM
-	for begin := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		stat, err := p.Stat()
 		if err != nil || stat.State == 'Z' {
-			return nil //nolint:nilerr // it is gone
+			return nil //nolint:nilerr // it has exited
 		}
-		if time.Since(begin) > patience {
+		if time.Since(start) > orphanedAgentTimeout {
 			sig = syscall.SIGKILL
 		}
 		if err := syscall.Kill(p.PID, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
@@ -257,26 +255,26 @@ func dismiss(p shim.Process) error {
 	}
 }
 
-// reload executes a new shim in place. Its children stay, and it finds the
-// agent by agent.state. When that fails this one goes on.
+// reload executes a new shim in place. The new shim keeps this process's children and finds the
+// agent through agent.state. If the exec fails, this shim continues.
 func (s *supervisor) reload() {
 	argv, path := os.Args, "/proc/self/exe"
 	env := shim.Environ()
-	if again, err := s.dir.ReloadArgs(); err == nil {
-		argv, path = again, again[0]
-		env = append(env, reloaded+"=1")
+	if args, err := s.dir.ReloadArgs(); err == nil {
+		argv, path = args, args[0]
+		env = append(env, reloadedEnv+"=1")
 	}
 	keepOnExec(s.health.fd)
-	env = append(env, beatFD+"="+strconv.Itoa(s.health.fd))
-	notify("RELOADING=1\nSTATUS=the shim is replaced")
-	if held := s.out.hold(); held != "" {
-		env = append(env, heldFDs+"="+held)
+	env = append(env, heartbeatFDEnv+"="+strconv.Itoa(s.health.fd))
+	notify("RELOADING=1\nSTATUS=replacing the shim")
+	if held := s.out.prepareExec(); held != "" {
+		env = append(env, heldFDsEnv+"="+held)
 	}
 	err := syscall.Exec(path, argv, env)
-	say("reload " + path + ": " + err.Error())
+	logLine("reload " + path + ": " + err.Error())
 	syscall.CloseOnExec(s.health.fd)
 	s.out.resume()
-	notify("READY=1\nSTATUS=reload failed, all goes on as before: " + err.Error())
+	notify("READY=1\nSTATUS=reload failed; still running the old build: " + err.Error())
 }
 
 func exists(path string) bool {
@@ -284,14 +282,14 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// watchHold tells when the hold file has gone.
+// watchHold signals released when the hold file is removed.
 func watchHold(dir shim.Dir, released chan<- struct{}) {
 	fd, err := syscall.InotifyInit1(syscall.IN_CLOEXEC)
 	if err == nil {
 		_, err = syscall.InotifyAddWatch(fd, string(dir), syscall.IN_DELETE|syscall.IN_MOVED_FROM)
 	}
 	if err != nil {
-		say("watch for the end of hold: " + err.Error())
+		logLine("watch hold file: " + err.Error())
 		return
 	}
 	buf := make([]byte, 2048)
@@ -306,7 +304,7 @@ func watchHold(dir shim.Dir, released chan<- struct{}) {
 			}
 			select {
 			case released <- struct{}{}:
-			default: // one is waiting
+			default: // a signal is already pending
 			}
 		})
 	}

@@ -9,7 +9,7 @@ import (
 	"unsafe"
 )
 
-// What package syscall has no names for.
+// Constants that package syscall lacks.
 const (
 	prSetChildSubreaper = 36
 	idAll               = 0 // P_ALL
@@ -19,14 +19,14 @@ const (
 	setPipeSize         = 1031
 )
 
-// heldFDs hands the FIFOs to the shim that is executed in place, so that what
-// is in them is not lost with a container that ends just then, and the terminals
-// by container, FD:ID: they cannot be opened again.
-const heldFDs = "SKEEPER_HELD"
+// heldFDsEnv lists the descriptors that a re-executed shim inherits. FIFOs stay open so that their
+// content is not lost if a container exits during the exec. Terminals are listed as FD:ID, because
+// they cannot be reopened.
+const heldFDsEnv = "SKEEPER_HELD"
 
 func takeInherited() (fds []int, terminals map[string]int) {
-	list := os.Getenv(heldFDs)
-	_ = os.Unsetenv(heldFDs)
+	list := os.Getenv(heldFDsEnv)
+	_ = os.Unsetenv(heldFDsEnv)
 	terminals = map[string]int{}
 	for text := range strings.FieldsSeq(list) {
 		number, id, terminal := strings.Cut(text, ":")
@@ -45,7 +45,7 @@ func takeInherited() (fds []int, terminals map[string]int) {
 }
 
 func keepOnExec(fd int) {
-	_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), syscall.F_SETFD, 0) //nolint:gosec // a descriptor is not negative
+	_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), syscall.F_SETFD, 0) //nolint:gosec // descriptors are not negative
 }
 
 func becomeSubreaper() error {
@@ -56,25 +56,24 @@ func becomeSubreaper() error {
 	return nil
 }
 
-// lockFile takes the lock or says that another shim has it.
+// lockFile takes the lock, or returns an error if another shim holds it.
 func lockFile(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil { //nolint:gosec // a descriptor is small
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil { //nolint:gosec // file descriptors fit in an int
 		_ = f.Close()
-		return nil, errors.New("another shim serves this folder: lock " + path + ": " + err.Error())
+		return nil, errors.New("another shim is using this directory: lock " + path + ": " + err.Error())
 	}
 	return f, nil
 }
 
-// ended finds a child that has ended and leaves it to be reaped. It answers 0
-// when there is none.
-func ended() (pid int, status syscall.WaitStatus) {
+// peekExited returns a child that has exited, without reaping it. It returns 0 if there is none.
+func peekExited() (pid int, status syscall.WaitStatus) {
 	var info [128]byte // siginfo_t
 	for {
-		_, _, e := syscall.Syscall6(syscall.SYS_WAITID, idAll, 0, uintptr(unsafe.Pointer(&info)), //nolint:gosec // the kernel writes it
+		_, _, e := syscall.Syscall6(syscall.SYS_WAITID, idAll, 0, uintptr(unsafe.Pointer(&info)), //nolint:gosec // written by the kernel
 			waitExited|syscall.WNOHANG|syscall.WNOWAIT, 0, 0)
 		if e == syscall.EINTR {
 			continue
@@ -84,15 +83,15 @@ func ended() (pid int, status syscall.WaitStatus) {
 		}
 		break
 	}
-	at := func(offset int) int32 { return *(*int32)(unsafe.Pointer(&info[offset])) } //nolint:gosec // inside info
-	code, value := at(8), uint32(at(24))                                             //nolint:gosec // a code or a signal
+	field := func(offset int) int32 { return *(*int32)(unsafe.Pointer(&info[offset])) } //nolint:gosec // offset is within info
+	code, value := field(8), uint32(field(24))                                          //nolint:gosec // an exit code or a signal
 	switch code {
 	case codeExited:
-		return int(at(16)), syscall.WaitStatus(value << 8)
+		return int(field(16)), syscall.WaitStatus(value << 8)
 	case codeDumped:
-		return int(at(16)), syscall.WaitStatus(value | 0x80)
+		return int(field(16)), syscall.WaitStatus(value | 0x80)
 	default:
-		return int(at(16)), syscall.WaitStatus(value)
+		return int(field(16)), syscall.WaitStatus(value)
 	}
 }
 

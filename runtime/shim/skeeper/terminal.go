@@ -10,15 +10,12 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A container's terminal has two ends. The shim holds the one that is not the
-// container's: what the container writes comes out there, and it hangs up when
-// its holder dies. The shim listens at a socket in the folder of the output:
-// whoever comes first, the runtime, gives the terminal; whoever comes then, an
-// agent that wants to type or to say how large the window is, is given it. No
-// word is spoken.
+// The shim holds the master side of a container's terminal. The container's output is read from it,
+// and the terminal hangs up when the master is closed. The shim listens on a socket in the log
+// directory. The first client, the runtime, sends the terminal. Later clients, agents that need to
+// write input or set the window size, receive it. Only descriptors are exchanged.
 
-// openInput opens what a container's folder has besides output: its input, and
-// the socket for its terminal.
+// openInput opens a container's stdin FIFO and its console socket, if it has them.
 func (c *collector) openInput(s *sink, id string) error {
 	if path := c.dir.Pipe(id, shim.Input); exists(path) {
 		fd, err := syscall.Open(path, syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC|syscall.O_NOFOLLOW, 0)
@@ -31,34 +28,34 @@ func (c *collector) openInput(s *sink, id string) error {
 		return nil
 	}
 	var err error
-	if s.door, err = listenIn(s.dir, shim.Console); err != nil {
+	if s.console, err = listenIn(s.dir, shim.Console); err != nil {
 		return err
 	}
-	c.doors[int32(s.door)] = s //nolint:gosec // small
-	if err := c.poll1(s.door); err != nil {
+	c.consoles[int32(s.console)] = s //nolint:gosec // descriptors are small
+	if err := c.addToPoll(s.console); err != nil {
 		return err
 	}
-	if fd, ok := c.given[id]; ok {
-		delete(c.given, id)
-		return c.receive(s, fd)
+	if fd, ok := c.inherited[id]; ok {
+		delete(c.inherited, id)
+		return c.addTerminal(s, fd)
 	}
 	return nil
 }
 
-// listenIn listens at a socket in a folder, by way of a descriptor, since the
-// address of a socket holds 107 bytes.
+// listenIn listens on a socket in dir. It goes through a descriptor, because a socket path is
+// limited to 107 bytes.
 func listenIn(dir, name string) (int, error) {
-	at, err := os.Open(dir)
+	dirFile, err := os.Open(dir)
 	if err != nil {
 		return -1, err
 	}
-	defer at.Close()
+	defer dirFile.Close()
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC|syscall.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return -1, os.NewSyscallError("socket", err)
 	}
-	_ = os.Remove(dir + "/" + name) // an earlier shim's
-	path := "/proc/self/fd/" + strconv.Itoa(int(at.Fd())) + "/" + name
+	_ = os.Remove(dir + "/" + name) // left by a previous shim
+	path := "/proc/self/fd/" + strconv.Itoa(int(dirFile.Fd())) + "/" + name
 	if err = syscall.Bind(fd, &syscall.SockaddrUnix{Name: path}); err == nil {
 		err = syscall.Listen(fd, 16)
 	}
@@ -69,61 +66,60 @@ func listenIn(dir, name string) (int, error) {
 	return fd, nil
 }
 
-// maxCalls bounds who may stand at the door of one container without giving
-// anything.
-const maxCalls = 8
+// maxConsoleConns limits a container's console connections that have not sent a terminal yet.
+const maxConsoleConns = 8
 
-// knock serves the door of a terminal, or one that has come to it.
-func (c *collector) knock(s *sink, fd int) {
-	if fd != s.door {
-		terminal, err := takeDescriptor(fd)
+// handleConsole handles an event on a console socket or on one of its connections.
+func (c *collector) handleConsole(s *sink, fd int) {
+	if fd != s.console {
+		terminal, err := recvDescriptor(fd)
 		if errors.Is(err, syscall.EAGAIN) {
 			return
 		}
-		c.dismiss(s, fd)
+		c.closeConn(s, fd)
 		switch {
 		case err != nil:
-			say("take a terminal: " + err.Error())
+			logLine("receive terminal: " + err.Error())
 		case s.pipes[0] >= 0:
-			_ = syscall.Close(terminal) // there is one
+			_ = syscall.Close(terminal) // already have one
 		default:
-			if err := c.receive(s, terminal); err != nil {
-				say("take a terminal: " + err.Error())
+			if err := c.addTerminal(s, terminal); err != nil {
+				logLine("receive terminal: " + err.Error())
 			}
 		}
 		return
 	}
-	call, _, err := syscall.Accept4(fd, syscall.SOCK_CLOEXEC|syscall.SOCK_NONBLOCK)
+	conn, _, err := syscall.Accept4(fd, syscall.SOCK_CLOEXEC|syscall.SOCK_NONBLOCK)
 	if err != nil {
 		return
 	}
 	if s.pipes[0] >= 0 {
-		_ = syscall.Sendmsg(call, []byte{0}, syscall.UnixRights(s.pipes[0]), nil, syscall.MSG_NOSIGNAL) // it may have gone
-		_ = syscall.Close(call)
+		_ = syscall.Sendmsg(conn, []byte{0}, syscall.UnixRights(s.pipes[0]), nil, syscall.MSG_NOSIGNAL) // the client may have disconnected
+		_ = syscall.Close(conn)
 		return
 	}
-	if len(s.calls) >= maxCalls || c.poll1(call) != nil {
-		_ = syscall.Close(call)
+	if len(s.conns) >= maxConsoleConns || c.addToPoll(conn) != nil {
+		_ = syscall.Close(conn)
 		return
 	}
-	s.calls = append(s.calls, call)
-	c.doors[int32(call)] = s //nolint:gosec // small
+	s.conns = append(s.conns, conn)
+	c.consoles[int32(conn)] = s //nolint:gosec // descriptors are small
 }
 
-// dismiss closes the connection of one who has come.
-func (c *collector) dismiss(s *sink, fd int) {
-	delete(c.doors, int32(fd)) //nolint:gosec // small
+// closeConn closes a console connection.
+func (c *collector) closeConn(s *sink, fd int) {
+	delete(c.consoles, int32(fd)) //nolint:gosec // descriptors are small
 	_ = syscall.Close(fd)
-	for i, call := range s.calls {
-		if call == fd {
-			s.calls = append(s.calls[:i], s.calls[i+1:]...)
+	for i, conn := range s.conns {
+		if conn == fd {
+			s.conns = append(s.conns[:i], s.conns[i+1:]...)
 			return
 		}
 	}
 }
 
-// takeDescriptor receives the one descriptor that is sent.
-func takeDescriptor(fd int) (int, error) {
+// recvDescriptor receives a single descriptor from a socket.
+func recvDescriptor(fd int) (int, error) {
 	var data [256]byte
 	oob := make([]byte, syscall.CmsgSpace(4))
 	n, oobn, _, _, err := syscall.Recvmsg(fd, data[:], oob, syscall.MSG_CMSG_CLOEXEC)
@@ -132,49 +128,49 @@ func takeDescriptor(fd int) (int, error) {
 	}
 	messages, err := syscall.ParseSocketControlMessage(oob[:oobn])
 	if err != nil || len(messages) != 1 {
-		return -1, errors.Join(errors.New("none was sent, in bytes "+strconv.Itoa(n)), err)
+		return -1, errors.Join(errors.New("no descriptor received; message length "+strconv.Itoa(n)), err)
 	}
 	fds, err := syscall.ParseUnixRights(&messages[0])
 	if err != nil || len(fds) != 1 {
-		return -1, errors.Join(errors.New("none was sent"), err)
+		return -1, errors.Join(errors.New("no descriptor received"), err)
 	}
 	return fds[0], nil
 }
 
-// receive reads a terminal from here on.
-func (c *collector) receive(s *sink, fd int) error {
+// addTerminal starts reading from a terminal.
+func (c *collector) addTerminal(s *sink, fd int) error {
 	err := syscall.SetNonblock(fd, true)
 	if err == nil {
-		err = c.poll1(fd)
+		err = c.addToPoll(fd)
 	}
 	if err != nil {
 		_ = syscall.Close(fd)
 		return err
 	}
 	s.pipes[0] = fd
-	c.pipes[int32(fd)] = s //nolint:gosec // small
+	c.pipes[int32(fd)] = s //nolint:gosec // descriptors are small
 	return nil
 }
 
-// settle sees to it that a terminal that nobody is at does not keep us awake: it
-// is ready for as long as that lasts, and is looked at again when it changes.
-func (c *collector) settle(s *sink, fd int, moved bool) {
-	if !s.terminal || moved != s.quiet {
+// updateTerminalPoll prevents a busy loop on a terminal that no process has open. Such a terminal
+// is always ready, so it is polled edge-triggered until it has data again.
+func (c *collector) updateTerminalPoll(s *sink, fd int, gotData bool) {
+	if !s.terminal || gotData != s.idle {
 		return
 	}
 	events := uint32(syscall.EPOLLIN)
-	if !moved {
-		events |= 1 << 31 // EPOLLET, which syscall has as a negative number
+	if !gotData {
+		events |= 1 << 31 // EPOLLET, which package syscall defines as a negative number
 	}
-	event := syscall.EpollEvent{Events: events, Fd: int32(fd)} //nolint:gosec // small
+	event := syscall.EpollEvent{Events: events, Fd: int32(fd)} //nolint:gosec // descriptors are small
 	if err := syscall.EpollCtl(c.poll, syscall.EPOLL_CTL_MOD, fd, &event); err != nil {
-		say("watch a terminal: " + err.Error())
+		logLine("poll terminal: " + err.Error())
 		return
 	}
-	s.quiet = !moved
+	s.idle = !gotData
 }
 
-// endInput lets go of a container's input.
+// endInput closes the shim's end of a container's stdin.
 func (c *collector) endInput(id string) {
 	if s := c.sinks[id]; s != nil && s.input >= 0 {
 		_ = syscall.Close(s.input)
@@ -189,25 +185,25 @@ func (c *collector) closeInput(s *sink) {
 		_ = syscall.Close(s.input)
 		s.input = -1
 	}
-	for len(s.calls) > 0 {
-		c.dismiss(s, s.calls[0])
+	for len(s.conns) > 0 {
+		c.closeConn(s, s.conns[0])
 	}
-	if s.door >= 0 {
-		delete(c.doors, int32(s.door)) //nolint:gosec // small
-		_ = syscall.Close(s.door)
-		s.door = -1
+	if s.console >= 0 {
+		delete(c.consoles, int32(s.console)) //nolint:gosec // descriptors are small
+		_ = syscall.Close(s.console)
+		s.console = -1
 	}
 }
 
-// expireEvery is how often old output is looked for.
-const expireEvery = time.Hour
+// expireInterval is how often rotated logs are checked for expiry.
+const expireInterval = time.Hour
 
 func (c *collector) sweep() {
 	now := time.Now()
-	if now.Sub(c.swept) < expireEvery {
+	if now.Sub(c.lastSweep) < expireInterval {
 		return
 	}
-	c.swept = now
+	c.lastSweep = now
 	for _, s := range c.sinks {
 		s.expire(now)
 	}

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// A Mark is a place in a container's output: it tells how much was written before,
-// whatever became of it. So whoever reads too slowly for a rotation knows what is missing.
+// A Position is a point in a container's output. It counts all earlier output, including output
+// that has been deleted, so a reader that falls behind a rotation can tell how much it missed.
 type Mark struct {
-	File  int64   // how many files came before this one
-	Lines int64   // how many lines ended before, of both streams
-	Open  [2]bool // by stream, less one: a line has begun and not ended
+	File  int64   // number of earlier files
+	Lines int64   // number of complete lines, over both streams
+	Open  [2]bool // indexed by stream-1: the last line is incomplete
 }
 
-// Pass moves the mark behind a frame.
+// Advance moves the position past a frame.
 func (m *Mark) Pass(stream byte, data []byte) {
 	switch stream {
 	case Stdout, Stderr:
@@ -25,13 +25,13 @@ func (m *Mark) Pass(stream byte, data []byte) {
 			m.Open[stream-1] = data[len(data)-1] != '\n'
 		}
 	case Rotated:
-		if at, ok := parseMark(data); ok {
-			*m = at
+		if pos, ok := parsePosition(data); ok {
+			*m = pos
 		}
 	}
 }
 
-// Frame is the mark as it begins a file.
+// Frame encodes the position as the first frame of a file.
 func (m Mark) Frame() []byte {
 	out := make([]byte, HeaderLen, HeaderLen+48)
 	out = strconv.AppendInt(out, m.File, 10)
@@ -46,9 +46,9 @@ func (m Mark) Frame() []byte {
 	return out
 }
 
-func parseMark(data []byte) (Mark, bool) {
+func parsePosition(data []byte) (Mark, bool) {
 	f := strings.Fields(string(data))
-	if len(f) < 4 { // a later shim may say more
+	if len(f) < 4 { // a newer shim may add fields
 		return Mark{}, false
 	}
 	file, err1 := strconv.ParseInt(f[0], 10, 64)
@@ -56,7 +56,7 @@ func parseMark(data []byte) (Mark, bool) {
 	return Mark{File: file, Lines: lines, Open: [2]bool{f[2] == "1", f[3] == "1"}}, err1 == nil && err2 == nil
 }
 
-// EndOf is the mark behind all that a file of output holds.
+// EndPosition returns the position at the end of a log file.
 func EndOf(path string) Mark {
 	var m Mark
 	f, err := os.Open(path)
@@ -73,23 +73,22 @@ func EndOf(path string) Mark {
 	}
 }
 
-// Remark puts into words what a frame says that is no output of the container's, or
-// answers "".
+// Notice returns the message for a lost or rotated frame, or "" for container output.
 func Remark(stream byte, data []byte) string {
 	switch stream {
 	case Lost:
 		return "[skein: lost " + string(data) + " bytes of output that could not be written]"
 	case Rotated:
 		if string(data) == "1" {
-			return "[skein: 1 line was rotated away before it was read]"
+			return "[skein: 1 line was lost to log rotation before it was read]"
 		}
-		return "[skein: " + grouped(string(data)) + " lines were rotated away before they were read]"
+		return "[skein: " + groupDigits(string(data)) + " lines were lost to log rotation before they were read]"
 	}
 	return ""
 }
 
-// grouped puts a comma before each three digits.
-func grouped(digits string) string {
+// groupDigits inserts thousands separators.
+func groupDigits(digits string) string {
 	for i := len(digits) - 3; i > 0; i -= 3 {
 		digits = digits[:i] + "," + digits[i:]
 	}
