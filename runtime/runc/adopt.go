@@ -23,11 +23,10 @@ func (d *Driver) newInstance(id container.ID, labels map[string]string, p proces
 	return b, nil
 }
 
-// adopt makes known what an earlier driver has left, and clears away what it
-// did not finish. What is broken on the disk costs the container or the Pod that it
-// is of, never the others.
+// adopt loads the containers and sandboxes of a previous driver and cleans up its unfinished
+// operations. Corrupt files affect only the container or Pod that they belong to.
 func (d *Driver) adopt() error {
-	d.endRuncs()
+	d.killOrphanedRuncs()
 	d.beginBoot()
 	if err := d.mountRuncRoot(); err != nil {
 		return err
@@ -41,11 +40,11 @@ func (d *Driver) adopt() error {
 	known := map[string]bool{}
 	for _, pod := range pods {
 		if s, err := d.sandbox(pod); err == nil && s.Pod == pod {
-			d.keepSandbox(s)
+			d.cacheSandbox(s)
 		}
 		ids, err := d.containersOnDisk(pod)
 		if err != nil {
-			d.log.Error("the containers of a Pod cannot be listed", "uid", pod, "err", err)
+			d.log.Error("failed to list the Pod's containers", "uid", pod, "err", err)
 		}
 		for _, id := range ids {
 			b, err := d.adoptOne(id)
@@ -55,37 +54,39 @@ func (d *Driver) adopt() error {
 			if b != nil {
 				known[id.String()] = true
 				d.index(b)
-				d.detachRoot(id) // where the earlier agent was killed before, or was an older one
+				d.detachRoot(id) // in case the previous agent was killed before detaching, or was an older build
 			}
 		}
 	}
-	d.endExecs()
+	d.killStaleExecs()
 	d.sweepExits(0)
 	if err := d.sweep(known); err != nil {
-		d.log.Warn("something of nobody's is left", "err", err)
+		d.log.Warn("failed to remove orphaned files", "err", err)
 	}
 	return nil
 }
 
-// beginBoot forgets what runc has noted in an earlier boot: none of its processes is
-// there, and what a loss of power has left of its files may be empty.
+// beginBoot deletes runc's state from a previous boot. Its processes no longer exist, and a power
+// failure may have left its files empty.
 func (d *Driver) beginBoot() {
 	boot := shim.BootID()
 	path := filepath.Join(d.cfg.RunDir, bootFile)
-	have, err := os.ReadFile(path)
-	if boot == "" || err == nil && string(have) == boot {
+	recorded, err := os.ReadFile(path)
+	if boot == "" || err == nil && string(recorded) == boot {
 		return
 	}
-	// An agent that wrote no such file may have left containers that run.
+	// Keep the state if the boot file is missing: an agent that did not write one may have left
+	// running containers.
 	if !errors.Is(err, fs.ErrNotExist) {
 		err = errors.Join(unmountAll(d.runcRoot()), os.RemoveAll(d.runcRoot()))
 	}
 	if err = errors.Join(ignoreMissing(err), atomicfile.WriteUnsynced(path, []byte(boot))); err != nil {
-		d.log.Warn("what runc has noted in an earlier boot may be left", "err", err)
+		d.log.Warn("failed to remove runc state from a previous boot", "err", err)
 	}
 }
 
-// mountRuncRoot keeps runc's state in memory, unless that would hide what an earlier build has there.
+// mountRuncRoot mounts a tmpfs for runc's state, unless that would hide state left by an older
+// build.
 func (d *Driver) mountRuncRoot() error {
 	if err := os.MkdirAll(d.runcRoot(), 0o700); err != nil {
 		return err
@@ -93,13 +94,13 @@ func (d *Driver) mountRuncRoot() error {
 	if entries, err := os.ReadDir(d.runcRoot()); err != nil || len(entries) > 0 {
 		return err
 	}
-	return private(d.runcRoot())
+	return mountPrivateTmpfs(d.runcRoot())
 }
 
-// adoptOne looks at one folder. A start that was not finished is adopted if the
-// container's own program runs, or has run; else it is cleared away, and the
-// next Start begins anew; then there is no instance. So is one of which the disk has
-// lost what is needed to go on with it. An error is the machine's, not the container's.
+// adoptOne adopts one container directory. An unfinished start is adopted if the container's
+// program is running or has run. Otherwise it is rolled back, so that the next Start begins from
+// scratch, and adoptOne returns nil. A container whose essential files were lost is rolled back
+// too. An error indicates a problem with the host, not with the container.
 func (d *Driver) adoptOne(id container.ID) (*instance, error) {
 	var spec container.Spec
 	var p process
@@ -107,16 +108,16 @@ func (d *Driver) adoptOne(id container.ID) (*instance, error) {
 	errProcess := readJSON(filepath.Join(d.containerDir(id), processFile), &p)
 	if errSpec == nil && errProcess != nil && d.launched(id) {
 		if p, errProcess = d.process(id); errProcess == nil {
-			if err := d.note(id, p); err != nil { // the next driver finds it as we did
-				d.log.Warn("the process of a container cannot be written down", "container", id, "err", err)
+			if err := d.recordProcess(id, p); err != nil { // for the next driver
+				d.log.Warn("failed to record the container's process", "container", id, "err", err)
 			}
 		}
 	}
 	if errSpec != nil || errProcess != nil {
-		d.log.Info("a start that was broken off is cleared away", "container", id, "err", errors.Join(errSpec, errProcess))
+		d.log.Info("cleaning up an interrupted container start", "container", id, "err", errors.Join(errSpec, errProcess))
 		if err := d.undo(id); err != nil {
-			// Its Pod's removal tries again. The rest must not wait for it.
-			d.log.Error("a start that was broken off left something behind", "container", id, "err", err)
+			// Removing the Pod retries the cleanup. It must not block the other containers.
+			d.log.Error("failed to clean up an interrupted container start", "container", id, "err", err)
 		}
 		return nil, nil
 	}
@@ -128,22 +129,21 @@ func (d *Driver) adoptOne(id container.ID) (*instance, error) {
 	if b != nil {
 		b.stale = d.stale(id, p)
 	}
-	if spec.Resources.CPUShares == 0 { // an older agent left it what the kernel gives: as much as a core
-		if err := d.groups.weigh(d.cgroup(id), minShares); err != nil {
-			d.log.Warn("a container keeps a weight that it has not asked for", "container", id, "err", err)
+	if spec.Resources.CPUShares == 0 { // older agents left the kernel's default weight, which equals one core
+		if err := d.groups.setWeight(d.cgroup(id), minShares); err != nil {
+			d.log.Warn("failed to reset the container's CPU weight", "container", id, "err", err)
 		}
 	}
 	return b, err
 }
 
-// stale tells whether the sandbox that a container ran in is no more: the machine
-// was started anew since.
+// stale reports whether the container's sandbox no longer exists, as after a reboot.
 func (d *Driver) stale(id container.ID, p process) bool {
-	return p.Boot != shim.BootID() || p.Sandbox != "" && p.Sandbox != d.birth(id.Pod)
+	return p.Boot != shim.BootID() || p.Sandbox != "" && p.Sandbox != d.sandboxID(id.Pod)
 }
 
-// launched says whether runc has let go the container's program. Before that
-// its init waits at a FIFO in runc's folder.
+// launched reports whether runc has started the container's program. Until then runc's init blocks
+// on a FIFO in runc's state directory.
 func (d *Driver) launched(id container.ID) bool {
 	if _, err := os.Stat(filepath.Join(d.runcDir(id), "state.json")); err != nil {
 		return false
@@ -151,8 +151,8 @@ func (d *Driver) launched(id container.ID) bool {
 	if _, err := os.Lstat(filepath.Join(d.runcDir(id), "exec.fifo")); err != nil {
 		return true
 	}
-	// runc died between letting it go and removing the FIFO, or before both.
-	p, err := d.started(id.String())
+	// The FIFO still exists, but runc may have died after releasing init and before removing it.
+	p, err := d.initProcess(id.String())
 	if err != nil {
 		return false
 	}
@@ -160,7 +160,7 @@ func (d *Driver) launched(id container.ID) bool {
 	return err == nil && len(text) > 0 && !bytes.Equal(text, []byte("runc\x00init\x00"))
 }
 
-// sweep removes what belongs to no container that is known.
+// sweep removes the bundles and logs of unknown containers.
 func (d *Driver) sweep(known map[string]bool) error {
 	bundles, err := os.ReadDir(filepath.Join(d.cfg.RunDir, "bundles"))
 	if err != nil {

@@ -23,18 +23,18 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// roleUsers is the role "start" for a Pod with users of its own.
+// roleUsers is the "start" role for a Pod with a user namespace.
 const roleUsers = "start-users"
 
-// playRole is what this test binary does as an agent that will be killed: it
-// starts containers as told and then waits for its end.
+// playRole runs the test binary as an agent that will be killed. It starts the requested containers
+// and then blocks.
 func playRole(role string) {
-	dir, at := os.Getenv("SKEIN_TEST_DIR"), os.Getenv("SKEIN_TEST_AT")
-	s := &scene{dir: dir, t: roleTB{}}
+	dir, killStep := os.Getenv("SKEIN_TEST_DIR"), os.Getenv("SKEIN_TEST_AT")
+	s := &fixture{dir: dir, t: roleTB{}}
 	cfg := testConfig(s.t, dir)
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	cfg.step = func(name string) {
-		if name == at {
+		if name == killStep {
 			_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		}
 	}
@@ -52,9 +52,9 @@ func playRole(role string) {
 				panic(err)
 			}
 		}
-		for i, words := range strings.Split(os.Getenv("SKEIN_TEST_WORDS"), "|") {
+		for i, script := range strings.Split(os.Getenv("SKEIN_TEST_WORDS"), "|") {
 			id := container.ID{Pod: "pod", Name: fmt.Sprintf("c%d", i)}
-			spec := s.spec(id, strings.Fields(words)...)
+			spec := s.spec(id, strings.Fields(script)...)
 			spec.MessagePath = "/dev/termination-log"
 			if err := errors.Join(s.Prepare(ctx, container.Sandbox{Pod: "pod", Hostname: "h", Users: role == roleUsers}), s.Start(ctx, spec)); err != nil {
 				fmt.Println(err)
@@ -69,16 +69,16 @@ func playRole(role string) {
 	for role != "reap" {
 		_ = syscall.Pause()
 	}
-	for { // every orphan, without a word
+	for { // reap every orphan without writing exit files
 		if pid, err := unix.Wait4(-1, nil, 0, nil); err != nil {
-			_ = pause(ctx, time.Millisecond)
+			_ = sleep(ctx, time.Millisecond)
 		} else {
 			fmt.Println("reaped", pid)
 		}
 	}
 }
 
-// roleTB stands in for a testing.TB where there is no test.
+// roleTB implements testing.TB outside a test.
 type roleTB struct{ testing.TB }
 
 func (roleTB) Helper() {}
@@ -94,12 +94,12 @@ type victim struct {
 	out *os.File
 }
 
-func (s *scene) victim(t *testing.T, role, words, at string) *victim {
+func (s *fixture) victim(t *testing.T, role, script, killStep string) *victim {
 	t.Helper()
 	r, w, err := os.Pipe()
 	s.must(err)
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), envRole+"="+role, "SKEIN_TEST_DIR="+s.dir, "SKEIN_TEST_WORDS="+words, "SKEIN_TEST_AT="+at)
+	cmd.Env = append(os.Environ(), envRole+"="+role, "SKEIN_TEST_DIR="+s.dir, "SKEIN_TEST_WORDS="+script, "SKEIN_TEST_AT="+killStep)
 	cmd.Stdout, cmd.Stderr = w, os.Stderr
 	s.must(cmd.Start())
 	_ = w.Close()
@@ -108,14 +108,14 @@ func (s *scene) victim(t *testing.T, role, words, at string) *victim {
 	return v
 }
 
-// hear waits until the victim has said a line.
-func (v *victim) hear(want string) {
+// awaitLine waits until the victim prints a line with the given prefix.
+func (v *victim) awaitLine(want string) {
 	v.t.Helper()
 	var line []byte
 	b := make([]byte, 1)
 	for {
 		if _, err := v.out.Read(b); err != nil {
-			v.t.Fatalf("the victim did not say %q: %v", want, err)
+			v.t.Fatalf("the victim did not print %q: %v", want, err)
 		}
 		if b[0] != '\n' {
 			line = append(line, b[0])
@@ -138,13 +138,13 @@ func TestANewDriverAdoptsAll(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	v := s.victim(t, "start", "sleep|exit 5|sleep ; exit 6|say early ; sleep ; say late ; exit 7", "")
 	for i := range 4 {
-		v.hear(fmt.Sprintf("started pod.c%d.0", i))
+		v.awaitLine(fmt.Sprintf("started pod.c%d.0", i))
 	}
 	id := func(i int) container.ID { return container.ID{Pod: "pod", Name: fmt.Sprintf("c%d", i)} }
-	// Its own view is not good for more than names: nothing is written by it.
+	// This driver predates the containers, so use it only for paths and write nothing through it.
 	pid := func(i int) int {
 		var p process
 		s.must(readJSON(filepath.Join(s.containerDir(id(i)), processFile), &p))
@@ -152,18 +152,18 @@ func TestANewDriverAdoptsAll(t *testing.T) {
 	}
 	pids := []int{pid(0), pid(1), pid(2), pid(3)}
 	v.kill()
-	// These two end while no agent runs.
+	// These two exit while no agent is running.
 	for _, i := range []int{2, 3} {
 		p := process{}
 		s.must(readJSON(filepath.Join(s.containerDir(id(i)), processFile), &p))
-		s.await(shim.Dir(s.cfg.ShimDir).LogDir(id(i).String()), func() bool { return s.saidOnDisk(id(i), "sleeping") })
+		s.await(shim.Dir(s.cfg.ShimDir).LogDir(id(i).String()), func() bool { return s.logContains(id(i), "sleeping") })
 		s.must(syscall.Kill(p.PID, syscall.SIGTERM))
-		s.await(shim.Dir(s.cfg.ShimDir).Exits(), func() bool { _, err := p.key().Stat(); return err != nil || s.filed(p) })
+		s.await(shim.Dir(s.cfg.ShimDir).Exits(), func() bool { _, err := p.key().Stat(); return err != nil || s.hasExitFile(p) })
 	}
 	s.open()
 	s.serve()
 	if got := s.status(id(0)); got.State != container.Running || got.PID != pids[0] || got.Labels["a"] != "label" {
-		t.Errorf("the one that runs: %+v, want pid %d", got, pids[0])
+		t.Errorf("running container: got %+v, want pid %d", got, pids[0])
 	}
 	for i, code := range map[int]int{1: 5, 2: 6, 3: 7} {
 		if got := s.exited(id(i)); got.ExitCode != code {
@@ -171,24 +171,24 @@ func TestANewDriverAdoptsAll(t *testing.T) {
 		}
 	}
 	if got := strings.Join(s.output(id(3)), " "); got != "early sleeping late" {
-		t.Errorf("output over the change of agents: %q", got)
+		t.Errorf("output across the agent restart = %q", got)
 	}
 	s.must(s.Start(t.Context(), s.spec(id(0), "exit", "1")))
 	if got := s.status(id(0)); got.PID != pids[0] {
-		t.Errorf("started again: %+v", got)
+		t.Errorf("a second Start replaced the process: %+v", got)
 	}
 	s.must(s.Stop(t.Context(), id(0), time.Minute))
 	if got := s.status(id(0)); got.ExitCode != 0 {
-		t.Errorf("stopped: %+v", got)
+		t.Errorf("after Stop: got %+v, want exit code 0", got)
 	}
 }
 
-func (s *scene) filed(p process) bool {
+func (s *fixture) hasExitFile(p process) bool {
 	_, err := s.shim.ReadExit(p.PID, p.Start)
 	return err == nil
 }
 
-func (s *scene) saidOnDisk(id container.ID, text string) bool {
+func (s *fixture) logContains(id container.ID, text string) bool {
 	found := false
 	_ = s.shim.ReadLog(s.t.Context(), id.String(), shim.ReadOptions{Tail: -1}, func(l shim.Line) error {
 		found = found || string(l.Text) == text
@@ -197,8 +197,8 @@ func (s *scene) saidOnDisk(id container.ID, text string) bool {
 	return found
 }
 
-// await looks again whenever something below path has changed.
-func (s *scene) await(path string, ready func() bool) {
+// await waits until ready returns true, checking after each change in path.
+func (s *fixture) await(path string, ready func() bool) {
 	s.t.Helper()
 	w, err := shim.NewWatch(path, syscall.IN_CREATE|syscall.IN_MOVED_TO|syscall.IN_MODIFY|syscall.IN_DELETE)
 	s.must(err)
@@ -212,39 +212,39 @@ func TestProgramsOfADeadAgentAreEnded(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c0"}, "sleep"))
 	v := s.victim(t, "exec", "stubborn", "")
-	v.hear("stubborn")
+	v.awaitLine("stubborn")
 	group := s.cgroup(id)
 	if n := len(s.groups.processes(group)); n < 2 {
-		t.Fatalf("%d processes in the container", n)
+		t.Fatalf("got %d processes in the container, want at least 2", n)
 	}
 	v.kill()
 	s.open()
-	s.awaitAlone(id)
+	s.awaitOnlyInit(id)
 	if got := s.status(id); got.State != container.Running {
-		t.Errorf("the container itself: %+v", got)
+		t.Errorf("container after a canceled Exec: got %+v, want running", got)
 	}
 }
 
-// Whose shim has died becomes an orphan of somebody who keeps no exit files.
-// The kernel, from 6.15 on, tells how it ended all the same.
+// If the shim dies, containers are reparented to a process that writes no exit files. Since Linux
+// 6.15 the kernel still reports their exit status.
 func TestContainersWithoutAShim(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	v := s.victim(t, "reap", "sleep ; exit 7", "")
-	v.hear("started")
+	v.awaitLine("started")
 	s.open()
 	s.serve()
 	id := container.ID{Pod: "pod", Name: "c0"}
-	s.heard(id, "sleeping")
+	s.awaitLine(id, "sleeping")
 	s.must(s.instance(id).signal(syscall.SIGTERM))
 	want := 7
-	if !kernelTellsExits(t) {
+	if !kernelReportsExits(t) {
 		want = -1
 	}
 	if got := s.exited(id); got.ExitCode != want {
@@ -252,8 +252,8 @@ func TestContainersWithoutAShim(t *testing.T) {
 	}
 }
 
-// kernelTellsExits tries it on a child.
-func kernelTellsExits(t *testing.T) bool {
+// kernelReportsExits reports whether the kernel provides exit statuses through pidfds.
+func kernelReportsExits(t *testing.T) bool {
 	t.Helper()
 	cmd := exec.Command("/bin/true")
 	if err := cmd.Start(); err != nil {
@@ -270,12 +270,12 @@ func kernelTellsExits(t *testing.T) bool {
 	return ok
 }
 
-// After a loss of power nothing of an earlier boot runs, whatever has its pid.
+// No process of a previous boot is running, even if its PID is in use.
 func TestContainersOfAnotherBootHaveEnded(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
 	path := filepath.Join(s.containerDir(id), processFile)
 	var p process
@@ -284,25 +284,24 @@ func TestContainersOfAnotherBootHaveEnded(t *testing.T) {
 	s.must(writeJSON(path, p, atomicfile.WriteUnsynced))
 	s.open()
 	if got := s.status(id); got.State != container.Exited || got.ExitCode != -1 || !got.Stale {
-		t.Errorf("%+v, want exited, exit code unknown, of a sandbox that is no more", got)
+		t.Errorf("got %+v, want a stale container with an unknown exit code", got)
 	}
 	if got := s.status(id).FinishedAt; time.Since(got) > time.Minute {
 		t.Errorf("finished %v", got)
 	}
 }
 
-// Where the end of a container cannot be written down, it is told all the same,
-// by the next driver too.
+// An exit status that cannot be written to disk is still reported, also by the next driver.
 func TestAFullDiskHidesNoExit(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep", ";", "exit", "3"))
-	s.heard(id, "sleeping")
+	id := s.start(s.newSpec("sleep", ";", "exit", "3"))
+	s.awaitLine(id, "sleeping")
 	away := filepath.Join(s.dir, "away")
-	s.must(os.Rename(s.containerDir(id), away)) // nothing can be written here now
+	s.must(os.Rename(s.containerDir(id), away)) // makes writes fail
 	s.must(s.Stop(t.Context(), id, time.Minute))
 	if got := s.status(id); got.ExitCode != 3 {
 		t.Errorf("%+v, want exit code 3", got)
@@ -310,7 +309,7 @@ func TestAFullDiskHidesNoExit(t *testing.T) {
 	s.must(os.Rename(away, s.containerDir(id)))
 	s.open()
 	if got := s.status(id); got.ExitCode != 3 {
-		t.Errorf("another driver: %+v, want exit code 3", got)
+		t.Errorf("new driver: got %+v, want exit code 3", got)
 	}
 }
 
@@ -318,12 +317,12 @@ func TestRemoveIsGoneOnWith(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	stop := s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "exit", "1"))
 	s.exited(id)
 	stop()
-	// As if killed after all was cleared away, but before the folder was.
+	// Simulate a driver that was killed after the cleanup, but before removing the directory.
 	s.must(s.clear(id))
 	s.open()
 	if got := s.status(id); got.ExitCode != 1 {
@@ -332,13 +331,13 @@ func TestRemoveIsGoneOnWith(t *testing.T) {
 	s.must(s.Remove(t.Context(), id))
 }
 
-// A loss of power, or a disk that fails, leaves files empty. Each costs its own
-// container or Pod; the others run on, and all can be started again.
+// A power failure or a failing disk can leave files empty. Each affects only its own container or
+// Pod: the others keep running, and all can be started again.
 func TestWhatTheDiskHasLostCostsItsContainerAlone(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	stop := s.serve()
 	id := func(i int) container.ID {
 		return container.ID{Pod: fmt.Sprintf("pod%d", i/3), Name: fmt.Sprintf("c%d", i)}
@@ -356,7 +355,7 @@ func TestWhatTheDiskHasLostCostsItsContainerAlone(t *testing.T) {
 	}
 	empty(filepath.Join(s.containerDir(id(1)), processFile), filepath.Join(s.runcDir(id(1)), "state.json"))
 	empty(filepath.Join(s.containerDir(id(2)), specFile))
-	empty(filepath.Join(s.containerDir(id(3)), processFile)) // runc knows it
+	empty(filepath.Join(s.containerDir(id(3)), processFile)) // recoverable from runc's state
 	empty(filepath.Join(s.podDir("pod1"), sandboxFile))
 	s.must(os.RemoveAll(s.runcDir(id(4))))
 	empty(filepath.Join(s.containerDir(id(4)), processFile))
@@ -371,47 +370,47 @@ func TestWhatTheDiskHasLostCostsItsContainerAlone(t *testing.T) {
 		}
 	}
 	if got, want := strings.Join(run, " "), "c0 c3 c5"; got != want {
-		t.Errorf("run on: %s, want %s", got, want)
+		t.Errorf("running containers = %s, want %s", got, want)
 	}
 	if now := s.status(id(0)).PID; now != before {
-		t.Errorf("the process was %d and is %d", before, now)
+		t.Errorf("PID changed from %d to %d", before, now)
 	}
 	for i := range all {
 		s.start(s.spec(id(i), "sleep"))
 		if got := s.status(id(i)); got.State != container.Running {
-			t.Errorf("%+v, want it running", got)
+			t.Errorf("got %+v, want running", got)
 		}
 	}
 }
 
-// What runc has noted in an earlier boot is of processes that are no more, though
-// others may have their pids.
+// runc's state from a previous boot describes processes that no longer exist, although their PIDs
+// may be in use.
 func TestNothingThatRuncNotedInAnotherBootIsAdopted(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
 	s.must(os.Remove(filepath.Join(s.containerDir(id), processFile)))
-	s.must(os.WriteFile(filepath.Join(s.cfg.RunDir, bootFile), nil, 0o600)) // as a loss of power may leave it
+	s.must(os.WriteFile(filepath.Join(s.cfg.RunDir, bootFile), nil, 0o600)) // empty, as after a power failure
 	s.open()
 	if list, err := s.List(t.Context()); err != nil || len(list) > 0 {
-		t.Errorf("adopted: %+v, %v", list, err)
+		t.Errorf("List = %+v, %v, want none", list, err)
 	}
 	s.serve()
 	s.start(s.spec(id, "sleep"))
 	s.open()
 	if got := s.status(id); got.State != container.Running {
-		t.Errorf("of this boot: %+v", got)
+		t.Errorf("container of this boot: got %+v, want running", got)
 	}
 }
 
-// In another boot the pid of a container may be that of a thread.
+// After a reboot, a container's old PID may belong to a thread.
 func TestAThreadHasThePidOfAContainerOfAnotherBoot(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
 	path := filepath.Join(s.containerDir(id), processFile)
 	var p process
@@ -424,21 +423,21 @@ func TestAThreadHasThePidOfAContainerOfAnotherBoot(t *testing.T) {
 		}
 	}
 	if p.Boot != "another" {
-		t.Fatal("this program has one thread")
+		t.Fatal("the test process has only one thread")
 	}
 	s.must(writeJSON(path, p, atomicfile.WriteUnsynced))
 	s.open()
 	if got := s.status(id); got.State != container.Exited || !got.Stale {
-		t.Errorf("%+v, want it exited with its boot", got)
+		t.Errorf("got %+v, want exited and stale", got)
 	}
 }
 
-// A write to a FIFO on a disk waits for that disk.
+// A write to a FIFO blocks if the disk that holds the FIFO hangs.
 func TestOutputDoesNotWaitForTheDisk(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c"}, "sleep"))
 	device := func(path string) uint64 {
@@ -454,22 +453,22 @@ func TestOutputDoesNotWaitForTheDisk(t *testing.T) {
 	}
 }
 
-// A build that kept runc's state on the disk has containers there, which the next must still find.
+// Older builds kept runc's state on disk. A newer build must still find their containers.
 func TestRuncsStateOnTheDiskIsNotHidden(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.must(unmountAll(s.runcRoot()))
-	id := s.start(s.one("sleep"))
+	id := s.start(s.newSpec("sleep"))
 	s.open()
 	s.serve()
-	if out, code, err := s.execSays(id, container.ExecSpec{Args: []string{"/prog", "say", "here"}}); out != "here\n" {
-		t.Errorf("exec says %q, exit code %d, %v", out, code, err)
+	if out, code, err := s.execOutput(id, container.ExecSpec{Args: []string{"/prog", "say", "here"}}); out != "here\n" {
+		t.Errorf("exec: got %q, exit code %d, %v", out, code, err)
 	}
 	s.must(s.Remove(t.Context(), id))
 	s.open()
 	if !isMountPoint(s.runcRoot()) {
-		t.Error("without containers runc's state stays on the disk")
+		t.Error("runc's state is still on disk although no containers remain")
 	}
 }

@@ -17,36 +17,35 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// Attach joins the input and output of a running container and returns its exit
-// code once it has ended. The shim has both: what the container writes is read
-// from its log, so that any number may look on and none holds it up, and what is
-// typed goes to the container itself.
+// Attach connects to the stdin and output of a running container and returns its exit code when it
+// exits. The shim holds both streams. Output is read from the container's log, so any number of
+// clients can attach and none can block the container. Input goes directly to the container.
 func (d *Driver) Attach(ctx context.Context, id container.ID, spec container.AttachSpec) (int, error) {
 	b := d.instance(id)
-	if b == nil || (b.ended() != nil && !spec.Replay) {
-		return 0, fmt.Errorf("container %s does not run: %w", id, container.ErrNotFound)
+	if b == nil || (b.exitStatus() != nil && !spec.Replay) {
+		return 0, fmt.Errorf("container %s is not running: %w", id, container.ErrNotFound)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var ran container.Spec
-	if err := readJSON(filepath.Join(d.containerDir(id), specFile), &ran); err != nil {
+	var containerSpec container.Spec
+	if err := readJSON(filepath.Join(d.containerDir(id), specFile), &containerSpec); err != nil {
 		return 0, fmt.Errorf("attach to %s: %w", id, err)
 	}
-	leave, err := d.attachInput(b, ran, spec)
+	detach, err := d.attachInput(b, containerSpec, spec)
 	if err != nil {
 		return 0, fmt.Errorf("attach to %s: %w", id, err)
 	}
-	defer leave()
+	defer detach()
 	if err := d.attachOutput(ctx, id, spec); err != nil {
 		return 0, fmt.Errorf("attach to %s: %w", id, err)
 	}
-	if err := d.awaitEnd(ctx, b); err != nil {
+	if err := d.awaitExit(ctx, b); err != nil {
 		return 0, fmt.Errorf("attach to %s: %w", id, err)
 	}
-	return b.ended().Code, nil
+	return b.exitStatus().Code, nil
 }
 
-// attachOutput passes on what the container writes, until it has ended.
+// attachOutput forwards the container's output until it exits.
 func (d *Driver) attachOutput(ctx context.Context, id container.ID, spec container.AttachSpec) error {
 	from := shim.FromNow
 	if spec.Replay {
@@ -57,8 +56,8 @@ func (d *Driver) attachOutput(ctx context.Context, id container.ID, spec contain
 		if stream != shim.Stdout {
 			w = spec.Stderr
 		}
-		if remark := shim.Remark(stream, data); remark != "" {
-			data = []byte(remark + "\n")
+		if notice := shim.Remark(stream, data); notice != "" {
+			data = []byte(notice + "\n")
 		}
 		if w == nil {
 			return nil
@@ -68,82 +67,82 @@ func (d *Driver) attachOutput(ctx context.Context, id container.ID, spec contain
 	})
 }
 
-// attachInput passes on what is typed, until leave is called. Stdin may still be
-// waited for then.
-func (d *Driver) attachInput(b *instance, ran container.Spec, spec container.AttachSpec) (leave func(), err error) {
-	none := func() {}
-	if b.ended() != nil || (spec.Stdin == nil && !ran.TTY) {
-		return none, nil
+// attachInput forwards spec.Stdin to the container until detach is called. A read of spec.Stdin may
+// still be pending afterwards.
+func (d *Driver) attachInput(b *instance, containerSpec container.Spec, spec container.AttachSpec) (detach func(), err error) {
+	noop := func() {}
+	if b.exitStatus() != nil || (spec.Stdin == nil && !containerSpec.TTY) {
+		return noop, nil
 	}
-	if spec.Stdin != nil && !ran.Stdin {
-		return none, container.ErrNoInput
+	if spec.Stdin != nil && !containerSpec.Stdin {
+		return noop, container.ErrNoInput
 	}
-	var to *os.File
-	if ran.TTY {
-		to, err = d.terminal(b.id)
+	var dst *os.File
+	if containerSpec.TTY {
+		dst, err = d.terminal(b.id)
 	} else {
-		to, err = d.input(b.id)
+		dst, err = d.openStdin(b.id)
 	}
 	if err != nil {
-		return none, err
+		return noop, err
 	}
-	ended := make(chan struct{})
-	var wait sync.WaitGroup
-	if ran.TTY {
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	if containerSpec.TTY {
 		sizes := spec.Resize
 		if spec.Size != (container.Size{}) {
-			setSize(to, spec.Size)
+			setSize(dst, spec.Size)
 		}
-		wait.Go(func() { resize(to, sizes, ended) })
+		wg.Go(func() { resize(dst, sizes, done) })
 	}
 	if spec.Stdin != nil {
-		go func() { // ends with to, or else when Stdin gives more or ends
-			if _, err := io.Copy(to, spec.Stdin); err == nil {
-				d.inputEnded(b.id, ran)
-				_ = to.Close()
+		go func() { // after dst is closed, exits when the pending read of Stdin returns
+			if _, err := io.Copy(dst, spec.Stdin); err == nil {
+				d.closeStdinOnce(b.id, containerSpec)
+				_ = dst.Close()
 			}
 		}()
 	}
 	return func() {
-		close(ended)
-		wait.Wait()
-		_ = to.Close() // the shim has its own
+		close(done)
+		wg.Wait()
+		_ = dst.Close() // the shim holds its own descriptor
 		if spec.Stdin != nil {
-			d.inputEnded(b.id, ran)
+			d.closeStdinOnce(b.id, containerSpec)
 		}
 	}, nil
 }
 
-// inputEnded closes an input that is closed once.
-func (d *Driver) inputEnded(id container.ID, ran container.Spec) {
-	if !ran.StdinOnce || ran.TTY {
+// closeStdinOnce closes the container's stdin if StdinOnce is set.
+func (d *Driver) closeStdinOnce(id container.ID, containerSpec container.Spec) {
+	if !containerSpec.StdinOnce || containerSpec.TTY {
 		return
 	}
 	if err := d.shim.EndInput(id.String()); err != nil {
-		d.log.Warn("a container's input cannot be closed", "container", id, "err", err)
+		d.log.Warn("failed to close the container's stdin", "container", id, "err", err)
 	}
 }
 
-// input opens a container's standard input for writing.
-func (d *Driver) input(id container.ID) (*os.File, error) {
+// openStdin opens a container's stdin for writing.
+func (d *Driver) openStdin(id container.ID) (*os.File, error) {
 	f, err := os.OpenFile(d.shim.Pipe(id.String(), shim.Input), os.O_WRONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ENXIO) {
-		return nil, errors.New("its standard input was closed: stdinOnce")
+		return nil, errors.New("the container's stdin was closed because stdinOnce is set")
 	}
 	return f, err
 }
 
-// terminal asks the shim for a container's terminal.
+// terminal requests a container's terminal from the shim.
 func (d *Driver) terminal(id container.ID) (*os.File, error) {
 	dir, err := os.Open(d.shim.LogDir(id.String()))
 	if err != nil {
 		return nil, err
 	}
 	defer dir.Close()
-	at := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), shim.Console)
-	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: at, Net: "unix"})
+	socket := fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), shim.Console)
+	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socket, Net: "unix"})
 	if err != nil {
-		return nil, fmt.Errorf("ask the shim for the terminal: %w", err)
+		return nil, fmt.Errorf("request terminal from shim: %w", err)
 	}
-	return receiveFrom(conn)
+	return receiveTerminal(conn)
 }

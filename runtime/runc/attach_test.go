@@ -19,186 +19,185 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// An ear collects what is written, and tells when it holds a text.
-type ear struct {
-	mu   sync.Mutex
-	text strings.Builder
-	more chan struct{}
+// An outputBuffer collects output and lets a test wait for a substring.
+type outputBuffer struct {
+	mu      sync.Mutex
+	text    strings.Builder
+	written chan struct{}
 }
 
-func newEar() *ear { return &ear{more: make(chan struct{}, 1)} }
+func newOutputBuffer() *outputBuffer { return &outputBuffer{written: make(chan struct{}, 1)} }
 
-func (e *ear) Write(b []byte) (int, error) {
+func (e *outputBuffer) Write(b []byte) (int, error) {
 	e.mu.Lock()
 	e.text.Write(b)
 	e.mu.Unlock()
 	select {
-	case e.more <- struct{}{}:
+	case e.written <- struct{}{}:
 	default:
 	}
 	return len(b), nil
 }
 
-func (e *ear) String() string {
+func (e *outputBuffer) String() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.text.String()
 }
 
-func (e *ear) await(t *testing.T, text string) {
+func (e *outputBuffer) await(t *testing.T, text string) {
 	t.Helper()
 	limit := time.After(20 * time.Second)
 	for !strings.Contains(e.String(), text) {
 		select {
-		case <-e.more:
+		case <-e.written:
 		case <-limit:
-			t.Fatalf("never heard %q, but %q", text, e)
+			t.Fatalf("timed out waiting for %q, got %q", text, e)
 		}
 	}
 }
 
-// A sitting is one who is attached.
-type sitting struct {
-	*ear
-	t     *testing.T
-	keys  *io.PipeWriter
-	sizes chan container.Size
-	leave context.CancelFunc
-	ended chan error
-	code  int
+// An attachClient is a client attached to a container.
+type attachClient struct {
+	*outputBuffer
+	t      *testing.T
+	stdin  *io.PipeWriter
+	sizes  chan container.Size
+	detach context.CancelFunc
+	done   chan error
+	code   int
 }
 
-func (s *scene) attach(t *testing.T, id container.ID) *sitting {
+func (s *fixture) attach(t *testing.T, id container.ID) *attachClient {
 	t.Helper()
 	r, w := io.Pipe()
 	ctx, cancel := context.WithCancel(t.Context())
-	a := &sitting{ear: newEar(), t: t, keys: w, sizes: make(chan container.Size), leave: cancel, ended: make(chan error, 1)}
+	a := &attachClient{outputBuffer: newOutputBuffer(), t: t, stdin: w, sizes: make(chan container.Size), detach: cancel, done: make(chan error, 1)}
 	d := s.Driver
 	go func() {
 		var err error
 		a.code, err = d.Attach(ctx, id, container.AttachSpec{Stdin: r, Stdout: a, Stderr: a, Resize: a.sizes, Replay: true})
 		_ = r.Close()
-		a.ended <- err
+		a.done <- err
 	}()
 	return a
 }
 
-func (a *sitting) types(text string) {
+func (a *attachClient) send(text string) {
 	a.t.Helper()
-	if _, err := io.WriteString(a.keys, text); err != nil {
+	if _, err := io.WriteString(a.stdin, text); err != nil {
 		a.t.Fatal(err)
 	}
 }
 
-// A container's terminal outlives the agent and the program of the shim.
+// A container's terminal survives an agent restart and a shim reload.
 func TestATerminalOutlivesAgentAndShim(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	stop := s.serve()
-	spec := s.one("size", "1", ";", "lines", ";", "exit", "5")
+	spec := s.newSpec("size", "1", ";", "lines", ";", "exit", "5")
 	spec.TTY, spec.Stdin = true, true
 	id := s.start(spec)
 	first := s.attach(t, id)
 	first.await(t, "ready\r\n")
 	first.sizes <- container.Size{Columns: 133, Rows: 44}
 	first.await(t, "133 44 true\r\n")
-	first.types("one\n")
+	first.send("one\n")
 	first.await(t, "got one\r\n")
-	first.leave()
-	if err := <-first.ended; !errors.Is(err, context.Canceled) {
-		t.Errorf("left with %v", err)
+	first.detach()
+	if err := <-first.done; !errors.Is(err, context.Canceled) {
+		t.Errorf("detach: got %v, want context.Canceled", err)
 	}
 
-	stop() // else both would wait for its end, and one take the word of it away
+	stop() // otherwise both drivers would wait for the exit, and one would remove the exit file
 	s.open()
 	s.serve()
 	second := s.attach(t, id)
-	second.types("two\n")
+	second.send("two\n")
 	second.await(t, "got two\r\n")
 
 	pid, err := shim.ReadPID(shim.Dir(s.cfg.ShimDir).ShimPID())
 	s.must(err)
 	before, err := os.Stat(s.shim.Features())
 	s.must(err)
-	s.must(syscall.Kill(pid, syscall.SIGHUP)) // the shim executes itself anew
+	s.must(syscall.Kill(pid, syscall.SIGHUP)) // makes the shim re-execute itself
 	s.await(s.cfg.ShimDir, func() bool {
 		now, err := os.Stat(s.shim.Features())
 		return err == nil && !os.SameFile(before, now)
 	})
 	third := s.attach(t, id)
-	third.types("three\n")
+	third.send("three\n")
 	third.await(t, "got three\r\n")
-	second.await(t, "got three\r\n") // who looks on hears it too
+	second.await(t, "got three\r\n") // other attached clients see it too
 	if !strings.Contains(third.String(), "got one\r\n") {
-		t.Errorf("what was kept is %q", third)
+		t.Errorf("replayed output = %q, want the earlier lines", third)
 	}
-	third.types("\x04") // the end, by the keyboard
-	for _, a := range []*sitting{second, third} {
-		if err := <-a.ended; err != nil || a.code != 5 {
+	third.send("\x04") // ^D
+	for _, a := range []*attachClient{second, third} {
+		if err := <-a.done; err != nil || a.code != 5 {
 			t.Errorf("exit code %d, %v", a.code, err)
 		}
 	}
 	if got := s.output(id); len(got) == 0 || strings.TrimSpace(got[0]) != "ready" {
-		t.Errorf("the log holds %q", got)
+		t.Errorf("log = %q, want it to start with ready", got)
 	}
 }
 
-// Who is attached and leaves, in whatever way, leaves no goroutine and no
-// descriptor behind.
+// Detaching leaks no goroutines or descriptors.
 func TestAttachLeavesNothing(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	spec := s.one("lines")
+	spec := s.newSpec("lines")
 	spec.Stdin = true
 	id := s.start(spec)
-	census := func() (goroutines, files int) {
+	count := func() (goroutines, files int) {
 		entries, _ := os.ReadDir("/proc/self/fd")
 		return runtime.NumGoroutine(), len(entries)
 	}
 	try := func() {
 		a := s.attach(t, id)
-		a.types("x\n")
+		a.send("x\n")
 		a.await(t, "got x")
-		a.leave()
-		<-a.ended
-		_ = a.keys.Close()
+		a.detach()
+		<-a.done
+		_ = a.stdin.Close()
 	}
 	try()
-	goroutines, files := census()
+	goroutines, files := count()
 	for range 10 {
 		try()
 	}
 	for limit := time.Now().Add(10 * time.Second); ; runtime.Gosched() {
-		g, f := census()
+		g, f := count()
 		if g <= goroutines && f <= files {
 			return
 		}
 		if time.Now().After(limit) {
-			t.Fatalf("%d goroutines and %d descriptors, before %d and %d", g, f, goroutines, files)
+			t.Fatalf("got %d goroutines and %d descriptors, want at most %d and %d", g, f, goroutines, files)
 		}
 	}
 }
 
-// Without the shim's word that it holds terminals, none is promised.
+// Stdin and terminals are refused unless the shim advertises support for them.
 func TestAnOldShimIsToldOf(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	features := s.shim.Features()
-	aside := filepath.Join(s.dir, "features")
-	s.must(os.Rename(features, aside))
-	defer func() { s.must(os.Rename(aside, features)) }()
-	spec := s.one("lines")
+	moved := filepath.Join(s.dir, "features")
+	s.must(os.Rename(features, moved))
+	defer func() { s.must(os.Rename(moved, features)) }()
+	spec := s.newSpec("lines")
 	spec.Stdin = true
 	s.prepare("pod")
 	if err := s.Start(t.Context(), spec); !errors.Is(err, container.ErrOldShim) {
-		t.Errorf("started: %v", err)
+		t.Errorf("Start: got %v, want ErrOldShim", err)
 	}
 }

@@ -16,40 +16,39 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// BenchmarkStart measures from the call until the container's process has
-// written its first byte: by Start, and by turns with it by nothing but "runc
-// run" on a root that is mounted and a spec that is written.
+// BenchmarkStart measures the time until a container's process writes its first byte. It alternates
+// between Start and a plain "runc run" with a prepared root and spec.
 func BenchmarkStart(b *testing.B) {
-	s := newScene(b)
+	s := newFixture(b)
 	s.serve()
 	s.prepare("pod")
-	word := filepath.Join(s.dir, "word")
-	s.must(syscall.Mkfifo(word, 0o600))
-	heard, err := os.OpenFile(word, os.O_RDWR, 0)
+	fifoPath := filepath.Join(s.dir, "word")
+	s.must(syscall.Mkfifo(fifoPath, 0o600))
+	fifo, err := os.OpenFile(fifoPath, os.O_RDWR, 0)
 	s.must(err)
-	defer heard.Close()
-	hear := func() {
+	defer fifo.Close()
+	awaitWrite := func() {
 		b.Helper()
-		if _, err := heard.Read(make([]byte, len("written"))); err != nil {
+		if _, err := fifo.Read(make([]byte, len("written"))); err != nil {
 			b.Fatal(err)
 		}
 	}
-	var ours, raw []time.Duration
+	var viaDriver, raw []time.Duration
 	n := 0
 	for b.Loop() {
 		n++
 		spec := s.spec(container.ID{Pod: "pod", Name: "ours", Attempt: n}, "write", "/word")
-		spec.Mounts = []container.Mount{{Type: "bind", Source: word, Target: "/word", Options: []string{"bind"}}}
+		spec.Mounts = []container.Mount{{Type: "bind", Source: fifoPath, Target: "/word", Options: []string{"bind"}}}
 		spec.Resources = container.Resources{CPUMilli: 1000, MemoryBytes: 128 << 20, PIDs: 100}
-		begin := time.Now()
+		start := time.Now()
 		s.must(s.Start(b.Context(), spec))
-		hear()
-		ours = append(ours, time.Since(begin))
+		awaitWrite()
+		viaDriver = append(viaDriver, time.Since(start))
 		s.exited(spec.ID)
 		s.must(s.Remove(b.Context(), spec.ID))
-		raw = append(raw, s.rawStart(spec, n, hear))
+		raw = append(raw, s.rawStart(spec, n, awaitWrite))
 	}
-	for name, list := range map[string][]time.Duration{"start": ours, "runc": raw} {
+	for name, list := range map[string][]time.Duration{"start": viaDriver, "runc": raw} {
 		slices.Sort(list)
 		b.ReportMetric(float64(list[len(list)/2].Microseconds())/1000, name+"-p50-ms")
 		b.ReportMetric(float64(list[len(list)*99/100].Microseconds())/1000, name+"-p99-ms")
@@ -57,8 +56,8 @@ func BenchmarkStart(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// rawStart runs the same with runc alone.
-func (s *scene) rawStart(spec container.Spec, n int, hear func()) time.Duration {
+// rawStart starts the same container with runc directly.
+func (s *fixture) rawStart(spec container.Spec, n int, awaitWrite func()) time.Duration {
 	s.t.Helper()
 	spec.ID.Name = "raw"
 	spec.RootFS = s.root(spec.ID)
@@ -66,18 +65,18 @@ func (s *scene) rawStart(spec container.Spec, n int, hear func()) time.Duration 
 	bundle := s.bundle(spec.ID)
 	s.must(os.MkdirAll(s.rootfs(spec.ID), 0o700))
 	s.must(mountAll(spec.RootFS, s.rootfs(spec.ID)))
-	s.must(s.makeFiles(spec.ID, spec.Sandbox))
+	s.must(s.createFiles(spec.ID, spec.Sandbox))
 	oci, err := s.ociSpec(spec)
 	s.must(err)
 	s.must(writeJSON(filepath.Join(bundle, "config.json"), oci, atomicfile.WriteUnsynced))
 	id := fmt.Sprintf("raw%d", n)
-	begin := time.Now()
+	start := time.Now()
 	out, err := exec.Command(s.program, "--root", s.runcRoot(), "run", "-d", "--bundle", bundle, id).CombinedOutput()
 	if err != nil {
 		s.t.Fatalf("%v: %s", err, out)
 	}
-	hear()
-	took := time.Since(begin)
+	awaitWrite()
+	took := time.Since(start)
 	out, err = exec.Command(s.program, "--root", s.runcRoot(), "delete", "-f", id).CombinedOutput()
 	if err != nil {
 		s.t.Fatalf("%v: %s", err, out)
@@ -86,20 +85,19 @@ func (s *scene) rawStart(spec container.Spec, n int, hear func()) time.Duration 
 	return took
 }
 
-// BenchmarkExec measures a program that does nothing, from the call to its exit
-// code.
+// BenchmarkExec measures a no-op command, from the call to its exit code.
 func BenchmarkExec(b *testing.B) {
-	s := newScene(b)
+	s := newFixture(b)
 	s.serve()
-	id := s.start(s.one("sleep"))
+	id := s.start(s.newSpec("sleep"))
 	var took []time.Duration
 	for b.Loop() {
-		begin := time.Now()
+		start := time.Now()
 		code, err := s.Exec(b.Context(), id, container.ExecSpec{Args: []string{"/prog", "exit", "0"}})
 		if err != nil || code != 0 {
 			b.Fatal(code, err)
 		}
-		took = append(took, time.Since(begin))
+		took = append(took, time.Since(start))
 	}
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)/2].Microseconds())/1000, "p50-ms")
@@ -107,16 +105,16 @@ func BenchmarkExec(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// BenchmarkUsage reads what 200 containers use, as who scales them does: their control groups are real,
-// and their processes one that waits.
+// BenchmarkUsage samples 200 containers, as the autoscaler does. The cgroups are real, but all
+// containers share one idle process.
 func BenchmarkUsage(b *testing.B) {
-	s := newScene(b)
+	s := newFixture(b)
 	s.serve()
-	id := s.start(s.one("sleep"))
-	whole := s.instance(id)
+	id := s.start(s.newSpec("sleep"))
+	real := s.instance(id)
 	const containers = 200
 	for i := range containers - 1 {
-		other := &instance{id: container.ID{Pod: id.Pod, Name: fmt.Sprint("u", i)}, proc: whole.proc, pidfd: whole.pidfd}
+		other := &instance{id: container.ID{Pod: id.Pod, Name: fmt.Sprint("u", i)}, proc: real.proc, pidfd: real.pidfd}
 		for _, root := range s.groups.roots {
 			dir := filepath.Join(root, s.cgroup(other.id))
 			s.must(os.MkdirAll(dir, 0o755))
@@ -137,7 +135,7 @@ func BenchmarkUsage(b *testing.B) {
 		n++
 		list, err := s.Usage(b.Context(), id.Pod)
 		if err != nil || len(list) != containers {
-			b.Fatalf("%d of %d, %v", len(list), containers, err)
+			b.Fatalf("got %d of %d containers, %v", len(list), containers, err)
 		}
 	}
 	s.must(syscall.Getrusage(syscall.RUSAGE_SELF, &after))

@@ -15,16 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroups knows how this machine's control groups are mounted: the one
-// hierarchy of v2, or several of v1. runc makes a container's groups; here they
-// are read, and what runc leaves is removed.
+// cgroups describes the host's cgroup mounts: the single v2 hierarchy, or several v1 hierarchies.
+// runc creates a container's cgroups; this type reads them and removes what runc leaves behind.
 type cgroups struct {
-	unified bool
-	roots   []string          // mount points
-	of      map[string]string // v1: controller to mount point
-	swap    bool              // swap can be limited
-	missing []string          // controllers that the driver uses and the host lacks
-	weights bool              // there is a controller of processors
+	unified     bool
+	roots       []string          // mount points
+	mountPoints map[string]string // v1 mount points by controller
+	swap        bool              // swap can be limited
+	missing     []string          // controllers that the driver uses and the host lacks
+	hasCPU      bool              // the cpu controller is available
 }
 
 const cgroupMount = "/sys/fs/cgroup"
@@ -46,25 +45,25 @@ func findCgroups() (*cgroups, error) {
 	}
 	switch {
 	case c.unified:
-		c.swap = true // runc leaves it out by itself where the kernel cannot
+		c.swap = true // runc skips the swap limit if the kernel lacks support
 		text, err := os.ReadFile(filepath.Join(cgroupMount, "cgroup.controllers"))
 		if err != nil {
 			return nil, err
 		}
 		c.missing = missingV2(string(text))
 	default:
-		_, err := os.Stat(filepath.Join(c.of["memory"], "memory.memsw.limit_in_bytes"))
-		c.swap = err == nil && c.of["memory"] != ""
+		_, err := os.Stat(filepath.Join(c.mountPoints["memory"], "memory.memsw.limit_in_bytes"))
+		c.swap = err == nil && c.mountPoints["memory"] != ""
 		c.missing = c.missingV1()
 	}
-	c.weights = !c.lacks("cpu")
+	c.hasCPU = !c.lacks("cpu")
 	return c, nil
 }
 
-// parseCgroups reads mountinfo. In the mixed form, v1 with an empty v2 beside
-// it, v1 counts, as it does for runc.
+// parseCgroups parses mountinfo. In hybrid mode (v1 with an empty v2 hierarchy) it uses v1, as runc
+// does.
 func parseCgroups(mountinfo string, unified bool) *cgroups {
-	c := &cgroups{unified: unified, of: map[string]string{}}
+	c := &cgroups{unified: unified, mountPoints: map[string]string{}}
 	for line := range strings.Lines(mountinfo) {
 		before, after, ok := strings.Cut(line, " - ")
 		f, g := strings.Fields(before), strings.Fields(after)
@@ -72,28 +71,27 @@ func parseCgroups(mountinfo string, unified bool) *cgroups {
 			continue
 		}
 		if !strings.HasPrefix(f[4]+"/", cgroupMount+"/") {
-			continue // somebody else's view
+			continue // mounted elsewhere by another program
 		}
 		c.roots = append(c.roots, f[4])
 		if g[0] == "cgroup" {
 			for _, option := range strings.Split(g[2], ",") {
-				c.of[option] = f[4]
+				c.mountPoints[option] = f[4]
 			}
 		}
 	}
 	return c
 }
 
-// file is the path of a file of a group, of v2 or of a v1 controller.
+// file returns the path of a cgroup file. controller is used only on v1.
 func (c *cgroups) file(group, controller, name string) string {
 	if c.unified {
 		return filepath.Join(cgroupMount, group, name)
 	}
-	return filepath.Join(c.of[controller], group, name)
+	return filepath.Join(c.mountPoints[controller], group, name)
 }
 
-// oomKills counts the processes that the kernel killed in a group for want of
-// memory. A group that is gone has none.
+// oomKills returns the number of OOM kills in a cgroup, or 0 if the cgroup does not exist.
 func (c *cgroups) oomKills(group string) int {
 	name := "memory.oom_control"
 	if c.unified {
@@ -106,7 +104,7 @@ func (c *cgroups) oomKills(group string) int {
 	return int(field(string(text), "oom_kill"))
 }
 
-// field reads a number out of lines of a name and a number.
+// field returns the value for name in a file of "name value" lines.
 func field(text, name string) int64 {
 	for line := range strings.Lines(text) {
 		if k, v, ok := strings.Cut(strings.TrimSpace(line), " "); ok && k == name {
@@ -117,14 +115,14 @@ func field(text, name string) int64 {
 	return 0
 }
 
-// weigh sets how much of the processor a group gets beside others where all want some:
-// a weight as v1 has it. A group that is not there yet, or has no such controller, is left.
-func (c *cgroups) weigh(group string, shares uint64) error {
+// setWeight sets a cgroup's relative CPU weight, given in v1 shares. It does nothing if the cgroup
+// does not exist yet or has no cpu controller.
+func (c *cgroups) setWeight(group string, shares uint64) error {
 	path, value := c.file(group, "cpu", "cpu.shares"), shares
 	if c.unified {
-		path, value = c.file(group, "cpu", "cpu.weight"), min(max(shares*100/1024, 1), 10000) // 100 to a core
+		path, value = c.file(group, "cpu", "cpu.weight"), min(max(shares*100/1024, 1), 10000) // 100 per core
 	}
-	if !c.weights {
+	if !c.hasCPU {
 		return nil
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -135,7 +133,7 @@ func (c *cgroups) weigh(group string, shares uint64) error {
 	return errors.Join(err, f.Close())
 }
 
-// kill kills everything in a group and below it.
+// kill kills all processes in a cgroup and its descendants.
 func (c *cgroups) kill(group string) {
 	if c.unified {
 		if os.WriteFile(filepath.Join(cgroupMount, group, "cgroup.kill"), []byte("1"), 0) == nil {
@@ -178,8 +176,8 @@ func addProcesses(pids map[int]bool, dir string) {
 	})
 }
 
-// remove removes a group from all hierarchies, and kills what is still in it.
-// Killed processes leave it a moment later.
+// remove deletes a cgroup from all hierarchies, killing any remaining processes. It retries because
+// killed processes take a moment to leave.
 func (c *cgroups) remove(group string) error {
 	for wait := time.Millisecond; ; wait *= 2 {
 		var errs []error
@@ -195,11 +193,11 @@ func (c *cgroups) remove(group string) error {
 	}
 }
 
-// removeGroups removes a group with those below it, from the innermost on. The
-// files in it are no obstacle to the kernel.
+// removeGroups removes a cgroup and its descendants, innermost first. The kernel allows rmdir
+// although the directories contain control files.
 func removeGroups(path string) error {
 	if err := unix.Rmdir(path); err == nil || errors.Is(err, unix.ENOENT) {
-		return nil // most have none below them
+		return nil // most cgroups have no children
 	}
 	entries, err := os.ReadDir(path)
 	if err != nil {

@@ -20,26 +20,26 @@ import (
 	"github.com/skein-dev/skein/runtime/runc/server"
 )
 
-// runc has the runc program do something for a container, and returns once it is
-// done. Its own complaints go to logFile: its output is the container's. When ctx ends
-// before, abort is called, again and again, to end what is being started.
+// runc runs a runc command for a container and waits for it. runc's errors go to logFile, because
+// its stdio belongs to the container. If ctx is done first, abort is called repeatedly to kill
+// whatever is being started.
 func (d *Driver) runc(ctx context.Context, abort func(), logFile string, stdio [3]*os.File, args ...string) error {
 	c, err := d.server.Call(stdio, args)
 	if errors.Is(err, server.ErrNone) {
-		return d.runcAlone(ctx, logFile, stdio, args...)
+		return d.runcOnce(ctx, logFile, stdio, args...)
 	}
 	if err != nil {
 		return err
 	}
-	if err = complained(c.Done(ctx, abort)); err == nil && slices.Contains(args, "--detach") {
-		go c.SeeOff() // ends with the process, or with the server
+	if err = fromServerError(c.Done(ctx, abort)); err == nil && slices.Contains(args, "--detach") {
+		go c.SeeOff() // exits with the process or the server
 		return nil
 	}
 	return errors.Join(err, c.Close())
 }
 
-// runcAlone starts a runc for one thing.
-func (d *Driver) runcAlone(ctx context.Context, logFile string, stdio [3]*os.File, args ...string) error {
+// runcOnce runs one command in a new runc process.
+func (d *Driver) runcOnce(ctx context.Context, logFile string, stdio [3]*os.File, args ...string) error {
 	cmd := d.command(ctx, logFile, args...)
 	for i, f := range stdio {
 		if f == nil {
@@ -55,7 +55,7 @@ func (d *Driver) runcAlone(ctx context.Context, logFile string, stdio [3]*os.Fil
 		}
 	}
 	defer server.HoldThread()()
-	return complaint(cmd.Run(), logFile)
+	return fromExitError(cmd.Run(), logFile)
 }
 
 func (d *Driver) command(ctx context.Context, logFile string, args ...string) *exec.Cmd {
@@ -66,8 +66,8 @@ func (d *Driver) command(ctx context.Context, logFile string, args ...string) *e
 	return cmd
 }
 
-// complained gives the words of a resident process as those of any other.
-func complained(err error) error {
+// fromServerError converts a resident process's error to the type used for runc's errors.
+func fromServerError(err error) error {
 	var refused *server.RefusedError
 	if errors.As(err, &refused) {
 		return &ComplaintError{Text: refused.Text}
@@ -75,10 +75,10 @@ func complained(err error) error {
 	return err
 }
 
-// complaint puts runc's own words in the place of its exit code.
-func complaint(err error, logFile string) error {
-	var ended *exec.ExitError
-	if err == nil || !errors.As(err, &ended) {
+// fromExitError replaces runc's exit status with the error message from its log.
+func fromExitError(err error, logFile string) error {
+	var exitErr *exec.ExitError
+	if err == nil || !errors.As(err, &exitErr) {
 		return err
 	}
 	if text := lastError(logFile); text != "" {
@@ -87,7 +87,7 @@ func complaint(err error, logFile string) error {
 	return fmt.Errorf("runc: %w", err)
 }
 
-// lastError is the last error in a log of runc's, or "".
+// lastError returns the last error in a runc log, or "".
 func lastError(logFile string) string {
 	text, err := os.ReadFile(logFile)
 	if err != nil {
@@ -103,36 +103,36 @@ func lastError(logFile string) string {
 	return last
 }
 
-// clear removes every trace of a container but its folder: runc's state, what
-// runs, cgroups, mounts, bundle and output. It works from whatever point a start
-// was broken off at, and may be repeated.
+// clear removes everything that belongs to a container except its directory: runc's state,
+// processes, cgroups, mounts, bundle and logs. It is idempotent, and works wherever a start was
+// interrupted.
 func (d *Driver) clear(id container.ID) error {
 	group := d.cgroup(id)
 	d.groups.kill(group)
 	errs := []error{
 		d.groups.remove(group),
 		os.RemoveAll(d.runcDir(id)),
-		d.hideRoot(id), unmountAll(filepath.Join(d.bundle(id), "layers")),
+		d.unexposeRoot(id), unmountAll(filepath.Join(d.bundle(id), "layers")),
 		unmountAll(d.rootfs(id)),
 		unmountAll(d.messageDir(id)), unmountVolumes(d.bundle(id)),
 	}
 	if err := errors.Join(errs...); err != nil {
-		return err // the bundle stays: what is still mounted in it must not be deleted
+		return err // keep the bundle: deleting it would delete files in the remaining mounts
 	}
 	return errors.Join(os.RemoveAll(d.bundle(id)), d.shim.RemoveLog(id.String()))
 }
 
-// endRuncs ends what is left of the runcs of an agent that died. The kernel has told them to die
-// already. This looks at every process of the machine, and so is done once, before anything else.
-func (d *Driver) endRuncs() {
+// killOrphanedRuncs kills the runc processes of an agent that died. They have already been sent
+// their parent-death signal. It scans all processes on the host, so it runs only once, at startup.
+func (d *Driver) killOrphanedRuncs() {
 	procs, err := filepath.Glob("/proc/[0-9]*/cmdline")
 	if err != nil {
 		return
 	}
-	want := []byte("runc\x00--root\x00" + d.runcRoot() + "\x00")
+	prefix := []byte("runc\x00--root\x00" + d.runcRoot() + "\x00")
 	for _, path := range procs {
 		text, err := os.ReadFile(path)
-		if err != nil || !bytes.HasPrefix(text, want) {
+		if err != nil || !bytes.HasPrefix(text, prefix) {
 			continue
 		}
 		pid, err := strconv.Atoi(strings.Split(path, "/")[2])
@@ -140,8 +140,8 @@ func (d *Driver) endRuncs() {
 			continue
 		}
 		for unix.Kill(pid, unix.SIGKILL) == nil {
-			now, err := os.ReadFile(path)
-			if err != nil || len(now) == 0 { // gone, or a zombie
+			cmdline, err := os.ReadFile(path)
+			if err != nil || len(cmdline) == 0 { // exited, or a zombie
 				break
 			}
 			time.Sleep(time.Millisecond)

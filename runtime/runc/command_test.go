@@ -11,37 +11,37 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A runtime that --runc names is spoken to by runc's command line alone, and told of each end.
+// A runtime selected with --runc is driven only through runc's command line, and gets a delete
+// command for each container.
 func TestAnotherRuncIsGivenEachCommand(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
-	carried, err := payloadPath("runc")
+	s := newFixture(t)
+	embedded, err := payloadPath("runc")
 	s.must(err)
-	verbs, cfg := filepath.Join(s.dir, "verbs"), testConfig(t, s.dir)
+	commandLog, cfg := filepath.Join(s.dir, "verbs"), testConfig(t, s.dir)
 	cfg.Program, cfg.Resident, cfg.Path = nil, nil, filepath.Join(s.dir, "other-runc")
-	s.must(os.WriteFile(cfg.Path, fmt.Appendf(nil, "#!/bin/sh\necho $7 >>%s\nexec %s \"$@\"\n", verbs, carried), 0o755))
+	s.must(os.WriteFile(cfg.Path, fmt.Appendf(nil, "#!/bin/sh\necho $7 >>%s\nexec %s \"$@\"\n", commandLog, embedded), 0o755))
 	s.server.Close()
 	s.Driver, err = New(cfg)
 	s.must(err)
 	s.serve()
-	id := s.start(s.one("sleep"))
-	if out, _, err := s.execSays(id, container.ExecSpec{Args: []string{"/prog", "say", "here"}}); out != "here\n" {
-		t.Errorf("exec says %q, %v", out, err)
+	id := s.start(s.newSpec("sleep"))
+	if out, _, err := s.execOutput(id, container.ExecSpec{Args: []string{"/prog", "say", "here"}}); out != "here\n" {
+		t.Errorf("exec: got %q, %v", out, err)
 	}
 	s.must(s.Remove(t.Context(), id))
-	if got, err := os.ReadFile(verbs); string(got) != "run\nexec\ndelete\n" {
-		t.Errorf("it was given %q, %v", got, err)
+	if got, err := os.ReadFile(commandLog); string(got) != "run\nexec\ndelete\n" {
+		t.Errorf("got commands %q, %v, want run, exec and delete", got, err)
 	}
 }
 
-// A driver runs containers by a sealed runc as well.
 func TestContainersStartBySealedRunc(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	data, err := os.ReadFile(s.program)
 	s.must(err)
 	f, err := Seal("runc", data)
@@ -52,7 +52,7 @@ func TestContainersStartBySealedRunc(t *testing.T) {
 	s.Driver, err = New(cfg)
 	s.must(err)
 	s.serve()
-	if got := s.says(s.one("say", "hello")); got != "hello" {
-		t.Errorf("said %q", got)
+	if got := s.runOutput(s.newSpec("say", "hello")); got != "hello" {
+		t.Errorf("got %q, want hello", got)
 	}
 }

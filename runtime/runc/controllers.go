@@ -11,7 +11,7 @@ import (
 )
 
 // ErrNoCgroups is returned if the host has no cgroup hierarchy.
-var ErrNoCgroups = errors.New("no control groups are mounted")
+var ErrNoCgroups = errors.New("no cgroups are mounted")
 
 // EnableMemoryCgroup describes how to enable the memory controller.
 const EnableMemoryCgroup = "add cgroup_enable=memory to the kernel command line (on Raspberry Pi OS: /boot/firmware/cmdline.txt) and reboot"
@@ -36,10 +36,10 @@ func missingV2(available string) []string {
 // missingV1 returns the controllers that are not mounted, or whose mount is covered by another.
 func (c *cgroups) missingV1() []string {
 	return slices.DeleteFunc([]string{"cpu", "cpuacct", "devices", "freezer", "memory", "pids"}, func(name string) bool {
-		if c.of[name] == "" {
+		if c.mountPoints[name] == "" {
 			return false
 		}
-		_, err := os.Stat(filepath.Join(c.of[name], "cgroup.procs"))
+		_, err := os.Stat(filepath.Join(c.mountPoints[name], "cgroup.procs"))
 		return err == nil
 	})
 }

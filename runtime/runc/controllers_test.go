@@ -14,11 +14,11 @@ import (
 
 func TestUsageWithoutTheMemoryCgroup(t *testing.T) {
 	t.Parallel()
-	c := &cgroups{of: map[string]string{}}
+	c := &cgroups{mountPoints: map[string]string{}}
 	for _, name := range []string{"cpu", "cpuacct", "devices", "freezer", "pids"} {
-		c.of[name] = t.TempDir()
+		c.mountPoints[name] = t.TempDir()
 		for file, text := range map[string]string{"cgroup.procs": "", "cpuacct.usage": "2000000000\n", "pids.current": "3\n"} {
-			if err := os.WriteFile(filepath.Join(c.of[name], file), []byte(text), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(c.mountPoints[name], file), []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}

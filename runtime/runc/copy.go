@@ -22,21 +22,21 @@ import (
 	"github.com/skein-dev/skein/runtime/runc/transfer"
 )
 
-// CopyOut writes a tar of what is at a path in a running container.
-func (d *Driver) CopyOut(ctx context.Context, id container.ID, at string, w io.Writer) ([]string, error) {
-	return d.transfer(ctx, id, transfer.Request{Out: true, Path: at}, nil, w)
+// CopyOut writes a tar archive of a path in a running container.
+func (d *Driver) CopyOut(ctx context.Context, id container.ID, src string, w io.Writer) ([]string, error) {
+	return d.transfer(ctx, id, transfer.Request{Out: true, Path: src}, nil, w)
 }
 
-// CopyIn unpacks a tar in a running container.
+// CopyIn extracts a tar archive in a running container.
 func (d *Driver) CopyIn(ctx context.Context, id container.ID, spec container.CopySpec, r io.Reader) ([]string, error) {
 	return d.transfer(ctx, id, transfer.Request{Path: spec.Path, Archive: spec.Archive}, r, nil)
 }
 
-// transfer runs the process that copies, and ends it with ctx.
+// transfer runs the copy process and stops it when ctx is done.
 func (d *Driver) transfer(ctx context.Context, id container.ID, req transfer.Request, r io.Reader, w io.Writer) ([]string, error) {
 	b := d.instance(id)
-	if b == nil || b.ended() != nil {
-		return nil, fmt.Errorf("container %s does not run: %w", id, container.ErrNotFound)
+	if b == nil || b.exitStatus() != nil {
+		return nil, fmt.Errorf("container %s is not running: %w", id, container.ErrNotFound)
 	}
 	if !path.IsAbs(req.Path) || strings.ContainsRune(req.Path, 0) {
 		return nil, fmt.Errorf("copy: %q is not an absolute path", req.Path)
@@ -56,8 +56,8 @@ func (d *Driver) transfer(ctx context.Context, id container.ID, req transfer.Req
 	return res.Notices, nil
 }
 
-// takeBackPatience is how long a copy that was broken off may take to clean up.
-const takeBackPatience = 5 * time.Second
+// copyCleanupTimeout is how long an interrupted copy may take to clean up.
+const copyCleanupTimeout = 5 * time.Second
 
 func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespace *os.File, r io.Reader, w io.Writer) (transfer.Result, error) {
 	var res transfer.Result
@@ -66,23 +66,23 @@ func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespac
 		return res, err
 	}
 	if len(d.cfg.CopyCommand) == 0 {
-		return res, errors.New("no program to copy with")
+		return res, errors.New("no copy command is configured")
 	}
-	cmd := exec.CommandContext(ctx, d.cfg.CopyCommand[0], append(d.cfg.CopyCommand[1:], string(arg))...) //nolint:gosec // our own
+	cmd := exec.CommandContext(ctx, d.cfg.CopyCommand[0], append(d.cfg.CopyCommand[1:], string(arg))...) //nolint:gosec // our own binary
 	cmd.Env = []string{"GOMAXPROCS=2", "GOMEMLIMIT=64MiB"}
 	cmd.Dir = "/"
 	cmd.ExtraFiles = []*os.File{namespace}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	var said bytes.Buffer
-	cmd.Stdout, cmd.Stderr = w, &said
+	var stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = w, &stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return res, err
 	}
 	if r == nil {
 		cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	} else { // when its input breaks off it takes back what is not whole, and ends
-		cmd.Cancel, cmd.WaitDelay = stdin.Close, takeBackPatience
+	} else { // on truncated input it removes partial files and exits
+		cmd.Cancel, cmd.WaitDelay = stdin.Close, copyCleanupTimeout
 	}
 	runtime.LockOSThread() // see server.HoldThread
 	defer runtime.UnlockOSThread()
@@ -90,48 +90,47 @@ func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespac
 		return res, err
 	}
 	sent := make(chan error, 1)
-	go func() { // ends with the process, or else when r gives more or ends
+	go func() { // after the process exits, returns when the pending read of r does
 		var err error
 		if r != nil {
 			if _, err = io.Copy(stdin, r); errors.Is(err, syscall.EPIPE) || errors.Is(err, os.ErrClosed) {
-				err = nil // it ended, and says why
+				err = nil // the process exited and reports the reason
 			}
 		}
-		sent <- err // before the end: a tar cut short at the border of an entry would pass for whole
+		sent <- err // before closing stdin: a tar cut at an entry boundary would look complete
 		_ = stdin.Close()
 	}()
-	ended := cmd.Wait()
-	var sending error
+	waitErr := cmd.Wait()
+	var sendErr error
 	select {
-	case sending = <-sent:
+	case sendErr = <-sent:
 	default:
 	}
-	if err := json.Unmarshal(said.Bytes(), &res); err != nil && ended == nil {
-		return res, fmt.Errorf("the copying process said nothing: %w", err)
+	if err := json.Unmarshal(stderr.Bytes(), &res); err != nil && waitErr == nil {
+		return res, fmt.Errorf("the copy process returned no result: %w", err)
 	}
 	switch {
-	case sending != nil:
-		return res, sending
+	case sendErr != nil:
+		return res, sendErr
 	case res.Error != "":
 		return res, &CopyError{Text: res.Error}
 	}
-	return res, ended
+	return res, waitErr
 }
 
-// A CopyError is why files could not be copied: what the container's file system
-// said, or what was asked of it.
+// A CopyError is a copy failure caused by the container's file system or by the request.
 type CopyError struct{ Text string }
 
 func (e *CopyError) Error() string { return e.Text }
 
-// keptCaps are what of root's power may be kept to copy files.
+// keptCaps are the capabilities that the copy process may keep.
 const keptCaps = 1<<unix.CAP_CHOWN | 1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_DAC_READ_SEARCH | 1<<unix.CAP_FOWNER | 1<<unix.CAP_FSETID
 
-// identify opens the mount namespace of a container, and says as whom it runs.
+// identify opens a container's mount namespace and stores the container's credentials in req.
 func (b *instance) identify(req *transfer.Request) (_ *os.File, err error) {
 	namespace, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", b.proc.PID))
 	if err != nil {
-		return nil, fmt.Errorf("it has ended: %w", container.ErrNotFound)
+		return nil, fmt.Errorf("the container has exited: %w", container.ErrNotFound)
 	}
 	defer func() {
 		if err != nil {
@@ -140,57 +139,56 @@ func (b *instance) identify(req *transfer.Request) (_ *os.File, err error) {
 	}()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.proc.PID))
 	if err != nil {
-		return nil, fmt.Errorf("it has ended: %w", container.ErrNotFound)
+		return nil, fmt.Errorf("the container has exited: %w", container.ErrNotFound)
 	}
-	users, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/user", b.proc.PID))
+	userNS, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/user", b.proc.PID))
 	if err != nil {
-		return nil, fmt.Errorf("it has ended: %w", container.ErrNotFound)
+		return nil, fmt.Errorf("the container has exited: %w", container.ErrNotFound)
 	}
-	if _, err := b.proc.key().Stat(); err != nil { // all of that was another's
-		return nil, fmt.Errorf("it has ended: %w", container.ErrNotFound)
+	if _, err := b.proc.key().Stat(); err != nil { // the PID was reused, so the data above is another process's
+		return nil, fmt.Errorf("the container has exited: %w", container.ErrNotFound)
 	}
 	if err := parseStatus(status, req); err != nil {
 		return nil, err
 	}
-	own, err := os.Readlink("/proc/self/ns/user")
+	ownUserNS, err := os.Readlink("/proc/self/ns/user")
 	if err != nil {
 		return nil, err
 	}
-	if own != users {
-		req.Caps = 0 // its power ends at its user namespace, and so does ours
+	if ownUserNS != userNS {
+		req.Caps = 0 // its capabilities apply only inside its user namespace
 	}
 	return namespace, nil
 }
 
-// parseStatus reads whose a process is, of what /proc/PID/status says. A user other
-// than root keeps over its program's start what is ambient, and only that: before
-// that start runc has given it more.
+// parseStatus reads a process's credentials from /proc/PID/status. For a non-root user only ambient
+// capabilities count: those are all that survive exec, and before the exec runc has granted more.
 func parseStatus(text []byte, req *transfer.Request) error {
-	have := map[string][]string{}
+	fields := map[string][]string{}
 	for line := range strings.Lines(string(text)) {
 		if key, value, ok := strings.Cut(line, ":"); ok {
-			have[key] = strings.Fields(value)
+			fields[key] = strings.Fields(value)
 		}
 	}
-	if len(have["Uid"]) < 2 || len(have["Gid"]) < 2 || len(have["CapEff"]) != 1 {
-		return errors.New("whose the process is cannot be read")
+	if len(fields["Uid"]) < 2 || len(fields["Gid"]) < 2 || len(fields["CapEff"]) != 1 {
+		return errors.New("cannot parse the process's credentials")
 	}
 	var errs [3]error
-	req.UID, errs[0] = strconv.Atoi(have["Uid"][1])
-	req.GID, errs[1] = strconv.Atoi(have["Gid"][1])
-	req.Caps, errs[2] = strconv.ParseUint(have["CapEff"][0], 16, 64)
+	req.UID, errs[0] = strconv.Atoi(fields["Uid"][1])
+	req.GID, errs[1] = strconv.Atoi(fields["Gid"][1])
+	req.Caps, errs[2] = strconv.ParseUint(fields["CapEff"][0], 16, 64)
 	req.Caps &= keptCaps
 	if req.UID != 0 {
 		ambient := uint64(0)
-		if len(have["CapAmb"]) == 1 {
+		if len(fields["CapAmb"]) == 1 {
 			var err error
-			if ambient, err = strconv.ParseUint(have["CapAmb"][0], 16, 64); err != nil {
+			if ambient, err = strconv.ParseUint(fields["CapAmb"][0], 16, 64); err != nil {
 				return err
 			}
 		}
 		req.Caps &= ambient
 	}
-	for _, text := range have["Groups"] {
+	for _, text := range fields["Groups"] {
 		n, err := strconv.Atoi(text)
 		if err != nil {
 			return err

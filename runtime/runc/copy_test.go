@@ -19,16 +19,16 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// upper is where a container's own layer is on this machine.
-func (s *scene) upper(id container.ID) string {
+// upper returns the host path of a container's writable layer.
+func (s *fixture) upper(id container.ID) string {
 	return filepath.Join(s.dir, "layers", id.String(), "upper")
 }
 
-// copied is what comes out of a container: names, and what files hold.
-func (s *scene) copied(id container.ID, at string) (map[string]string, []string) {
+// copyOut copies a path out of a container and returns the file contents by name, and the notices.
+func (s *fixture) copyOut(id container.ID, target string) (map[string]string, []string) {
 	s.t.Helper()
 	var b bytes.Buffer
-	notices, err := s.CopyOut(s.t.Context(), id, at, &b)
+	notices, err := s.CopyOut(s.t.Context(), id, target, &b)
 	s.must(err)
 	out := map[string]string{}
 	for r := tar.NewReader(&b); ; {
@@ -43,7 +43,7 @@ func (s *scene) copied(id container.ID, at string) (map[string]string, []string)
 	}
 }
 
-func tarOf(entries ...tar.Header) io.Reader {
+func buildTar(entries ...tar.Header) io.Reader {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, h := range entries {
@@ -58,18 +58,18 @@ func tarOf(entries ...tar.Header) io.Reader {
 	return &b
 }
 
-// Links of a container lead nowhere but inside it, whichever element of the path
-// they are: what this machine has at that place is neither read nor written.
+// Symlinks in any element of a path resolve inside the container. Host files are never read or
+// written.
 func TestCopyFollowsNoLinkOutOfTheContainer(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	outside := filepath.Join(s.dir, "outside")
 	s.must(os.Mkdir(outside, 0o755))
-	s.must(os.WriteFile(filepath.Join(outside, "secret"), []byte("of the machine"), 0o644))
-	id := s.start(s.one("sleep"))
+	s.must(os.WriteFile(filepath.Join(outside, "secret"), []byte("host content"), 0o644))
+	id := s.start(s.newSpec("sleep"))
 	up := s.upper(id)
 	s.must(errors.Join(
 		os.Symlink(outside, filepath.Join(up, "out")),
@@ -79,48 +79,48 @@ func TestCopyFollowsNoLinkOutOfTheContainer(t *testing.T) {
 	))
 	for _, name := range []string{"out", "dots", "magic"} {
 		if _, err := s.CopyOut(t.Context(), id, "/"+name+"/secret", io.Discard); err == nil {
-			t.Errorf("read the machine's file by way of /%s", name)
+			t.Errorf("read a host file through /%s", name)
 		}
-		_, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/" + name + "/evil"}, tarOf(tar.Header{Name: "evil", Typeflag: tar.TypeReg, Mode: 0o644, Uname: "x"}))
+		_, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/" + name + "/evil"}, buildTar(tar.Header{Name: "evil", Typeflag: tar.TypeReg, Mode: 0o644, Uname: "x"}))
 		if err == nil {
-			t.Errorf("wrote by way of /%s", name)
+			t.Errorf("wrote through /%s", name)
 		}
 	}
-	if got, _ := s.copied(id, "/file"); got["file"] != filepath.Join(outside, "secret") {
-		t.Errorf("a link to a file came as %q, want the link itself", got)
+	if got, _ := s.copyOut(id, "/file"); got["file"] != filepath.Join(outside, "secret") {
+		t.Errorf("symlink to a file was copied as %q, want the link itself", got)
 	}
-	// A link in the tar, then a file through it.
-	_, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/", Archive: true}, tarOf(
+	// A symlink in the archive, followed by a file under it.
+	_, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/", Archive: true}, buildTar(
 		tar.Header{Name: "sub", Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: outside},
 		tar.Header{Name: "sub/evil", Typeflag: tar.TypeReg, Mode: 0o644, Uname: "x"},
 	))
 	if err == nil {
-		t.Error("wrote through a link of the tar's own")
+		t.Error("wrote through a symlink from the archive")
 	}
 	for _, name := range []string{"../evil", "a/../../evil", strings.Repeat("d/", 300) + "evil", strings.Repeat("x", 5000)} {
-		if _, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/", Archive: true}, tarOf(tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644, Uname: "x"})); err == nil {
-			t.Errorf("unpacked the name %.40q", name)
+		if _, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/", Archive: true}, buildTar(tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644, Uname: "x"})); err == nil {
+			t.Errorf("extracted the name %.40q", name)
 		}
 	}
 	left, err := os.ReadDir(outside)
 	s.must(err)
 	if len(left) != 1 {
-		t.Errorf("outside is now %v", left)
+		t.Errorf("host directory changed: %v", left)
 	}
 }
 
-// What is swapped for a link while it is copied is never followed.
+// A directory that is swapped for a symlink during a copy is never followed.
 func TestCopyWhileLinksAreSwapped(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep"))
+	id := s.start(s.newSpec("sleep"))
 	outside := filepath.Join(s.dir, "outside")
 	s.must(os.Mkdir(outside, 0o755))
-	s.must(os.WriteFile(filepath.Join(outside, "a"), []byte("of the machine"), 0o644))
-	root := filepath.Join("/proc", strconv.Itoa(s.status(id).PID), "root") // as a program in it would
+	s.must(os.WriteFile(filepath.Join(outside, "a"), []byte("host content"), 0o644))
+	root := filepath.Join("/proc", strconv.Itoa(s.status(id).PID), "root") // the container's own view
 	s.must(os.MkdirAll(root+"/real", 0o755))
 	s.must(os.WriteFile(root+"/real/a", []byte("inside"), 0o644))
 	s.must(os.Symlink(outside, root+"/trap"))
@@ -139,16 +139,16 @@ func TestCopyWhileLinksAreSwapped(t *testing.T) {
 	for range 30 {
 		var b bytes.Buffer
 		_, err := s.CopyOut(t.Context(), id, "/box", &b)
-		if strings.Contains(b.String(), "of the machine") {
-			t.Fatal("the machine's file came out")
+		if strings.Contains(b.String(), "host content") {
+			t.Fatal("copied a host file")
 		}
-		_ = err // what vanishes under it may fail the copy
-		_, _ = s.CopyIn(t.Context(), id, container.CopySpec{Path: "/box/d"}, tarOf(tar.Header{Name: "evil", Typeflag: tar.TypeReg, Mode: 0o644, Uname: "x"}))
+		_ = err // the copy may fail when files disappear
+		_, _ = s.CopyIn(t.Context(), id, container.CopySpec{Path: "/box/d"}, buildTar(tar.Header{Name: "evil", Typeflag: tar.TypeReg, Mode: 0o644, Uname: "x"}))
 	}
 	cancel()
 	<-done
 	if left, err := os.ReadDir(outside); err != nil || len(left) != 1 {
-		t.Errorf("outside is now %v, %v", left, err)
+		t.Errorf("host directory changed: %v, %v", left, err)
 	}
 }
 
@@ -156,9 +156,9 @@ func TestCopyLeavesOutWhatIsNoFile(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep"))
+	id := s.start(s.newSpec("sleep"))
 	up := s.upper(id)
 	s.must(errors.Join(
 		os.Mkdir(filepath.Join(up, "d"), 0o755),
@@ -166,17 +166,17 @@ func TestCopyLeavesOutWhatIsNoFile(t *testing.T) {
 		syscall.Mknod(filepath.Join(up, "d/null"), syscall.S_IFCHR|0o666, 1<<8|3),
 		os.WriteFile(filepath.Join(up, "d/f"), []byte("x"), 0o644),
 	))
-	got, notices := s.copied(id, "/d")
+	got, notices := s.copyOut(id, "/d")
 	if len(got) != 2 || got["d/f"] != "x" || len(notices) != 2 {
-		t.Errorf("came out %q, told %q", got, notices)
+		t.Errorf("got files %q and notices %q, want 2 of each", got, notices)
 	}
-	notices, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/", Archive: true}, tarOf(tar.Header{Name: "dev2", Typeflag: tar.TypeBlock, Mode: 0o666, Devmajor: 8}))
-	if _, there := os.Lstat(filepath.Join(up, "dev2")); err != nil || len(notices) != 1 || there == nil {
-		t.Errorf("a device was made: %v, %q", err, notices)
+	notices, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: "/", Archive: true}, buildTar(tar.Header{Name: "dev2", Typeflag: tar.TypeBlock, Mode: 0o666, Devmajor: 8}))
+	if _, statErr := os.Lstat(filepath.Join(up, "dev2")); err != nil || len(notices) != 1 || statErr == nil {
+		t.Errorf("extracting a device: got %v, %q, want it skipped with a notice", err, notices)
 	}
 }
 
-// growing takes a copy of a file, which grows by as much as comes out.
+// growing receives the copy of a file and appends the same bytes to that file.
 type growing struct {
 	file *os.File
 	copy bytes.Buffer
@@ -189,18 +189,18 @@ func (g *growing) Write(b []byte) (int, error) {
 	return g.copy.Write(b)
 }
 
-// A file that grows without end ends where it was when it was opened.
+// A file that keeps growing is copied up to the size it had when it was opened.
 func TestCopyOfAnEndlessFileEnds(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep"))
+	id := s.start(s.newSpec("sleep"))
 	f, err := os.Create(filepath.Join(s.upper(id), "log"))
 	s.must(err)
 	defer f.Close()
-	const size = 4 << 20 // more than is on its way at once
+	const size = 4 << 20 // larger than the data in flight
 	_, err = f.Write(bytes.Repeat([]byte("x"), size))
 	s.must(err)
 	out := &growing{file: f}
@@ -210,18 +210,18 @@ func TestCopyOfAnEndlessFileEnds(t *testing.T) {
 	h, err := r.Next()
 	s.must(err)
 	if n, err := io.Copy(io.Discard, r); err != nil || h.Name != "log" || n != size {
-		t.Errorf("%d bytes of %s came out, want %d: %v", n, h.Name, size, err)
+		t.Errorf("got %d bytes of %s, want %d: %v", n, h.Name, size, err)
 	}
 }
 
-// Files are read and written as the container's user may, no more.
+// Files are read and written with the permissions of the container's user.
 func TestCopyHasTheRightsOfTheContainer(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	spec := s.one("sleep")
+	spec := s.newSpec("sleep")
 	spec.User = "redis"
 	id := s.start(spec)
 	up := s.upper(id)
@@ -230,53 +230,53 @@ func TestCopyHasTheRightsOfTheContainer(t *testing.T) {
 		os.Mkdir(filepath.Join(up, "data"), 0o755), os.Chown(filepath.Join(up, "data"), 999, 998),
 	))
 	if _, err := s.CopyOut(t.Context(), id, "/private", io.Discard); err == nil {
-		t.Error("the container's user read what is root's")
+		t.Error("the container's user read root's private file")
 	}
-	in := func(at string) error {
-		_, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: at}, tarOf(tar.Header{Name: "x", Typeflag: tar.TypeReg, Mode: 0o4755, Uname: "x"}))
+	in := func(target string) error {
+		_, err := s.CopyIn(t.Context(), id, container.CopySpec{Path: target}, buildTar(tar.Header{Name: "x", Typeflag: tar.TypeReg, Mode: 0o4755, Uname: "x"}))
 		return err
 	}
 	if err := in("/x"); err == nil {
-		t.Error("the container's user wrote where it may not")
+		t.Error("the container's user wrote to root's directory")
 	}
 	s.must(in("/data/x"))
 	info, err := os.Stat(filepath.Join(up, "data/x"))
 	s.must(err)
-	st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // on Linux
+	st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // Linux only
 	if st.Uid != 999 || st.Gid != 998 || info.Mode() != 0o755 {
-		t.Errorf("it is %d:%d %s", st.Uid, st.Gid, info.Mode())
+		t.Errorf("got %d:%d %s, want 999:998 and mode 0755", st.Uid, st.Gid, info.Mode())
 	}
 }
 
-// A copy ends with its context, and its process with it.
+// Canceling the context stops the copy and its process.
 func TestCopyEndsWithItsContext(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep"))
+	id := s.start(s.newSpec("sleep"))
 	ctx, cancel := context.WithCancel(t.Context())
 	r, w := io.Pipe()
-	ended := make(chan error, 1)
+	done := make(chan error, 1)
 	go func() {
 		_, err := s.CopyIn(ctx, id, container.CopySpec{Path: "/big"}, r)
-		_ = r.CloseWithError(err) // else nobody would ever take what is written
-		ended <- err
+		_ = r.CloseWithError(err) // unblocks the writer
+		done <- err
 	}()
 	_, err := w.Write(make([]byte, 1))
 	s.must(err)
 	cancel()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		if !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("got %v, want context.Canceled", err)
 		}
 	case <-time.After(10 * time.Second):
-		t.Fatal("it goes on")
+		t.Fatal("the copy did not stop")
 	}
 	_ = w.Close()
 	if _, err := os.Lstat(filepath.Join(s.upper(id), "big")); err == nil {
-		t.Error("half of it is there")
+		t.Error("a partial file was left behind")
 	}
 }

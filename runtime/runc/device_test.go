@@ -14,26 +14,26 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// Two devices of one driver, which no container has by itself.
+// Two devices with the same major number that containers cannot use by default.
 const (
 	misc        = 10
 	fuse        = 229
 	loopControl = 237
 )
 
-// device makes a device on this machine and mounts it for a container.
-func (s *scene) device(store *volume.Store, id container.ID, number, minor int, kind volume.HostType) container.Mount {
+// device creates a device node on the host and returns a mount for it.
+func (s *fixture) device(store *volume.Store, id container.ID, number, minor int, kind volume.HostType) container.Mount {
 	s.t.Helper()
-	at := filepath.Join(s.dir, "dev-"+string(rune('a'+number)))
-	if err := unix.Mknod(at, unix.S_IFCHR|0o666, int(unix.Mkdev(misc, uint32(minor)))); err != nil {
+	node := filepath.Join(s.dir, "dev-"+string(rune('a'+number)))
+	if err := unix.Mknod(node, unix.S_IFCHR|0o666, int(unix.Mkdev(misc, uint32(minor)))); err != nil {
 		s.t.Fatal(err)
 	}
-	source, err := store.Host(id.Pod, id.Name+".0", number, at, kind, "")
+	source, err := store.Host(id.Pod, id.Name+".0", number, node, kind, "")
 	s.must(err)
-	return container.Mount{Type: "bind", Source: source, Target: "/dev/" + filepath.Base(at), Options: []string{"rbind", "rprivate", "rw"}}
+	return container.Mount{Type: "bind", Source: source, Target: "/dev/" + filepath.Base(node), Options: []string{"rbind", "rprivate", "rw"}}
 }
 
-func (s *scene) volumes() *volume.Store {
+func (s *fixture) volumes() *volume.Store {
 	s.t.Helper()
 	store, err := volume.Open(volume.Config{StateDir: filepath.Join(s.dir, "volumes-disk"), RunDir: filepath.Join(s.dir, "volumes")})
 	s.must(err)
@@ -45,34 +45,34 @@ func (s *scene) volumes() *volume.Store {
 	return store
 }
 
-// A container uses the device that it mounts, and no other of its kind, by
-// whatever name.
+// A container can use the device that it mounts, under any name, but no other device with the same
+// major number.
 func TestADeviceThatIsMountedIsTheOnlyOne(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	store := s.volumes()
-	spec := s.one("open", "rw", "/dev/dev-a", ";", "open", "rw", "/dev/dev-b", ";", "mknod", "/tmp-a", "10", "229", ";", "open", "rw", "/tmp-a", ";",
+	spec := s.newSpec("open", "rw", "/dev/dev-a", ";", "open", "rw", "/dev/dev-b", ";", "mknod", "/tmp-a", "10", "229", ";", "open", "rw", "/tmp-a", ";",
 		"mknod", "/tmp-b", "10", "237", ";", "open", "r", "/tmp-b", ";", "open", "r", "/dev/zero")
 	spec.Security.Allowed.HostPaths = true
-	given := s.device(store, spec.ID, 0, fuse, volume.HostCharDevice)
-	given.Device = true
-	seen := s.device(store, spec.ID, 1, loopControl, volume.HostAny) // it is in sight, and cannot be used
-	spec.Mounts = []container.Mount{given, seen}
-	got := strings.Split(s.says(spec), "\n")
+	granted := s.device(store, spec.ID, 0, fuse, volume.HostCharDevice)
+	granted.Device = true
+	visible := s.device(store, spec.ID, 1, loopControl, volume.HostAny) // visible, but not usable
+	spec.Mounts = []container.Mount{granted, visible}
+	got := strings.Split(s.runOutput(spec), "\n")
 	const denied = "operation not permitted"
-	for i, want := range []bool{true, false, true, true, true, false, true} { // anybody with the capability makes one, as Docker has it
+	for i, want := range []bool{true, false, true, true, true, false, true} { // as in Docker, CAP_MKNOD allows creating any device node
 		if len(got) != 7 || strings.Contains(got[i], denied) == want {
-			t.Errorf("step %d, to be allowed: %v; got %q", i, want, got)
+			t.Errorf("step %d: want allowed = %v, got %q", i, want, got)
 		}
 	}
-	// A program that is run inside has no more.
-	spec = s.one("sleep")
-	given = s.mountAgain(store, spec.ID, given)
-	given.Device, given.Options[2] = true, "ro"
-	spec.Security.Allowed.HostPaths, spec.Mounts = true, []container.Mount{given}
+	// Exec commands have the same restrictions.
+	spec = s.newSpec("sleep")
+	granted = s.mountAgain(store, spec.ID, granted)
+	granted.Device, granted.Options[2] = true, "ro"
+	spec.Security.Allowed.HostPaths, spec.Mounts = true, []container.Mount{granted}
 	id := s.start(spec)
 	out := &strings.Builder{}
 	_, err := s.Exec(t.Context(), id, container.ExecSpec{
@@ -82,12 +82,12 @@ func TestADeviceThatIsMountedIsTheOnlyOne(t *testing.T) {
 	got = strings.Split(strings.TrimSpace(out.String()), "\n")
 	for i, want := range []bool{true, false, true, false} {
 		if len(got) != 4 || strings.Contains(got[i], denied) == want {
-			t.Errorf("read-only, step %d, to be allowed: %v; got %q", i, want, got)
+			t.Errorf("read-only, step %d: want allowed = %v, got %q", i, want, got)
 		}
 	}
 }
 
-func (s *scene) mountAgain(store *volume.Store, id container.ID, m container.Mount) container.Mount {
+func (s *fixture) mountAgain(store *volume.Store, id container.ID, m container.Mount) container.Mount {
 	s.t.Helper()
 	var err error
 	m.Source, err = store.Host(id.Pod, id.Name+".0", 0, filepath.Join(s.dir, filepath.Base(m.Target)), volume.HostCharDevice, "")
@@ -99,7 +99,7 @@ func TestDevicesThatAreRefused(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	store := s.volumes()
 	s.prepare("pod")
@@ -107,11 +107,11 @@ func TestDevicesThatAreRefused(t *testing.T) {
 		change func(*container.Spec)
 		want   string
 	}{
-		"not allowed":   {func(c *container.Spec) { c.Security.Allowed.HostPaths = false }, "not allowed by its namespace"},
-		"no device":     {func(c *container.Spec) { c.Mounts[0].Source = filepath.Join(s.dir, "plain") }, "no device"},
-		"another place": {func(c *container.Spec) { c.Mounts[0].Source = filepath.Join(s.dir, "dev-a") }, "not a path of the machine"},
+		"not allowed":    {func(c *container.Spec) { c.Security.Allowed.HostPaths = false }, "not allowed by its namespace"},
+		"not a device":   {func(c *container.Spec) { c.Mounts[0].Source = filepath.Join(s.dir, "plain") }, "not a device"},
+		"wrong location": {func(c *container.Spec) { c.Mounts[0].Source = filepath.Join(s.dir, "dev-a") }, "not a host path"},
 	} {
-		spec := s.one("exit", "0")
+		spec := s.newSpec("exit", "0")
 		spec.Security.Allowed.HostPaths = true
 		s.must(os.WriteFile(filepath.Join(s.dir, "plain"), nil, 0o600))
 		_ = os.Remove(filepath.Join(s.dir, "dev-a"))
@@ -120,7 +120,7 @@ func TestDevicesThatAreRefused(t *testing.T) {
 		spec.Mounts = []container.Mount{m}
 		tt.change(&spec)
 		if err := s.Start(t.Context(), spec); err == nil || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: %v, want %q", name, err, tt.want)
+			t.Errorf("%s: got %v, want %q", name, err, tt.want)
 		}
 	}
 }

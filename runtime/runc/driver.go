@@ -1,8 +1,7 @@
-// Package runc owns the containers of this machine: it is container.Driver by
-// way of the runc program. What it knows is on disk and in the kernel, so a
-// driver that was killed at any line leaves nothing that its successor could
-// not go on with. The shim, whose orphans containers become, tells how they
-// ended and keeps their output; namespaces are network's.
+// Package runc implements container.Driver with runc. All of its state is on disk or in the kernel,
+// so a new driver can take over wherever the previous one was killed. Containers are reparented to
+// the shim, which records their exit status and stores their output. Package network manages the
+// namespaces.
 package runc
 
 import (
@@ -27,32 +26,31 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// A Config says where a driver's things are. The folders are made if missing,
-// and belong to it alone.
+// Config configures a Driver. The directories are created if missing and must not be shared.
 type Config struct {
-	Program      *os.File               // the runc program, as Seal gives it
-	Path         string                 // of runc, where Program is nil
-	Resident     *os.File               // the resident program, as Seal returns it; nil: each command starts a runc
-	StateDir     string                 // what must outlive a boot
-	RunDir       string                 // what need not: bundles, namespaces, runc's state; short, as it holds sockets
-	ShimDir      string                 // where the shim is met
-	CgroupParent string                 // absolute, like "/skein"
-	Volumes      []string               // folders below which every Pod has one of its own, named by its uid, with its volumes
-	PauseProgram func() ([]byte, error) // the shim's program, for Pods that share processes; nil: none may
-	// UsersDir is where roots of Pods are mounted that have users of their own. These
-	// must be able to walk to it. Empty: there are no such Pods.
+	Program      *os.File               // the runc binary, as returned by Seal
+	Path         string                 // path of runc, used if Program is nil
+	Resident     *os.File               // the resident binary, as returned by Seal; if nil, each command starts runc
+	StateDir     string                 // state that must survive a reboot
+	RunDir       string                 // bundles, namespaces and runc's state; must be short, because it holds sockets
+	ShimDir      string                 // directory shared with the shim
+	CgroupParent string                 // absolute, such as "/skein"
+	Volumes      []string               // directories with one subdirectory of volumes per Pod, named by UID
+	PauseProgram func() ([]byte, error) // the shim binary, for Pods that share PIDs; nil disables sharing
+	// UsersDir holds the root mounts of Pods with user namespaces. Their mapped users must be able
+	// to traverse the path. Empty disables user namespaces.
 	UsersDir    string
-	SeccompDir  string   // seccomp profiles that containers may name; empty: none
-	CopyCommand []string // starts a process that calls transfer.Main with the argument that follows
+	SeccompDir  string   // directory of custom seccomp profiles; empty if there are none
+	CopyCommand []string // command that calls transfer.Main with the appended argument
 	Logger      *slog.Logger
 
-	binds []string     // from elsewhere that tests mount
-	step  func(string) // told of each step of Start; tests fail there
+	binds []string     // additional bind sources allowed in tests
+	step  func(string) // called at each step of Start, so that tests can inject failures
 
-	orphanPatience time.Duration // zero: as long as the constant says
+	orphanTimeout time.Duration // zero selects the default
 }
 
-// A Driver runs containers by runc.
+// A Driver runs containers with runc.
 type Driver struct {
 	cfg        Config
 	log        *slog.Logger
@@ -62,37 +60,37 @@ type Driver struct {
 	groups     *cgroups
 	host       host
 	users      *userRanges
-	starts     chan struct{} // bounds how many start at once
+	starts     chan struct{} // limits concurrent starts
 	server     *server.Client
 
-	freezing chan struct{} // holds one element while Pods are frozen
+	freezing chan struct{} // semaphore held during Freeze
 
-	ids  keyed[container.ID] // held while a container is started or cleaned up
-	pods keyed[string]       // held for reading while a sandbox is used
+	ids  keyedMutex[container.ID] // held while a container is started or cleaned up
+	pods keyedMutex[string]       // read-locked while a sandbox is in use
 
-	watches  container.Watches
-	expected atomic.Pointer[time.Time] // when expectStart last had the kernel get ready
-	swept    atomic.Pointer[time.Time] // when an end last had the exit files swept
+	watches    container.Watches
+	lastPrimed atomic.Pointer[time.Time] // when expectStart last primed the kernel
+	lastSweep  atomic.Pointer[time.Time] // when exit files were last swept
 
-	pauseMade atomic.Bool // the program of pause processes is this build's
+	pauseInstalled atomic.Bool // the pause binary on disk is from this build
 
 	mu        sync.Mutex
-	sandboxes map[string]container.Sandbox // by Pod; all that are on disk and can be read
+	sandboxes map[string]container.Sandbox // by Pod; every readable sandbox on disk
 	instances map[container.ID]*instance
-	byPod     map[string][]*instance // the same
-	unwatched []*instance            // those of them that Run has not seen
-	released  map[string]bool        // by Pod, those that hold nothing of the kernel any more
-	lapsed    map[string]time.Time   // by Pod, when a lease of its was renewed that had run out
+	byPod     map[string][]*instance // instances indexed by Pod
+	unwatched []*instance            // instances that Run has not seen yet
+	released  map[string]bool        // Pods whose kernel resources have been released
+	lapsed    map[string]time.Time   // by Pod, when an expired lease was last renewed
 	changed   chan struct{}
 }
 
 var _ container.Driver = (*Driver)(nil)
 
-// New opens the driver and adopts what an earlier one has left.
+// New returns a Driver that has adopted the containers of its predecessor.
 func New(cfg Config) (*Driver, error) {
 	d := &Driver{
 		cfg: cfg, log: cfg.Logger.With("component", "runc"), program: cfg.Path, shim: shim.Dir(cfg.ShimDir),
-		starts:    make(chan struct{}, 2*runtime.NumCPU()), // more add latency and no throughput
+		starts:    make(chan struct{}, 2*runtime.NumCPU()), // a higher limit adds latency but no throughput
 		freezing:  make(chan struct{}, 1),
 		users:     newUserRanges(),
 		byPod:     map[string][]*instance{},
@@ -101,7 +99,7 @@ func New(cfg Config) (*Driver, error) {
 	if d.cfg.step == nil {
 		d.cfg.step = func(string) {}
 	}
-	d.cfg.orphanPatience = cmp.Or(cfg.orphanPatience, orphanPatience)
+	d.cfg.orphanTimeout = cmp.Or(cfg.orphanTimeout, orphanTimeout)
 	if cfg.Program != nil {
 		d.program = sealedPath(cfg.Program)
 	}
@@ -111,20 +109,20 @@ func New(cfg Config) (*Driver, error) {
 	}
 	d.server = server.New(resident)
 	if d.program == "" || !filepath.IsAbs(cfg.CgroupParent) {
-		return nil, errors.New("open the runtime: no runc, or no absolute cgroup parent")
+		return nil, errors.New("open runtime: runc and an absolute cgroup parent are required")
 	}
 	var err error
 	if d.groups, err = findCgroups(); err != nil {
-		return nil, fmt.Errorf("find control groups: %w", err)
+		return nil, fmt.Errorf("find cgroups: %w", err)
 	}
-	if d.host, err = measure(d.groups); err != nil {
-		return nil, fmt.Errorf("measure this machine: %w", err)
+	if d.host, err = inspectHost(d.groups); err != nil {
+		return nil, fmt.Errorf("inspect host: %w", err)
 	}
 	for _, dir := range []string{cfg.StateDir, cfg.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
-		if err := os.Chmod(dir, 0o700); err != nil { //nolint:gosec // a folder
+		if err := os.Chmod(dir, 0o700); err != nil { //nolint:gosec // a directory
 			return nil, err
 		}
 	}
@@ -137,7 +135,7 @@ func New(cfg Config) (*Driver, error) {
 	if err := volume.MountMemory(d.shim.Memory(), "mode=700,size=16m"); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(d.shim.Freezes(), 0o700); err != nil { // before the first, as the shim watches it
+	if err := os.MkdirAll(d.shim.Freezes(), 0o700); err != nil { // must exist before the first freeze, because the shim watches it
 		return nil, err
 	}
 	for _, name := range ownMounts {
@@ -145,15 +143,15 @@ func New(cfg Config) (*Driver, error) {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
-		if err := private(dir); err != nil {
+		if err := mountPrivateTmpfs(dir); err != nil {
 			return nil, err
 		}
 	}
 	if d.namespaces, err = network.Open(filepath.Join(cfg.RunDir, "ns")); err != nil {
 		return nil, err
 	}
-	if d.host.users = errors.New("the agent was started without a place for them"); cfg.UsersDir != "" {
-		d.host.users = canMap(cfg.StateDir)
+	if d.host.users = errors.New("the agent was started without a directory for user namespaces"); cfg.UsersDir != "" {
+		d.host.users = probeUserNamespaces(cfg.StateDir)
 	}
 	if err := d.adopt(); err != nil {
 		return nil, err
@@ -161,12 +159,12 @@ func New(cfg Config) (*Driver, error) {
 	return d, nil
 }
 
-// ownMounts are the folders of RunDir that are mounts of their own, so that
-// what is mounted in them stays in this machine's view. runc's state has another.
+// ownMounts are the subdirectories of RunDir that are private mounts, so that mounts inside them do
+// not propagate out of this mount namespace. runc's state directory is mounted separately.
 var ownMounts = []string{"bundles", "pods", "ns", "exec", "hold"}
 
-// Purge removes every Pod and all that New has made on this machine but the
-// folders themselves. The driver is of no use afterwards.
+// Purge removes all Pods and everything that New set up on the host, except the directories
+// themselves. The Driver must not be used afterwards.
 func (d *Driver) Purge(ctx context.Context) error {
 	pods, err := d.Sandboxes(ctx)
 	if err != nil {
@@ -184,22 +182,22 @@ func (d *Driver) Purge(ctx context.Context) error {
 	return errors.Join(append(errs, unmountAll(d.runcRoot()), unmountAll(d.shim.Memory()))...)
 }
 
-// Run notices containers that end, until ctx ends. The containers go on then.
+// Run watches for container exits until ctx is done. The containers keep running after it returns.
 func (d *Driver) Run(ctx context.Context) error {
 	defer d.server.Close()
-	var wait sync.WaitGroup
-	defer wait.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	d.mu.Lock()
 	d.unwatched = slices.Collect(maps.Values(d.instances))
 	d.mu.Unlock()
 	for {
 		d.mu.Lock()
-		changed, fresh := d.changed, d.unwatched
+		changed, added := d.changed, d.unwatched
 		d.unwatched = nil
 		d.mu.Unlock()
-		for _, b := range fresh {
-			wait.Go(func() { d.watch(ctx, b) })
-			wait.Go(func() { d.sync(b) })
+		for _, b := range added {
+			wg.Go(func() { d.watch(ctx, b) })
+			wg.Go(func() { d.sync(b) })
 		}
 		select {
 		case <-ctx.Done():
@@ -209,34 +207,34 @@ func (d *Driver) Run(ctx context.Context) error {
 	}
 }
 
-// watch waits for a container's end and cleans up after it.
+// watch waits for a container to exit and cleans up after it.
 func (d *Driver) watch(ctx context.Context, b *instance) {
-	if err := d.awaitEnd(ctx, b); err != nil {
+	if err := d.awaitExit(ctx, b); err != nil {
 		if ctx.Err() == nil && !errors.Is(err, container.ErrNotFound) {
-			d.log.Error("a container cannot be watched", "container", b.id, "err", err)
+			d.log.Error("failed to watch container", "container", b.id, "err", err)
 		}
 		return
 	}
 	defer d.ids.lock(b.id)()
 	if d.instance(b.id) != b {
-		return // removed meanwhile
+		return // removed concurrently
 	}
 	if err := d.finish(ctx, b); err != nil && ctx.Err() == nil {
-		d.log.Warn("an exited container left something behind", "container", b.id, "err", err)
+		d.log.Warn("failed to clean up exited container", "container", b.id, "err", err)
 	}
-	if now, last := time.Now(), d.swept.Load(); (last == nil || now.Sub(*last) > time.Minute) && d.swept.CompareAndSwap(last, &now) {
+	if now, last := time.Now(), d.lastSweep.Load(); (last == nil || now.Sub(*last) > time.Minute) && d.lastSweep.CompareAndSwap(last, &now) {
 		d.sweepExits(10 * time.Minute)
 	}
 }
 
-// Changed returns a channel closed when List would answer differently.
+// Changed implements container.Driver.
 func (d *Driver) Changed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.changed
 }
 
-// Watch tells of which Pods List would answer differently.
+// Watch implements container.Driver.
 func (d *Driver) Watch() *container.Watch { return d.watches.Watch() }
 
 func (d *Driver) notify(pod string) {
@@ -253,7 +251,7 @@ func (d *Driver) instance(id container.ID) *instance {
 	return d.instances[id]
 }
 
-// all returns the containers of some Pods, or of all where none is named.
+// all returns the containers of the given Pods, or of all Pods if none is given.
 func (d *Driver) all(pods ...string) (out []*instance) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -266,7 +264,8 @@ func (d *Driver) all(pods ...string) (out []*instance) {
 	return out
 }
 
-// index files a container under its ID and its Pod. The caller holds mu, or alone has the driver.
+// index adds a container to the ID and Pod indexes. The caller must hold mu or have exclusive
+// access to d.
 func (d *Driver) index(b *instance) {
 	d.unindex(b.id)
 	d.instances[b.id], d.byPod[b.id.Pod] = b, append(d.byPod[b.id.Pod], b)
@@ -279,7 +278,7 @@ func (d *Driver) unindex(id container.ID) {
 	}
 }
 
-// put makes a container known.
+// put registers a container and notifies watchers.
 func (d *Driver) put(b *instance) {
 	d.mu.Lock()
 	d.index(b)
@@ -288,7 +287,7 @@ func (d *Driver) put(b *instance) {
 	d.notify(b.id.Pod)
 }
 
-// drop forgets a container.
+// drop unregisters a container and notifies watchers.
 func (d *Driver) drop(id container.ID) {
 	d.mu.Lock()
 	b := d.instances[id]

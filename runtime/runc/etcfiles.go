@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// etcFiles are the texts of the files in /etc by which a Pod's programs know names.
+// etcFiles returns the content of a Pod's name resolution files in /etc, by file name.
 func etcFiles(s container.Sandbox) (map[string]string, error) {
 	files := map[string]string{"hosts": hostsFile(s), "hostname": s.Hostname + "\n"}
 	if s.HostNetwork {
@@ -29,7 +29,7 @@ func etcFiles(s container.Sandbox) (map[string]string, error) {
 	return files, nil
 }
 
-// hostsFile is /etc/hosts of a Pod with a network of its own, without the lines that it asks for.
+// hostsFile returns /etc/hosts for a Pod with its own network, without the extra lines in s.Hosts.
 func hostsFile(s container.Sandbox) string {
 	names := cmp.Or(s.Names, s.Hostname)
 	if !s.Address.IsValid() {
@@ -38,7 +38,7 @@ func hostsFile(s container.Sandbox) string {
 	return "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n" + s.Address.String() + "\t" + names + "\n"
 }
 
-// etcMounts are a container's copies of these files, by their paths in it.
+// etcMounts maps the container paths of these files to the container's copies on the host.
 func (d *Driver) etcMounts(id container.ID, s container.Sandbox) map[string]string {
 	out := map[string]string{}
 	for _, name := range []string{"hosts", "hostname"} {
@@ -50,15 +50,15 @@ func (d *Driver) etcMounts(id container.ID, s container.Sandbox) map[string]stri
 	return out
 }
 
-// mountable leaves out those files of the Pod for which there is no place: in a
-// volume over their folder that cannot be written and has no such file.
+// mountable removes the files that have no mount point, because a read-only volume covers their
+// directory and has no file of that name.
 func mountable(files map[string]string, mounts []container.Mount) map[string]string {
-	maps.DeleteFunc(files, func(at, _ string) bool {
+	maps.DeleteFunc(files, func(target, _ string) bool {
 		return slices.ContainsFunc(mounts, func(m container.Mount) bool {
-			if filepath.Clean("/"+m.Target) != filepath.Dir(at) || !slices.Contains(m.Options, "ro") {
+			if filepath.Clean("/"+m.Target) != filepath.Dir(target) || !slices.Contains(m.Options, "ro") {
 				return false
 			}
-			_, err := os.Lstat(filepath.Join(m.Source, filepath.Base(at)))
+			_, err := os.Lstat(filepath.Join(m.Source, filepath.Base(target)))
 			return errors.Is(err, fs.ErrNotExist)
 		})
 	})

@@ -16,7 +16,7 @@ func TestHostsFile(t *testing.T) {
 		"127.0.0.1\tlocalhost web-1\n":     {Hostname: "web-1"},
 	} {
 		if got := hostsFile(s); !strings.Contains(got, want) {
-			t.Errorf("got %q, want %q in it", got, want)
+			t.Errorf("got %q, want it to contain %q", got, want)
 		}
 	}
 }

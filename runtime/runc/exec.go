@@ -21,8 +21,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A session is one program that is run inside a container. Its folder holds
-// what runc is told, and the pid that runc tells.
+// A session is one command run in a container. Its directory holds the process spec for runc and
+// the PID file that runc writes.
 type session struct {
 	driver *Driver
 	id     container.ID
@@ -31,21 +31,21 @@ type session struct {
 
 func (s session) file(name string) string { return filepath.Join(s.dir, name) }
 
-// Exec runs a program in a running container and returns its exit code, 128+n
-// after signal n. When ctx ends, the program is killed, and a minute later what it has
-// started, unless that has ended by itself. At a time limit a program that has children is given
-// that minute, too. Stdin may still be waited for when Exec returns.
+// Exec runs a command in a running container and returns its exit code, or 128+n if it was killed
+// by signal n. When ctx is done the command is killed, and any processes that it started are killed
+// a minute later if they are still running. If ctx hit its deadline, a command with children also
+// gets that minute. A read of Stdin may still be pending when Exec returns.
 func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecSpec) (int, error) {
 	b := d.instance(id)
-	if b == nil || b.ended() != nil {
-		return 0, fmt.Errorf("container %s does not run: %w", id, container.ErrNotFound)
+	if b == nil || b.exitStatus() != nil {
+		return 0, fmt.Errorf("container %s is not running: %w", id, container.ErrNotFound)
 	}
 	s, err := d.newSession(id, b.proc.PID, spec)
 	if err != nil {
 		return 0, fmt.Errorf("exec in %s: %w", id, err)
 	}
 	defer func() { _ = os.RemoveAll(s.dir) }()
-	held := &heldOutput{to: spec.Stderr}
+	held := &heldOutput{dst: spec.Stderr}
 	if spec.Stderr != nil {
 		spec.Stderr = held
 	}
@@ -59,8 +59,8 @@ func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecS
 	case ctx.Err() != nil:
 		return 0, fmt.Errorf("exec in %s: %w", id, ctx.Err())
 	case err != nil:
-		if d.record(b) {
-			err = errors.Join(err, container.ErrNotFound) // under our hands
+		if d.recordExit(b) {
+			err = errors.Join(err, container.ErrNotFound) // the container exited during the exec
 		}
 		return 0, fmt.Errorf("exec in %s: %w", id, err)
 	}
@@ -68,16 +68,16 @@ func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecS
 	return code, nil
 }
 
-// newSession prepares a program for a container whose first process is pid.
+// newSession prepares a command for the container whose init process is pid.
 func (d *Driver) newSession(id container.ID, pid int, spec container.ExecSpec) (session, error) {
 	if len(spec.Args) == 0 || spec.Args[0] == "" {
-		return session{}, errors.New("nothing to run")
+		return session{}, errors.New("no command specified")
 	}
-	var oci struct{ Process *specs.Process } // the rest is ten times as long
+	var oci struct{ Process *specs.Process } // skip the rest, which is ten times larger
 	if err := readJSON(filepath.Join(d.bundle(id), "config.json"), &oci); err != nil {
 		return session{}, err
 	}
-	p := oci.Process // as the container's own: user, capabilities, limits
+	p := oci.Process // inherit the container's user, capabilities and limits
 	if spec.User != "" {
 		user, err := lookupUser(fmt.Sprintf("/proc/%d/root", pid), spec.User, nil)
 		if err != nil {
@@ -107,97 +107,98 @@ func (d *Driver) newSession(id container.ID, pid int, spec container.ExecSpec) (
 	return s, nil
 }
 
-func (s session) args(more ...string) []string {
-	args := append([]string{"exec", "--process", s.file("process.json"), "--pid-file", s.file("pid")}, more...)
+func (s session) args(extra ...string) []string {
+	args := append([]string{"exec", "--process", s.file("process.json"), "--pid-file", s.file("pid")}, extra...)
 	return append(args, s.id.String())
 }
 
-// run runs a program without a terminal.
+// run runs a command without a terminal.
 func (s session) run(ctx context.Context, spec container.ExecSpec) (int, error) {
-	p, err := openPipes(spec, int(s.driver.usersOf(s.id.Pod)))
+	p, err := openPipes(spec, int(s.driver.userBase(s.id.Pod)))
 	if err != nil {
 		return 0, err
 	}
 	p.copy(spec)
-	code, err := s.runServed(ctx, p)
+	code, err := s.runResident(ctx, p)
 	if errors.Is(err, server.ErrNone) {
-		code, err = s.runAlone(ctx, p)
+		code, err = s.runDetached(ctx, p)
 	}
-	p.closeTheirs()
+	p.closeChild()
 	if ctx.Err() == nil && !errors.Is(err, server.ErrEnded) && p.await(ctx) {
 		p.close()
 		return code, err
 	}
-	// What it has started may still write. It must not end by a broken pipe: see endOrphans.
-	if !s.outlives(ctx) {
+	// The command's children may still be writing and must not die of SIGPIPE; see reapOrphans.
+	if !s.mayOutlive(ctx) {
 		s.kill()
 	}
-	s.endOrphans()
+	s.reapOrphans()
 	p.discard()
-	time.AfterFunc(s.driver.cfg.orphanPatience, p.close)
+	time.AfterFunc(s.driver.cfg.orphanTimeout, p.close)
 	return code, err
 }
 
-// runServed has the runc that stays run a program. It stays the program's parent and tells its
-// exit code: so its end costs no word, and no sync, of the shim.
-func (s session) runServed(ctx context.Context, p *pipes) (int, error) {
+// runResident runs a command through the resident process. That process remains the command's
+// parent and reports its exit code, so the shim does not have to write and sync an exit file.
+func (s session) runResident(ctx context.Context, p *pipes) (int, error) {
 	since, err := ticks()
 	if err != nil {
 		return 0, err
 	}
-	c, err := s.driver.server.Call(p.theirs, s.args())
+	c, err := s.driver.server.Call(p.child, s.args())
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = c.Close() }()
-	p.closeTheirs()
-	if err := complained(c.Done(ctx, s.abort(ctx))); err != nil {
-		pid, unknown := s.pid()
-		if unknown != nil || !errors.Is(err, server.ErrEnded) {
+	p.closeChild()
+	if err := fromServerError(c.Done(ctx, s.abort(ctx))); err != nil {
+		pid, pidErr := s.pid()
+		if pidErr != nil || !errors.Is(err, server.ErrEnded) {
 			return 0, err
 		}
-		return s.awaitOrphan(ctx, pid, since) // it was started, and that was not told any more
+		return s.awaitOrphan(ctx, pid, since) // it started, but the resident process died before reporting that
 	}
-	ended := make(chan struct{})
-	var wait sync.WaitGroup
+	done := make(chan struct{})
+	var wg sync.WaitGroup
 	abort := func() {
-		if s.outlives(ctx) {
-			_ = c.Close() // the runc reaps it all the same
+		if s.mayOutlive(ctx) {
+			_ = c.Close() // the resident process still reaps it
 		} else {
 			s.kill()
 		}
 	}
-	wait.Go(func() { server.AbortAtEnd(ctx, ended, abort, func() { _ = c.Close() }) })
+	wg.Go(func() { server.AbortAtEnd(ctx, done, abort, func() { _ = c.Close() }) })
 	e, err := c.End(func(shim.Exit) error { return nil })
 	code := e.Code()
-	if errors.Is(err, server.ErrEnded) { // the program is the shim's now
+	if errors.Is(err, server.ErrEnded) { // the command has been reparented to the shim
 		var pid int
 		if pid, err = s.pid(); err == nil {
 			code, err = s.awaitOrphan(ctx, pid, since)
 		}
 	}
-	close(ended)
-	wait.Wait()
+	close(done)
+	wg.Wait()
 	return code, err
 }
 
-// runAlone has a runc of its own start the program. This runc leaves at once, as it would else read
-// what the program and all that it has started write, and break their pipes at its end.
-func (s session) runAlone(ctx context.Context, p *pipes) (int, error) {
+// runDetached starts the command with a separate runc process. runc detaches immediately. Otherwise
+// it would relay the output of the command and its children, and break their pipes when it exits.
+func (s session) runDetached(ctx context.Context, p *pipes) (int, error) {
 	since, err := ticks()
 	if err != nil {
 		return 0, err
 	}
-	// Killed before it has noted the pid, runc might leave behind a program whose pid is not known.
-	starting, giveUp := context.WithCancel(context.WithoutCancel(ctx))
-	defer giveUp()
+	// Do not kill runc before it has written the PID file: it could leave behind a process with an
+	// unknown PID.
+	startCtx, cancelStart := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancelStart()
 	started := make(chan struct{})
-	var wait sync.WaitGroup
-	wait.Go(func() { server.AbortAtEnd(ctx, started, s.abort(ctx), giveUp) })
-	err = s.driver.runcAlone(starting, s.file("runc.log"), p.theirs, s.args("--detach")...)
+	var wg sync.WaitGroup
+	wg.Go(func() { server.AbortAtEnd(ctx, started, s.abort(ctx), cancelStart) })
+	err = s.driver.runcOnce(startCtx, s.file("runc.log"), p.child, s.args("--detach")...)
 	close(started)
-	wait.Wait()
-	p.closeTheirs()
+	wg.Wait()
+	p.closeChild()
 	if err != nil {
 		return 0, err
 	}
@@ -208,21 +209,22 @@ func (s session) runAlone(ctx context.Context, p *pipes) (int, error) {
 	return s.awaitOrphan(ctx, pid, since)
 }
 
-// pid is the program's, as runc has noted it.
+// pid returns the command's PID from runc's PID file.
 func (s session) pid() (int, error) { return shim.ReadPID(s.file("pid")) }
 
-// kill kills the program alone.
+// kill kills the command, but not its children.
 func (s session) kill() {
 	if pid, err := s.pid(); err == nil && pid > 1 {
 		s.driver.killProgram(s.id, pid)
 	}
 }
 
-// outlives tells whether the program may go on after its time limit, as what it has started may: a
-// shell that waits for a command. Killed, it would leave that to the container's first process, and
-// postgres takes any child that ends with another code than 0 and 1 for a crash, like the 2 of
-// pg_isready. Who breaks off a program wants its end at once.
-func (s session) outlives(ctx context.Context) bool {
+// mayOutlive reports whether the command may keep running after its deadline, as its children may.
+// This applies to a command with children, such as a shell waiting for a subcommand. Killing it
+// would reparent them to the container's init process, and postgres treats any child that exits
+// with a code other than 0 or 1 as a crash (pg_isready exits with 2). A canceled command is always
+// killed immediately.
+func (s session) mayOutlive(ctx context.Context) bool {
 	pid, err := s.pid()
 	if err != nil || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return false
@@ -233,47 +235,47 @@ func (s session) outlives(ctx context.Context) bool {
 	})
 }
 
-// abort returns what ends the program while it is being started.
+// abort returns a function that kills the command while it is being started.
 func (s session) abort(ctx context.Context) func() {
 	return func() {
-		if !s.outlives(ctx) {
+		if !s.mayOutlive(ctx) {
 			s.kill()
 		}
 	}
 }
 
-// end kills the program now, and later what it has left.
-func (s session) end() {
+// terminate kills the command now and its orphans later.
+func (s session) terminate() {
 	s.kill()
-	s.endOrphans()
+	s.reapOrphans()
 }
 
-func (s session) endOrphans() {
+func (s session) reapOrphans() {
 	if pid, err := s.pid(); err == nil && pid > 1 {
-		s.driver.endOrphans(s.id, pid)
+		s.driver.reapOrphans(s.id, pid)
 	}
 }
 
-// endExecs ends programs that an agent ran inside containers and died over. They
-// are those whose parent is outside: what a container starts itself has a parent
-// in it, its first process if no other.
-func (d *Driver) endExecs() {
-	noted := d.noted()
+// killStaleExecs kills commands that a previous agent was running in containers when it died. They
+// are recognized by a parent outside the container: a process that the container started always has
+// a parent inside, if only the init process.
+func (d *Driver) killStaleExecs() {
+	execPIDs := d.execPIDs()
 	for _, b := range d.instances {
 		if b.exit != nil || b.pidfd == nil {
 			continue
 		}
 		d.adoptOrphans(b.id)
-		inside := d.groups.processes(d.cgroup(b.id))
-		shared := d.shareProcesses(b.id.Pod) // then whose parent has ended has another outside, too
-		for _, p := range inside {
-			if shared && !noted[p] {
+		pids := d.groups.processes(d.cgroup(b.id))
+		shared := d.sharesPIDs(b.id.Pod) // then the container's own orphans also have a parent outside
+		for _, p := range pids {
+			if shared && !execPIDs[p] {
 				continue
 			}
 			stat, err := shim.ReadStat(p)
-			if err == nil && p != b.proc.PID && !slices.Contains(inside, stat.Parent) {
+			if err == nil && p != b.proc.PID && !slices.Contains(pids, stat.Parent) {
 				_ = unix.Kill(p, unix.SIGKILL)
-				d.endOrphans(b.id, p)
+				d.reapOrphans(b.id, p)
 			}
 		}
 	}
@@ -286,17 +288,16 @@ func (d *Driver) endExecs() {
 	}
 }
 
-// ticks is the time since boot in the unit of process start times.
+// ticks returns the time since boot, in the unit of process start times.
 func ticks() (uint64, error) {
 	var t unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
 		return 0, err
 	}
-	return uint64(t.Nano()) / uint64(10*time.Millisecond), nil //nolint:gosec // after boot
+	return uint64(t.Nano()) / uint64(10*time.Millisecond), nil //nolint:gosec // the time since boot is positive
 }
 
-// awaitOrphan waits for a program whose parent has gone, and is told by the
-// shim how it ended.
+// awaitOrphan waits for a command whose parent has exited, and gets its exit status from the shim.
 func (s session) awaitOrphan(ctx context.Context, pid int, since uint64) (int, error) {
 	stat, err := shim.ReadStat(pid)
 	p := shim.Process{PID: pid, Start: stat.Start, Boot: shim.BootID()}
@@ -315,13 +316,13 @@ func (s session) awaitOrphan(ctx context.Context, pid int, since uint64) (int, e
 			_ = s.driver.shim.RemoveExit(e.PID, e.Start)
 			return e.Code(), nil
 		}
-		if now, err := shim.ReadStat(pid); err != nil || now.Start != stat.Start {
+		if current, err := shim.ReadStat(pid); err != nil || current.Start != stat.Start {
 			if _, err := s.driver.shim.FindExit(pid, since); err != nil {
-				return 0, errors.New("how it ended is not known: pid " + strconv.Itoa(pid) + " is gone")
+				return 0, errors.New("exit status is unknown: process " + strconv.Itoa(pid) + " no longer exists")
 			}
 			continue
 		}
-		if err := pause(ctx, wait); err != nil {
+		if err := sleep(ctx, wait); err != nil {
 			return 0, err
 		}
 	}

@@ -19,14 +19,14 @@ func TestTerminal(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep"))
-	t.Run("has a size that changes", func(t *testing.T) {
+	id := s.start(s.newSpec("sleep"))
+	t.Run("window resize", func(t *testing.T) {
 		sizes := make(chan container.Size)
-		out := &tellsWhen{text: "ready", said: make(chan struct{})}
+		out := &signalWriter{text: "ready", matched: make(chan struct{})}
 		go func() {
-			<-out.said
+			<-out.matched
 			sizes <- container.Size{Columns: 120, Rows: 40}
 		}()
 		code, err := s.Exec(t.Context(), id, container.ExecSpec{
@@ -39,7 +39,7 @@ func TestTerminal(t *testing.T) {
 			t.Errorf("wrote %q", got)
 		}
 	})
-	t.Run("has its size from the beginning", func(t *testing.T) {
+	t.Run("initial size", func(t *testing.T) {
 		var out bytes.Buffer
 		code, err := s.Exec(t.Context(), id, container.ExecSpec{
 			Args: []string{"/prog", "size", "0"}, TTY: true, Size: container.Size{Columns: 100, Rows: 30}, Stdout: &out,
@@ -48,18 +48,18 @@ func TestTerminal(t *testing.T) {
 			t.Errorf("exit code %d, %v, wrote %q", code, err, got)
 		}
 	})
-	t.Run("is typed at", func(t *testing.T) {
+	t.Run("keyboard input", func(t *testing.T) {
 		var out bytes.Buffer
 		code, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "lines"}, TTY: true, Stdin: strings.NewReader("one\ntwo\n"), Stdout: &out})
 		if err != nil || code != 0 || !strings.Contains(out.String(), "got one\r\n") || !strings.Contains(out.String(), "got two\r\n") {
 			t.Errorf("exit code %d, %v, wrote %q", code, err, &out)
 		}
 	})
-	t.Run("knows ^C", func(t *testing.T) {
+	t.Run("Ctrl-C interrupts", func(t *testing.T) {
 		r, w := io.Pipe()
-		out := &tellsWhen{text: "stubborn", said: make(chan struct{})}
+		out := &signalWriter{text: "stubborn", matched: make(chan struct{})}
 		go func() {
-			<-out.said
+			<-out.matched
 			_, _ = w.Write([]byte{3})
 		}()
 		code, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "stubborn"}, TTY: true, Stdin: r, Stdout: out})
@@ -68,93 +68,93 @@ func TestTerminal(t *testing.T) {
 			t.Errorf("exit code %d, %v", code, err)
 		}
 	})
-	t.Run("tells what cannot be run", func(t *testing.T) {
+	t.Run("missing program", func(t *testing.T) {
 		for _, tty := range []bool{true, false} {
 			_, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/missing"}, TTY: tty})
-			var told *ComplaintError
-			if !errors.As(err, &told) || !strings.Contains(told.Text, "/missing") {
+			var runcErr *ComplaintError
+			if !errors.As(err, &runcErr) || !strings.Contains(runcErr.Text, "/missing") {
 				t.Errorf("terminal %v: %v", tty, err)
 			}
 		}
 	})
 	if left, _ := filepath.Glob(filepath.Join(s.cfg.RunDir, "exec", "*")); len(left) > 0 {
-		t.Errorf("left: %v", left)
+		t.Errorf("left behind: %v", left)
 	}
 	exits, err := s.shim.ListExits()
 	if err != nil || len(exits) > 0 {
-		t.Errorf("exits left: %v, %v", exits, err)
+		t.Errorf("exit files left behind: %v, %v", exits, err)
 	}
 }
 
-// tellsWhen keeps what is written and tells when a text is among it.
-type tellsWhen struct {
-	buf  bytes.Buffer
-	text string
-	said chan struct{}
+// signalWriter buffers its input and closes matched once the input contains text.
+type signalWriter struct {
+	buf     bytes.Buffer
+	text    string
+	matched chan struct{}
 }
 
-func (w *tellsWhen) Write(b []byte) (int, error) {
+func (w *signalWriter) Write(b []byte) (int, error) {
 	had := strings.Contains(w.buf.String(), w.text)
 	n, err := w.buf.Write(b)
 	if !had && strings.Contains(w.buf.String(), w.text) {
-		close(w.said)
+		close(w.matched)
 	}
 	return n, err
 }
 
-// What a program has started that is given up is killed later, if it has not ended then.
+// The children of a canceled command are killed later, unless they have exited by then.
 func TestExecEndsWithItsChildren(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
 	for _, tty := range []bool{false, true} {
-		s := newScene(t)
-		s.cfg.orphanPatience = 50 * time.Millisecond
+		s := newFixture(t)
+		s.cfg.orphanTimeout = 50 * time.Millisecond
 		s.serve()
-		id := s.start(s.one("sleep"))
+		id := s.start(s.newSpec("sleep"))
 		ctx, cancel := contextWithCancel(t)
-		out := &tellsWhen{text: "spawned", said: make(chan struct{})}
-		go func() { <-out.said; cancel() }()
+		out := &signalWriter{text: "spawned", matched: make(chan struct{})}
+		go func() { <-out.matched; cancel() }()
 		_, err := s.Exec(ctx, id, container.ExecSpec{Args: []string{"/prog", "spawn", "stubborn", ";", "stubborn"}, Stdout: out, TTY: tty})
 		if !errors.Is(err, ctx.Err()) {
 			t.Errorf("terminal %v: %v", tty, err)
 		}
-		s.awaitAlone(id)
+		s.awaitOnlyInit(id)
 		if got := s.status(id); got.State != container.Running {
-			t.Errorf("terminal %v: the container itself: %+v", tty, got)
+			t.Errorf("tty %v: container: got %+v, want running", tty, got)
 		}
 	}
 }
 
-// A program that is run inside is confined as the container's own.
+// An exec command is confined like the container's own process.
 func TestExecIsWhatItsContainerIs(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	spec := s.one("sleep")
+	spec := s.newSpec("sleep")
 	spec.User, spec.Security.ReadOnlyRoot, spec.Env = "redis", true, []string{"PATH=/", "COLOUR=blue"}
 	id := s.start(spec)
 	var out bytes.Buffer
-	run := func(words ...string) (int, error) {
+	run := func(args ...string) (int, error) {
 		out.Reset()
-		return s.Exec(t.Context(), id, container.ExecSpec{Args: append([]string{"/prog"}, words...), Stdout: &out, Stderr: &out})
+		return s.Exec(t.Context(), id, container.ExecSpec{Args: append([]string{"/prog"}, args...), Stdout: &out, Stderr: &out})
 	}
 	if code, err := run("id", ";", "env", "COLOUR", ";", "write", "/x", ";", "status", "NoNewPrivs", ";", "status", "Seccomp"); err != nil || code != 0 {
 		t.Fatal(code, err, out.String())
 	}
 	want := "999 998 [44 998]\nblue\nopen /x: read-only file system\nNoNewPrivs 1\nSeccomp 2\n"
 	if out.String() != want {
-		t.Errorf("says %q, want %q", &out, want)
+		t.Errorf("got %q, want %q", &out, want)
 	}
 	out.Reset()
-	as := container.ExecSpec{Args: []string{"/prog", "id", ";", "pwd", ";", "write", "/x"}, User: "0:log", Dir: "etc", Stdout: &out, Stderr: &out}
-	if code, err := s.Exec(t.Context(), id, as); err != nil || code != 0 || out.String() != "0 44 [44]\n/etc\nopen /x: read-only file system\n" {
-		t.Errorf("as another user: exit code %d, %v, says %q", code, err, &out)
+	asOther := container.ExecSpec{Args: []string{"/prog", "id", ";", "pwd", ";", "write", "/x"}, User: "0:log", Dir: "etc", Stdout: &out, Stderr: &out}
+	if code, err := s.Exec(t.Context(), id, asOther); err != nil || code != 0 || out.String() != "0 44 [44]\n/etc\nopen /x: read-only file system\n" {
+		t.Errorf("as another user: got exit code %d, %v, output %q", code, err, &out)
 	}
 	if _, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{"/prog", "id"}, User: "anna"}); err == nil || !strings.Contains(err.Error(), `user "anna" is not in the image's /etc/passwd`) {
-		t.Errorf("as a user that is not there: %v", err)
+		t.Errorf("as an unknown user: got %v", err)
 	}
 	for _, tty := range []bool{false, true} {
 		for _, path := range []string{"/no/such", "no-such", "/etc/passwd"} {
@@ -165,6 +165,6 @@ func TestExecIsWhatItsContainerIs(t *testing.T) {
 		}
 	}
 	if left, _ := os.ReadDir(filepath.Join(s.cfg.RunDir, "exec")); len(left) > 0 {
-		t.Errorf("sessions left: %v", left)
+		t.Errorf("sessions left behind: %v", left)
 	}
 }

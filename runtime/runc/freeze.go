@@ -13,9 +13,9 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// Freeze has all that runs in some Pods stand still while work runs. The shim does it, and
-// ends it after most whatever becomes of this agent.
-func (d *Driver) Freeze(ctx context.Context, pods []string, most time.Duration, work func(context.Context) error) (err error) {
+// Freeze pauses all processes of the given Pods while work runs. The shim performs the freeze and
+// ends it after timeout, even if this agent dies.
+func (d *Driver) Freeze(ctx context.Context, pods []string, timeout time.Duration, work func(context.Context) error) (err error) {
 	for _, pod := range pods {
 		if err := checkPod(pod); err != nil {
 			return err
@@ -24,18 +24,18 @@ func (d *Driver) Freeze(ctx context.Context, pods []string, most time.Duration, 
 	if !d.shim.Can(shim.FeatureFreeze) {
 		return fmt.Errorf("freeze Pods: %w", container.ErrOldShim)
 	}
-	if !d.groups.unified && d.groups.of["freezer"] == "" {
-		return errors.New("freeze Pods: this machine's kernel has no freezer among its control groups")
+	if !d.groups.unified && d.groups.mountPoints["freezer"] == "" {
+		return errors.New("freeze Pods: this node's kernel has no freezer cgroup")
 	}
-	select { // Pods with two volumes are frozen for one at a time
+	select { // a Pod with two volumes is frozen for one at a time
 	case d.freezing <- struct{}{}:
 		defer func() { <-d.freezing }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, most, fmt.Errorf("it took longer than the %v that Pods may be frozen: %w", most, container.ErrThawed))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("exceeded the freeze limit of %v: %w", timeout, container.ErrThawed))
 	defer cancel()
-	until := shim.SinceBoot() + most
+	until := shim.SinceBoot() + timeout
 	defer func() {
 		for _, pod := range pods {
 			err = errors.Join(err, d.thaw(pod))
@@ -59,33 +59,33 @@ func (d *Driver) Freeze(ctx context.Context, pods []string, most time.Duration, 
 		return err
 	}
 	for _, pod := range pods {
-		if z, err := d.shim.ReadFreeze(pod); err != nil || z.Until != until || shim.SinceBoot() >= until || !d.groups.frozen(d.podCgroup(pod)) {
+		if freeze, err := d.shim.ReadFreeze(pod); err != nil || freeze.Until != until || shim.SinceBoot() >= until || !d.groups.frozen(d.podCgroup(pod)) {
 			return fmt.Errorf("freeze %s: %w", pod, container.ErrThawed)
 		}
 	}
 	return nil
 }
 
-// thaw lets a Pod go on that Freeze holds, if it does. The shim would do so a moment later.
+// thaw resumes a Pod if Freeze has paused it, without waiting for the shim to do so.
 func (d *Driver) thaw(pod string) error {
-	z, err := d.shim.ReadFreeze(pod)
+	freeze, err := d.shim.ReadFreeze(pod)
 	if err != nil {
 		return ignoreMissing(err)
 	}
-	if now := shim.SinceBoot(); now < z.Until {
-		z.Until = now
-		if err := d.shim.WriteFreeze(pod, z); err != nil {
-			return fmt.Errorf("let %s go on: %w", pod, err)
+	if now := shim.SinceBoot(); now < freeze.Until {
+		freeze.Until = now
+		if err := d.shim.WriteFreeze(pod, freeze); err != nil {
+			return fmt.Errorf("thaw %s: %w", pod, err)
 		}
 	}
 	if l, err := d.shim.ReadLease(pod); err == nil && l.Boot == shim.BootID() && shim.SinceBoot() >= l.Freeze {
-		return nil // the lease holds it now
+		return nil // an expired lease keeps it frozen
 	}
 	d.groups.thaw(d.podCgroup(pod))
 	return d.shim.RemoveFreeze(pod)
 }
 
-// frozen tells whether all in a group stands still. What is not there does.
+// frozen reports whether all processes in a cgroup are frozen. A missing cgroup counts as frozen.
 func (c *cgroups) frozen(group string) bool {
 	dir := c.freezers(group)[0]
 	if c.unified {
@@ -96,7 +96,7 @@ func (c *cgroups) frozen(group string) bool {
 	return errors.Is(err, os.ErrNotExist) || strings.TrimSpace(string(text)) == "FROZEN"
 }
 
-// thaw lets a group go on, if it is there.
+// thaw resumes a cgroup, if it exists.
 func (c *cgroups) thaw(group string) {
 	dir := c.freezers(group)[0]
 	name, text := "freezer.state", "THAWED"
@@ -104,7 +104,7 @@ func (c *cgroups) thaw(group string) {
 		name, text = "cgroup.freeze", "0"
 	}
 	if f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY, 0); err == nil {
-		_, _ = f.WriteString(text) // the shim repeats it
+		_, _ = f.WriteString(text) // the shim retries
 		_ = f.Close()
 	}
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// host is what this machine and this program's rights allow.
+// host describes what the host and this process's privileges allow.
 type host struct {
-	caps     []string          // that can be handed on
-	limits   map[string]uint64 // highest limits of processes that can be set
+	caps     []string          // capabilities that containers can be given
+	limits   map[string]uint64 // highest rlimits that can be set
 	oomFloor int               // lowest oom_score_adj that can be set
 	swap     bool              // swap can be limited
 	unified  bool              // cgroup v2
 	profiles *profiles
-	users    error // why no Pod can have users of its own; nil: it can
+	users    error // why user namespaces are unavailable; nil if they work
 }
 
-func measure(groups *cgroups) (host, error) {
+func inspectHost(groups *cgroups) (host, error) {
 	h := host{caps: ownCapabilities(), swap: groups.swap, unified: groups.unified, oomFloor: -1000, profiles: &profiles{}}
-	// Both limits bind only a process that lacks this capability. Inside some machines
-	// root does.
+	// The rlimit ceilings and the OOM score floor apply only without this capability. Root lacks it
+	// on some hosts.
 	effective, err := hasCapability(unix.CAP_SYS_RESOURCE)
 	if err != nil {
 		return h, err
@@ -54,9 +54,8 @@ func hasCapability(n int) (bool, error) {
 	return data[n/32].Effective&(1<<(n%32)) != 0, nil
 }
 
-// grants are the rules by which a container may use the devices that it mounts,
-// each exactly, and no other of their kind.
-func grants(mounts []container.Mount) ([]specs.LinuxDeviceCgroup, error) {
+// deviceRules returns cgroup rules that allow exactly the devices that a container mounts.
+func deviceRules(mounts []container.Mount) ([]specs.LinuxDeviceCgroup, error) {
 	var out []specs.LinuxDeviceCgroup
 	for _, m := range mounts {
 		if !m.Device {
@@ -73,28 +72,27 @@ func grants(mounts []container.Mount) ([]specs.LinuxDeviceCgroup, error) {
 		case unix.S_IFBLK:
 			rule.Type = "b"
 		default:
-			return nil, fmt.Errorf("what is mounted at %s is no device", m.Target)
+			return nil, fmt.Errorf("the source of the mount at %s is not a device", m.Target)
 		}
 		major, minor := int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev))
 		rule.Major, rule.Minor = &major, &minor
 		if slices.Contains(m.Options, "ro") {
-			rule.Access = "r" // a mount that cannot be written does not keep anybody from writing to a device
+			rule.Access = "r" // a read-only mount does not prevent writes to a device
 		}
 		out = append(out, rule)
 	}
 	return out, nil
 }
 
-// devices lists the machine's, for a privileged container. What is made for
-// each container anew is left out.
+// devices lists the host's devices for a privileged container, except those created per container.
 func devices() ([]specs.LinuxDevice, error) {
-	own := []string{"/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/console", "/dev/ptmx", "/dev/.lxc", "/dev/.udev"}
+	perContainer := []string{"/dev/pts", "/dev/shm", "/dev/mqueue", "/dev/fd", "/dev/console", "/dev/ptmx", "/dev/.lxc", "/dev/.udev"}
 	var out []specs.LinuxDevice
 	err := filepath.WalkDir("/dev", func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
-			return nil //nolint:nilerr // devices come and go
+			return nil //nolint:nilerr // devices can disappear during the walk
 		}
-		if slices.Contains(own, path) {
+		if slices.Contains(perContainer, path) {
 			if e.IsDir() {
 				return fs.SkipDir
 			}

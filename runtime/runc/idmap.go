@@ -16,57 +16,57 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// Here is how users of a namespace see files: through mounts that map the numbers on
-// the disk to theirs.
+// A Pod with a user namespace sees its files through ID-mapped mounts, which translate on-disk IDs
+// to the namespace's IDs.
 
-// mountIDMapped mounts a root file system whose files belong to users of a namespace:
-// all of its layers are seen through one mount that maps them, which the file system
-// keeps and no other process sees.
-func mountIDMapped(mounts []container.Mount, target, aside string, users *os.File, base uint32) (err error) {
+// mountIDMapped mounts a root file system whose files belong to the users of a namespace. All
+// layers are accessed through one ID-mapped mount at staging, which the overlay keeps alive and no
+// other process sees.
+func mountIDMapped(mounts []container.Mount, target, staging string, userNS *os.File, base uint32) (err error) {
 	if len(mounts) != 1 {
-		return fmt.Errorf("a root of %d mounts", len(mounts))
+		return fmt.Errorf("the root file system has %d mounts, want 1", len(mounts))
 	}
 	m := mounts[0]
-	if err := os.MkdirAll(aside, 0o700); err != nil {
+	if err := os.MkdirAll(staging, 0o700); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, unmountAll(aside), ignoreMissing(os.Remove(aside))) }()
+	defer func() { err = errors.Join(err, unmountAll(staging), ignoreMissing(os.Remove(staging))) }()
 	if m.Type == "bind" {
-		return bindIDMapped(m.Source, target, users)
+		return bindIDMapped(m.Source, target, userNS)
 	}
-	folder := commonFolder(m.Options)
-	if m.Type != "overlay" || folder == "" {
-		return fmt.Errorf("a root of type %s cannot be mapped", m.Type)
+	parent := commonDir(m.Options)
+	if m.Type != "overlay" || parent == "" {
+		return fmt.Errorf("a root file system of type %s cannot be ID-mapped", m.Type)
 	}
-	if err := bindIDMapped(folder, aside, users); err != nil {
+	if err := bindIDMapped(parent, staging, userNS); err != nil {
 		return err
 	}
 	m.Options = append([]string(nil), m.Options...)
 	for i, o := range m.Options {
-		if k, v, ok := strings.Cut(o, "="); ok && layered[k] {
+		if k, v, ok := strings.Cut(o, "="); ok && layerOptions[k] {
 			list := strings.Split(v, ":")
 			for j := range list {
-				list[j] = aside + strings.TrimPrefix(list[j], folder)
+				list[j] = staging + strings.TrimPrefix(list[j], parent)
 			}
 			m.Options[i] = k + "=" + strings.Join(list, ":")
 		}
 	}
-	// An overlay makes files as the user who has mounted it.
-	if err := asUsers(base, func() error { return mount(m, target) }); err != nil {
+	// overlayfs creates files with the credentials of the user who mounted it.
+	if err := asMappedRoot(base, func() error { return mount(m, target) }); err != nil {
 		return fmt.Errorf("mount %s at %s: %w", m.Type, target, err)
 	}
 	return nil
 }
 
-// layered are the options of an overlay that name folders.
-var layered = map[string]bool{"lowerdir": true, "upperdir": true, "workdir": true}
+// layerOptions are the overlay options that name directories.
+var layerOptions = map[string]bool{"lowerdir": true, "upperdir": true, "workdir": true}
 
-// commonFolder is the innermost folder that holds all that an overlay is made of.
-func commonFolder(options []string) string {
+// commonDir returns the deepest directory that contains all of an overlay's directories.
+func commonDir(options []string) string {
 	common := ""
 	for _, o := range options {
 		k, v, ok := strings.Cut(o, "=")
-		if !ok || !layered[k] {
+		if !ok || !layerOptions[k] {
 			continue
 		}
 		for dir := range strings.SplitSeq(v, ":") {
@@ -81,17 +81,16 @@ func commonFolder(options []string) string {
 	return common
 }
 
-// bindIDMapped binds a folder, whose files belong there to users of a namespace by
-// the numbers that they have on the disk.
-func bindIDMapped(from, to string, users *os.File) error {
+// bindIDMapped bind-mounts a directory so that its on-disk IDs are interpreted in a user namespace.
+func bindIDMapped(from, to string, userNS *os.File) error {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, from, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return &fs.PathError{Op: "open_tree", Path: from, Err: err}
 	}
 	defer unix.Close(fd)
-	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(users.Fd())}
+	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_IDMAP, Userns_fd: uint64(userNS.Fd())}
 	if err := unix.MountSetattr(fd, "", unix.AT_EMPTY_PATH, &attr); err != nil {
-		return &fs.PathError{Op: "map the users of", Path: from, Err: err}
+		return &fs.PathError{Op: "idmap", Path: from, Err: err}
 	}
 	if err := unix.MoveMount(fd, "", unix.AT_FDCWD, to, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return &fs.PathError{Op: "move_mount", Path: to, Err: err}
@@ -99,30 +98,31 @@ func bindIDMapped(from, to string, users *os.File) error {
 	return nil
 }
 
-// mapping is how OCI has it.
+// mapping returns the OCI ID mapping for the range that starts at base.
 func mapping(base uint32) []specs.LinuxIDMapping {
 	return []specs.LinuxIDMapping{{ContainerID: 0, HostID: base, Size: network.UserCount}}
 }
 
-// mapVolumes has what a container mounts belong to its users by the numbers on the
-// disk. What is of its own root does already; a device is no file system's.
-func mapVolumes(s *specs.Spec, c container.Spec, base uint32, own string) {
+// mapVolumes adds ID mappings to a container's volume mounts. It skips directories of the
+// container's own root, which are already mapped, and devices, which cannot be.
+func mapVolumes(s *specs.Spec, c container.Spec, base uint32, volumesDir string) {
 	volumes := map[string]bool{}
 	for _, m := range c.Mounts {
-		if !m.Device && !strings.HasPrefix(m.Source, own+"/") {
+		if !m.Device && !strings.HasPrefix(m.Source, volumesDir+"/") {
 			volumes[m.Source] = true
 		}
 	}
 	for i := range s.Mounts {
-		if m := &s.Mounts[i]; bound(*m) && volumes[m.Source] {
+		if m := &s.Mounts[i]; isBind(*m) && volumes[m.Source] {
 			m.UIDMappings, m.GIDMappings = mapping(base), mapping(base)
 		}
 	}
 }
 
-// asUsers runs f so that what it makes belongs to root of those users: where files
-// are mapped, that of the machine has no number on the disk. Its powers stay.
-func asUsers(base uint32, f func() error) error {
+// asMappedRoot runs f so that the files it creates belong to root of the user namespace that starts
+// at base. The host's root has no on-disk ID in an ID-mapped mount. f keeps this process's
+// capabilities.
+func asMappedRoot(base uint32, f func() error) error {
 	if base == 0 {
 		return f()
 	}
@@ -133,23 +133,23 @@ func asUsers(base uint32, f func() error) error {
 		runtime.UnlockOSThread()
 		return fmt.Errorf("capget: %w", err)
 	}
-	err := setFS(int(base))
+	err := setFSIDs(int(base))
 	if err == nil {
-		err = unix.Capset(&header, &caps[0]) // a change of user takes those over files
+		err = unix.Capset(&header, &caps[0]) // changing the fsuid drops the file-related capabilities
 	}
 	if err == nil {
 		err = f()
 	}
-	if back := setFS(0); back != nil {
-		return errors.Join(err, back) // and never unlock: the thread is of no more use
+	if restoreErr := setFSIDs(0); restoreErr != nil {
+		return errors.Join(err, restoreErr) // leave the thread locked, so that it is discarded
 	}
 	runtime.UnlockOSThread()
 	return err
 }
 
-// setFS sets the thread's user and group for files. The calls tell no error: they
-// answer what was before.
-func setFS(id int) error {
+// setFSIDs sets the thread's fsuid and fsgid. The system calls report no errors and return the
+// previous ID, so it reads the IDs back.
+func setFSIDs(id int) error {
 	_, _ = unix.SetfsgidRetGid(id)
 	_, _ = unix.SetfsuidRetUid(id)
 	gid, err1 := unix.SetfsgidRetGid(-1)
@@ -158,48 +158,48 @@ func setFS(id int) error {
 		return err
 	}
 	if gid != id || uid != id {
-		return fmt.Errorf("act as user %d: the kernel has it %d, of group %d", id, uid, gid)
+		return fmt.Errorf("set fsuid and fsgid to %d: got fsuid %d and fsgid %d", id, uid, gid)
 	}
 	return nil
 }
 
-// canMap tells why this machine cannot have Pods with users of their own; nil: it
-// can. It tries what such a Pod needs, on the disk that holds dir and in memory:
-// mapped layers of an overlay (Linux 5.19) and a mapped tmpfs (6.3).
-func canMap(dir string) (err error) {
-	at := filepath.Join(dir, ".probe") // no Pod is called so
+// probeUserNamespaces returns an error if this host cannot run Pods with user namespaces. It tries
+// what such a Pod needs: ID-mapped overlay layers on the disk that holds dir (Linux 5.19) and an
+// ID-mapped tmpfs (Linux 6.3).
+func probeUserNamespaces(dir string) (err error) {
+	probeDir := filepath.Join(dir, ".probe") // not a valid Pod UID
 	sweep := func() error {
 		for _, name := range []string{"root", "aside", "mapped", "memory"} {
-			if err := unmountAll(filepath.Join(at, name)); err != nil {
+			if err := unmountAll(filepath.Join(probeDir, name)); err != nil {
 				return err
 			}
 		}
-		return os.RemoveAll(at)
+		return os.RemoveAll(probeDir)
 	}
-	if err := sweep(); err != nil { // of an agent that was killed in the middle
+	if err := sweep(); err != nil { // left by an agent that was killed during the probe
 		return err
 	}
 	defer func() { err = errors.Join(err, sweep()) }()
 	for _, name := range []string{"layers/lower", "layers/upper", "layers/work", "root", "aside", "memory", "mapped"} {
-		if err := os.MkdirAll(filepath.Join(at, name), 0o700); err != nil {
+		if err := os.MkdirAll(filepath.Join(probeDir, name), 0o700); err != nil {
 			return err
 		}
 	}
-	return network.WithUsers(firstUsers, 0, func(pid int) error {
+	return network.WithUsers(firstUserBase, 0, func(pid int) error {
 		ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/user", pid))
 		if err != nil {
 			return err
 		}
 		defer ns.Close()
-		return errors.Join(probeOverlay(at, ns), probeMemory(at, ns))
+		return errors.Join(probeOverlay(probeDir, ns), probeMemory(probeDir, ns))
 	})
 }
 
-func probeOverlay(at string, ns *os.File) error {
-	root := filepath.Join(at, "root")
-	layers := filepath.Join(at, "layers")
+func probeOverlay(probeDir string, ns *os.File) error {
+	root := filepath.Join(probeDir, "root")
+	layers := filepath.Join(probeDir, "layers")
 	m := container.Mount{Type: "overlay", Source: "overlay", Options: []string{"lowerdir=" + layers + "/lower", "upperdir=" + layers + "/upper", "workdir=" + layers + "/work"}}
-	if err := mountIDMapped([]container.Mount{m}, root, filepath.Join(at, "aside"), ns, firstUsers); err != nil {
+	if err := mountIDMapped([]container.Mount{m}, root, filepath.Join(probeDir, "aside"), ns, firstUserBase); err != nil {
 		return err
 	}
 	fd, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -207,23 +207,23 @@ func probeOverlay(at string, ns *os.File) error {
 		return &fs.PathError{Op: "open", Path: root, Err: err}
 	}
 	defer unix.Close(fd)
-	if err := asUsers(firstUsers, func() error { return unix.Mkdirat(fd, "made", 0o700) }); err != nil {
-		return fmt.Errorf("make a file as another user: %w", err)
+	if err := asMappedRoot(firstUserBase, func() error { return unix.Mkdirat(fd, "made", 0o700) }); err != nil {
+		return fmt.Errorf("create a file as a mapped user: %w", err)
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(layers+"/upper/made", &st); err != nil {
 		return err
 	}
 	if st.Uid != 0 {
-		return fmt.Errorf("what root of a namespace makes belongs to %d", st.Uid)
+		return fmt.Errorf("a file created by the namespace's root belongs to UID %d on disk, want 0", st.Uid)
 	}
 	return nil
 }
 
-func probeMemory(at string, ns *os.File) error {
-	memory := filepath.Join(at, "memory")
+func probeMemory(probeDir string, ns *os.File) error {
+	memory := filepath.Join(probeDir, "memory")
 	if err := unix.Mount("probe", memory, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "size=4k,mode=700"); err != nil {
 		return &fs.PathError{Op: "mount", Path: memory, Err: err}
 	}
-	return bindIDMapped(memory, filepath.Join(at, "mapped"), ns)
+	return bindIDMapped(memory, filepath.Join(probeDir, "mapped"), ns)
 }

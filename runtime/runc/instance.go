@@ -18,17 +18,17 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// An instance is one container that has run. Its folder on disk says the same; what
-// is held here besides are descriptors of it.
+// An instance is a container that has been started. It mirrors the container's directory on disk
+// and also holds its open descriptors.
 type instance struct {
 	id     container.ID
 	labels map[string]string
 	proc   process
-	stale  bool // of a sandbox that is no more
+	stale  bool // its sandbox no longer exists
 
 	mu    sync.Mutex
-	exit  *exit    // once it has ended
-	pidfd *os.File // while it has not; the kernel keeps an exit for whoever holds one
+	exit  *exit    // set once it has exited
+	pidfd *os.File // open while it runs; the kernel keeps the exit status for pidfd holders
 	meter *meter
 }
 
@@ -43,16 +43,16 @@ func (b *instance) close() {
 	b.meter = nil
 }
 
-// ended is how the container ended, or nil.
-func (b *instance) ended() *exit {
+// exitStatus returns how the container exited, or nil if it has not.
+func (b *instance) exitStatus() *exit {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.exit
 }
 
-// openPidfd opens a process for certain, or answers shim.ErrNoProcess.
+// openPidfd opens a pidfd for exactly this process, or returns shim.ErrNoProcess.
 func openPidfd(p shim.Process) (*os.File, error) {
-	// Asked before, too: where a thread has the pid now, the kernel calls it invalid.
+	// Check before opening too: if a thread has reused the PID, pidfd_open fails with EINVAL.
 	if _, err := p.Stat(); err != nil {
 		return nil, err
 	}
@@ -63,15 +63,15 @@ func openPidfd(p shim.Process) (*os.File, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("pidfd_open", err)
 	}
-	f := os.NewFile(uintptr(fd), "pidfd") //nolint:gosec // a descriptor is not negative
-	if _, err := p.Stat(); err != nil {   // another has the pid since
+	f := os.NewFile(uintptr(fd), "pidfd") //nolint:gosec // descriptors are not negative
+	if _, err := p.Stat(); err != nil {   // the PID was reused
 		_ = f.Close()
 		return nil, err
 	}
 	return f, nil
 }
 
-// duplicate gives a pidfd that can be waited for beside others.
+// duplicate returns a copy of the pidfd, so that several callers can wait concurrently.
 func (b *instance) duplicate() (*os.File, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -90,10 +90,10 @@ func duplicate(f *os.File) (*os.File, error) {
 	if e := raw.Control(func(old uintptr) { fd, err = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, 3) }); e != nil || err != nil {
 		return nil, errors.Join(e, err)
 	}
-	return os.NewFile(uintptr(fd), f.Name()), nil //nolint:gosec // a descriptor is not negative
+	return os.NewFile(uintptr(fd), f.Name()), nil //nolint:gosec // descriptors are not negative
 }
 
-// awaitPidfd waits until a process has ended, reaped or not.
+// awaitPidfd waits until a process has exited. It need not have been reaped.
 func awaitPidfd(ctx context.Context, f *os.File) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -101,55 +101,55 @@ func awaitPidfd(ctx context.Context, f *os.File) error {
 	}
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	err = raw.Read(over)
+	err = raw.Read(pidfdExited)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err
 }
 
-// over reports whether the process of a pidfd has ended, reaped or not, or cannot be
-// asked for.
-func over(fd uintptr) bool {
-	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) //nolint:gosec // small
+// pidfdExited reports whether a pidfd's process has exited, reaped or not. It also returns true if
+// poll fails.
+func pidfdExited(fd uintptr) bool {
+	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) //nolint:gosec // descriptors are small
 	return n > 0 || (err != nil && !errors.Is(err, unix.EINTR))
 }
 
-// runs reports whether the process of a pidfd is known to run.
-func runs(f *os.File) bool {
+// isRunning reports whether a pidfd's process is known to be running.
+func isRunning(f *os.File) bool {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return false
 	}
-	ended := true
-	err = raw.Control(func(fd uintptr) { ended = over(fd) })
-	return err == nil && !ended
+	exited := true
+	err = raw.Control(func(fd uintptr) { exited = pidfdExited(fd) })
+	return err == nil && !exited
 }
 
-// signal signals the container's first process.
+// signal sends sig to the container's init process.
 func (b *instance) signal(sig syscall.Signal) error {
 	f, err := b.duplicate()
 	if err != nil {
-		return nil // it has ended
+		return nil // already exited
 	}
 	defer f.Close()
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return err
 	}
-	var sent error
-	if err := raw.Control(func(fd uintptr) { sent = unix.PidfdSendSignal(int(fd), sig, nil, 0) }); err != nil { //nolint:gosec // small
+	var sendErr error
+	if err := raw.Control(func(fd uintptr) { sendErr = unix.PidfdSendSignal(int(fd), sig, nil, 0) }); err != nil { //nolint:gosec // descriptors are small
 		return err
 	}
-	if errors.Is(sent, unix.ESRCH) {
+	if errors.Is(sendErr, unix.ESRCH) {
 		return nil
 	}
-	return sent
+	return sendErr
 }
 
-// awaitEnd waits until a container has ended and it is known how.
-func (d *Driver) awaitEnd(ctx context.Context, b *instance) error {
-	if b.ended() != nil {
+// awaitExit waits until a container has exited and its exit status is known.
+func (d *Driver) awaitExit(ctx context.Context, b *instance) error {
+	if b.exitStatus() != nil {
 		return nil
 	}
 	f, err := b.duplicate()
@@ -160,22 +160,21 @@ func (d *Driver) awaitEnd(ctx context.Context, b *instance) error {
 	if err != nil && !errors.Is(err, shim.ErrNoProcess) {
 		return err
 	}
-	// The shim reaps within milliseconds. Without one it takes as long as the
-	// machine's init likes.
+	// The shim reaps within milliseconds. Without a shim, the delay depends on the host's init.
 	for wait := time.Millisecond; ; wait = min(2*wait, 50*time.Millisecond) {
 		if d.instance(b.id) != b {
 			return fmt.Errorf("container %s was removed: %w", b.id, container.ErrNotFound)
 		}
-		if d.record(b) {
+		if d.recordExit(b) {
 			return nil
 		}
-		if err := pause(ctx, wait); err != nil {
+		if err := sleep(ctx, wait); err != nil {
 			return err
 		}
 	}
 }
 
-func pause(ctx context.Context, wait time.Duration) error {
+func sleep(ctx context.Context, wait time.Duration) error {
 	t := time.NewTimer(wait)
 	defer t.Stop()
 	select {
@@ -186,25 +185,25 @@ func pause(ctx context.Context, wait time.Duration) error {
 	}
 }
 
-// record writes down how a container ended, once that is known.
-func (d *Driver) record(b *instance) (known bool) {
+// recordExit stores a container's exit status if it is available, and reports whether it is known.
+func (d *Driver) recordExit(b *instance) (known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.exit != nil {
 		return true
 	}
-	e := d.exitOf(b)
+	e := d.findExit(b)
 	if e == nil {
 		return false
 	}
-	// The cgroup is there until finish, so this is the time to ask it.
+	// Read the cgroup now: finish removes it.
 	if e.Code != 0 && d.groups.oomKills(d.cgroup(b.id)) > 0 {
 		e.OOMKilled = true
 	}
 	e.Message = d.message(b.id)
 	e.LeaseLost = !e.OOMKilled && d.leaseLost(b.id.Pod, e)
 	path := filepath.Join(d.containerDir(b.id), exitFile)
-	written := writeJSON(path, e, atomicfile.Write)
+	writeErr := writeJSON(path, e, atomicfile.Write)
 	b.exit = e
 	if b.pidfd != nil {
 		_ = b.pidfd.Close()
@@ -213,23 +212,23 @@ func (d *Driver) record(b *instance) (known bool) {
 	b.meter.close()
 	b.meter = nil
 	switch {
-	case written != nil:
-		// A full disk. The shim's file stays, and the next driver asks it again.
-		d.log.Warn("how a container ended cannot be written down", "container", b.id, "err", written)
+	case writeErr != nil:
+		// Probably a full disk. Keep the shim's exit file, so that the next driver can read it.
+		d.log.Warn("failed to record container exit status", "container", b.id, "err", writeErr)
 	default:
 		if err := d.shim.RemoveExit(b.proc.PID, b.proc.Start); err != nil {
-			d.log.Warn("an exit file is left", "container", b.id, "err", err)
+			d.log.Warn("failed to remove exit file", "container", b.id, "err", err)
 		}
 	}
 	d.notify(b.id.Pod)
 	return true
 }
 
-// exitOf finds out how a container ended, or nil while it has not, or
-// was not reaped: the shim writes first and reaps then, so whose process is
-// gone without a word of the shim's was not the shim's.
-func (d *Driver) exitOf(b *instance) *exit {
-	if b.pidfd != nil && runs(b.pidfd) {
+// findExit returns a container's exit status, or nil if it is running or has not been reaped. The
+// shim writes the exit file before it reaps, so a process that has disappeared without one was not
+// the shim's child.
+func (d *Driver) findExit(b *instance) *exit {
+	if b.pidfd != nil && isRunning(b.pidfd) {
 		return nil
 	}
 	if e, err := d.shim.ReadExit(b.proc.PID, b.proc.Start); err == nil {
@@ -243,9 +242,9 @@ func (d *Driver) exitOf(b *instance) *exit {
 		return exitFrom(e)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		d.log.Warn("an exit file cannot be read", "container", b.id, "err", err)
+		d.log.Warn("failed to read exit file", "container", b.id, "err", err)
 	}
-	if b.pidfd != nil && !b.stale { // what went with its machine did not end by itself
+	if b.pidfd != nil && !b.stale { // a stale container died with its host, not on its own
 		if status, ok := exitInfo(b.pidfd); ok {
 			return exitFrom(shim.Exit{Status: status, Time: time.Now()})
 		}
@@ -257,15 +256,15 @@ func exitFrom(e shim.Exit) *exit {
 	return &exit{Code: e.Code(), Signal: e.Signal(), Finished: e.Time}
 }
 
-// exitInfo asks the kernel how a process ended. Linux 6.15 and later tell, once
-// it was reaped, each process that holds a pidfd.
+// exitInfo asks the kernel for a process's exit status. Since Linux 6.15 it is available to every
+// pidfd holder once the process has been reaped.
 func exitInfo(f *os.File) (syscall.WaitStatus, bool) {
 	raw, err := f.SyscallConn()
 	if err != nil {
 		return 0, false
 	}
 	info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
-	if e := raw.Control(func(fd uintptr) { err = unix.IoctlPidfdInfo(int(fd), &info) }); e != nil || err != nil { //nolint:gosec // small
+	if e := raw.Control(func(fd uintptr) { err = unix.IoctlPidfdInfo(int(fd), &info) }); e != nil || err != nil { //nolint:gosec // descriptors are small
 		return 0, false
 	}
 	if info.Mask&unix.PIDFD_INFO_EXIT == 0 {
@@ -274,18 +273,18 @@ func exitInfo(f *os.File) (syscall.WaitStatus, bool) {
 	return syscall.WaitStatus(info.Exit_code), true //nolint:gosec // a wait status
 }
 
-// sweepExits removes exit files of processes that were no container's.
+// sweepExits removes exit files older than age that belong to no container.
 func (d *Driver) sweepExits(age time.Duration) {
 	exits, err := d.shim.ListExits()
 	if err != nil {
 		return
 	}
-	ours := map[int]bool{}
+	containerPIDs := map[int]bool{}
 	for _, b := range d.all() {
-		ours[b.proc.PID] = true
+		containerPIDs[b.proc.PID] = true
 	}
 	for _, e := range exits {
-		if !ours[e.PID] && time.Since(e.Time) >= age {
+		if !containerPIDs[e.PID] && time.Since(e.Time) >= age {
 			_ = d.shim.RemoveExit(e.PID, e.Start)
 		}
 	}

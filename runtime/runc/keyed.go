@@ -2,50 +2,50 @@ package runc
 
 import "sync"
 
-// keyed is a lock for each key that is in use.
-type keyed[K comparable] struct {
+// keyedMutex holds a read-write lock for each key that is in use.
+type keyedMutex[K comparable] struct {
 	mu    sync.Mutex
-	locks map[K]*counted
+	locks map[K]*refCountedLock
 }
 
-type counted struct {
+type refCountedLock struct {
 	sync.RWMutex
-	users int
+	refs int
 }
 
-// lock takes the key alone and returns what gives it back.
-func (k *keyed[K]) lock(key K) func() {
-	c := k.take(key)
+// lock locks key exclusively and returns the unlock function.
+func (k *keyedMutex[K]) lock(key K) func() {
+	c := k.acquire(key)
 	c.Lock()
-	return func() { c.Unlock(); k.give(key, c) }
+	return func() { c.Unlock(); k.release(key, c) }
 }
 
-// share takes the key together with others who share it.
-func (k *keyed[K]) share(key K) func() {
-	c := k.take(key)
+// rlock locks key for reading and returns the unlock function.
+func (k *keyedMutex[K]) rlock(key K) func() {
+	c := k.acquire(key)
 	c.RLock()
-	return func() { c.RUnlock(); k.give(key, c) }
+	return func() { c.RUnlock(); k.release(key, c) }
 }
 
-func (k *keyed[K]) take(key K) *counted {
+func (k *keyedMutex[K]) acquire(key K) *refCountedLock {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.locks == nil {
-		k.locks = map[K]*counted{}
+		k.locks = map[K]*refCountedLock{}
 	}
 	c := k.locks[key]
 	if c == nil {
-		c = &counted{}
+		c = &refCountedLock{}
 		k.locks[key] = c
 	}
-	c.users++
+	c.refs++
 	return c
 }
 
-func (k *keyed[K]) give(key K, c *counted) {
+func (k *keyedMutex[K]) release(key K, c *refCountedLock) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if c.users--; c.users == 0 {
+	if c.refs--; c.refs == 0 {
 		delete(k.locks, key)
 	}
 }

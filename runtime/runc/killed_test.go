@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Whichever line of Start an agent is killed at, the next one is left with a
-// container that runs, or with none, and can start it.
+// At whichever step of Start an agent is killed, the next agent finds either a running container or
+// none, and can start it.
 func TestAnAgentKilledInTheMiddleOfStart(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -30,35 +30,35 @@ func TestAnAgentKilledInTheMiddleOfStartWithUsers(t *testing.T) {
 
 func killedAt(t *testing.T, role string, steps ...string) {
 	t.Helper()
-	for _, at := range steps {
-		t.Run(at, func(t *testing.T) {
-			s := newScene(t)
-			v := s.victim(t, role, "sleep", at)
+	for _, step := range steps {
+		t.Run(step, func(t *testing.T) {
+			s := newFixture(t)
+			v := s.victim(t, role, "sleep", step)
 			_ = v.cmd.Wait()
 			s.open()
 			s.serve()
 			id := container.ID{Pod: "pod", Name: "c0"}
 			list, err := s.List(t.Context())
 			s.must(err)
-			if ran := at == "run" || at == "process"; ran != (len(list) == 1) {
-				t.Fatalf("listed: %+v", list)
+			if ran := step == "run" || step == "process"; ran != (len(list) == 1) {
+				t.Fatalf("container is listed: %+v", list)
 			}
 			s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Hostname: "h", Users: role == roleUsers}))
 			s.must(s.Start(t.Context(), s.spec(id, "sleep")))
-			now := s.status(id)
-			if now.State != container.Running || (len(list) == 1 && list[0].PID != now.PID) {
-				t.Errorf("then: %+v, before: %+v", now, list)
+			current := s.status(id)
+			if current.State != container.Running || (len(list) == 1 && list[0].PID != current.PID) {
+				t.Errorf("after Start: got %+v, listed before: %+v", current, list)
 			}
-			s.heard(id, "sleeping")
+			s.awaitLine(id, "sleeping")
 			s.must(s.Stop(t.Context(), id, time.Minute))
 			if got := s.status(id); got.ExitCode != 0 {
-				t.Errorf("stopped: %+v", got)
+				t.Errorf("after Stop: got %+v, want exit code 0", got)
 			}
 		})
 	}
 }
 
-// The same with the time left to chance: runc itself is in the middle of things.
+// Kill the agent at random times, so that runc itself is interrupted.
 func TestAnAgentKilledWhileRuncWorks(t *testing.T) {
 	if runUnderShim(t) {
 		return
@@ -68,11 +68,11 @@ func TestAnAgentKilledWhileRuncWorks(t *testing.T) {
 
 func killedAtRandom(t *testing.T, rounds int) {
 	t.Helper()
-	s := newScene(t)
+	s := newFixture(t)
 	for range rounds {
 		v := s.victim(t, "start", "sleep|sleep|sleep", "")
-		v.hear("ready")
-		if err := pause(t.Context(), time.Duration(rand.IntN(120))*time.Millisecond); err != nil {
+		v.awaitLine("ready")
+		if err := sleep(t.Context(), time.Duration(rand.IntN(120))*time.Millisecond); err != nil {
 			t.Fatal(err)
 		}
 		v.kill()
@@ -87,15 +87,15 @@ func killedAtRandom(t *testing.T, rounds int) {
 			if got := s.status(id); got.State != container.Running {
 				t.Errorf("%s: %+v", id, got)
 			}
-			s.heard(id, "sleeping")
+			s.awaitLine(id, "sleeping")
 		}
 		for _, b := range before {
-			if now := s.status(b.ID); b.State != container.Running || now.PID != b.PID {
-				t.Errorf("%s was %+v and is %+v", b.ID, b, now)
+			if current := s.status(b.ID); b.State != container.Running || current.PID != b.PID {
+				t.Errorf("%s changed from %+v to %+v", b.ID, b, current)
 			}
 		}
 		if list, err := s.List(t.Context()); err != nil || len(list) != 3 {
-			t.Errorf("%d containers, %v", len(list), err)
+			t.Errorf("got %d containers, %v, want 3", len(list), err)
 		}
 		s.must(s.RemoveSandbox(t.Context(), "pod"))
 		for _, left := range leftovers(s.Driver) {

@@ -10,28 +10,28 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// SinceBoot reads the clock that leases are counted on.
+// SinceBoot reads the clock used for leases.
 func (d *Driver) SinceBoot() time.Duration { return shim.SinceBoot() }
 
-// Lease hands the shim the time until which a Pod may run.
+// Lease passes a Pod's deadlines to the shim.
 func (d *Driver) Lease(_ context.Context, pod string, freeze, kill time.Duration) error {
 	if err := checkPod(pod); err != nil {
 		return err
 	}
-	d.noteLapse(pod)
+	d.recordLapse(pod)
 	l := shim.Lease{Boot: shim.BootID(), Freeze: freeze, Kill: kill, Groups: d.groups.freezers(d.podCgroup(pod))}
 	if err := d.shim.WriteLease(pod, l); err != nil {
-		return fmt.Errorf("write the lease of %s: %w", pod, err)
+		return fmt.Errorf("write lease of %s: %w", pod, err)
 	}
-	if d.isReleased(pod) { // meanwhile, or before: the shim would watch over what has no process any more
+	if d.isReleased(pod) { // released earlier or concurrently; the shim need not watch a Pod without processes
 		return d.shim.RemoveLease(pod)
 	}
 	return nil
 }
 
-// noteLapse remembers that the lease which is about to be renewed had run out:
-// what the shim killed then may not have been recorded yet.
-func (d *Driver) noteLapse(pod string) {
+// recordLapse records that the lease about to be renewed had expired, because the exits of the
+// containers that the shim killed may not have been recorded yet.
+func (d *Driver) recordLapse(pod string) {
 	l, err := d.shim.ReadLease(pod)
 	if err != nil || l.Boot != shim.BootID() || shim.SinceBoot() < l.Kill {
 		return
@@ -41,13 +41,13 @@ func (d *Driver) noteLapse(pod string) {
 	d.lapsed[pod] = time.Now()
 }
 
-// freezers lists the folders of a group, that by which it can be frozen first.
+// freezers returns a cgroup's directories. The first is the one used to freeze it.
 func (c *cgroups) freezers(group string) []string {
 	if c.unified {
 		return []string{filepath.Join(cgroupMount, group)}
 	}
 	var out []string
-	if root := c.of["freezer"]; root != "" {
+	if root := c.mountPoints["freezer"]; root != "" {
 		return append(out, filepath.Join(root, group))
 	}
 	for _, root := range c.roots {
@@ -56,7 +56,7 @@ func (c *cgroups) freezers(group string) []string {
 	return out
 }
 
-// leaseLost tells whether a container that was killed outlived its lease.
+// leaseLost reports whether a container was killed because its lease expired.
 func (d *Driver) leaseLost(pod string, e *exit) bool {
 	if e.Signal != int(syscall.SIGKILL) {
 		return false

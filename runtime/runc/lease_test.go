@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// An agent that stood still while the shim killed a Pod renews its lease
-// before it has recorded how the containers ended.
+// An agent that was paused while the shim killed a Pod may renew the lease before it has recorded
+// the containers' exits.
 func TestARenewalDoesNotHideThatALeaseHadRunOut(t *testing.T) {
 	t.Parallel()
 	d := &Driver{shim: shim.Dir(t.TempDir()), groups: &cgroups{unified: true}, lapsed: map[string]time.Time{}}
@@ -25,17 +25,17 @@ func TestARenewalDoesNotHideThatALeaseHadRunOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !d.leaseLost("pod", killed) {
-		t.Error("killed before the renewal: not put down to the lease")
+		t.Error("killed before the renewal: leaseLost = false, want true")
 	}
-	for what, e := range map[string]*exit{
+	for name, e := range map[string]*exit{
 		"killed after the renewal": {Code: 137, Signal: 9, Finished: time.Now().Add(time.Second)},
-		"ended by itself":          {Code: 1, Finished: killed.Finished},
+		"exited on its own":        {Code: 1, Finished: killed.Finished},
 	} {
 		if d.leaseLost("pod", e) {
-			t.Errorf("%s: put down to the lease", what)
+			t.Errorf("%s: leaseLost = true, want false", name)
 		}
 	}
 	if d.leaseLost("other", killed) {
-		t.Error("a Pod without a lease: put down to one")
+		t.Error("Pod without a lease: leaseLost = true, want false")
 	}
 }

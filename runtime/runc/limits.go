@@ -12,8 +12,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// resources are the limits of processes that have a name, as docker's, and their
-// numbers.
+// resources maps Docker's ulimit names to rlimit numbers.
 var resources = map[string]int{
 	"core": unix.RLIMIT_CORE, "cpu": unix.RLIMIT_CPU, "data": unix.RLIMIT_DATA, "fsize": unix.RLIMIT_FSIZE, "locks": unix.RLIMIT_LOCKS,
 	"memlock": unix.RLIMIT_MEMLOCK, "msgqueue": unix.RLIMIT_MSGQUEUE, "nice": unix.RLIMIT_NICE, "nofile": unix.RLIMIT_NOFILE,
@@ -21,7 +20,7 @@ var resources = map[string]int{
 	"sigpending": unix.RLIMIT_SIGPENDING, "stack": unix.RLIMIT_STACK,
 }
 
-// UlimitNames lists the limits that a Spec may have.
+// UlimitNames returns the ulimit names that a Spec may use.
 func UlimitNames() []string {
 	out := make([]string, 0, len(resources))
 	for name := range resources {
@@ -30,8 +29,8 @@ func UlimitNames() []string {
 	return out
 }
 
-// limits are the highest that this program can give, by name: those of its own,
-// unless it may raise them. No process opens more files than the kernel has room for.
+// limits returns the highest rlimits that this process can grant, by name: its own hard limits,
+// unless it may raise them. nofile is also capped by the kernel's fs.nr_open.
 func limits(mayRaise bool) (map[string]uint64, error) {
 	out := map[string]uint64{}
 	for name, number := range resources {
@@ -39,35 +38,35 @@ func limits(mayRaise bool) (map[string]uint64, error) {
 		if mayRaise {
 			continue
 		}
-		var own unix.Rlimit
-		if err := unix.Getrlimit(number, &own); err != nil {
-			return nil, fmt.Errorf("read the limit %s: %w", name, err)
+		var current unix.Rlimit
+		if err := unix.Getrlimit(number, &current); err != nil {
+			return nil, fmt.Errorf("read rlimit %s: %w", name, err)
 		}
-		out[name] = own.Max
+		out[name] = current.Max
 	}
 	text, err := os.ReadFile("/proc/sys/fs/nr_open")
 	if err != nil {
 		return nil, err
 	}
-	most, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
+	nrOpen, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 	if err != nil {
 		return nil, fmt.Errorf("read /proc/sys/fs/nr_open: %w", err)
 	}
-	out["nofile"] = min(out["nofile"], most)
+	out["nofile"] = min(out["nofile"], nrOpen)
 	return out, nil
 }
 
-// checkUlimits refuses what this machine cannot give, or does not know.
-func checkUlimits(list []container.Ulimit, most map[string]uint64) error {
+// checkUlimits rejects ulimits that are unknown or that this host cannot grant.
+func checkUlimits(list []container.Ulimit, maximums map[string]uint64) error {
 	for _, u := range list {
-		top, known := most[u.Name]
+		maximum, known := maximums[u.Name]
 		switch {
 		case !known:
-			return fmt.Errorf("ulimit %q is not known", u.Name)
+			return fmt.Errorf("unknown ulimit %q", u.Name)
 		case u.Soft > u.Hard:
-			return fmt.Errorf("ulimit %s: %d is above %d", u.Name, u.Soft, u.Hard)
-		case u.Hard > top:
-			return fmt.Errorf("ulimit %s of %s is above the hard limit of this machine, %s", u.Name, limitText(u.Hard), limitText(top))
+			return fmt.Errorf("ulimit %s: soft limit %d exceeds hard limit %d", u.Name, u.Soft, u.Hard)
+		case u.Hard > maximum:
+			return fmt.Errorf("ulimit %s of %s exceeds this node's hard limit of %s", u.Name, limitText(u.Hard), limitText(maximum))
 		}
 	}
 	return nil
@@ -80,8 +79,8 @@ func limitText(n uint64) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// makeRlimits gives what is asked for, and a limit on open files in any case: a
-// million, as docker's users know it, or what the machine can give.
+// makeRlimits returns the requested rlimits. It always includes an open file limit, which defaults
+// to about a million, as in Docker, or to the host's maximum if that is lower.
 func makeRlimits(list []container.Ulimit, files uint64) []specs.POSIXRlimit {
 	out := []specs.POSIXRlimit{{Type: "RLIMIT_NOFILE", Hard: files, Soft: files}}
 	for _, u := range list {

@@ -12,12 +12,12 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// List reports our containers as found on disk and in the kernel, or those of some Pods.
+// List returns all containers, or those of the given Pods, as observed on disk and in the kernel.
 func (d *Driver) List(ctx context.Context, pods ...string) ([]container.Status, error) {
 	all := d.all(pods...)
 	out := make([]container.Status, 0, len(all))
 	for _, b := range all {
-		d.record(b)
+		d.recordExit(b)
 		out = append(out, b.status())
 	}
 	slices.SortFunc(out, func(a, b container.Status) int {
@@ -28,7 +28,7 @@ func (d *Driver) List(ctx context.Context, pods ...string) ([]container.Status, 
 
 func (b *instance) status() container.Status {
 	s := container.Status{ID: b.id, State: container.Running, PID: b.proc.PID, StartedAt: b.proc.Started, Stale: b.stale, Labels: b.labels}
-	if e := b.ended(); e != nil {
+	if e := b.exitStatus(); e != nil {
 		s.State, s.PID = container.Exited, 0
 		s.ExitCode, s.Signal, s.OOMKilled, s.FinishedAt = e.Code, e.Signal, e.OOMKilled, e.Finished
 		s.LeaseLost, s.Message = e.LeaseLost, e.Message
@@ -36,17 +36,17 @@ func (b *instance) status() container.Status {
 	return s
 }
 
-// Logs calls each for the container's output, in order.
+// Logs calls each for every line of the container's output, in order.
 func (d *Driver) Logs(ctx context.Context, id container.ID, opt container.LogOptions, each func(container.LogLine) error) error {
 	if d.instance(id) == nil {
-		return fmt.Errorf("read the output of %s: %w", id, container.ErrNotFound)
+		return fmt.Errorf("read logs of %s: %w", id, container.ErrNotFound)
 	}
 	read := shim.ReadOptions{Since: opt.Since, Tail: opt.Tail, Follow: opt.Follow}
 	err := d.shim.ReadLog(ctx, id.String(), read, func(l shim.Line) error {
 		return each(container.LogLine{Time: l.Time, Stderr: l.Stream == shim.Stderr, Partial: l.Partial, Text: l.Text})
 	})
 	if errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
-		return fmt.Errorf("the output of container %s is no longer on its node's disk: %w", id.Name, container.ErrNotFound)
+		return fmt.Errorf("the logs of container %s are no longer on the node's disk: %w", id.Name, container.ErrNotFound)
 	}
 	return err
 }

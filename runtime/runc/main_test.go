@@ -29,20 +29,20 @@ import (
 
 // A driver must be a descendant of its shim, and two drivers cannot share one. So each test runs
 // in a copy of the test binary that is the agent of a new shim; see runUnderShim. That process has
-// its own mount namespace, and creates everything below one directory, world, and one cgroup.
+// its own mount namespace, and creates everything below one directory, testRoot, and one cgroup.
 const (
 	envPrograms = "SKEIN_TEST_PROGRAMS"
-	envWorld    = "SKEIN_TEST_WORLD"
+	envTestRoot = "SKEIN_TEST_WORLD"
 	envRole     = "SKEIN_TEST_ROLE"
 )
 
 var (
 	programs string // directory of the shim and the test programs
-	world    string // set only under a shim
+	testRoot string // set only under a shim
 )
 
 func TestMain(m *testing.M) {
-	programs, world = os.Getenv(envPrograms), os.Getenv(envWorld)
+	programs, testRoot = os.Getenv(envPrograms), os.Getenv(envTestRoot)
 	if role := os.Getenv(envRole); role != "" {
 		playRole(role)
 		return
@@ -55,8 +55,8 @@ func TestMain(m *testing.M) {
 
 // runMain returns errors of the setup. The exit code of m.Run needs no handling.
 func runMain(m *testing.M) (err error) {
-	if world != "" {
-		if err := makeWorld(); err != nil {
+	if testRoot != "" {
+		if err := setUpTestRoot(); err != nil {
 			return err
 		}
 		m.Run()
@@ -77,7 +77,7 @@ func runMain(m *testing.M) (err error) {
 // tests. If so, the caller must return. In that process it returns false.
 func runUnderShim(t *testing.T) bool {
 	t.Helper()
-	if world != "" {
+	if testRoot != "" {
 		return false
 	}
 	t.Parallel()
@@ -108,7 +108,7 @@ var buildPrograms = sync.OnceValue(func() error {
 	if os.Geteuid() != 0 {
 		return errors.New("tests with the tag kernel need root")
 	}
-	// go test caches results by the files that this process looks at.
+	// Stat the inputs, because go test caches results by the files that this process accesses.
 	for _, name := range []string{"runc", "resident"} {
 		if _, err := payloadPath(name); err != nil {
 			return err
@@ -137,10 +137,10 @@ func underShim(out io.Writer, args []string) (err error) {
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir), os.RemoveAll(dir+usersSuffix)) }()
 	// The shim does not pass on its agent's exit code, and would restart it.
-	const script = `"$@"; echo $? > "$` + envWorld + `/code"; kill $PPID; exec sleep 60`
+	const script = `"$@"; echo $? > "$` + envTestRoot + `/code"; kill $PPID; exec sleep 60`
 	argv := append([]string{filepath.Join(dir, "keeper"), "--", "/bin/sh", "-c", script, "sh", os.Args[0]}, args...)
 	cmd := exec.Command(filepath.Join(programs, "skeeper"), argv...)
-	cmd.Env = append(os.Environ(), envPrograms+"="+programs, envWorld+"="+dir)
+	cmd.Env = append(os.Environ(), envPrograms+"="+programs, envTestRoot+"="+dir)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, 10*time.Second
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Unshareflags: syscall.CLONE_NEWNS}
 	runtime.LockOSThread() // Pdeathsig is sent when the thread exits
@@ -155,24 +155,24 @@ func underShim(out io.Writer, args []string) (err error) {
 	return err
 }
 
-// makeWorld prepares the directory world. Its mounts go away with the mount namespace.
-func makeWorld() error {
+// setUpTestRoot prepares testRoot. Its mounts go away with the mount namespace.
+func setUpTestRoot() error {
 	prog, err := os.ReadFile(filepath.Join(programs, "prog"))
 	if err != nil {
 		return err
 	}
-	if err := network.MountPrivate(world); err != nil {
+	if err := network.MountPrivate(testRoot); err != nil {
 		return err
 	}
 	// Debian mounts /run with noexec.
-	if err := syscall.Mount("", world, "", syscall.MS_REMOUNT|syscall.MS_BIND, ""); err != nil {
+	if err := syscall.Mount("", testRoot, "", syscall.MS_REMOUNT|syscall.MS_BIND, ""); err != nil {
 		return err
 	}
-	image := filepath.Join(world, "image")
+	image := filepath.Join(testRoot, "image")
 	return errors.Join(makeImage(image), os.WriteFile(filepath.Join(image, "prog"), prog, 0o755))
 }
 
-// makeImage makes the root of all test containers, but for the program.
+// makeImage creates the root file system of the test containers, without the test program.
 func makeImage(root string) error {
 	if err := os.MkdirAll(filepath.Join(root, "etc"), 0o755); err != nil {
 		return err
@@ -200,7 +200,7 @@ func payloadPath(name string) (string, error) {
 	return path, nil
 }
 
-// These return the programs as the agent holds them.
+// These return the sealed binaries, as the agent holds them.
 var sealedRunc, sealedResident = sealOnce("runc"), sealOnce("resident")
 
 func sealOnce(name string) func() (*os.File, error) {
@@ -217,15 +217,15 @@ func sealOnce(name string) func() (*os.File, error) {
 	})
 }
 
-var worlds atomic.Int64
+var nextID atomic.Int64
 
-// A scene is one driver with folders of its own, under the one shim.
-type scene struct {
+// A fixture is a driver with its own directories, running under the test's shim.
+type fixture struct {
 	*Driver
 	dir string
 	t   testing.TB
 
-	orphanPatience time.Duration // of the next driver; zero: as usual
+	orphanTimeout time.Duration // for the next driver; zero selects the default
 }
 
 func testConfig(t testing.TB, dir string) Config {
@@ -236,18 +236,18 @@ func testConfig(t testing.TB, dir string) Config {
 		t.Fatal(err)
 	}
 	return Config{
-		binds:   []string{world},
+		binds:   []string{testRoot},
 		Program: program, Resident: resident, StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
-		ShimDir: filepath.Join(world, "keeper"), CgroupParent: "/" + filepath.Base(world) + "/" + filepath.Base(dir),
+		ShimDir: filepath.Join(testRoot, "keeper"), CgroupParent: "/" + filepath.Base(testRoot) + "/" + filepath.Base(dir),
 		Volumes: []string{filepath.Join(dir, "volumes")}, SeccompDir: filepath.Join(dir, "seccomp"),
 		PauseProgram: func() ([]byte, error) { return os.ReadFile(filepath.Join(programs, "skeeper")) },
-		UsersDir:     filepath.Join(world+usersSuffix, filepath.Base(dir)),
+		UsersDir:     filepath.Join(testRoot+usersSuffix, filepath.Base(dir)),
 		CopyCommand:  []string{filepath.Join(programs, "copy")},
 		Logger:       slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 }
 
-// usersSuffix names a directory beside world, which other users cannot traverse.
+// usersSuffix names a sibling of testRoot, because other users cannot traverse testRoot itself.
 const usersSuffix = "-users"
 
 type testWriter struct{ t testing.TB }
@@ -257,30 +257,30 @@ func (w testWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// newScene opens a driver that is cleaned up after, and looks for what it left.
-func newScene(t testing.TB) *scene {
+// newFixture opens a driver. Its cleanup removes all Pods and checks for leaks.
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	if world == "" {
+	if testRoot == "" {
 		t.Fatal("the test must begin with runUnderShim")
 	}
-	dir := filepath.Join(world, fmt.Sprintf("w%d", worlds.Add(1)))
+	dir := filepath.Join(testRoot, fmt.Sprintf("w%d", nextID.Add(1)))
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	s := &scene{dir: dir, t: t}
+	s := &fixture{dir: dir, t: t}
 	t.Cleanup(func() { cleanUp(t, dir) })
 	s.open()
 	return s
 }
 
-// open opens the driver, once more as an agent that comes after does.
-func (s *scene) open() {
+// open opens a new driver, as a restarted agent would.
+func (s *fixture) open() {
 	s.t.Helper()
 	if s.Driver != nil {
 		s.server.Close()
 	}
 	cfg := testConfig(s.t, s.dir)
-	cfg.orphanPatience = s.orphanPatience
+	cfg.orphanTimeout = s.orphanTimeout
 	d, err := New(cfg)
 	if err != nil {
 		s.t.Fatal(err)
@@ -288,7 +288,7 @@ func (s *scene) open() {
 	s.Driver = d
 }
 
-// cleanUp removes all Pods, and fails for what is left of them.
+// cleanUp removes all Pods and fails the test if they leave anything behind.
 func cleanUp(t testing.TB, dir string) {
 	t.Helper()
 	cfg := testConfig(t, dir)
@@ -312,22 +312,21 @@ func cleanUp(t testing.TB, dir string) {
 	if err := errors.Join(err, d.Purge(ctx)); err != nil {
 		t.Errorf("clean up: %v", err)
 	}
-	_ = d.groups.remove(filepath.Dir(cfg.CgroupParent)) // the last one does it
+	_ = d.groups.remove(filepath.Dir(cfg.CgroupParent)) // succeeds for the last fixture
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	if strings.Contains(string(mounts), " "+dir+"/") {
-		t.Error("something is still mounted")
+		t.Error("mounts were left behind")
 	}
 }
 
-// leftovers lists what no Pod should leave: mounts, cgroups, folders, files of
-// the shim.
+// leftovers lists the mounts, cgroups and files that removed Pods have left behind.
 func leftovers(d *Driver) []string {
 	var out []string
 	mounts, _ := os.ReadFile("/proc/self/mountinfo")
 	for line := range strings.Lines(string(mounts)) {
-		at := strings.Fields(line)[4]
-		if strings.HasPrefix(at, d.cfg.RunDir) && strings.Count(strings.TrimPrefix(at, d.cfg.RunDir), "/") > 1 {
-			out = append(out, "mount "+at)
+		mountPoint := strings.Fields(line)[4]
+		if strings.HasPrefix(mountPoint, d.cfg.RunDir) && strings.Count(strings.TrimPrefix(mountPoint, d.cfg.RunDir), "/") > 1 {
+			out = append(out, "mount "+mountPoint)
 		}
 	}
 	for _, root := range d.groups.roots {
@@ -340,27 +339,26 @@ func leftovers(d *Driver) []string {
 		found, _ := filepath.Glob(glob)
 		out = append(out, found...)
 	}
-	return slices.DeleteFunc(out, func(path string) bool { return path == d.pauseRoot() }) // of no Pod
+	return slices.DeleteFunc(out, func(path string) bool { return path == d.pauseRoot() }) // shared by all Pods
 }
 
-// root makes a root file system for a container: the image below, a layer of
-// its own above.
-func (s *scene) root(id container.ID) []container.Mount {
+// root creates a root file system for a container: the image with a writable layer on top.
+func (s *fixture) root(id container.ID) []container.Mount {
 	s.t.Helper()
-	at := filepath.Join(s.dir, "layers", id.String())
+	dir := filepath.Join(s.dir, "layers", id.String())
 	for _, name := range []string{"upper", "work"} {
-		if err := os.MkdirAll(filepath.Join(at, name), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
 			s.t.Fatal(err)
 		}
 	}
 	return []container.Mount{{Type: "overlay", Source: "overlay", Options: []string{
-		"lowerdir=" + filepath.Join(world, "image"), "upperdir=" + at + "/upper", "workdir=" + at + "/work",
+		"lowerdir=" + filepath.Join(testRoot, "image"), "upperdir=" + dir + "/upper", "workdir=" + dir + "/work",
 	}}}
 }
 
-func (s *scene) spec(id container.ID, words ...string) container.Spec {
+func (s *fixture) spec(id container.ID, args ...string) container.Spec {
 	return container.Spec{
-		ID: id, RootFS: s.root(id), Args: append([]string{"/prog"}, words...), Env: []string{"PATH=/"}, Cwd: "/",
+		ID: id, RootFS: s.root(id), Args: append([]string{"/prog"}, args...), Env: []string{"PATH=/"}, Cwd: "/",
 		Labels: map[string]string{"a": "label"},
 	}
 }
@@ -370,7 +368,7 @@ func TestDriverPassesTheSuite(t *testing.T) {
 		return
 	}
 	containertest.Suite(t, func(t *testing.T) containertest.Stage {
-		s := newScene(t)
+		s := newFixture(t)
 		s.serve()
 		return containertest.Stage{Driver: s.Driver, RootFS: s.root, Program: "/prog"}
 	})

@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// leaving is a container that may leave a message at a path.
-func (s *scene) leaving(name, path string, words ...string) container.Spec {
-	spec := s.spec(container.ID{Pod: "pod", Name: name}, words...)
+// messageSpec returns a spec with the given termination message path.
+func (s *fixture) messageSpec(name, path string, args ...string) container.Spec {
+	spec := s.spec(container.ID{Pod: "pod", Name: name}, args...)
 	spec.MessagePath = path
 	return spec
 }
@@ -22,53 +22,53 @@ func TestALastMessageIsKept(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	const usual, deep = "/dev/termination-log", "/var/lib/app/why"
-	user, sealed := s.leaving("user", usual, "leave", usual, "as", "redis"), s.leaving("sealed", deep, "leave", deep, "all", "else", "is", "read-only")
+	const defaultPath, deep = "/dev/termination-log", "/var/lib/app/why"
+	user, readOnly := s.messageSpec("user", defaultPath, "leave", defaultPath, "as", "redis"), s.messageSpec("sealed", deep, "leave", deep, "all", "else", "is", "read-only")
 	user.User = "redis"
-	sealed.Security.ReadOnlyRoot = true
+	readOnly.Security.ReadOnlyRoot = true
 	tests := []struct {
 		spec container.Spec
 		want string
 	}{
 		{user, "as redis"},
-		{sealed, "all else is read-only"},
-		{s.leaving("long", usual, "grow", usual+" 32"), "the last word"},
-		{s.leaving("endless", usual, "grow", usual+" 100000"), ""}, // zeros alone fit in
-		{s.leaving("full", usual, "leave", usual, strings.Repeat("x", 9000)), strings.Repeat("x", container.MaxMessage)},
+		{readOnly, "all else is read-only"},
+		{s.messageSpec("long", defaultPath, "grow", defaultPath+" 32"), "the last word"},
+		{s.messageSpec("endless", defaultPath, "grow", defaultPath+" 100000"), ""}, // only the leading zeros fit
+		{s.messageSpec("full", defaultPath, "leave", defaultPath, strings.Repeat("x", 9000)), strings.Repeat("x", container.MaxMessage)},
 	}
 	for _, tt := range tests {
 		s.prepare("pod")
 		s.must(s.Start(t.Context(), tt.spec))
 		if got := s.exited(tt.spec.ID); got.Message != tt.want {
-			t.Errorf("%s: message %q, want %q; it said %q", tt.spec.ID.Name, got.Message, tt.want, s.output(tt.spec.ID))
+			t.Errorf("%s: got message %q, want %q; output %q", tt.spec.ID.Name, got.Message, tt.want, s.output(tt.spec.ID))
 		}
 	}
-	s.open() // it is on disk
+	s.open() // the message is stored on disk
 	for _, tt := range tests {
 		if got := s.status(tt.spec.ID); got.Message != tt.want || got.Stale {
-			t.Errorf("%s, another driver: %+v, want %q", tt.spec.ID.Name, got, tt.want)
+			t.Errorf("%s, new driver: got %+v, want %q", tt.spec.ID.Name, got, tt.want)
 		}
 	}
 }
 
-// What an agent did not see the next one reads: the file outlives it.
+// The message file survives an agent restart.
 func TestALastMessageOfAContainerThatEndsWithoutAnAgent(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	v := s.victim(t, "start", "leave /dev/termination-log later ; sleep ; exit 4", "")
-	v.hear("started pod.c0.0")
+	v.awaitLine("started pod.c0.0")
 	v.kill()
 	s.open()
 	s.serve()
 	id := container.ID{Pod: "pod", Name: "c0"}
-	s.heard(id, "sleeping")
+	s.awaitLine(id, "sleeping")
 	s.must(s.Stop(t.Context(), id, 1e9))
 	if got := s.status(id); got.Message != "later" || got.ExitCode != 4 {
-		t.Errorf("%+v, want exit code 4 and the message", got)
+		t.Errorf("got %+v, want exit code 4 and the message", got)
 	}
 }
 
@@ -76,46 +76,46 @@ func TestNoLinkIsFollowedToAMessage(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	id := container.ID{Pod: "pod", Name: "c"}
 	s.must(os.MkdirAll(s.messageDir(id), 0o700))
 	path := filepath.Join(s.messageDir(id), messageFile)
-	for what, plant := range map[string]func() error{
-		"a link":   func() error { return os.Symlink("/etc/hostname", path) },
-		"a folder": func() error { return os.Mkdir(path, 0o700) },
-		"nothing":  func() error { return nil },
+	for name, plant := range map[string]func() error{
+		"symlink":   func() error { return os.Symlink("/etc/hostname", path) },
+		"directory": func() error { return os.Mkdir(path, 0o700) },
+		"nothing":   func() error { return nil },
 	} {
 		s.must(plant())
 		if got := s.message(id); got != "" {
-			t.Errorf("%s: read %q", what, got)
+			t.Errorf("%s: got message %q, want none", name, got)
 		}
 		s.must(os.RemoveAll(path))
 	}
 	s.must(os.RemoveAll(s.bundle(id)))
 }
 
-// Another start of the machine, seen without one: the sandbox's folder is gone.
+// Simulate a reboot by removing the sandbox ID.
 func TestContainersOfALostSandboxAreStale(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	stop := s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "before"}, "exit", "0"))
 	s.exited(id)
 	stop()
-	s.must(os.Remove(filepath.Join(s.shared("pod"), birthFile)))
+	s.must(os.Remove(filepath.Join(s.sharedDir("pod"), sandboxIDFile)))
 	s.open()
 	s.serve()
 	if got := s.status(id); !got.Stale || got.ExitCode != 0 {
-		t.Errorf("%+v, want it stale, with its exit code", got)
+		t.Errorf("got %+v, want stale with exit code 0", got)
 	}
-	now := s.start(s.spec(container.ID{Pod: "pod", Name: "after"}, "exit", "0"))
-	if got := s.exited(now); got.Stale {
-		t.Errorf("started since: %+v", got)
+	newID := s.start(s.spec(container.ID{Pod: "pod", Name: "after"}, "exit", "0"))
+	if got := s.exited(newID); got.Stale {
+		t.Errorf("container of the new sandbox is stale: %+v", got)
 	}
 	s.open()
-	if old, young := s.status(id), s.status(now); !old.Stale || young.Stale {
-		t.Errorf("another driver: %+v and %+v, want only the first stale", old, young)
+	if old, current := s.status(id), s.status(newID); !old.Stale || current.Stale {
+		t.Errorf("new driver: got %+v and %+v, want only the first stale", old, current)
 	}
 }

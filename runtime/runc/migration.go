@@ -9,28 +9,31 @@ import (
 	"time"
 )
 
-// Before the kernel moves a process into a cgroup it waits for a grace period of RCU, 15 to 25 ms,
-// unless it has moved one a moment before. A container that starts alone would stand still for that
-// long. So the agent moves itself to where it is while it makes the sandbox, and the waits overlap.
+// Before the kernel moves a process into a cgroup it waits for an RCU grace period of 15 to 25 ms,
+// unless it has just moved another process. A container that starts on its own would stall for that
+// long. The agent therefore moves itself into its current cgroup while it creates the sandbox, so
+// that the wait overlaps with that work.
 
-// migrationLasts is how long the kernel stays ready after a move, at the least.
-const migrationLasts = 20 * time.Millisecond
+// migrationWindow is the minimum time after a move during which further moves do not wait.
+const migrationWindow = 20 * time.Millisecond
 
-// expectStart has the kernel get ready for a container, unless others keep it so. It does not wait.
+// expectStart primes the kernel for a cgroup move, unless other starts keep it primed. It does not
+// block.
 func (d *Driver) expectStart() {
-	now, last := time.Now(), d.expected.Load()
-	if len(d.starts) > 0 || last != nil && now.Sub(*last) < migrationLasts || !d.expected.CompareAndSwap(last, &now) {
+	now, last := time.Now(), d.lastPrimed.Load()
+	if len(d.starts) > 0 || last != nil && now.Sub(*last) < migrationWindow || !d.lastPrimed.CompareAndSwap(last, &now) {
 		return
 	}
-	go func() { // ends with the grace period
-		if procs := d.groups.own(); procs != "" {
-			_ = os.WriteFile(procs, []byte("0"), 0) // else the container waits itself
+	go func() { // exits after the grace period
+		if procs := d.groups.ownProcsFile(); procs != "" {
+			_ = os.WriteFile(procs, []byte("0"), 0) // on failure the container just waits
 		}
 	}()
 }
 
-// own returns the file cgroup.procs of a group that this process is in; "": none is known.
-func (c *cgroups) own() string {
+// ownProcsFile returns the cgroup.procs file of a cgroup that contains this process, or "" if none
+// is found.
+func (c *cgroups) ownProcsFile() string {
 	text, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return ""
@@ -44,7 +47,7 @@ func (c *cgroups) own() string {
 		if len(fields) != 3 || fields[1] != controller || !filepath.IsAbs(fields[2]) {
 			continue
 		}
-		// In a cgroup namespace the path may lead to another group.
+		// Verify membership: in a cgroup namespace the path may refer to another cgroup.
 		procs := c.file(fields[2], controller, "cgroup.procs")
 		if pids, err := os.ReadFile(procs); err == nil && slices.Contains(strings.Fields(string(pids)), strconv.Itoa(os.Getpid())) {
 			return procs

@@ -12,27 +12,27 @@ func TestTheAgentMovesItselfOnlyToWhereItIs(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
-	where := func() string {
+	s := newFixture(t)
+	currentCgroups := func() string {
 		text, err := os.ReadFile("/proc/self/cgroup")
 		s.must(err)
 		return string(text)
 	}
-	before, procs := where(), s.groups.own()
+	before, procs := currentCgroups(), s.groups.ownProcsFile()
 	if procs == "" {
-		t.Fatalf("no group is found of a process in\n%s", before)
+		t.Fatalf("no cgroup.procs file found for\n%s", before)
 	}
 	s.must(os.WriteFile(procs, []byte("0"), 0))
-	if after := where(); after != before {
-		t.Errorf("by %s it came from\n%s\nto\n%s", procs, before, after)
+	if after := currentCgroups(); after != before {
+		t.Errorf("writing to %s moved the process from\n%s\nto\n%s", procs, before, after)
 	}
-	// Another view has a group of that path, with other processes.
-	other := &cgroups{of: map[string]string{"pids": s.dir}}
-	if rel, err := filepath.Rel(s.groups.of["pids"], procs); err == nil && !s.groups.unified {
+	// In another cgroup namespace, the same path refers to a cgroup with other processes.
+	other := &cgroups{mountPoints: map[string]string{"pids": s.dir}}
+	if rel, err := filepath.Rel(s.groups.mountPoints["pids"], procs); err == nil && !s.groups.unified {
 		s.must(os.MkdirAll(filepath.Join(s.dir, filepath.Dir(rel)), 0o755))
 		s.must(os.WriteFile(filepath.Join(s.dir, rel), []byte("1\n"), 0o644))
 	}
-	if got := other.own(); got != "" {
-		t.Errorf("it would move to %s", got)
+	if got := other.ownProcsFile(); got != "" {
+		t.Errorf("ownProcsFile = %s, want none", got)
 	}
 }

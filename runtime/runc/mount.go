@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// mountFlags are the options that mount(2) takes as bits.
+// mountFlags are the options that mount(2) takes as flags.
 var mountFlags = map[string]struct {
 	clear bool
 	bits  uintptr
@@ -28,8 +28,7 @@ var mountFlags = map[string]struct {
 	"bind": {bits: unix.MS_BIND}, "rbind": {bits: unix.MS_BIND | unix.MS_REC}, "defaults": {},
 }
 
-// mountAll mounts a root file system, layer by layer, and undoes all when one
-// fails.
+// mountAll mounts the layers of a root file system in order, and unmounts them all if one fails.
 func mountAll(mounts []container.Mount, target string) (err error) {
 	if len(mounts) == 0 {
 		return errors.New("no root file system")
@@ -64,7 +63,7 @@ func mount(m container.Mount, target string) error {
 	text := strings.Join(data, ",")
 	if m.Type == "overlay" && len(text) >= os.Getpagesize() {
 		err := mountOverlay(m.Source, data, flags, target)
-		if errors.Is(err, errNotOneByOne) {
+		if errors.Is(err, errNoLowerdirAppend) {
 			err = mountByDescriptor(m.Source, data, flags, target)
 		}
 		return err
@@ -76,16 +75,16 @@ func mount(m container.Mount, target string) error {
 	if err := unix.Mount(m.Source, target, kind, flags, text); err != nil {
 		return err
 	}
-	// A bind mount takes its flags only when mounted once more.
+	// A bind mount's flags take effect only on a remount.
 	if flags&unix.MS_BIND != 0 && flags&^(unix.MS_BIND|unix.MS_REC) != 0 {
 		return unix.Mount("", target, "", flags|unix.MS_REMOUNT, "")
 	}
 	return nil
 }
 
-// mountOverlay mounts more layers than fit into the page that mount(2) has for
-// options: they are handed over one by one, as Linux 6.8 and later allow. Others
-// answer errNotOneByOne.
+// mountOverlay mounts an overlay whose options exceed the one page that mount(2) accepts. It adds
+// the layers one at a time, which requires Linux 6.8, and returns errNoLowerdirAppend on older
+// kernels.
 func mountOverlay(source string, data []string, flags uintptr, target string) error {
 	fsfd, err := unix.Fsopen("overlay", unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -109,7 +108,7 @@ func mountOverlay(source string, data []string, flags uintptr, target string) er
 			}
 			switch {
 			case k == "lowerdir+" && errors.Is(err, unix.EINVAL):
-				return errNotOneByOne
+				return errNoLowerdirAppend
 			case err != nil:
 				return fmt.Errorf("option %s: %w", k, err)
 			}
@@ -135,10 +134,10 @@ func mountOverlay(source string, data []string, flags uintptr, target string) er
 	return unix.MoveMount(fd, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }
 
-var errNotOneByOne = errors.New("this kernel does not take layers one by one")
+var errNoLowerdirAppend = errors.New("the kernel does not support lowerdir+")
 
-// mountByDescriptor is mountOverlay for kernels before 6.8: it names each layer
-// by a descriptor of this process, in so few bytes that more than 200 fit.
+// mountByDescriptor is the fallback for mountOverlay on kernels before 6.8. It refers to each layer
+// by a /proc/self/fd path, which is short enough for more than 200 layers to fit.
 func mountByDescriptor(source string, data []string, flags uintptr, target string) error {
 	for i, option := range data {
 		layers, ok := strings.CutPrefix(option, "lowerdir=")
@@ -159,12 +158,12 @@ func mountByDescriptor(source string, data []string, flags uintptr, target strin
 	}
 	text := strings.Join(data, ",")
 	if len(text) >= os.Getpagesize() {
-		return errors.New("more layers than this kernel takes")
+		return errors.New("too many layers for this kernel")
 	}
 	return unix.Mount(source, target, "overlay", flags, text)
 }
 
-// unmountAll takes away all that is mounted at a path, however often.
+// unmountAll unmounts every mount that is stacked at a path.
 func unmountAll(target string) error {
 	for {
 		err := unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)

@@ -20,7 +20,7 @@ func TestARootOfManyLayers(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	var layers []string
 	for i := range 100 {
@@ -29,22 +29,22 @@ func TestARootOfManyLayers(t *testing.T) {
 		s.must(os.WriteFile(filepath.Join(dir, fmt.Sprintf("f%d", i)), []byte(fmt.Sprint(i)), 0o644))
 		layers = append(layers, dir)
 	}
-	spec := s.one("read", "/f0", ";", "read", "/f99", ";", "write", "/x")
-	spec.RootFS[0].Options[0] = "lowerdir=" + strings.Join(layers, ":") + ":" + filepath.Join(world, "image")
-	if got := s.says(spec); got != "0\n99\nwrote /x" {
-		t.Errorf("inside: %q", got)
+	spec := s.newSpec("read", "/f0", ";", "read", "/f99", ";", "write", "/x")
+	spec.RootFS[0].Options[0] = "lowerdir=" + strings.Join(layers, ":") + ":" + filepath.Join(testRoot, "image")
+	if got := s.runOutput(spec); got != "0\n99\nwrote /x" {
+		t.Errorf("unexpected output %q", got)
 	}
 }
 
-// What kernels before 6.8 need is tried on every one.
+// The fallback for kernels before 6.8 is tested on all kernels.
 func TestManyLayersByDescriptor(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	dir := filepath.Join(world, t.Name())
+	dir := filepath.Join(testRoot, t.Name())
 	target := filepath.Join(dir, "root")
 	var layers []string
-	for i := range 127 { // as many as images may have
+	for i := range 127 { // the maximum for an image
 		layer := filepath.Join(dir, fmt.Sprintf("layer-with-a-long-name-as-stores-have-them-%d", i))
 		if err := errors.Join(os.MkdirAll(layer, 0o755), os.WriteFile(filepath.Join(layer, fmt.Sprintf("f%d", i)), nil, 0o644), os.WriteFile(filepath.Join(layer, "top"), []byte(fmt.Sprint(i)), 0o644)); err != nil {
 			t.Fatal(err)
@@ -68,42 +68,43 @@ func TestManyLayersByDescriptor(t *testing.T) {
 		}
 	}
 	if text, err := os.ReadFile(filepath.Join(target, "top")); err != nil || string(text) != "0" {
-		t.Errorf("the first layer is not the uppermost: %q, %v", text, err)
+		t.Errorf("the first layer is not on top: %q, %v", text, err)
 	}
-	gone := []string{"lowerdir=" + layers[0] + ":/nonexistent"}
-	if err := mountByDescriptor("overlay", gone, 0, target); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a layer that is not there: %v", err)
+	missing := []string{"lowerdir=" + layers[0] + ":/nonexistent"}
+	if err := mountByDescriptor("overlay", missing, 0, target); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("missing layer: got %v, want ErrNotExist", err)
 	}
 }
 
-// Links of an image lead no mount out of its root, whichever runc starts it.
+// Symlinks in an image cannot redirect a mount outside the root, with either runc or the resident
+// process.
 func TestMountsFollowLinksWithinTheRoot(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	outside, source := filepath.Join(s.dir, "outside"), filepath.Join(s.dir, "source")
 	s.must(os.Mkdir(outside, 0o755))
 	s.must(os.Mkdir(source, 0o755))
-	tests := map[string]struct{ link, to, target, has string }{
-		"no link":               {"other", "/", "/a/b/c", " /a/b/c "},
-		"to a folder":           {"data", "etc", "/data/new", " /etc/new "},
-		"to one of the machine": {"data", outside, "/data/new", " " + outside + "/new "},
-		"upwards":               {"data", strings.Repeat("../", 12) + outside, "/data", " " + outside + " "},
-		"to nothing":            {"data", "/not/there", "/data", " /not/there "},
-		"to a file":             {"data", "/prog", "/data/new", "failed: "},
-		"into /proc":            {"data", "/proc/sys", "/data", "failed: "},
-		"in the place of /dev":  {"dev", outside, "/data", " " + outside + "/pts "},
-		"in the place of /sys":  {"sys", outside, "/data", "failed: "},
-		"to the root":           {"data", "/", "/data", "failed: "},
+	tests := map[string]struct{ link, to, target, want string }{
+		"no link":             {"other", "/", "/a/b/c", " /a/b/c "},
+		"to a directory":      {"data", "etc", "/data/new", " /etc/new "},
+		"to a host directory": {"data", outside, "/data/new", " " + outside + "/new "},
+		"upwards":             {"data", strings.Repeat("../", 12) + outside, "/data", " " + outside + " "},
+		"dangling link":       {"data", "/not/there", "/data", " /not/there "},
+		"to a file":           {"data", "/prog", "/data/new", "failed: "},
+		"into /proc":          {"data", "/proc/sys", "/data", "failed: "},
+		"replacing /dev":      {"dev", outside, "/data", " " + outside + "/pts "},
+		"replacing /sys":      {"sys", outside, "/data", "failed: "},
+		"to the root":         {"data", "/", "/data", "failed: "},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			layer, err := os.MkdirTemp(s.dir, "layer")
 			s.must(err)
 			s.must(os.Symlink(tt.to, filepath.Join(layer, tt.link)))
-			spec := s.one("read", "/proc/self/mountinfo")
+			spec := s.newSpec("read", "/proc/self/mountinfo")
 			spec.RootFS[0].Options[0] += ":" + layer
 			spec.Mounts = []container.Mount{{Type: "bind", Source: source, Target: tt.target, Options: []string{"bind"}}}
 			s.prepare(spec.ID.Pod)
@@ -115,11 +116,11 @@ func TestMountsFollowLinksWithinTheRoot(t *testing.T) {
 					}
 				})
 			}
-			if diff := cmp.Diff(got[0], got[1]); diff != "" || !strings.Contains(got[1], tt.has) {
-				t.Errorf("want %q in\n%s\n(-runc +resident):\n%s", tt.has, got[1], diff)
+			if diff := cmp.Diff(got[0], got[1]); diff != "" || !strings.Contains(got[1], tt.want) {
+				t.Errorf("want %q in\n%s\n(-runc +resident):\n%s", tt.want, got[1], diff)
 			}
-			if made, err := os.ReadDir(outside); err != nil || len(made) > 0 {
-				t.Errorf("made outside of the root: %v, %v", made, err)
+			if created, err := os.ReadDir(outside); err != nil || len(created) > 0 {
+				t.Errorf("created outside the root: %v, %v", created, err)
 			}
 		})
 	}

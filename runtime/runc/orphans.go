@@ -16,20 +16,20 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// orphanPatience is how long what a killed program has started may go on.
-const orphanPatience = time.Minute
+// orphanTimeout is how long the children of a killed exec command may keep running.
+const orphanTimeout = time.Minute
 
-// orphansPrefix begins the names of files in a bundle that note orphans for the next agent.
+// orphansPrefix is the prefix of the files in a bundle that record orphans for the next agent.
 const orphansPrefix = "orphans-"
 
-// orphans are the processes that a program which was killed has left in its container.
+// orphans are the processes that a killed exec command left in its container.
 type orphans struct {
-	Session   int // its number is not given to another while one of them is in it
+	Session   int // the ID is not reused while one of them is in the session
 	Processes []shim.Process
 }
 
-// killProgram kills a program that was started in a container, and no other process. Its parent
-// is outside, so the container's first process does not hear of it.
+// killProgram kills an exec command and no other process. Its parent is outside the container, so
+// the container's init process is not notified.
 func (d *Driver) killProgram(id container.ID, pid int) {
 	stat, err := shim.ReadStat(pid)
 	if err == nil && stat.Session == pid && slices.Contains(d.groups.processes(d.cgroup(id)), pid) {
@@ -37,62 +37,62 @@ func (d *Driver) killProgram(id container.ID, pid int) {
 	}
 }
 
-// endOrphans lets what a killed program has started end by itself, and kills only what still runs
-// after orphanPatience. These processes are now children of the container's first one, which may
-// take a child that a signal has ended for a crash of its own: postgres then ends all connections.
-func (d *Driver) endOrphans(id container.ID, program int) {
-	left := orphans{Session: program}
+// reapOrphans gives the children of a killed command orphanTimeout to exit, and then kills the
+// rest. They have been reparented to the container's init process, which may treat a child killed
+// by a signal as a crash: postgres then drops all connections.
+func (d *Driver) reapOrphans(id container.ID, program int) {
+	remaining := orphans{Session: program}
 	for _, pid := range d.groups.processes(d.cgroup(id)) {
 		stat, err := shim.ReadStat(pid)
 		if err == nil && stat.Session == program && stat.State != 'Z' {
-			left.Processes = append(left.Processes, shim.Process{PID: pid, Start: stat.Start, Boot: shim.BootID()})
+			remaining.Processes = append(remaining.Processes, shim.Process{PID: pid, Start: stat.Start, Boot: shim.BootID()})
 		}
 	}
-	if len(left.Processes) == 0 {
+	if len(remaining.Processes) == 0 {
 		return
 	}
 	file := filepath.Join(d.bundle(id), orphansPrefix+strconv.Itoa(program))
-	if err := writeJSON(file, left, atomicfile.WriteUnsynced); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.log.Warn("processes that a killed program has left are not noted for the next agent", "container", id, "err", err)
+	if err := writeJSON(file, remaining, atomicfile.WriteUnsynced); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		d.log.Warn("failed to record orphaned exec processes for the next agent", "container", id, "err", err)
 	}
-	d.awaitOrphans(id, file, left)
+	d.awaitOrphans(id, file, remaining)
 }
 
-func (d *Driver) awaitOrphans(id container.ID, file string, left orphans) {
-	time.AfterFunc(d.cfg.orphanPatience, func() {
-		d.killOrphans(id, left)
-		_ = os.Remove(file) // it may have gone with its container
+func (d *Driver) awaitOrphans(id container.ID, file string, remaining orphans) {
+	time.AfterFunc(d.cfg.orphanTimeout, func() {
+		d.killOrphans(id, remaining)
+		_ = os.Remove(file) // may have been removed with its container
 	})
 }
 
-// adoptOrphans goes on with what an earlier agent has waited for.
+// adoptOrphans resumes waiting for the orphans that a previous agent recorded.
 func (d *Driver) adoptOrphans(id container.ID) {
-	files, _ := filepath.Glob(filepath.Join(d.bundle(id), orphansPrefix+"*")) // it fails for no such pattern
+	files, _ := filepath.Glob(filepath.Join(d.bundle(id), orphansPrefix+"*")) // the pattern is valid
 	for _, file := range files {
-		var left orphans
-		if err := readJSON(file, &left); err != nil {
-			d.log.Warn("processes that a killed program has left may go on", "container", id, "err", err)
+		var remaining orphans
+		if err := readJSON(file, &remaining); err != nil {
+			d.log.Warn("failed to read orphaned exec processes; they may keep running", "container", id, "err", err)
 		}
-		d.awaitOrphans(id, file, left)
+		d.awaitOrphans(id, file, remaining)
 	}
 }
 
-func (d *Driver) killOrphans(id container.ID, left orphans) {
-	for _, p := range left.Processes {
+func (d *Driver) killOrphans(id container.ID, remaining orphans) {
+	for _, p := range remaining.Processes {
 		stat, err := p.Stat()
 		switch {
 		case err != nil || !slices.Contains(d.groups.processes(d.cgroup(id)), p.PID):
-		case stat.Session == left.Session:
-			d.killSession(id, left.Session) // with what was forked since
+		case stat.Session == remaining.Session:
+			d.killSession(id, remaining.Session) // includes processes forked since
 		default:
 			_ = unix.Kill(p.PID, unix.SIGKILL)
 		}
 	}
 }
 
-// killSession kills the processes of a container that are in a session.
+// killSession kills the container's processes that belong to a session.
 func (d *Driver) killSession(id container.ID, session int) {
-	for range 10 { // a process may be forked while we look
+	for range 10 { // processes may fork during the scan
 		killed := false
 		for _, p := range d.groups.processes(d.cgroup(id)) {
 			stat, err := shim.ReadStat(p)

@@ -18,15 +18,14 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// orphan waits for the one process in a container that is neither its first nor a program
-// that was started from outside.
-func (s *scene) orphan(id container.ID) shim.Process {
+// orphan waits for a live child of the container's init process and returns it.
+func (s *fixture) orphan(id container.ID) shim.Process {
 	s.t.Helper()
-	first := s.status(id).PID
+	initPID := s.status(id).PID
 	var found shim.Process
-	s.soon("no process was left", func() bool {
+	s.eventually("no orphan appeared", func() bool {
 		for _, pid := range s.groups.processes(s.cgroup(id)) {
-			if stat, err := shim.ReadStat(pid); err == nil && stat.Parent == first && stat.State != 'Z' {
+			if stat, err := shim.ReadStat(pid); err == nil && stat.Parent == initPID && stat.State != 'Z' {
 				found = shim.Process{PID: pid, Start: stat.Start, Boot: shim.BootID()}
 				return true
 			}
@@ -36,46 +35,47 @@ func (s *scene) orphan(id container.ID) shim.Process {
 	return found
 }
 
-// reaped ends a process in the way that it has in mind, and gives what the first one hears.
-func (s *scene) reaped(id container.ID, p shim.Process) string {
+// terminate sends SIGTERM to p, which exits cleanly, and returns the status that the init process
+// reports.
+func (s *fixture) terminate(id container.ID, p shim.Process) string {
 	s.t.Helper()
 	s.must(unix.Kill(p.PID, unix.SIGTERM))
-	return s.heard(id, "reaped")
+	return s.awaitLine(id, "reaped")
 }
 
-const endedWell = "reaped: exit code 0 signal -1"
+const cleanExit = "reaped: exit code 0 signal -1"
 
-// postgres, for one, takes a child that a signal has ended for a crash of its own.
+// Programs such as postgres treat a child killed by a signal as a crash.
 func TestTheFirstProcessHearsOfNoSignal(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	for _, stays := range []bool{true, false} {
-		s := newScene(t)
+	for _, resident := range []bool{true, false} {
+		s := newFixture(t)
 		s.serve()
-		if !stays {
+		if !resident {
 			s.server.SetProgram("")
 		}
-		id := s.start(s.one("reap"))
-		s.heard(id, "reaping")
+		id := s.start(s.newSpec("reap"))
+		s.awaitLine(id, "reaping")
 		ctx, cancel := contextWithCancel(t)
-		out := &tellsWhen{text: "sleeping", said: make(chan struct{})}
-		go func() { <-out.said; cancel() }()
-		// Its child writes once more before it ends, when nobody reads any more.
+		out := &signalWriter{text: "sleeping", matched: make(chan struct{})}
+		go func() { <-out.matched; cancel() }()
+		// The child writes once more before it exits, after the client has gone.
 		_, err := s.Exec(ctx, id, container.ExecSpec{Args: []string{"/prog", "spawn", "sleep", ",", "say", "late", ";", "stubborn"}, Stdout: out})
 		if !errors.Is(err, context.Canceled) {
-			t.Errorf("one runc for all: %v: %v", stays, err)
+			t.Errorf("resident %v: unexpected error %v", resident, err)
 		}
-		if got := s.reaped(id, s.orphan(id)); got != endedWell {
-			t.Errorf("one runc for all: %v: the first process heard %q, want %q", stays, got, endedWell)
+		if got := s.terminate(id, s.orphan(id)); got != cleanExit {
+			t.Errorf("resident %v: init reported %q, want %q", resident, got, cleanExit)
 		}
 		if text := out.buf.String(); strings.Contains(text, "late") {
-			t.Errorf("one runc for all: %v: written after the end: %q", stays, text)
+			t.Errorf("resident %v: got output after Exec returned: %q", resident, text)
 		}
 	}
 }
 
-// overdue is a context that ends by its time limit, when it is cancelled.
+// overdue is a context that reports DeadlineExceeded when it is canceled.
 type overdue struct{ context.Context }
 
 func (o overdue) Err() error {
@@ -85,85 +85,85 @@ func (o overdue) Err() error {
 	return nil
 }
 
-// A shell that waits for a command goes on after its time limit, so that the first process does not
-// hear of the command at all: not every exit code is an ordinary one to it.
+// A shell that waits for a subcommand keeps running after its deadline, so that the init process
+// never sees the subcommand's exit code, which it might treat as a crash.
 func TestAProgramReapsItsChildAfterItsTimeLimit(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	for _, stays := range []bool{true, false} {
-		s := newScene(t)
+	for _, resident := range []bool{true, false} {
+		s := newFixture(t)
 		s.serve()
-		if !stays {
+		if !resident {
 			s.server.SetProgram("")
 		}
-		id := s.start(s.one("reap"))
-		s.heard(id, "reaping")
+		id := s.start(s.newSpec("reap"))
+		s.awaitLine(id, "reaping")
 		ctx, cancel := contextWithCancel(t)
-		out := &tellsWhen{text: "sleeping", said: make(chan struct{})}
+		out := &signalWriter{text: "sleeping", matched: make(chan struct{})}
 		go func() {
-			<-out.said
-			for noted := []string(nil); len(noted) == 0; time.Sleep(time.Millisecond) { // before that nobody could find the program
-				noted, _ = filepath.Glob(filepath.Join(s.cfg.RunDir, "exec", "*", "pid"))
+			<-out.matched
+			for pidFiles := []string(nil); len(pidFiles) == 0; time.Sleep(time.Millisecond) { // the command cannot be found until its PID file exists
+				pidFiles, _ = filepath.Glob(filepath.Join(s.cfg.RunDir, "exec", "*", "pid"))
 			}
 			cancel()
 		}()
 		_, err := s.Exec(overdue{ctx}, id, container.ExecSpec{Args: []string{"/prog", "call", "sleep", ",", "exit", "2", ";", "exit", "1"}, Stdout: out})
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("one runc for all: %v: %v", stays, err)
+			t.Errorf("resident %v: unexpected error %v", resident, err)
 		}
-		first := s.status(id).PID
+		initPID := s.status(id).PID
 		for _, pid := range s.groups.processes(s.cgroup(id)) {
-			if stat, err := shim.ReadStat(pid); err == nil && pid != first && stat.Session != pid {
+			if stat, err := shim.ReadStat(pid); err == nil && pid != initPID && stat.Session != pid {
 				s.must(unix.Kill(pid, unix.SIGTERM))
 			}
 		}
-		s.soon("the program goes on", func() bool { return len(s.groups.processes(s.cgroup(id))) == 1 })
+		s.eventually("the command is still running", func() bool { return len(s.groups.processes(s.cgroup(id))) == 1 })
 		s.must(s.Stop(t.Context(), id, 0))
-		if said := s.output(id); len(said) != 1 {
-			t.Errorf("one runc for all: %v: the first process heard %q", stays, said)
+		if lines := s.output(id); len(lines) != 1 {
+			t.Errorf("resident %v: init reaped a child: %q", resident, lines)
 		}
 	}
 }
 
-// A program that has ended, and whose child holds its output, is given up no later.
+// Exec can be canceled when the command has exited but its child still holds the output.
 func TestAChildThatHoldsTheOutputIsNotWaitedFor(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("reap"))
-	s.heard(id, "reaping")
+	id := s.start(s.newSpec("reap"))
+	s.awaitLine(id, "reaping")
 	ctx, cancel := contextWithCancel(t)
-	out := &tellsWhen{text: "sleeping", said: make(chan struct{})}
+	out := &signalWriter{text: "sleeping", matched: make(chan struct{})}
 	go func() {
 		defer cancel()
-		<-out.said
+		<-out.matched
 		s.orphan(id)
 	}()
 	_, err := s.Exec(ctx, id, container.ExecSpec{Args: []string{"/prog", "spawn", "sleep", ",", "say", "late", ";", "exit", "0"}, Stdout: out})
 	if !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	if got := s.reaped(id, s.orphan(id)); got != endedWell {
-		t.Errorf("the first process heard %q, want %q", got, endedWell)
+	if got := s.terminate(id, s.orphan(id)); got != cleanExit {
+		t.Errorf("init reported %q, want %q", got, cleanExit)
 	}
 }
 
-// What is started in a terminal's background goes on when the terminal is left.
+// A background process keeps running after its terminal is closed.
 func TestTheBackgroundOfATerminalGoesOn(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("reap"))
-	s.heard(id, "reaping")
-	out := &tellsWhen{text: "sleeping", said: make(chan struct{})}
+	id := s.start(s.newSpec("reap"))
+	s.awaitLine(id, "reaping")
+	out := &signalWriter{text: "sleeping", matched: make(chan struct{})}
 	r, w := io.Pipe()
 	go func() {
-		<-out.said
+		<-out.matched
 		_, _ = io.WriteString(w, "bye\n")
 		_ = w.Close()
 	}()
@@ -171,44 +171,44 @@ func TestTheBackgroundOfATerminalGoesOn(t *testing.T) {
 	if code, err := s.Exec(t.Context(), id, spec); err != nil || code != 3 || !strings.Contains(out.buf.String(), "got bye") {
 		t.Errorf("exit code %d, %v, wrote %q", code, err, &out.buf)
 	}
-	if got := s.reaped(id, s.orphan(id)); got != endedWell {
-		t.Errorf("the first process heard %q, want %q", got, endedWell)
+	if got := s.terminate(id, s.orphan(id)); got != cleanExit {
+		t.Errorf("init reported %q, want %q", got, cleanExit)
 	}
 }
 
-// The same holds for what an agent has started that died. Each agent that comes after waits for
-// what is left, and kills it in the end, but nothing else.
+// The orphans of a dead agent's exec command also get time to exit. Each later agent resumes the
+// wait and eventually kills them, but no other process.
 func TestOrphansOfADeadAgentAreEndedLater(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	stop := s.serve()
 	id := s.start(s.spec(container.ID{Pod: "pod", Name: "c0"}, "spawn", "sleep", ";", "reap"))
-	s.heard(id, "reaping")
-	own := s.orphan(id)
+	s.awaitLine(id, "reaping")
+	child := s.orphan(id)
 	v := s.victim(t, "exec", "spawn stubborn ; stubborn", "")
-	v.hear("stubborn")
-	v.hear("stubborn")
+	v.awaitLine("stubborn")
+	v.awaitLine("stubborn")
 	stop()
 	v.kill()
 	s.open()
-	inside := func() []int {
-		return slices.DeleteFunc(s.groups.processes(s.cgroup(id)), zombie)
+	livePIDs := func() []int {
+		return slices.DeleteFunc(s.groups.processes(s.cgroup(id)), isZombie)
 	}
-	s.soon("the program runs on", func() bool { return len(inside()) == 3 })
-	notes := filepath.Join(s.bundle(id), orphansPrefix+"*")
-	if files, _ := filepath.Glob(notes); len(files) != 1 {
-		t.Fatalf("noted: %q", files)
+	s.eventually("the exec command was not killed", func() bool { return len(livePIDs()) == 3 })
+	pattern := filepath.Join(s.bundle(id), orphansPrefix+"*")
+	if files, _ := filepath.Glob(pattern); len(files) != 1 {
+		t.Fatalf("got orphan files %q, want one", files)
 	}
-	s.orphanPatience = 10 * time.Millisecond
+	s.orphanTimeout = 10 * time.Millisecond
 	s.open()
 	s.serve()
-	if got, want := s.heard(id, "reaped"), "reaped: exit code -1 signal 9"; got != want {
-		t.Errorf("the first process heard %q, want %q", got, want)
+	if got, want := s.awaitLine(id, "reaped"), "reaped: exit code -1 signal 9"; got != want {
+		t.Errorf("init reported %q, want %q", got, want)
 	}
-	if left := inside(); len(left) != 2 || !slices.Contains(left, own.PID) {
-		t.Errorf("inside are %v, want the container's own %d and %d", left, s.status(id).PID, own.PID)
+	if left := livePIDs(); len(left) != 2 || !slices.Contains(left, child.PID) {
+		t.Errorf("got processes %v, want only the container's own %d and %d", left, s.status(id).PID, child.PID)
 	}
-	s.soon("the note stays", func() bool { files, _ := filepath.Glob(notes); return len(files) == 0 })
+	s.eventually("the orphan file was not removed", func() bool { files, _ := filepath.Glob(pattern); return len(files) == 0 })
 }

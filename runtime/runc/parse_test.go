@@ -30,7 +30,7 @@ func TestLookupUser(t *testing.T) {
 	write("usr/passwd", "root:x:0:0::/:/bin/sh\nbroken\nredis:x:999:998:::\nhuge:x:4294967295:0:::\nodd:x:nine:9:::\n\n")
 	members := strings.Repeat("somebody-else,", 20000) // 280 KB in one line
 	write("etc/group", "root:x:0:\nredis:x:998:\nall:x:100:"+members+"me\nlog:x:44:adm,redis\nbad:x:-1:redis\ndisk:x:6:root,redis\n")
-	// An absolute link leads to the image's own file, not the machine's.
+	// An absolute symlink must resolve in the image, not on the host.
 	if err := os.Symlink("/usr/passwd", filepath.Join(root, "etc/passwd")); err != nil {
 		t.Fatal(err)
 	}
@@ -40,21 +40,21 @@ func TestLookupUser(t *testing.T) {
 		want   specs.User
 		err    string
 	}{
-		"nobody in particular":             {user: "", want: specs.User{AdditionalGids: []uint32{6}}},
-		"a name":                           {user: "redis", want: specs.User{UID: 999, GID: 998, AdditionalGids: []uint32{44, 6}}},
-		"a number that has a name":         {user: "999", want: specs.User{UID: 999, GID: 998, AdditionalGids: []uint32{44, 6}}},
-		"a number that has none":           {user: "1000", want: specs.User{UID: 1000}},
-		"a name and a group":               {user: "redis:log", want: specs.User{UID: 999, GID: 44}},
-		"a name and a number":              {user: "redis:7", want: specs.User{UID: 999, GID: 7}},
-		"numbers":                          {user: "1:2", groups: []uint32{3}, want: specs.User{UID: 1, GID: 2, AdditionalGids: []uint32{3}}},
-		"groups asked for and the image's": {user: "redis", groups: []uint32{44, 5}, want: specs.User{UID: 999, GID: 998, AdditionalGids: []uint32{44, 5, 6}}},
-		"a group alone":                    {user: ":log", want: specs.User{GID: 44}},
-		"an unknown name":                  {user: "me", err: `user "me"`},
-		"an unknown group":                 {user: "redis:me", err: `group "me"`},
-		"a number too large":               {user: "2147483648", err: "out of range"},
-		"a number much too large":          {user: "99999999999999999999", err: "out of range"},
-		"a group too large":                {user: "0:4294967295", err: "out of range"},
-		"a name whose number is too large": {user: "huge", err: `user "huge"`},
+		"empty user":                  {user: "", want: specs.User{AdditionalGids: []uint32{6}}},
+		"user name":                   {user: "redis", want: specs.User{UID: 999, GID: 998, AdditionalGids: []uint32{44, 6}}},
+		"UID with entry":              {user: "999", want: specs.User{UID: 999, GID: 998, AdditionalGids: []uint32{44, 6}}},
+		"UID without entry":           {user: "1000", want: specs.User{UID: 1000}},
+		"name and group name":         {user: "redis:log", want: specs.User{UID: 999, GID: 44}},
+		"name and GID":                {user: "redis:7", want: specs.User{UID: 999, GID: 7}},
+		"numbers":                     {user: "1:2", groups: []uint32{3}, want: specs.User{UID: 1, GID: 2, AdditionalGids: []uint32{3}}},
+		"requested and image groups":  {user: "redis", groups: []uint32{44, 5}, want: specs.User{UID: 999, GID: 998, AdditionalGids: []uint32{44, 5, 6}}},
+		"group only":                  {user: ":log", want: specs.User{GID: 44}},
+		"unknown user":                {user: "me", err: `user "me"`},
+		"unknown group":               {user: "redis:me", err: `group "me"`},
+		"UID out of range":            {user: "2147483648", err: "out of range"},
+		"UID overflows 64 bits":       {user: "99999999999999999999", err: "out of range"},
+		"GID out of range":            {user: "0:4294967295", err: "out of range"},
+		"entry with UID out of range": {user: "huge", err: `user "huge"`},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestLookupUser(t *testing.T) {
 			u, err = withGroups(root, user, u)
 		}
 		if err != nil || !slices.Equal(u.AdditionalGids, want) {
-			t.Errorf("%s with the groups of the image: %v, %v; want %v", user, u.AdditionalGids, err, want)
+			t.Errorf("%s with image groups: got %v, %v, want %v", user, u.AdditionalGids, err, want)
 		}
 	}
 }
@@ -87,10 +87,10 @@ func TestLookupUser(t *testing.T) {
 func TestLookupUserStaysInTheImage(t *testing.T) {
 	t.Parallel()
 	for name, fill := range map[string]func(etc string) error{
-		"no files":       func(string) error { return nil },
-		"links outwards": func(etc string) error { return os.Symlink("../../../../../../etc/passwd", etc+"/passwd") },
-		"a FIFO":         func(etc string) error { return syscall.Mkfifo(etc+"/passwd", 0o644) },
-		"a folder":       func(etc string) error { return os.Mkdir(etc+"/passwd", 0o755) },
+		"no files":         func(string) error { return nil },
+		"escaping symlink": func(etc string) error { return os.Symlink("../../../../../../etc/passwd", etc+"/passwd") },
+		"named pipe":       func(etc string) error { return syscall.Mkfifo(etc+"/passwd", 0o644) },
+		"directory":        func(etc string) error { return os.Mkdir(etc+"/passwd", 0o755) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := t.TempDir()
@@ -98,7 +98,7 @@ func TestLookupUserStaysInTheImage(t *testing.T) {
 			if err := errors.Join(os.Mkdir(etc, 0o755), fill(etc)); err != nil {
 				t.Fatal(err)
 			}
-			if u, err := lookupUser(root, "daemon", nil); err == nil { // the machine has one
+			if u, err := lookupUser(root, "daemon", nil); err == nil { // exists on the host
 				t.Errorf("found %+v", u)
 			}
 		})
@@ -158,7 +158,7 @@ func TestParseUsage(t *testing.T) {
 				MemoryBytes: 700, ChargedBytes: 1000, AnonymousBytes: 400, FileBytes: 550, UnreclaimedBytes: 490, PIDs: 7,
 			},
 		},
-		"read at different moments": {
+		"inconsistent files": {
 			text: [5]string{"100\n", "total_inactive_file 300\n", "1\n", "1\n"},
 			want: container.Usage{CPU: 1, ChargedBytes: 100, PIDs: 1},
 		},
@@ -198,15 +198,15 @@ func TestSealedProgramsRunAndDoNotChange(t *testing.T) {
 
 func TestKeyedLocksAreForgotten(t *testing.T) {
 	t.Parallel()
-	var k keyed[string]
+	var k keyedMutex[string]
 	first := k.lock("a")
 	other := k.lock("b")
-	shared, shared2 := k.share("c"), k.share("c")
+	shared, shared2 := k.rlock("c"), k.rlock("c")
 	for _, unlock := range []func(){first, other, shared, shared2} {
 		unlock()
 	}
 	if len(k.locks) != 0 {
-		t.Errorf("%d locks are kept", len(k.locks))
+		t.Errorf("got %d locks, want 0", len(k.locks))
 	}
 }
 
@@ -225,7 +225,7 @@ func TestNamesThatCouldLeadAstrayAreRefused(t *testing.T) {
 		{Pod: "p\x00", Name: "c"},
 	} {
 		if err := checkID(id); err == nil {
-			t.Errorf("%+v was taken", id)
+			t.Errorf("checkID(%+v) succeeded", id)
 		}
 	}
 	if err := checkID(container.ID{Pod: "0f3c-11", Name: "web_1", Attempt: 3}); err != nil {

@@ -16,15 +16,14 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// Containers that share processes need a first one that outlives each of them:
-// a pause process, as with Kubernetes. It runs under runc with nothing but its own
-// program to see, as nobody, without capabilities, and cannot be read by who
-// shares its namespace. When it ends, so do all who share it, and the next start
-// makes another.
+// Containers that share a PID namespace need an init process that outlives all of them: a pause
+// process, as in Kubernetes. It runs under runc as an unprivileged user without capabilities, sees
+// only its own binary, and cannot be inspected by the processes that share its namespace. If it
+// exits, they are all killed, and the next start creates a new one.
 
 const (
 	pauseUser = 65535
-	pausePIDs = 64 // threads; it starts no process
+	pausePIDs = 64 // for threads; it starts no processes
 	pausePath = "/" + shim.PauseVerb
 )
 
@@ -32,13 +31,14 @@ func pauseID(pod string) string { return pod + ".holder" }
 
 func (d *Driver) pauseCgroup(pod string) string { return filepath.Join(d.podCgroup(pod), "holder") }
 
-func (d *Driver) pauseBundle(pod string) string { return filepath.Join(d.shared(pod), "holder") }
+func (d *Driver) pauseBundle(pod string) string { return filepath.Join(d.sharedDir(pod), "holder") }
 
-// pauseRoot is the root of all pause processes. It is in a file system of the driver's
-// own: many machines mount /run without the right to execute.
+// pauseRoot returns the root directory of all pause processes. It is on one of the driver's own
+// mounts, because many hosts mount /run with noexec.
 func (d *Driver) pauseRoot() string { return filepath.Join(d.cfg.RunDir, "hold", "root") }
 
-// pauseProcess is a Pod's, if it lives and the Pod's namespace is its own.
+// pauseProcess returns a Pod's pause process, and reports whether it is alive and owns the Pod's
+// PID namespace.
 func (d *Driver) pauseProcess(pod string) (process, bool) {
 	var p process
 	if err := readJSON(filepath.Join(d.podDir(pod), pauseFile), &p); err != nil {
@@ -50,7 +50,7 @@ func (d *Driver) pauseProcess(pod string) (process, bool) {
 
 func pidNamespace(pid int) string { return "/proc/" + strconv.Itoa(pid) + "/ns/pid" }
 
-// ensurePause sees to it that a Pod whose containers share processes has a pause process.
+// ensurePause starts a pause process for a Pod that shares PIDs, unless one is running.
 func (d *Driver) ensurePause(ctx context.Context, pod string) error {
 	if _, ok := d.pauseProcess(pod); ok {
 		return nil
@@ -64,7 +64,7 @@ func (d *Driver) ensurePause(ctx context.Context, pod string) error {
 		return nil
 	}
 	if err := d.startPause(ctx, s); err != nil {
-		return errors.Join(fmt.Errorf("hold the processes of %s together: %w", pod, err), d.removePause(pod))
+		return errors.Join(fmt.Errorf("start pause process for %s: %w", pod, err), d.removePause(pod))
 	}
 	return nil
 }
@@ -73,7 +73,7 @@ func (d *Driver) startPause(ctx context.Context, s container.Sandbox) error {
 	if err := d.removePause(s.Pod); err != nil {
 		return err
 	}
-	if err := d.makePauseRoot(); err != nil {
+	if err := d.createPauseRoot(); err != nil {
 		return err
 	}
 	bundle := d.pauseBundle(s.Pod)
@@ -88,14 +88,14 @@ func (d *Driver) startPause(ctx context.Context, s container.Sandbox) error {
 		return err
 	}
 	d.cfg.step("holder")
-	ctx, cancel := context.WithTimeout(ctx, undoPatience)
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 	abort := func() { d.groups.kill(d.pauseCgroup(s.Pod)) }
 	if err := d.runc(ctx, abort, filepath.Join(bundle, "runc.log"), [3]*os.File{}, "run", "--detach", "--bundle", bundle, pauseID(s.Pod)); err != nil {
 		return err
 	}
 	d.cfg.step("held")
-	p, err := d.started(pauseID(s.Pod))
+	p, err := d.initProcess(pauseID(s.Pod))
 	if err != nil {
 		return err
 	}
@@ -106,23 +106,23 @@ func (d *Driver) startPause(ctx context.Context, s container.Sandbox) error {
 		return err
 	}
 	if _, ok := d.pauseProcess(s.Pod); !ok {
-		return errors.New("it ended at once")
+		return errors.New("the process exited immediately")
 	}
 	return nil
 }
 
-// makePauseRoot writes the program, which can be executed and not be read: so
-// no process of the same user looks into it.
-func (d *Driver) makePauseRoot() error {
+// createPauseRoot installs the pause binary as execute-only, which prevents other processes of the
+// same user from inspecting the pause process.
+func (d *Driver) createPauseRoot() error {
 	if d.cfg.PauseProgram == nil {
-		return errors.New("this machine has no program to do so")
+		return errors.New("this node has no pause binary")
 	}
 	path := filepath.Join(d.pauseRoot(), pausePath)
-	if _, err := os.Stat(path); err == nil && d.pauseMade.Load() {
+	if _, err := os.Stat(path); err == nil && d.pauseInstalled.Load() {
 		return nil
 	}
 	for _, dir := range []string{"", "proc", "dev"} {
-		if err := os.MkdirAll(filepath.Join(d.pauseRoot(), dir), 0o755); err != nil { //nolint:gosec // in a folder of root's
+		if err := os.MkdirAll(filepath.Join(d.pauseRoot(), dir), 0o755); err != nil { //nolint:gosec // the parent directory is accessible only to root
 			return err
 		}
 	}
@@ -130,11 +130,11 @@ func (d *Driver) makePauseRoot() error {
 	if err != nil {
 		return err
 	}
-	if err := atomicfile.WriteUnsynced(path, program); err != nil { // one that runs keeps its own
+	if err := atomicfile.WriteUnsynced(path, program); err != nil { // running processes keep the old file
 		return err
 	}
-	d.pauseMade.Store(true)
-	return os.Chmod(path, 0o111) //nolint:gosec // for nobody to read
+	d.pauseInstalled.Store(true)
+	return os.Chmod(path, 0o111) //nolint:gosec // execute-only
 }
 
 func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {
@@ -168,7 +168,7 @@ func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {
 			Seccomp: filter, MaskedPaths: maskedPaths, ReadonlyPaths: readonlyPaths,
 		},
 	}
-	net := specs.LinuxNamespace{Type: specs.NetworkNamespace} // one of its own, where the Pod has the machine's
+	net := specs.LinuxNamespace{Type: specs.NetworkNamespace} // a new namespace if the Pod uses the host network
 	if !s.HostNetwork {
 		net.Path = d.namespaces.Path(s.Pod, network.Net)
 	}
@@ -179,8 +179,8 @@ func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {
 	return out, nil
 }
 
-// removePause ends what holds a Pod's processes together, and with it all that
-// is left of those, from whatever point a start was broken off at.
+// removePause kills a Pod's pause process, and with it every process left in its PID namespace. It
+// works wherever a start was interrupted.
 func (d *Driver) removePause(pod string) error {
 	d.groups.kill(d.pauseCgroup(pod))
 	return errors.Join(
@@ -189,15 +189,15 @@ func (d *Driver) removePause(pod string) error {
 	)
 }
 
-// shareProcesses tells whether the containers of a Pod have no namespace of
-// processes each: then the end of one's first process does not end the others.
-func (d *Driver) shareProcesses(pod string) bool {
+// sharesPIDs reports whether a Pod's containers lack a PID namespace each. In that case the exit of
+// a container's main process does not kill its other processes.
+func (d *Driver) sharesPIDs(pod string) bool {
 	s, err := d.sandbox(pod)
 	return err == nil && (s.SharePIDs || s.HostPIDs)
 }
 
-// noted lists the programs that agents have run inside containers, by pid.
-func (d *Driver) noted() map[int]bool {
+// execPIDs returns the PIDs of the exec commands that agents have recorded.
+func (d *Driver) execPIDs() map[int]bool {
 	out := map[int]bool{}
 	files, _ := filepath.Glob(filepath.Join(d.cfg.RunDir, "exec", "*", "pid"))
 	for _, f := range files {
@@ -208,5 +208,5 @@ func (d *Driver) noted() map[int]bool {
 	return out
 }
 
-// hostShm is where the machine shares memory.
+// hostShm is the host's shared memory directory.
 const hostShm = "/dev/shm"

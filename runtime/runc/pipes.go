@@ -11,39 +11,39 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// pipes are the standard input and output of a program.
+// pipes holds the stdio pipes of an exec command.
 type pipes struct {
-	ours, theirs [3]*os.File
-	readers      []*output
-	read         chan struct{} // closed once both outputs were read to their end
-	discarded    chan struct{} // closed when nobody wants them any more
+	parent, child [3]*os.File
+	readers       []*output
+	drained       chan struct{} // closed when stdout and stderr reach EOF
+	discarded     chan struct{} // closed by discard
 }
 
-// openPipes makes what a program needs that root of its Pod shall be able to open
-// anew.
+// openPipes creates the pipes for a command. They are owned by the Pod's root user, so that the
+// command can reopen them.
 func openPipes(spec container.ExecSpec, root int) (_ *pipes, err error) {
-	p := &pipes{read: make(chan struct{}), discarded: make(chan struct{})}
+	p := &pipes{drained: make(chan struct{}), discarded: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			p.close()
 		}
 	}()
-	for i := range p.theirs {
-		if i == 2 && same(spec.Stdout, spec.Stderr) {
-			if p.theirs[2], err = duplicate(p.theirs[1]); err != nil {
+	for i := range p.child {
+		if i == 2 && sameWriter(spec.Stdout, spec.Stderr) {
+			if p.child[2], err = duplicate(p.child[1]); err != nil {
 				return nil, err
 			}
-			break // it is written to by one at a time
+			break // sharing one pipe serializes writes to the writer
 		}
 		r, w, err := os.Pipe()
 		if err != nil {
 			return nil, err
 		}
-		if p.ours[i], p.theirs[i] = r, w; i == 0 {
-			p.ours[i], p.theirs[i] = w, r
+		if p.parent[i], p.child[i] = r, w; i == 0 {
+			p.parent[i], p.child[i] = w, r
 		}
 		if root > 0 {
-			if err := p.theirs[i].Chown(root, root); err != nil {
+			if err := p.child[i].Chown(root, root); err != nil {
 				return nil, err
 			}
 		}
@@ -51,94 +51,94 @@ func openPipes(spec container.ExecSpec, root int) (_ *pipes, err error) {
 	return p, nil
 }
 
-// same tells whether two writers are one.
-func same(a, b io.Writer) bool {
+// sameWriter reports whether a and b are the same writer.
+func sameWriter(a, b io.Writer) bool {
 	return a != nil && b != nil && reflect.TypeOf(a).Comparable() && reflect.TypeOf(b).Comparable() && a == b
 }
 
-// copy passes on what there is to read and what is written.
+// copy starts copying between the pipes and the streams in spec.
 func (p *pipes) copy(spec container.ExecSpec) {
-	go func() { // ends with the program, or else when Stdin gives more or ends
+	go func() { // after the command exits, returns when the pending read of Stdin does
 		if spec.Stdin != nil {
-			_, _ = io.Copy(p.ours[0], spec.Stdin)
+			_, _ = io.Copy(p.parent[0], spec.Stdin)
 		}
-		_ = p.ours[0].Close()
+		_ = p.parent[0].Close()
 	}()
 	var outputs sync.WaitGroup
 	for i, w := range []io.Writer{1: spec.Stdout, 2: spec.Stderr} {
-		if p.ours[i] == nil || i == 0 {
+		if p.parent[i] == nil || i == 0 {
 			continue
 		}
 		if w == nil {
 			w = io.Discard
 		}
-		out := &output{to: w}
+		out := &output{dst: w}
 		p.readers = append(p.readers, out)
 		outputs.Go(func() {
-			if _, err := io.Copy(out, p.ours[i]); err != nil { // who reads has gone, and mostly ends the call next
+			if _, err := io.Copy(out, p.parent[i]); err != nil { // the client is gone and will usually cancel the call next
 				select {
 				case <-p.discarded:
-					_, _ = io.Copy(io.Discard, p.ours[i])
+					_, _ = io.Copy(io.Discard, p.parent[i])
 				case <-time.After(time.Second):
 				}
 			}
-			_ = p.ours[i].Close() // the program is told when nobody wants more
+			_ = p.parent[i].Close() // further writes by the command fail
 		})
 	}
-	go func() { // ends with the two
+	go func() { // exits when both outputs are closed
 		outputs.Wait()
-		close(p.read)
+		close(p.drained)
 	}()
 }
 
-// await waits until all that is written was passed on: a slow reader gets all of it. It tells
-// whether that was before ctx ended.
+// await waits until all output has been delivered, even to a slow reader. It returns false if ctx
+// is done first.
 func (p *pipes) await(ctx context.Context) bool {
 	select {
-	case <-p.read:
+	case <-p.drained:
 		return true
 	case <-ctx.Done():
 		return false
 	}
 }
 
-// discard has what is written from now on read, and not passed on.
+// discard closes stdin and discards all further output.
 func (p *pipes) discard() {
 	close(p.discarded)
-	_ = p.ours[0].Close()
+	_ = p.parent[0].Close()
 	for _, out := range p.readers {
 		out.discard()
 	}
 }
 
-// An output is a writer that can be taken from who writes to it.
+// An output is a writer whose destination can be disconnected concurrently.
 type output struct {
-	mu sync.Mutex
-	to io.Writer
+	mu  sync.Mutex
+	dst io.Writer
 }
 
 func (o *output) Write(b []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.to.Write(b)
+	return o.dst.Write(b)
 }
 
-// discard returns when nothing is written any more.
+// discard disconnects the destination, waiting for any write in progress.
 func (o *output) discard() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.to = io.Discard
+	o.dst = io.Discard
 }
 
-func (p *pipes) closeTheirs() {
-	for _, f := range p.theirs {
+func (p *pipes) closeChild() {
+	for _, f := range p.child {
 		_ = f.Close()
 	}
 }
 
 func (p *pipes) close() {
-	p.closeTheirs()
-	for _, f := range p.ours {
+	p.closeChild()
+	for _, f := range p.parent {
 		_ = f.Close()
 	}
 }

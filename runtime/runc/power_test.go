@@ -14,13 +14,13 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// What a container's start wrote down is there after a loss of power: on a file system
-// that forgets, from one moment on, whatever was not synced.
+// A started container's records survive a power failure, simulated by shutting down ext4 without
+// flushing its journal.
 func TestALossOfPowerKeepsWhatContainersAre(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	image := filepath.Join(s.dir, "disk")
 	s.must(os.WriteFile(image, nil, 0o600))
 	s.must(os.Truncate(image, 32<<20))
@@ -53,11 +53,11 @@ func TestALossOfPowerKeepsWhatContainersAre(t *testing.T) {
 	mount()
 
 	s.open()
-	if got := s.status(id); got.State != container.Running || got.Labels["a"] != "label" { // its machine has not ended
-		t.Errorf("%+v, want it as it was", got)
+	if got := s.status(id); got.State != container.Running || got.Labels["a"] != "label" { // the host did not really reboot
+		t.Errorf("got %+v, want it running with its labels", got)
 	}
 	if got, err := s.sandbox("pod"); err != nil || got.Hostname != "host-pod" {
-		t.Errorf("its sandbox: %+v, %v", got, err)
+		t.Errorf("sandbox = %+v, %v", got, err)
 	}
 	s.must(s.RemoveSandbox(t.Context(), "pod"))
 }

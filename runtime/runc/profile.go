@@ -18,19 +18,18 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// maxProfile bounds a seccomp profile of this machine's, in bytes. Docker's own
-// has 15 KiB.
+// maxProfile is the maximum size of a custom seccomp profile in bytes. Docker's default profile is
+// 15 KiB.
 const maxProfile = 1 << 20
 
-// seccompActions are those that a profile may take: not SCMP_ACT_NOTIFY, which
-// hands system calls to a program that listens at a socket of the machine.
+// seccompActions are the actions that a profile may use. SCMP_ACT_NOTIFY is excluded because it
+// passes system calls to a program listening on a host socket.
 var seccompActions = []specs.LinuxSeccompAction{
 	specs.ActKill, specs.ActKillProcess, specs.ActKillThread, specs.ActTrap, specs.ActErrno, specs.ActTrace, specs.ActAllow, specs.ActLog,
 }
 
-// localProfile reads a seccomp profile of this machine's folder, in the form of
-// docker or of OCI, for a container with these capabilities. Every error wraps
-// container.ErrNoProfile.
+// localProfile reads a seccomp profile in Docker or OCI format from dir, for a container with the
+// given capabilities. All errors wrap container.ErrNoProfile.
 func localProfile(dir, name string, caps []string) (*specs.LinuxSeccomp, error) {
 	text, err := readProfile(dir, name)
 	if err != nil {
@@ -45,14 +44,14 @@ func localProfile(dir, name string, caps []string) (*specs.LinuxSeccomp, error) 
 
 func readProfile(dir, name string) ([]byte, error) {
 	if dir == "" {
-		return nil, errors.New("this machine has no folder of profiles")
+		return nil, errors.New("this node has no profile directory")
 	}
 	if !filepath.IsLocal(name) || filepath.Clean(name) == "." {
-		return nil, fmt.Errorf("not a path below %s", dir)
+		return nil, fmt.Errorf("not a path inside %s", dir)
 	}
 	root, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, unix.ENOENT) {
-		return nil, fmt.Errorf("not in %s on this machine", dir)
+		return nil, fmt.Errorf("not found in %s on this node", dir)
 	}
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
@@ -62,12 +61,12 @@ func readProfile(dir, name string) ([]byte, error) {
 		Flags: unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS,
 	})
 	if errors.Is(err, unix.ENOENT) {
-		return nil, fmt.Errorf("not in %s on this machine", dir)
+		return nil, fmt.Errorf("not found in %s on this node", dir)
 	}
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: filepath.Join(dir, name), Err: err}
 	}
-	f := os.NewFile(uintptr(fd), name) //nolint:gosec // a descriptor is not negative
+	f := os.NewFile(uintptr(fd), name) //nolint:gosec // descriptors are not negative
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
@@ -83,8 +82,7 @@ func readProfile(dir, name string) ([]byte, error) {
 	return text, err
 }
 
-// parseProfile refuses whatever it does not know: a rule that was left out could
-// be the one that confines.
+// parseProfile rejects anything unknown, because ignoring a rule could weaken the confinement.
 func parseProfile(text []byte, caps []string) (*specs.LinuxSeccomp, error) {
 	var p seccomp.Seccomp
 	in := json.NewDecoder(bytes.NewReader(text))
@@ -93,26 +91,26 @@ func parseProfile(text []byte, caps []string) (*specs.LinuxSeccomp, error) {
 		return nil, err
 	}
 	if _, err := in.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("more follows after its end")
+		return nil, errors.New("unexpected data after the profile")
 	}
 	if !slices.Contains(seccompActions, p.DefaultAction) {
-		return nil, fmt.Errorf("defaultAction %q is not known here", p.DefaultAction)
+		return nil, fmt.Errorf("unsupported defaultAction %q", p.DefaultAction)
 	}
 	if p.ListenerPath != "" || p.ListenerMetadata != "" {
-		return nil, errors.New("a listener is not supported")
+		return nil, errors.New("seccomp listeners are not supported")
 	}
 	for i, c := range p.Syscalls {
 		switch {
-		case c == nil || c.Name == "" && len(c.Names) == 0: //nolint:staticcheck // profiles in docker's old form have it
-			return nil, fmt.Errorf("syscalls[%d] names none", i)
+		case c == nil || c.Name == "" && len(c.Names) == 0: //nolint:staticcheck // used by Docker's old profile format
+			return nil, fmt.Errorf("syscalls[%d] has no names", i)
 		case !slices.Contains(seccompActions, c.Action):
-			return nil, fmt.Errorf("syscalls[%d].action %q is not known here", i, c.Action)
+			return nil, fmt.Errorf("syscalls[%d].action %q is not supported", i, c.Action)
 		}
 	}
 	spec := &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: caps}}}
 	s, err := seccomp.LoadProfile(string(text), spec)
 	if err == nil && s == nil {
-		err = errors.New("it says nothing")
+		err = errors.New("the profile is empty")
 	}
 	return s, err
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// noMknod is a profile that allows all but to make devices.
+// noMknod is a profile that allows everything except mknod.
 const noMknod = `{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["mknod", "mknodat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 95}]}`
 
 func TestProfilesThatAreRefused(t *testing.T) {
@@ -46,25 +46,25 @@ func TestProfilesThatAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{
-		"in/good.json": "", "inside.json": "", "unknown.json": "unknown field", "twice.json": "after its end", "empty.json": "defaultAction",
-		"null.json": "names none", "none.json": "names none", "action.json": "SCMP_ACT_SHRUG", "notify.json": "SCMP_ACT_NOTIFY", "listen.json": "listener",
-		"large.json": "larger than", "../out.json": "not a path below", "link.json": "cross-device", "fifo.json": "not a regular file", "in": "not a regular file",
-		"/etc/passwd": "not a path below", ".": "not a path below", "missing.json": "not in " + dir,
+		"in/good.json": "", "inside.json": "", "unknown.json": "unknown field", "twice.json": "data after the profile", "empty.json": "defaultAction",
+		"null.json": "has no names", "none.json": "has no names", "action.json": "SCMP_ACT_SHRUG", "notify.json": "SCMP_ACT_NOTIFY", "listen.json": "listener",
+		"large.json": "larger than", "../out.json": "not a path inside", "link.json": "cross-device", "fifo.json": "not a regular file", "in": "not a regular file",
+		"/etc/passwd": "not a path inside", ".": "not a path inside", "missing.json": "not found in " + dir,
 	} {
 		s, err := localProfile(dir, name, defaultCapabilities)
 		switch {
 		case want == "" && (err != nil || s.DefaultAction != specs.ActAllow || len(s.Syscalls) != 1):
 			t.Errorf("%s: %+v, %v", name, s, err)
 		case want != "" && (!errors.Is(err, container.ErrNoProfile) || !strings.Contains(err.Error(), want)):
-			t.Errorf("%s: %v, want %q", name, err, want)
+			t.Errorf("%s: got %v, want %q", name, err, want)
 		}
 	}
 	if _, err := localProfile("", "x.json", nil); !errors.Is(err, container.ErrNoProfile) {
-		t.Errorf("without a folder: %v", err)
+		t.Errorf("without a directory: %v", err)
 	}
 }
 
-// Docker's own profile, as a file, is what a container has without one.
+// Docker's default profile can be loaded from a file, including its capability conditions.
 func TestDockersProfileIsRead(t *testing.T) {
 	t.Parallel()
 	text, err := json.Marshal(seccomp.DefaultProfile())
@@ -89,7 +89,7 @@ func FuzzProfile(f *testing.F) {
 	f.Add([]byte(`{"syscalls": [null]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if s, err := parseProfile(text, defaultCapabilities); err == nil && (s == nil || s.ListenerPath != "" || !slices.Contains(seccompActions, s.DefaultAction)) {
-			t.Errorf("took %q as %+v", text, s)
+			t.Errorf("accepted %q as %+v", text, s)
 		}
 	})
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// On disk, in Config.StateDir:
+// Files in Config.StateDir:
 //
 //	POD/sandbox.json               the sandbox
-//	POD/holder.json                the process that holds the namespace in which they share processes
-//	POD/NAME.ATTEMPT/spec.json     the wish; alone, a start that was not finished
-//	POD/NAME.ATTEMPT/process.json  it has run
-//	POD/NAME.ATTEMPT/exit.json     it has ended
+//	POD/holder.json                the pause process of a shared PID namespace
+//	POD/NAME.ATTEMPT/spec.json     the spec; on its own, it marks an unfinished start
+//	POD/NAME.ATTEMPT/process.json  written when the container has started
+//	POD/NAME.ATTEMPT/exit.json     written when the container has exited
 const (
 	sandboxFile = "sandbox.json"
 	pauseFile   = "holder.json"
@@ -30,15 +30,15 @@ const (
 	exitFile    = "exit.json"
 )
 
-// bootFile, in Config.RunDir, names the boot of which the rest there is.
+// bootFile holds the ID of the boot to which the contents of Config.RunDir belong.
 const bootFile = "boot"
 
-// A process is the first one of a container.
+// A process identifies a container's init process.
 type process struct {
 	PID     int       `json:"pid"`
 	Start   uint64    `json:"start"` // ticks since boot
 	Boot    string    `json:"boot"`
-	Sandbox string    `json:"sandbox,omitempty"` // as birth named it
+	Sandbox string    `json:"sandbox,omitempty"` // result of sandboxID at start
 	Started time.Time `json:"started"`
 }
 
@@ -46,9 +46,9 @@ func (p process) key() shim.Process {
 	return shim.Process{PID: p.PID, Start: p.Start, Boot: p.Boot}
 }
 
-// An exit is how a container ended, written once.
+// An exit records how a container exited. It is written once.
 type exit struct {
-	Code      int       `json:"code"` // -1: nobody could tell
+	Code      int       `json:"code"` // -1 if unknown
 	Signal    int       `json:"signal,omitempty"`
 	OOMKilled bool      `json:"oomKilled,omitempty"`
 	LeaseLost bool      `json:"leaseLost,omitempty"`
@@ -68,49 +68,49 @@ func (d *Driver) bundle(id container.ID) string {
 
 func (d *Driver) rootfs(id container.ID) string { return filepath.Join(d.bundle(id), "rootfs") }
 
-// runcDir is runc's own state of a container.
+// runcDir returns runc's state directory for a container.
 func (d *Driver) runcDir(id container.ID) string { return filepath.Join(d.runcRoot(), id.String()) }
 
 func (d *Driver) runcRoot() string { return filepath.Join(d.cfg.RunDir, "runc") }
 
-// shared is where the files are that a Pod's containers share.
-func (d *Driver) shared(pod string) string { return filepath.Join(d.cfg.RunDir, "pods", pod) }
+// sharedDir returns the directory of the files that a Pod's containers share.
+func (d *Driver) sharedDir(pod string) string { return filepath.Join(d.cfg.RunDir, "pods", pod) }
 
-// cgroup is relative to every hierarchy.
+// cgroup returns a container's cgroup path, relative to the root of each hierarchy.
 func (d *Driver) cgroup(id container.ID) string {
 	return filepath.Join(d.podCgroup(id.Pod), id.Name+"."+strconv.Itoa(id.Attempt))
 }
 
 func (d *Driver) podCgroup(pod string) string { return filepath.Join(d.cfg.CgroupParent, pod) }
 
-func readJSON(path string, into any) error {
+func readJSON(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(text, into); err != nil {
+	if err := json.Unmarshal(text, v); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 	return nil
 }
 
-func writeJSON(path string, what any, write func(string, []byte) error) error {
-	text, err := json.Marshal(what)
+func writeJSON(path string, v any, write func(string, []byte) error) error {
+	text, err := json.Marshal(v)
 	if err != nil {
 		return err
 	}
 	return write(path, text)
 }
 
-// sync has what a start wrote down of a container outlive a loss of power: who restarts
-// it then goes on counting, and finds what it said. The start itself did not wait for that.
+// sync makes the records of a started container durable, so that its restart count and logs are
+// found after a power failure. Start does not wait for it.
 func (d *Driver) sync(b *instance) {
-	pod, own := d.podDir(b.id.Pod), d.containerDir(b.id)
+	pod, dir := d.podDir(b.id.Pod), d.containerDir(b.id)
 	for _, path := range []string{
-		filepath.Join(own, specFile), filepath.Join(own, processFile), own, filepath.Join(pod, sandboxFile), pod, d.cfg.StateDir,
+		filepath.Join(dir, specFile), filepath.Join(dir, processFile), dir, filepath.Join(pod, sandboxFile), pod, d.cfg.StateDir,
 	} {
-		if err := syncPath(path); err != nil && !errors.Is(err, fs.ErrNotExist) { // it may have gone
-			d.log.Warn("a loss of power may cost the record of a container", "container", b.id, "err", err)
+		if err := syncPath(path); err != nil && !errors.Is(err, fs.ErrNotExist) { // may have been removed
+			d.log.Warn("failed to sync container record; it may be lost in a power failure", "container", b.id, "err", err)
 			return
 		}
 	}
@@ -124,31 +124,30 @@ func syncPath(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// checkID refuses what could not be a name of a file, or would make two
-// containers one.
+// checkID rejects IDs that are not valid file names or that could collide with another container's.
 func checkID(id container.ID) error {
 	if err := checkPod(id.Pod); err != nil {
 		return err
 	}
-	if !wellNamed(id.Name) || strings.Contains(id.Name, ".") || id.Attempt < 0 {
-		return fmt.Errorf("no name for a container: %q, attempt %d", id.Name, id.Attempt)
+	if !validName(id.Name) || strings.Contains(id.Name, ".") || id.Attempt < 0 {
+		return fmt.Errorf("invalid container name %q or attempt %d", id.Name, id.Attempt)
 	}
 	return nil
 }
 
 func checkPod(pod string) error {
-	if !wellNamed(pod) {
-		return fmt.Errorf("no uid of a Pod: %q", pod)
+	if !validName(pod) {
+		return fmt.Errorf("invalid Pod UID %q", pod)
 	}
 	return nil
 }
 
-func wellNamed(name string) bool {
+func validName(name string) bool {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	return name != "" && len(name) <= 128 && strings.Trim(name, letters+"-_.") == "" && strings.Contains(letters, name[:1])
 }
 
-// podsOnDisk lists the Pods that have a folder.
+// podsOnDisk returns the Pods that have a state directory.
 func (d *Driver) podsOnDisk() ([]string, error) {
 	entries, err := os.ReadDir(d.cfg.StateDir)
 	if err != nil {
@@ -163,7 +162,7 @@ func (d *Driver) podsOnDisk() ([]string, error) {
 	return out, nil
 }
 
-// containersOnDisk lists the containers of a Pod that have a folder.
+// containersOnDisk returns a Pod's containers that have a state directory.
 func (d *Driver) containersOnDisk(pod string) ([]container.ID, error) {
 	entries, err := os.ReadDir(d.podDir(pod))
 	if err != nil {

@@ -19,22 +19,22 @@ import (
 	"github.com/skein-dev/skein/runtime/runc/server"
 )
 
-// confinements are ways in which a container may ask to be confined, by name.
-func (s *scene) confinements() map[string]func(*container.Spec) {
+// confinements returns the security settings to compare, by name.
+func (s *fixture) confinements() map[string]func(*container.Spec) {
 	s.must(os.MkdirAll(s.cfg.SeccompDir, 0o755))
 	const profile = `{"defaultAction": "SCMP_ACT_ALLOW", "flags": ["SECCOMP_FILTER_FLAG_LOG"], "syscalls": [{"names": ["acct"], "action": "SCMP_ACT_ERRNO", "errnoRet": 42}]}`
 	s.must(os.WriteFile(filepath.Join(s.cfg.SeccompDir, "own.json"), []byte(profile), 0o644))
 	return map[string]func(*container.Spec){
-		"a user with groups":    func(c *container.Spec) { c.User, c.Groups = "redis", []uint32{7} },
-		"a user without a name": func(c *container.Spec) { c.User = "1000:1000" },
-		"no capabilities":       func(c *container.Spec) { c.Security.DropCapabilities = []string{"ALL"} },
+		"user with groups": func(c *container.Spec) { c.User, c.Groups = "redis", []uint32{7} },
+		"numeric user":     func(c *container.Spec) { c.User = "1000:1000" },
+		"no capabilities":  func(c *container.Spec) { c.Security.DropCapabilities = []string{"ALL"} },
 		"more capabilities": func(c *container.Spec) {
 			c.Security.AddCapabilities, c.Security.Allowed.Capabilities = []string{"SYS_ADMIN", "SYSLOG"}, []string{"SYS_ADMIN", "SYSLOG"}
 		},
-		"new privileges":       func(c *container.Spec) { c.User, c.Security.AllowPrivilegeEscalation = "redis", true },
-		"no seccomp":           func(c *container.Spec) { c.Security.Unconfined = true },
-		"a profile of its own": func(c *container.Spec) { c.Security.SeccompProfile = "own.json" },
-		"a read-only root":     func(c *container.Spec) { c.Security.ReadOnlyRoot = true },
+		"no_new_privs":           func(c *container.Spec) { c.User, c.Security.AllowPrivilegeEscalation = "redis", true },
+		"no seccomp":             func(c *container.Spec) { c.Security.Unconfined = true },
+		"custom seccomp profile": func(c *container.Spec) { c.Security.SeccompProfile = "own.json" },
+		"read-only root":         func(c *container.Spec) { c.Security.ReadOnlyRoot = true },
 		"limits": func(c *container.Spec) {
 			c.Resources = container.Resources{CPUMilli: 1000, MemoryBytes: 128 << 20, PIDs: 100, OOMScoreAdj: 700}
 			c.Ulimits = []container.Ulimit{{Name: "core", Soft: 0, Hard: 4096}, {Name: "nofile", Soft: 200, Hard: 200}}
@@ -71,7 +71,7 @@ func stripSerials(text string) string {
 
 // startWith starts a container on a fresh root, with the resident process or with stock runc. It
 // calls inspect with the result, and then removes the container.
-func (s *scene) startWith(resident bool, spec container.Spec, inspect func(error)) {
+func (s *fixture) startWith(resident bool, spec container.Spec, inspect func(error)) {
 	s.t.Helper()
 	if !resident {
 		s.server.SetProgram("")
@@ -90,15 +90,15 @@ type observation struct {
 	Execs     []string       // the reports of exec'd processes
 }
 
-// report are the arguments that make prog describe its confinement.
+// report holds the arguments that make prog describe its confinement.
 var report = []string{"fds", ";", "confinement"}
 
 // observe runs a container, and each of execs in it.
-func (s *scene) observe(t *testing.T, resident bool, spec container.Spec, execs []container.ExecSpec) (o observation) {
+func (s *fixture) observe(t *testing.T, resident bool, spec container.Spec, execs []container.ExecSpec) (o observation) {
 	t.Helper()
 	s.startWith(resident, spec, func(err error) {
 		s.must(err)
-		s.heard(spec.ID, "sleeping")
+		s.awaitLine(spec.ID, "sleeping")
 		if got := s.parent(spec.ID) == s.serverPID(); got != resident {
 			t.Fatalf("started by the resident process: %v, want %v", got, resident)
 		}
@@ -110,7 +110,7 @@ func (s *scene) observe(t *testing.T, resident bool, spec container.Spec, execs 
 		})
 		for _, e := range execs {
 			e.Args = append([]string{"/prog"}, report...)
-			out, code, err := s.execSays(spec.ID, e)
+			out, code, err := s.execOutput(spec.ID, e)
 			if err != nil || code != 0 {
 				t.Fatalf("exec: exit code %d, %v\n%s", code, err, out)
 			}
@@ -136,7 +136,7 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 		return
 	}
 	users := supportsUsers(t)
-	s := newScene(t)
+	s := newFixture(t)
 	s.must(server.RelaxTimers()) // as the agent does
 	s.serve()
 	s.prepare("pod")
@@ -145,7 +145,7 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			defer func(parent testing.TB) { s.t = parent }(s.t)
 			s.t = t
-			spec := s.spec(container.ID{Pod: pod, Name: fmt.Sprint("c", worlds.Add(1))}, append(slices.Clone(report), ";", "sleep")...)
+			spec := s.spec(container.ID{Pod: pod, Name: fmt.Sprint("c", nextID.Add(1))}, append(slices.Clone(report), ";", "sleep")...)
 			change(&spec)
 			execs = append(execs, container.ExecSpec{})
 			if diff := cmp.Diff(s.observe(t, false, spec, execs), s.observe(t, true, spec, execs)); diff != "" {
@@ -196,11 +196,11 @@ func TestResidentAndRuncServeEachOthersContainers(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	s.prepare("pod")
 	for _, resident := range []bool{false, true} {
-		spec := s.one("sleep")
+		spec := s.newSpec("sleep")
 		s.startWith(resident, spec, func(err error) {
 			s.must(err)
 			var got [2]string

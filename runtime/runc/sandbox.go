@@ -19,10 +19,10 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// shmOptions are those of the /dev/shm that a Pod's containers share.
+// shmOptions are the mount options of a Pod's /dev/shm.
 const shmOptions = "mode=1777,size=65536k"
 
-// Prepare makes the sandbox of a Pod.
+// Prepare creates a Pod's sandbox.
 func (d *Driver) Prepare(ctx context.Context, s container.Sandbox) error {
 	if err := checkPod(s.Pod); err != nil {
 		return err
@@ -32,33 +32,33 @@ func (d *Driver) Prepare(ctx context.Context, s container.Sandbox) error {
 	}
 	defer d.pods.lock(s.Pod)()
 	if err := d.prepare(s); err != nil {
-		return fmt.Errorf("prepare the sandbox of %s: %w", s.Pod, err)
+		return fmt.Errorf("prepare sandbox of %s: %w", s.Pod, err)
 	}
 	return nil
 }
 
 func (d *Driver) prepare(s container.Sandbox) error {
-	if d.birth(s.Pod) == "" {
+	if d.sandboxID(s.Pod) == "" {
 		d.expectStart()
 	}
 	d.setReleased(s.Pod, false)
 	spec := network.Spec{Name: s.Pod, Hostname: s.Hostname, Domainname: s.Domainname, Host: s.HostNetwork, Address: s.Address, MTU: s.MTU, Resolver: s.Resolver}
 	if s.Users {
 		var err error
-		if spec.Users, err = d.makeUsers(s.Pod); err != nil {
+		if spec.Users, err = d.setUpUsers(s.Pod); err != nil {
 			return err
 		}
 	}
 	if err := d.namespaces.Set(spec); err != nil {
 		return err
 	}
-	if err := d.shareFiles(s); err != nil {
+	if err := d.createSharedFiles(s); err != nil {
 		return err
 	}
-	if have, err := d.sandbox(s.Pod); err == nil && have == s {
+	if existing, err := d.sandbox(s.Pod); err == nil && existing == s {
 		return nil
 	}
-	if err := d.groups.weigh(d.podCgroup(s.Pod), cpuShares(s.CPUShares)); err != nil {
+	if err := d.groups.setWeight(d.podCgroup(s.Pod), cpuShares(s.CPUShares)); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(d.podDir(s.Pod), 0o700); err != nil {
@@ -67,19 +67,19 @@ func (d *Driver) prepare(s container.Sandbox) error {
 	if err := writeJSON(filepath.Join(d.podDir(s.Pod), sandboxFile), s, atomicfile.WriteUnsynced); err != nil {
 		return err
 	}
-	d.keepSandbox(s)
+	d.cacheSandbox(s)
 	return nil
 }
 
-// keepSandbox remembers a sandbox that is on disk, so that a look at all Pods reads no
-// file for each. The caller holds the Pod, or alone has the driver.
-func (d *Driver) keepSandbox(s container.Sandbox) {
+// cacheSandbox caches a sandbox that is on disk, so that listing Pods does not read a file for
+// each. The caller must hold the Pod's lock or have exclusive access to d.
+func (d *Driver) cacheSandbox(s container.Sandbox) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.sandboxes[s.Pod] = s
 }
 
-// sandbox is a Pod's sandbox, as it is on disk.
+// sandbox returns a Pod's sandbox from the cache or from disk.
 func (d *Driver) sandbox(pod string) (container.Sandbox, error) {
 	d.mu.Lock()
 	s, ok := d.sandboxes[pod]
@@ -89,33 +89,33 @@ func (d *Driver) sandbox(pod string) (container.Sandbox, error) {
 	}
 	err := readJSON(filepath.Join(d.podDir(pod), sandboxFile), &s)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("the sandbox of %s: %w", pod, container.ErrNotFound)
+		err = fmt.Errorf("sandbox of %s: %w", pod, container.ErrNotFound)
 	}
 	return s, err
 }
 
-// birthFile is beside what the containers of a Pod share: gone with the sandbox,
-// and another in the next.
-const birthFile = "birth"
+// sandboxIDFile is in the Pod's shared directory. It disappears with the sandbox, and the next
+// sandbox gets a new ID.
+const sandboxIDFile = "birth"
 
-// birth names the present sandbox of a Pod, at random. Empty: it has none.
-func (d *Driver) birth(pod string) string {
-	text, err := os.ReadFile(filepath.Join(d.shared(pod), birthFile))
+// sandboxID returns the random ID of a Pod's current sandbox, or "" if there is none.
+func (d *Driver) sandboxID(pod string) string {
+	text, err := os.ReadFile(filepath.Join(d.sharedDir(pod), sandboxIDFile))
 	if err != nil {
 		return ""
 	}
 	return string(text)
 }
 
-// shareFiles makes what the Pod's containers share besides namespaces: its /dev/shm.
-func (d *Driver) shareFiles(s container.Sandbox) error {
-	dir := d.shared(s.Pod)
+// createSharedFiles creates the sandbox ID and the /dev/shm that a Pod's containers share.
+func (d *Driver) createSharedFiles(s container.Sandbox) error {
+	dir := d.sharedDir(s.Pod)
 	shm := filepath.Join(dir, "shm")
 	if err := os.MkdirAll(shm, 0o711); err != nil {
 		return err
 	}
-	if d.birth(s.Pod) == "" {
-		if err := atomicfile.WriteUnsynced(filepath.Join(dir, birthFile), []byte(rand.Text())); err != nil {
+	if d.sandboxID(s.Pod) == "" {
+		if err := atomicfile.WriteUnsynced(filepath.Join(dir, sandboxIDFile), []byte(rand.Text())); err != nil {
 			return err
 		}
 	}
@@ -136,32 +136,32 @@ func isMountPoint(path string) bool {
 	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
-// ReleaseSandbox gives back what a Pod holds of the kernel whose containers have all
-// ended: every mount of it would be copied for each container that starts after it.
+// ReleaseSandbox frees the kernel resources of a Pod whose containers have all exited. Otherwise
+// its mounts would be copied into the mount namespace of every container that starts later.
 func (d *Driver) ReleaseSandbox(ctx context.Context, pod string) error {
 	if err := checkPod(pod); err != nil {
 		return err
 	}
 	defer d.pods.lock(pod)()
 	for _, b := range d.all(pod) {
-		if !d.record(b) {
-			return fmt.Errorf("release the sandbox of %s: container %s runs", pod, b.id.Name)
+		if !d.recordExit(b) {
+			return fmt.Errorf("release sandbox of %s: container %s is running", pod, b.id.Name)
 		}
-		if err := d.finishOnce(ctx, b); err != nil {
-			return fmt.Errorf("release the sandbox of %s: %w", pod, err)
+		if err := d.lockAndFinish(ctx, b); err != nil {
+			return fmt.Errorf("release sandbox of %s: %w", pod, err)
 		}
 	}
 	d.setReleased(pod, true)
 	if err := errors.Join(d.release(pod), d.shim.RemoveLease(pod)); err != nil {
-		return fmt.Errorf("release the sandbox of %s: %w", pod, err)
+		return fmt.Errorf("release sandbox of %s: %w", pod, err)
 	}
 	return nil
 }
 
-func (d *Driver) setReleased(pod string, yes bool) {
+func (d *Driver) setReleased(pod string, released bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if yes {
+	if released {
 		d.released[pod] = true
 	} else {
 		delete(d.released, pod)
@@ -174,21 +174,20 @@ func (d *Driver) isReleased(pod string) bool {
 	return d.released[pod]
 }
 
-func (d *Driver) finishOnce(ctx context.Context, b *instance) error {
+func (d *Driver) lockAndFinish(ctx context.Context, b *instance) error {
 	defer d.ids.lock(b.id)()
 	return d.finish(ctx, b)
 }
 
-// release takes away what the kernel has of a Pod without containers. It may be repeated.
+// release frees the kernel resources of a Pod without running containers. It is idempotent.
 func (d *Driver) release(pod string) error {
 	return errors.Join(
-		d.thaw(pod), d.removePause(pod), unmountAll(filepath.Join(d.shared(pod), "shm")), d.removeUsersDir(pod),
+		d.thaw(pod), d.removePause(pod), unmountAll(filepath.Join(d.sharedDir(pod), "shm")), d.removeUsersDir(pod),
 		d.namespaces.Remove(pod), d.groups.remove(d.podCgroup(pod)),
 	)
 }
 
-// RemoveSandbox lets go of a Pod's namespaces, its cgroup and its folder, with
-// any container that is left in it.
+// RemoveSandbox deletes a Pod's namespaces, cgroup and directory, and any remaining containers.
 func (d *Driver) RemoveSandbox(ctx context.Context, pod string) error {
 	if err := checkPod(pod); err != nil {
 		return err
@@ -207,20 +206,20 @@ func (d *Driver) RemoveSandbox(ctx context.Context, pod string) error {
 		d.mu.Lock()
 		delete(d.sandboxes, pod)
 		d.mu.Unlock()
-		err = errors.Join(os.RemoveAll(d.shared(pod)), os.RemoveAll(d.podDir(pod)), d.shim.RemoveLease(pod))
+		err = errors.Join(os.RemoveAll(d.sharedDir(pod)), os.RemoveAll(d.podDir(pod)), d.shim.RemoveLease(pod))
 		d.mu.Lock()
 		delete(d.lapsed, pod)
 		delete(d.released, pod)
 		d.mu.Unlock()
-		d.users.give(pod)
+		d.users.release(pod)
 	}
 	if err != nil {
-		return fmt.Errorf("remove the sandbox of %s: %w", pod, err)
+		return fmt.Errorf("remove sandbox of %s: %w", pod, err)
 	}
 	return nil
 }
 
-// Sandboxes reports the Pods that have a sandbox here.
+// Sandboxes returns the sandboxes on this node.
 func (d *Driver) Sandboxes(ctx context.Context) ([]container.Sandbox, error) {
 	pods, err := d.podsOnDisk()
 	if err != nil {
@@ -230,7 +229,7 @@ func (d *Driver) Sandboxes(ctx context.Context) ([]container.Sandbox, error) {
 	for _, pod := range pods {
 		s, err := d.sandbox(pod)
 		if errors.Is(err, container.ErrNotFound) || (err != nil && s.Pod == "") {
-			s = container.Sandbox{Pod: pod} // broken off: for the caller to remove
+			s = container.Sandbox{Pod: pod} // incomplete; the caller should remove it
 		}
 		out = append(out, s)
 	}
@@ -238,7 +237,7 @@ func (d *Driver) Sandboxes(ctx context.Context) ([]container.Sandbox, error) {
 	return out, ctx.Err()
 }
 
-// Dial connects from inside the Pod's network.
+// Dial connects to address from inside the Pod's network namespace.
 func (d *Driver) Dial(ctx context.Context, pod, nw, address string) (net.Conn, error) {
 	if err := checkPod(pod); err != nil {
 		return nil, err
@@ -253,7 +252,7 @@ func (d *Driver) Dial(ctx context.Context, pod, nw, address string) (net.Conn, e
 	return d.namespaces.Dial(ctx, pod, nw, address)
 }
 
-// Quiet waits until the Pod's programs have answered whoever came to their TCP ports.
+// WaitIdle waits until the Pod has answered all pending connections to its TCP ports.
 func (d *Driver) Quiet(ctx context.Context, pod string) error {
 	if err := checkPod(pod); err != nil {
 		return err

@@ -21,7 +21,7 @@ func TestHowNamesAreLookedUp(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	for pod, text := range map[string]string{"own": "nameserver 192.0.2.1\n", "images": ""} {
 		s.must(s.Prepare(t.Context(), container.Sandbox{Pod: pod, Hostname: pod, Resolv: text}))
@@ -33,7 +33,7 @@ func TestHowNamesAreLookedUp(t *testing.T) {
 		}
 		s.exited(spec.ID)
 		if got := strings.Join(s.output(spec.ID), "\n"); got != want {
-			t.Errorf("%s: %q, want %q", pod, got, want)
+			t.Errorf("%s: got %q, want %q", pod, got, want)
 		}
 	}
 }
@@ -42,22 +42,22 @@ func TestHostNetwork(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Hostname: "own", HostNetwork: true}))
 	id := container.ID{Pod: "pod", Name: "c"}
 	s.must(s.Start(t.Context(), s.spec(id, "hostname", ";", "sleep")))
-	s.heard(id, "sleeping")
+	s.awaitLine(id, "sleeping")
 	pid := s.status(id).PID
-	for kind, own := range map[string]bool{"net": false, "ipc": true, "uts": true, "pid": true, "mnt": true} {
-		theirs, err1 := os.Readlink(fmt.Sprintf("/proc/%d/ns/%s", pid, kind))
-		ours, err2 := os.Readlink("/proc/self/ns/" + kind)
-		if err := errors.Join(err1, err2); err != nil || (theirs != ours) != own {
-			t.Errorf("%s: %s inside, %s outside, %v", kind, theirs, ours, err)
+	for kind, private := range map[string]bool{"net": false, "ipc": true, "uts": true, "pid": true, "mnt": true} {
+		inside, err1 := os.Readlink(fmt.Sprintf("/proc/%d/ns/%s", pid, kind))
+		outside, err2 := os.Readlink("/proc/self/ns/" + kind)
+		if err := errors.Join(err1, err2); err != nil || (inside != outside) != private {
+			t.Errorf("%s: %s inside, %s outside, %v", kind, inside, outside, err)
 		}
 	}
-	if got := s.heard(id, "own"); got != "own" {
-		t.Errorf("called %q", got)
+	if got := s.awaitLine(id, "own"); got != "own" {
+		t.Errorf("hostname = %q, want own", got)
 	}
 	if _, err := s.Dial(t.Context(), "pod", "tcp", "127.0.0.1:1"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("dial: %v", err)
@@ -68,12 +68,12 @@ func TestContainersOfAPodShare(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	server := s.start(s.one("serve", "127.0.0.1:7001", ";", "write", "/dev/shm/note", ";", "sleep"))
-	s.heard(server, "sleeping")
-	if got := s.says(s.one("dial", "127.0.0.1:7001", ";", "read", "/dev/shm/note")); got != "hello\nwritten" {
-		t.Errorf("the other one of the Pod got %q", got)
+	server := s.start(s.newSpec("serve", "127.0.0.1:7001", ";", "write", "/dev/shm/note", ";", "sleep"))
+	s.awaitLine(server, "sleeping")
+	if got := s.runOutput(s.newSpec("dial", "127.0.0.1:7001", ";", "read", "/dev/shm/note")); got != "hello\nwritten" {
+		t.Errorf("container in the same Pod got %q", got)
 	}
 	other := s.spec(container.ID{Pod: "other", Name: "c"}, "read", "/dev/shm/note", ";", "dial", "127.0.0.1:7001")
 	id := s.start(other)
@@ -82,12 +82,12 @@ func TestContainersOfAPodShare(t *testing.T) {
 	}
 }
 
-// Whoever looks at all Pods does so at each change of one.
+// Callers list all Pods whenever one changes, so listing must be cheap.
 func TestALookAtAllPodsReadsNoFileForEach(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.prepare("a")
 	s.prepare("b")
 	want, err := s.Sandboxes(t.Context())
@@ -96,67 +96,67 @@ func TestALookAtAllPodsReadsNoFileForEach(t *testing.T) {
 	got, err := s.Sandboxes(t.Context())
 	s.must(err)
 	if len(want) != 2 || !slices.Equal(got, want) {
-		t.Errorf("with an empty file on disk %+v, before %+v", got, want)
+		t.Errorf("with an empty file on disk: got %+v, want %+v", got, want)
 	}
 	s.must(s.RemoveSandbox(t.Context(), "a"))
 	if _, err := s.sandbox("a"); !errors.Is(err, container.ErrNotFound) {
-		t.Errorf("after its end: %v", err)
+		t.Errorf("after removal: got %v, want ErrNotFound", err)
 	}
 }
 
-// mounts lists what is mounted below the folders of the driver for a Pod.
-func (s *scene) mounts(pod string) (out []string) {
+// mounts lists a Pod's mount points in the driver's directories.
+func (s *fixture) mounts(pod string) (out []string) {
 	s.t.Helper()
 	table, err := os.ReadFile("/proc/self/mountinfo")
 	s.must(err)
 	for line := range strings.Lines(string(table)) {
-		if at := strings.Fields(line)[4]; strings.HasPrefix(at, s.dir) && strings.Contains(at, pod) {
-			out = append(out, at)
+		if mountPoint := strings.Fields(line)[4]; strings.HasPrefix(mountPoint, s.dir) && strings.Contains(mountPoint, pod) {
+			out = append(out, mountPoint)
 		}
 	}
 	return out
 }
 
-// The mounts of all Pods are copied for each container that starts.
+// Leftover mounts are expensive: they are copied for every container that starts.
 func TestAPodThatHasEndedHoldsNoMounts(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	for _, box := range []container.Sandbox{{Pod: "plain"}, {Pod: "sharing", SharePIDs: true}, {Pod: "users", Users: true}} {
-		if box.Users && s.Features().Users != nil {
+	for _, sandbox := range []container.Sandbox{{Pod: "plain"}, {Pod: "sharing", SharePIDs: true}, {Pod: "users", Users: true}} {
+		if sandbox.Users && s.Features().Users != nil {
 			continue // supportsUsers checks which kernels this applies to
 		}
-		s.must(s.Prepare(t.Context(), box))
-		spec := s.spec(container.ID{Pod: box.Pod, Name: "c"}, "sleep")
+		s.must(s.Prepare(t.Context(), sandbox))
+		spec := s.spec(container.ID{Pod: sandbox.Pod, Name: "c"}, "sleep")
 		spec.Volumes, spec.Security.ReadOnlyRoot, spec.MessagePath = []string{"/data"}, true, "/dev/termination-log"
 		s.must(s.Start(t.Context(), spec))
-		s.heard(spec.ID, "sleeping")
-		for _, at := range s.mounts(box.Pod) {
-			if strings.Contains(at, "/bundles/") && filepath.Base(at) != "message" || strings.HasPrefix(at, s.cfg.UsersDir) {
-				t.Errorf("%s: beside its container that runs %s is mounted", box.Pod, at)
+		s.awaitLine(spec.ID, "sleeping")
+		for _, mountPoint := range s.mounts(sandbox.Pod) {
+			if strings.Contains(mountPoint, "/bundles/") && filepath.Base(mountPoint) != "message" || strings.HasPrefix(mountPoint, s.cfg.UsersDir) {
+				t.Errorf("%s: %s is still mounted on the host while the container runs", sandbox.Pod, mountPoint)
 			}
 		}
 		hour := s.SinceBoot() + time.Hour
-		s.must(s.Lease(t.Context(), box.Pod, hour, hour))
+		s.must(s.Lease(t.Context(), sandbox.Pod, hour, hour))
 		s.must(s.Stop(t.Context(), spec.ID, 0))
-		s.must(s.ReleaseSandbox(t.Context(), box.Pod))
-		s.must(s.Lease(t.Context(), box.Pod, hour, hour)) // was under way
-		if _, err := s.shim.ReadLease(box.Pod); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("%s: after its end it has a lease, %v", box.Pod, err)
+		s.must(s.ReleaseSandbox(t.Context(), sandbox.Pod))
+		s.must(s.Lease(t.Context(), sandbox.Pod, hour, hour)) // a renewal that was in flight
+		if _, err := s.shim.ReadLease(sandbox.Pod); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s: lease remains after release, %v", sandbox.Pod, err)
 		}
-		if left := s.mounts(box.Pod); len(left) > 0 {
-			t.Errorf("%s: after its end %q are mounted", box.Pod, left)
+		if left := s.mounts(sandbox.Pod); len(left) > 0 {
+			t.Errorf("%s: %q still mounted after release", sandbox.Pod, left)
 		}
 		for _, root := range s.groups.roots {
-			if _, err := os.Stat(filepath.Join(root, s.podCgroup(box.Pod))); err == nil {
-				t.Errorf("%s: after its end it has a cgroup below %s", box.Pod, root)
+			if _, err := os.Stat(filepath.Join(root, s.podCgroup(sandbox.Pod))); err == nil {
+				t.Errorf("%s: cgroup remains under %s after release", sandbox.Pod, root)
 			}
 		}
-		s.open() // the next agent finds it as it was
+		s.open() // the next agent sees the same status
 		if got := s.status(spec.ID); got.State != container.Exited || got.Signal != int(syscall.SIGKILL) || got.Stale {
-			t.Errorf("%s: the next agent finds %+v", box.Pod, got)
+			t.Errorf("%s: new driver: got %+v", sandbox.Pod, got)
 		}
 	}
 }
@@ -165,17 +165,17 @@ func TestTheRootThatAnOlderAgentHasLeftMountedIsTakenAway(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep"))
-	s.heard(id, "sleeping")
-	s.must(syscall.Mount(world, s.rootfs(id), "", syscall.MS_BIND, ""))
+	id := s.start(s.newSpec("sleep"))
+	s.awaitLine(id, "sleeping")
+	s.must(syscall.Mount(testRoot, s.rootfs(id), "", syscall.MS_BIND, ""))
 	s.open()
 	if isMountPoint(s.rootfs(id)) {
-		t.Error("it is still there")
+		t.Error("the root is still mounted")
 	}
 	if got := s.status(id); got.State != container.Running {
-		t.Errorf("its container: %+v", got)
+		t.Errorf("got %+v, want running", got)
 	}
 }
 
@@ -183,25 +183,25 @@ func TestRootMayWriteThePodsFilesUnlessItsRootIsReadOnly(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	for name, tt := range map[string]struct{ users, readOnly bool }{"plain": {}, "users": {users: true}, "sealed": {readOnly: true}} {
 		if tt.users && s.Features().Users != nil {
 			continue // supportsUsers checks which kernels this applies to
 		}
 		sandbox := container.Sandbox{Pod: name, Hostname: name, Users: tt.users}
-		run := func(attempt int, words ...string) string {
-			spec := s.spec(container.ID{Pod: name, Name: "c", Attempt: attempt}, words...)
+		run := func(attempt int, args ...string) string {
+			spec := s.spec(container.ID{Pod: name, Name: "c", Attempt: attempt}, args...)
 			spec.Security.ReadOnlyRoot = tt.readOnly
 			s.must(s.Prepare(t.Context(), sandbox))
 			s.must(s.Start(t.Context(), spec))
 			return strings.Join(s.output(spec.ID), "\n")
 		}
 		if got := run(0, "leave", "/etc/hosts", "changed", ";", "read", "/etc/hosts"); strings.Contains(got, "changed") == tt.readOnly {
-			t.Errorf("%s: after a write it says %q", name, got)
+			t.Errorf("%s: after a write, read %q", name, got)
 		}
 		if got := run(1, "read", "/etc/hosts"); !strings.Contains(got, "localhost "+name) {
-			t.Errorf("%s: the next container has %q", name, got)
+			t.Errorf("%s: the next container read %q, want a fresh file", name, got)
 		}
 	}
 }
@@ -210,13 +210,13 @@ func TestAContainerThatFillsItsHostsFileHindersNoOther(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	greedy := s.spec(container.ID{Pod: "pod", Name: "greedy"}, "grow", "/etc/hosts", "1024")
-	if got := s.says(greedy); !strings.Contains(got, "no space left") {
-		t.Errorf("it has written 1 MiB, and says %q", got)
+	if got := s.runOutput(greedy); !strings.Contains(got, "no space left") {
+		t.Errorf("writing 1 MiB: got %q, want ENOSPC", got)
 	}
-	if got := s.says(s.spec(container.ID{Pod: "pod", Name: "other"}, "read", "/etc/hosts")); !strings.Contains(got, "host-pod") || len(got) > 200 {
-		t.Errorf("another container has %.200q", got)
+	if got := s.runOutput(s.spec(container.ID{Pod: "pod", Name: "other"}, "read", "/etc/hosts")); !strings.Contains(got, "host-pod") || len(got) > 200 {
+		t.Errorf("another container read %.200q, want its own file", got)
 	}
 }

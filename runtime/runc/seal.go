@@ -8,19 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Seal puts a program into memory where no process can change it any more, a
-// container that has got hold of it included. The file is for executing by
-// /proc/PID/fd/N and lives as long as it is open.
+// Seal copies a binary into a sealed memory file, which no process can modify, not even a container
+// that obtains a descriptor for it. Execute it as /proc/PID/fd/N. It exists as long as it is open.
 func Seal(name string, data []byte) (_ *os.File, err error) {
 	flags := unix.MFD_CLOEXEC | unix.MFD_ALLOW_SEALING
 	fd, err := unix.MemfdCreate(name, flags|unix.MFD_EXEC)
-	if errors.Is(err, unix.EINVAL) { // older than 6.3
+	if errors.Is(err, unix.EINVAL) { // Linux before 6.3
 		fd, err = unix.MemfdCreate(name, flags)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("make a file in memory: %w", err)
+		return nil, fmt.Errorf("create memory file: %w", err)
 	}
-	f := os.NewFile(uintptr(fd), name) //nolint:gosec // a descriptor is not negative
+	f := os.NewFile(uintptr(fd), name) //nolint:gosec // descriptors are not negative
 	defer func() {
 		if err != nil {
 			_ = f.Close()

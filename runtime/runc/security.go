@@ -14,8 +14,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// defaultCapabilities are those of container.DefaultCapabilities, as the kernel
-// names them.
+// defaultCapabilities is container.DefaultCapabilities with the CAP_ prefix.
 var defaultCapabilities = func() []string {
 	out := container.DefaultCapabilities()
 	for i := range out {
@@ -24,7 +23,7 @@ var defaultCapabilities = func() []string {
 	return out
 }()
 
-// allCapabilities are those of the kernel's that have a name here, by number.
+// allCapabilities lists the known capabilities, indexed by number.
 var allCapabilities = []string{
 	"CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_DAC_READ_SEARCH", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_SETGID", "CAP_SETUID",
 	"CAP_SETPCAP", "CAP_LINUX_IMMUTABLE", "CAP_NET_BIND_SERVICE", "CAP_NET_BROADCAST", "CAP_NET_ADMIN", "CAP_NET_RAW",
@@ -34,8 +33,8 @@ var allCapabilities = []string{
 	"CAP_WAKE_ALARM", "CAP_BLOCK_SUSPEND", "CAP_AUDIT_READ", "CAP_PERFMON", "CAP_BPF", "CAP_CHECKPOINT_RESTORE",
 }
 
-// maskedPaths are hidden and readonlyPaths protected as Docker does it, and
-// the folder of v1's hierarchies, in which runc leaves room to write.
+// maskedPaths and readonlyPaths follow Docker. readonlyPaths also includes /sys/fs/cgroup, which
+// runc leaves writable on cgroup v1.
 var (
 	maskedPaths = []string{
 		"/proc/acpi", "/proc/asound", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats",
@@ -45,11 +44,10 @@ var (
 	readonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger", "/sys/fs/cgroup"}
 )
 
-// capabilities computes what a container may have. own is what this machine
-// has to give.
-func capabilities(s container.Security, own []string) ([]string, error) {
+// capabilities computes a container's capabilities, limited to those available on this host.
+func capabilities(s container.Security, available []string) ([]string, error) {
 	if s.Privileged {
-		return own, nil
+		return available, nil
 	}
 	set := map[string]bool{}
 	for _, c := range defaultCapabilities {
@@ -62,7 +60,7 @@ func capabilities(s container.Security, own []string) ([]string, error) {
 	}
 	for _, name := range s.AddCapabilities {
 		if strings.EqualFold(name, "ALL") {
-			for _, c := range own {
+			for _, c := range available {
 				set[c] = true
 			}
 			continue
@@ -85,7 +83,7 @@ func capabilities(s container.Security, own []string) ([]string, error) {
 	}
 	var out []string
 	for c := range set {
-		if slices.Contains(own, c) {
+		if slices.Contains(available, c) {
 			out = append(out, c)
 		}
 	}
@@ -104,7 +102,7 @@ func capability(name string) (string, error) {
 	return c, nil
 }
 
-// ownCapabilities are those that this program can hand on.
+// ownCapabilities returns the capabilities that this process can grant.
 func ownCapabilities() []string {
 	var out []string
 	for n, c := range allCapabilities {
@@ -116,39 +114,38 @@ func ownCapabilities() []string {
 	return out
 }
 
-// profiles keeps seccomp profiles by capabilities, of which they depend: almost
-// every container has the default ones, and making one costs as much as the
-// rest of a spec.
+// profiles caches the default seccomp profile by capability set, on which it depends. Almost all
+// containers use the default set, and building a profile takes as long as the rest of the spec.
 type profiles struct {
 	mu    sync.Mutex
-	known map[string]*specs.LinuxSeccomp
+	cache map[string]*specs.LinuxSeccomp
 }
 
-// maxProfiles bounds what is kept. Beyond it a profile is made for each start.
+// maxProfiles limits the cache. Profiles that do not fit are built on every start.
 const maxProfiles = 16
 
-// get gives Docker's profile for the native architecture. With its foreign
-// ones, which no container here needs, compiling it takes 25 ms of every start.
+// get returns Docker's default profile for the native architecture only. Containers do not need the
+// other architectures, which would add 25 ms of compilation to every start.
 func (p *profiles) get(caps []string) (*specs.LinuxSeccomp, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	key := strings.Join(caps, " ")
-	if s := p.known[key]; s != nil {
+	if s := p.cache[key]; s != nil {
 		return s, nil
 	}
 	spec := &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: caps}}}
 	s, err := seccomp.GetDefaultProfile(spec)
 	if err != nil {
-		return nil, fmt.Errorf("make the seccomp profile: %w", err)
+		return nil, fmt.Errorf("build seccomp profile: %w", err)
 	}
 	if native, ok := nativeArch[runtime.GOARCH]; ok {
 		s.Architectures = []specs.Arch{native}
 	}
-	if p.known == nil {
-		p.known = map[string]*specs.LinuxSeccomp{}
+	if p.cache == nil {
+		p.cache = map[string]*specs.LinuxSeccomp{}
 	}
-	if len(p.known) < maxProfiles {
-		p.known[key] = s
+	if len(p.cache) < maxProfiles {
+		p.cache[key] = s
 	}
 	return s, nil
 }

@@ -12,38 +12,38 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A frame is what a container's OCI spec depends on besides the wish for it:
-// the machine and the places we have made. With it the spec is a pure function.
-type frame struct {
-	Root       string            // of the file system, on this machine
-	Cgroup     string            // absolute, below every hierarchy
-	Namespaces map[string]string // "network", "ipc", "uts", "pid": path; missing: the machine's own, or for pid a new one
-	Shm        string            // the Pod's /dev/shm on this machine
-	Files      map[string]string // of the Pod, by path in the container: hosts, hostname, resolv.conf
-	Message    string            // the file on this machine for the container's last message; empty: none
-	User       specs.User        // looked up in the image
-	Users      uint32            // the first of the Pod's own users; 0: it has none
-	Caps       []string          // after policy
+// specInputs holds everything besides the container.Spec that an OCI spec depends on: properties of
+// the host, and paths that the driver has created. It makes makeSpec a pure function.
+type specInputs struct {
+	Root       string            // host path of the root file system
+	Cgroup     string            // absolute path within each hierarchy
+	Namespaces map[string]string // paths by type; a missing type is the host's, except pid, which is new
+	Shm        string            // host path of the Pod's /dev/shm
+	Files      map[string]string // host paths of hosts, hostname and resolv.conf, by container path
+	Message    string            // host path of the termination message file, if any
+	User       specs.User        // resolved in the image
+	Users      uint32            // first host ID of the Pod's user namespace; 0 if it has none
+	Caps       []string          // after applying policy
 	Seccomp    *specs.LinuxSeccomp
-	Devices    []specs.LinuxDevice       // of the machine, for the privileged
-	Grants     []specs.LinuxDeviceCgroup // devices that are mounted, for the others
+	Devices    []specs.LinuxDevice       // host devices, for privileged containers
+	Grants     []specs.LinuxDeviceCgroup // rules for mounted devices, for unprivileged containers
 	Unified    bool                      // cgroup v2
-	SwapLimit  bool                      // this kernel can limit swap
-	Weights    bool                      // this machine weighs who wants its processors
-	NoFile     uint64                    // highest limit of open files that we can give
-	OOMFloor   int                       // lowest oom_score_adj that we can give
+	SwapLimit  bool                      // the kernel can limit swap
+	Weights    bool                      // the host supports CPU weights
+	NoFile     uint64                    // highest open file limit that can be set
+	OOMFloor   int                       // lowest oom_score_adj that can be set
 }
 
 const (
 	cpuPeriod   = 100_000 // µs
-	minCPUQuota = 1_000   // µs, the kernel's
-	minShares   = 2       // the kernel's
-	maxShares   = 262144  // the kernel's
+	minCPUQuota = 1_000   // µs; the kernel's minimum
+	minShares   = 2       // kernel limit
+	maxShares   = 262144  // kernel limit
 	nofile      = 1 << 20
 )
 
-// makeSpec says in OCI's words what a container is to be.
-func makeSpec(c container.Spec, f frame) *specs.Spec {
+// makeSpec translates a container spec to an OCI spec.
+func makeSpec(c container.Spec, f specInputs) *specs.Spec {
 	s := &specs.Spec{
 		Version: specs.Version,
 		Root:    &specs.Root{Path: f.Root, Readonly: c.Security.ReadOnlyRoot},
@@ -65,7 +65,7 @@ func makeSpec(c container.Spec, f frame) *specs.Spec {
 	return s
 }
 
-func makeProcess(c container.Spec, f frame) *specs.Process {
+func makeProcess(c container.Spec, f specInputs) *specs.Process {
 	oom := max(c.Resources.OOMScoreAdj, f.OOMFloor)
 	files := min(uint64(nofile), f.NoFile)
 	cwd := c.Cwd
@@ -89,19 +89,19 @@ func makeProcess(c container.Spec, f frame) *specs.Process {
 		Rlimits:         makeRlimits(c.Ulimits, files),
 		NoNewPrivileges: !c.Security.Privileged && !c.Security.AllowPrivilegeEscalation,
 		OOMScoreAdj:     &oom,
-		Scheduler:       &specs.Scheduler{Policy: specs.SchedOther}, // not the agent's own priority
+		Scheduler:       &specs.Scheduler{Policy: specs.SchedOther}, // do not inherit the agent's priority
 	}
 }
 
-func makeNamespaces(c container.Spec, f frame) []specs.LinuxNamespace {
+func makeNamespaces(c container.Spec, f specInputs) []specs.LinuxNamespace {
 	var out []specs.LinuxNamespace
 	if !c.Sandbox.HostPIDs {
 		out = append(out, specs.LinuxNamespace{Type: specs.PIDNamespace, Path: f.Namespaces["pid"]})
 	}
 	out = append(out, specs.LinuxNamespace{Type: specs.MountNamespace})
 	for _, kind := range []specs.LinuxNamespaceType{specs.UserNamespace, specs.NetworkNamespace, specs.IPCNamespace, specs.UTSNamespace} {
-		if at := f.Namespaces[string(kind)]; at != "" {
-			out = append(out, specs.LinuxNamespace{Type: kind, Path: at})
+		if p := f.Namespaces[string(kind)]; p != "" {
+			out = append(out, specs.LinuxNamespace{Type: kind, Path: p})
 		}
 	}
 	if f.Unified {
@@ -110,7 +110,7 @@ func makeNamespaces(c container.Spec, f frame) []specs.LinuxNamespace {
 	return out
 }
 
-func makeMounts(c container.Spec, f frame) []specs.Mount {
+func makeMounts(c container.Spec, f specInputs) []specs.Mount {
 	access := "ro"
 	if c.Security.Privileged {
 		access = "rw"
@@ -124,48 +124,48 @@ func makeMounts(c container.Spec, f frame) []specs.Mount {
 		{Destination: "/sys/fs/cgroup", Type: "cgroup", Source: "cgroup", Options: []string{"nosuid", "noexec", "nodev", "relatime", access}},
 		{Destination: "/dev/shm", Type: "bind", Source: f.Shm, Options: []string{"bind", "nosuid", "noexec", "nodev"}},
 	}
-	wished := map[string]bool{}
+	requested := map[string]bool{}
 	for _, m := range c.Mounts {
-		wished[path.Clean("/"+m.Target)] = true
+		requested[path.Clean("/"+m.Target)] = true
 	}
-	out = slices.DeleteFunc(out, func(m specs.Mount) bool { return wished[m.Destination] })
+	out = slices.DeleteFunc(out, func(m specs.Mount) bool { return requested[m.Destination] })
 	rest := make([]specs.Mount, 0, len(c.Mounts)+len(f.Files)+1)
 	for _, m := range c.Mounts {
 		rest = append(rest, specs.Mount{Destination: path.Clean("/" + m.Target), Type: m.Type, Source: m.Source, Options: m.Options})
 	}
-	// The Pod's own files are there in a volume over their folder too, as
-	// Kubernetes has it, unless the container mounts that very path.
+	// As in Kubernetes, the Pod's /etc files are mounted even inside a volume that covers their
+	// directory, unless the container mounts that exact path.
 	etcAccess := "rw"
 	if c.Security.ReadOnlyRoot {
 		etcAccess = "ro"
 	}
-	for _, at := range slices.Sorted(maps.Keys(f.Files)) {
-		if !wished[at] {
-			rest = append(rest, specs.Mount{Destination: at, Type: "bind", Source: f.Files[at], Options: []string{"bind", etcAccess, "nosuid", "nodev", "noexec"}})
+	for _, p := range slices.Sorted(maps.Keys(f.Files)) {
+		if !requested[p] {
+			rest = append(rest, specs.Mount{Destination: p, Type: "bind", Source: f.Files[p], Options: []string{"bind", etcAccess, "nosuid", "nodev", "noexec"}})
 		}
 	}
-	if at := path.Clean("/" + c.MessagePath); f.Message != "" && !wished[at] {
-		rest = append(rest, specs.Mount{Destination: at, Type: "bind", Source: f.Message, Options: []string{"bind", "rw", "nosuid", "nodev", "noexec"}})
+	if p := path.Clean("/" + c.MessagePath); f.Message != "" && !requested[p] {
+		rest = append(rest, specs.Mount{Destination: p, Type: "bind", Source: f.Message, Options: []string{"bind", "rw", "nosuid", "nodev", "noexec"}})
 	}
-	// Outer before inner, else the outer one would hide what it holds.
+	// Mount parents first, so that they do not hide nested mounts.
 	slices.SortStableFunc(rest, func(a, b specs.Mount) int {
 		return strings.Count(a.Destination, "/") - strings.Count(b.Destination, "/")
 	})
 	return append(out, rest...)
 }
 
-func makeResources(c container.Spec, f frame) *specs.LinuxResources {
+func makeResources(c container.Spec, f specInputs) *specs.LinuxResources {
 	r := &specs.LinuxResources{
-		// runc adds the devices that every container has.
+		// runc adds the default devices.
 		Devices: append([]specs.LinuxDeviceCgroup{{Allow: c.Security.Privileged, Access: "rwm"}}, f.Grants...),
 	}
 	if n := c.Resources.MemoryBytes; n > 0 {
 		r.Memory = &specs.LinuxMemory{Limit: &n}
 		if f.SwapLimit {
-			r.Memory.Swap = &n // memory and swap together: none of it swap
+			r.Memory.Swap = &n // the limit covers memory plus swap, so this disables swap
 		}
 		if f.Unified {
-			// Of a container that is out of memory nothing is left half alive.
+			// On OOM, kill all of the container's processes, not just one.
 			r.Unified = map[string]string{"memory.oom.group": "1"}
 		}
 	}
@@ -193,47 +193,47 @@ func makeResources(c container.Spec, f frame) *specs.LinuxResources {
 	return r
 }
 
-// cpuShares is a weight as the kernel has it in cgroup v1, 1024 to a core. Who asked for
-// nothing has the least, not what the kernel gives: that would be as much as a core.
+// cpuShares converts millicores to cgroup v1 shares, 1024 per core. A container without a request
+// gets the minimum instead of the kernel's default, which equals a full core.
 func cpuShares(milli int64) uint64 {
 	return uint64(min(max(milli*1024/1000, minShares), maxShares)) //nolint:gosec // positive
 }
 
-// makeSysctls lets who is not root listen at any port and ping, as docker and containerd
-// do, in a network that is the Pod's own. What the Pod asks for comes before that.
+// makeSysctls lets unprivileged users bind any port and use ping in a Pod with its own network, as
+// Docker and containerd do. The Pod's own sysctls take precedence.
 func makeSysctls(c container.Spec) map[string]string {
 	if c.Sandbox.HostNetwork {
 		return c.Sysctls
 	}
 	groups := "0 2147483647"
 	if c.Sandbox.Users {
-		groups = "0 65535" // there are no others
+		groups = "0 65535" // only these IDs are mapped
 	}
 	out := map[string]string{"net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": groups}
 	maps.Copy(out, c.Sysctls)
 	return out
 }
 
-// checkSpec is the last look at what will run: policy is held against the final
-// spec, not against the wish, so that nothing can get in on the way.
-func checkSpec(s *specs.Spec, c container.Spec, own []string, places []string) error {
-	p := s.Process
+// checkSpec is the final policy check. It inspects the OCI spec instead of the container spec, so
+// that the translation cannot introduce a violation.
+func checkSpec(s *specs.Spec, c container.Spec, available []string, nsDirs []string) error {
+	proc := s.Process
 	switch {
-	case len(p.Args) == 0 || p.Args[0] == "":
-		return fmt.Errorf("nothing to run")
-	case !path.IsAbs(p.Cwd) || path.Clean(p.Cwd) != p.Cwd:
-		return fmt.Errorf("working directory %q is not a clean absolute path", p.Cwd)
-	case strings.HasPrefix(p.Cwd+"/", "/proc/"):
-		return fmt.Errorf("working directory %q is in /proc", p.Cwd)
+	case len(proc.Args) == 0 || proc.Args[0] == "":
+		return fmt.Errorf("no command specified")
+	case !path.IsAbs(proc.Cwd) || path.Clean(proc.Cwd) != proc.Cwd:
+		return fmt.Errorf("working directory %q is not a clean absolute path", proc.Cwd)
+	case strings.HasPrefix(proc.Cwd+"/", "/proc/"):
+		return fmt.Errorf("working directory %q is in /proc", proc.Cwd)
 	case s.Hooks != nil:
 		return fmt.Errorf("hooks are not allowed")
-	case p.ApparmorProfile != "" || p.SelinuxLabel != "":
-		return fmt.Errorf("a profile of AppArmor or a label of SELinux that nobody asked for")
+	case proc.ApparmorProfile != "" || proc.SelinuxLabel != "":
+		return fmt.Errorf("unexpected AppArmor profile or SELinux label")
 	}
 	if err := checkSysctls(s.Linux.Sysctl, c.Sandbox); err != nil {
 		return err
 	}
-	if err := checkNamespaces(s, c, places); err != nil {
+	if err := checkNamespaces(s, c, nsDirs); err != nil {
 		return err
 	}
 	if err := checkMounts(s, c.Security.Privileged); err != nil {
@@ -244,25 +244,25 @@ func checkSpec(s *specs.Spec, c container.Spec, own []string, places []string) e
 	}
 	if c.Security.Privileged {
 		if !c.Security.Allowed.Privileged {
-			return fmt.Errorf("a privileged container: %w", container.ErrNotAllowed)
+			return fmt.Errorf("privileged container: %w", container.ErrNotAllowed)
 		}
 		return nil
 	}
-	return checkConfined(s, c.Security, own)
+	return checkConfined(s, c.Security, available)
 }
 
-// safeSysctls belong to the Pod's own namespaces, and can harm nobody else.
+// safeSysctls are confined to the Pod's namespaces and cannot affect other Pods or the host.
 var safeSysctls = []string{
 	"kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.ip_local_reserved_ports", "net.ipv4.ip_unprivileged_port_start",
 	"net.ipv4.ping_group_range", "net.ipv4.tcp_fin_timeout", "net.ipv4.tcp_keepalive_intvl", "net.ipv4.tcp_keepalive_probes",
 	"net.ipv4.tcp_keepalive_time", "net.ipv4.tcp_rmem", "net.ipv4.tcp_syncookies", "net.ipv4.tcp_wmem",
-	// Those of the Pod's own links, which VPNs and routers set, and the length of its queues.
+	// Settings of the Pod's own interfaces, which VPNs and routers need, and its listen backlog.
 	"net.core.somaxconn", "net.ipv4.conf.all.accept_redirects", "net.ipv4.conf.all.secure_redirects", "net.ipv4.conf.all.send_redirects",
 	"net.ipv4.conf.all.src_valid_mark", "net.ipv4.ip_forward", "net.ipv6.conf.all.disable_ipv6", "net.ipv6.conf.all.forwarding",
 	"net.ipv6.conf.default.disable_ipv6", "net.ipv6.conf.default.forwarding",
 }
 
-// SafeSysctls lists the settings that a Spec may have.
+// SafeSysctls returns the sysctls that a Spec may set.
 func SafeSysctls() []string { return slices.Clone(safeSysctls) }
 
 func checkSysctls(set map[string]string, sandbox container.Sandbox) error {
@@ -271,72 +271,71 @@ func checkSysctls(set map[string]string, sandbox container.Sandbox) error {
 		case !slices.Contains(safeSysctls, name):
 			return fmt.Errorf("sysctl %q is not allowed", name)
 		case sandbox.HostNetwork && strings.HasPrefix(name, "net."), sandbox.HostIPC && strings.HasPrefix(name, "kernel.shm"):
-			return fmt.Errorf("sysctl %q would be the machine's", name)
+			return fmt.Errorf("sysctl %q would affect the host", name)
 		case strings.ContainsAny(value, "\n\x00"):
-			return fmt.Errorf("sysctl %q: %q is no value", name, value)
+			return fmt.Errorf("sysctl %q: invalid value %q", name, value)
 		}
 	}
 	return nil
 }
 
-func checkNamespaces(s *specs.Spec, c container.Spec, places []string) error {
-	have := map[specs.LinuxNamespaceType]string{}
+func checkNamespaces(s *specs.Spec, c container.Spec, nsDirs []string) error {
+	paths := map[specs.LinuxNamespaceType]string{}
 	for _, ns := range s.Linux.Namespaces {
-		have[ns.Type] = ns.Path
+		paths[ns.Type] = ns.Path
 	}
-	machine := map[specs.LinuxNamespaceType]bool{
+	useHost := map[specs.LinuxNamespaceType]bool{
 		specs.PIDNamespace: c.Sandbox.HostPIDs && c.Security.Allowed.Privileged, specs.IPCNamespace: c.Sandbox.HostIPC && c.Security.Allowed.Privileged,
 	}
 	for _, kind := range []specs.LinuxNamespaceType{specs.PIDNamespace, specs.MountNamespace, specs.IPCNamespace, specs.UTSNamespace} {
-		if _, ok := have[kind]; ok == machine[kind] {
-			return fmt.Errorf("%s namespace of its own: %v, of the machine: %v", kind, ok, machine[kind])
+		if _, ok := paths[kind]; ok == useHost[kind] {
+			return fmt.Errorf("%s namespace mismatch: private is %v, host is %v", kind, ok, useHost[kind])
 		}
 	}
-	if _, ok := have[specs.UserNamespace]; ok != c.Sandbox.Users {
-		return fmt.Errorf("users of its own: %v, wanted: %v", ok, c.Sandbox.Users)
+	if _, ok := paths[specs.UserNamespace]; ok != c.Sandbox.Users {
+		return fmt.Errorf("user namespace mismatch: present is %v, requested is %v", ok, c.Sandbox.Users)
 	}
-	if _, ok := have[specs.NetworkNamespace]; ok == c.Sandbox.HostNetwork {
-		return fmt.Errorf("network namespace: %v, host network: %v", ok, c.Sandbox.HostNetwork)
+	if _, ok := paths[specs.NetworkNamespace]; ok == c.Sandbox.HostNetwork {
+		return fmt.Errorf("network namespace mismatch: private is %v, host network is %v", ok, c.Sandbox.HostNetwork)
 	}
-	if have[specs.PIDNamespace] != "" != c.Sandbox.SharePIDs {
-		return fmt.Errorf("pid namespace %q, to be shared: %v", have[specs.PIDNamespace], c.Sandbox.SharePIDs)
+	if paths[specs.PIDNamespace] != "" != c.Sandbox.SharePIDs {
+		return fmt.Errorf("pid namespace mismatch: path is %q, shared is %v", paths[specs.PIDNamespace], c.Sandbox.SharePIDs)
 	}
-	for kind, at := range have {
-		ours := slices.ContainsFunc(places, func(place string) bool { return strings.HasPrefix(at, place+"/") })
+	for kind, p := range paths {
+		inPodDir := slices.ContainsFunc(nsDirs, func(place string) bool { return strings.HasPrefix(p, place+"/") })
 		joined := kind == specs.UserNamespace || kind == specs.PIDNamespace || kind == specs.NetworkNamespace || kind == specs.IPCNamespace || kind == specs.UTSNamespace
-		if at != "" && (!joined || !ours || path.Clean(at) != at) {
-			return fmt.Errorf("%s namespace %s is not the Pod's", kind, at)
+		if p != "" && (!joined || !inPodDir || path.Clean(p) != p) {
+			return fmt.Errorf("%s namespace %s does not belong to the Pod", kind, p)
 		}
 	}
 	return nil
 }
 
-// checkMounts refuses mounts over or inside /proc, over which runc's guard of
-// masked paths could be turned aside.
+// checkMounts rejects mounts on or under /proc, which could be used to bypass runc's masked paths.
 func checkMounts(s *specs.Spec, privileged bool) error {
 	for _, m := range s.Mounts {
 		switch {
 		case !path.IsAbs(m.Destination) || path.Clean(m.Destination) != m.Destination || m.Destination == "/":
-			return fmt.Errorf("mount at %q", m.Destination)
+			return fmt.Errorf("invalid mount destination %q", m.Destination)
 		case m.Destination == "/proc" && m.Type == "proc":
 		case privileged:
 		case strings.HasPrefix(m.Destination+"/", "/proc/"):
-			return fmt.Errorf("mount at %s, in /proc", m.Destination)
+			return fmt.Errorf("mount destination %s is in /proc", m.Destination)
 		case m.Type == "sysfs" && !slices.Contains(m.Options, "ro"), m.Type == "cgroup" && !slices.Contains(m.Options, "ro"):
-			return fmt.Errorf("%s could be written", m.Destination)
+			return fmt.Errorf("%s must be read-only", m.Destination)
 		}
 	}
 	return nil
 }
 
-func checkConfined(s *specs.Spec, sec container.Security, own []string) error {
+func checkConfined(s *specs.Spec, sec container.Security, available []string) error {
 	if !s.Process.NoNewPrivileges && !sec.AllowPrivilegeEscalation {
-		return fmt.Errorf("new privileges are not ruled out")
+		return fmt.Errorf("no_new_privs is not set")
 	}
 	if s.Linux.Seccomp == nil && (!sec.Unconfined || sec.SeccompProfile != "") {
 		return fmt.Errorf("no seccomp profile")
 	}
-	allowed, err := capabilities(sec, own)
+	allowed, err := capabilities(sec, available)
 	if err != nil {
 		return err
 	}
@@ -344,34 +343,35 @@ func checkConfined(s *specs.Spec, sec container.Security, own []string) error {
 	for _, set := range [][]string{caps.Bounding, caps.Effective, caps.Permitted, caps.Inheritable, caps.Ambient} {
 		for _, c := range set {
 			if !slices.Contains(allowed, c) {
-				return fmt.Errorf("capability %s was not asked for", c)
+				return fmt.Errorf("capability %s was not requested", c)
 			}
 			if !sec.Allowed.Capability(c) {
 				return fmt.Errorf("capability %s: %w", c, container.ErrNotAllowed)
 			}
 		}
 	}
-	for _, at := range maskedPaths {
-		if !slices.Contains(s.Linux.MaskedPaths, at) {
-			return fmt.Errorf("%s is not masked", at)
+	for _, p := range maskedPaths {
+		if !slices.Contains(s.Linux.MaskedPaths, p) {
+			return fmt.Errorf("%s is not masked", p)
 		}
 	}
-	for _, at := range readonlyPaths {
-		if !slices.Contains(s.Linux.ReadonlyPaths, at) {
-			return fmt.Errorf("%s is not read-only", at)
+	for _, p := range readonlyPaths {
+		if !slices.Contains(s.Linux.ReadonlyPaths, p) {
+			return fmt.Errorf("%s is not read-only", p)
 		}
 	}
 	return nil
 }
 
-// checkDevices lets a container use no device but those that it mounts, by number.
+// checkDevices verifies that a container can use only the devices that it mounts, each allowed by
+// number.
 func checkDevices(s *specs.Spec, c container.Spec) error {
 	if c.Security.Privileged {
 		return nil
 	}
 	d := s.Linux.Resources.Devices
 	if len(s.Linux.Devices) > 0 || len(d) == 0 || d[0].Allow || d[0].Type != "" || d[0].Major != nil || d[0].Minor != nil || d[0].Access != "rwm" {
-		return fmt.Errorf("devices of the machine are not allowed")
+		return fmt.Errorf("host devices are not allowed")
 	}
 	mounted := 0
 	for _, m := range c.Mounts {
@@ -380,13 +380,13 @@ func checkDevices(s *specs.Spec, c container.Spec) error {
 		}
 	}
 	for _, rule := range d[1:] {
-		one := (rule.Type == "c" || rule.Type == "b") && rule.Major != nil && *rule.Major >= 0 && rule.Minor != nil && *rule.Minor >= 0
+		single := (rule.Type == "c" || rule.Type == "b") && rule.Major != nil && *rule.Major >= 0 && rule.Minor != nil && *rule.Minor >= 0
 		switch {
 		case !rule.Allow:
-		case !one || rule.Access != "rwm" && rule.Access != "r":
-			return fmt.Errorf("devices %q %q are more than one that is mounted", rule.Type, rule.Access)
+		case !single || rule.Access != "rwm" && rule.Access != "r":
+			return fmt.Errorf("device rule %q %q is broader than a single mounted device", rule.Type, rule.Access)
 		case !c.Security.Allowed.HostPaths:
-			return fmt.Errorf("a device of the machine: %w", container.ErrNotAllowed)
+			return fmt.Errorf("host device: %w", container.ErrNotAllowed)
 		case mounted == 0:
 			return fmt.Errorf("device %s %d:%d is not mounted", rule.Type, *rule.Major, *rule.Minor)
 		}

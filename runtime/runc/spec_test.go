@@ -30,8 +30,8 @@ func plainSpec() container.Spec {
 	}
 }
 
-func plainFrame() frame {
-	return frame{
+func plainInputs() specInputs {
+	return specInputs{
 		Root: "/run/skein/bundles/pod.web.0/rootfs", Cgroup: "/skein/pod/web.0",
 		Namespaces: map[string]string{"network": "/run/skein/ns/pod/net", "ipc": "/run/skein/ns/pod/ipc", "uts": "/run/skein/ns/pod/uts"},
 		Shm:        "/run/skein/pods/pod/shm",
@@ -43,25 +43,25 @@ func plainFrame() frame {
 
 func TestMakeSpec(t *testing.T) {
 	t.Parallel()
-	tests := map[string]func(*container.Spec, *frame){
-		"plain": func(*container.Spec, *frame) {},
-		"limits": func(c *container.Spec, f *frame) {
+	tests := map[string]func(*container.Spec, *specInputs){
+		"plain": func(*container.Spec, *specInputs) {},
+		"limits": func(c *container.Spec, f *specInputs) {
 			c.Resources = container.Resources{CPUMilli: 500, CPUShares: 250, MemoryBytes: 64 << 20, PIDs: 100, OOMScoreAdj: -500}
-			f.OOMFloor, f.NoFile = 0, 20000 // a machine that grants less
+			f.OOMFloor, f.NoFile = 0, 20000 // a more restricted host
 		},
-		"unified": func(c *container.Spec, f *frame) {
+		"unified": func(c *container.Spec, f *specInputs) {
 			c.Resources = container.Resources{CPUMilli: 5, CPUShares: 1, MemoryBytes: 64 << 20}
 			f.Unified = true
 		},
-		"host-network": func(c *container.Spec, f *frame) {
+		"host-network": func(c *container.Spec, f *specInputs) {
 			c.Sandbox.HostNetwork = true
 			delete(f.Namespaces, "network")
 			f.Files["/etc/resolv.conf"] = "/run/skein/pods/pod/resolv.conf"
 		},
-		"read-only-root": func(c *container.Spec, _ *frame) {
+		"read-only-root": func(c *container.Spec, _ *specInputs) {
 			c.Security.ReadOnlyRoot, c.Security.AllowPrivilegeEscalation = true, true
 		},
-		"mounts": func(c *container.Spec, _ *frame) {
+		"mounts": func(c *container.Spec, _ *specInputs) {
 			c.Mounts = []container.Mount{
 				{Type: "bind", Source: "/vol/b", Target: "/data/b/", Options: []string{"bind", "rw"}},
 				{Type: "tmpfs", Source: "tmpfs", Target: "/data"},
@@ -69,10 +69,10 @@ func TestMakeSpec(t *testing.T) {
 				{Type: "tmpfs", Source: "tmpfs", Target: "/dev/shm", Options: []string{"size=1g"}},
 			}
 		},
-		"volume-at-etc": func(c *container.Spec, _ *frame) {
+		"volume-at-etc": func(c *container.Spec, _ *specInputs) {
 			c.Mounts = []container.Mount{{Type: "bind", Source: "/vol/etc", Target: "/etc", Options: []string{"bind", "rw"}}}
 		},
-		"privileged": func(c *container.Spec, f *frame) {
+		"privileged": func(c *container.Spec, f *specInputs) {
 			c.Security.Privileged, c.Security.Allowed.Privileged = true, true
 			f.Caps, f.Seccomp = []string{"CAP_SYS_ADMIN"}, nil
 			f.Devices = []specs.LinuxDevice{{Path: "/dev/kvm", Type: "c", Major: 10, Minor: 232}}
@@ -80,7 +80,7 @@ func TestMakeSpec(t *testing.T) {
 	}
 	for name, change := range tests {
 		t.Run(name, func(t *testing.T) {
-			c, f := plainSpec(), plainFrame()
+			c, f := plainSpec(), plainInputs()
 			change(&c, &f)
 			got, err := json.MarshalIndent(makeSpec(c, f), "", "  ")
 			if err != nil {
@@ -100,7 +100,7 @@ func TestMakeSpec(t *testing.T) {
 				t.Errorf("spec (-want +got):\n%s", diff)
 			}
 			if err := checkSpec(makeSpec(c, f), c, allCapabilities, []string{"/run/skein/ns"}); err != nil {
-				t.Errorf("refused by our own policy: %v", err)
+				t.Errorf("checkSpec rejected the spec: %v", err)
 			}
 		})
 	}
@@ -116,38 +116,38 @@ func TestCheckSpecRefuses(t *testing.T) {
 		change func(*specs.Spec)
 		want   string
 	}{
-		"new privileges":                          {func(s *specs.Spec) { s.Process.NoNewPrivileges = false }, "new privileges"},
-		"no seccomp":                              {func(s *specs.Spec) { s.Linux.Seccomp = nil }, "seccomp"},
-		"a capability more":                       {func(s *specs.Spec) { s.Process.Capabilities.Bounding = []string{"CAP_SYS_ADMIN"} }, "CAP_SYS_ADMIN"},
-		"an ambient capability more":              {func(s *specs.Spec) { s.Process.Capabilities.Ambient = []string{"CAP_NET_ADMIN"} }, "CAP_NET_ADMIN"},
-		"a path unmasked":                         {func(s *specs.Spec) { s.Linux.MaskedPaths = s.Linux.MaskedPaths[1:] }, "not masked"},
-		"a path writable":                         {func(s *specs.Spec) { s.Linux.ReadonlyPaths = nil }, "not read-only"},
-		"a device of the machine":                 {func(s *specs.Spec) { s.Linux.Devices = []specs.LinuxDevice{{Path: "/dev/sda"}} }, "devices"},
-		"all devices":                             {func(s *specs.Spec) { s.Linux.Resources.Devices[0].Allow = true }, "devices"},
-		"a shared pid namespace nobody asked for": {func(s *specs.Spec) { s.Linux.Namespaces[0].Path = "/run/skein/ns/pod/pid" }, "to be shared"},
-		"the machine's IPC":                       {func(s *specs.Spec) { s.Linux.Namespaces = slices.Delete(s.Linux.Namespaces, 3, 4) }, "ipc namespace"},
-		"a device that is not mounted":            {func(s *specs.Spec) { allowDevice(s, "c", 10, 229, "rwm") }, "not allowed"},
-		"all devices of a driver":                 {func(s *specs.Spec) { allowDevice(s, "c", 10, -1, "rwm") }, "more than one"},
-		"devices of every kind":                   {func(s *specs.Spec) { allowDevice(s, "a", 10, 229, "rwm") }, "more than one"},
-		"the machine's processes":                 {func(s *specs.Spec) { s.Linux.Namespaces = s.Linux.Namespaces[1:] }, "pid namespace"},
-		"another's network":                       {func(s *specs.Spec) { s.Linux.Namespaces[2].Path = "/proc/1/ns/net" }, "not the Pod's"},
-		"another's network, by dots":              {func(s *specs.Spec) { s.Linux.Namespaces[2].Path = "/run/skein/ns/../../proc/1/ns/net" }, "not the Pod's"},
-		"another's mounts":                        {func(s *specs.Spec) { s.Linux.Namespaces[1].Path = "/run/skein/ns/pod/mnt" }, "not the Pod's"},
-		"the machine's network":                   {func(s *specs.Spec) { s.Linux.Namespaces = slices.Delete(s.Linux.Namespaces, 2, 3) }, "network"},
-		"a writable /sys":                         {func(s *specs.Spec) { s.Mounts[4].Options = nil }, "could be written"},
-		"a mount over /proc/sys":                  {func(s *specs.Spec) { s.Mounts = append(s.Mounts, specs.Mount{Destination: "/proc/sys", Type: "tmpfs"}) }, "/proc"},
-		"a mount over the root":                   {func(s *specs.Spec) { s.Mounts = append(s.Mounts, specs.Mount{Destination: "/", Type: "tmpfs"}) }, "mount at"},
-		"an AppArmor profile":                     {func(s *specs.Spec) { s.Process.ApparmorProfile = "unconfined" }, "AppArmor"},
-		"hooks":                                   {func(s *specs.Spec) { s.Hooks = &specs.Hooks{} }, "hooks"},
-		"sysctls of the machine":                  {func(s *specs.Spec) { s.Linux.Sysctl = map[string]string{"kernel.core_pattern": "|/x"} }, "sysctl"},
-		"sysctls with more lines":                 {func(s *specs.Spec) { s.Linux.Sysctl = map[string]string{"net.ipv4.tcp_syncookies": "0\n1"} }, "sysctl"},
-		"a working directory in /proc":            {func(s *specs.Spec) { s.Process.Cwd = "/proc/self/fd/7" }, "/proc"},
-		"a working directory with dots":           {func(s *specs.Spec) { s.Process.Cwd = "/srv/../../x" }, "clean"},
+		"no_new_privs":                          {func(s *specs.Spec) { s.Process.NoNewPrivileges = false }, "no_new_privs"},
+		"no seccomp":                            {func(s *specs.Spec) { s.Linux.Seccomp = nil }, "seccomp"},
+		"extra capability":                      {func(s *specs.Spec) { s.Process.Capabilities.Bounding = []string{"CAP_SYS_ADMIN"} }, "CAP_SYS_ADMIN"},
+		"extra ambient capability":              {func(s *specs.Spec) { s.Process.Capabilities.Ambient = []string{"CAP_NET_ADMIN"} }, "CAP_NET_ADMIN"},
+		"unmasked path":                         {func(s *specs.Spec) { s.Linux.MaskedPaths = s.Linux.MaskedPaths[1:] }, "not masked"},
+		"writable path":                         {func(s *specs.Spec) { s.Linux.ReadonlyPaths = nil }, "not read-only"},
+		"host device":                           {func(s *specs.Spec) { s.Linux.Devices = []specs.LinuxDevice{{Path: "/dev/sda"}} }, "devices"},
+		"all devices":                           {func(s *specs.Spec) { s.Linux.Resources.Devices[0].Allow = true }, "devices"},
+		"unrequested shared pid namespace":      {func(s *specs.Spec) { s.Linux.Namespaces[0].Path = "/run/skein/ns/pod/pid" }, "shared is false"},
+		"host IPC":                              {func(s *specs.Spec) { s.Linux.Namespaces = slices.Delete(s.Linux.Namespaces, 3, 4) }, "ipc namespace"},
+		"unmounted device":                      {func(s *specs.Spec) { allowDevice(s, "c", 10, 229, "rwm") }, "not allowed"},
+		"wildcard minor":                        {func(s *specs.Spec) { allowDevice(s, "c", 10, -1, "rwm") }, "broader than a single"},
+		"wildcard device type":                  {func(s *specs.Spec) { allowDevice(s, "a", 10, 229, "rwm") }, "broader than a single"},
+		"host PID":                              {func(s *specs.Spec) { s.Linux.Namespaces = s.Linux.Namespaces[1:] }, "pid namespace"},
+		"foreign network namespace":             {func(s *specs.Spec) { s.Linux.Namespaces[2].Path = "/proc/1/ns/net" }, "does not belong to the Pod"},
+		"foreign network namespace via dot-dot": {func(s *specs.Spec) { s.Linux.Namespaces[2].Path = "/run/skein/ns/../../proc/1/ns/net" }, "does not belong to the Pod"},
+		"joined mount namespace":                {func(s *specs.Spec) { s.Linux.Namespaces[1].Path = "/run/skein/ns/pod/mnt" }, "does not belong to the Pod"},
+		"host network":                          {func(s *specs.Spec) { s.Linux.Namespaces = slices.Delete(s.Linux.Namespaces, 2, 3) }, "network"},
+		"writable /sys":                         {func(s *specs.Spec) { s.Mounts[4].Options = nil }, "must be read-only"},
+		"mount over /proc/sys":                  {func(s *specs.Spec) { s.Mounts = append(s.Mounts, specs.Mount{Destination: "/proc/sys", Type: "tmpfs"}) }, "/proc"},
+		"mount over the root":                   {func(s *specs.Spec) { s.Mounts = append(s.Mounts, specs.Mount{Destination: "/", Type: "tmpfs"}) }, "invalid mount destination"},
+		"AppArmor profile":                      {func(s *specs.Spec) { s.Process.ApparmorProfile = "unconfined" }, "AppArmor"},
+		"hooks":                                 {func(s *specs.Spec) { s.Hooks = &specs.Hooks{} }, "hooks"},
+		"host sysctl":                           {func(s *specs.Spec) { s.Linux.Sysctl = map[string]string{"kernel.core_pattern": "|/x"} }, "sysctl"},
+		"multiline sysctl":                      {func(s *specs.Spec) { s.Linux.Sysctl = map[string]string{"net.ipv4.tcp_syncookies": "0\n1"} }, "sysctl"},
+		"working directory in /proc":            {func(s *specs.Spec) { s.Process.Cwd = "/proc/self/fd/7" }, "/proc"},
+		"unclean working directory":             {func(s *specs.Spec) { s.Process.Cwd = "/srv/../../x" }, "clean"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			c := plainSpec()
-			s := makeSpec(c, plainFrame())
+			s := makeSpec(c, plainInputs())
 			tt.change(s)
 			err := checkSpec(s, c, allCapabilities, []string{"/run/skein/ns"})
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
@@ -157,12 +157,12 @@ func TestCheckSpecRefuses(t *testing.T) {
 	}
 }
 
-// Whatever is asked for, unless it is privileges: what comes out passes policy,
-// and nobody has more than asked for.
+// Every unprivileged spec passes the policy check and gets no capability that was dropped or that
+// the host lacks.
 func TestSpecsPassPolicy(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
-		c, f := plainSpec(), plainFrame()
+		c, f := plainSpec(), plainInputs()
 		names := rapid.SliceOfN(rapid.SampledFrom(append([]string{"ALL", "net_admin", "CAP_CHOWN"}, allCapabilities...)), 0, 4)
 		c.Security = container.Security{
 			AllowPrivilegeEscalation: rapid.Bool().Draw(t, "escalate"), ReadOnlyRoot: rapid.Bool().Draw(t, "read-only"),
@@ -172,31 +172,31 @@ func TestSpecsPassPolicy(t *testing.T) {
 		c.Cwd = rapid.StringMatching(`[a-z./]{0,12}`).Draw(t, "cwd")
 		c.Resources.CPUMilli = rapid.Int64Range(0, 64000).Draw(t, "cpu")
 		c.Resources.CPUShares = rapid.Int64Range(0, 1<<40).Draw(t, "shares")
-		own := rapid.SliceOfDistinct(rapid.SampledFrom(allCapabilities), rapid.ID).Draw(t, "own")
+		available := rapid.SliceOfDistinct(rapid.SampledFrom(allCapabilities), rapid.ID).Draw(t, "own")
 		var err error
-		if f.Caps, err = capabilities(c.Security, own); err != nil {
+		if f.Caps, err = capabilities(c.Security, available); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range f.Caps {
-			if !slices.Contains(own, name) {
-				t.Fatalf("%s given, which the machine has not", name)
+			if !slices.Contains(available, name) {
+				t.Fatalf("granted %s, which the host lacks", name)
 			}
 			if slices.Contains(c.Security.DropCapabilities, name) {
-				t.Fatalf("%s given, which was to be dropped", name)
+				t.Fatalf("granted %s, which was dropped", name)
 			}
 		}
-		if err := checkSpec(makeSpec(c, f), c, own, []string{"/run/skein/ns"}); err != nil && !strings.Contains(err.Error(), "/proc") {
+		if err := checkSpec(makeSpec(c, f), c, available, []string{"/run/skein/ns"}); err != nil && !strings.Contains(err.Error(), "/proc") {
 			t.Fatal(err)
 		}
 	})
 }
 
-// Whatever is asked for, and whatever becomes of it on the way: what passes the
-// last look has no capability and no privilege that its namespace does not allow.
+// No spec that passes checkSpec has a capability or privilege that its namespace does not allow,
+// even if the translation adds some.
 func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
-		c, f := plainSpec(), plainFrame()
+		c, f := plainSpec(), plainInputs()
 		bare := func(list []string) []string {
 			var out []string
 			for _, name := range list {
@@ -217,7 +217,7 @@ func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := makeSpec(c, f)
-		// Something on the way gives more than was asked for.
+		// Simulate a bug that grants more than was requested.
 		for _, extra := range names.Draw(t, "extra") {
 			if extra != "ALL" {
 				s.Process.Capabilities.Ambient = append(s.Process.Capabilities.Ambient, extra)
@@ -226,28 +226,28 @@ func TestNothingRunsThatItsNamespaceDoesNotAllow(t *testing.T) {
 		passes := checkSpec(s, c, allCapabilities, []string{"/run/skein/ns"}) == nil
 		if passes && !allowed.Privileged {
 			if c.Security.Privileged {
-				t.Fatal("a privileged container passes")
+				t.Fatal("a privileged container was accepted")
 			}
-			for _, have := range slices.Concat(s.Process.Capabilities.Bounding, s.Process.Capabilities.Ambient) {
-				name := strings.TrimPrefix(have, "CAP_")
+			for _, granted := range slices.Concat(s.Process.Capabilities.Bounding, s.Process.Capabilities.Ambient) {
+				name := strings.TrimPrefix(granted, "CAP_")
 				if !slices.Contains(container.DefaultCapabilities(), name) && !slices.Contains(allowed.Capabilities, name) && !slices.Contains(allowed.Capabilities, "ALL") {
-					t.Fatalf("%s passes, allowed are %v", have, allowed.Capabilities)
+					t.Fatalf("%s was accepted, but only %v are allowed", granted, allowed.Capabilities)
 				}
 			}
 		}
-		if asked := c.Check() == nil; !asked && passes && len(c.Security.DropCapabilities) == 0 {
-			t.Fatalf("%+v passes, but is refused as it is asked for", c.Security)
+		if requested := c.Check() == nil; !requested && passes && len(c.Security.DropCapabilities) == 0 {
+			t.Fatalf("checkSpec accepted %+v, but Check rejects it", c.Security)
 		}
 	})
 }
 
-// Nor has what passes the machine's processes, IPC or devices, where its namespace
-// does not allow them, or they were not asked for.
+// No spec that passes checkSpec has host PIDs, host IPC or host devices unless they are both
+// requested and allowed.
 func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
-		c, f := plainSpec(), plainFrame()
-		rarely := func(what string) bool { return rapid.IntRange(0, 3).Draw(t, what) == 0 }
+		c, f := plainSpec(), plainInputs()
+		rarely := func(label string) bool { return rapid.IntRange(0, 3).Draw(t, label) == 0 }
 		c.Sandbox.HostPIDs, c.Sandbox.HostIPC = rarely("host pids"), rarely("host ipc")
 		c.Sandbox.SharePIDs = !c.Sandbox.HostPIDs && rarely("share pids")
 		c.Security.Allowed = container.Allowed{Privileged: rarely("privileged allowed"), HostPaths: rarely("host paths allowed")}
@@ -270,36 +270,36 @@ func TestNothingOfTheMachinesRunsThatIsNotAllowed(t *testing.T) {
 			f.Grants = append(f.Grants, rule(int64(i)))
 		}
 		s := makeSpec(c, f)
-		if rarely("a namespace less") {
+		if rarely("remove a namespace") {
 			i := rapid.IntRange(0, len(s.Linux.Namespaces)-1).Draw(t, "which")
 			s.Linux.Namespaces = slices.Delete(s.Linux.Namespaces, i, i+1)
 		}
-		if rarely("a device more") {
+		if rarely("add a device") {
 			s.Linux.Resources.Devices = append(s.Linux.Resources.Devices, rule(rapid.Int64Range(-1, 300).Draw(t, "minor")))
 		}
 		if checkSpec(s, c, allCapabilities, []string{"/run/skein/ns"}) != nil {
 			return
 		}
-		have := map[specs.LinuxNamespaceType]string{}
+		paths := map[specs.LinuxNamespaceType]string{}
 		for _, ns := range s.Linux.Namespaces {
-			have[ns.Type] = ns.Path
+			paths[ns.Type] = ns.Path
 		}
-		machines := c.Security.Allowed.Privileged
-		for kind, asked := range map[specs.LinuxNamespaceType]bool{
-			specs.PIDNamespace: c.Sandbox.HostPIDs && machines, specs.IPCNamespace: c.Sandbox.HostIPC && machines, specs.MountNamespace: false,
+		hostAllowed := c.Security.Allowed.Privileged
+		for kind, requested := range map[specs.LinuxNamespaceType]bool{
+			specs.PIDNamespace: c.Sandbox.HostPIDs && hostAllowed, specs.IPCNamespace: c.Sandbox.HostIPC && hostAllowed, specs.MountNamespace: false,
 			specs.UTSNamespace: false, specs.NetworkNamespace: false,
 		} {
-			if _, own := have[kind]; own == asked {
-				t.Fatalf("%s namespace of its own: %v", kind, own)
+			if _, private := paths[kind]; private == requested {
+				t.Fatalf("accepted a spec with private %s namespace = %v", kind, private)
 			}
 		}
 		rules := s.Linux.Resources.Devices[1:]
 		if len(rules) > mounted || len(rules) > 0 && !c.Security.Allowed.HostPaths {
-			t.Fatalf("%d devices pass, %d are mounted, allowed: %v", len(rules), mounted, c.Security.Allowed.HostPaths)
+			t.Fatalf("accepted %d devices with %d mounted and HostPaths = %v", len(rules), mounted, c.Security.Allowed.HostPaths)
 		}
 		for _, r := range rules {
 			if r.Type != "c" && r.Type != "b" || *r.Minor < 0 || r.Access == "rw" {
-				t.Fatalf("passes: %+v", r)
+				t.Fatalf("accepted rule %+v", r)
 			}
 		}
 	})
@@ -323,8 +323,8 @@ func TestSeccompIsOfTheNativeArchitectureAlone(t *testing.T) {
 	if s.DefaultAction != specs.ActErrno || !allows(s, "read") || allows(s, "mount") {
 		t.Errorf("default %s, read %v, mount %v", s.DefaultAction, allows(s, "read"), allows(s, "mount"))
 	}
-	if again, _ := p.get(defaultCapabilities); again != s {
-		t.Error("made twice")
+	if cached, _ := p.get(defaultCapabilities); cached != s {
+		t.Error("the profile was not cached")
 	}
 	admin, err := p.get(append(slices.Clone(defaultCapabilities), "CAP_SYS_ADMIN"))
 	if err != nil || !allows(admin, "mount") {

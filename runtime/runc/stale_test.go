@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// Where the kernel tells how a process ended, it also tells of those that went with
-// their machine, as long as nobody has reaped them.
+// The kernel can report an exit status for a process that died with its host, if the process had
+// not been reaped yet. That status must be ignored.
 func TestWhatWentWithItsMachineHasNoExitCodeOfItsOwn(t *testing.T) {
 	t.Parallel()
 	dir := shim.Dir(t.TempDir())
@@ -30,12 +30,12 @@ func TestWhatWentWithItsMachineHasNoExitCodeOfItsOwn(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = b.pidfd.Close() }()
-	if e := d.exitOf(b); e != nil {
-		t.Errorf("it runs, and has ended with %+v", e)
+	if e := d.findExit(b); e != nil {
+		t.Errorf("running process: got exit %+v, want nil", e)
 	}
 	_ = cmd.Process.Kill()
 	_ = cmd.Wait()
-	if e := d.exitOf(b); e == nil || e.Code != -1 {
-		t.Errorf("it ended with %+v, want a code that nobody knows", e)
+	if e := d.findExit(b); e == nil || e.Code != -1 {
+		t.Errorf("got %+v, want exit code -1", e)
 	}
 }

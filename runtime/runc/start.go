@@ -20,12 +20,11 @@ import (
 )
 
 const (
-	keeperPatience = 5 * time.Second  // for the shim to open a container's output
-	undoPatience   = 10 * time.Second // for what is undone after ctx has ended
+	shimLogTimeout = 5 * time.Second  // for the shim to open a container's log
+	cleanupTimeout = 10 * time.Second // for cleanup after ctx is done
 )
 
-// Start runs a container in its Pod's sandbox and returns once its process
-// runs.
+// Start starts a container in its Pod's sandbox and returns once its process is running.
 func (d *Driver) Start(ctx context.Context, spec container.Spec) (err error) {
 	if err := checkID(spec.ID); err != nil {
 		return err
@@ -36,7 +35,7 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) (err error) {
 			return fmt.Errorf("start %s: %w", spec.ID, err)
 		}
 	}
-	defer d.pods.share(spec.ID.Pod)()
+	defer d.pods.rlock(spec.ID.Pod)()
 	defer d.ids.lock(spec.ID)()
 	if d.instance(spec.ID) != nil {
 		return nil
@@ -51,7 +50,7 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) (err error) {
 			err = errors.Join(fmt.Errorf("start %s: %w", spec.ID, err), d.undo(spec.ID))
 		}
 	}()
-	if d.begun(spec.ID) {
+	if d.hasLeftovers(spec.ID) {
 		if err := d.clear(spec.ID); err != nil {
 			return err
 		}
@@ -59,16 +58,16 @@ func (d *Driver) Start(ctx context.Context, spec container.Spec) (err error) {
 	return d.start(ctx, spec)
 }
 
-// begun reports whether a start that was broken off may have left something. These two folders
-// are made before all else, and removed after it.
-func (d *Driver) begun(id container.ID) bool {
+// hasLeftovers reports whether an interrupted start may have left anything behind. These two
+// directories are created first and removed last.
+func (d *Driver) hasLeftovers(id container.ID) bool {
 	return slices.ContainsFunc([]string{d.containerDir(id), d.bundle(id)}, func(dir string) bool {
 		_, err := os.Lstat(dir)
 		return !errors.Is(err, fs.ErrNotExist)
 	})
 }
 
-// undo takes back a start that failed.
+// undo rolls back a failed start.
 func (d *Driver) undo(id container.ID) error {
 	return errors.Join(d.clear(id), os.RemoveAll(d.containerDir(id)))
 }
@@ -78,21 +77,22 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 	if err := os.MkdirAll(d.containerDir(id), 0o700); err != nil {
 		return err
 	}
-	if err := writeJSON(filepath.Join(d.containerDir(id), specFile), written(spec), atomicfile.WriteUnsynced); err != nil {
+	if err := writeJSON(filepath.Join(d.containerDir(id), specFile), redacted(spec), atomicfile.WriteUnsynced); err != nil {
 		return err
 	}
 	d.cfg.step("spec")
-	// The shim opens the output while we do the rest.
+	// The shim opens the log concurrently with the steps below.
 	if (spec.TTY || spec.Stdin) && !d.shim.Can(shim.FeatureInput) {
-		return specWaits(fmt.Errorf("standard input and terminals: %w", container.ErrOldShim))
+		return temporarySpecError(fmt.Errorf("stdin and terminals: %w", container.ErrOldShim))
 	}
 	streams, err := d.shim.OpenLog(id.String(), shim.LogOptions{Limit: spec.LogLimit, Input: spec.Stdin, Terminal: spec.TTY})
 	if err != nil {
-		return fmt.Errorf("make the output: %w", err)
+		return fmt.Errorf("create log: %w", err)
 	}
 	defer streams.Close()
-	if base := d.usersOf(id.Pod); base > 0 {
-		// For root inside to hand on: programs open their own output anew.
+	if base := d.userBase(id.Pod); base > 0 {
+		// Give the streams to the namespace's root, which may pass them on: programs reopen their
+		// own output.
 		for _, f := range streams {
 			if f != nil {
 				if err := f.Chown(int(base), int(base)); err != nil {
@@ -114,39 +114,39 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 		}
 	}
 	d.cfg.step("root")
-	if err := d.makeFiles(id, spec.Sandbox); err != nil {
-		return fmt.Errorf("make the files of /etc and for a last message: %w", err)
+	if err := d.createFiles(id, spec.Sandbox); err != nil {
+		return fmt.Errorf("create /etc files and termination message file: %w", err)
 	}
 	d.cfg.step("message")
-	volumes, err := d.makeVolumes(spec)
+	volumes, err := d.createVolumes(spec)
 	if err != nil {
-		return specWaits(err)
+		return temporarySpecError(err)
 	}
 	spec.Mounts = append(slices.Clone(spec.Mounts), volumes...)
 	d.cfg.step("volumes")
 	oci, err := d.ociSpec(spec)
 	if err != nil {
-		return specFault(err)
+		return specError(err)
 	}
-	if err := handOver(spec.Mounts, oci.Process.User); err != nil {
+	if err := chownMounts(spec.Mounts, oci.Process.User); err != nil {
 		return err
 	}
 	if err := writeJSON(filepath.Join(d.bundle(id), "config.json"), oci, atomicfile.WriteUnsynced); err != nil {
 		return err
 	}
-	if err := d.awaitKeeper(ctx, id); err != nil {
+	if err := d.awaitShimLog(ctx, id); err != nil {
 		return err
 	}
 	d.cfg.step("bundle")
 	if err := d.launch(ctx, id, streams, spec.TTY); err != nil {
-		return launchFault(err)
+		return launchError(err)
 	}
 	d.cfg.step("run")
-	// runc has made the Pod's group, with the first container.
-	if err := d.groups.weigh(d.podCgroup(id.Pod), cpuShares(spec.Sandbox.CPUShares)); err != nil {
-		return fmt.Errorf("set the CPU weight of the Pod: %w", err)
+	// runc creates the Pod's cgroup with its first container.
+	if err := d.groups.setWeight(d.podCgroup(id.Pod), cpuShares(spec.Sandbox.CPUShares)); err != nil {
+		return fmt.Errorf("set the Pod's CPU weight: %w", err)
 	}
-	b, err := d.found(id, spec.Labels)
+	b, err := d.register(id, spec.Labels)
 	if err != nil {
 		return err
 	}
@@ -155,46 +155,46 @@ func (d *Driver) start(ctx context.Context, spec container.Spec) error {
 	return nil
 }
 
-// detachRoot takes the root of a container out of this machine's view, once it has run:
-// it has a view of its own by then, and the next ones would each copy this mount.
+// detachRoot unmounts a started container's root from this mount namespace. The container has its
+// own namespace by now, and every later container would otherwise copy the mount.
 func (d *Driver) detachRoot(id container.ID) {
 	errs := []error{unmountAll(d.rootfs(id)), unmountVolumes(d.bundle(id))}
-	if d.usersOf(id.Pod) > 0 {
-		errs = append(errs, unmountAll(d.shownRoot(id))) // the folder stays: runc starts from there what is run in a container
+	if d.userBase(id.Pod) > 0 {
+		errs = append(errs, unmountAll(d.exposedRoot(id))) // keep the directory: runc exec starts from there
 	}
 	if err := errors.Join(errs...); err != nil {
-		d.log.Warn("the root of a container stays mounted beside it", "container", id, "err", err)
+		d.log.Warn("failed to unmount container root from the host", "container", id, "err", err)
 	}
 }
 
-// mountRoot mounts a container's root file system, for the users that its Pod has.
+// mountRoot mounts a container's root file system, ID-mapped if the Pod has a user namespace.
 func (d *Driver) mountRoot(spec container.Spec) error {
 	id := spec.ID
 	if !spec.Sandbox.Users {
 		return mountAll(spec.RootFS, d.rootfs(id))
 	}
-	users, err := os.Open(d.namespaces.Path(id.Pod, network.User))
+	userNS, err := os.Open(d.namespaces.Path(id.Pod, network.User))
 	if err != nil {
 		return err
 	}
-	defer users.Close()
-	if err := mountIDMapped(spec.RootFS, d.rootfs(id), filepath.Join(d.bundle(id), "layers"), users, d.usersOf(id.Pod)); err != nil {
+	defer userNS.Close()
+	if err := mountIDMapped(spec.RootFS, d.rootfs(id), filepath.Join(d.bundle(id), "layers"), userNS, d.userBase(id.Pod)); err != nil {
 		return err
 	}
 	d.cfg.step("mapped")
-	return d.showRoot(id)
+	return d.exposeRoot(id)
 }
 
-func (d *Driver) awaitKeeper(ctx context.Context, id container.ID) error {
-	ctx, cancel := context.WithTimeout(ctx, keeperPatience)
+func (d *Driver) awaitShimLog(ctx context.Context, id container.ID) error {
+	ctx, cancel := context.WithTimeout(ctx, shimLogTimeout)
 	defer cancel()
 	if err := d.shim.AwaitLog(ctx, id.String()); err != nil {
-		return fmt.Errorf("wait for the shim to open the output: %w", err)
+		return fmt.Errorf("wait for the shim to open the log: %w", err)
 	}
 	return nil
 }
 
-// launch runs runc, so many at once.
+// launch runs runc, limiting the number of concurrent starts.
 func (d *Driver) launch(ctx context.Context, id container.ID, streams shim.Streams, tty bool) error {
 	select {
 	case d.starts <- struct{}{}:
@@ -209,30 +209,30 @@ func (d *Driver) launch(ctx context.Context, id container.ID, streams shim.Strea
 			return err
 		}
 		defer dir.Close()
-		// The shim takes the terminal; see launchTerminal for the path.
+		// The shim receives the terminal. See launchTerminal for why the path goes through /proc.
 		args = append(args, "--console-socket", fmt.Sprintf("/proc/%d/fd/%d/%s", os.Getpid(), dir.Fd(), shim.Console))
 	}
 	args = append(args, id.String())
 	log := filepath.Join(d.bundle(id), "runc.log")
 	abort := func() { d.groups.kill(d.cgroup(id)) }
 	err := d.runc(ctx, abort, log, streams, args...)
-	if !errors.Is(err, server.ErrEnded) || ctx.Err() != nil || tty { // the shim takes one terminal alone
+	if !errors.Is(err, server.ErrEnded) || ctx.Err() != nil || tty { // no retry with a terminal: the shim accepts only one
 		return err
 	}
 	abort()
 	if err := errors.Join(d.groups.remove(d.cgroup(id)), os.RemoveAll(d.runcDir(id))); err != nil {
 		return err
 	}
-	return d.runcAlone(ctx, log, streams, args...)
+	return d.runcOnce(ctx, log, streams, args...)
 }
 
-// ociSpec makes the final spec of a container whose root is mounted.
+// ociSpec builds and checks the OCI spec of a container whose root is mounted.
 func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 	id := spec.ID
-	f := frame{
-		Root: d.rootfs(id), Cgroup: d.cgroup(id), Shm: filepath.Join(d.shared(id.Pod), "shm"), Files: mountable(d.etcMounts(id, spec.Sandbox), spec.Mounts),
+	f := specInputs{
+		Root: d.rootfs(id), Cgroup: d.cgroup(id), Shm: filepath.Join(d.sharedDir(id.Pod), "shm"), Files: mountable(d.etcMounts(id, spec.Sandbox), spec.Mounts),
 		Namespaces: map[string]string{"ipc": d.namespaces.Path(id.Pod, network.IPC), "uts": d.namespaces.Path(id.Pod, network.UTS)},
-		Unified:    d.host.unified, SwapLimit: d.host.swap, Weights: d.groups.weights, NoFile: d.host.limits["nofile"], OOMFloor: d.host.oomFloor,
+		Unified:    d.host.unified, SwapLimit: d.host.swap, Weights: d.groups.hasCPU, NoFile: d.host.limits["nofile"], OOMFloor: d.host.oomFloor,
 	}
 	if spec.MessagePath != "" {
 		f.Message = filepath.Join(d.messageDir(id), messageFile)
@@ -248,7 +248,7 @@ func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 		f.Shm = hostShm
 	}
 	if spec.Sandbox.Users {
-		f.Root, f.Users = d.shownRoot(id), d.usersOf(id.Pod)
+		f.Root, f.Users = d.exposedRoot(id), d.userBase(id.Pod)
 		f.Namespaces["user"] = d.namespaces.Path(id.Pod, network.User)
 	}
 	err := spec.Check()
@@ -282,7 +282,7 @@ func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 		}
 	}
 	if !spec.Security.Privileged {
-		if f.Grants, err = grants(spec.Mounts); err != nil {
+		if f.Grants, err = deviceRules(spec.Mounts); err != nil {
 			return nil, err
 		}
 	}
@@ -291,35 +291,35 @@ func (d *Driver) ociSpec(spec container.Spec) (*specs.Spec, error) {
 		mapVolumes(oci, spec, f.Users, d.volumesDir(id))
 	}
 	if err := checkSpec(oci, spec, d.host.caps, []string{filepath.Join(d.cfg.RunDir, "ns")}); err != nil {
-		return nil, fmt.Errorf("refused by policy: %w", err)
+		return nil, fmt.Errorf("rejected by policy: %w", err)
 	}
 	if err := d.checkSources(oci, spec); err != nil {
-		return nil, fmt.Errorf("refused by policy: %w", err)
+		return nil, fmt.Errorf("rejected by policy: %w", err)
 	}
 	return oci, nil
 }
 
-// found makes an instance of what runc has started.
-func (d *Driver) found(id container.ID, labels map[string]string) (*instance, error) {
+// register records the process that runc has started and returns an instance for it.
+func (d *Driver) register(id container.ID, labels map[string]string) (*instance, error) {
 	p, err := d.process(id)
 	if err != nil {
 		return nil, err
 	}
-	if err := d.note(id, p); err != nil {
+	if err := d.recordProcess(id, p); err != nil {
 		return nil, err
 	}
 	d.cfg.step("process")
 	return d.newInstance(id, labels, p)
 }
 
-// process is the first one of a container that runc has started.
+// process returns the init process of a container that runc has started.
 func (d *Driver) process(id container.ID) (process, error) {
-	p, err := d.started(id.String())
-	p.Sandbox = d.birth(id.Pod)
+	p, err := d.initProcess(id.String())
+	p.Sandbox = d.sandboxID(id.Pod)
 	return p, err
 }
 
-// note writes down that a container has run.
-func (d *Driver) note(id container.ID, p process) error {
+// recordProcess records that a container has started.
+func (d *Driver) recordProcess(id container.ID, p process) error {
 	return writeJSON(filepath.Join(d.containerDir(id), processFile), p, atomicfile.WriteUnsynced)
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// started is the first process of what runc has started. runc noted the pid
-// together with its start time while it held the process, so both are right even
-// if the process has ended since.
-func (d *Driver) started(name string) (process, error) {
+// initProcess returns the init process of a container that runc has started. runc recorded the PID
+// and start time while it held the process, so both are correct even if the process has since
+// exited.
+func (d *Driver) initProcess(name string) (process, error) {
 	f, err := os.Open(filepath.Join(d.runcRoot(), name, "state.json"))
 	if err != nil {
 		return process{}, err
@@ -29,8 +29,8 @@ func (d *Driver) started(name string) (process, error) {
 	return p, nil
 }
 
-// readState reads runc's state.json as far as it tells of the process. The container's
-// configuration follows, which is a hundred times as long.
+// readState reads runc's state.json only as far as the process fields. The container's
+// configuration follows them and is a hundred times larger.
 func readState(r io.Reader) (p process, err error) {
 	state := json.NewDecoder(r)
 	if _, err := state.Token(); err != nil {
@@ -41,19 +41,19 @@ func readState(r io.Reader) (p process, err error) {
 		if err != nil {
 			return p, err
 		}
-		var into any = new(json.RawMessage)
+		var dst any = new(json.RawMessage)
 		switch key {
 		case "init_process_pid":
-			into = &p.PID
+			dst = &p.PID
 		case "init_process_start":
-			into = &p.Start
+			dst = &p.Start
 		}
-		if err := state.Decode(into); err != nil {
+		if err := state.Decode(dst); err != nil {
 			return p, err
 		}
 	}
 	if p.PID <= 0 || p.Start == 0 {
-		return p, errors.New("runc started no process")
+		return p, errors.New("runc did not start a process")
 	}
 	return p, nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// stopSignal is what a container is told to end by.
+// stopSignal returns the signal that asks a container to stop.
 func (d *Driver) stopSignal(id container.ID) syscall.Signal {
 	var spec struct{ StopSignal string }
 	if err := readJSON(filepath.Join(d.containerDir(id), specFile), &spec); err != nil {
@@ -26,7 +26,7 @@ func (d *Driver) stopSignal(id container.ID) syscall.Signal {
 	return parseSignal(spec.StopSignal)
 }
 
-// parseSignal reads "SIGQUIT", "QUIT", "quit", "3" or "RTMIN+3", as docker does.
+// parseSignal parses "SIGQUIT", "QUIT", "quit", "3" or "RTMIN+3", as Docker does.
 func parseSignal(name string) syscall.Signal {
 	name = strings.TrimPrefix(strings.ToUpper(name), "SIG")
 	if n, err := strconv.Atoi(name); err == nil && n > 0 && n <= maxSignal {
@@ -48,13 +48,13 @@ func parseSignal(name string) syscall.Signal {
 	return syscall.SIGTERM
 }
 
-// Real-time signals, as the C library numbers those that it leaves to programs.
+// The range of real-time signals that the C library leaves to applications.
 const (
 	realtimeMin = 34
 	maxSignal   = 64
 )
 
-// Stop sends the stop signal and, after grace, SIGKILL to all of the container.
+// Stop sends the stop signal and, after grace, SIGKILL to all of the container's processes.
 func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration) error {
 	b := d.instance(id)
 	if b == nil {
@@ -67,7 +67,7 @@ func (d *Driver) Stop(ctx context.Context, id container.ID, grace time.Duration)
 }
 
 func (d *Driver) stop(ctx context.Context, b *instance, grace time.Duration) error {
-	if d.record(b) {
+	if d.recordExit(b) {
 		return nil
 	}
 	if grace > 0 {
@@ -75,8 +75,8 @@ func (d *Driver) stop(ctx context.Context, b *instance, grace time.Duration) err
 		if err != nil {
 			return err
 		}
-		patient, cancel := context.WithTimeout(ctx, grace)
-		err = d.awaitEnd(patient, b)
+		timeoutCtx, cancel := context.WithTimeout(ctx, grace)
+		err = d.awaitExit(timeoutCtx, b)
 		cancel()
 		stopResending()
 		if err == nil || !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
@@ -87,14 +87,14 @@ func (d *Driver) stop(ctx context.Context, b *instance, grace time.Duration) err
 	if err := b.signal(syscall.SIGKILL); err != nil {
 		return err
 	}
-	if err := d.thaw(b.id.Pod); err != nil { // what the freezer of cgroup v1 holds does not die
+	if err := d.thaw(b.id.Pod); err != nil { // processes frozen by cgroup v1 do not die until thawed
 		return err
 	}
-	return d.awaitEnd(ctx, b)
+	return d.awaitExit(ctx, b)
 }
 
-// Remove forgets an exited container, its root and its output. It stops a
-// running one at once.
+// Remove deletes a container, its root file system and its logs. A running container is killed
+// first.
 func (d *Driver) Remove(ctx context.Context, id container.ID) error {
 	if err := checkID(id); err != nil {
 		return err
@@ -113,35 +113,36 @@ func (d *Driver) Remove(ctx context.Context, id container.ID) error {
 	if err := d.clear(id); err != nil {
 		return fmt.Errorf("remove %s: %w", id, err)
 	}
-	// Only now: a driver that is killed before goes on from the folder.
-	gone := filepath.Join(d.podDir(id.Pod), ".gone-"+filepath.Base(d.containerDir(id)))
-	if err := ignoreMissing(os.Rename(d.containerDir(id), gone)); err != nil {
+	// Remove the directory last: if the driver is killed earlier, its successor resumes from it.
+	tombstone := filepath.Join(d.podDir(id.Pod), ".gone-"+filepath.Base(d.containerDir(id)))
+	if err := ignoreMissing(os.Rename(d.containerDir(id), tombstone)); err != nil {
 		return fmt.Errorf("remove %s: %w", id, err)
 	}
 	d.drop(id)
-	return os.RemoveAll(gone)
+	return os.RemoveAll(tombstone)
 }
 
-const logPatience = 2 * time.Second // for the shim to read what is left
+const logDrainTimeout = 2 * time.Second // for the shim to read the remaining output
 
-// finish cleans up after a container that has ended, and whose end is written
-// down: its output is complete, and runc and the kernel forget it. Its root and
-// its output stay. The caller holds the id.
+// finish cleans up after a container whose exit has been recorded. It completes the log and removes
+// the container's runc state and cgroups. The root file system and the log remain. The caller must
+// hold the lock for the container's ID.
 func (d *Driver) finish(ctx context.Context, b *instance) error {
-	patient, cancel := context.WithTimeout(context.WithoutCancel(ctx), logPatience)
+	timeoutCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logDrainTimeout)
 	defer cancel()
-	if d.shareProcesses(b.id.Pod) {
-		d.groups.kill(d.cgroup(b.id)) // its first process was not the first of a namespace, which takes the others along
+	if d.sharesPIDs(b.id.Pod) {
+		d.groups.kill(d.cgroup(b.id)) // its main process was not PID 1, so its exit did not kill the others
 	}
-	errLog := d.shim.EndLog(patient, b.id.String())
-	// The carried runc has nothing of a container but its cgroups and its folder. Another may.
+	errLog := d.shim.EndLog(timeoutCtx, b.id.String())
+	// The embedded runc keeps only cgroups and a state directory, which are removed below. A custom
+	// runc may keep more.
 	if _, err := os.Stat(d.runcDir(b.id)); err == nil && d.cfg.Resident == nil {
-		// Plain, for -f would take 100 ms. Should it refuse, we do the same.
+		// Without -f, which would take 100 ms. If it fails, the cleanup below does the same work.
 		log := filepath.Join(d.bundle(b.id), "delete.log")
-		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoPatience)
+		deleteCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		if err := d.runc(undo, func() {}, log, [3]*os.File{}, "delete", b.id.String()); err != nil {
-			d.log.Debug("runc did not delete a container", "container", b.id, "err", err)
+		if err := d.runc(deleteCtx, func() {}, log, [3]*os.File{}, "delete", b.id.String()); err != nil {
+			d.log.Debug("runc failed to delete container", "container", b.id, "err", err)
 		}
 	}
 	return errors.Join(errLog, d.groups.remove(d.cgroup(b.id)), unmountAll(d.messageDir(b.id)), unmountVolumes(d.bundle(b.id)), os.RemoveAll(d.runcDir(b.id)))

@@ -36,7 +36,7 @@ const (
 // sendStopSignal sends sig to a container's first process. If the process has no handler yet, the
 // signal is sent again when it installs one, until ctx ends or the returned function is called.
 func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop func(), err error) {
-	read := func() disposition { return dispositionOf(b.proc.PID, sig) }
+	read := func() disposition { return readDisposition(b.proc.PID, sig) }
 	first := read()
 	if err := b.signal(sig); err != nil {
 		return nil, err
@@ -54,18 +54,18 @@ func sendStopSignal(ctx context.Context, b *instance, sig syscall.Signal) (stop 
 // resendWhenHandled calls send each time a process that may have discarded the signal becomes able
 // to receive it. last is the disposition at the time of the first signal.
 func resendWhenHandled(ctx context.Context, last disposition, read func() disposition, send func()) {
-	for last != signalCaught && pause(ctx, signalPollInterval) == nil {
-		now := read()
-		if now == signalCaught && last != signalAwaited || now == signalAwaited && last == signalDiscarded {
+	for last != signalCaught && sleep(ctx, signalPollInterval) == nil {
+		current := read()
+		if current == signalCaught && last != signalAwaited || current == signalAwaited && last == signalDiscarded {
 			send()
 		}
-		if now != signalUnknown {
-			last = now
+		if current != signalUnknown {
+			last = current
 		}
 	}
 }
 
-func dispositionOf(pid int, sig syscall.Signal) disposition {
+func readDisposition(pid int, sig syscall.Signal) disposition {
 	dir := "/proc/" + strconv.Itoa(pid)
 	// The system call is read before and after the masks, because sigtimedwait unblocks the signals
 	// that it waits for. Two equal reads show that the process slept in between.

@@ -17,7 +17,7 @@ import (
 func TestStopSignalIsResentOnlyIfItMayHaveBeenDiscarded(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		states  []disposition // the first is that at the time of the first signal
+		states  []disposition // states[0] applies when the first signal is sent
 		resends int
 	}{
 		"has a handler":            {[]disposition{signalCaught}, 0},

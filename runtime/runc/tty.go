@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// runTerminal runs a program at a terminal, the other end of which is held
-// here. runc leaves at once, so the shim reaps the program.
+// runTerminal runs a command on a pseudo-terminal whose master is held by this process. runc
+// detaches immediately, so the shim reaps the command.
 func (s session) runTerminal(ctx context.Context, spec container.ExecSpec) (int, error) {
 	since, err := ticks()
 	if err != nil {
@@ -31,56 +31,56 @@ func (s session) runTerminal(ctx context.Context, spec container.ExecSpec) (int,
 	if err != nil {
 		return 0, err
 	}
-	ended := make(chan struct{})
-	var wait sync.WaitGroup
-	wait.Go(func() { resize(terminal, spec.Resize, ended) })
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() { resize(terminal, spec.Resize, done) })
 	if spec.Stdin != nil {
-		go func() { // ends with the terminal, or else when Stdin gives more or ends
+		go func() { // after the terminal closes, returns when the pending read of Stdin does
 			_, err := io.Copy(terminal, spec.Stdin)
 			if err == nil {
-				_, _ = terminal.Write([]byte{4}) // ^D: no more input
+				_, _ = terminal.Write([]byte{4}) // ^D signals EOF
 			}
 		}()
 	}
 	output := make(chan struct{})
-	wait.Go(func() {
+	wg.Go(func() {
 		defer close(output)
 		out := spec.Stdout
 		if out == nil {
 			out = io.Discard
 		}
-		_, _ = io.Copy(out, terminal) // EIO once nobody is at the terminal
+		_, _ = io.Copy(out, terminal) // returns EIO once the other side is closed
 	})
 	code, err := s.awaitOrphan(ctx, pid, since)
 	if ctx.Err() != nil {
-		s.end()
+		s.terminate()
 	} else {
-		awaitQuiet(terminal, output)
+		drainTerminal(terminal, output)
 	}
 	_ = terminal.SetReadDeadline(time.Unix(1, 0))
-	close(ended)
-	wait.Wait()
+	close(done)
+	wg.Wait()
 	return code, err
 }
 
-// awaitQuiet waits until what a program wrote that has ended is read: it is in the terminal until
-// then. What the program has left in the background may hold the terminal, and is not waited for.
-func awaitQuiet(terminal *os.File, output <-chan struct{}) {
-	const most, step, enough = time.Second, 10 * time.Millisecond, 5
-	quiet := 0
-	for begin := time.Now(); quiet < enough && time.Since(begin) < most; quiet++ {
+// drainTerminal waits until the output of an exited command has been read from the terminal. It
+// does not wait for background processes that still hold the terminal open.
+func drainTerminal(terminal *os.File, output <-chan struct{}) {
+	const timeout, step, idlePolls = time.Second, 10 * time.Millisecond, 5
+	idle := 0
+	for start := time.Now(); idle < idlePolls && time.Since(start) < timeout; idle++ {
 		select {
 		case <-output:
 			return
 		case <-time.After(step):
 		}
 		if readable(terminal) {
-			quiet = -1
+			idle = -1
 		}
 	}
 }
 
-// readable tells whether something waits to be read.
+// readable reports whether f has data to read.
 func readable(f *os.File) bool {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -88,16 +88,16 @@ func readable(f *os.File) bool {
 	}
 	n := 0
 	err = raw.Control(func(fd uintptr) {
-		n, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) //nolint:gosec // small
+		n, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) //nolint:gosec // descriptors are small
 	})
 	return err == nil && n > 0
 }
 
-// resize gives the terminal its size whenever it changes.
-func resize(terminal *os.File, sizes <-chan container.Size, ended <-chan struct{}) {
+// resize applies size changes to the terminal until done is closed.
+func resize(terminal *os.File, sizes <-chan container.Size, done <-chan struct{}) {
 	for {
 		select {
-		case <-ended:
+		case <-done:
 			return
 		case size, ok := <-sizes:
 			if !ok {
@@ -114,63 +114,63 @@ func setSize(terminal *os.File, size container.Size) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: size.Rows, Col: size.Columns}) //nolint:gosec // small
+		_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: size.Rows, Col: size.Columns}) //nolint:gosec // descriptors are small
 	})
 }
 
-// launchTerminal starts the program and receives its terminal from runc.
+// launchTerminal starts the command and receives its terminal from runc.
 func (s session) launchTerminal(ctx context.Context) (_ *os.File, err error) {
 	dir, err := os.Open(s.dir)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.Close()
-	// By way of a descriptor, since the address of a socket holds 107 bytes.
-	at := fmt.Sprintf("/proc/%d/fd/%d/tty", os.Getpid(), dir.Fd())
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: at, Net: "unix"})
+	// Go through a descriptor, because a socket path is limited to 107 bytes.
+	socket := fmt.Sprintf("/proc/%d/fd/%d/tty", os.Getpid(), dir.Fd())
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket, Net: "unix"})
 	if err != nil {
 		return nil, fmt.Errorf("listen for the terminal: %w", err)
 	}
 	defer l.Close()
-	l.SetUnlinkOnClose(false) // goes with its folder
+	l.SetUnlinkOnClose(false) // removed with its directory
 	type result struct {
 		file *os.File
 		err  error
 	}
 	received := make(chan result, 1)
 	go func() {
-		f, err := receive(l)
+		f, err := acceptTerminal(l)
 		received <- result{f, err}
 	}()
-	err = s.driver.runc(ctx, s.kill, s.file("runc.log"), [3]*os.File{}, s.args("--detach", "--tty", "--console-socket", at)...)
+	err = s.driver.runc(ctx, s.kill, s.file("runc.log"), [3]*os.File{}, s.args("--detach", "--tty", "--console-socket", socket)...)
 	if err != nil {
 		_ = l.Close()
 		if got := <-received; got.file != nil {
 			_ = got.file.Close()
 		}
-		s.end()
+		s.terminate()
 		return nil, err
 	}
 	got := <-received
 	if got.err != nil {
-		s.end()
+		s.terminate()
 	}
 	return got.file, got.err
 }
 
-// receive takes the terminal that runc sends.
-func receive(l *net.UnixListener) (*os.File, error) {
+// acceptTerminal accepts a connection from runc and receives the terminal.
+func acceptTerminal(l *net.UnixListener) (*os.File, error) {
 	conn, err := l.AcceptUnix()
 	if err != nil {
 		return nil, err
 	}
-	return receiveFrom(conn)
+	return receiveTerminal(conn)
 }
 
-// receiveFrom takes the terminal that comes by a connection.
-func receiveFrom(conn *net.UnixConn) (*os.File, error) {
+// receiveTerminal receives a terminal descriptor over conn and closes conn.
+func receiveTerminal(conn *net.UnixConn) (*os.File, error) {
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(undoPatience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(cleanupTimeout)); err != nil {
 		return nil, err
 	}
 	name, oob := make([]byte, 4096), make([]byte, unix.CmsgSpace(4))
@@ -180,15 +180,15 @@ func receiveFrom(conn *net.UnixConn) (*os.File, error) {
 	}
 	messages, err := unix.ParseSocketControlMessage(oob[:n])
 	if err != nil || len(messages) != 1 {
-		return nil, errors.Join(errors.New("no terminal was sent"), err)
+		return nil, errors.Join(errors.New("no terminal was received"), err)
 	}
 	fds, err := unix.ParseUnixRights(&messages[0])
 	if err != nil || len(fds) != 1 {
-		return nil, errors.Join(errors.New("no terminal was sent"), err)
+		return nil, errors.Join(errors.New("no terminal was received"), err)
 	}
 	unix.CloseOnExec(fds[0])
 	if err := unix.SetNonblock(fds[0], true); err != nil {
 		return nil, err
 	}
-	return os.NewFile(uintptr(fds[0]), "terminal"), nil //nolint:gosec // a descriptor is not negative
+	return os.NewFile(uintptr(fds[0]), "terminal"), nil //nolint:gosec // descriptors are not negative
 }

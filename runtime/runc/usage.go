@@ -13,25 +13,25 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A meter keeps the files open by which a container's use is read: opening them
-// each time would cost three times as much.
+// A meter keeps a container's cgroup usage files open. Opening them for each sample would triple
+// the cost.
 type meter struct {
 	unified bool
-	files   [5]*os.File // by the constants below; nil: the kernel has no such file
+	files   [5]*os.File // indexed by the constants below; nil if the kernel lacks the file
 	buf     [8 << 10]byte
 }
 
-// What the files of a meter tell.
+// Indexes into meter.files.
 const (
 	meterMemory = iota
 	meterMemoryStat
 	meterCPU
 	meterPIDs
-	meterThrottling // v1 only, of containers with a CPU limit: v2 has it in the file of the CPU
+	meterThrottling // only on v1, with a CPU limit; on v2 it is part of meterCPU
 )
 
-// Reading a file takes the kernel 3 µs at the least. Who watches some Pods reads them every
-// two seconds, and does without the number of their processes.
+// Each file takes the kernel at least 3 µs to read. Callers that watch specific Pods sample every
+// two seconds and do not need process counts.
 var (
 	meterSampled = []int{meterMemory, meterMemoryStat, meterCPU, meterThrottling}
 	meterAll     = append(meterSampled[:len(meterSampled):len(meterSampled)], meterPIDs)
@@ -70,22 +70,22 @@ func openMeter(c *cgroups, group string) (*meter, error) {
 	return m, nil
 }
 
-// limitsCPU tells whether a group of a v1 hierarchy has a CPU limit. It gets one before its
-// first process, or never.
+// limitsCPU reports whether a v1 cgroup has a CPU limit. The limit is set before the first process
+// starts and never changes.
 func (c *cgroups) limitsCPU(group string) bool {
 	text, err := os.ReadFile(c.file(group, "cpu", "cpu.cfs_quota_us"))
 	return err == nil && !strings.HasPrefix(string(text), "-")
 }
 
-// read reads one file from its beginning.
+// read returns the content of one file.
 func (m *meter) read(i int) (string, error) {
 	raw, err := m.files[i].SyscallConn()
 	if err != nil {
 		return "", err
 	}
 	var n int
-	// Not File.ReadAt: it asks again for an end that the kernel has given.
-	if e := raw.Control(func(fd uintptr) { n, err = unix.Pread(int(fd), m.buf[:], 0) }); e != nil || err != nil { //nolint:gosec // small
+	// File.ReadAt would issue a second read after the kernel's short read.
+	if e := raw.Control(func(fd uintptr) { n, err = unix.Pread(int(fd), m.buf[:], 0) }); e != nil || err != nil { //nolint:gosec // descriptors are small
 		return "", errors.Join(e, err)
 	}
 	return string(m.buf[:n]), nil
@@ -106,7 +106,7 @@ func (m *meter) usage(files []int) (u container.Usage, err error) {
 	return u, nil
 }
 
-// parseUsage reads what the files of a meter hold.
+// parseUsage parses the contents of a meter's files.
 func parseUsage(text [5]string, unified bool) container.Usage {
 	number := func(s string) int64 {
 		n, _ := strconv.ParseInt(strings.TrimSpace(s), 10, 64)
@@ -116,45 +116,44 @@ func parseUsage(text [5]string, unified bool) container.Usage {
 	var inactive, active, slab int64
 	if unified {
 		var used, throttled int64
-		fields(text[meterCPU], map[string]*int64{
+		parseFields(text[meterCPU], map[string]*int64{
 			"usage_usec": &used, "nr_periods": &u.Periods, "nr_throttled": &u.Throttled, "throttled_usec": &throttled,
 		})
 		u.CPU, u.ThrottledTime = time.Duration(used)*time.Microsecond, time.Duration(throttled)*time.Microsecond
-		fields(text[meterMemoryStat], map[string]*int64{
+		parseFields(text[meterMemoryStat], map[string]*int64{
 			"inactive_file": &inactive, "active_file": &active, "slab_reclaimable": &slab, "anon": &u.AnonymousBytes, "file": &u.FileBytes,
 		})
 	} else {
 		u.CPU = time.Duration(number(text[meterCPU]))
-		fields(text[meterThrottling], map[string]*int64{
+		parseFields(text[meterThrottling], map[string]*int64{
 			"nr_periods": &u.Periods, "nr_throttled": &u.Throttled, "throttled_time": (*int64)(&u.ThrottledTime),
 		})
-		fields(text[meterMemoryStat], map[string]*int64{
+		parseFields(text[meterMemoryStat], map[string]*int64{
 			"total_inactive_file": &inactive, "total_active_file": &active, "total_rss": &u.AnonymousBytes, "total_cache": &u.FileBytes,
 		})
 	}
-	// The files are read one after the other, so their figures need not match.
+	// The files are read at different times, so their values may be inconsistent.
 	u.MemoryBytes = max(u.ChargedBytes-inactive, 0)
 	u.UnreclaimedBytes = max(u.ChargedBytes-inactive-active-slab, 0)
 	return u
 }
 
-// fields reads those numbers of a file with a name and a number in each line that have a
-// place in to.
-func fields(text string, to map[string]*int64) {
-	for name, place := range to {
+// parseFields parses lines of "name value" and stores the values whose names are in dst.
+func parseFields(text string, dst map[string]*int64) {
+	for name, ptr := range dst {
 		rest, found := strings.CutPrefix(text, name+" ")
 		if !found {
 			_, rest, found = strings.Cut(text, "\n"+name+" ")
 		}
 		if found {
 			value, _, _ := strings.Cut(rest, "\n")
-			*place, _ = strconv.ParseInt(value, 10, 64)
+			*ptr, _ = strconv.ParseInt(value, 10, 64)
 		}
 	}
 }
 
-// Usage reports what the running containers of some Pods use now; of all Pods where none
-// is named. One that ends meanwhile is left out.
+// Usage returns the current usage of the running containers in the given Pods, or in all Pods if
+// none is given. Containers that exit during the call are omitted.
 func (d *Driver) Usage(ctx context.Context, pods ...string) ([]container.Usage, error) {
 	var out []container.Usage
 	files, named := meterAll, make(map[string]bool, len(pods))
@@ -177,13 +176,13 @@ func (d *Driver) Usage(ctx context.Context, pods ...string) ([]container.Usage, 
 	return out, ctx.Err()
 }
 
-var errEnded = errors.New("it has ended")
+var errExited = errors.New("the container has exited")
 
 func (d *Driver) usage(b *instance, files []int) (u container.Usage, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.exit != nil || b.pidfd == nil {
-		return u, errEnded
+		return u, errExited
 	}
 	if b.meter == nil {
 		if b.meter, err = openMeter(d.groups, d.cgroup(b.id)); err != nil {

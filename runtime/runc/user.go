@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// maxAccounts bounds what is read of an image's passwd or group, in bytes.
+// maxAccounts limits the bytes read from an image's passwd or group file.
 const maxAccounts = 4 << 20
 
 // processUser returns the user, groups and umask of a container whose root file system is at root.
@@ -40,8 +40,8 @@ func processUser(root string, spec container.Spec) (specs.User, error) {
 	return u, err
 }
 
-// lookupUser finds out as whom a container runs: "", "1000", "redis",
-// "1000:1000", "redis:redis", names being the image's. Numbers need no entry.
+// lookupUser resolves a user specification: "", "1000", "redis", "1000:1000" or "redis:redis".
+// Names are looked up in the image. Numeric IDs need no entry.
 func lookupUser(root, user string, groups []uint32) (specs.User, error) {
 	name, group, explicit := strings.Cut(user, ":")
 	if name == "" {
@@ -52,7 +52,7 @@ func lookupUser(root, user string, groups []uint32) (specs.User, error) {
 	if err != nil {
 		return u, err
 	}
-	switch id, numeric, err := number(name); {
+	switch id, numeric, err := parseID(name); {
 	case err != nil:
 		return u, err
 	case found:
@@ -69,8 +69,8 @@ func lookupUser(root, user string, groups []uint32) (specs.User, error) {
 	return withGroups(root, name, u)
 }
 
-// withPrimaryGroup repeats the user's group among the supplementary ones, as login and containerd do. Else
-// a setgid program would take the process out of it, and past a file's mode that denies that group.
+// withPrimaryGroup adds the primary group to the supplementary groups, as login and containerd do.
+// Otherwise a setgid program would drop that group and could bypass file modes that deny it access.
 func withPrimaryGroup(u specs.User) specs.User {
 	if !slices.Contains(u.AdditionalGids, u.GID) {
 		u.AdditionalGids = append([]uint32{u.GID}, u.AdditionalGids...)
@@ -78,15 +78,15 @@ func withPrimaryGroup(u specs.User) specs.User {
 	return u
 }
 
-// withGroups adds the groups that the image has the user in.
+// withGroups adds the user's supplementary groups from the image.
 func withGroups(root, user string, u specs.User) (specs.User, error) {
 	name, _, _ := strings.Cut(user, ":")
 	account, found, err := findAccount(root, cmp.Or(name, "0"))
 	if err != nil || !found {
 		return u, err
 	}
-	more, err := groupsOf(root, account.name)
-	for _, gid := range more {
+	extra, err := memberGroups(root, account.name)
+	for _, gid := range extra {
 		if gid != u.GID && !slices.Contains(u.AdditionalGids, gid) {
 			u.AdditionalGids = append(u.AdditionalGids, gid)
 		}
@@ -99,15 +99,15 @@ type account struct {
 	uid, gid uint32
 }
 
-// findAccount looks for a name or a number in passwd.
+// findAccount looks up a user name or UID in the image's passwd file.
 func findAccount(root, name string) (a account, found bool, err error) {
-	id, numeric, _ := number(name)
+	id, numeric, _ := parseID(name)
 	err = eachEntry(root, "etc/passwd", func(f []string) bool {
 		if len(f) < 4 {
 			return true
 		}
-		uid, isNumber, bad := number(f[2])
-		gid, isNumber2, bad2 := number(f[3])
+		uid, isNumber, bad := parseID(f[2])
+		gid, isNumber2, bad2 := parseID(f[3])
 		if bad != nil || bad2 != nil || !isNumber || !isNumber2 {
 			return true
 		}
@@ -120,7 +120,7 @@ func findAccount(root, name string) (a account, found bool, err error) {
 }
 
 func findGroup(root, name string) (uint32, error) {
-	gid, found, err := number(name)
+	gid, found, err := parseID(name)
 	if found || err != nil {
 		return gid, err
 	}
@@ -129,7 +129,7 @@ func findGroup(root, name string) (uint32, error) {
 			return true
 		}
 		var bad error
-		gid, found, bad = number(f[2])
+		gid, found, bad = parseID(f[2])
 		return bad != nil || !found
 	})
 	if err == nil && !found {
@@ -138,12 +138,12 @@ func findGroup(root, name string) (uint32, error) {
 	return gid, err
 }
 
-// groupsOf lists the groups that name a user as a member.
-func groupsOf(root, user string) ([]uint32, error) {
+// memberGroups returns the groups that list user as a member.
+func memberGroups(root, user string) ([]uint32, error) {
 	var out []uint32
 	err := eachEntry(root, "etc/group", func(f []string) bool {
 		if len(f) >= 4 && slices.Contains(strings.Split(f[3], ","), user) {
-			if gid, ok, err := number(f[2]); ok && err == nil {
+			if gid, ok, err := parseID(f[2]); ok && err == nil {
 				out = append(out, gid)
 			}
 		}
@@ -152,9 +152,9 @@ func groupsOf(root, user string) ([]uint32, error) {
 	return out, err
 }
 
-// number reads a uid or gid. One beyond 31 bits is refused: it would turn
-// negative, or into root, somewhere on the way.
-func number(text string) (id uint32, ok bool, err error) {
+// parseID parses a UID or GID. It rejects values beyond 31 bits, which other software could turn
+// into a negative number or into root.
+func parseID(text string) (id uint32, ok bool, err error) {
 	if text == "" || strings.Trim(text, "0123456789") != "" {
 		return 0, false, nil
 	}
@@ -165,8 +165,8 @@ func number(text string) (id uint32, ok bool, err error) {
 	return uint32(n), true, nil
 }
 
-// eachEntry calls each with the fields of the lines of a file in the image,
-// until it returns false. A file that is missing has no lines.
+// eachEntry calls each with the fields of every line of a file in the image, until each returns
+// false. A missing file is treated as empty.
 func eachEntry(root, path string, each func(fields []string) bool) error {
 	f, err := openInRoot(root, path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -189,8 +189,8 @@ func eachEntry(root, path string, each func(fields []string) bool) error {
 	return nil
 }
 
-// openInRoot opens a regular file of an image, whose links, absolute ones too,
-// lead nowhere but inside it.
+// openInRoot opens a regular file in an image. Symlinks, including absolute ones, are resolved
+// inside the image.
 func openInRoot(root, path string) (*os.File, error) {
 	dir, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -205,7 +205,7 @@ func openInRoot(root, path string) (*os.File, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 	}
-	f := os.NewFile(uintptr(fd), path) //nolint:gosec // a descriptor is not negative
+	f := os.NewFile(uintptr(fd), path) //nolint:gosec // descriptors are not negative
 	info, err := f.Stat()
 	if err == nil && !info.Mode().IsRegular() {
 		err = &fs.PathError{Op: "open", Path: path, Err: errors.New("not a regular file")}

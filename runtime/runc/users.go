@@ -19,79 +19,80 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// A Pod with users of its own has 65,536 of the machine's that no other Pod has, out
-// of those which systemd's list of users assigns to no program: from 0x70000000 to
-// 0x7ffdffff (https://systemd.io/UIDS-GIDS). They are on no disk: files of its image
-// and its volumes are mapped by the mounts through which it sees them.
+// A Pod with a user namespace gets an exclusive range of 65,536 host IDs. The ranges lie between
+// 0x70000000 and 0x7ffdffff, which systemd leaves unassigned (https://systemd.io/UIDS-GIDS). These
+// IDs never appear on disk: the Pod sees its image and volumes through ID-mapped mounts.
 const (
-	firstUsers = 0x70000000
-	lastUsers  = 0x7ffd0000
+	firstUserBase = 0x70000000
+	lastUserBase  = 0x7ffd0000
 
-	usersFile = "users" // beside a Pod's sandbox
+	usersFile = "users" // in the Pod's state directory
 )
 
-// userRanges tells which Pods have which users.
+// userRanges allocates ID ranges to Pods.
 type userRanges struct {
 	mu    sync.Mutex
-	of    map[string]uint32 // by Pod, the first of them
+	byPod map[string]uint32 // first ID of each Pod's range
 	taken map[uint32]bool
 	next  uint32
 }
 
 func newUserRanges() *userRanges {
-	return &userRanges{of: map[string]uint32{}, taken: map[uint32]bool{}, next: firstUsers}
+	return &userRanges{byPod: map[string]uint32{}, taken: map[uint32]bool{}, next: firstUserBase}
 }
 
-// take gives a Pod users, those longest free first. It keeps those that it has.
-func (r *userRanges) take(pod string) (uint32, error) {
+// allocate returns a Pod's range. If it has none, it gets the next free range in round-robin order,
+// which delays reuse.
+func (r *userRanges) allocate(pod string) (uint32, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if base := r.of[pod]; base > 0 {
+	if base := r.byPod[pod]; base > 0 {
 		return base, nil
 	}
-	for range (lastUsers-firstUsers)/network.UserCount + 1 {
+	for range (lastUserBase-firstUserBase)/network.UserCount + 1 {
 		base := r.next
-		if r.next += network.UserCount; r.next > lastUsers {
-			r.next = firstUsers
+		if r.next += network.UserCount; r.next > lastUserBase {
+			r.next = firstUserBase
 		}
 		if !r.taken[base] {
-			r.of[pod], r.taken[base] = base, true
+			r.byPod[pod], r.taken[base] = base, true
 			return base, nil
 		}
 	}
-	return 0, errors.New("all users that this machine has for Pods are taken")
+	return 0, errors.New("this node has no free user ID range")
 }
 
-// keep notes what a Pod has had since before. Two that have the same cannot both.
-func (r *userRanges) keep(pod string, base uint32) error {
+// restore records a range that was allocated earlier. It fails if the range is invalid or belongs
+// to another Pod.
+func (r *userRanges) restore(pod string, base uint32) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if base < firstUsers || base > lastUsers || base%network.UserCount != 0 || r.taken[base] && r.of[pod] != base {
-		return fmt.Errorf("users from %d on cannot be those of Pod %s", base, pod)
+	if base < firstUserBase || base > lastUserBase || base%network.UserCount != 0 || r.taken[base] && r.byPod[pod] != base {
+		return fmt.Errorf("the user ID range starting at %d is not available for Pod %s", base, pod)
 	}
-	r.of[pod], r.taken[base] = base, true
+	r.byPod[pod], r.taken[base] = base, true
 	return nil
 }
 
-func (r *userRanges) give(pod string) {
+func (r *userRanges) release(pod string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.taken, r.of[pod])
-	delete(r.of, pod)
+	delete(r.taken, r.byPod[pod])
+	delete(r.byPod, pod)
 }
 
-// Features tells what this machine can do that not all can.
+// Features returns the optional features that this node supports.
 func (d *Driver) Features() container.Features { return container.Features{Users: d.host.users} }
 
-// usersOf are the first of a Pod's own users, 0 where it has none.
-func (d *Driver) usersOf(pod string) uint32 {
+// userBase returns the first host ID of a Pod's user namespace, or 0 if it has none.
+func (d *Driver) userBase(pod string) uint32 {
 	d.users.mu.Lock()
 	defer d.users.mu.Unlock()
-	return d.users.of[pod]
+	return d.users.byPod[pod]
 }
 
-// adoptUsers reads whose users are whose. A Pod of which that cannot be read, as a
-// loss of power can leave it, begins anew with others.
+// adoptUsers restores the Pods' ID ranges from disk. A Pod whose file is unreadable, for example
+// after a power failure, loses its namespaces and gets a new range.
 func (d *Driver) adoptUsers(pods []string) {
 	for _, pod := range pods {
 		path := filepath.Join(d.podDir(pod), usersFile)
@@ -104,25 +105,26 @@ func (d *Driver) adoptUsers(pods []string) {
 			base, err = strconv.ParseUint(string(text), 10, 32)
 		}
 		if err == nil {
-			err = d.users.keep(pod, uint32(base))
+			err = d.users.restore(pod, uint32(base))
 		}
 		if err == nil {
 			continue
 		}
-		d.log.Warn("the users of a Pod cannot be read, it gets others", "pod", pod, "err", err)
+		d.log.Warn("failed to read the Pod's user ID range; it will get a new one", "pod", pod, "err", err)
 		if err := errors.Join(d.namespaces.Remove(pod), os.Remove(path)); err != nil {
-			d.log.Error("the users of a Pod cannot be forgotten", "pod", pod, "err", err)
+			d.log.Error("failed to remove the Pod's user ID range", "pod", pod, "err", err)
 		}
 	}
 }
 
-// makeUsers gives a sandbox its users, and the folder in which they find its roots:
-// they can walk through no folder of ours, and other Pods through none of this one.
-func (d *Driver) makeUsers(pod string) (uint32, error) {
+// setUpUsers allocates a sandbox's ID range and creates the directory for its root mounts. The
+// Pod's users cannot traverse the driver's own directories, and other Pods cannot traverse this
+// one.
+func (d *Driver) setUpUsers(pod string) (uint32, error) {
 	if err := d.host.users; err != nil {
-		return 0, fmt.Errorf("this machine has no users for Pods: %w", err)
+		return 0, fmt.Errorf("this node does not support user namespaces: %w", err)
 	}
-	base, err := d.users.take(pod)
+	base, err := d.users.allocate(pod)
 	if err != nil {
 		return 0, err
 	}
@@ -136,28 +138,27 @@ func (d *Driver) makeUsers(pod string) (uint32, error) {
 		}
 	}
 	d.cfg.step("users")
-	return base, d.makeUsersDir(pod, base)
+	return base, d.createUsersDir(pod, base)
 }
 
 func (d *Driver) usersDir(pod string) string { return filepath.Join(d.cfg.UsersDir, pod) }
 
-// UsersDir is where an agent with that data directory has Config.UsersDir: every
-// user can walk there, and of several agents of a machine each has its own.
+// UsersDir returns Config.UsersDir for the agent with the given data directory. The path is
+// traversable by all users, and differs for each agent on a host.
 func UsersDir(data string) string {
 	sum := sha256.Sum256([]byte(data))
 	return filepath.Join("/run/skein-users", hex.EncodeToString(sum[:6]))
 }
 
-// makeUsersDir makes the folder for the roots of a Pod, and the one around it with
-// the first of them: a mount of its own, so that what is in it stays in this
-// machine's view.
-func (d *Driver) makeUsersDir(pod string, base uint32) error {
+// createUsersDir creates the directory for a Pod's root mounts. For the first Pod it also creates
+// the parent as a private mount, so that mounts inside it do not propagate.
+func (d *Driver) createUsersDir(pod string, base uint32) error {
 	d.users.mu.Lock()
 	defer d.users.mu.Unlock()
-	for _, at := range []string{filepath.Dir(d.cfg.UsersDir), d.cfg.UsersDir} {
-		err := os.Mkdir(at, 0o711) //nolint:gosec // to be walked through
+	for _, target := range []string{filepath.Dir(d.cfg.UsersDir), d.cfg.UsersDir} {
+		err := os.Mkdir(target, 0o711) //nolint:gosec // must be traversable
 		if err == nil {
-			err = os.Chmod(at, 0o711) //nolint:gosec // whatever the umask is
+			err = os.Chmod(target, 0o711) //nolint:gosec // regardless of the umask
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
@@ -173,8 +174,8 @@ func (d *Driver) makeUsersDir(pod string, base uint32) error {
 	return os.Chown(dir, int(base), int(base))
 }
 
-// closeUsersDir takes the folder away once no Pod is in it. One that was made
-// meanwhile stays.
+// closeUsersDir removes Config.UsersDir if it is empty. It holds the lock, so a directory that is
+// being created is not lost.
 func (d *Driver) closeUsersDir() error {
 	d.users.mu.Lock()
 	defer d.users.mu.Unlock()
@@ -185,11 +186,11 @@ func (d *Driver) closeUsersDir() error {
 	if err := unmountAndRemove(d.cfg.UsersDir); err != nil {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(d.cfg.UsersDir)) // others may be in it
+	_ = os.Remove(filepath.Dir(d.cfg.UsersDir)) // fails if other agents use it
 	return nil
 }
 
-// sweepUsers clears the folder of Pods that are gone.
+// sweepUsers removes the directories of Pods that no longer exist.
 func (d *Driver) sweepUsers(known []string) {
 	list, err := os.ReadDir(d.cfg.UsersDir)
 	errs := []error{ignoreMissing(err)}
@@ -199,7 +200,7 @@ func (d *Driver) sweepUsers(known []string) {
 		}
 	}
 	if err := errors.Join(append(errs, d.closeUsersDir())...); err != nil {
-		d.log.Warn("folders of users of Pods that are gone are left", "err", err)
+		d.log.Warn("failed to remove user namespace directories of deleted Pods", "err", err)
 	}
 }
 
@@ -220,32 +221,32 @@ func (d *Driver) removeUsersDir(pod string) error {
 	return errors.Join(os.Remove(dir), d.closeUsersDir())
 }
 
-// shownRoot is where the root of a container with users of its own is for them.
-func (d *Driver) shownRoot(id container.ID) string {
+// exposedRoot returns the path at which a Pod's mapped users can reach a container's root.
+func (d *Driver) exposedRoot(id container.ID) string {
 	return filepath.Join(d.usersDir(id.Pod), id.Name+"."+strconv.Itoa(id.Attempt))
 }
 
-func (d *Driver) showRoot(id container.ID) error {
-	at := d.shownRoot(id)
-	if err := os.MkdirAll(at, 0o700); err != nil {
+func (d *Driver) exposeRoot(id container.ID) error {
+	target := d.exposedRoot(id)
+	if err := os.MkdirAll(target, 0o700); err != nil {
 		return err
 	}
-	if err := unix.Mount(d.rootfs(id), at, "", unix.MS_BIND, ""); err != nil {
-		return &fs.PathError{Op: "bind", Path: at, Err: err}
+	if err := unix.Mount(d.rootfs(id), target, "", unix.MS_BIND, ""); err != nil {
+		return &fs.PathError{Op: "bind", Path: target, Err: err}
 	}
 	return nil
 }
 
-func (d *Driver) hideRoot(id container.ID) error {
+func (d *Driver) unexposeRoot(id container.ID) error {
 	if d.cfg.UsersDir == "" {
 		return nil
 	}
-	return unmountAndRemove(d.shownRoot(id))
+	return unmountAndRemove(d.exposedRoot(id))
 }
 
-func unmountAndRemove(at string) error {
-	if err := unmountAll(at); err != nil {
+func unmountAndRemove(target string) error {
+	if err := unmountAll(target); err != nil {
 		return err
 	}
-	return ignoreMissing(os.Remove(at))
+	return ignoreMissing(os.Remove(target))
 }

@@ -22,14 +22,14 @@ func TestNobodyNeedsRootForALowPortWithUsersOfItsOwn(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Users: true}))
-	spec := s.one("serve", "127.0.0.1:80", ";", "ping", ";", "exit")
+	spec := s.newSpec("serve", "127.0.0.1:80", ";", "ping", ";", "exit")
 	spec.User, spec.Security.DropCapabilities, spec.Security.AllowPrivilegeEscalation = "1000:1000", []string{"ALL"}, true
 	s.must(s.Start(t.Context(), spec))
 	if got := strings.Join(s.output(spec.ID), " "); got != "serving ping: <nil>" {
-		t.Errorf("it says %q", got)
+		t.Errorf("unexpected output %q", got)
 	}
 }
 
@@ -47,7 +47,7 @@ func owner(t *testing.T, path string) uint32 {
 // refuses it on older ones.
 func supportsUsers(t testing.TB) bool {
 	t.Helper()
-	s := newScene(t)
+	s := newFixture(t)
 	var uts unix.Utsname
 	var major, minor int
 	s.must(unix.Uname(&uts))
@@ -64,30 +64,30 @@ func supportsUsers(t testing.TB) bool {
 	return want
 }
 
-// usersScene has a Pod with users of its own.
-func usersScene(t testing.TB) *scene {
-	s := newScene(t)
+// usersFixture returns a fixture with a Pod that has a user namespace.
+func usersFixture(t testing.TB) *fixture {
+	s := newFixture(t)
 	s.serve()
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Hostname: "own", Users: true}))
 	return s
 }
 
-func (s *scene) volume(name string) container.Mount {
+func (s *fixture) volume(name string) container.Mount {
 	s.t.Helper()
-	at := filepath.Join(s.dir, "volumes", "pod", name)
-	s.must(os.MkdirAll(at, 0o700))
-	s.must(os.Chmod(at, 0o777))
-	return container.Mount{Type: "bind", Source: at, Target: "/" + name, Options: []string{"rbind", "rprivate", "rw", "nodev"}}
+	dir := filepath.Join(s.dir, "volumes", "pod", name)
+	s.must(os.MkdirAll(dir, 0o700))
+	s.must(os.Chmod(dir, 0o777))
+	return container.Mount{Type: "bind", Source: dir, Target: "/" + name, Options: []string{"rbind", "rprivate", "rw", "nodev"}}
 }
 
-// What root and others inside make is theirs by the numbers on the disk, and their
-// processes are nobody's on the machine.
+// Files created in the container keep their container IDs on disk, while its processes run under
+// unprivileged host IDs.
 func TestRootInsideIsNobodyOutside(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
-	s := usersScene(t)
-	base := s.usersOf("pod")
+	s := usersFixture(t)
+	base := s.userBase("pod")
 	for i, tt := range []struct {
 		user string
 		want uint32
@@ -97,96 +97,95 @@ func TestRootInsideIsNobodyOutside(t *testing.T) {
 		spec := s.spec(id, "write", data.Target+"/f", ";", "status", "Uid", ";", "read", "/proc/self/uid_map", ";", "sleep")
 		spec.User, spec.Mounts = tt.user, []container.Mount{data}
 		s.must(s.Start(t.Context(), spec))
-		s.heard(id, "sleeping")
+		s.awaitLine(id, "sleeping")
 		if got := owner(t, data.Source+"/f"); got != tt.want {
-			t.Errorf("%q: its file in a volume belongs to %d", tt.user, got)
+			t.Errorf("%q: file in the volume has owner %d", tt.user, got)
 		}
 		if got := owner(t, fmt.Sprintf("/proc/%d", s.status(id).PID)); got != base+tt.want {
-			t.Errorf("%q: its process belongs to %d, want %d", tt.user, got, base+tt.want)
+			t.Errorf("%q: process has owner %d, want %d", tt.user, got, base+tt.want)
 		}
-		said := strings.Join(strings.Fields(s.heard(id, "0 ")), " ")
-		if want := fmt.Sprintf("0 %d %d", base, network.UserCount); said != want {
-			t.Errorf("inside it says %q, want %q", said, want)
+		out := strings.Join(strings.Fields(s.awaitLine(id, "0 ")), " ")
+		if want := fmt.Sprintf("0 %d %d", base, network.UserCount); out != want {
+			t.Errorf("uid_map = %q, want %q", out, want)
 		}
 	}
 	id := container.ID{Pod: "pod", Name: "root"}
 	spec := s.spec(id, "write", "/etc/made", ";", "write", "/etc/passwd")
 	s.must(s.Start(t.Context(), spec))
 	s.exited(id)
-	for _, name := range []string{"etc/made", "etc/passwd"} { // a new one, and one from below
+	for _, name := range []string{"etc/made", "etc/passwd"} { // a new file, and one copied up from the image
 		if got := owner(t, filepath.Join(s.upper(id), name)); got != 0 {
-			t.Errorf("%s of the root belongs to %d on the disk", name, got)
+			t.Errorf("%s has owner %d on disk, want 0", name, got)
 		}
 	}
-	if base < firstUsers {
-		t.Errorf("the users begin at %d", base)
+	if base < firstUserBase {
+		t.Errorf("the ID range starts at %d, below the reserved ranges", base)
 	}
 }
 
-// All powers inside are none outside.
+// Capabilities in the user namespace grant nothing on the host.
 func TestPowersEndAtTheNamespaceOfUsers(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
-	s := usersScene(t)
+	s := usersFixture(t)
 	dir := filepath.Join(s.dir, "volumes", "pod", volume.HostDir)
 	s.must(os.MkdirAll(dir, 0o700))
 	secret := filepath.Join(dir, "secret")
-	s.must(os.WriteFile(secret, []byte("the machine's"), 0o600))
-	spec := s.one("read", "/secret", ";", "write", "/secret", ";", "write", "/proc/sys/kernel/printk_ratelimit", ";", "mknod", "/zero", "1", "5", ";", "status", "CapEff")
+	s.must(os.WriteFile(secret, []byte("host content"), 0o600))
+	spec := s.newSpec("read", "/secret", ";", "write", "/secret", ";", "write", "/proc/sys/kernel/printk_ratelimit", ";", "mknod", "/zero", "1", "5", ";", "status", "CapEff")
 	spec.Security.Privileged, spec.Security.Allowed = true, container.Allowed{Privileged: true, HostPaths: true}
-	spec.Mounts = []container.Mount{{Type: "bind", Source: secret, Target: "/secret", Options: []string{"bind"}, Device: true}} // which is not mapped
+	spec.Mounts = []container.Mount{{Type: "bind", Source: secret, Target: "/secret", Options: []string{"bind"}, Device: true}} // device mounts are not ID-mapped
 	s.must(s.Start(t.Context(), spec))
 	s.exited(spec.ID)
-	said := strings.Join(s.output(spec.ID), "\n")
+	out := strings.Join(s.output(spec.ID), "\n")
 	for i, want := range []string{"open /secret: permission denied", "open /secret: permission denied", "printk_ratelimit: permission denied", "operation not permitted"} {
-		if lines := strings.Split(said, "\n"); len(lines) < 5 || !strings.Contains(lines[i], want) {
-			t.Fatalf("%s\nwant %q in line %d", said, want, i)
+		if lines := strings.Split(out, "\n"); len(lines) < 5 || !strings.Contains(lines[i], want) {
+			t.Fatalf("%s\nwant %q in line %d", out, want, i)
 		}
 	}
-	if text, err := os.ReadFile(secret); err != nil || string(text) != "the machine's" {
+	if text, err := os.ReadFile(secret); err != nil || string(text) != "host content" {
 		t.Errorf("%q, %v", text, err)
 	}
-	if caps := said[strings.LastIndexByte(said, ' ')+1:]; strings.Trim(caps, "0") == "" {
-		t.Errorf("it had no powers to begin with: %q", said)
+	if caps := out[strings.LastIndexByte(out, ' ')+1:]; strings.Trim(caps, "0") == "" {
+		t.Errorf("the container has no capabilities: %q", out)
 	}
 }
 
-// Two Pods share no user, a driver that comes later knows whose are whose, and what
-// was made for them goes with them.
+// Pods get distinct ID ranges, which survive a driver restart and are released with the Pod.
 func TestUsersOutliveTheDriver(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	stop := s.serve()
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "pod", Users: true}))
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "other", Users: true}))
-	one, two := s.usersOf("pod"), s.usersOf("other")
-	if one == two || one == 0 || two == 0 {
-		t.Fatalf("%d and %d", one, two)
+	first, second := s.userBase("pod"), s.userBase("other")
+	if first == second || first == 0 || second == 0 {
+		t.Fatalf("got ranges %d and %d, want distinct nonzero ones", first, second)
 	}
 	running := s.spec(container.ID{Pod: "other", Name: "c"}, "sleep")
 	s.must(s.Start(t.Context(), running))
 	stop()
 	s.open()
 	s.serve()
-	if s.usersOf("pod") != one || s.usersOf("other") != two {
-		t.Errorf("%d and %d, before %d and %d", s.usersOf("pod"), s.usersOf("other"), one, two)
+	if s.userBase("pod") != first || s.userBase("other") != second {
+		t.Errorf("got ranges %d and %d, want %d and %d", s.userBase("pod"), s.userBase("other"), first, second)
 	}
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "third", Users: true}))
-	if third := s.usersOf("third"); third == one || third == two {
-		t.Errorf("the third Pod has %d", third)
+	if third := s.userBase("third"); third == first || third == second {
+		t.Errorf("the third Pod reuses range %d", third)
 	}
 	if code, err := s.Exec(t.Context(), running.ID, container.ExecSpec{Args: []string{"/prog", "exit", "7"}}); err != nil || code != 7 {
 		t.Errorf("exec: %d, %v", code, err)
 	}
 	s.must(s.RemoveSandbox(t.Context(), "other"))
 	if _, err := os.Stat(s.usersDir("other")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("left: %v", err)
+		t.Errorf("left behind: %v", err)
 	}
-	if s.usersOf("other") != 0 {
-		t.Error("its users were not given back")
+	if s.userBase("other") != 0 {
+		t.Error("the range was not released")
 	}
 }
 
@@ -194,26 +193,26 @@ func TestAMachineWithoutUsersSaysSo(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	cfg := testConfig(t, s.dir)
 	cfg.UsersDir = ""
 	d, err := New(cfg)
 	s.must(err)
 	if d.Features().Users == nil {
-		t.Error("it says that it has them")
+		t.Error("Features reports support for user namespaces")
 	}
 	err = d.Prepare(t.Context(), container.Sandbox{Pod: "pod", Users: true})
-	if err == nil || !strings.Contains(err.Error(), "has no users for Pods") {
+	if err == nil || !strings.Contains(err.Error(), "does not support user namespaces") {
 		t.Errorf("prepare: %v", err)
 	}
 }
 
-// BenchmarkStartWithUsers is BenchmarkStart for a Pod with users of its own, sandbox
-// included, beside one without.
+// BenchmarkStartWithUsers compares starts, including sandbox creation, with and without a user
+// namespace.
 func BenchmarkStartWithUsers(b *testing.B) {
-	for name, users := range map[string]bool{"own": true, "machines": false} {
+	for name, users := range map[string]bool{"userns": true, "host": false} {
 		b.Run(name, func(b *testing.B) {
-			s := newScene(b)
+			s := newFixture(b)
 			s.serve()
 			n := 0
 			for b.Loop() {
@@ -231,34 +230,34 @@ func BenchmarkStartWithUsers(b *testing.B) {
 	}
 }
 
-// What an agent left that was killed while it tried, or by a loss of power, is in
-// nobody's way.
+// Leftovers from an agent that was killed during the probe, or from a power failure, do not break
+// user namespaces.
 func TestWhatIsLeftOfUsersIsInNobodysWay(t *testing.T) {
 	if runUnderShim(t) || !supportsUsers(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	stop := s.serve()
 	for _, pod := range []string{"whole", "empty", "foreign"} {
 		s.must(s.Prepare(t.Context(), container.Sandbox{Pod: pod, Users: true}))
 	}
-	whole := s.usersOf("whole")
+	intact := s.userBase("whole")
 	s.must(os.WriteFile(filepath.Join(s.podDir("empty"), usersFile), nil, 0o600))
 	s.must(os.WriteFile(filepath.Join(s.podDir("foreign"), usersFile), []byte("0"), 0o600))
 	probe := filepath.Join(s.cfg.StateDir, ".probe", "root")
 	s.must(os.MkdirAll(probe, 0o700))
 	s.must(unix.Mount("left", probe, "tmpfs", 0, "size=4k"))
-	gone := filepath.Join(s.cfg.UsersDir, "gone", "c.0")
-	s.must(os.MkdirAll(gone, 0o700))
-	s.must(unix.Mount("left", gone, "tmpfs", 0, "size=4k"))
+	stale := filepath.Join(s.cfg.UsersDir, "gone", "c.0")
+	s.must(os.MkdirAll(stale, 0o700))
+	s.must(unix.Mount("left", stale, "tmpfs", 0, "size=4k"))
 	stop()
 	s.open()
 	s.serve()
-	if why := s.Features().Users; why != nil {
-		t.Errorf("it says it has no users: %v", why)
+	if err := s.Features().Users; err != nil {
+		t.Errorf("user namespaces are reported as unavailable: %v", err)
 	}
-	if got := s.usersOf("whole"); got != whole {
-		t.Errorf("the Pod that was whole has %d, before %d", got, whole)
+	if got := s.userBase("whole"); got != intact {
+		t.Errorf("the intact Pod has range %d, want %d", got, intact)
 	}
 	for _, pod := range []string{"empty", "foreign"} {
 		s.must(s.Prepare(t.Context(), container.Sandbox{Pod: pod, Users: true}))
@@ -267,20 +266,20 @@ func TestWhatIsLeftOfUsersIsInNobodysWay(t *testing.T) {
 		if got := s.exited(id); got.ExitCode != 3 {
 			t.Errorf("%s: %+v", pod, got)
 		}
-		if base := s.usersOf(pod); base == whole || base < firstUsers {
-			t.Errorf("%s has users from %d on", pod, base)
+		if base := s.userBase(pod); base == intact || base < firstUserBase {
+			t.Errorf("%s has the invalid range %d", pod, base)
 		}
 	}
-	for _, path := range []string{filepath.Dir(probe), filepath.Dir(gone)} {
+	for _, path := range []string{filepath.Dir(probe), filepath.Dir(stale)} {
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("left: %s, %v", path, err)
+			t.Errorf("left behind: %s, %v", path, err)
 		}
 	}
-	// With the last such Pod the folder goes, too.
+	// The directory is removed with the last such Pod.
 	for _, pod := range []string{"whole", "empty", "foreign"} {
 		s.must(s.RemoveSandbox(t.Context(), pod))
 	}
 	if _, err := os.Stat(s.cfg.UsersDir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("left: %v", err)
+		t.Errorf("left behind: %v", err)
 	}
 }

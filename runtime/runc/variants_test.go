@@ -13,7 +13,7 @@ func TestDriverPassesTheSuiteWithUsersOfItsOwn(t *testing.T) {
 		return
 	}
 	containertest.Suite(t, func(t *testing.T) containertest.Stage {
-		s := newScene(t)
+		s := newFixture(t)
 		s.serve()
 		return containertest.Stage{Driver: s.Driver, RootFS: s.root, Program: "/prog", Users: true}
 	})
@@ -24,7 +24,7 @@ func TestDriverPassesTheSuiteWithARuncForEachContainer(t *testing.T) {
 		return
 	}
 	containertest.Suite(t, func(t *testing.T) containertest.Stage {
-		s := newScene(t)
+		s := newFixture(t)
 		s.server.SetProgram("")
 		s.serve()
 		return containertest.Stage{Driver: s.Driver, RootFS: s.root, Program: "/prog"}

@@ -16,51 +16,50 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// checkSources is the last look at where the mounts of a container come from.
-// What is bound is the Pod's own: what its containers share, its volumes, and the
-// file for the container's last message.
-// Folders of the machine are among those, mounted in a place of their own, and
-// need the word of the namespace's policy.
+// checkSources is the final check of a container's mount sources. Bind mounts must come from the
+// Pod's own directories: its shared files, its volumes and the container's message directory. Host
+// paths are staged in a subdirectory of the Pod's volumes, and require permission from the
+// namespace.
 func (d *Driver) checkSources(s *specs.Spec, c container.Spec) error {
-	own := slices.Clone(d.cfg.binds)
-	own = append(own, d.shared(c.ID.Pod), d.messageDir(c.ID), d.volumesDir(c.ID))
+	allowed := slices.Clone(d.cfg.binds)
+	allowed = append(allowed, d.sharedDir(c.ID.Pod), d.messageDir(c.ID), d.volumesDir(c.ID))
 	for _, dir := range d.cfg.Volumes {
-		own = append(own, filepath.Join(dir, c.ID.Pod))
+		allowed = append(allowed, filepath.Join(dir, c.ID.Pod))
 	}
 	if c.Sandbox.HostIPC && c.Security.Allowed.Privileged {
-		own = append(own, hostShm)
+		allowed = append(allowed, hostShm)
 	}
 	for _, m := range c.Mounts {
-		if m.Device && !slices.ContainsFunc(own, func(dir string) bool { return strings.HasPrefix(m.Source, filepath.Join(dir, volume.HostDir)+"/") }) {
-			return fmt.Errorf("device at %s: %s is not a path of the machine that was mounted for it", m.Target, m.Source)
+		if m.Device && !slices.ContainsFunc(allowed, func(dir string) bool { return strings.HasPrefix(m.Source, filepath.Join(dir, volume.HostDir)+"/") }) {
+			return fmt.Errorf("device at %s: %s is not a host path that was mounted for this Pod", m.Target, m.Source)
 		}
 	}
 	for _, m := range s.Mounts {
-		if !bound(m) {
+		if !isBind(m) {
 			if path.IsAbs(m.Source) && m.Type != "bind" {
-				return fmt.Errorf("mount of %s at %s", m.Source, m.Destination)
+				return fmt.Errorf("unexpected mount of %s at %s", m.Source, m.Destination)
 			}
 			continue
 		}
-		i := slices.IndexFunc(own, func(dir string) bool { return m.Source == dir || strings.HasPrefix(m.Source, dir+"/") })
+		i := slices.IndexFunc(allowed, func(dir string) bool { return m.Source == dir || strings.HasPrefix(m.Source, dir+"/") })
 		if i < 0 || path.Clean(m.Source) != m.Source {
-			return fmt.Errorf("mount of %s at %s: it is not the Pod's", m.Source, m.Destination)
+			return fmt.Errorf("mount of %s at %s: the source does not belong to the Pod", m.Source, m.Destination)
 		}
-		if rest := strings.TrimPrefix(m.Source, own[i]); strings.HasPrefix(rest+"/", "/"+volume.HostDir+"/") && !c.Security.Allowed.HostPaths {
-			return fmt.Errorf("mount at %s: the namespace does not allow folders of the machine", m.Destination)
+		if rest := strings.TrimPrefix(m.Source, allowed[i]); strings.HasPrefix(rest+"/", "/"+volume.HostDir+"/") && !c.Security.Allowed.HostPaths {
+			return fmt.Errorf("mount at %s: the namespace does not allow host paths", m.Destination)
 		}
 	}
 	return nil
 }
 
-func bound(m specs.Mount) bool {
+func isBind(m specs.Mount) bool {
 	return m.Type == "bind" || slices.ContainsFunc(m.Options, func(o string) bool { return o == "bind" || o == "rbind" })
 }
 
-// private gives the driver a file system in memory of its own: what is in it may hold values
-// of Secrets, those of a container's environment, and is of no use after a boot. One that an
-// earlier build has mounted as it was stays.
-func private(dir string) error {
+// mountPrivateTmpfs mounts a private tmpfs at dir. The contents may include Secret values from a
+// container's environment, and are useless after a reboot. An existing mount from an older build is
+// kept.
+func mountPrivateTmpfs(dir string) error {
 	var st unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, dir, unix.AT_SYMLINK_NOFOLLOW, 0, &st); err != nil {
 		return &fs.PathError{Op: "statx", Path: dir, Err: err}
@@ -73,9 +72,9 @@ func private(dir string) error {
 	return network.MountPrivate(dir)
 }
 
-// written is what of a spec is kept on disk: nothing that could hold a value of a
-// Secret.
-func written(spec container.Spec) container.Spec {
+// redacted returns the spec as it is stored on disk, without the fields that could hold Secret
+// values.
+func redacted(spec container.Spec) container.Spec {
 	spec.Env, spec.Args = nil, nil
 	return spec
 }

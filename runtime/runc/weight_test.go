@@ -15,13 +15,13 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Pods share a processor that all of them want by what they ask for, and so do the
-// containers of one. Who asks for nothing gets what is left.
+// Under contention, Pods and the containers within a Pod share the CPU in proportion to their
+// requests. Those without a request get the minimum weight.
 func TestTheProcessorIsSharedByWhatIsAskedFor(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
 	weight := func(group string) string {
 		t.Helper()
@@ -33,55 +33,55 @@ func TestTheProcessorIsSharedByWhatIsAskedFor(t *testing.T) {
 		s.must(err)
 		return strings.TrimSpace(string(text))
 	}
-	check := func(what, group, v1, v2 string) {
+	check := func(name, group, v1, v2 string) {
 		t.Helper()
 		want := v1
 		if s.groups.unified {
 			want = v2
 		}
 		if got := weight(group); got != want {
-			t.Errorf("%s weighs %s, want %s", what, got, want)
+			t.Errorf("%s: weight = %s, want %s", name, got, want)
 		}
 	}
-	for pod, asks := range map[string]int64{"asks": 500, "idle": 0} {
-		sandbox := container.Sandbox{Pod: pod, Hostname: pod, CPUShares: asks}
+	for pod, request := range map[string]int64{"asks": 500, "idle": 0} {
+		sandbox := container.Sandbox{Pod: pod, Hostname: pod, CPUShares: request}
 		s.must(s.Prepare(t.Context(), sandbox))
 		spec := s.spec(container.ID{Pod: pod, Name: "c"}, "sleep")
-		spec.Resources.CPUShares = asks
+		spec.Resources.CPUShares = request
 		s.must(s.Start(t.Context(), spec))
 		s.must(s.Start(t.Context(), s.spec(container.ID{Pod: pod, Name: "other"}, "sleep")))
 	}
-	check("a Pod that asks for half a core", s.podCgroup("asks"), "512", "50")
-	check("its container", s.cgroup(container.ID{Pod: "asks", Name: "c"}), "512", weight(s.cgroup(container.ID{Pod: "asks", Name: "c"})))
-	check("its container that asks for nothing", s.cgroup(container.ID{Pod: "asks", Name: "other"}), "2", "1")
-	check("a Pod that asks for nothing", s.podCgroup("idle"), "2", "1")
-	// Containers and Pods that an older agent has left get theirs while they run.
+	check("Pod requesting half a core", s.podCgroup("asks"), "512", "50")
+	check("container with a request", s.cgroup(container.ID{Pod: "asks", Name: "c"}), "512", weight(s.cgroup(container.ID{Pod: "asks", Name: "c"})))
+	check("container without a request", s.cgroup(container.ID{Pod: "asks", Name: "other"}), "2", "1")
+	check("Pod without a request", s.podCgroup("idle"), "2", "1")
+	// The weights of running containers and Pods from an older agent are corrected.
 	other := s.cgroup(container.ID{Pod: "asks", Name: "other"})
-	s.must(s.groups.weigh(other, 1024))
+	s.must(s.groups.setWeight(other, 1024))
 	s.open()
-	check("the same after another agent", other, "2", "1")
+	check("container after adoption", other, "2", "1")
 	s.must(s.Prepare(t.Context(), container.Sandbox{Pod: "idle", Hostname: "idle", CPUShares: 1000}))
-	check("a Pod that asks for a core", s.podCgroup("idle"), "1024", "100")
+	check("Pod requesting one core", s.podCgroup("idle"), "1024", "100")
 }
 
-// BenchmarkSharedProcessor measures how two Pods, of which one asks for half a core and
-// the other for nothing, share one.
+// BenchmarkSharedProcessor measures how one CPU is split between a Pod that requests half a core
+// and a Pod without a request.
 func BenchmarkSharedProcessor(b *testing.B) {
-	s := newScene(b)
+	s := newFixture(b)
 	s.serve()
 	var ids []container.ID
-	for pod, asks := range map[string]int64{"asks": 500, "idle": 0} {
-		s.must(s.Prepare(b.Context(), container.Sandbox{Pod: pod, Hostname: pod, CPUShares: asks}))
+	for pod, request := range map[string]int64{"asks": 500, "idle": 0} {
+		s.must(s.Prepare(b.Context(), container.Sandbox{Pod: pod, Hostname: pod, CPUShares: request}))
 		spec := s.spec(container.ID{Pod: pod, Name: "c"}, "burn", "1000000")
-		spec.Resources.CPUShares = asks
+		spec.Resources.CPUShares = request
 		s.must(s.Start(b.Context(), spec))
 		ids = append(ids, spec.ID)
-		s.bind(s.status(spec.ID).PID)
+		s.pinToCPU0(s.status(spec.ID).PID)
 	}
 	before, err := s.Usage(b.Context())
 	s.must(err)
 	for b.Loop() {
-		s.must(pause(b.Context(), 10*time.Second))
+		s.must(sleep(b.Context(), 10*time.Second))
 	}
 	after, err := s.Usage(b.Context())
 	s.must(err)
@@ -95,8 +95,8 @@ func BenchmarkSharedProcessor(b *testing.B) {
 	}
 }
 
-// bind has all threads of a process run on the first processor alone.
-func (s *scene) bind(pid int) {
+// pinToCPU0 pins all threads of a process to the first CPU.
+func (s *fixture) pinToCPU0(pid int) {
 	s.t.Helper()
 	threads, err := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*")
 	s.must(err)

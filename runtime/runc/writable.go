@@ -15,34 +15,32 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// What an image calls a volume is a folder of the container's own root. Its name
-// comes from a stranger, and so do the links on the way: it is looked up as the
-// container will see it, and bound by descriptor.
+// An image volume is a directory in the container's own root. Its path and the symlinks along it
+// are untrusted, so it is resolved as the container would see it and bind-mounted by descriptor.
 
 func (d *Driver) volumesDir(id container.ID) string { return filepath.Join(d.bundle(id), "volumes") }
 
-// makeVolumes makes the folders that an image wants to write to, in the root that
-// is mounted. Where the root is to be read-only it returns mounts by which they
-// can be written all the same.
-func (d *Driver) makeVolumes(spec container.Spec) ([]container.Mount, error) {
+// createVolumes creates the image's volume directories in the mounted root. If the root is
+// read-only, it returns mounts that keep them writable.
+func (d *Driver) createVolumes(spec container.Spec) ([]container.Mount, error) {
 	var out []container.Mount
 	root := d.rootfs(spec.ID)
-	for i, at := range spec.Volumes {
-		at = path.Clean("/" + at)
-		if covered(at, spec.Mounts) {
+	for i, target := range spec.Volumes {
+		target = path.Clean("/" + target)
+		if covered(target, spec.Mounts) {
 			continue
 		}
-		fd, err := makeInRoot(root, at, d.usersOf(spec.ID.Pod))
+		fd, err := mkdirInRoot(root, target, d.userBase(spec.ID.Pod))
 		if errors.Is(err, unix.ENOTDIR) {
-			continue // a file: the image does not mean it
+			continue // the path is a file, not a usable volume
 		}
 		if err != nil {
-			return nil, fmt.Errorf("make the image's volume %s: %w", at, err)
+			return nil, fmt.Errorf("create image volume %s: %w", target, err)
 		}
-		m, err := d.writable(spec, fd, i)
+		m, err := d.writableMount(spec, fd, i)
 		_ = unix.Close(fd)
 		if err != nil {
-			return nil, fmt.Errorf("make the image's volume %s: %w", at, err)
+			return nil, fmt.Errorf("create image volume %s: %w", target, err)
 		}
 		if m != nil {
 			out = append(out, *m)
@@ -51,53 +49,52 @@ func (d *Driver) makeVolumes(spec container.Spec) ([]container.Mount, error) {
 	return out, nil
 }
 
-// writable mounts a folder of the root that is open, and says how the container
-// gets it, at the path to which the links have led.
-func (d *Driver) writable(spec container.Spec, fd, number int) (*container.Mount, error) {
+// writableMount bind-mounts the open directory fd and returns the container's mount for it, at the
+// path with symlinks resolved. It returns nil if no mount is needed.
+func (d *Driver) writableMount(spec container.Spec, fd, index int) (*container.Mount, error) {
 	name := "/proc/self/fd/" + strconv.Itoa(fd)
-	led, err := os.Readlink(name)
+	resolved, err := os.Readlink(name)
 	if err != nil {
 		return nil, err
 	}
-	at, inside := strings.CutPrefix(led, d.rootfs(spec.ID))
+	target, inside := strings.CutPrefix(resolved, d.rootfs(spec.ID))
 	switch {
-	case !inside || at != "" && at[0] != '/':
-		return nil, fmt.Errorf("it leads to %s", led)
-	case !spec.Security.ReadOnlyRoot || covered(path.Clean("/"+at), spec.Mounts):
+	case !inside || target != "" && target[0] != '/':
+		return nil, fmt.Errorf("the path resolves to %s, outside the root", resolved)
+	case !spec.Security.ReadOnlyRoot || covered(path.Clean("/"+target), spec.Mounts):
 		return nil, nil
 	}
-	dir := filepath.Join(d.volumesDir(spec.ID), strconv.Itoa(number))
+	dir := filepath.Join(d.volumesDir(spec.ID), strconv.Itoa(index))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 	if err := unix.Mount(name, dir, "", unix.MS_BIND, ""); err != nil {
 		return nil, &fs.PathError{Op: "bind", Path: dir, Err: err}
 	}
-	return &container.Mount{Type: "bind", Source: dir, Target: at, Options: []string{"bind", "rprivate", "rw", "nodev"}}, nil
+	return &container.Mount{Type: "bind", Source: dir, Target: target, Options: []string{"bind", "rprivate", "rw", "nodev"}}, nil
 }
 
-// covered tells whether a folder is of no use in the root: it is the root itself,
-// the kernel's file systems are there, or something that is mounted.
-func covered(at string, mounts []container.Mount) bool {
+// covered reports whether a volume directory would be useless, because it is the root itself or
+// lies under a kernel file system or a mount.
+func covered(target string, mounts []container.Mount) bool {
 	for _, kernel := range []string{"/proc", "/sys", "/dev"} {
-		if below(at, kernel) {
+		if isUnder(target, kernel) {
 			return true
 		}
 	}
 	for _, m := range mounts {
-		if below(at, path.Clean("/"+m.Target)) {
+		if isUnder(target, path.Clean("/"+m.Target)) {
 			return true
 		}
 	}
-	return at == "/"
+	return target == "/"
 }
 
-func below(at, dir string) bool { return at == dir || strings.HasPrefix(at, dir+"/") }
+func isUnder(target, dir string) bool { return target == dir || strings.HasPrefix(target, dir+"/") }
 
-// makeInRoot opens a folder of a root as whoever has that root sees it, and makes
-// what is missing of it, for the users that are given. Links, absolute ones too, lead
-// nowhere but inside.
-func makeInRoot(root, at string, users uint32) (int, error) {
+// mkdirInRoot opens a directory in root, creating missing elements as root of the user namespace at
+// base. Symlinks, including absolute ones, are resolved inside root.
+func mkdirInRoot(root, target string, base uint32) (int, error) {
 	dir, err := unix.Open(root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, &fs.PathError{Op: "open", Path: root, Err: err}
@@ -105,11 +102,11 @@ func makeInRoot(root, at string, users uint32) (int, error) {
 	how := unix.OpenHow{
 		Flags: unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS | unix.RESOLVE_NO_XDEV,
 	}
-	parts := strings.Split(strings.Trim(path.Clean("/"+at), "/"), "/")
-	in := dir
+	parts := strings.Split(strings.Trim(path.Clean("/"+target), "/"), "/")
+	parent := dir
 	defer func() {
-		if in != dir {
-			_ = unix.Close(in)
+		if parent != dir {
+			_ = unix.Close(parent)
 		}
 		_ = unix.Close(dir)
 	}()
@@ -117,9 +114,9 @@ func makeInRoot(root, at string, users uint32) (int, error) {
 		prefix := strings.Join(parts[:i+1], "/")
 		next, err := unix.Openat2(dir, prefix, &how)
 		if errors.Is(err, unix.ENOENT) {
-			err = asUsers(users, func() error { return unix.Mkdirat(in, part, 0o755) })
+			err = asMappedRoot(base, func() error { return unix.Mkdirat(parent, part, 0o755) })
 			if err == nil {
-				err = unix.Fchmodat(in, part, 0o755, 0) // the umask may have taken some of it; nobody else is here yet
+				err = unix.Fchmodat(parent, part, 0o755, 0) // undo the umask; no other process uses this root yet
 			}
 			if err != nil {
 				return -1, &fs.PathError{Op: "mkdir", Path: prefix, Err: err}
@@ -129,17 +126,17 @@ func makeInRoot(root, at string, users uint32) (int, error) {
 		if err != nil {
 			return -1, &fs.PathError{Op: "open", Path: prefix, Err: err}
 		}
-		if in != dir {
-			_ = unix.Close(in)
+		if parent != dir {
+			_ = unix.Close(parent)
 		}
-		in = next
+		parent = next
 	}
-	out := in
-	in = dir
+	out := parent
+	parent = dir
 	return out, nil
 }
 
-// unmountVolumes takes away what makeVolumes has mounted in a bundle.
+// unmountVolumes unmounts what createVolumes mounted in a bundle.
 func unmountVolumes(bundle string) error {
 	list, err := os.ReadDir(filepath.Join(bundle, "volumes"))
 	if err != nil {

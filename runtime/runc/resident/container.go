@@ -81,12 +81,12 @@ func statusOnceThawed(c *libcontainer.Container) (libcontainer.Status, error) {
 	if err != nil {
 		return 0, err
 	}
-	for began := time.Now(); state.CgroupPaths[""] != ""; time.Sleep(10 * time.Millisecond) {
+	for start := time.Now(); state.CgroupPaths[""] != ""; time.Sleep(10 * time.Millisecond) {
 		events, _ := os.ReadFile(filepath.Join(state.CgroupPaths[""], "cgroup.events")) // a deleted cgroup is not frozen
 		if !strings.Contains(string(events), "frozen 1") {
 			break
 		}
-		if time.Since(began) > time.Minute {
+		if time.Since(start) > time.Minute {
 			return libcontainer.Paused, nil
 		}
 	}

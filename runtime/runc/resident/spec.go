@@ -62,8 +62,8 @@ var rlimits = map[string]int{
 	"RLIMIT_SIGPENDING": unix.RLIMIT_SIGPENDING, "RLIMIT_STACK": unix.RLIMIT_STACK,
 }
 
-// newProcess converts a process spec. It rejects settings that the driver never makes, so that
-// none is ignored silently.
+// newProcess converts a process spec. It rejects settings that the driver never uses, so that none
+// is ignored silently.
 //
 // memlock is the limit for a process whose spec has none. It cannot be left to inheritance: on
 // cgroup v2 libcontainer lifts this process's own limit when it loads a device filter.

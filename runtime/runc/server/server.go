@@ -21,294 +21,293 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// Config is what a Client needs.
+// Config configures a Client.
 type Config struct {
-	Program string // path of the resident program; empty: there is none
-	Root    string // where runc keeps its state
+	Program string // path of the resident program; empty disables it
+	Root    string // runc's state directory
 	Shim    shim.Dir
 	Logger  *slog.Logger
-	Step    func(string) // told of each step of [Call.End]; tests fail there
+	Step    func(string) // called at each step of [Call.AwaitExit], so that tests can inject failures
 }
 
-// A Client has at most one resident process. It starts one when it is needed, and has it end
-// when it had nothing to do for a while.
+// A Client manages at most one resident process. It starts the process on demand and stops it after
+// an idle timeout.
 //
-// What a resident process starts is its child, and stays a zombie until its end is written
-// down, as the shim does. What it leaves when it ends is the shim's.
+// Processes started by the resident process are its children. As with the shim, they remain zombies
+// until their exit status has been recorded. If the resident process exits, they are reparented to
+// the shim.
 type Client struct {
 	cfg Config
 	log *slog.Logger
 
-	mu     sync.Mutex
-	now    *process  // nil: none runs
-	barred time.Time // none is started before
+	mu        sync.Mutex
+	current   *process  // nil if none is running
+	notBefore time.Time // do not start one before this time
 }
 
-// New returns a Client that has started nothing.
+// New returns a Client. It does not start a process yet.
 func New(cfg Config) *Client { return &Client{cfg: cfg, log: cfg.Logger} }
 
 // A process is a running instance of the resident program.
 type process struct {
-	requests *net.UnixConn
-	handle   *os.Process
-	calls    int         // not answered yet
-	rest     *time.Timer // lets it go
+	requests  *net.UnixConn
+	handle    *os.Process
+	calls     int         // calls in progress
+	idleTimer *time.Timer // stops the process when it is idle
 }
 
 const (
-	idleTimeout = 5 * time.Minute         // without work until a process is let go
-	retryAfter  = time.Minute             // without one after one has failed
-	abortFor    = 2500 * time.Millisecond // until a call that does not end is given up
-	maxAnswer   = 8 << 10                 // the rest of a longer complaint is lost
-	maxEnd      = 64                      // of how a process ended: so much waits for each container
-	maxWords    = 4 << 10                 // of what a server says that breaks down
+	idleTimeout  = 5 * time.Minute         // stops an idle process
+	retryAfter   = time.Minute             // backoff after a process has failed
+	abortTimeout = 2500 * time.Millisecond // how long a canceled call is aborted before giving up
+	maxReply     = 8 << 10                 // longer error messages are truncated
+	maxExitReply = 64                      // buffer for an exit reply; one is held per container
+	maxStderr    = 4 << 10                 // stderr kept from a process that crashes
 )
 
-// ErrNone says that nothing was done, as no runc can be resident.
-var ErrNone = errors.New("no runc stays")
+// ErrUnavailable indicates that no resident process is available. The request was not sent.
+var ErrNone = errors.New("no resident runc process is available")
 
-// ErrEnded says that it is not known how far a request has come.
-var ErrEnded = errors.New("runc ended before it was done")
+// ErrExited indicates that the resident process exited during a request, whose outcome is unknown.
+var ErrEnded = errors.New("runc exited before completing the request")
 
-// Call sends a request: the arguments that a runc of its own would have. It may fail with
-// ErrNone.
+// Call sends a request with the arguments of a runc command. It returns ErrUnavailable if there is
+// no resident process.
 func (c *Client) Call(stdio [3]*os.File, args []string) (*Call, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.cfg.Program == "" || time.Now().Before(c.barred) {
+	if c.cfg.Program == "" || time.Now().Before(c.notBefore) {
 		return nil, ErrNone
 	}
-	if c.now == nil {
+	if c.current == nil {
 		if err := c.start(); err != nil {
-			c.log.Warn("for a while each container takes a runc of its own", "err", err)
-			c.barred = time.Now().Add(retryAfter)
+			c.log.Warn("failed to start resident runc; temporarily using one runc per container", "err", err)
+			c.notBefore = time.Now().Add(retryAfter)
 			return nil, ErrNone
 		}
 	}
-	ours, theirs, err := pair()
+	local, remote, err := socketPair()
 	if err != nil {
 		return nil, err
 	}
-	defer theirs.Close()
+	defer remote.Close()
 	var fds []int
-	for _, f := range append(stdio[:], theirs) {
+	for _, f := range append(stdio[:], remote) {
 		if f == nil {
 			if f, err = os.OpenFile(os.DevNull, os.O_RDWR, 0); err != nil {
-				return nil, errors.Join(err, ours.Close())
+				return nil, errors.Join(err, local.Close())
 			}
 			defer f.Close()
 		}
-		fds = append(fds, int(f.Fd())) //nolint:gosec // small
+		fds = append(fds, int(f.Fd())) //nolint:gosec // descriptors are small
 	}
-	_, _, err = c.now.requests.WriteMsgUnix([]byte(strings.Join(args, "\x00")), unix.UnixRights(fds...), nil)
+	_, _, err = c.current.requests.WriteMsgUnix([]byte(strings.Join(args, "\x00")), unix.UnixRights(fds...), nil)
 	runtime.KeepAlive(stdio)
 	if err != nil {
-		return nil, errors.Join(ErrNone, err, ours.Close()) // it has just ended
+		return nil, errors.Join(ErrNone, err, local.Close()) // the process has just exited
 	}
-	c.now.calls++
-	c.now.rest.Stop()
-	return &Call{client: c, process: c.now, conn: ours, inside: args[0] == "exec"}, nil
+	c.current.calls++
+	c.current.idleTimer.Stop()
+	return &Call{client: c, process: c.current, conn: local, isExec: args[0] == "exec"}, nil
 }
 
-// pair makes a connection that keeps messages apart.
-func pair() (*net.UnixConn, *os.File, error) {
+// socketPair returns both ends of a socket that preserves message boundaries.
+func socketPair() (*net.UnixConn, *os.File, error) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, nil, os.NewSyscallError("socketpair", err)
 	}
-	ours, theirs := os.NewFile(uintptr(fds[0]), "server"), os.NewFile(uintptr(fds[1]), "server") //nolint:gosec // not negative
-	defer ours.Close()
-	conn, err := net.FileConn(ours)
+	local, remote := os.NewFile(uintptr(fds[0]), "server"), os.NewFile(uintptr(fds[1]), "server") //nolint:gosec // descriptors are not negative
+	defer local.Close()
+	conn, err := net.FileConn(local)
 	if err != nil {
-		return nil, nil, errors.Join(err, theirs.Close())
+		return nil, nil, errors.Join(err, remote.Close())
 	}
-	return conn.(*net.UnixConn), theirs, nil //nolint:forcetypeassert // of that family
+	return conn.(*net.UnixConn), remote, nil //nolint:forcetypeassert // always a Unix socket
 }
 
-// start starts a server. The caller holds the lock.
+// start starts a resident process. The caller must hold mu.
 func (c *Client) start() error {
-	requests, theirs, err := pair()
+	requests, remote, err := socketPair()
 	if err != nil {
 		return err
 	}
-	defer theirs.Close()
-	cmd := exec.Command(c.cfg.Program, "--root", c.cfg.Root, "serve") //nolint:gosec // our own
+	defer remote.Close()
+	cmd := exec.Command(c.cfg.Program, "--root", c.cfg.Root, "serve") //nolint:gosec // our own binary
 	Inherit(cmd)
-	cmd.ExtraFiles = []*os.File{theirs}
-	said := &firstWords{}
-	cmd.Stderr = said
+	cmd.ExtraFiles = []*os.File{remote}
+	stderr := &prefixBuffer{}
+	cmd.Stderr = stderr
 	started := make(chan error)
-	one := &process{requests: requests}
+	proc := &process{requests: requests}
 	go func() {
 		defer HoldThread()()
 		err := cmd.Start()
 		started <- err
 		if err == nil {
-			c.ended(one, cmd.Wait(), said)
+			c.handleExit(proc, cmd.Wait(), stderr)
 		}
 	}()
 	if err := <-started; err != nil {
 		return errors.Join(err, requests.Close())
 	}
-	one.handle = cmd.Process
-	one.rest = time.AfterFunc(idleTimeout, func() { c.dismiss(one) })
-	c.now = one
+	proc.handle = cmd.Process
+	proc.idleTimer = time.AfterFunc(idleTimeout, func() { c.dismiss(proc) })
+	c.current = proc
 	return nil
 }
 
-// Ensure returns the process ID of the resident process. It starts one if there is none, also
-// when one has just failed.
+// Ensure returns the PID of the resident process. It starts one if necessary, ignoring any backoff.
 func (c *Client) Ensure() (pid int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.barred = time.Time{}
-	if c.now == nil {
+	c.notBefore = time.Time{}
+	if c.current == nil {
 		if err := c.start(); err != nil {
 			return 0, err
 		}
 	}
-	return c.now.handle.Pid, nil
+	return c.current.handle.Pid, nil
 }
 
-// Calls counts what the resident process has not answered yet.
+// Calls returns the number of calls in progress.
 func (c *Client) Calls() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.now == nil {
+	if c.current == nil {
 		return 0
 	}
-	return c.now.calls
+	return c.current.calls
 }
 
-// DismissIdle has the process end, unless it has something to do.
+// DismissIdle stops the resident process unless it has calls in progress.
 func (c *Client) DismissIdle() {
 	c.mu.Lock()
-	one := c.now
+	proc := c.current
 	c.mu.Unlock()
-	if one != nil {
-		c.dismiss(one)
+	if proc != nil {
+		c.dismiss(proc)
 	}
 }
 
-// SetStep has step told of each step of [Call.End] from now on. Tests fail there.
+// SetStep replaces Config.Step. It is used by tests.
 func (c *Client) SetStep(step func(string)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cfg.Step = step
 }
 
-// SetProgram says which runc can be resident from now on; "": none.
+// SetProgram replaces Config.Program. An empty path disables the resident process.
 func (c *Client) SetProgram(path string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cfg.Program = path
 }
 
-// ended notes the end of a server. One that was not let go has broken down.
-func (c *Client) ended(one *process, err error, said *firstWords) {
+// handleExit is called when a resident process exits. If it was not asked to stop, it has crashed.
+func (c *Client) handleExit(proc *process, err error, stderr *prefixBuffer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.now != one {
+	if c.current != proc {
 		return
 	}
-	c.log.Warn("for a while each container takes a runc of its own: the one that stayed has ended", "err", err, "said", string(said.text))
-	c.letGo()
-	c.barred = time.Now().Add(retryAfter)
+	c.log.Warn("resident runc exited; temporarily using one runc per container", "err", err, "said", string(stderr.text))
+	c.stop()
+	c.notBefore = time.Now().Add(retryAfter)
 }
 
-// letGo has the process end, which it does when its socket of requests is closed. The
-// caller holds the lock.
-func (c *Client) letGo() {
-	c.now.rest.Stop()
-	_ = c.now.requests.Close()
-	c.now = nil
+// stop closes the request socket, which makes the process exit. The caller must hold mu.
+func (c *Client) stop() {
+	c.current.idleTimer.Stop()
+	_ = c.current.requests.Close()
+	c.current = nil
 }
 
-// dismiss lets go a server that has nothing to do.
-func (c *Client) dismiss(one *process) {
+// dismiss stops proc if it is still current and idle.
+func (c *Client) dismiss(proc *process) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.now == one && one.calls == 0 {
-		c.letGo()
+	if c.current == proc && proc.calls == 0 {
+		c.stop()
 	}
 }
 
-// Close has the process end that there is. What it is doing is broken off.
+// Close stops the resident process, if any, and interrupts its calls.
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.now != nil {
-		c.letGo()
+	if c.current != nil {
+		c.stop()
 	}
 }
 
-// A Call is a request that a resident process has taken.
+// A Call is a request that was sent to a resident process.
 type Call struct {
 	client  *Client
 	process *process
 	conn    *net.UnixConn
-	inside  bool // it is for a program in a container that runs
+	isExec  bool // the request is an exec in a running container
 }
 
-// answered is told that the server is done, but for what it has started.
-func (c *Call) answered() {
+// finish marks the call as answered. The process that it started may still be running.
+func (c *Call) finish() {
 	c.client.mu.Lock()
 	defer c.client.mu.Unlock()
-	if c.process.calls--; c.process.calls == 0 && c.client.now == c.process {
-		c.process.rest.Reset(idleTimeout)
+	if c.process.calls--; c.process.calls == 0 && c.client.current == c.process {
+		c.process.idleTimer.Reset(idleTimeout)
 	}
 }
 
-// Done waits until what was asked for is done. It may fail with a [RefusedError], or with
-// ErrEnded. When ctx ends before, abort is called until it has ended what
-// is being started. Should that not help, the call is given up, and if a container was
-// to start, the process is killed, and all other calls to it fail.
+// Wait waits for the reply to the request. It may return a [RefusedError] or ErrExited. If ctx is
+// done first, abort is called repeatedly to kill whatever is being started. If that does not end
+// the call, the call is abandoned. For a container start, that kills the resident process and fails
+// all of its other calls.
 func (c *Call) Done(ctx context.Context, abort func()) error {
-	defer c.answered()
-	answer := make(chan struct{})
-	var wait sync.WaitGroup
-	wait.Go(func() { AbortAtEnd(ctx, answer, abort, c.giveUp) })
-	text, err := c.read(maxAnswer)
-	close(answer)
-	wait.Wait()
+	defer c.finish()
+	replied := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() { AbortAtEnd(ctx, replied, abort, c.giveUp) })
+	text, err := c.read(maxReply)
+	close(replied)
+	wg.Wait()
 	switch {
 	case err != nil:
 		return errors.Join(ErrEnded, ctx.Err())
 	case text[0] == '+':
 		return nil
-	case ctx.Err() != nil: // it complains of what abort did
+	case ctx.Err() != nil: // the error was caused by abort
 		return ctx.Err()
 	}
 	return &RefusedError{Text: text[1:]}
 }
 
-// giveUp ends a call that abort does not end. A program that is to run in a container
-// can be left to the server, which kills it: what is late may but be a busy machine.
+// giveUp abandons a call that abort could not end. For an exec it only closes the connection, and
+// the resident process kills the command: the delay may just be a busy host.
 func (c *Call) giveUp() {
-	if c.inside {
+	if c.isExec {
 		_ = c.conn.Close()
 		return
 	}
 	_ = c.process.handle.Kill()
 }
 
-// Close gives up what is still to be heard of the call.
+// Close discards any further replies to the call.
 func (c *Call) Close() error { return c.conn.Close() }
 
-// A RefusedError is what a resident process complained of.
+// A RefusedError is an error reported by the resident process.
 type RefusedError struct{ Text string }
 
 func (e *RefusedError) Error() string { return "runc: " + e.Text }
 
-// AbortAtEnd breaks off what is not done when ctx ends: by abort, again and again, as
-// what it is to end may not be there yet, and at last by giveUp.
+// AbortOnCancel interrupts an operation if ctx is done before done is closed. It calls abort
+// repeatedly, because the process to kill may not exist yet, and calls giveUp after abortTimeout.
 func AbortAtEnd(ctx context.Context, done <-chan struct{}, abort, giveUp func()) {
 	select {
 	case <-done:
 		return
 	case <-ctx.Done():
 	}
-	for begin := time.Now(); time.Since(begin) < abortFor; {
+	for start := time.Now(); time.Since(start) < abortTimeout; {
 		abort()
 		select {
 		case <-done:
@@ -319,9 +318,9 @@ func AbortAtEnd(ctx context.Context, done <-chan struct{}, abort, giveUp func())
 	giveUp()
 }
 
-// read reads an answer, which is never empty.
-func (c *Call) read(room int) (string, error) {
-	text := make([]byte, room)
+// read reads one reply of at most size bytes. A reply is never empty.
+func (c *Call) read(size int) (string, error) {
+	text := make([]byte, size)
 	n, err := c.conn.Read(text)
 	if err == nil && n == 0 {
 		err = ErrEnded
@@ -329,33 +328,33 @@ func (c *Call) read(room int) (string, error) {
 	return string(text[:max(n, 0)]), err
 }
 
-// End waits for the end of what was started, has it written down, and then reaped.
-// Should either side end before, the shim does both.
+// AwaitExit waits for the started process to exit, records its status with write, and then lets the
+// resident process reap it. If either side dies first, the shim does both.
 func (c *Call) End(write func(shim.Exit) error) (shim.Exit, error) {
 	e := shim.Exit{}
-	text, err := c.read(maxEnd)
+	text, err := c.read(maxExitReply)
 	if err != nil {
 		return e, ErrEnded
 	}
 	var (
 		status uint32
-		at     int64
+		nanos  int64
 	)
-	if _, err := fmt.Sscanf(text, "=%d %d %d", &e.PID, &status, &at); err != nil {
-		return e, fmt.Errorf("read how a process ended: %w", err)
+	if _, err := fmt.Sscanf(text, "=%d %d %d", &e.PID, &status, &nanos); err != nil {
+		return e, fmt.Errorf("parse exit status: %w", err)
 	}
-	e.Time = time.Unix(0, at)
+	e.Time = time.Unix(0, nanos)
 	e.Status = syscall.WaitStatus(status)
 	c.client.cfg.Step("ended")
-	if err := write(e); err != nil { // who holds a pidfd can still ask the kernel
-		c.client.log.Error("how a process ended cannot be written down", "pid", e.PID, "err", err)
+	if err := write(e); err != nil { // pidfd holders can still get the status from the kernel
+		c.client.log.Error("failed to record exit status", "pid", e.PID, "err", err)
 	}
 	c.client.cfg.Step("written")
-	_, _ = c.conn.Write([]byte{0}) // it may have ended
+	_, _ = c.conn.Write([]byte{0}) // the resident process may have exited
 	return e, nil
 }
 
-// SeeOff writes down how a detached process ends, where the shim does.
+// RecordExit waits for a detached process to exit and writes its exit file in the shim's directory.
 func (c *Call) SeeOff() {
 	defer func() { _ = c.conn.Close() }()
 	_, _ = c.End(func(e shim.Exit) error {
@@ -368,22 +367,23 @@ func (c *Call) SeeOff() {
 	})
 }
 
-// firstWords keeps the beginning of what a program says.
-type firstWords struct{ text []byte }
+// prefixBuffer keeps the first maxStderr bytes written to it.
+type prefixBuffer struct{ text []byte }
 
-func (w *firstWords) Write(text []byte) (int, error) {
-	w.text = append(w.text, text[:min(len(text), maxWords-len(w.text))]...)
+func (w *prefixBuffer) Write(text []byte) (int, error) {
+	w.text = append(w.text, text[:min(len(text), maxStderr-len(w.text))]...)
 	return len(text), nil
 }
 
-// Inherit gives a runc what containers could come to see of this program, or it of
-// them.
+// ConfigureCommand isolates a runc command from this process, so that containers inherit nothing
+// from the agent.
 func Inherit(cmd *exec.Cmd) {
 	cmd.Args[0] = "runc"
-	// It hands GOMAXPROCS on to the process that becomes a container, for which more
-	// threads are but a cost.
+	// runc passes GOMAXPROCS to the process that becomes the container, where more threads only add
+	// cost.
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "GOMAXPROCS=1"}
 	cmd.Dir = "/"
-	// Nothing half-done goes on behind the back of the next agent.
+	// Kill runc with the agent, so that no half-finished operation continues unseen by the next
+	// agent.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

@@ -24,10 +24,10 @@ func TestChildrenHaveDefaultPriorityAndTimerSlack(t *testing.T) {
 	if want := "0\n50000\n"; err != nil || string(out) != want {
 		t.Errorf("niceness and timer slack of a child: %q, %v; want %q", out, err, want)
 	}
-	if now, err := unix.Getpriority(unix.PRIO_PROCESS, 0); err != nil || 20-now != -10 {
-		t.Errorf("afterwards the thread has niceness %d, %v: want -10", 20-now, err)
+	if got, err := unix.Getpriority(unix.PRIO_PROCESS, 0); err != nil || 20-got != -10 {
+		t.Errorf("afterwards the thread has niceness %d, %v: want -10", 20-got, err)
 	}
-	if now, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err != nil || now != int(agentSlack) {
-		t.Errorf("afterwards the thread has a timer slack of %d ns, %v: want %d", now, err, agentSlack)
+	if got, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err != nil || got != int(agentSlack) {
+		t.Errorf("afterwards the thread has a timer slack of %d ns, %v: want %d", got, err, agentSlack)
 	}
 }

@@ -1,8 +1,7 @@
-// Package transfer owns the process that copies files into and out of a
-// container: it goes where the container's own processes are before it opens any
-// path, so that whatever links a container makes, and whenever it swaps them,
-// they lead to nothing but its own files. It needs no program in the image. Who
-// may copy, and between which machines, is for others to say.
+// Package transfer implements the process that copies files into and out of a container. The
+// process enters the container's mount namespace before it opens any path, so symlinks resolve only
+// to the container's own files, even if the container swaps them concurrently. It needs no program
+// in the image. Authorization and transport between nodes are the caller's concern.
 package transfer
 
 import (
@@ -21,31 +20,31 @@ import (
 // maxBytes limits the size of one copy. A container can present an endless file.
 const maxBytes = 1 << 40
 
-// A Request is the last argument of the process.
+// A Request is passed as JSON in the process's last argument.
 type Request struct {
-	Out     bool   `json:"out,omitempty"`     // write a tar of Path to standard output; else unpack standard input
+	Out     bool   `json:"out,omitempty"`     // write a tar of Path to stdout; otherwise extract stdin
 	Path    string `json:"path"`              // absolute
-	Archive bool   `json:"archive,omitempty"` // unpack all there is in the folder Path
-	UID     int    `json:"uid"`               // whom the container runs as, as this machine counts
+	Archive bool   `json:"archive,omitempty"` // extract all entries into the directory Path
+	UID     int    `json:"uid"`               // the container's user, as a host ID
 	GID     int    `json:"gid"`
 	Groups  []int  `json:"groups,omitempty"`
-	Caps    uint64 `json:"caps,omitempty"` // what of root's power to keep, a bit each
+	Caps    uint64 `json:"caps,omitempty"` // bit mask of the capabilities to keep
 }
 
-// A Result is what the process says last, on standard error, as a line of JSON.
+// A Result is the process's last output: a line of JSON on stderr.
 type Result struct {
 	Entries int64    `json:"entries"`
-	Notices []string `json:"notices,omitempty"` // what was left out
+	Notices []string `json:"notices,omitempty"` // describe skipped files
 	Error   string   `json:"error,omitempty"`
 }
 
-// Namespace is the descriptor by which the process finds the mount namespace.
+// Namespace is the descriptor through which the process receives the mount namespace.
 const Namespace = 3
 
-// Main is the main function of the process, and returns its exit code. args is a
-// Request as JSON; descriptor 3 is the mount namespace of the container.
+// Main runs the copy process and returns its exit code. args holds a Request as JSON, and
+// descriptor 3 is the container's mount namespace.
 func Main(args []string) int {
-	runtime.LockOSThread() // what is entered and given up is this thread's
+	runtime.LockOSThread() // the namespace and credentials change only for this thread
 	c := &copier{}
 	err := c.main(args)
 	res := Result{Entries: c.entries, Notices: c.notices}
@@ -58,12 +57,12 @@ func Main(args []string) int {
 	return 0
 }
 
-// A copier counts what it copies.
+// A copier tracks the totals and notices of one copy.
 type copier struct {
 	entries, bytes int64
 	notices        []string
-	more           int              // notices that were left out themselves
-	linked         map[inode]string // files with several names, by the first that was packed
+	omitted        int              // notices beyond maxNotices
+	linked         map[inode]string // first packed name of each hard-linked file
 }
 
 const maxNotices = 20
@@ -73,26 +72,26 @@ func (c *copier) notice(format string, args ...any) {
 		c.notices = append(c.notices, fmt.Sprintf(format, args...))
 		return
 	}
-	if c.more == 0 {
+	if c.omitted == 0 {
 		c.notices = append(c.notices, "")
 	}
-	c.more++
-	c.notices[maxNotices] = fmt.Sprintf("%d more were left out", c.more)
+	c.omitted++
+	c.notices[maxNotices] = fmt.Sprintf("%d more files", c.omitted)
 }
 
 var (
-	errTooMany = fmt.Errorf("more than %d files", tarcopy.MaxEntries)
-	errTooMuch = fmt.Errorf("more than %d bytes", int64(maxBytes))
+	errTooManyFiles = fmt.Errorf("more than %d files", tarcopy.MaxEntries)
+	errTooLarge     = fmt.Errorf("more than %d bytes", int64(maxBytes))
 )
 
-// count bounds how much is copied.
+// count adds an entry to the totals and enforces the limits.
 func (c *copier) count(size int64) error {
 	c.entries++
 	if c.entries > tarcopy.MaxEntries {
-		return errTooMany
+		return errTooManyFiles
 	}
 	if size < 0 || size > maxBytes-c.bytes {
-		return errTooMuch
+		return errTooLarge
 	}
 	c.bytes += size
 	return nil
@@ -101,27 +100,26 @@ func (c *copier) count(size int64) error {
 func (c *copier) main(args []string) error {
 	var req Request
 	if len(args) != 1 {
-		return errors.New("this command is skeind's own")
+		return errors.New("this command is for internal use by skeind")
 	}
 	if err := json.Unmarshal([]byte(args[0]), &req); err != nil {
-		return fmt.Errorf("read the request: %w", err)
+		return fmt.Errorf("parse request: %w", err)
 	}
 	if err := enter(req); err != nil {
-		return fmt.Errorf("enter the container: %w", err)
+		return fmt.Errorf("enter container: %w", err)
 	}
 	if req.Out {
 		return c.pack(os.Stdout, req.Path)
 	}
 	err := c.unpack(os.Stdin, req.Path, req.Archive)
-	_, _ = io.Copy(io.Discard, os.Stdin) // who sends is told why, not that nobody listens
+	_, _ = io.Copy(io.Discard, os.Stdin) // drain stdin, so that the sender gets the real error instead of EPIPE
 	return err
 }
 
-// enter goes into the container's mount namespace, whose root is the
-// container's, and gives up all that the container itself has not. From here on
-// no path leads out.
+// enter joins the container's mount namespace and root, and drops every privilege that the
+// container lacks. Afterwards no path leads outside the container.
 func enter(req Request) error {
-	// A thread that shares its root with others cannot have another one.
+	// setns fails for a thread that shares its file system attributes with other threads.
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return fmt.Errorf("unshare: %w", err)
 	}
@@ -140,32 +138,32 @@ func enter(req Request) error {
 			return err
 		}
 	}
-	return become(req)
+	return dropPrivileges(req)
 }
 
-// become gives this thread the rights of the container's first process. Only
-// this one opens paths.
-func become(req Request) error {
+// dropPrivileges gives this thread the credentials of the container's init process. No other thread
+// opens paths.
+func dropPrivileges(req Request) error {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("no new privileges: %w", err)
+		return fmt.Errorf("set no_new_privs: %w", err)
 	}
 	if err := unix.Prctl(unix.PR_SET_KEEPCAPS, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("keep capabilities: %w", err)
 	}
 	gids := make([]uint32, len(req.Groups))
 	for i, g := range req.Groups {
-		gids[i] = uint32(g) //nolint:gosec // of the kernel
+		gids[i] = uint32(g) //nolint:gosec // IDs come from the kernel
 	}
-	// The raw calls: those of package syscall change all threads, which are in
-	// the machine's namespace yet, and the runtime's own.
+	// Use raw system calls. Package syscall would change all threads, including the runtime's,
+	// which are still in the host's namespace.
 	if err := setgroups(gids); err != nil {
-		return fmt.Errorf("groups: %w", err)
+		return fmt.Errorf("setgroups: %w", err)
 	}
-	if _, _, e := unix.RawSyscall(unix.SYS_SETRESGID, uintptr(req.GID), uintptr(req.GID), uintptr(req.GID)); e != 0 { //nolint:gosec // of the kernel
-		return fmt.Errorf("group: %w", e)
+	if _, _, e := unix.RawSyscall(unix.SYS_SETRESGID, uintptr(req.GID), uintptr(req.GID), uintptr(req.GID)); e != 0 { //nolint:gosec // IDs come from the kernel
+		return fmt.Errorf("setresgid: %w", e)
 	}
-	if _, _, e := unix.RawSyscall(unix.SYS_SETRESUID, uintptr(req.UID), uintptr(req.UID), uintptr(req.UID)); e != 0 { //nolint:gosec // of the kernel
-		return fmt.Errorf("user: %w", e)
+	if _, _, e := unix.RawSyscall(unix.SYS_SETRESUID, uintptr(req.UID), uintptr(req.UID), uintptr(req.UID)); e != 0 { //nolint:gosec // IDs come from the kernel
+		return fmt.Errorf("setresuid: %w", e)
 	}
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	data := [2]unix.CapUserData{
@@ -173,7 +171,7 @@ func become(req Request) error {
 		{Effective: uint32(req.Caps >> 32), Permitted: uint32(req.Caps >> 32)}, //nolint:gosec // the upper half
 	}
 	if err := unix.Capset(&header, &data[0]); err != nil {
-		return fmt.Errorf("capabilities: %w", err)
+		return fmt.Errorf("set capabilities: %w", err)
 	}
 	return nil
 }

@@ -18,66 +18,66 @@ import (
 
 type inode struct{ dev, number uint64 }
 
-// pack writes a tar of what is at a path, a link itself and not where it leads.
-// The names in it begin with the last element of the path.
-func (c *copier) pack(w io.Writer, at string) error {
-	at = path.Clean("/" + at)
-	name, base := path.Base(at), path.Base(at)
-	if at == "/" {
+// pack writes a tar archive of src. If src is a symlink, the link itself is archived. Entry names
+// start with the last element of src.
+func (c *copier) pack(w io.Writer, src string) error {
+	src = path.Clean("/" + src)
+	name, base := path.Base(src), path.Base(src)
+	if src == "/" {
 		name, base = ".", "root"
 	}
-	parent, err := unix.Open(path.Dir(at), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	parent, err := unix.Open(path.Dir(src), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s is not in the container", at)
+		return fmt.Errorf("%s does not exist in the container", src)
 	}
 	if err != nil {
-		return &fs.PathError{Op: "open", Path: at, Err: err}
+		return &fs.PathError{Op: "open", Path: src, Err: err}
 	}
 	defer unix.Close(parent)
 	out := tar.NewWriter(w)
 	c.linked = map[inode]string{}
 	if err := c.add(out, parent, name, base, 0); err != nil {
 		if errors.Is(err, fs.ErrNotExist) && c.entries == 0 {
-			return fmt.Errorf("%s is not in the container", at)
+			return fmt.Errorf("%s does not exist in the container", src)
 		}
 		return err
 	}
 	return out.Close()
 }
 
-// add packs one entry of an open folder and all that is in it. Each element is
-// opened below the one before, so what is swapped meanwhile is seen as it was or
-// as it is, and never through a link.
-func (c *copier) add(out *tar.Writer, dir int, name, as string, depth int) error {
-	if depth > tarcopy.MaxDepth || len(as) > tarcopy.MaxName {
-		return fmt.Errorf("%.100s…: too deep, or too long a name", as)
+// add archives one entry of an open directory, recursively. Each element is opened relative to its
+// parent, so a concurrently swapped entry is seen in its old or new state, and never through a
+// symlink.
+func (c *copier) add(out *tar.Writer, dir int, name, entryName string, depth int) error {
+	if depth > tarcopy.MaxDepth || len(entryName) > tarcopy.MaxName {
+		return fmt.Errorf("%.100s…: path is too deep or too long", entryName)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return &fs.PathError{Op: "stat", Path: as, Err: err}
+		return &fs.PathError{Op: "stat", Path: entryName, Err: err}
 	}
 	h := &tar.Header{
-		Name: as, Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid), Format: tar.FormatPAX,
-		ModTime: timeOf(st.Mtim),
+		Name: entryName, Mode: int64(st.Mode & 0o7777), Uid: int(st.Uid), Gid: int(st.Gid), Format: tar.FormatPAX,
+		ModTime: toTime(st.Mtim),
 	}
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
 		return c.addFile(out, h, dir, name, &st)
 	case unix.S_IFDIR:
-		return c.addFolder(out, h, dir, name, depth)
+		return c.addDir(out, h, dir, name, depth)
 	case unix.S_IFLNK:
-		to := make([]byte, tarcopy.MaxName+1)
-		n, err := unix.Readlinkat(dir, name, to)
+		target := make([]byte, tarcopy.MaxName+1)
+		n, err := unix.Readlinkat(dir, name, target)
 		if err != nil || n > tarcopy.MaxName {
-			return &fs.PathError{Op: "readlink", Path: as, Err: errors.Join(err, errIf(n > tarcopy.MaxName, "too long"))}
+			return &fs.PathError{Op: "readlink", Path: entryName, Err: errors.Join(err, errIf(n > tarcopy.MaxName, "too long"))}
 		}
-		h.Typeflag, h.Linkname = tar.TypeSymlink, string(to[:n])
+		h.Typeflag, h.Linkname = tar.TypeSymlink, string(target[:n])
 		if err := c.count(0); err != nil {
 			return err
 		}
 		return out.WriteHeader(h)
 	}
-	c.notice("%s: is a device, a pipe or a socket", as)
+	c.notice("%s: devices, pipes and sockets cannot be copied", entryName)
 	return nil
 }
 
@@ -88,16 +88,16 @@ func errIf(bad bool, text string) error {
 	return nil
 }
 
-// addFolder packs a folder and what is in it.
-func (c *copier) addFolder(out *tar.Writer, h *tar.Header, dir int, name string, depth int) error {
+// addDir archives a directory and its contents.
+func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, depth int) error {
 	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return c.pass(h.Name, err, depth == 0)
+		return c.skip(h.Name, err, depth == 0)
 	}
-	f := os.NewFile(uintptr(fd), h.Name) //nolint:gosec // a descriptor is not negative
+	f := os.NewFile(uintptr(fd), h.Name) //nolint:gosec // descriptors are not negative
 	defer f.Close()
-	as := h.Name
-	h.Typeflag, h.Name = tar.TypeDir, as+"/"
+	entryName := h.Name
+	h.Typeflag, h.Name = tar.TypeDir, entryName+"/"
 	if err := c.count(0); err != nil {
 		return err
 	}
@@ -106,21 +106,21 @@ func (c *copier) addFolder(out *tar.Writer, h *tar.Header, dir int, name string,
 	}
 	var names []string
 	for {
-		some, err := f.Readdirnames(4096)
-		if names = append(names, some...); len(names) > tarcopy.MaxEntries {
-			return errTooMany
+		batch, err := f.Readdirnames(4096)
+		if names = append(names, batch...); len(names) > tarcopy.MaxEntries {
+			return errTooManyFiles
 		}
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
-			return c.pass(as, err, false)
+			return c.skip(entryName, err, false)
 		}
 	}
 	slices.Sort(names)
 	for _, n := range names {
-		if err := c.add(out, fd, n, as+"/"+n, depth+1); err != nil {
-			if !errors.Is(err, fs.ErrNotExist) { // gone since it was listed
+		if err := c.add(out, fd, n, entryName+"/"+n, depth+1); err != nil {
+			if !errors.Is(err, fs.ErrNotExist) { // deleted since it was listed
 				return err
 			}
 		}
@@ -128,43 +128,44 @@ func (c *copier) addFolder(out *tar.Writer, h *tar.Header, dir int, name string,
 	return nil
 }
 
-// pass leaves out what cannot be read, unless it is what was asked for.
-func (c *copier) pass(as string, err error, fatal bool) error {
+// skip records a notice for an unreadable file. It returns an error instead if fatal is set, as it
+// is for the requested path itself, or if the file does not exist.
+func (c *copier) skip(entryName string, err error, fatal bool) error {
 	if fatal || errors.Is(err, fs.ErrNotExist) {
-		return &fs.PathError{Op: "open", Path: as, Err: err}
+		return &fs.PathError{Op: "open", Path: entryName, Err: err}
 	}
-	c.notice("%s: %v", as, err)
+	c.notice("%s: %v", entryName, err)
 	return nil
 }
 
-// addFile packs a regular file: as many bytes as it had when it was opened. A
-// file that grows has no end, and one that shrinks is filled with zeroes.
+// addFile archives a regular file with the size that it had when it was opened. This bounds a file
+// that keeps growing. A file that shrinks is padded with zeros.
 func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, st *unix.Stat_t) error {
 	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return c.pass(h.Name, err, !strings.Contains(h.Name, "/"))
+		return c.skip(h.Name, err, !strings.Contains(h.Name, "/"))
 	}
-	f := os.NewFile(uintptr(fd), h.Name) //nolint:gosec // a descriptor is not negative
+	f := os.NewFile(uintptr(fd), h.Name) //nolint:gosec // descriptors are not negative
 	defer f.Close()
 	if err := unix.Fstat(fd, st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
-		c.notice("%s: became another kind of file", h.Name)
-		return nil // told
+		c.notice("%s: the file type changed during the copy", h.Name)
+		return nil // reported as a notice
 	}
 	h.Typeflag, h.Size = tar.TypeReg, st.Size
 	if st.Nlink > 1 {
-		is := inode{uint64(st.Dev), st.Ino} //nolint:unconvert // not on every architecture
-		if first, seen := c.linked[is]; seen {
+		key := inode{uint64(st.Dev), st.Ino} //nolint:unconvert // Dev is not uint64 on every architecture
+		if first, seen := c.linked[key]; seen {
 			h.PAXRecords = map[string]string{tarcopy.RecordLink: first}
 		} else {
-			c.linked[is] = h.Name
+			c.linked[key] = h.Name
 		}
 	}
-	text, truncated, err := tarcopy.Content(h, f)
+	content, truncated, err := tarcopy.Content(h, f)
 	if err != nil {
-		return c.pass(h.Name, err, !strings.Contains(h.Name, "/"))
+		return c.skip(h.Name, err, !strings.Contains(h.Name, "/"))
 	}
 	if truncated {
-		c.notice("%s: all beyond its first MiB", h.Name)
+		c.notice("%s: data after the first 1 MiB", h.Name)
 	}
 	if err := c.count(h.Size); err != nil {
 		return err
@@ -172,15 +173,15 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 	if err := out.WriteHeader(h); err != nil {
 		return err
 	}
-	n, err := io.CopyN(out, text, h.Size)
+	n, err := io.CopyN(out, content, h.Size)
 	if n == h.Size {
 		return nil
 	}
-	var broken *fs.PathError // of the file; what out says is for the caller
-	if err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &broken) {
+	var pathErr *fs.PathError // an error of the file; errors from out go to the caller
+	if err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &pathErr) {
 		return err
 	}
-	c.notice("%s: shrank, or could not be read, at byte %d; the rest is zeroes", h.Name, n)
+	c.notice("%s: data after byte %d, because the file shrank or could not be read; it is padded with zeros", h.Name, n)
 	_, err = io.CopyN(out, zeroes{}, h.Size-n)
 	return err
 }

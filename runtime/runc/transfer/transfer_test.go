@@ -17,11 +17,11 @@ import (
 	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
-// tree lists what is below a folder: names, modes, links, what files hold.
+// tree lists the names, modes, link targets and contents of the files under dir.
 func tree(t *testing.T, dir string) []string {
 	t.Helper()
 	var out []string
-	err := filepath.WalkDir(dir, func(at string, e fs.DirEntry, err error) error {
+	err := filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -29,16 +29,16 @@ func tree(t *testing.T, dir string) []string {
 		if err != nil {
 			return err
 		}
-		line := strings.TrimPrefix(at, dir) + " " + info.Mode().String()
+		line := strings.TrimPrefix(name, dir) + " " + info.Mode().String()
 		switch {
 		case info.Mode().IsRegular():
-			text, err := os.ReadFile(at)
+			text, err := os.ReadFile(name)
 			if err != nil {
 				return err
 			}
 			line += " " + info.ModTime().String() + " " + string(text)
 		case info.Mode()&fs.ModeSymlink != 0:
-			to, err := os.Readlink(at)
+			to, err := os.Readlink(name)
 			if err != nil {
 				return err
 			}
@@ -58,11 +58,11 @@ func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
 	dir := t.TempDir()
 	from := filepath.Join(dir, "from")
 	for path, text := range map[string]string{"a": "one", "sub/b": strings.Repeat("\x00\xff\n", 1000), "sub/deep/er/c": ""} {
-		at := filepath.Join(from, path)
-		if err := os.MkdirAll(filepath.Dir(at), 0o750); err != nil {
+		name := filepath.Join(from, path)
+		if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(at, []byte(text), 0o604); err != nil {
+		if err := os.WriteFile(name, []byte(text), 0o604); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -74,31 +74,31 @@ func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
 	var b bytes.Buffer
 	c := &copier{}
 	if err := c.pack(&b, from); err != nil || c.entries != 10 {
-		t.Fatalf("packed %d, %v", c.entries, err)
+		t.Fatalf("packed %d entries, %v, want 10", c.entries, err)
 	}
-	whole := b.Bytes()
+	archive := b.Bytes()
 	to := filepath.Join(dir, "to")
-	if err := (&copier{}).unpack(bytes.NewReader(whole), to, false); err != nil {
+	if err := (&copier{}).unpack(bytes.NewReader(archive), to, false); err != nil {
 		t.Fatal(err)
 	}
 	if want, got := tree(t, from), tree(t, to); !slices.Equal(want, got) {
-		t.Errorf("went in\n%q\ncame out\n%q", want, got)
+		t.Errorf("want\n%q\ngot\n%q", want, got)
 	}
-	// Once more, over what is there: it is a folder now, so it goes into it.
-	if err := (&copier{}).unpack(bytes.NewReader(whole), to, false); err != nil {
+	// Extract again. The destination is now a directory, so the copy goes inside it.
+	if err := (&copier{}).unpack(bytes.NewReader(archive), to, false); err != nil {
 		t.Fatal(err)
 	}
 	if want, got := tree(t, from), tree(t, filepath.Join(to, "from")); !slices.Equal(want, got) {
-		t.Errorf("into a folder\n%q\ncame out\n%q", want, got)
+		t.Errorf("into a directory: want\n%q\ngot\n%q", want, got)
 	}
-	for cut := range []int{1, 512, len(whole) / 2} {
-		if err := (&copier{}).unpack(bytes.NewReader(whole[:cut+1]), filepath.Join(dir, "cut"), false); err == nil {
-			t.Errorf("an archive that is cut at %d was taken for whole", cut+1)
+	for cut := range []int{1, 512, len(archive) / 2} {
+		if err := (&copier{}).unpack(bytes.NewReader(archive[:cut+1]), filepath.Join(dir, "cut"), false); err == nil {
+			t.Errorf("an archive truncated at %d was accepted", cut+1)
 		}
 	}
 }
 
-// Whatever a tar holds, nothing outside the folder changes.
+// No archive changes anything outside the destination directory.
 func FuzzUnpack(f *testing.F) {
 	seed := func(headers ...tar.Header) {
 		var b bytes.Buffer
@@ -122,12 +122,12 @@ func FuzzUnpack(f *testing.F) {
 		if err := os.Mkdir(box, 0o700); err != nil {
 			t.Fatal(err)
 		}
-		_ = (&copier{}).unpack(bytes.NewReader(archive), box, true) // it may refuse
+		_ = (&copier{}).unpack(bytes.NewReader(archive), box, true) // may fail
 		text, err := os.ReadFile(canary)
-		left, _ := os.ReadDir(dir)
+		entries, _ := os.ReadDir(dir)
 		info, _ := os.Stat(dir)
-		if err != nil || string(text) != "alive" || len(left) != 2 || info.Mode().Perm() != 0o755 {
-			t.Fatalf("outside: %q, %v, %v, %s", text, err, left, info.Mode())
+		if err != nil || string(text) != "alive" || len(entries) != 2 || info.Mode().Perm() != 0o755 {
+			t.Fatalf("outside: %q, %v, %v, %s", text, err, entries, info.Mode())
 		}
 	})
 }
@@ -136,25 +136,24 @@ func TestCopiesAreBounded(t *testing.T) {
 	t.Parallel()
 	c := &copier{entries: tarcopy.MaxEntries}
 	if err := c.count(1); err == nil {
-		t.Error("no end of files")
+		t.Error("the file limit is not enforced")
 	}
 	c = &copier{bytes: maxBytes - 1}
 	if err := c.count(2); err == nil {
-		t.Error("no end of bytes")
+		t.Error("the byte limit is not enforced")
 	}
 	if err := (&copier{}).count(-1); err == nil {
-		t.Error("a negative size")
+		t.Error("a negative size was accepted")
 	}
 	for range 3 * maxNotices {
 		c.notice("x")
 	}
 	if len(c.notices) != maxNotices+1 || !strings.Contains(c.notices[maxNotices], "40 more") {
-		t.Errorf("%d notices, the last %q", len(c.notices), c.notices[len(c.notices)-1])
+		t.Errorf("got %d notices, the last is %q", len(c.notices), c.notices[len(c.notices)-1])
 	}
 }
 
-// A file of a gigabyte with a word in it takes a block or two, and the other names of a
-// file are told as such.
+// Sparse files stay sparse, and hard links are recorded in the archive.
 func TestHolesAndOtherNamesOutliveACopy(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -187,25 +186,25 @@ func TestHolesAndOtherNamesOutliveACopy(t *testing.T) {
 		links[h.Name] = h.PAXRecords[tarcopy.RecordLink]
 	}
 	if links["from/a"] != "" || links["from/b"] != "from/a" {
-		t.Errorf("other names: %q", links)
+		t.Errorf("link records = %q", links)
 	}
 	if err := (&copier{}).unpack(&packed, to, false); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(filepath.Join(to, "a"))
 	if err != nil || len(text) != size || string(text[16<<20:16<<20+4]) != "word" || len(bytes.Trim(text, "\x00")) != 4 {
-		t.Errorf("%d bytes came out, %v", len(text), err)
+		t.Errorf("extracted %d bytes, %v", len(text), err)
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(filepath.Join(to, "a"), &st); err != nil || st.Blocks*512 > 1<<20 {
-		t.Errorf("a file with a word in it takes %d bytes on disk (%v)", st.Blocks*512, err)
+		t.Errorf("the sparse file takes %d bytes on disk (%v)", st.Blocks*512, err)
 	}
 }
 
 func TestWhatTheKernelMakesUpIsPackedWhole(t *testing.T) {
 	t.Parallel()
-	for _, at := range []string{"/proc/version", "/sys/kernel/mm/transparent_hugepage/enabled"} {
-		want, err := os.ReadFile(at)
+	for _, name := range []string{"/proc/version", "/sys/kernel/mm/transparent_hugepage/enabled"} {
+		want, err := os.ReadFile(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -214,14 +213,14 @@ func TestWhatTheKernelMakesUpIsPackedWhole(t *testing.T) {
 		}
 		var packed bytes.Buffer
 		c := &copier{}
-		if err := c.pack(&packed, at); err != nil {
+		if err := c.pack(&packed, name); err != nil {
 			t.Fatal(err)
 		}
 		in := tar.NewReader(&packed)
 		_, err = in.Next()
 		got, err2 := io.ReadAll(in)
 		if err := errors.Join(err, err2); err != nil || len(got) == 0 || !bytes.Equal(got, want) || len(c.notices) > 0 {
-			t.Errorf("%s: packed %q, want %q (%v, %q)", at, got, want, err, c.notices)
+			t.Errorf("%s: packed %q, want %q (%v, %q)", name, got, want, err, c.notices)
 		}
 	}
 }
@@ -239,10 +238,10 @@ func TestACopyThatBreaksOffLeavesNothingHalf(t *testing.T) {
 	}
 	for _, end := range []int{2000, 100_000, 180_000} {
 		if err := (&copier{}).unpack(bytes.NewReader(packed.Bytes()[:end]), to, false); err == nil {
-			t.Errorf("cut after %d bytes: it passes for whole", end)
+			t.Errorf("an archive truncated after %d bytes was accepted", end)
 		}
 	}
-	if names := tree(t, dir); len(names) != 2 { // the folder, and what was copied
+	if names := tree(t, dir); len(names) != 2 { // the directory and the source file
 		t.Errorf("left behind: %q", names)
 	}
 }

@@ -16,41 +16,42 @@ import (
 	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
-func timeOf(t unix.Timespec) time.Time { return time.Unix(t.Unix()) }
+func toTime(t unix.Timespec) time.Time { return time.Unix(t.Unix()) }
 
-// unpack unpacks a tar at a path: all of it in the folder that it names, or one
-// file or folder there or, where no folder is there, as that path itself.
-func (c *copier) unpack(r io.Reader, at string, archive bool) error {
-	at = path.Clean("/" + at)
-	dir, first := at, ""
-	info, err := os.Stat(at) // through links: they lead nowhere but in here
+// unpack extracts a tar archive to dst. With archive, all entries go into the directory dst.
+// Otherwise the single file or directory goes into dst if that is a directory, and becomes dst if
+// not.
+func (c *copier) unpack(r io.Reader, dst string, archive bool) error {
+	dst = path.Clean("/" + dst)
+	dir, first := dst, ""
+	info, err := os.Stat(dst) // symlinks are safe to follow: they resolve inside the container
 	switch {
 	case err == nil && info.IsDir():
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	case archive && err != nil:
-		if err := os.MkdirAll(at, 0o755); err != nil { //nolint:gosec // a folder of the container's own
+		if err := os.MkdirAll(dst, 0o755); err != nil { //nolint:gosec // a directory in the container
 			return err
 		}
 	case archive:
-		return fmt.Errorf("%s is not a folder", at)
+		return fmt.Errorf("%s is not a directory", dst)
 	default:
-		dir, first = path.Dir(at), path.Base(at)
+		dir, first = path.Dir(dst), path.Base(dst)
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = root.Close() }() // nothing is left to write
+	defer func() { _ = root.Close() }() // nothing to flush
 	in := tar.NewReader(r)
 	u := &unpacker{copier: c, root: root, first: first, archive: archive, in: in}
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
-			return u.dirs.Finish(root, u.mode)
+			return u.dirs.Finish(root, u.chmodDir)
 		}
 		if err != nil {
-			return fmt.Errorf("read the tar: %w", err)
+			return fmt.Errorf("read tar archive: %w", err)
 		}
 		if err := u.entry(h); err != nil {
 			return err
@@ -58,23 +59,23 @@ func (c *copier) unpack(r io.Reader, at string, archive bool) error {
 	}
 }
 
-// An unpacker puts entries below one folder. It follows links only where they
-// stay below it.
+// An unpacker extracts entries into one directory. It follows only symlinks that stay inside that
+// directory.
 type unpacker struct {
 	*copier
 	root    *os.Root
-	first   string // stands in the place of the first element of each name
+	first   string // replaces the first element of each name
 	archive bool
 	in      *tar.Reader
 	dirs    tarcopy.Dirs
 }
 
-// entry unpacks one entry.
+// entry extracts one entry.
 func (u *unpacker) entry(h *tar.Header) error {
 	if err := u.count(h.Size); err != nil {
 		return err
 	}
-	name, err := u.place(h.Name)
+	name, err := u.destination(h.Name)
 	if err != nil {
 		return err
 	}
@@ -91,70 +92,70 @@ func (u *unpacker) entry(h *tar.Header) error {
 	case tar.TypeSymlink:
 		return u.link(name, func() error { return u.root.Symlink(h.Linkname, name) })
 	case tar.TypeLink:
-		to, err := u.place(h.Linkname)
+		target, err := u.destination(h.Linkname)
 		if err != nil {
 			return err
 		}
-		return u.link(name, func() error { return u.root.Link(to, name) })
+		return u.link(name, func() error { return u.root.Link(target, name) })
 	}
-	u.notice("%s: is a device or a pipe", h.Name)
+	u.notice("%s: devices and pipes cannot be copied", h.Name)
 	return nil
 }
 
-// place is where an entry goes.
-func (u *unpacker) place(name string) (string, error) {
+// destination validates an entry's name and returns its path relative to the root.
+func (u *unpacker) destination(name string) (string, error) {
 	if len(name) > tarcopy.MaxName {
-		return "", fmt.Errorf("%.100s…: too long a name", name)
+		return "", fmt.Errorf("%.100s…: name is too long", name)
 	}
 	if strings.ContainsRune(name, 0) {
-		return "", fmt.Errorf("%q: not a name", name)
+		return "", fmt.Errorf("%q: invalid name", name)
 	}
 	clean := path.Clean(strings.TrimLeft(name, "/"))
 	if clean == ".." || strings.HasPrefix(clean, "../") {
-		return "", fmt.Errorf("%q leads out of the folder", name)
+		return "", fmt.Errorf("%q is outside the destination directory", name)
 	}
 	if strings.Count(clean, "/") > tarcopy.MaxDepth {
-		return "", fmt.Errorf("%.100s…: too deep", name)
+		return "", fmt.Errorf("%.100s…: path is too deep", name)
 	}
 	return tarcopy.Rename(clean, u.first), nil
 }
 
-// file writes a new file aside the old one, if there is one, whose links and
-// open descriptors stay what they are.
+// file writes a temporary file and renames it into place, so that hard links to the old file and
+// its open descriptors are unaffected.
 func (u *unpacker) file(h *tar.Header, name string) error {
-	aside := path.Join(path.Dir(name), fmt.Sprintf(".skein-cp-%d-%d", os.Getpid(), u.entries))
-	f, err := u.root.OpenFile(aside, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	tmp := path.Join(path.Dir(name), fmt.Sprintf(".skein-cp-%d-%d", os.Getpid(), u.entries))
+	f, err := u.root.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
 	err = tarcopy.WriteFile(f, h, u.in)
 	if err == nil {
-		err = tarcopy.SetModTime(u.root, aside, h.ModTime)
+		err = tarcopy.SetModTime(u.root, tmp, h.ModTime)
 	}
 	if err == nil {
-		err = u.root.Rename(aside, name)
+		err = u.root.Rename(tmp, name)
 	}
 	if err != nil {
-		return errors.Join(err, u.root.Remove(aside))
+		return errors.Join(err, u.root.Remove(tmp))
 	}
 	return nil
 }
 
-// link makes a link in the place of what is there, unless that is a folder.
-func (u *unpacker) link(name string, put func() error) error {
-	err := put()
+// link creates a link with create, replacing any existing file that is not a non-empty directory.
+func (u *unpacker) link(name string, create func() error) error {
+	err := create()
 	if !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	if err := u.root.Remove(name); err != nil {
 		return err
 	}
-	return put()
+	return create()
 }
 
-// mode sets that of a folder. It opens the folder: to do so by name without
-// following a link takes Linux 6.6.
-func (u *unpacker) mode(name string, mode fs.FileMode) error {
+// chmodDir sets a directory's mode through a descriptor, because chmod by name without following
+// symlinks requires Linux 6.6.
+func (u *unpacker) chmodDir(name string, mode fs.FileMode) error {
 	f, err := u.root.OpenFile(name, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Command copy is the process that copies files, as skeind starts itself for it.
+// Command copy stands in for the copy process that skeind starts.
 package main
 
 import (

@@ -10,8 +10,8 @@ import (
 	"unsafe"
 )
 
-// confinement tells all that a process has from whoever started it, in a form that is the same for two
-// which were started alike.
+// confinement prints everything that a process inherits from its runtime, in a form that is
+// identical for two processes started the same way.
 func confinement() {
 	status, err := os.ReadFile("/proc/self/status")
 	check(err)
@@ -56,7 +56,8 @@ func confinement() {
 	_, _, e := syscall.RawSyscall6(syscall.SYS_KEYCTL, describe, sessionKeyring, uintptr(unsafe.Pointer(&keyring)), uintptr(len(keyring)), 0, 0)
 	fmt.Println("keyring:", strings.TrimRight(string(keyring[:]), "\x00"), e)
 
-	// With such arguments each fails, by the kernel or by the filter. The last two are clone3 and none.
+	// With these arguments every call fails, either in the kernel or in the seccomp filter. 435 is
+	// clone3, and 9999 does not exist.
 	for _, call := range []uintptr{syscall.SYS_UNSHARE, syscall.SYS_PIVOT_ROOT, syscall.SYS_PTRACE, syscall.SYS_MOUNT, syscall.SYS_ACCT, 435, 9999} {
 		_, _, e := syscall.RawSyscall6(call, ^uintptr(0), ^uintptr(0), 0, 0, 0, 0)
 		fmt.Println("system call", call, e)

@@ -1,5 +1,5 @@
-// Command prog is what tests run in containers: words that do one thing each,
-// one after the other, with ";" between them.
+// Command prog is the program that tests run in containers. Its arguments are commands separated by
+// ";", which it runs in order.
 package main
 
 import (
@@ -17,33 +17,33 @@ import (
 	"unsafe"
 )
 
-// ignored are open for as long as the program runs.
+// ignored keeps listeners open until the program exits.
 var ignored []net.Listener
 
-// The kernel tells some of what is below /proc/self to the first thread alone.
+// Some files in /proc/self can be read only by the main thread.
 func init() { runtime.LockOSThread() }
 
 func main() {
-	var word []string
+	var command []string
 	for _, arg := range append(os.Args[1:], ";") {
 		if arg != ";" {
-			word = append(word, arg)
+			command = append(command, arg)
 			continue
 		}
-		if len(word) > 0 {
-			do(word[0], word[1:])
+		if len(command) > 0 {
+			run(command[0], command[1:])
 		}
-		word = nil
+		command = nil
 	}
 }
 
-func do(word string, args []string) {
+func run(command string, args []string) {
 	arg := ""
 	if len(args) > 0 {
 		arg = args[0]
 	}
 	number, _ := strconv.Atoi(arg)
-	switch word {
+	switch command {
 	case "exit":
 		os.Exit(number)
 	case "say":
@@ -69,7 +69,7 @@ func do(word string, args []string) {
 		for {
 			_ = syscall.Pause()
 		}
-	case "heed": // until that signal
+	case "heed": // until the given signal
 		signal.Ignore(syscall.SIGTERM)
 		c := make(chan os.Signal, 1)
 		signal.Notify(c, map[string]os.Signal{"SIGQUIT": syscall.SIGQUIT, "SIGUSR1": syscall.SIGUSR1}[arg])
@@ -77,7 +77,7 @@ func do(word string, args []string) {
 		<-c
 	case "cat":
 		_, _ = io.Copy(os.Stdout, os.Stdin)
-	case "lines": // echoes lines as they come
+	case "lines": // echo each line as it arrives
 		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 			fmt.Println("got " + in.Text())
 		}
@@ -98,7 +98,7 @@ func do(word string, args []string) {
 		check(err)
 		ignored = append(ignored, l)
 		fmt.Println("ignoring")
-	case "ping": // as who has no right to raw sockets
+	case "ping": // without raw socket privileges
 		_, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_DGRAM, syscall.IPPROTO_ICMP)
 		fmt.Println("ping:", err)
 	case "dial":
@@ -106,19 +106,19 @@ func do(word string, args []string) {
 		check(err)
 		_, _ = io.Copy(os.Stdout, c)
 		fmt.Println()
-	case "spawn", "background", "call": // a child that is waited for, or a child that stays, with "," between its words, or one in a process group of its own
+	case "spawn", "background", "call": // start a child whose commands are separated by ","; "call" waits for it, and "background" gives it a process group
 		args = strings.Split(strings.ReplaceAll(strings.Join(args, "\x00"), ",", ";"), "\x00")
 		p, err := os.StartProcess("/proc/self/exe", append([]string{"prog"}, args...), &os.ProcAttr{
-			Files: []*os.File{nil, os.Stdout, os.Stderr}, Sys: &syscall.SysProcAttr{Setpgid: word == "background"},
+			Files: []*os.File{nil, os.Stdout, os.Stderr}, Sys: &syscall.SysProcAttr{Setpgid: command == "background"},
 		})
 		check(err)
-		if word == "call" {
+		if command == "call" {
 			_, err := p.Wait()
 			check(err)
 			return
 		}
 		fmt.Println("spawned", p.Pid)
-	case "reap": // children, for ever, and tell how each has ended
+	case "reap": // reap children forever and print their statuses
 		c := make(chan os.Signal, 1)
 		signal.Notify(c, syscall.SIGCHLD)
 		fmt.Println("reaping")
@@ -130,11 +130,11 @@ func do(word string, args []string) {
 		}
 	case "pid":
 		fmt.Println("pid", os.Getpid())
-	case "namespace": // of oneself, of a kind
-		at, err := os.Readlink("/proc/self/ns/" + arg)
+	case "namespace": // print this process's namespace of the given type
+		link, err := os.Readlink("/proc/self/ns/" + arg)
 		check(err)
-		fmt.Println(at)
-	case "ps": // all but oneself, by their words
+		fmt.Println(link)
+	case "ps": // print the command lines of all other processes
 		lines, err := filepath.Glob("/proc/[0-9]*/cmdline")
 		check(err)
 		for _, path := range lines {
@@ -143,7 +143,7 @@ func do(word string, args []string) {
 				fmt.Println(strings.ReplaceAll(strings.TrimRight(string(text), "\x00"), "\x00", " "))
 			}
 		}
-	case "kill": // a signal by its number, to a process
+	case "kill": // arguments: signal number and PID
 		_, pid, _ := strings.Cut(strings.Join(args, " "), " ")
 		n, err := strconv.Atoi(pid)
 		check(err)
@@ -152,13 +152,13 @@ func do(word string, args []string) {
 			return
 		}
 		fmt.Println("sent", number)
-	case "fork": // so many children, as far as they can be had
+	case "fork": // try to fork N children
 		n, err := strconv.Atoi(arg)
 		check(err)
 		forked := 0
 		for range n {
 			pid, _, e := syscall.RawSyscall6(syscall.SYS_CLONE, uintptr(syscall.SIGCHLD), 0, 0, 0, 0, 0)
-			for pid == 0 && e == 0 { // it waits for ever
+			for pid == 0 && e == 0 { // the child blocks forever
 				_, _, _ = syscall.RawSyscall6(syscall.SYS_PPOLL, 0, 0, 0, 0, 0, 0)
 			}
 			if e == 0 {
@@ -166,13 +166,13 @@ func do(word string, args []string) {
 			}
 		}
 		fmt.Println("forked", forked)
-	case "burn": // CPU, so many million rounds
+	case "burn": // spin for N million iterations
 		x := uint64(1)
 		for range number * 1_000_000 {
 			x = x*6364136223846793005 + 1
 		}
 		fmt.Println("burnt", x != 0)
-	case "eat": // so many MiB
+	case "eat": // allocate N MiB
 		var kept [][]byte
 		for range number {
 			b := make([]byte, 1<<20)
@@ -183,13 +183,13 @@ func do(word string, args []string) {
 		}
 		fmt.Println("ate", len(kept))
 	default:
-		look(word, strings.Join(args, " "), arg, number)
+		inspect(command, strings.Join(args, " "), arg, number)
 	}
 }
 
-// look has the words that tell what a container sees.
-func look(word, rest, arg string, number int) {
-	switch word {
+// inspect runs the commands that report on the container's environment.
+func inspect(command, rest, arg string, number int) {
+	switch command {
 	case "hostname":
 		name, err := os.Hostname()
 		check(err)
@@ -199,7 +199,7 @@ func look(word, rest, arg string, number int) {
 	case "id":
 		groups, _ := os.Getgroups()
 		fmt.Println(os.Getuid(), os.Getgid(), groups)
-	case "status": // of oneself, one field
+	case "status": // print one field of /proc/self/status
 		text, err := os.ReadFile("/proc/self/status")
 		check(err)
 		for line := range strings.Lines(string(text)) {
@@ -207,7 +207,7 @@ func look(word, rest, arg string, number int) {
 				fmt.Println(arg, strings.TrimSpace(rest))
 			}
 		}
-	case "limit": // of oneself, one line of them
+	case "limit": // print one line of /proc/self/limits
 		text, err := os.ReadFile("/proc/self/limits")
 		check(err)
 		for line := range strings.Lines(string(text)) {
@@ -222,7 +222,7 @@ func look(word, rest, arg string, number int) {
 			return
 		}
 		fmt.Println(strings.TrimSpace(string(text)))
-	case "open": // "r" or "rw", and a path
+	case "open": // arguments: "r" or "rw", and a path
 		path := strings.TrimPrefix(strings.TrimPrefix(rest, "rw "), "r ")
 		flags := os.O_RDONLY | syscall.O_NONBLOCK
 		if arg == "rw" {
@@ -249,10 +249,10 @@ func look(word, rest, arg string, number int) {
 			return
 		}
 		fmt.Println("wrote", arg)
-	case "leave": // a text in a file
+	case "leave": // arguments: path and text
 		path, text, _ := strings.Cut(rest, " ")
 		check(os.WriteFile(path, []byte(text), 0o644))
-	case "grow": // a file by so many KiB, and a last word
+	case "grow": // write N KiB of zeros to a file, followed by a marker
 		path, n, _ := strings.Cut(rest, " ")
 		kib, _ := strconv.Atoi(n)
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -271,7 +271,7 @@ func look(word, rest, arg string, number int) {
 		dir, err := os.Getwd()
 		check(err)
 		fmt.Println(dir)
-	case "fds": // those that were there before this program opened any
+	case "fds": // print the inherited descriptors
 		entries, err := filepath.Glob("/proc/self/fd/*")
 		check(err)
 		for _, e := range entries {
@@ -283,7 +283,7 @@ func look(word, rest, arg string, number int) {
 				fmt.Println(filepath.Base(e), to)
 			}
 		}
-	case "size": // of the terminal, after so many changes of it
+	case "size": // print the terminal size after N changes
 		c := make(chan os.Signal, 1)
 		signal.Notify(c, syscall.SIGWINCH)
 		fmt.Println("ready")
@@ -294,7 +294,7 @@ func look(word, rest, arg string, number int) {
 		_, _, e := syscall.Syscall(syscall.SYS_IOCTL, 0, syscall.TIOCGWINSZ, uintptr(unsafe.Pointer(&size)))
 		fmt.Println(size.columns, size.rows, e == 0)
 	default:
-		fmt.Fprintln(os.Stderr, "no such word:", word)
+		fmt.Fprintln(os.Stderr, "unknown command:", command)
 		os.Exit(64)
 	}
 }

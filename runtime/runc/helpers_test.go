@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// contextWithoutCancel is for cleaning up, when a test's own context has ended.
+// contextWithoutCancel returns a context for cleanups, which run after the test's context is done.
 func contextWithoutCancel(t testing.TB) context.Context { return context.WithoutCancel(t.Context()) }
 
 func contextWithCancel(t testing.TB) (context.Context, context.CancelFunc) {
@@ -21,7 +21,7 @@ func contextWithCancel(t testing.TB) (context.Context, context.CancelFunc) {
 }
 
 // serve runs the driver until the test ends, or stop is called.
-func (s *scene) serve() (stop func()) {
+func (s *fixture) serve() (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
@@ -40,27 +40,27 @@ func (s *scene) serve() (stop func()) {
 	return stop
 }
 
-func (s *scene) must(err error) {
+func (s *fixture) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *scene) prepare(pod string) {
+func (s *fixture) prepare(pod string) {
 	s.t.Helper()
 	s.must(s.Prepare(s.t.Context(), container.Sandbox{Pod: pod, Name: pod, Hostname: "host-" + pod}))
 }
 
-// start starts a container in its sandbox.
-func (s *scene) start(spec container.Spec) container.ID {
+// start prepares a sandbox and starts a container in it.
+func (s *fixture) start(spec container.Spec) container.ID {
 	s.t.Helper()
 	s.prepare(spec.ID.Pod)
 	s.must(s.Start(s.t.Context(), spec))
 	return spec.ID
 }
 
-func (s *scene) status(id container.ID) container.Status {
+func (s *fixture) status(id container.ID) container.Status {
 	s.t.Helper()
 	list, err := s.List(s.t.Context())
 	s.must(err)
@@ -71,8 +71,8 @@ func (s *scene) status(id container.ID) container.Status {
 	return list[i]
 }
 
-// exited waits until a container has ended.
-func (s *scene) exited(id container.ID) container.Status {
+// exited waits until a container has exited and returns its status.
+func (s *fixture) exited(id container.ID) container.Status {
 	s.t.Helper()
 	for {
 		changed := s.Changed()
@@ -82,13 +82,13 @@ func (s *scene) exited(id container.ID) container.Status {
 		select {
 		case <-changed:
 		case <-s.t.Context().Done():
-			s.t.Fatal("the container did not end")
+			s.t.Fatal("the container did not exit")
 		}
 	}
 }
 
-// output follows a container's output to its end.
-func (s *scene) output(id container.ID) []string {
+// output returns a container's output once it has exited.
+func (s *fixture) output(id container.ID) []string {
 	s.t.Helper()
 	var out []string
 	s.must(s.Logs(s.t.Context(), id, container.LogOptions{Tail: -1, Follow: true}, func(l container.LogLine) error {
@@ -98,22 +98,22 @@ func (s *scene) output(id container.ID) []string {
 	return out
 }
 
-// says runs a container to its end and gives what it wrote.
-func (s *scene) says(spec container.Spec) string {
+// runOutput runs a container to completion and returns its output.
+func (s *fixture) runOutput(spec container.Spec) string {
 	s.t.Helper()
 	return strings.Join(s.output(s.start(spec)), "\n")
 }
 
-// execSays runs a program in a container, and returns its output and exit code.
-func (s *scene) execSays(id container.ID, spec container.ExecSpec) (string, int, error) {
+// execOutput runs a command in a container and returns its output and exit code.
+func (s *fixture) execOutput(id container.ID, spec container.ExecSpec) (string, int, error) {
 	var out, errs strings.Builder
 	spec.Stdout, spec.Stderr = &out, &errs
 	code, err := s.Exec(s.t.Context(), id, spec)
 	return out.String() + errs.String(), code, err
 }
 
-// heard waits until a container has written a line that begins so.
-func (s *scene) heard(id container.ID, text string) string {
+// awaitLine waits until a container writes a line with the given prefix, and returns the line.
+func (s *fixture) awaitLine(id container.ID, text string) string {
 	s.t.Helper()
 	found := ""
 	err := s.Logs(s.t.Context(), id, container.LogOptions{Tail: -1, Follow: true}, func(l container.LogLine) error {
@@ -124,14 +124,14 @@ func (s *scene) heard(id container.ID, text string) string {
 		return nil
 	})
 	if found == "" {
-		s.t.Fatalf("%s did not say %q: %v", id, text, err)
+		s.t.Fatalf("%s did not print %q: %v", id, text, err)
 	}
 	return found
 }
 
-// awaitAlone waits until nothing but its first process is in a container. What
-// was killed takes a moment to die.
-func (s *scene) awaitAlone(id container.ID) {
+// awaitOnlyInit waits until only the init process is left in a container. Killed processes take a
+// moment to exit.
+func (s *fixture) awaitOnlyInit(id container.ID) {
 	s.t.Helper()
 	for _, pid := range s.groups.processes(s.cgroup(id)) {
 		p, err := shim.Find(pid)

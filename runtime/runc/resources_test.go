@@ -19,17 +19,17 @@ func TestOutOfMemoryIsToldAsSuch(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	spec := s.one("say", "eating", ";", "eat", "200")
+	spec := s.newSpec("say", "eating", ";", "eat", "200")
 	spec.Resources.MemoryBytes = 64 << 20
 	id := s.start(spec)
 	if got := s.exited(id); got.ExitCode != 137 || got.Signal != 9 || !got.OOMKilled {
-		t.Errorf("%+v, want killed for want of memory", got)
+		t.Errorf("got %+v, want OOM-killed", got)
 	}
 	s.open()
 	if got := s.status(id); !got.OOMKilled {
-		t.Errorf("another driver: %+v", got)
+		t.Errorf("new driver: got %+v, want OOM-killed", got)
 	}
 }
 
@@ -37,12 +37,12 @@ func TestLimitsHold(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	spec := s.one("sleep")
+	spec := s.newSpec("sleep")
 	spec.Resources = container.Resources{CPUMilli: 250, CPUShares: 500, MemoryBytes: 64 << 20, PIDs: 50, OOMScoreAdj: 300}
 	id := s.start(spec)
-	s.heard(id, "sleeping")
+	s.awaitLine(id, "sleeping")
 	read := func(controller, v1, v2 string) string {
 		name := v1
 		if s.groups.unified {
@@ -73,11 +73,11 @@ func TestUsageIsRead(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("eat", "40", ";", "burn", "50", ";", "sleep"))
-	s.heard(id, "sleeping")
-	for range 2 { // the second time with files that are open
+	id := s.start(s.newSpec("eat", "40", ";", "burn", "50", ";", "sleep"))
+	s.awaitLine(id, "sleeping")
+	for range 2 { // the second call reuses the open files
 		list, err := s.Usage(t.Context())
 		s.must(err)
 		if len(list) != 1 || list[0].ID != id || list[0].MemoryBytes < 40<<20 || list[0].MemoryBytes > 80<<20 || list[0].CPU <= 0 || list[0].PIDs < 1 {
@@ -86,27 +86,27 @@ func TestUsageIsRead(t *testing.T) {
 	}
 	s.must(s.Stop(t.Context(), id, time.Minute))
 	if list, err := s.Usage(t.Context()); err != nil || len(list) != 0 {
-		t.Errorf("of an exited one: %+v, %v", list, err)
+		t.Errorf("Usage after exit = %+v, %v, want none", list, err)
 	}
 }
 
-// Ten thousand children are tried; those that its limit leaves are had, others of the
-// machine notice nothing, and all of them go with the container.
+// The container tries to fork 10,000 children. It gets only as many as its limit allows, other
+// containers are unaffected, and all children are removed with the container.
 func TestWhoForksWithoutEnd(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	spec := s.one("fork", "10000", ";", "sleep")
+	spec := s.newSpec("fork", "10000", ";", "sleep")
 	spec.Resources.PIDs = 100
 	bomb := s.start(spec)
-	said := s.heard(bomb, "forked ")
-	if n, err := strconv.Atoi(strings.TrimPrefix(said, "forked ")); err != nil || n < 10 || n >= 100 {
-		t.Errorf("it %s, of 100 that it may have", said)
+	line := s.awaitLine(bomb, "forked ")
+	if n, err := strconv.Atoi(strings.TrimPrefix(line, "forked ")); err != nil || n < 10 || n >= 100 {
+		t.Errorf("got %s, want between 10 and 99 children", line)
 	}
-	if got := s.says(s.one("say", "hello")); got != "hello" {
-		t.Errorf("another container says %q", got)
+	if got := s.runOutput(s.newSpec("say", "hello")); got != "hello" {
+		t.Errorf("another container printed %q, want hello", got)
 	}
-	s.must(s.Remove(t.Context(), bomb)) // what is left of it fails the end of the test
+	s.must(s.Remove(t.Context(), bomb)) // the cleanup fails the test if anything is left
 }

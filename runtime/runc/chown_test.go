@@ -19,14 +19,14 @@ import (
 func TestWhoHasFilesThatNotEverybodyMayRead(t *testing.T) {
 	t.Parallel()
 	for user, want := range map[uint32][]string{
-		0:    {"key 999:998", "open 0:0", "taken 7:7", "grouped 5:6"}, // root may hand its work on to another
+		0:    {"key 999:998", "open 0:0", "taken 7:7", "grouped 5:6"}, // root may drop privileges, so Owner applies
 		4000: {"key 4000:4001", "open 0:0", "taken 7:7", "grouped 4000:6"},
 	} {
 		dir := t.TempDir()
 		var got []string
 		for name, mode := range map[string]os.FileMode{"key": 0o600, "open": 0o644, "taken": 0o400, "grouped": 0o440} {
-			at := filepath.Join(dir, name)
-			if err := errors.Join(os.WriteFile(at, nil, 0o600), os.Chmod(at, mode)); err != nil {
+			file := filepath.Join(dir, name)
+			if err := errors.Join(os.WriteFile(file, nil, 0o600), os.Chmod(file, mode)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -35,10 +35,10 @@ func TestWhoHasFilesThatNotEverybodyMayRead(t *testing.T) {
 		}
 		mounts := []container.Mount{
 			{Source: filepath.Join(dir, "key"), Owner: &container.Owner{UID: 999, GID: 998}},
-			{Source: dir, Owner: &container.Owner{UID: 5, GID: 5}}, // the key is given already
+			{Source: dir, Owner: &container.Owner{UID: 5, GID: 5}}, // key already has an owner
 			{Source: filepath.Join(dir, "gone")},
 		}
-		if err := handOver(mounts, specs.User{UID: user, GID: user + 1}); err != nil {
+		if err := chownMounts(mounts, specs.User{UID: user, GID: user + 1}); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range []string{"key", "open", "taken", "grouped"} {
@@ -46,11 +46,11 @@ func TestWhoHasFilesThatNotEverybodyMayRead(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // of Linux
+			st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // Linux only
 			got = append(got, fmt.Sprintf("%s %d:%d", name, st.Uid, st.Gid))
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("user %d: %v, want %v", user, got, want)
+			t.Errorf("user %d: got %v, want %v", user, got, want)
 		}
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// halting gives what it has, then says so and waits for the end of ctx.
-type halting struct {
+// stallingReader closes empty once its data is exhausted, and then blocks until ctx is done.
+type stallingReader struct {
 	io.Reader
-	ctx   context.Context //nolint:containedctx // of the call that it is given to
+	ctx   context.Context //nolint:containedctx // the context of the call under test
 	empty chan struct{}
 }
 
-func (h *halting) Read(b []byte) (int, error) {
+func (h *stallingReader) Read(b []byte) (int, error) {
 	n, err := h.Reader.Read(b)
 	if err != nil {
 		close(h.empty)
@@ -31,31 +31,31 @@ func (h *halting) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Whoever copies may press Ctrl-C, or lose the connection.
+// The user may press Ctrl-C or lose the connection during a copy.
 func TestACopyThatIsBrokenOffLeavesNothingInTheContainer(t *testing.T) {
 	if runUnderShim(t) {
 		return
 	}
-	s := newScene(t)
+	s := newFixture(t)
 	s.serve()
-	id := s.start(s.one("sleep"))
+	id := s.start(s.newSpec("sleep"))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	whole, err := io.ReadAll(tarOf(tar.Header{Name: "big", Typeflag: tar.TypeReg, Mode: 0o644, Uname: strings.Repeat("x", 1<<20)}))
+	full, err := io.ReadAll(buildTar(tar.Header{Name: "big", Typeflag: tar.TypeReg, Mode: 0o644, Uname: strings.Repeat("x", 1<<20)}))
 	s.must(err)
-	in := &halting{Reader: bytes.NewReader(whole[:len(whole)/2]), ctx: ctx, empty: make(chan struct{})}
+	in := &stallingReader{Reader: bytes.NewReader(full[:len(full)/2]), ctx: ctx, empty: make(chan struct{})}
 	go func() {
 		<-in.empty
 		cancel()
 	}()
 	if _, err := s.CopyIn(ctx, id, container.CopySpec{Path: "/big"}, in); err == nil {
-		t.Error("half a file passes for whole")
+		t.Error("copying a truncated file succeeded")
 	}
 	entries, err := os.ReadDir(s.upper(id))
 	s.must(err)
 	for _, e := range entries {
 		if strings.Contains(e.Name(), "skein-cp") || e.Name() == "big" {
-			t.Errorf("%s is left", e.Name())
+			t.Errorf("%s was left behind", e.Name())
 		}
 	}
 }
