@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// BenchmarkCommit measures transactions through three nodes on real stores and
-// connections of one machine.
+// BenchmarkCommit measures commit throughput of three nodes on one host, with real stores and
+// connections.
 func BenchmarkCommit(b *testing.B) {
 	for _, writers := range []int{1, 64, 256} {
 		b.Run(fmt.Sprintf("writers=%d", writers), func(b *testing.B) {
-			wires := newNetwork()
-			m := wires.boot(b, "n1", b.TempDir(), alone)
-			wires.boot(b, "n2", b.TempDir())
-			wires.boot(b, "n3", b.TempDir())
+			nw := newNetwork()
+			m := nw.boot(b, "n1", b.TempDir(), withBootstrap)
+			nw.boot(b, "n2", b.TempDir())
+			nw.boot(b, "n3", b.TempDir())
 			awaitLeader(b, m)
 			for _, name := range []string{"n2", "n3"} {
 				if err := m.AddVoter(b.Context(), name, 0); err != nil {

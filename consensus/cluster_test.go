@@ -16,30 +16,30 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A cluster is nodes over an in-memory network inside a bubble.
+// cluster is a set of nodes on an in-memory network inside a synctest bubble.
 type cluster struct {
 	t     *testing.T
 	nodes map[string]*testNode
 }
 
-// A testNode is one machine: its disk outlives its process.
+// testNode is a running node. Its disk survives restarts.
 type testNode struct {
 	*Node
-	name  string
-	net   *raft.InmemTransport
-	disk  *disk
-	stop  context.CancelFunc
-	ended chan struct{}
-	err   error
+	name string
+	net  *raft.InmemTransport
+	disk *disk
+	stop context.CancelFunc
+	done chan struct{}
+	err  error
 }
 
-// A disk keeps what a node stored. Its log can be made to hang.
+// disk is an in-memory Raft store whose log writes can be blocked.
 type disk struct {
 	*raft.InmemStore
 	snaps *raft.InmemSnapshotStore
 
 	mu   sync.Mutex
-	hold chan struct{} // writes wait until it is closed; nil: they do not
+	hold chan struct{} // if not nil, writes block until it is closed
 }
 
 func newDisk() *disk {
@@ -71,8 +71,7 @@ func (d *disk) StoreLogs(logs []*raft.Log) error {
 	return d.InmemStore.StoreLogs(logs)
 }
 
-// inBubble runs a test on a cluster in virtual time. Whatever still runs when it
-// ends fails the test.
+// inBubble runs test on a cluster in virtual time. The test fails if any goroutine outlives it.
 func inBubble(t *testing.T, test func(*testing.T, *cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -83,18 +82,17 @@ func inBubble(t *testing.T, test func(*testing.T, *cluster)) {
 			n.stop()
 		}
 		for _, n := range c.nodes {
-			<-n.ended
+			<-n.done
 			if n.err != nil {
-				t.Errorf("%s ended with %v", n.name, n.err)
+				t.Errorf("%s: Run returned %v", n.name, n.err)
 			}
 			n.Store().Verify()
 		}
-		time.Sleep(time.Minute) // calls over the dead network time out
+		time.Sleep(time.Minute) // let pending RPCs time out
 	})
 }
 
-// start starts a node on a disk; prepare may change its configuration and
-// register duties.
+// start starts a node on d. Each prepare function may change the configuration and register duties.
 func (c *cluster) start(name string, d *disk, prepare ...func(*Config, *[]Duty)) *testNode {
 	c.t.Helper()
 	_, transport := raft.NewInmemTransport(raft.ServerAddress(name))
@@ -114,21 +112,21 @@ func (c *cluster) start(name string, d *disk, prepare ...func(*Config, *[]Duty))
 		node.Lead(duty)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	n := &testNode{Node: node, name: name, net: transport, disk: d, stop: stop, ended: make(chan struct{})}
+	n := &testNode{Node: node, name: name, net: transport, disk: d, stop: stop, done: make(chan struct{})}
 	c.nodes[name] = n
 	for _, other := range c.nodes {
 		c.connect(n, other)
 	}
 	go func() {
-		defer close(n.ended)
+		defer close(n.done)
 		n.err = node.Run(ctx)
 	}()
 	return n
 }
 
-func alone(cfg *Config, _ *[]Duty) { cfg.Bootstrap = true }
+func withBootstrap(cfg *Config, _ *[]Duty) { cfg.Bootstrap = true }
 
-func with(duty Duty) func(*Config, *[]Duty) {
+func withDuty(duty Duty) func(*Config, *[]Duty) {
 	return func(_ *Config, duties *[]Duty) { *duties = append(*duties, duty) }
 }
 
@@ -139,7 +137,7 @@ func (c *cluster) connect(a, b *testNode) {
 	}
 }
 
-// cut takes a node off the network; join undoes it.
+// cut disconnects a node from the network; join reconnects it.
 func (c *cluster) cut(n *testNode) {
 	for _, other := range c.nodes {
 		n.net.Disconnect(raft.ServerAddress(other.name))
@@ -153,10 +151,10 @@ func (c *cluster) join(n *testNode) {
 	}
 }
 
-// three starts voters n1, n2 and n3, of which n1 leads.
-func (c *cluster) three(prepare ...func(*Config, *[]Duty)) (n1, n2, n3 *testNode) {
+// startThree starts voters n1, n2 and n3, with n1 as the leader.
+func (c *cluster) startThree(prepare ...func(*Config, *[]Duty)) (n1, n2, n3 *testNode) {
 	c.t.Helper()
-	n1 = c.start("n1", newDisk(), append(prepare, alone)...)
+	n1 = c.start("n1", newDisk(), append(prepare, withBootstrap)...)
 	n2 = c.start("n2", newDisk(), prepare...)
 	n3 = c.start("n3", newDisk(), prepare...)
 	c.leader()
@@ -168,17 +166,17 @@ func (c *cluster) three(prepare ...func(*Config, *[]Duty)) (n1, n2, n3 *testNode
 	return n1, n2, n3
 }
 
-// within waits in virtual time until what is so.
-func (c *cluster) within(d time.Duration, what string, so func() bool) {
+// within waits up to d of virtual time for cond to hold.
+func (c *cluster) within(d time.Duration, what string, cond func() bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(d); !so(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(d); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			c.t.Fatalf("not within %v: %s", d, what)
+			c.t.Fatalf("timed out after %v waiting for: %s", d, what)
 		}
 	}
 }
 
-// leader waits for a leader whom a majority of voters follows.
+// leader waits until a node other than those in except is the leader, and returns it.
 func (c *cluster) leader(except ...*testNode) (leader *testNode) {
 	c.t.Helper()
 	c.within(10*time.Second, "a leader", func() bool {
@@ -202,13 +200,13 @@ func (c *cluster) commit(n *testNode, txn *logv1.Txn) uint64 {
 	return index
 }
 
-// everywhere waits until all given nodes hold an index.
-func (c *cluster) everywhere(index uint64, nodes ...*testNode) {
+// waitApplied waits until all the given nodes have applied index.
+func (c *cluster) waitApplied(index uint64, nodes ...*testNode) {
 	c.t.Helper()
 	for _, n := range nodes {
 		ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
 		if err := n.Store().Wait(ctx, index); err != nil {
-			c.t.Fatalf("%s is at %d, not at %d: %v", n.name, n.Store().Index(), index, err)
+			c.t.Fatalf("%s is at index %d, want %d: %v", n.name, n.Store().Index(), index, err)
 		}
 		cancel()
 	}
@@ -216,7 +214,7 @@ func (c *cluster) everywhere(index uint64, nodes ...*testNode) {
 
 func pod(name string) state.Key { return state.Key{Kind: "Pod", Namespace: "default", Name: name} }
 
-// put returns a transaction that writes a pod; expect < 0 means any version.
+// put returns a transaction that writes a Pod. A negative expect matches any version.
 func put(name, body string, expect int64, index ...string) *logv1.Txn {
 	key := pod(name).Proto()
 	op := &logv1.Op{Key: key, Change: &logv1.Op_Put{Put: &logv1.Object{Key: key, Index: index, Body: []byte(body)}}}
@@ -243,12 +241,12 @@ func mustConflict(t *testing.T, err error) {
 	}
 }
 
-// terms records duties and fails if two of one node overlap.
+// terms records the terms in which duties run, and fails the test if two overlap on one node.
 type terms struct {
-	t    *testing.T
-	mu   sync.Mutex
-	held map[string]uint64 // node: term of its running duty
-	seen []string
+	t       *testing.T
+	mu      sync.Mutex
+	running map[string]uint64 // term of the running duty, by node
+	seen    []string
 }
 
 func (r *terms) duty(slow time.Duration) func(*Config, *[]Duty) {
@@ -257,20 +255,20 @@ func (r *terms) duty(slow time.Duration) func(*Config, *[]Duty) {
 		var last uint64
 		*duties = append(*duties, func(ctx context.Context, term uint64) error {
 			r.mu.Lock()
-			if held := r.held[name]; held != 0 {
-				r.t.Errorf("%s begins term %d in term %d", name, term, held)
+			if running := r.running[name]; running != 0 {
+				r.t.Errorf("%s started term %d while term %d was still running", name, term, running)
 			}
 			if term <= last {
 				r.t.Errorf("%s leads term %d after term %d", name, term, last)
 			}
 			last = term
-			r.held[name] = term
+			r.running[name] = term
 			r.seen = append(r.seen, fmt.Sprintf("%s/%d", name, term))
 			r.mu.Unlock()
 			<-ctx.Done()
 			time.Sleep(slow)
 			r.mu.Lock()
-			r.held[name] = 0
+			r.running[name] = 0
 			r.mu.Unlock()
 			return nil
 		})
@@ -283,4 +281,4 @@ func (r *terms) count() int {
 	return len(r.seen)
 }
 
-func newTerms(t *testing.T) *terms { return &terms{t: t, held: make(map[string]uint64)} }
+func newTerms(t *testing.T) *terms { return &terms{t: t, running: make(map[string]uint64)} }

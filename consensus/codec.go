@@ -11,24 +11,25 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// The first byte of an entry or a snapshot says how the rest is packed. The
-// numbers are for ever.
+// The first byte of an entry or snapshot identifies the compression of the rest. These values are
+// stored and must never change.
 const (
-	packedPlain byte = 0
-	packedZstd  byte = 1
+	compressionNone byte = 0
+	compressionZstd byte = 1
 )
 
 const (
-	minPack   = 256      // bytes below which packing gains nothing
-	maxUnpack = 64 << 20 // bytes of one entry, so that a damaged one cannot take all memory
-	// packWindow is how many bytes back packing of a snapshot looks. Objects of one kind are beside
-	// each other, and each second a write may need as much new memory.
-	packWindow   = 128 << 10
-	unpackWindow = 8 << 20 // the largest that is read: older builds look back further
+	minCompressBytes = 256      // smaller entries are not worth compressing
+	maxDecodedBytes  = 64 << 20 // per entry, so that a corrupt one cannot exhaust memory
+	// writeWindow is the zstd window size for snapshots, in bytes. A small window is enough because
+	// objects of one kind are adjacent. It also limits garbage: a snapshot may be written every
+	// second, and each write allocates a window.
+	writeWindow   = 128 << 10
+	maxReadWindow = 8 << 20 // older builds write larger windows
 )
 
-// A codec packs and unpacks entries. Its parts are made when first used: a
-// follower never packs.
+// codec compresses and decompresses entries. The encoder and decoder are created on first use
+// because a follower never compresses.
 type codec struct {
 	encoder func() *zstd.Encoder
 	decoder func() *zstd.Decoder
@@ -42,12 +43,12 @@ func newCodec() *codec {
 		}),
 		decoder: sync.OnceValue(func() *zstd.Decoder {
 			return must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
-				zstd.WithDecoderMaxMemory(maxUnpack)))
+				zstd.WithDecoderMaxMemory(maxDecodedBytes)))
 		}),
 	}
 }
 
-// must is for constructors that fail only on options which are wrong.
+// must panics if err is not nil. It wraps constructors that fail only on invalid options.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
@@ -55,75 +56,75 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// encode packs the encoding of an entry. The raft log has checksums of its own.
+// encode compresses a marshaled entry. It adds no checksum because the Raft log has its own.
 func (c *codec) encode(entry []byte) []byte {
-	if len(entry) >= minPack {
-		packed := c.encoder().EncodeAll(entry, append(make([]byte, 0, len(entry)/2), packedZstd))
-		if len(packed) < len(entry) {
-			return packed
+	if len(entry) >= minCompressBytes {
+		payload := c.encoder().EncodeAll(entry, append(make([]byte, 0, len(entry)/2), compressionZstd))
+		if len(payload) < len(entry) {
+			return payload
 		}
 	}
-	return append([]byte{packedPlain}, entry...)
+	return append([]byte{compressionNone}, entry...)
 }
 
-// decode returns the entry that data holds.
+// decode decompresses and unmarshals an entry.
 func (c *codec) decode(data []byte) (*logv1.Entry, error) {
 	if len(data) == 0 {
 		return nil, fmt.Errorf("log entry is empty")
 	}
-	packed := data[1:]
+	payload := data[1:]
 	switch data[0] {
-	case packedPlain:
-	case packedZstd:
+	case compressionNone:
+	case compressionZstd:
 		var err error
-		if packed, err = c.decoder().DecodeAll(packed, nil); err != nil {
-			return nil, fmt.Errorf("unpack log entry: %w", err)
+		if payload, err = c.decoder().DecodeAll(payload, nil); err != nil {
+			return nil, fmt.Errorf("decompress log entry: %w", err)
 		}
 	default:
-		return nil, fmt.Errorf("log entry is packed in way %d, which this build does not know: upgrade this agent", data[0])
+		return nil, fmt.Errorf("log entry uses unknown compression type %d: upgrade this agent", data[0])
 	}
 	var entry logv1.Entry
-	if err := proto.Unmarshal(packed, &entry); err != nil {
+	if err := proto.Unmarshal(payload, &entry); err != nil {
 		return nil, fmt.Errorf("decode log entry: %w", err)
 	}
 	return &entry, nil
 }
 
-// packTo writes what write writes, packed, to w.
-func packTo(w io.Writer, write func(io.Writer) error) error {
-	if _, err := w.Write([]byte{packedZstd}); err != nil {
+// compressTo calls write with a writer that compresses into w.
+func compressTo(w io.Writer, write func(io.Writer) error) error {
+	if _, err := w.Write([]byte{compressionZstd}); err != nil {
 		return err
 	}
 	encoder, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-		zstd.WithWindowSize(packWindow), zstd.WithLowerEncoderMem(true))
+		zstd.WithWindowSize(writeWindow), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return err
 	}
 	if err := write(encoder); err != nil {
-		_ = encoder.Close() // the first error is the one to tell
+		_ = encoder.Close() // report the first error
 		return err
 	}
 	return encoder.Close()
 }
 
-// unpackFrom gives read what packTo wrote to r.
-func unpackFrom(r io.Reader, read func(io.Reader) error) error {
-	var how [1]byte
-	if _, err := io.ReadFull(r, how[:]); err != nil {
-		return fmt.Errorf("read how it is packed: %w", err)
+// decompressFrom calls read with the decompressed content of r, which compressTo wrote.
+func decompressFrom(r io.Reader, read func(io.Reader) error) error {
+	var compression [1]byte
+	if _, err := io.ReadFull(r, compression[:]); err != nil {
+		return fmt.Errorf("read compression type: %w", err)
 	}
-	switch how[0] {
-	case packedPlain:
+	switch compression[0] {
+	case compressionNone:
 		return read(r)
-	case packedZstd:
+	case compressionZstd:
 		decoder, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
-			zstd.WithDecoderMaxWindow(unpackWindow))
+			zstd.WithDecoderMaxWindow(maxReadWindow))
 		if err != nil {
 			return err
 		}
 		defer decoder.Close()
 		return read(decoder)
 	default:
-		return fmt.Errorf("it is packed in way %d, which this build does not know: upgrade this agent", how[0])
+		return fmt.Errorf("unknown compression type %d: upgrade this agent", compression[0])
 	}
 }

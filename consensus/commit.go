@@ -16,37 +16,35 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// MaxTxnBytes is how large one transaction may be.
+// MaxTxnBytes is the maximum encoded size of a transaction.
 const MaxTxnBytes = 4 << 20
 
 const (
-	maxEntryTxns = 64        // transactions in one entry
-	maxEntryData = 256 << 10 // bytes of them, unless one alone is larger
-	maxInFlight  = 2         // entries proposed and not answered
+	maxEntryTxns = 64        // transactions per entry
+	maxEntryData = 256 << 10 // bytes per entry; a single transaction may exceed it
+	maxInFlight  = 2         // entries proposed but not yet applied
 )
 
-// Commit proposes txn and returns the index of the entry that holds it once it
-// has been applied here. Transactions that wait at the same time share an entry,
-// and one whole entry becomes visible at once; each succeeds or is refused by
-// itself. txn may be reused as soon as Commit returns.
+// Commit proposes txn, waits until it is applied locally, and returns the index of its entry.
+// Concurrent transactions share an entry, which becomes visible atomically, but each one succeeds
+// or fails independently. The caller may reuse txn once Commit returns.
 //
-// The error is a *state.ConflictError if an expectation did not hold, wraps
-// ErrNotLeader or ErrInvalid if nothing was proposed, and wraps ErrUncertain if
-// it was and nobody knows what became of it. It does not wait for a disk that hangs once
-// that has cost this node its leadership.
+// The error is a *state.ConflictError if a precondition failed. It wraps ErrNotLeader or ErrInvalid
+// if txn was never proposed, and ErrUncertain if txn was proposed and the outcome is unknown. If a
+// stalled disk causes this node to lose leadership, Commit returns without waiting for the disk.
 func (n *Node) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 	p, err := newProposal(txn)
 	if err != nil {
 		return 0, err
 	}
-	now := n.leadership.Load()
-	if now == nil || !n.IsLeader() || !n.queue.add(p) {
+	term := n.leadership.Load()
+	if term == nil || !n.IsLeader() || !n.queue.add(p) {
 		return 0, ErrNotLeader
 	}
-	lost := now.lost
+	lost := term.lost
 	for {
 		select {
-		case a := <-p.answer:
+		case a := <-p.result:
 			return a.index, a.err
 		case <-ctx.Done():
 			if n.queue.remove(p) {
@@ -55,33 +53,33 @@ func (n *Node) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 			return 0, fmt.Errorf("%w: %w", ErrUncertain, context.Cause(ctx))
 		case <-lost:
 			lost = nil
-			if !n.writes.hangs() {
-				continue // raft answers
+			if !n.writes.isStalled() {
+				continue // raft will resolve the proposal
 			}
 			if n.queue.remove(p) {
 				return 0, ErrNotLeader
 			}
-			return 0, fmt.Errorf("%w: the disk does not take it", ErrUncertain)
+			return 0, fmt.Errorf("%w: the disk is not accepting writes", ErrUncertain)
 		}
 	}
 }
 
-// A proposal is a transaction on its way into the log.
+// proposal is a transaction waiting to be committed.
 type proposal struct {
-	data   []byte      // of its Txn
-	writes []state.Key // what it puts or deletes
-	answer chan answer // takes one
+	data   []byte            // the marshaled Txn
+	writes []state.Key       // keys that it puts or deletes
+	result chan commitResult // capacity 1
 }
 
-type answer struct {
+type commitResult struct {
 	index uint64
 	err   error
 }
 
-// newProposal checks txn, because a log entry that replicas cannot read stops
-// them all.
+// newProposal validates and marshals txn. Validation matters because an entry that cannot be
+// applied stops every replica.
 func newProposal(txn *logv1.Txn) (*proposal, error) {
-	p := &proposal{answer: make(chan answer, 1)}
+	p := &proposal{result: make(chan commitResult, 1)}
 	for i, op := range txn.GetOps() {
 		key := state.KeyOf(op.GetKey())
 		if key.Kind == "" || key.Kind == state.AllKinds || key.Name == "" {
@@ -92,7 +90,7 @@ func newProposal(txn *logv1.Txn) (*proposal, error) {
 		case op.GetPut() != nil, op.GetDelete():
 			p.writes = append(p.writes, key)
 		default:
-			return nil, fmt.Errorf("%w: operation %d on %s changes nothing", ErrInvalid, i, key)
+			return nil, fmt.Errorf("%w: operation %d on %s is not a put, delete or check", ErrInvalid, i, key)
 		}
 	}
 	data, err := proto.Marshal(txn)
@@ -100,22 +98,22 @@ func newProposal(txn *logv1.Txn) (*proposal, error) {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	if len(data) > MaxTxnBytes {
-		return nil, fmt.Errorf("%w: %d bytes, at most %d fit", ErrInvalid, len(data), MaxTxnBytes)
+		return nil, fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrInvalid, len(data), MaxTxnBytes)
 	}
 	p.data = data
 	return p, nil
 }
 
-// A queue holds proposals that no entry has taken yet.
+// queue holds proposals that have not been batched into an entry yet.
 type queue struct {
 	mu      *sync.Mutex
 	waiting []*proposal
 	closed  bool
-	filled  notify.Signal // signalled when something waits
+	added   notify.Signal // signaled when a proposal is added
 }
 
 func newQueue() queue {
-	return queue{mu: new(sync.Mutex), filled: notify.New()}
+	return queue{mu: new(sync.Mutex), added: notify.New()}
 }
 
 func (q *queue) add(p *proposal) bool {
@@ -125,11 +123,11 @@ func (q *queue) add(p *proposal) bool {
 		return false
 	}
 	q.waiting = append(q.waiting, p)
-	q.filled.Notify()
+	q.added.Notify()
 	return true
 }
 
-// remove takes p back unless an entry has it.
+// remove withdraws p. It returns false if p is already part of an entry.
 func (q *queue) remove(p *proposal) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -141,20 +139,19 @@ func (q *queue) remove(p *proposal) bool {
 	return true
 }
 
-// close refuses what waits and whatever comes.
+// close fails all queued proposals and rejects new ones.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
 	for _, p := range q.waiting {
-		p.answer <- answer{err: ErrNotLeader}
+		p.result <- commitResult{err: ErrNotLeader}
 	}
 	q.waiting = nil
 }
 
-// take returns the proposals of the next entry. None of them writes what another
-// of them writes: rows of one entry have the same version, so nobody could tell
-// the two apart.
+// take removes and returns the proposals for the next entry. No two of them write the same key: all
+// rows written by an entry get the same version, so the two writes would be indistinguishable.
 func (q *queue) take() []*proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -165,7 +162,7 @@ func (q *queue) take() []*proposal {
 		if count == maxEntryTxns || count > 0 && size > maxEntryData {
 			break
 		}
-		if slices.ContainsFunc(p.writes, func(k state.Key) bool { _, is := written[k]; return is }) {
+		if slices.ContainsFunc(p.writes, func(k state.Key) bool { _, ok := written[k]; return ok }) {
 			break
 		}
 		for _, key := range p.writes {
@@ -182,8 +179,8 @@ func (q *queue) take() []*proposal {
 	return batch
 }
 
-// propose makes entries of what waits until ctx ends. While maxInFlight entries
-// are on their way, more gather, so the busier the disk the fuller the entries.
+// propose batches queued proposals into entries until ctx is done. Proposals accumulate while
+// maxInFlight entries are outstanding, so batches grow as the disk gets busier.
 func (n *Node) propose(ctx context.Context, r *raft.Raft) {
 	codec := newCodec()
 	slots := make(chan struct{}, maxInFlight)
@@ -191,7 +188,7 @@ func (n *Node) propose(ctx context.Context, r *raft.Raft) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.queue.filled:
+		case <-n.queue.added:
 		}
 		for {
 			select {
@@ -212,11 +209,12 @@ func (n *Node) propose(ctx context.Context, r *raft.Raft) {
 	}
 }
 
-// proposeBatch reports whether it began, and then calls done at the end.
+// proposeBatch submits batch to raft and reports whether it did so. If it returns true, it calls
+// done after the results have been delivered.
 func (n *Node) proposeBatch(r *raft.Raft, batch []*proposal, data []byte, done func()) bool {
 	if !n.beginCall() {
 		for _, p := range batch {
-			p.answer <- answer{err: ErrNotLeader}
+			p.result <- commitResult{err: ErrNotLeader}
 		}
 		return false
 	}
@@ -229,25 +227,26 @@ func (n *Node) proposeBatch(r *raft.Raft, batch []*proposal, data []byte, done f
 	return true
 }
 
-// deliver gives each proposal its own answer.
+// deliver sends each proposal its result.
 func deliver(batch []*proposal, future raft.ApplyFuture) {
 	if err := future.Error(); err != nil {
 		for _, p := range batch {
-			p.answer <- answer{err: commitError(err)}
+			p.result <- commitResult{err: commitError(err)}
 		}
 		return
 	}
 	errs := future.Response().([]error)
 	for i, p := range batch {
-		a := answer{index: future.Index(), err: errs[i]}
+		a := commitResult{index: future.Index(), err: errs[i]}
 		if a.err != nil {
 			a.index = 0
 		}
-		p.answer <- a
+		p.result <- a
 	}
 }
 
-// commitError tells what was never proposed from what nobody knows.
+// commitError maps a raft error to ErrNotLeader if the entry was never proposed, and to
+// ErrUncertain otherwise.
 func commitError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
@@ -257,8 +256,7 @@ func commitError(err error) error {
 	}
 }
 
-// txnEntry returns the encoding of a log.v1.Entry of the batch. The transactions
-// are encoded already.
+// txnEntry returns a marshaled log.v1.Entry built from the already marshaled transactions in batch.
 func txnEntry(batch []*proposal) []byte {
 	size := 0
 	for _, p := range batch {
@@ -272,7 +270,7 @@ func txnEntry(batch []*proposal) []byte {
 	return data
 }
 
-// storeIDEntry returns the encoding of an entry that begins a store ID.
+// storeIDEntry returns a marshaled entry that sets a new store ID.
 func storeIDEntry(epoch string) []byte {
 	return protowire.AppendString(protowire.AppendTag(nil, 2, protowire.BytesType), epoch)
 }

@@ -20,14 +20,14 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A machine runs a node on real stores and real connections.
-type machine struct {
+// realNode is a node with real stores and TCP connections.
+type realNode struct {
 	*Node
 	stores *Stores
 	stop   func()
 }
 
-// A net finds machines by name on the loopback.
+// network resolves node names to loopback addresses.
 type network struct {
 	mu    sync.Mutex
 	addrs map[string]string
@@ -49,8 +49,8 @@ func (n *network) dial(ctx context.Context, name string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// boot starts a machine on a directory.
-func (n *network) boot(t testing.TB, name, dir string, prepare ...func(*Config, *[]Duty)) *machine {
+// boot starts a node with its stores in dir.
+func (n *network) boot(t testing.TB, name, dir string, prepare ...func(*Config, *[]Duty)) *realNode {
 	t.Helper()
 	stores, err := OpenStores(dir, nil)
 	if err != nil {
@@ -76,12 +76,12 @@ func (n *network) boot(t testing.TB, name, dir string, prepare ...func(*Config, 
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- node.Run(ctx) }()
-	m := &machine{Node: node, stores: stores}
+	done := make(chan error, 1)
+	go func() { done <- node.Run(ctx) }()
+	m := &realNode{Node: node, stores: stores}
 	m.stop = sync.OnceFunc(func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		if err := stores.Close(); err != nil {
@@ -92,14 +92,14 @@ func (n *network) boot(t testing.TB, name, dir string, prepare ...func(*Config, 
 	return m
 }
 
-// awaitLeader waits for real until one of the machines leads.
-func awaitLeader(t testing.TB, machines ...*machine) *machine {
+// awaitLeader waits, in real time, until one of the nodes is the leader.
+func awaitLeader(t testing.TB, nodes ...*realNode) *realNode {
 	t.Helper()
 	deadline := time.After(30 * time.Second)
 	for {
-		changed := make(chan struct{}, len(machines))
+		changed := make(chan struct{}, len(nodes))
 		ctx, cancel := context.WithCancel(t.Context())
-		for _, m := range machines {
+		for _, m := range nodes {
 			c := m.LeaderChanged()
 			go func() {
 				select {
@@ -109,7 +109,7 @@ func awaitLeader(t testing.TB, machines ...*machine) *machine {
 				changed <- struct{}{}
 			}()
 		}
-		for _, m := range machines {
+		for _, m := range nodes {
 			if m.IsLeader() {
 				cancel()
 				return m
@@ -125,7 +125,7 @@ func awaitLeader(t testing.TB, machines ...*machine) *machine {
 	}
 }
 
-func mustCommit(t testing.TB, m *machine, txn *logv1.Txn) uint64 {
+func mustCommit(t testing.TB, m *realNode, txn *logv1.Txn) uint64 {
 	t.Helper()
 	index, err := m.Commit(t.Context(), txn)
 	if err != nil {
@@ -136,8 +136,8 @@ func mustCommit(t testing.TB, m *machine, txn *logv1.Txn) uint64 {
 
 func TestWhatWasCommittedIsThereAfterARestart(t *testing.T) {
 	t.Parallel()
-	dir, wires := t.TempDir(), newNetwork()
-	m := wires.boot(t, "n1", dir, alone)
+	dir, nw := t.TempDir(), newNetwork()
+	m := nw.boot(t, "n1", dir, withBootstrap)
 	awaitLeader(t, m)
 	var last uint64
 	for i := range 50 {
@@ -146,18 +146,18 @@ func TestWhatWasCommittedIsThereAfterARestart(t *testing.T) {
 	epoch := m.Store().StoreID()
 	m.stop()
 
-	m = wires.boot(t, "n1", dir, alone) // bootstraps no second time
+	m = nw.boot(t, "n1", dir, withBootstrap) // must not bootstrap again
 	awaitLeader(t, m)
 	if got := len(m.Store().List("Pod", "", "")); got != 50 || m.Store().Index() < last {
 		t.Errorf("%d pods at index %d, want 50 at %d", got, m.Store().Index(), last)
 	}
 	if got := m.Store().StoreID(); got != epoch {
-		t.Errorf("epoch is %q, was %q", got, epoch)
+		t.Errorf("store ID = %q, want %q", got, epoch)
 	}
 	mustCommit(t, m, put("p0", "2", int64(must(row(m, "p0")).Version)))
 }
 
-func row(m *machine, name string) (*state.Row, error) {
+func row(m *realNode, name string) (*state.Row, error) {
 	r, ok := m.Store().Get(pod(name))
 	if !ok {
 		return nil, errors.New("no such pod")
@@ -167,24 +167,24 @@ func row(m *machine, name string) (*state.Row, error) {
 
 func TestWhatWasAcknowledgedOutlivesAKill(t *testing.T) {
 	t.Parallel()
-	dir, wires := t.TempDir(), newNetwork()
-	m := wires.boot(t, "n1", dir, alone, func(cfg *Config, _ *[]Duty) {
+	dir, nw := t.TempDir(), newNetwork()
+	m := nw.boot(t, "n1", dir, withBootstrap, func(cfg *Config, _ *[]Duty) {
 		cfg.SnapshotThreshold, cfg.TrailingLogs, cfg.SnapshotInterval = 40, 5, 20*time.Millisecond
 	})
 	awaitLeader(t, m)
-	// Copies taken at any moment are what a kill at that moment leaves behind:
-	// the process writes, the kernel keeps.
+	// A copy of the directory is what a kill at that moment would leave, because the kernel keeps
+	// everything that the process wrote.
 	for round := range 5 {
 		for i := range 60 {
 			mustCommit(t, m, put(fmt.Sprint("p", i), fmt.Sprint(round), -1))
 		}
 		acknowledged := m.Store().Index()
-		left := filepath.Join(t.TempDir(), "copy")
-		copyTree(t, dir, left)
-		survivor := newNetwork().boot(t, "n1", left)
+		copyDir := filepath.Join(t.TempDir(), "copy")
+		copyTree(t, dir, copyDir)
+		survivor := newNetwork().boot(t, "n1", copyDir)
 		awaitLeader(t, survivor)
 		if got := survivor.Store().Index(); got < acknowledged {
-			t.Errorf("round %d: survived up to %d, acknowledged up to %d", round, got, acknowledged)
+			t.Errorf("round %d: recovered index = %d, want at least %d", round, got, acknowledged)
 		}
 		for i := range 60 {
 			if got := body(survivor.Store(), fmt.Sprint("p", i)); got != fmt.Sprint(round) {
@@ -194,12 +194,12 @@ func TestWhatWasAcknowledgedOutlivesAKill(t *testing.T) {
 		survivor.stop()
 	}
 	if snaps, err := m.stores.Snapshots.List(); err != nil || len(snaps) == 0 {
-		t.Errorf("no snapshot was taken in 300 entries (%v): the test shows less than it should", err)
+		t.Errorf("no snapshot after 300 entries (%v), so the test does not cover snapshots", err)
 	}
 }
 
-// copyTree copies a state that the directory had at one moment. A running node changes it with
-// snapshots and compactions, so it is read until two passes agree.
+// copyTree makes a consistent copy of a directory. A running node changes it by taking snapshots
+// and compacting, so copyTree reads it until two passes agree.
 func copyTree(t testing.TB, from, to string) {
 	t.Helper()
 	var last map[string]string
@@ -221,7 +221,7 @@ func copyTree(t testing.TB, from, to string) {
 	}
 }
 
-// readTree returns the contents of the files below dir by their relative paths.
+// readTree returns the contents of the files under dir, keyed by relative path.
 func readTree(dir string) (map[string]string, error) {
 	files := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -257,7 +257,7 @@ func TestAnIdleNodeTakesLittleDisk(t *testing.T) {
 		return err
 	})
 	if err != nil || total > 8<<20 {
-		t.Errorf("%d bytes before anything is stored (%v)", total, err)
+		t.Errorf("empty stores use %d bytes (%v), want at most 8 MiB", total, err)
 	}
 }
 
@@ -269,9 +269,9 @@ func TestStoresOpenAgainInOneProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 		if last, err := stores.Log.LastIndex(); err != nil || last != i {
-			t.Errorf("opened for the %d. time the log ends at %d, %v", i+1, last, err)
+			t.Errorf("open %d: unexpected last index %d, %v", i+1, last, err)
 		}
-		big := make([]byte, 2*segmentSize) // larger than a file of the log
+		big := make([]byte, 2*segmentSize) // larger than a segment
 		if err := stores.Log.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: big}); err != nil {
 			t.Error(err)
 		}
@@ -281,12 +281,12 @@ func TestStoresOpenAgainInOneProcess(t *testing.T) {
 	}
 }
 
-// onLeader calls do on the leader, and again on the next one if leadership is lost meanwhile. These
-// nodes run on real time, so a stall of the test process causes an election.
-func onLeader(t *testing.T, machines []*machine, do func(*machine) error) *machine {
+// onLeader calls do on the leader, and retries on the next leader if leadership is lost. These
+// nodes run in real time, so a pause of the test process can cause an election.
+func onLeader(t *testing.T, nodes []*realNode, do func(*realNode) error) *realNode {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; {
-		leader := awaitLeader(t, machines...)
+		leader := awaitLeader(t, nodes...)
 		err := do(leader)
 		if err == nil {
 			return leader
@@ -299,27 +299,27 @@ func onLeader(t *testing.T, machines []*machine, do func(*machine) error) *machi
 
 func TestThreeMachinesOverTCP(t *testing.T) {
 	t.Parallel()
-	wires := newNetwork()
-	all := []*machine{wires.boot(t, "n1", t.TempDir(), alone), wires.boot(t, "n2", t.TempDir()), wires.boot(t, "n3", t.TempDir())}
+	nw := newNetwork()
+	all := []*realNode{nw.boot(t, "n1", t.TempDir(), withBootstrap), nw.boot(t, "n2", t.TempDir()), nw.boot(t, "n3", t.TempDir())}
 	for _, name := range []string{"n2", "n3"} {
-		onLeader(t, all, func(m *machine) error { return m.AddVoter(t.Context(), name, 0) })
+		onLeader(t, all, func(m *realNode) error { return m.AddVoter(t.Context(), name, 0) })
 	}
-	commit := func(machines []*machine, value string) {
+	commit := func(nodes []*realNode, value string) {
 		var index uint64
-		onLeader(t, machines, func(m *machine) (err error) {
+		onLeader(t, nodes, func(m *realNode) (err error) {
 			index, err = m.Commit(t.Context(), put("a", value, -1))
 			return err
 		})
-		for _, m := range machines {
+		for _, m := range nodes {
 			if err := m.Store().Wait(t.Context(), index); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	commit(all, "1")
-	leader := onLeader(t, all, func(m *machine) error { return m.Confirm(t.Context()) })
+	leader := onLeader(t, all, func(m *realNode) error { return m.Confirm(t.Context()) })
 	leader.stop()
-	commit(slices.DeleteFunc(all, func(m *machine) bool { return m == leader }), "2")
+	commit(slices.DeleteFunc(all, func(m *realNode) bool { return m == leader }), "2")
 }
 
 func TestATransportTurnsStrangersAway(t *testing.T) {
@@ -327,11 +327,11 @@ func TestATransportTurnsStrangersAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked := make(chan struct{}, 1)
+	checked := make(chan struct{}, 1)
 	transport := NewTransport(TransportConfig{
 		Name: "n1", Listener: listener,
 		Dial:  func(context.Context, string) (net.Conn, error) { return nil, errors.New("nobody") },
-		Allow: func(net.Conn) bool { asked <- struct{}{}; return false },
+		Allow: func(net.Conn) bool { checked <- struct{}{}; return false },
 	})
 	defer transport.Close()
 	conn, err := net.Dial("tcp", listener.Addr().String())
@@ -339,16 +339,16 @@ func TestATransportTurnsStrangersAway(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	<-asked
+	<-checked
 	if n, err := conn.Read(make([]byte, 1)); err == nil {
-		t.Errorf("a stranger was sent %d bytes", n)
+		t.Errorf("unauthorized peer received %d bytes", n)
 	}
 }
 
 func TestAClosedTransportLeavesNothingOpen(t *testing.T) {
-	wires := newNetwork()
-	m1 := wires.boot(t, "n1", t.TempDir(), alone)
-	m2 := wires.boot(t, "n2", t.TempDir())
+	nw := newNetwork()
+	m1 := nw.boot(t, "n1", t.TempDir(), withBootstrap)
+	m2 := nw.boot(t, "n2", t.TempDir())
 	awaitLeader(t, m1)
 	if err := m1.AddNonvoter(t.Context(), "n2", 0); err != nil {
 		t.Fatal(err)
@@ -356,13 +356,13 @@ func TestAClosedTransportLeavesNothingOpen(t *testing.T) {
 	if err := m2.Store().Wait(t.Context(), mustCommit(t, m1, put("a", "1", 0))); err != nil {
 		t.Fatal(err)
 	}
-	conn, err := wires.dial(t.Context(), "n2")
+	conn, err := nw.dial(t.Context(), "n2")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	m2.stop()
 	if _, err := conn.Read(make([]byte, 1)); err == nil {
-		t.Error("a connection outlived the transport that accepted it")
+		t.Error("accepted connection is still open after the transport was closed")
 	}
 }

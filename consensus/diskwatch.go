@@ -9,37 +9,35 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// refusedAgain is the pause between two attempts at what a disk refuses.
-const refusedAgain = 100 * time.Millisecond
+// writeRetryInterval is the delay between attempts at a write that the disk rejected.
+const writeRetryInterval = 100 * time.Millisecond
 
-// errStopping ends a write that a disk still refuses when the node stops.
-var errStopping = errors.New("the node stops, and its disk takes no writes")
+// errStopping is returned by a write that is still being retried when the node stops.
+var errStopping = errors.New("node is stopping and its disk is not accepting writes")
 
-// diskWatch watches over what raft writes. It tells when a write hangs, and it
-// makes raft wait for a disk that is full, read-only or fails: told of the error, a
-// leader would only step down and stand again, and whoever cannot keep a new
-// term would end in a panic, with the agent and its heartbeats. A disk that
-// refuses is to raft one that hangs.
+// diskWatch monitors raft's writes. It detects stalled writes, and it blocks and retries when the
+// disk is full, read-only or failing, so that raft sees a stall instead of an error. Given the
+// error, a leader would step down only to campaign again, and a node that cannot persist a new term
+// would panic, taking down the agent and its heartbeats.
 type diskWatch struct {
-	patience time.Duration
-	began    func() func(error) // Config.Writes
-	stalled  func()             // a write hangs, or is refused
-	returned func()             // called by the writer when such a write has ended
-	stopping chan struct{}
+	stallTimeout time.Duration
+	onWrite      func() func(error) // Config.Writes
+	onStall      func()             // called when a write stalls or is rejected
+	onRecover    func()             // called by the writer when a stalled write ends
+	stopping     chan struct{}
 
-	mu      sync.Mutex
-	hanging int
-	stopped bool
+	mu         sync.Mutex
+	numStalled int
+	stopped    bool
 }
 
-func newDiskWatch(cfg *Config, stalled, returned func()) *diskWatch {
-	return &diskWatch{patience: cfg.StallAfter, began: cfg.Writes, stalled: stalled, returned: returned, stopping: make(chan struct{})}
+func newDiskWatch(cfg *Config, onStall, onRecover func()) *diskWatch {
+	return &diskWatch{stallTimeout: cfg.StallAfter, onWrite: cfg.Writes, onStall: onStall, onRecover: onRecover, stopping: make(chan struct{})}
 }
 
-// refuses tells whether a disk may take later what it did not take now. Each
-// attempt writes everything anew, so that nothing rests on pages that an earlier
-// one has left in the cache and whose sync failed.
-func refuses(err error) bool {
+// isRetryable reports whether a write that failed with err may succeed later. Each attempt rewrites
+// all of its data, so it never relies on cached pages from an attempt whose sync failed.
+func isRetryable(err error) bool {
 	for _, errno := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO} {
 		if errors.Is(err, errno) {
 			return true
@@ -48,34 +46,34 @@ func refuses(err error) bool {
 	return false
 }
 
-// do writes, again and again while the disk refuses.
+// do calls write, and retries it for as long as the error is retryable.
 func (w *diskWatch) do(write func() error) error {
-	late := &alarm{writes: w}
-	timer := time.AfterFunc(w.patience, late.raise)
-	defer late.end()
+	stall := &alarm{writes: w}
+	timer := time.AfterFunc(w.stallTimeout, stall.raise)
+	defer stall.end()
 	defer timer.Stop()
 	for attempt := 0; ; attempt++ {
-		ended := w.began()
+		finish := w.onWrite()
 		err := write()
-		ended(err)
-		if !refuses(err) {
+		finish(err)
+		if !isRetryable(err) {
 			return err
 		}
 		if attempt == 0 {
-			continue // who was told of the error may have made room
+			continue // the Config.Writes callback may have freed space
 		}
-		late.raise()
-		pause := time.NewTimer(refusedAgain)
+		stall.raise()
+		retry := time.NewTimer(writeRetryInterval)
 		select {
-		case <-pause.C:
+		case <-retry.C:
 		case <-w.stopping:
-			pause.Stop()
+			retry.Stop()
 			return errors.Join(errStopping, err)
 		}
 	}
 }
 
-// stop makes writes that are refused fail from now on.
+// stop ends all retries: from now on, rejected writes fail.
 func (w *diskWatch) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -85,14 +83,14 @@ func (w *diskWatch) stop() {
 	}
 }
 
-// hangs reports whether a write hangs, or is refused, right now.
-func (w *diskWatch) hangs() bool {
+// isStalled reports whether a write is currently stalled or being retried.
+func (w *diskWatch) isStalled() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.hanging > 0
+	return w.numStalled > 0
 }
 
-// An alarm is that of one write, raised once at most and never after its end.
+// alarm marks one write as stalled. It is raised at most once, and never after the write has ended.
 type alarm struct {
 	writes        *diskWatch
 	raised, ended bool // guarded by writes.mu
@@ -105,23 +103,23 @@ func (a *alarm) raise() {
 		return
 	}
 	a.raised = true
-	a.writes.hanging++
-	a.writes.stalled()
+	a.writes.numStalled++
+	a.writes.onStall()
 }
 
 func (a *alarm) end() {
 	a.writes.mu.Lock()
 	a.ended = true
 	if a.raised {
-		a.writes.hanging--
+		a.writes.numStalled--
 	}
 	a.writes.mu.Unlock()
 	if a.raised {
-		a.writes.returned()
+		a.writes.onRecover()
 	}
 }
 
-// stable is the store of the term and the vote.
+// stable wraps the store that holds the term and the vote in a diskWatch.
 type stable struct {
 	raft.StableStore
 	writes *diskWatch
@@ -131,9 +129,9 @@ func (s stable) Set(key, value []byte) error {
 	return s.writes.do(func() error { return s.StableStore.Set(key, value) })
 }
 
-// SetUint64 lets a node end that cannot keep a term, which the library takes for
-// a reason to panic. Nothing follows from a term alone: a vote that cannot be
-// kept is not given, an entry that cannot be kept is not acknowledged.
+// SetUint64 ignores a failure to persist the term during shutdown, because the library would panic.
+// This is safe because a term alone commits the node to nothing: it neither grants a vote nor
+// acknowledges an entry that it cannot persist.
 func (s stable) SetUint64(key []byte, value uint64) error {
 	err := s.writes.do(func() error { return s.StableStore.SetUint64(key, value) })
 	if errors.Is(err, errStopping) && string(key) == string(stableTerm) {

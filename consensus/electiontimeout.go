@@ -6,37 +6,36 @@ import (
 )
 
 const (
-	// defaultTimeout is how long a leader may be silent where machines are fast enough.
+	// defaultTimeout is the election timeout on a host of normal speed.
 	defaultTimeout = 300 * time.Millisecond
-	// slowTimeout is what an emulated machine gets: a node of another speed must not miss
-	// its heartbeats.
+	// slowTimeout is the upper limit, which an emulated host reaches. It is capped so that faster
+	// nodes do not miss that host's heartbeats.
 	slowTimeout = time.Second
-	// fastVerify is the longest check of one signature with which a machine keeps up with
-	// the default timeouts: a Raspberry Pi 3 does.
+	// fastVerify is the slowest signature verification at which a host still keeps up with the
+	// default timeouts. A Raspberry Pi 3 is fast enough.
 	fastVerify = 400 * time.Microsecond
 )
 
-// ElectionTimeout is how long the others may take to hear of this leader, or it of them.
-// Where all that a machine does takes many times longer than elsewhere a joining node is
-// enough to hold up heartbeats for 300 ms.
+// ElectionTimeout returns an election timeout scaled to the speed of this host. On a very slow
+// host, a single joining node is enough to delay heartbeats by 300 ms.
 func ElectionTimeout() time.Duration { return scaledTimeout(verifyTime()) }
 
 func scaledTimeout(verify time.Duration) time.Duration {
-	slower := float64(min(verify, time.Second)) / float64(fastVerify)
-	return min(max(defaultTimeout, time.Duration(slower*float64(defaultTimeout))), slowTimeout)
+	slowdown := float64(min(verify, time.Second)) / float64(fastVerify)
+	return min(max(defaultTimeout, time.Duration(slowdown*float64(defaultTimeout))), slowTimeout)
 }
 
-// verifyTime returns how long this machine takes for the check of a signature, by the
-// best of some tries: others may be in the way.
+// verifyTime measures how long this host takes to verify a signature. It returns the best of
+// several runs, to discount contention for the CPU.
 func verifyTime() time.Duration {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	message := []byte("how fast is this machine")
 	public, signature := key.Public().(ed25519.PublicKey), ed25519.Sign(key, message)
 	best := time.Hour
 	for range 5 {
-		begun := time.Now()
+		start := time.Now()
 		ed25519.Verify(public, message, signature)
-		best = min(best, time.Since(begun))
+		best = min(best, time.Since(start))
 	}
 	return best
 }

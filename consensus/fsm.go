@@ -9,7 +9,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// fsm gives committed entries to the store. Raft calls it from one goroutine.
+// fsm applies committed entries to the store. Raft calls it from a single goroutine.
 type fsm struct {
 	store *state.Store
 	codec *codec
@@ -17,17 +17,16 @@ type fsm struct {
 
 var _ raft.BatchingFSM = (*fsm)(nil)
 
-// ApplyBatch returns the answers to the transactions of each entry, a []error.
+// ApplyBatch returns a []error for each entry, with one result per transaction.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
-	answers := make([]any, len(logs))
+	results := make([]any, len(logs))
 	for i, log := range logs {
-		answers[i] = f.Apply(log)
+		results[i] = f.Apply(log)
 	}
-	return answers
+	return results
 }
 
-// Apply panics on an entry that it cannot read: to skip it would leave this
-// replica quietly different from the rest.
+// Apply panics if it cannot decode the entry. Skipping it would make this replica silently diverge.
 func (f *fsm) Apply(log *raft.Log) any {
 	if log.Type != raft.LogCommand {
 		return []error(nil)
@@ -39,20 +38,20 @@ func (f *fsm) Apply(log *raft.Log) any {
 	return f.store.ApplyEntry(log.Index, entry)
 }
 
-// Snapshot takes references; the writing happens beside Apply.
+// Snapshot only takes references to the rows. Persist writes them concurrently with Apply.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	return &fsmSnapshot{rows: f.store.Snapshot()}, nil
 }
 
 func (f *fsm) Restore(r io.ReadCloser) error {
-	return unpackFrom(r, f.store.Restore) // raft closes r
+	return decompressFrom(r, f.store.Restore) // raft closes r
 }
 
 type fsmSnapshot struct{ rows *state.Snapshot }
 
-// Persist leaves it to raft to cancel the sink after an error.
+// Persist writes the snapshot. On error, raft cancels the sink.
 func (s *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
-	return packTo(sink, s.rows.Write)
+	return compressTo(sink, s.rows.Write)
 }
 
 func (s *fsmSnapshot) Release() { s.rows = nil }

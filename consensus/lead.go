@@ -10,31 +10,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A Duty is what only the leader does. It is called once for each term that this
-// node leads, after everything committed in earlier terms has been applied here.
-// ctx ends when leadership does; no duty of a later term begins before it has
-// returned. nil before that means that there is nothing more to do this term; an
-// error while ctx lasts ends Node.Run.
+// Duty is a task that runs only on the leader. It is called once for each term that this node
+// leads, after all entries committed in earlier terms have been applied locally. ctx is canceled
+// when leadership is lost, and no duty of a later term starts until it has returned. A duty may
+// return nil early if it has nothing more to do in this term. An error returned before ctx is
+// canceled stops Node.Run.
 type Duty func(ctx context.Context, term uint64) error
 
-// Lead registers a duty. Call it before Run. The duties of one term run side by
-// side.
+// Lead registers a duty. It must be called before Run. The duties of a term run concurrently.
 func (n *Node) Lead(duty Duty) { n.duties = append(n.duties, duty) }
 
-// A leadership is one stretch of it without a gap. Leadership that is lost
-// and won again, however quickly, is two.
+// leadership is one uninterrupted period as leader. Losing and regaining leadership, however
+// quickly, starts a new one.
 type leadership struct {
 	term uint64
 	lost chan struct{}
 	once sync.Once
 
 	mu    sync.Mutex
-	ready bool // what came before this term has been applied here
+	ready bool // entries from earlier terms have been applied
 }
 
 func (r *leadership) end() { r.once.Do(func() { close(r.lost) }) }
 
-func (r *leadership) over() bool {
+func (r *leadership) ended() bool {
 	select {
 	case <-r.lost:
 		return true
@@ -44,7 +43,7 @@ func (r *leadership) over() bool {
 }
 
 func (r *leadership) isReady() bool {
-	if r == nil || r.over() {
+	if r == nil || r.ended() {
 		return false
 	}
 	r.mu.Lock()
@@ -52,47 +51,47 @@ func (r *leadership) isReady() bool {
 	return r.ready
 }
 
-// followLeadership turns raft's notices into terms. Raft's main loop waits for
-// each notice to be taken, so nothing here may wait for raft.
-func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, led <-chan bool) {
-	seen := make(chan raft.Observation, 1)
-	observer := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
+// followLeadership turns raft's leadership notifications into terms. Raft's main loop blocks until
+// each notification is received, so this function must never wait for raft.
+func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications <-chan bool) {
+	observations := make(chan raft.Observation, 1)
+	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
 		_, leader := o.Data.(raft.LeaderObservation)
 		return leader
 	})
 	r.RegisterObserver(observer)
 	defer r.DeregisterObserver(observer)
 	n.updateLeader(r)
-	leading, patience := false, newPatience(r.CurrentTerm())
-	calm := time.NewTimer(time.Hour)
-	defer calm.Stop()
+	leading, backoff := false, newElectionBackoff(r.CurrentTerm())
+	decay := time.NewTimer(time.Hour)
+	defer decay.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			n.endLeadership()
 			return
-		case <-calm.C:
-			patience.rested(time.Now())
-			n.pace(r, leading, patience.factor)
-		case won := <-led:
+		case <-decay.C:
+			backoff.decay(time.Now())
+			n.setTimeouts(r, leading, backoff.factor)
+		case won := <-notifications:
 			n.endLeadership()
 			leading = won
-			n.pace(r, leading, patience.factor)
+			n.setTimeouts(r, leading, backoff.factor)
 			if won {
-				// The notice of loss comes through this loop too, so the term
-				// read here is below that of the next term.
+				// The notification of a loss also passes through this loop, so the term read here
+				// is lower than that of the next leadership.
 				n.beginLeadership(&leadership{term: r.CurrentTerm(), lost: make(chan struct{})})
 			} else {
-				n.gate.open() // whoever stepped down may be heard again
+				n.gate.open() // after stepping down, it is safe to rejoin
 			}
-		case <-seen:
+		case <-observations:
 		}
-		if patience.elected(time.Now(), r.CurrentTerm()) {
-			n.log.Info("elections follow one another closely: they get more time", "factor", patience.factor)
-			n.pace(r, leading, patience.factor)
+		if backoff.observeTerm(time.Now(), r.CurrentTerm()) {
+			n.log.Info("frequent elections; increasing election timeout", "factor", backoff.factor)
+			n.setTimeouts(r, leading, backoff.factor)
 		}
-		if next := patience.next(time.Now()); next > 0 {
-			calm.Reset(next)
+		if next := backoff.next(time.Now()); next > 0 {
+			decay.Reset(next)
 		}
 		n.updateLeader(r)
 	}
@@ -101,7 +100,7 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, led <-chan bo
 func (n *Node) beginLeadership(r *leadership) {
 	n.leadership.Store(r)
 	select {
-	case <-n.leaderships: // an older one, lost before anybody saw it
+	case <-n.leaderships: // discard a leadership that was lost before it was received
 	default:
 	}
 	n.leaderships <- r
@@ -113,113 +112,113 @@ func (n *Node) endLeadership() {
 	}
 }
 
-// runDuties runs the duties of one term after the other until ctx ends or one fails.
+// runDuties runs the duties for each successive term, until ctx is done or a duty fails.
 func (n *Node) runDuties(ctx context.Context, r *raft.Raft) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case now := <-n.leaderships:
-			if err := n.runTerm(ctx, r, now); err != nil {
+		case lead := <-n.leaderships:
+			if err := n.runTerm(ctx, r, lead); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-func (n *Node) runTerm(ctx context.Context, r *raft.Raft, now *leadership) error {
+func (n *Node) runTerm(ctx context.Context, r *raft.Raft, lead *leadership) error {
 	term, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	var parts sync.WaitGroup
-	defer parts.Wait()
-	parts.Go(func() {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
 		select {
-		case <-now.lost:
+		case <-lead.lost:
 			stop(ErrNotLeader)
 		case <-term.Done():
 		}
 	})
 	defer stop(nil)
 
-	if !n.establishLeadership(term, r, now) {
+	if !n.establishLeadership(term, r, lead) {
 		return nil
 	}
-	n.log.InfoContext(ctx, "leading", "term", now.term)
+	n.log.InfoContext(ctx, "leading", "term", lead.term)
 	var duties sync.WaitGroup
 	for _, duty := range n.duties {
 		duties.Go(func() {
-			if err := duty(term, now.term); err != nil && term.Err() == nil {
-				stop(fmt.Errorf("lead term %d: %w", now.term, err))
+			if err := duty(term, lead.term); err != nil && term.Err() == nil {
+				stop(fmt.Errorf("lead term %d: %w", lead.term, err))
 			}
 		})
 	}
 	<-term.Done()
 	duties.Wait()
-	if ctx.Err() != nil || now.over() {
-		n.log.InfoContext(ctx, "no longer leading", "term", now.term)
+	if ctx.Err() != nil || lead.ended() {
+		n.log.InfoContext(ctx, "no longer leading", "term", lead.term)
 		return nil
 	}
 	return context.Cause(term)
 }
 
-// establishLeadership makes the store current and reports whether the term still lasts. The
-// first leader of a cluster also names the lineage of its indexes.
-func (n *Node) establishLeadership(ctx context.Context, r *raft.Raft, now *leadership) bool {
-	if !n.retryWhileLeading(ctx, r, now, func() error { return r.Barrier(0).Error() }) {
+// establishLeadership waits for the store to catch up and reports whether this node is still the
+// leader. The first leader of a cluster also generates the store ID.
+func (n *Node) establishLeadership(ctx context.Context, r *raft.Raft, lead *leadership) bool {
+	if !n.retryWhileLeading(ctx, r, lead, func() error { return r.Barrier(0).Error() }) {
 		return false
 	}
-	if r.CurrentTerm() != now.term {
+	if r.CurrentTerm() != lead.term {
 		return false
 	}
 	if n.store.StoreID() == "" {
 		data := newCodec().encode(storeIDEntry(rand.Text()))
-		if !n.retryWhileLeading(ctx, r, now, func() error { return r.Apply(data, 0).Error() }) {
+		if !n.retryWhileLeading(ctx, r, lead, func() error { return r.Apply(data, 0).Error() }) {
 			return false
 		}
 	}
-	now.mu.Lock()
-	now.ready = true
-	now.mu.Unlock()
+	lead.mu.Lock()
+	lead.ready = true
+	lead.mu.Unlock()
 	n.updateLeader(r)
-	return !now.over()
+	return !lead.ended()
 }
 
-// insistEvery is the pause between two attempts at what raft refuses.
-const retryEvery = 20 * time.Millisecond
+// retryInterval is the delay between attempts in retryWhileLeading.
+const retryInterval = 20 * time.Millisecond
 
-// retryWhileLeading does what a term cannot begin without, and reports whether the term
-// still lasts. Raft refuses for a moment what a new leader asks while its own
-// hand-over of an earlier term is being wound up; to give up then would leave
-// the cluster with a leader that never leads.
-func (n *Node) retryWhileLeading(ctx context.Context, r *raft.Raft, now *leadership, do func() error) bool {
+// retryWhileLeading retries do until it succeeds, and returns false if leadership is lost first.
+// Raft briefly rejects a new leader's requests while it finishes a leadership transfer that this
+// node started in an earlier term. Giving up would leave the cluster with a leader that never runs
+// its duties.
+func (n *Node) retryWhileLeading(ctx context.Context, r *raft.Raft, lead *leadership, do func() error) bool {
 	for {
 		err := n.call(ctx, do)
 		if err == nil {
 			return true
 		}
-		if ctx.Err() != nil || now.over() || r.State() != raft.Leader {
+		if ctx.Err() != nil || lead.ended() || r.State() != raft.Leader {
 			return false
 		}
-		n.log.DebugContext(ctx, "raft refuses its leader", "term", now.term, "err", err)
-		pause := time.NewTimer(retryEvery)
+		n.log.DebugContext(ctx, "raft rejected a request from the new leader; retrying", "term", lead.term, "err", err)
+		timer := time.NewTimer(retryInterval)
 		select {
-		case <-pause.C:
+		case <-timer.C:
 		case <-ctx.Done():
-			pause.Stop()
+			timer.Stop()
 			return false
 		}
 	}
 }
 
-// stalled is called when a log write takes too long, or is refused. Heartbeats would go on
-// without the disk and keep others from electing, so a leader among several
-// voters leaves the network until it has stepped down.
+// stalled is called when a log write stalls or is rejected. Heartbeats do not need the disk, so
+// they would continue and prevent an election. If there are other voters, the node therefore
+// isolates itself from the network; a leader stays isolated until it has stepped down.
 func (n *Node) stalled() {
 	if len(n.otherVoters()) == 0 {
-		n.log.Error("the disk does not take what the log has to keep")
+		n.log.Error("disk is not accepting Raft log writes")
 		return
 	}
-	n.log.Error("the disk does not take what the log has to keep, leaving the network")
+	n.log.Error("disk is not accepting Raft log writes; disconnecting from the other voters")
 	n.gate.close()
 	if r := n.leadership.Load(); r != nil {
 		r.end()
@@ -227,45 +226,44 @@ func (n *Node) stalled() {
 	n.updateLeader(n.raft.Load())
 }
 
-// recovered is called by raft's main loop when such a write has returned.
+// recovered is called from raft's main loop when a stalled write has returned.
 func (n *Node) recovered() {
 	r := n.raft.Load()
-	n.log.Info("log write returned")
+	n.log.Info("stalled Raft log write returned")
 	if r == nil || r.State() != raft.Leader {
 		n.gate.open()
 		n.updateLeader(r)
-	} // else its lease ends while nobody hears it, and it steps down
+	} // A leader stays isolated until its lease expires and it steps down.
 }
 
-// leaderCell holds who leads, and a channel closed when that changes.
+// leaderCell holds the name of the leader and a channel that is closed when it changes.
 type leaderCell struct {
 	mu      sync.Mutex
 	name    string
 	changed chan struct{}
 }
 
-// Leader returns the name of the leader, "" while none is known. It names this
-// node only once it is ready to lead, so that Leader() == name is IsLeader().
+// Leader returns the name of the leader, or "" if none is known. It returns this node's name only
+// once the node is ready to lead, which makes it consistent with IsLeader.
 func (n *Node) Leader() string {
 	n.leader.mu.Lock()
 	defer n.leader.mu.Unlock()
 	return n.leader.name
 }
 
-// LeaderChanged returns a channel that is closed when Leader will answer
-// differently. Take it before asking.
+// LeaderChanged returns a channel that is closed when the result of Leader changes. Call it before
+// Leader to avoid missing a change.
 func (n *Node) LeaderChanged() <-chan struct{} {
 	n.leader.mu.Lock()
 	defer n.leader.mu.Unlock()
 	return n.leader.changed
 }
 
-// IsLeader reports whether this node leads and its store holds all that earlier
-// leaders committed. Another may have been elected already: see Confirm.
+// IsLeader reports whether this node is the leader and has applied all entries committed by earlier
+// leaders. The result may be stale if another leader has just been elected; see Confirm.
 func (n *Node) IsLeader() bool { return n.leadership.Load().isReady() }
 
-// updateLeader looks who leads; a nil r means nobody, and who is off the network
-// does not know.
+// updateLeader refreshes the name of the leader. It is empty if r is nil or the node is isolated.
 func (n *Node) updateLeader(r *raft.Raft) {
 	n.leader.mu.Lock()
 	defer n.leader.mu.Unlock()
@@ -273,7 +271,7 @@ func (n *Node) updateLeader(r *raft.Raft) {
 	if r != nil && !n.gate.closed() {
 		_, id := r.LeaderWithID()
 		if name = string(id); name != "" {
-			n.heard.CompareAndSwap(0, r.CurrentTerm())
+			n.firstLeaderTerm.CompareAndSwap(0, r.CurrentTerm())
 		}
 	}
 	if n.IsLeader() {

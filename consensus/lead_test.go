@@ -13,8 +13,8 @@ import (
 func TestTermsOfANodeNeverOverlap(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
-		// Duties take longer to end than an election takes.
-		c.three(terms.duty(2 * time.Second))
+		// Duties take longer to stop than an election takes.
+		c.startThree(terms.duty(2 * time.Second))
 		for range 20 {
 			n := c.leader()
 			c.cut(n)
@@ -31,18 +31,18 @@ func TestTermsOfANodeNeverOverlap(t *testing.T) {
 func TestLeadershipLostAndWonAgainIsTwoTerms(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
-		n1, n2, n3 := c.three(terms.duty(0))
-		c.everywhere(c.commit(n1, put("a", "1", 0)), n2, n3)
-		begun := func(n int) {
+		n1, n2, n3 := c.startThree(terms.duty(0))
+		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
+		waitTerms := func(n int) {
 			t.Helper()
-			c.within(10*time.Second, "a duty of each term", func() bool { return terms.count() == n })
+			c.within(10*time.Second, "a duty to start in each term", func() bool { return terms.count() == n })
 		}
-		begun(1)
+		waitTerms(1)
 		for i := range 3 {
 			handOver(t, n1, "n2")
-			begun(2*i + 2)
+			waitTerms(2*i + 2)
 			handOver(t, n2, "n1")
-			begun(2*i + 3)
+			waitTerms(2*i + 3)
 		}
 		time.Sleep(time.Second)
 		if got := terms.count(); got != 7 {
@@ -51,8 +51,8 @@ func TestLeadershipLostAndWonAgainIsTwoTerms(t *testing.T) {
 	})
 }
 
-// handOver makes another node lead. Raft refuses while it does not know yet how
-// far that one is, as right after an election.
+// handOver transfers leadership, with retries. Raft rejects a transfer until it knows the target's
+// progress, which it does not right after an election.
 func handOver(t *testing.T, from *testNode, to string) {
 	t.Helper()
 	var err error
@@ -62,7 +62,7 @@ func handOver(t *testing.T, from *testNode, to string) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	t.Fatalf("leadership was not handed to %s: %v", to, err)
+	t.Fatalf("transfer leadership to %s: %v", to, err)
 }
 
 func TestADutySeesWhatEarlierTermsCommitted(t *testing.T) {
@@ -79,14 +79,14 @@ func TestADutySeesWhatEarlierTermsCommitted(t *testing.T) {
 				return nil
 			})
 		}
-		n[1], n[2], n[3] = c.three(prepare)
+		n[1], n[2], n[3] = c.startThree(prepare)
 		for range 50 {
 			c.commit(n[1], put("b", "x", -1))
 		}
 		c.commit(n[1], put("a", "last", -1))
 		c.cut(n[1])
 		if got := <-saw; got != "last" {
-			t.Errorf("the next leader began its duty with a = %q", got)
+			t.Errorf(`new leader's duty saw a = %q, want "last"`, got)
 		}
 	})
 }
@@ -94,37 +94,37 @@ func TestADutySeesWhatEarlierTermsCommitted(t *testing.T) {
 func TestAPlannedStopHandsLeadershipOver(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
-		n1, n2, n3 := c.three(terms.duty(0))
-		c.everywhere(c.commit(n1, put("a", "1", 0)), n2, n3)
+		n1, n2, n3 := c.startThree(terms.duty(0))
+		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
 		time.Sleep(time.Second)
-		begin := time.Now()
+		start := time.Now()
 		n1.stop()
 		next := c.leader(n1)
-		if took := time.Since(begin); took > 250*time.Millisecond {
-			t.Errorf("hand-over took %v, longer than an election timeout", took)
+		if took := time.Since(start); took > 250*time.Millisecond {
+			t.Errorf("leadership transfer took %v, want less than an election timeout", took)
 		}
-		<-n1.ended
+		<-n1.done
 		c.commit(next, put("a", "2", -1))
 		if _, err := n1.Commit(t.Context(), put("a", "3", -1)); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("a stopped node answered %v", err)
+			t.Errorf("Commit on a stopped node = %v, want ErrNotLeader", err)
 		}
 		if err := n1.Confirm(t.Context()); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("a stopped node confirmed: %v", err)
+			t.Errorf("Confirm on a stopped node = %v, want ErrNotLeader", err)
 		}
 	})
 }
 
 func TestAHandOverPassesByWhoIsAway(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, n2, n3 := c.three()
-		c.everywhere(c.commit(n1, put("a", "1", 0)), n2, n3)
+		n1, n2, n3 := c.startThree()
+		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
 		c.cut(n2)
 		time.Sleep(time.Second)
-		begin := time.Now()
+		start := time.Now()
 		n1.stop()
-		<-n1.ended
-		if took := time.Since(begin); took > 250*time.Millisecond {
-			t.Errorf("stop took %v, as if the one that is away had been tried", took)
+		<-n1.done
+		if took := time.Since(start); took > 250*time.Millisecond {
+			t.Errorf("stop took %v, want it to skip the unreachable voter", took)
 		}
 		c.join(n2)
 		c.cut(n1)
@@ -134,22 +134,22 @@ func TestAHandOverPassesByWhoIsAway(t *testing.T) {
 
 func TestNoTransferToAVoterThatLacksWhatAnEarlierOneWaitedFor(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, n2, n3 := c.three()
-		c.everywhere(c.commit(n1, put("a", "1", 0)), n2, n3)
+		n1, n2, n3 := c.startThree()
+		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
 		time.Sleep(time.Second)
 		c.cut(n2)
-		if err := n1.TransferLeadership(t.Context(), "n2"); err == nil || errors.Is(err, errUnanswered) {
-			t.Errorf("the first transfer to a voter that is away: %v, want that it failed", err)
+		if err := n1.TransferLeadership(t.Context(), "n2"); err == nil || errors.Is(err, errTransferPending) {
+			t.Errorf("first transfer to an unreachable voter = %v, want an error from raft", err)
 		}
-		synctest.Wait() // raft answers a failed transfer before it takes writes again
+		synctest.Wait() // raft reports a failed transfer before it accepts writes again
 		c.commit(n1, put("a", "2", -1))
-		_ = n1.TransferLeadership(t.Context(), "n2") // notes the entry that n2 lacks
+		_ = n1.TransferLeadership(t.Context(), "n2") // records the entry that n2 is missing
 		synctest.Wait()
-		if err := n1.TransferLeadership(t.Context(), "n2"); !errors.Is(err, errUnanswered) {
-			t.Errorf("another transfer: %v, want %v", err, errUnanswered)
+		if err := n1.TransferLeadership(t.Context(), "n2"); !errors.Is(err, errTransferPending) {
+			t.Errorf("repeated transfer = %v, want %v", err, errTransferPending)
 		}
 		c.join(n2)
-		c.everywhere(c.commit(n1, put("a", "3", -1)), n2)
+		c.waitApplied(c.commit(n1, put("a", "3", -1)), n2)
 		time.Sleep(time.Second)
 		handOver(t, n1, "n2")
 	})
@@ -158,8 +158,8 @@ func TestNoTransferToAVoterThatLacksWhatAnEarlierOneWaitedFor(t *testing.T) {
 func TestADutyThatFailsEndsRun(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		broken := errors.New("broken")
-		n := c.start("n1", newDisk(), alone, with(func(context.Context, uint64) error { return broken }))
-		<-n.ended
+		n := c.start("n1", newDisk(), withBootstrap, withDuty(func(context.Context, uint64) error { return broken }))
+		<-n.done
 		if !errors.Is(n.err, broken) {
 			t.Errorf("Run returned %v", n.err)
 		}
@@ -169,7 +169,7 @@ func TestADutyThatFailsEndsRun(t *testing.T) {
 
 func TestADutyMayEndBeforeItsTerm(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n := c.start("n1", newDisk(), alone, with(func(context.Context, uint64) error { return nil }))
+		n := c.start("n1", newDisk(), withBootstrap, withDuty(func(context.Context, uint64) error { return nil }))
 		c.leader()
 		time.Sleep(time.Minute)
 		c.commit(n, put("a", "1", 0))
@@ -179,31 +179,31 @@ func TestADutyMayEndBeforeItsTerm(t *testing.T) {
 func TestALogWriteThatHangsCostsLeadership(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
 		terms := newTerms(t)
-		n1, n2, n3 := c.three(terms.duty(0))
-		c.everywhere(c.commit(n1, put("a", "1", 0)), n2, n3)
+		n1, n2, n3 := c.startThree(terms.duty(0))
+		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
 		n1.disk.hang()
 		uncertain := make(chan error, 1)
 		go func() {
 			_, err := n1.Commit(t.Context(), put("a", "2", -1))
 			uncertain <- err
 		}()
-		begin := time.Now()
+		start := time.Now()
 		next := c.leader(n1)
-		if took := time.Since(begin); took < 2*time.Second || took > 5*time.Second {
-			t.Errorf("another leads after %v, want 2 s and an election", took)
+		if took := time.Since(start); took < 2*time.Second || took > 5*time.Second {
+			t.Errorf("new leader took %v, want 2s plus an election", took)
 		}
 		if !n1.Stalled() || next.Stalled() {
 			t.Errorf("stalled: n1 %v, %s %v", n1.Stalled(), next.name, next.Stalled())
 		}
 		if n1.IsLeader() || n1.Leader() == "n1" {
-			t.Error("the node with the hanging disk still takes itself for the leader")
+			t.Error("node with a stalled disk still considers itself the leader")
 		}
 		c.commit(next, put("a", "3", -1))
 		n1.disk.heal()
 		if err := <-uncertain; !errors.Is(err, ErrUncertain) {
-			t.Errorf("the write that hung was answered %v", err)
+			t.Errorf("stalled Commit = %v, want ErrUncertain", err)
 		}
-		c.within(10*time.Second, "it follows the new leader", func() bool {
+		c.within(10*time.Second, "the old leader to follow the new one", func() bool {
 			return body(n1.Store(), "a") == "3" && n1.Leader() == next.name
 		})
 	})
@@ -211,7 +211,7 @@ func TestALogWriteThatHangsCostsLeadership(t *testing.T) {
 
 func TestASingleVoterSitsOutAHangingDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n := c.start("n1", newDisk(), alone)
+		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
 		n.disk.hang()
 		done := make(chan struct{})
@@ -225,38 +225,39 @@ func TestASingleVoterSitsOutAHangingDisk(t *testing.T) {
 	})
 }
 
-// A leader that is told to stop before its hanging write is noticed has begun to hand
-// over. Once the disk answers raft steps down, which followLeadership must hear.
+// A leader that is stopped before its stalled write is detected has already started a leadership
+// transfer. When the disk recovers, raft steps down, and followLeadership must still be running to
+// receive the notification.
 func TestRaftEndsOnceTheDiskAnswersAfterRunGaveUp(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, _, _ := c.three()
+		n1, _, _ := c.startThree()
 		n1.disk.hang()
 		go func() { _, _ = n1.Commit(t.Context(), put("a", "1", 0)) }()
 		time.Sleep(time.Second)
 		n1.stop()
-		<-n1.ended
+		<-n1.done
 		if n1.err == nil {
-			t.Error("Run returned nil although its disk hangs")
+			t.Error("Run returned nil with a stalled disk, want an error")
 		}
 		n1.err = nil
 		n1.disk.heal()
 		time.Sleep(time.Minute)
 		if n1.raft.Load() != nil {
-			t.Error("raft still runs a minute after the disk has answered")
+			t.Error("raft is still running a minute after the disk recovered")
 		}
 	})
 }
 
 func TestAStopDoesNotWaitForADiskThatNeverAnswers(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, _, _ := c.three()
+		n1, _, _ := c.startThree()
 		n1.disk.hang()
 		go func() { _, _ = n1.Commit(t.Context(), put("a", "1", 0)) }()
 		time.Sleep(3 * time.Second)
 		n1.stop()
-		<-n1.ended
+		<-n1.done
 		if n1.err == nil {
-			t.Error("Run returned nil although something it started still runs")
+			t.Error("Run returned nil with goroutines still running, want an error")
 		}
 		n1.err = nil
 	})
@@ -266,12 +267,12 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 	_, transport := raft.NewInmemTransport("n1")
 	d := newDisk()
 	for name, cfg := range map[string]Config{
-		"no name":         {Log: d, Stable: d, Snapshots: d.snaps, Transport: transport},
-		"no stores":       {Name: "n1", Transport: transport},
-		"another's wires": {Name: "n2", Log: d, Stable: d, Snapshots: d.snaps, Transport: transport},
+		"no name":                 {Log: d, Stable: d, Snapshots: d.snaps, Transport: transport},
+		"no stores":               {Name: "n1", Transport: transport},
+		"wrong transport address": {Name: "n2", Log: d, Stable: d, Snapshots: d.snaps, Transport: transport},
 	} {
 		if _, err := Open(cfg); err == nil {
-			t.Errorf("%s: opened", name)
+			t.Errorf("%s: Open succeeded, want an error", name)
 		}
 	}
 }

@@ -12,30 +12,30 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// The log on disk may take so many bytes: a multiple of what the state takes in a
-// snapshot, and never less than minLogBytes. The library counts entries alone, which
-// may be of a hundred bytes or of a megabyte. Half of it stays behind a snapshot, for
-// followers that were away for a moment.
+// The size of the log on disk is limited to logPerState times the size of a snapshot, but at least
+// minLogBytes. The library only counts entries, whose sizes range from a hundred bytes to a
+// megabyte. Compaction keeps half of the limit, so that followers can catch up after a short
+// outage.
 const (
 	minLogBytes   = 16 << 20
 	logPerState   = 4
-	entryOverhead = 64 // bytes of an entry beside its data, about
+	entryOverhead = 64 // approximate bytes per entry, excluding its data
 )
 
-// A logSize knows how many bytes of entries there are since which index, to markBytes.
+// logSize tracks the size of the log from any index to its end, with a resolution of markBytes.
 type logSize struct {
-	mu    sync.Mutex
-	state int64 // bytes of the newest snapshot
-	end   int64 // of the log, in bytes since some beginning
-	marks []mark
-	told  int64         // end when grown was last signalled
-	grown notify.Signal // signalled after every so many bytes
+	mu            sync.Mutex
+	snapshotBytes int64 // size of the latest snapshot
+	end           int64 // offset of the end of the log, from an arbitrary origin
+	marks         []mark
+	notifiedAt    int64         // value of end when grown was last signaled
+	grown         notify.Signal // signaled when the log grows by an eighth of the limit
 }
 
-// A mark says where the log was after an entry.
+// mark records the offset at which an entry ends.
 type mark struct {
-	index uint64
-	at    int64
+	index  uint64
+	offset int64
 }
 
 const markBytes = 64 << 10
@@ -44,31 +44,32 @@ func newLogSize() *logSize { return &logSize{grown: notify.New()} }
 
 func sizeOf(log *raft.Log) int64 { return int64(len(log.Data)+len(log.Extensions)) + entryOverhead }
 
-// most is how many bytes the log may take.
-func (l *logSize) most() int64 { return max(minLogBytes, logPerState*l.state) }
+// limit returns the maximum size of the log in bytes.
+func (l *logSize) limit() int64 { return max(minLogBytes, logPerState*l.snapshotBytes) }
 
-// measure looks at the newest entries of a log that is opened, as many as may stay.
+// measure initializes the marks from an existing log. It reads backward from the last entry until
+// it reaches the limit.
 func (l *logSize) measure(store raft.LogStore) error {
 	first, err := store.FirstIndex()
 	if err != nil {
-		return err //nolint:wrapcheck // newLogStore says what it was doing
+		return err //nolint:wrapcheck // wrapped by newLogStore
 	}
 	last, err := store.LastIndex()
 	if err != nil || last == 0 {
-		return err //nolint:wrapcheck // likewise
+		return err //nolint:wrapcheck // wrapped by newLogStore
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	back := int64(0)
+	size := int64(0)
 	l.marks = []mark{{last, 0}}
-	for index := last; index >= first && index > 0 && back <= l.most(); index-- {
+	for index := last; index >= first && index > 0 && size <= l.limit(); index-- {
 		var log raft.Log
 		if err := store.GetLog(index, &log); err != nil {
-			return err //nolint:wrapcheck // likewise
+			return err //nolint:wrapcheck // wrapped by newLogStore
 		}
-		back += sizeOf(&log)
-		if l.marks[len(l.marks)-1].at+back >= markBytes || back > l.most() || index == first {
-			l.marks = append(l.marks, mark{index - 1, -back})
+		size += sizeOf(&log)
+		if l.marks[len(l.marks)-1].offset+size >= markBytes || size > l.limit() || index == first {
+			l.marks = append(l.marks, mark{index - 1, -size})
 		}
 	}
 	slices.Reverse(l.marks)
@@ -76,7 +77,7 @@ func (l *logSize) measure(store raft.LogStore) error {
 	return nil
 }
 
-// add counts entries that were appended.
+// add accounts for appended entries.
 func (l *logSize) add(logs []*raft.Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -85,22 +86,23 @@ func (l *logSize) add(logs []*raft.Log) {
 			l.marks = append(l.marks, mark{log.Index - 1, l.end})
 		}
 		l.end += sizeOf(log)
-		if l.end-l.marks[len(l.marks)-1].at >= markBytes {
+		if l.end-l.marks[len(l.marks)-1].offset >= markBytes {
 			l.marks = append(l.marks, mark{log.Index, l.end})
 		}
 	}
-	if l.end-l.told >= l.most()/8 {
+	if l.end-l.notifiedAt >= l.limit()/8 {
 		l.signal()
 	}
 }
 
 func (l *logSize) signal() {
-	l.told = l.end
+	l.notifiedAt = l.end
 	l.grown.Notify()
 }
 
-// remove forgets entries that were removed: the last ones, else the first.
-func (l *logSize) remove(from, to uint64, last bool) { //nolint:revive // which end it was
+// remove accounts for deleted entries. They are a suffix of the log if last is set, and otherwise a
+// prefix.
+func (l *logSize) remove(from, to uint64, last bool) { //nolint:revive // last selects the end of the log
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !last {
@@ -109,22 +111,22 @@ func (l *logSize) remove(from, to uint64, last bool) { //nolint:revive // which 
 	}
 	l.marks = slices.DeleteFunc(l.marks, func(m mark) bool { return m.index >= from })
 	if n := len(l.marks); n > 0 {
-		l.end = l.marks[n-1].at
+		l.end = l.marks[n-1].offset
 	}
-	l.told = min(l.told, l.end)
+	l.notifiedAt = min(l.notifiedAt, l.end)
 }
 
 func (l *logSize) snapshot(bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.state = bytes
+	l.snapshotBytes = bytes
 }
 
-// before returns the last entry that the newest so many bytes of the log do not hold,
-// 0 if they hold all that is known.
+// before returns the index of the newest entry that is not within the last bytes of the log, or 0
+// if all known entries are.
 func (l *logSize) before(bytes int64) uint64 {
 	for i, m := range l.marks {
-		if l.end-m.at <= bytes {
+		if l.end-m.offset <= bytes {
 			if i == 0 {
 				return 0
 			}
@@ -137,33 +139,33 @@ func (l *logSize) before(bytes int64) uint64 {
 	return l.marks[len(l.marks)-1].index
 }
 
-// surplus tells whether the log takes more than it may, and how many of its last
-// entries are to stay.
+// surplus reports whether the log exceeds its limit, and how many trailing entries compaction
+// should keep.
 func (l *logSize) surplus(first, last uint64) (over bool, trailing uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	over = first > 0 && first <= l.before(l.most())
-	if keep := l.before(l.most() / 2); keep > 0 && keep < last {
+	over = first > 0 && first <= l.before(l.limit())
+	if keep := l.before(l.limit() / 2); keep > 0 && keep < last {
 		return over, last - keep
 	}
 	return over, last
 }
 
-// bound keeps the log within its bytes until ctx ends.
-func (n *Node) bound(ctx context.Context, r *raft.Raft) {
-	var again <-chan time.Time
+// limitLogSize compacts the log whenever it exceeds its limit, until ctx is done.
+func (n *Node) limitLogSize(ctx context.Context, r *raft.Raft) {
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-n.logs.size.grown:
-		case <-again:
+		case <-retry:
 		}
-		again = nil
+		retry = nil
 		first, err1 := n.cfg.Log.FirstIndex()
 		last, err2 := n.cfg.Log.LastIndex()
 		if err := errors.Join(err1, err2); err != nil {
-			n.log.WarnContext(ctx, "the size of the log is not known", "err", err)
+			n.log.WarnContext(ctx, "failed to determine Raft log size", "err", err)
 			continue
 		}
 		over, trailing := n.logs.size.surplus(first, last)
@@ -172,8 +174,8 @@ func (n *Node) bound(ctx context.Context, r *raft.Raft) {
 			continue
 		}
 		if err := r.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && ctx.Err() == nil {
-			n.log.InfoContext(ctx, "log not cut yet", "err", err)
-			again = time.After(n.cfg.SnapshotInterval)
+			n.log.InfoContext(ctx, "Raft log compaction postponed", "err", err)
+			retry = time.After(n.cfg.SnapshotInterval)
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// bytesOf reads the whole log.
-func bytesOf(t *testing.T, store raft.LogStore) (bytes int64, entries uint64) {
+// logUsage returns the size of the log by reading all of it.
+func logUsage(t *testing.T, store raft.LogStore) (bytes int64, entries uint64) {
 	t.Helper()
 	first, err := store.FirstIndex()
 	if err != nil {
@@ -30,7 +30,7 @@ func bytesOf(t *testing.T, store raft.LogStore) (bytes int64, entries uint64) {
 	return bytes, entries
 }
 
-// noise does not get smaller when it is packed.
+// noise returns n incompressible bytes.
 func noise(n int) []byte {
 	b := make([]byte, n)
 	r := rand.NewPCG(1, uint64(n))
@@ -40,7 +40,7 @@ func noise(n int) []byte {
 	return b
 }
 
-// One object of 0.9 MB that changes all the time is a state of 0.9 MB.
+// Rewriting a 0.9 MB object grows the log quickly, while the state stays at 0.9 MB.
 func TestTheLogIsCutByItsBytes(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -48,21 +48,21 @@ func TestTheLogIsCutByItsBytes(t *testing.T) {
 	}
 	inBubble(t, func(t *testing.T, c *cluster) {
 		disk := newDisk()
-		n := c.start("n1", disk, alone)
+		n := c.start("n1", disk, withBootstrap)
 		c.leader()
 		body, version := noise(900<<10), int64(0)
 		for i := range 120 {
 			body[i] ^= 1
 			version = int64(c.commit(n, put("big", string(body), version))) //nolint:gosec // small
 		}
-		time.Sleep(time.Minute) // of this bubble
-		if bytes, entries := bytesOf(t, disk); bytes > minLogBytes || entries < 5 {
-			t.Errorf("the log takes %d bytes in %d entries, want at most %d and some for those who were away", bytes, entries, minLogBytes)
+		time.Sleep(time.Minute) // virtual time
+		if bytes, entries := logUsage(t, disk); bytes > minLogBytes || entries < 5 {
+			t.Errorf("log has %d bytes in %d entries, want at most %d bytes and at least 5 trailing entries", bytes, entries, minLogBytes)
 		}
 	})
 }
 
-// What is known of a log must not depend on how it came to be.
+// The size tracked incrementally and the size measured from scratch must both match the log.
 func TestTheSizeOfALogIsKnownAfterAnyChange(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	store := raft.NewInmemStore()
@@ -99,15 +99,15 @@ func TestTheSizeOfALogIsKnownAfterAnyChange(t *testing.T) {
 		if err := fresh.measure(store); err != nil {
 			t.Fatal(err)
 		}
-		bytes, _ := bytesOf(t, store)
+		bytes, _ := logUsage(t, store)
 		first, _ := store.FirstIndex()
-		for name, s := range map[string]*logSize{"kept": size, "measured": fresh} {
+		for name, s := range map[string]*logSize{"tracked": size, "measured": fresh} {
 			over, trailing := s.surplus(first, next-1)
 			if slack := int64(1 << 20); over != (bytes > minLogBytes) && (bytes > minLogBytes+slack || bytes < minLogBytes-slack) {
 				t.Fatalf("step %d, %s: over %t with %d bytes", step, name, over, bytes)
 			}
 			if over && trailing*(150<<10) > minLogBytes {
-				t.Fatalf("step %d, %s: %d entries are to stay, of 150 KB each", step, name, trailing)
+				t.Fatalf("step %d, %s: too many trailing entries: %d of about 150 KB each", step, name, trailing)
 			}
 		}
 	}

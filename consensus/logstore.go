@@ -8,24 +8,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A logStore watches over the store of the log. It knows the latest
-// configuration together with its index, which the library keeps to itself.
+// logStore wraps the Raft log store to monitor its writes and size. It also tracks the latest
+// configuration and its index, which the library does not expose.
 type logStore struct {
 	raft.LogStore
 	writes *diskWatch
 	size   *logSize
 
-	configMu sync.Mutex
-	base     configuration   // of the newest snapshot
-	tail     []configuration // in the log, oldest first; the last may not be committed
-	covered  entry           // the last that a snapshot holds which was finished since the start
-	asked    uint64          // what LastIndex has answered since something was removed or added
+	configMu     sync.Mutex
+	base         configuration   // from the latest snapshot
+	tail         []configuration // from the log, oldest first; the last may be uncommitted
+	covered      entry           // last entry of the latest snapshot completed since startup
+	reportedLast uint64          // result of LastIndex; reset by each append or delete
 }
 
-// An entry is named by its index and its term: no two are both equal and differ.
+// entry identifies a log entry. Raft guarantees that entries with the same index and term are
+// equal.
 type entry struct{ index, term uint64 }
 
-// A configuration is who takes part, since the entry at index.
+// configuration is the cluster membership as of the entry at index.
 type configuration struct {
 	index   uint64
 	servers []raft.Server
@@ -47,7 +48,7 @@ func newLogStore(inner raft.LogStore, snaps raft.SnapshotStore, writes *diskWatc
 	return l, nil
 }
 
-// IsMonotonic tells raft whether the inner store takes gaps.
+// IsMonotonic reports whether the underlying store requires consecutive indexes.
 func (l *logStore) IsMonotonic() bool {
 	m, ok := l.LogStore.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
@@ -61,43 +62,45 @@ func (l *logStore) StoreLogs(logs []*raft.Log) error {
 		return err
 	}
 	l.configMu.Lock()
-	l.asked = 0
+	l.reportedLast = 0
 	l.configMu.Unlock()
 	l.size.add(logs)
 	for _, log := range logs {
-		l.note(log)
+		l.recordConfig(log)
 	}
 	return nil
 }
 
-// GetLog notes configurations too: raft reads the whole log when it starts.
+// GetLog also records configurations, because raft reads the whole log at startup.
 func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	if err := l.LogStore.GetLog(index, log); err != nil {
 		return err //nolint:wrapcheck // raft compares it with ErrLogNotFound
 	}
-	l.note(log)
+	l.recordConfig(log)
 	return nil
 }
 
-// LastIndex is what the library asks for when it starts, and before it removes the
-// whole log for a snapshot that it has installed: DeleteRange is told apart by it.
-// It also asks before it takes a snapshot, so a conflict right after a snapshot may
-// be left standing once; the append fails then, and the next attempt removes it.
+// LastIndex records its result for DeleteRange. The library calls LastIndex at startup and just
+// before it deletes the whole log after installing a snapshot, which is how DeleteRange recognizes
+// that case. The library also calls it before taking a snapshot, so a conflicting suffix found
+// right after a snapshot may survive one DeleteRange. The append then fails, and the next attempt
+// deletes the suffix.
 func (l *logStore) LastIndex() (uint64, error) {
 	last, err := l.LogStore.LastIndex()
 	l.configMu.Lock()
 	defer l.configMu.Unlock()
-	l.asked = last
-	return last, err //nolint:wrapcheck // a store of the library
+	l.reportedLast = last
+	return last, err //nolint:wrapcheck // passes the store's error through to raft
 }
 
-// DeleteRange removes the beginning or the end of the log. To install a snapshot
-// in a log that takes no gaps, the library removes all of it, and so entries that
-// this node has acknowledged and that the snapshot does not hold: they would be
-// lost to a quorum, and the library, which goes on to count on them, would panic
-// when it is to apply them, and again at each start. A log that has the
-// snapshot's last entry, or begins after it, agrees with it, and what follows
-// there is kept (Ongaro, "Consensus: Bridging Theory and Practice", section 5.3).
+// DeleteRange deletes a prefix or a suffix of the log.
+//
+// When the library installs a snapshot into a monotonic store, it deletes the whole log, including
+// acknowledged entries that follow the snapshot. The quorum would lose those entries, and the
+// library, which still relies on them, would panic when applying them and again at every start.
+// DeleteRange therefore keeps the entries after the snapshot if the log is consistent with it, that
+// is, if the log contains the snapshot's last entry or starts right after it (Ongaro, "Consensus:
+// Bridging Theory and Practice", section 5.3).
 func (l *logStore) DeleteRange(from, to uint64) error {
 	end, all := l.snapshotEnd(to)
 	switch {
@@ -108,7 +111,7 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	}
 	last, err := l.LogStore.LastIndex()
 	if err != nil {
-		return err //nolint:wrapcheck // a store of the library
+		return err //nolint:wrapcheck // passes the store's error through to raft
 	}
 	if err := l.writes.do(func() error { return l.LogStore.DeleteRange(from, to) }); err != nil {
 		return err
@@ -120,13 +123,13 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-// snapshotEnd returns where the newest snapshot ends, and whether all up to the
-// last entry is about to be removed for it.
+// snapshotEnd returns the last entry of the latest snapshot, and reports whether a deletion that
+// ends at to is the library clearing the whole log for that snapshot.
 func (l *logStore) snapshotEnd(to uint64) (end entry, all bool) {
 	l.configMu.Lock()
 	defer l.configMu.Unlock()
-	all = l.asked == to && to > 0
-	l.asked = 0
+	all = l.reportedLast == to && to > 0
+	l.reportedLast = 0
 	return l.covered, all
 }
 
@@ -135,7 +138,7 @@ func (l *logStore) has(e entry) bool {
 	return l.LogStore.GetLog(e.index, &log) == nil && log.Term == e.term
 }
 
-func (l *logStore) note(log *raft.Log) {
+func (l *logStore) recordConfig(log *raft.Log) {
 	if log.Type != raft.LogConfiguration {
 		return
 	}
@@ -143,15 +146,15 @@ func (l *logStore) note(log *raft.Log) {
 	defer l.configMu.Unlock()
 	if n := len(l.tail); n == 0 || l.tail[n-1].index < log.Index {
 		l.tail = append(l.tail, configuration{log.Index, raft.DecodeConfiguration(log.Data).Servers})
-		if len(l.tail) > 8 { // at most one of them is not committed
+		if len(l.tail) > 8 { // at most one is uncommitted
 			l.tail = slices.Delete(l.tail, 0, 1)
 		}
 	}
 }
 
-// noteEnd notes where a snapshot ends, once it is safe: entries are removed for its
-// sake. One that is taken here may overtake one that is being installed.
-func (l *logStore) noteEnd(end entry) {
+// recordSnapshotEnd records the last entry of a snapshot. The snapshot must be durable, because
+// entries are deleted on that basis. A local snapshot may overtake one that is being installed.
+func (l *logStore) recordSnapshotEnd(end entry) {
 	l.configMu.Lock()
 	defer l.configMu.Unlock()
 	if end.index > l.covered.index {
@@ -159,7 +162,7 @@ func (l *logStore) noteEnd(end entry) {
 	}
 }
 
-func (l *logStore) noteSnapshot(c configuration) {
+func (l *logStore) recordSnapshotConfig(c configuration) {
 	l.configMu.Lock()
 	defer l.configMu.Unlock()
 	if c.index > l.base.index {
@@ -167,7 +170,7 @@ func (l *logStore) noteSnapshot(c configuration) {
 	}
 }
 
-// latest returns the latest configuration, committed or not.
+// latest returns the latest configuration, which may be uncommitted.
 func (l *logStore) latest() configuration {
 	l.configMu.Lock()
 	defer l.configMu.Unlock()
@@ -177,8 +180,8 @@ func (l *logStore) latest() configuration {
 	return l.base
 }
 
-// snapshots lets the logStore know of the configuration in each snapshot, and
-// where it ends.
+// snapshots wraps a snapshot store to report each snapshot's configuration and last entry to the
+// logStore.
 type snapshots struct {
 	raft.SnapshotStore
 	logs *logStore
@@ -187,31 +190,31 @@ type snapshots struct {
 func (s snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.SnapshotStore.Create(version, index, term, c, configIndex, t)
 	if err != nil {
-		return nil, err //nolint:wrapcheck // raft says what it was doing
+		return nil, err //nolint:wrapcheck // wrapped by raft
 	}
-	s.logs.noteSnapshot(configuration{configIndex, c.Servers})
-	return &notedSink{SnapshotSink: sink, logs: s.logs, end: entry{index, term}}, nil
+	s.logs.recordSnapshotConfig(configuration{configIndex, c.Servers})
+	return &trackingSink{SnapshotSink: sink, logs: s.logs, end: entry{index, term}}, nil
 }
 
-// A notedSink tells the logStore when its snapshot is safe.
-type notedSink struct {
+// trackingSink notifies the logStore when its snapshot is durable.
+type trackingSink struct {
 	raft.SnapshotSink
 	logs  *logStore
 	end   entry
 	bytes int64
 }
 
-func (s *notedSink) Write(b []byte) (int, error) {
+func (s *trackingSink) Write(b []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(b)
 	s.bytes += int64(n)
-	return n, err //nolint:wrapcheck // raft says what it was doing
+	return n, err //nolint:wrapcheck // wrapped by raft
 }
 
-func (s *notedSink) Close() error {
+func (s *trackingSink) Close() error {
 	err := s.SnapshotSink.Close()
 	if err == nil {
 		s.logs.size.snapshot(s.bytes)
-		s.logs.noteEnd(s.end)
+		s.logs.recordSnapshotEnd(s.end)
 	}
-	return err //nolint:wrapcheck // raft says what it was doing
+	return err //nolint:wrapcheck // wrapped by raft
 }

@@ -9,25 +9,25 @@ import (
 	"github.com/skein-dev/skein/consensus/consensustest"
 )
 
-// The library removes the whole of a log that takes no gaps when it installs a
-// snapshot, though entries that follow the snapshot were acknowledged.
+// When it installs a snapshot, the library deletes the whole of a monotonic log, even acknowledged
+// entries that follow the snapshot.
 func TestAnInstalledSnapshotKeepsTheEntriesThatFollowIt(t *testing.T) {
 	for _, c := range []struct {
 		name       string
-		index      uint64 // where the snapshot ends
+		index      uint64 // last entry of the snapshot
 		term       uint64
-		all        bool // the library is about to remove all
+		all        bool // the library is about to delete the whole log
 		from, to   uint64
-		want, last uint64 // that are left
+		want, last uint64 // first and last remaining entries
 	}{
-		{"in the log", 6, 1, true, 1, 10, 7, 10},
-		{"at the end of the log", 10, 1, true, 1, 10, 0, 0},
-		{"beyond the log", 20, 2, true, 1, 10, 0, 0},
-		{"of another history", 6, 2, true, 1, 10, 0, 0},
-		{"and a conflict beyond it", 6, 1, false, 8, 10, 1, 7},
-		{"that is installed again", 0, 0, true, 1, 10, 1, 10},
-		{"and a conflict right after it", 0, 0, false, 1, 10, 0, 0},
-		{"and its own compaction", 6, 1, false, 1, 4, 5, 10},
+		{"snapshot within the log", 6, 1, true, 1, 10, 7, 10},
+		{"snapshot at the end of the log", 10, 1, true, 1, 10, 0, 0},
+		{"snapshot beyond the log", 20, 2, true, 1, 10, 0, 0},
+		{"snapshot with a different term", 6, 2, true, 1, 10, 0, 0},
+		{"conflict beyond the snapshot", 6, 1, false, 8, 10, 1, 7},
+		{"snapshot installed again", 0, 0, true, 1, 10, 1, 10},
+		{"conflict right after the snapshot", 0, 0, false, 1, 10, 0, 0},
+		{"regular compaction", 6, 1, false, 1, 4, 5, 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			stores, err := consensustest.NewDisk(1).Open()
@@ -52,7 +52,7 @@ func TestAnInstalledSnapshotKeepsTheEntriesThatFollowIt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, index := range []uint64{c.index - 1, c.index + 1} { // an older one, and one that fails
+			for _, index := range []uint64{c.index - 1, c.index + 1} { // an older snapshot and a canceled one
 				other, err := snaps.Create(1, index, c.term, raft.Configuration{}, 1, nil)
 				if err != nil {
 					t.Fatal(err)
@@ -77,7 +77,7 @@ func TestAnInstalledSnapshotKeepsTheEntriesThatFollowIt(t *testing.T) {
 			first, _ := stores.Log.FirstIndex()
 			last, _ := stores.Log.LastIndex()
 			if got, want := []uint64{first, last}, []uint64{c.want, c.last}; !slices.Equal(got, want) {
-				t.Errorf("the log goes from %d to %d, want %d", first, last, want)
+				t.Errorf("log range = [%d %d], want %d", first, last, want)
 			}
 		})
 	}

@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// TestMain fails if anything that a test started still runs after all of them.
-// Those in bubbles are checked one by one anyway.
+// TestMain fails if the tests leak goroutines. synctest already checks each test that runs in a
+// bubble.
 func TestMain(m *testing.M) {
 	if work := os.Getenv(powerWork); work != "" {
-		powerWorks[work](os.Getenv(powerDir))
+		powerWorkloads[work](os.Getenv(powerDir))
 		os.Exit(0)
 	}
 	before := runtime.NumGoroutine()
@@ -22,9 +22,9 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.fuzz"); f != nil && f.Value.String() != "" {
 		os.Exit(code) // the fuzzer leaves a goroutine that waits for signals
 	}
-	for begin := time.Now(); runtime.NumGoroutine() > before; runtime.Gosched() {
-		if time.Since(begin) > 10*time.Second {
-			fmt.Fprintf(os.Stderr, "%d goroutines are left, %d were there before:\n", runtime.NumGoroutine(), before)
+	for start := time.Now(); runtime.NumGoroutine() > before; runtime.Gosched() {
+		if time.Since(start) > 10*time.Second {
+			fmt.Fprintf(os.Stderr, "goroutine leak: %d running, %d before the tests:\n", runtime.NumGoroutine(), before)
 			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
 			os.Exit(1)
 		}

@@ -15,18 +15,17 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// ErrNoCluster says that this node has not been added to a cluster.
+// ErrNoCluster means that this node has not been added to a cluster.
 var ErrNoCluster = errors.New("not in a cluster yet")
 
-// A Member takes part in raft: a voter, or one that only holds the log.
+// Member is a node in the Raft configuration. A non-voter only replicates the log.
 type Member struct {
 	Name  string
 	Voter bool
 }
 
-// Members returns who takes part, sorted by name, as far as this node knows, and
-// the index of the entry that says so, for the calls that change it. The last
-// change may not be committed yet.
+// Members returns the members known to this node, sorted by name, and the index of their
+// configuration entry, for use as prevIndex. The latest change may not be committed yet.
 func (n *Node) Members() ([]Member, uint64, error) {
 	latest := n.logs.latest()
 	if latest.index == 0 {
@@ -50,11 +49,11 @@ func (n *Node) otherVoters() []string {
 	return names
 }
 
-// successors returns the other voters that answered lately, the furthest first.
+// successors returns the other voters that responded recently, most up to date first.
 func (n *Node) successors() []string {
 	names := slices.DeleteFunc(n.otherVoters(), func(name string) bool {
 		p, ok := n.gate.peer(raft.ServerID(name))
-		return !ok || time.Since(p.heard) > n.cfg.HeartbeatTimeout
+		return !ok || time.Since(p.lastContact) > n.cfg.HeartbeatTimeout
 	})
 	slices.SortFunc(names, func(a, b string) int {
 		pa, _ := n.gate.peer(raft.ServerID(a))
@@ -64,31 +63,31 @@ func (n *Node) successors() []string {
 	return names
 }
 
-// Progress is how far a member was when it last answered this leader.
+// Progress is a member's replication state as of its last response to this leader.
 type Progress struct {
-	LastIndex   uint64 // of its log
-	Behind      uint64 // entries that this node has beyond that
+	LastIndex   uint64 // last index in the member's log
+	Behind      uint64 // number of entries by which it lags the leader
 	LastContact time.Time
 }
 
-// Progress returns how far a member is. It is known only on a leader, and only
-// of members that answered it.
+// Progress returns a member's replication state. It returns false if this node is not the leader or
+// the member has not responded to it.
 func (n *Node) Progress(name string) (Progress, bool) {
 	r := n.raft.Load()
 	p, ok := n.gate.peer(raft.ServerID(name))
 	if r == nil || !ok || !n.IsLeader() {
 		return Progress{}, false
 	}
-	progress := Progress{LastIndex: p.lastIndex, LastContact: p.heard}
+	progress := Progress{LastIndex: p.lastIndex, LastContact: p.lastContact}
 	if own := r.LastIndex(); own > p.lastIndex {
 		progress.Behind = own - p.lastIndex
 	}
 	return progress, true
 }
 
-// Contact returns a time up to which this node has applied all that was
-// acknowledged, as far as it can tell: now on a leader that is ready, the zero time
-// if no leader was heard since Run. A follower learns of a commit up to twice
+// Contact estimates the time up to which this node has applied all acknowledged writes. It returns
+// the current time on a ready leader, and the zero time if the node has not heard from a leader
+// since Run started. It accounts for followers learning of a commit up to twice
 // Config.CommitTimeout late.
 func (n *Node) Contact() time.Time {
 	r := n.raft.Load()
@@ -98,22 +97,21 @@ func (n *Node) Contact() time.Time {
 	case n.IsLeader():
 		return time.Now()
 	}
-	heard := r.LastContact()
-	if heard.IsZero() {
-		return heard
+	lastContact := r.LastContact()
+	if lastContact.IsZero() {
+		return lastContact
 	}
-	return heard.Add(-2 * n.cfg.CommitTimeout)
+	return lastContact.Add(-2 * n.cfg.CommitTimeout)
 }
 
-// Stalled reports whether a write to the log has been taking too long, or is
-// refused by the disk, and has not ended yet.
-func (n *Node) Stalled() bool { return n.writes.hangs() }
+// Stalled reports whether a log write is currently stalled or being rejected by the disk.
+func (n *Node) Stalled() bool { return n.writes.isStalled() }
 
-// Away tells that this node takes no part for now: its log does not take what it
-// has to keep, and it has left the network, so it hears of no leader.
+// Isolated reports whether this node has disconnected from the other members because it cannot
+// write its log. An isolated node does not know the leader.
 func (n *Node) Away() bool { return n.gate.closed() }
 
-// Term returns the term that this node knows of, 0 outside of Run.
+// Term returns this node's current term, or 0 if Run is not running.
 func (n *Node) Term() uint64 {
 	if r := n.raft.Load(); r != nil {
 		return r.CurrentTerm()
@@ -121,93 +119,96 @@ func (n *Node) Term() uint64 {
 	return 0
 }
 
-// AddNonvoter makes a node a member without a vote. A prevIndex other than 0 is
-// the index that Members gave: if they have changed since, the answer is
-// ErrMembersChanged. All of these calls are for the leader and return once the
-// change is committed and the voters that answer know of it.
+// AddNonvoter adds a node as a non-voter. If prevIndex is not 0, it must be the index returned by
+// Members, and the call fails with ErrMembersChanged if the membership has changed since.
+//
+// Like all membership changes, it must be called on the leader, and it returns once the change is
+// committed and has reached all responsive voters.
 func (n *Node) AddNonvoter(ctx context.Context, name string, prevIndex uint64) error {
-	return n.reconfigure(ctx, "add member "+name, func(r *raft.Raft, patience time.Duration) raft.Future {
-		return r.AddNonvoter(raft.ServerID(name), raft.ServerAddress(name), prevIndex, patience)
+	return n.reconfigure(ctx, "add member "+name, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		return r.AddNonvoter(raft.ServerID(name), raft.ServerAddress(name), prevIndex, timeout)
 	})
 }
 
-// AddVoter gives a node a vote, whether it was a member or not. See AddNonvoter.
+// AddVoter adds a node as a voter, or promotes an existing member. See AddNonvoter.
 func (n *Node) AddVoter(ctx context.Context, name string, prevIndex uint64) error {
-	return n.reconfigure(ctx, "add voter "+name, func(r *raft.Raft, patience time.Duration) raft.Future {
-		return r.AddVoter(raft.ServerID(name), raft.ServerAddress(name), prevIndex, patience)
+	return n.reconfigure(ctx, "add voter "+name, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		return r.AddVoter(raft.ServerID(name), raft.ServerAddress(name), prevIndex, timeout)
 	})
 }
 
-// Demote takes a member's vote. A leader that demotes itself steps down, so hand
-// leadership over first. See AddNonvoter.
+// Demote turns a voter into a non-voter. A leader that demotes itself steps down, so transfer
+// leadership first. See AddNonvoter.
 func (n *Node) Demote(ctx context.Context, name string, prevIndex uint64) error {
-	return n.reconfigure(ctx, "demote "+name, func(r *raft.Raft, patience time.Duration) raft.Future {
-		return r.DemoteVoter(raft.ServerID(name), prevIndex, patience)
+	return n.reconfigure(ctx, "demote "+name, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		return r.DemoteVoter(raft.ServerID(name), prevIndex, timeout)
 	})
 }
 
-// Remove ends a node's membership. See AddNonvoter.
+// Remove removes a member. See AddNonvoter.
 func (n *Node) Remove(ctx context.Context, name string, prevIndex uint64) error {
-	return n.reconfigure(ctx, "remove member "+name, func(r *raft.Raft, patience time.Duration) raft.Future {
-		return r.RemoveServer(raft.ServerID(name), prevIndex, patience)
+	return n.reconfigure(ctx, "remove member "+name, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		return r.RemoveServer(raft.ServerID(name), prevIndex, timeout)
 	})
 }
 
-// TransferLeadership makes another voter the leader and returns when this node
-// has stepped down for it.
+// TransferLeadership transfers leadership to another voter and returns once this node has stepped
+// down.
 func (n *Node) TransferLeadership(ctx context.Context, name string) error {
-	return n.change(ctx, "hand leadership to "+name, func(r *raft.Raft, _ time.Duration) raft.Future {
+	return n.change(ctx, "transfer leadership to "+name, func(r *raft.Raft, _ time.Duration) raft.Future {
 		return futureFunc(func() error { return n.transfer(r, name) })
 	})
 }
 
-// A futureFunc is a raft.Future that asks when it is waited for.
+// futureFunc is a raft.Future that does its work when Error is called.
 type futureFunc func() error
 
 func (f futureFunc) Error() error { return f() }
 
-// An attempt is a transfer of leadership that failed.
-type attempt struct {
-	term, index uint64 // the last entry that the other voter was to get first
+// failedTransfer records a leadership transfer that failed.
+type failedTransfer struct {
+	term, index uint64 // index is the last entry that the target had to receive
 }
 
-// errUnanswered refuses a transfer for as long as an earlier one may be waiting.
-var errUnanswered = errors.New("it has not answered an earlier request to take over")
+// errTransferPending rejects a leadership transfer while an earlier one may still be pending.
+var errTransferPending = errors.New("the node has not responded to an earlier leadership transfer")
 
-// transfer asks raft to hand leadership over. Raft asks the replication to that voter
-// for what it lacks, and has room for one question. Where an answer takes longer than
-// the transfer may, the question stays; the next transfer would wait for room, for ever
-// once this node leads no more, and raft would refuse writes in all terms of this node
-// to come. So there is no next one before the voter has what it lacked.
+// transfer asks raft to transfer leadership.
+//
+// Raft first asks the target's replication goroutine to catch it up, through a channel of capacity
+// one. If that outlasts the transfer's timeout, the request stays in the channel. The next transfer
+// would block on the channel, forever once this node has lost leadership, and raft would then
+// reject writes in all of this node's future terms. transfer therefore refuses to try again until
+// the target has caught up.
 func (n *Node) transfer(r *raft.Raft, name string) error {
 	term := r.CurrentTerm()
 	n.callsMu.Lock()
-	last, failed := n.attempts[name]
+	last, failed := n.failedTransfers[name]
 	n.callsMu.Unlock()
 	if p, _ := n.gate.peer(raft.ServerID(name)); failed && last.term == term && p.lastIndex < last.index {
-		return errUnanswered
+		return errTransferPending
 	}
 	err := r.LeadershipTransferToServer(raft.ServerID(name), raft.ServerAddress(name)).Error()
 	if err != nil {
 		n.callsMu.Lock()
-		n.attempts[name] = attempt{term: term, index: r.LastIndex()}
+		n.failedTransfers[name] = failedTransfer{term: term, index: r.LastIndex()}
 		n.callsMu.Unlock()
 	}
 	return err
 }
 
-// Confirm returns nil if a quorum, asked after it was called, still took this
-// node for its leader.
+// Confirm returns nil if a quorum, contacted after the call began, still recognizes this node as
+// the leader.
 func (n *Node) Confirm(ctx context.Context) error {
-	now := n.leadership.Load()
-	if !now.isReady() {
+	lead := n.leadership.Load()
+	if !lead.isReady() {
 		return ErrNotLeader
 	}
 	if len(n.otherVoters()) == 0 {
-		return nil // nobody else could lead; and raft itself may wait for a disk
+		return nil // no other node can lead, and raft may be blocked on the disk
 	}
-	// Raft counts answers to heartbeats that it sent before it was asked, which
-	// after a pause of the whole process may be old. So the gate counts too.
+	// Raft counts responses to heartbeats sent before the request, which may be stale if the
+	// process was paused. The gate counts only responses to later requests.
 	round := n.gate.mark()
 	for {
 		err := n.change(ctx, "confirm leadership", func(r *raft.Raft, _ time.Duration) raft.Future {
@@ -217,13 +218,13 @@ func (n *Node) Confirm(ctx context.Context) error {
 			return err
 		}
 		others := n.otherVoters()
-		agreed, more := n.gate.agreed(round, others)
-		if 1+agreed > (1+len(others))/2 {
+		acks, changed := n.gate.acks(round, others)
+		if 1+acks > (1+len(others))/2 {
 			return nil
 		}
 		select {
-		case <-more:
-		case <-now.lost:
+		case <-changed:
+		case <-lead.lost:
 			return fmt.Errorf("confirm leadership: %w", ErrNotLeader)
 		case <-ctx.Done():
 			return fmt.Errorf("confirm leadership: %w", context.Cause(ctx))
@@ -231,103 +232,102 @@ func (n *Node) Confirm(ctx context.Context) error {
 	}
 }
 
-// ReadIndex returns an index such that a store which has reached it holds every
-// write acknowledged before the call. It is for the leader and asks a quorum.
+// ReadIndex returns an index such that any store that has reached it contains every write
+// acknowledged before the call. It must be called on the leader, and it contacts a quorum.
 func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
-	if !n.IsLeader() { // ready: what earlier leaders acknowledged is here
+	if !n.IsLeader() { // a ready leader has applied the writes of earlier leaders
 		return 0, ErrNotLeader
 	}
-	index := n.store.Index() // what this one acknowledged is here too
+	index := n.store.Index() // includes the writes that this leader acknowledged
 	if err := n.Confirm(ctx); err != nil {
 		return 0, err
 	}
 	return index, nil
 }
 
-// settleTime bounds how long a change of members waits for voters to know of it.
+// settleTime limits how long a membership change waits to reach all voters.
 const settleTime = time.Second
 
-// reconfigure changes the members. A quorum is enough to commit the change, but
-// the library's voters refuse their vote to a candidate that their own list does
-// not have, so if the leader died before the rest had heard, those left might
-// never elect. Hence the wait.
-func (n *Node) reconfigure(ctx context.Context, what string, ask func(*raft.Raft, time.Duration) raft.Future) error {
-	now := n.leadership.Load()
-	if err := n.change(ctx, what, ask); err != nil {
+// reconfigure changes the membership and waits for the change to reach all responsive voters. A
+// quorum is enough to commit it, but the library's voters reject candidates that are missing from
+// their own configuration. If the leader died before the other voters had the change, they might
+// never elect a new one.
+func (n *Node) reconfigure(ctx context.Context, op string, request func(*raft.Raft, time.Duration) raft.Future) error {
+	lead := n.leadership.Load()
+	if err := n.change(ctx, op, request); err != nil {
 		return err
 	}
-	if now == nil {
-		return nil // raft took it before this node noticed that it leads
+	if lead == nil {
+		return nil // raft accepted it before this node observed its leadership
 	}
-	enough := time.NewTimer(settleTime)
-	defer enough.Stop()
+	timer := time.NewTimer(settleTime)
+	defer timer.Stop()
 	index := n.logs.latest().index
 	for {
-		lagging, more := n.lagging(index)
+		lagging, changed := n.lagging(index)
 		if !lagging {
 			return nil
 		}
 		select {
-		case <-more:
-		case <-enough.C:
+		case <-changed:
+		case <-timer.C:
 			return nil
-		case <-now.lost:
+		case <-lead.lost:
 			return nil
 		case <-ctx.Done():
-			return nil // it is committed all the same
+			return nil // the change is committed regardless
 		}
 	}
 }
 
-// lagging reports whether a voter that answers, or has never been asked, has not
-// got the entry at index, and returns a channel closed when that may change.
+// lagging reports whether a voter that is responsive, or has not been contacted yet, lacks the
+// entry at index. The returned channel is closed when the result may have changed.
 func (n *Node) lagging(index uint64) (bool, <-chan struct{}) {
-	_, more := n.gate.agreed(0, nil)
+	_, changed := n.gate.acks(0, nil)
 	for _, name := range n.otherVoters() {
 		p, ok := n.gate.peer(raft.ServerID(name))
-		if !ok || time.Since(p.heard) <= n.cfg.HeartbeatTimeout && p.lastIndex < index {
-			return true, more
+		if !ok || time.Since(p.lastContact) <= n.cfg.HeartbeatTimeout && p.lastIndex < index {
+			return true, changed
 		}
 	}
-	return false, more
+	return false, changed
 }
 
-// change calls raft and translates its answer.
-func (n *Node) change(ctx context.Context, what string, ask func(*raft.Raft, time.Duration) raft.Future) error {
+// change submits a request to raft and translates the error.
+func (n *Node) change(ctx context.Context, op string, request func(*raft.Raft, time.Duration) raft.Future) error {
 	r := n.raft.Load()
 	if r == nil {
-		return fmt.Errorf("%s: %w", what, ErrNotLeader)
+		return fmt.Errorf("%s: %w", op, ErrNotLeader)
 	}
-	patience := 5 * time.Second // until raft takes the request
+	timeout := 5 * time.Second // for raft to enqueue the request
 	if deadline, ok := ctx.Deadline(); ok {
-		patience = max(time.Millisecond, time.Until(deadline))
+		timeout = max(time.Millisecond, time.Until(deadline))
 	}
-	err := n.call(ctx, func() error { return ask(r, patience).Error() })
+	err := n.call(ctx, func() error { return request(r, timeout).Error() })
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fmt.Errorf("%s: %w", what, ErrNotLeader)
+		return fmt.Errorf("%s: %w", op, ErrNotLeader)
 	case errors.Is(err, raft.ErrLeadershipLost):
-		return fmt.Errorf("%s: %w: %w", what, ErrUncertain, err)
+		return fmt.Errorf("%s: %w: %w", op, ErrUncertain, err)
 	case isStaleMembership(err):
-		return fmt.Errorf("%s: %w", what, ErrMembersChanged)
+		return fmt.Errorf("%s: %w", op, ErrMembersChanged)
 	default:
-		return fmt.Errorf("%s: %w", what, err)
+		return fmt.Errorf("%s: %w", op, err)
 	}
 }
 
-// call runs ask, a call into raft, but waits no longer than ctx lasts. Raft
-// answers every call while it runs and none after, so Run shuts it down only
-// when all have been answered.
-func (n *Node) call(ctx context.Context, ask func() error) error {
+// call runs request, which calls into raft, and returns early if ctx is done. Raft resolves futures
+// only while it is running, so Run waits for all calls to finish before shutting it down.
+func (n *Node) call(ctx context.Context, request func() error) error {
 	if !n.beginCall() {
 		return ErrNotLeader
 	}
 	result := make(chan error, 1)
 	go func() {
 		defer n.calls.Done()
-		result <- ask()
+		result <- request()
 	}()
 	select {
 	case err := <-result:
@@ -347,41 +347,43 @@ func (n *Node) beginCall() bool {
 	return true
 }
 
-// refuseCalls returns once no call is unanswered and none will come.
-func (n *Node) refuseCalls() {
+// drainCalls rejects new calls and waits for outstanding ones to finish.
+func (n *Node) drainCalls() {
 	n.callsMu.Lock()
 	n.stopped = true
 	n.callsMu.Unlock()
 	n.calls.Wait()
 }
 
-// CaughtUp reports whether Store holds all that was committed before this node
-// first heard a leader since Run. It is false until then: a log that was read
-// back from disk says nothing of what in it was agreed on, so the store of a
-// node that has just started is empty or old, and absence means nothing. To hear
-// a leader is not enough, as heartbeats do not tell either: an entry of a leader's
-// own term that is committed has everything of earlier terms before it. It is
-// false too while the node is Away: others go on without it.
+// CaughtUp reports whether Store contains everything that was committed before this node first
+// heard from a leader after Run started.
+//
+// Until then the store is empty or stale, and a missing row proves nothing, because a log read from
+// disk does not record which entries were committed. Hearing from a leader is not enough, because
+// heartbeats do not carry that information either. The node must apply a committed entry of the
+// leader's own term, which follows all entries of earlier terms.
+//
+// CaughtUp also returns false while the node is isolated, because the cluster continues without it.
 func (n *Node) CaughtUp() bool {
-	r, heard := n.raft.Load(), n.heard.Load()
-	if r == nil || heard == 0 || n.Away() {
+	r, firstTerm := n.raft.Load(), n.firstLeaderTerm.Load()
+	if r == nil || firstTerm == 0 || n.Away() {
 		return false
 	}
 	if n.IsLeader() {
 		return true
 	}
 	commit := r.CommitIndex()
-	return commit > 0 && n.termAt(r, commit) >= heard && holds(n.store, n.logs.LogStore, commit)
+	return commit > 0 && n.termAt(r, commit) >= firstTerm && hasApplied(n.store, n.logs.LogStore, commit)
 }
 
-// holds reports whether a store has everything up to an entry that is committed.
-// Raft's AppliedIndex does not tell: it counts what is on its way to the store.
-func holds(store *state.Store, logs raft.LogStore, index uint64) bool {
+// hasApplied reports whether store has applied all entries up to the committed index. Raft's
+// AppliedIndex is not sufficient because it includes entries that are still queued for the store.
+func hasApplied(store *state.Store, logs raft.LogStore, index uint64) bool {
 	var log raft.Log
 	for ; index > store.Index(); index-- {
 		switch err := logs.GetLog(index, &log); {
 		case errors.Is(err, raft.ErrLogNotFound):
-			return true // a snapshot took its place, which raft gives to the store first
+			return true // compacted into a snapshot, which raft restores first
 		case err != nil, log.Type == raft.LogCommand:
 			return false
 		}
@@ -389,13 +391,13 @@ func holds(store *state.Store, logs raft.LogStore, index uint64) bool {
 	return true
 }
 
-// termAt returns the term of an entry that is committed, 0 if it is not known.
+// termAt returns the term of a committed entry, or 0 if it is unknown.
 func (n *Node) termAt(r *raft.Raft, index uint64) uint64 {
 	var log raft.Log
 	if err := n.logs.LogStore.GetLog(index, &log); err == nil {
 		return log.Term
 	}
-	stats := r.Stats() // a snapshot took its place
+	stats := r.Stats() // the entry was compacted into a snapshot
 	if last, err := strconv.ParseUint(stats["last_snapshot_index"], 10, 64); err != nil || last < index {
 		return 0
 	}

@@ -1,8 +1,8 @@
-// Package consensus makes the nodes of a cluster agree. A Node takes part in
-// raft: it elects a leader, commits transactions in batches, applies the log to a
-// state.Store and runs the leader's duties while it leads. A Replica is a small
-// copy of some of the objects, for those who do not hold the log. What the
-// objects mean, who should vote and how nodes reach each other belongs to others.
+// Package consensus replicates the cluster state with Raft. A Node is a Raft member: it takes part
+// in elections, commits transactions in batches, applies the log to a state.Store, and runs the
+// leader's duties while it leads. A Replica is a small cache of selected objects for nodes that do
+// not hold the log. The meaning of objects, the choice of voters and the network between nodes are
+// the caller's concern.
 package consensus
 
 import (
@@ -20,56 +20,55 @@ import (
 )
 
 var (
-	// ErrNotLeader refuses what only the leader does. Nothing was changed: ask
-	// Node.Leader.
+	// ErrNotLeader is returned by leader-only operations on any other node. The operation had no
+	// effect; Node.Leader returns the node to retry on.
 	ErrNotLeader = errors.New("not the leader")
-	// ErrUncertain says that leadership, patience or the disk ended before the
-	// outcome of a write was known: it may have happened or may yet happen.
-	// Read before trying again.
+	// ErrUncertain means that leadership was lost, the context expired or the disk stalled before
+	// the outcome of a write was known. The write may have been applied, or may still be. Read the
+	// state before retrying.
 	ErrUncertain = errors.New("outcome unknown")
-	// ErrMembersChanged refuses a change to the members that was based on an old
-	// list of them.
-	ErrMembersChanged = errors.New("members have changed meanwhile")
-	// ErrInvalid refuses a transaction that no replica could apply.
+	// ErrMembersChanged is returned for a membership change that is based on a stale member list.
+	ErrMembersChanged = errors.New("membership changed concurrently")
+	// ErrInvalid is returned for a transaction that no replica could apply.
 	ErrInvalid = errors.New("invalid transaction")
 )
 
-// Config says what a Node is made of. The fields up to Transport are required;
-// a zero duration or number takes the default in its comment.
+// Config configures a Node. The fields up to Transport are required. A zero duration or count
+// selects the default given in the field's comment.
 type Config struct {
-	Name      string // of this node, its raft id and address
+	Name      string // node name, used as its Raft ID and address
 	Log       raft.LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
-	Transport raft.Transport // with pre-vote; its LocalAddr is Name. Run closes it
+	Transport raft.Transport // must support pre-vote and have Name as LocalAddr; Run closes it
 
-	Logger    *slog.Logger // nil: silent
-	Store     *state.Store // empty; nil: a new one
-	Bootstrap bool         // begin a cluster of this node alone, unless the stores hold one
+	Logger    *slog.Logger // nil disables logging
+	Store     *state.Store // must be empty; nil creates one
+	Bootstrap bool         // create a single-node cluster unless the stores already hold a cluster
 
-	HeartbeatTimeout   time.Duration // 300 ms: a follower that hears nothing for 1-2 of these stands for election
-	ElectionTimeout    time.Duration // 300 ms, at least HeartbeatTimeout
-	LeaderLeaseTimeout time.Duration // 300 ms, at most HeartbeatTimeout: a leader that reaches no quorum steps down
-	CommitTimeout      time.Duration // 50 ms: followers learn of commits after 1-2 of these at the latest
-	SnapshotInterval   time.Duration // 30 s: time between looks at SnapshotThreshold
-	SnapshotThreshold  uint64        // 50,000 entries after the last snapshot, or as many as minLogBytes allows
-	TrailingLogs       uint64        // 20,000 entries kept behind a snapshot, or fewer likewise
-	StallAfter         time.Duration // 2 s: a log write longer than this takes the node off the network
+	HeartbeatTimeout   time.Duration // 300 ms; a follower campaigns after 1-2 times this without a heartbeat
+	ElectionTimeout    time.Duration // 300 ms; at least HeartbeatTimeout
+	LeaderLeaseTimeout time.Duration // 300 ms; at most HeartbeatTimeout; a leader without quorum steps down after it
+	CommitTimeout      time.Duration // 50 ms; followers learn of a commit within 1-2 times this
+	SnapshotInterval   time.Duration // 30 s; how often SnapshotThreshold is checked
+	SnapshotThreshold  uint64        // 50,000 entries since the last snapshot; the log size limit may trigger one sooner
+	TrailingLogs       uint64        // 20,000 entries kept after compaction; the log size limit may reduce it
+	StallAfter         time.Duration // 2 s; a slower log write isolates the node
 
-	// Writes is called before each attempt to write to the log, and what it
-	// returns with the outcome, at once after it: who makes room on a disk that
-	// is full is given a second attempt. nil: nobody wants to know.
-	Writes func() (ended func(error))
+	// Writes, if not nil, is called before each attempt to write to the log. The function that it
+	// returns is called with the result immediately afterward. A failed write is retried at once,
+	// so that function can free space on a full disk.
+	Writes func() (done func(error))
 }
 
 func (c *Config) complete() error {
 	switch {
 	case c.Name == "":
-		return errors.New("node has no name")
+		return errors.New("node name is required")
 	case c.Log == nil || c.Stable == nil || c.Snapshots == nil || c.Transport == nil:
-		return errors.New("node needs log, stable and snapshot stores and a transport")
+		return errors.New("log store, stable store, snapshot store and transport are required")
 	case string(c.Transport.LocalAddr()) != c.Name:
-		return fmt.Errorf("transport speaks for %q, not for %q", c.Transport.LocalAddr(), c.Name)
+		return fmt.Errorf("transport address %q does not match node name %q", c.Transport.LocalAddr(), c.Name)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -77,7 +76,7 @@ func (c *Config) complete() error {
 	if c.Store == nil {
 		c.Store = state.New()
 	}
-	for value, preset := range map[*time.Duration]time.Duration{
+	for value, defaultValue := range map[*time.Duration]time.Duration{
 		&c.HeartbeatTimeout:   300 * time.Millisecond,
 		&c.ElectionTimeout:    300 * time.Millisecond,
 		&c.LeaderLeaseTimeout: 300 * time.Millisecond,
@@ -86,7 +85,7 @@ func (c *Config) complete() error {
 		&c.StallAfter:         2 * time.Second,
 	} {
 		if *value == 0 {
-			*value = preset
+			*value = defaultValue
 		}
 	}
 	if c.Writes == nil {
@@ -101,7 +100,7 @@ func (c *Config) complete() error {
 	return nil
 }
 
-// raft returns the configuration of the library.
+// raft returns the configuration for the raft library.
 func (c *Config) raft() *raft.Config {
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(c.Name)
@@ -109,9 +108,9 @@ func (c *Config) raft() *raft.Config {
 	rc.ElectionTimeout = c.ElectionTimeout
 	rc.LeaderLeaseTimeout = c.LeaderLeaseTimeout
 	rc.CommitTimeout = c.CommitTimeout
-	rc.MaxAppendEntries = 64 // they go in one message, and may be of a megabyte each
+	rc.MaxAppendEntries = 64 // sent in one message, and each may be a megabyte
 	rc.BatchApplyCh = true
-	rc.ShutdownOnRemove = false // who is removed goes on as a spectator
+	rc.ShutdownOnRemove = false // a removed node keeps running as an observer
 	rc.TrailingLogs = c.TrailingLogs
 	rc.SnapshotInterval = c.SnapshotInterval
 	rc.SnapshotThreshold = c.SnapshotThreshold
@@ -120,8 +119,8 @@ func (c *Config) raft() *raft.Config {
 	return rc
 }
 
-// A Node is this machine's part in the agreement. One that is in no
-// configuration yet waits in silence to be added by a leader.
+// Node is a member of the Raft cluster. A node that is not in a configuration yet stays idle until
+// a leader adds it.
 type Node struct {
 	cfg    Config
 	log    *slog.Logger
@@ -132,20 +131,19 @@ type Node struct {
 	queue  queue
 	duties []Duty
 
-	raft        atomic.Pointer[raft.Raft]  // nil before Run and after
-	leadership  atomic.Pointer[leadership] // nil while another leads
-	leader      leaderCell
-	heard       atomic.Uint64    // the term in which a leader was first heard, 0 before
-	leaderships chan *leadership // begun terms, latest only
+	raft            atomic.Pointer[raft.Raft]  // nil before and after Run
+	leadership      atomic.Pointer[leadership] // nil unless this node leads
+	leader          leaderCell
+	firstLeaderTerm atomic.Uint64    // term in which a leader was first seen; 0 until then
+	leaderships     chan *leadership // holds only the latest leadership
 
-	calls    sync.WaitGroup // into raft that have not been answered
-	callsMu  sync.Mutex
-	stopped  bool               // no more calls; guarded by callsMu
-	attempts map[string]attempt // to hand leadership over, by voter; guarded by callsMu
+	calls           sync.WaitGroup // outstanding calls into raft
+	callsMu         sync.Mutex
+	stopped         bool                      // rejects new calls; guarded by callsMu
+	failedTransfers map[string]failedTransfer // by target voter; guarded by callsMu
 }
 
-// Open prepares a node; Run makes it take part. Open writes to the stores only
-// when it bootstraps.
+// Open creates a node; Run starts it. Open writes to the stores only when it bootstraps.
 func Open(cfg Config) (*Node, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -155,13 +153,13 @@ func Open(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg:         cfg,
-		log:         cfg.Logger.With("component", "consensus"),
-		store:       cfg.Store,
-		gate:        gate,
-		queue:       newQueue(),
-		leaderships: make(chan *leadership, 1),
-		attempts:    map[string]attempt{},
+		cfg:             cfg,
+		log:             cfg.Logger.With("component", "consensus"),
+		store:           cfg.Store,
+		gate:            gate,
+		queue:           newQueue(),
+		leaderships:     make(chan *leadership, 1),
+		failedTransfers: map[string]failedTransfer{},
 	}
 	n.leader.changed = make(chan struct{})
 	n.writes = newDiskWatch(&n.cfg, n.stalled, n.recovered)
@@ -179,25 +177,23 @@ func Open(cfg Config) (*Node, error) {
 
 func (n *Node) stable() stable { return stable{n.cfg.Stable, n.writes} }
 
-// Store returns the agreed objects as far as this node knows them. Only members
-// hear of changes.
+// Store returns this node's copy of the committed state. It is updated only while the node is a
+// member.
 func (n *Node) Store() *state.Store { return n.store }
 
-// cachedEntries are kept in memory for followers, however large they are.
+// cachedEntries is the number of entries cached in memory for followers, regardless of their size.
 const cachedEntries = 16
 
-// Run takes part until ctx ends, then hands leadership over if it leads and
-// others can, and returns nil after everything it started has ended. It returns
-// an error if raft cannot start, if a duty fails, or if the disk hangs so that
-// it cannot stop. It closes the transport and leaves the stores open. It may be
-// called once.
+// Run runs the node until ctx is done. It then transfers leadership if possible, waits for its
+// goroutines, and returns nil. It returns an error if raft cannot start, a duty fails, or a stalled
+// disk prevents shutdown. Run closes the transport but not the stores. It may be called only once.
 func (n *Node) Run(ctx context.Context) error {
-	led := make(chan bool)
+	notifications := make(chan bool)
 	rc := n.cfg.raft()
-	rc.NotifyCh = led
+	rc.NotifyCh = notifications
 	cache, err := raft.NewLogCache(cachedEntries, n.logs)
 	if err != nil {
-		return errors.Join(fmt.Errorf("make log cache: %w", err), n.gate.Close())
+		return errors.Join(fmt.Errorf("create log cache: %w", err), n.gate.Close())
 	}
 	r, err := raft.NewRaft(rc, &fsm{store: n.store, codec: newCodec()}, cache, n.stable(), snapshots{n.cfg.Snapshots, n.logs}, n.gate)
 	if err != nil {
@@ -205,15 +201,15 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	n.raft.Store(r)
 
-	// Of what raft waits for until it has shut down, which may be after Run where
-	// a disk hangs.
-	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	leading, stepDown := context.WithCancelCause(ctx) // of duties
+	// raftCtx covers the goroutines that raft depends on until it has shut down. If the disk
+	// stalls, that may be after Run returns.
+	raftCtx, cancelRaft := context.WithCancel(context.WithoutCancel(ctx))
+	leading, stepDown := context.WithCancelCause(ctx) // context of the duties
 	defer stepDown(nil)
-	var parts sync.WaitGroup
-	parts.Go(func() { n.followLeadership(life, r, led) })
-	parts.Go(func() { n.propose(life, r) })
-	parts.Go(func() { n.bound(life, r) })
+	var wg sync.WaitGroup
+	wg.Go(func() { n.followLeadership(raftCtx, r, notifications) })
+	wg.Go(func() { n.propose(raftCtx, r) })
+	wg.Go(func() { n.limitLogSize(raftCtx, r) })
 	dutiesDone := make(chan struct{})
 	go func() {
 		defer close(dutiesDone)
@@ -230,39 +226,38 @@ func (n *Node) Run(ctx context.Context) error {
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
-		n.handOver(life, r)
+		n.handOver(raftCtx, r)
 		n.writes.stop()
 		<-dutiesDone
 		n.queue.close()
-		n.refuseCalls()
+		n.drainCalls()
 		_ = r.Shutdown().Error() // never fails; closes the transport
-		end()
-		parts.Wait()
+		cancelRaft()
+		wg.Wait()
 		n.raft.Store(nil)
 		n.updateLeader(nil)
 	}()
 	return errors.Join(failure, n.awaitStop(stopped))
 }
 
-// awaitStop waits for the end, but not for a disk that never answers: a write
-// hangs in the kernel, and nothing here can end it.
+// awaitStop waits for shutdown to finish, but gives up if the disk is stalled: a write that is
+// blocked in the kernel cannot be interrupted.
 func (n *Node) awaitStop(stopped <-chan struct{}) error {
 	for {
 		select {
 		case <-stopped:
 			return nil
 		case <-time.After(10 * time.Second):
-			if n.writes.hangs() {
-				return errors.New("stop raft: a write to its log hangs")
+			if n.writes.isStalled() {
+				return errors.New("stop raft: a log write is stalled")
 			}
 		}
 	}
 }
 
-// handOver gives leadership to the voter that is furthest along and answers. It
-// tries each once.
+// handOver transfers leadership to the most up-to-date responsive voter. It tries each voter once.
 func (n *Node) handOver(ctx context.Context, r *raft.Raft) {
-	if n.writes.hangs() {
+	if n.writes.isStalled() {
 		return
 	}
 	for _, name := range n.successors() {
@@ -271,9 +266,9 @@ func (n *Node) handOver(ctx context.Context, r *raft.Raft) {
 		}
 		err := n.transfer(r, name)
 		if err == nil {
-			n.log.InfoContext(ctx, "leadership handed over", "node", name)
+			n.log.InfoContext(ctx, "transferred leadership", "node", name)
 			return
 		}
-		n.log.InfoContext(ctx, "leadership not handed over", "node", name, "err", err)
+		n.log.InfoContext(ctx, "failed to transfer leadership", "node", name, "err", err)
 	}
 }

@@ -21,32 +21,32 @@ import (
 
 func TestThreeNodesAgree(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, n2, n3 := c.three()
+		n1, n2, n3 := c.startThree()
 		index := c.commit(n1, put("a", "1", 0))
-		c.everywhere(index, n1, n2, n3)
+		c.waitApplied(index, n1, n2, n3)
 		for _, n := range c.nodes {
 			if got := body(n.Store(), "a"); got != "1" {
-				t.Errorf("%s holds %q", n.name, got)
+				t.Errorf("%s: a = %q, want 1", n.name, got)
 			}
 			if n.Leader() != "n1" {
-				t.Errorf("%s takes %q for its leader", n.name, n.Leader())
+				t.Errorf("%s: leader = %q, want n1", n.name, n.Leader())
 			}
 			if n.Store().StoreID() == "" || n.Store().StoreID() != n1.Store().StoreID() {
-				t.Errorf("%s has epoch %q, the leader %q", n.name, n.Store().StoreID(), n1.Store().StoreID())
+				t.Errorf("%s: store ID = %q, want the leader's %q", n.name, n.Store().StoreID(), n1.Store().StoreID())
 			}
 		}
 		_, err := n1.Commit(t.Context(), put("a", "2", 0))
 		mustConflict(t, err)
 		c.commit(n1, put("a", "2", int64(index)))
 		if _, err := n2.Commit(t.Context(), put("a", "3", -1)); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("a follower answered %v", err)
+			t.Errorf("write on a follower = %v, want ErrNotLeader", err)
 		}
 	})
 }
 
 func TestASuccessorHoldsEveryAcknowledgedWrite(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, _, _ := c.three()
+		n1, _, _ := c.startThree()
 		c.commit(n1, put("a", "1", 0))
 		changed := c.nodes["n2"].LeaderChanged()
 		lost := time.Now()
@@ -56,67 +56,67 @@ func TestASuccessorHoldsEveryAcknowledgedWrite(t *testing.T) {
 			t.Errorf("election took %v", took)
 		}
 		if got := body(next.Store(), "a"); got != "1" {
-			t.Errorf("%s leads with a = %q", next.name, got)
+			t.Errorf("new leader %s: a = %q, want 1", next.name, got)
 		}
 		<-changed
 		c.commit(next, put("a", "2", -1))
-		c.within(time.Second, "the isolated leader steps down", func() bool { return !n1.IsLeader() && n1.Leader() == "" })
+		c.within(time.Second, "the isolated leader to step down", func() bool { return !n1.IsLeader() && n1.Leader() == "" })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := n1.Commit(ctx, put("a", "9", -1)); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("the isolated node answered %v", err)
+			t.Errorf("Commit on an isolated node = %v, want ErrNotLeader", err)
 		}
 		c.join(n1)
-		c.within(5*time.Second, "the old leader follows", func() bool { return body(n1.Store(), "a") == "2" && n1.Leader() == next.name })
+		c.within(5*time.Second, "the old leader to follow the new one", func() bool { return body(n1.Store(), "a") == "2" && n1.Leader() == next.name })
 	})
 }
 
 func TestAWriteThatNobodyConfirmsIsUncertain(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, _, _ := c.three()
+		n1, _, _ := c.startThree()
 		c.cut(n1)
 		if _, err := n1.Commit(t.Context(), put("a", "1", 0)); !errors.Is(err, ErrUncertain) {
-			t.Errorf("got %v, want that nobody knows", err)
+			t.Errorf("got %v, want ErrUncertain", err)
 		}
 		if err := n1.Confirm(t.Context()); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("Confirm answered %v", err)
+			t.Errorf("Confirm = %v, want ErrNotLeader", err)
 		}
 	})
 }
 
 func TestConfirmAsksAQuorum(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, n2, _ := c.three()
+		n1, n2, _ := c.startThree()
 		index := c.commit(n1, put("a", "1", 0))
 		if err := n1.Confirm(t.Context()); err != nil {
 			t.Error(err)
 		}
 		if got, err := n1.ReadIndex(t.Context()); err != nil || got < index {
-			t.Errorf("ReadIndex is %d, %v; a write was acknowledged at %d", got, err, index)
+			t.Errorf("ReadIndex = %d, %v; want at least %d", got, err, index)
 		}
 		if err := n2.Confirm(t.Context()); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("a follower confirmed: %v", err)
+			t.Errorf("Confirm on a follower = %v, want ErrNotLeader", err)
 		}
 		c.cut(n1)
-		// Still leader by its own lights, but no longer confirmed.
+		// n1 still considers itself the leader, but cannot reach a quorum.
 		if _, err := n1.ReadIndex(t.Context()); err == nil {
-			t.Error("an isolated leader gave out a read index")
+			t.Error("ReadIndex succeeded on an isolated leader")
 		}
 	})
 }
 
 func TestWritersThatWaitTogetherShareEntries(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n := c.start("n1", newDisk(), alone)
+		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
 		before := n.Store().Index()
 		n.disk.hang()
 		var writers sync.WaitGroup
-		refused := 0
+		conflicts := 0
 		var mu sync.Mutex
 		for i := range 500 {
 			writers.Go(func() {
-				// Every fifth creates what another one creates too.
+				// Every fifth writer creates the same Pod as another writer.
 				name := fmt.Sprint("p", i)
 				if i%5 == 4 {
 					name = fmt.Sprint("p", i-1)
@@ -124,7 +124,7 @@ func TestWritersThatWaitTogetherShareEntries(t *testing.T) {
 				_, err := n.Commit(t.Context(), put(name, fmt.Sprint(i), 0))
 				if conflict := new(state.ConflictError); errors.As(err, &conflict) {
 					mu.Lock()
-					refused++
+					conflicts++
 					mu.Unlock()
 				} else if err != nil {
 					t.Error(err)
@@ -134,13 +134,13 @@ func TestWritersThatWaitTogetherShareEntries(t *testing.T) {
 		synctest.Wait()
 		n.disk.heal()
 		writers.Wait()
-		if refused != 100 {
-			t.Errorf("%d writers were refused, want 100", refused)
+		if conflicts != 100 {
+			t.Errorf("%d conflicts, want 100", conflicts)
 		}
 		if got := len(n.Store().List("Pod", "", "")); got != 400 {
 			t.Errorf("%d pods, want 400", got)
 		}
-		// Entries end early where two write the same, so their number varies.
+		// The number of entries varies, because a batch ends at the first duplicate key.
 		if used := n.Store().Index() - before; used > 300 {
 			t.Errorf("500 transactions took %d entries", used)
 		}
@@ -149,7 +149,7 @@ func TestWritersThatWaitTogetherShareEntries(t *testing.T) {
 
 func TestNoEntryWritesARowTwice(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n := c.start("n1", newDisk(), alone)
+		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
 		var writers sync.WaitGroup
 		versions := make(chan uint64, 100)
@@ -171,15 +171,15 @@ func TestNoEntryWritesARowTwice(t *testing.T) {
 func TestCommitRefusesWhatReplicasCouldNotApply(t *testing.T) {
 	key := pod("a").Proto()
 	tests := map[string]*logv1.Op{
-		"no change":         {Key: key},
-		"delete that isn't": {Key: key, Change: &logv1.Op_Delete{}},
-		"no key":            {Change: &logv1.Op_Delete{Delete: true}},
-		"no name":           {Key: &logv1.Key{Kind: "Pod"}, Change: &logv1.Op_Delete{Delete: true}},
-		"every kind":        {Key: &logv1.Key{Kind: "*", Name: "a"}, Change: &logv1.Op_Delete{Delete: true}},
-		"too large":         put("a", strings.Repeat("x", MaxTxnBytes), -1).GetOps()[0],
+		"no change":           {Key: key},
+		"delete set to false": {Key: key, Change: &logv1.Op_Delete{}},
+		"no key":              {Change: &logv1.Op_Delete{Delete: true}},
+		"no name":             {Key: &logv1.Key{Kind: "Pod"}, Change: &logv1.Op_Delete{Delete: true}},
+		"wildcard kind":       {Key: &logv1.Key{Kind: "*", Name: "a"}, Change: &logv1.Op_Delete{Delete: true}},
+		"too large":           put("a", strings.Repeat("x", MaxTxnBytes), -1).GetOps()[0],
 	}
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n := c.start("n1", newDisk(), alone)
+		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
 		for name, op := range tests {
 			if _, err := n.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); !errors.Is(err, ErrInvalid) {
@@ -191,7 +191,7 @@ func TestCommitRefusesWhatReplicasCouldNotApply(t *testing.T) {
 
 func TestCommitStopsWaitingWithItsContext(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n := c.start("n1", newDisk(), alone)
+		n := c.start("n1", newDisk(), withBootstrap)
 		c.leader()
 		n.disk.hang()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -200,17 +200,17 @@ func TestCommitStopsWaitingWithItsContext(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 		n.disk.heal()
-		c.within(time.Second, "the write happens all the same", func() bool { return body(n.Store(), "a") == "1" })
+		c.within(time.Second, "the write to be applied anyway", func() bool { return body(n.Store(), "a") == "1" })
 	})
 }
 
 func TestMembersChangeOnlyAsPlanned(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1 := c.start("n1", newDisk(), alone)
+		n1 := c.start("n1", newDisk(), withBootstrap)
 		n2 := c.start("n2", newDisk())
 		c.leader()
 		if _, _, err := n2.Members(); !errors.Is(err, ErrNoCluster) {
-			t.Errorf("a newcomer says %v", err)
+			t.Errorf("Members on a new node = %v, want ErrNoCluster", err)
 		}
 		_, before, _ := n1.Members()
 		if err := n1.AddNonvoter(t.Context(), "n2", before); err != nil {
@@ -221,9 +221,9 @@ func TestMembersChangeOnlyAsPlanned(t *testing.T) {
 			t.Errorf("members (-want +got):\n%s %v", diff, err)
 		}
 		if err := n1.AddVoter(t.Context(), "n2", before); !errors.Is(err, ErrMembersChanged) {
-			t.Errorf("a stale plan was answered %v", err)
+			t.Errorf("AddVoter with a stale index = %v, want ErrMembersChanged", err)
 		}
-		c.within(time.Second, "n2 caught up", func() bool {
+		c.within(time.Second, "n2 to catch up", func() bool {
 			p, ok := n1.Progress("n2")
 			return ok && p.Behind == 0 && time.Since(p.LastContact) < 200*time.Millisecond
 		})
@@ -231,10 +231,10 @@ func TestMembersChangeOnlyAsPlanned(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := n2.AddVoter(t.Context(), "n1", 0); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("a follower answered %v", err)
+			t.Errorf("write on a follower = %v, want ErrNotLeader", err)
 		}
 		_, index, _ = n1.Members()
-		c.within(time.Second, "n2 knows", func() bool {
+		c.within(time.Second, "n2 to see its promotion", func() bool {
 			members, at, err := n2.Members()
 			return err == nil && at == index && len(members) == 2 && members[1].Voter
 		})
@@ -254,7 +254,7 @@ func TestMembersChangeOnlyAsPlanned(t *testing.T) {
 
 func TestMembersAreKnownAfterARestartFromASnapshot(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, n2, n3 := c.three(func(cfg *Config, _ *[]Duty) {
+		n1, n2, n3 := c.startThree(func(cfg *Config, _ *[]Duty) {
 			cfg.SnapshotThreshold, cfg.TrailingLogs, cfg.SnapshotInterval = 5, 1, time.Second
 		})
 		for i := range 20 {
@@ -262,54 +262,58 @@ func TestMembersAreKnownAfterARestartFromASnapshot(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		index := c.commit(n1, put("a", "last", -1))
-		c.everywhere(index, n2, n3)
+		c.waitApplied(index, n2, n3)
 		_, at, _ := n1.Members()
 		if first, _ := n3.disk.FirstIndex(); first <= at {
-			t.Fatalf("the log of n3 begins at %d, it should have let go of %d", first, at)
+			t.Fatalf("n3's log starts at %d, want entry %d to be compacted", first, at)
 		}
 		n3.stop()
-		<-n3.ended
+		<-n3.done
 		n3 = c.start("n3", n3.disk)
-		c.everywhere(index, n3)
+		c.waitApplied(index, n3)
 		if got := body(n3.Store(), "a"); got != "last" {
 			t.Errorf("a is %q after the restart", got)
 		}
-		if members, again, err := n3.Members(); err != nil || again != at || len(members) != 3 {
-			t.Errorf("after the restart members are %v at %d (%v), want three at %d", members, again, err, at)
+		if members, gotIndex, err := n3.Members(); err != nil || gotIndex != at || len(members) != 3 {
+			t.Errorf("after the restart members are %v at %d (%v), want three at %d", members, gotIndex, err, at)
 		}
-		// A newcomer gets the snapshot.
+		// A new member receives the snapshot.
 		n4 := c.start("n4", newDisk())
 		if err := n1.AddNonvoter(t.Context(), "n4", 0); err != nil {
 			t.Fatal(err)
 		}
-		c.everywhere(index, n4)
+		c.waitApplied(index, n4)
 		if n4.Store().StoreID() != n1.Store().StoreID() {
-			t.Errorf("the newcomer has epoch %q", n4.Store().StoreID())
+			t.Errorf("new member has the wrong store ID %q", n4.Store().StoreID())
 		}
 	})
 }
 
-// logged keeps the records at or above info.
-type logged struct {
+// logRecorder is a slog.Handler that records messages at info level and above.
+type logRecorder struct {
 	slog.Handler
 	mu      *sync.Mutex
 	records *[]string
 }
 
-func newLogged() logged { return logged{slog.DiscardHandler, new(sync.Mutex), new([]string)} }
+func newLogRecorder() logRecorder {
+	return logRecorder{slog.DiscardHandler, new(sync.Mutex), new([]string)}
+}
 
-func (l logged) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
-func (l logged) WithAttrs([]slog.Attr) slog.Handler               { return l }
-func (l logged) WithGroup(string) slog.Handler                    { return l }
+func (l logRecorder) Enabled(_ context.Context, level slog.Level) bool {
+	return level >= slog.LevelInfo
+}
+func (l logRecorder) WithAttrs([]slog.Attr) slog.Handler { return l }
+func (l logRecorder) WithGroup(string) slog.Handler      { return l }
 
-func (l logged) Handle(_ context.Context, r slog.Record) error {
+func (l logRecorder) Handle(_ context.Context, r slog.Record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	*l.records = append(*l.records, r.Level.String()+" "+r.Message)
 	return nil
 }
 
-func (l logged) lines() []string {
+func (l logRecorder) lines() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return append([]string(nil), *l.records...)
@@ -317,11 +321,11 @@ func (l logged) lines() []string {
 
 func TestANodeNobodyAddedIsSilent(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		log := newLogged()
+		log := newLogRecorder()
 		n := c.start("n1", newDisk(), func(cfg *Config, _ *[]Duty) { cfg.Logger = slog.New(log) })
 		time.Sleep(time.Hour)
 		if lines := log.lines(); len(lines) > 0 {
-			t.Errorf("logged in an hour: %q", lines)
+			t.Errorf("unexpected log messages: %q", lines)
 		}
 		if n.Leader() != "" || n.Term() != 0 {
 			t.Errorf("leader is %q, term %d", n.Leader(), n.Term())
@@ -332,58 +336,63 @@ func TestANodeNobodyAddedIsSilent(t *testing.T) {
 func TestALostPeerDoesNotFillTheLog(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, c *cluster) {
-		log := newLogged()
-		n1, n2, n3 := c.three(func(cfg *Config, _ *[]Duty) {
+		log := newLogRecorder()
+		n1, n2, n3 := c.startThree(func(cfg *Config, _ *[]Duty) {
 			if cfg.Name == "n1" {
 				cfg.Logger = slog.New(log)
 			}
 		})
-		c.everywhere(c.commit(n1, put("a", "1", 0)), n2, n3)
+		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
 		before := len(log.lines())
 		c.cut(n3)
 		time.Sleep(10 * time.Minute)
 		if lines := log.lines()[before:]; len(lines) > 40 {
-			t.Errorf("%d lines in ten minutes, the first: %q", len(lines), lines[:10])
+			t.Errorf("logged %d lines in ten minutes, want at most 40; first lines: %q", len(lines), lines[:10])
 		}
 	})
 }
 
-// writes counts what reaches the disk.
-type writes struct {
+// countingDisk counts writes.
+type countingDisk struct {
 	*disk
 	mu sync.Mutex
 	n  int
 }
 
-func (w *writes) note() {
+func (w *countingDisk) record() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.n++
 }
 
-func (w *writes) count() int {
+func (w *countingDisk) count() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.n
 }
 
-func (w *writes) StoreLogs(logs []*raft.Log) error     { w.note(); return w.disk.StoreLogs(logs) }
-func (w *writes) Set(key, value []byte) error          { w.note(); return w.disk.Set(key, value) }
-func (w *writes) SetUint64(key []byte, v uint64) error { w.note(); return w.disk.SetUint64(key, v) }
+func (w *countingDisk) StoreLogs(logs []*raft.Log) error { w.record(); return w.disk.StoreLogs(logs) }
+
+func (w *countingDisk) Set(key, value []byte) error { w.record(); return w.disk.Set(key, value) }
+
+func (w *countingDisk) SetUint64(key []byte, v uint64) error {
+	w.record()
+	return w.disk.SetUint64(key, v)
+}
 
 func TestAnIdleClusterWritesNothing(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, c *cluster) {
-		var counted []*writes
-		n1, n2, n3 := c.three(func(cfg *Config, _ *[]Duty) {
-			w := &writes{disk: cfg.Log.(*disk)}
+		var disks []*countingDisk
+		n1, n2, n3 := c.startThree(func(cfg *Config, _ *[]Duty) {
+			w := &countingDisk{disk: cfg.Log.(*disk)}
 			cfg.Log, cfg.Stable = w, w
-			counted = append(counted, w)
+			disks = append(disks, w)
 		})
-		c.everywhere(c.commit(n1, put("a", "1", 0)), n2, n3)
+		c.waitApplied(c.commit(n1, put("a", "1", 0)), n2, n3)
 		time.Sleep(time.Second)
-		before := make([]int, len(counted))
-		for i, w := range counted {
+		before := make([]int, len(disks))
+		for i, w := range disks {
 			before[i] = w.count()
 		}
 		idle := testtier.Size(time.Minute, 30*time.Minute, 30*time.Minute)
@@ -391,7 +400,7 @@ func TestAnIdleClusterWritesNothing(t *testing.T) {
 		if _, err := n1.ReadIndex(t.Context()); err != nil {
 			t.Error(err)
 		}
-		for i, w := range counted {
+		for i, w := range disks {
 			if n := w.count() - before[i]; n > 0 {
 				t.Errorf("disk %d was written %d times while idle for %v", i, n, idle)
 			}
@@ -399,58 +408,58 @@ func TestAnIdleClusterWritesNothing(t *testing.T) {
 	})
 }
 
-// A node that has started again holds nothing yet, and a heartbeat does not tell
-// it what was agreed on.
+// A restarted node has an empty store, and a heartbeat does not carry the commit index.
 func TestAHeartbeatDoesNotMakeAnEmptyStoreCaughtUp(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, n2, n3 := c.three()
+		n1, n2, n3 := c.startThree()
 		index := c.commit(n1, put("a", "1", -1))
-		c.everywhere(index, n2, n3)
+		c.waitApplied(index, n2, n3)
 		if !n1.CaughtUp() {
-			t.Error("the leader has not caught up with itself")
+			t.Error("CaughtUp = false on the leader")
 		}
-		c.within(time.Second, "a follower has caught up", n3.CaughtUp)
+		c.within(time.Second, "a follower to catch up", n3.CaughtUp)
 		epoch := n3.Store().StoreID()
 		n3.stop()
-		<-n3.ended
+		<-n3.done
 		term := n1.raft.Load().CurrentTerm()
 		for _, n := range []*testNode{n1, n2} {
 			n.stop()
-			<-n.ended
+			<-n.done
 		}
 		n3 = c.start("n3", n3.disk)
 		c.cut(n3)
 		_, other := raft.NewInmemTransport("n1")
 		other.Connect("n3", n3.net)
-		beat := &raft.AppendEntriesRequest{
+		heartbeat := &raft.AppendEntriesRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("n1"), Addr: []byte("n1")}, Term: term,
 		}
-		if err := other.AppendEntries("n3", "n3", beat, &raft.AppendEntriesResponse{}); err != nil {
+		if err := other.AppendEntries("n3", "n3", heartbeat, &raft.AppendEntriesResponse{}); err != nil {
 			t.Fatal(err)
 		}
-		c.within(time.Second, "the leader is heard", func() bool { return n3.Leader() == "n1" })
+		c.within(time.Second, "n3 to learn the leader", func() bool { return n3.Leader() == "n1" })
 		if n3.CaughtUp() {
-			t.Error("a heartbeat alone: caught up with an empty store")
+			t.Error("CaughtUp = true with an empty store after only a heartbeat")
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		for b, err := range n3.Store().Follow(ctx, index, epoch, []state.Selector{{Kind: "Pod"}}) {
 			if err == nil {
-				t.Errorf("an empty store tells a follower of index %d: %+v", index, b)
+				t.Errorf("empty store sent a batch to a follower at index %d: %+v", index, b)
 			}
 		}
 		c.start("n1", n1.disk)
 		c.start("n2", n2.disk)
-		c.everywhere(index, n3)
-		c.within(5*time.Second, "it has caught up", n3.CaughtUp)
+		c.waitApplied(index, n3)
+		c.within(5*time.Second, "n3 to catch up", n3.CaughtUp)
 		if got := body(n3.Store(), "a"); got != "1" {
 			t.Errorf("a is %q, want 1", got)
 		}
 	})
 }
 
-// Raft hands entries to the store without waiting, so what it calls applied may be
-// on its way still: a node took Pods for deleted that its store had yet to hear of.
+// Raft passes entries to the store asynchronously, so an entry that it reports as applied may not
+// be in the store yet. Relying on that would make a node treat Pods that it has not seen yet as
+// deleted.
 func TestAStoreHoldsAnEntryOnceItHasAllCommandsBefore(t *testing.T) {
 	logs := raft.NewInmemStore()
 	for index, kind := range map[uint64]raft.LogType{
@@ -467,17 +476,17 @@ func TestAStoreHoldsAnEntryOnceItHasAllCommandsBefore(t *testing.T) {
 		{at: 4, index: 4, want: true},
 		{at: 4, index: 5},
 		{at: 4, index: 8},
-		{at: 5, index: 8, want: true}, // the others are not for the store
+		{at: 5, index: 8, want: true}, // entries 6 to 8 are not commands
 		{at: 5, index: 9},
 		{at: 9, index: 8, want: true},
-		{at: 0, index: 3, want: true}, // out of a snapshot
+		{at: 0, index: 3, want: true}, // compacted into a snapshot
 	} {
 		store := state.New()
 		if test.at > 0 {
 			store.ApplyEntry(test.at, &logv1.Entry{})
 		}
-		if got := holds(store, logs, test.index); got != test.want {
-			t.Errorf("a store at %d holds entry %d: %v, want %v", test.at, test.index, got, test.want)
+		if got := hasApplied(store, logs, test.index); got != test.want {
+			t.Errorf("store at %d: hasApplied(%d) = %v, want %v", test.at, test.index, got, test.want)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// powerNode runs a node alone on the stores in dir until use returns.
+// powerNode runs a single-node cluster on the stores in dir until use returns.
 func powerNode(dir string, use func(context.Context, *Node) error) error {
 	stores, err := openStores(filepath.Join(dir, "raft"), powerSegment, nil)
 	if err != nil {
@@ -30,7 +30,7 @@ func powerNode(dir string, use func(context.Context, *Node) error) error {
 	node, err := Open(Config{
 		Name: "n1", Log: stores.Log, Stable: stores.Stable, Snapshots: stores.Snapshots, Bootstrap: true,
 		Transport: NewTransport(TransportConfig{Name: "n1", Listener: listener, Dial: newNetwork().dial}),
-		// Alone it need not be patient.
+		// A single node can use short timeouts.
 		HeartbeatTimeout: 20 * time.Millisecond, ElectionTimeout: 20 * time.Millisecond, LeaderLeaseTimeout: 20 * time.Millisecond,
 		SnapshotInterval: 5 * time.Millisecond, SnapshotThreshold: 5, TrailingLogs: 2,
 	})
@@ -39,38 +39,38 @@ func powerNode(dir string, use func(context.Context, *Node) error) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	ended := make(chan error, 1)
-	go func() { ended <- node.Run(ctx) }()
-	for changed := node.LeaderChanged(); !node.IsLeader(); changed = node.LeaderChanged() { // in this order, to miss none
+	done := make(chan error, 1)
+	go func() { done <- node.Run(ctx) }()
+	for changed := node.LeaderChanged(); !node.IsLeader(); changed = node.LeaderChanged() { // get the channel first, to not miss a change
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			cancel()
-			return errors.Join(errors.New("no leader"), <-ended, stores.Close())
+			return errors.Join(errors.New("no leader"), <-done, stores.Close())
 		}
 	}
 	err = use(ctx, node)
 	cancel()
-	return errors.Join(err, <-ended, stores.Close())
+	return errors.Join(err, <-done, stores.Close())
 }
 
 const powerCommits = 12
 
-// nodeWork commits, and keeps a copy as those do who hold no log.
-func nodeWork(dir string, said io.Writer) {
+// nodeWork commits transactions and periodically writes a replica file.
+func nodeWork(dir string, acks io.Writer) {
 	file := newReplicaFile(filepath.Join(dir, "replica"), nil)
 	err := powerNode(dir, func(ctx context.Context, n *Node) error {
-		fmt.Fprintln(said, "commit 0")
+		fmt.Fprintln(acks, "commit 0")
 		for i := 1; i <= powerCommits; i++ {
 			if _, err := n.Commit(ctx, put(fmt.Sprint("p", i%5), fmt.Sprint(i), -1)); err != nil {
 				return err
 			}
-			fmt.Fprintln(said, "commit", i)
+			fmt.Fprintln(acks, "commit", i)
 			if i%3 == 0 {
 				if err := file.write(n.Store()); err != nil {
 					return err
 				}
-				fmt.Fprintln(said, "copy", i)
+				fmt.Fprintln(acks, "copy", i)
 			}
 		}
 		return nil
@@ -80,39 +80,38 @@ func nodeWork(dir string, said io.Writer) {
 	}
 }
 
-// checkNode starts a node from what is left, which must hold all that was
-// promised and can go on.
-func checkNode(dir string, said []string) error {
+// checkNode starts a node from the recovered files. It must have every acknowledged write and
+// accept new ones.
+func checkNode(dir string, acks []string) error {
 	var commits, copied int
-	for _, line := range said {
-		_, _ = fmt.Sscanf(line, "commit %d", &commits) // either
-		_, _ = fmt.Sscanf(line, "copy %d", &copied)    // or
+	for _, line := range acks {
+		_, _ = fmt.Sscanf(line, "commit %d", &commits)
+		_, _ = fmt.Sscanf(line, "copy %d", &copied)
 	}
 	store := state.New()
 	if _, err := newReplicaFile(filepath.Join(dir, "replica"), nil).load(store); err != nil {
-		return fmt.Errorf("load the copy: %w", err)
+		return fmt.Errorf("load replica file: %w", err)
 	}
 	if got := newestPod(store); got < copied || got > commits {
-		return fmt.Errorf("the copy holds commit %d, want %d to %d", got, copied, commits)
+		return fmt.Errorf("replica file has commit %d, want %d to %d", got, copied, commits)
 	}
 	return powerNode(dir, func(ctx context.Context, n *Node) error {
 		if got := newestPod(n.Store()); got < commits || got > commits+1 {
-			return fmt.Errorf("the newest commit is %d, %d was promised", got, commits)
+			return fmt.Errorf("latest commit is %d, but %d was acknowledged", got, commits)
 		}
 		_, err := n.Commit(ctx, put("after", "1", -1))
 		return err
 	})
 }
 
-// newestPod returns the newest commit in a store, or -1 if an older one that it
-// must hold too is missing.
+// newestPod returns the number of the latest commit in s, or -1 if an earlier commit is missing.
 func newestPod(s *state.Store) int {
 	newest := 0
 	values := make(map[int]int)
 	for i := range 5 {
 		var value int
 		if row, ok := s.Get(pod(fmt.Sprint("p", i))); ok {
-			_, _ = fmt.Sscan(string(row.Body), &value) // 0 is in none
+			_, _ = fmt.Sscan(string(row.Body), &value) // 0 means no commit
 		}
 		values[i] = value
 		newest = max(newest, value)
@@ -133,7 +132,7 @@ func TestANodeOutlivesAPowerCutAtEverySync(t *testing.T) {
 	powerCuts(t, "node", 1, checkNode)
 }
 
-// A bootstrap whose power was cut had written the term and no entry.
+// A power loss during bootstrap can leave the term without the first entry.
 func TestABootstrapThatWasCutShortIsDoneAgain(t *testing.T) {
 	dir := t.TempDir()
 	stores, err := OpenStores(dir, nil)
@@ -143,7 +142,7 @@ func TestABootstrapThatWasCutShortIsDoneAgain(t *testing.T) {
 	if err := errors.Join(stores.Stable.SetUint64(stableTerm, 1), stores.Close()); err != nil {
 		t.Fatal(err)
 	}
-	m := newNetwork().boot(t, "n1", dir, alone)
+	m := newNetwork().boot(t, "n1", dir, withBootstrap)
 	awaitLeader(t, m)
 	mustCommit(t, m, put("p", "1", 0))
 }
@@ -168,7 +167,7 @@ func TestWhoHasVotedDoesNotBootstrapAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if last, err := stores.Log.LastIndex(); err != nil || last != 0 {
-		t.Errorf("the log goes to %d, %v: want none, it may be another's voter", last, err)
+		t.Errorf("last index = %d, %v; want an empty log, because the node may belong to another cluster", last, err)
 	}
 }
 
@@ -187,8 +186,8 @@ func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stores.Close()
-	left, err := os.ReadDir(filepath.Join(dir, "snapshots"))
-	if err != nil || len(left) > 0 {
-		t.Errorf("%v is left, %v", left, err)
+	remaining, err := os.ReadDir(filepath.Join(dir, "snapshots"))
+	if err != nil || len(remaining) > 0 {
+		t.Errorf("remaining snapshots = %v, %v; want none", remaining, err)
 	}
 }

@@ -10,22 +10,22 @@ import (
 )
 
 const (
-	powerWork = "SKEIN_POWER_WORK" // what this program does instead of its tests
-	powerDir  = "SKEIN_POWER_DIR"  // and where
+	powerWork = "SKEIN_POWER_WORK" // workload to run instead of the tests
+	powerDir  = "SKEIN_POWER_DIR"  // directory for the workload
 
-	powerSegment = 8 << 10 // so that a short life has several files of the log
+	powerSegment = 8 << 10 // small, so that a short workload fills several segments
 )
 
-var powerWorks = map[string]func(dir string){
-	"stores": func(dir string) { storesWork(dir, promise()) },
-	"node":   func(dir string) { nodeWork(dir, promise()) },
+var powerWorkloads = map[string]func(dir string){
+	"stores": func(dir string) { storesWork(dir, ackWriter()) },
+	"node":   func(dir string) { nodeWork(dir, ackWriter()) },
 }
 
-// promise returns where to say what is done.
-func promise() io.Writer { return os.NewFile(3, "promises") }
+// ackWriter returns the writer on which a workload acknowledges completed steps.
+func ackWriter() io.Writer { return os.NewFile(3, "promises") }
 
-// powerLife is a work that has yet to be done.
-func powerLife(t *testing.T, work string) power.Life {
+// powerWorkload returns a command that runs the named workload.
+func powerWorkload(t *testing.T, work string) power.Life {
 	t.Helper()
 	program, err := os.Executable()
 	if err != nil {
@@ -35,27 +35,27 @@ func powerLife(t *testing.T, work string) power.Life {
 	return power.Life{Args: []string{program}, Env: append(os.Environ(), powerWork+"="+work, powerDir+"="+root), Root: root}
 }
 
-// powerCuts does a work, and checks what may be left on the disk whenever its power
-// can go: nothing that need not be, all, and so many times something torn.
-func powerCuts(t *testing.T, work string, torn int, check func(dir string, said []string) error) {
+// powerCuts runs a workload and simulates a power loss at every sync. For each, it checks the disk
+// with no unsynced data, with all of it, and with torn random subsets of it.
+func powerCuts(t *testing.T, work string, torn int, check func(dir string, acks []string) error) {
 	t.Helper()
-	cuts, wrong, err := power.Survives(powerLife(t, work), torn, lines(check))
+	cuts, failures, err := power.Survives(powerWorkload(t, work), torn, lines(check))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range wrong {
+	for _, err := range failures {
 		t.Error(err)
 	}
 	all := strings.Join(cuts, "\n") + "\n"
 	for _, kind := range []string{".wal", "wal-meta.db", "raft/log", "raft/snapshots", "meta.json", "state.bin", ".tmp"} {
 		if !strings.Contains(all, kind+"\n") {
-			t.Errorf("no sync of %s was cut: the test shows less than it should", kind)
+			t.Errorf("no sync of %s was interrupted, so the test does not cover it", kind)
 		}
 	}
-	t.Logf("%d moments, %d disks", len(cuts), (len(cuts)+1)*(torn+2))
+	t.Logf("%d crash points, %d disk states", len(cuts), (len(cuts)+1)*(torn+2))
 }
 
-// lines gives a check what was said by lines.
-func lines(check func(dir string, said []string) error) power.Check {
-	return func(dir, said string) error { return check(dir, strings.Split(strings.TrimSpace(said), "\n")) }
+// lines adapts a check that takes the acknowledgments as lines.
+func lines(check func(dir string, acks []string) error) power.Check {
+	return func(dir, acks string) error { return check(dir, strings.Split(strings.TrimSpace(acks), "\n")) }
 }

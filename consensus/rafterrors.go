@@ -2,8 +2,9 @@ package consensus
 
 import "strings"
 
-// isStaleMembership tells whether a change to the members was based on an old list of
-// them. The raft library says so by text alone; a test compares this with its own error.
+// isStaleMembership reports whether a membership change failed because it was based on a stale
+// member list. The raft library has no error type for this; a test checks the text against the
+// library's actual error.
 func isStaleMembership(err error) bool {
 	return err != nil && strings.HasPrefix(err.Error(), "configuration changed since")
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The library's own words are behind these: should they change, this fails first.
+// isStaleMembership matches the library's error text. This test fails if that text changes.
 func TestAChangeThatWasBasedOnAnOldListOfMembersIsToldApart(t *testing.T) {
 	_, transport := raft.NewInmemTransport("n1")
 	cfg := raft.DefaultConfig()
@@ -28,9 +28,9 @@ func TestAChangeThatWasBasedOnAnOldListOfMembersIsToldApart(t *testing.T) {
 	for !<-r.LeaderCh() {
 	}
 	if err := r.AddNonvoter("n2", "n2", 99, 0).Error(); !isStaleMembership(err) {
-		t.Errorf("of a change that was based on an old list: %v", err)
+		t.Errorf("isStaleMembership(%v) = false, want true", err)
 	}
 	if isStaleMembership(raft.ErrNotLeader) {
-		t.Error("another error is taken for an old list")
+		t.Error("isStaleMembership(ErrNotLeader) = true, want false")
 	}
 }

@@ -12,20 +12,20 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// repeatAfter is how long the same complaint of the library is not repeated.
+// repeatAfter is the minimum interval between warnings with the same message.
 const repeatAfter = time.Minute
 
-// A raftLogger passes the library's log on to slog. The library reports every step
-// and, while a peer is away, every attempt to reach it, so all but its errors go
-// to debug, and of equal errors one a minute is a warning.
+// raftLogger forwards the library's log to slog. The library logs every step, including every
+// attempt to reach a peer that is down. Everything is therefore logged at debug level, except that
+// each distinct error becomes a warning once a minute.
 type raftLogger struct {
-	log  *slog.Logger
-	name string
-	args []any
-	said *complaints
+	log     *slog.Logger
+	name    string
+	args    []any
+	limiter *logLimiter
 }
 
-type complaints struct {
+type logLimiter struct {
 	mu   sync.Mutex
 	last map[string]time.Time
 }
@@ -34,14 +34,14 @@ var _ hclog.Logger = (*raftLogger)(nil)
 
 func newRaftLogger(log *slog.Logger) *raftLogger {
 	return &raftLogger{
-		log:  log.With("component", "raft"),
-		said: &complaints{last: make(map[string]time.Time)},
+		log:     log.With("component", "raft"),
+		limiter: &logLimiter{last: make(map[string]time.Time)},
 	}
 }
 
-// fresh reports whether msg has not been said for a while. The library's messages
-// are a few dozen constants.
-func (c *complaints) fresh(msg string) bool {
+// allow reports whether msg was not logged within repeatAfter. The map stays small because the
+// library has only a few dozen constant messages.
+func (c *logLimiter) allow(msg string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if last, ok := c.last[msg]; ok && time.Since(last) < repeatAfter {
@@ -53,22 +53,22 @@ func (c *complaints) fresh(msg string) bool {
 
 // Log implements hclog.Logger.
 func (b *raftLogger) Log(level hclog.Level, msg string, args ...any) {
-	to := slog.LevelDebug
+	slogLevel := slog.LevelDebug
 	if level < hclog.Debug {
-		to -= 4
+		slogLevel -= 4
 	}
-	if level >= hclog.Error && b.said.fresh(msg) {
-		to = slog.LevelWarn
+	if level >= hclog.Error && b.limiter.allow(msg) {
+		slogLevel = slog.LevelWarn
 	}
-	ctx := context.Background() // the library has none
-	if !b.log.Enabled(ctx, to) {
+	ctx := context.Background() // the library passes no context
+	if !b.log.Enabled(ctx, slogLevel) {
 		return
 	}
-	b.log.Log(ctx, to, msg, plain(args)...)
+	b.log.Log(ctx, slogLevel, msg, slogArgs(args)...)
 }
 
-// plain makes of the library's arguments what slog prints well.
-func plain(args []any) []any {
+// slogArgs converts the library's log arguments to slog's conventions.
+func slogArgs(args []any) []any {
 	out := make([]any, len(args))
 	for i, arg := range args {
 		switch v := arg.(type) {
@@ -106,13 +106,13 @@ func (b *raftLogger) Name() string       { return b.name }
 
 // With returns a logger that adds args to every record.
 func (b *raftLogger) With(args ...any) hclog.Logger {
-	with := *b
-	with.log = b.log.With(plain(args)...)
-	with.args = append(append([]any(nil), b.args...), args...)
-	return &with
+	clone := *b
+	clone.log = b.log.With(slogArgs(args)...)
+	clone.args = append(append([]any(nil), b.args...), args...)
+	return &clone
 }
 
-// Named returns a logger for a part of the library; slog gets no names.
+// Named returns a logger for a component of the library. The name is not passed to slog.
 func (b *raftLogger) Named(name string) hclog.Logger {
 	named := *b
 	named.name = name

@@ -15,39 +15,36 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A Copy is what one node's stores hold of the log, read while nobody has them
-// open for a Node.
+// Copy is the content of one node's Raft stores, read while no Node has them open.
 type Copy struct {
-	LastIndex, LastTerm uint64 // of the log, or of the snapshot where that is later
-	Term                uint64 // the last one the node heard of
-	Snapshot            uint64 // index of the newest snapshot, 0: none
+	LastIndex, LastTerm uint64 // last log entry, or the snapshot if it is later
+	Term                uint64 // the node's current term
+	Snapshot            uint64 // index of the latest snapshot; 0 if none
 	Members             []Member
-	Written             time.Time // when the newest snapshot or entry was; zero: not known
-	// Store holds all of the log. How much of its end was ever agreed on, no
-	// single copy can tell.
+	Written             time.Time // time of the latest snapshot or entry; zero if unknown
+	// Store has the whole log applied. A single copy cannot determine which of its last entries
+	// were committed.
 	Store *state.Store
 
 	config raft.Configuration
 }
 
-// Further tells whether c holds more than other: among copies of one store ID the
-// one with the later (term, index) holds everything that was acknowledged and
-// that any of them holds.
+// NewerThan reports whether c has a later (term, index) than other. Among copies with the same
+// store ID, the newest contains every acknowledged write that any of them contains.
 func (c *Copy) Further(other *Copy) bool {
 	return c.LastTerm > other.LastTerm || c.LastTerm == other.LastTerm && c.LastIndex > other.LastIndex
 }
 
-// ReadCopy reads what stores hold and changes nothing. It fails with ErrNoCluster
-// where they hold nothing.
+// ReadCopy reads stores without modifying them. It returns ErrNoCluster if they are empty.
 func ReadCopy(stores *Stores) (c *Copy, err error) {
 	defer func() {
-		if p := recover(); p != nil { // an entry of a newer build
+		if p := recover(); p != nil { // an entry written by a newer build
 			c, err = nil, fmt.Errorf("read the log: %v", p)
 		}
 	}()
 	c = &Copy{Store: state.New()}
-	machine := &fsm{store: c.Store, codec: newCodec()}
-	if err := c.readSnapshot(stores.Snapshots, machine); err != nil {
+	stateMachine := &fsm{store: c.Store, codec: newCodec()}
+	if err := c.readSnapshot(stores.Snapshots, stateMachine); err != nil {
 		return nil, err
 	}
 	last, err := stores.Log.LastIndex()
@@ -61,7 +58,7 @@ func ReadCopy(stores *Stores) (c *Copy, err error) {
 		}
 		switch entry.Type {
 		case raft.LogCommand:
-			machine.Apply(&entry)
+			stateMachine.Apply(&entry)
 		case raft.LogConfiguration:
 			c.config = raft.DecodeConfiguration(entry.Data)
 		}
@@ -83,7 +80,7 @@ func ReadCopy(stores *Stores) (c *Copy, err error) {
 	return c, nil
 }
 
-func (c *Copy) readSnapshot(store raft.SnapshotStore, machine *fsm) error {
+func (c *Copy) readSnapshot(store raft.SnapshotStore, stateMachine *fsm) error {
 	metas, err := store.List() // newest first
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
@@ -92,8 +89,8 @@ func (c *Copy) readSnapshot(store raft.SnapshotStore, machine *fsm) error {
 	for _, meta := range metas {
 		_, r, err := store.Open(meta.ID)
 		if err == nil {
-			err = machine.Restore(r)
-			_ = r.Close() // was only read
+			err = stateMachine.Restore(r)
+			_ = r.Close() // read-only
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("read snapshot %s: %w", meta.ID, err))
@@ -105,19 +102,18 @@ func (c *Copy) readSnapshot(store raft.SnapshotStore, machine *fsm) error {
 	return errors.Join(errs...)
 }
 
-// stableTerm is where raft keeps its term.
+// stableTerm is the key under which raft stores the current term.
 var stableTerm = []byte("CurrentTerm")
 
-// Reform writes into fresh stores the cluster of which the node called name is
-// the only member, with all that c holds and one entry more: it begins the store ID
-// and makes the changes of txn. All of c counts as agreed on from then on. It
-// returns the index of that entry. c is of no use afterwards.
+// Reform writes a new cluster, with the named node as its only member, into empty stores. The
+// cluster contains all of c, which from then on counts as committed, plus one entry that sets the
+// store ID and applies txn. Reform returns the index of that entry. c must not be used afterward.
 //
-// Like raft.RecoverCluster it hides the old members in a snapshot; but into
-// stores of their own, so that a power cut leaves the old ones as they were.
-func Reform(c *Copy, into *Stores, name, epoch string, txn *logv1.Txn) (uint64, error) {
-	if last, err := into.Log.LastIndex(); err != nil || last != 0 {
-		return 0, errors.Join(errors.New("re-form the cluster: the stores to write hold something already"), err)
+// Like raft.RecoverCluster, it drops the old members by writing a snapshot. Unlike it, Reform
+// writes to separate stores, so a power loss leaves the old ones intact.
+func Reform(c *Copy, dst *Stores, name, epoch string, txn *logv1.Txn) (uint64, error) {
+	if last, err := dst.Log.LastIndex(); err != nil || last != 0 {
+		return 0, errors.Join(errors.New("re-form the cluster: the destination stores are not empty"), err)
 	}
 	index, term := c.LastIndex+1, max(c.LastTerm, c.Term)+1
 	entry := &logv1.Entry{Epoch: epoch}
@@ -127,14 +123,14 @@ func Reform(c *Copy, into *Stores, name, epoch string, txn *logv1.Txn) (uint64, 
 	if err := errors.Join(c.Store.ApplyEntry(index, entry)...); err != nil {
 		return 0, fmt.Errorf("re-form the cluster: %w", err)
 	}
-	if err := into.Stable.SetUint64(stableTerm, term); err != nil {
+	if err := dst.Stable.SetUint64(stableTerm, term); err != nil {
 		return 0, fmt.Errorf("write the term: %w", err)
 	}
-	alone := raft.Configuration{Servers: []raft.Server{{
+	singleVoter := raft.Configuration{Servers: []raft.Server{{
 		Suffrage: raft.Voter, ID: raft.ServerID(name), Address: raft.ServerAddress(name),
 	}}}
-	_, nowhere := raft.NewInmemTransport(raft.ServerAddress(name)) // the store asks it how to write addresses
-	sink, err := into.Snapshots.Create(1, index, term, alone, index, nowhere)
+	_, transport := raft.NewInmemTransport(raft.ServerAddress(name)) // the store needs one to encode addresses
+	sink, err := dst.Snapshots.Create(1, index, term, singleVoter, index, transport)
 	if err != nil {
 		return 0, fmt.Errorf("write the snapshot: %w", err)
 	}
@@ -147,8 +143,7 @@ func Reform(c *Copy, into *Stores, name, epoch string, txn *logv1.Txn) (uint64, 
 	return index, nil
 }
 
-// SyncDirs makes the names of what lies in the directories last through a power
-// cut.
+// SyncDirs syncs each directory, so that its entries survive a power loss.
 func SyncDirs(dirs ...string) error {
 	var errs []error
 	for _, dir := range dirs {

@@ -14,30 +14,29 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Source streams rows. A *state.Store is one; what asks another node is one.
+// Source streams rows. It is implemented by *state.Store and by clients of other nodes.
 type Source interface {
 	Follow(ctx context.Context, since uint64, epoch string, selectors []state.Selector) iter.Seq2[state.Batch, error]
 }
 
 var _ Source = (*state.Store)(nil)
 
-// Led is the copy of the leader as a Source: it lacks nothing that was agreed on.
+// LeaderSource marks a Source as the leader's store, which contains every committed write.
 type Led struct{ Source }
 
-// ReplicaConfig says what a Replica copies and from where. Selectors and Source
-// are required.
+// ReplicaConfig configures a Replica. Selectors and Source are required.
 type ReplicaConfig struct {
-	Path      string // of the file that keeps the copy; "": it is not kept
+	Path      string // file that persists the replica; "" disables persistence
 	Selectors []state.Selector
-	// Source finds somebody to follow. It is asked again whenever a stream ends,
-	// at first after 50-100 ms, then after up to 5 s.
+	// Source returns a source to follow. It is called again whenever a stream ends, with a backoff
+	// that grows from 50-100 ms to at most 5 s.
 	Source func(ctx context.Context) (Source, error)
 
-	Logger *slog.Logger // nil: silent
-	Store  *state.Store // empty; nil: a new one
-	// Writes is called before each write of the file, and what it returns with
-	// the outcome; nil: nobody wants to know.
-	Writes func() (ended func(error))
+	Logger *slog.Logger // nil disables logging
+	Store  *state.Store // must be empty; nil creates one
+	// Writes, if not nil, is called before each write of the file. The function that it returns is
+	// called with the result.
+	Writes func() (done func(error))
 }
 
 const (
@@ -45,30 +44,30 @@ const (
 	maxRetry = 5 * time.Second
 )
 
-// replicaRing is small, as all who follow a replica are in the same process and keep up.
+// replicaRing is the size of a replica's change buffer. It can be small because all of a replica's
+// followers are in the same process and keep up.
 const replicaRing = 2 << 20
 
-// A Replica is a copy of some of the agreed objects on a node that need not hold
-// the log. It lags behind its source, never ahead of what was agreed; its rows
-// have the versions that they have in the log. It remembers across restarts.
+// Replica is a cache of selected objects on a node that need not hold the log. It may lag its
+// source but never contains uncommitted writes, and its rows have the same versions as in the log.
+// It persists across restarts.
 type Replica struct {
 	cfg   ReplicaConfig
 	log   *slog.Logger
 	store *state.Store
-	file  *replicaFile // nil: not kept
+	file  *replicaFile // nil if not persisted
 
-	resume bool // the copy was made with these selectors
+	resume bool // the contents match the current selectors
 
-	mu       sync.Mutex
-	live     bool          // a stream is open and has told everything
-	contact  time.Time     // when live ended
-	synced   chan struct{} // closed when first live
-	led      bool          // it was live with a leader
-	switched chan struct{} // closed by the next Reconnect
+	mu           sync.Mutex
+	live         bool          // a stream is open and caught up
+	contact      time.Time     // when live last became false
+	synced       chan struct{} // closed when live first becomes true
+	leaderSynced bool          // has been live with the leader as source
+	switched     chan struct{} // closed by the next Reconnect
 }
 
-// NewReplica returns a replica that holds what its file remembers. A damaged
-// file is as good as none: it says so in the log.
+// NewReplica returns a replica loaded from its file. A corrupt file is logged and ignored.
 func NewReplica(cfg ReplicaConfig) *Replica {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -85,22 +84,21 @@ func NewReplica(cfg ReplicaConfig) *Replica {
 	}
 	if cfg.Path != "" {
 		r.file = newReplicaFile(cfg.Path, cfg.Selectors)
-		r.file.began = cfg.Writes
+		r.file.onWrite = cfg.Writes
 		same, err := r.file.load(r.store)
 		if err != nil {
-			r.log.Warn("kept copy is not readable, beginning without", "path", cfg.Path, "err", err)
+			r.log.Warn("failed to load the local state cache; starting empty", "path", cfg.Path, "err", err)
 		}
 		r.resume = same
 	}
 	return r
 }
 
-// Store returns the copy, to read and to watch. It is empty until Synced if no
-// file remembered it, so absence means nothing until then.
+// Store returns the replica's store, for reading and watching. Without a file it is empty until
+// Synced returns true, so until then a missing row proves nothing.
 func (r *Replica) Store() *state.Store { return r.store }
 
-// Synced reports whether the copy has been up to date with a source at least
-// once since NewReplica.
+// Synced reports whether the replica has caught up with a source at least once since NewReplica.
 func (r *Replica) Synced() bool {
 	select {
 	case <-r.synced:
@@ -110,20 +108,19 @@ func (r *Replica) Synced() bool {
 	}
 }
 
-// Led reports whether the copy has been up to date with a leader's at least once
-// since NewReplica. While nobody leads it may follow a voter that has missed
-// what the others agreed on.
+// SyncedWithLeader reports whether the replica has caught up with a leader at least once since
+// NewReplica. While there is no leader, it may follow a voter that has missed committed writes.
 func (r *Replica) Led() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.led
+	return r.leaderSynced
 }
 
-// SyncedC returns a channel that is closed once Synced.
+// SyncedC returns a channel that is closed when Synced becomes true.
 func (r *Replica) SyncedC() <-chan struct{} { return r.synced }
 
-// Contact returns how fresh the copy is: now while a source feeds it, else when
-// one last did, the zero time if none has since NewReplica.
+// Contact returns the last time the replica was up to date with a source: the current time while a
+// stream is live, or the zero time if none has been since NewReplica.
 func (r *Replica) Contact() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -133,8 +130,7 @@ func (r *Replica) Contact() time.Time {
 	return r.contact
 }
 
-// Reconnect makes the replica ask for a source again at once. For the owner, when
-// the leader has changed.
+// Reconnect makes the replica choose a source again immediately. Call it when the leader changes.
 func (r *Replica) Reconnect() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -148,43 +144,43 @@ func (r *Replica) nextSwitch() <-chan struct{} {
 	return r.switched
 }
 
-// Run follows sources and keeps the copy until ctx ends, then returns nil.
+// Run keeps the replica up to date and persisted until ctx is done, then returns nil.
 func (r *Replica) Run(ctx context.Context) error {
-	var parts sync.WaitGroup
-	defer parts.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	if r.file != nil {
-		parts.Go(func() { r.file.keep(ctx, r.store, r.log) })
+		wg.Go(func() { r.file.saveLoop(ctx, r.store, r.log) })
 	}
 	retry := minRetry
 	for ctx.Err() == nil {
-		switched := r.nextSwitch() // taken before a source is asked for
-		begun, err := r.follow(ctx, switched)
-		if begun {
+		switched := r.nextSwitch() // before choosing a source, to not miss a Reconnect
+		received, err := r.follow(ctx, switched)
+		if received {
 			retry = minRetry
 		}
-		pause := retry/2 + rand.N(retry/2) //nolint:gosec // spreads load, keeps no secret
-		r.log.DebugContext(ctx, "source lost", "err", err, "pause", pause)
+		delay := retry/2 + rand.N(retry/2) //nolint:gosec // jitter, not security-sensitive
+		r.log.DebugContext(ctx, "replication stream ended", "err", err, "pause", delay)
 		select {
 		case <-ctx.Done():
 		case <-switched:
 			retry = minRetry
-		case <-time.After(pause):
+		case <-time.After(delay):
 			retry = min(2*retry, maxRetry)
 		}
 	}
 	return nil
 }
 
-var errSwitched = errors.New("another source is wanted")
+var errSwitched = errors.New("reconnect requested")
 
-// follow follows one source until it ends or switched is closed, and reports
-// whether it told anything.
-func (r *Replica) follow(ctx context.Context, switched <-chan struct{}) (begun bool, err error) {
+// follow streams from one source until the stream ends or switched is closed. It reports whether it
+// received any batch.
+func (r *Replica) follow(ctx context.Context, switched <-chan struct{}) (received bool, err error) {
 	ctx, stop := context.WithCancelCause(ctx)
-	var parts sync.WaitGroup
-	defer parts.Wait()
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	defer stop(nil)
-	parts.Go(func() {
+	wg.Go(func() {
 		select {
 		case <-switched:
 			stop(errSwitched)
@@ -196,7 +192,7 @@ func (r *Replica) follow(ctx context.Context, switched <-chan struct{}) (begun b
 	if err != nil {
 		return false, fmt.Errorf("find a source: %w", err)
 	}
-	_, led := source.(Led)
+	_, fromLeader := source.(Led)
 	since := r.store.Index()
 	if !r.resume {
 		since = 0
@@ -204,25 +200,25 @@ func (r *Replica) follow(ctx context.Context, switched <-chan struct{}) (begun b
 	defer r.setLive(false)
 	for b, err := range state.Whole(source.Follow(ctx, since, r.store.StoreID(), slices.Clone(r.cfg.Selectors))) {
 		if err != nil {
-			return begun, fmt.Errorf("follow: %w", err)
+			return received, fmt.Errorf("follow: %w", err)
 		}
 		if r.store.ApplyBatch(b) && r.file != nil {
 			r.file.changed()
 		}
 		r.resume = true
-		begun = true
+		received = true
 		r.setLive(true)
-		if led {
-			r.setLed()
+		if fromLeader {
+			r.setLeaderSynced()
 		}
 	}
-	return begun, errors.New("follow: stream ended")
+	return received, errors.New("follow: stream ended")
 }
 
-func (r *Replica) setLed() {
+func (r *Replica) setLeaderSynced() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.led = true
+	r.leaderSynced = true
 }
 
 func (r *Replica) setLive(live bool) {

@@ -16,26 +16,26 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A wire is a source that can be cut, and counts how it was used.
-type wire struct {
+// fakeSource is a Source that can be disconnected and that records its calls.
+type fakeSource struct {
 	mu     sync.Mutex
-	store  *state.Store // nil: nobody answers
-	asked  int
+	store  *state.Store // nil if no source is available
+	calls  int
 	sinces []uint64
 	cut    context.CancelFunc
 }
 
-func (w *wire) source(context.Context) (Source, error) {
+func (w *fakeSource) source(context.Context) (Source, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked++
+	w.calls++
 	if w.store == nil {
-		return nil, errors.New("nobody answers")
+		return nil, errors.New("no source available")
 	}
 	return w, nil
 }
 
-func (w *wire) Follow(ctx context.Context, since uint64, epoch string, selectors []state.Selector) iter.Seq2[state.Batch, error] {
+func (w *fakeSource) Follow(ctx context.Context, since uint64, epoch string, selectors []state.Selector) iter.Seq2[state.Batch, error] {
 	ctx, cut := context.WithCancel(ctx)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -44,33 +44,33 @@ func (w *wire) Follow(ctx context.Context, since uint64, epoch string, selectors
 	return w.store.Follow(ctx, since, epoch, selectors)
 }
 
-// lead makes another store the source of new streams.
-func (w *wire) lead(s *state.Store) {
+// setStore makes s the source of new streams.
+func (w *fakeSource) setStore(s *state.Store) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.store = s
 }
 
-func (w *wire) timesAsked() int {
+func (w *fakeSource) numCalls() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.asked
+	return w.calls
 }
 
-func (w *wire) lastSince() uint64 {
+func (w *fakeSource) lastSince() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.sinces[len(w.sinces)-1]
 }
 
-func (w *wire) firstSince() uint64 {
+func (w *fakeSource) firstSince() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.sinces[0]
 }
 
-// replicate runs a replica of the Pods of n1 and returns it and how to stop it.
-func replicate(t *testing.T, path string, w *wire) (*Replica, func()) {
+// replicate runs a replica of n1's Pods. It returns the replica and a function that stops it.
+func replicate(t *testing.T, path string, w *fakeSource) (*Replica, func()) {
 	r := NewReplica(ReplicaConfig{
 		Path:      path,
 		Selectors: []state.Selector{{Kind: "Pod", Index: "node=n1"}},
@@ -111,10 +111,10 @@ func TestAReplicaHoldsWhatItSelects(t *testing.T) {
 		s := newSource(t)
 		write(t, s, "a", "1", "n1")
 		write(t, s, "b", "1", "n2")
-		r, _ := replicate(t, "", &wire{store: s})
+		r, _ := replicate(t, "", &fakeSource{store: s})
 		<-r.SyncedC()
 		if got := body(r.Store(), "a") + " " + body(r.Store(), "b"); got != "1 (none)" {
-			t.Errorf("holds %s", got)
+			t.Errorf("got %s, want only a", got)
 		}
 		watch := r.Store().Changed(state.Selector{Kind: "Pod"})
 		defer watch.Close()
@@ -127,7 +127,7 @@ func TestAReplicaHoldsWhatItSelects(t *testing.T) {
 		write(t, s, "a", "3", "n2")
 		synctest.Wait()
 		if got := body(r.Store(), "a"); got != "(none)" {
-			t.Errorf("still holds a = %s after it moved", got)
+			t.Errorf("a = %s after it moved to another node, want none", got)
 		}
 	})
 }
@@ -138,21 +138,21 @@ func TestAReplicaResumesAndFollowsTheNextLeader(t *testing.T) {
 		for _, s := range []*state.Store{first, second} {
 			write(t, s, "a", "1", "n1")
 		}
-		w := &wire{store: first}
+		w := &fakeSource{store: first}
 		r, _ := replicate(t, "", w)
 		<-r.SyncedC()
-		w.lead(second)
+		w.setStore(second)
 		write(t, second, "a", "2", "n1")
-		begin := time.Now()
+		start := time.Now()
 		r.Reconnect()
 		synctest.Wait()
-		if got := body(r.Store(), "a"); got != "2" || time.Since(begin) > 0 {
-			t.Errorf("a is %s after %v, want 2 at once", got, time.Since(begin))
+		if got := body(r.Store(), "a"); got != "2" || time.Since(start) > 0 {
+			t.Errorf("a = %s after %v, want 2 immediately", got, time.Since(start))
 		}
 		if got := w.lastSince(); got != 2 {
 			t.Errorf("resumed from %d, want 2", got)
 		}
-		// A stream that breaks is asked for again soon.
+		// A broken stream is reopened promptly.
 		w.cut()
 		synctest.Wait()
 		write(t, second, "a", "3", "n1")
@@ -169,54 +169,54 @@ func TestAReplicaStartsAgainInAnotherEpoch(t *testing.T) {
 		for i := range 10 {
 			write(t, old, fmt.Sprint("old", i), "1", "n1")
 		}
-		w := &wire{store: old}
+		w := &fakeSource{store: old}
 		r, _ := replicate(t, "", w)
 		<-r.SyncedC()
 		reformed := state.New()
 		reformed.ApplyEntry(1, &logv1.Entry{Epoch: "e2"})
 		write(t, reformed, "a", "1", "n1")
-		w.lead(reformed)
+		w.setStore(reformed)
 		r.Reconnect()
 		synctest.Wait()
 		if rows := r.Store().List("Pod", "", ""); len(rows) != 1 || rows[0].Key.Name != "a" {
-			t.Errorf("holds %d rows of before", len(rows))
+			t.Errorf("got %d rows, want only a from the new store", len(rows))
 		}
 		if r.Store().Index() != reformed.Index() || r.Store().StoreID() != "e2" {
-			t.Errorf("is at %d of %q", r.Store().Index(), r.Store().StoreID())
+			t.Errorf("replica is at index %d with store ID %q, want those of the new store", r.Store().Index(), r.Store().StoreID())
 		}
 	})
 }
 
 func TestAReplicaBacksOffWhileNobodyAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &wire{}
+		w := &fakeSource{}
 		r, _ := replicate(t, "", w)
 		time.Sleep(10 * time.Minute)
-		if n := w.timesAsked(); n > 400 || n < 100 {
-			t.Errorf("asked %d times in ten minutes, want once in 2.5 to 5 s", n)
+		if n := w.numCalls(); n > 400 || n < 100 {
+			t.Errorf("%d attempts in ten minutes, want one every 2.5 to 5 s", n)
 		}
 		if r.Synced() || !r.Contact().IsZero() {
-			t.Error("claims to have heard somebody")
+			t.Error("replica reports contact without a source")
 		}
 		s := newSource(t)
 		write(t, s, "a", "1", "n1")
-		w.lead(s)
+		w.setStore(s)
 		r.Reconnect()
 		synctest.Wait()
 		if !r.Synced() || body(r.Store(), "a") != "1" {
-			t.Error("did not ask at once when told to")
+			t.Error("Reconnect did not reconnect immediately")
 		}
 		time.Sleep(time.Minute)
 		if r.Contact() != time.Now() {
-			t.Error("an open stream is contact")
+			t.Error("Contact is not the current time while the stream is open")
 		}
-		w.lead(nil)
+		w.setStore(nil)
 		w.cut()
 		synctest.Wait()
 		lost := time.Now()
 		time.Sleep(time.Minute)
 		if got := r.Contact(); got != lost {
-			t.Errorf("contact was at %v, lost at %v", got, lost)
+			t.Errorf("Contact = %v, want %v, when the stream was lost", got, lost)
 		}
 	})
 }
@@ -226,19 +226,19 @@ func TestAReplicaRemembers(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "replica")
 		s := newSource(t)
 		write(t, s, "a", "1", "n1")
-		r, stop := replicate(t, path, &wire{store: s})
+		r, stop := replicate(t, path, &fakeSource{store: s})
 		<-r.SyncedC()
 		write(t, s, "a", "2", "n1")
 		synctest.Wait()
 		stop()
 
-		w := &wire{}
+		w := &fakeSource{}
 		r, stop = replicate(t, path, w)
 		if got := body(r.Store(), "a"); got != "2" || r.Synced() {
 			t.Errorf("without a source a is %s, synced %v", got, r.Synced())
 		}
 		write(t, s, "b", "1", "n1")
-		w.lead(s)
+		w.setStore(s)
 		r.Reconnect()
 		synctest.Wait()
 		if got := w.firstSince(); got != s.Index()-1 || body(r.Store(), "b") != "1" {
@@ -246,8 +246,8 @@ func TestAReplicaRemembers(t *testing.T) {
 		}
 		stop()
 
-		// With other selectors the old index is no place to resume from, but the
-		// rows are better than nothing.
+		// With different selectors, the replica cannot resume from the old index, but it still
+		// loads the rows.
 		other := NewReplica(ReplicaConfig{Path: path, Selectors: []state.Selector{{Kind: "Pod"}}, Source: w.source})
 		if other.resume || body(other.Store(), "b") != "1" {
 			t.Errorf("other selectors: resumes %v, b is %s", other.resume, body(other.Store(), "b"))
@@ -259,11 +259,11 @@ func TestAReplicaWritesSeldomAndOnlyWhenChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "replica")
 		s := newSource(t)
-		r, _ := replicate(t, path, &wire{store: s})
+		r, _ := replicate(t, path, &fakeSource{store: s})
 		<-r.SyncedC()
 		writes := 0
 		var last os.FileInfo
-		look := func() {
+		poll := func() {
 			synctest.Wait()
 			info, err := os.Stat(path)
 			if err == nil && (last == nil || !os.SameFile(info, last)) {
@@ -271,23 +271,23 @@ func TestAReplicaWritesSeldomAndOnlyWhenChanged(t *testing.T) {
 				last = info
 			}
 		}
-		look()
+		poll()
 		writes = 0
 		for i := range 100 { // 10 s of changes
 			write(t, s, "a", fmt.Sprint(i), "n1")
 			time.Sleep(100 * time.Millisecond)
-			look()
+			poll()
 		}
 		if writes < 5 || writes > 12 {
-			t.Errorf("%d writes in 10 s of changes, want one a second", writes)
+			t.Errorf("%d writes in 10 s of changes, want one per second", writes)
 		}
 		time.Sleep(5 * time.Second)
-		look()
+		poll()
 		writes = 0
 		for range 100 {
-			write(t, s, "b", "1", "n2") // nothing of ours
+			write(t, s, "b", "1", "n2") // not selected
 			time.Sleep(time.Minute)
-			look()
+			poll()
 		}
 		if writes != 0 {
 			t.Errorf("%d writes while nothing changed", writes)
@@ -302,15 +302,15 @@ func TestADamagedReplicaFileIsAsGoodAsNone(t *testing.T) {
 	if err := f.write(s); err != nil {
 		t.Fatal(err)
 	}
-	whole, err := os.ReadFile(f.path)
+	data, err := os.ReadFile(f.path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, damaged := range map[string][]byte{
-		"empty":          {},
-		"cut in half":    whole[:len(whole)/2],
-		"another header": append([]byte("something else 1 00000000\n"), whole...),
-		"flipped":        append(append([]byte{}, whole[:len(whole)-3]...), whole[len(whole)-3]^1, 0, 0),
+		"empty":        {},
+		"truncated":    data[:len(data)/2],
+		"wrong header": append([]byte("something else 1 00000000\n"), data...),
+		"flipped":      append(append([]byte{}, data[:len(data)-3]...), data[len(data)-3]^1, 0, 0),
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := os.WriteFile(f.path, damaged, 0o600); err != nil {
@@ -318,7 +318,7 @@ func TestADamagedReplicaFileIsAsGoodAsNone(t *testing.T) {
 			}
 			r := NewReplica(ReplicaConfig{Path: f.path})
 			if r.resume || r.Store().Index() != 0 || len(r.Store().List("Pod", "", "")) != 0 {
-				t.Errorf("took something from it: index %d", r.Store().Index())
+				t.Errorf("loaded data from a corrupt file: index %d", r.Store().Index())
 			}
 		})
 	}
@@ -326,7 +326,7 @@ func TestADamagedReplicaFileIsAsGoodAsNone(t *testing.T) {
 
 func TestAReplicaOfANodeFollowsThroughAFailover(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *cluster) {
-		n1, _, _ := c.three()
+		n1, _, _ := c.startThree()
 		r := NewReplica(ReplicaConfig{
 			Selectors: []state.Selector{{Kind: "Pod"}},
 			Source: func(context.Context) (Source, error) {
@@ -347,7 +347,7 @@ func TestAReplicaOfANodeFollowsThroughAFailover(t *testing.T) {
 		next := c.leader(n1)
 		r.Reconnect()
 		c.commit(next, put("a", "2", -1))
-		c.within(time.Second, "the replica follows", func() bool { return body(r.Store(), "a") == "2" })
+		c.within(time.Second, "the replica to catch up", func() bool { return body(r.Store(), "a") == "2" })
 		cancel()
 		<-done
 	})
@@ -355,11 +355,11 @@ func TestAReplicaOfANodeFollowsThroughAFailover(t *testing.T) {
 
 func TestAReplicaKnowsWhetherItHasHeardALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &wire{store: state.New()}
-		led := false
+		w := &fakeSource{store: state.New()}
+		useLeader := false
 		r := NewReplica(ReplicaConfig{Selectors: []state.Selector{{Kind: state.AllKinds}}, Source: func(ctx context.Context) (Source, error) {
 			source, err := w.source(ctx)
-			if led {
+			if useLeader {
 				source = Led{source}
 			}
 			return source, err
@@ -369,13 +369,13 @@ func TestAReplicaKnowsWhetherItHasHeardALeader(t *testing.T) {
 		go func() { done <- r.Run(ctx) }()
 		synctest.Wait()
 		if !r.Synced() || r.Led() {
-			t.Errorf("with a voter's copy it is synced: %t, led: %t; want the first alone", r.Synced(), r.Led())
+			t.Errorf("following a voter: Synced = %t, SyncedWithLeader = %t; want true, false", r.Synced(), r.Led())
 		}
-		led = true
+		useLeader = true
 		r.Reconnect()
 		time.Sleep(time.Second)
 		if !r.Led() {
-			t.Error("it follows a leader, and does not say so")
+			t.Error("following the leader: SyncedWithLeader = false, want true")
 		}
 		stop()
 		if err := <-done; err != nil {
@@ -391,7 +391,7 @@ func TestALargeReplicaIsWrittenLessOften(t *testing.T) {
 		for i := range 1000 {
 			write(t, s, fmt.Sprint(i), "", "n1")
 		}
-		r, _ := replicate(t, path, &wire{store: s})
+		r, _ := replicate(t, path, &fakeSource{store: s})
 		<-r.SyncedC()
 		synctest.Wait()
 		first, err := os.Stat(path)
@@ -400,9 +400,9 @@ func TestALargeReplicaIsWrittenLessOften(t *testing.T) {
 		}
 		write(t, s, "a", "", "n1")
 		for _, wantSame := range []bool{true, false} {
-			time.Sleep(keepLarge * 2 / 3)
+			time.Sleep(maxRowInterval * 2 / 3)
 			if now, err := os.Stat(path); err != nil || os.SameFile(first, now) != wantSame {
-				t.Errorf("the file is the same: %t, want %t (%v)", !wantSame, wantSame, err)
+				t.Errorf("file unchanged = %t, want %t (%v)", !wantSame, wantSame, err)
 			}
 		}
 	})

@@ -18,22 +18,24 @@ import (
 )
 
 const (
-	keepEvery = time.Second // between two writes at least
-	// And so many times what a write takes. An agent that starts with a copy of some seconds
-	// ago stops nothing before it has followed a source again.
-	keepShare = 50
-	// And so long for each row, up to keepLarge: a change then costs a large copy no more than a small one.
-	keepPerRow = 10 * time.Millisecond
-	keepLarge  = 5 * time.Second
+	minSaveInterval = time.Second // minimum interval between writes
+	// The interval is also at least saveCostFactor times the duration of a write. A file that is a
+	// few seconds stale is harmless: a restarted agent stops nothing until it has synced with a
+	// source.
+	saveCostFactor = 50
+	// The interval is also at least saveIntervalPerRow for each row, up to maxRowInterval, so that
+	// a change costs a large replica no more than a small one.
+	saveIntervalPerRow = 10 * time.Millisecond
+	maxRowInterval     = 5 * time.Second
 )
 
-// A replicaFile keeps a store on disk. A line says what the file is and which
-// selectors the copy was made with; a packed snapshot follows.
+// replicaFile persists a store. The file consists of a header line, which identifies the format and
+// the selectors, followed by a compressed snapshot.
 type replicaFile struct {
-	path   string
-	header string
-	dirty  notify.Signal      // signalled when the store differs from the file
-	began  func() func(error) // told of each write; nil: nobody is
+	path    string
+	header  string
+	dirty   notify.Signal      // signaled when the store differs from the file
+	onWrite func() func(error) // ReplicaConfig.Writes; may be nil
 }
 
 func newReplicaFile(path string, selectors []state.Selector) *replicaFile {
@@ -52,8 +54,8 @@ func (f *replicaFile) changed() {
 	f.dirty.Notify()
 }
 
-// load fills the store and reports whether the copy has the selectors that are
-// wanted now. No file is no error.
+// load restores the store from the file and reports whether the file was written with the current
+// selectors. A missing file is not an error.
 func (f *replicaFile) load(store *state.Store) (sameSelectors bool, err error) {
 	file, err := os.Open(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -69,25 +71,25 @@ func (f *replicaFile) load(store *state.Store) (sameSelectors bool, err error) {
 		return false, fmt.Errorf("read header: %w", err)
 	}
 	if len(header) != len(f.header) || header[:16] != f.header[:16] {
-		return false, fmt.Errorf("header %q is not that of a replica", header)
+		return false, fmt.Errorf("invalid replica file header %q", header)
 	}
-	if err := unpackFrom(in, store.Restore); err != nil {
+	if err := decompressFrom(in, store.Restore); err != nil {
 		return false, err
 	}
 	return header == f.header, nil
 }
 
-// keep writes the store whenever it has changed, at most once in keepEvery, and
-// once more at the end. Between changes it does nothing.
-func (f *replicaFile) keep(ctx context.Context, store *state.Store, log *slog.Logger) {
+// saveLoop writes the store after it changes, at most once per minSaveInterval, and flushes pending
+// changes when ctx is done. It is idle between changes.
+func (f *replicaFile) saveLoop(ctx context.Context, store *state.Store, log *slog.Logger) {
 	failed := false
 	write := func() {
-		err := f.told(func() error { return f.write(store) })
+		err := f.observe(func() error { return f.write(store) })
 		if err != nil {
-			f.changed() // again later
+			f.changed() // retry later
 		}
 		if err != nil && !failed {
-			log.WarnContext(ctx, "copy not kept on disk", "path", f.path, "err", err)
+			log.WarnContext(ctx, "failed to save the local state cache", "path", f.path, "err", err)
 		}
 		failed = err != nil
 	}
@@ -102,34 +104,33 @@ func (f *replicaFile) keep(ctx context.Context, store *state.Store, log *slog.Lo
 			}
 			return
 		}
-		begin := time.Now()
+		start := time.Now()
 		write()
 		var rows int
 		store.Read(func(v state.View) { rows = v.Count(state.AllKinds, "", "") })
 		select {
-		case <-time.After(max(keepEvery, keepShare*time.Since(begin), min(time.Duration(rows)*keepPerRow, keepLarge))):
+		case <-time.After(max(minSaveInterval, saveCostFactor*time.Since(start), min(time.Duration(rows)*saveIntervalPerRow, maxRowInterval))):
 		case <-ctx.Done():
 		}
 	}
 }
 
-func (f *replicaFile) told(write func() error) error {
-	if f.began == nil {
+func (f *replicaFile) observe(write func() error) error {
+	if f.onWrite == nil {
 		return write()
 	}
-	ended := f.began()
+	done := f.onWrite()
 	err := write()
-	ended(err)
+	done(err)
 	return err
 }
 
-// write replaces the file by what the store holds, so that after a crash it is
-// either the old one or the new one.
+// write atomically replaces the file with the contents of the store.
 func (f *replicaFile) write(store *state.Store) error {
 	return atomicfile.Replace(f.path, atomicfile.Synced, func(w io.Writer) error {
 		if _, err := io.WriteString(w, f.header); err != nil {
 			return fmt.Errorf("write header: %w", err)
 		}
-		return packTo(w, store.WriteSnapshot)
+		return compressTo(w, store.WriteSnapshot)
 	})
 }

@@ -11,13 +11,13 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// form makes a cluster of three voters and some that have no vote.
+// form creates a cluster of three voters and size-3 non-voters.
 func (s *simulation) form(size int) {
 	for i := range size {
 		name := fmt.Sprint("n", i+1)
-		m := &simMachine{sim: s, name: name, disk: consensustest.NewDisk(s.seed*100 + uint64(i))}
+		m := &simHost{sim: s, name: name, disk: consensustest.NewDisk(s.seed*100 + uint64(i))}
 		m.disk.Pace(3 * time.Millisecond)
-		if s.lazy && i == 1 {
+		if s.skipSync && i == 1 {
 			m.disk.Lazy()
 		}
 		s.nodes = append(s.nodes, m)
@@ -39,8 +39,8 @@ func (s *simulation) form(size int) {
 	}
 }
 
-// leader is who believes that it leads, of the newest term.
-func (s *simulation) leader() (found *simLife) {
+// leader returns the process with the highest term among those that consider themselves the leader.
+func (s *simulation) leader() (found *simProcess) {
 	term := uint64(0)
 	for _, m := range s.nodes {
 		if l := m.alive(); l != nil && l.IsLeader() && l.Term() >= term {
@@ -50,28 +50,28 @@ func (s *simulation) leader() (found *simLife) {
 	return found
 }
 
-func (s *simulation) within(d time.Duration, what string, so func() bool) bool {
-	for end := time.Now().Add(d); !so(); time.Sleep(20 * time.Millisecond) {
+func (s *simulation) within(d time.Duration, what string, cond func() bool) bool {
+	for end := time.Now().Add(d); !cond(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			s.fail("not within %v: %s", d, what)
+			s.fail("timed out after %v waiting for: %s", d, what)
 			return false
 		}
 	}
 	return true
 }
 
-// recover ends all faults and checks that all is well, and that nothing that was
-// acknowledged is gone.
-func (s *simulation) recover(users *simUsers) {
+// recover clears all faults, then checks that the cluster converges and that no acknowledged write
+// was lost.
+func (s *simulation) recover(users *simClients) {
 	s.heal()
 	for _, m := range s.nodes {
 		m.start(false)
 	}
 	time.Sleep(3 * time.Second)
 	users.stop()
-	s.parts.Wait()
+	s.wg.Wait()
 	var index uint64
-	ok := s.within(60*time.Second, "a leader that confirms", func() bool {
+	ok := s.within(60*time.Second, "a confirmed leader", func() bool {
 		l := s.leader()
 		if l == nil {
 			return false
@@ -91,16 +91,16 @@ func (s *simulation) recover(users *simUsers) {
 	leader := s.leader()
 	want := leader.Store().List(state.AllKinds, "", "")
 	for _, m := range s.nodes {
-		s.within(60*time.Second, m.name+" knows all", func() bool { return m.alive() != nil && m.alive().Store().Index() >= index })
-		copied := history.NewStream(m.name, nil)
+		s.within(60*time.Second, m.name+" to catch up", func() bool { return m.alive() != nil && m.alive().Store().Index() >= index })
+		stream := history.NewStream(m.name, nil)
 		err := errors.Join(
-			copied.Told(state.Batch{Reset: true, Index: index + 1<<20, Puts: m.alive().Store().List(state.AllKinds, "", "")}),
-			copied.Equal(want))
+			stream.Told(state.Batch{Reset: true, Index: index + 1<<20, Puts: m.alive().Store().List(state.AllKinds, "", "")}),
+			stream.Equal(want))
 		if err != nil {
 			s.fail("stores differ: %v", err)
 		}
 	}
-	users.settle(leader, want)
+	users.checkReplicas(leader, want)
 }
 
 func (s *simulation) heal() {

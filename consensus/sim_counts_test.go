@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// simCounts is what happened, so that a test that shows nothing is found out.
+// simCounts counts events, to detect a simulation that exercises nothing.
 type simCounts struct {
-	done, refused, unknown, reads, changes, restarts, powerLosses, installs, resets atomic.Int64
+	done, rejected, unknown, reads, changes, restarts, powerLosses, installs, resets atomic.Int64
 }
 
 type simCount struct {
@@ -19,13 +19,13 @@ type simCount struct {
 func (c *simCounts) all() []simCount {
 	return []simCount{
 		{"writes", &c.done},
-		{"refusals", &c.refused},
+		{"rejected writes", &c.rejected},
 		{"unknown outcomes", &c.unknown},
 		{"reads", &c.reads},
-		{"changes of voters", &c.changes},
+		{"voter changes", &c.changes},
 		{"restarts", &c.restarts},
-		{"losses of power", &c.powerLosses},
-		{"snapshots from leaders", &c.installs},
+		{"power losses", &c.powerLosses},
+		{"snapshot installs", &c.installs},
 		{"resets", &c.resets},
 	}
 }

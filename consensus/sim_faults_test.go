@@ -5,77 +5,76 @@ import (
 	"time"
 )
 
-// A simFault is one thing that may befall the cluster, drawn as often as its
-// weight.
+// simFault is a fault to inject. It is chosen with a probability proportional to its weight.
 type simFault struct {
 	weight int
-	strike func(*simulation)
+	inject func(*simulation)
 }
 
 var simFaults = []simFault{
-	{8, func(s *simulation) { s.strike(s.pick(), "is killed", func(m *simMachine) { m.kill(false) }) }},
-	{8, func(s *simulation) { s.strike(s.pick(), "loses power", func(m *simMachine) { m.kill(true) }) }},
+	{8, func(s *simulation) { s.inject(s.pick(), "is killed", func(m *simHost) { m.kill(false) }) }},
+	{8, func(s *simulation) { s.inject(s.pick(), "loses power", func(m *simHost) { m.kill(true) }) }},
 	{8, func(s *simulation) {
-		s.strike(s.leading(), "loses power, leading", func(m *simMachine) { m.kill(true) })
+		s.inject(s.leaderHost(), "(leader) loses power", func(m *simHost) { m.kill(true) })
 	}},
 	{4, func(s *simulation) {
 		for _, m := range s.nodes {
 			if s.random.IntN(3) > 0 {
-				s.strike(m, "loses power with others", func(m *simMachine) { m.kill(true) })
+				s.inject(m, "loses power together with other nodes", func(m *simHost) { m.kill(true) })
 			}
 		}
 	}},
 	{20, func(s *simulation) {
 		for _, m := range s.nodes {
 			if m.alive() == nil && s.random.IntN(2) == 0 {
-				s.strike(m, "starts", func(m *simMachine) { m.start(false) })
+				s.inject(m, "starts", func(m *simHost) { m.start(false) })
 			}
 		}
 	}},
 	{4, func(s *simulation) {
-		s.strike(s.pick(), "has a slow disk", func(m *simMachine) { m.disk.Slow(500 * time.Millisecond) })
+		s.inject(s.pick(), "has a slow disk", func(m *simHost) { m.disk.Slow(500 * time.Millisecond) })
 	}},
 	{4, func(s *simulation) {
-		s.strike(s.leading(), "has a disk that hangs, leading", func(m *simMachine) { m.disk.Hang() })
+		s.inject(s.leaderHost(), "(leader) has a stalled disk", func(m *simHost) { m.disk.Hang() })
 	}},
 	{3, func(s *simulation) {
-		s.strike(s.pick(), "has a disk that hangs", func(m *simMachine) { m.disk.Hang() })
+		s.inject(s.pick(), "has a stalled disk", func(m *simHost) { m.disk.Hang() })
 	}},
-	{3, func(s *simulation) { s.strike(s.pick(), "has a full disk", func(m *simMachine) { m.disk.Full() }) }},
+	{3, func(s *simulation) { s.inject(s.pick(), "has a full disk", func(m *simHost) { m.disk.Full() }) }},
 	{2, func(s *simulation) {
-		s.strike(s.leading(), "has a read-only disk, leading", func(m *simMachine) { m.disk.ReadOnly() })
+		s.inject(s.leaderHost(), "(leader) has a read-only disk", func(m *simHost) { m.disk.ReadOnly() })
 	}},
 	{4, func(s *simulation) {
-		s.strike(s.leading(), "is isolated, leading", func(m *simMachine) { s.net.Isolate(m.name) })
+		s.inject(s.leaderHost(), "(leader) is isolated", func(m *simHost) { s.net.Isolate(m.name) })
 	}},
-	{4, func(s *simulation) { s.strike(s.pick(), "is isolated", func(m *simMachine) { s.net.Isolate(m.name) }) }},
+	{4, func(s *simulation) { s.inject(s.pick(), "is isolated", func(m *simHost) { s.net.Isolate(m.name) }) }},
 	{5, func(s *simulation) {
 		to := s.pick()
-		s.strike(s.pick(), "does not reach "+to.name, func(m *simMachine) { s.net.Cut(m.name, to.name) })
+		s.inject(s.pick(), "cannot reach "+to.name, func(m *simHost) { s.net.Cut(m.name, to.name) })
 	}},
-	{3, func(s *simulation) { s.say("links are slow and lose"); s.net.Delay(80*time.Millisecond, 0.1) }},
-	{8, func(s *simulation) { s.say("disks and links are well"); s.heal() }},
+	{3, func(s *simulation) { s.logf("links are slow and lossy"); s.net.Delay(80*time.Millisecond, 0.1) }},
+	{8, func(s *simulation) { s.logf("disks and links are healed"); s.heal() }},
 	{10, func(s *simulation) { s.changeVoters() }},
 	{3, func(s *simulation) { s.handOver() }},
 }
 
-func (s *simulation) strike(m *simMachine, what string, do func(*simMachine)) {
+func (s *simulation) inject(m *simHost, what string, do func(*simHost)) {
 	if m == nil {
 		return
 	}
-	s.say("%s %s", m.name, what)
+	s.logf("%s %s", m.name, what)
 	do(m)
 }
 
-func (s *simulation) leading() *simMachine {
+func (s *simulation) leaderHost() *simHost {
 	if l := s.leader(); l != nil {
-		return l.machine
+		return l.owner
 	}
 	return nil
 }
 
-// suffer lets so many faults strike.
-func (s *simulation) suffer(faults int) {
+// injectFaults injects the given number of random faults.
+func (s *simulation) injectFaults(faults int) {
 	sum := 0
 	for _, f := range simFaults {
 		sum += f.weight
@@ -84,7 +83,7 @@ func (s *simulation) suffer(faults int) {
 		n := s.random.IntN(sum)
 		for _, f := range simFaults {
 			if n -= f.weight; n < 0 {
-				f.strike(s)
+				f.inject(s)
 				break
 			}
 		}
@@ -92,8 +91,8 @@ func (s *simulation) suffer(faults int) {
 	}
 }
 
-// changeVoters does what a person or the voter plan may: it gives somebody a
-// vote, or takes one, as long as three voters are left.
+// changeVoters promotes, demotes or re-adds a random member, as a user or the voter planner might.
+// It always leaves at least three voters.
 func (s *simulation) changeVoters() {
 	l := s.leader()
 	if l == nil {
@@ -111,17 +110,17 @@ func (s *simulation) changeVoters() {
 	}
 	m := members[s.random.IntN(len(members))]
 	remove := s.random.IntN(4) == 0
-	s.parts.Go(func() {
+	s.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		var err error
-		what := "gets a vote"
+		what := "is promoted"
 		switch {
 		case !m.Voter && remove:
-			what = "is dismissed and taken back"
+			what = "is removed and added again"
 			if err = l.Remove(ctx, m.Name, index); err == nil {
 				time.Sleep(time.Second)
-				s.within(2*time.Minute, "take back "+m.Name, func() bool {
+				s.within(2*time.Minute, "re-adding "+m.Name, func() bool {
 					l := s.leader()
 					if l == nil {
 						return false
@@ -133,13 +132,13 @@ func (s *simulation) changeVoters() {
 			}
 		case !m.Voter:
 			err = l.AddVoter(ctx, m.Name, index)
-		case voters > 3 && m.Name != l.machine.name:
-			what = "loses its vote"
+		case voters > 3 && m.Name != l.owner.name:
+			what = "is demoted"
 			err = l.Demote(ctx, m.Name, index)
 		default:
 			return
 		}
-		s.say("%s %s: %v", m.Name, what, err)
+		s.logf("%s %s: %v", m.Name, what, err)
 		if err == nil {
 			s.counts.changes.Add(1)
 		}
@@ -148,12 +147,12 @@ func (s *simulation) changeVoters() {
 
 func (s *simulation) handOver() {
 	l, to := s.leader(), s.pick()
-	if l == nil || to == l.machine {
+	if l == nil || to == l.owner {
 		return
 	}
-	s.parts.Go(func() {
+	s.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		s.say("%s is to lead: %v", to.name, l.TransferLeadership(ctx, to.name))
+		s.logf("transfer leadership to %s: %v", to.name, l.TransferLeadership(ctx, to.name))
 	})
 }

@@ -19,46 +19,46 @@ import (
 )
 
 var (
-	simSeeds = flag.Uint64("sim.seeds", 0, "how many seeds the simulation of agreement runs; 0: by test tier")
-	simSeed  = flag.Uint64("sim.seed", 0, "run this seed of the simulation alone, and tell what happens; 0: many")
+	simSeeds = flag.Uint64("sim.seeds", 0, "number of seeds for the consensus simulation; 0 chooses by test tier")
+	simSeed  = flag.Uint64("sim.seed", 0, "run only this seed and print its trace; 0 runs many seeds")
 )
 
-// A simulation is nodes on modelled disks and a modelled network in one bubble,
-// with users, followers, and a person who changes voters, while faults strike by
-// seed. The nodes, their transport and raft are the real ones.
+// simulation runs nodes on simulated disks and a simulated network in one synctest bubble. Clients,
+// followers and membership changes run concurrently with faults chosen by the seed. The nodes,
+// their transport and raft are the real implementations.
 type simulation struct {
-	seed    uint64
-	random  *rand.Rand
-	net     *consensustest.Network
-	nodes   []*simMachine
-	dir     string
-	agreed  *history.Agreement
-	history history.Registers
-	lazy    bool // a bug on purpose: one disk does not sync
+	seed     uint64
+	random   *rand.Rand
+	net      *consensustest.Network
+	nodes    []*simHost
+	dir      string
+	agreed   *history.Agreement
+	history  history.Registers
+	skipSync bool // planted bug: one disk does not sync
 
-	began  time.Time
-	parts  sync.WaitGroup
-	counts simCounts
+	startTime time.Time
+	wg        sync.WaitGroup
+	counts    simCounts
 
-	mu     sync.Mutex
-	trace  []string
-	broken []string
+	mu       sync.Mutex
+	trace    []string
+	failures []string
 }
 
-func (s *simulation) say(format string, args ...any) {
+func (s *simulation) logf(format string, args ...any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.trace = append(s.trace, fmt.Sprintf("%9.3fs ", time.Since(s.began).Seconds())+fmt.Sprintf(format, args...))
+	s.trace = append(s.trace, fmt.Sprintf("%9.3fs ", time.Since(s.startTime).Seconds())+fmt.Sprintf(format, args...))
 }
 
 func (s *simulation) fail(format string, args ...any) {
 	s.mu.Lock()
-	s.broken = append(s.broken, fmt.Sprintf(format, args...))
+	s.failures = append(s.failures, fmt.Sprintf(format, args...))
 	s.mu.Unlock()
-	s.say("BROKEN "+format, args...)
+	s.logf("FAIL "+format, args...)
 }
 
-// simulate runs a seed and returns what was broken.
+// simulate runs one seed and returns the finished simulation.
 func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulation {
 	t.Helper()
 	s := &simulation{
@@ -69,10 +69,10 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 		p(s)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		s.began, s.net = time.Now(), consensustest.NewNetwork(seed)
+		s.startTime, s.net = time.Now(), consensustest.NewNetwork(seed)
 		s.form(3 + s.random.IntN(3))
-		users := s.begin()
-		s.suffer(30)
+		users := s.startClients()
+		s.injectFaults(30)
 		s.recover(users)
 		for _, m := range s.nodes {
 			m.disk.Heal()
@@ -80,12 +80,12 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 				l.stop()
 			}
 			for _, l := range m.past {
-				<-l.ended
+				<-l.done
 				l.host.Kill()
 				l.Store().Verify()
 			}
 		}
-		time.Sleep(time.Minute) // what waits for nobody gives up
+		time.Sleep(time.Minute) // let pending operations time out
 	})
 	if err := s.history.Check(5 * time.Minute); err != nil {
 		s.fail("%v", err)
@@ -93,9 +93,9 @@ func simulate(t *testing.T, seed uint64, prepare ...func(*simulation)) *simulati
 	return s
 }
 
-// TestAgreementUnderFaults runs seeds of kills, losses of power with torn writes,
-// slow, hanging, full and read-only disks, cut, slow and one-way links, and
-// changes of voters under load; -sim.seed repeats one.
+// TestConsensusUnderFaults runs the cluster under load with kills, power losses with torn writes,
+// membership changes, disks that are slow, stalled, full or read-only, and links that are cut, slow
+// or one-way. Use -sim.seed to rerun one seed.
 func TestAgreementUnderFaults(t *testing.T) {
 	t.Parallel()
 	first, last := uint64(1), cmp.Or(*simSeeds, testtier.Size[uint64](4, 30, 300))
@@ -127,39 +127,38 @@ func TestAgreementUnderFaults(t *testing.T) {
 	if last > first+20 {
 		for _, n := range total.all() {
 			if n.n.Load() == 0 {
-				t.Errorf("no %s in all of it: that shows less than it should", n.name)
+				t.Errorf("no %s in any seed, so the simulation does not cover them", n.name)
 			}
 		}
 	}
 }
 
-// problems tells what was broken, with the trace.
+// problems returns the failures followed by the end of the trace, or "" if there are none.
 func (s *simulation) problems() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.broken) == 0 {
+	if len(s.failures) == 0 {
 		return ""
 	}
 	trace := s.trace
 	if len(trace) > 200 {
 		trace = trace[len(trace)-200:]
 	}
-	return strings.Join(s.broken, "\n") + "\n" + strings.Join(trace, "\n")
+	return strings.Join(s.failures, "\n") + "\n" + strings.Join(trace, "\n")
 }
 
-// A disk that acknowledges what it has not written loses acknowledged writes, and
-// the simulation finds that.
+// A disk that does not sync loses acknowledged writes. The simulation must detect that.
 func TestTheSimulationFindsADiskThatDoesNotSync(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("too slow under the race detector")
 	}
 	for seed := uint64(1); seed <= 12; seed++ {
-		s := simulate(t, seed, func(s *simulation) { s.lazy = true })
-		if len(s.broken) > 0 {
-			t.Logf("seed %d: %s", seed, s.broken[0])
+		s := simulate(t, seed, func(s *simulation) { s.skipSync = true })
+		if len(s.failures) > 0 {
+			t.Logf("seed %d: %s", seed, s.failures[0])
 			return
 		}
 	}
-	t.Error("nothing was broken by it in 12 seeds")
+	t.Error("data loss was not detected in 12 seeds")
 }

@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	keepSnapshots = 2      // on disk
-	unfinished    = ".tmp" // ends the name of a snapshot that is being written, in the library
+	keepSnapshots = 2      // number of snapshots kept on disk
+	tmpSuffix     = ".tmp" // the library's suffix for a snapshot in progress
 )
 
-// snapFiles are the snapshots on disk. The library makes their content and their
-// own names last through a power cut, but not the names of the files within.
+// snapFiles stores snapshots on disk. The library syncs the files and the parent of each snapshot
+// directory, but not the snapshot directory itself.
 type snapFiles struct {
 	*raft.FileSnapshotStore
 	dir string
 }
 
-// openSnapFiles opens the snapshots in a folder of dir, and removes those that
-// were not finished and those that were being removed.
+// openSnapFiles opens the snapshot store under dir and removes snapshots that were only partly
+// written or partly deleted.
 func openSnapFiles(dir string, log *slog.Logger) (*snapFiles, error) {
 	inner, err := raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, newRaftLogger(log))
 	if err != nil {
@@ -35,8 +35,8 @@ func openSnapFiles(dir string, log *slog.Logger) (*snapFiles, error) {
 	}
 	s := &snapFiles{inner, filepath.Join(dir, "snapshots")}
 	if err := s.sweep(); err != nil {
-		// They are in nobody's way. On a disk that can only be read they stay.
-		log.Warn("what is left of unfinished snapshots was not removed", "err", err)
+		// The leftovers are harmless, and cannot be removed from a read-only disk.
+		log.Warn("failed to remove incomplete snapshots", "err", err)
 	}
 	return s, nil
 }
@@ -50,21 +50,21 @@ func (s *snapFiles) sweep() error {
 	for _, name := range names {
 		path := filepath.Join(s.dir, name.Name())
 		_, err := os.Stat(filepath.Join(path, "meta.json"))
-		if name.IsDir() && (errors.Is(err, fs.ErrNotExist) || strings.HasSuffix(name.Name(), unfinished)) {
+		if name.IsDir() && (errors.Is(err, fs.ErrNotExist) || strings.HasSuffix(name.Name(), tmpSuffix)) {
 			errs = append(errs, os.RemoveAll(path))
 		}
 	}
 	return errors.Join(append(errs, s.ReapSnapshots())...)
 }
 
-// Create begins a snapshot. The names of its files last from here on, before it
-// takes the place of another.
+// Create starts a snapshot and syncs its directory, so that its files are durable before it
+// replaces an older snapshot.
 func (s *snapFiles) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, c, configIndex, t)
 	if err != nil {
-		return nil, err //nolint:wrapcheck // raft says what it was doing
+		return nil, err //nolint:wrapcheck // wrapped by raft
 	}
-	if err := atomicfile.SyncDir(filepath.Join(s.dir, sink.ID()+unfinished)); err != nil {
+	if err := atomicfile.SyncDir(filepath.Join(s.dir, sink.ID()+tmpSuffix)); err != nil {
 		return nil, errors.Join(err, sink.Cancel())
 	}
 	return sink, nil

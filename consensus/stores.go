@@ -11,21 +11,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// segmentSize is what a log file on disk takes from the beginning. Small, because
-// most nodes never write much; entries larger than it are no problem.
+// segmentSize is the preallocated size of a log segment. It is small because most nodes write
+// little. Entries may be larger than a segment.
 const segmentSize = 4 << 20
 
-// Stores are what a Node keeps on disk.
+// Stores holds a Node's persistent state.
 type Stores struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
-	Closer    io.Closer // of all of them
+	Closer    io.Closer // closes all stores
 }
 
-// OpenStores opens the stores in dir, which it makes if need be (mode 0700). One
-// process at a time may have them open: another waits. Close them after
-// Node.Run.
+// OpenStores opens the stores in dir, which it creates with mode 0700 if necessary. It blocks while
+// another process has them open. Close them after Node.Run returns.
 func OpenStores(dir string, log *slog.Logger) (*Stores, error) {
 	return openStores(dir, segmentSize, log)
 }
@@ -34,10 +33,10 @@ func openStores(dir string, segment int, log *slog.Logger) (*Stores, error) {
 	logDir := filepath.Join(dir, "log")
 	for _, d := range []string{logDir, filepath.Join(dir, "snapshots")} {
 		if err := os.MkdirAll(d, 0o700); err != nil {
-			return nil, fmt.Errorf("make directory for the log: %w", err)
+			return nil, fmt.Errorf("create Raft directory: %w", err)
 		}
 	}
-	// What lies in a folder whose name is lost is lost with it.
+	// A file is durable only if the entries of its parent directories are.
 	if err := SyncDirs(filepath.Dir(dir), dir); err != nil {
 		return nil, err
 	}
@@ -48,7 +47,7 @@ func openStores(dir string, segment int, log *slog.Logger) (*Stores, error) {
 	if err != nil {
 		return nil, err
 	}
-	snaps, err := openSnapFiles(dir, log) // now that no other process has them open
+	snaps, err := openSnapFiles(dir, log) // after the WAL, whose lock excludes other processes
 	if err != nil {
 		return nil, errors.Join(err, w.Close())
 	}

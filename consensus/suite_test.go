@@ -8,11 +8,11 @@ import (
 	"github.com/skein-dev/skein/consensus/consensustest"
 )
 
-// TestRealStores holds the stores on disk to what the models of them do. A kill
-// is a copy of their files: the process wrote, the kernel keeps.
+// TestRealStores runs the conformance suite on the real stores. It simulates a kill by copying the
+// files, because the kernel keeps everything that the process wrote.
 func TestRealStores(t *testing.T) {
 	consensustest.Suite(t, func(t testing.TB) consensustest.Place {
-		base, lives := t.TempDir(), 0
+		base, kills := t.TempDir(), 0
 		dir := filepath.Join(base, "0")
 		return consensustest.Place{
 			Open: func(t testing.TB) consensustest.Opened {
@@ -24,8 +24,8 @@ func TestRealStores(t *testing.T) {
 				return consensustest.Opened{Log: s.Log, Stable: s.Stable, Snapshots: s.Snapshots, Close: s.Close}
 			},
 			Kill: func(t testing.TB) {
-				lives++
-				next := filepath.Join(base, strconv.Itoa(lives))
+				kills++
+				next := filepath.Join(base, strconv.Itoa(kills))
 				copyTree(t, dir, next)
 				dir = next
 			},

@@ -11,23 +11,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TransportConfig says how a node reaches the others. All fields but Allow,
-// Timeout and Logger are required.
+// TransportConfig configures the Raft transport. Allow, Timeout and Logger are optional.
 type TransportConfig struct {
-	Name     string // of this node
+	Name     string // this node's name
 	Listener net.Listener
 	Dial     func(ctx context.Context, name string) (net.Conn, error)
-	Allow    func(net.Conn) bool // whether who is at the other end may take part; nil: all may
-	Timeout  time.Duration       // of a call, 5 s; installing a snapshot takes as much for each 256 KB
+	Allow    func(net.Conn) bool // authorizes an incoming connection; nil allows all
+	Timeout  time.Duration       // per RPC, or per 256 KB of a snapshot; default 5 s
 	Logger   *slog.Logger
 }
 
-// dialTimeout bounds one attempt to connect, whatever a call may take.
+// dialTimeout limits each connection attempt, regardless of the RPC timeout.
 const dialTimeout = 2 * time.Second
 
-// NewTransport returns a transport that calls nodes by name. It serves until it
-// is closed, which Node.Run does, and closes the listener and all connections
-// then.
+// NewTransport returns a transport that addresses nodes by name. Closing it, as Node.Run does,
+// closes the listener and all connections.
 func NewTransport(cfg TransportConfig) *raft.NetworkTransport {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = 5 * time.Second
@@ -35,7 +33,7 @@ func NewTransport(cfg TransportConfig) *raft.NetworkTransport {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	ctx, cancel := context.WithCancel(context.Background()) // raft gives none; Close ends it
+	ctx, cancel := context.WithCancel(context.Background()) // raft passes no context; canceled by Close
 	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:                  &stream{cfg: cfg, ctx: ctx, cancel: cancel, conns: make(map[*streamConn]struct{})},
 		MaxPool:                 3,
@@ -45,8 +43,8 @@ func NewTransport(cfg TransportConfig) *raft.NetworkTransport {
 	})
 }
 
-// stream makes connections for raft and remembers them, as raft does not close
-// those that it accepted.
+// stream is raft's stream layer. It tracks connections because raft does not close the ones it
+// accepts.
 type stream struct {
 	cfg    TransportConfig
 	ctx    context.Context
@@ -65,9 +63,9 @@ func (s *stream) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		if s.cfg.Allow == nil || s.cfg.Allow(conn) {
-			return s.keep(conn)
+			return s.track(conn)
 		}
-		_ = conn.Close() // a stranger's
+		_ = conn.Close() // unauthorized peer
 	}
 }
 
@@ -78,10 +76,10 @@ func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Con
 	if err != nil {
 		return nil, err
 	}
-	return s.keep(conn)
+	return s.track(conn)
 }
 
-func (s *stream) keep(conn net.Conn) (net.Conn, error) {
+func (s *stream) track(conn net.Conn) (net.Conn, error) {
 	c := &streamConn{Conn: conn, stream: s}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,12 +99,12 @@ func (s *stream) Close() error {
 	s.conns = nil
 	s.mu.Unlock()
 	for c := range conns {
-		_ = c.Conn.Close() // nobody is left to care
+		_ = c.Conn.Close() // best effort during shutdown
 	}
 	return err
 }
 
-// Addr is the name: raft takes it for this node's address.
+// Addr returns the node name, which raft uses as this node's address.
 func (s *stream) Addr() net.Addr { return nameAddr(s.cfg.Name) }
 
 type streamConn struct {

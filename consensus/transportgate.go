@@ -10,45 +10,45 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-var errOffNetwork = errors.New("this node has left the network because its log does not answer")
+var errOffNetwork = errors.New("this node disconnected from the other voters because its log writes are stalled")
 
 type preVoteTransport interface {
 	raft.Transport
 	raft.WithPreVote
 }
 
-// A transportGate lets a node leave the network while its disk hangs, and notes on the
-// way how far each follower is.
+// transportGate wraps a transport so that a node can isolate itself while its disk is stalled. It
+// also records each follower's replication progress.
 type transportGate struct {
 	preVoteTransport
-	shut atomic.Bool
+	isolated atomic.Bool
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]peer
-	round uint64        // counts marks
-	acked chan struct{} // closed when a follower has answered
+	round uint64        // incremented by mark
+	acked chan struct{} // closed when a follower responds
 }
 
-// A peer is what a follower answered last.
+// peer is a follower's latest response.
 type peer struct {
-	lastIndex uint64
-	heard     time.Time
-	round     uint64 // in which it was asked what it then agreed to
+	lastIndex   uint64
+	lastContact time.Time
+	round       uint64 // round in which the last successful request was sent
 }
 
 func newTransportGate(t raft.Transport) (*transportGate, error) {
 	inner, ok := t.(preVoteTransport)
 	if !ok {
-		return nil, errors.New("transport cannot ask for pre-votes")
+		return nil, errors.New("transport does not support pre-vote")
 	}
 	return &transportGate{preVoteTransport: inner, peers: make(map[raft.ServerID]peer), acked: make(chan struct{})}, nil
 }
 
-func (g *transportGate) open()        { g.shut.Store(false) }
-func (g *transportGate) close()       { g.shut.Store(true) }
-func (g *transportGate) closed() bool { return g.shut.Load() }
+func (g *transportGate) open()        { g.isolated.Store(false) }
+func (g *transportGate) close()       { g.isolated.Store(true) }
+func (g *transportGate) closed() bool { return g.isolated.Load() }
 
-func (g *transportGate) pass() error {
+func (g *transportGate) check() error {
 	if g.closed() {
 		return errOffNetwork
 	}
@@ -62,7 +62,7 @@ func (g *transportGate) peer(id raft.ServerID) (peer, bool) {
 	return p, ok
 }
 
-// Close ends the transport for good.
+// Close closes the underlying transport.
 func (g *transportGate) Close() error {
 	if c, ok := g.preVoteTransport.(raft.WithClose); ok {
 		return c.Close()
@@ -70,10 +70,10 @@ func (g *transportGate) Close() error {
 	return nil
 }
 
-// AppendEntries carries heartbeats too, several a second even while entries go
-// through a pipeline, so their answers tell how far the follower is.
+// AppendEntries records the follower's progress. Heartbeats use this method several times a second,
+// even while entries go through a pipeline, so the progress stays current.
 func (g *transportGate) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if err := g.pass(); err != nil {
+	if err := g.check(); err != nil {
 		return err
 	}
 	g.mu.Lock()
@@ -84,7 +84,7 @@ func (g *transportGate) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	p := peer{lastIndex: resp.LastLog, heard: time.Now(), round: g.peers[id].round}
+	p := peer{lastIndex: resp.LastLog, lastContact: time.Now(), round: g.peers[id].round}
 	if resp.Success && resp.Term == req.Term {
 		p.round = max(p.round, round)
 	}
@@ -94,8 +94,8 @@ func (g *transportGate) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	return nil
 }
 
-// mark begins a round and returns its number: answers count for it only if they
-// were asked for after this.
+// mark starts a new round and returns its number. Only responses to requests sent after this call
+// count toward the round.
 func (g *transportGate) mark() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -103,9 +103,9 @@ func (g *transportGate) mark() uint64 {
 	return g.round
 }
 
-// agreed returns how many of the names agreed in a round or a later one, and a
-// channel that is closed when there is an answer that was not counted.
-func (g *transportGate) agreed(round uint64, names []string) (int, <-chan struct{}) {
+// acks returns how many of the named followers have acknowledged a request from round or later, and
+// a channel that is closed on the next response.
+func (g *transportGate) acks(round uint64, names []string) (int, <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	n := 0
@@ -118,7 +118,7 @@ func (g *transportGate) agreed(round uint64, names []string) (int, <-chan struct
 }
 
 func (g *transportGate) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	if err := g.pass(); err != nil {
+	if err := g.check(); err != nil {
 		return nil, err
 	}
 	p, err := g.preVoteTransport.AppendEntriesPipeline(id, target)
@@ -129,38 +129,38 @@ func (g *transportGate) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 }
 
 func (g *transportGate) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if err := g.pass(); err != nil {
+	if err := g.check(); err != nil {
 		return err
 	}
 	return g.preVoteTransport.RequestVote(id, target, req, resp)
 }
 
 func (g *transportGate) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if err := g.pass(); err != nil {
+	if err := g.check(); err != nil {
 		return err
 	}
 	return g.preVoteTransport.RequestPreVote(id, target, req, resp)
 }
 
 func (g *transportGate) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if err := g.pass(); err != nil {
+	if err := g.check(); err != nil {
 		return err
 	}
 	return g.preVoteTransport.InstallSnapshot(id, target, req, resp, data)
 }
 
 func (g *transportGate) TimeoutNow(id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	if err := g.pass(); err != nil {
+	if err := g.check(); err != nil {
 		return err
 	}
 	return g.preVoteTransport.TimeoutNow(id, target, req, resp)
 }
 
-// SetHeartbeatHandler makes heartbeats, which bypass raft's main loop, stop at a
-// shut gate too: a voter that cannot write should not count as one.
+// SetHeartbeatHandler applies the gate to incoming heartbeats, which bypass raft's main loop. A
+// voter that cannot write must not count toward a quorum.
 func (g *transportGate) SetHeartbeatHandler(handle func(raft.RPC)) {
 	g.preVoteTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
-		if err := g.pass(); err != nil {
+		if err := g.check(); err != nil {
 			rpc.Respond(nil, err)
 			return
 		}
@@ -173,18 +173,18 @@ type gatedPipeline struct {
 	gate *transportGate
 }
 
-// pipelinePatience is how long one append may wait for room in its pipeline.
-const pipelinePatience = 3 * time.Second
+// pipelineTimeout is how long an append may wait for room in its pipeline.
+const pipelineTimeout = 3 * time.Second
 
-// AppendEntries closes a pipeline that does not move. The library's stops reading
-// answers once a follower refuses an entry or its leader steps down, while the
-// sender may wait for room that only read answers make: both wait for ever, the
-// follower gets nothing more, and raft cannot be stopped.
+// AppendEntries closes the pipeline if it is stuck. The library stops reading responses once a
+// follower rejects an entry or the leader steps down, but the sender may be waiting for room that
+// only reading responses frees. That deadlock would stop replication to the follower and prevent
+// raft from shutting down.
 func (p gatedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if err := p.gate.pass(); err != nil {
+	if err := p.gate.check(); err != nil {
 		return nil, err
 	}
-	stuck := time.AfterFunc(pipelinePatience, func() { _ = p.Close() }) // the sender is told by its own call
+	stuck := time.AfterFunc(pipelineTimeout, func() { _ = p.Close() }) // the blocked call returns the error
 	defer stuck.Stop()
 	return p.AppendPipeline.AppendEntries(req, resp)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A fullPipeline has no room until it is closed.
+// fullPipeline blocks every append until it is closed.
 type fullPipeline struct {
 	raft.AppendPipeline
 	closed chan struct{}
@@ -25,8 +25,8 @@ func (p fullPipeline) Close() error {
 	return nil
 }
 
-// Found by the simulation: a follower whose disk was full refused an entry, and
-// its leader's sender waited for ever for room in the pipeline.
+// If a follower with a full disk rejects an entry, the leader's sender would otherwise wait forever
+// for room in the pipeline.
 func TestAPipelineThatDoesNotMoveIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, inner := raft.NewInmemTransport("n1")
@@ -35,11 +35,11 @@ func TestAPipelineThatDoesNotMoveIsClosed(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := gatedPipeline{AppendPipeline: fullPipeline{closed: make(chan struct{})}, gate: g}
-		begun := time.Now()
+		start := time.Now()
 		_, err = p.AppendEntries(&raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 		const want = 3 * time.Second
-		if !errors.Is(err, raft.ErrPipelineShutdown) || time.Since(begun) != want {
-			t.Errorf("after %s: %v, want %v after %s", time.Since(begun), err, raft.ErrPipelineShutdown, want)
+		if !errors.Is(err, raft.ErrPipelineShutdown) || time.Since(start) != want {
+			t.Errorf("after %s: %v, want %v after %s", time.Since(start), err, raft.ErrPipelineShutdown, want)
 		}
 	})
 }

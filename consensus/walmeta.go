@@ -15,17 +15,16 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// A walMeta completes, when the log is opened, what the library leaves half done
-// if the process ends at a bad moment. A full segment is sealed in its file
-// first and in the metadata a little later; in between, v0.4.2 reopens it as the
-// one to append to, and every append is then refused as "segment is sealed".
+// walMeta completes an interrupted segment rotation when the log is opened. The library seals a
+// full segment first in its file and then in the metadata. After a crash between the two, v0.4.2
+// reopens the segment as the tail, and every append fails with "segment is sealed".
 type walMeta struct {
 	metadb.BoltMetaDB
 }
 
 var _ types.MetaStore = (*walMeta)(nil)
 
-// Load returns the metadata with an unsealed segment at its end, if any.
+// Load returns the metadata, repaired so that the last segment, if any, is not sealed.
 func (m *walMeta) Load(dir string) (types.PersistentState, error) {
 	state, err := m.BoltMetaDB.Load(dir)
 	if err != nil || len(state.Segments) == 0 {
@@ -38,7 +37,7 @@ func (m *walMeta) Load(dir string) (types.PersistentState, error) {
 	}
 	w, err := filer.RecoverTail(tail)
 	if errors.Is(err, fs.ErrNotExist) {
-		return state, nil // the library makes it
+		return state, nil // the library creates it
 	}
 	if err != nil {
 		return state, fmt.Errorf("recover the last log segment: %w", err)
@@ -48,14 +47,14 @@ func (m *walMeta) Load(dir string) (types.PersistentState, error) {
 	if err != nil || !sealed {
 		return state, err
 	}
-	whole, err := indexed(dir, tail, indexStart, w.LastIndex())
+	valid, err := hasValidIndex(dir, tail, indexStart, w.LastIndex())
 	switch {
 	case err != nil:
 		return state, err
-	case whole:
-		state = rotated(state, indexStart, w.LastIndex())
+	case valid:
+		state = rotate(state, indexStart, w.LastIndex())
 	default:
-		if state, err = copied(filer, state, w); err != nil {
+		if state, err = rewriteTail(filer, state, w); err != nil {
 			return state, err
 		}
 	}
@@ -65,66 +64,66 @@ func (m *walMeta) Load(dir string) (types.PersistentState, error) {
 	return state, nil
 }
 
-// indexed reports whether the index at the end of a sealed segment is that of
-// the entries up to last. It is not if the write that sealed it was torn, whose
-// entries count as never written.
-func indexed(dir string, tail types.SegmentInfo, indexStart, last uint64) (bool, error) {
+// hasValidIndex reports whether the index at the end of a sealed segment covers exactly the entries
+// up to last. It does not if the write that sealed the segment was torn; the entries of that write
+// count as never written.
+func hasValidIndex(dir string, tail types.SegmentInfo, indexStart, last uint64) (bool, error) {
 	file, err := os.Open(filepath.Join(dir, segment.FileName(tail)))
 	if err != nil {
 		return false, fmt.Errorf("open log segment: %w", err)
 	}
 	defer file.Close()
-	var length [4]byte                                                     // of the index, in bytes, is the second half of its frame header
-	if _, err := file.ReadAt(length[:], int64(indexStart)-4); err != nil { //nolint:gosec // an offset in a file
+	var length [4]byte                                                     // index size in bytes, from the second half of its frame header
+	if _, err := file.ReadAt(length[:], int64(indexStart)-4); err != nil { //nolint:gosec // a file offset
 		return false, fmt.Errorf("read log segment: %w", err)
 	}
-	const entry = 4
-	return last >= tail.BaseIndex && uint64(binary.LittleEndian.Uint32(length[:])) == entry*(last-tail.BaseIndex+1), nil
+	const indexEntrySize = 4
+	return last >= tail.BaseIndex && uint64(binary.LittleEndian.Uint32(length[:])) == indexEntrySize*(last-tail.BaseIndex+1), nil
 }
 
-// rotated seals the last segment and begins another, whose file need not exist.
-func rotated(state types.PersistentState, indexStart, last uint64) types.PersistentState {
+// rotate seals the last segment and adds a new one, whose file need not exist yet.
+func rotate(state types.PersistentState, indexStart, last uint64) types.PersistentState {
 	tail := &state.Segments[len(state.Segments)-1]
 	tail.SealTime, tail.IndexStart, tail.MaxIndex = time.Now(), indexStart, last
-	state.Segments = append(state.Segments, next(state, *tail, last+1))
+	state.Segments = append(state.Segments, nextSegment(state, *tail, last+1))
 	state.NextSegmentID++
 	return state
 }
 
-// copied replaces the last segment by a copy of its entries that can be appended
-// to. The library removes the file that nothing names any more.
-func copied(filer *segment.Filer, state types.PersistentState, from types.SegmentWriter) (types.PersistentState, error) {
+// rewriteTail replaces the last segment with an unsealed copy of its entries. The library deletes
+// the old file once it is unreferenced.
+func rewriteTail(filer *segment.Filer, state types.PersistentState, src types.SegmentWriter) (types.PersistentState, error) {
 	tail := state.Segments[len(state.Segments)-1]
-	fresh := next(state, tail, max(tail.BaseIndex, tail.MinIndex)) // what was compacted away stays behind
-	// A copy that was not finished is in the way.
-	if err := filer.Delete(fresh.BaseIndex, fresh.ID); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	newTail := nextSegment(state, tail, max(tail.BaseIndex, tail.MinIndex)) // skip compacted entries
+	// Remove a partial copy left by an earlier attempt.
+	if err := filer.Delete(newTail.BaseIndex, newTail.ID); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return state, fmt.Errorf("remove unfinished log segment: %w", err)
 	}
-	to, err := filer.Create(fresh)
+	dst, err := filer.Create(newTail)
 	if err != nil {
 		return state, fmt.Errorf("copy log segment: %w", err)
 	}
-	defer to.Close()
+	defer dst.Close()
 	var entries []types.LogEntry
-	for index := fresh.BaseIndex; index <= from.LastIndex(); index++ {
-		raw, err := from.GetLog(index)
+	for index := newTail.BaseIndex; index <= src.LastIndex(); index++ {
+		raw, err := src.GetLog(index)
 		if err != nil {
 			return state, fmt.Errorf("copy log entry %d: %w", index, err)
 		}
 		entries = append(entries, types.LogEntry{Index: index, Data: append([]byte(nil), raw.Bs...)})
-		_ = raw.Close() // gives a buffer back
+		_ = raw.Close() // only releases a buffer
 	}
-	if err := to.Append(entries); err != nil {
+	if err := dst.Append(entries); err != nil {
 		return state, fmt.Errorf("copy log segment: %w", err)
 	}
-	state.Segments[len(state.Segments)-1] = fresh
+	state.Segments[len(state.Segments)-1] = newTail
 	state.NextSegmentID++
 	return state, nil
 }
 
-func next(state types.PersistentState, like types.SegmentInfo, base uint64) types.SegmentInfo {
+func nextSegment(state types.PersistentState, template types.SegmentInfo, base uint64) types.SegmentInfo {
 	return types.SegmentInfo{
 		ID: state.NextSegmentID, BaseIndex: base, MinIndex: base,
-		Codec: like.Codec, CreateTime: time.Now(), SizeLimit: like.SizeLimit,
+		Codec: template.Codec, CreateTime: time.Now(), SizeLimit: template.SizeLimit,
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fillSegment stores entries until one file of the log is full, as several
-// batches so that the last one can be torn, and returns the last index.
+// fillSegment fills one segment and returns the last index. It uses several batches so that the
+// last one can be torn.
 func fillSegment(t *testing.T, s *Stores) uint64 {
 	t.Helper()
 	index := uint64(0)
@@ -24,11 +24,10 @@ func fillSegment(t *testing.T, s *Stores) uint64 {
 	return index
 }
 
-// goOn checks that the log reaches as far as it should, holds what was written
-// and takes more.
-func goOn(t *testing.T, dir string, last uint64) {
+// checkRecovery verifies that the log ends at last, has the expected entries and accepts appends.
+func checkRecovery(t *testing.T, dir string, last uint64) {
 	t.Helper()
-	for range 2 { // the second time from what the first one left
+	for range 2 { // the second pass reopens the result of the first
 		s, err := OpenStores(dir, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -44,7 +43,7 @@ func goOn(t *testing.T, dir string, last uint64) {
 		}
 		last++
 		if err := s.Log.StoreLog(&raft.Log{Index: last, Term: 2, Data: []byte{byte(last), 1}}); err != nil {
-			t.Fatalf("entry %d is refused: %v", last, err)
+			t.Fatalf("append entry %d: %v", last, err)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
@@ -52,12 +51,12 @@ func goOn(t *testing.T, dir string, last uint64) {
 	}
 }
 
-// The state between sealing a segment and noting so is kept apart here by
-// putting the old metadata beside the new file.
+// The test simulates a crash between sealing a segment and recording that in the metadata, by
+// restoring the old metadata file.
 func TestALogGoesOnAfterARotationThatWasCutShort(t *testing.T) {
 	dir := t.TempDir()
 	last := halfRotated(t, dir)
-	goOn(t, dir, last)
+	checkRecovery(t, dir, last)
 }
 
 func TestALogGoesOnAfterATornSealingWrite(t *testing.T) {
@@ -77,13 +76,13 @@ func TestALogGoesOnAfterATornSealingWrite(t *testing.T) {
 			if err := os.WriteFile(path, file, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			goOn(t, dir, last-1) // the torn batch was never acknowledged
+			checkRecovery(t, dir, last-1) // the torn batch was never acknowledged
 		})
 	}
 }
 
-// halfRotated leaves in dir a log whose segment is sealed in its file only, and
-// returns its last index.
+// halfRotated creates a log in dir whose segment is sealed in its file but not in the metadata. It
+// returns the last index.
 func halfRotated(t *testing.T, dir string) uint64 {
 	t.Helper()
 	s, err := OpenStores(dir, nil)
@@ -123,8 +122,8 @@ func lastMark(file []byte) int {
 	return at
 }
 
-// zeroLastFrame makes the end of the file as if the last 8 bytes that were
-// written, the commit mark, had not reached the disk.
+// zeroLastFrame zeroes the last 8 bytes written, the commit mark, as if they had not reached the
+// disk.
 func zeroLastFrame(file []byte) {
 	end := len(file)
 	for file[end-1] == 0 {

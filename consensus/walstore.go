@@ -12,35 +12,34 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 )
 
-// A walStore is the log on disk, and what raft keeps beside it. A write that
-// fails half-way can leave the library with another idea of its files than the
-// disk has: a full segment whose successor found no room refuses every append
-// that follows. So after a failure that is more than a refusal the log is opened
-// anew, which completes or undoes what was begun, before anything else is
-// written.
+// walStore is the on-disk Raft log and stable store. A partial write can leave the library's view
+// of its files inconsistent with the disk. For example, if there is no space for the next segment,
+// the full one rejects every later append. After such a failure, walStore reopens the log before
+// the next write, which completes or rolls back the interrupted operation. Retryable errors (see
+// isRetryable) do not cause a reopen by themselves.
 type walStore struct {
-	dir     string
-	segment int // what a file of the log takes from the beginning, in bytes
-	log     *slog.Logger
+	dir          string
+	segmentBytes int // preallocated segment size in bytes
+	log          *slog.Logger
 
-	mu     sync.RWMutex
-	wal    *wal.WAL // never nil; closed while in doubt and not yet opened anew
-	closed bool     // for good
-	doubt  bool     // the next write opens it anew
-	opened bool     // anew, and not appended to since; the writer's alone
+	mu          sync.RWMutex
+	wal         *wal.WAL // never nil, but closed if reopening failed
+	closed      bool     // Close was called
+	needsReopen bool     // the next write must reopen the log
+	reopened    bool     // reopened and not appended to since; used only by the writer
 }
 
-func openWalStore(dir string, segment int, log *slog.Logger) (*walStore, error) {
-	s := &walStore{dir: dir, segment: segment, log: log}
+func openWalStore(dir string, segmentBytes int, log *slog.Logger) (*walStore, error) {
+	s := &walStore{dir: dir, segmentBytes: segmentBytes, log: log}
 	var err error
 	s.wal, err = s.open()
 	return s, err
 }
 
-// open opens the log. The library syncs the folder when it first appends to a
-// segment that it has made, but not to one that it has found.
+// open opens the log and syncs its directory. The library syncs the directory on the first append
+// to a segment that it created, but not to an existing one.
 func (s *walStore) open() (*wal.WAL, error) {
-	w, err := wal.Open(s.dir, wal.WithSegmentSize(s.segment), wal.WithLogger(newRaftLogger(s.log)), wal.WithMetaStore(new(walMeta)))
+	w, err := wal.Open(s.dir, wal.WithSegmentSize(s.segmentBytes), wal.WithLogger(newRaftLogger(s.log)), wal.WithMetaStore(new(walMeta)))
 	if err != nil {
 		return nil, fmt.Errorf("open log in %s: %w", s.dir, err)
 	}
@@ -51,37 +50,37 @@ func (s *walStore) open() (*wal.WAL, error) {
 	return w, nil
 }
 
-// write is for one writer at a time, which raft is.
+// write runs do on the log. It is not safe for concurrent use; raft has a single writer.
 func (s *walStore) write(do func(*wal.WAL) error) error {
 	for attempt := 0; ; attempt++ {
-		w, err := s.mended()
+		w, err := s.writable()
 		if err != nil {
 			return err
 		}
 		var errno syscall.Errno
-		// These two tell of an earlier failure, and nothing was written.
-		earlier := func() bool { return errors.Is(err, wal.ErrSealed) || errors.Is(err, fs.ErrExist) }
-		if err = do(w); err == nil || refuses(err) || !errors.As(err, &errno) && !earlier() {
+		// These two errors result from an earlier failure and mean that nothing was written.
+		fromEarlierFailure := func() bool { return errors.Is(err, wal.ErrSealed) || errors.Is(err, fs.ErrExist) }
+		if err = do(w); err == nil || isRetryable(err) || !errors.As(err, &errno) && !fromEarlierFailure() {
 			return err
 		}
-		s.distrust()
-		if attempt > 0 || !earlier() {
+		s.markForReopen()
+		if attempt > 0 || !fromEarlierFailure() {
 			return err
 		}
 	}
 }
 
-func (s *walStore) distrust() {
+func (s *walStore) markForReopen() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.doubt = true
+	s.needsReopen = true
 }
 
-// mended returns the log to write to.
-func (s *walStore) mended() (*wal.WAL, error) {
+// writable returns the log, after reopening it if necessary.
+func (s *walStore) writable() (*wal.WAL, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.doubt || s.closed {
+	if !s.needsReopen || s.closed {
 		return s.wal, nil
 	}
 	if err := s.wal.Close(); err != nil {
@@ -91,8 +90,8 @@ func (s *walStore) mended() (*wal.WAL, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.log.Info("log opened anew after a write that failed")
-	s.wal, s.doubt, s.opened = w, false, true
+	s.log.Info("reopened Raft log after a failed write")
+	s.wal, s.needsReopen, s.reopened = w, false, true
 	return w, nil
 }
 
@@ -110,12 +109,11 @@ func (s *walStore) GetLog(index uint64, log *raft.Log) error { return s.current(
 
 func (s *walStore) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs appends. An entry whose append failed may be there all the same once
-// the log was opened anew: raft was told that it is not, and nobody knows whether
-// it would outlive a power cut.
+// StoreLogs appends logs. Entries from a failed append may reappear after the log is reopened.
+// StoreLogs deletes them first, because raft considers them unwritten and they may not be durable.
 func (s *walStore) StoreLogs(logs []*raft.Log) error {
 	return s.write(func(w *wal.WAL) error {
-		if s.opened && len(logs) > 0 {
+		if s.reopened && len(logs) > 0 {
 			last, err := w.LastIndex()
 			if err == nil && last >= logs[0].Index {
 				err = w.DeleteRange(logs[0].Index, last)
@@ -125,7 +123,7 @@ func (s *walStore) StoreLogs(logs []*raft.Log) error {
 			}
 		}
 		err := w.StoreLogs(logs)
-		s.opened = s.opened && err != nil
+		s.reopened = s.reopened && err != nil
 		return err
 	})
 }

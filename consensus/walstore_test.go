@@ -14,22 +14,22 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// The library cannot begin another segment, as when the disk is full, and from
-// then on refuses all that is appended to the full one.
+// If the library cannot create the next segment, as on a full disk, it rejects all further appends
+// until the log is reopened.
 func TestALogWhoseNextSegmentWasNotMadeIsOpenedAnew(t *testing.T) {
 	dir := t.TempDir()
-	var said bytes.Buffer
-	stores, err := OpenStores(dir, slog.New(slog.NewTextHandler(&said, nil)))
+	var output bytes.Buffer
+	stores, err := OpenStores(dir, slog.New(slog.NewTextHandler(&output, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	const each = segmentSize / 4
+	const entrySize = segmentSize / 4
 	entry := func(index uint64) *raft.Log {
-		data := make([]byte, each)
+		data := make([]byte, entrySize)
 		copy(data, fmt.Sprint(index))
 		return &raft.Log{Index: index, Term: 1, Data: data}
 	}
-	for id := uint64(1); id < 3; id++ { // the segments after the first one, whatever they begin with
+	for id := uint64(1); id < 3; id++ { // occupy the names of the next segments, for any base index
 		for base := uint64(2); base < 12; base++ {
 			name := segment.FileName(types.SegmentInfo{ID: id, BaseIndex: base})
 			if err := os.WriteFile(filepath.Join(dir, "log", name), nil, 0o600); err != nil {
@@ -55,12 +55,12 @@ func TestALogWhoseNextSegmentWasNotMadeIsOpenedAnew(t *testing.T) {
 			}
 		}
 		if got, err := stores.Stable.GetUint64([]byte("k")); got != last || err != nil {
-			t.Errorf("%s: %d is kept, %v, want %d", when, got, err, last)
+			t.Errorf("%s: stable value = %d, %v; want %d", when, got, err, last)
 		}
 	}
-	check("as it goes on")
-	if !strings.Contains(said.String(), "opened anew") {
-		t.Errorf("nothing was in the way of the log: the test shows less than it should\n%s", said.String())
+	check("before closing")
+	if !strings.Contains(output.String(), "reopened Raft log") {
+		t.Errorf("the log was not reopened, so the test does not cover that case:\n%s", output.String())
 	}
 	if err := stores.Close(); err != nil {
 		t.Fatal(err)
@@ -69,5 +69,5 @@ func TestALogWhoseNextSegmentWasNotMadeIsOpenedAnew(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stores.Close()
-	check("opened again")
+	check("after closing and opening")
 }

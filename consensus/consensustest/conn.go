@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A conn is one end of a stream.
+// conn is one end of a connection.
 type conn struct {
 	host    *Host
 	peer    string
@@ -18,12 +18,12 @@ type conn struct {
 func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
 func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
 
-// Close ends both directions: what was written still arrives.
+// Close closes both directions. Data that was already written is still delivered.
 func (c *conn) Close() error {
 	c.host.net.mu.Lock()
 	delete(c.host.conns, c)
 	c.host.net.mu.Unlock()
-	c.out.end()
+	c.out.closeWrite()
 	c.in.fail(net.ErrClosed)
 	return nil
 }
@@ -32,43 +32,43 @@ func (c *conn) LocalAddr() net.Addr  { return address(c.host.name) }
 func (c *conn) RemoteAddr() net.Addr { return address(c.peer) }
 
 func (c *conn) SetDeadline(t time.Time) error     { return c.SetReadDeadline(t) }
-func (c *conn) SetWriteDeadline(time.Time) error  { return nil } // writes do not wait
-func (c *conn) SetReadDeadline(t time.Time) error { c.in.until(t); return nil }
+func (c *conn) SetWriteDeadline(time.Time) error  { return nil } // writes never block
+func (c *conn) SetReadDeadline(t time.Time) error { c.in.setDeadline(t); return nil }
 
-// A half is one direction of a stream.
+// half is one direction of a connection.
 type half struct {
 	net      *Network
 	from, to string
 
 	mu       sync.Mutex
 	queue    []segment
-	last     time.Time // when the last segment arrives: they keep their order
-	ended    bool      // nothing more will be written
-	silent   bool      // who writes has no power any more
-	err      error     // it is over
+	last     time.Time // arrival time of the last segment, to preserve order
+	closed   bool      // the writer has closed
+	silent   bool      // the writer has lost power
+	err      error     // set once the connection has failed
 	deadline time.Time
-	news     chan struct{} // closed when any of this changes
+	updated  chan struct{} // closed when any field changes
 }
 
 type segment struct {
 	data []byte
-	at   time.Time // when it arrives
+	at   time.Time // arrival time
 }
 
 func newHalf(n *Network, from, to string) *half {
-	return &half{net: n, from: from, to: to, news: make(chan struct{})}
+	return &half{net: n, from: from, to: to, updated: make(chan struct{})}
 }
 
-// set changes the half and wakes who waits.
+// set runs do under the lock and wakes blocked readers.
 func (h *half) set(do func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	do()
-	close(h.news)
-	h.news = make(chan struct{})
+	close(h.updated)
+	h.updated = make(chan struct{})
 }
 
-func (h *half) end() { h.set(func() { h.ended = !h.silent }) }
+func (h *half) closeWrite() { h.set(func() { h.closed = !h.silent }) }
 
 func (h *half) silence() { h.set(func() { h.silent = true }) }
 
@@ -80,16 +80,16 @@ func (h *half) fail(err error) {
 	})
 }
 
-func (h *half) until(t time.Time) { h.set(func() { h.deadline = t }) }
+func (h *half) setDeadline(t time.Time) { h.set(func() { h.deadline = t }) }
 
 func (h *half) write(b []byte) (int, error) {
-	at := time.Now().Add(h.net.takes())
+	at := time.Now().Add(h.net.latency())
 	var err error
 	h.set(func() {
 		switch {
 		case h.err != nil:
 			err = h.err
-		case h.ended, h.silent:
+		case h.closed, h.silent:
 			err = net.ErrClosed
 		default:
 			if at.Before(h.last) {
@@ -107,21 +107,21 @@ func (h *half) write(b []byte) (int, error) {
 
 func (h *half) read(b []byte) (int, error) {
 	for {
-		whole, changed := h.net.passes(h.from, h.to)
-		n, err, due, news := h.take(b, whole)
+		linkUp, changed := h.net.linkUp(h.from, h.to)
+		n, err, due, updated := h.take(b, linkUp)
 		if n > 0 || err != nil || len(b) == 0 {
 			return n, err
 		}
 		var timer *time.Timer
-		var ring <-chan time.Time
+		var timeout <-chan time.Time
 		if !due.IsZero() {
 			timer = time.NewTimer(time.Until(due))
-			ring = timer.C
+			timeout = timer.C
 		}
 		select {
-		case <-news:
+		case <-updated:
 		case <-changed:
-		case <-ring:
+		case <-timeout:
 		}
 		if timer != nil {
 			timer.Stop()
@@ -129,8 +129,9 @@ func (h *half) read(b []byte) (int, error) {
 	}
 }
 
-// take returns what has arrived, or when to look again.
-func (h *half) take(b []byte, whole bool) (n int, err error, due time.Time, news <-chan struct{}) { //nolint:staticcheck // the error is one of two answers
+// take reads data that has arrived. If there is none, it returns a time and a channel to wait for
+// before trying again.
+func (h *half) take(b []byte, linkUp bool) (n int, err error, due time.Time, updated <-chan struct{}) { //nolint:staticcheck // err is part of the read result
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
@@ -139,19 +140,19 @@ func (h *half) take(b []byte, whole bool) (n int, err error, due time.Time, news
 		return 0, h.err, due, nil
 	case !h.deadline.IsZero() && !now.Before(h.deadline):
 		return 0, os.ErrDeadlineExceeded, due, nil
-	case whole && len(h.queue) > 0 && !now.Before(h.queue[0].at):
+	case linkUp && len(h.queue) > 0 && !now.Before(h.queue[0].at):
 		n = copy(b, h.queue[0].data)
 		if h.queue[0].data = h.queue[0].data[n:]; len(h.queue[0].data) == 0 {
 			h.queue[0] = segment{}
 			h.queue = h.queue[1:]
 		}
 		return n, nil, due, nil
-	case whole && len(h.queue) == 0 && h.ended:
+	case linkUp && len(h.queue) == 0 && h.closed:
 		return 0, io.EOF, due, nil
 	}
 	due = h.deadline
-	if whole && len(h.queue) > 0 && (due.IsZero() || h.queue[0].at.Before(due)) {
+	if linkUp && len(h.queue) > 0 && (due.IsZero() || h.queue[0].at.Before(due)) {
 		due = h.queue[0].at
 	}
-	return 0, nil, due, h.news
+	return 0, nil, due, h.updated
 }

@@ -12,60 +12,60 @@ import (
 )
 
 var (
-	// ErrDead is what a process that was killed is told: nothing it writes
-	// reaches the disk.
+	// ErrDead is returned to a process that has been killed. Its writes do not reach the disk.
 	ErrDead = errors.New("this process is dead")
-	// ErrOpen refuses a second process.
+	// ErrOpen is returned when a second process opens the stores.
 	ErrOpen = errors.New("another process has these stores open")
-	// ErrClosed is what closed stores answer.
+	// ErrClosed is returned by closed stores.
 	ErrClosed = errors.New("stores are closed")
 )
 
-// page is what a disk writes at once, in bytes.
+// page is the unit of atomic writes, in bytes.
 const page = 512
 
-// A Disk is where one machine keeps its stores. It outlives the processes that
-// open them, one at a time.
+// Disk is the simulated disk of one host. It outlives the processes that open it, one at a time.
 type Disk struct {
-	mu     sync.Mutex
-	random *rand.Rand
-	names  map[string]*file // as a process sees them
-	safe   map[string]*file // as a loss of power leaves them
-	dirOps []func(map[string]*file)
-	life   int                      // of the process that has the stores open; dead ones have an older number
-	dead   map[int]map[string]*file // what processes that were killed still read, by their life
-	open   bool
-	lost   int // bytes, by the last loss of power
+	mu         sync.Mutex
+	random     *rand.Rand
+	names      map[string]*file // the files as a process sees them
+	durable    map[string]*file // the files whose names are durable
+	dirOps     []func(map[string]*file)
+	generation int                      // identifies the current process; dead ones have lower numbers
+	dead       map[int]map[string]*file // each dead process's view of the files, by generation
+	open       bool
+	lost       int // bytes lost in the last power loss
 
-	pace     time.Duration // of a sync when all is well
-	delay    time.Duration // of a sync
-	refusal  error         // of every write
-	hold     chan struct{} // syncs wait until it is closed; nil: they do not
-	lazy     bool
-	released chan struct{} // closed when the process of this life ends
+	baseDelay time.Duration // sync latency of a healthy disk
+	delay     time.Duration // current sync latency
+	writeErr  error         // if not nil, returned by every write
+	hold      chan struct{} // if not nil, syncs block until it is closed
+	skipSync  bool
+	released  chan struct{} // closed when the current process ends
 }
 
-// A file grows at its end only.
+// file is an append-only file.
 type file struct {
-	data []byte
-	safe int // how much of it survives a loss of power
+	data    []byte
+	durable int // number of bytes that survive a power loss
 }
 
-// NewDisk returns an empty disk. What it tears depends on the seed.
+// NewDisk returns an empty disk. The seed determines how writes are torn.
 func NewDisk(seed uint64) *Disk {
 	return &Disk{
-		random: rand.New(rand.NewPCG(seed, 0xd15c)), //nolint:gosec // must repeat
-		names:  map[string]*file{}, safe: map[string]*file{}, dead: map[int]map[string]*file{}, released: make(chan struct{}),
+		random: rand.New(rand.NewPCG(seed, 0xd15c)), //nolint:gosec // must be reproducible
+		names:  map[string]*file{}, durable: map[string]*file{}, dead: map[int]map[string]*file{}, released: make(chan struct{}),
 	}
 }
 
-// Pace sets how long each sync takes when all is well: no time, to begin with.
-func (d *Disk) Pace(each time.Duration) { d.fault(func() { d.pace, d.delay = each, each }) }
+// SetLatency sets the sync latency of the healthy disk. The default is zero.
+func (d *Disk) Pace(latency time.Duration) {
+	d.fault(func() { d.baseDelay, d.delay = latency, latency })
+}
 
-// Slow makes each sync take so long.
+// Slow makes each sync take delay.
 func (d *Disk) Slow(delay time.Duration) { d.fault(func() { d.delay = delay }) }
 
-// Hang makes syncs wait for Heal, or for the end of their process.
+// Hang makes syncs block until Heal is called or their process ends.
 func (d *Disk) Hang() {
 	d.fault(func() {
 		if d.hold == nil {
@@ -74,26 +74,26 @@ func (d *Disk) Hang() {
 	})
 }
 
-// Hangs tells whether syncs wait for the disk to be healed.
+// Hangs reports whether syncs are blocked by Hang.
 func (d *Disk) Hangs() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.hold != nil
 }
 
-// Full refuses writes with ENOSPC.
-func (d *Disk) Full() { d.fault(func() { d.refusal = syscall.ENOSPC }) }
+// Full makes writes fail with ENOSPC.
+func (d *Disk) Full() { d.fault(func() { d.writeErr = syscall.ENOSPC }) }
 
-// ReadOnly refuses writes with EROFS, as a file system does that met an error.
-func (d *Disk) ReadOnly() { d.fault(func() { d.refusal = syscall.EROFS }) }
+// ReadOnly makes writes fail with EROFS, like a file system that was remounted after an error.
+func (d *Disk) ReadOnly() { d.fault(func() { d.writeErr = syscall.EROFS }) }
 
-// Lazy makes syncs answer at once and do nothing: a bug for others to find.
-func (d *Disk) Lazy() { d.fault(func() { d.lazy = true }) }
+// SkipSyncs turns syncs into no-ops. It plants a bug that tests should detect.
+func (d *Disk) Lazy() { d.fault(func() { d.skipSync = true }) }
 
-// Heal ends Slow, Hang, Full and ReadOnly.
+// Heal undoes Slow, Hang, Full and ReadOnly.
 func (d *Disk) Heal() {
 	d.fault(func() {
-		d.delay, d.refusal = d.pace, nil
+		d.delay, d.writeErr = d.baseDelay, nil
 		if d.hold != nil {
 			close(d.hold)
 			d.hold = nil
@@ -101,73 +101,73 @@ func (d *Disk) Heal() {
 	})
 }
 
-func (d *Disk) fault(begin func()) {
+func (d *Disk) fault(apply func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	begin()
+	apply()
 }
 
-// Refuses is what every write is refused with now, nil for none.
+// WriteError returns the error with which writes currently fail, or nil.
 func (d *Disk) Refuses() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.refusal
+	return d.writeErr
 }
 
-// Kill ends the process that has the stores open. The kernel keeps what it
-// wrote.
+// Kill ends the process that has the stores open. Its writes are kept, as the kernel would keep
+// them.
 func (d *Disk) Kill() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.endLife()
+	d.endProcess()
 }
 
-// endLife ends the process. What its goroutines read until they have ended too is
-// what was there: raft takes it ill, and asks without end, if snapshots vanish.
-func (d *Disk) endLife() {
-	d.dead[d.life] = maps.Clone(d.names)
-	d.life++
+// endProcess ends the current process. Its remaining goroutines keep their view of the files,
+// because raft retries forever if its snapshots disappear.
+func (d *Disk) endProcess() {
+	d.dead[d.generation] = maps.Clone(d.names)
+	d.generation++
 	d.open = false
 	close(d.released)
 	d.released = make(chan struct{})
 }
 
-// PowerLoss ends the process, and loses or tears what was not synced.
+// PowerLoss ends the process and drops or tears all unsynced data.
 func (d *Disk) PowerLoss() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.endLife()
+	d.endProcess()
 	d.lost = 0
 	for _, op := range d.dirOps[:d.random.IntN(len(d.dirOps)+1)] {
-		op(d.safe)
+		op(d.durable)
 	}
 	d.dirOps = nil
 	d.names = map[string]*file{}
-	for _, name := range slices.Sorted(maps.Keys(d.safe)) {
-		d.names[name] = d.tear(d.safe[name])
+	for _, name := range slices.Sorted(maps.Keys(d.durable)) {
+		d.names[name] = d.tear(d.durable[name])
 	}
-	d.safe = maps.Clone(d.names)
+	d.durable = maps.Clone(d.names)
 }
 
-// tear returns what is left of a file: all that is safe, and of the rest nothing,
-// everything, or a beginning of which some pages are zeros or something else. The
-// file as it was belongs to the dead.
+// tear returns what survives of f: all synced data, followed by none, all or a prefix of the rest,
+// in which some pages may be zeros or garbage. It does not modify f, which the dead process may
+// still read.
 func (d *Disk) tear(f *file) *file {
 	end := len(f.data)
 	damaged := false
 	switch d.random.IntN(4) {
 	case 0:
-		end = f.safe
+		end = f.durable
 	case 1:
 	case 2:
 		damaged = true
 	default:
 		damaged = true
-		end = f.safe + d.random.IntN(len(f.data)-f.safe+1)
+		end = f.durable + d.random.IntN(len(f.data)-f.durable+1)
 	}
 	data := slices.Clone(f.data[:end])
 	d.lost += len(f.data) - end
-	for at := f.safe; damaged && at < end; at += page {
+	for at := f.durable; damaged && at < end; at += page {
 		piece := data[at:min(at+page, end)]
 		switch d.random.IntN(4) {
 		case 0:
@@ -180,77 +180,77 @@ func (d *Disk) tear(f *file) *file {
 			d.lost += len(piece)
 		}
 	}
-	return &file{data: data, safe: len(data)}
+	return &file{data: data, durable: len(data)}
 }
 
-// Lost is how many bytes the last loss of power took, or tore.
+// Lost returns the number of bytes that the last power loss dropped or corrupted.
 func (d *Disk) Lost() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.lost
 }
 
-// Clone returns the disk as it is now, all of it synced, opened by nobody: what
-// a copy taken today looks like to whoever puts it back next week.
+// Clone returns a fully synced, unopened copy of the disk, like a backup image that is restored
+// later.
 func (d *Disk) Clone(seed uint64) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := NewDisk(seed)
 	for name, f := range d.names {
-		c.names[name] = &file{data: slices.Clone(f.data), safe: len(f.data)}
+		c.names[name] = &file{data: slices.Clone(f.data), durable: len(f.data)}
 	}
-	c.safe = maps.Clone(c.names)
+	c.durable = maps.Clone(c.names)
 	return c
 }
 
-// A process is who has the stores open. The methods below are its system calls.
+// process is a process that has the stores open. Its methods model system calls.
 type process struct {
-	disk *Disk
-	life int
+	disk       *Disk
+	generation int
 }
 
-// begin makes the caller the one process that uses the disk.
-func (d *Disk) begin() (*process, error) {
+// startProcess gives the caller exclusive use of the disk.
+func (d *Disk) startProcess() (*process, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.open {
 		return nil, ErrOpen
 	}
 	d.open = true
-	return &process{disk: d, life: d.life}, nil
+	return &process{disk: d, generation: d.generation}, nil
 }
 
-// may is asked with the disk locked before it is touched.
-func (p *process) may() error {
-	if p.disk.life != p.life {
+// checkWritable returns an error if p cannot write. The caller must hold the disk's lock.
+func (p *process) checkWritable() error {
+	if p.disk.generation != p.generation {
 		return ErrDead
 	}
-	return p.disk.refusal
+	return p.disk.writeErr
 }
 
-// end lets another process in.
+// end releases the disk for another process.
 func (p *process) end() {
 	p.disk.mu.Lock()
 	defer p.disk.mu.Unlock()
-	if p.disk.life == p.life {
-		p.disk.endLife()
+	if p.disk.generation == p.generation {
+		p.disk.endProcess()
 	}
 }
 
-// files are what this process reads.
+// files returns this process's view of the files.
 func (p *process) files() map[string]*file {
-	if p.disk.life != p.life {
-		return p.disk.dead[p.life]
+	if p.disk.generation != p.generation {
+		return p.disk.dead[p.generation]
 	}
 	return p.disk.names
 }
 
-// add appends to a file, which it makes if need be, and returns its size before.
+// add appends to a file, creating it if necessary, and returns its previous size.
 func (p *process) add(name string, data []byte) (before int, err error) {
 	d := p.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := p.may(); err != nil {
+	if err := p.checkWritable(); err != nil {
 		return 0, err
 	}
 	f := d.names[name]
@@ -264,7 +264,7 @@ func (p *process) add(name string, data []byte) (before int, err error) {
 	return before, nil
 }
 
-// read returns all of a file, and false if there is none.
+// read returns the contents of a file, or false if it does not exist.
 func (p *process) read(name string) ([]byte, bool) {
 	d := p.disk
 	d.mu.Lock()
@@ -276,35 +276,35 @@ func (p *process) read(name string) ([]byte, bool) {
 	return slices.Clone(f.data), true
 }
 
-// cut shortens a file, for good.
-func (p *process) cut(name string, size int) error {
+// truncate durably shortens a file.
+func (p *process) truncate(name string, size int) error {
 	d := p.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := p.may(); err != nil {
+	if err := p.checkWritable(); err != nil {
 		return err
 	}
 	d.shorten(name, size)
 	return nil
 }
 
-// drop takes back what was written and could not be made safe, which needs no
-// disk: it was in the page cache only.
+// drop discards data whose sync failed. It works on a failing disk, because the data was only in
+// the page cache.
 func (p *process) drop(name string, size int) {
 	p.disk.mu.Lock()
 	defer p.disk.mu.Unlock()
-	if p.disk.life == p.life {
+	if p.disk.generation == p.generation {
 		p.disk.shorten(name, size)
 	}
 }
 
 func (d *Disk) shorten(name string, size int) {
 	if f := d.names[name]; f != nil && len(f.data) > size {
-		f.data, f.safe = f.data[:size:size], min(f.safe, size)
+		f.data, f.durable = f.data[:size:size], min(f.durable, size)
 	}
 }
 
-// list returns the names that begin with prefix, sorted.
+// list returns the sorted names that start with prefix.
 func (p *process) list(prefix string) []string {
 	p.disk.mu.Lock()
 	defer p.disk.mu.Unlock()
@@ -318,13 +318,13 @@ func (p *process) list(prefix string) []string {
 	return names
 }
 
-// rename moves all files under one prefix to another at once, as the rename of a
-// folder does. An empty "to" removes them.
+// rename atomically moves all files from one prefix to another, like renaming a directory. If to is
+// empty, it deletes them.
 func (p *process) rename(from, to string) error {
 	d := p.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := p.may(); err != nil {
+	if err := p.checkWritable(); err != nil {
 		return err
 	}
 	op := func(dir map[string]*file) {
@@ -342,12 +342,12 @@ func (p *process) rename(from, to string) error {
 	return nil
 }
 
-// sync returns when what the file holds now, and its name, will survive. An
-// empty name is that of the folder.
+// sync makes the file's current contents and its name durable. An empty name syncs only the
+// directory.
 func (p *process) sync(name string) error {
 	d := p.disk
 	d.mu.Lock()
-	if err := p.may(); err != nil {
+	if err := p.checkWritable(); err != nil {
 		d.mu.Unlock()
 		return err
 	}
@@ -355,32 +355,32 @@ func (p *process) sync(name string) error {
 	if f != nil {
 		size = len(f.data)
 	}
-	delay, hold, released, lazy := d.delay, d.hold, d.released, d.lazy
+	delay, hold, released, skipSync := d.delay, d.hold, d.released, d.skipSync
 	d.mu.Unlock()
-	if lazy {
+	if skipSync {
 		return nil
 	}
 	wait(delay, hold, released)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.life != p.life {
+	if d.generation != p.generation {
 		return ErrDead
 	}
 	if f != nil {
-		f.safe = max(f.safe, min(size, len(f.data)))
+		f.durable = max(f.durable, min(size, len(f.data)))
 	}
-	// A journalling file system writes its operations in their order.
+	// A journaling file system commits directory operations in order.
 	p.commit(ops)
 	return nil
 }
 
-// commit makes the oldest changes to names safe, of which another sync may have
-// done some meanwhile.
+// commit makes the oldest upTo directory operations durable. A concurrent sync may already have
+// committed some of them.
 func (p *process) commit(upTo int) {
 	d := p.disk
 	upTo = min(upTo, len(d.dirOps))
 	for _, op := range d.dirOps[:upTo] {
-		op(d.safe)
+		op(d.durable)
 	}
 	d.dirOps = slices.Delete(d.dirOps, 0, upTo)
 }

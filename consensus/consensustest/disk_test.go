@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func place(d *Disk) Place {
+func newFixture(d *Disk) Place {
 	return Place{
 		Open: func(t testing.TB) Opened {
 			s, err := d.Open()
@@ -25,7 +25,7 @@ func place(d *Disk) Place {
 }
 
 func TestModelledStores(t *testing.T) {
-	Suite(t, func(testing.TB) Place { return place(NewDisk(1)) })
+	Suite(t, func(testing.TB) Place { return newFixture(NewDisk(1)) })
 }
 
 func TestWhatWasAnsweredOutlivesEveryLossOfPower(t *testing.T) {
@@ -41,10 +41,10 @@ func TestWhatWasAnsweredOutlivesEveryLossOfPower(t *testing.T) {
 				}
 				to = loseInFlight(t, d, to, newest)
 				lost += d.Lost()
-				s := place(d).Open(t)
+				s := newFixture(d).Open(t)
 				metas, err := s.Snapshots.List()
 				if err != nil || newest > 0 && (len(metas) == 0 || metas[0].Index < newest) {
-					t.Fatalf("seed %d: the snapshot of %d is gone: %v", seed, newest, err)
+					t.Fatalf("seed %d: snapshot at index %d was lost: %v", seed, newest, err)
 				}
 				for _, m := range metas {
 					if _, _, err := s.Snapshots.Open(m.ID); err != nil {
@@ -59,43 +59,43 @@ func TestWhatWasAnsweredOutlivesEveryLossOfPower(t *testing.T) {
 		})
 	}
 	if lost == 0 || snaps == 0 {
-		t.Errorf("%d bytes lost, %d snapshots read: the test shows less than it should", lost, snaps)
+		t.Errorf("%d bytes lost, %d snapshots read; want both above zero for the test to be meaningful", lost, snaps)
 	}
 }
 
-// loseInFlight stores three more entries and a snapshot of what there is, cuts
-// the power while 40 entries and another snapshot are under way, and returns
-// where the log ends: with those 40, or without any of them.
+// loseInFlight stores three entries and, if snapshot is not 0, a snapshot. It then cuts the power
+// while 40 more entries and another snapshot are in flight. It returns the last index of the log,
+// which must contain either all 40 entries or none.
 func loseInFlight(t *testing.T, d *Disk, to, snapshot uint64) uint64 {
 	t.Helper()
-	p := place(d)
+	p := newFixture(d)
 	s := p.Open(t)
 	store(t, s, to+1, to+3)
 	to += 3
 	if snapshot > 0 {
-		if err := begin(t, s, 1, snapshot, fmt.Sprint("snapshot of ", snapshot)).Close(); err != nil {
+		if err := startSnapshot(t, s, 1, snapshot, fmt.Sprint("snapshot of ", snapshot)).Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	d.Hang() // what follows is never answered
-	answered := make(chan error, 2)
-	go func() { answered <- s.Log.StoreLogs(entries(to+1, to+40)) }()
-	unfinished := begin(t, s, 1, to+1, fmt.Sprint("snapshot of ", to+1))
-	go func() { answered <- unfinished.Close() }()
+	d.Hang() // the following writes never complete
+	results := make(chan error, 2)
+	go func() { results <- s.Log.StoreLogs(entries(to+1, to+40)) }()
+	unfinished := startSnapshot(t, s, 1, to+1, fmt.Sprint("snapshot of ", to+1))
+	go func() { results <- unfinished.Close() }()
 	synctest.Wait()
 	d.PowerLoss()
 	d.Heal()
 	for range 2 {
-		if err := <-answered; !errors.Is(err, ErrDead) {
-			t.Fatalf("the dead were answered %v", err)
+		if err := <-results; !errors.Is(err, ErrDead) {
+			t.Fatalf("write by a dead process = %v, want ErrDead", err)
 		}
 	}
 	s = p.Open(t)
 	last, err := s.Log.LastIndex()
 	if err != nil || last != to && last != to+40 {
-		t.Fatalf("log ends at %d, %v, want %d or all of what was not answered", last, err, to)
+		t.Fatalf("last index = %d, %v; want %d, or 40 more", last, err, to)
 	}
-	holds(t, s, 1, last)
+	checkLog(t, s, 1, last)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -107,11 +107,11 @@ func TestADiskThatLiesAboutSyncsLosesWhatItAnswered(t *testing.T) {
 	for seed := range uint64(100) {
 		d := NewDisk(seed)
 		d.Lazy()
-		p := place(d)
+		p := newFixture(d)
 		s := p.Open(t)
 		store(t, s, 1, 30)
 		store(t, s, 31, 60)
-		if err := begin(t, s, 1, 20, "snapshot of 20").Close(); err != nil {
+		if err := startSnapshot(t, s, 1, 20, "snapshot of 20").Close(); err != nil {
 			t.Fatal(err)
 		}
 		d.PowerLoss()
@@ -130,22 +130,22 @@ func TestADiskThatLiesAboutSyncsLosesWhatItAnswered(t *testing.T) {
 		}
 	}
 	if shorter < 50 || torn == 0 {
-		t.Errorf("of 100 disks that do not sync %d lost entries and %d tore a snapshot: that would find no bug", shorter, torn)
+		t.Errorf("of 100 disks without sync, only %d lost entries and %d tore a snapshot; too few to find bugs", shorter, torn)
 	}
 }
 
 func TestFaultsOfDisks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := NewDisk(1)
-		p := place(d)
+		p := newFixture(d)
 		s := p.Open(t)
 		if _, err := d.Open(); !errors.Is(err, ErrOpen) {
-			t.Errorf("a second process: %v", err)
+			t.Errorf("second Open = %v, want ErrOpen", err)
 		}
 		d.Slow(500 * time.Millisecond)
-		begun := time.Now()
+		start := time.Now()
 		store(t, s, 1, 2)
-		if took := time.Since(begun); took != 500*time.Millisecond {
+		if took := time.Since(start); took != 500*time.Millisecond {
 			t.Errorf("a slow write took %v", took)
 		}
 		d.Heal()
@@ -161,7 +161,7 @@ func TestFaultsOfDisks(t *testing.T) {
 			if _, err := s.Snapshots.Create(1, 2, 1, members, 1, transport); !errors.Is(err, want) {
 				t.Errorf("snapshot: %v, want %v", err, want)
 			}
-			holds(t, s, 1, 2)
+			checkLog(t, s, 1, 2)
 			d.Heal()
 		}
 		store(t, s, 3, 3)
@@ -172,32 +172,32 @@ func TestFaultsOfDisks(t *testing.T) {
 		time.Sleep(time.Hour)
 		select {
 		case err := <-stored:
-			t.Errorf("a disk that hangs answered %v", err)
+			t.Errorf("write to a hung disk returned %v, want it to block", err)
 		default:
 		}
 		d.Heal()
 		if err := <-stored; err != nil {
 			t.Error(err)
 		}
-		holds(t, s, 1, 4)
+		checkLog(t, s, 1, 4)
 
 		old := d.Clone(2)
 		store(t, s, 5, 9)
 		d.Kill()
 		if err := s.Stable.SetUint64([]byte("CurrentTerm"), 9); err != nil {
-			t.Errorf("the dead were told %v, and would panic", err)
+			t.Errorf("SetUint64 by a dead process = %v, want nil so that raft does not panic", err)
 		}
 		s = p.Open(t)
-		holds(t, s, 1, 9)
+		checkLog(t, s, 1, 9)
 		if v, err := s.Stable.GetUint64([]byte("CurrentTerm")); v != 0 || err != nil {
-			t.Errorf("the dead wrote %d (%v)", v, err)
+			t.Errorf("term = %d (%v), want the dead process's write to be dropped", v, err)
 		}
-		holds(t, place(old).Open(t), 1, 4)
+		checkLog(t, newFixture(old).Open(t), 1, 4)
 	})
 }
 
-// Goroutines of a process that was killed run on for a while, and raft would
-// spin, or panic, if its snapshots were gone.
+// The goroutines of a killed process keep running for a while, and raft would spin or panic if its
+// snapshots disappeared.
 func TestTheDeadReadWhatWasThere(t *testing.T) {
 	d := NewDisk(1)
 	stores, err := d.Open()
@@ -213,7 +213,7 @@ func TestTheDeadReadWhatWasThere(t *testing.T) {
 	}
 	d.PowerLoss()
 	if list, err := stores.Snapshots.List(); err != nil || len(list) != 1 {
-		t.Errorf("List = %v, %v, want the snapshot that was there", list, err)
+		t.Errorf("List = %v, %v; want the existing snapshot", list, err)
 	}
 	if _, err := stores.Snapshots.Create(1, 8, 1, raft.Configuration{}, 1, nil); !errors.Is(err, ErrDead) {
 		t.Errorf("Create = %v, want ErrDead", err)

@@ -1,11 +1,10 @@
-// Package consensustest has models of what agreement stands on: a Disk with
-// the log, stable and snapshot stores of a node. Suite holds the models and the
-// real stores to the same behaviour.
+// Package consensustest simulates the environment of a Raft node: a Network, and a Disk with the
+// node's log, stable and snapshot stores. Suite verifies that the simulated and the real stores
+// behave alike.
 //
-// A Disk keeps files as bytes. What a process writes is in the page cache at
-// once and safe when its sync has ended; a loss of power keeps what was safe and
-// some of the rest: a file loses its end, pages of it come back as zeros or as
-// garbage, and renames that were not synced have happened or not. Whoever opens
-// the stores again reads what survived. All waiting is by timers and channels,
-// so it works in a synctest bubble. Chance comes from the seed alone.
+// A Disk keeps files in memory. A write enters the page cache immediately and is durable once its
+// sync returns. A power loss keeps the durable data and some of the rest: a file may lose its end,
+// pages may come back as zeros or garbage, and unsynced renames may or may not have happened. The
+// next process to open the stores reads what survived. All blocking uses timers and channels, so
+// the package works in a synctest bubble. All randomness comes from the seed.
 package consensustest

@@ -9,43 +9,43 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A journal is a file of records, each with its length and checksum, so that
-// whoever reads it knows where a torn write begins.
+// journal is a file of records. Each has a length and a checksum, so that a reader can detect a
+// torn write.
 type journal struct {
 	process *process
 	name    string
 }
 
-const recordHead = 8
+const recordHeaderSize = 8
 
-// open hands every whole record to each, in order, and cuts off what follows.
+// open calls each for every intact record in order, and truncates the file after the last one.
 func (j journal) open(each func(record []byte) error) error {
 	data, ok := j.process.read(j.name)
 	if !ok {
-		return j.write(nil) // so that the file is there
+		return j.write(nil) // create the file
 	}
 	at := 0
-	for len(data)-at >= recordHead {
+	for len(data)-at >= recordHeaderSize {
 		size := int(binary.LittleEndian.Uint32(data[at:]))
 		sum := binary.LittleEndian.Uint32(data[at+4:])
-		if size > len(data)-at-recordHead || crc32.ChecksumIEEE(data[at+recordHead:at+recordHead+size]) != sum ||
+		if size > len(data)-at-recordHeaderSize || crc32.ChecksumIEEE(data[at+recordHeaderSize:at+recordHeaderSize+size]) != sum ||
 			size == 0 && sum == 0 && at > 0 { // zeros
 			break
 		}
 		if size > 0 {
-			if err := each(data[at+recordHead : at+recordHead+size]); err != nil {
+			if err := each(data[at+recordHeaderSize : at+recordHeaderSize+size]); err != nil {
 				return err
 			}
 		}
-		at += recordHead + size
+		at += recordHeaderSize + size
 	}
-	return j.process.cut(j.name, at)
+	return j.process.truncate(j.name, at)
 }
 
-// write appends a record and returns when it is safe. One that could not be made
-// safe is taken back: the next is written over it.
+// write appends a record and syncs it. If the sync fails, the record is discarded and the next one
+// overwrites it.
 func (j journal) write(record []byte) error {
-	out := make([]byte, recordHead, recordHead+len(record))
+	out := make([]byte, recordHeaderSize, recordHeaderSize+len(record))
 	binary.LittleEndian.PutUint32(out, uint32(len(record))) //nolint:gosec // records are small
 	binary.LittleEndian.PutUint32(out[4:], crc32.ChecksumIEEE(record))
 	before, err := j.process.add(j.name, append(out, record...))
@@ -59,14 +59,14 @@ func (j journal) write(record []byte) error {
 	return nil
 }
 
-// The kinds of records in the journal of the log.
+// Record types in the log's journal.
 const (
 	recordEntries = iota
-	recordHeadCut // all before an index is gone
-	recordTailCut // all after an index is gone
+	recordHeadCut // deletes all entries before an index
+	recordTailCut // deletes all entries after an index
 )
 
-var errRecord = errors.New("record with a good checksum is not readable")
+var errRecord = errors.New("malformed record with a valid checksum")
 
 func encodeEntries(logs []*raft.Log) []byte {
 	out := []byte{recordEntries}
@@ -85,7 +85,7 @@ func appendBytes(out, b []byte) []byte {
 	return append(binary.AppendUvarint(out, uint64(len(b))), b...)
 }
 
-// A reader takes a record apart.
+// reader decodes a record.
 type reader struct {
 	rest []byte
 	bad  bool

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stores are a process's, as consensus.Stores are.
+// Stores is the simulated counterpart of consensus.Stores.
 type Stores struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
@@ -20,10 +20,10 @@ type Stores struct {
 	log     *logStore
 }
 
-// Open opens the stores as a process that starts: it reads what is there. It
-// refuses while another has them open.
+// Open starts a new process and loads the stores from the disk. It fails while another process has
+// them open.
 func (d *Disk) Open() (*Stores, error) {
-	p, err := d.begin()
+	p, err := d.startProcess()
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (d *Disk) Open() (*Stores, error) {
 	return &Stores{Log: l, Stable: l, Snapshots: &snapshots{p}, process: p, log: l}, nil
 }
 
-// Close ends this process's use of the disk. It may be called again.
+// Close releases the disk. It is idempotent.
 func (s *Stores) Close() error {
 	s.log.mu.Lock()
 	s.log.closed = true
@@ -44,7 +44,7 @@ func (s *Stores) Close() error {
 	return nil
 }
 
-// Probe writes a little beside the stores and syncs it.
+// Probe writes and syncs one byte in a separate file.
 func (s *Stores) Probe() error {
 	before, err := s.process.add("probe", []byte{0})
 	if err != nil {
@@ -54,16 +54,16 @@ func (s *Stores) Probe() error {
 	return s.process.sync("probe")
 }
 
-// A logStore is a log and a stable store. It reads from memory, as the page
-// cache answers, and answers writes once they are safe.
+// logStore is a log store and a stable store. Reads come from memory, as from the page cache.
+// Writes return once they are durable.
 type logStore struct {
 	process       *process
 	journal, keys journal
-	writing       chan struct{} // has room for one writer; a bubble's clock stands while a mutex is waited for
+	writing       chan struct{} // writer lock; waiting for a mutex would stop the synctest clock
 
 	mu     sync.Mutex
 	closed bool
-	first  uint64 // 0: empty
+	first  uint64 // 0 if empty
 	logs   []*raft.Log
 	values map[string][]byte
 }
@@ -74,7 +74,7 @@ func (s *logStore) replay(record []byte) error {
 	case recordEntries:
 		for len(r.rest) > 0 {
 			l := r.log()
-			if r.bad || !s.fits(l.Index) {
+			if r.bad || !s.canAppend(l.Index) {
 				return errRecord
 			}
 			s.append(l)
@@ -107,8 +107,8 @@ func (s *logStore) last() uint64 {
 	return s.first + uint64(len(s.logs)) - 1
 }
 
-// fits tells whether an entry may come next. An empty log takes any.
-func (s *logStore) fits(index uint64) bool {
+// canAppend reports whether index may be appended next. An empty log accepts any index.
+func (s *logStore) canAppend(index uint64) bool {
 	return index > 0 && (s.first == 0 || index == s.last()+1)
 }
 
@@ -133,7 +133,7 @@ func (s *logStore) cutTail(last uint64) {
 	}
 }
 
-// locked runs a call on stores that are open.
+// locked runs do under the lock, or fails if the store is closed.
 func (s *logStore) locked(do func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,16 +143,16 @@ func (s *logStore) locked(do func() error) error {
 	return do()
 }
 
-// IsMonotonic tells raft that the log takes no gaps.
+// IsMonotonic reports that the log requires consecutive indexes.
 func (s *logStore) IsMonotonic() bool { return true }
 
-// FirstIndex is 0 for an empty log.
+// FirstIndex returns 0 for an empty log.
 func (s *logStore) FirstIndex() (index uint64, err error) {
 	err = s.locked(func() error { index = s.first; return nil })
 	return index, err
 }
 
-// LastIndex is 0 for an empty log.
+// LastIndex returns 0 for an empty log.
 func (s *logStore) LastIndex() (index uint64, err error) {
 	err = s.locked(func() error { index = s.last(); return nil })
 	return index, err
@@ -173,7 +173,7 @@ func (s *logStore) GetLog(index uint64, l *raft.Log) error {
 // StoreLog stores one entry.
 func (s *logStore) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs stores entries, all or none, and returns when they are safe.
+// StoreLogs stores entries atomically and returns once they are durable.
 func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
@@ -197,8 +197,7 @@ func (s *logStore) StoreLogs(logs []*raft.Log) error {
 	return s.locked(func() error { return s.replay(record) })
 }
 
-// DeleteRange removes the beginning or the end of the log, both indexes
-// included.
+// DeleteRange deletes a prefix or a suffix of the log. The range is inclusive.
 func (s *logStore) DeleteRange(from, to uint64) error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
@@ -224,8 +223,8 @@ func (s *logStore) DeleteRange(from, to uint64) error {
 	return s.locked(func() error { return s.replay(record) })
 }
 
-// Set keeps a value and returns when it is safe. In a process that is dead it
-// returns nil, as raft would panic at an error: nobody hears what it does next.
+// Set durably stores a value. In a dead process it returns nil, because raft would panic on an
+// error and nothing that the process does is visible anymore.
 func (s *logStore) Set(key, value []byte) error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
@@ -239,13 +238,13 @@ func (s *logStore) Set(key, value []byte) error {
 	return s.locked(func() error { s.values[string(key)] = slices.Clone(value); return nil })
 }
 
-// Get returns nothing for a key that was never set.
+// Get returns nil for a key that was never set.
 func (s *logStore) Get(key []byte) (value []byte, err error) {
 	err = s.locked(func() error { value = slices.Clone(s.values[string(key)]); return nil })
 	return value, err
 }
 
-// SetUint64 keeps a number.
+// SetUint64 durably stores a number.
 func (s *logStore) SetUint64(key []byte, n uint64) error {
 	return s.Set(key, binary.LittleEndian.AppendUint64(nil, n))
 }

@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// resend is what a lost segment of a stream costs.
-const resend = 200 * time.Millisecond
+// retransmitDelay is the delay caused by a lost segment.
+const retransmitDelay = 200 * time.Millisecond
 
-// A Network joins hosts by streams. What is sent over a cut link arrives once it
-// is whole again, as by TCP; nobody is told of a cut, nor of a lost machine.
+// Network connects hosts with simulated streams. As with TCP, data sent over a cut link arrives
+// once the link is restored, and peers are not notified of a cut link or a host that lost power.
 type Network struct {
 	mu      sync.Mutex
 	random  *rand.Rand
@@ -25,29 +25,26 @@ type Network struct {
 	changed chan struct{} // closed when links change
 }
 
-// NewNetwork returns one without hosts. The seed decides what is lost and how
-// long things take.
+// NewNetwork returns an empty network. The seed determines packet loss and latency.
 func NewNetwork(seed uint64) *Network {
 	return &Network{
-		random: rand.New(rand.NewPCG(seed, 0x7e7)), //nolint:gosec // must repeat
+		random: rand.New(rand.NewPCG(seed, 0x7e7)), //nolint:gosec // must be reproducible
 		hosts:  map[string]*Host{}, cut: map[[2]string]bool{}, changed: make(chan struct{}),
 	}
 }
 
-// A Host is a machine for as long as one process runs on it. It is that
-// process's net.Listener.
+// Host is a host for the lifetime of one process. It is that process's net.Listener.
 type Host struct {
-	net    *Network
-	name   string
-	accept chan *conn
-	off    chan struct{} // closed when the process or the machine has ended
-	once   sync.Once
-	conns  map[*conn]struct{} // guarded by net.mu
-	dark   bool               // without power: nobody is refused
+	net        *Network
+	name       string
+	accept     chan *conn
+	off        chan struct{} // closed when the process exits or the host loses power
+	once       sync.Once
+	conns      map[*conn]struct{} // guarded by net.mu
+	poweredOff bool               // connection attempts time out instead of being refused
 }
 
-// Boot makes a new process the one that is reached by this name. Connections of
-// the last one are reset.
+// Boot starts a new process under name and resets the connections of the previous one.
 func (n *Network) Boot(name string) *Host {
 	h := &Host{net: n, name: name, accept: make(chan *conn, 64), off: make(chan struct{}), conns: map[*conn]struct{}{}}
 	n.mu.Lock()
@@ -60,10 +57,10 @@ func (n *Network) Boot(name string) *Host {
 	return h
 }
 
-// Cut loses all that one host sends to another, for now.
+// Cut blocks all traffic from one host to another until Heal is called.
 func (n *Network) Cut(from, to string) { n.change(func() { n.cut[[2]string{from, to}] = true }) }
 
-// Isolate cuts a host off from all others.
+// Isolate blocks all traffic between a host and the other hosts.
 func (n *Network) Isolate(name string) {
 	n.change(func() {
 		for other := range maps.Keys(n.hosts) {
@@ -74,13 +71,12 @@ func (n *Network) Isolate(name string) {
 	})
 }
 
-// Delay makes everything take up to so much longer, one way, and loses a share of
-// the segments.
-func (n *Network) Delay(most time.Duration, loss float64) {
-	n.change(func() { n.delay, n.loss = most, loss })
+// Delay adds up to maxDelay of one-way latency and drops the fraction loss of all segments.
+func (n *Network) Delay(maxDelay time.Duration, loss float64) {
+	n.change(func() { n.delay, n.loss = maxDelay, loss })
 }
 
-// Heal ends Cut, Isolate and Delay.
+// Heal undoes Cut, Isolate and Delay.
 func (n *Network) Heal() {
 	n.change(func() { clear(n.cut); n.delay, n.loss = 0, 0 })
 }
@@ -93,26 +89,25 @@ func (n *Network) change(do func()) {
 	n.changed = make(chan struct{})
 }
 
-// passes tells whether a link is whole, and returns a channel closed when that
-// may be otherwise.
-func (n *Network) passes(from, to string) (bool, <-chan struct{}) {
+// linkUp reports whether a link is up. The returned channel is closed when that may have changed.
+func (n *Network) linkUp(from, to string) (bool, <-chan struct{}) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return !n.cut[[2]string{from, to}], n.changed
 }
 
-// takes is how long one segment travels.
-func (n *Network) takes() time.Duration {
+// latency returns the transit time for one segment.
+func (n *Network) latency() time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	d := 100*time.Microsecond + time.Duration(n.random.Int64N(int64(n.delay)+int64(400*time.Microsecond)))
-	for wait := resend; n.random.Float64() < n.loss && wait < 10*resend; wait *= 2 {
+	for wait := retransmitDelay; n.random.Float64() < n.loss && wait < 10*retransmitDelay; wait *= 2 {
 		d += wait
 	}
 	return d
 }
 
-// Kill ends the process: the kernel resets its connections.
+// Kill ends the process and resets its connections, as the kernel would.
 func (h *Host) Kill() {
 	h.once.Do(func() { close(h.off) })
 	h.net.mu.Lock()
@@ -125,19 +120,19 @@ func (h *Host) Kill() {
 	}
 }
 
-// PowerOff ends the machine: nobody is told. Its own end is over all the same.
+// PowerOff stops the host without notifying its peers. The local ends of its connections fail.
 func (h *Host) PowerOff() {
 	h.once.Do(func() { close(h.off) })
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
-	h.dark = true
+	h.poweredOff = true
 	for c := range h.conns {
 		c.in.fail(net.ErrClosed)
 		c.out.silence()
 	}
 }
 
-func (h *Host) ended() bool {
+func (h *Host) stopped() bool {
 	select {
 	case <-h.off:
 		return true
@@ -146,7 +141,7 @@ func (h *Host) ended() bool {
 	}
 }
 
-// Accept is of net.Listener.
+// Accept implements net.Listener.
 func (h *Host) Accept() (net.Conn, error) {
 	select {
 	case <-h.off:
@@ -161,52 +156,52 @@ func (h *Host) Accept() (net.Conn, error) {
 	}
 }
 
-// Close is of net.Listener: it ends the process's part in the network.
+// Close implements net.Listener. It is equivalent to Kill.
 func (h *Host) Close() error {
 	h.Kill()
 	return nil
 }
 
-// Addr is of net.Listener.
+// Addr implements net.Listener.
 func (h *Host) Addr() net.Addr { return address(h.name) }
 
-// Dial connects to another host. Without an answer it waits until ctx ends.
+// Dial connects to another host. If the host does not respond, Dial blocks until ctx is done.
 func (h *Host) Dial(ctx context.Context, name string) (net.Conn, error) {
 	for _, leg := range [][2]string{{h.name, name}, {name, h.name}} {
-		if err := h.travel(ctx, leg[0], leg[1]); err != nil {
+		if err := h.sendPacket(ctx, leg[0], leg[1]); err != nil {
 			return nil, err
 		}
 	}
 	h.net.mu.Lock()
 	to := h.net.hosts[name]
-	silent := to == nil || to.dark
+	silent := to == nil || to.poweredOff
 	h.net.mu.Unlock()
 	switch {
 	case silent:
 		<-ctx.Done()
 		return nil, context.Cause(ctx)
-	case h.ended():
+	case h.stopped():
 		return nil, net.ErrClosed
-	case to.ended():
+	case to.stopped():
 		return nil, syscall.ECONNREFUSED
 	}
-	there, back := newHalf(h.net, h.name, name), newHalf(h.net, name, h.name)
-	mine, its := &conn{host: h, peer: name, in: back, out: there}, &conn{host: to, peer: h.name, in: there, out: back}
+	outbound, inbound := newHalf(h.net, h.name, name), newHalf(h.net, name, h.name)
+	client, server := &conn{host: h, peer: name, in: inbound, out: outbound}, &conn{host: to, peer: h.name, in: outbound, out: inbound}
 	h.net.mu.Lock()
-	h.conns[mine], to.conns[its] = struct{}{}, struct{}{}
+	h.conns[client], to.conns[server] = struct{}{}, struct{}{}
 	h.net.mu.Unlock()
 	select {
-	case to.accept <- its:
-		return mine, nil
+	case to.accept <- server:
+		return client, nil
 	default:
-		_ = mine.Close() // nobody took it
+		_ = client.Close() // the accept queue is full
 		return nil, syscall.ECONNREFUSED
 	}
 }
 
-// travel is one packet on its way.
-func (h *Host) travel(ctx context.Context, from, to string) error {
-	timer := time.NewTimer(h.net.takes())
+// sendPacket waits until one packet has crossed the link.
+func (h *Host) sendPacket(ctx context.Context, from, to string) error {
+	timer := time.NewTimer(h.net.latency())
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -216,8 +211,8 @@ func (h *Host) travel(ctx context.Context, from, to string) error {
 		return net.ErrClosed
 	}
 	for {
-		whole, changed := h.net.passes(from, to)
-		if whole {
+		up, changed := h.net.linkUp(from, to)
+		if up {
 			return nil
 		}
 		select {

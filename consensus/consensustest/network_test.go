@@ -17,19 +17,19 @@ func pair(t *testing.T, a, b *Host) (net.Conn, net.Conn) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	mine, err := a.Dial(ctx, b.name)
+	client, err := a.Dial(ctx, b.name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	its, err := b.Accept()
+	server, err := b.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return mine, its
+	return client, server
 }
 
-// hears reads what was written, or returns why not within a second.
-func hears(c net.Conn, want string) error {
+// expectRead returns an error unless it can read want from c within a second.
+func expectRead(c net.Conn, want string) error {
 	if err := c.SetReadDeadline(time.Now().Add(time.Second)); err != nil {
 		return err
 	}
@@ -38,14 +38,14 @@ func hears(c net.Conn, want string) error {
 		return err
 	}
 	if string(got) != want {
-		return errors.New("heard " + string(got))
+		return errors.New("read unexpected data: " + string(got))
 	}
 	return nil
 }
 
-func say(t *testing.T, c net.Conn, what string) {
+func mustWrite(t *testing.T, c net.Conn, data string) {
 	t.Helper()
-	if _, err := io.WriteString(c, what); err != nil {
+	if _, err := io.WriteString(c, data); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -56,33 +56,33 @@ func TestNetwork(t *testing.T) {
 		a, b := n.Boot("a"), n.Boot("b")
 		left, right := pair(t, a, b)
 		for _, word := range []string{"one", "two", "three"} {
-			say(t, left, word)
+			mustWrite(t, left, word)
 		}
-		if err := hears(right, "onetwothree"); err != nil {
+		if err := expectRead(right, "onetwothree"); err != nil {
 			t.Errorf("in order: %v", err)
 		}
 
 		n.Cut("a", "b")
-		say(t, left, "held")
-		say(t, right, "passes")
-		if err := errors.Join(hears(left, "passes")); err != nil {
-			t.Errorf("the other way: %v", err)
+		mustWrite(t, left, "held")
+		mustWrite(t, right, "passes")
+		if err := errors.Join(expectRead(left, "passes")); err != nil {
+			t.Errorf("reverse direction of a cut link: %v", err)
 		}
-		if err := hears(right, "held"); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("over a cut link: %v", err)
+		if err := expectRead(right, "held"); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("read over a cut link = %v, want a timeout", err)
 		}
 		n.Heal()
-		if err := hears(right, "held"); err != nil {
-			t.Errorf("once it is whole: %v", err)
+		if err := expectRead(right, "held"); err != nil {
+			t.Errorf("read after Heal: %v", err)
 		}
 
 		n.Delay(100*time.Millisecond, 0.3)
-		begun := time.Now()
+		start := time.Now()
 		for range 20 {
-			say(t, left, "x")
+			mustWrite(t, left, "x")
 		}
-		if err := hears(right, "xxxxxxxxxxxxxxxxxxxx"); err != nil && time.Since(begun) < time.Second {
-			t.Errorf("late: %v", err)
+		if err := expectRead(right, "xxxxxxxxxxxxxxxxxxxx"); err != nil && time.Since(start) < time.Second {
+			t.Errorf("read over a slow link: %v", err)
 		}
 		n.Heal()
 
@@ -91,17 +91,17 @@ func TestNetwork(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if _, err := io.Copy(io.Discard, right); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("after the end: %v", err)
+			t.Errorf("read after Close: %v", err)
 		}
 		left, right = pair(t, a, b)
 		a.Kill()
-		if err := hears(right, "x"); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("of a killed process: %v", err)
+		if err := expectRead(right, "x"); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("read from a killed process = %v, want ECONNRESET", err)
 		}
 		if _, err := b.Dial(t.Context(), "a"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("to a killed process: %v", err)
+			t.Errorf("dial to a killed process = %v, want ECONNREFUSED", err)
 		}
-		_ = left.Close() // is reset
+		_ = left.Close() // already reset
 	})
 }
 
@@ -111,15 +111,15 @@ func TestAMachineWithoutPowerIsSilentUntilItIsBack(t *testing.T) {
 		a, b := n.Boot("a"), n.Boot("b")
 		left, right := pair(t, a, b)
 		a.PowerOff()
-		if _, err := io.WriteString(left, "from the dead"); err == nil {
-			t.Error("a machine without power writes")
+		if _, err := io.WriteString(left, "after power off"); err == nil {
+			t.Error("write succeeded on a powered-off host")
 		}
-		if err := hears(right, "from the dead"); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("it is heard: %v", err)
+		if err := expectRead(right, "after power off"); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("read from a powered-off host = %v, want a timeout", err)
 		}
 		n.Boot("a")
-		if err := hears(right, "x"); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("once it is back: %v", err)
+		if err := expectRead(right, "x"); !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("read after reboot = %v, want ECONNRESET", err)
 		}
 	})
 }

@@ -17,35 +17,35 @@ import (
 )
 
 const (
-	retained   = 2
-	snapFolder = "snapshots/"
-	snapTemp   = ".tmp"
-	snapMeta   = "/meta"
-	snapState  = "/state"
+	retained  = 2
+	snapDir   = "snapshots/"
+	snapTemp  = ".tmp"
+	snapMeta  = "/meta"
+	snapState = "/state"
 )
 
 var crcTable = crc64.MakeTable(crc64.ECMA)
 
-// snapshots is a folder of snapshots, each written under a temporary name,
-// synced, and renamed.
+// snapshots is a directory of snapshots. Each is written under a temporary name, synced and
+// renamed.
 type snapshots struct{ process *process }
 
-// A kept is what stands beside a snapshot's bytes.
-type kept struct {
+// snapshotMeta is the metadata stored with a snapshot.
+type snapshotMeta struct {
 	raft.SnapshotMeta
 	Sum uint64
 }
 
-// Create begins a snapshot, which is there once its sink is closed.
+// Create starts a snapshot, which becomes visible when its sink is closed.
 func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if version != 1 {
 		return nil, fmt.Errorf("unsupported snapshot version %d", version)
 	}
 	id := fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli())
-	sink := &sink{store: s, meta: kept{SnapshotMeta: raft.SnapshotMeta{
+	sink := &sink{store: s, meta: snapshotMeta{SnapshotMeta: raft.SnapshotMeta{
 		Version: version, ID: id, Index: index, Term: term, Configuration: c, ConfigurationIndex: configIndex,
 	}}}
-	if err := s.process.rename(sink.dir()+"/", ""); err != nil { // left over of the same millisecond
+	if err := s.process.rename(sink.dir()+"/", ""); err != nil { // left over from the same millisecond
 		return nil, err
 	}
 	if _, err := s.process.add(sink.dir()+snapState, nil); err != nil {
@@ -54,7 +54,7 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, c r
 	return sink, nil
 }
 
-// List returns the newest snapshots that are whole by name, newest first.
+// List returns the latest completed snapshots, newest first. It does not verify their contents.
 func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 	all := s.all()
 	if len(all) > retained {
@@ -65,12 +65,12 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 
 func (s *snapshots) all() []*raft.SnapshotMeta {
 	var metas []*raft.SnapshotMeta
-	for _, name := range s.process.list(snapFolder) {
+	for _, name := range s.process.list(snapDir) {
 		dir, ok := strings.CutSuffix(name, snapMeta)
 		if !ok || strings.HasSuffix(dir, snapTemp) {
 			continue
 		}
-		if k, err := s.meta(strings.TrimPrefix(dir, snapFolder)); err == nil {
+		if k, err := s.meta(strings.TrimPrefix(dir, snapDir)); err == nil {
 			metas = append(metas, &k.SnapshotMeta)
 		}
 	}
@@ -80,11 +80,11 @@ func (s *snapshots) all() []*raft.SnapshotMeta {
 	return metas
 }
 
-func (s *snapshots) meta(id string) (kept, error) {
-	var k kept
-	data, ok := s.process.read(snapFolder + id + snapMeta)
+func (s *snapshots) meta(id string) (snapshotMeta, error) {
+	var k snapshotMeta
+	data, ok := s.process.read(snapDir + id + snapMeta)
 	if !ok {
-		return k, fmt.Errorf("there is no snapshot %s", id)
+		return k, fmt.Errorf("snapshot %s not found", id)
 	}
 	if err := json.Unmarshal(data, &k); err != nil {
 		return k, fmt.Errorf("read snapshot %s: %w", id, err)
@@ -92,43 +92,43 @@ func (s *snapshots) meta(id string) (kept, error) {
 	return k, nil
 }
 
-// Open reads a snapshot, and refuses one whose bytes are not those written.
+// Open reads a snapshot and verifies its checksum.
 func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	k, err := s.meta(id)
 	if err != nil {
 		return nil, nil, err
 	}
-	data, _ := s.process.read(snapFolder + id + snapState)
+	data, _ := s.process.read(snapDir + id + snapState)
 	if crc64.Checksum(data, crcTable) != k.Sum {
 		return nil, nil, errors.New("CRC mismatch")
 	}
 	return &k.SnapshotMeta, io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// reap removes all but the newest.
+// reap deletes all but the retained snapshots.
 func (s *snapshots) reap() error {
 	all := s.all()
 	for i := retained; i < len(all); i++ {
-		if err := s.process.rename(snapFolder+all[i].ID+"/", ""); err != nil {
+		if err := s.process.rename(snapDir+all[i].ID+"/", ""); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// A sink is a snapshot being written.
+// sink is a snapshot that is being written.
 type sink struct {
 	store  *snapshots
-	meta   kept
+	meta   snapshotMeta
 	mu     sync.Mutex
 	closed bool
 	sum    uint64
 	size   int64
 }
 
-func (s *sink) dir() string { return snapFolder + s.meta.ID + snapTemp }
+func (s *sink) dir() string { return snapDir + s.meta.ID + snapTemp }
 
-// ID is what Open takes once the sink is closed.
+// ID returns the ID to pass to Open once the sink is closed.
 func (s *sink) ID() string { return s.meta.ID }
 
 // Write appends to the snapshot.
@@ -146,7 +146,7 @@ func (s *sink) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Close returns when the snapshot is safe. It may be called again.
+// Close makes the snapshot durable. It is idempotent.
 func (s *sink) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,7 +182,7 @@ func (s *sink) finish() error {
 	return p.sync("")
 }
 
-// Cancel removes what was written.
+// Cancel deletes the partial snapshot.
 func (s *sink) Cancel() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

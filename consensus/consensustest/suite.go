@@ -11,15 +11,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A Place has the stores of one machine.
+// Fixture gives the suite access to the stores of one host.
 type Place struct {
-	// Open opens them as a process that starts.
+	// Open opens the stores as a new process.
 	Open func(testing.TB) Opened
-	// Kill ends the process that has them open; what it wrote stays.
+	// Kill ends the process that has the stores open, keeping its writes.
 	Kill func(testing.TB)
 }
 
-// Opened are the stores as a process has them.
+// OpenStores holds the stores that a process has open.
 type Opened struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
@@ -27,24 +27,25 @@ type Opened struct {
 	Close     func() error
 }
 
-// Suite is what stores must do, modelled or real. Fresh returns an empty place.
-func Suite(t *testing.T, fresh func(testing.TB) Place) {
+// Suite runs the conformance tests for simulated and real stores. newFixture must return empty
+// stores.
+func Suite(t *testing.T, newFixture func(testing.TB) Place) {
 	for name, test := range map[string]func(*testing.T, Place){
-		"an empty log is empty":                       emptyLog,
-		"what was stored is read":                     storedIsRead,
-		"entries follow each other":                   noGaps,
-		"an empty log begins anywhere":                beginsAnywhere,
-		"a log loses its ends, not its middle":        deleteRange,
-		"a log that lost all begins anew":             deleteAll,
-		"a log outlives its process":                  survivesKill,
-		"values are kept":                             values,
-		"closed stores answer nothing":                closed,
-		"a snapshot is there once closed":             snapshotOnce,
-		"a snapshot that was cancelled is not there":  snapshotCancelled,
-		"a snapshot that was not finished, neither":   snapshotUnfinished,
-		"the newest snapshots are kept, newest first": snapshotOrder,
+		"empty log":                              emptyLog,
+		"store and read entries":                 storeAndRead,
+		"indexes must be consecutive":            noGaps,
+		"empty log starts at any index":          startsAtAnyIndex,
+		"delete prefix or suffix only":           deleteRange,
+		"append after deleting everything":       deleteAll,
+		"log survives a kill":                    survivesKill,
+		"stable values survive a kill":           values,
+		"closed stores return errors":            closed,
+		"snapshot is visible after Close":        snapshotAfterClose,
+		"canceled snapshot is not listed":        snapshotCanceled,
+		"incomplete snapshot is not listed":      snapshotUnfinished,
+		"latest snapshots are retained in order": snapshotOrder,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, fresh(t)) })
+		t.Run(name, func(t *testing.T) { test(t, newFixture(t)) })
 	}
 }
 
@@ -67,8 +68,9 @@ func store(t *testing.T, s Opened, from, to uint64) {
 	}
 }
 
-// holds checks that a log holds exactly these entries; 0, 0 is none.
-func holds(t *testing.T, s Opened, from, to uint64) {
+// checkLog verifies that the log contains exactly the entries from..to. Both are 0 for an empty
+// log.
+func checkLog(t *testing.T, s Opened, from, to uint64) {
 	t.Helper()
 	first, err := s.Log.FirstIndex()
 	last, err2 := s.Log.LastIndex()
@@ -81,8 +83,7 @@ func holds(t *testing.T, s Opened, from, to uint64) {
 	if to == 0 {
 		return
 	}
-	// The real log goes on answering for entries before its first, as long as
-	// the file that they were in is there.
+	// The real log still returns entries before its first index while their segment file exists.
 	if err := s.Log.GetLog(from-1, new(raft.Log)); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("entry %d: %v, want %v", from-1, err, raft.ErrLogNotFound)
 	}
@@ -100,28 +101,28 @@ func holds(t *testing.T, s Opened, from, to uint64) {
 
 func emptyLog(t *testing.T, p Place) {
 	s := p.Open(t)
-	holds(t, s, 0, 0)
+	checkLog(t, s, 0, 0)
 	if m, ok := s.Log.(raft.MonotonicLogStore); !ok || !m.IsMonotonic() {
-		t.Error("log says that it takes gaps")
+		t.Error("log is not monotonic")
 	}
 	if err := s.Log.StoreLogs(nil); err != nil {
 		t.Error(err)
 	}
 }
 
-func storedIsRead(t *testing.T, p Place) {
+func storeAndRead(t *testing.T, p Place) {
 	s := p.Open(t)
 	store(t, s, 1, 20)
 	if err := s.Log.StoreLog(entries(21, 21)[0]); err != nil {
 		t.Fatal(err)
 	}
-	holds(t, s, 1, 21)
+	checkLog(t, s, 1, 21)
 	var l raft.Log
 	if err := s.Log.GetLog(5, &l); err != nil {
 		t.Fatal(err)
 	}
-	l.Data[0] = 'X' // the reader's own copy
-	holds(t, s, 1, 21)
+	l.Data[0] = 'X' // must not affect the stored entry
+	checkLog(t, s, 1, 21)
 }
 
 func noGaps(t *testing.T, p Place) {
@@ -129,28 +130,28 @@ func noGaps(t *testing.T, p Place) {
 	store(t, s, 1, 5)
 	gap := append(entries(6, 7), entries(9, 9)...)
 	for name, logs := range map[string][]*raft.Log{
-		"a gap": entries(7, 8), "a repetition": entries(5, 6), "the past": entries(2, 2), "a gap within": gap,
+		"a gap": entries(7, 8), "a duplicate": entries(5, 6), "an old index": entries(2, 2), "a gap within the batch": gap,
 	} {
 		if err := s.Log.StoreLogs(logs); err == nil {
 			t.Errorf("%s was stored", name)
 		}
 	}
-	holds(t, s, 1, 5)
+	checkLog(t, s, 1, 5)
 	store(t, s, 6, 7)
-	holds(t, s, 1, 7)
+	checkLog(t, s, 1, 7)
 }
 
-func beginsAnywhere(t *testing.T, p Place) {
+func startsAtAnyIndex(t *testing.T, p Place) {
 	s := p.Open(t)
 	store(t, s, 1000, 1010)
-	holds(t, s, 1000, 1010)
+	checkLog(t, s, 1000, 1010)
 }
 
 func deleteRange(t *testing.T, p Place) {
 	s := p.Open(t)
 	store(t, s, 1, 30)
 	if err := s.Log.DeleteRange(10, 20); err == nil {
-		t.Error("a piece was taken out of the middle")
+		t.Error("DeleteRange succeeded in the middle of the log")
 	}
 	for _, step := range []struct{ from, to, first, last uint64 }{
 		{1, 5, 6, 30}, {1, 7, 8, 30}, {3, 4, 8, 30}, {31, 40, 8, 30}, {9, 8, 8, 30}, {25, 30, 8, 24}, {20, 99, 8, 19},
@@ -158,12 +159,12 @@ func deleteRange(t *testing.T, p Place) {
 		if err := s.Log.DeleteRange(step.from, step.to); err != nil {
 			t.Fatalf("delete %d-%d: %v", step.from, step.to, err)
 		}
-		holds(t, s, step.first, step.last)
+		checkLog(t, s, step.first, step.last)
 	}
-	store(t, s, 20, 22) // others in the place of what was cut off
-	holds(t, s, 8, 22)
+	store(t, s, 20, 22) // replace the truncated entries
+	checkLog(t, s, 8, 22)
 	p.Kill(t)
-	holds(t, p.Open(t), 8, 22)
+	checkLog(t, p.Open(t), 8, 22)
 }
 
 func deleteAll(t *testing.T, p Place) {
@@ -172,11 +173,11 @@ func deleteAll(t *testing.T, p Place) {
 	if err := s.Log.DeleteRange(1, 9); err != nil {
 		t.Fatal(err)
 	}
-	holds(t, s, 0, 0)
+	checkLog(t, s, 0, 0)
 	store(t, s, 500, 502) // as after a snapshot from the leader
-	holds(t, s, 500, 502)
+	checkLog(t, s, 500, 502)
 	p.Kill(t)
-	holds(t, p.Open(t), 500, 502)
+	checkLog(t, p.Open(t), 500, 502)
 }
 
 func survivesKill(t *testing.T, p Place) {
@@ -184,7 +185,7 @@ func survivesKill(t *testing.T, p Place) {
 	for round := range uint64(4) {
 		s := p.Open(t)
 		if to > 0 {
-			holds(t, s, 1, to)
+			checkLog(t, s, 1, to)
 		}
 		for range round + 2 {
 			store(t, s, to+1, to+7)
@@ -198,16 +199,16 @@ func survivesKill(t *testing.T, p Place) {
 		}
 		p.Kill(t)
 	}
-	holds(t, p.Open(t), 1, to)
+	checkLog(t, p.Open(t), 1, to)
 }
 
 func values(t *testing.T, p Place) {
 	s := p.Open(t)
 	if v, err := s.Stable.Get([]byte("none")); len(v) > 0 || err != nil {
-		t.Errorf("a value never set is %q, %v", v, err)
+		t.Errorf("Get of an unset key = %q, %v; want empty", v, err)
 	}
 	if v, err := s.Stable.GetUint64([]byte("none")); v != 0 || err != nil {
-		t.Errorf("a number never set is %d, %v", v, err)
+		t.Errorf("GetUint64 of an unset key = %d, %v; want 0", v, err)
 	}
 	for _, term := range []uint64{1, 2, 1 << 40} {
 		if err := errors.Join(s.Stable.SetUint64([]byte("CurrentTerm"), term), s.Stable.Set([]byte("LastVoteCand"), fmt.Append(nil, "n", term))); err != nil {
@@ -233,20 +234,20 @@ func closed(t *testing.T, p Place) {
 		}
 	}
 	if err := s.Log.StoreLogs(entries(4, 4)); err == nil {
-		t.Error("a closed log stores")
+		t.Error("StoreLogs succeeded after Close")
 	}
 	if _, err := s.Log.LastIndex(); err == nil {
-		t.Error("a closed log answers")
+		t.Error("LastIndex succeeded after Close")
 	}
 	if err := s.Stable.Set([]byte("a"), []byte("b")); err == nil {
-		t.Error("a closed store keeps")
+		t.Error("Set succeeded after Close")
 	}
-	holds(t, p.Open(t), 1, 3)
+	checkLog(t, p.Open(t), 1, 3)
 }
 
 var members = raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}, {Suffrage: raft.Nonvoter, ID: "n2", Address: "n2"}}}
 
-func begin(t *testing.T, s Opened, term, index uint64, text string) raft.SnapshotSink {
+func startSnapshot(t *testing.T, s Opened, term, index uint64, text string) raft.SnapshotSink {
 	t.Helper()
 	_, transport := raft.NewInmemTransport("n1")
 	sink, err := s.Snapshots.Create(1, index, term, members, index-1, transport)
@@ -261,9 +262,8 @@ func begin(t *testing.T, s Opened, term, index uint64, text string) raft.Snapsho
 	return sink
 }
 
-// lists checks which snapshots there are, by index, newest first, and that each
-// can be read.
-func lists(t *testing.T, s Opened, want ...uint64) {
+// checkSnapshots verifies the indexes of the snapshots, newest first, and that each can be read.
+func checkSnapshots(t *testing.T, s Opened, want ...uint64) {
 	t.Helper()
 	metas, err := s.Snapshots.List()
 	if err != nil {
@@ -278,69 +278,69 @@ func lists(t *testing.T, s Opened, want ...uint64) {
 		}
 		data, err := io.ReadAll(r)
 		if text := fmt.Appendf(nil, "snapshot of %d", m.Index); err != nil || !bytes.Equal(data, text) || opened.Size != int64(len(text)) {
-			t.Errorf("snapshot %s is %q of %d bytes, %v", m.ID, data, opened.Size, err)
+			t.Errorf("snapshot %s has unexpected content %q, size %d, %v", m.ID, data, opened.Size, err)
 		}
-		_ = r.Close() // was only read
+		_ = r.Close() // read-only
 		if m.ConfigurationIndex != m.Index-1 || !cmp.Equal(m.Configuration, members) {
-			t.Errorf("snapshot %s is of members %v at %d", m.ID, m.Configuration, m.ConfigurationIndex)
+			t.Errorf("snapshot %s has unexpected configuration %v at index %d", m.ID, m.Configuration, m.ConfigurationIndex)
 		}
 	}
 	if !cmp.Equal(got, want) {
-		t.Errorf("snapshots of %v, want %v", got, want)
+		t.Errorf("snapshot indexes = %v, want %v", got, want)
 	}
 }
 
-func snapshotOnce(t *testing.T, p Place) {
+func snapshotAfterClose(t *testing.T, p Place) {
 	s := p.Open(t)
-	lists(t, s)
+	checkSnapshots(t, s)
 	if _, _, err := s.Snapshots.Open("1-1-1"); err == nil {
-		t.Error("a snapshot that never was is opened")
+		t.Error("Open succeeded for a nonexistent snapshot")
 	}
-	sink := begin(t, s, 2, 40, "snapshot of 40")
-	lists(t, s)
+	sink := startSnapshot(t, s, 2, 40, "snapshot of 40")
+	checkSnapshots(t, s)
 	for range 2 {
 		if err := sink.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	lists(t, s, 40)
+	checkSnapshots(t, s, 40)
 	if metas, err := s.Snapshots.List(); err != nil || metas[0].ID != sink.ID() {
-		t.Errorf("id is %v, %v, was to be %s", metas[0].ID, err, sink.ID())
+		t.Errorf("ID = %v, %v; want %s", metas[0].ID, err, sink.ID())
 	}
 	p.Kill(t)
-	lists(t, p.Open(t), 40)
+	checkSnapshots(t, p.Open(t), 40)
 }
 
-func snapshotCancelled(t *testing.T, p Place) {
+func snapshotCanceled(t *testing.T, p Place) {
 	s := p.Open(t)
-	sink := begin(t, s, 2, 40, "snapshot of 40")
+	sink := startSnapshot(t, s, 2, 40, "snapshot of 40")
 	if err := sink.Cancel(); err != nil {
 		t.Fatal(err)
 	}
 	if err := sink.Close(); err != nil {
 		t.Error(err)
 	}
-	lists(t, s)
+	checkSnapshots(t, s)
 }
 
 func snapshotUnfinished(t *testing.T, p Place) {
 	s := p.Open(t)
-	if err := begin(t, s, 2, 30, "snapshot of 30").Close(); err != nil {
+	if err := startSnapshot(t, s, 2, 30, "snapshot of 30").Close(); err != nil {
 		t.Fatal(err)
 	}
-	begin(t, s, 2, 40, "snapshot of 40")
+	startSnapshot(t, s, 2, 40, "snapshot of 40")
 	p.Kill(t)
-	lists(t, p.Open(t), 30)
+	checkSnapshots(t, p.Open(t), 30)
 }
 
 func snapshotOrder(t *testing.T, p Place) {
 	s := p.Open(t)
 	for _, at := range []struct{ term, index uint64 }{{1, 10}, {3, 20}, {2, 30}, {3, 25}} {
-		if err := begin(t, s, at.term, at.index, fmt.Sprint("snapshot of ", at.index)).Close(); err != nil {
+		if err := startSnapshot(t, s, at.term, at.index, fmt.Sprint("snapshot of ", at.index)).Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	lists(t, s, 25, 20)
+	checkSnapshots(t, s, 25, 20)
 	p.Kill(t)
-	lists(t, p.Open(t), 25, 20)
+	checkSnapshots(t, p.Open(t), 25, 20)
 }

@@ -8,35 +8,35 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Apply makes the changes of txn, all or none, as the entry at index, and keeps
-// what txn holds. It depends on its arguments and the rows alone: every replica,
-// and one replaying this log next year, must reach the same rows and give the
-// same answer. A *ConflictError refuses the whole.
+// Apply atomically applies txn as the entry at index, and takes ownership of txn's data. It returns
+// a *ConflictError, and changes no rows, if a precondition fails. The result depends only on the
+// arguments and the rows, because every replica must compute the same rows and the same result
+// whenever it replays the log.
 //
-// It panics if index is not higher than the last one, and on an operation that
-// this build does not know.
+// Apply panics if index is not greater than the previous one, or if txn contains an unknown
+// operation.
 func (s *Store) Apply(index uint64, txn *logv1.Txn) error {
 	return s.ApplyEntry(index, &logv1.Entry{Txns: []*logv1.Txn{txn}})[0]
 }
 
-// ApplyEntry applies the transactions of one log entry, in their order, each all
-// or none, and returns the answer to each: nil or a *ConflictError. Readers and
-// followers see all of the entry or nothing of it. See Apply.
+// ApplyEntry applies the transactions of one log entry in order, each atomically, and returns nil
+// or a *ConflictError for each. Readers and followers see either the whole entry or none of it. See
+// Apply.
 func (s *Store) ApplyEntry(index uint64, entry *logv1.Entry) []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if index <= s.index {
-		panic(fmt.Sprintf("log entry %d comes after entry %d", index, s.index))
+		panic(fmt.Sprintf("log entry %d applied after entry %d", index, s.index))
 	}
 	if epoch := entry.GetEpoch(); epoch != "" && epoch != s.storeID {
 		s.storeID = epoch
-		s.startLife()
+		s.newGeneration()
 	}
 	errs := make([]error, len(entry.GetTxns()))
 	for i, txn := range entry.GetTxns() {
 		errs[i] = s.applyTxn(index, txn)
 	}
-	s.reach(index)
+	s.advance(index)
 	return errs
 }
 
@@ -46,8 +46,8 @@ func (s *Store) applyTxn(index uint64, txn *logv1.Txn) error {
 			continue
 		}
 		key := KeyOf(op.GetKey())
-		if have := s.version(key); have != op.GetExpect() {
-			return &ConflictError{Key: key, Have: have, Want: op.GetExpect()}
+		if version := s.version(key); version != op.GetExpect() {
+			return &ConflictError{Key: key, Have: version, Want: op.GetExpect()}
 		}
 	}
 	for _, op := range txn.GetOps() {
@@ -59,9 +59,8 @@ func (s *Store) applyTxn(index uint64, txn *logv1.Txn) error {
 			s.delete(index, key)
 		case op.GetCheck():
 		default:
-			// To skip what we cannot read would leave this replica quietly
-			// different from the rest. Better to stop and say why.
-			panic(fmt.Sprintf("log entry %d holds an operation this build does not know: upgrade this agent", index))
+			// Skipping an unknown operation would make this replica silently diverge.
+			panic(fmt.Sprintf("log entry %d contains an unknown operation: upgrade this agent", index))
 		}
 	}
 	return nil
@@ -74,7 +73,8 @@ func (s *Store) version(key Key) uint64 {
 	return 0
 }
 
-// newRow takes over what o holds. Rows of one kind share the string of its name.
+// newRow builds a row that takes ownership of o's data. To save memory, rows of the same kind share
+// one Kind string.
 func (s *Store) newRow(index uint64, key Key, o *logv1.Object) *Row {
 	if t := s.tables[key.Kind]; t != nil {
 		key.Kind = t.kind
@@ -103,16 +103,15 @@ func (s *Store) delete(index uint64, key Key) {
 	}
 }
 
-// changed tells everybody whom the change of one object matters to. One of the
-// rows may be nil.
+// changed records a change to one object and notifies its watchers. Either row may be nil.
 func (s *Store) changed(index uint64, old, row *Row) {
 	s.guard.replaced(old, row)
 	at := s.ring.push(change{index: index, old: old, row: row})
 	s.watches.notify(at, old, row)
 }
 
-// reach ends the work on one entry.
-func (s *Store) reach(index uint64) {
+// advance sets the store's index after an entry has been applied.
+func (s *Store) advance(index uint64) {
 	s.index = index
 	if s.ring.lap() {
 		s.watches.lap()
@@ -120,10 +119,10 @@ func (s *Store) reach(index uint64) {
 	s.releaseWaits(index)
 }
 
-// startLife breaks every stream: what followers know does not lead to what is
-// here now.
-func (s *Store) startLife() {
-	s.life++
+// newGeneration forces every stream to restart with a snapshot, because the followers' state no
+// longer precedes this store's.
+func (s *Store) newGeneration() {
+	s.generation++
 	s.watches.all()
 	s.releaseWaits(math.MaxUint64)
 }

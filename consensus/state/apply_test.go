@@ -16,20 +16,20 @@ func TestApplyKeepsToWhatATransactionExpects(t *testing.T) {
 		want *ConflictError
 		rows []string
 	}{
-		"blind put replaces":              {txn: txn(put(pod("a"), "2")), rows: []string{"Pod default/a"}},
-		"blind put creates":               {txn: txn(put(pod("b"), "1")), rows: []string{"Pod default/a", "Pod default/b"}},
-		"put at the right version":        {txn: txn(at(1, put(pod("a"), "2"))), rows: []string{"Pod default/a"}},
-		"put at an old version":           {txn: txn(at(7, put(pod("a"), "2"))), want: &ConflictError{pod("a"), 1, 7}, rows: []string{"Pod default/a"}},
-		"create what exists":              {txn: txn(at(0, put(pod("a"), "2"))), want: &ConflictError{pod("a"), 1, 0}, rows: []string{"Pod default/a"}},
-		"put what is gone":                {txn: txn(at(1, put(pod("b"), "2"))), want: &ConflictError{pod("b"), 0, 1}, rows: []string{"Pod default/a"}},
-		"delete":                          {txn: txn(del(pod("a"))), rows: []string{}},
-		"delete what is not there":        {txn: txn(del(pod("b"))), rows: []string{"Pod default/a"}},
-		"delete at a version that is not": {txn: txn(at(3, del(pod("b")))), want: &ConflictError{pod("b"), 0, 3}, rows: []string{"Pod default/a"}},
-		"check that holds":                {txn: txn(at(1, check(pod("a"))), put(pod("b"), "1")), rows: []string{"Pod default/a", "Pod default/b"}},
-		"check that does not":             {txn: txn(put(pod("b"), "1"), at(2, check(pod("a")))), want: &ConflictError{pod("a"), 1, 2}, rows: []string{"Pod default/a"}},
-		"check of absence":                {txn: txn(at(0, check(pod("b"))), del(pod("a"))), rows: []string{}},
-		"all or none":                     {txn: txn(del(pod("a")), put(pod("b"), "1"), at(9, put(pod("c"), "1"))), want: &ConflictError{pod("c"), 0, 9}, rows: []string{"Pod default/a"}},
-		"expectations are of the state before": {
+		"unconditional update":                {txn: txn(put(pod("a"), "2")), rows: []string{"Pod default/a"}},
+		"unconditional create":                {txn: txn(put(pod("b"), "1")), rows: []string{"Pod default/a", "Pod default/b"}},
+		"put at the current version":          {txn: txn(at(1, put(pod("a"), "2"))), rows: []string{"Pod default/a"}},
+		"put at a stale version":              {txn: txn(at(7, put(pod("a"), "2"))), want: &ConflictError{pod("a"), 1, 7}, rows: []string{"Pod default/a"}},
+		"create an existing row":              {txn: txn(at(0, put(pod("a"), "2"))), want: &ConflictError{pod("a"), 1, 0}, rows: []string{"Pod default/a"}},
+		"update a missing row":                {txn: txn(at(1, put(pod("b"), "2"))), want: &ConflictError{pod("b"), 0, 1}, rows: []string{"Pod default/a"}},
+		"delete":                              {txn: txn(del(pod("a"))), rows: []string{}},
+		"delete a missing row":                {txn: txn(del(pod("b"))), rows: []string{"Pod default/a"}},
+		"conditional delete of a missing row": {txn: txn(at(3, del(pod("b")))), want: &ConflictError{pod("b"), 0, 3}, rows: []string{"Pod default/a"}},
+		"check succeeds":                      {txn: txn(at(1, check(pod("a"))), put(pod("b"), "1")), rows: []string{"Pod default/a", "Pod default/b"}},
+		"check fails":                         {txn: txn(put(pod("b"), "1"), at(2, check(pod("a")))), want: &ConflictError{pod("a"), 1, 2}, rows: []string{"Pod default/a"}},
+		"check for absence":                   {txn: txn(at(0, check(pod("b"))), del(pod("a"))), rows: []string{}},
+		"atomicity":                           {txn: txn(del(pod("a")), put(pod("b"), "1"), at(9, put(pod("c"), "1"))), want: &ConflictError{pod("c"), 0, 9}, rows: []string{"Pod default/a"}},
+		"preconditions use the initial state": {
 			txn: txn(at(1, put(pod("a"), "2")), at(1, put(pod("a"), "3"))), rows: []string{"Pod default/a"},
 		},
 	}
@@ -42,7 +42,7 @@ func TestApplyKeepsToWhatATransactionExpects(t *testing.T) {
 			err := s.Apply(2, tt.txn)
 			var got *ConflictError
 			if errors.As(err, &got); !cmp.Equal(got, tt.want) {
-				t.Errorf("Apply answered %v, want %v", err, tt.want)
+				t.Errorf("Apply = %v, want %v", err, tt.want)
 			}
 			if diff := cmp.Diff(tt.rows, keys(s.List("Pod", "", ""))); diff != "" {
 				t.Errorf("rows (-want +got):\n%s", diff)
@@ -57,9 +57,9 @@ func TestApplyKeepsToWhatATransactionExpects(t *testing.T) {
 
 func TestConflictErrorsReadWell(t *testing.T) {
 	for want, err := range map[string]error{
-		"Pod default/a exists already, at version 4":                    &ConflictError{pod("a"), 4, 0},
-		"Node n1 is gone, version 4 was expected":                       &ConflictError{Key{Kind: "Node", Name: "n1"}, 0, 4},
-		"Pod default/a has changed: it is at version 9, 4 was expected": &ConflictError{pod("a"), 9, 4},
+		"Pod default/a already exists at version 4":                 &ConflictError{pod("a"), 4, 0},
+		"Node n1 no longer exists, expected version 4":              &ConflictError{Key{Kind: "Node", Name: "n1"}, 0, 4},
+		"Pod default/a has changed: it is at version 9, expected 4": &ConflictError{pod("a"), 9, 4},
 	} {
 		if err.Error() != want {
 			t.Errorf("got  %s\nwant %s", err, want)
@@ -71,17 +71,17 @@ func TestTransactionsOfAnEntryAnswerForThemselves(t *testing.T) {
 	s := checked(t)
 	errs := s.ApplyEntry(5, &logv1.Entry{Epoch: "e", Txns: []*logv1.Txn{
 		txn(at(0, put(pod("a"), "1"))),
-		txn(at(0, put(pod("a"), "2"))), // the first one won
+		txn(at(0, put(pod("a"), "2"))), // conflicts with the first
 		txn(at(0, put(pod("b"), "1"))),
 	}})
 	if errs[0] != nil || errs[1] == nil || errs[2] != nil {
-		t.Errorf("answers are %v, want only the second refused", errs)
+		t.Errorf("results = %v, want only the second to fail", errs)
 	}
 	if row, _ := s.Get(pod("a")); string(row.Body) != "1" || row.Version != 5 {
 		t.Errorf("a is %q at version %d", row.Body, row.Version)
 	}
 	if s.StoreID() != "e" {
-		t.Errorf("epoch is %q", s.StoreID())
+		t.Errorf("store ID = %q, want e", s.StoreID())
 	}
 }
 
@@ -91,8 +91,8 @@ func TestApplyPanicsRatherThanGuess(t *testing.T) {
 		txn   *logv1.Txn
 		want  string
 	}{
-		"operation from the future": {3, txn(&logv1.Op{Key: pod("a").Proto()}), "upgrade this agent"},
-		"entry applied twice":       {2, txn(), "log entry 2 comes after entry 2"},
+		"unknown operation":   {3, txn(&logv1.Op{Key: pod("a").Proto()}), "upgrade this agent"},
+		"entry applied twice": {2, txn(), "log entry 2 applied after entry 2"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -100,7 +100,7 @@ func TestApplyPanicsRatherThanGuess(t *testing.T) {
 			_ = s.Apply(2, txn(put(pod("a"), "1")))
 			defer func() {
 				if got, _ := recover().(string); !strings.Contains(got, tt.want) {
-					t.Errorf("panicked with %q, want %q in it", got, tt.want)
+					t.Errorf("panic = %q, want it to contain %q", got, tt.want)
 				}
 			}()
 			_ = s.Apply(tt.index, tt.txn)
@@ -116,15 +116,15 @@ func TestRowsAreFoundByWhatTheyAreNow(t *testing.T) {
 		sel  Selector
 		want []string
 	}{
-		"kind":                      {Selector{Kind: "Pod"}, []string{"Pod default/a", "Pod default/b", "Pod other/c"}},
-		"namespace":                 {Selector{Kind: "Pod", Namespace: "other"}, []string{"Pod other/c"}},
-		"index it came to":          {Selector{Kind: "Pod", Index: "node=n2"}, []string{"Pod default/a"}},
-		"index it left":             {Selector{Kind: "Pod", Index: "node=n1"}, []string{"Pod default/b", "Pod other/c"}},
-		"index within a namespace":  {Selector{Kind: "Pod", Namespace: "default", Index: "node=n1"}, []string{"Pod default/b"}},
-		"second index string":       {Selector{Kind: "Pod", Index: "app=x"}, []string{"Pod default/a", "Pod default/b"}},
-		"kind of the whole cluster": {Selector{Kind: "Node"}, []string{"Node n1"}},
-		"every kind":                {Selector{Kind: AllKinds}, []string{"Node n1", "Pod default/a", "Pod default/b", "Pod other/c"}},
-		"kind nobody wrote":         {Selector{Kind: "Job"}, []string{}},
+		"kind":                     {Selector{Kind: "Pod"}, []string{"Pod default/a", "Pod default/b", "Pod other/c"}},
+		"namespace":                {Selector{Kind: "Pod", Namespace: "other"}, []string{"Pod other/c"}},
+		"new index string":         {Selector{Kind: "Pod", Index: "node=n2"}, []string{"Pod default/a"}},
+		"old index string":         {Selector{Kind: "Pod", Index: "node=n1"}, []string{"Pod default/b", "Pod other/c"}},
+		"index within a namespace": {Selector{Kind: "Pod", Namespace: "default", Index: "node=n1"}, []string{"Pod default/b"}},
+		"second index string":      {Selector{Kind: "Pod", Index: "app=x"}, []string{"Pod default/a", "Pod default/b"}},
+		"cluster-scoped kind":      {Selector{Kind: "Node"}, []string{"Node n1"}},
+		"wildcard kind":            {Selector{Kind: AllKinds}, []string{"Node n1", "Pod default/a", "Pod default/b", "Pod other/c"}},
+		"unknown kind":             {Selector{Kind: "Job"}, []string{}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -169,9 +169,9 @@ func TestAModifiedRowIsFound(t *testing.T) {
 			_ = s.Apply(1, txn(put(pod("a"), "body")))
 			row, _ := s.Get(pod("a"))
 			if read(s); problems != 0 {
-				t.Fatal("an untouched row was reported")
+				t.Fatal("an unmodified row was reported")
 			}
-			if name == "by replace" { // it is gone now
+			if name == "by replace" { // the original row has been replaced
 				row, _ = s.Get(pod("a"))
 				row.Body[0] = 'X'
 				_ = s.Apply(3, txn(del(pod("a"))))

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// world200k is 200,000 Pods on 10,000 nodes.
-func filled(b *testing.B, pods int) *Store {
+// newFilledStore returns a store with the given number of Pods, spread over 10,000 nodes.
+func newFilledStore(b *testing.B, pods int) *Store {
 	b.Helper()
 	s := New()
 	body := bytes.Repeat([]byte("x"), 734)
@@ -24,7 +24,7 @@ func BenchmarkApply(b *testing.B) {
 	for _, pods := range []int{1_000, 200_000} {
 		for _, watchers := range []int{0, 10_000} {
 			b.Run(fmt.Sprintf("pods=%d/watchers=%d", pods, watchers), func(b *testing.B) {
-				s := filled(b, pods)
+				s := newFilledStore(b, pods)
 				for i := range watchers {
 					w := s.Changed(Selector{Kind: "Pod", Index: fmt.Sprintf("node=n%d", i)})
 					defer w.Close()
@@ -48,12 +48,12 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// BenchmarkFollow measures a change until its follower has it, among others who
-// follow other nodes.
+// BenchmarkFollow measures the time for a change to reach its follower, while other followers watch
+// other nodes.
 func BenchmarkFollow(b *testing.B) {
 	for _, others := range []int{0, 1_000} {
 		b.Run(fmt.Sprintf("others=%d", others), func(b *testing.B) {
-			s := filled(b, 20_000)
+			s := newFilledStore(b, 20_000)
 			for i := range others {
 				w := s.watch([]Selector{{Kind: "Pod", Index: fmt.Sprintf("node=n%d", i+1)}, {Kind: "Node"}}, true)
 				defer w.Close()
@@ -82,21 +82,21 @@ func BenchmarkFollow(b *testing.B) {
 }
 
 func BenchmarkListOneNode(b *testing.B) {
-	s := filled(b, 200_000)
+	s := newFilledStore(b, 200_000)
 	for b.Loop() {
 		s.List("Pod", "", "node=n77")
 	}
 }
 
 func BenchmarkSnapshotReferences(b *testing.B) {
-	s := filled(b, 200_000)
+	s := newFilledStore(b, 200_000)
 	for b.Loop() {
 		s.Snapshot()
 	}
 }
 
 func BenchmarkWriteSnapshot(b *testing.B) {
-	s := filled(b, 200_000)
+	s := newFilledStore(b, 200_000)
 	for b.Loop() {
 		if err := s.WriteSnapshot(io.Discard); err != nil {
 			b.Fatal(err)
@@ -105,7 +105,7 @@ func BenchmarkWriteSnapshot(b *testing.B) {
 }
 
 func BenchmarkRestore(b *testing.B) {
-	s := filled(b, 200_000)
+	s := newFilledStore(b, 200_000)
 	var saved bytes.Buffer
 	if err := s.WriteSnapshot(&saved); err != nil {
 		b.Fatal(err)

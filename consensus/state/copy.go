@@ -5,14 +5,11 @@ import (
 	"slices"
 )
 
-// ApplyBatch makes this store a copy of what a stream tells: b must be a whole
-// step (see Whole) of the stream that the store follows, and its rows are shared
-// with whoever made them. It reports whether any row, or the store ID, is now
-// another.
+// ApplyBatch applies b, which must be a complete step (see Whole) of the stream that the store
+// follows. The rows are shared with the sender. It reports whether any row or the store ID changed.
 //
-// A Reset changes only the rows that differ, so that those who watch the copy
-// are not woken by what stayed as it was, unless the copy belongs to another
-// lineage or goes back in time.
+// A Reset updates only the rows that differ, so that watchers are not woken for unchanged rows. All
+// watchers are woken if the store ID changes or the index decreases.
 func (s *Store) ApplyBatch(b Batch) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -22,7 +19,7 @@ func (s *Store) ApplyBatch(b Batch) bool {
 		s.storeID = b.StoreID
 		s.index = b.Index
 		s.ring.reset(b.Index)
-		s.startLife()
+		s.newGeneration()
 	}
 	if b.Reset {
 		keep := make(map[Key]struct{}, len(b.Puts))
@@ -43,19 +40,19 @@ func (s *Store) ApplyBatch(b Batch) bool {
 		}
 	}
 	for _, row := range b.Puts {
-		if same(s.row(row.Key), row) {
+		if equalRows(s.row(row.Key), row) {
 			continue
 		}
 		s.put(b.Index, row)
 		changed = true
 	}
-	s.reach(b.Index)
+	s.advance(b.Index)
 	return changed
 }
 
-// same reports whether two rows say the same. Versions alone would not do: in
-// another lineage they mean something else.
-func same(a, b *Row) bool {
+// equalRows reports whether two rows are equal. Comparing versions is not enough, because they are
+// not comparable across store IDs.
+func equalRows(a, b *Row) bool {
 	return a == b || a != nil && a.Version == b.Version && a.UID == b.UID &&
 		slices.Equal(a.Index, b.Index) && bytes.Equal(a.Body, b.Body)
 }

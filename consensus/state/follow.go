@@ -6,42 +6,41 @@ import (
 	"time"
 )
 
-// partBytes bounds the rows in one Batch, unless a single row is larger.
+// partBytes limits the size of the rows in one Batch. A single row may exceed it.
 const partBytes = 256 << 10
 
-// A Batch is one step of a stream: rows that now match its selectors and keys of
-// rows that no longer do. All of the same Index belong together: while More is
-// set the step is incomplete and must not be shown to anybody.
+// Batch is a step of a stream, or part of one: rows that match the selectors, and keys of rows that
+// no longer do. Batches with the same Index form one step. While More is set, the step is
+// incomplete and must not be made visible.
 type Batch struct {
-	Index   uint64 // all up to here is told once More is not set
-	StoreID string // the lineage that Index belongs to
-	Reset   bool   // drop what you have, the step is a snapshot; on its first part
-	More    bool   // the step goes on in the next batch
-	Puts    []*Row // in no order
+	Index   uint64 // the stream is complete up to here once More is false
+	StoreID string // the store ID that Index belongs to
+	Reset   bool   // the step is a snapshot that replaces all rows; set on its first batch
+	More    bool   // the step continues in the next batch
+	Puts    []*Row // unordered
 	Deletes []Key
 }
 
-// Follow streams the rows that match any of the selectors: what changed since an
-// index of a store ID, or a snapshot (Reset) when since is 0, when the store ID is
-// another one or when the ring no longer reaches back; then every change. Changes
-// of one object that come faster than they are consumed are told as one. The
-// first step comes at once, even if it is empty, so that a follower knows that it
-// is up to date; later ones may be empty too. If since is ahead of this store, or
-// the store has no store ID yet and the follower has one, the stream begins when the
-// store has caught up.
+// Follow streams the rows that match any of the selectors. It starts with the changes after index
+// since of the given store ID, and then sends each further change. It starts with a snapshot
+// (Reset) instead if since is 0, the store ID differs, or the changes are no longer in the ring.
+// Changes to one object are coalesced if the consumer falls behind.
 //
-// The stream ends with an error, the cause of ctx, once ctx ends.
+// The first step is sent immediately, even if it is empty, so that the follower can tell that it is
+// up to date. Later steps may be empty too. If since is ahead of this store, or the follower has a
+// store ID and this store has none yet, the stream starts once the store has caught up.
+//
+// When ctx is done, the stream ends with its cause as the error.
 func (s *Store) Follow(ctx context.Context, since uint64, epoch string, selectors []Selector) iter.Seq2[Batch, error] {
-	return s.FollowLate(ctx, since, epoch, selectors, func() <-chan time.Time { return now })
+	return s.FollowLate(ctx, since, epoch, selectors, func() <-chan time.Time { return immediately })
 }
 
-// now has been for ever.
-var now = func() chan time.Time { c := make(chan time.Time); close(c); return c }()
+// immediately is a channel that is always ready.
+var immediately = func() chan time.Time { c := make(chan time.Time); close(c); return c }()
 
-// FollowLate is Follow, but for changes that only Late selectors match: when
-// there are some, late is asked, and they are told once its answer delivers, or
-// with the next change that others match. What is told is whole all the same:
-// the step goes up to its Index.
+// FollowLate is like Follow, but delays changes that match only Late selectors. When such a change
+// occurs, it calls late, and sends the change when the returned channel is ready or together with
+// the next regular change. Each step is still complete up to its Index.
 func (s *Store) FollowLate(ctx context.Context, since uint64, epoch string, selectors []Selector, late func() <-chan time.Time) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		f := &stream{store: s, watch: s.watch(selectors, true)}
@@ -51,7 +50,7 @@ func (s *Store) FollowLate(ctx context.Context, since uint64, epoch string, sele
 			return
 		}
 		for {
-			if b, news := f.step(); news && !tellParts(ctx, b, yield) {
+			if b, send := f.step(); send && !sendParts(ctx, b, yield) {
 				return
 			}
 			if !f.await(ctx, late) {
@@ -62,7 +61,7 @@ func (s *Store) FollowLate(ctx context.Context, since uint64, epoch string, sele
 	}
 }
 
-// await waits until there is something to tell, or for the end of ctx.
+// await blocks until there are changes to send. It returns false if ctx is done.
 func (f *stream) await(ctx context.Context, late func() <-chan time.Time) bool {
 	var due <-chan time.Time
 	for {
@@ -81,11 +80,11 @@ func (f *stream) await(ctx context.Context, late func() <-chan time.Time) bool {
 	}
 }
 
-// tellParts reports whether whoever listens wants more.
-func tellParts(ctx context.Context, b Batch, yield func(Batch, error) bool) bool {
+// sendParts yields b in parts and reports whether the consumer wants more.
+func sendParts(ctx context.Context, b Batch, yield func(Batch, error) bool) bool {
 	for part := range b.parts() {
 		if ctx.Err() != nil {
-			return true // which Follow will tell
+			return true // the caller reports the error
 		}
 		if !yield(part, nil) {
 			return false
@@ -94,24 +93,24 @@ func tellParts(ctx context.Context, b Batch, yield func(Batch, error) bool) bool
 	return true
 }
 
-// A stream is how far one follower has been told.
+// stream is the position of one follower.
 type stream struct {
-	store *Store
-	watch *Watch
-	life  uint64 // of the store when at was right
-	index uint64 // told last
-	at    uint64 // position of the first change not told, 0: begin with a snapshot
-	begun bool   // every change from at on has been marked on the watch
+	store      *Store
+	watch      *Watch
+	generation uint64 // store generation in which at is valid
+	index      uint64 // last index sent
+	at         uint64 // ring position of the first unsent change; 0 means send a snapshot
+	started    bool   // the watch has seen every change from at onward
 }
 
-// resume finds the place after an index, and waits for the store to get there.
+// resume positions the stream after since, waiting for the store to catch up if necessary.
 func (f *stream) resume(ctx context.Context, since uint64, epoch string) error {
 	s := f.store
 	for {
 		s.mu.RLock()
 		index := s.index
-		blank := s.storeID == "" && epoch != "" && since > 0 // it has yet to learn what it was
-		f.life = s.life
+		uninitialized := s.storeID == "" && epoch != "" && since > 0 // the store has not replayed its log yet
+		f.generation = s.generation
 		f.at = 0
 		if since > 0 && epoch == s.storeID && since >= s.ring.floor {
 			f.at = s.ring.after(since)
@@ -119,7 +118,7 @@ func (f *stream) resume(ctx context.Context, since uint64, epoch string) error {
 		s.mu.RUnlock()
 		until := since
 		switch {
-		case blank:
+		case uninitialized:
 			until = index + 1
 		case f.at == 0 || since <= index:
 			return nil
@@ -130,49 +129,48 @@ func (f *stream) resume(ctx context.Context, since uint64, epoch string) error {
 	}
 }
 
-// step returns what the follower has not been told and moves on. It reports
-// whether that is anything: the first step always is, so is a higher index.
+// step returns the unsent changes and advances the stream. It reports whether the batch should be
+// sent, which is the case for the first step, a reset or a higher index.
 func (f *stream) step() (Batch, bool) {
 	s := f.store
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	b := Batch{Index: s.index, StoreID: s.storeID}
 	at := f.at
-	if pending := f.watch.take(); f.begun {
+	if pending := f.watch.take(); f.started {
 		switch {
 		case pending == 0:
-			at = s.ring.next() // a lap: nothing in between matters here
+			at = s.ring.next() // woken by a lap, with no relevant changes
 		case pending > at:
 			at = pending
 		}
 	}
-	if f.at == 0 || f.life != s.life || at < s.ring.first {
+	if f.at == 0 || f.generation != s.generation || at < s.ring.first {
 		b.Reset = true
 		b.Puts = s.collect(f.watch.selectors...)
 	} else {
 		b.Puts, b.Deletes = merge(s.ring.from(at), f.watch.selectors)
 	}
 	s.guard.check(b.Puts...)
-	news := !f.begun || b.Reset || b.Index > f.index
-	f.at, f.life, f.index, f.begun = s.ring.next(), s.life, b.Index, true
-	return b, news
+	send := !f.started || b.Reset || b.Index > f.index
+	f.at, f.generation, f.index, f.started = s.ring.next(), s.generation, b.Index, true
+	return b, send
 }
 
-// merge tells changes as the difference between before the first and after the
-// last of each object.
+// merge coalesces changes into one net put or delete per object.
 func merge(changes []change, selectors []Selector) (puts []*Row, deletes []Key) {
 	var order []change
-	place := make(map[Key]int)
+	positions := make(map[Key]int)
 	for _, c := range changes {
 		if !matchesAny(selectors, c.old) && !matchesAny(selectors, c.row) {
 			continue
 		}
 		key := c.key()
-		if i, seen := place[key]; seen {
+		if i, seen := positions[key]; seen {
 			order[i].row = c.row
 			continue
 		}
-		place[key] = len(order)
+		positions[key] = len(order)
 		order = append(order, c)
 	}
 	for _, c := range order {
@@ -193,12 +191,12 @@ func (c change) key() Key {
 	return c.old.Key
 }
 
-// parts cuts a step into batches of at most partBytes.
+// parts splits a step into batches of at most partBytes.
 func (b Batch) parts() iter.Seq[Batch] {
 	return func(yield func(Batch) bool) {
 		part := Batch{Index: b.Index, StoreID: b.StoreID, Reset: b.Reset}
 		size := 0
-		room := func(n int) bool { // makes room for n more bytes
+		reserve := func(n int) bool { // flushes part if n more bytes do not fit
 			if size += n; size == n || size <= partBytes {
 				return true
 			}
@@ -210,13 +208,13 @@ func (b Batch) parts() iter.Seq[Batch] {
 			return true
 		}
 		for _, key := range b.Deletes {
-			if !room(64 + len(key.Kind) + len(key.Namespace) + len(key.Name)) {
+			if !reserve(64 + len(key.Kind) + len(key.Namespace) + len(key.Name)) {
 				return
 			}
 			part.Deletes = append(part.Deletes, key)
 		}
 		for _, row := range b.Puts {
-			if !room(row.size()) {
+			if !reserve(row.size()) {
 				return
 			}
 			part.Puts = append(part.Puts, row)
@@ -225,8 +223,8 @@ func (b Batch) parts() iter.Seq[Batch] {
 	}
 }
 
-// Whole joins the parts of every step of a stream, so that each batch that it
-// gives stands by itself. A step that its stream breaks off is dropped.
+// Whole joins the parts of each step, so that every batch it yields is complete. A step that is cut
+// off by the end of the stream is dropped.
 func Whole(batches iter.Seq2[Batch, error]) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		var whole Batch

@@ -15,15 +15,15 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// told is a batch as tests compare it.
-type told struct {
+// batchSummary is a Batch in a form that tests can compare.
+type batchSummary struct {
 	Index         uint64
 	Reset, More   bool
 	Puts, Deletes []string
 }
 
-func tell(b Batch) told {
-	t := told{Index: b.Index, Reset: b.Reset, More: b.More}
+func summarize(b Batch) batchSummary {
+	t := batchSummary{Index: b.Index, Reset: b.Reset, More: b.More}
 	if len(b.Puts) > 0 {
 		t.Puts = keys(b.Puts)
 	}
@@ -33,11 +33,11 @@ func tell(b Batch) told {
 	return t
 }
 
-// listen follows in the background and returns what it has been told since last
-// asked. It must be called in a bubble.
-func listen(t *testing.T, s *Store, since uint64, epoch string, selectors ...Selector) func() []told {
+// listen follows s in the background. The returned function returns the batches received since its
+// last call. listen must be called in a synctest bubble.
+func listen(t *testing.T, s *Store, since uint64, epoch string, selectors ...Selector) func() []batchSummary {
 	ctx, stop := context.WithCancel(t.Context())
-	var heard []told
+	var received []batchSummary
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -45,19 +45,19 @@ func listen(t *testing.T, s *Store, since uint64, epoch string, selectors ...Sel
 			if err != nil {
 				return
 			}
-			heard = append(heard, tell(b))
+			received = append(received, summarize(b))
 		}
 	}()
 	t.Cleanup(func() { stop(); <-done })
-	return func() []told {
+	return func() []batchSummary {
 		synctest.Wait()
-		h := heard
-		heard = nil
+		h := received
+		received = nil
 		return h
 	}
 }
 
-func expect(t *testing.T, what string, got []told, want ...told) {
+func expect(t *testing.T, what string, got []batchSummary, want ...batchSummary) {
 	t.Helper()
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("%s (-want +got):\n%s", what, diff)
@@ -68,17 +68,17 @@ func TestFollowTellsWhatEntersAndLeavesASelector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)
 		_ = s.Apply(1, txn(put(pod("a"), "", "node=n1"), put(pod("b"), "", "node=n2")))
-		heard := listen(t, s, 0, "", Selector{Kind: "Pod", Index: "node=n1"})
-		expect(t, "snapshot", heard(), told{Index: 1, Reset: true, Puts: []string{"Pod default/a"}})
+		received := listen(t, s, 0, "", Selector{Kind: "Pod", Index: "node=n1"})
+		expect(t, "snapshot", received(), batchSummary{Index: 1, Reset: true, Puts: []string{"Pod default/a"}})
 
 		_ = s.Apply(2, txn(put(pod("b"), "", "node=n1")))
-		expect(t, "row that enters", heard(), told{Index: 2, Puts: []string{"Pod default/b"}})
+		expect(t, "row starts to match", received(), batchSummary{Index: 2, Puts: []string{"Pod default/b"}})
 		_ = s.Apply(3, txn(put(pod("a"), "", "node=n2")))
-		expect(t, "row that leaves", heard(), told{Index: 3, Deletes: []string{"Pod default/a"}})
+		expect(t, "row stops matching", received(), batchSummary{Index: 3, Deletes: []string{"Pod default/a"}})
 		_ = s.Apply(4, txn(put(pod("a"), "2", "node=n2")))
-		expect(t, "row of somebody else", heard())
+		expect(t, "unrelated row", received())
 		_ = s.Apply(5, txn(del(pod("b"))))
-		expect(t, "row deleted", heard(), told{Index: 5, Deletes: []string{"Pod default/b"}})
+		expect(t, "row deleted", received(), batchSummary{Index: 5, Deletes: []string{"Pod default/b"}})
 	})
 }
 
@@ -94,20 +94,20 @@ func TestFollowResumesOrResets(t *testing.T) {
 	tests := map[string]struct {
 		since uint64
 		epoch string
-		want  told
+		want  batchSummary
 	}{
-		"nothing missed":          {4, "e", told{Index: 4}},
-		"some missed":             {2, "e", told{Index: 4, Puts: []string{"Pod default/a"}, Deletes: []string{"Pod default/b"}}},
-		"born and died meanwhile": {1, "e", told{Index: 4, Puts: []string{"Pod default/a"}}},
-		"new here":                {0, "", told{Index: 4, Reset: true, Puts: []string{"Pod default/a"}}},
-		"from another cluster":    {4, "other", told{Index: 4, Reset: true, Puts: []string{"Pod default/a"}}},
-		"from before epochs":      {4, "", told{Index: 4, Reset: true, Puts: []string{"Pod default/a"}}},
+		"nothing missed":                     {4, "e", batchSummary{Index: 4}},
+		"some missed":                        {2, "e", batchSummary{Index: 4, Puts: []string{"Pod default/a"}, Deletes: []string{"Pod default/b"}}},
+		"row created and deleted in between": {1, "e", batchSummary{Index: 4, Puts: []string{"Pod default/a"}}},
+		"new follower":                       {0, "", batchSummary{Index: 4, Reset: true, Puts: []string{"Pod default/a"}}},
+		"different store ID":                 {4, "other", batchSummary{Index: 4, Reset: true, Puts: []string{"Pod default/a"}}},
+		"no store ID":                        {4, "", batchSummary{Index: 4, Reset: true, Puts: []string{"Pod default/a"}}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				heard := listen(t, entries(t), tt.since, tt.epoch, Selector{Kind: "Pod"})
-				expect(t, "first step", heard(), tt.want)
+				received := listen(t, entries(t), tt.since, tt.epoch, Selector{Kind: "Pod"})
+				expect(t, "first step", received(), tt.want)
 			})
 		})
 	}
@@ -117,14 +117,14 @@ func TestFollowWaitsForAStoreThatIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)
 		_ = s.Apply(1, txn(put(pod("a"), "1")))
-		heard := listen(t, s, 3, "", Selector{Kind: "Pod"})
-		expect(t, "at index 1", heard())
+		received := listen(t, s, 3, "", Selector{Kind: "Pod"})
+		expect(t, "at index 1", received())
 		_ = s.Apply(2, txn(put(pod("b"), "1")))
-		expect(t, "at index 2", heard())
+		expect(t, "at index 2", received())
 		_ = s.Apply(3, txn(put(pod("c"), "1")))
-		expect(t, "at index 3", heard(), told{Index: 3})
+		expect(t, "at index 3", received(), batchSummary{Index: 3})
 		_ = s.Apply(4, txn(put(pod("d"), "1")))
-		expect(t, "at index 4", heard(), told{Index: 4, Puts: []string{"Pod default/d"}})
+		expect(t, "at index 4", received(), batchSummary{Index: 4, Puts: []string{"Pod default/d"}})
 	})
 }
 
@@ -134,30 +134,30 @@ func TestFollowResetsWhenTheRingHasMovedOn(t *testing.T) {
 		for i := range uint64(100) {
 			_ = s.Apply(i+1, txn(put(pod("a"), strings.Repeat("x", 100))))
 		}
-		heard := listen(t, s, 3, "", Selector{Kind: "Pod"})
-		expect(t, "long away", heard(), told{Index: 100, Reset: true, Puts: []string{"Pod default/a"}})
-		heard = listen(t, s, 95, "", Selector{Kind: "Pod"})
-		expect(t, "shortly away", heard(), told{Index: 100, Puts: []string{"Pod default/a"}})
+		received := listen(t, s, 3, "", Selector{Kind: "Pod"})
+		expect(t, "far behind", received(), batchSummary{Index: 100, Reset: true, Puts: []string{"Pod default/a"}})
+		received = listen(t, s, 95, "", Selector{Kind: "Pod"})
+		expect(t, "slightly behind", received(), batchSummary{Index: 100, Puts: []string{"Pod default/a"}})
 	})
 }
 
 func TestFollowersKeepUpWithARingFullOfOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t, RingBytes(4<<10))
-		heard := listen(t, s, 0, "", Selector{Kind: "Node"})
-		heard()
+		received := listen(t, s, 0, "", Selector{Kind: "Node"})
+		received()
 		var last uint64
 		for i := range uint64(200) {
 			_ = s.Apply(i+1, txn(put(pod("a"), strings.Repeat("x", 100))))
-			for _, b := range heard() {
+			for _, b := range received() {
 				if b.Reset || len(b.Puts) > 0 {
-					t.Fatalf("told %+v, want empty steps", b)
+					t.Fatalf("got %+v, want empty steps", b)
 				}
 				last = b.Index
 			}
 		}
 		if last < 180 {
-			t.Errorf("last told of index %d of 200: a resume from there would need a reset", last)
+			t.Errorf("last index sent = %d of 200; resuming from there would need a reset", last)
 		}
 	})
 }
@@ -168,21 +168,21 @@ func TestRestoreAndNewEpochsResetStreams(t *testing.T) {
 		_ = s.Apply(1, txn(put(pod("a"), "1")))
 		saved := dump(t, s)
 		_ = s.Apply(2, txn(put(pod("b"), "1")))
-		heard := listen(t, s, 0, "", Selector{Kind: "Pod"})
+		received := listen(t, s, 0, "", Selector{Kind: "Pod"})
 		watch := s.Changed(Selector{Kind: "Job"})
 		defer watch.Close()
-		heard()
+		received()
 		if err := s.Restore(bytes.NewReader(saved)); err != nil {
 			t.Fatal(err)
 		}
-		expect(t, "after restore", heard(), told{Index: 1, Reset: true, Puts: []string{"Pod default/a"}})
+		expect(t, "after restore", received(), batchSummary{Index: 1, Reset: true, Puts: []string{"Pod default/a"}})
 		select {
 		case <-watch.C():
 		default:
-			t.Error("a watch slept through a restore")
+			t.Error("watch was not signaled by a restore")
 		}
 		s.ApplyEntry(2, &logv1.Entry{Epoch: "new"})
-		expect(t, "after a new epoch", heard(), told{Index: 2, Reset: true, Puts: []string{"Pod default/a"}})
+		expect(t, "after a new store ID", received(), batchSummary{Index: 2, Reset: true, Puts: []string{"Pod default/a"}})
 	})
 }
 
@@ -203,7 +203,7 @@ func TestSnapshotsComeInParts(t *testing.T) {
 			size += len(row.Body)
 		}
 		if size > partBytes && len(b.Puts) > 1 {
-			t.Errorf("part of %d bytes, at most %d are wanted", size, partBytes)
+			t.Errorf("part has %d bytes, want at most %d", size, partBytes)
 		}
 		if b.Reset != (parts == 0) {
 			t.Errorf("part %d has Reset %v", parts, b.Reset)
@@ -216,16 +216,16 @@ func TestSnapshotsComeInParts(t *testing.T) {
 	if rows != 11 || parts < 5 {
 		t.Errorf("%d rows in %d parts, want 11 in at least 5", rows, parts)
 	}
-	whole := New()
-	catchUp(t, whole, s, Selector{Kind: "Pod"})
-	if !bytes.Equal(dump(t, whole), dump(t, s)) {
-		t.Error("parts do not add up to the store")
+	replica := New()
+	catchUp(t, replica, s, Selector{Kind: "Pod"})
+	if !bytes.Equal(dump(t, replica), dump(t, s)) {
+		t.Error("store built from the parts differs from the source")
 	}
 }
 
 func TestFollowEndsWithTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cause := errors.New("had enough")
+		cause := errors.New("test cause")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		s := New()
 		end := make(chan error, 1)
@@ -258,18 +258,18 @@ func TestWatchesWakeForWhatTheySelect(t *testing.T) {
 	}{
 		"kind":                        {[]Selector{{Kind: "Pod"}}, txn(put(pod("b"), "")), true},
 		"other kind":                  {[]Selector{{Kind: "Node"}}, txn(put(pod("b"), "")), false},
-		"every kind":                  {[]Selector{{Kind: AllKinds}}, txn(put(pod("b"), "")), true},
+		"wildcard kind":               {[]Selector{{Kind: AllKinds}}, txn(put(pod("b"), "")), true},
 		"namespace":                   {[]Selector{{Kind: "Pod", Namespace: "default"}}, txn(put(pod("b"), "")), true},
 		"other namespace":             {[]Selector{{Kind: "Pod", Namespace: "other"}}, txn(put(pod("b"), "")), false},
 		"index":                       {[]Selector{{Kind: "Pod", Index: "node=n2"}}, txn(put(pod("b"), "", "node=n2")), true},
 		"other index":                 {[]Selector{{Kind: "Pod", Index: "node=n2"}}, txn(put(pod("b"), "", "node=n1")), false},
-		"index that the row left":     {[]Selector{{Kind: "Pod", Index: "node=n1"}}, txn(put(pod("a"), "", "node=n2")), true},
+		"old index of an updated row": {[]Selector{{Kind: "Pod", Index: "node=n1"}}, txn(put(pod("a"), "", "node=n2")), true},
 		"index of a deleted row":      {[]Selector{{Kind: "Pod", Index: "node=n1"}}, txn(del(pod("a"))), true},
 		"index in a namespace":        {[]Selector{{Kind: "Pod", Namespace: "default", Index: "node=n1"}}, txn(del(pod("a"))), true},
 		"index in another namespace":  {[]Selector{{Kind: "Pod", Namespace: "other", Index: "node=n1"}}, txn(del(pod("a"))), false},
 		"second selector":             {[]Selector{{Kind: "Node"}, {Kind: "Pod"}}, txn(del(pod("a"))), true},
 		"nothing deleted":             {[]Selector{{Kind: "Pod"}}, txn(del(pod("b"))), false},
-		"transaction that is refused": {[]Selector{{Kind: "Pod"}}, txn(at(9, put(pod("a"), ""))), false},
+		"rejected transaction":        {[]Selector{{Kind: "Pod"}}, txn(at(9, put(pod("a"), ""))), false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -296,7 +296,7 @@ func TestWaitReturnsWhenTheIndexIsReached(t *testing.T) {
 		go func() { reached <- s.Wait(ctx, 9) }()
 		_ = s.Apply(1, txn())
 		if synctest.Wait(); len(reached) != 0 {
-			t.Fatal("returned before its index")
+			t.Fatal("Wait returned before its index was applied")
 		}
 		_ = s.Apply(2, txn())
 		if err := <-reached; err != nil {
@@ -304,28 +304,28 @@ func TestWaitReturnsWhenTheIndexIsReached(t *testing.T) {
 		}
 		s.ApplyEntry(3, &logv1.Entry{Epoch: "new"}) // must not end the other wait
 		if synctest.Wait(); len(reached) != 0 {
-			t.Fatal("returned before its index")
+			t.Fatal("Wait returned before its index was applied")
 		}
 		cancel()
 		if err := <-reached; !errors.Is(err, context.Canceled) {
-			t.Errorf("ended with %v", err)
+			t.Errorf("Wait = %v, want context.Canceled", err)
 		}
 		if len(s.waits) != 0 {
-			t.Errorf("%d waits are left", len(s.waits))
+			t.Errorf("%d waiters remain, want 0", len(s.waits))
 		}
 	})
 }
 
-// A follower that forgot where it was may be fed by a store that is behind. Who
-// follows the follower must hear of it.
+// A follower that lost its position may be reset by a store that is behind it. The follower's own
+// followers must be reset too.
 func TestACopyGoesBackInTimeWithItsSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)
 		s.ApplyBatch(Batch{Index: 10, StoreID: "e", Reset: true, Puts: []*Row{{Key: pod("a"), Version: 10}}})
-		heard := listen(t, s, 0, "", Selector{Kind: "Pod"})
-		expect(t, "before", heard(), told{Index: 10, Reset: true, Puts: []string{"Pod default/a"}})
+		received := listen(t, s, 0, "", Selector{Kind: "Pod"})
+		expect(t, "before", received(), batchSummary{Index: 10, Reset: true, Puts: []string{"Pod default/a"}})
 		s.ApplyBatch(Batch{Index: 5, StoreID: "e", Reset: true, Puts: []*Row{{Key: pod("b"), Version: 5}}})
-		expect(t, "after", heard(), told{Index: 5, Reset: true, Puts: []string{"Pod default/b"}})
+		expect(t, "after", received(), batchSummary{Index: 5, Reset: true, Puts: []string{"Pod default/b"}})
 	})
 }
 
@@ -339,9 +339,9 @@ func TestLateChangesAreToldWithTheNextOrInTheirTime(t *testing.T) {
 	}
 	node := func(name string) Key { return Key{Kind: "Node", Name: name} }
 	apply(1, pod("a"))
-	asked, due := make(chan struct{}, 8), make(chan time.Time)
+	called, due := make(chan struct{}, 8), make(chan time.Time)
 	late := func() <-chan time.Time {
-		asked <- struct{}{}
+		called <- struct{}{}
 		return due
 	}
 	batches := make(chan Batch)
@@ -355,20 +355,20 @@ func TestLateChangesAreToldWithTheNextOrInTheirTime(t *testing.T) {
 	}()
 	<-batches // the snapshot
 	apply(2, node("n1"))
-	<-asked
+	<-called
 	select {
 	case b := <-batches:
-		t.Fatalf("told at once: %v", b)
+		t.Fatalf("late change was sent immediately: %v", b)
 	default:
 	}
 	apply(3, pod("b"))
 	if b := <-batches; b.Index != 3 || len(b.Puts) != 2 {
-		t.Errorf("with the next change: index %d and %d rows, want 3 and both", b.Index, len(b.Puts))
+		t.Errorf("with the next change: index %d and %d rows, want 3 and 2", b.Index, len(b.Puts))
 	}
 	apply(4, node("n2"))
-	<-asked
+	<-called
 	due <- time.Time{}
 	if b := <-batches; b.Index != 4 || len(b.Puts) != 1 {
-		t.Errorf("when it is due: index %d and %d rows, want 4 and one", b.Index, len(b.Puts))
+		t.Errorf("after the delay: index %d and %d rows, want 4 and 1", b.Index, len(b.Puts))
 	}
 }

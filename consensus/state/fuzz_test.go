@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// FuzzSnapshot restores from any bytes, and from the same with a checksum that
-// fits. What is refused changes nothing; what is taken is written as it was.
+// FuzzSnapshot restores arbitrary bytes, with and without a valid checksum appended. A rejected
+// snapshot must leave the store unchanged, and an accepted one must round-trip.
 func FuzzSnapshot(f *testing.F) {
 	s := New()
 	must(f, s.Apply(5, txn(put(Key{"Pod", "default", "a"}, "body", "node=n1"), put(Key{"Node", "", "n1"}, "x"))))
@@ -21,21 +21,21 @@ func FuzzSnapshot(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		sum := binary.BigEndian.AppendUint32(bytes.Clone(data), crc32.Checksum(data, castagnoli))
 		for _, file := range [][]byte{data, sum} {
-			to := New()
-			must(t, to.Apply(2, txn(put(Key{"Pod", "", "kept"}, "y"))))
-			if err := to.Restore(bytes.NewReader(file)); err != nil {
-				if _, ok := to.Get(Key{"Pod", "", "kept"}); !ok || to.Index() != 2 {
-					t.Fatal("a snapshot that was refused has changed the store")
+			dst := New()
+			must(t, dst.Apply(2, txn(put(Key{"Pod", "", "kept"}, "y"))))
+			if err := dst.Restore(bytes.NewReader(file)); err != nil {
+				if _, ok := dst.Get(Key{"Pod", "", "kept"}); !ok || dst.Index() != 2 {
+					t.Fatal("a rejected snapshot changed the store")
 				}
 				continue
 			}
 			var first, second bytes.Buffer
-			must(t, to.WriteSnapshot(&first))
-			again := New()
-			must(t, again.Restore(bytes.NewReader(first.Bytes())))
-			must(t, again.WriteSnapshot(&second))
+			must(t, dst.WriteSnapshot(&first))
+			restored := New()
+			must(t, restored.Restore(bytes.NewReader(first.Bytes())))
+			must(t, restored.WriteSnapshot(&second))
 			if !bytes.Equal(first.Bytes(), second.Bytes()) {
-				t.Fatal("a snapshot is written otherwise after it was restored")
+				t.Fatal("snapshot differs after a round trip")
 			}
 		}
 	})

@@ -6,23 +6,21 @@ import (
 	"hash/fnv"
 )
 
-// Checked makes the store fingerprint every row it takes and compare whenever
-// the row is read, followed, replaced or verified. fail is told of each row that
-// somebody modified; it may be called with the store locked, so it must not call
-// the store. For tests: it costs a hash of the body each time.
+// Checked makes the store fingerprint each row and verify it whenever the row is read, streamed or
+// replaced, and in Verify. fail is called for each row that was modified. It may run with the store
+// locked, so it must not call the store. Checked is for tests: every check hashes the body.
 func Checked(fail func(problem string)) Option {
 	return func(s *Store) { s.guard = &guard{sums: make(map[*Row]uint64), fail: fail} }
 }
 
-// Verify compares every row with its fingerprint. It does nothing unless the
-// store is Checked.
+// Verify compares every row with its fingerprint. It does nothing without the Checked option.
 func (s *Store) Verify() {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	s.guard.check(s.collect(Selector{Kind: AllKinds})...)
 }
 
-// A guard finds rows that somebody modified. A nil one finds nothing.
+// guard detects modified rows. A nil guard does nothing.
 type guard struct {
 	sums map[*Row]uint64
 	fail func(string)
@@ -50,7 +48,7 @@ func (g *guard) check(rows ...*Row) {
 			continue
 		}
 		if sum, known := g.sums[row]; known && sum != fingerprint(row) {
-			g.fail(fmt.Sprintf("%s at version %d was modified in place: rows are shared, write another", row.Key, row.Version))
+			g.fail(fmt.Sprintf("%s at version %d was modified in place: rows are shared and must be copied", row.Key, row.Version))
 		}
 	}
 }

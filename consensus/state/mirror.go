@@ -6,28 +6,28 @@ import (
 	"slices"
 )
 
-// A Mirror holds the rows of some selectors and tells which have changed, so that its one reader
-// does work for a change, and not for each row at every change. Close it after use.
+// Mirror keeps the rows that match some selectors and reports which of them changed, so that its
+// single reader need not rescan all rows on every change. Close it after use.
 type Mirror struct {
 	stream stream
 	rows   map[Key]*Row
 }
 
-// Mirror returns one that is empty until its first Update.
+// Mirror returns a Mirror for the selectors. It is empty until its first Update.
 func (s *Store) Mirror(selectors ...Selector) *Mirror {
 	return &Mirror{stream: stream{store: s, watch: s.watch(selectors, true)}, rows: map[Key]*Row{}}
 }
 
-// C delivers a signal when Update may have something to tell, as that of a [Watch] does.
+// C returns a channel that is signaled when Update may have changes to return. See [Watch.C].
 func (m *Mirror) C() <-chan struct{} { return m.stream.watch.C() }
 
-// Close ends the mirror.
+// Close stops the mirror.
 func (m *Mirror) Close() { m.stream.watch.Close() }
 
-// Update catches up with the store. It returns the rows that have left, as they were last seen, and
-// those that are new or changed, in the order of their keys. An object in the place of another with
-// its key is in put, and the other in gone.
-func (m *Mirror) Update() (gone, put []*Row) {
+// Update catches up with the store. It returns the rows that were removed, as last seen, and the
+// rows that are new or changed, sorted by key. If an object was replaced by another with the same
+// key, the old one is in removed and the new one in put.
+func (m *Mirror) Update() (removed, put []*Row) {
 	b, _ := m.stream.step()
 	before := m.rows
 	if b.Reset {
@@ -36,7 +36,7 @@ func (m *Mirror) Update() (gone, put []*Row) {
 	for _, row := range b.Puts {
 		old := before[row.Key]
 		if old != nil && old.UID != row.UID {
-			gone = append(gone, old)
+			removed = append(removed, old)
 		}
 		if m.rows[row.Key] = row; old != row {
 			put = append(put, row)
@@ -45,19 +45,19 @@ func (m *Mirror) Update() (gone, put []*Row) {
 	if b.Reset {
 		for key, old := range before {
 			if m.rows[key] == nil {
-				gone = append(gone, old)
+				removed = append(removed, old)
 			}
 		}
 	}
 	for _, key := range b.Deletes {
 		if old := m.rows[key]; old != nil {
-			gone = append(gone, old)
+			removed = append(removed, old)
 			delete(m.rows, key)
 		}
 	}
 	slices.SortFunc(put, func(a, b *Row) int { return a.Key.Compare(b.Key) })
-	return gone, put
+	return removed, put
 }
 
-// Rows yields all rows as of the last Update, in no order.
+// Rows yields all rows as of the last Update, in no particular order.
 func (m *Mirror) Rows() iter.Seq[*Row] { return maps.Values(m.rows) }

@@ -13,19 +13,20 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Who heeds what a Mirror tells has the rows of its selectors, by their uids: through short rings and
-// restores, on a follower's copy too. It is woken for every change, and told of no row that it has.
+// Applying a Mirror's updates must reproduce the selected rows by UID, even with small rings,
+// across restores, and on a follower's store. The mirror must signal every change and never repeat
+// a row.
 func TestAMirrorTellsEveryDifference(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		ring := RingBytes(rapid.SampledFrom([]int{0, 400, 16 << 20}).Draw(t, "ring"))
 		source, selectors := checked(t, ring), someSelectors.Draw(t, "selectors")
 		s := source
-		if rapid.Bool().Draw(t, "of a copy") {
+		if rapid.Bool().Draw(t, "mirror a follower") {
 			s = checked(t, ring)
 		}
 		m := s.Mirror(selectors...)
 		defer m.Close()
-		have := map[string]*Row{}
+		seen := map[string]*Row{}
 		id := func(row *Row) string { return row.Key.String() + " " + row.UID }
 		var saved []byte
 		for round := range rapid.IntRange(1, 12).Draw(t, "rounds") {
@@ -37,7 +38,7 @@ func TestAMirrorTellsEveryDifference(t *testing.T) {
 					t.Fatal(err)
 				}
 				source.ApplyEntry(source.Index()+1, &logv1.Entry{Epoch: freshEpoch()})
-			case event == 2: // another object takes a key
+			case event == 2: // a different object reuses a key
 				op := put(someKey.Draw(t, "key"), "", "node=n1")
 				op.GetPut().Uid = fmt.Sprint("another ", round)
 				_ = source.Apply(source.Index()+1, txn(op))
@@ -45,7 +46,7 @@ func TestAMirrorTellsEveryDifference(t *testing.T) {
 				fill(t, source, 8)
 			}
 			if s != source {
-				stay(t, s, source, selectors, 0)
+				followFor(t, s, source, selectors, 0)
 			}
 			woken := round == 0
 			select {
@@ -53,21 +54,21 @@ func TestAMirrorTellsEveryDifference(t *testing.T) {
 				woken = true
 			default:
 			}
-			gone, changed := m.Update()
-			if !woken && len(gone)+len(changed) > 0 {
-				t.Fatalf("no signal, though %q went and %q changed", keys(gone), keys(changed))
+			removed, changed := m.Update()
+			if !woken && len(removed)+len(changed) > 0 {
+				t.Fatalf("no signal, but %q were removed and %q changed", keys(removed), keys(changed))
 			}
-			for _, row := range gone {
-				if have[id(row)] != row {
-					t.Fatalf("%s is gone, and was not told so before", id(row))
+			for _, row := range removed {
+				if seen[id(row)] != row {
+					t.Fatalf("%s was removed but never reported as present", id(row))
 				}
-				delete(have, id(row))
+				delete(seen, id(row))
 			}
 			for _, row := range changed {
-				if have[id(row)] == row {
-					t.Fatalf("%s is told twice", id(row))
+				if seen[id(row)] == row {
+					t.Fatalf("%s was reported twice", id(row))
 				}
-				have[id(row)] = row
+				seen[id(row)] = row
 			}
 			want := map[string]*Row{}
 			for _, row := range s.List(AllKinds, "", "") {
@@ -75,8 +76,8 @@ func TestAMirrorTellsEveryDifference(t *testing.T) {
 					want[id(row)] = row
 				}
 			}
-			if !maps.Equal(have, want) || len(slices.Collect(m.Rows())) != len(want) {
-				t.Fatalf("told %q, holds %q, want %q", slices.Sorted(maps.Keys(have)), keys(slices.Collect(m.Rows())), slices.Sorted(maps.Keys(want)))
+			if !maps.Equal(seen, want) || len(slices.Collect(m.Rows())) != len(want) {
+				t.Fatalf("updates give %q, Rows gives %q, want %q", slices.Sorted(maps.Keys(seen)), keys(slices.Collect(m.Rows())), slices.Sorted(maps.Keys(want)))
 			}
 		}
 	})

@@ -5,33 +5,33 @@ import (
 	"slices"
 )
 
-// A View reads the store at one moment. It is valid only inside the function
-// that Read gave it to, which must not call the store itself.
+// View is a consistent view of the store. It is valid only within the function passed to Read,
+// which must not call the store directly.
 type View struct{ store *Store }
 
-// Read calls look with a view of the store that does not change meanwhile. No
-// write happens until look returns, so look must be quick and must not block.
-func (s *Store) Read(look func(View)) {
+// Read calls fn with a consistent view of the store. Writes are blocked until fn returns, so fn
+// must be fast and must not block.
+func (s *Store) Read(fn func(View)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	look(View{store: s})
+	fn(View{store: s})
 }
 
-// Index returns the index of the last entry applied.
+// Index returns the index of the last applied entry.
 func (v View) Index() uint64 { return v.store.index }
 
-// StoreID returns the lineage that Index belongs to, "" before the first entry.
+// StoreID returns the ID of the log that Index refers to, or "" before the first entry.
 func (v View) StoreID() string { return v.store.storeID }
 
-// Get returns the row of a key.
+// Get returns the row with the given key.
 func (v View) Get(key Key) (*Row, bool) {
 	row := v.store.row(key)
 	v.store.guard.check(row)
 	return row, row != nil
 }
 
-// List returns the rows of a kind, sorted by namespace and name. An empty
-// namespace or index means all; AllKinds every kind, sorted by kind first.
+// List returns the rows of a kind, sorted by namespace and name. An empty namespace or index
+// matches all rows. AllKinds matches every kind, and the result is then sorted by kind first.
 func (v View) List(kind, namespace, index string) []*Row {
 	rows := v.store.collect(Selector{Kind: kind, Namespace: namespace, Index: index})
 	slices.SortFunc(rows, func(a, b *Row) int { return a.Key.Compare(b.Key) })
@@ -39,7 +39,7 @@ func (v View) List(kind, namespace, index string) []*Row {
 	return rows
 }
 
-// Count returns how many rows List would.
+// Count returns the number of rows that List would return.
 func (v View) Count(kind, namespace, index string) int {
 	t := v.store.tables[kind]
 	switch {
@@ -54,28 +54,27 @@ func (v View) Count(kind, namespace, index string) int {
 	}
 }
 
-// Index returns the index of the last entry applied.
+// Index returns the index of the last applied entry.
 func (s *Store) Index() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.index
 }
 
-// StoreID returns the random id of the lineage that Index belongs to, "" before
-// the first entry.
+// StoreID returns the random ID of the log that Index refers to, or "" before the first entry.
 func (s *Store) StoreID() string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.storeID
 }
 
-// Get returns the row of a key.
+// Get returns the row with the given key.
 func (s *Store) Get(key Key) (row *Row, ok bool) {
 	s.Read(func(v View) { row, ok = v.Get(key) })
 	return row, ok
 }
 
-// List is View.List at this moment.
+// List is like View.List on the current state.
 func (s *Store) List(kind, namespace, index string) (rows []*Row) {
 	s.mu.RLock()
 	rows = s.collect(Selector{Kind: kind, Namespace: namespace, Index: index})
@@ -89,8 +88,7 @@ func (s *Store) row(key Key) *Row {
 	return s.tables[key.Kind].get(key.Namespace, key.Name)
 }
 
-// collect returns the rows that match any of the selectors, each once, in no
-// order.
+// collect returns the rows that match any of the selectors, unordered and without duplicates.
 func (s *Store) collect(selectors ...Selector) []*Row {
 	var rows []*Row
 	for i, sel := range selectors {
@@ -103,20 +101,20 @@ func (s *Store) collect(selectors ...Selector) []*Row {
 			rows = s.tables[sel.Kind].collect(rows, sel.Namespace, sel.Index)
 		}
 		if i > 0 {
-			fresh := slices.DeleteFunc(rows[from:], func(r *Row) bool { return matchesAny(selectors[:i], r) })
-			rows = rows[:from+len(fresh)]
+			unique := slices.DeleteFunc(rows[from:], func(r *Row) bool { return matchesAny(selectors[:i], r) })
+			rows = rows[:from+len(unique)]
 		}
 	}
 	return rows
 }
 
-type wait struct {
+type waiter struct {
 	index uint64
 	done  chan struct{}
 }
 
-// Wait returns once the entry at index is applied here, or when ctx ends with
-// its cause.
+// Wait blocks until the entry at index has been applied. If ctx is done first, it returns the
+// cause.
 func (s *Store) Wait(ctx context.Context, index uint64) error {
 	for s.Index() < index {
 		if err := s.await(ctx, index); err != nil {
@@ -126,7 +124,7 @@ func (s *Store) Wait(ctx context.Context, index uint64) error {
 	return nil
 }
 
-// await returns once the entry at index is applied or every stream was broken.
+// await blocks until the entry at index has been applied or a new generation starts.
 func (s *Store) await(ctx context.Context, index uint64) error {
 	s.mu.Lock()
 	if s.index >= index {
@@ -134,7 +132,7 @@ func (s *Store) await(ctx context.Context, index uint64) error {
 		return nil
 	}
 	done := make(chan struct{})
-	s.waits = append(s.waits, wait{index: index, done: done})
+	s.waits = append(s.waits, waiter{index: index, done: done})
 	s.mu.Unlock()
 	select {
 	case <-done:
@@ -142,17 +140,17 @@ func (s *Store) await(ctx context.Context, index uint64) error {
 	case <-ctx.Done():
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.waits = slices.DeleteFunc(s.waits, func(w wait) bool { return w.done == done })
+		s.waits = slices.DeleteFunc(s.waits, func(w waiter) bool { return w.done == done })
 		return context.Cause(ctx)
 	}
 }
 
-// releaseWaits ends the waits for entries up to index.
+// releaseWaits wakes the waiters for entries up to index.
 func (s *Store) releaseWaits(index uint64) {
 	if len(s.waits) == 0 {
 		return
 	}
-	s.waits = slices.DeleteFunc(s.waits, func(w wait) bool {
+	s.waits = slices.DeleteFunc(s.waits, func(w waiter) bool {
 		if w.index > index {
 			return false
 		}

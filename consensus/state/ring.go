@@ -2,31 +2,31 @@ package state
 
 import "sort"
 
-// A change is one object before and after an entry; either may be nil. Both are
-// kept so that a row which leaves a selector can be told as a delete.
+// change is an object before and after an entry; either may be nil. Both are kept so that a row
+// that stops matching a selector can be sent as a delete.
 type change struct {
 	index    uint64
 	old, row *Row
 }
 
-// A ring remembers recent changes, oldest first, as many as fit. Positions count
-// changes for ever, from 1.
+// ring is a size-limited buffer of recent changes, oldest first. Positions start at 1 and are never
+// reused.
 type ring struct {
-	changes []change
-	head    int    // changes[:head] are forgotten
-	first   uint64 // position of changes[head]
-	floor   uint64 // all changes above this index are here
-	bytes   int    // that rows kept alive by the ring alone take, about
-	max     int
-	since   int // bytes pushed since the last lap
+	changes  []change
+	head     int    // changes[:head] have been evicted
+	first    uint64 // position of changes[head]
+	floor    uint64 // all changes after this index are present
+	bytes    int    // approximate size of the rows that only the ring keeps alive
+	max      int
+	sinceLap int // bytes pushed since the last lap
 }
 
 func newRing(maxBytes int) ring {
 	return ring{first: 1, max: maxBytes}
 }
 
-// cost counts the old row only: the new one lives in the store, or is the old
-// one of a later change.
+// cost counts only the old row. The new one is either in the store or the old row of a later
+// change.
 func (c change) cost() int {
 	n := 64
 	if c.old != nil {
@@ -40,14 +40,14 @@ func (r *ring) push(c change) uint64 {
 	at := r.next()
 	r.changes = append(r.changes, c)
 	r.bytes += c.cost()
-	r.since += c.cost()
+	r.sinceLap += c.cost()
 	for r.bytes > r.max && r.head < len(r.changes) {
-		r.forget()
+		r.evict()
 	}
 	return at
 }
 
-func (r *ring) forget() {
+func (r *ring) evict() {
 	c := r.changes[r.head]
 	r.changes[r.head] = change{}
 	r.head++
@@ -62,35 +62,35 @@ func (r *ring) forget() {
 	}
 }
 
-// next returns the position that the next change will have.
+// next returns the position of the next change.
 func (r *ring) next() uint64 {
 	return r.first + uint64(len(r.changes)-r.head)
 }
 
-// from returns the changes from a position on, which must not be before first.
+// from returns the changes starting at a position, which must not be before first.
 func (r *ring) from(at uint64) []change {
 	return r.changes[r.head+int(at-r.first):]
 }
 
-// after returns the position of the first change above an index.
+// after returns the position of the first change after index.
 func (r *ring) after(index uint64) uint64 {
 	kept := r.changes[r.head:]
 	return r.first + uint64(sort.Search(len(kept), func(i int) bool { return kept[i].index > index }))
 }
 
-// reset forgets everything; what follows comes after index.
+// reset discards all changes. The next change comes after index.
 func (r *ring) reset(index uint64) {
 	r.first = r.next()
-	r.changes, r.head, r.bytes, r.since = nil, 0, 0, 0
+	r.changes, r.head, r.bytes, r.sinceLap = nil, 0, 0, 0
 	r.floor = index
 }
 
-// lap reports, once for each quarter of the ring that went by, that followers
-// for whom nothing changed should move on, or the ring would leave them behind.
+// lap returns true once for each quarter of the ring's capacity that was pushed. Followers without
+// matching changes must then advance, or they would fall out of the ring.
 func (r *ring) lap() bool {
-	if r.since < r.max/4 {
+	if r.sinceLap < r.max/4 {
 		return false
 	}
-	r.since = 0
+	r.sinceLap = 0
 	return true
 }

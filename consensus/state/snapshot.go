@@ -15,22 +15,21 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// maxRecord bounds one object in a snapshot, in bytes, so that a damaged length
-// cannot ask for all memory.
+// maxRecord limits the size of an object in a snapshot, so that a corrupt length cannot exhaust
+// memory.
 const maxRecord = 64 << 20
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// A Snapshot is the rows at one moment. It costs a pointer per row until it is
-// dropped.
+// Snapshot is a point-in-time set of rows. It costs one pointer per row.
 type Snapshot struct {
 	index   uint64
 	storeID string
 	rows    []*Row
 }
 
-// Snapshot takes references to all rows, which holds writers up for about 15 ns
-// a row; writing them out holds up nobody.
+// Snapshot takes references to all rows, which blocks writers for about 15 ns per row. Writing the
+// snapshot does not block them.
 func (s *Store) Snapshot() *Snapshot {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -42,8 +41,8 @@ func (s *Store) Snapshot() *Snapshot {
 // Index returns the index of the last entry in the snapshot.
 func (s *Snapshot) Index() uint64 { return s.index }
 
-// Write writes the snapshot; equal stores write equal bytes. The format is that
-// of log.v1.SnapshotHeader.
+// Write writes the snapshot in the format described at log.v1.SnapshotHeader. Equal stores produce
+// identical bytes.
 func (s *Snapshot) Write(w io.Writer) error {
 	slices.SortFunc(s.rows, func(a, b *Row) int { return a.Key.Compare(b.Key) })
 	buffered := bufio.NewWriterSize(w, 64<<10)
@@ -53,7 +52,7 @@ func (s *Snapshot) Write(w io.Writer) error {
 	if _, err := protodelim.MarshalTo(out, header); err != nil {
 		return fmt.Errorf("write snapshot header: %w", err)
 	}
-	var record []byte // one buffer for all rows
+	var record []byte // reused for all rows
 	for _, row := range s.rows {
 		o := row.Object()
 		var err error
@@ -74,16 +73,16 @@ func (s *Snapshot) Write(w io.Writer) error {
 	return nil
 }
 
-// WriteSnapshot writes all rows as they are now. See Snapshot.
+// WriteSnapshot writes a snapshot of the current state. See Snapshot.
 func (s *Store) WriteSnapshot(w io.Writer) error {
 	return s.Snapshot().Write(w)
 }
 
-// Restore replaces everything by the snapshot in r, which it reads to its end.
-// All watches fire and all streams get a Reset. If r is damaged it returns an
-// error and changes nothing.
+// Restore replaces the store's contents with the snapshot in r, which it reads to EOF. All watches
+// fire and all streams get a Reset. If the snapshot is corrupt, Restore returns an error and leaves
+// the store unchanged.
 func (s *Store) Restore(r io.Reader) error {
-	in := &summed{r: bufio.NewReaderSize(r, 64<<10)}
+	in := &checksumReader{r: bufio.NewReaderSize(r, 64<<10)}
 	limits := protodelim.UnmarshalOptions{MaxSize: maxRecord}
 	var header logv1.SnapshotHeader
 	if err := limits.UnmarshalFrom(in, &header); err != nil {
@@ -101,7 +100,7 @@ func (s *Store) Restore(r io.Reader) error {
 			t = newTable(row.Key.Kind)
 			tables[row.Key.Kind] = t
 		}
-		row.Key.Kind = t.kind // one string for all
+		row.Key.Kind = t.kind // share one string among all rows
 		t.put(row)
 	}
 	if err := in.verify(); err != nil {
@@ -117,48 +116,49 @@ func (s *Store) replace(index uint64, epoch string, tables map[string]*table) {
 	s.index, s.storeID, s.tables = index, epoch, tables
 	s.ring.reset(index)
 	s.guard.reset(s.collect(Selector{Kind: AllKinds}))
-	s.startLife()
+	s.newGeneration()
 }
 
-// summed reads and sums what was read, byte for byte.
-type summed struct {
+// checksumReader computes the checksum of exactly the bytes that were read through it.
+type checksumReader struct {
 	r   *bufio.Reader
 	sum uint32
-	one [1]byte
+	buf [1]byte
 }
 
-func (s *summed) Read(p []byte) (int, error) {
+func (s *checksumReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	s.sum = crc32.Update(s.sum, castagnoli, p[:n])
 	return n, err
 }
 
-func (s *summed) ReadByte() (byte, error) {
+func (s *checksumReader) ReadByte() (byte, error) {
 	b, err := s.r.ReadByte()
 	if err == nil {
-		s.one[0] = b
-		s.sum = crc32.Update(s.sum, castagnoli, s.one[:])
+		s.buf[0] = b
+		s.sum = crc32.Update(s.sum, castagnoli, s.buf[:])
 	}
 	return b, err
 }
 
-// verify reads the checksum and expects nothing after it.
-func (s *summed) verify() error {
+// verify reads and compares the checksum, which must be followed by EOF.
+func (s *checksumReader) verify() error {
 	want := s.sum
 	var tail [4]byte
 	if _, err := io.ReadFull(s.r, tail[:]); err != nil {
 		return fmt.Errorf("read snapshot checksum: %w", noEOF(err))
 	}
-	if have := binary.BigEndian.Uint32(tail[:]); have != want {
-		return fmt.Errorf("snapshot is damaged: its checksum is %08x, its content has %08x", have, want)
+	if stored := binary.BigEndian.Uint32(tail[:]); stored != want {
+		return fmt.Errorf("snapshot is corrupt: stored checksum is %08x, computed %08x", stored, want)
 	}
 	if _, err := s.r.ReadByte(); !errors.Is(err, io.EOF) {
-		return errors.New("snapshot is damaged: something follows its checksum")
+		return errors.New("snapshot is corrupt: unexpected data after the checksum")
 	}
 	return nil
 }
 
-// noEOF keeps a snapshot that ends early from looking like one that ended.
+// noEOF converts io.EOF to io.ErrUnexpectedEOF, so that truncation is not mistaken for a normal
+// end.
 func noEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF

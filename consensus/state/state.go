@@ -1,14 +1,12 @@
-// Package state holds the objects that the cluster agreed on: immutable rows in
-// plain maps with a few indexes, changed by one writer, read and followed by
-// many. It owns how a transaction changes rows, the ring of recent changes that
-// feeds followers, and the codec of snapshots. It knows strings, not kinds: what
-// a row means belongs to those who write it, when it is agreed to package
-// consensus.
+// Package state holds the cluster's committed objects as immutable rows in maps with a few indexes.
+// It has one writer and many readers and followers. It implements transactions, the ring of recent
+// changes that feeds followers, and the snapshot format. Rows are opaque here: their writers define
+// what they mean, and package consensus decides when they are committed.
 //
-// It is replayed on every machine, so nothing here reads a clock, draws a random
-// number or touches a file.
+// The log is replayed on every node, so this package must be deterministic. It never reads a clock,
+// generates a random number or accesses a file.
 //
-// Rows are shared by all readers: never modify one, write another.
+// Rows are shared by all readers. Never modify one; write a new one instead.
 package state
 
 import (
@@ -21,15 +19,15 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// AllKinds as a Selector's kind selects rows of every kind.
+// AllKinds is a Selector kind that matches rows of every kind.
 const AllKinds = "*"
 
-// Key names one object. Namespace is empty for kinds that belong to the cluster.
+// Key identifies an object. Namespace is empty for cluster-scoped kinds.
 type Key struct {
 	Kind, Namespace, Name string
 }
 
-// String returns the key as people read it: "Pod default/web-1", "Node n1".
+// String returns the key in a readable form, such as "Pod default/web-1" or "Node n1".
 func (k Key) String() string {
 	if k.Namespace == "" {
 		return k.Kind + " " + k.Name
@@ -37,12 +35,12 @@ func (k Key) String() string {
 	return k.Kind + " " + k.Namespace + "/" + k.Name
 }
 
-// KeyOf returns the key that k names.
+// KeyOf converts a protobuf key to a Key.
 func KeyOf(k *logv1.Key) Key {
 	return Key{Kind: k.GetKind(), Namespace: k.GetNamespace(), Name: k.GetName()}
 }
 
-// Proto returns the key as the log and the streams carry it.
+// Proto returns the protobuf form of the key.
 func (k Key) Proto() *logv1.Key {
 	return &logv1.Key{Kind: k.Kind, Namespace: k.Namespace, Name: k.Name}
 }
@@ -56,28 +54,28 @@ func (k Key) Compare(other Key) int {
 	)
 }
 
-// A Row is one object at one version. It is immutable and shared: whoever holds
-// one may keep it, nobody may change it or what its slices point to.
+// Row is one version of an object. It is immutable and shared. Callers may keep a Row but must not
+// modify it or the contents of its slices.
 type Row struct {
 	Key     Key
 	UID     string
-	Version uint64   // raft index of the entry that wrote it
-	Index   []string // what it can be found by, for example "node=n1"
-	Body    []byte   // opaque here
+	Version uint64   // Raft index of the entry that wrote it
+	Index   []string // lookup keys, such as "node=n1"
+	Body    []byte   // opaque to this package
 }
 
-// RowOf returns the row that o describes. It keeps o's slices.
+// RowOf converts a protobuf object to a Row, which shares o's slices.
 func RowOf(o *logv1.Object) *Row {
 	return &Row{Key: KeyOf(o.GetKey()), UID: o.GetUid(), Version: o.GetVersion(), Index: o.GetIndex(), Body: o.GetBody()}
 }
 
-// Object returns the row as the log and the streams carry it. It shares the
-// row's slices, so it is for encoding only.
+// Object returns the protobuf form of the row. It shares the row's slices, so use it only for
+// encoding.
 func (r *Row) Object() *logv1.Object {
 	return &logv1.Object{Key: r.Key.Proto(), Uid: r.UID, Version: r.Version, Index: r.Index, Body: r.Body}
 }
 
-// size returns about how many bytes of memory the row keeps alive.
+// size returns the approximate memory use of the row in bytes.
 func (r *Row) size() int {
 	n := 128 + len(r.Key.Name) + len(r.UID) + len(r.Body)
 	for _, s := range r.Index {
@@ -86,15 +84,15 @@ func (r *Row) size() int {
 	return n
 }
 
-// A Selector says which rows somebody cares about. Kind is required, AllKinds
-// means every kind; an empty Namespace or Index selects all.
+// Selector selects rows. Kind is required and may be AllKinds. An empty Namespace or Index matches
+// all rows.
 type Selector struct {
 	Kind, Namespace, Index string
-	// Late says that FollowLate may tell of changes later than they happen.
+	// Late allows FollowLate to delay matching changes.
 	Late bool
 }
 
-// Matches reports whether r is selected. No row is not.
+// Matches reports whether s selects r. A nil row never matches.
 func (s Selector) Matches(r *Row) bool {
 	return r != nil &&
 		(s.Kind == r.Key.Kind || s.Kind == AllKinds) &&
@@ -111,43 +109,43 @@ func matchesAny(sels []Selector, r *Row) bool {
 	return false
 }
 
-// A ConflictError refuses a transaction based on an old version of an object.
+// ConflictError is returned for a transaction that is based on a stale version of an object.
 type ConflictError struct {
 	Key        Key
-	Have, Want uint64 // versions; 0: the object does not exist
+	Have, Want uint64 // versions; 0 means that the object does not exist
 }
 
-// Error says what the write expected and what it found.
+// Error describes the expected and the actual version.
 func (e *ConflictError) Error() string {
 	switch {
 	case e.Want == 0:
-		return fmt.Sprintf("%s exists already, at version %d", e.Key, e.Have)
+		return fmt.Sprintf("%s already exists at version %d", e.Key, e.Have)
 	case e.Have == 0:
-		return fmt.Sprintf("%s is gone, version %d was expected", e.Key, e.Want)
+		return fmt.Sprintf("%s no longer exists, expected version %d", e.Key, e.Want)
 	default:
-		return fmt.Sprintf("%s has changed: it is at version %d, %d was expected", e.Key, e.Have, e.Want)
+		return fmt.Sprintf("%s has changed: it is at version %d, expected %d", e.Key, e.Have, e.Want)
 	}
 }
 
-// A Store holds rows. One goroutine at a time may write (Apply, ApplyEntry,
-// ApplyBatch, Restore); any number may read, watch and follow meanwhile.
+// Store holds rows. Only one goroutine at a time may write (Apply, ApplyEntry, ApplyBatch,
+// Restore). Any number may read, watch and follow concurrently.
 type Store struct {
-	mu      sync.RWMutex
-	index   uint64 // of the last entry applied
-	storeID string // the lineage that index belongs to
-	life    uint64 // counts what breaks every stream: restores and new store IDs
-	tables  map[string]*table
-	ring    ring
-	watches watches
-	waits   []wait
-	guard   *guard // nil except under test
+	mu         sync.RWMutex
+	index      uint64 // last applied entry
+	storeID    string // identifies the log that index refers to
+	generation uint64 // incremented by a restore or a new store ID, which resets all streams
+	tables     map[string]*table
+	ring       ring
+	watches    watches
+	waits      []waiter
+	guard      *guard // nil except in tests
 }
 
-// An Option changes a new Store.
+// Option configures a new Store.
 type Option func(*Store)
 
-// RingBytes bounds the memory that the ring of recent changes keeps alive, 8 MB
-// unless told. A follower that was away for longer gets a Reset.
+// RingBytes limits the memory held by the ring of recent changes. The default is 8 MB. A follower
+// that falls further behind gets a Reset.
 func RingBytes(n int) Option {
 	return func(s *Store) { s.ring.max = n }
 }

@@ -2,29 +2,29 @@ package state
 
 import "slices"
 
-// name is a key without its kind: a table has one kind.
+// name is a key without its kind, which is the same throughout a table.
 type name struct{ namespace, name string }
 
-// A slot is the place of one object. It stays the same while rows in it come and
-// go, so that a change which keeps the index strings touches no index.
+// slot holds the current row of one object. Indexes point to slots, so an update that keeps the
+// index strings does not touch any index.
 type slot struct{ row *Row }
 
 type slots map[*slot]struct{}
 
-// A table holds the rows of one kind.
+// table holds the rows of one kind.
 type table struct {
-	kind   string
-	rows   map[name]*slot
-	spaces map[string]slots // by namespace
-	index  map[string]slots // by index string
+	kind       string
+	rows       map[name]*slot
+	namespaces map[string]slots // by namespace
+	index      map[string]slots // by index string
 }
 
 func newTable(kind string) *table {
 	return &table{
-		kind:   kind,
-		rows:   make(map[name]*slot),
-		spaces: make(map[string]slots),
-		index:  make(map[string]slots),
+		kind:       kind,
+		rows:       make(map[name]*slot),
+		namespaces: make(map[string]slots),
+		index:      make(map[string]slots),
 	}
 }
 
@@ -45,7 +45,7 @@ func (t *table) put(row *Row) *Row {
 	if s == nil {
 		s = &slot{row: row}
 		t.rows[n] = s
-		add(t.spaces, n.namespace, s)
+		add(t.namespaces, n.namespace, s)
 		for _, key := range row.Index {
 			add(t.index, key, s)
 		}
@@ -59,18 +59,18 @@ func (t *table) put(row *Row) *Row {
 	return old
 }
 
-func (t *table) reindex(s *slot, old, now []string) {
+func (t *table) reindex(s *slot, old, current []string) {
 	for _, key := range old {
-		if !slices.Contains(now, key) {
+		if !slices.Contains(current, key) {
 			remove(t.index, key, s)
 		}
 	}
-	for _, key := range now {
+	for _, key := range current {
 		add(t.index, key, s)
 	}
 }
 
-// delete removes a row and returns it, or nil.
+// delete removes a row and returns it, or nil if it did not exist.
 func (t *table) delete(namespace, object string) *Row {
 	if t == nil {
 		return nil
@@ -81,15 +81,15 @@ func (t *table) delete(namespace, object string) *Row {
 		return nil
 	}
 	delete(t.rows, n)
-	remove(t.spaces, namespace, s)
+	remove(t.namespaces, namespace, s)
 	for _, key := range s.row.Index {
 		remove(t.index, key, s)
 	}
 	return s.row
 }
 
-// collect appends the rows that match to rows, in no order. It looks at the
-// smallest set that holds them all.
+// collect appends the matching rows to rows, unordered. It scans the smallest set that contains
+// them all.
 func (t *table) collect(rows []*Row, namespace, index string) []*Row {
 	switch {
 	case t == nil:
@@ -102,7 +102,7 @@ func (t *table) collect(rows []*Row, namespace, index string) []*Row {
 			}
 		}
 	case namespace != "":
-		set := t.spaces[namespace]
+		set := t.namespaces[namespace]
 		rows = slices.Grow(rows, len(set))
 		for s := range set {
 			rows = append(rows, s.row)

@@ -2,20 +2,20 @@ package state
 
 import "github.com/skein-dev/skein/internal/notify"
 
-// A Watch says that rows of its selectors have changed. Close it after use.
+// Watch signals changes to the rows that match its selectors. Close it after use.
 type Watch struct {
 	store     *Store
 	selectors []Selector
 	c         notify.Signal
-	late      notify.Signal // as c, for selectors that are Late
+	late      notify.Signal // like c, for Late selectors
 
-	// Guarded by the store's mutex. Only a writer sets pending and only the
-	// watch's one reader clears it, so to read it a read lock will do.
-	pending uint64 // position of the first change not looked at, 0: none
-	laps    bool   // wants to be told of laps of the ring
+	// The fields below are guarded by the store's mutex. The store's writer sets pending, and only
+	// the watch's single reader clears it, so that reader needs only the read lock.
+	pending uint64 // ring position of the first unread change; 0 if none
+	laps    bool   // also signal on each lap of the ring
 }
 
-// Changed returns a Watch of rows that match any of the selectors, from now on.
+// Changed returns a Watch for future changes to rows that match any of the selectors.
 func (s *Store) Changed(selectors ...Selector) *Watch {
 	return s.watch(selectors, false)
 }
@@ -28,12 +28,12 @@ func (s *Store) watch(selectors []Selector, laps bool) *Watch {
 	return w
 }
 
-// C returns a channel, always the same, that delivers a signal after a matching
-// change, a restore or a new store ID. Signals merge and may be spurious: they say
-// "look again".
+// C returns a channel that is signaled after a matching change, a restore or a new store ID. It
+// always returns the same channel. Signals are coalesced and may be spurious, so the receiver must
+// re-read the store.
 func (w *Watch) C() <-chan struct{} { return w.c }
 
-// Close ends the watch; C delivers nothing more than what waits in it.
+// Close stops the watch. C may still deliver a signal that was already pending.
 func (w *Watch) Close() {
 	w.store.mu.Lock()
 	defer w.store.mu.Unlock()
@@ -53,7 +53,7 @@ func (w *Watch) mark(at uint64, late bool) {
 	w.c.Notify()
 }
 
-// take returns the position of the first change since it was last called, or 0.
+// take returns the position of the first change since the previous call, or 0.
 func (w *Watch) take() uint64 {
 	at := w.pending
 	w.pending = 0
@@ -63,14 +63,14 @@ func (w *Watch) take() uint64 {
 // scope is a selector without its kind.
 type scope struct{ namespace, index string }
 
-// kindWatches are the watches of one kind by what they select. The counts tell
-// which lookups can be saved.
+// kindWatches indexes the watches of one kind by scope. The counts let notify skip unnecessary
+// lookups.
 type kindWatches struct {
 	scopes                       map[scope]map[*Watch]bool // whether the selector is Late
 	byNamespace, byIndex, byBoth int
 }
 
-// watches finds those whom a change matters to without asking the others.
+// watches indexes watches by kind, so that a change visits only the watches that it affects.
 type watches map[string]*kindWatches
 
 func (ws watches) add(w *Watch) {
@@ -85,8 +85,8 @@ func (ws watches) add(w *Watch) {
 			k.scopes[at] = make(map[*Watch]bool)
 			k.count(at, 1)
 		}
-		late, again := k.scopes[at][w]
-		k.scopes[at][w] = sel.Late && (late || !again)
+		late, exists := k.scopes[at][w]
+		k.scopes[at][w] = sel.Late && (late || !exists)
 	}
 }
 
@@ -107,7 +107,7 @@ func (ws watches) remove(w *Watch) {
 	}
 }
 
-// count keeps how many scopes there are of each shape.
+// count adjusts the number of scopes that have the same shape as s.
 func (k *kindWatches) count(s scope, n int) {
 	switch {
 	case s.namespace != "" && s.index != "":
@@ -119,7 +119,7 @@ func (k *kindWatches) count(s scope, n int) {
 	}
 }
 
-// notify marks the watches that select either row of the change at a position.
+// notify marks the watches that select either row of the change at the given position.
 func (ws watches) notify(at uint64, old, row *Row) {
 	for _, r := range [2]*Row{old, row} {
 		if r == nil {
@@ -161,7 +161,7 @@ func (ws watches) all() {
 	ws.each((*Watch).signal)
 }
 
-// lap signals the watches that want to know of laps.
+// lap signals the watches that subscribed to laps.
 func (ws watches) lap() {
 	ws.each(func(w *Watch) {
 		if w.laps {

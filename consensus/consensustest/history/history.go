@@ -1,8 +1,7 @@
-// Package history judges what users of a cluster were told. A Registers history
-// holds reads, writes and deletions of objects, some of unknown outcome, and is
-// judged by whether they could have happened one after the other (linearizable,
-// Herlihy and Wing 1990; porcupine does the search). A Stream judges what one
-// follower was told, and Agreement whether all followers were told the same.
+// Package history checks the consistency of what a cluster's clients observed. Registers records
+// reads, writes and deletes, some with unknown outcome, and uses porcupine to check that they are
+// linearizable (Herlihy and Wing 1990). Stream checks the batches that one follower received, and
+// Agreement checks that all followers saw the same state.
 package history
 
 import (
@@ -17,58 +16,56 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// A Kind is what was asked of an object.
+// Kind is the type of a request.
 type Kind int
 
-// The kinds.
+// Request kinds.
 const (
 	Read Kind = iota
 	Write
 	Delete
 )
 
-// Absent is the value of an object that is not there. No write has it.
+// Absent is the value of an object that does not exist. It must not be written.
 const Absent = ""
 
-// A Request asks something of the object at Key. Values must be told apart: no
-// two writes of one history have the same.
+// Request is an operation on the object at Key. All writes in a history must have distinct values.
 type Request struct {
 	Key  string
 	Kind Kind
-	// Value is what is written.
+	// Value is the value to write.
 	Value string
-	// Expect, where Based is set, is what a write or deletion is based on: it is
-	// refused if the object holds anything else.
+	// If Conditional is set, a write or delete is rejected unless the object's value is Expect.
 	Expect string
 	Based  bool
 }
 
-// An Outcome is what became of a request.
+// Outcome is the result of a request.
 type Outcome int
 
-// The outcomes. A request that was surely not made need not be recorded.
+// Request outcomes. A request that definitely had no effect need not be recorded.
 const (
 	Done    Outcome = iota
-	Refused         // what it was based on is not so
-	Unknown         // it may have happened, or happen later, or never
+	Refused         // the precondition did not hold
+	Unknown         // may have taken effect, may do so later, or may never
 )
 
-// An Answer is an outcome, and for a read the value.
+// Response is the outcome of a request and, for a read, the value.
 type Answer struct {
 	Outcome Outcome
 	Value   string
 }
 
-// Registers is a history. It is safe for concurrent use. The zero value is
-// empty.
+// Registers is a history of requests. It is safe for concurrent use. The zero value is an empty
+// history.
 type Registers struct {
 	mu  sync.Mutex
 	now int64
 	ops []porcupine.Operation
 }
 
-// Begin says that a request is about to be made. Calls are put in order by
-// counting, as in virtual time much happens in one instant.
+// Begin returns the start time for a request that is about to be made. Time is a counter, because
+// many events share an instant in virtual time.
 func (r *Registers) Begin() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,12 +73,12 @@ func (r *Registers) Begin() int64 {
 	return r.now
 }
 
-// End notes the answer to the request that begun belongs to.
-func (r *Registers) End(client int, begun int64, in Request, out Answer) {
+// End records the response to the request that began at start.
+func (r *Registers) End(client int, start int64, in Request, out Answer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.now++
-	op := porcupine.Operation{ClientId: client, Input: in, Call: begun, Output: out, Return: r.now}
+	op := porcupine.Operation{ClientId: client, Input: in, Call: start, Output: out, Return: r.now}
 	if out.Outcome == Unknown {
 		if in.Kind == Read {
 			return
@@ -91,20 +88,19 @@ func (r *Registers) End(client int, begun int64, in Request, out Answer) {
 	r.ops = append(r.ops, op)
 }
 
-// Len is how many requests were recorded.
+// Len returns the number of recorded requests.
 func (r *Registers) Len() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return len(r.ops)
 }
 
-// ErrTooLong says that a history could not be judged in the time given.
-var ErrTooLong = errors.New("history takes too long to judge")
+// ErrTooLong means that the check did not finish in time.
+var ErrTooLong = errors.New("linearizability check timed out")
 
-// Check returns nil if the history could have happened one request after the
-// other. It takes at most patience, of the wall clock, and then returns
-// ErrTooLong.
-func (r *Registers) Check(patience time.Duration) error {
+// Check returns nil if the history is linearizable. It returns ErrTooLong after timeout of real
+// time.
+func (r *Registers) Check(timeout time.Duration) error {
 	r.mu.Lock()
 	ops := slices.Clone(r.ops)
 	r.mu.Unlock()
@@ -113,35 +109,35 @@ func (r *Registers) Check(patience time.Duration) error {
 		key := request(op.Input).Key
 		byKey[key] = append(byKey[key], op)
 	}
-	end := time.Now().Add(patience)
+	end := time.Now().Add(timeout)
 	for key, ops := range byKey {
 		switch porcupine.CheckOperationsTimeout(model, ops, max(time.Until(end), time.Millisecond)) {
 		case porcupine.Illegal:
-			return fmt.Errorf("%d requests of %q fit no order:\n%s", len(ops), key, tell(ops))
+			return fmt.Errorf("%d requests for %q are not linearizable:\n%s", len(ops), key, formatOps(ops))
 		case porcupine.Unknown:
-			return fmt.Errorf("%d requests of %q: %w", len(ops), key, ErrTooLong)
+			return fmt.Errorf("%d requests for %q: %w", len(ops), key, ErrTooLong)
 		}
 	}
 	return nil
 }
 
-func request(in any) Request { return in.(Request) } //nolint:forcetypeassert // of our own
-func answer(out any) Answer  { return out.(Answer) } //nolint:forcetypeassert // of our own
+func request(in any) Request  { return in.(Request) } //nolint:forcetypeassert // set by End
+func response(out any) Answer { return out.(Answer) } //nolint:forcetypeassert // set by End
 
-// model is one object: its state is the value that it holds.
+// model describes one object, whose state is its value.
 var model = porcupine.Model{
 	Init: func() any { return Absent },
 	Step: func(state, input, output any) (bool, any) {
-		in, out := request(input), answer(output)
+		in, out := request(input), response(output)
 		if in.Kind == Read {
 			return out.Value == state, state
 		}
-		holds := !in.Based || in.Expect == state
+		matches := !in.Based || in.Expect == state
 		switch {
 		case out.Outcome == Refused:
-			return !holds, state
-		case !holds:
-			return out.Outcome == Unknown, state // refused, and nobody was told
+			return !matches, state
+		case !matches:
+			return out.Outcome == Unknown, state // rejected, but the client got no response
 		case in.Kind == Delete:
 			return true, Absent
 		default:
@@ -151,15 +147,15 @@ var model = porcupine.Model{
 	Equal: func(a, b any) bool { return a == b },
 }
 
-// tell lists requests for a person, the last ones of many.
-func tell(ops []porcupine.Operation) string {
+// formatOps formats the last 60 requests for a failure message.
+func formatOps(ops []porcupine.Operation) string {
 	slices.SortFunc(ops, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 	if len(ops) > 60 {
 		ops = ops[len(ops)-60:]
 	}
 	var out strings.Builder
 	for _, op := range ops {
-		in, got := request(op.Input), answer(op.Output)
+		in, got := request(op.Input), response(op.Output)
 		end := fmt.Sprint(op.Return)
 		if got.Outcome == Unknown {
 			end = "?"
@@ -174,9 +170,9 @@ func tell(ops []porcupine.Operation) string {
 			fmt.Fprint(&out, "delete")
 		}
 		if in.Based {
-			fmt.Fprintf(&out, " over %q", in.Expect)
+			fmt.Fprintf(&out, " if %q", in.Expect)
 		}
-		fmt.Fprintln(&out, [...]string{"", ": refused", ": nobody knows"}[got.Outcome])
+		fmt.Fprintln(&out, [...]string{"", ": rejected", ": outcome unknown"}[got.Outcome])
 	}
 	return out.String()
 }

@@ -13,63 +13,63 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Stream judges what one follower is told, across as many connections as it
-// takes: within one, indexes rise and every change is one; a connection that
-// resumes begins where the last one ended, or with a Reset; time goes back only
-// by a Reset. It keeps the copy that the follower would have.
+// Stream checks the batches that one follower receives, across reconnections. Within a connection,
+// the index must increase and every change must be new. A resumed connection must start where the
+// last one ended, or with a Reset. Only a Reset may move the index backward. Stream maintains the
+// rows that the follower would have.
 type Stream struct {
-	rows   map[state.Key]*state.Row
-	index  uint64
-	epoch  string
-	begun  bool
-	agreed *Agreement
-	name   string
+	rows    map[state.Key]*state.Row
+	index   uint64
+	epoch   string
+	started bool
+	agreed  *Agreement
+	name    string
 }
 
-// NewStream returns one that has been told nothing. Agreed, if not nil, compares
-// it with others.
+// NewStream returns an empty stream. If agreed is not nil, the stream is compared with others
+// through it.
 func NewStream(name string, agreed *Agreement) *Stream {
 	return &Stream{name: name, rows: map[state.Key]*state.Row{}, agreed: agreed}
 }
 
-// Begin says that the follower held these rows before, as of an index of an
-// store ID, and compares it with others from now on.
+// Begin sets the rows that the follower already has as of the given index and store ID, and the
+// Agreement to use from now on.
 func (s *Stream) Begin(rows []*state.Row, index uint64, epoch string, agreed *Agreement) {
-	s.index, s.epoch, s.begun, s.agreed = index, epoch, false, agreed
+	s.index, s.epoch, s.started, s.agreed = index, epoch, false, agreed
 	clear(s.rows)
 	for _, row := range rows {
 		s.rows[row.Key] = row
 	}
 }
 
-// Resume says that a new connection was made, at the same place.
-func (s *Stream) Resume() { s.begun = false }
+// Resume records that the follower reconnected at its current position.
+func (s *Stream) Resume() { s.started = false }
 
-// Told takes one whole step and returns what is wrong with it.
+// Observe applies one complete step and returns any violations.
 func (s *Stream) Told(b state.Batch) error {
-	first := !s.begun
-	s.begun = true
+	first := !s.started
+	s.started = true
 	var problems []error
-	wrong := func(format string, args ...any) {
+	addProblem := func(format string, args ...any) {
 		problems = append(problems, fmt.Errorf(s.name+" at "+fmt.Sprint(b.Index)+" after "+fmt.Sprint(s.index)+": "+format, args...))
 	}
 	switch {
 	case b.Reset:
 		clear(s.rows)
 	case b.More:
-		wrong("only part of a step was told")
+		addProblem("incomplete step")
 	case first && s.index == 0:
-		wrong("the beginning is missing")
+		addProblem("missing initial snapshot")
 	case b.StoreID != s.epoch:
-		wrong("epoch changed from %q to %q without a reset", s.epoch, b.StoreID)
+		addProblem("store ID changed from %q to %q without a reset", s.epoch, b.StoreID)
 	case b.Index < s.index:
-		wrong("time went back without a reset")
+		addProblem("index decreased without a reset")
 	case !first && b.Index == s.index:
-		wrong("the same index was told twice")
+		addProblem("same index sent twice")
 	}
 	for _, key := range b.Deletes {
 		if _, ok := s.rows[key]; !ok {
-			wrong("%s was deleted, and was not there", key)
+			addProblem("%s was deleted but did not exist", key)
 		}
 		delete(s.rows, key)
 	}
@@ -77,11 +77,11 @@ func (s *Stream) Told(b state.Batch) error {
 		old := s.rows[row.Key]
 		switch {
 		case row.Version > b.Index:
-			wrong("%s has version %d", row.Key, row.Version)
+			addProblem("%s has version %d", row.Key, row.Version)
 		case !b.Reset && row.Version <= s.index:
-			wrong("%s of version %d is told only now", row.Key, row.Version)
+			addProblem("%s at version %d was sent late", row.Key, row.Version)
 		case old != nil && old.Version >= row.Version:
-			wrong("%s went from version %d to %d", row.Key, old.Version, row.Version)
+			addProblem("%s went from version %d to %d", row.Key, old.Version, row.Version)
 		}
 		s.rows[row.Key] = row
 	}
@@ -92,7 +92,7 @@ func (s *Stream) Told(b state.Batch) error {
 	return errors.Join(problems...)
 }
 
-// Equal returns nil if the copy is what a store holds in the end.
+// Equal returns nil if the follower's rows match rows, the final contents of the store.
 func (s *Stream) Equal(rows []*state.Row) error {
 	want := map[state.Key]*state.Row{}
 	for _, row := range rows {
@@ -102,9 +102,9 @@ func (s *Stream) Equal(rows []*state.Row) error {
 	for _, key := range slices.SortedFunc(maps.Keys(want), state.Key.Compare) {
 		got, ok := s.rows[key]
 		if !ok {
-			problems = append(problems, fmt.Errorf("%s was never told of %s", s.name, key))
+			problems = append(problems, fmt.Errorf("%s never received %s", s.name, key))
 		} else if w := want[key]; got.Version != w.Version || !bytes.Equal(got.Body, w.Body) {
-			problems = append(problems, fmt.Errorf("%s has %s of version %d, the store of %d", s.name, key, got.Version, w.Version))
+			problems = append(problems, fmt.Errorf("%s has %s at version %d, want %d", s.name, key, got.Version, w.Version))
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(s.rows), state.Key.Compare) {
@@ -115,49 +115,49 @@ func (s *Stream) Equal(rows []*state.Row) error {
 	return errors.Join(problems...)
 }
 
-// Agreement compares what different stores and followers hold at one index of
-// one store ID. It is safe for concurrent use.
+// Agreement checks that stores and followers have the same rows at the same store ID and index. It
+// is safe for concurrent use.
 type Agreement struct {
 	mu   sync.Mutex
-	seen map[place]holding
+	seen map[position]observation
 }
 
-type place struct {
+type position struct {
 	epoch string
 	index uint64
 }
 
-type holding struct {
+type observation struct {
 	sum  uint64
 	name string
 }
 
-// NewAgreement returns one that has seen nothing.
-func NewAgreement() *Agreement { return &Agreement{seen: map[place]holding{}} }
+// NewAgreement returns an empty Agreement.
+func NewAgreement() *Agreement { return &Agreement{seen: map[position]observation{}} }
 
-// Compare returns an error if another held other rows at that index.
+// Compare returns an error if different rows were reported for the same store ID and index.
 func (a *Agreement) Compare(name, epoch string, index uint64, rows map[state.Key]*state.Row) error {
 	sum := uint64(0)
-	for _, row := range rows { // in any order
+	for _, row := range rows { // the sum is independent of order
 		h := fnv.New64a()
 		fmt.Fprintf(h, "%q %q %q %d %q", row.Key.Kind, row.Key.Namespace, row.Key.Name, row.Version, row.Body)
 		sum += h.Sum64() | 1
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	at := place{epoch, index}
-	have, ok := a.seen[at]
+	at := position{epoch, index}
+	prev, ok := a.seen[at]
 	if !ok {
-		a.seen[at] = holding{sum, name}
+		a.seen[at] = observation{sum, name}
 		return nil
 	}
-	if have.sum != sum {
-		return fmt.Errorf("%s and %s differ at index %d", cmp.Or(name, "somebody"), have.name, index)
+	if prev.sum != sum {
+		return fmt.Errorf("%s and %s differ at index %d", cmp.Or(name, "unnamed follower"), prev.name, index)
 	}
 	return nil
 }
 
-// Places is how many indexes were compared.
+// Len returns the number of distinct positions seen.
 func (a *Agreement) Places() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()

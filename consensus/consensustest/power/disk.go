@@ -10,46 +10,45 @@ import (
 	"strings"
 )
 
-const sector = 512 // bytes that a disk writes whole
+const sector = 512 // unit of atomic writes, in bytes
 
-// A Disk is what lies below a directory, as far as it is safe and as far as it
-// is not.
+// Disk models a directory tree with both its synced and its unsynced changes.
 type Disk struct {
 	root *node
-	seq  int // of changes
+	seq  int // number of the latest change
 }
 
-// A node is a file or a directory.
+// node is a file or a directory.
 type node struct {
 	dir bool
 
-	names, safeNames map[string]*node // of a directory
-	renamed          []naming         // not synced, oldest first
+	names, durableNames map[string]*node // directory entries
+	renamed             []dirChange      // unsynced, oldest first
 
-	size    int64 // of a file, as the process sees it
-	safe    []byte
-	written []write // not synced, oldest first
+	size    int64 // file size as the process sees it
+	durable []byte
+	written []write // unsynced, oldest first
 }
 
-// A naming is a change to a directory; a nil node is a name that goes.
-type naming struct {
+// dirChange is an atomic change to a directory. A nil node removes the name.
+type dirChange struct {
 	seq   int
 	names map[string]*node
 }
 
-// A write puts data at an offset, or, with no data, gives the file a size.
+// write stores data at an offset. If data is nil, it sets the file size to off.
 type write struct {
-	seq  int
-	off  int64
-	data []byte
-	cut  bool // the size may be smaller than it was
+	seq      int
+	off      int64
+	data     []byte
+	truncate bool // the file may shrink
 }
 
 func newDir() *node {
-	return &node{dir: true, names: make(map[string]*node), safeNames: make(map[string]*node)}
+	return &node{dir: true, names: make(map[string]*node), durableNames: make(map[string]*node)}
 }
 
-// find returns what is at a path relative to the root, nil if nothing is.
+// find returns the node at a path relative to the root, or nil.
 func (d *Disk) find(path string) *node {
 	n := d.root
 	for _, name := range strings.Split(path, "/") {
@@ -64,14 +63,14 @@ func (d *Disk) find(path string) *node {
 	return n
 }
 
-// rename changes names in one directory, all at once.
+// rename atomically changes entries of one directory.
 func (d *Disk) rename(dir string, names map[string]*node) error {
 	n := d.find(dir)
 	if n == nil || !n.dir {
-		return fmt.Errorf("no directory %q is known", dir)
+		return fmt.Errorf("unknown directory %q", dir)
 	}
 	d.seq++
-	n.renamed = append(n.renamed, naming{d.seq, names})
+	n.renamed = append(n.renamed, dirChange{d.seq, names})
 	apply(n.names, names)
 	return nil
 }
@@ -92,37 +91,38 @@ func (d *Disk) write(n *node, off int64, data []byte) {
 	n.size = max(n.size, off+int64(len(data)))
 }
 
-func (d *Disk) resize(n *node, size int64, cut bool) {
+func (d *Disk) resize(n *node, size int64, truncate bool) {
 	d.seq++
-	n.written = append(n.written, write{seq: d.seq, off: size, cut: cut})
-	if cut || size > n.size {
+	n.written = append(n.written, write{seq: d.seq, off: size, truncate: truncate})
+	if truncate || size > n.size {
 		n.size = size
 	}
 }
 
-// sync makes safe what n had when the sync began, before change seq.
+// sync makes n's changes durable up to and including seq, the latest change when the sync began.
 func (n *node) sync(seq int) {
 	for len(n.renamed) > 0 && n.renamed[0].seq <= seq {
-		apply(n.safeNames, n.renamed[0].names)
+		apply(n.durableNames, n.renamed[0].names)
 		n.renamed = n.renamed[1:]
 	}
 	for len(n.written) > 0 && n.written[0].seq <= seq {
-		n.safe = n.written[0].to(n.safe, nil)
+		n.durable = n.written[0].applyTo(n.durable, nil)
 		n.written = n.written[1:]
 	}
 }
 
-// to returns the content after the write; chance, if any, tears it.
-func (w write) to(content []byte, chance func() bool) []byte {
-	if chance == nil {
-		chance = func() bool { return true }
+// applyTo returns content with the write applied. If keep is not nil, it decides which sectors
+// reach the disk.
+func (w write) applyTo(content []byte, keep func() bool) []byte {
+	if keep == nil {
+		keep = func() bool { return true }
 	}
 	if w.data == nil {
 		switch size := int(w.off); {
-		case !chance():
+		case !keep():
 		case size > len(content):
 			content = append(content, make([]byte, size-len(content))...)
-		case w.cut:
+		case w.truncate:
 			content = content[:size:size]
 		}
 		return content
@@ -130,7 +130,7 @@ func (w write) to(content []byte, chance func() bool) []byte {
 	for from := 0; from < len(w.data); {
 		at := int(w.off) + from
 		end := min(len(w.data), from+sector-at%sector)
-		if chance() {
+		if keep() {
 			if missing := at + end - from - len(content); missing > 0 {
 				content = append(content, make([]byte, missing)...)
 			}
@@ -141,41 +141,41 @@ func (w write) to(content []byte, chance func() bool) []byte {
 	return content
 }
 
-// Lost writes to dir, which it makes, what is there if the disk had written
-// nothing that it need not.
+// Lost creates dir and writes to it the state in which all unsynced changes were lost.
 func (d *Disk) Lost(dir string) error {
 	return d.root.put(dir, func(int) int { return 0 }, func() func() bool { return func() bool { return false } })
 }
 
-// Kept writes to dir what is there if the disk had written all.
+// Kept writes to dir the state in which all changes reached the disk.
 func (d *Disk) Kept(dir string) error {
 	return d.root.put(dir, func(n int) int { return n }, func() func() bool { return nil })
 }
 
-// Torn writes to dir what is there if the disk had written some of it.
-func (d *Disk) Torn(dir string, chance *rand.Rand) error {
-	// Where all sectors are alike in chance, hardly a write of many is whole.
+// Torn writes to dir a state in which a random subset of the unsynced changes reached the disk.
+func (d *Disk) Torn(dir string, rng *rand.Rand) error {
+	// Choose a probability per write. With a single one for all sectors, a large write would almost
+	// never survive intact.
 	each := func() func() bool {
-		share := []float64{0, 0.1, 0.5, 0.9, 1}[chance.IntN(5)]
-		return func() bool { return chance.Float64() < share }
+		share := []float64{0, 0.1, 0.5, 0.9, 1}[rng.IntN(5)]
+		return func() bool { return rng.Float64() < share }
 	}
-	return d.root.put(dir, func(n int) int { return chance.IntN(n + 1) }, each)
+	return d.root.put(dir, func(n int) int { return rng.IntN(n + 1) }, each)
 }
 
-// put writes n to path: a number of the changes to the names of each directory,
-// and of each write to a file the sectors that its own chance keeps.
-func (n *node) put(path string, renames func(of int) int, each func() func() bool) error {
+// put writes n to path. renames chooses how many unsynced changes of each directory survive. For
+// each unsynced write, each returns a function that chooses the surviving sectors.
+func (n *node) put(path string, renames func(total int) int, each func() func() bool) error {
 	if !n.dir {
-		content := append([]byte(nil), n.safe...)
+		content := append([]byte(nil), n.durable...)
 		for _, w := range n.written {
-			content = w.to(content, each())
+			content = w.applyTo(content, each())
 		}
 		return writeSparse(path, content)
 	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
-		return err //nolint:wrapcheck // for a test, which says more
+		return err //nolint:wrapcheck // test helper; the caller adds context
 	}
-	names := maps.Clone(n.safeNames)
+	names := maps.Clone(n.durableNames)
 	for _, change := range n.renamed[:renames(len(n.renamed))] {
 		apply(names, change.names)
 	}
@@ -187,15 +187,15 @@ func (n *node) put(path string, renames func(of int) int, each func() func() boo
 	return nil
 }
 
-// writeSparse writes a file, and leaves a hole for the zeros at its end: files of a log are
-// made as large as they may get.
+// writeSparse writes a file with a hole in place of its trailing zeros, because log segments are
+// preallocated.
 func writeSparse(path string, content []byte) error {
 	end := len(content)
 	for end >= len(zeros) && bytes.Equal(content[end-len(zeros):end], zeros[:]) {
 		end -= len(zeros)
 	}
 	if err := os.WriteFile(path, content[:end], 0o600); err != nil || end == len(content) {
-		return err //nolint:wrapcheck // for a test, which says more
+		return err //nolint:wrapcheck // test helper; the caller adds context
 	}
 	return os.Truncate(path, int64(len(content))) //nolint:wrapcheck // as above
 }

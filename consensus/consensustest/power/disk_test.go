@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// content returns what a file has on a disk that was written out, "-" if there
-// is none.
+// content writes out a disk state with put and returns the contents of path, or "-" if it does not
+// exist.
 func content(t *testing.T, put func(string) error, path string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "disk")
@@ -33,21 +33,21 @@ func TestOnlyWhatWasSyncedIsSafe(t *testing.T) {
 	expect := func(when, lost, kept string) {
 		t.Helper()
 		if got := content(t, d.Lost, "a"); got != lost {
-			t.Errorf("%s: %q is there if the rest is lost, want %q", when, got, lost)
+			t.Errorf("%s: Lost content = %q, want %q", when, got, lost)
 		}
 		if got := content(t, d.Kept, "a"); got != kept {
-			t.Errorf("%s: %q is there if all is kept, want %q", when, got, kept)
+			t.Errorf("%s: Kept content = %q, want %q", when, got, kept)
 		}
 	}
 	expect("written", "-", "old")
 	file.sync(d.seq)
-	expect("the file is synced, and its name is not", "-", "old")
+	expect("file synced, directory not synced", "-", "old")
 	d.root.sync(d.seq)
 	expect("synced", "old", "old")
-	begun := d.seq
+	syncStart := d.seq
 	d.write(file, 0, []byte("new"))
-	file.sync(begun)
-	expect("written since the sync began", "old", "new")
+	file.sync(syncStart)
+	expect("written during the sync", "old", "new")
 	d.resize(file, 1, true)
 	expect("cut", "old", "n")
 	if err := d.rename("", map[string]*node{"a": nil, "b": file}); err != nil {
@@ -55,9 +55,9 @@ func TestOnlyWhatWasSyncedIsSafe(t *testing.T) {
 	}
 	expect("renamed", "old", "-")
 	d.root.sync(d.seq)
-	expect("the name is synced, and the file is not", "-", "-")
+	expect("directory synced, file not synced", "-", "-")
 	if got := content(t, d.Lost, "b"); got != "old" {
-		t.Errorf("%q has the new name, want what was safe", got)
+		t.Errorf("renamed file contains %q, want the synced content", got)
 	}
 }
 
@@ -71,10 +71,10 @@ func TestATornWriteKeepsSectorsWhole(t *testing.T) {
 	file.sync(d.seq)
 	d.root.sync(d.seq)
 	d.write(file, sector/2, bytes.Repeat([]byte("n"), 3*sector))
-	chance := rand.New(rand.NewPCG(1, 1)) //nolint:gosec // not a secret
+	rng := rand.New(rand.NewPCG(1, 1)) //nolint:gosec // test data
 	mixed := 0
 	for range 50 {
-		got := content(t, func(dir string) error { return d.Torn(dir, chance) }, "a")
+		got := content(t, func(dir string) error { return d.Torn(dir, rng) }, "a")
 		changes := 0
 		for i := 1; i < len(got); i++ {
 			if got[i] == got[i-1] {
@@ -86,13 +86,13 @@ func TestATornWriteKeepsSectorsWhole(t *testing.T) {
 			}
 		}
 		if len(got) != 4*sector {
-			t.Fatalf("%d bytes are left of %d", len(got), 4*sector)
+			t.Fatalf("file size = %d, want %d", len(got), 4*sector)
 		}
 		if changes > 2 {
 			mixed++
 		}
 	}
 	if mixed == 0 {
-		t.Error("nothing was ever torn in the middle")
+		t.Error("no write was torn in the middle")
 	}
 }

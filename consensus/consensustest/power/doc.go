@@ -1,13 +1,11 @@
-// Package power shows what a process leaves if the power goes. Run starts a
-// program, and follows every system call of it that changes files below a
-// directory. Whenever one of its syncs begins or has ended, a Disk knows what is
-// safe by then, and writes out what a disk may hold if the power went: with all,
-// nothing, or torn parts of the rest. Survives checks all of these.
+// Package power simulates power loss for a real program. Run starts the program and traces every
+// system call that changes files under a directory. Before and after each sync, a Disk has the data
+// that is durable at that point, and can write out the states that a power loss might leave: with
+// all, none or torn parts of the unsynced data. Survives checks all of these states.
 //
-// The model is stricter than most filesystems. A sync makes safe the content of
-// that file alone: its name is safe when its directory was synced. What was not
-// synced is lost or kept in sectors of 512 bytes; truncations and allocations are
-// lost or kept as such; of the changes to the names in one directory the first
-// so many are kept. Writes through shared memory and links are not modelled: Run
-// fails when it sees one.
+// The model is stricter than most file systems. Syncing a file makes only its contents durable; its
+// name is durable once its directory is synced. Unsynced data is lost or kept in 512-byte sectors.
+// Truncations and allocations are lost or kept as a whole. Of the changes to one directory, a
+// prefix is kept. Links and writes through shared mappings are not modeled, and Run fails if it
+// sees one.
 package power

@@ -10,88 +10,88 @@ import (
 	"sync"
 )
 
-// A Check looks at what a directory holds after the power went, and at what the program
-// had said by then.
-type Check func(dir, said string) error
+// Check validates the contents of dir after a power loss, given the program's output up to that
+// point.
+type Check func(dir, output string) error
 
-// Survives runs a program, and has check look at all that may be left if the power goes
-// at any of its syncs, or after its end: nothing that need not be there, everything, and so
-// many times something torn. It returns the syncs at which the power was cut, and what
-// check found wrong.
-func Survives(life Life, torn int, check Check) (cuts []string, wrong []error, err error) {
+// Survives runs a program and simulates a power loss at each of its syncs and after it exits. At
+// each point it calls check with no unsynced data, with all of it, and with torn random subsets of
+// it. It returns the crash points and the errors from check.
+func Survives(workload Life, torn int, check Check) (cuts []string, failures []error, err error) {
 	var mu sync.Mutex
-	var group sync.WaitGroup
-	busy := make(chan struct{}, 6) // most of the time is spent waiting for the disk
-	life.Look = func(d *Death) {
+	var wg sync.WaitGroup
+	sem := make(chan struct{}, 6) // checks mostly wait for the disk
+	workload.Look = func(d *Death) {
 		if d.At != "" {
 			cuts = append(cuts, d.At)
 		}
-		for _, left := range d.left(torn) {
-			busy <- struct{}{}
-			dir, err := left.put()
-			group.Go(func() {
-				defer func() { <-busy }()
-				if err := left.check(dir, err, check); err != nil {
+		for _, state := range d.states(torn) {
+			sem <- struct{}{}
+			dir, err := state.put()
+			wg.Go(func() {
+				defer func() { <-sem }()
+				if err := state.check(dir, err, check); err != nil {
 					mu.Lock()
 					defer mu.Unlock()
-					wrong = append(wrong, err)
+					failures = append(failures, err)
 				}
 			})
 		}
 	}
-	end, err := Run(life)
+	end, err := Run(workload)
 	if err == nil {
-		life.Look(end)
+		workload.Look(end)
 	}
-	group.Wait()
-	return cuts, wrong, err
+	wg.Wait()
+	return cuts, failures, err
 }
 
-// Wrong has check look at what may be left, as Survives does, and returns what it finds.
-func (d *Death) Wrong(torn int, check Check) (wrong []error) {
-	for _, left := range d.left(torn) {
-		dir, err := left.put()
-		if err := left.check(dir, err, check); err != nil {
-			wrong = append(wrong, err)
+// Verify calls check on the possible disk states of this crash, as Survives does, and returns the
+// errors.
+func (d *Death) Wrong(torn int, check Check) (failures []error) {
+	for _, state := range d.states(torn) {
+		dir, err := state.put()
+		if err := state.check(dir, err, check); err != nil {
+			failures = append(failures, err)
 		}
 	}
-	return wrong
+	return failures
 }
 
-// A remainder is one of the things that a disk may hold.
-type remainder struct {
-	death *Death
+// diskState is one possible state of the disk after a crash.
+type diskState struct {
+	crash *Death
 	kind  string
 	write func(dir string) error
 }
 
-func (d *Death) left(torn int) []remainder {
-	all := []remainder{{d, "lost", d.Disk.Lost}, {d, "kept", d.Disk.Kept}}
-	chance := rand.New(rand.NewPCG(uint64(d.Cut), 1)) //nolint:gosec // not a secret
+func (d *Death) states(torn int) []diskState {
+	all := []diskState{{d, "lost", d.Disk.Lost}, {d, "kept", d.Disk.Kept}}
+	rng := rand.New(rand.NewPCG(uint64(d.Cut), 1)) //nolint:gosec // test data
 	for range torn {
-		all = append(all, remainder{d, "torn", func(dir string) error { return d.Disk.Torn(dir, chance) }})
+		all = append(all, diskState{d, "torn", func(dir string) error { return d.Disk.Torn(dir, rng) }})
 	}
 	return all
 }
 
-// put writes it to a directory of its own.
-func (r remainder) put() (dir string, err error) {
+// put writes the state to a new temporary directory.
+func (r diskState) put() (dir string, err error) {
 	if dir, err = os.MkdirTemp("", "power-"); err != nil {
-		return "", err //nolint:wrapcheck // for a test, which says more
+		return "", err //nolint:wrapcheck // test helper; the caller adds context
 	}
 	return dir, r.write(filepath.Join(dir, "left"))
 }
 
-// check has a directory looked at that put has written, and removes it.
-func (r remainder) check(dir string, err error, check Check) error {
+// check validates the directory that put wrote, and then removes it.
+func (r diskState) check(dir string, err error, check Check) error {
 	if err == nil {
-		err = check(filepath.Join(dir, "left"), r.death.Said)
+		err = check(filepath.Join(dir, "left"), r.crash.Said)
 	}
 	if dir != "" {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
 	if err != nil {
-		return fmt.Errorf("%s, unsynced %s, after %q: %w", cmp.Or(r.death.At, "at the end"), r.kind, r.death.Said, err)
+		return fmt.Errorf("%s, unsynced %s, after %q: %w", cmp.Or(r.crash.At, "at the end"), r.kind, r.crash.Said, err)
 	}
 	return nil
 }

@@ -14,77 +14,76 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Life is how a program is run. It finds a pipe at descriptor 3: what it says
-// there is what it promises.
+// Workload describes a program to run. The program acknowledges completed work by writing to the
+// pipe at descriptor 3.
 type Life struct {
 	Args []string // the program and its arguments
 	Env  []string
-	Root string // a directory that is empty; elsewhere the program may do as it likes
+	Root string // an empty directory; changes outside it are ignored
 
-	// Look is shown what would be left if the power went: as each sync below Root
-	// begins, and when it has ended. What it is given holds until it returns, and
-	// the program waits for it. nil: nobody looks.
+	// OnSync, if not nil, is called before and after each sync under Root with the state that a
+	// power loss would leave. The program is paused during the call, and the Crash is valid only
+	// until it returns.
 	Look func(*Death)
-	// Skip makes nothing of a sync of the file or directory at a path relative
-	// to Root, as if the program had forgotten it; nil: none.
+	// Skip, if not nil, reports whether to ignore a sync of the given path, relative to Root, as if
+	// the program had omitted it.
 	Skip func(path string) bool
 }
 
-// A Death is what is left when the power goes.
+// Crash is the state at the moment of a power loss.
 type Death struct {
 	Disk *Disk
-	Said string // by then
-	At   string // at which sync; empty if the program had ended by itself
-	Cut  int    // how many there were with this one
+	Said string // written to descriptor 3 so far
+	At   string // describes the sync; empty if the program had exited
+	Cut  int    // number of this crash point, starting at 1
 }
 
-// Run runs a program, and returns what is left once it has ended. It fails if the
-// program does, or does what is not modelled. Between two syncs the program may say as
-// much as a pipe holds.
-func Run(life Life) (*Death, error) {
+// Run runs a program and returns the state after it exits. It fails if the program fails or makes a
+// call that is not modeled. The program's output between two syncs must fit in the pipe's buffer.
+func Run(workload Life) (*Death, error) {
 	out, in, err := os.Pipe()
 	if err != nil {
-		return nil, fmt.Errorf("make pipe: %w", err)
+		return nil, fmt.Errorf("create pipe: %w", err)
 	}
 	defer out.Close()
-	t := &tracer{life: life, disk: &Disk{root: newDir()}, calls: make(map[int]*call), pipe: out}
-	ended := make(chan error, 1)
+	t := &tracer{workload: workload, disk: &Disk{root: newDir()}, calls: make(map[int]*call), pipe: out}
+	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // which is the only one that may trace; it ends with the goroutine
+		runtime.LockOSThread() // ptrace requires a single thread; it exits with the goroutine
 		err := t.run(in)
-		ended <- errors.Join(err, in.Close())
+		done <- errors.Join(err, in.Close())
 	}()
-	if err := <-ended; err != nil {
+	if err := <-done; err != nil {
 		return nil, err
 	}
 	rest, err := io.ReadAll(out)
 	if err != nil {
-		return nil, fmt.Errorf("read what the program says: %w", err)
+		return nil, fmt.Errorf("read the program's output: %w", err)
 	}
-	return &Death{Disk: t.disk, Said: string(append(t.said, rest...)), Cut: t.cuts + 1}, nil
+	return &Death{Disk: t.disk, Said: string(append(t.output, rest...)), Cut: t.cuts + 1}, nil
 }
 
-// A tracer follows one process and its threads.
+// tracer traces one process and its threads.
 type tracer struct {
-	life  Life
-	disk  *Disk
-	calls map[int]*call // by thread: nil is a thread that is in no call
-	syncs int
-	cuts  int
-	pipe  *os.File
-	said  []byte
+	workload Life
+	disk     *Disk
+	calls    map[int]*call // current call by thread; nil if there is none
+	syncs    int
+	cuts     int
+	pipe     *os.File
+	output   []byte
 }
 
 func (t *tracer) run(pipe *os.File) error {
-	p, err := os.StartProcess(t.life.Args[0], t.life.Args, &os.ProcAttr{
-		Env: t.life.Env, Files: []*os.File{nil, os.Stderr, os.Stderr, pipe},
+	p, err := os.StartProcess(t.workload.Args[0], t.workload.Args, &os.ProcAttr{
+		Env: t.workload.Env, Files: []*os.File{nil, os.Stderr, os.Stderr, pipe},
 		Sys: &syscall.SysProcAttr{Ptrace: true, Pdeathsig: syscall.SIGKILL},
 	})
 	if err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
 	pid := p.Pid
-	defer p.Release() //nolint:errcheck // it was waited for below
+	defer p.Release() //nolint:errcheck // reaped below
 	var status unix.WaitStatus
 	if _, err := unix.Wait4(pid, &status, unix.WALL|unix.WNOTHREAD, nil); err != nil || !status.Stopped() {
 		return fmt.Errorf("wait for the program to start: %v, %w", status, err)
@@ -97,7 +96,7 @@ func (t *tracer) run(pipe *os.File) error {
 	return t.follow(pid)
 }
 
-// follow follows the process until its end.
+// follow traces the process until it exits.
 func (t *tracer) follow(pid int) error {
 	var failed error
 	dead := false
@@ -118,7 +117,7 @@ func (t *tracer) follow(pid int) error {
 				continue
 			}
 			if !dead && status.ExitStatus() != 0 {
-				failed = fmt.Errorf("the program ended with %d, signal %v", status.ExitStatus(), status.Signal())
+				failed = fmt.Errorf("program exited with status %d, signal %v", status.ExitStatus(), status.Signal())
 			}
 			return failed
 		case dead:
@@ -136,7 +135,7 @@ func (t *tracer) follow(pid int) error {
 	}
 }
 
-// stopped looks at a thread that has stopped, and returns the signal to pass on.
+// stopped handles a stopped thread and returns the signal to deliver to it.
 func (t *tracer) stopped(pid, tid int, status unix.WaitStatus) (pass int, err error) {
 	_, known := t.calls[tid]
 	if !known {
@@ -145,20 +144,20 @@ func (t *tracer) stopped(pid, tid int, status unix.WaitStatus) (pass int, err er
 	switch signal := status.StopSignal(); {
 	case signal == unix.SIGTRAP|0x80:
 		return 0, t.syscall(pid, tid)
-	case signal == unix.SIGTRAP, signal == unix.SIGSTOP && !known: // a thread was made; or is this one
+	case signal == unix.SIGTRAP, signal == unix.SIGSTOP && !known: // a clone event, or a new thread's first stop
 		return 0, nil
 	default:
 		return int(signal), nil
 	}
 }
 
-// What the kernel says of a thread that stopped at a system call.
+// syscallInfo mirrors the kernel's struct ptrace_syscall_info.
 type syscallInfo struct {
 	op     uint8
 	_      [3]uint8
 	_      uint32 // architecture
-	_, _   uint64 // where it is
-	number uint64 // or, at the end, what it returned
+	_, _   uint64 // instruction and stack pointers
+	number uint64 // the return value at syscall exit
 	args   [6]uint64
 	_      [4]uint64
 }
@@ -166,53 +165,53 @@ type syscallInfo struct {
 func (t *tracer) syscall(pid, tid int) error {
 	var info syscallInfo
 	_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GET_SYSCALL_INFO, uintptr(tid),
-		unsafe.Sizeof(info), uintptr(unsafe.Pointer(&info)), 0, 0) //nolint:gosec // how the kernel is called
+		unsafe.Sizeof(info), uintptr(unsafe.Pointer(&info)), 0, 0) //nolint:gosec // required by the ptrace ABI
 	if errno != 0 {
 		return errno
 	}
-	if info.op == 1 { // it begins
-		c, err := t.begun(pid, info.number, info.args)
+	if info.op == 1 { // syscall entry
+		c, err := t.decodeCall(pid, info.number, info.args)
 		t.calls[tid] = c
 		if err != nil || c == nil || !c.sync {
 			return err
 		}
 		t.syncs++
 		c.nth = t.syncs
-		return t.look("before", c)
+		return t.crashPoint("before", c)
 	}
 	c := t.calls[tid]
 	t.calls[tid] = nil
-	result := int64(info.number) //nolint:gosec // negative is an error
+	result := int64(info.number) //nolint:gosec // negative values are errors
 	if c == nil || result < 0 {
 		return nil
 	}
 	if err := c.done(result); err != nil || !c.sync {
 		return err
 	}
-	return t.look("after", c)
+	return t.crashPoint("after", c)
 }
 
-// look shows what would be left if the power went now.
-func (t *tracer) look(when string, c *call) error {
+// crashPoint reports the state that a power loss would leave right now.
+func (t *tracer) crashPoint(when string, c *call) error {
 	t.cuts++
-	if t.life.Look == nil {
+	if t.workload.Look == nil {
 		return nil
 	}
-	there, err := unix.IoctlGetInt(int(t.pipe.Fd()), unix.TIOCINQ)
+	pending, err := unix.IoctlGetInt(int(t.pipe.Fd()), unix.TIOCINQ)
 	if err != nil {
-		return fmt.Errorf("ask how much the program says: %w", err)
+		return fmt.Errorf("get the size of pending output: %w", err)
 	}
-	more := make([]byte, there)
+	more := make([]byte, pending)
 	if _, err := io.ReadFull(t.pipe, more); err != nil {
-		return fmt.Errorf("read what the program says: %w", err)
+		return fmt.Errorf("read the program's output: %w", err)
 	}
-	t.said = append(t.said, more...)
-	t.life.Look(&Death{Disk: t.disk, Said: string(t.said), At: fmt.Sprintf("%s sync %d, of %s", when, c.nth, c.path), Cut: t.cuts})
+	t.output = append(t.output, more...)
+	t.workload.Look(&Death{Disk: t.disk, Said: string(t.output), At: fmt.Sprintf("%s sync %d, of %s", when, c.nth, c.path), Cut: t.cuts})
 	return nil
 }
 
-func ignore(err, what error) error {
-	if errors.Is(err, what) {
+func ignore(err, target error) error {
+	if errors.Is(err, target) {
 		return nil
 	}
 	return err

@@ -12,7 +12,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// small worlds make collisions likely.
+// Small value sets make collisions likely.
 var (
 	someKey = rapid.Custom(func(t *rapid.T) Key {
 		return Key{
@@ -33,7 +33,7 @@ var (
 
 var epochs atomic.Uint64
 
-// freshEpoch returns what was never returned before, as random store IDs are.
+// freshEpoch returns a unique store ID.
 func freshEpoch() string { return fmt.Sprint("epoch ", epochs.Add(1)) }
 
 func someOp(s *Store) *rapid.Generator[*logv1.Op] {
@@ -54,11 +54,11 @@ func someOp(s *Store) *rapid.Generator[*logv1.Op] {
 		case 1:
 			op = at(rapid.Uint64Range(0, 20).Draw(t, "version"), op)
 		case 2, 3, 4:
-			var have uint64
+			var version uint64
 			if row, ok := s.Get(key); ok {
-				have = row.Version
+				version = row.Version
 			}
-			op = at(have, op)
+			op = at(version, op)
 		}
 		return op
 	})
@@ -77,30 +77,30 @@ func someEntry(s *Store) *rapid.Generator[*logv1.Entry] {
 	})
 }
 
-// fill applies random entries and returns what it applied and was answered.
-func fill(t *rapid.T, s *Store, n int) (entries []*logv1.Entry, answers []string) {
+// fill applies up to n random entries and returns them with their results.
+func fill(t *rapid.T, s *Store, n int) (entries []*logv1.Entry, results []string) {
 	for range rapid.IntRange(0, n).Draw(t, "entries") {
 		entry := someEntry(s).Draw(t, "entry")
-		answers = append(answers, fmt.Sprint(s.ApplyEntry(s.Index()+1, entry)))
+		results = append(results, fmt.Sprint(s.ApplyEntry(s.Index()+1, entry)))
 		entries = append(entries, entry)
 	}
-	return entries, answers
+	return entries, results
 }
 
 func TestReplayGivesEqualRowsAndAnswers(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		first, again := checked(t), checked(t)
-		entries, answers := fill(t, first, 30)
+		first, replayed := checked(t), checked(t)
+		entries, results := fill(t, first, 30)
 		for i, entry := range entries {
-			if got := fmt.Sprint(again.ApplyEntry(uint64(i+1), entry)); got != answers[i] {
-				t.Fatalf("entry %d was answered %s, then %s", i+1, answers[i], got)
+			if got := fmt.Sprint(replayed.ApplyEntry(uint64(i+1), entry)); got != results[i] {
+				t.Fatalf("entry %d: result was %s, but %s on replay", i+1, results[i], got)
 			}
 		}
-		if !bytes.Equal(dump(t, first), dump(t, again)) {
-			t.Fatal("replay gave other rows")
+		if !bytes.Equal(dump(t, first), dump(t, replayed)) {
+			t.Fatal("replay produced different rows")
 		}
 		first.Verify()
-		again.Verify()
+		replayed.Verify()
 	})
 }
 
@@ -112,24 +112,24 @@ func TestRestoreUndoesSnapshot(t *testing.T) {
 		fill(t, s, 10)
 		other := checked(t)
 		fill(t, other, 5)
-		for _, into := range []*Store{s, other} {
-			if err := into.Restore(bytes.NewReader(saved)); err != nil {
+		for _, dst := range []*Store{s, other} {
+			if err := dst.Restore(bytes.NewReader(saved)); err != nil {
 				t.Fatal(err)
 			}
-			if !bytes.Equal(dump(t, into), saved) {
+			if !bytes.Equal(dump(t, dst), saved) {
 				t.Fatal("restored store differs from its snapshot")
 			}
-			sameIndexes(t, into)
+			checkIndexes(t, dst)
 		}
 		entry := someEntry(s).Draw(t, "entry after")
 		if a, b := fmt.Sprint(s.ApplyEntry(s.Index()+1, entry)), fmt.Sprint(other.ApplyEntry(other.Index()+1, entry)); a != b {
-			t.Fatalf("restored stores answer %s and %s to the same entry", a, b)
+			t.Fatalf("restored stores returned %s and %s for the same entry", a, b)
 		}
 	})
 }
 
-// sameIndexes checks that every selector finds what a look at all rows finds.
-func sameIndexes(t *rapid.T, s *Store) {
+// checkIndexes verifies that an indexed lookup agrees with a full scan.
+func checkIndexes(t *rapid.T, s *Store) {
 	all := s.List(AllKinds, "", "")
 	sel := someSelector.Draw(t, "selector")
 	var want []*Row
@@ -140,7 +140,7 @@ func sameIndexes(t *rapid.T, s *Store) {
 	}
 	got := s.List(sel.Kind, sel.Namespace, sel.Index)
 	if fmt.Sprint(keysInOrder(got)) != fmt.Sprint(keysInOrder(want)) {
-		t.Fatalf("%+v finds %v, want %v", sel, keysInOrder(got), keysInOrder(want))
+		t.Fatalf("List(%+v) = %v, want %v", sel, keysInOrder(got), keysInOrder(want))
 	}
 }
 
@@ -149,28 +149,27 @@ func TestADamagedSnapshotChangesNothing(t *testing.T) {
 		s := checked(t)
 		fill(t, s, 20)
 		saved := dump(t, s)
-		damaged := bytes.Clone(saved)
+		corrupt := bytes.Clone(saved)
 		switch rapid.IntRange(0, 2).Draw(t, "damage") {
 		case 0:
-			damaged = damaged[:rapid.IntRange(0, len(damaged)-1).Draw(t, "length")]
+			corrupt = corrupt[:rapid.IntRange(0, len(corrupt)-1).Draw(t, "length")]
 		case 1:
-			at := rapid.IntRange(0, len(damaged)-1).Draw(t, "byte")
-			damaged[at] ^= byte(1 << rapid.IntRange(0, 7).Draw(t, "bit"))
+			at := rapid.IntRange(0, len(corrupt)-1).Draw(t, "byte")
+			corrupt[at] ^= byte(1 << rapid.IntRange(0, 7).Draw(t, "bit"))
 		case 2:
-			damaged = append(damaged, rapid.Byte().Draw(t, "more"))
+			corrupt = append(corrupt, rapid.Byte().Draw(t, "more"))
 		}
-		if err := s.Restore(bytes.NewReader(damaged)); err == nil {
-			t.Fatal("a damaged snapshot was restored")
+		if err := s.Restore(bytes.NewReader(corrupt)); err == nil {
+			t.Fatal("Restore accepted a corrupt snapshot")
 		}
 		if !bytes.Equal(dump(t, s), saved) {
-			t.Fatal("a refused snapshot changed the store")
+			t.Fatal("a rejected snapshot changed the store")
 		}
 	})
 }
 
-// A follower that applies what it is told equals the store as its selectors see
-// it, however it loses its stream, its memory or its patience, and whatever
-// happens to the store. A follower of the follower does too.
+// A follower must equal the selected part of the store, even if it reconnects or loses its state,
+// or the store is restored. The same holds for a follower of that follower.
 func TestAFollowerEqualsTheStoreThroughItsSelectors(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t, RingBytes(rapid.SampledFrom([]int{0, 400, 2000, 16 << 20}).Draw(t, "ring")))
@@ -180,15 +179,14 @@ func TestAFollowerEqualsTheStoreThroughItsSelectors(t *testing.T) {
 		for range rapid.IntRange(1, 12).Draw(t, "rounds") {
 			switch rapid.IntRange(0, 9).Draw(t, "event") {
 			case 0:
-				mirror = checked(t) // forgets
+				mirror = checked(t) // the follower loses its state
 			case 1:
 				saved = dump(t, s)
 			case 2:
 				if saved == nil || s.StoreID() == "" {
 					break
 				}
-				// What happened since the snapshot happens otherwise now, which
-				// is what a new store ID is for.
+				// History diverges after the snapshot, which requires a new store ID.
 				if err := s.Restore(bytes.NewReader(saved)); err != nil {
 					t.Fatal(err)
 				}
@@ -196,32 +194,32 @@ func TestAFollowerEqualsTheStoreThroughItsSelectors(t *testing.T) {
 			default:
 				fill(t, s, 8)
 			}
-			stay(t, mirror, s, selectors, rapid.IntRange(0, 3).Draw(t, "steps on one stream"))
-			equalThrough(t, mirror, s, selectors)
-			stay(t, second, mirror, selectors, 0)
-			equalThrough(t, second, mirror, selectors)
+			followFor(t, mirror, s, selectors, rapid.IntRange(0, 3).Draw(t, "steps on one stream"))
+			checkEqual(t, mirror, s, selectors)
+			followFor(t, second, mirror, selectors, 0)
+			checkEqual(t, second, mirror, selectors)
 		}
 		s.Verify()
 		mirror.Verify()
 	})
 }
 
-// stay follows for a while: it catches up, and so often as rounds says more
-// happens to src while the stream is open, and it catches up with that.
-func stay(t *rapid.T, dst, src *Store, selectors []Selector, rounds int) {
+// followFor makes dst catch up with src. It then changes src and catches up again, rounds times, on
+// the same stream.
+func followFor(t *rapid.T, dst, src *Store, selectors []Selector, rounds int) {
 	for b, err := range Whole(src.Follow(t.Context(), dst.Index(), dst.StoreID(), selectors)) {
 		if err != nil {
 			t.Fatal(err)
 		}
 		dst.ApplyBatch(b)
 		if b.Index < src.Index() {
-			t.Fatalf("told up to %d only, of %d", b.Index, src.Index())
+			t.Fatalf("stream reached index %d, want %d", b.Index, src.Index())
 		}
 		if rounds--; rounds < 0 {
 			return
 		}
 		fill(t, src, 4)
-		// Something this stream must tell, or it would wait for ever.
+		// Make a matching change, or the stream would block forever.
 		key := Key{Kind: selectors[0].Kind, Namespace: selectors[0].Namespace, Name: "awaited"}
 		if key.Kind == AllKinds {
 			key.Kind = "Pod"
@@ -230,7 +228,7 @@ func stay(t *rapid.T, dst, src *Store, selectors []Selector, rounds int) {
 	}
 }
 
-func equalThrough(t *rapid.T, mirror, s *Store, selectors []Selector) {
+func checkEqual(t *rapid.T, mirror, s *Store, selectors []Selector) {
 	var want []string
 	for _, row := range s.List(AllKinds, "", "") {
 		if matchesAny(selectors, row) {
@@ -242,9 +240,9 @@ func equalThrough(t *rapid.T, mirror, s *Store, selectors []Selector) {
 		got = append(got, fmt.Sprint(row.Key, row.Version, row.UID, row.Index, string(row.Body)))
 	}
 	if fmt.Sprint(got) != fmt.Sprint(want) {
-		t.Fatalf("through %+v the copy holds\n%q\nthe store\n%q", selectors, got, want)
+		t.Fatalf("with selectors %+v, the follower has\n%q\nwant\n%q", selectors, got, want)
 	}
 	if mirror.Index() != s.Index() || mirror.StoreID() != s.StoreID() {
-		t.Fatalf("the copy is at %d of %q, the store at %d of %q", mirror.Index(), mirror.StoreID(), s.Index(), s.StoreID())
+		t.Fatalf("follower is at index %d of %q, want %d of %q", mirror.Index(), mirror.StoreID(), s.Index(), s.StoreID())
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 func pod(name string) Key { return Key{"Pod", "default", name} }
 
-// put returns an operation that writes a body of its own.
+// put returns an operation that writes a fresh copy of body.
 func put(key Key, body string, index ...string) *logv1.Op {
 	return &logv1.Op{Key: key.Proto(), Change: &logv1.Op_Put{Put: &logv1.Object{
 		Key: key.Proto(), Uid: "uid-" + key.Name, Index: index, Body: []byte(body),
@@ -27,7 +27,7 @@ func check(key Key) *logv1.Op {
 	return &logv1.Op{Key: key.Proto(), Change: &logv1.Op_Check{Check: true}}
 }
 
-// at adds the version that op was based on.
+// at makes op conditional on version.
 func at(version uint64, op *logv1.Op) *logv1.Op {
 	op.Expect = proto.Uint64(version)
 	return op
@@ -40,7 +40,7 @@ func checked(t interface{ Errorf(string, ...any) }, options ...Option) *Store {
 	return New(append(options, Checked(func(problem string) { t.Errorf("%s", problem) }))...)
 }
 
-// dump returns a snapshot of the store: equal stores have equal ones.
+// dump returns a snapshot of s. Equal stores have identical snapshots.
 func dump(t interface{ Fatal(...any) }, s *Store) []byte {
 	var b bytes.Buffer
 	if err := s.WriteSnapshot(&b); err != nil {
@@ -49,7 +49,7 @@ func dump(t interface{ Fatal(...any) }, s *Store) []byte {
 	return b.Bytes()
 }
 
-// keys returns the names of rows, sorted.
+// keys returns the sorted keys of rows.
 func keys(rows []*Row) []string {
 	names := make([]string, 0, len(rows))
 	for _, row := range rows {
@@ -59,8 +59,8 @@ func keys(rows []*Row) []string {
 	return names
 }
 
-// catchUp makes dst what a stream of src tells, resuming where dst is, and
-// returns how many resets it took.
+// catchUp follows src from dst's position until dst is up to date, and returns the number of
+// resets.
 func catchUp(t *testing.T, dst, src *Store, selectors ...Selector) (resets int) {
 	t.Helper()
 	for b, err := range Whole(src.Follow(t.Context(), dst.Index(), dst.StoreID(), selectors)) {

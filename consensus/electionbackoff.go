@@ -1,0 +1,90 @@
+package consensus
+
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// heartbeatSlowdown is the factor by which a leader's heartbeats are slower than raft's default.
+// Raft uses a tenth of the timeout, which is 30-60 ms for 300 ms. Each heartbeat wakes otherwise
+// idle processes, which accounts for most of an idle cluster's CPU use. At 75-150 ms, a follower
+// still receives two heartbeats within its shortest timeout.
+const (
+	heartbeatSlowdown = 2.5
+	// maxLeaderTimeout caps the timeout from which a leader derives its heartbeat interval, as far
+	// as raft allows. A leader on a slow host may have followers on fast ones.
+	maxLeaderTimeout = 750 * time.Millisecond
+)
+
+const (
+	// More than churnElections elections within churnWindow mean that the timeouts are too short
+	// for the current state of the hosts and the network.
+	churnElections = 3
+	churnWindow    = 30 * time.Second
+	// maxTimeoutFactor is the longest timeout, as a multiple of the configured one.
+	maxTimeoutFactor = 8
+	// decayInterval is the time without an election after which the factor is halved.
+	decayInterval = time.Minute
+)
+
+// electionBackoff scales the configured heartbeat and election timeouts. An isolated election uses
+// them unchanged. When elections keep happening, each one doubles them.
+type electionBackoff struct {
+	term    uint64
+	recent  []time.Time // times of recent elections
+	factor  int
+	decayAt time.Time // when factor is halved, unless there is another election
+}
+
+func newElectionBackoff(term uint64) *electionBackoff { return &electionBackoff{term: term, factor: 1} }
+
+// observeTerm records raft's current term and reports whether the factor changed.
+func (p *electionBackoff) observeTerm(now time.Time, term uint64) (changed bool) {
+	if term <= p.term {
+		return false
+	}
+	p.term = term
+	p.recent = append(p.recent, now)
+	for now.Sub(p.recent[0]) > churnWindow {
+		p.recent = p.recent[1:]
+	}
+	p.decayAt = now.Add(decayInterval)
+	if len(p.recent) <= churnElections || p.factor == maxTimeoutFactor {
+		return false
+	}
+	p.factor *= 2
+	return true
+}
+
+// decay halves the factor if it is time to, and reports whether it did.
+func (p *electionBackoff) decay(now time.Time) (changed bool) {
+	if p.factor == 1 || now.Before(p.decayAt) {
+		return false
+	}
+	p.factor /= 2
+	p.decayAt = now.Add(decayInterval)
+	return true
+}
+
+// next returns the time until the next decay, or 0 if none is pending.
+func (p *electionBackoff) next(now time.Time) time.Duration {
+	if p.factor == 1 {
+		return 0
+	}
+	return max(p.decayAt.Sub(now), time.Millisecond)
+}
+
+// setTimeouts sets this node's heartbeat interval if it is the leader, and otherwise its heartbeat
+// and election timeouts.
+func (n *Node) setTimeouts(r *raft.Raft, leading bool, factor int) {
+	c := r.ReloadableConfig()
+	c.HeartbeatTimeout, c.ElectionTimeout = time.Duration(factor)*n.cfg.HeartbeatTimeout, time.Duration(factor)*n.cfg.ElectionTimeout
+	if leading {
+		c.HeartbeatTimeout = max(min(time.Duration(heartbeatSlowdown*float64(n.cfg.HeartbeatTimeout)), maxLeaderTimeout), n.cfg.LeaderLeaseTimeout)
+		c.ElectionTimeout = max(c.ElectionTimeout, c.HeartbeatTimeout)
+	}
+	if err := r.ReloadConfig(c); err != nil {
+		n.log.Error("failed to update Raft timeouts", "err", err)
+	}
+}
