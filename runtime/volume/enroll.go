@@ -12,15 +12,15 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
-// Files beside a volume's data.
+// Files next to a volume's data directory.
 const (
 	enrolledFile = "project-complete" // exists once every file of the volume is in its project
 	stagedFile   = "project-staged"   // a special file that is being recreated
 )
 
-// enroll puts all files of a volume into a quota project before a container mounts it. Files that
-// are created later inherit the project. The kernel refuses to rename or link a file that is not
-// in its directory's project, with EXDEV.
+// enroll puts all files of a volume into a quota project before a container mounts it. Files
+// created later inherit the project. This matters because the kernel returns EXDEV when a file that
+// is not in its directory's project is renamed or linked.
 func (s *Store) enroll(id string) error {
 	dir := s.persistent(id)
 	if !s.quota.Enforced(dir) {
@@ -30,13 +30,13 @@ func (s *Store) enroll(id string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := os.Lstat(s.persistent(id, enrolledFile)); err == nil && ours(project) {
+	if _, err := os.Lstat(s.persistent(id, enrolledFile)); err == nil && isVolumeProject(project) {
 		return nil
 	}
 	if mounted, err := s.Mounted(id); err != nil || mounted {
 		return err // replacing files would race with the container
 	}
-	if !ours(project) {
+	if !isVolumeProject(project) {
 		if project, err = s.freeProject(id); err != nil {
 			return err
 		}
@@ -50,8 +50,8 @@ func (s *Store) enroll(id string) error {
 	return os.WriteFile(s.persistent(id, enrolledFile), nil, 0o600)
 }
 
-// recreateSpecialFiles replaces each symlink, FIFO, socket and device below dir with an identical
-// one. Setting a project needs an open file, so they can only get theirs by inheritance. Each is
+// recreateSpecialFiles replaces each symlink, FIFO, socket and device under dir with an identical
+// one. Setting a project requires an open file, so these files can only inherit theirs. Each is
 // created at staged, in a directory of the project, and renamed into place.
 func recreateSpecialFiles(dir, staged string) error {
 	root, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
@@ -62,7 +62,7 @@ func recreateSpecialFiles(dir, staged string) error {
 	if err := ignoreGone(os.Remove(staged)); err != nil {
 		return err
 	}
-	linked := map[uint64]string{} // new files that need more names, by the old inode
+	linked := map[uint64]string{} // new path of each hard-linked file, by old inode
 	return disk.Walk(dir, func(e *disk.Entry) error {
 		if e.Type() == unix.S_IFDIR || e.Type() == unix.S_IFREG {
 			return nil

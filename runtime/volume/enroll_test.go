@@ -51,11 +51,11 @@ func TestSpecialFilesCanBeRenamedUnderAQuota(t *testing.T) {
 			if assigned {
 				check(t, s.quota.Assign(s.persistent("v1"), firstProject))
 			}
-			at := must(s.Persistent(t.Context(), "p1", "c", 0, Persistent{ID: "v1"}, ""))(t)
-			want := fmt.Sprintf("bs_projectid = %d\n", must(s.quota.Project(at))(t))
+			target := must(s.Persistent(t.Context(), "p1", "c", 0, Persistent{ID: "v1"}, ""))(t)
+			want := fmt.Sprintf("bs_projectid = %d\n", must(s.quota.Project(target))(t))
 			for _, name := range names { // recent kernels exempt special files from EXDEV on xfs
 				var st unix.Stat_t
-				check(t, unix.Lstat(filepath.Join(at, name), &st))
+				check(t, unix.Lstat(filepath.Join(target, name), &st))
 				out := must(exec.Command("xfs_io", "-c", fmt.Sprint("bulkstat_single ", st.Ino), keep).Output())(t)
 				if !strings.Contains(string(out), want) || strings.Contains(string(out), "bs_projectid = 0\n") {
 					t.Errorf("%q is not in the volume's project:\n%s", name, out)
@@ -65,7 +65,7 @@ func TestSpecialFilesCanBeRenamedUnderAQuota(t *testing.T) {
 				t.Errorf("the files changed from\n%sto\n%s", before, after)
 			}
 			for i, name := range names {
-				check(t, os.Rename(filepath.Join(at, name), fmt.Sprint(at, "/renamed", i)))
+				check(t, os.Rename(filepath.Join(target, name), fmt.Sprint(target, "/renamed", i)))
 			}
 		})
 	}

@@ -16,51 +16,51 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A File is one small file of a volume.
+// File is a small file in a file volume.
 type File struct {
-	Path string // relative, without "..", below the volume
+	Path string // relative to the volume, without ".."
 	Data []byte
 	Mode fs.FileMode
 }
 
-// The names by which a volume of files changes as a whole, as Kubernetes does it:
-// each file is a link through dataLink, which points at the folder that holds
-// this version of all of them and is replaced in one step.
+// Link names for updating a file volume atomically, as Kubernetes does. Each file is a symlink
+// through dataLink, which points to the directory with the current version and is replaced by a
+// rename.
 const (
 	dataLink = "..data"
 	nextLink = "..data_next"
 )
 
-// CurrentFiles is the subPath of a file volume that has its current files without links. An update
-// of the volume deletes that directory.
+// CurrentFiles is the subPath of a file volume that contains its current files without symlinks.
+// Updating the volume deletes that directory.
 const CurrentFiles = dataLink
 
-// Files returns the folder of a volume that holds these files and no others, in
-// memory. One that is mounted already changes all at once for who reads it.
+// Files creates or updates an in-memory volume with exactly the given files and returns its
+// directory. Containers that have it mounted see the update atomically.
 func (s *Store) Files(pod, name string, files []File, owner Owner) (string, error) {
 	if err := plainName(pod, name); err != nil {
 		return "", err
 	}
 	dir := s.run(pod, filesDir, name)
-	made, err := makeDir(dir)
+	created, err := makeDir(dir)
 	if err != nil {
 		return "", err
 	}
-	if made {
-		if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the modes are those of the files
+	if created {
+		if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the file modes control access
 			return "", err
 		}
 	}
 	version := versionOf(files, owner)
-	if have, err := os.Readlink(filepath.Join(dir, dataLink)); err == nil && have == version {
+	if current, err := os.Readlink(filepath.Join(dir, dataLink)); err == nil && current == version {
 		return dir, tidyFiles(dir, version, files)
 	}
-	at := filepath.Join(dir, version)
-	if err := os.RemoveAll(at); err != nil { // of one that was broken off
+	versionDir := filepath.Join(dir, version)
+	if err := os.RemoveAll(versionDir); err != nil { // left by an interrupted update
 		return "", err
 	}
-	if err := errors.Join(writeFiles(at, files, owner), keepOwners(filepath.Join(dir, dataLink), at, files)); err != nil {
-		return "", errors.Join(err, os.RemoveAll(at))
+	if err := errors.Join(writeFiles(versionDir, files, owner), copyOwners(filepath.Join(dir, dataLink), versionDir, files)); err != nil {
+		return "", errors.Join(err, os.RemoveAll(versionDir))
 	}
 	next := filepath.Join(dir, nextLink)
 	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -75,7 +75,7 @@ func (s *Store) Files(pod, name string, files []File, owner Owner) (string, erro
 	return dir, tidyFiles(dir, version, files)
 }
 
-// versionOf names a set of files, so that the same set is not written again.
+// versionOf returns a name derived from the files, so that unchanged files are not rewritten.
 func versionOf(files []File, owner Owner) string {
 	h := sha256.New()
 	fmt.Fprintln(h, owner.Group)
@@ -88,12 +88,12 @@ func versionOf(files []File, owner Owner) string {
 }
 
 func writeFiles(dir string, files []File, owner Owner) error {
-	if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // the modes are those of the files
+	if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // the file modes control access
 		return err
 	}
 	for _, f := range files {
 		if !filepath.IsLocal(f.Path) || strings.HasPrefix(f.Path, "..") {
-			return fmt.Errorf("%q is no path in a volume", f.Path)
+			return fmt.Errorf("%q is not a valid path within a volume", f.Path)
 		}
 		path := filepath.Join(dir, f.Path)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // as above
@@ -106,13 +106,13 @@ func writeFiles(dir string, files []File, owner Owner) error {
 			return err
 		}
 	}
-	return own(dir, owner, readableBits)
+	return applyFSGroup(dir, owner, readableBits)
 }
 
-// keepOwners gives files to whom their former version was given.
-func keepOwners(former, now string, files []File) error {
+// copyOwners gives each file the owner of its previous version.
+func copyOwners(oldDir, newDir string, files []File) error {
 	for _, f := range files {
-		info, err := os.Lstat(filepath.Join(former, f.Path))
+		info, err := os.Lstat(filepath.Join(oldDir, f.Path))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -120,7 +120,7 @@ func keepOwners(former, now string, files []File) error {
 			return err
 		}
 		if st, ok := info.Sys().(*syscall.Stat_t); ok && st.Uid != 0 {
-			if err := os.Lchown(filepath.Join(now, f.Path), int(st.Uid), int(st.Gid)); err != nil {
+			if err := os.Lchown(filepath.Join(newDir, f.Path), int(st.Uid), int(st.Gid)); err != nil {
 				return err
 			}
 		}
@@ -128,8 +128,9 @@ func keepOwners(former, now string, files []File) error {
 	return nil
 }
 
-// tidyFiles links every file at the top, and removes what is of earlier versions. Mount points stay,
-// and so does the folder of a subPath that is no file, until it is one.
+// tidyFiles creates the top-level symlinks and removes those of earlier versions, along with their
+// data. It keeps mount points. It also keeps a directory that was created for a missing subPath,
+// until a file of that name exists.
 func tidyFiles(dir, version string, files []File) error {
 	want := map[string]bool{dataLink: true, version: true}
 	for _, f := range files {
@@ -159,8 +160,8 @@ func tidyFiles(dir, version string, files []File) error {
 	return nil
 }
 
-// Keep keeps a few bytes in memory beside the volumes, for root alone; nil drops
-// them. They outlive the agent, and no boot.
+// Keep stores a small value in memory next to the volumes, readable only by root. A nil body
+// deletes it. Values survive an agent restart but not a reboot.
 func (s *Store) Keep(name string, body []byte) error {
 	path := filepath.Join(s.cfg.RunDir, keptDir, hex.EncodeToString([]byte(name)))
 	if len(filepath.Base(path)) > 255 {
@@ -173,13 +174,13 @@ func (s *Store) Keep(name string, body []byte) error {
 		}
 		return nil
 	}
-	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, body) {
+	if current, err := os.ReadFile(path); err == nil && bytes.Equal(current, body) {
 		return nil
 	}
 	return atomicfile.WriteUnsynced(path, body)
 }
 
-// Kept returns all that is kept.
+// Kept returns all values stored with Keep.
 func (s *Store) Kept() ([][]byte, error) {
 	dir := filepath.Join(s.cfg.RunDir, keptDir)
 	list, err := os.ReadDir(dir)
@@ -188,7 +189,7 @@ func (s *Store) Kept() ([][]byte, error) {
 	}
 	var out [][]byte
 	for _, e := range list {
-		if strings.HasPrefix(e.Name(), ".") || strings.HasSuffix(e.Name(), ".next") { // not whole; the latter is of an older build
+		if strings.HasPrefix(e.Name(), ".") || strings.HasSuffix(e.Name(), ".next") { // partial writes; older builds use the .next suffix
 			continue
 		}
 		body, err := os.ReadFile(filepath.Join(dir, e.Name()))

@@ -13,14 +13,14 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// filling begins the name of a persistent volume that gets the data of a backup.
-const filling = ".filling-"
+// fillingPrefix is the name prefix of a persistent volume that is being restored from a backup.
+const fillingPrefix = ".filling-"
 
-// reserve is the share of a disk that no backup may fill: images and logs go on.
-const reserve = 20 // one in so many
+// reserveDivisor determines how much of a disk a restore must leave free for images and logs.
+const reserveDivisor = 20 // 1/20 of the disk
 
-// Fill makes a persistent volume of what fill puts into an empty folder: whole, or not at all.
-// fill is told how many bytes the disk takes.
+// Fill atomically creates a persistent volume from the files that fill writes to an empty
+// directory. room is the number of bytes that fill may write.
 func (s *Store) Fill(id string, fill func(dir string, room int64) error) error {
 	if err := plainName(id); err != nil {
 		return err
@@ -29,9 +29,9 @@ func (s *Store) Fill(id string, fill func(dir string, room int64) error) error {
 		return err
 	}
 	if _, err := os.Lstat(s.persistent(id)); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, fmt.Errorf("there is a volume %s already", id))
+		return errors.Join(err, fmt.Errorf("volume %s already exists", id))
 	}
-	part := filepath.Join(s.cfg.KeepDir, filling+id)
+	part := filepath.Join(s.cfg.KeepDir, fillingPrefix+id)
 	if err := os.RemoveAll(part); err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (s *Store) fill(part, id string, fill func(string, int64) error) error {
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		return err
 	}
-	free, err := room(part)
+	free, err := availableBytes(part)
 	if err != nil {
 		return err
 	}
@@ -63,16 +63,16 @@ func (s *Store) fill(part, id string, fill func(string, int64) error) error {
 	return os.Rename(part, s.persistent(id))
 }
 
-// room is how many bytes may be put on the disk of a folder.
-func room(dir string) (int64, error) {
+// availableBytes returns how many bytes may be written to the file system of dir.
+func availableBytes(dir string) (int64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	return max(0, int64(st.Bavail)-int64(st.Blocks)/reserve) * st.Bsize, nil //nolint:gosec // blocks of a disk
+	return max(0, int64(st.Bavail)-int64(st.Blocks)/reserveDivisor) * st.Bsize, nil //nolint:gosec // block counts fit in int64
 }
 
-// syncAll writes all that was put on the disk of a folder.
+// syncAll syncs the file system that contains path.
 func syncAll(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -80,17 +80,18 @@ func syncAll(path string) error {
 	}
 	defer dir.Close()
 	if err := unix.Syncfs(int(dir.Fd())); err != nil {
-		return fmt.Errorf("write the data to the disk: %w", err)
+		return fmt.Errorf("sync file system: %w", err)
 	}
 	return nil
 }
 
-// DropUnfilled removes what Fill has left that was killed. Nothing may be being filled.
+// DropUnfilled removes the leftovers of interrupted Fill calls. It must not run concurrently with
+// Fill.
 func (s *Store) DropUnfilled() error {
 	list, err := os.ReadDir(s.cfg.KeepDir)
 	errs := []error{err}
 	for _, e := range list {
-		if strings.HasPrefix(e.Name(), filling) {
+		if strings.HasPrefix(e.Name(), fillingPrefix) {
 			errs = append(errs, os.RemoveAll(filepath.Join(s.cfg.KeepDir, e.Name())))
 		}
 	}

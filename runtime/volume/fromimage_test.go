@@ -40,34 +40,34 @@ func layer(t *testing.T, files map[string]string) string {
 
 func TestANewVolumeBeginsWithTheFilesOfTheImage(t *testing.T) {
 	s, _ := open(t)
-	lower := layer(t, map[string]string{"srv/app/a": "old", "srv/app/b": "b", "srv/app/sub/c": "c", "secret": "of the node"})
+	lower := layer(t, map[string]string{"srv/app/a": "old", "srv/app/b": "b", "srv/app/sub/c": "c", "secret": "host data"})
 	upper := layer(t, map[string]string{"srv/app/a": "new", "srv/app/b": "gone", "var": "-> /srv", "out": "-> ../../../../../" + lower})
 	if err := os.Chown(filepath.Join(upper, "srv/app/a"), 999, 998); err != nil {
 		t.Fatal(err)
 	}
 	image := []container.Mount{{Type: "overlay", Options: []string{"upperdir=/nowhere", "workdir=/nowhere", "lowerdir=" + upper + ":" + lower}}}
-	begin := func(path string) func(context.Context) (ImageFolder, error) {
+	seed := func(path string) func(context.Context) (ImageFolder, error) {
 		return func(context.Context) (ImageFolder, error) { return ImageFolder{Root: image, Path: path}, nil }
 	}
 	mount := func(id, path string) string {
 		t.Helper()
-		at, err := s.Persistent(t.Context(), "pod", "c", 0, Persistent{ID: id, New: true, Begin: begin(path)}, "")
+		at, err := s.Persistent(t.Context(), "pod", "c", 0, Persistent{ID: id, New: true, Begin: seed(path)}, "")
 		if err != nil {
 			t.Fatal(err)
 		}
 		return at
 	}
-	at := mount("v1", "/var/app") // by a link of the image, from its root
+	at := mount("v1", "/var/app") // through an absolute symlink in the image
 	text, err := os.ReadFile(filepath.Join(at, "a"))
 	if err != nil || string(text) != "new" {
-		t.Errorf("a has %q (%v), want that of the upper layer", text, err)
+		t.Errorf("a = %q (%v), want the upper layer's content", text, err)
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(filepath.Join(at, "a"), &st); err != nil || st.Uid != 999 || st.Gid != 998 || st.Mode&0o777 != 0o640 {
-		t.Errorf("a is of %d:%d with mode %o (%v), want 999:998 and 640", st.Uid, st.Gid, st.Mode&0o777, err)
+		t.Errorf("a has owner %d:%d and mode %o (%v), want 999:998 and 640", st.Uid, st.Gid, st.Mode&0o777, err)
 	}
 	if _, err := os.Stat(filepath.Join(at, "b")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("b is there (%v), which the upper layer has removed", err)
+		t.Errorf("b exists (%v), but the upper layer deleted it", err)
 	}
 	if _, err := os.Stat(filepath.Join(at, "sub/c")); err != nil {
 		t.Error(err)
@@ -79,7 +79,7 @@ func TestANewVolumeBeginsWithTheFilesOfTheImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(mount("v1", "/srv/app"), "a")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("what the application has removed is back (%v)", err)
+		t.Errorf("a file deleted by the application reappeared (%v)", err)
 	}
 	for id, path := range map[string]string{"v2": "/not/there", "v3": "/out", "v4": "/secret"} {
 		list, err := os.ReadDir(s.persistent(id, dataDir))
@@ -100,9 +100,9 @@ func TestAVolumeThatCannotBeBegunIsNotMade(t *testing.T) {
 	broken := errors.New("no such image")
 	_, err := s.Persistent(t.Context(), "pod", "c", 0, Persistent{ID: "v1", New: true, Begin: func(context.Context) (ImageFolder, error) { return ImageFolder{}, broken }}, "")
 	if !errors.Is(err, broken) {
-		t.Errorf("%v, want the reason", err)
+		t.Errorf("got %v, want the seed error", err)
 	}
 	if kept, err := Kept(s.cfg.KeepDir); err != nil || len(kept) > 0 {
-		t.Errorf("there is %v (%v), want nothing", kept, err)
+		t.Errorf("volumes = %v (%v), want none", kept, err)
 	}
 }

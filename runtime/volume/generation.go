@@ -16,89 +16,90 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A volume may go to another machine, and come back. Its generation counts its owners: the
-// folder with a lower one has what an earlier owner left, and no Pod mounts that.
+// A volume can move to another node and back. Its generation increases with each change of owner. A
+// directory with a lower generation holds data left by a previous owner and is never mounted.
 
-// movedFile is in the folder of a volume whose data all went to its next owner.
+// movedFile marks a volume whose data has all been sent to its next owner.
 const movedFile = "moved.json"
 
-// find returns the volume that a Pod is to mount: it is here, comes out of the bin, goes on from
-// the copy that is here or from what was set aside, or is made. It does not exist where none of that is so.
+// find returns the volume for a Pod to mount. It uses the local volume, restores it from the trash,
+// promotes quarantined data or a local replica, or creates a new volume. It returns fs.ErrNotExist
+// if none of these applies.
 func (s *Store) find(ctx context.Context, v Persistent) (identity, error) {
 	if err := s.Present(); err != nil {
 		return identity{}, err
 	}
-	who, err := s.identify(v.ID)
-	if errors.Is(err, fs.ErrNotExist) && s.takeBack(v.ID) == nil {
-		who, err = s.identify(v.ID)
+	ident, err := s.identify(v.ID)
+	if errors.Is(err, fs.ErrNotExist) && s.undelete(v.ID) == nil {
+		ident, err = s.identify(v.ID)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && who.Generation >= v.Generation {
-		return who, err // a later one than the cluster knows is the newest there is
+	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= v.Generation {
+		return ident, err // a generation ahead of the cluster's is the newest data
 	}
-	own := who.Generation
+	localGen := ident.Generation
 	if v.Aside != "" {
 		err := s.Yield(ctx, v.ID, v.Generation)
 		if err == nil {
 			err = s.Copies.TakeAside(ctx, v.ID, v.Aside, v.Generation)
 		}
 		if errors.Is(err, replication.ErrNoVolume) {
-			return who, fmt.Errorf("volume %s: %w: what was set aside as %s is gone", v.ID, ErrNoData, v.Aside)
+			return ident, fmt.Errorf("volume %s: %w: quarantined data %s no longer exists", v.ID, ErrNoData, v.Aside)
 		}
 		if err != nil {
-			return who, err
+			return ident, err
 		}
 		return s.identify(v.ID)
 	}
-	copied, missing := s.Copies.Copy(v.ID)
-	if missing == nil && copied.Generation < v.Generation {
-		if own > 0 {
+	replica, replicaErr := s.Copies.Copy(v.ID)
+	if replicaErr == nil && replica.Generation < v.Generation {
+		if localGen > 0 {
 			if err := s.Yield(ctx, v.ID, v.Generation); err != nil {
-				return who, err
+				return ident, err
 			}
 		}
 		if _, err := s.Copies.Promote(ctx, v.ID, v.Generation); err != nil {
-			return who, err
+			return ident, err
 		}
 		return s.identify(v.ID)
 	}
 	switch {
-	case missing != nil && !errors.Is(missing, replication.ErrNoCopy):
-		return who, missing
-	case own > 0:
-		return who, fmt.Errorf("volume %s: %w: there is only what owner %d of %d left", v.ID, ErrNoData, own, v.Generation)
-	case missing == nil:
-		return who, fmt.Errorf("volume %s: %w: there is only a copy of owner %d, and %d is the last that is known", v.ID, ErrNoData, copied.Generation, v.Generation)
+	case replicaErr != nil && !errors.Is(replicaErr, replication.ErrNoCopy):
+		return ident, replicaErr
+	case localGen > 0:
+		return ident, fmt.Errorf("volume %s: %w: found only stale data of generation %d, need generation %d", v.ID, ErrNoData, localGen, v.Generation)
+	case replicaErr == nil:
+		return ident, fmt.Errorf("volume %s: %w: found only a replica of generation %d, but the latest known generation is %d", v.ID, ErrNoData, replica.Generation, v.Generation)
 	case v.New:
-		return s.make(ctx, v)
+		return s.create(ctx, v)
 	}
-	return who, fs.ErrNotExist
+	return ident, fs.ErrNotExist
 }
 
-// A moved says that all data of a volume went to its next owner.
-type moved struct {
+// moveRecord is the content of movedFile.
+type moveRecord struct {
 	Generation int64     `json:"generation"`
 	At         time.Time `json:"at"`
 }
 
-// Moved notes that all data of a volume has been sent to its next owner: what is here is as good
-// as a copy of that moment. The next Pod that mounts it makes that void.
+// Moved records that all of a volume's data has been sent to its next owner, so the local data is
+// equivalent to a replica taken at that time. Mounting the volume again clears the record.
 func (s *Store) Moved(id string, generation int64, at time.Time) error {
-	who, err := s.identify(id)
+	ident, err := s.identify(id)
 	if err != nil {
 		return err
 	}
-	if who.Generation != generation {
-		return fmt.Errorf("volume %s is here with generation %d, not %d", id, who.Generation, generation)
+	if ident.Generation != generation {
+		return fmt.Errorf("volume %s has generation %d on this node, not %d", id, ident.Generation, generation)
 	}
-	body, err := json.Marshal(moved{generation, at})
+	body, err := json.Marshal(moveRecord{generation, at})
 	if err != nil {
 		return err
 	}
 	return atomicfile.Write(s.persistent(id, movedFile), body)
 }
 
-// stay makes void that all data of a volume has moved: a Pod is about to write to it again.
-func (s *Store) stay(id string) error {
+// clearMoved removes the record written by Moved, because a Pod is about to write to the volume.
+func (s *Store) clearMoved(id string) error {
 	if err := os.Remove(s.persistent(id, movedFile)); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
@@ -108,13 +109,13 @@ func (s *Store) stay(id string) error {
 	return atomicfile.SyncDir(s.persistent(id))
 }
 
-// Yield gives way to the owner of a generation. What an earlier owner has left here becomes a
-// copy if all of it went along, and is set aside under a name if not: it may have what nobody
-// else has. It does nothing to a volume of that generation or a later one. No Pod may have it
-// mounted.
+// Yield gives up a volume to the owner with the given generation. Older local data becomes a
+// replica if all of it was sent to the next owner. Otherwise it is quarantined, because it may
+// contain writes that exist nowhere else. Yield does nothing if the local volume has that
+// generation or a later one. No Pod may have the volume mounted.
 func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
-	who, err := s.identify(id)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && who.Generation >= generation {
+	ident, err := s.identify(id)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= generation {
 		return nil
 	}
 	if err != nil {
@@ -124,15 +125,15 @@ func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	var went moved
-	if err == nil && json.Unmarshal(body, &went) == nil && went.Generation == who.Generation {
-		return s.Copies.Demote(ctx, id, went.At)
+	var record moveRecord
+	if err == nil && json.Unmarshal(body, &record) == nil && record.Generation == ident.Generation {
+		return s.Copies.Demote(ctx, id, record.At)
 	}
-	return s.Copies.SetAside(ctx, id, fmt.Sprintf("owner-%d", who.Generation))
+	return s.Copies.SetAside(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))
 }
 
-// Owned lists the generations of the volumes whose own folders are here, by ID, without those in
-// the bin. One that cannot be read is an error beside the others.
+// Owned returns the generation of each local volume by ID, excluding those in the trash. If a
+// volume cannot be read, it returns the others together with an error.
 func (s *Store) Owned() (map[string]int64, error) {
 	if err := errors.Join(s.Present(), s.mark()); err != nil {
 		return nil, err
@@ -145,12 +146,12 @@ func (s *Store) Owned() (map[string]int64, error) {
 		if strings.HasPrefix(id, ".") {
 			continue
 		}
-		who, err := s.identify(id)
+		ident, err := s.identify(id)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
-		out[id] = who.Generation
+		out[id] = ident.Generation
 	}
 	return out, errors.Join(errs...)
 }

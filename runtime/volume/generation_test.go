@@ -12,20 +12,21 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A machine is a store whose volume v1 a test writes to.
-type machine struct {
+// testNode is a store whose volume v1 the test writes to.
+type testNode struct {
 	*Store
 	t    *testing.T
 	pods int
 }
 
-func newMachine(t *testing.T) *machine {
+func newTestNode(t *testing.T) *testNode {
 	s, _ := open(t)
-	return &machine{Store: s, t: t}
+	return &testNode{Store: s, t: t}
 }
 
-// write has a Pod of an owner write a word into the volume, and end.
-func (m *machine) write(generation int64, word string) error {
+// write mounts the volume at the given generation in a new Pod, creates the named file, and removes
+// the Pod.
+func (m *testNode) write(generation int64, name string) error {
 	m.t.Helper()
 	m.pods++
 	pod := "p" + string(rune('a'+m.pods))
@@ -33,11 +34,11 @@ func (m *machine) write(generation int64, word string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.WriteFile(filepath.Join(at, word), nil, 0o600), m.Remove(pod))
+	return errors.Join(os.WriteFile(filepath.Join(at, name), nil, 0o600), m.Remove(pod))
 }
 
-// words are the files of a folder.
-func words(t *testing.T, dir string) (out string) {
+// fileNames returns the names in dir, each followed by a space.
+func fileNames(t *testing.T, dir string) (out string) {
 	t.Helper()
 	list, err := os.ReadDir(dir)
 	if err != nil {
@@ -49,8 +50,8 @@ func words(t *testing.T, dir string) (out string) {
 	return out
 }
 
-// copyTo sends the volume to another machine.
-func (m *machine) copyTo(to *machine) error {
+// copyTo replicates the volume to another node.
+func (m *testNode) copyTo(to *testNode) error {
 	owned, err := m.Owned()
 	if err != nil {
 		return err
@@ -60,7 +61,7 @@ func (m *machine) copyTo(to *machine) error {
 }
 
 func TestAVolumeGoesToAnotherMachineAndBack(t *testing.T) {
-	a, b := newMachine(t), newMachine(t)
+	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(a.write(1, "one"), a.copyTo(b), a.Moved("v1", 1, time.Now())); err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +74,7 @@ func TestAVolumeGoesToAnotherMachineAndBack(t *testing.T) {
 		}
 	}
 	if err := a.write(1, "stray"); !errors.Is(err, ErrNoData) {
-		t.Errorf("a Pod of the earlier owner gets the copy: %v", err)
+		t.Errorf("mount with a stale generation = %v, want ErrNoData", err)
 	}
 	if err := errors.Join(b.copyTo(a), b.Moved("v1", 2, time.Now())); err != nil {
 		t.Fatal(err)
@@ -81,58 +82,58 @@ func TestAVolumeGoesToAnotherMachineAndBack(t *testing.T) {
 	if err := a.write(3, "three"); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := words(t, a.persistent("v1", dataDir)), "one three two "; got != want {
-		t.Errorf("after both ways there is %q, want %q", got, want)
+	if got, want := fileNames(t, a.persistent("v1", dataDir)), "one three two "; got != want {
+		t.Errorf("files after moving there and back = %q, want %q", got, want)
 	}
-	if aside, err := a.Copies.Asides(); err != nil || len(aside) != 0 {
-		t.Errorf("of a move nothing is to be set aside: %v, %v", aside, err)
+	if quarantined, err := a.Copies.Asides(); err != nil || len(quarantined) != 0 {
+		t.Errorf("quarantined after a move: %v, %v; want none", quarantined, err)
 	}
 }
 
 func TestWhatALostOwnerHasIsSetAside(t *testing.T) {
-	a, b := newMachine(t), newMachine(t)
+	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(a.write(1, "one"), a.copyTo(b), a.Moved("v1", 1, time.Now()), a.write(1, "later")); err != nil {
-		t.Fatal(err) // the move was taken back, and a Pod wrote again
+		t.Fatal(err) // the move was canceled, and a Pod wrote again
 	}
 	if err := errors.Join(b.write(2, "two"), a.Yield(t.Context(), "v1", 2)); err != nil {
 		t.Fatal(err)
 	}
-	aside, err := a.Copies.Asides()
-	if err != nil || len(aside) != 1 || aside[0].Name != "owner-1" {
-		t.Fatalf("there is %v, %v", aside, err)
+	quarantined, err := a.Copies.Asides()
+	if err != nil || len(quarantined) != 1 || quarantined[0].Name != "owner-1" {
+		t.Fatalf("quarantined = %v, %v; want owner-1", quarantined, err)
 	}
-	if got, want := words(t, aside[0].Dir), "later one "; got != want {
-		t.Errorf("set aside was %q, want %q", got, want)
+	if got, want := fileNames(t, quarantined[0].Dir), "later one "; got != want {
+		t.Errorf("quarantined files = %q, want %q", got, want)
 	}
 	if err := a.write(2, "x"); !errors.Is(err, ErrNoData) {
-		t.Errorf("a Pod gets a volume where there is none: %v", err)
+		t.Errorf("mount of a quarantined volume = %v, want ErrNoData", err)
 	}
 }
 
 func TestALaterOwnerThanTheClusterKnowsWins(t *testing.T) {
-	a, b := newMachine(t), newMachine(t)
+	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(a.write(1, "one"), a.copyTo(b), b.write(4, "four")); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(b.Yield(t.Context(), "v1", 3), b.write(3, "three")); err != nil {
-		t.Fatal(err) // the log was restored from a copy of the day before
+		t.Fatal(err) // as if the cluster state was restored from an older snapshot
 	}
 	owned, err := b.Owned()
 	if err != nil || owned["v1"] != 4 {
-		t.Errorf("it is of generation %v, %v", owned, err)
+		t.Errorf("Owned = %v, %v; want generation 4", owned, err)
 	}
-	if got, want := words(t, b.persistent("v1", dataDir)), "four one three "; got != want {
-		t.Errorf("there is %q, want %q", got, want)
+	if got, want := fileNames(t, b.persistent("v1", dataDir)), "four one three "; got != want {
+		t.Errorf("files = %q, want %q", got, want)
 	}
 }
 
 func TestAPodDoesNotGetWhatAnEarlierOwnerLeft(t *testing.T) {
-	a, b := newMachine(t), newMachine(t)
+	a, b := newTestNode(t), newTestNode(t)
 	if err := a.write(1, "one"); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.write(3, "three"); !errors.Is(err, ErrNoData) {
-		t.Errorf("without a copy it is mounted: %v", err)
+		t.Errorf("mount of stale data without a replica = %v, want ErrNoData", err)
 	}
 	if err := errors.Join(b.write(1, "other"), b.Copies.SetAside(t.Context(), "v1", "test"), a.copyTo(b)); err != nil {
 		t.Fatal(err)
@@ -140,68 +141,68 @@ func TestAPodDoesNotGetWhatAnEarlierOwnerLeft(t *testing.T) {
 	if err := b.write(2, "two"); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := words(t, b.persistent("v1", dataDir)), "one two "; got != want {
-		t.Errorf("there is %q, want %q", got, want)
+	if got, want := fileNames(t, b.persistent("v1", dataDir)), "one two "; got != want {
+		t.Errorf("files = %q, want %q", got, want)
 	}
 }
 
 func TestWhoHasAVolumeIsKnownByItsMounts(t *testing.T) {
-	m := newMachine(t)
+	m := newTestNode(t)
 	for i, sub := range []string{"", "a/part"} {
 		if _, err := m.Persistent(t.Context(), "p1", "c.0", i, Persistent{ID: "v1", New: true}, sub); err != nil {
 			t.Fatal(err)
 		}
 		if mounted, err := m.Mounted("v1"); err != nil || !mounted {
-			t.Errorf("with %q of it in a container: %v, %v", sub, mounted, err)
+			t.Errorf("Mounted with subPath %q = %v, %v; want true", sub, mounted, err)
 		}
 		if mounted, err := m.Mounted("v"); err != nil || mounted {
-			t.Errorf("another volume: %v, %v", mounted, err)
+			t.Errorf("Mounted for another volume = %v, %v; want false", mounted, err)
 		}
 		if err := m.Release("p1", "c.0"); err != nil {
 			t.Fatal(err)
 		}
 		if mounted, err := m.Mounted("v1"); err != nil || mounted {
-			t.Errorf("after its container: %v, %v", mounted, err)
+			t.Errorf("Mounted after Release = %v, %v; want false", mounted, err)
 		}
 	}
 }
 
 func TestWhatWasSetAsideGoesOnAsTheVolume(t *testing.T) {
-	m := newMachine(t)
-	began := time.Now().Add(-time.Second)
+	m := newTestNode(t)
+	start := time.Now().Add(-time.Second)
 	if err := errors.Join(m.write(1, "one"), m.Yield(t.Context(), "v1", 2)); err != nil {
 		t.Fatal(err)
 	}
-	asides, err := m.Copies.Asides()
-	if err != nil || len(asides) != 1 || asides[0].Written.Before(began) || asides[0].Written.After(time.Now()) {
-		t.Fatalf("aside there is %+v, %v", asides, err)
+	quarantined, err := m.Copies.Asides()
+	if err != nil || len(quarantined) != 1 || quarantined[0].Written.Before(start) || quarantined[0].Written.After(time.Now()) {
+		t.Fatalf("unexpected quarantined data %+v, %v", quarantined, err)
 	}
-	v := Persistent{ID: "v1", Generation: 3, Aside: asides[0].Name}
-	for _, pod := range []string{"p1", "p2"} { // a second time it is there already
+	v := Persistent{ID: "v1", Generation: 3, Aside: quarantined[0].Name}
+	for _, pod := range []string{"p1", "p2"} { // the second Pod finds it already promoted
 		at, err := m.Persistent(t.Context(), pod, "c.0", 0, v, "")
-		if err != nil || words(t, at) != "one " {
-			t.Fatalf("a Pod finds %q, %v", words(t, at), err)
+		if err != nil || fileNames(t, at) != "one " {
+			t.Fatalf("Pod sees %q, %v", fileNames(t, at), err)
 		}
 	}
-	if own, err := m.Owned(); err != nil || own["v1"] != 3 {
-		t.Errorf("the volumes are %v, %v", own, err)
+	if owned, err := m.Owned(); err != nil || owned["v1"] != 3 {
+		t.Errorf("Owned = %v, %v; want generation 3", owned, err)
 	}
-	if asides, err := m.Copies.Asides(); err != nil || len(asides) != 0 {
-		t.Errorf("aside there is still %+v, %v", asides, err)
+	if quarantined, err := m.Copies.Asides(); err != nil || len(quarantined) != 0 {
+		t.Errorf("still quarantined: %+v, %v", quarantined, err)
 	}
 	v = Persistent{ID: "v2", Generation: 3, Aside: "owner-1"}
 	if _, err := m.Persistent(t.Context(), "p3", "c.0", 0, v, ""); !errors.Is(err, ErrNoData) {
-		t.Errorf("what is not there: %v", err)
+		t.Errorf("mount of missing quarantined data = %v, want ErrNoData", err)
 	}
 }
 
 func TestAnOwnerAdoptsItsCopyThoughNoPodMountsIt(t *testing.T) {
-	a, b := newMachine(t), newMachine(t)
+	a, b := newTestNode(t), newTestNode(t)
 	if err := errors.Join(b.Adopt(t.Context(), "v1", 1, ""), a.write(1, "one"), a.copyTo(b), b.Adopt(t.Context(), "v1", 1, "")); err != nil {
 		t.Fatal(err)
 	}
 	if owned, err := b.Owned(); err != nil || len(owned) != 0 {
-		t.Errorf("it takes a volume that is another's: %v, %v", owned, err)
+		t.Errorf("adopted a volume that another node owns: %v, %v", owned, err)
 	}
 	for range 2 {
 		if err := b.Adopt(t.Context(), "v1", 2, ""); err != nil {
@@ -209,9 +210,9 @@ func TestAnOwnerAdoptsItsCopyThoughNoPodMountsIt(t *testing.T) {
 		}
 	}
 	if owned, err := b.Owned(); err != nil || owned["v1"] != 2 {
-		t.Errorf("it owns %v, %v", owned, err)
+		t.Errorf("Owned = %v, %v; want generation 2", owned, err)
 	}
-	if got, want := words(t, b.persistent("v1", dataDir)), "one "; got != want {
-		t.Errorf("there is %q, want %q", got, want)
+	if got, want := fileNames(t, b.persistent("v1", dataDir)), "one "; got != want {
+		t.Errorf("files = %q, want %q", got, want)
 	}
 }

@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A HostType says what has to be at a path of the machine, in Kubernetes' words.
-// Empty: whatever is there, and a folder if nothing is.
+// HostType is the required type of a host path, as in Kubernetes. The empty type accepts anything,
+// and creates a directory if the path does not exist.
 type HostType string
 
-// The types.
+// Host path types.
 const (
 	HostAny               HostType = ""
 	HostDirectory         HostType = "Directory"
@@ -32,15 +32,16 @@ var hostModes = map[HostType]uint32{
 	HostSocket: unix.S_IFSOCK, HostCharDevice: unix.S_IFCHR, HostBlockDevice: unix.S_IFBLK,
 }
 
-// Host mounts a path of the machine, or what sub names below it, at a place of
-// the container's own and returns that. What is looked at is what is mounted.
+// Host mounts a host path, or the subPath sub within it, at a per-container mount point and returns
+// that mount point. It checks and mounts the same descriptor, so the path cannot be swapped in
+// between.
 func (s *Store) Host(pod, container string, number int, path string, kind HostType, sub string) (string, error) {
 	return s.host(hostDir, pod, container, number, path, kind, sub)
 }
 
-// host is Host with the folder for its mount: that of hostDir is only for Pods that may have any
-// path.
-func (s *Store) host(in, pod, container string, number int, path string, kind HostType, sub string) (string, error) {
+// host is like Host, but mounts under the directory named by mountDir. hostDir is reserved for Pods
+// that may mount any host path.
+func (s *Store) host(mountDir, pod, container string, number int, path string, kind HostType, sub string) (string, error) {
 	if err := createHost(path, kind); err != nil {
 		return "", err
 	}
@@ -54,29 +55,29 @@ func (s *Store) host(in, pod, container string, number int, path string, kind Ho
 		return "", err
 	}
 	if want, typed := hostModes[kind]; typed && st.Mode&unix.S_IFMT != want {
-		return "", fmt.Errorf("hostPath %s is no %s", path, kind)
+		return "", fmt.Errorf("hostPath %s is not a %s", path, kind)
 	}
 	if sub != "" {
-		below, err := openSub(fd, sub)
+		subFD, err := openSub(fd, sub)
 		if err != nil {
 			return "", fmt.Errorf("open subPath %q of hostPath %s: %w", sub, path, err)
 		}
 		_ = unix.Close(fd)
-		fd = below
+		fd = subFD
 	}
-	at, err := s.mountAt(fd, pod, in, container, number)
+	target, err := s.mountAt(fd, pod, mountDir, container, number)
 	if err != nil {
 		return "", err
 	}
-	if err := s.withoutMounts(fd, at); err != nil {
-		return "", errors.Join(err, unmount(at))
+	if err := s.withoutMounts(fd, target); err != nil {
+		return "", errors.Join(err, unmount(target))
 	}
-	return at, nil
+	return target, nil
 }
 
-// withoutMounts takes what is mounted in the folders of MountsDir out of a folder of the machine
-// that fd has open and that was mounted at a place with all that is mounted below it.
-func (s *Store) withoutMounts(fd int, at string) error {
+// withoutMounts unmounts the subdirectories of MountsDir from target, which is a recursive bind
+// mount of the host directory that fd refers to.
+func (s *Store) withoutMounts(fd int, target string) error {
 	if s.cfg.MountsDir == "" {
 		return nil
 	}
@@ -84,20 +85,20 @@ func (s *Store) withoutMounts(fd int, at string) error {
 	if err != nil {
 		return err
 	}
-	own, err := filepath.EvalSymlinks(s.cfg.MountsDir)
+	mountsDir, err := filepath.EvalSymlinks(s.cfg.MountsDir)
 	if err != nil {
 		return err
 	}
-	below, err := filepath.Rel(source, own)
-	if err != nil || !filepath.IsLocal(below) {
-		return nil //nolint:nilerr // it is not in there
+	rel, err := filepath.Rel(source, mountsDir)
+	if err != nil || !filepath.IsLocal(rel) {
+		return nil //nolint:nilerr // the directory does not contain MountsDir
 	}
-	list, err := os.ReadDir(own)
+	list, err := os.ReadDir(mountsDir)
 	if err != nil {
 		return err
 	}
 	for _, e := range list {
-		if err := unmount(filepath.Join(at, below, e.Name())); err != nil {
+		if err := unmount(filepath.Join(target, rel, e.Name())); err != nil {
 			return err
 		}
 	}
@@ -106,15 +107,15 @@ func (s *Store) withoutMounts(fd int, at string) error {
 
 func createHost(path string, kind HostType) error {
 	switch kind {
-	case HostAny: // a folder, where there is nothing: so do docker and containerd
+	case HostAny: // create a missing directory, as Docker and containerd do
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		return os.MkdirAll(path, 0o755) //nolint:gosec // as they do
+		return os.MkdirAll(path, 0o755) //nolint:gosec // same mode as Docker and containerd
 	case HostDirectoryOrCreate:
-		return os.MkdirAll(path, 0o755) //nolint:gosec // as Kubernetes has it
+		return os.MkdirAll(path, 0o755) //nolint:gosec // same mode as Kubernetes
 	case HostFileOrCreate:
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDONLY, 0o644) //nolint:gosec // as Kubernetes has it
+		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDONLY, 0o644) //nolint:gosec // same mode as Kubernetes
 		if errors.Is(err, fs.ErrExist) {
 			return nil
 		}

@@ -13,13 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// How a name inside a volume is followed: links may lead about in the volume and
-// never out of it, and no link of /proc is followed. The kernel sees to it in one
-// step, so nothing can be swapped between a look and its use.
+// beneath is the resolution mode for paths inside a volume. Symlinks must stay within the volume,
+// and /proc magic links are not followed. The kernel enforces this during the open, so there is no
+// race between check and use.
 const beneath = unix.RESOLVE_BENEATH | unix.RESOLVE_NO_MAGICLINKS
 
-// The kernel gives up with EAGAIN when something around a name is moved while it
-// is followed.
+// raceTries limits retries. The kernel returns EAGAIN if a rename races with path resolution.
 const raceTries = 1000
 
 func openBeneath(root int, name string, flags uint64) (int, error) {
@@ -33,8 +32,7 @@ func openBeneath(root int, name string, flags uint64) (int, error) {
 	return -1, unix.EAGAIN
 }
 
-// openSub opens what sub names below root, and makes the folders that are
-// missing, with the mode of the volume.
+// openSub opens sub under root. It creates missing directories with the mode of the volume's root.
 func openSub(root int, sub string) (int, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(root, &st); err != nil {
@@ -50,23 +48,22 @@ func openSub(root int, sub string) (int, error) {
 			return -1, err
 		}
 	}
-	return -1, unix.ENOENT // somebody removes it as fast as it is made
+	return -1, unix.ENOENT // it keeps being removed concurrently
 }
 
-// makeBeneath makes a folder and those around it. One that is made meanwhile is
-// as good.
+// makeBeneath creates a directory and its parents. It tolerates concurrent creation.
 func makeBeneath(root int, name string, mode uint32) error {
 	parts := strings.Split(name, "/")
 	for i := range parts {
-		in, err := openBeneath(root, path.Join(".", path.Join(parts[:i]...)), unix.O_PATH|unix.O_DIRECTORY)
+		parent, err := openBeneath(root, path.Join(".", path.Join(parts[:i]...)), unix.O_PATH|unix.O_DIRECTORY)
 		if err != nil {
 			return err
 		}
-		err = unix.Mkdirat(in, parts[i], 0o700)
+		err = unix.Mkdirat(parent, parts[i], 0o700)
 		if err == nil {
-			err = modeOf(in, parts[i], mode)
+			err = chmodDir(parent, parts[i], mode)
 		}
-		_ = unix.Close(in)
+		_ = unix.Close(parent)
 		if err != nil && !errors.Is(err, unix.EEXIST) {
 			return err
 		}
@@ -74,9 +71,9 @@ func makeBeneath(root int, name string, mode uint32) error {
 	return nil
 }
 
-// modeOf sets the mode of a folder that was just made, unless it was swapped.
-func modeOf(in int, name string, mode uint32) error {
-	fd, err := unix.Openat(in, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+// chmodDir sets the mode of a newly created directory. It fails if that was replaced by a symlink.
+func chmodDir(parent int, name string, mode uint32) error {
+	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
@@ -84,13 +81,12 @@ func modeOf(in int, name string, mode uint32) error {
 	return unix.Fchmod(fd, mode)
 }
 
-// Sub mounts what sub names in a volume at a place of the container's own and
-// returns that. The container, or another of its Pod, may swap what it names for
-// a link at any time: what is mounted was in the volume when it was opened, and
-// is looked at again once it is mounted.
+// Sub mounts the subPath sub of a volume at a per-container mount point and returns that mount
+// point. Any container of the Pod may replace sub with a symlink at any time, so Sub mounts a
+// descriptor that was opened within the volume, and verifies the mount afterward.
 func (s *Store) Sub(pod, container string, number int, volume, sub string) (string, error) {
 	if sub == "" || path.IsAbs(sub) || !filepath.IsLocal(sub) {
-		return "", fmt.Errorf("%q is no path in a volume", sub)
+		return "", fmt.Errorf("%q is not a valid path within a volume", sub)
 	}
 	root, err := unix.Open(volume, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -100,7 +96,7 @@ func (s *Store) Sub(pod, container string, number int, volume, sub string) (stri
 	fd, err := openSub(root, sub)
 	if err != nil {
 		if errors.Is(err, unix.EXDEV) || errors.Is(err, unix.ELOOP) {
-			return "", fmt.Errorf("subPath %q leads out of its volume", sub)
+			return "", fmt.Errorf("subPath %q points outside its volume", sub)
 		}
 		return "", fmt.Errorf("open subPath %q: %w", sub, err)
 	}
@@ -108,7 +104,7 @@ func (s *Store) Sub(pod, container string, number int, volume, sub string) (stri
 	return s.mountAt(fd, pod, subDir, container, number)
 }
 
-// mountAt mounts what a descriptor has open and returns where.
+// mountAt bind-mounts the file that fd refers to and returns the mount point.
 func (s *Store) mountAt(fd int, pod, kind, container string, number int) (string, error) {
 	if err := plainName(pod, container); err != nil {
 		return "", err
@@ -117,40 +113,40 @@ func (s *Store) mountAt(fd int, pod, kind, container string, number int) (string
 	if err := unix.Fstat(fd, &want); err != nil {
 		return "", err
 	}
-	at := s.run(pod, kind, container, strconv.Itoa(number))
-	if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
+	target := s.run(pod, kind, container, strconv.Itoa(number))
+	if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
 		return "", err
 	}
-	if err := unmount(at); err != nil { // of a start that was broken off
+	if err := unmount(target); err != nil { // left by an interrupted start
 		return "", err
 	}
-	if err := os.Remove(at); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	var err error
 	if want.Mode&unix.S_IFMT == unix.S_IFDIR {
-		err = os.Mkdir(at, 0o700)
+		err = os.Mkdir(target, 0o700)
 	} else {
-		err = os.WriteFile(at, nil, 0o600)
+		err = os.WriteFile(target, nil, 0o600)
 	}
 	if err != nil {
 		return "", err
 	}
 	source := "/proc/self/fd/" + strconv.Itoa(fd)
-	if err := unix.Mount(source, at, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
-		return "", &fs.PathError{Op: "bind", Path: at, Err: err}
+	if err := unix.Mount(source, target, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
+		return "", &fs.PathError{Op: "bind", Path: target, Err: err}
 	}
-	// Else to unmount it would unmount, on the machine, what is mounted below.
-	err = unix.Mount("", at, "", unix.MS_SLAVE|unix.MS_REC, "")
-	var have unix.Stat_t
+	// Otherwise, unmounting it would also unmount its submounts on the host.
+	err = unix.Mount("", target, "", unix.MS_SLAVE|unix.MS_REC, "")
+	var got unix.Stat_t
 	if err == nil {
-		err = unix.Lstat(at, &have)
+		err = unix.Lstat(target, &got)
 	}
-	if err == nil && (have.Dev != want.Dev || have.Ino != want.Ino) {
-		err = errors.New("something else is mounted than was opened")
+	if err == nil && (got.Dev != want.Dev || got.Ino != want.Ino) {
+		err = errors.New("the mounted file differs from the one that was opened")
 	}
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("mount %s: %w", at, err), unmount(at))
+		return "", errors.Join(fmt.Errorf("mount %s: %w", target, err), unmount(target))
 	}
-	return at, nil
+	return target, nil
 }

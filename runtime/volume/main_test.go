@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These tests mount, so they need root and a mount namespace of their own.
+// These tests create mounts, so they need root and their own mount namespace.
 func TestMain(m *testing.M) {
 	if os.Getenv("SKEIN_VOLUME_TEST") == "" {
-		os.Exit(again())
+		os.Exit(reexec())
 	}
 	if err := unix.Mount("", "/", "", unix.MS_PRIVATE|unix.MS_REC, ""); err != nil {
 		fmt.Fprintln(os.Stderr, "these tests need root:", err)
@@ -23,8 +23,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// again runs this program in a mount namespace of its own.
-func again() int {
+// reexec runs this program again in a new mount namespace.
+func reexec() int {
 	attr := &os.ProcAttr{
 		Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Env: append(os.Environ(), "SKEIN_VOLUME_TEST=1"),
 		Sys: &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS},

@@ -11,68 +11,68 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Manual is a volume that people made: a folder of this machine, or what an NFS server exports.
+// Manual is a volume that a user provisioned: a host directory or an NFS export.
 type Manual struct {
 	Name string
-	Path string   // on this machine, or on the server
-	Kind HostType // of a folder of this machine
-	// Owner is what a Pod's fsGroup makes of it.
+	Path string   // on the host or the NFS server
+	Kind HostType // required type of a host path
+	// Owner holds the Pod's fsGroup settings.
 	Owner Owner
-	NFS   *NFS // nil: it is on this machine
+	NFS   *NFS // nil for a host path
 }
 
-// Manual mounts a volume that people made, or what sub names in it, at a place of the container's
-// own, and returns that.
+// Manual mounts a user-provisioned volume, or the subPath sub within it, at a per-container mount
+// point and returns that mount point.
 func (s *Store) Manual(ctx context.Context, pod, container string, number int, v Manual, sub string) (string, error) {
 	if err := plainName(pod, v.Name); err != nil {
 		return "", err
 	}
 	if v.NFS != nil {
-		at, err := s.mountNFS(ctx, pod, v)
+		target, err := s.mountNFS(ctx, pod, v)
 		if err != nil {
 			return "", err
 		}
 		if sub != "" {
-			return s.Sub(pod, container, number, at, sub)
+			return s.Sub(pod, container, number, target, sub)
 		}
-		fd, err := unix.Open(at, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
+		fd, err := unix.Open(target, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 		if err != nil {
-			return "", &fs.PathError{Op: "open volume", Path: at, Err: err}
+			return "", &fs.PathError{Op: "open volume", Path: target, Err: err}
 		}
 		defer unix.Close(fd)
 		return s.mountAt(fd, pod, subDir, container, number)
 	}
 	owner := v.Owner
-	owner.OnMismatch = true // all of it once, and not with each Pod
-	err := errors.Join(createHost(v.Path, v.Kind), own(v.Path, owner, writableBits))
-	at := ""
+	owner.OnMismatch = true // apply the fsGroup once, not for every Pod
+	err := errors.Join(createHost(v.Path, v.Kind), applyFSGroup(v.Path, owner, writableBits))
+	target := ""
 	if err == nil {
-		at, err = s.host(subDir, pod, container, number, v.Path, v.Kind, sub)
+		target, err = s.host(subDir, pod, container, number, v.Path, v.Kind, sub)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf("persistentvolume %s: there is no folder %s on this node: make it, or mount its disk there", v.Name, v.Path)
+		err = fmt.Errorf("persistentvolume %s: directory %s does not exist on this node: create it, or mount its disk there", v.Name, v.Path)
 	}
-	return at, err
+	return target, err
 }
 
-// mountNFS mounts an export once for each Pod, and returns where.
+// mountNFS mounts an export once per Pod and returns the mount point.
 func (s *Store) mountNFS(ctx context.Context, pod string, v Manual) (string, error) {
-	at := s.run(pod, memoryDir, "nfs."+v.Name) // the name of no volume in memory has a dot
-	if mountPoint(at) {
-		return at, nil
+	target := s.run(pod, memoryDir, "nfs."+v.Name) // cannot collide: in-memory volume names have no dot
+	if mountPoint(target) {
+		return target, nil
 	}
-	if err := os.MkdirAll(filepath.Dir(at), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
 		return "", err
 	}
-	if err := os.Mkdir(at, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := os.Mkdir(target, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	key := fmt.Sprintf("%s:%s %q", v.NFS.Server, v.Path, v.NFS.Options)
-	err := s.network.mount(ctx, key, at, func(ctx context.Context, dir string) error {
+	err := s.network.mount(ctx, key, target, func(ctx context.Context, dir string) error {
 		return v.NFS.mount(ctx, v.Path, dir, unix.Mount)
 	})
 	if errors.Is(err, errMountTimeout) {
 		err = v.NFS.explain(v.Path, err)
 	}
-	return at, err
+	return target, err
 }

@@ -15,8 +15,8 @@ func TestAFolderThatPeopleMadeIsMountedWithItsFiles(t *testing.T) {
 	s, outside := open(t)
 	dir := filepath.Join(outside, "mnt")
 	v := Manual{Name: "disk", Path: dir, Kind: HostDirectory, Owner: Owner{Group: 999}}
-	if _, err := s.Manual(t.Context(), "p1", "c.0", 0, v, ""); err == nil || !strings.Contains(err.Error(), "there is no folder "+dir) {
-		t.Errorf("without its folder: %v", err)
+	if _, err := s.Manual(t.Context(), "p1", "c.0", 0, v, ""); err == nil || !strings.Contains(err.Error(), "directory "+dir+" does not exist") {
+		t.Errorf("missing directory: unexpected error %v", err)
 	}
 	if err := os.MkdirAll(filepath.Join(dir, "db"), 0o755); err != nil {
 		t.Fatal(err)
@@ -26,11 +26,11 @@ func TestAFolderThatPeopleMadeIsMountedWithItsFiles(t *testing.T) {
 	}
 	at := must(s.Manual(t.Context(), "p1", "c.0", 0, v, ""))(t)
 	if strings.Contains(at, "/"+HostDir+"/") {
-		t.Errorf("%s is for Pods that may mount any folder", at)
+		t.Errorf("%s is under HostDir, which is reserved for hostPath volumes", at)
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(filepath.Join(at, "db/kept"), &st); err != nil || st.Gid != 999 || st.Mode&0o060 != 0o060 {
-		t.Errorf("the Pod's group finds a file of group %d, mode %o, %v", st.Gid, st.Mode, err)
+		t.Errorf("file has group %d and mode %o (%v), want group 999 with read and write access", st.Gid, st.Mode, err)
 	}
 	at = must(s.Manual(t.Context(), "p1", "c.0", 1, v, "db"))(t)
 	if _, err := os.Stat(filepath.Join(at, "kept")); err != nil {
@@ -40,6 +40,6 @@ func TestAFolderThatPeopleMadeIsMountedWithItsFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "db/kept")); err != nil {
-		t.Errorf("its files went with the Pod: %v", err)
+		t.Errorf("files were deleted with the Pod: %v", err)
 	}
 }

@@ -13,46 +13,47 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// The folder of persistent volumes may be a disk of its own, and that may not be mounted: then the
-// folder is empty, and nothing in it was removed. A mark in the folder and the same one beside it
-// tell both apart.
+// The persistent volume directory may be a separate disk. If that disk is not mounted, the
+// directory is empty, which must not be mistaken for deleted volumes. To detect this, the same
+// marker is stored both inside the directory and next to it.
 
-// markFile is in the folder of persistent volumes, and beside it with the folder's name before it.
+// markFile is the name of the marker inside the persistent volume directory. The marker next to it
+// is the directory's path with this suffix.
 const markFile = ".id"
 
-// ErrNoDisk is returned while the folder of persistent volumes is not the one that had them.
+// ErrNoDisk is returned while the persistent volume directory is not the one that held the volumes.
 var ErrNoDisk = errors.New("the disk with the persistent volumes is not mounted")
 
-// present returns ErrNoDisk unless the folder of persistent volumes is the one that had them.
+// present returns ErrNoDisk if the markers of keepDir do not match.
 func present(keepDir string) error {
 	if keepDir == "" {
 		return nil
 	}
 	want, err := os.ReadFile(keepDir + markFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // it never had any
+		return nil // there have never been any volumes
 	}
 	if err != nil {
 		return err
 	}
-	have, err := os.ReadFile(filepath.Join(keepDir, markFile))
+	got, err := os.ReadFile(filepath.Join(keepDir, markFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("the disk with the persistent volumes cannot be read: %w", err)
 	}
-	if !bytes.Equal(have, want) {
-		return fmt.Errorf("%w at %s; mount it, or if its data is given up or another disk has it, remove %s", ErrNoDisk, keepDir, keepDir+markFile)
+	if !bytes.Equal(got, want) {
+		return fmt.Errorf("%w at %s; mount it, or remove %s if the data is no longer needed or was moved to another disk", ErrNoDisk, keepDir, keepDir+markFile)
 	}
 	return nil
 }
 
-// mark has the folder of persistent volumes known again, once there is something in it.
+// mark writes the markers once the persistent volume directory is not empty.
 func (s *Store) mark() error {
 	keepDir := s.cfg.KeepDir
 	if keepDir == "" {
 		return nil
 	}
-	s.marking.Lock()
-	defer s.marking.Unlock()
+	s.markMu.Lock()
+	defer s.markMu.Unlock()
 	if _, err := os.Lstat(keepDir + markFile); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -60,7 +61,7 @@ func (s *Store) mark() error {
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	id, err := os.ReadFile(filepath.Join(keepDir, markFile)) // the disk of another machine, or one that was given up
+	id, err := os.ReadFile(filepath.Join(keepDir, markFile)) // may exist if the disk came from another host or was abandoned
 	if errors.Is(err, fs.ErrNotExist) {
 		id = []byte(strings.ToLower(rand.Text()) + "\n")
 		err = atomicfile.Write(filepath.Join(keepDir, markFile), id)
@@ -71,5 +72,6 @@ func (s *Store) mark() error {
 	return atomicfile.Write(keepDir+markFile, id)
 }
 
-// Present returns ErrNoDisk unless the folder of persistent volumes is the one that had them.
+// Present returns ErrNoDisk if the persistent volume directory is not the one that held the
+// volumes.
 func (s *Store) Present() error { return present(s.cfg.KeepDir) }

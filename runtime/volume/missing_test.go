@@ -13,7 +13,7 @@ import (
 
 func TestADiskThatIsNotMountedIsNoEmptyOne(t *testing.T) {
 	s, dir := open(t)
-	if _, err := s.Owned(); err != nil { // an empty folder may become a disk of its own later
+	if _, err := s.Owned(); err != nil { // an empty directory may later be replaced by a disk
 		t.Fatal(err)
 	}
 	keep, away := filepath.Join(dir, "keep"), filepath.Join(dir, "away")
@@ -28,8 +28,8 @@ func TestADiskThatIsNotMountedIsNoEmptyOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
-	if own := must(s.Owned())(t); own["v1"] != 1 {
-		t.Fatalf("own volumes are %v", own)
+	if owned := must(s.Owned())(t); owned["v1"] != 1 {
+		t.Fatalf("Owned = %v, want v1", owned)
 	}
 	if err := s.Remove("p1"); err != nil {
 		t.Fatal(err)
@@ -52,24 +52,24 @@ func TestADiskThatIsNotMountedIsNoEmptyOne(t *testing.T) {
 		"Demote":  func() error { return s.Copies.Demote(context.Background(), "v1", time.Now()) },
 	} {
 		if err := try(); !errors.Is(err, ErrNoDisk) {
-			t.Errorf("%s without the disk: %v", name, err)
+			t.Errorf("%s without the disk = %v, want ErrNoDisk", name, err)
 		}
 	}
 	if list := must(os.ReadDir(keep))(t); len(list) != 0 {
-		t.Errorf("the folder below the disk has got %v", list)
+		t.Errorf("wrote %v to the empty mount point", list)
 	}
 	if err := os.Remove(keep); err != nil {
 		t.Fatal(err)
 	}
 	swap(filepath.Join(dir, "unmounted"), keep)
-	if own := must(s.Owned())(t); own["v1"] != 1 {
-		t.Errorf("with the disk own volumes are %v", own)
+	if owned := must(s.Owned())(t); owned["v1"] != 1 {
+		t.Errorf("Owned with the disk mounted = %v, want v1", owned)
 	}
-	// Its data is given up.
+	// The user abandons the disk's data.
 	if err := errors.Join(os.RemoveAll(keep), os.Mkdir(keep, 0o700), os.Remove(keep+markFile)); err != nil {
 		t.Fatal(err)
 	}
-	if own := must(s.Owned())(t); len(own) != 0 {
-		t.Errorf("another disk has %v", own)
+	if owned := must(s.Owned())(t); len(owned) != 0 {
+		t.Errorf("Owned on a new disk = %v, want none", owned)
 	}
 }

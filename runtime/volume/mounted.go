@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Mounted tells whether a container has a persistent volume, or a part of it, by what the kernel
-// says.
+// Mounted reports whether a persistent volume, or part of it, is mounted for a container, according
+// to the kernel's mount table.
 func (s *Store) Mounted(id string) (bool, error) {
 	if err := plainName(id); err != nil {
 		return false, err
@@ -19,7 +19,7 @@ func (s *Store) Mounted(id string) (bool, error) {
 	defer f.Close()
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {
-		// 36 35 98:0 /folder/in/its/file/system /mnt ...
+		// 36 35 98:0 /path/within/file/system /mnt ...
 		fields := strings.Fields(lines.Text())
 		if len(fields) > 4 && strings.Contains(fields[3]+"/", "/"+id+"/"+dataDir+"/") && strings.HasPrefix(fields[4], s.cfg.RunDir+"/") {
 			return true, nil

@@ -10,12 +10,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountPointMode is that of folders which MountPoint makes. It tells them from one that was made
-// for a subPath, which gives way to a file of its name.
+// mountPointMode is the mode of directories created by MountPoint. It distinguishes them from a
+// directory created for a subPath, which a file of the same name replaces.
 const mountPointMode = 0o555
 
-// MountPoint makes a place at name, in a volume of files, where source can be mounted. Containers
-// have that volume read-only, so that the runtime cannot make it.
+// MountPoint creates a mount point for source at name within a file volume. The runtime cannot
+// create it, because containers mount that volume read-only.
 func MountPoint(volume, name, source string) error {
 	info, err := os.Stat(source)
 	if err != nil {
@@ -32,19 +32,19 @@ func MountPoint(volume, name, source string) error {
 		err = touchBeneath(root, name)
 	}
 	if err != nil {
-		return fmt.Errorf("make the mount point %q: %w", name, err)
+		return fmt.Errorf("create mount point %q: %w", name, err)
 	}
 	return nil
 }
 
-// touchBeneath makes an empty file, unless something has its name.
+// touchBeneath creates an empty file unless the name already exists.
 func touchBeneath(root int, name string) error {
-	in, err := openBeneath(root, path.Dir(name), unix.O_PATH|unix.O_DIRECTORY)
+	parent, err := openBeneath(root, path.Dir(name), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(in)
-	if err := unix.Mknodat(in, path.Base(name), unix.S_IFREG|0o444, 0); err != nil && !errors.Is(err, unix.EEXIST) {
+	defer unix.Close(parent)
+	if err := unix.Mknodat(parent, path.Base(name), unix.S_IFREG|0o444, 0); err != nil && !errors.Is(err, unix.EEXIST) {
 		return err
 	}
 	return nil

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// To remove a mount point would take the mount from the container, and a subPath's folder would be
-// gone before the container starts.
+// Removing a mount point would detach the mount from the container, and a subPath's directory would
+// disappear before the container starts.
 func TestWhatIsMountedStaysWhenFilesChange(t *testing.T) {
 	s, outside := open(t)
 	set := func(names ...string) string {
@@ -24,21 +24,21 @@ func TestWhatIsMountedStaysWhenFilesChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(s.Sub("p1", "c", 0, dir, "later"))(t)
-	defer func() { _ = s.Release("p1", "c") }() // the store's own end does it, too
+	defer func() { _ = s.Release("p1", "c") }() // the store's cleanup does this too
 	isDir := func(name string) bool {
 		info, err := os.Lstat(filepath.Join(dir, name))
 		return err == nil && info.IsDir()
 	}
 	for _, names := range [][]string{{"a"}, {"b"}} {
 		if set(names...); !isDir("certs") || !isDir("later") {
-			t.Errorf("with the files %q there are %v", names, must(os.ReadDir(dir))(t))
+			t.Errorf("with files %q, a mount point is missing from %v", names, must(os.ReadDir(dir))(t))
 		}
 	}
 	set("certs", "later")
 	if got, err := os.ReadFile(filepath.Join(dir, "later")); string(got) != "later" || !isDir("certs") {
-		t.Errorf("a key that came later has %q, %v; the mount point stays: %v", got, err, isDir("certs"))
+		t.Errorf("key added later = %q, %v; mount point kept = %v", got, err, isDir("certs"))
 	}
 	if err := MountPoint(dir, "../out", outside); err == nil {
-		t.Error("a mount point was made outside of the volume")
+		t.Error("MountPoint succeeded outside the volume")
 	}
 }

@@ -13,36 +13,37 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// NFS says how an export is mounted.
+// NFS describes how to mount an export.
 type NFS struct {
-	Server   string   // its name or address
-	Options  []string // as mount takes them: nfsvers=4.1, noatime
+	Server   string   // host name or address
+	Options  []string // as for mount(8), such as nfsvers=4.1 or noatime
 	ReadOnly bool
 }
 
 const (
 	nfsPort = "2049"
-	// nfsPatience is how long a server may take to answer. The kernel would wait for minutes.
-	nfsPatience = 5 * time.Second
+	// nfsDialTimeout limits how long the server may take to accept a connection. The kernel would
+	// wait for minutes.
+	nfsDialTimeout = 5 * time.Second
 )
 
-// nfsFlags are the options that are the kernel's own, and not those of its NFS client. Those with
-// 0 say what is so anyway, or how mount itself behaves.
+// nfsFlags maps generic mount options, which the NFS client does not parse, to mount flags. Options
+// that map to 0 are defaults or only affect mount(8) itself.
 var nfsFlags = map[string]uintptr{
 	"ro": unix.MS_RDONLY, "noatime": unix.MS_NOATIME, "nodiratime": unix.MS_NODIRATIME, "relatime": unix.MS_RELATIME, "strictatime": unix.MS_STRICTATIME,
 	"nosuid": unix.MS_NOSUID, "nodev": unix.MS_NODEV, "noexec": unix.MS_NOEXEC, "sync": unix.MS_SYNCHRONOUS, "dirsync": unix.MS_DIRSYNC,
 	"defaults": 0, "rw": 0, "async": 0, "atime": 0, "suid": 0, "dev": 0, "exec": 0, "auto": 0, "noauto": 0, "_netdev": 0, "nofail": 0, "bg": 0, "fg": 0,
 }
 
-// split parts the options of an export into the kernel's flags, the version that is asked for, the
-// server's port, and what the NFS client reads.
+// split separates the mount options into kernel flags, the requested version, the server port and
+// the options for the NFS client.
 func (n *NFS) split() (flags uintptr, version, port string, rest []string) {
 	port = nfsPort
-	for _, all := range n.Options {
-		for one := range strings.SplitSeq(all, ",") {
-			one = strings.TrimSpace(one)
-			name, value, _ := strings.Cut(one, "=")
-			if flag, is := nfsFlags[one]; is {
+	for _, options := range n.Options {
+		for option := range strings.SplitSeq(options, ",") {
+			option = strings.TrimSpace(option)
+			name, value, _ := strings.Cut(option, "=")
+			if flag, ok := nfsFlags[option]; ok {
 				flags |= flag
 				continue
 			}
@@ -54,9 +55,9 @@ func (n *NFS) split() (flags uintptr, version, port string, rest []string) {
 				version = name[1:]
 			case "port":
 				port = value
-				rest = append(rest, one)
+				rest = append(rest, option)
 			default:
-				rest = append(rest, one)
+				rest = append(rest, option)
 			}
 		}
 	}
@@ -78,17 +79,17 @@ func nfsVersions(version string, options []string) []string {
 	return []string{"4.2", "4.1", "4.0"}
 }
 
-// versionRefused reports whether a lower minor version may succeed. A kernel without support for a
-// version returns EINVAL, and some servers answer one with EACCES.
+// versionRefused reports whether a lower minor version may succeed. A kernel that lacks a version
+// returns EINVAL, and some servers reject a version with EACCES.
 func versionRefused(err error) bool {
 	return errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EACCES)
 }
 
-// A mountFunc is unix.Mount.
+// mountFunc has the signature of unix.Mount.
 type mountFunc func(source, target, fstype string, flags uintptr, data string) error
 
 // mount mounts an export with the highest version that both sides support. It can block forever.
-func (n *NFS) mount(ctx context.Context, export, at string, mount mountFunc) error {
+func (n *NFS) mount(ctx context.Context, export, target string, mount mountFunc) error {
 	flags, version, port, rest := n.split()
 	server, client, err := n.reach(ctx, port)
 	if err != nil {
@@ -102,9 +103,9 @@ func (n *NFS) mount(ctx context.Context, export, at string, mount mountFunc) err
 	for _, v := range nfsVersions(version, rest) {
 		data := append([]string{"vers=" + v, "addr=" + server.String(), "clientaddr=" + client.String()}, rest...)
 		if strings.HasPrefix(v, "3") {
-			data = slices.Delete(data, 2, 3) // of version 4 alone
+			data = slices.Delete(data, 2, 3) // clientaddr is only for version 4
 		}
-		err := mount(host+":"+export, at, "nfs", flags, strings.Join(data, ","))
+		err := mount(host+":"+export, target, "nfs", flags, strings.Join(data, ","))
 		if !versionRefused(err) {
 			return n.explain(export, err)
 		}
@@ -119,21 +120,21 @@ func (n *NFS) mount(ctx context.Context, export, at string, mount mountFunc) err
 	return n.explain(export, failure)
 }
 
-// reach finds the address of the server, and the own one by which it is reached.
+// reach connects to the server, and returns its address and the local address used.
 func (n *NFS) reach(ctx context.Context, port string) (server, client netip.Addr, err error) {
-	ctx, cancel := context.WithTimeout(ctx, nfsPatience)
+	ctx, cancel := context.WithTimeout(ctx, nfsDialTimeout)
 	defer cancel()
 	var dialer net.Dialer
 	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(n.Server, port))
 	if err != nil {
-		return server, client, fmt.Errorf("nfs server %s does not answer: %w", n.Server, err)
+		return server, client, fmt.Errorf("nfs server %s is not responding: %w", n.Server, err)
 	}
 	defer conn.Close()
-	remote, local := conn.RemoteAddr().(*net.TCPAddr).AddrPort(), conn.LocalAddr().(*net.TCPAddr).AddrPort() //nolint:forcetypeassert // of TCP
+	remote, local := conn.RemoteAddr().(*net.TCPAddr).AddrPort(), conn.LocalAddr().(*net.TCPAddr).AddrPort() //nolint:forcetypeassert // always TCP
 	return remote.Addr().Unmap(), local.Addr().Unmap(), nil
 }
 
-// explain says what to do about an export that cannot be mounted.
+// explain adds the likely cause to a mount error.
 func (n *NFS) explain(export string, err error) error {
 	hint := ""
 	switch {
@@ -142,15 +143,15 @@ func (n *NFS) explain(export string, err error) error {
 	case errors.Is(err, errMountTimeout):
 		hint = ": the server accepts connections but does not respond"
 	case errors.Is(err, unix.ENODEV):
-		hint = ": the kernel of this node has no NFS client: \"modprobe nfs\" loads it"
+		hint = `: this node's kernel has no NFS client; load it with "modprobe nfs"`
 	case errors.Is(err, unix.EPROTONOSUPPORT):
-		hint = ": the server does not offer this version: write mountOptions: [nfsvers=3, nolock] for an old one"
+		hint = ": the server does not support this version; for an old server, set mountOptions: [nfsvers=3, nolock]"
 	case errors.Is(err, unix.ENOENT):
 		hint = ": the server has no such export"
 	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
-		hint = ": the server does not let this node in"
+		hint = ": the server denied access to this node"
 	case errors.Is(err, unix.EINVAL):
-		hint = ": the kernel does not take one of its mountOptions"
+		hint = ": the kernel rejected one of the mountOptions"
 	}
 	return fmt.Errorf("mount %s:%s: %w%s", n.Server, export, err, hint)
 }

@@ -35,10 +35,10 @@ func TestASilentServerIsToldAtOnce(t *testing.T) {
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	l.Close()
 	n := NFS{Server: "127.0.0.1", Options: []string{"port=" + port}}
-	if err := n.mount(t.Context(), "/data", t.TempDir(), unix.Mount); err == nil || !strings.Contains(err.Error(), "nfs server 127.0.0.1 does not answer") {
+	if err := n.mount(t.Context(), "/data", t.TempDir(), unix.Mount); err == nil || !strings.Contains(err.Error(), "nfs server 127.0.0.1 is not responding") {
 		t.Errorf("got %v", err)
 	}
-	for cause, want := range map[error]string{unix.ENODEV: "modprobe nfs", unix.EPROTONOSUPPORT: "nfsvers=3", unix.EACCES: "let this node in"} {
+	for cause, want := range map[error]string{unix.ENODEV: "modprobe nfs", unix.EPROTONOSUPPORT: "nfsvers=3", unix.EACCES: "denied access to this node"} {
 		if err := n.explain("/data", cause); !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
@@ -55,7 +55,7 @@ func TestNFSVersionNegotiation(t *testing.T) {
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	for _, tt := range []struct {
 		options string
-		answers map[string]error // by version; others are not supported
+		results map[string]error // by version; others are not supported
 		tried   string
 		want    error
 	}{
@@ -74,7 +74,7 @@ func TestNFSVersionNegotiation(t *testing.T) {
 		err := n.mount(t.Context(), "/data", "/mnt", func(_, _, _ string, _ uintptr, data string) error {
 			version, _, _ := strings.Cut(strings.TrimPrefix(data, "vers="), ",")
 			tried = append(tried, version)
-			if err, ok := tt.answers[version]; ok {
+			if err, ok := tt.results[version]; ok {
 				return err
 			}
 			return unix.EPROTONOSUPPORT

@@ -13,16 +13,16 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
-// What a group may do to the files of a volume, and to its folders beside.
+// Permission bits that an fsGroup adds to files, and additionally to directories.
 const (
 	writableBits = 0o660
 	readableBits = 0o440
-	folderBits   = fs.ModeSetgid | 0o110
+	dirBits      = fs.ModeSetgid | 0o110
 )
 
-// own applies an fsGroup: it gives the group access to all files of a volume, and makes new files
-// inherit the group. It follows no symlinks, since a container may have created them.
-func own(dir string, o Owner, bits fs.FileMode) error {
+// applyFSGroup gives the group access to all files of a volume and makes new files inherit the
+// group. It does not follow symlinks, because a container may have created them.
+func applyFSGroup(dir string, o Owner, bits fs.FileMode) error {
 	if o.Group <= 0 {
 		return nil
 	}
@@ -32,13 +32,13 @@ func own(dir string, o Owner, bits fs.FileMode) error {
 			return nil
 		}
 	}
-	if err := disk.Walk(dir, func(e *disk.Entry) error { return ownOne(e, int(o.Group), bits) }); err != nil {
+	if err := disk.Walk(dir, func(e *disk.Entry) error { return applyFSGroupToEntry(e, int(o.Group), bits) }); err != nil {
 		return fmt.Errorf("apply fsGroup %d: %w", o.Group, err)
 	}
 	return nil
 }
 
-func ownOne(e *disk.Entry, group int, bits fs.FileMode) error {
+func applyFSGroupToEntry(e *disk.Entry, group int, bits fs.FileMode) error {
 	if e.Type() == unix.S_IFLNK {
 		return unix.Fchownat(e.Dir, e.Name, -1, group, unix.AT_SYMLINK_NOFOLLOW)
 	}
@@ -59,7 +59,7 @@ func ownOne(e *disk.Entry, group int, bits fs.FileMode) error {
 	}
 	mode := info.Mode() | bits
 	if info.IsDir() {
-		mode |= folderBits
+		mode |= dirBits
 	}
 	return f.Chmod(mode)
 }
@@ -67,28 +67,28 @@ func ownOne(e *disk.Entry, group int, bits fs.FileMode) error {
 // applyGroup applies a Pod's fsGroup to a persistent volume, unless it was applied to the same data
 // before. Applying it again would undo the application's own modes: PostgreSQL refuses a data
 // directory whose mode has changed from 0700 to 2770.
-func (s *Store) applyGroup(who identity, o Owner) error {
-	dir := s.persistent(who.ID, dataDir)
-	applied := who.Group
+func (s *Store) applyGroup(ident identity, o Owner) error {
+	dir := s.persistent(ident.ID, dataDir)
+	applied := ident.Group
 	if applied == 0 { // also after a restore, which writes a new volume.json
 		applied = appliedGroup(dir)
 	}
 	if o.Group > 0 && applied != o.Group {
-		if err := own(dir, o, writableBits); err != nil {
+		if err := applyFSGroup(dir, o, writableBits); err != nil {
 			return err
 		}
 		applied = o.Group
 	}
 	markGroup(dir, applied)
-	if who.Group == applied {
+	if ident.Group == applied {
 		return nil
 	}
-	who.Group = applied
-	return s.writeIdentity(s.persistent(who.ID), who)
+	ident.Group = applied
+	return s.writeIdentity(s.persistent(ident.ID), ident)
 }
 
-// appliedGroup returns the fsGroup that was last applied to the files in dir, or 0. Data of older
-// builds has no mark, but own leaves its group and the setgid bit on the root.
+// appliedGroup returns the fsGroup that was last applied to the files in dir, or 0. Data from older
+// builds has no mark, but applyFSGroup leaves the group and the setgid bit on the root.
 func appliedGroup(dir string) int64 {
 	if group, ok := markedGroup(dir); ok {
 		return group
@@ -119,8 +119,8 @@ func markGroup(dir string, group int64) {
 	}
 }
 
-// ignoreGone passes over what a container has removed or swapped for a link
-// between two looks at it.
+// ignoreGone ignores errors caused by a container concurrently removing a file or replacing it with
+// a symlink.
 func ignoreGone(err error) error {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ELOOP) {
 		return nil
@@ -128,8 +128,8 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// Used is how many bytes of disk a volume takes, at most entries of which are
-// looked at; more of them count as more than any limit.
+// Used returns the disk usage of a volume in bytes. It examines at most the given number of
+// entries; a volume with more counts as exceeding any limit.
 func (s *Store) Used(pod, name string, entries int) (bytes int64, over bool, err error) {
 	if err := plainName(pod, name); err != nil {
 		return 0, false, err

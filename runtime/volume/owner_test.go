@@ -49,7 +49,7 @@ func TestRestoreAppliesFSGroupOnlyIfItIsNew(t *testing.T) {
 	}{
 		"same group":                   {999, 999, 0o2777, 0o700},
 		"same group, private root":     {999, 999, 0o700, 0o700},
-		"another group":                {999, 1000, 0o2777, 0o2770},
+		"different group":              {999, 1000, 0o2777, 0o2770},
 		"no group before":              {0, 999, 0o700, 0o2770},
 		"no group before, setgid root": {0, 999, 0o2777, 0o2770},
 	} {
@@ -105,7 +105,7 @@ func TestFSGroupReachesEveryName(t *testing.T) {
 	root := must(os.OpenRoot(t.TempDir()))(t)
 	defer root.Close()
 	dirs := []string{"caf\xe9/x", strings.Repeat(strings.Repeat("d", 200)+"/", 22) + "x"}
-	check(t, root.MkdirAll(dirs[0], 0o700), root.MkdirAll(dirs[1], 0o700), own(root.Name(), Owner{Group: 999}, writableBits))
+	check(t, root.MkdirAll(dirs[0], 0o700), root.MkdirAll(dirs[1], 0o700), applyFSGroup(root.Name(), Owner{Group: 999}, writableBits))
 	for _, dir := range dirs {
 		if mode := must(root.Stat(dir))(t).Mode(); mode.Perm() != 0o770 {
 			t.Errorf("%.20q has mode %v", dir, mode)

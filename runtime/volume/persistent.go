@@ -16,64 +16,65 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// What a persistent volume is made of, in a folder with its ID: what Pods mount, and beside
-// it who it is.
+// Layout of a persistent volume's directory, which is named by its ID. It contains the data that
+// Pods mount and an identity file.
 const (
-	dataDir      = "data"
-	identityFile = "volume.json"
-	unmade       = ".new-" // begins the name of one that is being made
+	dataDir        = "data"
+	identityFile   = "volume.json"
+	creatingPrefix = ".new-" // name prefix of a volume that is being created
 )
 
-// A Persistent names a volume that outlives Pods.
+// Persistent describes a volume that outlives Pods.
 type Persistent struct {
 	ID string
-	// New allows to make it where there is none. Without it a missing volume is an error:
-	// its data is lost or elsewhere, and an empty folder must not stand for it.
+	// New allows creating the volume if it does not exist. Otherwise a missing volume is an error:
+	// its data is lost or on another node, and an empty directory must not take its place.
 	New   bool
 	Owner Owner
-	// Begin is what a volume has that is made now; nil: nothing.
+	// Seed, if not nil, returns the initial content for a newly created volume.
 	Begin func(context.Context) (ImageFolder, error)
-	// Populate also applies Begin to an existing volume that is empty.
+	// Populate also applies Seed to an existing volume that is empty.
 	Populate bool
-	// Root is the owner and mode of a new volume, before Begin. Nil lets any user write.
+	// Root is the owner and mode of a new volume before Seed is applied. If nil, any user may
+	// write.
 	Root *Root
-	// Generation is that of the volume's owner: a copy that is here goes on as the volume, and
-	// what an earlier owner left is not mounted. 0: whatever is here.
+	// Generation is the expected ownership generation. A local replica is promoted to it, and data
+	// from a previous owner is not mounted. 0 accepts any local volume.
 	Generation int64
-	// Aside is the name under which an earlier owner's data was set aside here that goes on as the
-	// volume of this generation; empty: its copy does.
+	// Quarantined names a previous owner's quarantined data to promote to this generation. If it is
+	// empty, the replica is promoted.
 	Aside string
 }
 
-// ErrNoData is returned of a volume that has been used and is not on this machine.
+// ErrNoData is returned for a previously used volume whose data is not on this node.
 var ErrNoData = errors.New("its data is not on this node")
 
-// identity is what is written down of a persistent volume.
+// identity is the content of identityFile.
 type identity struct {
 	ID         string `json:"id"`
-	Generation int64  `json:"generation"`      // raised by whoever goes on from a copy
-	Group      int64  `json:"group,omitempty"` // that all of it was given to last
+	Generation int64  `json:"generation"`      // increased on each promotion
+	Group      int64  `json:"group,omitempty"` // fsGroup that was last applied
 }
 
 func (s *Store) persistent(id string, parts ...string) string {
 	return filepath.Join(append([]string{s.cfg.KeepDir, id}, parts...)...)
 }
 
-// Persistent mounts a volume that outlives Pods, or what sub names in it, at a place of the
-// container's own, and returns that.
+// Persistent mounts a persistent volume, or the subPath sub within it, at a per-container mount
+// point and returns that mount point.
 func (s *Store) Persistent(ctx context.Context, pod, container string, number int, v Persistent, sub string) (string, error) {
 	if err := plainName(v.ID); err != nil {
 		return "", err
 	}
 	defer s.lockVolume(v.ID)() // Pods that share a new volume must not create it concurrently
-	who, err := s.find(ctx, v)
+	ident, err := s.find(ctx, v)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("volume %s: %w", v.ID, ErrNoData)
 	}
 	if err != nil {
 		return "", err
 	}
-	if err := s.stay(v.ID); err != nil {
+	if err := s.clearMoved(v.ID); err != nil {
 		return "", err
 	}
 	if v.Populate && v.Begin != nil {
@@ -81,7 +82,7 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 			return "", err
 		}
 	}
-	if err := s.applyGroup(who, v.Owner); err != nil {
+	if err := s.applyGroup(ident, v.Owner); err != nil {
 		return "", err
 	}
 	// A quota problem must not keep the Pod from starting. Limit reports it, and the next mount retries.
@@ -106,45 +107,45 @@ func (s *Store) lockVolume(id string) (unlock func()) {
 	return mu.Unlock
 }
 
-// identify reads who a volume is. What is not there does not exist; what is damaged is
-// another error.
+// identify reads a volume's identity. It returns fs.ErrNotExist if the volume is missing, and
+// another error if it is damaged.
 func (s *Store) identify(id string) (identity, error) {
-	var who identity
+	var ident identity
 	body, err := os.ReadFile(s.persistent(id, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		if _, there := os.Lstat(s.persistent(id)); there == nil {
-			return who, fmt.Errorf("%s has no %s", s.persistent(id), identityFile)
+		if _, statErr := os.Lstat(s.persistent(id)); statErr == nil {
+			return ident, fmt.Errorf("%s has no %s", s.persistent(id), identityFile)
 		}
 	}
 	if err != nil {
-		return who, err
+		return ident, err
 	}
-	if err := json.Unmarshal(body, &who); err != nil {
-		return who, fmt.Errorf("read %s: %w", s.persistent(id, identityFile), err)
+	if err := json.Unmarshal(body, &ident); err != nil {
+		return ident, fmt.Errorf("read %s: %w", s.persistent(id, identityFile), err)
 	}
-	if who.ID != id {
-		return who, fmt.Errorf("%s holds volume %q", s.persistent(id), who.ID)
+	if ident.ID != id {
+		return ident, fmt.Errorf("%s contains volume %q", s.persistent(id), ident.ID)
 	}
-	return who, nil
+	return ident, nil
 }
 
-// make creates a volume atomically, either empty or with the files of v.Begin.
-func (s *Store) make(ctx context.Context, v Persistent) (identity, error) {
-	id, begin := v.ID, v.Begin
-	who := identity{ID: id, Generation: max(1, v.Generation)}
-	part := filepath.Join(s.cfg.KeepDir, unmade+id)
-	if err := os.RemoveAll(part); err != nil { // of an agent that was killed: nobody has mounted it
-		return who, err
+// create creates a volume atomically, either empty or with the files of v.Seed.
+func (s *Store) create(ctx context.Context, v Persistent) (identity, error) {
+	id, seed := v.ID, v.Begin
+	ident := identity{ID: id, Generation: max(1, v.Generation)}
+	part := filepath.Join(s.cfg.KeepDir, creatingPrefix+id)
+	if err := os.RemoveAll(part); err != nil { // left by a killed agent; it was never mounted
+		return ident, err
 	}
 	data := filepath.Join(part, dataDir)
 	if err := os.MkdirAll(data, 0o700); err != nil {
-		return who, err
+		return ident, err
 	}
 	if err := v.Root.apply(data); err != nil {
-		return who, err
+		return ident, err
 	}
-	if begin != nil {
-		from, err := begin(ctx)
+	if seed != nil {
+		from, err := seed(ctx)
 		if err == nil {
 			err = s.copyImage(ctx, from, id, data)
 		}
@@ -152,29 +153,28 @@ func (s *Store) make(ctx context.Context, v Persistent) (identity, error) {
 			err = syncAll(part)
 		}
 		if err != nil {
-			return who, errors.Join(fmt.Errorf("copy the image's files: %w", err), os.RemoveAll(part))
+			return ident, errors.Join(fmt.Errorf("copy the image's files: %w", err), os.RemoveAll(part))
 		}
 	}
-	markGroup(data, 0) // the setgid bit of an image's directory is not a sign of an fsGroup
-	if err := s.writeIdentity(part, who); err != nil {
-		return who, err
+	markGroup(data, 0) // a setgid bit from the image must not be mistaken for an fsGroup
+	if err := s.writeIdentity(part, ident); err != nil {
+		return ident, err
 	}
 	if err := os.Rename(part, s.persistent(id)); err != nil {
-		return who, err
+		return ident, err
 	}
-	return who, atomicfile.SyncDir(s.cfg.KeepDir)
+	return ident, atomicfile.SyncDir(s.cfg.KeepDir)
 }
 
-func (s *Store) writeIdentity(dir string, who identity) error {
-	body, err := json.Marshal(who)
+func (s *Store) writeIdentity(dir string, ident identity) error {
+	body, err := json.Marshal(ident)
 	if err != nil {
 		return err
 	}
 	return atomicfile.Write(filepath.Join(dir, identityFile), body)
 }
 
-// Kept lists the persistent volumes in a folder that was a store's KeepDir, those in the bin
-// among them.
+// Kept lists the persistent volumes in a store's KeepDir, including those in the trash.
 func Kept(keepDir string) ([]string, error) {
 	if err := present(keepDir); err != nil {
 		return nil, err
@@ -182,8 +182,8 @@ func Kept(keepDir string) ([]string, error) {
 	found, err := filepath.Glob(filepath.Join(keepDir, "*", identityFile))
 	var out []string
 	for _, path := range found {
-		if name := filepath.Base(filepath.Dir(path)); !strings.HasPrefix(name, unmade) {
-			out = append(out, strings.TrimPrefix(name, inBin))
+		if name := filepath.Base(filepath.Dir(path)); !strings.HasPrefix(name, creatingPrefix) {
+			out = append(out, strings.TrimPrefix(name, trashPrefix))
 		}
 	}
 	return out, err

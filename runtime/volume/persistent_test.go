@@ -17,11 +17,11 @@ import (
 func TestAPersistentVolumeOutlivesItsPods(t *testing.T) {
 	s, dir := open(t)
 	if _, err := s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1"}, ""); !errors.Is(err, ErrNoData) {
-		t.Fatalf("a volume that was used and is gone: %v", err)
+		t.Fatalf("mount of a missing volume = %v, want ErrNoData", err)
 	}
 	at := must(s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
 	if list := must(os.ReadDir(at))(t); len(list) != 0 {
-		t.Errorf("a new volume holds %v", list)
+		t.Errorf("new volume contains %v", list)
 	}
 	if err := os.WriteFile(filepath.Join(at, "f"), []byte("kept"), 0o600); err != nil {
 		t.Fatal(err)
@@ -31,21 +31,21 @@ func TestAPersistentVolumeOutlivesItsPods(t *testing.T) {
 	}
 	s = must(Open(s.cfg))(t)
 	if kept := must(Kept(filepath.Join(dir, "keep")))(t); len(kept) != 1 || kept[0] != "v1" {
-		t.Errorf("with v1 in the bin there is %v", kept)
+		t.Errorf("Kept = %v, want v1", kept)
 	}
 	at = must(s.Persistent(t.Context(), "p2", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
 	if body, err := os.ReadFile(filepath.Join(at, "f")); err != nil || string(body) != "kept" {
-		t.Errorf("the next Pod reads %q, %v", body, err)
+		t.Errorf("next Pod read %q, %v", body, err)
 	}
 	at = must(s.Persistent(t.Context(), "p2", "c.0", 1, Persistent{ID: "v1"}, "sub"))(t)
 	if _, err := os.Stat(filepath.Join(dir, "keep/v1/data/sub")); err != nil || !strings.Contains(at, "p2") {
-		t.Errorf("a part of it is at %s, %v", at, err)
+		t.Errorf("subPath mounted at %s, %v", at, err)
 	}
 	if err := os.Remove(filepath.Join(dir, "keep/v1", identityFile)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Persistent(t.Context(), "p2", "c.0", 2, Persistent{ID: "v1", New: true}, ""); err == nil || errors.Is(err, ErrNoData) {
-		t.Errorf("a damaged volume: %v", err)
+		t.Errorf("mount of a damaged volume = %v, want an error other than ErrNoData", err)
 	}
 }
 
@@ -70,12 +70,12 @@ func TestAVolumeIsGivenToAGroupOnce(t *testing.T) {
 	}
 	must(s.Persistent(t.Context(), "p2", "c.0", 0, v, ""))(t)
 	if got := group(); got != 0 {
-		t.Errorf("the files were walked again for the same group: %d", got)
+		t.Errorf("fsGroup was applied again for the same group: gid %d", got)
 	}
 	v.Owner.Group = 4322
 	must(s.Persistent(t.Context(), "p2", "c.0", 0, v, ""))(t)
 	if got := group(); got != 4322 {
-		t.Errorf("for another group the files belong to %d", got)
+		t.Errorf("gid after changing the fsGroup = %d, want 4322", got)
 	}
 }
 
@@ -87,7 +87,7 @@ func TestADeletedVolumeComesBackOutOfTheBin(t *testing.T) {
 		t.Fatal(err)
 	}
 	if kept := must(Kept(filepath.Join(dir, "keep")))(t); len(kept) != 1 || kept[0] != "v1" {
-		t.Errorf("there is %v, want v1", kept)
+		t.Errorf("Kept = %v, want v1", kept)
 	}
 	now := time.Now()
 	until := map[string]time.Time{"v1": now.Add(time.Hour), "never-made": now.Add(time.Hour)}
@@ -97,16 +97,16 @@ func TestADeletedVolumeComesBackOutOfTheBin(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, "keep/v1")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("it is not in the bin: %v", err)
+		t.Errorf("volume was not moved to the trash: %v", err)
 	}
 	at = must(s.Persistent(t.Context(), "p2", "c.0", 0, Persistent{ID: "v1"}, ""))(t)
 	if _, err := os.Stat(filepath.Join(at, "f")); err != nil {
-		t.Errorf("its data did not come back: %v", err)
+		t.Errorf("data was not restored: %v", err)
 	}
 	if err := errors.Join(s.Remove("p2"), s.Deleted(until, now.Add(2*time.Hour))); err != nil {
 		t.Fatal(err)
 	}
 	if list := must(os.ReadDir(filepath.Join(dir, "keep")))(t); len(list) != 0 {
-		t.Errorf("after its time there is %v", list)
+		t.Errorf("entries remain after the retention time: %v", list)
 	}
 }

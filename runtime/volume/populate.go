@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Root is the owner and the mode of a volume's top directory.
+// Root is the owner and mode of a volume's top directory.
 type Root struct {
 	UID, GID int
 	Mode     uint32 // as for chmod(2)
@@ -34,7 +34,7 @@ func (r *Root) apply(dir string) error {
 
 // populate copies the image's files into an existing volume if it is empty. The volume may be
 // mounted, so the copy is made in place. The root takes the owner and mode of the image's directory
-// only if it still has the initial ones: another container may have prepared it.
+// only if it still has its initial ones, because another container may have prepared it.
 func (s *Store) populate(ctx context.Context, v Persistent) error {
 	dir := s.persistent(v.ID, dataDir)
 	f, err := os.Open(dir)

@@ -11,23 +11,22 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// A quota is a file system's limits by project: what is made in a folder belongs to the
-// folder's project.
+// quota is a file system's project quota. New files inherit the project of their directory.
 type quota interface {
-	// Enforced tells whether the file system of a folder refuses what is above a limit.
+	// Enforced reports whether the file system of dir enforces project quotas.
 	Enforced(dir string) bool
-	// Project tells to which project a folder belongs; 0: to none.
+	// Project returns the project of dir, or 0 if it has none.
 	Project(dir string) (uint32, error)
-	// Assign puts a directory, the directories and regular files below it, and all future files
+	// Assign puts a directory, the directories and regular files under it, and all future files
 	// into a project. The directory itself comes last, so its project shows that Assign finished.
 	Assign(dir string, project uint32) error
-	// Limit lets a project have so many bytes.
+	// Limit sets the size limit of a project.
 	Limit(dir string, project uint32, bytes int64) error
-	// Used tells what a project has, and may have; 0: there is no limit.
+	// Used returns the usage and limit of a project. A limit of 0 means unlimited.
 	Used(dir string, project uint32) (bytes, files, limit int64, err error)
 }
 
-// The kernel's interface, of linux/fs.h, linux/quota.h and linux/dqblk_xfs.h.
+// Constants from linux/fs.h, linux/quota.h and linux/dqblk_xfs.h.
 const (
 	ioctlGetAttr = 0x801c581f // FS_IOC_FSGETXATTR
 	ioctlSetAttr = 0x401c5820 // FS_IOC_FSSETXATTR
@@ -43,7 +42,7 @@ const (
 	limitUnit     = 1024   // QIF_DQBLKSIZE
 )
 
-// wholeBlocks rounds a limit as file systems do that count by blocks.
+// wholeBlocks rounds a limit up to whole blocks, as block-based file systems do.
 func wholeBlocks(bytes int64) int64 {
 	const block = 4096
 	return (max(bytes, 0) + block - 1) / block * block
@@ -69,7 +68,7 @@ type quotaState struct { // struct fs_quota_stat
 	_       [76]byte
 }
 
-// projects is the kernel's quota, of Linux 5.14 and newer.
+// projects implements quota with the kernel's project quotas. It requires Linux 5.14.
 type projects struct{}
 
 // quotaControl calls quotactl_fd.
@@ -118,7 +117,7 @@ func (projects) Project(dir string) (uint32, error) {
 }
 
 func (projects) Assign(dir string, project uint32) error {
-	// Directories come before their contents, so files that are created meanwhile inherit.
+	// Directories come before their contents, so concurrently created files inherit the project.
 	err := disk.Walk(dir, func(e *disk.Entry) error {
 		if e.IsRoot() || e.Type() != unix.S_IFDIR && e.Type() != unix.S_IFREG {
 			return nil
@@ -141,13 +140,13 @@ func (projects) Assign(dir string, project uint32) error {
 	return assign(root, project, true)
 }
 
-func assign(f *os.File, project uint32, folder bool) error {
+func assign(f *os.File, project uint32, isDir bool) error {
 	var attr fileAttr
 	if err := fileAttrs(f, ioctlGetAttr, &attr); err != nil {
 		return err
 	}
 	want := attr
-	if want.Project = project; folder {
+	if want.Project = project; isDir {
 		want.Flags |= inherit
 	}
 	if want == attr {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Not every kernel is built with project quotas, so this test runs only where SKEIN_TEST_QUOTA_DIR
-// names a directory that has them (ext4: mkfs -O quota,project, mount -o prjquota).
+// Not every kernel supports project quotas, so this test runs only if SKEIN_TEST_QUOTA_DIR names a
+// directory that has them (ext4: mkfs -O quota,project, mount -o prjquota).
 func TestTheKernelCountsByProject(t *testing.T) {
 	parent := os.Getenv("SKEIN_TEST_QUOTA_DIR")
 	if parent == "" {
@@ -27,7 +27,7 @@ func TestTheKernelCountsByProject(t *testing.T) {
 	}
 	testQuota(t, projects{}, dir)
 
-	// A program without CAP_SYS_RESOURCE, as containers are, is refused what is above the limit.
+	// A process without CAP_SYS_RESOURCE, such as a container, cannot exceed the limit.
 	if err := (projects{}).Limit(dir, firstProject+7, 1<<20); err != nil {
 		t.Fatal(err)
 	}
@@ -38,18 +38,18 @@ func TestTheKernelCountsByProject(t *testing.T) {
 	defer root.Close()
 	err = asNobody(func() error { return root.WriteFile("large", make([]byte, 2<<20), 0o600) })
 	if !errors.Is(err, unix.EDQUOT) && !errors.Is(err, unix.ENOSPC) {
-		t.Errorf("2 MiB were written into a volume of 1 MiB: %v", err)
+		t.Errorf("writing 2 MiB to a 1 MiB volume = %v, want a quota error", err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "beside"), make([]byte, 2<<20), 0o600); err != nil {
-		t.Errorf("another folder suffers: %v", err)
+		t.Errorf("write outside the volume: %v", err)
 	}
 }
 
-// asNobody runs f as a user without rights.
+// asNobody runs f as an unprivileged user.
 func asNobody(f func() error) error {
 	done := make(chan error)
 	go func() {
-		// The thread ends with the goroutine, as it is never unlocked.
+		// The thread is never unlocked, so it exits with the goroutine.
 		runtime.LockOSThread()
 		if _, _, errno := unix.RawSyscall(unix.SYS_SETRESUID, 65534, 65534, 65534); errno != 0 {
 			done <- errno
@@ -78,35 +78,35 @@ func TestAVolumeIsHeldToItsSize(t *testing.T) {
 			}
 		}
 	}
-	if q.set != 2 || q.folders[s.persistent("v1")] == q.folders[s.persistent("v2")] {
-		t.Errorf("limits were set %d times, for %v", q.set, q.folders)
+	if q.limitCalls != 2 || q.dirs[s.persistent("v1")] == q.dirs[s.persistent("v2")] {
+		t.Errorf("limits were set %d times, for %v", q.limitCalls, q.dirs)
 	}
 	if _, err := s.Limit("v1", 5<<20); err != nil {
 		t.Fatal(err)
 	}
 	if u := must(s.Use("v1", false))(t); u.Limit != 5<<20 || u.Bytes < 100<<10 || u.Bytes > 200<<10 {
-		t.Errorf("after it has grown: %+v", u)
+		t.Errorf("unexpected usage after raising the limit: %+v", u)
 	}
 	if err := errors.Join(os.Mkdir(filepath.Join(s.cfg.KeepDir, ".copies"), 0o700), os.Rename(s.persistent("v2"), filepath.Join(s.cfg.KeepDir, ".copies/v2"))); err != nil {
 		t.Fatal(err)
 	}
-	project := q.folders[s.persistent("v2")]
-	q.folders[filepath.Join(s.cfg.KeepDir, ".copies/v2")] = project
-	delete(q.folders, s.persistent("v2"))
+	project := q.dirs[s.persistent("v2")]
+	q.dirs[filepath.Join(s.cfg.KeepDir, ".copies/v2")] = project
+	delete(q.dirs, s.persistent("v2"))
 	if err := s.FreeCopies(); err != nil || q.limits[project] != 0 {
-		t.Errorf("what is a copy now is still held to %d bytes, %v", q.limits[project], err)
+		t.Errorf("replica still has a limit of %d bytes, %v", q.limits[project], err)
 	}
 	q.off = true
 	if u := must(s.Use("v1", false))(t); u.Limit != 0 || u.Bytes < 100<<10 || u.Bytes > 200<<10 {
-		t.Errorf("without quotas: %+v", u)
+		t.Errorf("unexpected usage without quotas: %+v", u)
 	}
 	if enforced, err := s.Limit("v1", 1<<20); enforced || err != nil {
-		t.Errorf("without quotas it is held to its size: %v, %v", enforced, err)
+		t.Errorf("Limit without quotas = %v, %v; want false, nil", enforced, err)
 	}
-	if _, err := s.Limit("../x", 1); err == nil || !strings.Contains(err.Error(), "no name") {
-		t.Errorf("a bad name: %v", err)
+	if _, err := s.Limit("../x", 1); err == nil || !strings.Contains(err.Error(), "not a valid directory name") {
+		t.Errorf("invalid name: unexpected error %v", err)
 	}
 	if all := must(s.Volumes())(t); len(all) != 1 || all["v1"] {
-		t.Errorf("there are %v", all)
+		t.Errorf("unexpected entries: %v", all)
 	}
 }

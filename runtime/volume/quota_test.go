@@ -12,40 +12,40 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// A fakeQuota is what a file system with project quotas would say. It counts what is there now,
-// and refuses nothing.
+// fakeQuota simulates a file system with project quotas. It measures current usage but does not
+// enforce limits.
 type fakeQuota struct {
-	off     bool
-	folders map[string]uint32
-	limits  map[uint32]int64
-	set     int // how often a limit was set
+	off        bool
+	dirs       map[string]uint32
+	limits     map[uint32]int64
+	limitCalls int // number of Limit calls
 }
 
 func newFakeQuota() *fakeQuota {
-	return &fakeQuota{folders: map[string]uint32{}, limits: map[uint32]int64{}}
+	return &fakeQuota{dirs: map[string]uint32{}, limits: map[uint32]int64{}}
 }
 
 func (q *fakeQuota) Enforced(string) bool { return !q.off }
 
-func (q *fakeQuota) Project(dir string) (uint32, error) { return q.folders[dir], nil }
+func (q *fakeQuota) Project(dir string) (uint32, error) { return q.dirs[dir], nil }
 
 func (q *fakeQuota) Assign(dir string, project uint32) error {
 	if _, err := os.Stat(dir); err != nil {
 		return err
 	}
-	q.folders[dir] = project
+	q.dirs[dir] = project
 	return nil
 }
 
 func (q *fakeQuota) Limit(_ string, project uint32, bytes int64) error {
 	q.limits[project] = wholeBlocks(bytes)
-	q.set++
+	q.limitCalls++
 	return nil
 }
 
 func (q *fakeQuota) Used(_ string, project uint32) (bytes, files, limit int64, err error) {
-	for dir, of := range q.folders {
-		if of != project {
+	for dir, dirProject := range q.dirs {
+		if dirProject != project {
 			continue
 		}
 		b, _, err := disk.Used(dir, maxFiles)
@@ -76,14 +76,14 @@ func testQuota(t *testing.T, q quota, dir string) {
 		t.Fatal(err)
 	}
 	const project = firstProject + 7
-	if have, err := q.Project(at); err != nil || have != 0 {
-		t.Fatalf("a new folder belongs to project %d, %v", have, err)
+	if got, err := q.Project(at); err != nil || got != 0 {
+		t.Fatalf("project of a new directory = %d, %v; want 0", got, err)
 	}
 	if err := errors.Join(q.Limit(dir, project, 10<<20+1), q.Assign(at, project), q.Assign(at, project)); err != nil {
 		t.Fatal(err)
 	}
-	if have, err := q.Project(at); err != nil || have != project {
-		t.Errorf("it belongs to project %d, %v", have, err)
+	if got, err := q.Project(at); err != nil || got != project {
+		t.Errorf("unexpected project after Assign: %d, %v", got, err)
 	}
 	if err := os.WriteFile(filepath.Join(at, "sub/later"), make([]byte, 100<<10), 0o600); err != nil {
 		t.Fatal(err)
@@ -98,6 +98,6 @@ func testQuota(t *testing.T, q quota, dir string) {
 	}
 	bytes, files, limit, err := q.Used(dir, project)
 	if err != nil || bytes < 400<<10 || bytes > 500<<10 || files < 5 || limit != 10<<20+4096 {
-		t.Errorf("it holds %d bytes in %d files, of %d, %v; want 400 KiB in 5 to 7 files, of 10 MiB and one block", bytes, files, limit, err)
+		t.Errorf("Used = %d bytes, %d files, limit %d, %v; want 400 KiB, 5 to 7 files, and a limit of 10 MiB plus one block", bytes, files, limit, err)
 	}
 }

@@ -12,25 +12,25 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// Projects of volumes are in this range of the file system's, which other programs leave alone.
+// Volumes use this range of project IDs, which other programs are not expected to use.
 const (
 	firstProject = 0x5ce10000
 	projectCount = 0x10000
 )
 
-// A Usage is what a persistent volume holds.
+// Usage is the disk usage of a persistent volume.
 type Usage struct {
 	ID      string
-	Bytes   int64 // of its disk
-	Files   int64 // folders among them; 0 where they were not counted
-	Limit   int64 // that the file system enforces; 0: it grows as far as the disk goes
-	Deleted bool  // it is in the bin
+	Bytes   int64 // bytes on disk
+	Files   int64 // including directories; 0 if not counted
+	Limit   int64 // enforced by the file system; 0 if there is none
+	Deleted bool  // the volume is in the trash
 }
 
-// maxFiles bounds how many files of a volume are looked at where there is no quota.
+// maxFiles limits the number of files examined when there is no quota.
 const maxFiles = 1_000_000
 
-// Volumes lists the persistent volumes here, and whether each is in the bin.
+// Volumes lists the local persistent volumes and reports for each whether it is in the trash.
 func (s *Store) Volumes() (deleted map[string]bool, err error) {
 	if err := s.Present(); err != nil {
 		return nil, err
@@ -39,26 +39,26 @@ func (s *Store) Volumes() (deleted map[string]bool, err error) {
 	deleted = map[string]bool{}
 	for _, path := range found {
 		name := filepath.Base(filepath.Dir(path))
-		id, is := strings.CutPrefix(name, inBin)
-		if is || name[0] != '.' {
-			deleted[id] = is
+		id, inTrash := strings.CutPrefix(name, trashPrefix)
+		if inTrash || name[0] != '.' {
+			deleted[id] = inTrash
 		}
 	}
 	return deleted, err
 }
 
-// Use measures what a persistent volume holds.
+// Use measures the disk usage of a persistent volume.
 func (s *Store) Use(id string, deleted bool) (Usage, error) {
 	if err := plainName(id); err != nil {
 		return Usage{}, err
 	}
 	dir := s.persistent(id)
 	if deleted {
-		dir = filepath.Join(s.cfg.KeepDir, inBin+id)
+		dir = filepath.Join(s.cfg.KeepDir, trashPrefix+id)
 	}
 	u := Usage{ID: id, Deleted: deleted}
 	if s.quota.Enforced(dir) {
-		if project, err := s.quota.Project(dir); err == nil && ours(project) {
+		if project, err := s.quota.Project(dir); err == nil && isVolumeProject(project) {
 			u.Bytes, u.Files, u.Limit, err = s.quota.Used(dir, project)
 			return u, err
 		}
@@ -68,8 +68,8 @@ func (s *Store) Use(id string, deleted bool) (Usage, error) {
 	return u, err
 }
 
-// Limit has the file system refuse what would make a persistent volume larger than so many
-// bytes. It answers false where the file system cannot.
+// Limit sets a file system quota on a persistent volume. It returns false if the file system does
+// not enforce quotas.
 func (s *Store) Limit(id string, bytes int64) (enforced bool, err error) {
 	if err := plainName(id); err != nil {
 		return false, err
@@ -82,11 +82,11 @@ func (s *Store) Limit(id string, bytes int64) (enforced bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if !ours(project) {
+	if !isVolumeProject(project) {
 		if project, err = s.freeProject(id); err != nil {
 			return false, err
 		}
-		// First, as a folder that belongs to it already counts as done.
+		// Set the limit first, because a directory that has its project counts as done.
 		if err := s.quota.Limit(dir, project, bytes); err != nil {
 			return false, err
 		}
@@ -98,17 +98,17 @@ func (s *Store) Limit(id string, bytes int64) (enforced bool, err error) {
 	return true, s.quota.Limit(dir, project, bytes)
 }
 
-// FreeCopies lifts the limits of volumes that are copies now: their size is for their new node
-// to bound.
+// ClearReplicaLimits removes the quota from volumes that have become replicas. Their new owner enforces the
+// size.
 func (s *Store) FreeCopies() error {
-	copies, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, ".copies", "*"))
-	if err != nil || len(copies) == 0 || !s.quota.Enforced(s.cfg.KeepDir) {
+	replicas, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, ".copies", "*"))
+	if err != nil || len(replicas) == 0 || !s.quota.Enforced(s.cfg.KeepDir) {
 		return err
 	}
 	var errs []error
-	for _, dir := range copies {
+	for _, dir := range replicas {
 		project, err := s.quota.Project(dir)
-		if err != nil || !ours(project) {
+		if err != nil || !isVolumeProject(project) {
 			errs = append(errs, ignoreGone(err))
 			continue
 		}
@@ -119,10 +119,12 @@ func (s *Store) FreeCopies() error {
 	return errors.Join(errs...)
 }
 
-func ours(project uint32) bool { return project >= firstProject && project-firstProject < projectCount }
+func isVolumeProject(project uint32) bool {
+	return project >= firstProject && project-firstProject < projectCount
+}
 
-// freeProject chooses a project for a volume that no other directory of the store has. The choice
-// is remembered, because Assign marks the volume's directory last and Limit can race with enroll.
+// freeProject chooses a project ID that no other directory in the store uses. The choice is
+// remembered, because Assign marks the volume's directory last and Limit can race with enroll.
 func (s *Store) freeProject(id string) (uint32, error) {
 	s.projectsMu.Lock()
 	defer s.projectsMu.Unlock()
@@ -132,7 +134,7 @@ func (s *Store) freeProject(id string) (uint32, error) {
 			taken[project] = true
 		}
 	}
-	for _, pattern := range []string{"*", ".*/*"} { // volumes; their copies, which may have been volumes here
+	for _, pattern := range []string{"*", ".*/*"} { // volumes, and replicas, which may once have been volumes
 		found, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, pattern))
 		if err != nil {
 			return 0, err
@@ -144,18 +146,17 @@ func (s *Store) freeProject(id string) (uint32, error) {
 		}
 	}
 	sum := fnv.New32a()
-	_, _ = sum.Write([]byte(id)) // it does not fail
+	_, _ = sum.Write([]byte(id)) // never fails
 	for i := range uint32(projectCount) {
 		if project := firstProject + (sum.Sum32()+i)%projectCount; !taken[project] {
 			s.projects[id] = project
 			return project, nil
 		}
 	}
-	return 0, errors.New("all projects for volumes are taken")
+	return 0, errors.New("no free quota project ID for the volume")
 }
 
-// Disk tells how much there is for use on the file system that has the persistent volumes, and what of
-// that is free.
+// Disk returns the usable and the free bytes of the file system that holds the persistent volumes.
 func (s *Store) Disk() (size, free int64, err error) {
 	if err := s.Present(); err != nil {
 		return 0, 0, err

@@ -33,8 +33,8 @@ type slowMounts struct {
 }
 
 // mount calls do with a staging directory and moves the resulting mount to target. It returns when
-// ctx ends or after mountTimeout, even if do does not. Calls with the same key run one at a time,
-// so that retries against a hung server do not accumulate threads.
+// ctx is done or after mountTimeout, even if do does not. Calls with the same key run one at a
+// time, so that retries against a hung server do not accumulate threads.
 func (m *slowMounts) mount(ctx context.Context, key, target string, do func(ctx context.Context, dir string) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, mountTimeout, errMountTimeout)
 	defer cancel()

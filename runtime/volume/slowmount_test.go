@@ -30,7 +30,7 @@ func TestHungMountIsAbandoned(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(deleted) })
 		if err := s.network.mount(ctx, "hung", target, hang); !errors.Is(err, deleted) {
-			t.Errorf("cancelled mount: %v", err)
+			t.Errorf("canceled mount: %v", err)
 		}
 		if err := s.network.mount(t.Context(), "hung", target, hang); !errors.Is(err, errMountTimeout) || calls != 1 {
 			t.Errorf("retry: %v after %d calls, want a timeout after 1", err, calls)
@@ -54,6 +54,6 @@ func TestOpenRemovesStagedMounts(t *testing.T) {
 	check(t, mountTmpfs(t.Context(), must(os.MkdirTemp(s.network.dir, ""))(t)))
 	must(Open(s.cfg))(t)
 	if left := mountsBelow(t, s.cfg.RunDir); left != "" {
-		t.Errorf("mounts are left:\n%s", left)
+		t.Errorf("leaked mounts:\n%s", left)
 	}
 }

@@ -1,8 +1,7 @@
-// Package volume owns the folders that Pods mount: it makes them, fills those
-// that hold small files, resolves what a container names inside one, and removes
-// all of a Pod's with it. What a container may have written is only ever followed
-// by descriptor, and never out of its volume. Which volumes a Pod has and what
-// policy allows is not known here.
+// Package volume manages the directories that Pods mount. It creates them, populates file volumes,
+// resolves subPaths, and removes a Pod's volumes along with the Pod. Paths that a container may
+// have modified are resolved only through descriptors and never leave their volume. The caller
+// decides which volumes a Pod has and what policy allows.
 package volume
 
 import (
@@ -19,30 +18,30 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// A Config says where a store's folders are. They belong to it alone.
+// Config lists a store's directories, which nothing else may use.
 type Config struct {
-	// StateDir holds what is on disk, and lasts as long as its Pod.
+	// StateDir holds disk-backed volumes that last as long as their Pod.
 	StateDir string
-	// RunDir becomes a file system in memory, which no swap takes where the kernel
-	// can keep it out. Small files, folders in memory and all mounts are in it.
+	// RunDir is mounted as a tmpfs, with swap disabled if the kernel supports it. It holds file
+	// volumes, in-memory volumes and all mount points.
 	RunDir string
-	// KeepDir holds the volumes that outlive Pods. Empty: there are none.
+	// KeepDir holds the volumes that outlive Pods. If it is empty, there are none.
 	KeepDir string
-	// MountsDir is what folders of the machine are mounted without, where they have it: its folders
-	// and whatever is mounted in them. Else a Pod that sees the whole machine would keep the mounts of
-	// others, which then cannot be removed. Empty: nothing.
+	// MountsDir, if not empty, is a directory whose submounts are excluded from hostPath volumes.
+	// Otherwise a Pod that mounts the whole host would pin the mounts of other Pods, which then
+	// could not be removed.
 	MountsDir string
 }
 
-// A Store makes the volumes of this machine. What it knows is on disk and in the
-// kernel, so a new one goes on where another was killed.
+// Store manages the volumes on this node. All of its state is on disk or in the kernel, so a new
+// Store resumes where a killed one stopped.
 type Store struct {
-	// Copies are those of other machines' volumes that are here, beside this machine's own.
+	// Replicas holds the local replicas of other nodes' volumes.
 	Copies *replication.Store
 
 	cfg     Config
 	quota   quota
-	marking sync.Mutex // held by who marks the folder of persistent volumes
+	markMu  sync.Mutex // serializes mark
 	locks   sync.Map   // *sync.Mutex by volume ID
 	network *slowMounts
 
@@ -50,16 +49,17 @@ type Store struct {
 	projects   map[string]uint32 // chosen by freeProject, by volume ID
 }
 
-// The folders of one Pod in RunDir. That of a Pod in StateDir holds its volumes.
+// Subdirectories of a Pod's directory in RunDir. A Pod's directory in StateDir contains its volumes
+// directly.
 const (
-	filesDir  = "files" // small files, by volume
-	memoryDir = "mem"   // mounts, by volume
+	filesDir  = "files" // file volumes, by name
+	memoryDir = "mem"   // mounts, by volume name
 	subDir    = "sub"   // mounts, by container and number
-	hostDir   = "host"  // as subDir, of folders of the machine
+	hostDir   = "host"  // like subDir, for host paths
 	keptDir   = ".kept"
 )
 
-// Open makes the folders and mounts, unless an earlier store has.
+// Open creates the store's directories and mounts if they do not exist.
 func Open(cfg Config) (*Store, error) {
 	if cfg.KeepDir != "" {
 		if err := os.MkdirAll(cfg.KeepDir, 0o700); err != nil {
@@ -71,7 +71,7 @@ func Open(cfg Config) (*Store, error) {
 			return nil, err
 		}
 	}
-	if err := os.Chmod(cfg.StateDir, 0o700); err != nil { //nolint:gosec // a folder
+	if err := os.Chmod(cfg.StateDir, 0o700); err != nil { //nolint:gosec // a directory
 		return nil, err
 	}
 	if err := MountMemory(cfg.RunDir, "mode=700"); err != nil {
@@ -89,7 +89,7 @@ func Open(cfg Config) (*Store, error) {
 	return s, errors.Join(s.mark(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
 
-// MountMemory mounts a file system in memory unless there is one.
+// MountMemory mounts a tmpfs at dir unless one is already mounted there.
 func MountMemory(dir, options string) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
@@ -100,7 +100,7 @@ func MountMemory(dir, options string) error {
 	}
 	const flags = unix.MS_NOSUID | unix.MS_NODEV
 	err := unix.Mount("skein", dir, "tmpfs", flags, options+",noswap")
-	if errors.Is(err, unix.EINVAL) { // Linux 6.4 and later know noswap, outside of user namespaces
+	if errors.Is(err, unix.EINVAL) { // noswap needs Linux 6.4 and does not work in a user namespace
 		err = unix.Mount("skein", dir, "tmpfs", flags, options)
 	}
 	if err != nil {
@@ -114,42 +114,43 @@ func mountPoint(path string) bool {
 	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_STATX_DONT_SYNC, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
-// Dirs are the folders in which every mount of a volume is, below the Pod's uid.
+// Dirs returns the directories that contain all volume mounts, each under its Pod's UID.
 func (s *Store) Dirs() []string { return []string{s.cfg.StateDir, s.cfg.RunDir} }
 
-// HostDir is the folder below a Pod's uid where folders of the machine are
-// mounted, so that who checks a mount can tell them.
+// HostDir is the subdirectory of a Pod's directory in which host paths are mounted. It lets code
+// that validates mounts recognize them.
 const HostDir = hostDir
 
 func (s *Store) run(pod string, parts ...string) string {
 	return filepath.Join(append([]string{s.cfg.RunDir, pod}, parts...)...)
 }
 
-// plainName refuses what could not be one folder's name.
+// plainName returns an error unless each name is a single, non-hidden path element.
 func plainName(names ...string) error {
 	for _, n := range names {
 		if n == "" || n[0] == '.' || strings.ContainsAny(n, "/\x00") {
-			return fmt.Errorf("%q is no name of a folder", n)
+			return fmt.Errorf("%q is not a valid directory name", n)
 		}
 	}
 	return nil
 }
 
-// An Owner is what a Pod's fsGroup makes of a volume. The zero value leaves it
-// to root and to everybody.
+// Owner holds a Pod's fsGroup settings. The zero value leaves the volume owned by root and
+// accessible to all users.
 type Owner struct {
-	Group      int64 // 0: none
-	OnMismatch bool  // nothing is changed where the top of the volume is right already
+	Group      int64 // 0 for none
+	OnMismatch bool  // skip the change if the volume's root already matches
 }
 
-// An Empty is a folder that is empty when its Pod begins.
+// Empty describes an emptyDir volume.
 type Empty struct {
 	Memory bool
-	Size   int64 // bytes of one in memory; 0: half of the machine's memory, as the kernel has it
+	Size   int64 // limit of an in-memory volume in bytes; 0 is the kernel default, half of RAM
 	Owner  Owner
 }
 
-// Empty returns the folder of an empty volume. What is in it stays.
+// Empty creates an emptyDir volume if necessary and returns its directory. Existing contents are
+// kept.
 func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 	if err := plainName(pod, name); err != nil {
 		return "", err
@@ -158,7 +159,7 @@ func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 	if e.Memory {
 		dir = s.run(pod, memoryDir, name)
 	}
-	made, err := makeDir(dir)
+	created, err := makeDir(dir)
 	if err != nil {
 		return "", err
 	}
@@ -170,10 +171,10 @@ func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 		if err := MountMemory(dir, options); err != nil {
 			return "", err
 		}
-		made = true
+		created = true
 	}
-	if made { // the umask may have taken some of it
-		if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // as Kubernetes has it: any user of the Pod's
+	if created { // the umask may have cleared some bits
+		if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // as in Kubernetes, writable by any user in the Pod
 			return "", err
 		}
 	}
@@ -181,27 +182,27 @@ func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 	if marked, _ := markedGroup(dir); owner.Group <= 0 || marked == owner.Group {
 		return dir, nil
 	}
-	owner.OnMismatch = owner.OnMismatch || !made // an unmarked volume may be in use already
-	if err := own(dir, owner, writableBits); err != nil {
+	owner.OnMismatch = owner.OnMismatch || !created // an unmarked volume may be in use already
+	if err := applyFSGroup(dir, owner, writableBits); err != nil {
 		return "", err
 	}
 	markGroup(dir, owner.Group)
 	return dir, nil
 }
 
-// makeDir makes a folder and those around it, and tells whether it was not there.
-func makeDir(dir string) (made bool, err error) {
+// makeDir creates a directory and its parents, and reports whether the directory is new.
+func makeDir(dir string) (created bool, err error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return false, err
 	}
-	err = os.Mkdir(dir, 0o777) //nolint:gosec // what is in the volume is for the Pod
+	err = os.Mkdir(dir, 0o777) //nolint:gosec // the volume belongs to the Pod
 	if errors.Is(err, fs.ErrExist) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-// Release takes away what was mounted for one container.
+// Release removes the mounts of one container.
 func (s *Store) Release(pod, container string) error {
 	if err := plainName(pod, container); err != nil {
 		return err
@@ -213,7 +214,7 @@ func (s *Store) Release(pod, container string) error {
 	return errors.Join(errs...)
 }
 
-// clearMounts takes away a folder of mounts.
+// clearMounts unmounts every entry of dir and removes dir.
 func clearMounts(dir string) error {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -223,19 +224,19 @@ func clearMounts(dir string) error {
 		return err
 	}
 	for _, e := range list {
-		at := filepath.Join(dir, e.Name())
-		_ = unix.Mount("", at, "", unix.MS_SLAVE|unix.MS_REC, "") // of a start that was broken off; if it is no mount, nothing is lost
-		if err := unmount(at); err != nil {
+		target := filepath.Join(dir, e.Name())
+		_ = unix.Mount("", target, "", unix.MS_SLAVE|unix.MS_REC, "") // in case a start was interrupted; harmless if it is not a mount
+		if err := unmount(target); err != nil {
 			return err
 		}
-		if err := os.Remove(at); err != nil { // empty, or nothing of ours: never more than that
+		if err := os.Remove(target); err != nil { // never recursive: anything inside would not be ours
 			return err
 		}
 	}
 	return os.Remove(dir)
 }
 
-// unmount takes away all that is mounted at a path, however often.
+// unmount removes all mounts stacked at path.
 func unmount(path string) error {
 	for {
 		switch err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); {
@@ -247,8 +248,8 @@ func unmount(path string) error {
 	}
 }
 
-// Remove takes away all volumes of a Pod, and what is in them. What is mounted
-// goes first: nothing of the machine's own is ever removed.
+// Remove deletes all volumes of a Pod and their contents. It unmounts everything first, so that it
+// never deletes host files.
 func (s *Store) Remove(pod string) error {
 	if err := plainName(pod); err != nil {
 		return err
@@ -274,19 +275,19 @@ func (s *Store) Remove(pod string) error {
 		}
 	}
 	if mounted, err := anyMount(s.run(pod)); err != nil || mounted {
-		return errors.Join(err, fmt.Errorf("remove the volumes of %s: something is mounted there still", pod))
+		return errors.Join(err, fmt.Errorf("remove the volumes of %s: some are still mounted", pod))
 	}
 	return errors.Join(os.RemoveAll(s.run(pod)), os.RemoveAll(filepath.Join(s.cfg.StateDir, pod)))
 }
 
-// anyMount tells whether something is mounted below a folder of a Pod.
+// anyMount reports whether anything is mounted under a Pod's directory.
 func anyMount(dir string) (bool, error) {
-	at, err := filepath.EvalSymlinks(dir)
+	resolved, err := filepath.EvalSymlinks(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return false, nil // most Pods have no volumes, and the list of all mounts may be long
+		return false, nil // most Pods have no volumes, and the mount table may be long
 	case err == nil:
-		dir = at // as the kernel names it
+		dir = resolved // the path as the kernel reports it
 	}
 	body, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -300,7 +301,7 @@ func anyMount(dir string) (bool, error) {
 	return false, nil
 }
 
-// Pods lists the Pods that have volumes here.
+// Pods lists the Pods that have volumes on this node.
 func (s *Store) Pods() ([]string, error) {
 	seen := map[string]bool{}
 	var out []string
@@ -319,5 +320,5 @@ func (s *Store) Pods() ([]string, error) {
 	return out, nil
 }
 
-// Close takes away the mount of RunDir. It is for a machine whose Pods are gone.
+// Close unmounts RunDir. Call it only when the node has no Pods left.
 func (s *Store) Close() error { return unmount(s.cfg.RunDir) }

@@ -38,11 +38,11 @@ func open(t *testing.T) (*Store, string) {
 			t.Error(err)
 		}
 		if left := mountsBelow(t, dir); left != "" {
-			t.Errorf("mounts are left:\n%s", left)
+			t.Errorf("leaked mounts:\n%s", left)
 		}
 		for _, d := range s.Dirs() {
 			if list, err := os.ReadDir(d); err != nil || len(list) > 0 {
-				t.Errorf("left in %s: %v, %v", d, list, err)
+				t.Errorf("leftover entries in %s: %v, %v", d, list, err)
 			}
 		}
 	})
@@ -86,28 +86,28 @@ func TestAnEmptyFolderLastsAsLongAsItsPod(t *testing.T) {
 		if info.Mode().Perm() != 0o777 {
 			t.Errorf("%s has mode %s", name, info.Mode())
 		}
-		next := must(Open(s.cfg))(t) // another agent
-		again := must(next.Empty("p1", name, Empty{Memory: memory, Size: 1 << 20}))(t)
-		if body, err := os.ReadFile(filepath.Join(again, "f")); err != nil || string(body) != "x" {
+		next := must(Open(s.cfg))(t) // a restarted agent
+		reopened := must(next.Empty("p1", name, Empty{Memory: memory, Size: 1 << 20}))(t)
+		if body, err := os.ReadFile(filepath.Join(reopened, "f")); err != nil || string(body) != "x" {
 			t.Errorf("%s after a restart: %q, %v", name, body, err)
 		}
 		err := os.WriteFile(filepath.Join(dir, "big"), make([]byte, 2<<20), 0o600)
 		if memory != errors.Is(err, unix.ENOSPC) {
-			t.Errorf("%s takes two MiB: %v", name, err)
+			t.Errorf("%s: unexpected result of writing 2 MiB: %v", name, err)
 		}
 	}
 	used, over, err := s.Used("p1", "memory-false", 100)
 	if err != nil || over || used < 2<<20 || used > 3<<20 {
-		t.Errorf("used %d, %v, %v", used, over, err)
+		t.Errorf("Used = %d, %v, %v; want about 2 MiB", used, over, err)
 	}
 	if _, over, _ := s.Used("p1", "memory-false", 2); !over {
-		t.Error("more entries than may be looked at are not told")
+		t.Error("Used did not report exceeding the entry limit")
 	}
 	if err := s.Remove("p1"); err != nil {
 		t.Fatal(err)
 	}
 	if pods := must(s.Pods())(t); len(pods) > 0 {
-		t.Errorf("left of %v", pods)
+		t.Errorf("Pods after Remove = %v, want none", pods)
 	}
 }
 
@@ -128,13 +128,13 @@ func TestFilesChangeAllAtOnce(t *testing.T) {
 			}
 			data, err := os.OpenRoot(filepath.Join(dir, dataLink))
 			if err != nil {
-				continue // between the reading of the link and its use the old version may go
+				continue // the old version may be removed while the link is resolved
 			}
 			a, err1 := data.ReadFile("a")
 			b, err2 := data.ReadFile("deep/er/b")
 			_ = data.Close()
 			if err1 == nil && err2 == nil && string(a) != string(b) {
-				t.Errorf("read %q and %q together", a, b)
+				t.Errorf("read %q and %q from one version", a, b)
 			}
 		}
 	})
@@ -152,18 +152,18 @@ func TestFilesChangeAllAtOnce(t *testing.T) {
 		}
 	}
 	if fmt.Sprint(names) != "[c]" || len(list) != 3 {
-		t.Errorf("there are %v", list)
+		t.Errorf("unexpected entries: %v", list)
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(filepath.Join(dir, "c"), &st); err != nil || st.Gid != 1234 || st.Mode&0o777 != 0o640 {
-		t.Errorf("the file of a group: gid %d, mode %o, %v", st.Gid, st.Mode, err)
+		t.Errorf("file with an fsGroup: gid %d, mode %o, %v; want 1234 and 640", st.Gid, st.Mode, err)
 	}
 	if !mountPoint(s.cfg.RunDir) {
 		t.Error("files are not in memory")
 	}
 	for _, bad := range []string{"../x", "/x", "..data", ""} {
 		if _, err := s.Files("p1", "w", []File{{Path: bad}}, Owner{}); err == nil {
-			t.Errorf("a file at %q was made", bad)
+			t.Errorf("Files accepted the path %q", bad)
 		}
 	}
 }
@@ -192,14 +192,14 @@ func TestAGroupOwnsItsVolumeAndWhatIsMadeInIt(t *testing.T) {
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(secret, &st); err != nil || st.Gid == 4321 || st.Mode&0o777 != 0o600 {
-		t.Errorf("a file outside was changed: gid %d, mode %o", st.Gid, st.Mode)
+		t.Errorf("a file outside the volume was changed: gid %d, mode %o", st.Gid, st.Mode)
 	}
 	if err := os.Chown(filepath.Join(dir, "sub/f"), -1, 0); err != nil {
 		t.Fatal(err)
 	}
 	must(s.Empty("p1", "v", Empty{Owner: Owner{Group: 4321, OnMismatch: true}}))(t)
 	if err := unix.Stat(filepath.Join(dir, "sub/f"), &st); err != nil || st.Gid != 0 {
-		t.Errorf("OnMismatch looked below a top that is right: gid %d, %v", st.Gid, err)
+		t.Errorf("OnMismatch changed a file although the root matched: gid %d, %v", st.Gid, err)
 	}
 }
 
@@ -230,35 +230,35 @@ func TestASubPathStaysInItsVolume(t *testing.T) {
 			t.Errorf("%q: %v", sub, err)
 			continue
 		}
-		var have, want unix.Stat_t
-		if err := errors.Join(unix.Stat(at, &have), unix.Stat(filepath.Join(dir, sub), &want)); err != nil || have.Ino != want.Ino {
-			t.Errorf("%q: another folder was mounted, %v", sub, err)
+		var got, want unix.Stat_t
+		if err := errors.Join(unix.Stat(at, &got), unix.Stat(filepath.Join(dir, sub), &want)); err != nil || got.Ino != want.Ino {
+			t.Errorf("%q: the wrong directory was mounted, %v", sub, err)
 		}
-		if sub == "new/deep/er" && have.Mode&0o777 != 0o777 {
-			t.Errorf("a folder that was missing has mode %o, not that of the volume", have.Mode&0o777)
+		if sub == "new/deep/er" && got.Mode&0o777 != 0o777 {
+			t.Errorf("created directory has mode %o, want the volume's mode", got.Mode&0o777)
 		}
 	}
 	if err := s.Release("p1", "c.0"); err != nil {
 		t.Fatal(err)
 	}
 	if left := mountsBelow(t, filepath.Join(s.cfg.RunDir, "p1")); left != "" {
-		t.Errorf("mounts are left:\n%s", left)
+		t.Errorf("leaked mounts:\n%s", left)
 	}
 	if info, err := os.Stat(filepath.Join(dir, "new/deep/er")); err != nil || !info.IsDir() {
-		t.Errorf("what was mounted is gone: %v", err)
+		t.Errorf("Release deleted the subPath: %v", err)
 	}
 }
 
-// TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere plays a container that swaps
-// a folder for a link out of its volume, as often as it can, while it is mounted.
+// TestSubPathSymlinkRace simulates a container that keeps swapping a directory with a symlink out
+// of its volume while that directory is being mounted.
 func TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere(t *testing.T) {
 	s, outside := open(t)
-	prey := filepath.Join(outside, "prey")
-	if err := errors.Join(os.Mkdir(prey, 0o755), os.WriteFile(filepath.Join(prey, "secret"), []byte("host"), 0o600)); err != nil {
+	hostSecrets := filepath.Join(outside, "prey")
+	if err := errors.Join(os.Mkdir(hostSecrets, 0o755), os.WriteFile(filepath.Join(hostSecrets, "secret"), []byte("host"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	dir := must(s.Empty("p1", "v", Empty{}))(t)
-	if err := errors.Join(os.MkdirAll(filepath.Join(dir, "a/b"), 0o777), os.Symlink(prey, filepath.Join(dir, "link")), os.MkdirAll(filepath.Join(dir, "link2/b"), 0o777)); err != nil {
+	if err := errors.Join(os.MkdirAll(filepath.Join(dir, "a/b"), 0o777), os.Symlink(hostSecrets, filepath.Join(dir, "link")), os.MkdirAll(filepath.Join(dir, "link2/b"), 0o777)); err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan struct{})
@@ -277,31 +277,31 @@ func TestALinkThatIsSwappedWhileItIsMountedLeadsNowhere(t *testing.T) {
 			}
 		}
 	})
-	mounted, refused := 0, 0
-	// On a busy machine the swapper can be descheduled for most of the minimum number of turns.
-	raced := func() bool { return mounted >= 100 && refused >= 100 && swaps.Load() >= 1000 }
+	mounted, rejected := 0, 0
+	// On a busy host, the swapper may be descheduled for most of the minimum number of iterations.
+	raced := func() bool { return mounted >= 100 && rejected >= 100 && swaps.Load() >= 1000 }
 	deadline := time.Now().Add(time.Minute)
 	for i := 0; i < 5000 || !raced() && time.Now().Before(deadline); i++ {
 		for _, sub := range []string{"a/b", "a", "a/new"} {
 			at, err := s.Sub("p1", "c.0", 0, dir, sub)
 			if err != nil {
-				refused++
+				rejected++
 				continue
 			}
 			mounted++
 			if _, err := os.Stat(filepath.Join(at, "secret")); !errors.Is(err, fs.ErrNotExist) {
-				t.Fatalf("turn %d: %q led to the machine's own folder: %v", i, sub, err)
+				t.Fatalf("iteration %d: %q resolved to a host directory: %v", i, sub, err)
 			}
 		}
 	}
 	close(done)
 	swapper.Wait()
-	if list := must(os.ReadDir(prey))(t); len(list) != 1 {
-		t.Errorf("something was made outside: %v", list)
+	if list := must(os.ReadDir(hostSecrets))(t); len(list) != 1 {
+		t.Errorf("files were created outside the volume: %v", list)
 	}
-	t.Logf("%d swaps; %d mounts in the volume, %d refusals", swaps.Load(), mounted, refused)
+	t.Logf("%d swaps; %d mounts in the volume, %d rejected", swaps.Load(), mounted, rejected)
 	if !raced() {
-		t.Errorf("the race was not run: %d mounts, %d refusals, %d swaps", mounted, refused, swaps.Load())
+		t.Errorf("the race was not exercised: %d mounts, %d rejected, %d swaps", mounted, rejected, swaps.Load())
 	}
 }
 
@@ -312,7 +312,7 @@ func TestAFolderOfTheMachineIsMountedAndNeverRemoved(t *testing.T) {
 	if err := os.MkdirAll(below, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range []error{ // as a machine's own mounts are: shared with whoever binds them
+	for _, err := range []error{ // shared propagation, like a host's own mounts
 		unix.Mount(shared, shared, "", unix.MS_BIND, ""), unix.Mount("", shared, "", unix.MS_SHARED, ""), unix.Mount("b", below, "tmpfs", 0, ""),
 		os.WriteFile(filepath.Join(below, "kept"), nil, 0o600),
 	} {
@@ -331,37 +331,37 @@ func TestAFolderOfTheMachineIsMountedAndNeverRemoved(t *testing.T) {
 	}
 	for kind, ok := range map[HostType]bool{HostAny: true, HostDirectoryOrCreate: true, HostFile: false, HostSocket: false, HostCharDevice: false, HostBlockDevice: false} {
 		if _, err := s.Host("p1", "c.1", 0, shared, kind, ""); (err == nil) != ok {
-			t.Errorf("%q of a folder: %v", kind, err)
+			t.Errorf("type %q on a directory: %v", kind, err)
 		}
 	}
-	made := filepath.Join(outside, "made/deep")
-	must(s.Host("p1", "c.2", 0, made, HostDirectoryOrCreate, ""))(t)
-	must(s.Host("p1", "c.2", 1, made+"/f", HostFileOrCreate, ""))(t)
-	must(s.Host("p1", "c.2", 2, filepath.Join(outside, "any/folder"), HostAny, ""))(t) // made, as docker and containerd do
+	created := filepath.Join(outside, "made/deep")
+	must(s.Host("p1", "c.2", 0, created, HostDirectoryOrCreate, ""))(t)
+	must(s.Host("p1", "c.2", 1, created+"/f", HostFileOrCreate, ""))(t)
+	must(s.Host("p1", "c.2", 2, filepath.Join(outside, "any/folder"), HostAny, ""))(t) // created, as Docker and containerd do
 	if info, err := os.Stat(filepath.Join(outside, "any/folder")); err != nil || !info.IsDir() || info.Mode().Perm() != 0o755 {
-		t.Errorf("what was not there: %v, %v", info, err)
+		t.Errorf("missing path was not created with mode 755: %v, %v", info, err)
 	}
 	if _, err := s.Host("p1", "c.2", 3, filepath.Join(outside, "none"), HostDirectory, ""); err == nil {
-		t.Error("what is not there was mounted, though it was to be")
+		t.Error("Host succeeded for a missing path of type Directory")
 	}
 	if err := s.Remove("p1"); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(below, "kept")); err != nil {
-		t.Errorf("the machine's own mount went with the Pod: %v", err)
+		t.Errorf("the host's own mount was removed with the Pod: %v", err)
 	}
 }
 
-// As a node exporter does.
+// A node exporter mounts the whole host like this.
 func TestAPodThatSeesTheWholeMachineKeepsNoMountOfOthers(t *testing.T) {
 	s, dir := open(t)
 	memory := must(s.Empty("p1", "cache", Empty{Memory: true}))(t)
 	at := must(s.Host("p2", "c.0", 0, filepath.Dir(dir), HostDirectory, ""))(t)
 	if _, err := os.Stat(filepath.Join(at, filepath.Base(dir), "disk")); err != nil {
-		t.Errorf("what is no mount is there, too: %v", err)
+		t.Errorf("regular directory is not visible: %v", err)
 	}
 	if err := s.Remove("p1"); err != nil {
-		t.Errorf("the volume %s cannot be removed: %v", memory, err)
+		t.Errorf("remove volume %s: %v", memory, err)
 	}
 }
 
@@ -374,7 +374,7 @@ func TestWhatIsKeptIsForRootAlone(t *testing.T) {
 		}
 	}
 	if kept := must(s.Kept())(t); len(kept) != 2 || string(kept[0]) != "2" {
-		t.Errorf("kept: %q", kept)
+		t.Errorf("Kept = %q", kept)
 	}
 	err := filepath.WalkDir(filepath.Join(s.cfg.RunDir, keptDir), func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
@@ -390,11 +390,11 @@ func TestWhatIsKeptIsForRootAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if kept := must(s.Kept())(t); len(kept) != 0 {
-		t.Errorf("kept: %q", kept)
+		t.Errorf("Kept = %q", kept)
 	}
 }
 
-// A file that was given to a container's user stays with it when its contents change.
+// A file that was chowned to a container's user keeps that owner when its contents change.
 func TestAChangedFileKeepsItsOwner(t *testing.T) {
 	s, _ := open(t)
 	for _, text := range []string{"old", "new"} {
@@ -408,7 +408,7 @@ func TestAChangedFileKeepsItsOwner(t *testing.T) {
 		}
 		var st unix.Stat_t
 		if err := unix.Stat(at, &st); err != nil || st.Uid != 999 || st.Gid != 998 {
-			t.Errorf("it belongs to %d:%d, %v", st.Uid, st.Gid, err)
+			t.Errorf("owner = %d:%d, %v; want 999:998", st.Uid, st.Gid, err)
 		}
 	}
 }

@@ -1,22 +1,22 @@
-// Package archive writes the data of a volume as one file, and reads it back. The file is a
-// tar compressed by zstd, so that it can be read without skein:
+// Package archive writes a volume's data to a single file and reads it back. The file is a
+// zstd-compressed tar, so it can be read without skein:
 //
-//	volume.json   what it is a backup of, and of which moment
+//	volume.json   the volume and the point in time of the backup
 //	deleted       in an incremental archive: what to remove first, one name per line
 //	data/         the files, with owners, modes, extended attributes and holes
 //	SPARSESUMS    checksums of files with very large holes, if there are any
 //	SHA256SUMS    checksums of all other files of the volume, for "sha256sum -c"
 //
-// An incremental archive belongs to one full archive. To restore both by hand:
+// An incremental archive is based on one full archive. To restore both by hand:
 //
 //	tar --xattrs --xattrs-include='*' -xpf full.tar.zst
 //	tar -xf changes.tar.zst deleted && xargs -rd '\n' rm -rf -- <deleted
 //	tar --xattrs --xattrs-include='*' -xpf changes.tar.zst
 //
-// In all lists, a line that begins with a backslash has backslashes and newlines escaped, as
-// sha256sum does it. The deleted list avoids such lines; see plan.findDeleted.
+// In all lists, a line that starts with a backslash has its backslashes and newlines escaped, as in
+// sha256sum. The deleted list avoids such lines; see plan.findDeleted.
 //
-// Where archives are kept, who encrypts them and when they are made is not known here.
+// Storage, encryption and scheduling of archives are the caller's concern.
 package archive
 
 import (
@@ -26,7 +26,7 @@ import (
 	"time"
 )
 
-// The names at the top of an archive.
+// Top-level names in an archive.
 const (
 	aboutFile      = "volume.json"
 	deletedFile    = "deleted"
@@ -35,55 +35,56 @@ const (
 	sparseSumsFile = "SPARSESUMS"
 )
 
-// Versions of the layout. A reader refuses a newer one, so Write uses the oldest that is enough.
+// Format versions. A reader rejects a newer one, so Write uses the oldest that suffices.
 const (
-	// CompatibleFormat is read by every release.
+	// CompatibleFormat can be read by every release.
 	CompatibleFormat = 1
 	// format adds SPARSESUMS, paths beyond PATH_MAX, and "data" itself in the deleted list.
 	format = 2
 )
 
-// About says what an archive is of.
+// About is the metadata of an archive.
 type About struct {
 	// Format is set by Write. A caller that passes CompatibleFormat gets an archive that older
 	// releases can read, unless a path exceeds PATH_MAX. All holes are hashed then.
 	Format int    `json:"format"`
-	ID     string `json:"id"`             // of this backup
-	Base   string `json:"base,omitempty"` // the ID of the full one that these are changes of
-	// Volume is the ID of the volume, Claim its namespace and name.
+	ID     string `json:"id"`             // backup ID
+	Base   string `json:"base,omitempty"` // ID of the full backup that an incremental one is based on
+	// Volume is the volume ID. Claim is the claim's namespace and name.
 	Volume string    `json:"volume"`
 	Claim  string    `json:"claim"`
-	Moment time.Time `json:"moment"` // that the data is of
-	// Remains names what an earlier owner of the volume has left; empty: it is the data itself.
+	Moment time.Time `json:"moment"` // point in time of the data
+	// Remains is the name of the quarantined data that was saved, or empty for the volume's current
+	// data.
 	Remains string `json:"remains,omitempty"`
-	// Of the claim, for one that is made anew.
+	// Size and Class are those of the claim, used to recreate it.
 	Size  string `json:"size,omitempty"`
 	Class string `json:"class,omitempty"`
-	// Manifest is that claim. Older builds wrote none.
+	// Manifest is the claim itself. Older builds did not write it.
 	Manifest json.RawMessage `json:"manifest,omitempty"`
 }
 
-// A Result is what was written or read.
+// Result summarizes an archive that was written or read.
 type Result struct {
 	About
-	Files   int64    // and folders, in the archive
-	Bytes   int64    // of files, in the archive, without holes
-	Notices []string // for people: what could not be kept
+	Files   int64    // number of entries, including directories
+	Bytes   int64    // file data in the archive, excluding holes
+	Notices []string // messages for the user about what was not preserved
 }
 
-// ErrDamaged is wrapped by the errors of an archive that is not whole, or no archive.
+// ErrDamaged is wrapped by the errors for an incomplete or invalid archive.
 var ErrDamaged = errors.New("the backup is damaged")
 
 func damaged(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrDamaged, fmt.Errorf(format, args...))
 }
 
-// maxNotices bounds how much is told of one archive.
+// maxNotices limits the number of notices per archive.
 const maxNotices = 20
 
 func (r *Result) notice(format string, args ...any) {
 	if len(r.Notices) == maxNotices {
-		r.Notices = append(r.Notices, "and more of the kind")
+		r.Notices = append(r.Notices, "further notices were omitted")
 	}
 	if len(r.Notices) < maxNotices {
 		r.Notices = append(r.Notices, fmt.Sprintf(format, args...))

@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
-// attributePrefix is how tar names extended attributes. What would end a name is escaped as
-// GNU tar does it.
+// attributePrefix is the PAX record prefix for extended attributes. Special characters in names are
+// escaped as in GNU tar.
 const attributePrefix = "SCHILY.xattr."
 
 var (
@@ -28,8 +28,8 @@ func attributes(path string) (map[string]string, error) {
 	return records, err
 }
 
-// attributesOf returns the extended attributes in a header, in the order in which to set them.
-func attributesOf(h *tar.Header) []xattr.Attr {
+// headerAttributes returns the extended attributes in a header, in the order in which to set them.
+func headerAttributes(h *tar.Header) []xattr.Attr {
 	var attrs []xattr.Attr
 	for _, key := range slices.Sorted(maps.Keys(h.PAXRecords)) {
 		if name, ok := strings.CutPrefix(key, attributePrefix); ok {

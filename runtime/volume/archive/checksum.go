@@ -9,7 +9,7 @@ import (
 	"io"
 )
 
-// A checksum computes the sum of a file from its data, which is added in ascending order.
+// checksum computes the checksum of a file from its data, which must be added in ascending order.
 type checksum interface {
 	add(offset int64, data []byte) error
 	finish(size int64) (sum, error)
@@ -26,7 +26,7 @@ func newChecksum(ctx context.Context, sparse bool) checksum {
 
 var zeros [64 << 10]byte
 
-// A plainChecksum is what sha256sum prints. It has to hash holes as zeros.
+// plainChecksum matches sha256sum, so it has to hash holes as zeros.
 type plainChecksum struct {
 	ctx  context.Context
 	hash hash.Hash
@@ -55,12 +55,12 @@ func (c *plainChecksum) finish(size int64) (sum, error) {
 // sparseBlock is the unit of a sparseChecksum. It is part of the archive format.
 const sparseBlock = 4 << 10
 
-// A sparseChecksum is the SHA-256 of "SPARSESUMS", the offset and content of each block that is not
+// sparseChecksum is the SHA-256 of "SPARSESUMS", the offset and content of each block that is not
 // all zeros, and the file's size. Numbers are 64-bit big-endian, and the last block is padded. The
 // sum depends only on the content, not on where a file system has put the holes.
 type sparseChecksum struct {
 	hash   hash.Hash
-	offset int64 // of block
+	offset int64 // file offset of block
 	block  [sparseBlock]byte
 }
 
@@ -90,11 +90,11 @@ func (c *sparseChecksum) finish(size int64) (sum, error) {
 	return sum(c.hash.Sum(nil)), nil
 }
 
-// A content is the data of a regular file, without its holes.
+// content is the data of a regular file, without its holes.
 type content struct {
 	size   int64
 	parts  []part
-	sparse bool // it has a sparseChecksum
+	sparse bool // use a sparseChecksum
 	// read fills b with the data at offset. It is called in ascending order.
 	read func(b []byte, offset int64) (int, error)
 }

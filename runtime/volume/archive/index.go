@@ -13,24 +13,24 @@ import (
 
 type sum [sha256.Size]byte
 
-// An entry is what an Index knows of one file.
+// entry is the Index record for one file.
 type entry struct {
-	kind byte // as tar has it
-	// meta is a sum of all but the content: type, mode, owner, size, time, attributes, target.
+	kind byte // tar type flag
+	// meta is a hash of the metadata: type, mode, owner, size, time, attributes and link target.
 	meta sum
-	data sum // of a regular file
+	data sum // checksum of a regular file's content
 	// sparse is set if data is a sparseChecksum. It is not stored: sums of different kinds never
 	// match, so a file whose kind changes is written again.
 	sparse bool
 }
 
-// An Index is what a full archive holds, to find by it what has changed since.
+// Index lists the contents of a full archive. It is used to find the changes since that archive.
 type Index struct {
-	ID      string // of the backup
+	ID      string // backup ID
 	entries map[string]entry
 }
 
-// An indexLine is how an entry is written. Names are bytes: not all of them are text.
+// indexLine is the stored form of an entry. Names are bytes because they need not be valid UTF-8.
 type indexLine struct {
 	Name []byte `json:"n"`
 	Kind byte   `json:"k"`
@@ -46,13 +46,13 @@ type indexHead struct {
 	Count  int    `json:"count"`
 }
 
-// Write writes an index, for ReadIndex.
+// Write writes the index in the format that ReadIndex reads.
 func (x *Index) Write(w io.Writer) error {
-	packed, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	zstream, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return err
 	}
-	out := json.NewEncoder(packed)
+	out := json.NewEncoder(zstream)
 	err = out.Encode(indexHead{indexFormat, x.ID, len(x.entries)})
 	for name, e := range x.entries {
 		if err != nil {
@@ -64,33 +64,33 @@ func (x *Index) Write(w io.Writer) error {
 		}
 		err = out.Encode(line)
 	}
-	return errors.Join(err, packed.Close())
+	return errors.Join(err, zstream.Close())
 }
 
-// ReadIndex reads what Write has written.
+// ReadIndex reads an index written by Index.Write.
 func ReadIndex(r io.Reader) (*Index, error) {
-	packed, err := decompress(r)
+	zstream, err := decompress(r)
 	if err != nil {
 		return nil, err
 	}
-	defer packed.Close()
-	in := json.NewDecoder(bufio.NewReader(packed))
+	defer zstream.Close()
+	in := json.NewDecoder(bufio.NewReader(zstream))
 	var head indexHead
 	if err := in.Decode(&head); err != nil {
-		return nil, fmt.Errorf("read the index of a backup: %w", err)
+		return nil, fmt.Errorf("read backup index: %w", err)
 	}
 	if head.Format != indexFormat || head.ID == "" {
-		return nil, errors.New("the index of a backup is of another build")
+		return nil, errors.New("backup index has an unsupported format")
 	}
 	x := &Index{ID: head.ID, entries: map[string]entry{}}
 	for range head.Count {
 		var line indexLine
 		if err := in.Decode(&line); err != nil {
-			return nil, fmt.Errorf("read the index of a backup: %w", err)
+			return nil, fmt.Errorf("read backup index: %w", err)
 		}
 		e := entry{kind: line.Kind}
 		if len(line.Meta) != len(e.meta) || len(line.Data) != 0 && len(line.Data) != len(e.data) {
-			return nil, errors.New("the index of a backup is damaged")
+			return nil, errors.New("backup index is corrupt")
 		}
 		copy(e.meta[:], line.Meta)
 		copy(e.data[:], line.Data)
@@ -99,7 +99,7 @@ func ReadIndex(r io.Reader) (*Index, error) {
 	return x, nil
 }
 
-// maxWindow bounds what a compressed file can make its reader keep in memory, in bytes.
+// maxWindow limits the memory that a compressed file can make its reader allocate, in bytes.
 const maxWindow = 128 << 20
 
 func decompress(r io.Reader) (*zstd.Decoder, error) {

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
-// The commands of docs/reference/storage.md that remove deleted files.
+// The commands for removing deleted files, from docs/reference/storage.md.
 const (
 	removeDeleted = `xargs -rd '\n' rm -rf -- <deleted`
 	removeEscaped = `sed -n 's/^\\//p' deleted | xargs -rd '\n' printf '%b\0' | xargs -r0 rm -rf --`
@@ -25,16 +25,16 @@ const (
 // wantRestored restores a chain with Unpack and with GNU tar, and compares both with dir.
 func wantRestored(t *testing.T, dir string, full, changes []byte, remove string) {
 	t.Helper()
-	back, by := t.TempDir(), t.TempDir()
-	_, err := Unpack(t.Context(), back, plenty, bytes.NewReader(full), bytes.NewReader(changes))
-	do(t, err)
-	unpackByHand(t, by, full)
-	unpackByHand(t, by, changes, "deleted")
-	run(t, by, "sh", "-c", remove)
-	unpackByHand(t, by, changes)
-	run(t, by, "sha256sum", "--strict", "--quiet", "-c", "SHA256SUMS")
-	for how, got := range map[string]string{"Unpack": back, "tar": filepath.Join(by, "data")} {
-		if diff := cmp.Diff(look(t, dir), look(t, got)); diff != "" {
+	restored, byHand := t.TempDir(), t.TempDir()
+	_, err := Unpack(t.Context(), restored, noLimit, bytes.NewReader(full), bytes.NewReader(changes))
+	noError(t, err)
+	unpackByHand(t, byHand, full)
+	unpackByHand(t, byHand, changes, "deleted")
+	run(t, byHand, "sh", "-c", remove)
+	unpackByHand(t, byHand, changes)
+	run(t, byHand, "sha256sum", "--strict", "--quiet", "-c", "SHA256SUMS")
+	for how, got := range map[string]string{"Unpack": restored, "tar": filepath.Join(byHand, "data")} {
+		if diff := cmp.Diff(describeTree(t, dir), describeTree(t, got)); diff != "" {
 			t.Errorf("restored by %s (-want +got):\n%s", how, diff)
 		}
 	}
@@ -45,13 +45,13 @@ func TestDeletedNamesCanBeRemovedByHand(t *testing.T) {
 	for name, format := range map[string]int{`d/back\nslash`: 1, "d/cr\r": 1, "d/new\nline": 1, "d/a\nb/c": 1, "new\nline": 2} {
 		dir := t.TempDir()
 		at := func(name string) string { return filepath.Join(dir, name) }
-		do(t, os.MkdirAll(at("d/a\nb"), 0o700))
+		noError(t, os.MkdirAll(at("d/a\nb"), 0o700))
 		for _, file := range []string{name, "d/kept", "d/new", "d/a\nb/kept", "z"} {
-			do(t, os.WriteFile(at(file), []byte(file), 0o600))
+			noError(t, os.WriteFile(at(file), []byte(file), 0o600))
 		}
-		do(t, os.Link(at("d/kept"), at("later")), os.Link(at("d/new"), at("before")))
+		noError(t, os.Link(at("d/kept"), at("later")), os.Link(at("d/new"), at("before")))
 		full, index, _ := save(t, dir, "one", nil)
-		do(t, os.Remove(at(name)))
+		noError(t, os.Remove(at(name)))
 		changes, _, res := save(t, dir, "two", index)
 		if res.Format != format {
 			t.Errorf("after deleting %q: format %d, want %d", name, res.Format, format)
@@ -62,21 +62,21 @@ func TestDeletedNamesCanBeRemovedByHand(t *testing.T) {
 
 func TestTarRestoresHugeHoles(t *testing.T) {
 	t.Parallel()
-	dir, by := t.TempDir(), t.TempDir()
+	dir, byHand := t.TempDir(), t.TempDir()
 	writeAt(t, dir+"/disk.img", hugeSize, hugeSize/2, "data")
 	full, _, _ := save(t, dir, "one", nil)
-	unpackByHand(t, by, full)
-	run(t, by, "sha256sum", "--strict", "--quiet", "-c", "SHA256SUMS")
-	wantAt(t, by+"/data/disk.img", hugeSize, hugeSize/2, "data")
+	unpackByHand(t, byHand, full)
+	run(t, byHand, "sha256sum", "--strict", "--quiet", "-c", "SHA256SUMS")
+	wantAt(t, byHand+"/data/disk.img", hugeSize, hugeSize/2, "data")
 }
 
 func TestReleasedArchives(t *testing.T) {
 	t.Parallel()
 	fixtures, err := filepath.Abs("testdata/c7227f7")
-	do(t, err)
+	noError(t, err)
 	read := func(name string) []byte {
 		body, err := os.ReadFile(filepath.Join(fixtures, name))
-		do(t, err)
+		noError(t, err)
 		return body
 	}
 	dir := t.TempDir()
@@ -85,14 +85,14 @@ func TestReleasedArchives(t *testing.T) {
 	wantRestored(t, dir, read("full.tar.zst"), read("changes.tar.zst"), removeDeleted+" && "+removeEscaped)
 
 	index, err := ReadIndex(bytes.NewReader(read("full.index")))
-	do(t, err)
+	noError(t, err)
 	changes, _, _ := save(t, dir, "new", index)
 	wantRestored(t, dir, read("full.tar.zst"), changes, removeDeleted)
 
 	var compatible bytes.Buffer
 	res, _, err := Write(t.Context(), &compatible, dir, About{ID: "new", Format: CompatibleFormat}, index)
-	if do(t, err); res.Format != CompatibleFormat || res.Bytes != int64(len("new\nadded\n")) {
-		t.Errorf("compatible changes have format %d and %d bytes, want only the two changed files", res.Format, res.Bytes)
+	if noError(t, err); res.Format != CompatibleFormat || res.Bytes != int64(len("new\nadded\n")) {
+		t.Errorf("compatible incremental archive has format %d and %d bytes, want only the two changed files", res.Format, res.Bytes)
 	}
 	wantRestored(t, dir, read("full.tar.zst"), compatible.Bytes(), removeDeleted+" && "+removeEscaped)
 }
@@ -101,33 +101,33 @@ func TestMetadataAtTheLimitsOfFileSystems(t *testing.T) {
 	t.Parallel()
 	tmpfs := func() string {
 		dir := t.TempDir()
-		do(t, unix.Mount("test", dir, "tmpfs", 0, ""))
+		noError(t, unix.Mount("test", dir, "tmpfs", 0, ""))
 		t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 		return dir
 	}
 	dir := tmpfs()
-	do(t, os.Mkdir(dir+"/caf\xe9", 0o700), unix.Setxattr(dir+"/caf\xe9", "trusted.large", make([]byte, 20_000), 0))
+	noError(t, os.Mkdir(dir+"/caf\xe9", 0o700), unix.Setxattr(dir+"/caf\xe9", "trusted.large", make([]byte, 20_000), 0))
 	for name, sec := range map[string]int64{"future": 13e9, "past": -13e9} {
 		writeAt(t, dir+"/"+name+"-sparse", 1<<20, 0, "x")
 		writeAt(t, dir+"/"+name, 1, 0, "x")
 		times := []unix.Timespec{{}, {Sec: sec, Nsec: 25e7}}
-		do(t, unix.UtimesNano(dir+"/"+name, times), unix.UtimesNano(dir+"/"+name+"-sparse", times))
+		noError(t, unix.UtimesNano(dir+"/"+name, times), unix.UtimesNano(dir+"/"+name+"-sparse", times))
 	}
 	full, _, _ := save(t, dir, "one", nil)
 	unpack := func(to string, from io.Reader) string {
-		res, err := Unpack(t.Context(), to, plenty, from)
-		do(t, err)
+		res, err := Unpack(t.Context(), to, noLimit, from)
+		noError(t, err)
 		return strings.Join(res.Notices, "\n")
 	}
-	back := tmpfs()
-	notices := unpack(back, bytes.NewReader(full))
-	if diff := cmp.Diff(look(t, dir), look(t, back)); diff != "" || notices != "" {
+	restored := tmpfs()
+	notices := unpack(restored, bytes.NewReader(full))
+	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, restored)); diff != "" || notices != "" {
 		t.Errorf("notices %q (-want +got):\n%s", notices, diff)
 	}
 	notices = unpack(disktest.Mount(t, "ext4", "-I", "128"), bytes.NewReader(full))
 	for _, want := range []string{`"caf\xe9": the file system cannot store extended attribute "trusted.large"`, "future: the file system cannot store its modification time 2381"} {
 		if !strings.Contains(notices, want) {
-			t.Errorf("the notices lack %q:\n%s", want, notices)
+			t.Errorf("notices do not contain %q:\n%s", want, notices)
 		}
 	}
 }

@@ -10,18 +10,18 @@ import (
 	"strings"
 )
 
-// Names are written as sha256sum does it: a line that begins with a backslash has backslashes,
+// Names are escaped as in sha256sum: a line that starts with a backslash has its backslashes,
 // newlines and carriage returns escaped.
 var (
 	escapes   = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`)
 	unescapes = strings.NewReplacer(`\\`, `\`, `\n`, "\n", `\r`, "\r")
 )
 
-func nameLine(before, name string) string {
+func nameLine(prefix, name string) string {
 	if strings.ContainsAny(name, "\\\n\r") {
-		return `\` + before + escapes.Replace(name) + "\n"
+		return `\` + prefix + escapes.Replace(name) + "\n"
 	}
-	return before + name + "\n"
+	return prefix + name + "\n"
 }
 
 // deletedLine returns the line for a name in the deleted list. Backslashes are not escaped, because
@@ -36,7 +36,7 @@ func deletedLine(name string) string {
 // maxLine is more than the longest escaped path and its checksum.
 const maxLine = 3 * maxHeader
 
-// lines calls each with the lines of a list, without the escape mark and the newline.
+// lines calls each for every line of a list, without the leading escape mark and the newline.
 func lines(r io.Reader, each func(line string, escaped bool) error) error {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLine)
@@ -58,47 +58,47 @@ func lines(r io.Reader, each func(line string, escaped bool) error) error {
 	return in.Err()
 }
 
-// inData returns the name below data of what a list or a header names.
-func inData(name string) (string, error) {
-	below, ok := strings.CutPrefix(name, dataDir+"/")
-	if !ok || below != path.Clean(below) || !filepath.IsLocal(below) || below == "." || strings.Contains(below, "\x00") {
-		return "", damaged("%.200q is no name of a file in a volume", name)
+// dataPath validates a name from a list or header and returns it relative to the data directory.
+func dataPath(name string) (string, error) {
+	rel, ok := strings.CutPrefix(name, dataDir+"/")
+	if !ok || rel != path.Clean(rel) || !filepath.IsLocal(rel) || rel == "." || strings.Contains(rel, "\x00") {
+		return "", damaged("invalid file name %.200q", name)
 	}
-	return below, nil
+	return rel, nil
 }
 
-// readDeleted calls gone with the names that a list of deleted files has.
-func readDeleted(r io.Reader, gone func(name string) error) error {
+// readDeleted calls remove for each name in a deleted list.
+func readDeleted(r io.Reader, remove func(name string) error) error {
 	return lines(r, func(line string, escaped bool) error {
 		if escaped {
 			line = unescapes.Replace(line)
 		}
 		if line == dataDir {
-			return gone(".")
+			return remove(".")
 		}
-		name, err := inData(line)
+		name, err := dataPath(line)
 		if err != nil {
 			return err
 		}
-		return gone(name)
+		return remove(name)
 	})
 }
 
-// readSums calls each with the names and sums of a list.
+// readSums calls each for every name and checksum in a list.
 func readSums(r io.Reader, each func(name string, s sum) error) error {
 	return lines(r, func(line string, escaped bool) error {
 		var s sum
 		text, name, ok := strings.Cut(line, "  ")
 		if n, err := hex.Decode(s[:], []byte(text[:min(len(text), 2*len(s))])); !ok || err != nil || n != len(s) || len(text) != 2*len(s) {
-			return damaged("%.80q is no line of %s", line, sumsFile)
+			return damaged("invalid line %.80q in %s", line, sumsFile)
 		}
 		if escaped {
 			name = unescapes.Replace(name)
 		}
 		if name == sparseSumsFile {
-			return nil // listed for sha256sum; each of its lines is compared with a file
+			return nil // listed only for sha256sum; its lines are verified individually
 		}
-		name, err := inData(name)
+		name, err := dataPath(name)
 		if err != nil {
 			return err
 		}

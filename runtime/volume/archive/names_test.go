@@ -10,24 +10,24 @@ import (
 func TestPathsBeyondPathMax(t *testing.T) {
 	t.Parallel()
 	from, err := os.OpenRoot(t.TempDir())
-	do(t, err)
+	noError(t, err)
 	defer from.Close()
 	to, err := os.OpenRoot(t.TempDir())
-	do(t, err)
+	noError(t, err)
 	defer to.Close()
 	deep := strings.Repeat(strings.Repeat("d", 250)+"/", 70)
-	do(t, from.MkdirAll(deep, 0o700), from.WriteFile(deep+"f", []byte("deep"), 0o600), from.WriteFile(deep+"gone", nil, 0o600), from.Link(deep+"f", "link"))
+	noError(t, from.MkdirAll(deep, 0o700), from.WriteFile(deep+"f", []byte("deep"), 0o600), from.WriteFile(deep+"gone", nil, 0o600), from.Link(deep+"f", "link"))
 	full, index, _ := save(t, from.Name(), "one", nil)
-	do(t, from.Remove(deep+"gone"))
+	noError(t, from.Remove(deep+"gone"))
 	changes, _, _ := save(t, from.Name(), "two", index)
-	_, err = Unpack(t.Context(), to.Name(), plenty, bytes.NewReader(full), bytes.NewReader(changes))
-	do(t, err)
+	_, err = Unpack(t.Context(), to.Name(), noLimit, bytes.NewReader(full), bytes.NewReader(changes))
+	noError(t, err)
 	for _, name := range []string{deep + "f", "link"} {
 		if got, err := to.ReadFile(name); string(got) != "deep" {
 			t.Errorf("%.10s has %q, %.100v", name, got, err)
 		}
 	}
 	if _, err := to.Stat(deep + "gone"); !os.IsNotExist(err) {
-		t.Errorf("the deleted file: %.100v", err)
+		t.Errorf("deleted file: got %.100v, want it not to exist", err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 const (
 	// holeBudget is how many bytes of holes one archive hashes, so that sha256sum can check
-	// moderately sparse files. The files with the largest holes beyond it get a sparseChecksum.
+	// moderately sparse files. Beyond that, the files with the largest holes get a sparseChecksum.
 	holeBudget = 512 << 20
 	// minSparseSize is the size below which a file is not examined for the budget.
 	minSparseSize = 64 << 10
@@ -24,14 +24,14 @@ const (
 
 type inode struct{ dev, ino uint64 }
 
-// A plan is what must be known about a volume before its archive is written.
+// plan holds the information about a volume that is needed before writing its archive.
 type plan struct {
 	format  int
 	names   []string        // in archive order, starting with "."
-	isDir   map[string]bool // has every name
+	isDir   map[string]bool // contains every name
 	sparse  map[inode]bool  // files that get a sparseChecksum
 	deleted map[string]bool // names to remove before unpacking; one that still exists is rewritten
-	sockets []string        // which are left out
+	sockets []string        // skipped
 }
 
 // newPlan lists the volume in dir and chooses the oldest format that can hold it. If compatible is
@@ -64,12 +64,12 @@ func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*pl
 		return nil, err
 	}
 	slices.SortStableFunc(order, func(a, b inode) int { return cmp.Compare(holes[a], holes[b]) })
-	left := int64(holeBudget)
+	budget := int64(holeBudget)
 	for _, id := range order {
-		if holes[id] > left {
+		if holes[id] > budget {
 			p.sparse[id] = true
 		} else {
-			left -= holes[id]
+			budget -= holes[id]
 		}
 	}
 	if base != nil {
@@ -111,10 +111,10 @@ func (p *plan) findDeleted(base *Index, compatible bool) {
 	}
 }
 
-// isDeleted reports whether name, or a directory above it, is on the list of deleted files.
+// isDeleted reports whether name or one of its ancestors is on the deleted list.
 func (p *plan) isDeleted(name string) bool { return covers(p.deleted, name) }
 
-// covers reports whether set has name or a directory above it.
+// covers reports whether set contains name or one of its ancestors.
 func covers(set map[string]bool, name string) bool {
 	if len(set) == 0 {
 		return false

@@ -14,9 +14,9 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// Unpack puts the data of a full archive, and of changes upon it, into an empty folder that
-// nobody else uses. An archive is not trusted: nothing in it leads out of the folder, and no more
-// than limit bytes are written. What fails leaves half of it behind.
+// Unpack extracts a full archive, followed by any incremental ones, into an empty directory that
+// nothing else uses. Archives are untrusted: no entry can escape the directory, and at most limit
+// bytes are written. On error, the directory is left partly populated.
 func Unpack(ctx context.Context, dir string, limit int64, archives ...io.Reader) (*Result, error) {
 	t, err := openTree(dir, limit)
 	if err != nil {
@@ -30,11 +30,11 @@ func Unpack(ctx context.Context, dir string, limit int64, archives ...io.Reader)
 			return nil, err
 		}
 	}
-	return r.result, t.settle()
+	return r.result, t.finishDirs()
 }
 
-// Check reads an archive whole and compares the sums in it with its files. Changes may be
-// checked alone.
+// Check reads archives completely and verifies the checksums of their files. An incremental archive
+// may be checked on its own.
 func Check(ctx context.Context, archives ...io.Reader) (*Result, error) {
 	r := &reader{ctx: ctx, sums: map[string]sum{}}
 	for _, a := range archives {
@@ -45,49 +45,49 @@ func Check(ctx context.Context, archives ...io.Reader) (*Result, error) {
 	return r.result, nil
 }
 
-// Describe reads what an archive says it is of, from its beginning.
+// Describe reads the metadata at the start of an archive.
 func Describe(r io.Reader) (About, error) {
-	packed, err := decompress(r)
+	zr, err := decompress(r)
 	if err != nil {
 		return About{}, err
 	}
-	defer packed.Close()
-	return readAbout(tar.NewReader(packed))
+	defer zr.Close()
+	return readAbout(tar.NewReader(zr))
 }
 
-// A reader reads archives, one upon the other.
+// reader reads a chain of archives in order.
 type reader struct {
-	ctx     context.Context
-	tree    *tree // nil: only the sums are compared
-	result  *Result
-	sums    map[string]sum // of the regular files that are there now
-	partial bool           // the full archive was not read
-	listed  int            // checksums that the current archive has listed so far
-	buf     []byte
-	source  error // why an archive could not be read to its end
+	ctx       context.Context
+	tree      *tree // nil when only verifying checksums
+	result    *Result
+	sums      map[string]sum // checksums of the current regular files
+	partial   bool           // the full archive was not read
+	listed    int            // checksums that the current archive has listed so far
+	buf       []byte
+	sourceErr error // error from the underlying reader
 }
 
 func (r *reader) archive(from io.Reader) error {
-	packed, err := decompress(readerFunc(func(b []byte) (int, error) {
+	zr, err := decompress(readerFunc(func(b []byte) (int, error) {
 		if err := r.ctx.Err(); err != nil {
 			return 0, err
 		}
 		n, err := from.Read(b)
 		if err != nil && !errors.Is(err, io.EOF) {
-			r.source = err
+			r.sourceErr = err
 		}
 		return n, err
 	}))
 	if err != nil {
 		return err
 	}
-	defer packed.Close()
-	in := newTarReader(packed)
+	defer zr.Close()
+	in := newTarReader(zr)
 	about, err := readAbout(in.Reader)
 	if err != nil {
-		return cmp.Or(r.source, err)
+		return cmp.Or(r.sourceErr, err)
 	}
-	if err := r.follows(&about); err != nil {
+	if err := r.checkChain(&about); err != nil {
 		return err
 	}
 	if r.result == nil {
@@ -97,20 +97,20 @@ func (r *reader) archive(from io.Reader) error {
 	for {
 		h, err := in.Next()
 		if errors.Is(err, io.EOF) {
-			return damaged("it ends before its sums")
+			return damaged("the archive ends before its checksums")
 		}
 		if err != nil {
-			return r.unreadable(err)
+			return r.classify(err)
 		}
 		switch {
 		case h.Name == sumsFile:
 			if err := r.compare(in); err != nil {
-				return r.unreadable(err)
+				return r.classify(err)
 			}
 			if r.listed < len(r.sums) {
-				return damaged("%d files have no sum", len(r.sums)-r.listed)
+				return damaged("%d files have no checksum", len(r.sums)-r.listed)
 			}
-			return r.rest(in.Reader, packed)
+			return r.checkTrailer(in.Reader, zr)
 		case h.Name == sparseSumsFile:
 			err = r.compare(in)
 		case h.Name == deletedFile && about.Base != "":
@@ -119,7 +119,7 @@ func (r *reader) archive(from io.Reader) error {
 			err = r.file(h, in)
 		}
 		if err != nil {
-			return r.unreadable(fmt.Errorf("%s: %w", disk.QuotePath(h.Name), err))
+			return r.classify(fmt.Errorf("%s: %w", disk.QuotePath(h.Name), err))
 		}
 	}
 }
@@ -130,10 +130,10 @@ func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // readAbout reads the first file of an archive.
 func readAbout(in *tar.Reader) (a About, err error) {
-	const enough = 64 << 10
+	const maxAboutSize = 64 << 10
 	h, err := in.Next()
-	if err != nil || h.Name != aboutFile || h.Size > enough {
-		return a, fmt.Errorf("%w, or no backup of a volume: it does not begin with %s", ErrDamaged, aboutFile)
+	if err != nil || h.Name != aboutFile || h.Size > maxAboutSize {
+		return a, fmt.Errorf("%w or is not a volume backup: it does not start with %s", ErrDamaged, aboutFile)
 	}
 	body, err := io.ReadAll(in)
 	if err == nil {
@@ -143,33 +143,34 @@ func readAbout(in *tar.Reader) (a About, err error) {
 	case err != nil:
 		return a, damaged("read %s: %w", aboutFile, err)
 	case a.Format > format:
-		return a, fmt.Errorf("the backup is of a newer build: its format is %d, and this build reads %d", a.Format, format)
+		return a, fmt.Errorf("the backup was written by a newer build: its format is %d, but this build supports up to %d", a.Format, format)
 	}
 	return a, nil
 }
 
-// follows refuses an archive that does not belong upon the one before.
-func (r *reader) follows(about *About) error {
+// checkChain returns an error unless the archive is based on the previous one.
+func (r *reader) checkChain(about *About) error {
 	switch {
 	case about.Base == "" && r.result != nil:
-		return fmt.Errorf("%s is a full backup, and no changes of %s", about.ID, r.result.ID)
+		return fmt.Errorf("%s is a full backup, not an incremental backup of %s", about.ID, r.result.ID)
 	case about.Base != "" && r.result != nil && about.Base != r.result.ID:
-		return fmt.Errorf("%s has the changes of %s, not of %s", about.ID, about.Base, r.result.ID)
+		return fmt.Errorf("%s is an incremental backup of %s, not of %s", about.ID, about.Base, r.result.ID)
 	case about.Base != "" && r.result == nil && r.tree != nil:
-		return fmt.Errorf("%s has only what changed since %s: that is needed, too", about.ID, about.Base)
+		return fmt.Errorf("%s is an incremental backup; its full backup %s is also required", about.ID, about.Base)
 	case about.Base != "" && r.result == nil:
 		r.partial = true
 	}
 	return nil
 }
 
-// unreadable tells errors of the archive from those of this machine.
-func (r *reader) unreadable(err error) error {
+// classify wraps err in ErrDamaged unless it was caused by the context, the source or the local
+// host.
+func (r *reader) classify(err error) error {
 	if r.ctx.Err() != nil {
 		return r.ctx.Err()
 	}
-	if r.source != nil {
-		return r.source
+	if r.sourceErr != nil {
+		return r.sourceErr
 	}
 	if local := (*localError)(nil); errors.As(err, &local) || errors.Is(err, ErrDamaged) {
 		return err
@@ -177,58 +178,59 @@ func (r *reader) unreadable(err error) error {
 	return damaged("%w", err)
 }
 
-// A localError is of the machine that unpacks, and says nothing of the archive.
+// localError is a failure of the local host, which does not indicate a damaged archive.
 type localError struct{ error }
 
 func (e *localError) Unwrap() error { return e.error }
 
-// rest demands that nothing follows, and has the sums of the compressed data checked.
-func (r *reader) rest(in *tar.Reader, packed io.Reader) error {
+// checkTrailer verifies that no entry follows, and reads to the end so that zstd verifies its own
+// checksum.
+func (r *reader) checkTrailer(in *tar.Reader, zr io.Reader) error {
 	if h, err := in.Next(); err == nil {
-		return damaged("%s follows the sums", disk.QuotePath(h.Name))
+		return damaged("unexpected entry %s after the checksums", disk.QuotePath(h.Name))
 	} else if !errors.Is(err, io.EOF) {
-		return r.unreadable(err)
+		return r.classify(err)
 	}
-	if _, err := io.Copy(io.Discard, packed); err != nil {
-		return r.unreadable(err)
+	if _, err := io.Copy(io.Discard, zr); err != nil {
+		return r.classify(err)
 	}
 	return nil
 }
 
-// delete removes what the full archive had and the volume has no longer.
+// delete removes the files in an incremental archive's deleted list.
 func (r *reader) delete(in io.Reader) error {
-	gone := map[string]bool{}
+	deleted := map[string]bool{}
 	err := readDeleted(in, func(name string) error {
-		gone[name] = true
+		deleted[name] = true
 		if r.tree != nil {
 			return r.tree.remove(name)
 		}
 		return nil
 	})
-	if err != nil || len(gone) == 0 {
+	if err != nil || len(deleted) == 0 {
 		return err
 	}
-	maps.DeleteFunc(r.sums, func(name string, _ sum) bool { return covers(gone, name) })
+	maps.DeleteFunc(r.sums, func(name string, _ sum) bool { return covers(deleted, name) })
 	return nil
 }
 
-// entrySize is what a file takes of the disk beside its data, about: an archive of empty files is
-// small.
+// entrySize is the approximate disk usage of a file, excluding its data. Counting it stops a small
+// archive of empty files from exceeding the limit.
 const entrySize = 512
 
-// file takes one file of the volume.
+// file processes one entry of the volume.
 func (r *reader) file(h *tar.Header, in *tarReader) error {
 	name := "."
 	if h.Name != dataDir+"/" {
 		var err error
-		if name, err = inData(strings.TrimSuffix(h.Name, "/")); err != nil {
+		if name, err = dataPath(strings.TrimSuffix(h.Name, "/")); err != nil {
 			return err
 		}
 	} else if h.Typeflag != tar.TypeDir {
-		return damaged("it is no folder")
+		return damaged("not a directory")
 	}
 	if r.tree != nil {
-		if r.tree.left -= entrySize; r.tree.left < 0 {
+		if r.tree.remaining -= entrySize; r.tree.remaining < 0 {
 			return &localError{ErrNoRoom}
 		}
 	}
@@ -238,25 +240,25 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 	case tar.TypeReg:
 		return in.regular(h, func(c *content) error { return r.regular(name, h, c) })
 	case tar.TypeLink:
-		target, err := inData(h.Linkname)
+		target, err := dataPath(h.Linkname)
 		if err != nil {
 			return err
 		}
-		data, there := r.sums[target]
-		if there {
+		data, ok := r.sums[target]
+		if ok {
 			r.sums[name] = data
 		} else if !r.partial {
-			return damaged("it is a link to %s, which is not there", disk.QuotePath(target))
+			return damaged("hard link to missing file %s", disk.QuotePath(target))
 		}
 		if r.tree != nil {
 			return r.tree.link(name, target)
 		}
 	case tar.TypeDir, tar.TypeSymlink, tar.TypeFifo, tar.TypeChar, tar.TypeBlock:
 		if r.tree != nil {
-			return r.tree.other(name, h)
+			return r.tree.special(name, h)
 		}
 	default:
-		return damaged("%q is no type of a file", h.Typeflag)
+		return damaged("unsupported entry type %q", h.Typeflag)
 	}
 	return nil
 }
@@ -274,9 +276,9 @@ func (r *reader) regular(name string, h *tar.Header, c *content) error {
 		r.result.Bytes += dataBytes(c.parts)
 		return fill(nil)
 	}
-	left := r.tree.left
+	before := r.tree.remaining
 	err := r.tree.regular(name, h, fill)
-	r.result.Bytes += left - r.tree.left
+	r.result.Bytes += before - r.tree.remaining
 	return err
 }
 
@@ -284,10 +286,10 @@ func (r *reader) regular(name string, h *tar.Header, c *content) error {
 func (r *reader) compare(in io.Reader) error {
 	return readSums(in, func(name string, want sum) error {
 		r.listed++
-		if have, there := r.sums[name]; !there && !r.partial {
+		if got, ok := r.sums[name]; !ok && !r.partial {
 			return damaged("%s is missing", disk.QuotePath(name))
-		} else if there && have != want {
-			return damaged("%s is not as it was when it was saved", disk.QuotePath(name))
+		} else if ok && got != want {
+			return damaged("checksum mismatch for %s", disk.QuotePath(name))
 		}
 		return nil
 	})

@@ -19,13 +19,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// volume makes a folder with all kinds of files.
-func volume(t *testing.T) string {
+// newTestVolume creates a directory with every type of file.
+func newTestVolume(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	long := strings.Repeat("long/", 60)
-	do(
+	noError(
 		t,
 		os.Mkdir(at("a"), 0o750), os.Mkdir(at("a/empty"), 0o2777), os.MkdirAll(at(long), 0o700),
 		os.WriteFile(at("a/text"), []byte("text\n"), 0o640),
@@ -45,24 +45,24 @@ func volume(t *testing.T) string {
 	)
 	for name, data := range map[string][]part{"holes": {{1 << 20, 10}, {9 << 20, 5000}}, "all-hole": {}, "data-at-end": {{8 << 20, 4096}}} {
 		f, err := os.Create(at(name))
-		do(t, err, f.Truncate(12<<20))
+		noError(t, err, f.Truncate(12<<20))
 		if name == "data-at-end" {
-			do(t, f.Truncate(8<<20))
+			noError(t, f.Truncate(8<<20))
 		}
 		for _, p := range data {
 			_, err := f.WriteAt(bytes.Repeat([]byte{7}, int(p.length)), p.offset)
-			do(t, err)
+			noError(t, err)
 		}
-		do(t, f.Close())
+		noError(t, f.Close())
 	}
 	return dir
 }
 
-// look tells all of a tree that a backup has to keep.
-func look(t *testing.T, dir string) map[string]string {
+// describeTree returns everything about a tree that a backup must preserve.
+func describeTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	out, names := map[string]string{}, map[uint64]string{}
-	do(t, filepath.WalkDir(dir, func(p string, _ fs.DirEntry, err error) error {
+	noError(t, filepath.WalkDir(dir, func(p string, _ fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func look(t *testing.T, dir string) map[string]string {
 			if err != nil {
 				return err
 			}
-			text += fmt.Sprintf(" %d %d %x", st.Nlink, st.Size, sumOf(body))
+			text += fmt.Sprintf(" %d %d %x", st.Nlink, st.Size, hexSum(body))
 			if st.Nlink > 1 && names[st.Ino] != "" {
 				text += " is " + names[st.Ino]
 			}
@@ -93,11 +93,11 @@ func look(t *testing.T, dir string) map[string]string {
 			text += fmt.Sprint(" ", st.Rdev)
 		}
 		if st.Mode&unix.S_IFMT != unix.S_IFLNK {
-			has, err := attributes(p)
+			attrs, err := attributes(p)
 			if err != nil {
 				return err
 			}
-			text += fmt.Sprintf(" %q", has)
+			text += fmt.Sprintf(" %q", attrs)
 		}
 		out[name] = text
 		return nil
@@ -108,60 +108,60 @@ func look(t *testing.T, dir string) map[string]string {
 func blocks(t *testing.T, path string) int64 {
 	t.Helper()
 	var st unix.Stat_t
-	do(t, unix.Stat(path, &st))
+	noError(t, unix.Stat(path, &st))
 	return st.Blocks * 512
 }
 
 func TestAllKindsOfFilesComeBack(t *testing.T) {
-	dir, back := volume(t), t.TempDir()
+	dir, restored := newTestVolume(t), t.TempDir()
 	body, _, res := save(t, dir, "one", nil)
 	if len(body) > 64<<10 {
-		t.Errorf("holes of 44 MB made a file of %d bytes", len(body))
+		t.Errorf("archive has %d bytes, want 44 MB of holes to be omitted", len(body))
 	}
-	got, err := Unpack(t.Context(), back, plenty, bytes.NewReader(body))
-	do(t, err)
-	if diff := cmp.Diff(look(t, dir), look(t, back)); diff != "" {
-		t.Errorf("what came back (-was +is):\n%s", diff)
+	got, err := Unpack(t.Context(), restored, noLimit, bytes.NewReader(body))
+	noError(t, err)
+	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, restored)); diff != "" {
+		t.Errorf("restored tree (-want +got):\n%s", diff)
 	}
 	if got.Files != res.Files || got.Claim != "default/data" || len(got.Notices) > 0 {
-		t.Errorf("read %+v, written %+v", got, res)
+		t.Errorf("read %+v, wrote %+v", got, res)
 	}
 	for _, name := range []string{"holes", "all-hole", "data-at-end"} {
-		if n := blocks(t, filepath.Join(back, name)); n > 64<<10 {
-			t.Errorf("%s takes %d bytes of the disk", name, n)
+		if n := blocks(t, filepath.Join(restored, name)); n > 64<<10 {
+			t.Errorf("%s uses %d bytes on disk, want its holes preserved", name, n)
 		}
 	}
 }
 
-// TestTarReadsItBack unpacks archives as the package comment says.
+// TestRestoreWithTar unpacks archives as described in the package comment.
 func TestTarReadsItBack(t *testing.T) {
-	dir, by := volume(t), t.TempDir()
+	dir, byHand := newTestVolume(t), t.TempDir()
 	full, index, _ := save(t, dir, "one", nil)
-	unpackByHand(t, by, full)
-	if diff := cmp.Diff(look(t, dir), look(t, filepath.Join(by, "data"))); diff != "" {
-		t.Errorf("what tar unpacks (-was +is):\n%s", diff)
+	unpackByHand(t, byHand, full)
+	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, filepath.Join(byHand, "data"))); diff != "" {
+		t.Errorf("tree unpacked by tar (-want +got):\n%s", diff)
 	}
-	if n := blocks(t, filepath.Join(by, "data/holes")); n > 64<<10 {
-		t.Errorf("tar fills holes: %d bytes", n)
+	if n := blocks(t, filepath.Join(byHand, "data/holes")); n > 64<<10 {
+		t.Errorf("tar filled the holes: %d bytes", n)
 	}
-	change(t, dir)
+	mutateTree(t, dir)
 	changes, _, _ := save(t, dir, "two", index)
-	unpackByHand(t, by, changes, "deleted")
-	run(t, by, "sh", "-c", `xargs -rd '\n' rm -rf -- <deleted`)
-	unpackByHand(t, by, changes)
-	if diff := cmp.Diff(look(t, dir), look(t, filepath.Join(by, "data"))); diff != "" {
-		t.Errorf("with the changes (-was +is):\n%s", diff)
+	unpackByHand(t, byHand, changes, "deleted")
+	run(t, byHand, "sh", "-c", `xargs -rd '\n' rm -rf -- <deleted`)
+	unpackByHand(t, byHand, changes)
+	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, filepath.Join(byHand, "data"))); diff != "" {
+		t.Errorf("tree after the incremental archive (-want +got):\n%s", diff)
 	}
-	run(t, by, "sha256sum", "--quiet", "-c", "SHA256SUMS")
+	run(t, byHand, "sha256sum", "--quiet", "-c", "SHA256SUMS")
 }
 
 func unpackByHand(t *testing.T, dir string, archive []byte, names ...string) {
 	t.Helper()
-	packed, err := decompress(bytes.NewReader(archive))
-	do(t, err)
-	defer packed.Close()
+	zr, err := decompress(bytes.NewReader(archive))
+	noError(t, err)
+	defer zr.Close()
 	cmd := exec.Command("tar", append([]string{"--warning=no-timestamp", "--xattrs", "--xattrs-include=*", "-xpf", "-"}, names...)...)
-	cmd.Dir, cmd.Stdin = dir, packed
+	cmd.Dir, cmd.Stdin = dir, zr
 	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Fatalf("tar: %v\n%s", err, out)
 	}
@@ -176,45 +176,45 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// change makes changes of all kinds.
-func change(t *testing.T, dir string) {
+// mutateTree makes every kind of change.
+func mutateTree(t *testing.T, dir string) {
 	t.Helper()
 	at := func(name string) string { return filepath.Join(dir, name) }
-	was, err := os.Stat(at("setuid"))
-	do(t, err)
-	do(
+	before, err := os.Stat(at("setuid"))
+	noError(t, err)
+	noError(
 		t,
 		os.RemoveAll(at("long")), os.Remove(at(`\begins`)), os.Remove(at("pipe")),
 		os.WriteFile(at("pipe"), []byte("a file now"), 0o600),
-		os.RemoveAll(at("a/empty")), os.Symlink("text", at("a/empty")), // a folder became a link
+		os.RemoveAll(at("a/empty")), os.Symlink("text", at("a/empty")), // a directory becomes a symlink
 		os.Remove(at("broken")), os.Mkdir(at("broken"), 0o700), os.WriteFile(at("broken/in"), nil, 0o600),
 		os.Chmod(at("a/nothing"), 0o444),
-		os.WriteFile(at("setuid"), []byte("y"), 0o600), os.Chtimes(at("setuid"), was.ModTime(), was.ModTime()), // as its times do not tell
+		os.WriteFile(at("setuid"), []byte("y"), 0o600), os.Chtimes(at("setuid"), before.ModTime(), before.ModTime()), // same size and mtime
 		os.Remove(at("a/text")), os.WriteFile(at("a/text"), []byte("no longer linked"), 0o600),
 		os.WriteFile(at("new"), []byte("new"), 0o600), os.Link(at("new"), at("newer")),
 	)
 }
 
 func TestChangesComeBackUponTheFullBackup(t *testing.T) {
-	dir, back := volume(t), t.TempDir()
-	do(t, os.WriteFile(filepath.Join(dir, "large"), bytes.Repeat([]byte("0123456789abcdef"), 1<<16), 0o600))
+	dir, restored := newTestVolume(t), t.TempDir()
+	noError(t, os.WriteFile(filepath.Join(dir, "large"), bytes.Repeat([]byte("0123456789abcdef"), 1<<16), 0o600))
 	full, index, _ := save(t, dir, "one", nil)
-	var kept bytes.Buffer
-	do(t, index.Write(&kept))
-	index, err := ReadIndex(&kept)
-	do(t, err)
-	change(t, dir)
+	var saved bytes.Buffer
+	noError(t, index.Write(&saved))
+	index, err := ReadIndex(&saved)
+	noError(t, err)
+	mutateTree(t, dir)
 	changes, _, res := save(t, dir, "two", index)
 	if res.Base != "one" || res.Bytes > 1000 {
-		t.Errorf("the changes hold %d bytes of files, upon %q", res.Bytes, res.Base)
+		t.Errorf("incremental archive has %d bytes of data and base %q", res.Bytes, res.Base)
 	}
-	if _, err := Unpack(t.Context(), back, plenty, bytes.NewReader(full), bytes.NewReader(changes)); err != nil {
+	if _, err := Unpack(t.Context(), restored, noLimit, bytes.NewReader(full), bytes.NewReader(changes)); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(look(t, dir), look(t, back)); diff != "" {
-		t.Errorf("what came back (-was +is):\n%s", diff)
+	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, restored)); diff != "" {
+		t.Errorf("restored tree (-want +got):\n%s", diff)
 	}
-	for name, list := range map[string][][]byte{"changes alone": {changes}, "both": {full, changes}} {
+	for name, list := range map[string][][]byte{"incremental only": {changes}, "both": {full, changes}} {
 		var in []io.Reader
 		for _, b := range list {
 			in = append(in, bytes.NewReader(b))
@@ -223,11 +223,11 @@ func TestChangesComeBackUponTheFullBackup(t *testing.T) {
 			t.Errorf("check %s: %v", name, err)
 		}
 	}
-	if _, err := Unpack(t.Context(), t.TempDir(), plenty, bytes.NewReader(changes)); err == nil || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "since one") {
-		t.Errorf("changes without the full backup: %v", err)
+	if _, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(changes)); err == nil || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "full backup one") {
+		t.Errorf("incremental archive without its base: unexpected error %v", err)
 	}
 	other, _, _ := save(t, dir, "three", nil)
-	if _, err := Unpack(t.Context(), t.TempDir(), plenty, bytes.NewReader(other), bytes.NewReader(changes)); err == nil {
-		t.Error("changes were unpacked upon another backup")
+	if _, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(other), bytes.NewReader(changes)); err == nil {
+		t.Error("Unpack accepted an incremental archive on the wrong base")
 	}
 }

@@ -16,17 +16,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A part is a piece of a file that has data.
+// part is a region of a file that contains data.
 type part struct{ offset, length int64 }
 
-// dataParts lists what of a file is no hole. A file system that knows no holes says that all
-// is data.
+// dataParts returns the regions of f that are not holes. A file system without hole support reports
+// the whole file as data.
 func dataParts(f *os.File, size int64) ([]part, error) {
 	var out []part
-	for at := int64(0); at < size; {
-		from, err := f.Seek(at, unix.SEEK_DATA)
+	for offset := int64(0); offset < size; {
+		from, err := f.Seek(offset, unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) {
-			break // only a hole is left
+			break // the rest is a hole
 		}
 		if err != nil {
 			return nil, err
@@ -39,7 +39,7 @@ func dataParts(f *os.File, size int64) ([]part, error) {
 			break
 		}
 		to = min(to, size)
-		out, at = append(out, part{from, to - from}), to
+		out, offset = append(out, part{from, to - from}), to
 	}
 	return out, nil
 }
@@ -58,7 +58,7 @@ const (
 	maxParts = 25_000
 )
 
-// joinParts merges parts across the smallest holes until at most limit are left.
+// joinParts merges parts across the smallest holes until at most limit remain.
 func joinParts(parts []part, limit int) []part {
 	if len(parts) <= limit {
 		return parts
@@ -92,24 +92,24 @@ const (
 	magicOffset = 257
 )
 
-// blockSize is what all in a tar is padded to.
+// blockSize is the tar block size.
 const blockSize = 512
 
 func padding(size int64) int64 { return -size & (blockSize - 1) }
 
-// writeSparseHeader writes what comes before the data of a file with holes, which package tar
-// reads and does not write: GNU's sparse format 1.0, within PAX. It returns the size of what is
-// between this header and the padding.
+// writeSparseHeader writes the headers and map of a sparse file in GNU's PAX sparse format 1.0,
+// which package tar can read but not write. It returns the entry's stored size, including the map
+// but not the final padding.
 func writeSparseHeader(w io.Writer, h *tar.Header, c *content) (int64, error) {
 	stored := int64(0)
-	list := append(slices.Clone(c.parts), part{h.Size, 0}) // the end, for GNU tar
-	chart := fmt.Appendln(nil, len(list))
+	list := append(slices.Clone(c.parts), part{h.Size, 0}) // GNU tar needs an end marker
+	sparseMap := fmt.Appendln(nil, len(list))
 	for _, p := range list {
-		chart = fmt.Appendf(chart, "%d\n%d\n", p.offset, p.length)
+		sparseMap = fmt.Appendf(sparseMap, "%d\n%d\n", p.offset, p.length)
 		stored += p.length
 	}
-	chart = append(chart, zeros[:padding(int64(len(chart)))]...)
-	stored += int64(len(chart))
+	sparseMap = append(sparseMap, zeros[:padding(int64(len(sparseMap)))]...)
+	stored += int64(len(sparseMap))
 	records := map[string]string{
 		"GNU.sparse.major": "1", "GNU.sparse.minor": "0", "GNU.sparse.name": h.Name, "GNU.sparse.realsize": strconv.FormatInt(h.Size, 10),
 		"size": strconv.FormatInt(stored, 10), "uid": strconv.Itoa(h.Uid), "gid": strconv.Itoa(h.Gid),
@@ -130,7 +130,7 @@ func writeSparseHeader(w io.Writer, h *tar.Header, c *content) (int64, error) {
 	length := int64(body.Len())
 	for _, text := range []string{
 		plainHeader("PaxHeaders/GNUSparseFile", tar.TypeXHeader, length-trailing(body.String()), 0o600), body.String(),
-		plainHeader("GNUSparseFile", tar.TypeReg, min(stored, 1<<33-1), h.Mode), string(chart),
+		plainHeader("GNUSparseFile", tar.TypeReg, min(stored, 1<<33-1), h.Mode), string(sparseMap),
 	} {
 		if _, err := io.WriteString(w, text); err != nil {
 			return 0, err
@@ -141,7 +141,7 @@ func writeSparseHeader(w io.Writer, h *tar.Header, c *content) (int64, error) {
 
 func trailing(s string) int64 { return int64(len(s) - len(strings.TrimRight(s, "\x00"))) }
 
-// paxTime formats a time as a decimal number of seconds. The sign applies to the fraction, too.
+// paxTime formats a time as a decimal number of seconds. The sign also applies to the fraction.
 func paxTime(t time.Time) string {
 	if t.Unix() < 0 && t.Nanosecond() > 0 {
 		return fmt.Sprintf("-%d.%09d", -(t.Unix() + 1), 1e9-t.Nanosecond())
@@ -149,7 +149,7 @@ func paxTime(t time.Time) string {
 	return fmt.Sprintf("%d.%09d", t.Unix(), t.Nanosecond())
 }
 
-// paxRecord writes "LENGTH KEY=VALUE", where the length counts itself.
+// paxRecord returns "LENGTH KEY=VALUE", where the length includes its own digits.
 func paxRecord(key, value string) string {
 	rest := " " + key + "=" + value + "\n"
 	n := len(rest)
@@ -159,7 +159,7 @@ func paxRecord(key, value string) string {
 	return strconv.Itoa(n) + rest
 }
 
-// plainHeader writes the block that begins an entry. What does not fit is in PAX records.
+// plainHeader returns a ustar header block. Values that do not fit are in PAX records.
 func plainHeader(name string, kind byte, size, mode int64) string {
 	b := make([]byte, blockSize)
 	copy(b, name)

@@ -20,19 +20,19 @@ const hugeSize = 8 << 40
 func writeAt(t *testing.T, path string, size, offset int64, text string) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
-	do(t, err)
+	noError(t, err)
 	_, err = f.WriteAt([]byte(text), offset)
-	do(t, err, f.Truncate(size), f.Close(), os.Chtimes(path, time.Unix(1e9, 0), time.Unix(1e9, 0)))
+	noError(t, err, f.Truncate(size), f.Close(), os.Chtimes(path, time.Unix(1e9, 0), time.Unix(1e9, 0)))
 }
 
 func wantAt(t *testing.T, path string, size, offset int64, want string) {
 	t.Helper()
 	f, err := os.Open(path)
-	do(t, err)
+	noError(t, err)
 	defer f.Close()
 	got := make([]byte, len(want))
 	_, err = f.ReadAt(got, offset)
-	do(t, err)
+	noError(t, err)
 	if end, _ := f.Seek(0, io.SeekEnd); end != size || string(got) != want {
 		t.Errorf("%s has %d bytes and %q at %d, want %d and %q", path, end, got, offset, size, want)
 	}
@@ -40,10 +40,10 @@ func wantAt(t *testing.T, path string, size, offset int64, want string) {
 
 func TestHugeHolesAreSkipped(t *testing.T) {
 	t.Parallel()
-	dir, back := t.TempDir(), t.TempDir()
+	dir, restored := t.TempDir(), t.TempDir()
 	file := filepath.Join(dir, "disk.img")
 	writeAt(t, file, hugeSize, hugeSize/2, "first")
-	do(t, os.Link(file, filepath.Join(dir, "link")), os.WriteFile(filepath.Join(dir, "plain"), []byte("plain"), 0o600))
+	noError(t, os.Link(file, filepath.Join(dir, "link")), os.WriteFile(filepath.Join(dir, "plain"), []byte("plain"), 0o600))
 	full, index, res := save(t, dir, "one", nil)
 	if res.Format != 2 {
 		t.Errorf("format %d, want 2", res.Format)
@@ -54,21 +54,21 @@ func TestHugeHolesAreSkipped(t *testing.T) {
 	writeAt(t, file, hugeSize, hugeSize/2, "other") // same size and mtime
 	changes, _, _ := save(t, dir, "two", index)
 	_, err := Check(t.Context(), bytes.NewReader(changes))
-	do(t, err)
-	_, err = Unpack(t.Context(), back, 1<<20, bytes.NewReader(full), bytes.NewReader(changes))
-	do(t, err)
-	wantAt(t, filepath.Join(back, "link"), hugeSize, hugeSize/2, "other")
-	wantAt(t, filepath.Join(back, "plain"), 5, 0, "plain")
+	noError(t, err)
+	_, err = Unpack(t.Context(), restored, 1<<20, bytes.NewReader(full), bytes.NewReader(changes))
+	noError(t, err)
+	wantAt(t, filepath.Join(restored, "link"), hugeSize, hugeSize/2, "other")
+	wantAt(t, filepath.Join(restored, "plain"), 5, 0, "plain")
 
-	packed, err := decompress(bytes.NewReader(full))
-	do(t, err)
-	defer packed.Close()
-	plain, err := io.ReadAll(packed)
-	do(t, err)
+	zr, err := decompress(bytes.NewReader(full))
+	noError(t, err)
+	defer zr.Close()
+	plain, err := io.ReadAll(zr)
+	noError(t, err)
 	for from, to := range map[string]string{"first": "fir5t", "4398046511104\n": "4398046515200\n"} {
 		bad := bytes.Replace(plain, []byte(from), []byte(to), 1)
 		if _, err := Check(t.Context(), bytes.NewReader(compressed(t, bad))); !errors.Is(err, ErrDamaged) {
-			t.Errorf("with %q for %q: %v, want ErrDamaged", to, from, err)
+			t.Errorf("%q in place of %q: got %v, want ErrDamaged", to, from, err)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestPlanPrefersTheCompatibleFormat(t *testing.T) {
 		writeAt(t, dir+"/a", tt.size, 0, "a")
 		writeAt(t, dir+"/b", tt.size, 0, "b")
 		p, err := newPlan(t.Context(), dir, nil, tt.compatible)
-		if do(t, err); p.format != tt.want {
+		if noError(t, err); p.format != tt.want {
 			t.Errorf("two files of %d bytes, compatible %v: format %d, want %d", tt.size, tt.compatible, p.format, tt.want)
 		}
 	}
@@ -95,11 +95,11 @@ func TestSparseChecksumIgnoresTheLayout(t *testing.T) {
 	dense, split := newChecksum(t.Context(), true), newChecksum(t.Context(), true)
 	data := make([]byte, 5*sparseBlock)
 	copy(data[2*sparseBlock-2:], "data")
-	do(t, dense.add(0, data), split.add(2*sparseBlock-2, []byte("d")), split.add(2*sparseBlock-1, []byte("ata")))
+	noError(t, dense.add(0, data), split.add(2*sparseBlock-2, []byte("d")), split.add(2*sparseBlock-1, []byte("ata")))
 	a, _ := dense.finish(int64(len(data)))
 	b, _ := split.finish(int64(len(data)))
 	if a != b {
-		t.Errorf("the same content has the sums %x and %x", a, b)
+		t.Errorf("equal content has different checksums %x and %x", a, b)
 	}
 }
 
@@ -120,12 +120,12 @@ func TestLargestSparseMapIsReadable(t *testing.T) {
 	want := &tar.Header{Name: "data/f", Size: 1<<63 - 1, ModTime: time.Unix(-13e9, 25e7)}
 	var out bytes.Buffer
 	_, err := writeSparseHeader(&out, want, c)
-	do(t, err)
+	noError(t, err)
 	in := newTarReader(&out)
 	h, err := in.Next()
-	do(t, err)
+	noError(t, err)
 	parts, err := parseSparseMap(in.headers, h.Size)
-	if do(t, err); len(parts) != maxParts+1 || !h.ModTime.Equal(want.ModTime) {
+	if noError(t, err); len(parts) != maxParts+1 || !h.ModTime.Equal(want.ModTime) {
 		t.Errorf("read %d parts and mtime %v, want %d and %v", len(parts), h.ModTime, maxParts+1, want.ModTime)
 	}
 }

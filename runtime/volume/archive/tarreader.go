@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// A tarReader is a tar.Reader that can read sparse files without expanding their holes.
+// tarReader is a tar.Reader that can read sparse files without expanding their holes.
 //
 // Package tar parses the map of a sparse file but does not expose it. It reads exactly the blocks
 // that it needs, so after Next the map is the last thing that it read, and the data follows in the
@@ -16,7 +16,7 @@ type tarReader struct {
 	*tar.Reader
 	raw     io.Reader
 	inNext  bool
-	headers []byte // the end of what the last Next read
+	headers []byte // the last bytes read by Next
 }
 
 func newTarReader(raw io.Reader) *tarReader {
@@ -58,7 +58,8 @@ func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
 	if err := use(c); err != nil {
 		return err
 	}
-	// The tar.Reader has not seen the data go by. Continue with a new one at the next header.
+	// The data was read behind the tar.Reader's back, so continue with a new one at the next
+	// header.
 	r.Reader = tar.NewReader(readerFunc(r.record))
 	_, err = io.CopyN(io.Discard, r.raw, padding(dataBytes(c.parts)))
 	return err
@@ -66,7 +67,7 @@ func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
 
 // parseSparseMap parses the blocks that follow the last header block in headers.
 func parseSparseMap(headers []byte, size int64) ([]part, error) {
-	invalid := damaged("invalid map of a sparse file")
+	invalid := damaged("invalid sparse file map")
 	start := len(headers)
 	for ; start >= blockSize && string(headers[start-blockSize+magicOffset:][:len(magic)]) != magic; start -= blockSize {
 	}

@@ -19,15 +19,15 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/xattr"
 )
 
-// A tree is a folder that archives are unpacked in. Names are never followed through links, so
-// that none in an archive leads out of it.
+// tree is a directory that archives are unpacked into. It never follows symlinks, so no entry can
+// escape it.
 type tree struct {
-	fd      int
-	in      int    // the folder that was written to last
-	inName  string // of it
-	left    int64  // bytes that may still be written
-	folders map[string]*tar.Header
-	notice  func(format string, args ...any) // reports metadata that could not be restored
+	fd         int
+	cachedFD   int    // the most recently used directory, or -1
+	cachedName string // its path
+	remaining  int64  // bytes that may still be written
+	dirs       map[string]*tar.Header
+	notice     func(format string, args ...any) // reports metadata that could not be restored
 }
 
 func openTree(dir string, limit int64) (*tree, error) {
@@ -35,37 +35,37 @@ func openTree(dir string, limit int64) (*tree, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
-	return &tree{fd: fd, in: -1, left: limit, folders: map[string]*tar.Header{}}, nil
+	return &tree{fd: fd, cachedFD: -1, remaining: limit, dirs: map[string]*tar.Header{}}, nil
 }
 
 func (t *tree) close() {
-	t.leave()
+	t.closeCached()
 	_ = unix.Close(t.fd)
 }
 
-func (t *tree) leave() {
-	if t.in >= 0 {
-		_ = unix.Close(t.in)
-		t.in = -1
+func (t *tree) closeCached() {
+	if t.cachedFD >= 0 {
+		_ = unix.Close(t.cachedFD)
+		t.cachedFD = -1
 	}
 }
 
-// parent opens the folder that a name is in, and returns the rest of the name.
+// parent opens the directory that contains name, and returns it with the base name.
 func (t *tree) parent(name string) (int, string, error) {
 	dir, base := path.Dir(name), path.Base(name)
-	if t.in >= 0 && t.inName == dir {
-		return t.in, base, nil
+	if t.cachedFD >= 0 && t.cachedName == dir {
+		return t.cachedFD, base, nil
 	}
-	t.leave()
+	t.closeCached()
 	fd, err := disk.OpenBeneath(t.fd, dir, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
-		return -1, "", damaged("%s is in no folder: %w", disk.QuotePath(name), err)
+		return -1, "", damaged("open parent directory of %s: %w", disk.QuotePath(name), err)
 	}
-	t.in, t.inName = fd, dir
+	t.cachedFD, t.cachedName = fd, dir
 	return fd, base, nil
 }
 
-func here(op, name string, err error) error {
+func localErr(op, name string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -74,13 +74,13 @@ func here(op, name string, err error) error {
 
 // remove removes a file or a directory tree, if it exists. For "." it empties the root.
 func (t *tree) remove(name string) error {
-	defer t.leave()
-	if t.folders[name] != nil {
-		maps.DeleteFunc(t.folders, func(dir string, _ *tar.Header) bool {
+	defer t.closeCached()
+	if t.dirs[name] != nil {
+		maps.DeleteFunc(t.dirs, func(dir string, _ *tar.Header) bool {
 			return name == "." || dir == name || strings.HasPrefix(dir, name+"/")
 		})
 	}
-	in, base, err := t.parent(name)
+	dirFD, base, err := t.parent(name)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		return nil
 	}
@@ -88,53 +88,54 @@ func (t *tree) remove(name string) error {
 		return err
 	}
 	if name != "." {
-		return here("remove", name, os.RemoveAll(disk.PathAt(in, base)))
+		return localErr("remove", name, os.RemoveAll(disk.PathAt(dirFD, base)))
 	}
-	list, err := os.ReadDir(disk.PathAt(in, "."))
+	list, err := os.ReadDir(disk.PathAt(dirFD, "."))
 	for _, e := range list {
-		err = errors.Join(err, os.RemoveAll(disk.PathAt(in, e.Name())))
+		err = errors.Join(err, os.RemoveAll(disk.PathAt(dirFD, e.Name())))
 	}
-	return here("remove", name, err)
+	return localErr("remove", name, err)
 }
 
-// place prepares the place of a new file. One that is there gives way, a folder does not.
-func (t *tree) place(name string) (int, string, error) {
-	in, base, err := t.parent(name)
+// prepare returns the parent directory and base name for a new file. It removes an existing file,
+// but not a directory.
+func (t *tree) prepare(name string) (int, string, error) {
+	dirFD, base, err := t.parent(name)
 	if err != nil {
 		return -1, "", err
 	}
-	err = unix.Unlinkat(in, base, 0)
+	err = unix.Unlinkat(dirFD, base, 0)
 	if errors.Is(err, unix.EISDIR) {
-		return -1, "", damaged("%s is a folder and a file", disk.QuotePath(name))
+		return -1, "", damaged("%s is both a directory and a file", disk.QuotePath(name))
 	}
 	if err != nil && !errors.Is(err, unix.ENOENT) {
-		return -1, "", here("replace", name, err)
+		return -1, "", localErr("replace", name, err)
 	}
-	return in, base, nil
+	return dirFD, base, nil
 }
 
 // regular creates a regular file. fill passes its data to write.
 func (t *tree) regular(name string, h *tar.Header, fill func(write func(b []byte, offset int64) error) error) error {
-	in, base, err := t.place(name)
+	dirFD, base, err := t.prepare(name)
 	if err != nil {
 		return err
 	}
-	fd, err := unix.Openat(in, base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0o600)
+	fd, err := unix.Openat(dirFD, base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0o600)
 	if err != nil {
-		return here("create", name, err)
+		return localErr("create", name, err)
 	}
 	f := os.NewFile(uintptr(fd), disk.QuotePath(name))
 	err = fill(func(b []byte, offset int64) error { return t.write(f, b, offset) })
 	if err == nil {
-		err = here("write", name, f.Truncate(h.Size))
+		err = localErr("write", name, f.Truncate(h.Size))
 	}
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	return t.finish(in, base, name, h)
+	return t.finish(dirFD, base, name, h)
 }
 
-// holeSize is how much has to be zero to become a hole.
+// holeSize is the smallest run of zeros that becomes a hole.
 const holeSize = 4 << 10
 
 // write writes b at an offset of a new file, and leaves holes for blocks of zeros.
@@ -152,7 +153,7 @@ func (t *tree) write(f *os.File, b []byte, offset int64) error {
 	}
 	for start := skip(0, true); start < len(b); {
 		end := skip(start, false)
-		if t.left -= int64(end - start); t.left < 0 {
+		if t.remaining -= int64(end - start); t.remaining < 0 {
 			return &localError{ErrNoRoom}
 		}
 		if _, err := f.WriteAt(b[start:end], offset+int64(start)); err != nil {
@@ -163,125 +164,126 @@ func (t *tree) write(f *os.File, b []byte, offset int64) error {
 	return nil
 }
 
-// ErrNoRoom says that an archive holds more than the limit.
-var ErrNoRoom = errors.New("there is not enough room for the data")
+// ErrNoRoom means that an archive's contents exceed the limit.
+var ErrNoRoom = errors.New("not enough space for the data")
 
 func (t *tree) link(name, target string) error {
 	from, err := disk.OpenBeneath(t.fd, path.Dir(target), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
-		return damaged("%s is a link to %s, which is not there", disk.QuotePath(name), disk.QuotePath(target))
+		return damaged("%s is a hard link to missing file %s", disk.QuotePath(name), disk.QuotePath(target))
 	}
 	defer unix.Close(from)
 	if name == target {
-		return damaged("%s is a link to itself", disk.QuotePath(name))
+		return damaged("%s is a hard link to itself", disk.QuotePath(name))
 	}
-	in, base, err := t.place(name)
+	dirFD, base, err := t.prepare(name)
 	if err != nil {
 		return err
 	}
-	return here("link", name, unix.Linkat(from, path.Base(target), in, base, 0))
+	return localErr("link", name, unix.Linkat(from, path.Base(target), dirFD, base, 0))
 }
 
-var modeOf = map[byte]uint32{tar.TypeFifo: unix.S_IFIFO, tar.TypeChar: unix.S_IFCHR, tar.TypeBlock: unix.S_IFBLK}
+var fileTypes = map[byte]uint32{tar.TypeFifo: unix.S_IFIFO, tar.TypeChar: unix.S_IFCHR, tar.TypeBlock: unix.S_IFBLK}
 
-func (t *tree) other(name string, h *tar.Header) error {
+func (t *tree) special(name string, h *tar.Header) error {
 	if h.Typeflag == tar.TypeDir {
-		t.folders[name] = h
+		t.dirs[name] = h
 		if name == "." {
 			return nil
 		}
-		in, base, err := t.parent(name)
+		dirFD, base, err := t.parent(name)
 		if err != nil {
 			return err
 		}
-		err = unix.Mkdirat(in, base, 0o700)
+		err = unix.Mkdirat(dirFD, base, 0o700)
 		if errors.Is(err, unix.EEXIST) {
 			var st unix.Stat_t
-			if err := unix.Fstatat(in, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
-				return damaged("%s is a file and a folder", disk.QuotePath(name))
+			if err := unix.Fstatat(dirFD, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+				return damaged("%s is both a file and a directory", disk.QuotePath(name))
 			}
 			return nil
 		}
-		return here("create", name, err)
+		return localErr("create", name, err)
 	}
-	in, base, err := t.place(name)
+	dirFD, base, err := t.prepare(name)
 	if err != nil {
 		return err
 	}
 	if h.Typeflag == tar.TypeSymlink {
-		err = unix.Symlinkat(h.Linkname, in, base)
+		err = unix.Symlinkat(h.Linkname, dirFD, base)
 	} else {
 		if h.Devmajor < 0 || h.Devmajor > 1<<12-1 || h.Devminor < 0 || h.Devminor > 1<<20-1 {
-			return damaged("%d:%d is no device", h.Devmajor, h.Devminor)
+			return damaged("invalid device number %d:%d", h.Devmajor, h.Devminor)
 		}
-		err = unix.Mknodat(in, base, modeOf[h.Typeflag]|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))) //nolint:gosec // bounded above
+		err = unix.Mknodat(dirFD, base, fileTypes[h.Typeflag]|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))) //nolint:gosec // bounded above
 	}
 	if err != nil {
-		return here("create", name, err)
+		return localErr("create", name, err)
 	}
-	return t.finish(in, base, name, h)
+	return t.finish(dirFD, base, name, h)
 }
 
-// finish gives a file its owner, mode, attributes and times, in the order in which none of
-// them takes another away.
-func (t *tree) finish(in int, base, name string, h *tar.Header) error {
-	if err := unix.Fchownat(in, base, h.Uid, h.Gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
-		return here("chown", name, err)
+// finish sets a file's owner, mode, attributes and times, in an order in which no step undoes an
+// earlier one.
+func (t *tree) finish(dirFD int, base, name string, h *tar.Header) error {
+	if err := unix.Fchownat(dirFD, base, h.Uid, h.Gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+		return localErr("chown", name, err)
 	}
 	if h.Typeflag != tar.TypeSymlink {
-		if err := unix.Fchmodat(in, base, uint32(h.Mode&0o7777), 0); err != nil { //nolint:gosec // twelve bits
-			return here("chmod", name, err)
+		if err := unix.Fchmodat(dirFD, base, uint32(h.Mode&0o7777), 0); err != nil { //nolint:gosec // twelve bits
+			return localErr("chmod", name, err)
 		}
 	}
-	for _, a := range attributesOf(h) {
-		err := xattr.Set(disk.PathAt(in, base), a)
+	for _, a := range headerAttributes(h) {
+		err := xattr.Set(disk.PathAt(dirFD, base), a)
 		if unsupported := (*xattr.UnsupportedError)(nil); !errors.As(err, &unsupported) {
 			if err != nil {
-				return here("restore", name, err)
+				return localErr("restore", name, err)
 			}
 		} else if a.Name != xattr.FSGroup {
 			t.notice("%s: %v", disk.QuotePath(name), err)
 		}
 	}
-	return here("set the time of", name, t.setTime(in, base, name, h.ModTime))
+	return localErr("set the time of", name, t.setTime(dirFD, base, name, h.ModTime))
 }
 
 // setTime sets the modification time, and reports one that is outside the file system's range.
-func (t *tree) setTime(in int, base, name string, mtime time.Time) error {
+func (t *tree) setTime(dirFD int, base, name string, mtime time.Time) error {
 	// Not UnixNano, which only covers the years 1678 to 2262.
-	when, err := unix.TimeToTimespec(mtime)
+	ts, err := unix.TimeToTimespec(mtime)
 	if err == nil {
-		err = unix.UtimesNanoAt(in, base, []unix.Timespec{when, when}, unix.AT_SYMLINK_NOFOLLOW)
+		err = unix.UtimesNanoAt(dirFD, base, []unix.Timespec{ts, ts}, unix.AT_SYMLINK_NOFOLLOW)
 	}
-	if err != nil || math.MinInt32 <= when.Sec && when.Sec <= math.MaxInt32 {
+	if err != nil || math.MinInt32 <= ts.Sec && ts.Sec <= math.MaxInt32 {
 		return err
 	}
 	var st unix.Stat_t
-	if err := unix.Fstatat(in, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+	if err := unix.Fstatat(dirFD, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
-	if st.Mtim.Sec != when.Sec {
+	if st.Mtim.Sec != ts.Sec {
 		t.notice("%s: the file system cannot store its modification time %s", disk.QuotePath(name), mtime.UTC().Format(time.DateOnly))
 	}
 	return nil
 }
 
-// settle gives folders what is theirs, as all in them is there: the innermost first.
-func (t *tree) settle() error {
-	names := make([]string, 0, len(t.folders))
-	for name := range t.folders {
+// finishDirs applies the metadata of all directories, deepest first, once their contents are in
+// place.
+func (t *tree) finishDirs() error {
+	names := make([]string, 0, len(t.dirs))
+	for name := range t.dirs {
 		names = append(names, name)
 	}
 	slices.Sort(names)
 	for _, name := range slices.Backward(names) {
-		in, base := t.fd, "."
+		dirFD, base := t.fd, "."
 		if name != "." {
 			var err error
-			if in, base, err = t.parent(name); err != nil {
+			if dirFD, base, err = t.parent(name); err != nil {
 				return err
 			}
 		}
-		if err := t.finish(in, base, name, t.folders[name]); err != nil {
+		if err := t.finish(dirFD, base, name, t.dirs[name]); err != nil {
 			return err
 		}
 	}

@@ -23,8 +23,9 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// Write writes the files in dir, which nobody may change meanwhile. With a base it leaves out
-// what is as it was then; nil: it writes all. The Index is what later changes are found by.
+// Write archives the files in dir, which must not change meanwhile. If base is not nil, it writes
+// an incremental archive that omits unchanged files. The returned Index can be the base of later
+// archives.
 func Write(ctx context.Context, w io.Writer, dir string, about About, base *Index) (*Result, *Index, error) {
 	p, err := newPlan(ctx, dir, base, about.Format == CompatibleFormat)
 	if err != nil {
@@ -39,26 +40,26 @@ func Write(ctx context.Context, w io.Writer, dir string, about About, base *Inde
 		return nil, nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
 	defer unix.Close(root)
-	packed, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	zw, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return nil, nil, err
 	}
 	a := &writer{
-		ctx: ctx, packed: packed, tar: tar.NewWriter(packed), root: root, plan: p, base: base, result: &Result{About: about},
-		index: &Index{ID: about.ID, entries: map[string]entry{}}, first: map[inode]first{}, part: make([]byte, 256<<10),
+		ctx: ctx, zw: zw, tar: tar.NewWriter(zw), root: root, plan: p, base: base, result: &Result{About: about},
+		index: &Index{ID: about.ID, entries: map[string]entry{}}, links: map[inode]firstLink{}, buf: make([]byte, 256<<10),
 	}
-	err = a.all()
+	err = a.writeAll()
 	if err == nil {
 		err = a.tar.Close()
 	}
-	if err := errors.Join(err, packed.Close()); err != nil {
+	if err := errors.Join(err, zw.Close()); err != nil {
 		return nil, nil, err
 	}
 	return a.result, a.index, nil
 }
 
-// first is the first name of a file that has several.
-type first struct {
+// firstLink is the first name seen for a hard-linked file.
+type firstLink struct {
 	name    string
 	data    sum
 	written bool // in this archive
@@ -66,23 +67,23 @@ type first struct {
 
 type writer struct {
 	ctx    context.Context
-	packed io.Writer // that tar writes to, for the entries that package tar cannot write
+	zw     io.Writer // the stream under tar, for entries that package tar cannot write
 	tar    *tar.Writer
 	root   int
 	plan   *plan
 	base   *Index
 	result *Result
 	index  *Index
-	first  map[inode]first
-	part   []byte
+	links  map[inode]firstLink
+	buf    []byte
 }
 
-func (a *writer) all() error {
+func (a *writer) writeAll() error {
 	about, err := json.MarshalIndent(a.result.About, "", "  ")
 	if err != nil {
 		return err
 	}
-	if err := a.small(aboutFile, append(about, '\n')); err != nil {
+	if err := a.writeMeta(aboutFile, append(about, '\n')); err != nil {
 		return err
 	}
 	if a.base != nil {
@@ -90,12 +91,12 @@ func (a *writer) all() error {
 		for _, name := range slices.Sorted(maps.Keys(a.plan.deleted)) {
 			list.WriteString(deletedLine(name))
 		}
-		if err := a.small(deletedFile, list.Bytes()); err != nil {
+		if err := a.writeMeta(deletedFile, list.Bytes()); err != nil {
 			return err
 		}
 	}
 	for _, name := range a.plan.sockets {
-		a.result.notice("%s is a socket and was left out", disk.QuotePath(name))
+		a.result.notice("skipped %s because it is a socket", disk.QuotePath(name))
 	}
 	for _, name := range a.plan.names {
 		if err := a.ctx.Err(); err != nil {
@@ -107,17 +108,17 @@ func (a *writer) all() error {
 	}
 	plain, sparse := a.sums()
 	if len(sparse) > 0 {
-		if err := a.small(sparseSumsFile, sparse); err != nil {
+		if err := a.writeMeta(sparseSumsFile, sparse); err != nil {
 			return err
 		}
-		// Also keeps the list from being empty, which sha256sum refuses.
+		// This also keeps the list from being empty, which sha256sum rejects.
 		plain = fmt.Appendf(plain, "%x  %s\n", sha256.Sum256(sparse), sparseSumsFile)
 	}
-	return a.small(sumsFile, plain)
+	return a.writeMeta(sumsFile, plain)
 }
 
-// small writes a file that is no part of the volume.
-func (a *writer) small(name string, body []byte) error {
+// writeMeta writes one of the archive's own metadata files.
+func (a *writer) writeMeta(name string, body []byte) error {
 	err := a.tar.WriteHeader(&tar.Header{
 		Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(body)), ModTime: a.result.Moment.Truncate(time.Second), Format: tar.FormatPAX,
 	})
@@ -128,7 +129,7 @@ func (a *writer) small(name string, body []byte) error {
 	return err
 }
 
-// sums lists the checksums of all regular files of the volume, by their kind.
+// sums returns the checksum lists for all regular files of the volume, by kind of checksum.
 func (a *writer) sums() (plain, sparse []byte) {
 	for _, name := range slices.Sorted(maps.Keys(a.index.entries)) {
 		e := a.index.entries[name]
@@ -145,7 +146,7 @@ func (a *writer) sums() (plain, sparse []byte) {
 	return plain, sparse
 }
 
-// file writes one file, unless the base has it unchanged.
+// file writes one file, unless it is unchanged from the base.
 func (a *writer) file(name string) error {
 	dir, err := disk.OpenBeneath(a.root, path.Dir(name), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
@@ -176,31 +177,31 @@ func (a *writer) file(name string) error {
 		return err
 	}
 	key := inode{st.Dev, st.Ino}
-	target, linked := a.first[key]
+	target, linked := a.links[key]
 	if linked {
 		h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, dataDir+"/"+target.name, 0, nil
 	}
-	e := entry{kind: h.Typeflag, meta: metaOf(h), data: target.data, sparse: a.plan.sparse[key]}
-	was, known := entry{}, false
+	e := entry{kind: h.Typeflag, meta: hashMeta(h), data: target.data, sparse: a.plan.sparse[key]}
+	prev, known := entry{}, false
 	if a.base != nil && !a.plan.isDeleted(name) {
-		was, known = a.base.entries[name]
+		prev, known = a.base.entries[name]
 	}
-	same := known && was.kind == e.kind && was.meta == e.meta
+	same := known && prev.kind == e.kind && prev.meta == e.meta
 	written := false
 	switch h.Typeflag {
 	case tar.TypeReg:
-		if written, err = a.regular(fd, h, &e, same, was.data); err != nil {
+		if written, err = a.regular(fd, h, &e, same, prev.data); err != nil {
 			return err
 		}
 		if st.Nlink > 1 {
-			a.first[key] = first{name, e.data, written}
+			a.links[key] = firstLink{name, e.data, written}
 		}
 	case tar.TypeLink:
 		if !same || target.written {
 			written, err = true, a.tar.WriteHeader(h)
 		}
 	default:
-		if !same || h.Typeflag == tar.TypeDir { // unpacking changes the times of folders
+		if !same || h.Typeflag == tar.TypeDir { // unpacking changes the mtime of directories
 			written, err = true, a.tar.WriteHeader(h)
 		}
 	}
@@ -245,8 +246,9 @@ func header(fd int, st *unix.Stat_t) (*tar.Header, error) {
 	return h, nil
 }
 
-// metaOf hashes the metadata of a file. Its text is fixed, because stored indexes have the result.
-func metaOf(h *tar.Header) sum {
+// hashMeta hashes the metadata of a file. The hashed text must not change, because indexes store
+// the result.
+func hashMeta(h *tar.Header) sum {
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "%c %o %d %d %d %d %d %d %q", h.Typeflag, h.Mode, h.Uid, h.Gid, h.Size, h.ModTime.UnixNano(), h.Devmajor, h.Devminor, h.Linkname)
 	for _, name := range slices.Sorted(maps.Keys(h.PAXRecords)) {
@@ -255,8 +257,8 @@ func metaOf(h *tar.Header) sum {
 	return sha256.Sum256(text.Bytes())
 }
 
-// errChanged says that the source was not left alone.
-var errChanged = errors.New("it changed while it was read")
+// errChanged means that a source file was modified while it was being archived.
+var errChanged = errors.New("file changed while it was being read")
 
 // regular sets e.data, and writes the file unless the base has the same metadata and checksum. The
 // metadata alone proves nothing, since programs can set the modification time.
@@ -277,7 +279,7 @@ func (a *writer) regular(fd int, h *tar.Header, e *entry, sameMeta bool, baseDat
 		return false, err
 	}
 	if sameMeta {
-		if e.data, err = c.copy(a.ctx, a.part, nil); err != nil || e.data == baseData {
+		if e.data, err = c.copy(a.ctx, a.buf, nil); err != nil || e.data == baseData {
 			return false, err
 		}
 	}
@@ -299,13 +301,13 @@ func (a *writer) content(h *tar.Header, c *content) (sum, error) {
 		if err := a.tar.Flush(); err != nil {
 			return sum{}, err
 		}
-		size, err := writeSparseHeader(a.packed, h, c)
+		size, err := writeSparseHeader(a.zw, h, c)
 		if err != nil {
 			return sum{}, err
 		}
-		out, pad = a.packed, padding(size)
+		out, pad = a.zw, padding(size)
 	}
-	data, err := c.copy(a.ctx, a.part, func(b []byte, _ int64) error {
+	data, err := c.copy(a.ctx, a.buf, func(b []byte, _ int64) error {
 		n, err := out.Write(b)
 		a.result.Bytes += int64(n)
 		return err

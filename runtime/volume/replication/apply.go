@@ -17,15 +17,16 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// finish brings a copy that was committed into its place, if there is one, and returns the
-// state of the last whole copy, the zero value if there is none. It goes on wherever an earlier
-// one was broken off.
+// finish applies a committed update, if there is one, and returns the state of the last complete
+// replica, or the zero value if there is none. It resumes from wherever an earlier call was
+// interrupted.
 func (s *Store) finish(ctx context.Context, id string) (Copy, error) {
-	return s.finishUpon(ctx, id, nil)
+	return s.finishWithBase(ctx, id, nil)
 }
 
-// finishUpon is finish for who knows what the data of the copy holds; nil: nobody does.
-func (s *Store) finishUpon(ctx context.Context, id string, base *index) (Copy, error) {
+// finishWithBase is like finish, but takes the index of the replica's current data. base may be
+// nil.
+func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Copy, error) {
 	if err := s.resolve(id); err != nil {
 		return Copy{}, err
 	}
@@ -37,9 +38,9 @@ func (s *Store) finishUpon(ctx context.Context, id string, base *index) (Copy, e
 		return last, err
 	}
 	if last.Number == 0 {
-		return last, ignoreMissing(os.Remove(s.copy(id, redoFile))) // upon a whole copy that was lost
+		return last, ignoreMissing(os.Remove(s.replicaPath(id, redoFile))) // the replica that it was based on is lost
 	}
-	redo, err := os.Open(s.copy(id, redoFile))
+	redo, err := os.Open(s.replicaPath(id, redoFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return last, nil
 	}
@@ -47,15 +48,15 @@ func (s *Store) finishUpon(ctx context.Context, id string, base *index) (Copy, e
 		return last, err
 	}
 	defer redo.Close()
-	end, err := endingOf(redo)
+	end, err := readTrailer(redo)
 	if err != nil {
 		return last, fmt.Errorf("read %s: %w", redo.Name(), err)
 	}
 	if base == nil {
-		base, err = load(s.copy(id, indexFile))
+		base, err = load(s.replicaPath(id, indexFile))
 	}
 	if err == nil && (base == nil || base.digest() != end.Base && base.digest() != end.Index) {
-		base, err = (&scan{}).run(ctx, s.copy(id, dataDir)) // the index was damaged
+		base, err = (&scan{}).run(ctx, s.replicaPath(id, dataDir)) // the index is corrupt
 	}
 	if err != nil {
 		return last, err
@@ -63,7 +64,7 @@ func (s *Store) finishUpon(ctx context.Context, id string, base *index) (Copy, e
 	next := end.Copy
 	next.ID, next.Number = id, last.Number+1
 	switch {
-	case base.digest() == end.Index: // it was broken off at the last step
+	case base.digest() == end.Index: // interrupted during the last step
 		if last.Index != end.Index {
 			err = s.record(&next, base)
 		} else {
@@ -75,39 +76,39 @@ func (s *Store) finishUpon(ctx context.Context, id string, base *index) (Copy, e
 		next, err = s.restart(last)
 	}
 	if err != nil {
-		return last, fmt.Errorf("bring the last copy of volume %s into its place: %w", id, s.explain(err))
+		return last, fmt.Errorf("apply the last update to the replica of volume %s: %w", id, s.explain(err))
 	}
 	s.step("remove the redo")
 	if err := os.Remove(redo.Name()); err != nil {
 		return last, err
 	}
-	return next, atomicfile.SyncDir(s.copy(id))
+	return next, atomicfile.SyncDir(s.replicaPath(id))
 }
 
-// restart has the next copy go on from files that are between two moments, when nothing tells which
-// are of which.
+// restart marks a replica as incomplete, because its files are a mix of two points in time that
+// cannot be told apart. The next transfer reuses the files.
 func (s *Store) restart(last Copy) (Copy, error) {
 	next := Copy{ID: last.ID, Generation: last.Generation}
-	return next, errors.Join(writeJSON(s.copy(last.ID, copyFile), next), ignoreMissing(os.Remove(s.copy(last.ID, indexFile))))
+	return next, errors.Join(writeJSON(s.replicaPath(last.ID, replicaFile), next), ignoreMissing(os.Remove(s.replicaPath(last.ID, indexFile))))
 }
 
-// eachFrame calls use with the kind and the body of each frame of a redo file, up to the last.
+// eachFrame calls use with the kind and body of each frame in a redo file, including the final one.
 func eachFrame(redo io.ReaderAt, use func(kind byte, body *io.SectionReader) error) error {
-	for at := int64(0); ; {
+	for offset := int64(0); ; {
 		var head [5]byte
-		if _, err := redo.ReadAt(head[:], at); err != nil {
+		if _, err := redo.ReadAt(head[:], offset); err != nil {
 			return err
 		}
 		size := int64(head[1])<<24 | int64(head[2])<<16 | int64(head[3])<<8 | int64(head[4])
-		if err := use(head[0], io.NewSectionReader(redo, at+5, size)); err != nil || head[0] == frameEnd {
+		if err := use(head[0], io.NewSectionReader(redo, offset+5, size)); err != nil || head[0] == frameEnd {
 			return err
 		}
-		at += 5 + size
+		offset += 5 + size
 	}
 }
 
-// endingOf reads the last frame of a redo file.
-func endingOf(redo io.ReaderAt) (end ending, err error) {
+// readTrailer reads the final frame of a redo file.
+func readTrailer(redo io.ReaderAt) (end trailer, err error) {
 	err = eachFrame(redo, func(kind byte, body *io.SectionReader) error {
 		if kind != frameEnd {
 			return nil
@@ -117,52 +118,53 @@ func endingOf(redo io.ReaderAt) (end ending, err error) {
 	return end, err
 }
 
-// lasting returns which paths are regular files of their own once a redo file is applied to base.
-func lasting(base *index, redo io.ReaderAt) (func(p string) bool, error) {
+// survivingFiles returns a function that reports whether a path is a regular file, and not an
+// additional hard link, once redo is applied to base.
+func survivingFiles(base *index, redo io.ReaderAt) (func(p string) bool, error) {
 	b := newBuild(base, nil)
 	err := eachFrame(redo, func(kind byte, body *io.SectionReader) error {
 		if kind != frameChanges {
 			return nil
 		}
-		packed, err := io.ReadAll(body)
+		compressed, err := io.ReadAll(body)
 		if err != nil {
 			return err
 		}
-		return b.take(kind, packed)
+		return b.applyFrame(kind, compressed)
 	})
 	return func(p string) bool {
 		if e := b.set[p]; e != nil {
 			return e.regular()
 		}
-		return !b.gone[p] && base.get(p).regular()
+		return !b.deleted[p] && base.get(p).regular()
 	}, err
 }
 
-// redo writes what a file has into the data of a copy. It can be repeated from the beginning,
-// wherever it was broken off.
+// redo applies a redo file to the replica's data. It is idempotent, so it can be restarted after an
+// interruption at any point.
 func (s *Store) redo(ctx context.Context, base *index, redo *os.File, next Copy) (Copy, error) {
-	lasts, err := lasting(base, redo)
+	survives, err := survivingFiles(base, redo)
 	if err != nil {
 		return next, err
 	}
-	t, err := openTree(s.copy(next.ID, dataDir), s.step)
+	t, err := openTree(s.replicaPath(next.ID, dataDir), s.step)
 	if err != nil {
 		return next, err
 	}
 	defer t.close()
 	b := newBuild(base, t)
-	b.lasts = lasts
+	b.survives = survives
 	in := bufio.NewReaderSize(redo, 256<<10)
 	for {
 		kind, body, err := readFrame(in)
 		if err == nil {
-			err = alive(ctx)
+			err = checkpoint(ctx)
 		}
 		if err == nil && kind == frameEnd {
 			return s.complete(ctx, b, b.index(), next)
 		}
 		if err == nil {
-			err = b.take(kind, body)
+			err = b.applyFrame(kind, body)
 		}
 		if err != nil {
 			return next, err
@@ -170,38 +172,38 @@ func (s *Store) redo(ctx context.Context, base *index, redo *os.File, next Copy)
 	}
 }
 
-// complete ends a copy whose files have their content: the rest of them is made right, all is
-// on disk and was read back, and then it is written down.
-func (s *Store) complete(ctx context.Context, b *build, now *index, next Copy) (Copy, error) {
-	touched := b.touched(now)
-	if err := errors.Join(b.settle(now, touched), b.tree.done()); err != nil {
+// complete finishes a replica whose file contents have been written. It applies the remaining
+// changes, syncs and verifies the files, and records the new state.
+func (s *Store) complete(ctx context.Context, b *build, target *index, next Copy) (Copy, error) {
+	touched := b.touched(target)
+	if err := errors.Join(b.applyIndex(target, touched), b.tree.closeFile()); err != nil {
 		return next, err
 	}
 	s.step("sync")
-	began := time.Now()
-	if err := b.sync(now, touched); err != nil {
+	start := time.Now()
+	if err := b.sync(target, touched); err != nil {
 		return next, err
 	}
-	if err := b.verify(ctx, now, touched, began); err != nil {
+	if err := b.verify(ctx, target, touched, start); err != nil {
 		return next, err
 	}
-	return next, s.record(&next, now)
+	return next, s.record(&next, target)
 }
 
-// fewFiles are written back one by one. For more it is cheaper to write back all of the disk,
-// though others have written to it, too.
-const fewFiles = 64
+// maxIndividualSyncs is the most files that are synced one by one. For more, it is cheaper to sync
+// the whole file system, even though that includes unrelated writes.
+const maxIndividualSyncs = 64
 
-// sync has all that was written outlive a loss of power.
-func (b *build) sync(now *index, touched map[string]bool) error {
+// sync makes all changes durable.
+func (b *build) sync(target *index, touched map[string]bool) error {
 	paths := map[string]bool{}
 	for p := range touched {
 		paths[p], paths[parentOf(p)] = true, true
 	}
-	for p := range b.gone {
+	for p := range b.deleted {
 		paths[parentOf(p)] = true
 	}
-	if len(paths) > fewFiles {
+	if len(paths) > maxIndividualSyncs {
 		dir, err := os.Open(b.tree.dir)
 		if err != nil {
 			return err
@@ -210,48 +212,49 @@ func (b *build) sync(now *index, touched map[string]bool) error {
 		return unix.Syncfs(int(dir.Fd()))
 	}
 	for p := range paths {
-		e := now.at[p]
-		if !e.regular() && !e.folder() {
-			continue // its folder has it
+		e := target.byPath[p]
+		if !e.regular() && !e.isDir() {
+			continue // covered by syncing its directory
 		}
-		name, err := b.tree.name(p)
+		name, err := b.tree.resolve(p)
 		if err != nil {
 			return err
 		}
 		f, err := os.Open(name)
 		if err != nil {
-			return named(p, err)
+			return withPath(p, err)
 		}
 		if err := errors.Join(f.Sync(), f.Close()); err != nil {
-			return named(p, err)
+			return withPath(p, err)
 		}
 	}
 	return nil
 }
 
-// verify reads from disk what was written since began, and notes how the files look.
-func (b *build) verify(ctx context.Context, now *index, touched map[string]bool, began time.Time) error {
+// verify reads the changed files back from disk and records their stamps. A stamp is trusted if it
+// had settled by start.
+func (b *build) verify(ctx context.Context, target *index, touched map[string]bool, start time.Time) error {
 	buf := make([]byte, maxBlock)
-	for _, e := range now.entries {
+	for _, e := range target.entries {
 		if !e.regular() || !touched[e.path] {
 			continue
 		}
-		if err := alive(ctx); err != nil {
+		if err := checkpoint(ctx); err != nil {
 			return err
 		}
-		name, err := b.tree.name(e.path)
+		name, err := b.tree.resolve(e.path)
 		if err != nil {
 			return err
 		}
 		if err := verifyFile(ctx, name, e, b.base.get(e.path), buf); err != nil {
-			return named(e.path, err)
+			return withPath(e.path, err)
 		}
-		e.trusted = e.seen.settledAt(began)
+		e.trusted = e.seen.settledAt(start)
 	}
 	return nil
 }
 
-// verifyFile reads the blocks of a file that an older one has not.
+// verifyFile reads back the blocks of e that differ from old and checks their sums.
 func verifyFile(ctx context.Context, name string, e, old *entry, buf []byte) error {
 	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -263,23 +266,23 @@ func verifyFile(ctx context.Context, name string, e, old *entry, buf []byte) err
 		return err
 	}
 	if st.size != e.size {
-		return fmt.Errorf("%s has %d bytes on disk, and not %d", disk.QuotePath(e.path), st.size, e.size)
+		return fmt.Errorf("%s has %d bytes on disk, expected %d", disk.QuotePath(e.path), st.size, e.size)
 	}
 	e.seen = st.stamp
-	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // so that it comes from the disk
-	block := blockOf(e.size)
-	data := int64(0) // where data comes next: holes need not be read to be zeros
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // force a read from disk
+	block := blockSize(e.size)
+	data := int64(0) // offset of the next data; holes need not be read
 	for i, want := range e.blocks {
-		if old.regular() && i < len(old.blocks) && old.blocks[i] == want && blockOf(old.size) == block {
+		if old.regular() && i < len(old.blocks) && old.blocks[i] == want && blockSize(old.size) == block {
 			continue
 		}
-		if err := alive(ctx); err != nil {
+		if err := checkpoint(ctx); err != nil {
 			return err
 		}
-		at := int64(i) * block
-		b := buf[:min(block, e.size-at)]
-		if want == (sum{}) && at >= data {
-			data, err = unix.Seek(int(f.Fd()), at, unix.SEEK_DATA)
+		offset := int64(i) * block
+		b := buf[:min(block, e.size-offset)]
+		if want == (sum{}) && offset >= data {
+			data, err = unix.Seek(int(f.Fd()), offset, unix.SEEK_DATA)
 			if errors.Is(err, unix.ENXIO) {
 				data, err = e.size, nil
 			}
@@ -287,66 +290,66 @@ func verifyFile(ctx context.Context, name string, e, old *entry, buf []byte) err
 				return err
 			}
 		}
-		if want == (sum{}) && at+int64(len(b)) <= data {
+		if want == (sum{}) && offset+int64(len(b)) <= data {
 			continue
 		}
-		if _, err := f.ReadAt(b, at); err != nil {
+		if _, err := f.ReadAt(b, offset); err != nil {
 			return err
 		}
-		if sumOf(b) != want {
-			return fmt.Errorf("the disk of this node gives back something else than was written to %s", disk.QuotePath(e.path))
+		if blockSum(b) != want {
+			return fmt.Errorf("this node's disk returned different data than was written to %s", disk.QuotePath(e.path))
 		}
 	}
 	return nil
 }
 
-// Verify reads all of a copy, and marks what is not as it was sent, so that the next copy mends
-// it. It is for disks that forget, every few days.
+// Verify reads a whole replica and records any differences from what was sent, so that the next
+// transfer repairs them. Run it every few days to detect silent disk corruption.
 func (s *Store) Verify(ctx context.Context, id string) (Copy, error) {
-	ctx, release, err := s.take(ctx, id)
+	ctx, release, err := s.acquire(ctx, id)
 	if err != nil {
 		return Copy{}, err
 	}
 	defer release()
 	c, err := s.finish(ctx, id)
 	if err == nil && c.Number == 0 {
-		err = fmt.Errorf("copy of volume %s: %w", id, ErrNoCopy)
+		err = fmt.Errorf("replica of volume %s: %w", id, ErrNoCopy)
 	}
 	if err != nil {
 		return c, err
 	}
-	want, err := load(s.copy(id, indexFile))
+	want, err := load(s.replicaPath(id, indexFile))
 	if err != nil {
 		return c, err
 	}
-	have, err := (&scan{}).run(ctx, s.copy(id, dataDir))
+	actual, err := (&scan{}).run(ctx, s.replicaPath(id, dataDir))
 	if err != nil {
 		return c, err
 	}
-	for _, e := range have.entries {
+	for _, e := range actual.entries {
 		e.ignoreLimits(want.get(e.path))
 	}
-	if have.digest() == c.Index {
+	if actual.digest() == c.Index {
 		return c, nil
 	}
 	c.Damaged = 0
-	for _, e := range have.entries {
+	for _, e := range actual.entries {
 		if !e.same(want.get(e.path)) {
 			c.Damaged++
 		}
 	}
 	if want != nil {
 		for _, e := range want.entries {
-			if have.at[e.path] == nil {
+			if actual.byPath[e.path] == nil {
 				c.Damaged++
 			}
 		}
 	}
-	return c, s.record(&c, have)
+	return c, s.record(&c, actual)
 }
 
-// ignoreLimits makes an entry that was read from a replica equal to the one that was sent, where
-// the difference is a limit of the replica's file system rather than damage.
+// ignoreLimits adjusts an entry that was read from a replica to match the one that was sent, where
+// the difference is a limitation of the replica's file system rather than damage.
 func (e *entry) ignoreLimits(sent *entry) {
 	if sent == nil {
 		return

@@ -19,7 +19,7 @@ func readAttributes(name string) (string, error) {
 	attrs, err := xattr.List(name)
 	var out []byte
 	for _, a := range attrs {
-		if a.Name != "security.selinux" { // a container gets its label where it runs
+		if a.Name != "security.selinux" { // labels are assigned on the node where the container runs
 			out = appendString(appendString(out, a.Name), a.Value)
 		}
 	}
@@ -34,35 +34,36 @@ func decodeAttributes(encoded string) []xattr.Attr {
 	return attrs
 }
 
-// An attrSet selects attributes of one file by position. The last bit stands for all from there on.
+// attrSet selects attributes of one file by position. The last bit covers all later positions.
 type attrSet uint64
 
 func attrBit(position int) attrSet { return 1 << min(position, 63-flagBits) }
 
-// without reports whether the encoded attributes stored are those in sent, except for some in s.
+// without reports whether the encoded attributes in stored equal those in sent, except for missing
+// ones that are in s.
 func (s attrSet) without(stored, sent string) bool {
-	have := decodeAttributes(stored)
+	existing := decodeAttributes(stored)
 	for i, a := range decodeAttributes(sent) {
-		if len(have) > 0 && have[0] == a {
-			have = have[1:]
+		if len(existing) > 0 && existing[0] == a {
+			existing = existing[1:]
 		} else if s&attrBit(i) == 0 {
 			return false
 		}
 	}
-	return len(have) == 0
+	return len(existing) == 0
 }
 
 // writeAttributes gives a file exactly the encoded attributes, and returns those that the file
-// system cannot store. That is no error, because a committed replica must always be applicable;
-// probeAttributes refuses the loss of essential attributes before the commit.
+// system cannot store. That is not an error, because a committed update must always be applicable.
+// probeAttributes rejects the loss of essential attributes before the commit.
 func writeAttributes(name, encoded string) (dropped attrSet, err error) {
 	current, err := readAttributes(name)
 	if err != nil || current == encoded {
 		return 0, err
 	}
-	// Start from none, so that the outcome does not depend on the room that old values take.
-	have, want := decodeAttributes(current), decodeAttributes(encoded)
-	for _, a := range have {
+	// Remove the old attributes first, so that the result does not depend on the space they use.
+	existing, want := decodeAttributes(current), decodeAttributes(encoded)
+	for _, a := range existing {
 		if xattr.Essential(a.Name) && slices.Contains(want, a) {
 			continue
 		}
@@ -117,7 +118,7 @@ func (x *index) droppedWarning() string {
 			continue
 		}
 		for i, a := range decodeAttributes(e.xattrs) {
-			if e.dropped&attrBit(i) == 0 || a.Name == xattr.FSGroup { // Copy.Group has the same fact
+			if e.dropped&attrBit(i) == 0 || a.Name == xattr.FSGroup { // also recorded in Replica.Group
 				continue
 			}
 			if count++; count == 1 {

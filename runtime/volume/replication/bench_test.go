@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// many makes 10,000 files of 100 KiB and less in 100 folders.
-func many(b *testing.B, dir string) []string {
+// createFiles creates 10,000 files of up to 100 KiB in 100 directories.
+func createFiles(b *testing.B, dir string) []string {
 	b.Helper()
 	r := rand.New(rand.NewPCG(1, 1))
 	body := make([]byte, 200<<10)
@@ -36,18 +36,18 @@ func many(b *testing.B, dir string) []string {
 	return out
 }
 
-func processor() time.Duration {
+func cpuTime() time.Duration {
 	var u unix.Rusage
 	_ = unix.Getrusage(unix.RUSAGE_SELF, &u)
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// copied makes copies of a volume that is busy, if there is a file that is written all the
-// time. change comes just before each freeze. It reports how long that took.
-func copied(b *testing.B, a, to *Store, busy string, change func()) {
+// benchReplicate replicates a volume repeatedly and reports freeze times. If busy is not empty,
+// that file is written constantly. change is called at the start of each freeze.
+func benchReplicate(b *testing.B, a, to *Store, busy string, change func()) {
 	b.Helper()
 	var frozen []time.Duration
-	var spent time.Duration // by the processor, in all of them
+	var spent time.Duration // total CPU time of all freezes
 	sent := int64(0)
 	for b.Loop() {
 		write := func(Progress) {
@@ -61,10 +61,10 @@ func copied(b *testing.B, a, to *Store, busy string, change func()) {
 		write(Progress{})
 		r, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1, Progress: write, Freeze: func(ctx context.Context, work func(context.Context) error) error {
 			change()
-			began, used := time.Now(), processor()
+			start, used := time.Now(), cpuTime()
 			defer func() {
-				frozen = append(frozen, time.Since(began))
-				spent += processor() - used
+				frozen = append(frozen, time.Since(start))
+				spent += cpuTime() - used
 			}()
 			return work(ctx)
 		}})
@@ -82,18 +82,18 @@ func copied(b *testing.B, a, to *Store, busy string, change func()) {
 	b.ReportMetric(float64(sent)/float64(b.N)/(1<<20), "MB-sent/op")
 }
 
-// BenchmarkFrozenFiles changes 20 MB in 10,000 files after the passes before the freeze, more
-// than there is to be in practice.
+// BenchmarkFrozenFiles changes 20 MB among 10,000 files just before the final pass, which is more
+// than is expected in practice.
 func BenchmarkFrozenFiles(b *testing.B) {
 	a := volumeWith(b, "v1", 1, nil)
-	files := many(b, a.volume("v1", dataDir))
+	files := createFiles(b, a.volumePath("v1", dataDir))
 	to := Open(b.TempDir())
 	if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 		b.Fatal(err)
 	}
 	r := rand.New(rand.NewPCG(2, 2))
 	body := make([]byte, 100<<10)
-	stir := func() {
+	modify := func() {
 		for range 200 {
 			for i := range body {
 				body[i] = byte(r.Uint32())
@@ -103,30 +103,30 @@ func BenchmarkFrozenFiles(b *testing.B) {
 			}
 		}
 	}
-	copied(b, a, to, a.volume("v1", dataDir, "busy"), stir)
+	benchReplicate(b, a, to, a.volumePath("v1", dataDir, "busy"), modify)
 }
 
 func BenchmarkUnchangedFiles(b *testing.B) {
 	a := volumeWith(b, "v1", 1, nil)
-	many(b, a.volume("v1", dataDir))
+	createFiles(b, a.volumePath("v1", dataDir))
 	to := Open(b.TempDir())
-	for range 2 { // the second one finds all files at rest
+	for range 2 { // by the second transfer, all stamps have settled
 		if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
 		time.Sleep(2 * clockTick)
 	}
-	before := processor()
-	copied(b, a, to, "", func() { b.Fatal("it was frozen") })
-	spent := (processor() - before) / time.Duration(b.N)
+	before := cpuTime()
+	benchReplicate(b, a, to, "", func() { b.Fatal("unexpected freeze") })
+	spent := (cpuTime() - before) / time.Duration(b.N)
 	b.ReportMetric(spent.Seconds()*1000, "cpu-ms/op")
 	b.ReportMetric(spent.Seconds()/300*100, "%-of-a-core")
 }
 
-// BenchmarkFrozenDatabase changes 1 % of the pages of a file of 2 GB.
+// BenchmarkFrozenDatabase changes 1% of the pages of a 2 GB file.
 func BenchmarkFrozenDatabase(b *testing.B) {
 	a := volumeWith(b, "v1", 1, nil)
-	f, err := os.Create(a.volume("v1", dataDir, "db"))
+	f, err := os.Create(a.volumePath("v1", dataDir, "db"))
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func BenchmarkFrozenDatabase(b *testing.B) {
 	if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 		b.Fatal(err)
 	}
-	stir := func() {
+	modify := func() {
 		for range 2048 * 128 / 100 {
 			for i := 0; i < 8192; i += 8 {
 				page[i] = byte(r.Uint32())
@@ -155,17 +155,17 @@ func BenchmarkFrozenDatabase(b *testing.B) {
 			}
 		}
 	}
-	copied(b, a, to, a.volume("v1", dataDir, "busy"), stir)
+	benchReplicate(b, a, to, a.volumePath("v1", dataDir, "busy"), modify)
 }
 
-// BenchmarkLastCopy is what a move waits for after its Pods have stopped: little has changed since
-// the copy before.
+// BenchmarkLastCopy measures the downtime of a move: the final transfer after its Pods have
+// stopped, with few changes since the previous one.
 func BenchmarkLastCopy(b *testing.B) {
 	a := volumeWith(b, "v1", 1, nil)
-	files := many(b, a.volume("v1", dataDir))
+	files := createFiles(b, a.volumePath("v1", dataDir))
 	to := Open(memoryDir(b))
 	r := rand.New(rand.NewPCG(4, 4))
-	for range 2 { // the second one finds all files at rest
+	for range 2 { // by the second transfer, all stamps have settled
 		if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
@@ -176,11 +176,11 @@ func BenchmarkLastCopy(b *testing.B) {
 		if err := os.WriteFile(files[r.IntN(len(files))], []byte(time.Now().String()), 0o644); err != nil {
 			b.Fatal(err)
 		}
-		before := processor()
+		before := cpuTime()
 		if _, err := to.copyOne(b.Context(), a, single{ID: "v1", Generation: 1}); err != nil {
 			b.Fatal(err)
 		}
-		spent += processor() - before
+		spent += cpuTime() - before
 	}
 	b.ReportMetric(spent.Seconds()*1000/float64(b.N), "cpu-ms/op")
 }

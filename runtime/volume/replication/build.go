@@ -7,135 +7,136 @@ import (
 	"strings"
 )
 
-// A build makes the next index of a copy out of the last one and what was sent. With a tree it
-// makes the files alike, too; it can be repeated as often as it was broken off.
+// build computes a replica's next index from its previous one and the received frames. If it has a
+// tree, it also updates the files. An interrupted build can be repeated from the start.
 type build struct {
 	base *index
-	tree *tree // nil: nothing is written
-	// lasts tells which files are in the end what their content was sent for; nil: all. Others may
-	// be gone already, or be another name of a file that has its content, where a redo is repeated.
-	lasts func(p string) bool
+	tree *tree // nil if nothing is written
+	// survives reports whether a path ends up as the regular file that its content was sent for;
+	// nil means all do. When a redo is repeated, other paths may already be deleted, or be hard
+	// links to a file that has its final content.
+	survives func(p string) bool
 
-	files map[string]*content // that something was sent of
-	now   *content
-	path  string
-	into  *tree             // where the content of the file goes; nil: nowhere
-	set   map[string]*entry // entries that are new or not as they were
-	gone  map[string]bool
-	grows int64 // at most so many bytes of disk
+	files   map[string]*content // files for which content was received
+	current *content
+	path    string
+	dst     *tree             // destination of the current file's content; nil discards it
+	set     map[string]*entry // new or changed entries
+	deleted map[string]bool
+	grows   int64 // upper bound on additional disk usage, in bytes
 }
 
-// A content is what a file holds.
+// content is the size and block sums of a file.
 type content struct {
 	size   int64
 	blocks []sum
 }
 
 func newBuild(base *index, t *tree) *build {
-	return &build{base: base, tree: t, files: map[string]*content{}, set: map[string]*entry{}, gone: map[string]bool{}}
+	return &build{base: base, tree: t, files: map[string]*content{}, set: map[string]*entry{}, deleted: map[string]bool{}}
 }
 
 func (b *build) file(p string, size int64, fresh bool) error {
-	c := &content{size: size, blocks: make([]sum, blocksIn(size))}
+	c := &content{size: size, blocks: make([]sum, numBlocks(size))}
 	if !fresh {
 		old := b.files[p]
 		if e := b.base.get(p); old == nil && e.regular() {
 			old = &content{size: e.size, blocks: e.blocks}
 		}
-		if old == nil || blockOf(old.size) != blockOf(size) {
-			return fmt.Errorf("a part of %q was sent, and the rest is not here: %w", p, errMalformed)
+		if old == nil || blockSize(old.size) != blockSize(size) {
+			return fmt.Errorf("received a partial update for %q, but the replica does not have that file: %w", p, errMalformed)
 		}
 		copy(c.blocks, old.blocks)
 	}
-	b.path, b.now, b.files[p], b.into = p, c, c, b.tree
-	if b.lasts != nil && !b.lasts(p) {
-		b.into = nil
+	b.path, b.current, b.files[p], b.dst = p, c, c, b.tree
+	if b.survives != nil && !b.survives(p) {
+		b.dst = nil
 	}
-	if b.into == nil {
+	if b.dst == nil {
 		return nil
 	}
-	return b.into.file(p, size, fresh)
+	return b.dst.file(p, size, fresh)
 }
 
-// span returns the blocks that a part of the file is.
-func (b *build) span(at, n int64) (first, last int64, err error) {
-	if b.now == nil || at < 0 || n <= 0 || at > b.now.size || n > b.now.size-at || at%blockOf(b.now.size) != 0 {
-		return 0, 0, errForeign
+// span returns the range of blocks that covers n bytes at an offset in the current file.
+func (b *build) span(offset, n int64) (first, last int64, err error) {
+	if b.current == nil || offset < 0 || n <= 0 || offset > b.current.size || n > b.current.size-offset || offset%blockSize(b.current.size) != 0 {
+		return 0, 0, errProtocol
 	}
-	block := blockOf(b.now.size)
-	if end := at + n; end != b.now.size && end%block != 0 {
-		return 0, 0, errForeign
+	block := blockSize(b.current.size)
+	if end := offset + n; end != b.current.size && end%block != 0 {
+		return 0, 0, errProtocol
 	}
-	return at / block, (at + n + block - 1) / block, nil
+	return offset / block, (offset + n + block - 1) / block, nil
 }
 
-func (b *build) data(at int64, data []byte) error {
-	first, last, err := b.span(at, int64(len(data)))
+func (b *build) data(offset int64, data []byte) error {
+	first, last, err := b.span(offset, int64(len(data)))
 	if err != nil {
 		return err
 	}
-	block := blockOf(b.now.size)
+	block := blockSize(b.current.size)
 	for i := first; i < last; i++ {
-		if b.now.blocks[i] == (sum{}) {
+		if b.current.blocks[i] == (sum{}) {
 			b.grows += block
 		}
-		b.now.blocks[i] = sumOf(data[(i-first)*block : min((i-first+1)*block, int64(len(data)))])
+		b.current.blocks[i] = blockSum(data[(i-first)*block : min((i-first+1)*block, int64(len(data)))])
 	}
-	if b.into == nil {
+	if b.dst == nil {
 		return nil
 	}
-	return named(b.path, b.into.data(at, data))
+	return withPath(b.path, b.dst.data(offset, data))
 }
 
-func (b *build) zero(at, n int64) error {
-	first, last, err := b.span(at, n)
+func (b *build) zero(offset, n int64) error {
+	first, last, err := b.span(offset, n)
 	if err != nil {
 		return err
 	}
-	clear(b.now.blocks[first:last])
-	if b.into == nil {
+	clear(b.current.blocks[first:last])
+	if b.dst == nil {
 		return nil
 	}
-	return named(b.path, b.into.zero(at, n))
+	return withPath(b.path, b.dst.zero(offset, n))
 }
 
-// changes takes a frame of changesTo.
+// changes applies a frame produced by changesTo.
 func (b *build) changes(body []byte) error {
 	p := &parser{b: body}
 	for len(p.b) > 0 && !p.failed {
 		switch p.bytes(1)[0] {
 		case changeSet:
 			e := p.entry(false)
-			if !clean(e.path) || !clean(e.link) || e.path == "" && !e.folder() {
-				return errForeign
+			if !isCleanPath(e.path) || !isCleanPath(e.link) || e.path == "" && !e.isDir() {
+				return errProtocol
 			}
 			b.set[e.path] = e
-			b.grows += 4096 // of its folder, and of its own
-		case changeGone:
-			gone := p.string()
-			if gone == "" || !clean(gone) {
-				return errForeign
+			b.grows += 4096 // estimate for the directory entry and the inode
+		case changeDelete:
+			deleted := p.string()
+			if deleted == "" || !isCleanPath(deleted) {
+				return errProtocol
 			}
-			b.gone[gone] = true
+			b.deleted[deleted] = true
 		default:
-			return errForeign
+			return errProtocol
 		}
 	}
 	if p.failed {
-		return errForeign
+		return errProtocol
 	}
 	return nil
 }
 
-// index returns what the copy becomes.
+// index returns the resulting index of the replica.
 func (b *build) index() *index {
 	entries := make([]*entry, 0, len(b.set)+len(b.files))
-	add := func(e *entry, own bool) {
+	add := func(e *entry, isNew bool) {
 		c := b.files[e.path]
-		if e.regular() && (c != nil || own) {
-			if !own {
-				known := *e
-				e = &known
+		if e.regular() && (c != nil || isNew) {
+			if !isNew {
+				clone := *e
+				e = &clone
 			}
 			if old := b.base.get(e.path); c != nil {
 				e.blocks = c.blocks
@@ -147,7 +148,7 @@ func (b *build) index() *index {
 	}
 	if b.base != nil {
 		for _, e := range b.base.entries {
-			if !b.gone[e.path] && b.set[e.path] == nil {
+			if !b.deleted[e.path] && b.set[e.path] == nil {
 				add(e, false)
 			}
 		}
@@ -159,9 +160,10 @@ func (b *build) index() *index {
 	return newIndex(entries)
 }
 
-// touched lists what may not be in the tree as an index says. While the volume was read there may
-// have been a file where a folder is, which took all below along, or a folder where a link is.
-func (b *build) touched(now *index) map[string]bool {
+// touched returns the paths that may differ between the tree and target. While the volume was being
+// read, a directory may temporarily have been a file, which removed everything under it, or a link
+// may have been a directory.
+func (b *build) touched(target *index) map[string]bool {
 	out := map[string]bool{"": true}
 	for p := range b.files {
 		for ; !out[p]; p = parentOf(p) {
@@ -171,55 +173,55 @@ func (b *build) touched(now *index) map[string]bool {
 	for p := range b.set {
 		out[p] = true
 	}
-	was := "" // a folder that was a file
-	for _, e := range now.entries {
-		if was != "" && strings.HasPrefix(e.path, was+"/") {
+	replacedDir := "" // a directory that was temporarily a file
+	for _, e := range target.entries {
+		if replacedDir != "" && strings.HasPrefix(e.path, replacedDir+"/") {
 			out[e.path] = true
-		} else if e.folder() && b.files[e.path] != nil {
-			was = e.path
+		} else if e.isDir() && b.files[e.path] != nil {
+			replacedDir = e.path
 		}
 	}
 	return out
 }
 
-// settle makes the tree what an index says, whose files have their content already.
-func (b *build) settle(now *index, touched map[string]bool) error {
-	if err := b.tree.done(); err != nil {
+// applyIndex makes the tree match target. The file contents must already have been written.
+func (b *build) applyIndex(target *index, touched map[string]bool) error {
+	if err := b.tree.closeFile(); err != nil {
 		return err
 	}
-	stirred := map[string]bool{} // folders whose time has changed
-	stir := func(p string) { stirred[parentOf(p)] = true }
-	if err := b.clear(now, stir); err != nil {
+	modifiedDirs := map[string]bool{} // directories whose mtime must be restored
+	markParent := func(p string) { modifiedDirs[parentOf(p)] = true }
+	if err := b.removeStale(target, markParent); err != nil {
 		return err
 	}
-	var dress []*entry
-	for _, e := range now.entries {
+	var pending []*entry
+	for _, e := range target.entries {
 		if e.link != "" || !touched[e.path] {
 			continue
 		}
-		if err := b.tree.place(e); err != nil {
+		if err := b.tree.create(e); err != nil {
 			return err
 		}
-		stir(e.path)
-		dress = append(dress, e)
+		markParent(e.path)
+		pending = append(pending, e)
 	}
-	for _, e := range now.entries {
+	for _, e := range target.entries {
 		if e.link == "" || !touched[e.path] && b.files[e.link] == nil {
 			continue
 		}
-		if err := b.tree.join(e); err != nil {
+		if err := b.tree.link(e); err != nil {
 			return err
 		}
-		stir(e.path)
+		markParent(e.path)
 	}
-	for _, e := range slices.Backward(dress) { // what is in a folder before the folder
-		if err := b.tree.dress(e); err != nil {
+	for _, e := range slices.Backward(pending) { // children before their directory
+		if err := b.tree.setMetadata(e); err != nil {
 			return err
 		}
 	}
-	for _, e := range slices.Backward(now.entries) {
-		if e.folder() && stirred[e.path] {
-			if err := b.tree.age(e); err != nil {
+	for _, e := range slices.Backward(target.entries) {
+		if e.isDir() && modifiedDirs[e.path] {
+			if err := b.tree.setTime(e); err != nil {
 				return err
 			}
 		}
@@ -227,26 +229,26 @@ func (b *build) settle(now *index, touched map[string]bool) error {
 	return nil
 }
 
-// clear removes what is no more, and what was made on the way only.
-func (b *build) clear(now *index, stir func(string)) error {
-	over := map[string]bool{}
-	for p := range b.gone {
-		over[p] = now.at[p] == nil
+// removeStale removes deleted files, and files that existed only temporarily.
+func (b *build) removeStale(target *index, markParent func(string)) error {
+	stale := map[string]bool{}
+	for p := range b.deleted {
+		stale[p] = target.byPath[p] == nil
 	}
 	for p := range b.files {
-		for ; now.at[p] == nil && !over[p]; p = parentOf(p) { // the top is always there
-			over[p] = true
+		for ; target.byPath[p] == nil && !stale[p]; p = parentOf(p) { // the root always exists
+			stale[p] = true
 		}
 	}
-	for p, over1 := range over {
-		in := parentOf(p)
-		if !over1 || over[in] || !now.at[in].folder() {
-			continue // it goes with its folder
+	for p, isStale := range stale {
+		parent := parentOf(p)
+		if !isStale || stale[parent] || !target.byPath[parent].isDir() {
+			continue // removed with its directory
 		}
 		if err := b.tree.remove(p); err != nil {
 			return err
 		}
-		stir(p)
+		markParent(p)
 	}
 	return nil
 }

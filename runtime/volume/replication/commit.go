@@ -12,24 +12,24 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// The replicas of a group are committed in two phases. Each reception first makes its changes
-// durable in a file named preparedPrefix+token. The last one then creates the commit record, a
-// file named commitPrefix+token. A prepared file counts if and only if its record exists.
+// The replicas of a group are committed in two phases. Each receiver first makes its changes
+// durable in a file named preparedPrefix+token. The last one then creates the commit record, a file
+// named commitPrefix+token. A prepared file takes effect if and only if its record exists.
 const (
 	preparedPrefix = "prepared-" // in the directory of a replica
-	commitPrefix   = ".commit-"  // in copiesDir
+	commitPrefix   = ".commit-"  // in replicasDir
 )
 
 // errAborted is the result for the other members when one member of a group fails.
 var errAborted = errors.New("another volume of the group was not replicated")
 
-// A commitRef identifies the group transfer that a connection belongs to.
+// commitRef identifies the group transfer that a connection belongs to.
 type commitRef struct {
 	Token string `json:"token"`
 	Size  int    `json:"size"` // number of members
 }
 
-// A groupCommit decides whether the receptions of one group transfer take effect.
+// groupCommit decides whether the updates of one group transfer take effect.
 type groupCommit struct {
 	store   *Store
 	token   string
@@ -41,11 +41,11 @@ type groupCommit struct {
 	done    bool
 }
 
-// join returns the commit of a group transfer, and a function that the reception must call when
-// it ends. A member that ends before the decision aborts the group.
+// join returns the commit of a group transfer, and a function that the receiver must call when it
+// is done. A member that leaves before the decision aborts the group.
 func (s *Store) join(ref commitRef) (g *groupCommit, leave func(), err error) {
 	if plainName(ref.Token) != nil || strings.ContainsAny(ref.Token, `*?[\`) || ref.Size < 1 {
-		return nil, nil, errForeign
+		return nil, nil, errProtocol
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,8 +53,9 @@ func (s *Store) join(ref commitRef) (g *groupCommit, leave func(), err error) {
 		g = &groupCommit{store: s, token: ref.Token, decided: make(chan struct{}), missing: ref.Size}
 		s.commits[ref.Token] = g
 	}
-	// The sender greets all members before it sends data, and gives up when one greeting fails.
-	// So no member can be prepared in a commit that was created after another member left.
+	// The sender completes the handshake with all members before it sends data, and gives up if one
+	// handshake fails. So no member can be prepared in a commit that was created after another
+	// member left.
 	return g, func() {
 		_ = g.abort()
 		s.mu.Lock()
@@ -97,13 +98,13 @@ func (g *groupCommit) prepared(ctx context.Context) error {
 }
 
 func (s *Store) commitRecord(token string) string {
-	return filepath.Join(s.dir, copiesDir, commitPrefix+token)
+	return filepath.Join(s.dir, replicasDir, commitPrefix+token)
 }
 
 // resolve turns the prepared file of a replica into its redo file if the group was committed, and
-// removes it otherwise. The caller holds the replica, so the commit is decided.
+// removes it otherwise. The caller holds the replica, so the commit has been decided.
 func (s *Store) resolve(id string) error {
-	entries, err := os.ReadDir(s.copy(id))
+	entries, err := os.ReadDir(s.replicaPath(id))
 	if err != nil {
 		return ignoreMissing(err)
 	}
@@ -115,12 +116,12 @@ func (s *Store) resolve(id string) error {
 		s.step("resolve")
 		_, err := os.Lstat(s.commitRecord(token))
 		if err == nil {
-			err = os.Rename(s.copy(id, e.Name()), s.copy(id, redoFile))
+			err = os.Rename(s.replicaPath(id, e.Name()), s.replicaPath(id, redoFile))
 		} else if ignoreMissing(err) == nil {
-			err = os.Remove(s.copy(id, e.Name()))
+			err = os.Remove(s.replicaPath(id, e.Name()))
 		}
 		if err == nil {
-			err = atomicfile.SyncDir(s.copy(id))
+			err = atomicfile.SyncDir(s.replicaPath(id))
 		}
 		if err == nil {
 			err = s.dropRecord(token)
@@ -135,7 +136,7 @@ func (s *Store) resolve(id string) error {
 // dropRecord removes a commit record if no prepared file depends on it.
 func (s *Store) dropRecord(token string) error {
 	// Another member may have renamed its prepared file without having synced yet.
-	replicas, err := os.ReadDir(filepath.Join(s.dir, copiesDir))
+	replicas, err := os.ReadDir(filepath.Join(s.dir, replicasDir))
 	if err != nil {
 		return err
 	}
@@ -144,15 +145,15 @@ func (s *Store) dropRecord(token string) error {
 		if !e.IsDir() {
 			continue
 		}
-		if _, err := os.Lstat(s.copy(e.Name(), preparedPrefix+token)); err == nil || ignoreMissing(err) != nil {
+		if _, err := os.Lstat(s.replicaPath(e.Name(), preparedPrefix+token)); err == nil || ignoreMissing(err) != nil {
 			return err
 		}
-		if _, err := os.Lstat(s.copy(e.Name(), redoFile)); err == nil {
+		if _, err := os.Lstat(s.replicaPath(e.Name(), redoFile)); err == nil {
 			renamed = append(renamed, e.Name())
 		}
 	}
 	for _, id := range renamed {
-		if err := ignoreMissing(atomicfile.SyncDir(s.copy(id))); err != nil {
+		if err := ignoreMissing(atomicfile.SyncDir(s.replicaPath(id))); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountDisk mounts a file system of its own.
+// mountDisk mounts a file system on a temporary directory.
 func mountDisk(t *testing.T, kind, source, options string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -30,29 +30,28 @@ func TestAFullDiskKeepsTheLastCopyAndIsTold(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one"})
 	b := Open(mountDisk(t, "tmpfs", "skein", "size=8m"))
 	first := strings.Repeat("0123456789abcdef", 10<<16) // 10 MiB
-	write(t, a.volume("v1", dataDir, "big"), first)
+	write(t, a.volumePath("v1", dataDir, "big"), first)
 	if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
-		t.Errorf("the first copy onto a small disk: got %v, want ErrFull", err)
+		t.Errorf("first transfer to a small disk: got %v, want ErrFull", err)
 	}
 	if list, err := b.Copies(); err != nil || len(list) != 0 {
-		t.Errorf("what it leaves: got %+v, %v; want nothing", list, err)
+		t.Errorf("replicas after the failure: got %+v, %v; want none", list, err)
 	}
-	write(t, a.volume("v1", dataDir, "big"), "small")
+	write(t, a.volumePath("v1", dataDir, "big"), "small")
 	copyOnce(t, b, a)
-	write(t, a.volume("v1", dataDir, "big"), first)
-	write(t, a.volume("v1", dataDir, "a"), "two")
+	write(t, a.volumePath("v1", dataDir, "big"), first)
+	write(t, a.volumePath("v1", dataDir, "a"), "two")
 	if _, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1}); !errors.Is(err, ErrFull) {
-		t.Errorf("the next copy: got %v, want ErrFull", err)
+		t.Errorf("update: got %v, want ErrFull", err)
 	}
 	if c, err := b.Copy("v1"); err != nil || c.Number != 1 {
-		t.Errorf("the last whole copy: got %+v, %v", c, err)
+		t.Errorf("last complete replica: got %+v, %v", c, err)
 	}
-	wantText(t, b.copy("v1", dataDir, "a"), "one")
-	wantText(t, b.copy("v1", dataDir, "big"), "small")
+	wantText(t, b.replicaPath("v1", dataDir, "a"), "one")
+	wantText(t, b.replicaPath("v1", dataDir, "big"), "small")
 }
 
-// TestACopyOutlivesALossOfPower has the disk of the copy forget whatever was not synced, from
-// some step on.
+// TestReplicaSurvivesPowerLoss crashes the receiver at random steps and discards all unsynced data.
 func TestACopyOutlivesALossOfPower(t *testing.T) {
 	image := t.TempDir() + "/disk"
 	if err := errors.Join(os.WriteFile(image, nil, 0o600), os.Truncate(image, 64<<20)); err != nil {
@@ -61,11 +60,11 @@ func TestACopyOutlivesALossOfPower(t *testing.T) {
 	if out, err := exec.Command("mkfs.ext4", "-q", "-F", image).CombinedOutput(); err != nil {
 		t.Fatalf("mkfs.ext4: %v: %s", err, out)
 	}
-	g := newGarden(t, 1)
+	g := newRandomVolume(t, 1)
 	last := 0
-	for nth := 0; nth < 100 || last == 0 && nth < 1000; nth += 1 + g.rand.IntN(20) { // until one was whole
-		// A disk of its own each time: a process that was started elsewhere on this machine
-		// meanwhile may hold the last one.
+	for nth := 0; nth < 100 || last == 0 && nth < 1000; nth += 1 + g.rand.IntN(20) { // until a replica has been completed
+		// Use a new image each time, because a process started concurrently on this host may still
+		// hold the previous mount.
 		next := fmt.Sprint(t.TempDir(), "/disk")
 		if out, err := exec.Command("cp", "--sparse=always", image, next).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -78,28 +77,28 @@ func TestACopyOutlivesALossOfPower(t *testing.T) {
 		b := Open(dir)
 		c, err := b.finish(t.Context(), "v1")
 		if err != nil {
-			t.Fatalf("after a loss of power before step %d: %v", nth, err)
+			t.Fatalf("after a power loss before step %d: %v", nth, err)
 		}
 		if c.Number > 0 {
-			last = g.has("after a loss of power", b.copy("v1", dataDir), last)
+			last = g.findState("after a power loss", b.replicaPath("v1", dataDir), last)
 		}
-		g.crashing(b, nth)
-		top, err := os.Open(dir)
+		g.replicateAndCrash(b, nth)
+		root, err := os.Open(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		const shutdown, withoutLog = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN
-		how := uint32(withoutLog)
-		_, _, errno := unix.Syscall(unix.SYS_IOCTL, top.Fd(), shutdown, uintptr(unsafe.Pointer(&how)))
-		if err := top.Close(); errno != 0 || err != nil {
+		flags := uint32(withoutLog)
+		_, _, errno := unix.Syscall(unix.SYS_IOCTL, root.Fd(), shutdown, uintptr(unsafe.Pointer(&flags)))
+		if err := root.Close(); errno != 0 || err != nil {
 			t.Fatal(errno, err)
 		}
-		if err := unix.Unmount(dir, 0); err != nil { // a file was left open
+		if err := unix.Unmount(dir, 0); err != nil { // fails if a file was left open
 			t.Fatal(err)
 		}
-		g.grow(g.rand.IntN(6))
+		g.mutate(g.rand.IntN(6))
 	}
 	if last == 0 {
-		t.Error("no copy was ever whole")
+		t.Error("no replica was ever completed")
 	}
 }

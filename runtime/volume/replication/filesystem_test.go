@@ -26,7 +26,7 @@ func noErrors(t *testing.T, errs ...error) {
 func volumeIn(t *testing.T, dir string) *Store {
 	t.Helper()
 	s := Open(dir)
-	noErrors(t, os.MkdirAll(s.volume("v1", dataDir), 0o700), writeJSON(s.volume("v1", identityFile), identity{ID: "v1", Generation: 1}))
+	noErrors(t, os.MkdirAll(s.volumePath("v1", dataDir), 0o700), writeJSON(s.volumePath("v1", identityFile), identity{ID: "v1", Generation: 1}))
 	return s
 }
 
@@ -34,43 +34,43 @@ func TestBtrfsSubvolumesAreReplicated(t *testing.T) {
 	t.Parallel()
 	a, b := volumeIn(t, disktest.Mount(t, "btrfs")), Open(memoryDir(t))
 	for _, name := range []string{"one", "two"} { // their files get the same inode number
-		dir := a.volume("v1", dataDir, name)
+		dir := a.volumePath("v1", dataDir, name)
 		if out, err := exec.Command("btrfs", "subvolume", "create", dir).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 		write(t, dir+"/f", name)
 		noErrors(t, os.Link(dir+"/f", dir+"/g"))
 	}
-	mounted := a.volume("v1", dataDir, "mounted")
+	mounted := a.volumePath("v1", dataDir, "mounted")
 	noErrors(t, os.Mkdir(mounted, 0o700), unix.Mount("test", mounted, "tmpfs", 0, ""))
 	write(t, mounted+"/f", "not part of the volume")
 	_, err := b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1})
 	noErrors(t, err)
 	for _, name := range []string{"one/f", "one/g", "two/f", "two/g"} {
-		wantText(t, b.copy("v1", dataDir, name), name[:3])
+		wantText(t, b.replicaPath("v1", dataDir, name), name[:3])
 	}
-	if list, err := os.ReadDir(b.copy("v1", dataDir, "mounted")); err != nil || len(list) > 0 {
-		t.Errorf("the mount point has %v, %v in the replica", list, err)
+	if list, err := os.ReadDir(b.replicaPath("v1", dataDir, "mounted")); err != nil || len(list) > 0 {
+		t.Errorf("mount point in the replica contains %v, %v; want it empty", list, err)
 	}
 }
 
 func TestSecondWriteInTheSameSecondIsReplicated(t *testing.T) {
 	t.Parallel()
 	a, b := volumeIn(t, disktest.Mount(t, "ext4", "-I", "128")), Open(memoryDir(t))
-	// Starting on a second makes it likely that both writes get the same timestamp.
+	// Starting at a second boundary makes it likely that both writes get the same timestamp.
 	time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second + clockTick)))
 	for _, text := range []string{"one", "two"} {
-		write(t, a.volume("v1", dataDir, "f"), text)
+		write(t, a.volumePath("v1", dataDir, "f"), text)
 		time.Sleep(2 * clockTick)
 		copyOnce(t, b, a)
-		wantText(t, b.copy("v1", dataDir, "f"), text)
+		wantText(t, b.replicaPath("v1", dataDir, "f"), text)
 	}
 }
 
 func TestReceiverWithSmallInodes(t *testing.T) {
 	t.Parallel()
 	a, b := volumeIn(t, mountDisk(t, "tmpfs", "skein", "size=8m")), Open(disktest.Mount(t, "ext4", "-I", "128"))
-	file, src := a.volume("v1", dataDir, "caf\xe9"), single{ID: "v1", Generation: 1}
+	file, src := a.volumePath("v1", dataDir, "caf\xe9"), single{ID: "v1", Generation: 1}
 	write(t, file, "data")
 	large := make([]byte, 20_000)
 	noErrors(
@@ -79,19 +79,19 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 	)
 	for _, step := range []string{"first copy", "no change", "another file changes"} {
 		if step == "another file changes" {
-			write(t, a.volume("v1", dataDir, "other"), "x")
+			write(t, a.volumePath("v1", dataDir, "other"), "x")
 		}
 		r, err := b.copyOne(t.Context(), a, src)
 		if err != nil || !strings.Contains(r.Copy.Warning, `"trusted.large" of "caf\xe9"`) {
 			t.Fatalf("%s: warning %q, %v", step, r.Copy.Warning, err)
 		}
 		if c, err := b.Verify(t.Context(), "v1"); err != nil || c.Damaged != 0 {
-			t.Errorf("%s: Verify finds %d damaged files, %v", step, c.Damaged, err)
+			t.Errorf("%s: Verify found %d damaged files, %v", step, c.Damaged, err)
 		}
 	}
-	wantText(t, b.copy("v1", dataDir, "caf\xe9"), "data")
-	if _, err := unix.Getxattr(b.copy("v1", dataDir, "caf\xe9"), "trusted.small", nil); err != nil {
-		t.Errorf("the attribute that fits: %v", err)
+	wantText(t, b.replicaPath("v1", dataDir, "caf\xe9"), "data")
+	if _, err := unix.Getxattr(b.replicaPath("v1", dataDir, "caf\xe9"), "trusted.small", nil); err != nil {
+		t.Errorf("read the attribute that fits: %v", err)
 	}
 
 	noErrors(t, unix.Removexattr(file, "trusted.large"))
@@ -112,7 +112,7 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 func TestLongPathsAndDistantTimesAreReplicated(t *testing.T) {
 	t.Parallel()
 	a, b := volumeIn(t, mountDisk(t, "tmpfs", "skein", "size=8m")), Open(mountDisk(t, "tmpfs", "skein", "size=8m"))
-	from, err := os.OpenRoot(a.volume("v1", dataDir))
+	from, err := os.OpenRoot(a.volumePath("v1", dataDir))
 	noErrors(t, err)
 	defer from.Close()
 	deep := strings.Repeat(strings.Repeat("d", 200)+"/", 45)
@@ -123,7 +123,7 @@ func TestLongPathsAndDistantTimesAreReplicated(t *testing.T) {
 	}
 	_, err = b.copyOne(t.Context(), a, single{ID: "v1", Generation: 1})
 	noErrors(t, err)
-	to, err := os.OpenRoot(b.copy("v1", dataDir))
+	to, err := os.OpenRoot(b.replicaPath("v1", dataDir))
 	noErrors(t, err)
 	defer to.Close()
 	if got, err := to.ReadFile(deep + "f"); err != nil || string(got) != "deep" {

@@ -13,28 +13,28 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// A Member is one volume of a Group.
+// Member is one volume of a Group.
 type Member struct {
 	ID string
-	// Generation is the generation that the local volume must have. Data of another owner is
+	// Generation is the generation that the local volume must have. Data from another owner is
 	// never sent.
 	Generation int64
 }
 
-// A Freezer pauses everything that writes to a group, calls work, and resumes the writers. It
-// returns the error of work, or its own.
+// Freezer pauses everything that writes to a group, calls work, and resumes the writers. It returns
+// the error of work, or its own.
 type Freezer func(ctx context.Context, work func(context.Context) error) error
 
-// A Group is a consistency group: local volumes that are replicated as of one point in time.
-// The receiver commits all of them or none.
+// Group is a consistency group: local volumes that are replicated as of one point in time. The
+// receiver commits all of them or none.
 type Group struct {
 	Members []Member
 	// Freeze is called at most once, and only if files are still changing. Its work reads the
 	// changes since the previous pass and sends nothing. If nil, the volumes are read once, as
 	// they are.
 	Freeze Freezer
-	// Await, if not nil, returns when nothing writes to the volumes any more. It is called when
-	// both sides are ready. The volumes are then read once, without writeback.
+	// Await, if not nil, blocks until nothing writes to the volumes anymore. It is called when both
+	// sides are ready. The volumes are then read once, without writeback.
 	Await func(ctx context.Context) error
 	// MaxFreeze limits the work of Freeze for all members together; 0 means DefaultMaxFreeze. If
 	// the work needs longer, Send fails with ErrFreeze, if possible before freezing.
@@ -57,7 +57,7 @@ type Progress struct {
 	Total int64 // last known size of the volumes; 0 if unknown
 }
 
-// A Report is the result of replicating one volume.
+// Report is the result of replicating one volume.
 type Report struct {
 	Copy   Copy          // the state of the replica
 	Passes int           // passes while the Pods were running
@@ -65,10 +65,10 @@ type Report struct {
 	Frozen time.Duration // duration of Freeze; 0 if it was not called
 }
 
-// Send replicates a group. conns[i] leads to the Receive call for g.Members[i], and all of those
-// calls must use the same Store. Send returns when every replica is durable and was read back.
-// If it fails, the replicas are either all at their previous point in time or all at the new one.
-// It always closes conns and returns one report per member.
+// Send replicates a group. conns[i] is connected to the Receive call for g.Members[i], and all of
+// those calls must use the same Store. Send returns when every replica is durable and has been read
+// back. If it fails, the replicas are either all at their previous point in time or all at the new
+// one. It always closes conns and returns one report per member.
 func (s *Store) Send(ctx context.Context, conns []io.ReadWriteCloser, g Group) ([]Report, error) {
 	closeAll := func() {
 		for _, conn := range conns {
@@ -89,7 +89,7 @@ func (s *Store) Send(ctx context.Context, conns []io.ReadWriteCloser, g Group) (
 	}
 	reports := make([]Report, len(g.Members))
 	for i := range g.Members {
-		w, err := s.newSending(t, i, conns[i], done)
+		w, err := s.newSender(t, i, conns[i], done)
 		if err != nil {
 			return reports, err
 		}
@@ -106,10 +106,10 @@ func (s *Store) Send(ctx context.Context, conns []io.ReadWriteCloser, g Group) (
 	return reports, err
 }
 
-// A transfer is one call of Send.
+// transfer is the state of one Send call.
 type transfer struct {
 	Group
-	members []*sending
+	members []*sender
 	limit   *rate.Limiter
 	commit  *commitRef // nil for a single volume
 
@@ -133,7 +133,7 @@ func (t *transfer) reportProgress(member int, p Progress) {
 
 func (t *transfer) run(ctx context.Context) error {
 	for _, w := range t.members {
-		if err := w.greet(ctx); err != nil {
+		if err := w.handshake(ctx); err != nil {
 			return err
 		}
 	}
@@ -146,7 +146,7 @@ func (t *transfer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The members finish concurrently, because no receiver answers before all are prepared.
+	// The members finish concurrently, because no receiver responds before all are prepared.
 	errs := make([]error, len(t.members))
 	var wg sync.WaitGroup
 	for i, w := range t.members {
@@ -165,40 +165,41 @@ func (t *transfer) run(ctx context.Context) error {
 }
 
 const (
-	mostPasses = 6       // while the Pods run
-	littleLeft = 4 << 20 // bytes that a pass may read or send for the final pass to follow
+	maxPasses          = 6       // while the Pods are running
+	finalPassThreshold = 4 << 20 // a pass that reads or sends at most this many bytes triggers the final pass
 )
 
 // passes reads the volumes until everything sent describes one point in time, and returns that
 // time. A pass covers all members before the next begins.
 func (t *transfer) passes(ctx context.Context) (time.Time, error) {
 	for n := 1; ; n++ {
-		began := time.Now()
+		start := time.Now()
 		var sum passResult
 		for _, w := range t.members {
 			r, err := w.livePass(ctx)
 			if err != nil {
-				return began, err
+				return start, err
 			}
 			sum = passResult{sum.changed || r.changed, sum.read + r.read, sum.sent + r.sent, sum.took + r.took}
 		}
 		if t.Freeze == nil || t.Await != nil || !sum.changed {
 			// No file has changed since an earlier pass read it, so all files had that content
 			// when this pass began.
-			return began, nil
+			return start, nil
 		}
-		// The first pass reads the changes of minutes, later ones what changes constantly.
-		if n > 1 && (n >= mostPasses || sum.read <= littleLeft || sum.sent <= littleLeft) {
+		// The first pass picks up minutes of changes. Later ones see only files that change
+		// constantly.
+		if n > 1 && (n >= maxPasses || sum.read <= finalPassThreshold || sum.sent <= finalPassThreshold) {
 			return t.frozenPass(ctx, sum)
 		}
 	}
 }
 
-// frozenPass reads the last changes while the writers are paused, and sends them afterwards.
+// frozenPass reads the last changes while the writers are paused, and sends them afterward.
 func (t *transfer) frozenPass(ctx context.Context, previous passResult) (time.Time, error) {
 	limit := cmp.Or(max(t.MaxFreeze, 0), DefaultMaxFreeze)
 	if previous.took > limit {
-		return time.Time{}, fmt.Errorf("%w: reading the %d MiB in files that change constantly takes %v, and %v are allowed",
+		return time.Time{}, fmt.Errorf("%w: reading %d MiB of constantly changing files takes %v, but the limit is %v",
 			ErrFreeze, previous.read>>20, previous.took.Round(time.Millisecond), limit)
 	}
 	spools := make([]*spool, len(t.members))
@@ -207,7 +208,7 @@ func (t *transfer) frozenPass(ctx context.Context, previous passResult) (time.Ti
 		defer spools[i].close()
 	}
 	var at time.Time
-	began := time.Now()
+	start := time.Now()
 	err := t.Freeze(ctx, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w: reading the changes took longer than %v", ErrFreeze, limit))
 		defer cancel()
@@ -219,7 +220,7 @@ func (t *transfer) frozenPass(ctx context.Context, previous passResult) (time.Ti
 		}
 		return nil
 	})
-	frozen := time.Since(began)
+	frozen := time.Since(start)
 	for i, w := range t.members {
 		w.report.Frozen = frozen
 		if err == nil {

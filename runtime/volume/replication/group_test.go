@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// A database writes the same counter to the volumes "wal" and "data". Its volume "config" never
+// database writes the same counter to the volumes "wal" and "data". Its volume "config" never
 // changes.
 type database struct {
 	t     *testing.T
@@ -27,8 +27,8 @@ func newDatabase(t *testing.T) *database {
 	t.Helper()
 	d := &database{t: t, store: Open(memoryDir(t))}
 	for _, m := range databaseVolumes {
-		write(t, d.store.volume(m.ID, dataDir, "name"), m.ID)
-		if err := writeJSON(d.store.volume(m.ID, identityFile), identity{ID: m.ID, Generation: 1}); err != nil {
+		write(t, d.store.volumePath(m.ID, dataDir, "name"), m.ID)
+		if err := writeJSON(d.store.volumePath(m.ID, identityFile), identity{ID: m.ID, Generation: 1}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -41,11 +41,11 @@ func (d *database) commit() {
 	defer d.mu.Unlock()
 	d.n++
 	for _, id := range []string{"wal", "data"} {
-		write(d.t, d.store.volume(id, dataDir, "n"), strings.Repeat("x", d.n))
+		write(d.t, d.store.volumePath(id, dataDir, "n"), strings.Repeat("x", d.n))
 	}
 }
 
-// group keeps writing during the transfer, except while it is frozen.
+// group returns a Group that keeps writing during the transfer, except while it is frozen.
 func (d *database) group(freezes *int) Group {
 	return Group{
 		Members: databaseVolumes, Progress: func(Progress) { d.commit() },
@@ -58,7 +58,8 @@ func (d *database) group(freezes *int) Group {
 	}
 }
 
-// counter promotes the replicas in a store and returns the counter, which must be the same in both.
+// counter promotes the replicas in a store and returns the counter, which must be the same in both
+// volumes.
 func counter(t *testing.T, s *Store) int {
 	t.Helper()
 	var values []int
@@ -66,7 +67,7 @@ func counter(t *testing.T, s *Store) int {
 		if _, err := s.Promote(t.Context(), id, 2); err != nil {
 			t.Fatal(err)
 		}
-		body, err := os.ReadFile(s.volume(id, dataDir, "n"))
+		body, err := os.ReadFile(s.volumePath(id, dataDir, "n"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,7 +90,7 @@ func TestGroupIsReplicatedWithOneFreeze(t *testing.T) {
 		}
 		for _, r := range reports {
 			if r.Copy.At.IsZero() || !r.Copy.At.Equal(reports[0].Copy.At) {
-				t.Errorf("replica of %s is from %v, that of wal from %v", r.Copy.ID, r.Copy.At, reports[0].Copy.At)
+				t.Errorf("replica of %s is from %v, but the wal replica is from %v", r.Copy.ID, r.Copy.At, reports[0].Copy.At)
 			}
 		}
 	}
@@ -99,7 +100,7 @@ func TestGroupIsReplicatedWithOneFreeze(t *testing.T) {
 	counter(t, to)
 }
 
-// A copy of the receiver's directory before a step is what a crash at that step leaves.
+// A copy of the receiver's directory before a step is what a crash at that step would leave.
 func TestGroupCommitIsAtomicAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	d, to := newDatabase(t), Open(memoryDir(t))
@@ -109,14 +110,14 @@ func TestGroupCommitIsAtomicAcrossCrashes(t *testing.T) {
 	before := d.n
 	d.commit()
 
-	// Each reception stops at its next step until the test has copied the directory, so that
-	// only the one that was released last can be running.
+	// Each receiver blocks at its next step until the test has copied the directory, so only the
+	// most recently released one can be running.
 	var mu sync.Mutex
 	var crashes []string
 	to.step = func(string) {
 		mu.Lock()
 		defer mu.Unlock()
-		for { // until no other reception has changed the directory during the copy
+		for { // retry if another receiver changed the directory during the copy
 			dir := memoryDir(t)
 			first, err := listing(to.dir)
 			if err == nil {
@@ -151,10 +152,10 @@ func listing(dir string) (string, error) {
 	return out.String(), err
 }
 
-// dropsEnding is a connection that breaks before the last frame.
-type dropsEnding struct{ io.ReadWriteCloser }
+// dropsTrailer is a connection that breaks before the last frame.
+type dropsTrailer struct{ io.ReadWriteCloser }
 
-func (c dropsEnding) Write(frame []byte) (int, error) {
+func (c dropsTrailer) Write(frame []byte) (int, error) {
 	if frame[0] == frameEnd {
 		return 0, errors.Join(io.ErrClosedPipe, c.Close())
 	}
@@ -173,16 +174,16 @@ func TestGroupKeepsItsReplicasIfOneConnectionBreaks(t *testing.T) {
 		var conns []io.ReadWriteCloser
 		var wg sync.WaitGroup
 		for _, m := range databaseVolumes {
-			here, there := pipe()
-			conns = append(conns, here)
+			sendEnd, recvEnd := pipe()
+			conns = append(conns, sendEnd)
 			wg.Go(func() {
-				defer there.Close()
-				if _, err := to.Receive(t.Context(), there, Target(m)); err == nil {
+				defer recvEnd.Close()
+				if _, err := to.Receive(t.Context(), recvEnd, Target(m)); err == nil {
 					t.Errorf("%s was committed although connection %d broke", m.ID, broken)
 				}
 			})
 		}
-		conns[broken] = dropsEnding{conns[broken]}
+		conns[broken] = dropsTrailer{conns[broken]}
 		if _, err := d.store.Send(t.Context(), conns, Group{Members: databaseVolumes}); err == nil || errors.Is(err, errAborted) {
 			t.Errorf("Send: got %v, want the error of the broken connection", err)
 		}

@@ -16,54 +16,53 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// An index is what a tree holds: for each file, in the order of a walk, what a copy must have
-// of it, and how the file looked when that was read. The same tree has the same digest on
-// every machine.
+// index describes a tree. For each file, in walk order, it has the replicated metadata and block
+// sums, and the file's stamp when it was read. Equal trees have the same digest on every node.
 type index struct {
 	entries []*entry
-	at      map[string]*entry // by path
-	sum     *digest           // once it was asked for
+	byPath  map[string]*entry
+	sum     *digest // cached by digest
 }
 
 type digest [sha256.Size]byte
 
-// An entry is one name in a tree.
+// entry is one path in a tree.
 type entry struct {
-	path    string // from the top, which is ""
-	mode    uint32 // as stat has it, with the type
+	path    string // relative to the root, which is ""
+	mode    uint32 // st_mode, including the file type
 	uid     uint32
 	gid     uint32
-	mtime   moment
-	size    int64   // of a regular file
-	device  uint64  // of a device
-	target  string  // of a symlink
-	xattrs  string  // names and values, encoded
-	link    string  // the first name of the same file, if this is another one. The rest is unset then.
-	blocks  []sum   // of a regular file
-	seen    stamp   // on this machine
-	trusted bool    // a file with the same stamp has not changed
+	mtime   timestamp
+	size    int64   // checksum of a regular file's content
+	device  uint64  // device number of a device file
+	target  string  // symlink target
+	xattrs  string  // encoded names and values
+	link    string  // for an additional hard link, the file's first path; other metadata is unset
+	blocks  []sum   // checksum of a regular file's content
+	seen    stamp   // local to this node
+	trusted bool    // an unchanged stamp proves that the file is unchanged
 	dropped attrSet // the xattrs that this node's file system could not store
 }
 
-type moment struct {
+type timestamp struct {
 	sec  int64
 	nsec uint32
 }
 
-// A stamp is by what an unchanged file is known.
+// stamp is the stat data used to detect changes to a file.
 type stamp struct {
 	inode uint64
-	ctime moment
-	mtime moment
+	ctime timestamp
+	mtime timestamp
 	size  int64
 }
 
-// A sum is that of one block; the zero value is that of zeros only.
+// sum is the hash of one block. The zero value denotes a block of zeros.
 type sum [16]byte
 
 var zeros [maxBlock]byte
 
-func sumOf(block []byte) sum {
+func blockSum(block []byte) sum {
 	if allZero(block) {
 		return sum{}
 	}
@@ -82,33 +81,33 @@ func allZero(b []byte) bool {
 }
 
 const (
-	minBlock = 16 << 10
-	maxBlock = 1 << 20
-	mostSums = 2 << 20 // of one file: up to 32 GiB it has blocks of 16 KiB
-	mostSize = mostSums * maxBlock
+	minBlock    = 16 << 10
+	maxBlock    = 1 << 20
+	maxBlocks   = 2 << 20 // per file; files up to 32 GiB use 16 KiB blocks
+	maxFileSize = maxBlocks * maxBlock
 )
 
-// blockOf is the size of the blocks of a file of a size.
-func blockOf(size int64) int64 {
+// blockSize returns the block size for a file of the given size.
+func blockSize(size int64) int64 {
 	block := int64(minBlock)
-	for block < maxBlock && size > block*mostSums {
+	for block < maxBlock && size > block*maxBlocks {
 		block *= 2
 	}
 	return block
 }
 
-func blocksIn(size int64) int64 { return (size + blockOf(size) - 1) / blockOf(size) }
+func numBlocks(size int64) int64 { return (size + blockSize(size) - 1) / blockSize(size) }
 
 func (e *entry) kind() uint32  { return e.mode & unix.S_IFMT }
 func (e *entry) regular() bool { return e != nil && e.kind() == unix.S_IFREG && e.link == "" }
-func (e *entry) folder() bool  { return e != nil && e.kind() == unix.S_IFDIR }
+func (e *entry) isDir() bool   { return e != nil && e.kind() == unix.S_IFDIR }
 
-// sameContent tells whether two files hold the same.
+// sameContent reports whether two entries have the same content.
 func (e *entry) sameContent(o *entry) bool {
 	return e == o || e.regular() && o.regular() && e.size == o.size && slices.Equal(e.blocks, o.blocks)
 }
 
-// same tells whether a copy that has one has the other.
+// same reports whether two entries have the same content and replicated metadata.
 func (e *entry) same(o *entry) bool {
 	if e == o {
 		return true
@@ -121,22 +120,22 @@ func (e *entry) same(o *entry) bool {
 }
 
 func newIndex(entries []*entry) *index {
-	x := &index{entries: entries, at: make(map[string]*entry, len(entries))}
+	x := &index{entries: entries, byPath: make(map[string]*entry, len(entries))}
 	for _, e := range entries {
-		x.at[e.path] = e
+		x.byPath[e.path] = e
 	}
 	return x
 }
 
-// get returns the entry of a path, nil if there is none. It may be called of a nil index.
+// get returns the entry for path, or nil. The index may be nil.
 func (x *index) get(path string) *entry {
 	if x == nil {
 		return nil
 	}
-	return x.at[path]
+	return x.byPath[path]
 }
 
-// size returns the bytes of all files, and how many entries there are.
+// size returns the total size of the files and the number of entries.
 func (x *index) size() (bytes, files int64) {
 	for _, e := range x.entries {
 		bytes += e.size
@@ -144,7 +143,7 @@ func (x *index) size() (bytes, files int64) {
 	return bytes, int64(len(x.entries))
 }
 
-// digest is the same for all trees that hold the same.
+// digest returns a hash that is equal for equal trees.
 func (x *index) digest() digest {
 	if x.sum == nil {
 		h := sha256.New()
@@ -165,11 +164,11 @@ func appendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-func appendMoment(b []byte, m moment) []byte {
+func appendTimestamp(b []byte, m timestamp) []byte {
 	return binary.AppendUvarint(binary.AppendVarint(b, m.sec), uint64(m.nsec))
 }
 
-// appendTo encodes what a copy must have of the file, with the sums of its blocks or without.
+// appendTo encodes the replicated metadata of e, and its block sums if blocks is set.
 func (e *entry) appendTo(b []byte, blocks bool) []byte {
 	b = appendString(b, e.path)
 	b = binary.AppendUvarint(b, uint64(e.mode))
@@ -179,11 +178,11 @@ func (e *entry) appendTo(b []byte, blocks bool) []byte {
 	}
 	b = binary.AppendUvarint(b, uint64(e.uid))
 	b = binary.AppendUvarint(b, uint64(e.gid))
-	b = appendMoment(b, e.mtime)
+	b = appendTimestamp(b, e.mtime)
 	b = appendString(b, e.xattrs)
 	switch e.kind() {
 	case unix.S_IFREG:
-		b = binary.AppendUvarint(b, uint64(e.size)) //nolint:gosec // no file's size is negative
+		b = binary.AppendUvarint(b, uint64(e.size)) //nolint:gosec // sizes are not negative
 		if !blocks {
 			break
 		}
@@ -198,20 +197,20 @@ func (e *entry) appendTo(b []byte, blocks bool) []byte {
 	return b
 }
 
-// A parser reads what the functions above have written. It remembers that it failed.
+// parser decodes what the functions above encode. Failure is sticky.
 type parser struct {
 	b      []byte
 	failed bool
 }
 
-var errMalformed = errors.New("the index is damaged")
+var errMalformed = errors.New("the index is corrupt")
 
 func (p *parser) uvarint() uint64 {
 	v, n := binary.Uvarint(p.b)
-	return p.took(v, n)
+	return p.advance(v, n)
 }
 
-func (p *parser) took(v uint64, n int) uint64 {
+func (p *parser) advance(v uint64, n int) uint64 {
 	if n <= 0 {
 		p.b, p.failed = nil, true
 		return 0
@@ -232,29 +231,29 @@ func (p *parser) bytes(n uint64) []byte {
 
 func (p *parser) string() string { return string(p.bytes(p.uvarint())) }
 
-func (p *parser) moment() moment {
+func (p *parser) timestamp() timestamp {
 	sec, n := binary.Varint(p.b)
-	p.took(0, n)
-	return moment{sec: sec, nsec: uint32(p.uvarint())} //nolint:gosec // below a billion, or damaged
+	p.advance(0, n)
+	return timestamp{sec: sec, nsec: uint32(p.uvarint())} //nolint:gosec // below 1e9 unless corrupt
 }
 
-// entry reads what appendTo has written.
+// entry decodes the output of appendTo.
 func (p *parser) entry(blocks bool) *entry {
-	e := &entry{path: p.string(), mode: uint32(p.uvarint()), link: p.string()} //nolint:gosec // as it was written
+	e := &entry{path: p.string(), mode: uint32(p.uvarint()), link: p.string()} //nolint:gosec // reverses the conversion in the encoder
 	if e.link != "" {
 		return e
 	}
-	e.uid, e.gid = uint32(p.uvarint()), uint32(p.uvarint()) //nolint:gosec // as they were written
-	e.mtime, e.xattrs = p.moment(), p.string()
+	e.uid, e.gid = uint32(p.uvarint()), uint32(p.uvarint()) //nolint:gosec // reverses the conversion in the encoder
+	e.mtime, e.xattrs = p.timestamp(), p.string()
 	switch e.kind() {
 	case unix.S_IFREG:
 		e.size = int64(p.uvarint()) //nolint:gosec // checked below
-		if e.size < 0 || e.size > mostSize {
+		if e.size < 0 || e.size > maxFileSize {
 			p.failed = true
 			return e
 		}
 		if blocks {
-			n := uint64(blocksIn(e.size)) //nolint:gosec // not negative
+			n := uint64(numBlocks(e.size)) //nolint:gosec // not negative
 			raw := p.bytes(n * uint64(len(sum{})))
 			e.blocks = make([]sum, len(raw)/len(sum{}))
 			for i := range e.blocks {
@@ -269,11 +268,11 @@ func (p *parser) entry(blocks bool) *entry {
 	return e
 }
 
-// The file of an index begins with this, and ends with a sum of all before.
+// indexMagic starts an index file, which ends with a checksum of all preceding bytes.
 const indexMagic = "skein volume index 1\n"
 
-// The last number of a stored entry has these flags, and entry.dropped above them. Older builds
-// trust an entry only if the number is 1.
+// The last number of a stored entry has these flags, with entry.dropped in the higher bits. Older
+// builds trust an entry only if the number is 1.
 const (
 	flagTrusted       = 1
 	flagTrustedCoarse = 2 // older builds set flagTrusted on racily clean stamps of whole seconds
@@ -287,52 +286,52 @@ func (e *entry) trustedFlag() uint64 {
 	return flagTrusted
 }
 
-// load reads the index that save wrote. Where there is none, or it is damaged, it is nil: what
-// a tree holds can always be read again.
+// load reads an index written by save. It returns nil if the file is missing or corrupt, because an
+// index can always be rebuilt from the tree.
 func load(path string) (*index, error) {
 	body, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // as said
+		return nil, nil //nolint:nilnil // nil means no index
 	}
 	if err != nil {
 		return nil, err
 	}
 	tail := len(body) - len(sum{})
 	if tail < len(indexMagic) || string(body[:len(indexMagic)]) != indexMagic || xxh3.Hash128(body[:tail]).Bytes() != [16]byte(body[tail:]) {
-		return nil, nil //nolint:nilnil // as said
+		return nil, nil //nolint:nilnil // nil means no index
 	}
 	p := &parser{b: body[len(indexMagic):tail]}
-	known := clock{boot: p.string(), at: int64(p.uvarint())}.lasts() //nolint:gosec // as it was written
+	sameClock := clock{boot: p.string(), bootTime: int64(p.uvarint())}.unchanged() //nolint:gosec // reverses the conversion in the encoder
 	var sum digest
 	copy(sum[:], p.bytes(uint64(len(sum))))
 	entries := make([]*entry, 0, min(p.uvarint(), uint64(len(body))))
 	for len(p.b) > 0 {
 		e := p.entry(true)
-		e.seen = stamp{inode: p.uvarint(), ctime: p.moment(), mtime: p.moment(), size: int64(p.uvarint())} //nolint:gosec // as it was written
+		e.seen = stamp{inode: p.uvarint(), ctime: p.timestamp(), mtime: p.timestamp(), size: int64(p.uvarint())} //nolint:gosec // reverses the conversion in the encoder
 		flags := p.uvarint()
-		e.trusted, e.dropped = known && flags&e.trustedFlag() != 0, attrSet(flags>>flagBits)
+		e.trusted, e.dropped = sameClock && flags&e.trustedFlag() != 0, attrSet(flags>>flagBits)
 		entries = append(entries, e)
 	}
 	if p.failed {
-		return nil, nil //nolint:nilnil // as said
+		return nil, nil //nolint:nilnil // nil means no index
 	}
 	x := newIndex(entries)
 	x.sum = &sum
 	return x, nil
 }
 
-// save writes an index so that load finds all of it or nothing.
-func (x *index) save(path string, promise atomicfile.Promise) error {
+// save writes the index atomically.
+func (x *index) save(path string, durability atomicfile.Promise) error {
 	now := readClock()
 	b := appendString([]byte(indexMagic), now.boot)
-	b = binary.AppendUvarint(b, uint64(now.at)) //nolint:gosec // read back as it is
+	b = binary.AppendUvarint(b, uint64(now.bootTime)) //nolint:gosec // load reverses the conversion
 	sum := x.digest()
 	b = append(b, sum[:]...)
 	b = binary.AppendUvarint(b, uint64(len(x.entries)))
 	for _, e := range x.entries {
 		b = e.appendTo(b, true)
 		b = binary.AppendUvarint(b, e.seen.inode)
-		b = appendMoment(appendMoment(b, e.seen.ctime), e.seen.mtime)
+		b = appendTimestamp(appendTimestamp(b, e.seen.ctime), e.seen.mtime)
 		b = binary.AppendUvarint(b, uint64(e.seen.size)) //nolint:gosec // not negative
 		flags := uint64(e.dropped) << flagBits
 		if e.trusted {
@@ -340,38 +339,38 @@ func (x *index) save(path string, promise atomicfile.Promise) error {
 		}
 		b = binary.AppendUvarint(b, flags)
 	}
-	all := xxh3.Hash128(b).Bytes()
-	b = append(b, all[:]...)
-	if promise == atomicfile.Synced {
+	checksum := xxh3.Hash128(b).Bytes()
+	b = append(b, checksum[:]...)
+	if durability == atomicfile.Synced {
 		return atomicfile.Write(path, b)
 	}
 	return atomicfile.WriteUnsynced(path, b)
 }
 
-// A clock is the wall clock of one boot. After another boot, or when it was set, files may have
-// changed and bear the same times as before.
+// clock identifies the wall clock of one boot. After a reboot or a clock step, a file may have
+// changed and still have the same timestamps.
 type clock struct {
-	boot string
-	at   int64 // when the machine was started, by that clock, in ns
+	boot     string
+	bootTime int64 // wall-clock time of the boot, in ns
 }
 
 func readClock() clock {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	var wall, since unix.Timespec
-	if err != nil || unix.ClockGettime(unix.CLOCK_REALTIME, &wall) != nil || unix.ClockGettime(unix.CLOCK_BOOTTIME, &since) != nil {
+	var wall, uptime unix.Timespec
+	if err != nil || unix.ClockGettime(unix.CLOCK_REALTIME, &wall) != nil || unix.ClockGettime(unix.CLOCK_BOOTTIME, &uptime) != nil {
 		return clock{}
 	}
-	return clock{boot: string(boot), at: wall.Nano() - since.Nano()}
+	return clock{boot: string(boot), bootTime: wall.Nano() - uptime.Nano()}
 }
 
-// lasts tells whether it is the same clock still.
-func (c clock) lasts() bool {
-	const step = 10_000_000 // ns; less is how long it takes to read two clocks
+// unchanged reports whether there has been no reboot or clock step since c was read.
+func (c clock) unchanged() bool {
+	const step = 10_000_000 // ns; allows for the time between reading the two clocks
 	now := readClock()
-	return c.boot != "" && c.boot == now.boot && c.at-now.at < step && now.at-c.at < step
+	return c.boot != "" && c.boot == now.boot && c.bootTime-now.bootTime < step && now.bootTime-c.bootTime < step
 }
 
-// clean tells whether a path is one of an index: below the top, without detours.
-func clean(p string) bool {
+// isCleanPath reports whether p is a valid index path: clean, relative and within the root.
+func isCleanPath(p string) bool {
 	return p == "" || path.Clean(p) == p && p[0] != '/' && p != "." && p != ".." && !strings.HasPrefix(p, "../")
 }

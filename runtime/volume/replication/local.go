@@ -8,16 +8,16 @@ import (
 	"sync"
 )
 
-// CopyFrom replicates a group of volumes from another store of this process into s.
+// ReplicateFrom replicates a group of volumes into s from another store in this process.
 func (s *Store) CopyFrom(ctx context.Context, from *Store, g Group) ([]Report, error) {
 	conns, errs := make([]io.ReadWriteCloser, len(g.Members)), make([]error, len(g.Members))
 	var wg sync.WaitGroup
 	for i, m := range g.Members {
-		here, there := pipe()
-		conns[i] = here
+		sendEnd, recvEnd := pipe()
+		conns[i] = sendEnd
 		wg.Go(func() {
-			defer func() { _ = there.Close() }()
-			_, errs[i] = s.Receive(ctx, there, Target(m))
+			defer func() { _ = recvEnd.Close() }()
+			_, errs[i] = s.Receive(ctx, recvEnd, Target(m))
 		})
 	}
 	reports, err := from.Send(ctx, conns, g)
@@ -25,7 +25,7 @@ func (s *Store) CopyFrom(ctx context.Context, from *Store, g Group) ([]Report, e
 	return reports, cmp.Or(err, cmp.Or(errs...))
 }
 
-// A duplex is one end of a connection within the process.
+// duplex is one end of an in-process connection.
 type duplex struct {
 	*io.PipeReader
 	*io.PipeWriter

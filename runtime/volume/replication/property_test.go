@@ -11,51 +11,52 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-// A garden is a volume that changes at random, and all the moments that it had.
-type garden struct {
-	*gardener
-	store   *Store
-	moments []picture
+// randomVolume is a volume that changes randomly. It records each of its states.
+type randomVolume struct {
+	*mutator
+	store  *Store
+	states []treeState
 }
 
-func newGarden(t testing.TB, seed uint64) *garden {
+func newRandomVolume(t testing.TB, seed uint64) *randomVolume {
 	t.Helper()
 	a := volumeWith(t, "v1", 1, nil)
-	g := &garden{store: a, gardener: &gardener{t: t, dir: a.volume("v1", dataDir), rand: rand.New(rand.NewPCG(seed, 0))}}
-	g.grow(40)
+	g := &randomVolume{store: a, mutator: &mutator{t: t, dir: a.volumePath("v1", dataDir), rand: rand.New(rand.NewPCG(seed, 0))}}
+	g.mutate(40)
 	return g
 }
 
-func (g *garden) grow(n int) {
+func (g *randomVolume) mutate(n int) {
 	for range n {
 		g.change()
 	}
-	g.moments = append(g.moments, look(g.t, g.dir))
+	g.states = append(g.states, describeTree(g.t, g.dir))
 }
 
-// source changes the volume during the copy as well.
-func (g *garden) source() single {
+// source returns a group that keeps changing the volume during the transfer.
+func (g *randomVolume) source() single {
 	return single{
 		ID: "v1", Generation: 1,
-		Progress: func(Progress) { g.grow(1) },
+		Progress: func(Progress) { g.mutate(1) },
 		Freeze: func(ctx context.Context, work func(context.Context) error) error {
-			g.grow(3)
-			defer g.grow(3)
+			g.mutate(3)
+			defer g.mutate(3)
 			return work(ctx)
 		},
 	}
 }
 
-// has looks for the moment of the volume that a copy has.
-func (g *garden) has(when string, dir string, since int) int {
+// findState returns the index of the latest recorded state, starting at since, that dir matches. It
+// fails the test if there is none.
+func (g *randomVolume) findState(when string, dir string, since int) int {
 	g.t.Helper()
-	got := look(g.t, dir)
-	for i := len(g.moments) - 1; i >= since; i-- {
-		if g.moments[i].differs(got) == "" {
+	got := describeTree(g.t, dir)
+	for i := len(g.states) - 1; i >= since; i-- {
+		if g.states[i].diff(got) == "" {
 			return i
 		}
 	}
-	g.t.Fatalf("%s: it is no moment of the volume since %d; beside the last one:\n%s", when, since, g.moments[len(g.moments)-1].differs(got))
+	g.t.Fatalf("%s: replica matches no state of the volume since %d; diff to the latest:\n%s", when, since, g.states[len(g.states)-1].diff(got))
 	return 0
 }
 
@@ -63,15 +64,15 @@ func TestACopyIsOneMomentOfAVolumeThatChangesMeanwhile(t *testing.T) {
 	t.Parallel()
 	for seed := range testtier.Size[uint64](1, 8, 32) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			g := newGarden(t, seed)
+			g := newRandomVolume(t, seed)
 			b := Open(memoryDir(t))
 			last := 0
 			for n := range 6 {
 				if _, err := b.copyOne(t.Context(), g.store, g.source()); err != nil {
 					t.Fatal(err)
 				}
-				last = g.has(fmt.Sprintf("copy %d", n), b.copy("v1", dataDir), last)
-				g.grow(g.rand.IntN(10))
+				last = g.findState(fmt.Sprintf("copy %d", n), b.replicaPath("v1", dataDir), last)
+				g.mutate(g.rand.IntN(10))
 			}
 		})
 	}
@@ -79,11 +80,11 @@ func TestACopyIsOneMomentOfAVolumeThatChangesMeanwhile(t *testing.T) {
 
 var errCrash = errors.New("crash")
 
-// crashing copies, and has the receiver end without another word before its nth step. It
-// returns false if there are not so many.
-func (g *garden) crashing(b *Store, nth int) (crashed bool) {
+// replicateAndCrash replicates the volume and makes the receiver crash before its nth step. It
+// returns false if the transfer has fewer steps.
+func (g *randomVolume) replicateAndCrash(b *Store, nth int) (crashed bool) {
 	g.t.Helper()
-	here, there := pipe()
+	sendEnd, recvEnd := pipe()
 	received := make(chan error, 1)
 	b.step = func(string) {
 		if nth--; nth < 0 {
@@ -91,22 +92,22 @@ func (g *garden) crashing(b *Store, nth int) (crashed bool) {
 		}
 	}
 	go func() {
-		defer there.Close()
+		defer recvEnd.Close()
 		defer func() {
 			if r := recover(); r != nil {
 				received <- errCrash
 			}
 		}()
-		_, err := b.Receive(g.t.Context(), there, Target{ID: "v1", Generation: 1})
+		_, err := b.Receive(g.t.Context(), recvEnd, Target{ID: "v1", Generation: 1})
 		received <- err
 	}()
-	_, sent := g.store.sendOne(g.t.Context(), here, g.source())
+	_, sendErr := g.store.sendOne(g.t.Context(), sendEnd, g.source())
 	err := <-received
 	if errors.Is(err, errCrash) {
 		return true
 	}
-	if err != nil || sent != nil {
-		g.t.Fatal(err, sent)
+	if err != nil || sendErr != nil {
+		g.t.Fatal(err, sendErr)
 	}
 	return false
 }
@@ -115,28 +116,28 @@ func TestACopyOutlivesACrashAtEachStep(t *testing.T) {
 	t.Parallel()
 	for seed := range testtier.Size[uint64](1, 4, 16) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			g := newGarden(t, seed)
+			g := newRandomVolume(t, seed)
 			dir := memoryDir(t)
-			last, whole := 0, false
+			last, complete := 0, false
 			for nth := 0; ; nth += 1 + g.rand.IntN(1+nth/4) {
-				crashed := g.crashing(Open(dir), nth)
-				b := Open(dir) // as after a start of the agent
+				crashed := g.replicateAndCrash(Open(dir), nth)
+				b := Open(dir) // as after an agent restart
 				c, err := b.finish(t.Context(), "v1")
 				if err != nil {
 					t.Fatal(err)
 				}
 				if c.Number > 0 {
-					last, whole = g.has(fmt.Sprintf("a crash before step %d", nth), b.copy("v1", dataDir), last), true
-				} else if whole {
-					t.Fatalf("a crash before step %d: no copy is whole any more", nth)
+					last, complete = g.findState(fmt.Sprintf("crash before step %d", nth), b.replicaPath("v1", dataDir), last), true
+				} else if complete {
+					t.Fatalf("crash before step %d: the complete replica was lost", nth)
 				}
 				if !crashed && c.Number > 2 {
 					break
 				}
-				g.grow(g.rand.IntN(6))
+				g.mutate(g.rand.IntN(6))
 			}
-			if _, err := os.Stat(Open(dir).copy("v1", redoFile)); !os.IsNotExist(err) {
-				t.Errorf("the redo is left: %v", err)
+			if _, err := os.Stat(Open(dir).replicaPath("v1", redoFile)); !os.IsNotExist(err) {
+				t.Errorf("redo file was not removed: %v", err)
 			}
 		})
 	}

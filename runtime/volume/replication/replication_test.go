@@ -10,18 +10,18 @@ import (
 	"time"
 )
 
-// volumeWith makes a store that has a volume of some files.
+// volumeWith returns a store with one volume that contains the given files.
 func volumeWith(t testing.TB, id string, generation int64, files map[string]string) *Store {
 	t.Helper()
 	s := Open(memoryDir(t))
-	if err := os.MkdirAll(s.volume(id, dataDir), 0o700); err != nil {
+	if err := os.MkdirAll(s.volumePath(id, dataDir), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := writeJSON(s.volume(id, identityFile), identity{ID: id, Generation: generation}); err != nil {
+	if err := writeJSON(s.volumePath(id, identityFile), identity{ID: id, Generation: generation}); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range files {
-		write(t, s.volume(id, dataDir, name), text)
+		write(t, s.volumePath(id, dataDir, name), text)
 	}
 	return s
 }
@@ -48,32 +48,32 @@ func TestAVolumeGoesOnFromItsCopyAndBack(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b/c": "two"})
 	b := Open(memoryDir(t))
 	if _, err := b.Promote(ctx, "v1", 2); !errors.Is(err, ErrNoCopy) {
-		t.Errorf("promote without a copy: got %v, want ErrNoCopy", err)
+		t.Errorf("Promote without a replica: got %v, want ErrNoReplica", err)
 	}
 	for n := int64(1); n <= 2; n++ {
 		r, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1})
 		if err != nil || r.Copy.Number != n || r.Copy.Bytes != 6 || r.Copy.At.IsZero() {
-			t.Fatalf("copy %d: got %+v, %v", n, r, err)
+			t.Fatalf("transfer %d: got %+v, %v", n, r, err)
 		}
 	}
-	for range 2 { // it can be repeated
+	for range 2 { // Promote is idempotent
 		if _, err := b.Promote(ctx, "v1", 2); err != nil {
 			t.Fatal(err)
 		}
 	}
-	wantText(t, b.volume("v1", dataDir, "b/c"), "two")
+	wantText(t, b.volumePath("v1", dataDir, "b/c"), "two")
 
 	if _, err := a.copyOne(ctx, b, single{ID: "v1", Generation: 2}); !errors.Is(err, ErrOwned) {
-		t.Errorf("copy over an owner: got %v, want ErrOwned", err)
+		t.Errorf("transfer to an owner: got %v, want ErrOwned", err)
 	}
 	if err := a.Demote(ctx, "v1", time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	write(t, b.volume("v1", dataDir, "a"), "changed")
+	write(t, b.volumePath("v1", dataDir, "a"), "changed")
 	if _, err := a.copyOne(ctx, b, single{ID: "v1", Generation: 2}); err != nil {
 		t.Fatal(err)
 	}
-	wantText(t, a.copy("v1", dataDir, "a"), "changed")
+	wantText(t, a.replicaPath("v1", dataDir, "a"), "changed")
 }
 
 func TestDataOfALaterOwnerIsNeverOverwritten(t *testing.T) {
@@ -85,23 +85,23 @@ func TestDataOfALaterOwnerIsNeverOverwritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := c.copyOne(ctx, earlier, single{ID: "v1", Generation: 2}); !errors.Is(err, ErrGeneration) {
-		t.Errorf("copy of an earlier owner: got %v, want ErrGeneration", err)
+		t.Errorf("transfer from an earlier owner: got %v, want ErrGeneration", err)
 	}
-	wantText(t, c.copy("v1", dataDir, "a"), "new")
+	wantText(t, c.replicaPath("v1", dataDir, "a"), "new")
 
 	if err := earlier.SetAside(ctx, "v1", "old-owner"); err != nil {
 		t.Fatal(err)
 	}
 	got, err := earlier.Asides()
 	if err != nil || len(got) != 1 || got[0].Name != "old-owner" || got[0].Generation != 2 {
-		t.Fatalf("set aside: got %+v, %v", got, err)
+		t.Fatalf("quarantined: got %+v, %v", got, err)
 	}
 	wantText(t, filepath.Join(got[0].Dir, "a"), "old")
 	if err := earlier.RemoveAside("v1", "old-owner"); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := earlier.Asides(); err != nil || len(got) != 0 {
-		t.Errorf("after its removal: got %+v, %v", got, err)
+		t.Errorf("quarantined after removal: got %+v, %v; want none", got, err)
 	}
 }
 
@@ -112,18 +112,18 @@ func TestAnEarlierOwnerReplacesNoLaterCopy(t *testing.T) {
 	if _, err := b.copyOne(ctx, later, single{ID: "v1", Generation: 3}); err != nil {
 		t.Fatal(err)
 	}
-	// It was in the bin while the copy came in.
-	write(t, b.volume("v1", dataDir, "a"), "old")
-	if err := errors.Join(writeJSON(b.volume("v1", identityFile), identity{ID: "v1", Generation: 1}), b.Demote(ctx, "v1", time.Now())); err != nil {
+	// The old volume was in the trash when the replica arrived.
+	write(t, b.volumePath("v1", dataDir, "a"), "old")
+	if err := errors.Join(writeJSON(b.volumePath("v1", identityFile), identity{ID: "v1", Generation: 1}), b.Demote(ctx, "v1", time.Now())); err != nil {
 		t.Fatal(err)
 	}
-	wantText(t, b.copy("v1", dataDir, "a"), "new")
+	wantText(t, b.replicaPath("v1", dataDir, "a"), "new")
 	if got, err := b.Asides(); err != nil || len(got) != 1 || got[0].Name != "owner-1" {
-		t.Errorf("set aside: got %+v, %v", got, err)
+		t.Errorf("quarantined: got %+v, %v", got, err)
 	}
 }
 
-func rested(context.Context) error { return nil }
+func noWriters(context.Context) error { return nil }
 
 func TestTheLastCopyOfAMoveIsMadeInOnePass(t *testing.T) {
 	ctx := t.Context()
@@ -132,23 +132,23 @@ func TestTheLastCopyOfAMoveIsMadeInOnePass(t *testing.T) {
 	if _, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1}); err != nil {
 		t.Fatal(err)
 	}
-	last := single{ID: "v1", Generation: 1, Await: rested, Freeze: func(context.Context, func(context.Context) error) error {
-		return errors.New("it was frozen, and nothing writes")
+	last := single{ID: "v1", Generation: 1, Await: noWriters, Freeze: func(context.Context, func(context.Context) error) error {
+		return errors.New("unexpected freeze without writers")
 	}}
-	for n := range 3 { // the third finds it unchanged
+	for n := range 3 { // the third transfer has no changes
 		if n < 2 {
-			write(t, a.volume("v1", dataDir, "a"), fmt.Sprint("changed ", n))
+			write(t, a.volumePath("v1", dataDir, "a"), fmt.Sprint("changed ", n))
 		}
 		r, err := b.copyOne(ctx, a, last)
 		if err != nil || r.Passes != 1 || r.Copy.Number != int64(n)+2 {
-			t.Fatalf("copy %d: got %+v, %v", n, r, err)
+			t.Fatalf("transfer %d: got %+v, %v", n, r, err)
 		}
 	}
 	if _, err := b.Promote(ctx, "v1", 2); err != nil {
 		t.Fatal(err)
 	}
-	wantText(t, b.volume("v1", dataDir, "a"), "changed 1")
-	wantText(t, b.volume("v1", dataDir, "b/c"), "two")
+	wantText(t, b.volumePath("v1", dataDir, "a"), "changed 1")
+	wantText(t, b.volumePath("v1", dataDir, "b/c"), "two")
 }
 
 func TestWhatSomebodyHasWrittenToACopyIsMendedByTheLast(t *testing.T) {
@@ -158,13 +158,13 @@ func TestWhatSomebodyHasWrittenToACopyIsMendedByTheLast(t *testing.T) {
 	if _, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1}); err != nil {
 		t.Fatal(err)
 	}
-	write(t, b.copy("v1", dataDir, "b"), "written to the copy")
-	write(t, a.volume("v1", dataDir, "a"), "changed")
-	for range 2 { // the first finds out
-		if _, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1, Await: rested}); err == nil {
+	write(t, b.replicaPath("v1", dataDir, "b"), "written to the replica")
+	write(t, a.volumePath("v1", dataDir, "a"), "changed")
+	for range 2 { // the first attempt detects the modification
+		if _, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1, Await: noWriters}); err == nil {
 			break
 		}
 	}
-	wantText(t, b.copy("v1", dataDir, "a"), "changed")
-	wantText(t, b.copy("v1", dataDir, "b"), "two")
+	wantText(t, b.replicaPath("v1", dataDir, "a"), "changed")
+	wantText(t, b.replicaPath("v1", dataDir, "b"), "two")
 }

@@ -13,100 +13,101 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A sending is the transfer of one member of a group.
-type sending struct {
+// sender transfers one member of a group.
+type sender struct {
 	store  *Store
 	group  *transfer
 	member int // index in the group
-	who    identity
+	ident  identity
 	conn   io.ReadWriteCloser
 	frames inbox
 	sum    hash.Hash
 	report Report
 
-	saved *index // the volume's index on disk
-	base  *index // the receiver's index before the transfer
-	here  *index // the volume as last read
-	there *index // what the receiver has now
-	total int64
-	pass  *scan
+	saved  *index // the volume's index on disk
+	base   *index // the receiver's index before the transfer
+	local  *index // the volume as last scanned
+	remote *index // the receiver's current state
+	total  int64
+	pass   *scan
 }
 
-func (s *Store) newSending(t *transfer, member int, conn io.ReadWriteCloser, done <-chan struct{}) (*sending, error) {
+func (s *Store) newSender(t *transfer, member int, conn io.ReadWriteCloser, done <-chan struct{}) (*sender, error) {
 	m := t.Members[member]
 	if err := plainName(m.ID); err != nil {
 		return nil, err
 	}
-	who, err := s.owned(m)
+	ident, err := s.owned(m)
 	if err != nil {
 		return nil, err
 	}
-	saved, err := load(s.volume(m.ID, indexFile))
+	saved, err := load(s.volumePath(m.ID, indexFile))
 	if err != nil {
 		return nil, err
 	}
-	w := &sending{store: s, group: t, member: member, who: who, conn: conn, sum: sha256.New(), saved: saved, here: saved}
+	w := &sender{store: s, group: t, member: member, ident: ident, conn: conn, sum: sha256.New(), saved: saved, local: saved}
 	if saved != nil {
 		w.total, _ = saved.size()
 	}
-	w.frames = listen(conn, done) // from the start, so that a failed receiver ends the transfer
+	w.frames = listen(conn, done) // start now, so that a receiver's failure ends the transfer
 	return w, nil
 }
 
-// saveIndex saves the index even after a failure, so that files need not be read again. If the
-// disk is full, they are.
-func (w *sending) saveIndex() {
-	if w.here != w.saved && w.here != nil && w.group.Await == nil {
-		_ = w.here.save(w.store.volume(w.who.ID, indexFile), atomicfile.Unsynced)
+// saveIndex saves the index even after a failure, so that the files need not be read again. It
+// ignores errors such as a full disk, which only cost a rescan.
+func (w *sender) saveIndex() {
+	if w.local != w.saved && w.local != nil && w.group.Await == nil {
+		_ = w.local.save(w.store.volumePath(w.ident.ID, indexFile), atomicfile.Unsynced)
 	}
 }
 
-// owned returns the identity of a volume that may be sent.
+// owned returns the identity of a volume, or an error if it may not be sent.
 func (s *Store) owned(m Member) (identity, error) {
-	who, err := readIdentity(s.volume(m.ID), m.ID)
-	if err == nil && who.Generation != m.Generation {
-		err = fmt.Errorf("volume %s is here with generation %d, not %d: %w", m.ID, who.Generation, m.Generation, ErrGeneration)
+	ident, err := readIdentity(s.volumePath(m.ID), m.ID)
+	if err == nil && ident.Generation != m.Generation {
+		err = fmt.Errorf("volume %s has generation %d on this node, not %d: %w", m.ID, ident.Generation, m.Generation, ErrGeneration)
 	}
-	return who, err
+	return ident, err
 }
 
-// answer waits for the next frame, of a kind unless the other side has failed.
-func (w *sending) answer(ctx context.Context, kind byte) ([]byte, error) {
+// expect waits for the next frame, which must be of the given kind. It returns the receiver's error
+// if it reports one.
+func (w *sender) expect(ctx context.Context, kind byte) ([]byte, error) {
 	for {
 		got, body, err := w.frames.next(ctx)
 		switch {
 		case err != nil:
 			return nil, err
-		case got == frameAlive:
+		case got == frameKeepalive:
 			w.progress()
 		case got == kind:
 			return body, nil
-		case got == frameAnswer:
-			_, err := readAnswer(body)
-			return nil, cmp.Or(err, errForeign)
+		case got == frameResponse:
+			_, err := readResponse(body)
+			return nil, cmp.Or(err, errProtocol)
 		default:
-			return nil, errForeign
+			return nil, errProtocol
 		}
 	}
 }
 
-// write sends a frame. What the other side says of a failure is worth more than that nothing
-// can be written any more.
-func (w *sending) write(ctx context.Context, frame []byte) error {
-	for said := true; said; {
+// write sends a frame. If the receiver has reported an error, write returns that rather than the
+// less useful write error.
+func (w *sender) write(ctx context.Context, frame []byte) error {
+	for pending := true; pending; {
 		select {
 		case f := <-w.frames:
 			switch {
 			case f.err != nil:
 				return f.err
-			case f.kind == frameAnswer:
-				_, err := readAnswer(f.body)
-				return cmp.Or(err, errForeign)
-			case f.kind != frameAlive:
-				return errForeign
+			case f.kind == frameResponse:
+				_, err := readResponse(f.body)
+				return cmp.Or(err, errProtocol)
+			case f.kind != frameKeepalive:
+				return errProtocol
 			}
 		default:
-			said = false
+			pending = false
 		}
 	}
 	for rest := frame; w.group.limit != nil && len(rest) > 0; {
@@ -117,8 +118,8 @@ func (w *sending) write(ctx context.Context, frame []byte) error {
 		rest = rest[n:]
 	}
 	if _, err := w.conn.Write(frame); err != nil {
-		if _, said := w.answer(ctx, frameWelcome); said != nil {
-			return said
+		if _, remoteErr := w.expect(ctx, frameWelcome); remoteErr != nil {
+			return remoteErr
 		}
 		return err
 	}
@@ -127,7 +128,7 @@ func (w *sending) write(ctx context.Context, frame []byte) error {
 	return nil
 }
 
-func (w *sending) progress() {
+func (w *sender) progress() {
 	p := Progress{Pass: w.report.Passes, Sent: w.report.Sent, Total: w.total}
 	if w.pass != nil {
 		p.Read = w.pass.read.Load()
@@ -135,25 +136,25 @@ func (w *sending) progress() {
 	w.group.reportProgress(w.member, p)
 }
 
-// content sends a frame that the copy is made of.
-func (w *sending) content(ctx context.Context, kind byte, plain []byte) error {
-	f := framePacked(kind, plain)
+// content sends a data frame and adds it to the transfer's checksum.
+func (w *sender) content(ctx context.Context, kind byte, plain []byte) error {
+	f := frameCompressed(kind, plain)
 	w.sum.Write(f)
 	return w.write(ctx, f)
 }
 
-// finish sends the changed metadata and the ending, and waits until the replica is committed.
-func (w *sending) finish(ctx context.Context, at time.Time) error {
-	// A disk that was unmounted meanwhile looks like an empty volume.
+// finish sends the changed metadata and the trailer, and waits until the replica is committed.
+func (w *sender) finish(ctx context.Context, at time.Time) error {
+	// A disk that was unmounted during the transfer looks like an empty volume.
 	if _, err := w.store.owned(w.group.Members[w.member]); err != nil {
 		return err
 	}
-	if err := changesTo(w.here, w.base, func(b []byte) error { return w.content(ctx, frameChanges, b) }); err != nil {
+	if err := changesTo(w.local, w.base, func(b []byte) error { return w.content(ctx, frameChanges, b) }); err != nil {
 		return err
 	}
-	end := ending{
-		Copy:  Copy{ID: w.who.ID, Generation: w.who.Generation, Group: w.who.Group, At: at},
-		Index: w.here.digest(), Sum: digest(w.sum.Sum(nil)),
+	end := trailer{
+		Copy:  Copy{ID: w.ident.ID, Generation: w.ident.Generation, Group: w.ident.Group, At: at},
+		Index: w.local.digest(), Sum: digest(w.sum.Sum(nil)),
 	}
 	if w.base != nil {
 		end.Base = w.base.digest()
@@ -161,45 +162,45 @@ func (w *sending) finish(ctx context.Context, at time.Time) error {
 	if err := w.write(ctx, frameJSON(frameEnd, end)); err != nil {
 		return err
 	}
-	body, err := w.answer(ctx, frameAnswer)
+	body, err := w.expect(ctx, frameResponse)
 	if err != nil {
 		return err
 	}
-	w.report.Copy, err = readAnswer(body)
+	w.report.Copy, err = readResponse(body)
 	return err
 }
 
-// greet learns what the other side has.
-func (w *sending) greet(ctx context.Context) error {
-	hello := greeting{Protocol: protocolBuild, ID: w.who.ID, Generation: w.who.Generation, Awaits: w.group.Await != nil, Commit: w.group.commit}
-	if w.here != nil {
-		hello.Index = w.here.digest()
+// handshake sends the hello and obtains the receiver's index.
+func (w *sender) handshake(ctx context.Context) error {
+	hello := helloMsg{Protocol: protocolVersion, ID: w.ident.ID, Generation: w.ident.Generation, Awaits: w.group.Await != nil, Commit: w.group.commit}
+	if w.local != nil {
+		hello.Index = w.local.digest()
 	}
 	if err := w.write(ctx, frameJSON(frameHello, hello)); err != nil {
 		return err
 	}
-	body, err := w.answer(ctx, frameWelcome)
+	body, err := w.expect(ctx, frameWelcome)
 	if err != nil {
 		return err
 	}
-	var answer welcome
-	if err := json.Unmarshal(body, &answer); err != nil {
+	var reply welcomeMsg
+	if err := json.Unmarshal(body, &reply); err != nil {
 		return err
 	}
-	if answer.Same {
-		w.there, w.base = w.here, w.here
+	if reply.Same {
+		w.remote, w.base = w.local, w.local
 		return nil
 	}
 	var entries []*entry
 	for {
-		body, err := w.answer(ctx, frameIndex)
+		body, err := w.expect(ctx, frameIndex)
 		if err != nil {
 			return err
 		}
 		if len(body) == 0 {
 			break
 		}
-		plain, err := unpackFrame(body)
+		plain, err := decompressFrame(body)
 		if err != nil {
 			return err
 		}
@@ -208,45 +209,45 @@ func (w *sending) greet(ctx context.Context) error {
 			entries = append(entries, p.entry(true))
 		}
 		if p.failed {
-			return errForeign
+			return errProtocol
 		}
 	}
 	if len(entries) > 0 {
-		w.there = newIndex(entries)
-		w.base = w.there
+		w.remote = newIndex(entries)
+		w.base = w.remote
 	}
 	return nil
 }
 
-// A passResult describes a pass that ran while the Pods were running.
+// passResult describes a pass that ran while the Pods were running.
 type passResult struct {
 	changed    bool          // some file differed from the previous pass
 	read, sent int64         // bytes
-	took       time.Duration // without the time spent sending
+	took       time.Duration // excluding the time spent sending
 }
 
-// livePass reads the volume once and sends the changed content as it goes.
-func (w *sending) livePass(ctx context.Context) (r passResult, err error) {
+// livePass scans the volume once, sending changed content as it is read.
+func (w *sender) livePass(ctx context.Context) (r passResult, err error) {
 	w.report.Passes++
-	began := time.Now()
+	start := time.Now()
 	s := &scan{frozen: w.group.Await != nil}
 	err = w.scanInto(ctx, s, func(b []byte) error {
 		r.sent += int64(len(b))
 		return w.content(ctx, frameRecords, b)
 	})
-	r.changed, r.read, r.took = s.looked, s.read.Load(), time.Since(began)-s.waited
+	r.changed, r.read, r.took = s.dirty, s.read.Load(), time.Since(start)-s.waited
 	return r, err
 }
 
 // scanInto runs a scan of the volume, and passes the content that the receiver lacks to emit.
-func (w *sending) scanInto(ctx context.Context, s *scan, emit func([]byte) error) error {
-	out := &packer{full: emit}
-	s.last, s.have, s.to = w.here, w.there, out
+func (w *sender) scanInto(ctx context.Context, s *scan, emit func([]byte) error) error {
+	out := &recordWriter{emit: emit}
+	s.last, s.remote, s.dst = w.local, w.remote, out
 	w.pass = s
-	x, err := s.run(withAlive(ctx, w.progress), w.store.volume(w.who.ID, dataDir))
+	x, err := s.run(withKeepalive(ctx, w.progress), w.store.volumePath(w.ident.ID, dataDir))
 	if err != nil {
-		return fmt.Errorf("volume %s: %w", w.who.ID, err)
+		return fmt.Errorf("volume %s: %w", w.ident.ID, err)
 	}
-	w.here, w.there = x, x
+	w.local, w.remote = x, x
 	return out.flush()
 }

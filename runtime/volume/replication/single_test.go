@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A single describes a Group with one member.
+// single describes a Group with one member.
 type single struct {
 	ID         string
 	Generation int64

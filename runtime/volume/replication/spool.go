@@ -5,8 +5,8 @@ import (
 	"os"
 )
 
-// A spool buffers what was read during a freeze until it is sent: up to limit bytes in memory,
-// the rest in an unlinked file.
+// spool buffers data read during a freeze until it is sent. It keeps up to limit bytes in memory
+// and the rest in an unlinked file.
 type spool struct {
 	dir    string
 	limit  int
@@ -38,7 +38,7 @@ func (h *spool) put(b []byte) error {
 	return err
 }
 
-// each gives back all of it in order, and keeps none.
+// each calls do with the buffered data in order, releasing memory as it goes.
 func (h *spool) each(do func([]byte) error) error {
 	for i, b := range h.memory {
 		h.memory[i] = nil

@@ -13,11 +13,11 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// A status is what the kernel says of a file.
+// status is the result of statx.
 type status struct {
 	stamp
 	mode, uid, gid, links uint32
-	special, device       uint64
+	rdev, device          uint64
 	sparse                bool
 	mountRoot             bool // true if the kernel does not report it
 }
@@ -34,31 +34,33 @@ func statAt(fd int, name string, flags int) (status, error) {
 		}
 		return status{
 			stamp: stamp{
-				inode: st.Ino, size: int64(st.Size), //nolint:gosec // no file is that large
-				ctime: moment{st.Ctime.Sec, st.Ctime.Nsec}, mtime: moment{st.Mtime.Sec, st.Mtime.Nsec},
+				inode: st.Ino, size: int64(st.Size), //nolint:gosec // file sizes fit in int64
+				ctime: timestamp{st.Ctime.Sec, st.Ctime.Nsec}, mtime: timestamp{st.Mtime.Sec, st.Mtime.Nsec},
 			},
 			mode: uint32(st.Mode), uid: st.Uid, gid: st.Gid, links: st.Nlink,
-			special: unix.Mkdev(st.Rdev_major, st.Rdev_minor), device: unix.Mkdev(st.Dev_major, st.Dev_minor),
+			rdev: unix.Mkdev(st.Rdev_major, st.Rdev_minor), device: unix.Mkdev(st.Dev_major, st.Dev_minor),
 			sparse:    st.Blocks*512 < st.Size,
 			mountRoot: st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 || st.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT == 0,
 		}, nil
 	}
 }
 
-// gone tells whether a name has vanished, or become another kind of file, since it was looked at.
-func gone(err error) bool {
+// isVanished reports whether err means that a file was removed or changed type after it was
+// statted.
+func isVanished(err error) bool {
 	return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ENXIO)
 }
 
-// clockTick is an upper bound for the step of the kernel's clock for file times.
+// clockTick is an upper bound on the resolution of the kernel's clock for file times.
 const clockTick = 20 * time.Millisecond
 
 // coarse reports whether the time may come from a file system that stores whole seconds, such as
 // ext4 with 128-byte inodes.
-func (m moment) coarse() bool { return m.nsec == 0 }
+func (m timestamp) coarse() bool { return m.nsec == 0 }
 
-// settledAt reports whether every change after t gives the file another stamp. Otherwise the stamp
-// is what git calls racily clean: a second write within the same timestamp would not show.
+// settledAt reports whether every change after t gives the file a different stamp. Otherwise the
+// stamp is what git calls racily clean: a second write within the same timestamp would go
+// unnoticed.
 func (s stamp) settledAt(t time.Time) bool {
 	granularity := clockTick
 	if s.ctime.coarse() {
@@ -68,7 +70,7 @@ func (s stamp) settledAt(t time.Time) bool {
 }
 
 // storedAs reports whether a file system with less precision or range may store m as stored.
-func (m moment) storedAs(stored moment) bool {
+func (m timestamp) storedAs(stored timestamp) bool {
 	clamped := math.MaxInt32 <= stored.sec && stored.sec < m.sec || m.sec < stored.sec && stored.sec <= math.MinInt32
 	return m == stored || stored.coarse() && (stored.sec == m.sec || clamped)
 }
@@ -78,8 +80,9 @@ func pathError(op, path string, err error) error {
 	return &fs.PathError{Op: op, Path: disk.QuotePath(cmp.Or(path, ".")), Err: err}
 }
 
-// inFolder names a file for calls that take no descriptor of its folder.
-func inFolder(fd int, name string) string {
+// pathAt returns a path to name in the directory fd, for calls that do not accept a directory
+// descriptor.
+func pathAt(fd int, name string) string {
 	if name == "" {
 		return fmt.Sprintf("/proc/self/fd/%d/.", fd)
 	}

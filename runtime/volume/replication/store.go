@@ -1,7 +1,8 @@
-// Package replication owns the copies of persistent volumes: how one is made on another
-// machine or beside the volume, what of it is on disk, and how it becomes a volume that Pods
-// mount. A copy is one moment of the volume, or it does not count. It runs over any
-// connection; who keeps copies, when they are made and who owns a volume is decided elsewhere.
+// Package replication maintains replicas of persistent volumes. It transfers a volume to another
+// node or to a local store, manages replicas on disk, and promotes them to volumes that Pods can
+// mount. A replica is usable only if it represents a single point in time. The protocol runs over
+// any connection. The caller decides where replicas are kept, when they are updated and which node
+// owns a volume.
 package replication
 
 import (
@@ -19,104 +20,103 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// The folders of a store. A volume is the folder dir/ID, as runtime/volume has it.
+// Names within a store. A volume is the directory dir/ID, as laid out by runtime/volume.
 const (
-	copiesDir = ".copies" // by volume
-	asideDir  = ".aside"  // by volume and name
-	localDir  = ".local"  // a store of copies of this machine's own volumes
+	replicasDir   = ".copies" // by volume ID
+	quarantineDir = ".aside"  // by volume ID and name
+	localDir      = ".local"  // a store for replicas of this node's own volumes
 
 	dataDir      = "data"
 	identityFile = "volume.json"
-	copyFile     = "copy.json"
-	indexFile    = "index" // of the data, of a volume or a copy
-	partFile     = "part"  // a copy that comes in
-	redoFile     = "redo"  // one that is whole, and not in the data yet
+	replicaFile  = "copy.json"
+	indexFile    = "index" // index of the data of a volume or replica
+	partFile     = "part"  // an update that is being received
+	redoFile     = "redo"  // a committed update that has not been applied yet
 )
 
-// Errors that callers branch on. They come back over the connection, too.
+// Errors that callers can test for. They are preserved across the connection.
 var (
-	// ErrNoCopy says that there is no whole copy of the volume here.
-	ErrNoCopy = errors.New("there is no whole copy of it here")
-	// ErrNoVolume says that the volume's own folder is not here, or has no volume.json.
-	ErrNoVolume = errors.New("the volume is not here")
-	// ErrGeneration says that somebody has data of a later owner. It is never overwritten.
-	ErrGeneration = errors.New("there is data of a later owner")
-	// ErrOwned says that who should receive a copy has the volume itself. Demote or SetAside
-	// it first.
-	ErrOwned = errors.New("the volume itself is here")
-	// ErrBusy says that the copy is being made, read or promoted. Try again later.
-	ErrBusy = errors.New("the copy is in use")
-	// ErrFreeze says that the last part of a copy would take, or took, longer than the Pods
-	// may be frozen. The last whole copy stays.
+	// ErrNoReplica means that this node has no complete replica of the volume.
+	ErrNoCopy = errors.New("no complete replica on this node")
+	// ErrNoVolume means that the volume's directory is missing or has no volume.json.
+	ErrNoVolume = errors.New("the volume is not on this node")
+	// ErrGeneration means that data from a later owner exists. Such data is never overwritten.
+	ErrGeneration = errors.New("data from a later owner exists")
+	// ErrOwned means that the receiver has the volume itself. Call Demote or Quarantine first.
+	ErrOwned = errors.New("this node has the volume itself")
+	// ErrBusy means that the replica is being updated, read or promoted. Try again later.
+	ErrBusy = errors.New("the replica is in use")
+	// ErrFreeze means that the final pass would take, or took, longer than the Pods may be frozen.
+	// The last complete replica remains.
 	ErrFreeze = errors.New("the Pods would be frozen for too long")
-	// ErrFull says that the disk of the copy's node has no room for it.
-	ErrFull = errors.New("the disk for the copy is full")
+	// ErrFull means that the receiver's disk has no space for the replica.
+	ErrFull = errors.New("the replica's disk is full")
 )
 
-// A Store is the copies in one folder: that in which runtime/volume keeps persistent volumes.
-// One process has one Store of it at a time.
+// Store manages the replicas in the directory where runtime/volume keeps persistent volumes. A
+// process must have only one Store per directory at a time.
 type Store struct {
-	// Present tells why the folder is not the one that had the copies, as its disk is not mounted;
-	// nil: it always is.
+	// Present, if not nil, returns an error while the directory's disk is not mounted.
 	Present func() error
 
 	dir  string
-	step func(string) // told before each step that writes to a copy; tests fail there
+	step func(string) // called before each write to a replica; tests inject failures here
 
 	mu   sync.Mutex
-	busy map[string]*use // by volume
-	// checked is when the files of a copy were last compared with its index, by volume.
+	busy map[string]*holder // by volume ID
+	// checked is when each replica's files were last compared with its index, by volume ID.
 	checked map[string]time.Time
 	commits map[string]*groupCommit // by token
 }
 
-// Open returns the store of a folder, which need not be there yet. It touches no disk.
+// Open returns the store for dir, which need not exist yet. It does not access the disk.
 func Open(dir string) *Store {
-	return &Store{dir: dir, step: func(string) {}, busy: map[string]*use{}, checked: map[string]time.Time{}, commits: map[string]*groupCommit{}}
+	return &Store{dir: dir, step: func(string) {}, busy: map[string]*holder{}, checked: map[string]time.Time{}, commits: map[string]*groupCommit{}}
 }
 
-// Local returns a store for copies of this machine's own volumes, beside them. It is another
-// one at each call: keep it.
+// Local returns a store for local replicas of this node's own volumes. Each call returns a new
+// Store, so call it once and keep the result.
 func (s *Store) Local() *Store { return Open(filepath.Join(s.dir, localDir)) }
 
-// A Copy is the state of a copy on disk. The last whole one stays until the next is.
+// Replica is the state of a replica on disk. The last complete version remains until the next one
+// is complete.
 type Copy struct {
-	ID         string    `json:"id"`          // the volume's
-	Generation int64     `json:"generation"`  // of the owner that it is of
-	Number     int64     `json:"number"`      // counts the whole copies that were made here; 0: none is whole yet
-	At         time.Time `json:"at,omitzero"` // the moment of the volume that it has, by the owner's clock; of none that is whole: when it was begun
-	Bytes      int64     `json:"bytes"`       // of all files' content
-	Files      int64     `json:"files"`       // all entries, folders among them
-	// Group is what all of the volume was given to last, as volume.json has it.
+	ID         string    `json:"id"`          // volume ID
+	Generation int64     `json:"generation"`  // generation of the owner that sent it
+	Number     int64     `json:"number"`      // number of completed updates on this node; 0 if incomplete
+	At         time.Time `json:"at,omitzero"` // point in time by the owner's clock; if incomplete, when the transfer started
+	Bytes      int64     `json:"bytes"`       // total size of the files
+	Files      int64     `json:"files"`       // number of entries, including directories
+	// Group is the fsGroup that was last applied to the volume, as in volume.json.
 	Group int64 `json:"group,omitempty"`
-	// Damaged is how many files Verify has found to be other than they were sent. The next copy
-	// mends them.
+	// Damaged is the number of files that Verify found to differ from what was sent. The next
+	// transfer repairs them.
 	Damaged int64 `json:"damaged,omitempty"`
 	// Warning describes the extended attributes that this node's file system could not store.
 	Warning string `json:"warning,omitempty"`
-	// Index is the digest of the index that was written with it.
+	// Index is the digest of the replica's index.
 	Index digest `json:"index,omitzero"`
 }
 
-// A use is someone who reads or changes a copy.
-type use struct {
+// holder is the operation that is currently using a replica.
+type holder struct {
 	cancel context.CancelCauseFunc
 	done   chan struct{}
 }
 
-// take has one caller at a time use the copy of a volume. ctx ends when somebody with a
-// stronger claim, a promotion, wants it.
-func (s *Store) take(ctx context.Context, id string) (context.Context, func(), error) {
-	if err := s.there(); err != nil {
+// acquire takes exclusive use of a volume's replica, or returns ErrBusy. The returned context is
+// canceled if another operation, such as a promotion, preempts it.
+func (s *Store) acquire(ctx context.Context, id string) (context.Context, func(), error) {
+	if err := s.checkPresent(); err != nil {
 		return nil, nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.busy[id] != nil {
-		return nil, nil, fmt.Errorf("copy of volume %s: %w", id, ErrBusy)
+		return nil, nil, fmt.Errorf("replica of volume %s: %w", id, ErrBusy)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	u := &use{cancel: cancel, done: make(chan struct{})}
+	u := &holder{cancel: cancel, done: make(chan struct{})}
 	s.busy[id] = u
 	return ctx, func() {
 		cancel(nil)
@@ -127,19 +127,19 @@ func (s *Store) take(ctx context.Context, id string) (context.Context, func(), e
 	}, nil
 }
 
-func (s *Store) there() error {
+func (s *Store) checkPresent() error {
 	if s.Present == nil {
 		return nil
 	}
 	return s.Present()
 }
 
-// seize is take for who does not wait for others: they are cancelled.
-func (s *Store) seize(ctx context.Context, id string) (context.Context, func(), error) {
+// preempt is like acquire, but cancels the current holder and waits for it to release the replica.
+func (s *Store) preempt(ctx context.Context, id string) (context.Context, func(), error) {
 	for {
-		mine, release, err := s.take(ctx, id)
+		heldCtx, release, err := s.acquire(ctx, id)
 		if !errors.Is(err, ErrBusy) {
-			return mine, release, err
+			return heldCtx, release, err
 		}
 		s.mu.Lock()
 		u := s.busy[id]
@@ -147,7 +147,7 @@ func (s *Store) seize(ctx context.Context, id string) (context.Context, func(), 
 		if u == nil {
 			continue
 		}
-		u.cancel(fmt.Errorf("volume %s goes on from its copy: %w", id, ErrBusy))
+		u.cancel(fmt.Errorf("volume %s is failing over to its replica: %w", id, ErrBusy))
 		select {
 		case <-u.done:
 		case <-ctx.Done():
@@ -156,50 +156,50 @@ func (s *Store) seize(ctx context.Context, id string) (context.Context, func(), 
 	}
 }
 
-func (s *Store) volume(id string, parts ...string) string {
+func (s *Store) volumePath(id string, parts ...string) string {
 	return filepath.Join(append([]string{s.dir, id}, parts...)...)
 }
 
-func (s *Store) copy(id string, parts ...string) string {
-	return filepath.Join(append([]string{s.dir, copiesDir, id}, parts...)...)
+func (s *Store) replicaPath(id string, parts ...string) string {
+	return filepath.Join(append([]string{s.dir, replicasDir, id}, parts...)...)
 }
 
-// Copy returns the state of a copy; ErrNoCopy if there is none, or none that is whole.
+// Replica returns the state of a replica, or ErrNoReplica if it is missing or incomplete.
 func (s *Store) Copy(id string) (Copy, error) {
 	if err := plainName(id); err != nil {
 		return Copy{}, err
 	}
 	c, err := s.state(id)
 	if err == nil && c.Number == 0 {
-		err = fmt.Errorf("copy of volume %s: %w", id, ErrNoCopy)
+		err = fmt.Errorf("replica of volume %s: %w", id, ErrNoCopy)
 	}
 	return c, err
 }
 
 func (s *Store) state(id string) (Copy, error) {
 	var c Copy
-	path := s.copy(id, copyFile)
+	path := s.replicaPath(id, replicaFile)
 	if err := readJSON(path, &c); errors.Is(err, fs.ErrNotExist) {
-		return c, fmt.Errorf("copy of volume %s: %w", id, ErrNoCopy)
+		return c, fmt.Errorf("replica of volume %s: %w", id, ErrNoCopy)
 	} else if err != nil {
 		return c, err
 	}
 	if c.ID != id {
-		return c, fmt.Errorf("%s is of volume %q", path, c.ID)
+		return c, fmt.Errorf("%s belongs to volume %q", path, c.ID)
 	}
-	if _, err := os.Lstat(s.copy(id, dataDir)); errors.Is(err, fs.ErrNotExist) {
-		return Copy{ID: id, Generation: c.Generation}, nil // somebody has removed what was whole
+	if _, err := os.Lstat(s.replicaPath(id, dataDir)); errors.Is(err, fs.ErrNotExist) {
+		return Copy{ID: id, Generation: c.Generation}, nil // the data was removed externally
 	}
 	return c, nil
 }
 
-// Copies lists the copies, those among them of which none is whole yet (Number 0). One that
-// cannot be read is an error beside the others.
+// Replicas lists the replicas, including incomplete ones (Number 0). If a replica cannot be read,
+// it returns the others together with an error.
 func (s *Store) Copies() ([]Copy, error) {
-	if err := s.there(); err != nil {
+	if err := s.checkPresent(); err != nil {
 		return nil, err
 	}
-	list, err := os.ReadDir(filepath.Join(s.dir, copiesDir))
+	list, err := os.ReadDir(filepath.Join(s.dir, replicasDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -219,10 +219,10 @@ func (s *Store) Copies() ([]Copy, error) {
 	return out, errors.Join(errs...)
 }
 
-// Read calls use with the folder of the whole copy's data, which nobody changes until it
-// returns: who would send the next copy is told ErrBusy. A promotion ends ctx.
+// Read calls use with the data directory of a complete replica. The data does not change until use
+// returns, because incoming transfers fail with ErrBusy. A promotion cancels ctx.
 func (s *Store) Read(ctx context.Context, id string, use func(ctx context.Context, dir string, c Copy) error) error {
-	ctx, release, err := s.take(ctx, id)
+	ctx, release, err := s.acquire(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -234,70 +234,71 @@ func (s *Store) Read(ctx context.Context, id string, use func(ctx context.Contex
 	if err != nil {
 		return err
 	}
-	return use(ctx, s.copy(id, dataDir), c)
+	return use(ctx, s.replicaPath(id, dataDir), c)
 }
 
-// Remove deletes the copy of a volume, whatever state it is in.
+// Remove deletes the replica of a volume, in any state.
 func (s *Store) Remove(ctx context.Context, id string) error {
 	if err := plainName(id); err != nil {
 		return err
 	}
-	_, release, err := s.seize(ctx, id)
+	_, release, err := s.preempt(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer release()
-	return removeTree(s.copy(id))
+	return removeTree(s.replicaPath(id))
 }
 
-// removeTree renames a folder before it removes it, so that half of it never looks whole.
+// removeTree renames a directory before removing it, so that a partly removed one never looks
+// complete.
 func removeTree(dir string) error {
-	gone := filepath.Join(filepath.Dir(dir), ".gone-"+filepath.Base(dir))
-	if err := os.RemoveAll(gone); err != nil {
+	tmp := filepath.Join(filepath.Dir(dir), ".gone-"+filepath.Base(dir))
+	if err := os.RemoveAll(tmp); err != nil {
 		return err
 	}
-	if err := os.Rename(dir, gone); err != nil {
+	if err := os.Rename(dir, tmp); err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
 		return err
 	}
-	return os.RemoveAll(gone)
+	return os.RemoveAll(tmp)
 }
 
-// An identity is what volume.json says of a volume. Fields of others are kept.
+// identity is the content of volume.json, including fields that only runtime/volume uses.
 type identity struct {
 	ID         string `json:"id"`
 	Generation int64  `json:"generation"`
 	Group      int64  `json:"group,omitempty"`
 }
 
-// readIdentity reads who the volume in a folder is. A folder without it, or without data, is
-// none: its disk may be missing.
+// readIdentity reads the identity of the volume in dir. It returns ErrNoVolume if the identity or
+// the data is missing, which may mean that the disk is not mounted.
 func readIdentity(dir, id string) (identity, error) {
-	var who identity
-	err := readJSON(filepath.Join(dir, identityFile), &who)
+	var ident identity
+	err := readJSON(filepath.Join(dir, identityFile), &ident)
 	if err == nil {
 		_, err = os.Stat(filepath.Join(dir, dataDir))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return who, fmt.Errorf("volume %s: %w", id, ErrNoVolume)
+		return ident, fmt.Errorf("volume %s: %w", id, ErrNoVolume)
 	}
 	if err != nil {
-		return who, err
+		return ident, err
 	}
-	if who.ID != id {
-		return who, fmt.Errorf("%s holds volume %q", dir, who.ID)
+	if ident.ID != id {
+		return ident, fmt.Errorf("%s contains volume %q", dir, ident.ID)
 	}
-	return who, nil
+	return ident, nil
 }
 
-func readJSON(path string, into any) error {
+func readJSON(path string, v any) error {
 	body, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(body, into); err != nil {
+	if err := json.Unmarshal(body, v); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 	return nil
@@ -311,11 +312,11 @@ func writeJSON(path string, value any) error {
 	return atomicfile.Write(path, body)
 }
 
-// plainName refuses what could not be one folder's name.
+// plainName returns an error unless each name is a single, non-hidden path element.
 func plainName(names ...string) error {
 	for _, n := range names {
 		if n == "" || n[0] == '.' || strings.ContainsAny(n, "/\x00") {
-			return fmt.Errorf("%q is no name of a folder", n)
+			return fmt.Errorf("%q is not a valid directory name", n)
 		}
 	}
 	return nil

@@ -13,17 +13,17 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// A tree writes the files of a copy. All it does can be done once more, from the beginning,
-// after it was broken off anywhere. No link is followed.
+// tree writes the files of a replica. Its operations can be repeated from the start after an
+// interruption at any point. It never follows symlinks.
 type tree struct {
-	dir  string
-	step func(string) // as that of the Store
-	root int
-	in   int // the folder that was used last, open; -1: none
-	at   string
+	dir        string
+	step       func(string) // Store.step
+	root       int
+	cachedFD   int // the most recently used directory, or -1
+	cachedPath string
 
-	open *os.File // the file that data goes to
-	size int64
+	current *os.File // the file being written
+	size    int64
 }
 
 func openTree(dir string, step func(string)) (*tree, error) {
@@ -31,70 +31,70 @@ func openTree(dir string, step func(string)) (*tree, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
 	}
-	return &tree{dir: dir, step: step, root: fd, in: -1}, nil
+	return &tree{dir: dir, step: step, root: fd, cachedFD: -1}, nil
 }
 
-// close ends all use of the tree, once or more. What was written may not be on disk yet.
+// close releases the tree's descriptors. It is idempotent and does not sync.
 func (t *tree) close() {
-	t.leave()
+	t.closeCached()
 	if t.root >= 0 {
 		_ = unix.Close(t.root)
 	}
 	t.root = -1
-	_ = t.done() // who needs to know has asked before
+	_ = t.closeFile() // callers that need the error call closeFile first
 }
 
-func (t *tree) leave() {
-	if t.in >= 0 {
-		_ = unix.Close(t.in)
+func (t *tree) closeCached() {
+	if t.cachedFD >= 0 {
+		_ = unix.Close(t.cachedFD)
 	}
-	t.in, t.at = -1, ""
+	t.cachedFD, t.cachedPath = -1, ""
 }
 
-func (t *tree) done() error {
-	if t.open == nil {
+func (t *tree) closeFile() error {
+	if t.current == nil {
 		return nil
 	}
-	f := t.open
-	t.open = nil
+	f := t.current
+	t.current = nil
 	return f.Close()
 }
 
-// folder opens a folder below the top, however long its path is.
-func (t *tree) folder(p string) (int, error) {
+// openDir opens a directory under the root, regardless of the length of its path.
+func (t *tree) openDir(p string) (int, error) {
 	return disk.OpenBeneath(t.root, p, unix.O_PATH|unix.O_DIRECTORY)
 }
 
-// name returns a name for a path by which the kernel finds it through no link. The folder is
-// made if it is not there; what is in its place gives way.
-func (t *tree) name(p string) (string, error) {
+// resolve returns a path for p that the kernel resolves without following symlinks. It creates the
+// parent directory if necessary, replacing any file in its place.
+func (t *tree) resolve(p string) (string, error) {
 	if p == "" {
-		return inFolder(t.root, ""), nil
+		return pathAt(t.root, ""), nil
 	}
 	dir := path.Dir(p)
-	if t.in >= 0 && t.at == dir {
-		return inFolder(t.in, path.Base(p)), nil
+	if t.cachedFD >= 0 && t.cachedPath == dir {
+		return pathAt(t.cachedFD, path.Base(p)), nil
 	}
-	t.leave()
-	fd, err := t.folder(dir)
+	t.closeCached()
+	fd, err := t.openDir(dir)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
-		if err = t.makeFolder(dir); err == nil {
-			fd, err = t.folder(dir)
+		if err = t.makeDir(dir); err == nil {
+			fd, err = t.openDir(dir)
 		}
 	}
 	if err != nil {
 		return "", pathError("open", dir, err)
 	}
-	t.leave() // where folders were made
-	t.in, t.at = fd, dir
-	return inFolder(fd, path.Base(p)), nil
+	t.closeCached() // makeDir may have cached another directory
+	t.cachedFD, t.cachedPath = fd, dir
+	return pathAt(fd, path.Base(p)), nil
 }
 
-func (t *tree) makeFolder(p string) error {
+func (t *tree) makeDir(p string) error {
 	if p == "." {
 		return nil
 	}
-	name, err := t.name(p)
+	name, err := t.resolve(p)
 	if err != nil {
 		return err
 	}
@@ -108,78 +108,80 @@ func (t *tree) makeFolder(p string) error {
 	return errors.Join(os.Remove(name), os.Mkdir(name, 0o700))
 }
 
-// remove removes a file, or a folder with all in it.
+// remove removes a file or a directory tree.
 func (t *tree) remove(p string) error {
 	t.step("remove " + p)
-	name, err := t.name(p)
+	name, err := t.resolve(p)
 	if err != nil {
 		return err
 	}
 	err = os.RemoveAll(name)
-	t.leave() // it may have been in there
-	return named(p, err)
+	t.closeCached() // the cached directory may have been removed
+	return withPath(p, err)
 }
 
-// file begins a file, whose data comes next.
+// file opens a file for the data and zero calls that follow.
 func (t *tree) file(p string, size int64, fresh bool) error {
-	if err := t.done(); err != nil {
+	if err := t.closeFile(); err != nil {
 		return err
 	}
 	t.step("file " + p)
-	name, err := t.name(p)
+	name, err := t.resolve(p)
 	if err != nil {
 		return err
 	}
 	flags := os.O_WRONLY | unix.O_NOFOLLOW
 	if fresh {
-		// Not in place: the old one may have other names, which keep what they have.
+		// Create a new file, because the old one may have other hard links that must keep their
+		// content.
 		if err := t.remove(p); err != nil {
 			return err
 		}
-		if name, err = t.name(p); err != nil {
+		if name, err = t.resolve(p); err != nil {
 			return err
 		}
 		flags |= os.O_CREATE | os.O_EXCL
 	}
-	if t.open, err = os.OpenFile(name, flags, 0o600); err != nil {
-		return named(p, err)
+	if t.current, err = os.OpenFile(name, flags, 0o600); err != nil {
+		return withPath(p, err)
 	}
 	t.size = size
-	return named(p, t.open.Truncate(size))
+	return withPath(p, t.current.Truncate(size))
 }
 
 func (t *tree) data(at int64, b []byte) error {
 	t.step("data")
-	_, err := t.open.WriteAt(b, at)
+	_, err := t.current.WriteAt(b, at)
 	return err
 }
 
 func (t *tree) zero(at, n int64) error {
-	err := unix.Fallocate(int(t.open.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, at, n)
+	err := unix.Fallocate(int(t.current.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, at, n)
 	if !errors.Is(err, unix.ENOTSUP) {
 		return err
 	}
 	for end := at + n; at < end; at += maxBlock {
-		if _, err := t.open.WriteAt(zeros[:min(maxBlock, end-at)], at); err != nil {
+		if _, err := t.current.WriteAt(zeros[:min(maxBlock, end-at)], at); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// named has an error name a file by its path in the volume.
-func named(p string, err error) error {
-	var at *fs.PathError
-	if errors.As(err, &at) {
-		return pathError(at.Op, p, at.Err)
+// withPath replaces the path in err with the file's path within the volume.
+func withPath(p string, err error) error {
+	var pathErr *fs.PathError
+	if errors.As(err, &pathErr) {
+		return pathError(pathErr.Op, p, pathErr.Err)
 	}
 	return err
 }
 
-// place makes a file that has no data what it should be. A regular one has to be there.
-func (t *tree) place(e *entry) error {
+// create creates e with the right type, replacing whatever differs. A regular file must already
+// exist.
+func (t *tree) create(e *entry) error {
 	t.step("place " + e.path)
-	name, err := t.name(e.path)
+	name, err := t.resolve(e.path)
 	if err != nil {
 		return err
 	}
@@ -187,8 +189,8 @@ func (t *tree) place(e *entry) error {
 	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return pathError("stat", e.path, err)
 	}
-	there := err == nil
-	if there && st.mode&unix.S_IFMT == e.kind() {
+	exists := err == nil
+	if exists && st.mode&unix.S_IFMT == e.kind() {
 		switch e.kind() {
 		case unix.S_IFDIR, unix.S_IFREG, unix.S_IFIFO:
 			return nil
@@ -197,16 +199,16 @@ func (t *tree) place(e *entry) error {
 				return nil
 			}
 		case unix.S_IFCHR, unix.S_IFBLK:
-			if st.special == e.device {
+			if st.rdev == e.device {
 				return nil
 			}
 		}
 	}
-	if there {
+	if exists {
 		if err := t.remove(e.path); err != nil {
 			return err
 		}
-		if name, err = t.name(e.path); err != nil {
+		if name, err = t.resolve(e.path); err != nil {
 			return err
 		}
 	}
@@ -216,29 +218,29 @@ func (t *tree) place(e *entry) error {
 	case unix.S_IFLNK:
 		err = os.Symlink(e.target, name)
 	case unix.S_IFIFO, unix.S_IFCHR, unix.S_IFBLK:
-		err = unix.Mknod(name, e.kind()|0o600, int(e.device)) //nolint:gosec // as the kernel gave it
+		err = unix.Mknod(name, e.kind()|0o600, int(e.device)) //nolint:gosec // from the sender's kernel
 	default:
-		err = fmt.Errorf("its content is missing: %w", errMalformed)
+		err = fmt.Errorf("file content is missing: %w", errMalformed)
 	}
 	if err != nil {
-		return pathError("make", e.path, err)
+		return pathError("create", e.path, err)
 	}
 	return nil
 }
 
-// join gives a file another name.
-func (t *tree) join(e *entry) error {
+// link creates e as a hard link.
+func (t *tree) link(e *entry) error {
 	t.step("link " + e.path)
-	to, err := t.folder(path.Dir(e.link))
+	dirFD, err := t.openDir(path.Dir(e.link))
 	if err != nil {
 		return pathError("open", path.Dir(e.link), err)
 	}
-	defer unix.Close(to)
-	name, err := t.name(e.path)
+	defer unix.Close(dirFD)
+	name, err := t.resolve(e.path)
 	if err != nil {
 		return err
 	}
-	first, err := statAt(to, path.Base(e.link), 0)
+	first, err := statAt(dirFD, path.Base(e.link), 0)
 	if err != nil {
 		return pathError("stat", e.link, err)
 	}
@@ -250,26 +252,26 @@ func (t *tree) join(e *entry) error {
 		if err := t.remove(e.path); err != nil {
 			return err
 		}
-		if name, err = t.name(e.path); err != nil {
+		if name, err = t.resolve(e.path); err != nil {
 			return err
 		}
 	}
-	if err := unix.Linkat(to, path.Base(e.link), unix.AT_FDCWD, name, 0); err != nil {
+	if err := unix.Linkat(dirFD, path.Base(e.link), unix.AT_FDCWD, name, 0); err != nil {
 		return pathError("link", e.path, err)
 	}
 	return nil
 }
 
-// dress gives a file its owner, mode and attributes, in this order: each takes away some of
-// those that come after it.
-func (t *tree) dress(e *entry) error {
+// setMetadata sets a file's owner, mode and attributes, in that order, because each step can clear
+// what a later one sets.
+func (t *tree) setMetadata(e *entry) error {
 	t.step("dress " + e.path)
-	name, err := t.name(e.path)
+	name, err := t.resolve(e.path)
 	if err != nil {
 		return err
 	}
 	if err := os.Lchown(name, int(e.uid), int(e.gid)); err != nil {
-		return named(e.path, err)
+		return withPath(e.path, err)
 	}
 	if e.kind() != unix.S_IFLNK {
 		if err := unix.Fchmodat(unix.AT_FDCWD, name, e.mode&0o7777, 0); err != nil {
@@ -279,24 +281,24 @@ func (t *tree) dress(e *entry) error {
 	if e.dropped, err = writeAttributes(name, e.xattrs); err != nil {
 		return pathError("set the attributes of", e.path, err)
 	}
-	return t.age(e)
+	return t.setTime(e)
 }
 
-// age gives a file its time. A folder gets it once nothing changes in it any more.
-func (t *tree) age(e *entry) error {
-	name, err := t.name(e.path)
+// setTime sets a file's mtime. For a directory, call it after the last change to its contents.
+func (t *tree) setTime(e *entry) error {
+	name, err := t.resolve(e.path)
 	if err != nil {
 		return err
 	}
-	when := unix.Timespec{Sec: e.mtime.sec, Nsec: int64(e.mtime.nsec)}
-	if err := unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{when, when}, unix.AT_SYMLINK_NOFOLLOW); err != nil {
+	ts := unix.Timespec{Sec: e.mtime.sec, Nsec: int64(e.mtime.nsec)}
+	if err := unix.UtimesNanoAt(unix.AT_FDCWD, name, []unix.Timespec{ts, ts}, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return pathError("set the time of", e.path, err)
 	}
 	return nil
 }
 
-// inOrder sorts paths as a walk meets them.
-func inOrder(a, b string) int {
+// comparePaths compares paths in walk order.
+func comparePaths(a, b string) int {
 	for i := 0; i < len(a) && i < len(b); i++ {
 		if a[i] == b[i] {
 			continue
@@ -313,5 +315,5 @@ func inOrder(a, b string) int {
 }
 
 func sortEntries(list []*entry) {
-	slices.SortFunc(list, func(a, b *entry) int { return inOrder(a.path, b.path) })
+	slices.SortFunc(list, func(a, b *entry) int { return comparePaths(a.path, b.path) })
 }

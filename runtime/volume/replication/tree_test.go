@@ -17,13 +17,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A picture is all that can be seen of a tree, by path.
-type picture map[string]string
+// treeState describes everything observable about a tree, by path.
+type treeState map[string]string
 
-func look(t testing.TB, dir string) picture {
+func describeTree(t testing.TB, dir string) treeState {
 	t.Helper()
 	names := map[uint64][]string{}
-	out := picture{}
+	out := treeState{}
 	err := filepath.WalkDir(dir, func(at string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -73,7 +73,7 @@ func look(t testing.TB, dir string) picture {
 	return out
 }
 
-func (p picture) differs(q picture) string {
+func (p treeState) diff(q treeState) string {
 	var out []string
 	for _, at := range slices.Sorted(maps.Keys(p)) {
 		if q[at] != p[at] {
@@ -88,14 +88,14 @@ func (p picture) differs(q picture) string {
 	return strings.Join(out, "\n")
 }
 
-// A gardener changes a tree at random.
-type gardener struct {
+// mutator changes a tree randomly.
+type mutator struct {
 	t    testing.TB
 	dir  string
 	rand *rand.Rand
 }
 
-func (g *gardener) bytes(n int) []byte {
+func (g *mutator) bytes(n int) []byte {
 	b := make([]byte, n)
 	for i := 0; i < n; i += 64 {
 		b[i] = byte(g.rand.Uint32())
@@ -103,10 +103,10 @@ func (g *gardener) bytes(n int) []byte {
 	return b
 }
 
-func (g *gardener) any(wanted func(fs.FileMode) bool) string {
+func (g *mutator) pick(match func(fs.FileMode) bool) string {
 	var found []string
 	_ = filepath.WalkDir(g.dir, func(at string, d fs.DirEntry, err error) error {
-		if err == nil && wanted(d.Type()) {
+		if err == nil && match(d.Type()) {
 			found = append(found, at)
 		}
 		return nil
@@ -117,22 +117,22 @@ func (g *gardener) any(wanted func(fs.FileMode) bool) string {
 	return found[g.rand.IntN(len(found))]
 }
 
-func folder(m fs.FileMode) bool  { return m.IsDir() }
-func regular(m fs.FileMode) bool { return m.IsRegular() }
-func anything(fs.FileMode) bool  { return true }
+func isDir(m fs.FileMode) bool     { return m.IsDir() }
+func isRegular(m fs.FileMode) bool { return m.IsRegular() }
+func anyType(fs.FileMode) bool     { return true }
 
-func (g *gardener) place() string {
+func (g *mutator) randomPath() string {
 	names := []string{"a", "b", "c-d", "c", "e\xff\n", "ü", "f.log", "g"}
-	return filepath.Join(g.any(folder), names[g.rand.IntN(len(names))])
+	return filepath.Join(g.pick(isDir), names[g.rand.IntN(len(names))])
 }
 
 var lengths = []int{0, 1, 100, minBlock - 1, minBlock, minBlock + 1, 3 * minBlock, 5*minBlock + 7, 80 << 10}
 
-// change does one thing. What cannot be done is left out.
-func (g *gardener) change() {
+// change makes one random change. It ignores changes that fail.
+func (g *mutator) change() {
 	r := g.rand
 	inPlace := func(do func(f *os.File, size int64) error) error {
-		at := g.any(regular)
+		at := g.pick(isRegular)
 		if at == "" {
 			return nil
 		}
@@ -150,9 +150,9 @@ func (g *gardener) change() {
 	var err error
 	switch r.IntN(20) {
 	case 0, 1, 2, 3:
-		at := g.place()
-		if info, there := os.Lstat(at); there == nil && !info.Mode().IsRegular() {
-			_ = os.RemoveAll(at) // never into a pipe, nor through a link
+		at := g.randomPath()
+		if info, statErr := os.Lstat(at); statErr == nil && !info.Mode().IsRegular() {
+			_ = os.RemoveAll(at) // never write to a FIFO or through a symlink
 		}
 		err = os.WriteFile(at, g.bytes(lengths[r.IntN(len(lengths))]), 0o640)
 	case 4, 5, 6:
@@ -167,43 +167,43 @@ func (g *gardener) change() {
 			return unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, r.Int64N(size+1), 1+r.Int64N(40000))
 		})
 	case 9:
-		if at := g.any(anything); at != g.dir {
+		if at := g.pick(anyType); at != g.dir {
 			err = os.RemoveAll(at)
 		}
 	case 10, 11:
-		if at, to := g.any(anything), g.place(); at != g.dir && !strings.HasPrefix(to, at) {
+		if at, to := g.pick(anyType), g.randomPath(); at != g.dir && !strings.HasPrefix(to, at) {
 			_ = os.RemoveAll(to)
 			err = os.Rename(at, to)
 		}
 	case 12:
-		if at := g.any(regular); at != "" {
-			err = os.Link(at, g.place())
+		if at := g.pick(isRegular); at != "" {
+			err = os.Link(at, g.randomPath())
 		}
 	case 13:
-		err = os.Symlink([]string{"/nowhere/at/all", "a", "../b", strings.Repeat("long/", 100)}[r.IntN(4)], g.place())
+		err = os.Symlink([]string{"/nowhere/at/all", "a", "../b", strings.Repeat("long/", 100)}[r.IntN(4)], g.randomPath())
 	case 14:
-		err = unix.Mkfifo(g.place(), 0o600)
+		err = unix.Mkfifo(g.randomPath(), 0o600)
 		if r.IntN(2) == 0 {
-			err = unix.Mknod(g.place(), unix.S_IFCHR|0o600, int(unix.Mkdev(1, 3)))
+			err = unix.Mknod(g.randomPath(), unix.S_IFCHR|0o600, int(unix.Mkdev(1, 3)))
 		}
 	case 15, 16:
-		err = os.Mkdir(g.place(), 0o750)
+		err = os.Mkdir(g.randomPath(), 0o750)
 	case 17:
-		err = os.Chmod(g.any(folder), fs.FileMode(0o700+r.IntN(0o100))|fs.ModeSetgid)
+		err = os.Chmod(g.pick(isDir), fs.FileMode(0o700+r.IntN(0o100))|fs.ModeSetgid)
 	case 18:
-		if at := g.any(anything); at != "" {
+		if at := g.pick(anyType); at != "" {
 			err = os.Lchown(at, r.IntN(3)*1000, r.IntN(3)*1000)
 		}
 	case 19:
-		if at := g.any(regular); at != "" {
+		if at := g.pick(isRegular); at != "" {
 			capability := "\x01\x00\x00\x02\x00\x04\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 			err = errors.Join(unix.Setxattr(at, "user.note", g.bytes(1+r.IntN(300)), 0), unix.Setxattr(at, "security.capability", []byte(capability), 0))
 		}
 	}
-	_ = err // the next change comes
+	_ = err // failed changes do not matter
 }
 
-// memoryDir is a folder that is cheap to sync, where the machine has one.
+// memoryDir returns a temporary directory on tmpfs, where syncs are cheap, if one is available.
 func memoryDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "skein-test-")
@@ -211,25 +211,25 @@ func memoryDir(t testing.TB) string {
 		return t.TempDir()
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	if unix.Setxattr(dir, "user.test", nil, 0) != nil { // before Linux 6.6
+	if unix.Setxattr(dir, "user.test", nil, 0) != nil { // tmpfs has no user xattrs before Linux 6.6
 		return t.TempDir()
 	}
 	return dir
 }
 
-// TestWhatWasSomethingElseForAWhileIsCopied changes a volume between two passes, and changes it back
-// before the last one.
+// TestTemporaryTypeChangeIsReplicated replaces a path with another kind of file between two passes,
+// and restores it before the last one.
 func TestWhatWasSomethingElseForAWhileIsCopied(t *testing.T) {
 	for name, other := range map[string]func(at string) error{
-		"folder": func(at string) error { return os.WriteFile(at, []byte("for a while"), 0o600) },
+		"folder": func(at string) error { return os.WriteFile(at, []byte("temporary"), 0o600) },
 		"link": func(at string) error {
 			return errors.Join(os.Mkdir(at, 0o700), os.WriteFile(at+"/f", []byte("x"), 0o600))
 		},
-		"second": func(at string) error { return os.WriteFile(at, []byte("of its own"), 0o600) },
+		"second": func(at string) error { return os.WriteFile(at, []byte("not a hard link"), 0o600) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := volumeWith(t, "v1", 1, map[string]string{"first": "one", "folder/f": "two"})
-			at := func(name string) string { return a.volume("v1", dataDir, name) }
+			at := func(name string) string { return a.volumePath("v1", dataDir, name) }
 			if err := errors.Join(
 				os.Link(at("first"), at("second")), os.Symlink("first", at("link")), os.Symlink("f", at("folder/link")),
 				os.Mkdir(at("folder/below"), 0o751), os.Link(at("first"), at("folder/third")),
@@ -239,43 +239,43 @@ func TestWhatWasSomethingElseForAWhileIsCopied(t *testing.T) {
 			b := Open(memoryDir(t))
 			copyOnce(t, b, a)
 
-			base, err := (&scan{}).run(t.Context(), b.copy("v1", dataDir))
+			base, err := (&scan{}).run(t.Context(), b.replicaPath("v1", dataDir))
 			if err != nil {
 				t.Fatal(err)
 			}
-			to, err := openTree(b.copy("v1", dataDir), b.step)
+			to, err := openTree(b.replicaPath("v1", dataDir), b.step)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer to.close()
-			there, all := base, newBuild(base, to)
-			aside := a.volume("v1", "aside")
+			remote, builder := base, newBuild(base, to)
+			backup := a.volumePath("v1", "aside")
 			for _, change := range []func() error{
-				func() error { return errors.Join(os.Rename(at(name), aside), other(at(name))) },
-				func() error { return errors.Join(os.RemoveAll(at(name)), os.Rename(aside, at(name))) },
+				func() error { return errors.Join(os.Rename(at(name), backup), other(at(name))) },
+				func() error { return errors.Join(os.RemoveAll(at(name)), os.Rename(backup, at(name))) },
 			} {
 				if err := change(); err != nil {
 					t.Fatal(err)
 				}
-				out := &packer{full: func(p []byte) error { return replay(p, all) }}
-				if there, err = (&scan{have: there, to: out}).run(t.Context(), at("")); err != nil {
+				out := &recordWriter{emit: func(p []byte) error { return replay(p, builder) }}
+				if remote, err = (&scan{remote: remote, dst: out}).run(t.Context(), at("")); err != nil {
 					t.Fatal(err)
 				}
 				if err := out.flush(); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if err := changesTo(there, base, all.changes); err != nil {
+			if err := changesTo(remote, base, builder.changes); err != nil {
 				t.Fatal(err)
 			}
-			now := all.index()
-			if now.digest() != there.digest() {
-				t.Error("the index is not that of the volume")
+			target := builder.index()
+			if target.digest() != remote.digest() {
+				t.Error("the built index does not match the volume")
 			}
-			if err := all.settle(now, all.touched(now)); err != nil {
+			if err := builder.applyIndex(target, builder.touched(target)); err != nil {
 				t.Fatal(err)
 			}
-			if diff := look(t, at("")).differs(look(t, b.copy("v1", dataDir))); diff != "" {
+			if diff := describeTree(t, at("")).diff(describeTree(t, b.replicaPath("v1", dataDir))); diff != "" {
 				t.Error(diff)
 			}
 		})
@@ -284,20 +284,20 @@ func TestWhatWasSomethingElseForAWhileIsCopied(t *testing.T) {
 
 func TestAFileThatVanishesDuringAPassShows(t *testing.T) {
 	a := volumeWith(t, "v1", 1, map[string]string{"a": "one", "b": "two"})
-	first, err := (&scan{}).run(t.Context(), a.volume("v1", dataDir))
+	first, err := (&scan{}).run(t.Context(), a.volumePath("v1", dataDir))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range first.entries {
 		e.trusted = true
 	}
-	again := &scan{last: first}
-	if x, err := again.run(t.Context(), a.volume("v1", dataDir)); err != nil || again.looked || x != first {
-		t.Errorf("of a volume that rests: looked %v, %v", again.looked, err)
+	rescan := &scan{last: first}
+	if x, err := rescan.run(t.Context(), a.volumePath("v1", dataDir)); err != nil || rescan.dirty || x != first {
+		t.Errorf("unchanged volume: dirty = %v, %v; want false", rescan.dirty, err)
 	}
-	// It was moved after its folder was looked at: of all others nothing has changed.
-	again = &scan{last: newIndex(append(first.entries, &entry{path: "c", trusted: true}))}
-	if x, err := again.run(t.Context(), a.volume("v1", dataDir)); err != nil || !again.looked || x.digest() != first.digest() {
-		t.Errorf("without one of its files: looked %v, %v", again.looked, err)
+	// Simulate a file that was moved after its directory was statted, with no other changes.
+	rescan = &scan{last: newIndex(append(first.entries, &entry{path: "c", trusted: true}))}
+	if x, err := rescan.run(t.Context(), a.volumePath("v1", dataDir)); err != nil || !rescan.dirty || x.digest() != first.digest() {
+		t.Errorf("missing file: dirty = %v, %v; want true", rescan.dirty, err)
 	}
 }

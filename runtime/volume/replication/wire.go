@@ -14,47 +14,47 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// What goes over the connection are frames: a kind, a length in four bytes, and a body.
-// DESIGN.md has their order.
+// The connection carries frames: a kind byte, a four-byte length and a body. DESIGN.md describes
+// their order.
 const (
-	frameHello    byte = 'h' // greeting, JSON
-	frameWelcome  byte = 'w' // welcome, JSON
-	frameIndex    byte = 'i' // entries of what the receiver has, compressed; the last one is empty
-	frameRecords  byte = 'r' // content of files, compressed
-	frameChanges  byte = 'c' // entries that are new or not as they were, and names that went; compressed
-	frameEnd      byte = 'e' // ending, JSON
-	frameAlive    byte = 'k' // the receiver is at work, at any time
-	frameAnswer   byte = 'a' // answer, JSON: the last
-	mostFrame          = 16 << 20
-	frameSize          = 1 << 20 // about, before it is compressed
-	protocolBuild      = 1       // raised when an older build would misread what is sent
+	frameHello      byte = 'h' // helloMsg, JSON
+	frameWelcome    byte = 'w' // welcomeMsg, JSON
+	frameIndex      byte = 'i' // the receiver's index entries, compressed; an empty frame ends them
+	frameRecords    byte = 'r' // file content, compressed
+	frameChanges    byte = 'c' // new or changed entries and deleted paths, compressed
+	frameEnd        byte = 'e' // trailer, JSON
+	frameKeepalive  byte = 'k' // keepalive from the receiver, at any time
+	frameResponse   byte = 'a' // response, JSON; the last frame
+	maxFrame             = 16 << 20
+	frameSize            = 1 << 20 // approximate, before compression
+	protocolVersion      = 1       // incremented when an older build would misread the frames
 )
 
-// A greeting is what who sends begins with.
-type greeting struct {
+// helloMsg is the sender's first message.
+type helloMsg struct {
 	Protocol   int    `json:"protocol"`
 	ID         string `json:"id"`
 	Generation int64  `json:"generation"`
-	Index      digest `json:"index"` // of the index that the sender has of the volume
-	// Awaits says that the volume is read once its Pods have ended, and that they wait for the copy: what
-	// the receiver has is looked at before.
+	Index      digest `json:"index"` // digest of the sender's index of the volume
+	// Awaits means that the volume is read only after its Pods have stopped, and that they stay
+	// down until the transfer ends. The receiver therefore loads its index in advance.
 	Awaits bool `json:"awaits,omitempty"`
 	// Commit is set if the volume is one of several in a group. Builds of format 11 ignore it and
 	// commit each volume separately.
 	Commit *commitRef `json:"commit,omitempty"`
 }
 
-// A welcome answers it. Unless both have the same index that of the receiver follows.
-type welcome struct {
+// welcomeMsg is the reply to a helloMsg. Unless Same is set, the receiver's index follows.
+type welcomeMsg struct {
 	Same bool `json:"same"`
 }
 
-// An ending is the last of what is sent.
-type ending struct {
-	Copy  Copy   `json:"copy"`  // its Number is the receiver's
-	Base  digest `json:"base"`  // of the index that was changed
-	Index digest `json:"index"` // of what it became
-	Sum   digest `json:"sum"`   // SHA-256 of all frames between welcome and ending
+// trailer is the sender's last message.
+type trailer struct {
+	Copy  Copy   `json:"copy"`  // Number is assigned by the receiver
+	Base  digest `json:"base"`  // digest of the index before the update
+	Index digest `json:"index"` // digest of the index after the update
+	Sum   digest `json:"sum"`   // SHA-256 of all frames between the welcome and the trailer
 }
 
 func (d digest) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, d[:]), nil }
@@ -67,7 +67,7 @@ func (d *digest) UnmarshalText(b []byte) error {
 	return err
 }
 
-var errForeign = errors.New("what comes over the connection is no copy of a volume")
+var errProtocol = errors.New("invalid volume replication stream")
 
 func readFrame(in io.Reader) (kind byte, body []byte, err error) {
 	var head [5]byte
@@ -75,8 +75,8 @@ func readFrame(in io.Reader) (kind byte, body []byte, err error) {
 		return 0, nil, err
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	if n > mostFrame {
-		return 0, nil, errForeign
+	if n > maxFrame {
+		return 0, nil, errProtocol
 	}
 	body = make([]byte, n)
 	if _, err := io.ReadFull(in, body); err != nil {
@@ -85,29 +85,29 @@ func readFrame(in io.Reader) (kind byte, body []byte, err error) {
 	return head[0], body, nil
 }
 
-// An inbox has the frames that the other side sends. It is read by a goroutine of its own: not
-// every connection that is closed here stops waiting for the other side.
+// inbox delivers the peer's frames. A separate goroutine reads them, because closing some kinds of
+// connection does not interrupt a blocked read.
 type inbox <-chan received
 
 type received struct {
 	kind byte
 	body []byte
-	err  error // the last
+	err  error // set on the last value
 }
 
-// listen reads frames until that fails, or the first one after over is closed.
-func listen(conn io.Reader, over <-chan struct{}) inbox {
+// listen reads frames until a read fails, or until the first frame after done is closed.
+func listen(conn io.Reader, done <-chan struct{}) inbox {
 	frames := make(chan received)
 	go func() {
 		defer close(frames)
 		for in := bufio.NewReaderSize(conn, 64<<10); ; {
 			var f received
 			if f.kind, f.body, f.err = readFrame(in); f.err != nil {
-				f.err = fmt.Errorf("the other node has closed the connection: %w", f.err)
+				f.err = fmt.Errorf("the other node closed the connection: %w", f.err)
 			}
 			select {
 			case frames <- f:
-			case <-over:
+			case <-done:
 				return
 			}
 			if f.err != nil {
@@ -121,9 +121,9 @@ func listen(conn io.Reader, over <-chan struct{}) inbox {
 // next waits for the next frame.
 func (in inbox) next(ctx context.Context) (kind byte, body []byte, err error) {
 	select {
-	case f, more := <-in:
-		if !more {
-			return 0, nil, io.ErrUnexpectedEOF // it was told before
+	case f, ok := <-in:
+		if !ok {
+			return 0, nil, io.ErrUnexpectedEOF // the actual error was already delivered
 		}
 		return f.kind, f.body, f.err
 	case <-ctx.Done():
@@ -131,61 +131,61 @@ func (in inbox) next(ctx context.Context) (kind byte, body []byte, err error) {
 	}
 }
 
-// frame makes a frame, with its head.
+// frame returns a frame with its header.
 func frame(kind byte, body []byte) []byte {
 	out := make([]byte, 0, 5+len(body))
-	out = binary.BigEndian.AppendUint32(append(out, kind), uint32(len(body))) //nolint:gosec // below mostFrame
+	out = binary.BigEndian.AppendUint32(append(out, kind), uint32(len(body))) //nolint:gosec // below maxFrame
 	return append(out, body...)
 }
 
 func frameJSON(kind byte, value any) []byte {
 	body, err := json.Marshal(value)
 	if err != nil {
-		panic(err) // our own types
+		panic(err) // these types always marshal
 	}
 	return frame(kind, body)
 }
 
-// The compressors are shared, as each one takes some memory.
+// The encoder and decoder are shared to save memory.
 var (
 	encoder = sync.OnceValue(func() *zstd.Encoder {
 		e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true))
 		if err != nil {
-			panic(err) // options of ours
+			panic(err) // the options are constant
 		}
 		return e
 	})
 	decoder = sync.OnceValue(func() *zstd.Decoder {
-		d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(4*mostFrame), zstd.WithDecoderLowmem(true))
+		d, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(4*maxFrame), zstd.WithDecoderLowmem(true))
 		if err != nil {
-			panic(err) // options of ours
+			panic(err) // the options are constant
 		}
 		return d
 	})
 )
 
-func framePacked(kind byte, body []byte) []byte {
+func frameCompressed(kind byte, body []byte) []byte {
 	return frame(kind, encoder().EncodeAll(body, make([]byte, 0, len(body)/2)))
 }
 
-func unpackFrame(body []byte) ([]byte, error) { return decoder().DecodeAll(body, nil) }
+func decompressFrame(body []byte) ([]byte, error) { return decoder().DecodeAll(body, nil) }
 
-// Records, one after the other in a frame.
+// Record types within a frame.
 const (
-	recordFile byte = 'f' // path, size, 1 if fresh
-	recordData byte = 'd' // where, bytes
-	recordZero byte = 'z' // where, how many
-	changeSet  byte = '+' // an entry without its blocks
-	changeGone byte = '-' // a path
+	recordFile   byte = 'f' // path, size, 1 if fresh
+	recordData   byte = 'd' // offset, bytes
+	recordZero   byte = 'z' // offset, length
+	changeSet    byte = '+' // an entry without its blocks
+	changeDelete byte = '-' // a path
 )
 
-// A packer is a sink that makes records, and hands them over a megabyte at a time.
-type packer struct {
+// recordWriter is a sink that encodes records and emits them about a megabyte at a time.
+type recordWriter struct {
 	buf  []byte
-	full func([]byte) error // keeps what it is given
+	emit func([]byte) error // takes ownership of the buffer
 }
 
-func (p *packer) file(path string, size int64, fresh bool) error {
+func (p *recordWriter) file(path string, size int64, fresh bool) error {
 	p.buf = appendString(append(p.buf, recordFile), path)
 	p.buf = binary.AppendUvarint(p.buf, uint64(size)) //nolint:gosec // not negative
 	flag := byte(0)
@@ -196,82 +196,82 @@ func (p *packer) file(path string, size int64, fresh bool) error {
 	return p.flushFull()
 }
 
-func (p *packer) data(at int64, b []byte) error {
-	p.buf = binary.AppendUvarint(append(p.buf, recordData), uint64(at)) //nolint:gosec // not negative
+func (p *recordWriter) data(offset int64, b []byte) error {
+	p.buf = binary.AppendUvarint(append(p.buf, recordData), uint64(offset)) //nolint:gosec // not negative
 	p.buf = binary.AppendUvarint(p.buf, uint64(len(b)))
 	p.buf = append(p.buf, b...)
 	return p.flushFull()
 }
 
-func (p *packer) zero(at, n int64) error {
-	p.buf = binary.AppendUvarint(append(p.buf, recordZero), uint64(at)) //nolint:gosec // not negative
-	p.buf = binary.AppendUvarint(p.buf, uint64(n))                      //nolint:gosec // not negative
+func (p *recordWriter) zero(offset, n int64) error {
+	p.buf = binary.AppendUvarint(append(p.buf, recordZero), uint64(offset)) //nolint:gosec // not negative
+	p.buf = binary.AppendUvarint(p.buf, uint64(n))                          //nolint:gosec // not negative
 	return p.flushFull()
 }
 
-func (p *packer) flushFull() error {
+func (p *recordWriter) flushFull() error {
 	if len(p.buf) < frameSize {
 		return nil
 	}
 	return p.flush()
 }
 
-func (p *packer) flush() error {
+func (p *recordWriter) flush() error {
 	if len(p.buf) == 0 {
 		return nil
 	}
 	b := p.buf
 	p.buf = make([]byte, 0, frameSize+frameSize/4)
-	return p.full(b)
+	return p.emit(b)
 }
 
-// replay gives the records of a frame to a sink.
-func replay(body []byte, to sink) error {
+// replay passes the records of a frame to a sink.
+func replay(body []byte, dst sink) error {
 	p := &parser{b: body}
 	for len(p.b) > 0 && !p.failed {
 		var err error
 		switch p.bytes(1)[0] {
 		case recordFile:
-			path, size, fresh := p.string(), int64(p.uvarint()), p.bytes(1) //nolint:gosec // checked next
-			if p.failed || size < 0 || size > mostSize || path == "" || !clean(path) {
-				return errForeign
+			path, size, fresh := p.string(), int64(p.uvarint()), p.bytes(1) //nolint:gosec // checked below
+			if p.failed || size < 0 || size > maxFileSize || path == "" || !isCleanPath(path) {
+				return errProtocol
 			}
-			err = to.file(path, size, fresh[0] == 1)
+			err = dst.file(path, size, fresh[0] == 1)
 		case recordData:
-			at, b := int64(p.uvarint()), p.bytes(p.uvarint()) //nolint:gosec // checked by who takes it
+			offset, b := int64(p.uvarint()), p.bytes(p.uvarint()) //nolint:gosec // checked by the sink
 			if !p.failed {
-				err = to.data(at, b)
+				err = dst.data(offset, b)
 			}
 		case recordZero:
-			at, n := int64(p.uvarint()), int64(p.uvarint()) //nolint:gosec // checked by who takes it
+			offset, n := int64(p.uvarint()), int64(p.uvarint()) //nolint:gosec // checked by the sink
 			if !p.failed {
-				err = to.zero(at, n)
+				err = dst.zero(offset, n)
 			}
 		default:
-			return errForeign
+			return errProtocol
 		}
 		if err != nil {
 			return err
 		}
 	}
 	if p.failed {
-		return errForeign
+		return errProtocol
 	}
 	return nil
 }
 
-// changesTo lists what makes one index another, a megabyte at a time.
-func changesTo(now, base *index, full func([]byte) error) error {
+// changesTo emits the changes that turn base into target, about a megabyte at a time.
+func changesTo(target, base *index, emit func([]byte) error) error {
 	var buf []byte
-	flush := func(least int) error {
-		if len(buf) < least || len(buf) == 0 {
+	flush := func(minSize int) error {
+		if len(buf) < minSize || len(buf) == 0 {
 			return nil
 		}
 		b := buf
 		buf = nil
-		return full(b)
+		return emit(b)
 	}
-	for _, e := range now.entries {
+	for _, e := range target.entries {
 		if e.same(base.get(e.path)) {
 			continue
 		}
@@ -282,8 +282,8 @@ func changesTo(now, base *index, full func([]byte) error) error {
 	}
 	if base != nil {
 		for _, e := range base.entries {
-			if now.at[e.path] == nil {
-				buf = appendString(append(buf, changeGone), e.path)
+			if target.byPath[e.path] == nil {
+				buf = appendString(append(buf, changeDelete), e.path)
 				if err := flush(frameSize); err != nil {
 					return err
 				}

@@ -6,24 +6,24 @@ import (
 	"strings"
 )
 
-// Data is what programs have written to a volume: numbers that only grow, each of which was
-// acknowledged, as ranges without gaps.
+// Data is the content of a simulated volume: the increasing sequence numbers of all acknowledged
+// writes, stored as ranges.
 type Data []Range
 
-// A Range is the numbers from From to To, both included.
+// Range is the numbers from From to To, inclusive.
 type Range struct{ From, To int64 }
 
 // With returns the data after one more write.
 func (d Data) With(n int64) Data {
 	if last := len(d) - 1; last >= 0 && d[last].To == n-1 {
-		d = slices.Clone(d) // copies share what was there before
+		d = slices.Clone(d) // replicas share the old slice
 		d[last].To = n
 		return d
 	}
 	return append(slices.Clone(d), Range{n, n})
 }
 
-// Len counts the writes.
+// Len returns the number of writes.
 func (d Data) Len() (n int64) {
 	for _, r := range d {
 		n += r.To - r.From + 1
@@ -31,7 +31,7 @@ func (d Data) Len() (n int64) {
 	return n
 }
 
-// Last is the last write, 0 if there was none.
+// Last returns the last write, or 0 if there is none.
 func (d Data) Last() int64 {
 	if len(d) == 0 {
 		return 0
@@ -39,7 +39,7 @@ func (d Data) Last() int64 {
 	return d[len(d)-1].To
 }
 
-// Until returns the writes up to one.
+// Until returns the writes up to and including n.
 func (d Data) Until(n int64) Data {
 	var out Data
 	for _, r := range d {
@@ -50,7 +50,7 @@ func (d Data) Until(n int64) Data {
 	return out
 }
 
-// Begins tells whether other has the same writes first, and perhaps more.
+// IsPrefixOf reports whether other starts with exactly the writes in d.
 func (d Data) Begins(other Data) bool { return slices.Equal(d, other.Until(d.Last())) }
 
 func (d Data) String() string {

@@ -6,33 +6,32 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// A Disk is the file system of persistent volumes. The zero value is one of 100 GiB without
-// quotas, on which only volumes are.
+// Disk describes the file system that holds the persistent volumes. The zero value has 100 GiB, no
+// quotas and no other data.
 type Disk struct {
-	Bytes  int64 // 0: 100 GiB
-	Others int64 // bytes of all else
+	Bytes  int64 // 0 means 100 GiB
+	Others int64 // bytes used by other data
 	Quotas bool
 }
 
-// SetDisk says what the volumes are on.
+// SetDisk sets the simulated file system.
 func (v *Volumes) SetDisk(d Disk) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.disk = d
 }
 
-// Write says how much a persistent volume holds. It answers false where that is more than it
-// may.
+// Write sets the size of a persistent volume's data. It returns false if that exceeds the quota.
 func (v *Volumes) Write(id string, bytes int64) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.held == nil {
-		v.held = map[string]int64{}
+	if v.sizes == nil {
+		v.sizes = map[string]int64{}
 	}
 	if limit := v.limits[id]; v.disk.Quotas && limit > 0 && bytes > limit {
 		return false
 	}
-	v.held[id] = bytes
+	v.sizes[id] = bytes
 	return true
 }
 
@@ -42,23 +41,23 @@ func (v *Volumes) Volumes() (deleted map[string]bool, err error) {
 	defer v.mu.Unlock()
 	deleted = map[string]bool{}
 	for id := range v.persistent {
-		deleted[id] = v.binned[id]
+		deleted[id] = v.trashed[id]
 	}
 	return deleted, nil
 }
 
-// Use tells what was written.
+// Use returns the size set by Write.
 func (v *Volumes) Use(id string, deleted bool) (volume.Usage, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	u := volume.Usage{ID: id, Bytes: v.held[id], Deleted: deleted}
+	u := volume.Usage{ID: id, Bytes: v.sizes[id], Deleted: deleted}
 	if v.disk.Quotas {
 		u.Limit = v.limits[id]
 	}
 	return u, nil
 }
 
-// Limit remembers a limit.
+// Limit records a quota.
 func (v *Volumes) Limit(id string, bytes int64) (enforced bool, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -72,10 +71,10 @@ func (v *Volumes) Limit(id string, bytes int64) (enforced bool, err error) {
 	return true, nil
 }
 
-// FreeCopies has nothing to do.
+// ClearReplicaLimits does nothing.
 func (*Volumes) FreeCopies() error { return nil }
 
-// Disk tells what is free beside the volumes and all else.
+// Disk returns the size and the free space of the simulated file system.
 func (v *Volumes) Disk() (size, free int64, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -83,9 +82,9 @@ func (v *Volumes) Disk() (size, free int64, err error) {
 		size = 100 << 30
 	}
 	free = size - v.disk.Others
-	for id, held := range maps.All(v.held) {
+	for id, size := range maps.All(v.sizes) {
 		if v.persistent[id] {
-			free -= held
+			free -= size
 		}
 	}
 	return size, max(free, 0), nil

@@ -1,5 +1,5 @@
-// Package volumetest owns volumes that are made of nothing, for tests of nodes and
-// of whole clusters: what was asked for is remembered, and no file is touched.
+// Package volumetest provides fake volumes for tests of nodes and clusters. It records requests and
+// never touches the file system.
 package volumetest
 
 import (
@@ -16,30 +16,30 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// Volumes remember what they were asked for. The zero value is ready.
+// Volumes is a fake volume store that records requests. The zero value is ready to use.
 type Volumes struct {
 	mu    sync.Mutex
-	files map[string]map[string]volume.File // by folder, by path
+	files map[string]map[string]volume.File // by directory and path
 	pods  map[string]bool
-	used  map[string]int64 // by folder
+	used  map[string]int64 // by directory
 	kept  map[string][]byte
 
 	persistent map[string]bool // by ID
-	binned     map[string]bool
-	held       map[string]int64 // bytes
+	trashed    map[string]bool
+	sizes      map[string]int64 // bytes
 	limits     map[string]int64
 	disk       Disk
-	manual     map[string]volume.Manual // by where they are mounted
+	manual     map[string]volume.Manual // by mount point
 }
 
-// FilesOf returns a volume of files, by their paths.
+// FilesOf returns the files of a file volume by path.
 func (v *Volumes) FilesOf(pod, name string) map[string]volume.File {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return maps.Clone(v.files[path.Join("/volumes", pod, name)])
 }
 
-// Fill says how much an empty folder holds.
+// Fill sets the disk usage of an emptyDir volume.
 func (v *Volumes) Fill(pod, name string, bytes int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -49,7 +49,7 @@ func (v *Volumes) Fill(pod, name string, bytes int64) {
 	v.used[path.Join("/volumes", pod, name)] = bytes
 }
 
-func (v *Volumes) at(pod string, parts ...string) string {
+func (v *Volumes) podPath(pod string, parts ...string) string {
 	if v.pods == nil {
 		v.pods = map[string]bool{}
 	}
@@ -57,18 +57,18 @@ func (v *Volumes) at(pod string, parts ...string) string {
 	return path.Join(append([]string{"/volumes", pod}, parts...)...)
 }
 
-// Empty returns the folder of an empty volume.
+// Empty returns the directory of an emptyDir volume.
 func (v *Volumes) Empty(pod, name string, _ volume.Empty) (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.at(pod, name), nil
+	return v.podPath(pod, name), nil
 }
 
-// Files takes the files of a volume.
+// Files records the files of a file volume.
 func (v *Volumes) Files(pod, name string, files []volume.File, _ volume.Owner) (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	dir := v.at(pod, name)
+	dir := v.podPath(pod, name)
 	if v.files == nil {
 		v.files = map[string]map[string]volume.File{}
 	}
@@ -79,8 +79,8 @@ func (v *Volumes) Files(pod, name string, files []volume.File, _ volume.Owner) (
 	return dir, nil
 }
 
-// Persistent returns where a volume that outlives Pods would be mounted. One that is not there
-// is made if it may be.
+// Persistent returns the mount point of a persistent volume. It creates a missing volume if that is
+// allowed.
 func (v *Volumes) Persistent(_ context.Context, pod, container string, number int, p volume.Persistent, _ string) (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -91,66 +91,66 @@ func (v *Volumes) Persistent(_ context.Context, pod, container string, number in
 		v.persistent = map[string]bool{}
 	}
 	v.persistent[p.ID] = true
-	delete(v.binned, p.ID)
-	return v.at(pod, "sub", container, strconv.Itoa(number)), nil
+	delete(v.trashed, p.ID)
+	return v.podPath(pod, "sub", container, strconv.Itoa(number)), nil
 }
 
-// Manual returns where a volume that people made would be mounted.
+// Manual returns the mount point of a user-provisioned volume.
 func (v *Volumes) Manual(_ context.Context, pod, container string, number int, m volume.Manual, _ string) (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.manual == nil {
 		v.manual = map[string]volume.Manual{}
 	}
-	at := v.at(pod, "sub", container, strconv.Itoa(number))
+	at := v.podPath(pod, "sub", container, strconv.Itoa(number))
 	v.manual[at] = m
 	return at, nil
 }
 
-// ManualAt returns what was mounted at a place.
+// ManualAt returns the volume that was mounted at a mount point.
 func (v *Volumes) ManualAt(at string) volume.Manual {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.manual[at]
 }
 
-// Deleted forgets volumes whose time is over.
+// Deleted moves volumes to the trash, and removes those whose retention time has passed.
 func (v *Volumes) Deleted(until map[string]time.Time, now time.Time) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for id, keep := range until {
-		if v.binned == nil {
-			v.binned = map[string]bool{}
+	for id, deadline := range until {
+		if v.trashed == nil {
+			v.trashed = map[string]bool{}
 		}
-		v.binned[id] = true
-		if now.After(keep) {
+		v.trashed[id] = true
+		if now.After(deadline) {
 			delete(v.persistent, id)
 		}
 	}
 	return nil
 }
 
-// Sub returns where a part of a volume would be mounted.
+// Sub returns the mount point of a subPath.
 func (v *Volumes) Sub(pod, container string, number int, _, sub string) (string, error) {
 	if sub == "" {
-		return "", errors.New("no path in a volume")
+		return "", errors.New("subPath is empty")
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.at(pod, "sub", container, strconv.Itoa(number)), nil
+	return v.podPath(pod, "sub", container, strconv.Itoa(number)), nil
 }
 
-// Host returns where a folder of the machine would be mounted.
+// Host returns the mount point of a host path.
 func (v *Volumes) Host(pod, container string, number int, _ string, _ volume.HostType, _ string) (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.at(pod, volume.HostDir, container, strconv.Itoa(number)), nil
+	return v.podPath(pod, volume.HostDir, container, strconv.Itoa(number)), nil
 }
 
-// Release has nothing to do.
+// Release does nothing.
 func (v *Volumes) Release(string, string) error { return nil }
 
-// Remove forgets a Pod.
+// Remove removes a Pod's volumes.
 func (v *Volumes) Remove(pod string) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -159,14 +159,14 @@ func (v *Volumes) Remove(pod string) error {
 	return nil
 }
 
-// Used tells what Fill said.
+// Used returns the usage set by Fill.
 func (v *Volumes) Used(pod, name string, _ int) (bytes int64, over bool, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.used[path.Join("/volumes", pod, name)], false, nil
 }
 
-// Keep keeps a few bytes.
+// Keep stores a small value. A nil body deletes it.
 func (v *Volumes) Keep(name string, body []byte) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -180,7 +180,7 @@ func (v *Volumes) Keep(name string, body []byte) error {
 	return nil
 }
 
-// Kept returns all that is kept.
+// Kept returns all values stored with Keep.
 func (v *Volumes) Kept() ([][]byte, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -194,7 +194,7 @@ func (v *Volumes) Pods() ([]string, error) {
 	return slices.Sorted(maps.Keys(v.pods)), nil
 }
 
-// Close forgets what is kept.
+// Close discards the values stored with Keep.
 func (v *Volumes) Close() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -202,5 +202,5 @@ func (v *Volumes) Close() error {
 	return nil
 }
 
-// Adopt finds no copy here.
+// Adopt does nothing, because Volumes has no replicas.
 func (*Volumes) Adopt(context.Context, string, int64, string) error { return nil }

@@ -17,7 +17,7 @@ import (
 // files, or "0". Containers cannot see the trusted namespace.
 const FSGroup = "trusted.skein.fsgroup"
 
-// An Attr is one extended attribute. Both fields are arbitrary bytes.
+// Attr is one extended attribute. Both fields are arbitrary bytes.
 type Attr struct{ Name, Value string }
 
 // List returns the attributes of a file, sorted by name. They include ACLs and capabilities.
@@ -62,8 +62,8 @@ func read(call func([]byte) (int, error)) (string, error) {
 	}
 }
 
-// An UnsupportedError reports an attribute that the file system cannot store. It does not wrap the
-// kernel's error, which is often ENOSPC although the disk is not full.
+// UnsupportedError reports an attribute that the file system cannot store. It does not wrap the
+// kernel's error, which is often ENOSPC even though the disk is not full.
 type UnsupportedError struct {
 	Name   string
 	Reason string
@@ -101,8 +101,8 @@ func Essential(name string) bool {
 		strings.HasPrefix(name, "trusted.overlay.") || strings.HasPrefix(name, "user.overlay.")
 }
 
-// EssentialFirst returns the attributes in the order in which to set them, so that optional ones
-// do not take the room of essential ones.
+// EssentialFirst returns the attributes in the order in which to set them, so that optional ones do
+// not use up the space for essential ones.
 func EssentialFirst(attrs []Attr) []Attr {
 	var essential, optional []Attr
 	for _, a := range attrs {

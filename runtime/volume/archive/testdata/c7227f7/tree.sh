@@ -1,8 +1,8 @@
 # Usage: sh tree.sh full|changes, as root, in an empty directory.
 #
-# The archives beside this script were written by archive.Write of release c7227f7: full.tar.zst
-# and full.index (ID "full") after "tree.sh full", and changes.tar.zst (ID "changes") on top of
-# them after "tree.sh changes".
+# The archives next to this script were written by archive.Write of release c7227f7: full.tar.zst
+# and full.index (ID "full") after "tree.sh full", and changes.tar.zst (ID "changes") on top of them
+# after "tree.sh changes".
 set -eu
 umask 022
 nl='

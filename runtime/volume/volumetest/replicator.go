@@ -12,51 +12,51 @@ import (
 )
 
 const (
-	writeBytes = 400 << 10 // that each write is said to have
-	copyRate   = 100 << 20 // bytes a second that a copy goes with
+	writeBytes = 400 << 10 // simulated size of each write
+	copyRate   = 100 << 20 // simulated transfer rate in bytes per second
 	readTime   = 60 * time.Millisecond
 )
 
-// A Replicator makes and takes the copies of a machine for one agent.
+// Replicator sends and receives the replicas of one node, for one run of its agent.
 type Replicator struct {
 	*Folders
-	// Alive is asked before anything changes on disk. The agent of an error is dead.
+	// Alive is called before each change to the disk. An error means that the agent is dead.
 	Alive func() error
 }
 
-// What goes over the connection: who sends says which volume it is, hears what the other one has,
-// and sends the rest.
+// Messages of the simulated protocol. The sender names the volume, the receiver replies with what
+// it has, and the sender sends the rest.
 type (
-	greeting struct {
+	helloMsg struct {
 		ID    string
-		First bool // the ending follows on this connection
+		First bool // the trailer follows on this connection
 	}
-	welcome struct {
+	welcomeMsg struct {
 		Has   Data
-		Base  int64 // the number of the replica
+		Base  int64 // the replica's Number
 		Error *failure
 	}
-	ending     struct{ Members []sealedCopy }
-	sealedCopy struct {
+	trailer       struct{ Members []sealedReplica }
+	sealedReplica struct {
 		Copy replication.Copy
 		Data Data
 		Base int64
 	}
-	answer struct {
+	response struct {
 		Copies []replication.Copy
 		Error  *failure
 	}
 )
 
-// A failure is an error of the other side, which callers branch on.
+// failure is an error from the peer that callers can test with errors.Is.
 type failure struct {
-	Kind int // by its place among kinds
+	Kind int // index into kinds
 	Text string
 }
 
-var kinds = []error{errors.New("it is broken"), replication.ErrNoVolume, replication.ErrGeneration, replication.ErrOwned, replication.ErrBusy}
+var kinds = []error{errors.New("replication failed"), replication.ErrNoVolume, replication.ErrGeneration, replication.ErrOwned, replication.ErrBusy}
 
-func failed(err error) *failure {
+func newFailure(err error) *failure {
 	if err == nil {
 		return nil
 	}
@@ -90,16 +90,16 @@ func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g rep
 	out := make([]replication.Report, len(g.Members))
 	first := make([]Data, len(g.Members))
 	in := make([]*json.Decoder, len(conns))
-	end := ending{Members: make([]sealedCopy, len(g.Members))}
+	end := trailer{Members: make([]sealedReplica, len(g.Members))}
 	var bulk int64
 	for i, m := range g.Members {
 		var err error
 		if first[i], err = r.source(m); err != nil {
 			return out, err
 		}
-		var hello welcome
+		var hello welcomeMsg
 		in[i] = json.NewDecoder(conns[i])
-		if err := errors.Join(json.NewEncoder(conns[i]).Encode(greeting{m.ID, i == 0}), in[i].Decode(&hello), hello.Error.err()); err != nil {
+		if err := errors.Join(json.NewEncoder(conns[i]).Encode(helloMsg{m.ID, i == 0}), in[i].Decode(&hello), hello.Error.err()); err != nil {
 			return out, err
 		}
 		end.Members[i].Base = hello.Base
@@ -126,9 +126,9 @@ func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g rep
 			r.sealed(m.Copy.ID, m.Copy.At, m.Data)
 		}
 	}
-	var said answer
-	err = errors.Join(json.NewEncoder(conns[0]).Encode(end), in[0].Decode(&said), said.Error.err())
-	for i, c := range said.Copies {
+	var resp response
+	err = errors.Join(json.NewEncoder(conns[0]).Encode(end), in[0].Decode(&resp), resp.Error.err())
+	for i, c := range resp.Copies {
 		out[i].Copy = c
 	}
 	return out, err
@@ -136,7 +136,7 @@ func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g rep
 
 // Snapshot returns the data of a group's members and the time at which they were read.
 func (r *Replicator) Snapshot(ctx context.Context, g replication.Group) (data []Data, at time.Time, err error) {
-	members := make([]sealedCopy, len(g.Members))
+	members := make([]sealedReplica, len(g.Members))
 	if _, err := r.seal(ctx, g, members); err != nil {
 		return nil, at, err
 	}
@@ -148,7 +148,7 @@ func (r *Replicator) Snapshot(ctx context.Context, g replication.Group) (data []
 
 // seal reads the final state of each member. Reading takes time, so without a freeze the members
 // are from different times.
-func (r *Replicator) seal(ctx context.Context, g replication.Group, into []sealedCopy) (frozen time.Duration, err error) {
+func (r *Replicator) seal(ctx context.Context, g replication.Group, dst []sealedReplica) (frozen time.Duration, err error) {
 	if g.Await != nil {
 		if err := g.Await(ctx); err != nil {
 			return 0, err
@@ -165,16 +165,16 @@ func (r *Replicator) seal(ctx context.Context, g replication.Group, into []seale
 			if err != nil {
 				return err
 			}
-			into[i].Data, into[i].Copy = data, replication.Copy{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}
+			dst[i].Data, dst[i].Copy = data, replication.Copy{ID: m.ID, Generation: m.Generation, At: at, Files: 1, Bytes: data.Len() * writeBytes}
 		}
 		return nil
 	}
 	if g.Freeze == nil {
 		return 0, read(ctx)
 	}
-	began := time.Now()
+	start := time.Now()
 	err = g.Freeze(ctx, read)
-	return time.Since(began), err
+	return time.Since(start), err
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -200,60 +200,60 @@ func (r *Replicator) source(src replication.Member) (Data, error) {
 	case own == nil:
 		return nil, fmt.Errorf("volume %s: %w", src.ID, replication.ErrNoVolume)
 	case own.Generation != src.Generation:
-		return nil, fmt.Errorf("volume %s is of generation %d: %w", src.ID, own.Generation, replication.ErrGeneration)
+		return nil, fmt.Errorf("volume %s has generation %d: %w", src.ID, own.Generation, replication.ErrGeneration)
 	}
 	return own.data, nil
 }
 
-// Receive takes a copy that Send sends.
+// Receive accepts a transfer from Send.
 func (r *Replicator) Receive(ctx context.Context, conn io.ReadWriteCloser, t replication.Target) (replication.Copy, error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	in, to := json.NewDecoder(conn), json.NewEncoder(conn)
-	var hello greeting
+	var hello helloMsg
 	if err := in.Decode(&hello); err != nil {
 		return replication.Copy{}, err
 	}
 	base, err := r.usable(t, t.Generation)
-	if err := errors.Join(to.Encode(welcome{base.data, base.Number, failed(err)}), err); err != nil || !hello.First {
+	if err := errors.Join(to.Encode(welcomeMsg{base.data, base.Number, newFailure(err)}), err); err != nil || !hello.First {
 		return base.Copy, err
 	}
-	var end ending
+	var end trailer
 	if err := in.Decode(&end); err != nil {
 		return base.Copy, err
 	}
 	copies, err := r.commit(end)
-	_ = to.Encode(answer{copies, failed(err)}) // committed, whether or not the sender learns it
+	_ = to.Encode(response{copies, newFailure(err)}) // committed, even if the response is lost
 	if err != nil {
 		return base.Copy, err
 	}
 	return copies[0], nil
 }
 
-// usable returns the copy that one of a generation may go on from.
-func (r *Replicator) usable(t replication.Target, generation int64) (folder, error) {
+// usable returns the replica that a sender of the given generation may update.
+func (r *Replicator) usable(t replication.Target, generation int64) (volumeDir, error) {
 	if err := r.Alive(); err != nil {
-		return folder{}, err
+		return volumeDir{}, err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.base(t, generation)
 }
 
-func (r *Replicator) base(t replication.Target, generation int64) (last folder, err error) {
+func (r *Replicator) base(t replication.Target, generation int64) (last volumeDir, err error) {
 	if own := r.own[t.ID]; own != nil {
 		return last, fmt.Errorf("volume %s, generation %d: %w", t.ID, own.Generation, replication.ErrOwned)
 	}
-	if have := r.copies[t.ID]; have != nil {
-		last = *have
+	if existing := r.replicas[t.ID]; existing != nil {
+		last = *existing
 	}
-	if known := max(last.Generation, t.Generation); generation < known {
-		return last, fmt.Errorf("a copy of generation %d was sent, and %d is known here: %w", generation, known, replication.ErrGeneration)
+	if latest := max(last.Generation, t.Generation); generation < latest {
+		return last, fmt.Errorf("received generation %d, but this node is at generation %d: %w", generation, latest, replication.ErrGeneration)
 	}
 	return last, nil
 }
 
 // commit replaces the replicas of all members, or none.
-func (r *Replicator) commit(end ending) (copies []replication.Copy, err error) {
+func (r *Replicator) commit(end trailer) (copies []replication.Copy, err error) {
 	if err := r.Alive(); err != nil {
 		return nil, err
 	}
@@ -265,43 +265,43 @@ func (r *Replicator) commit(end ending) (copies []replication.Copy, err error) {
 			return nil, err
 		}
 		if last.Number != m.Base {
-			return nil, fmt.Errorf("the replica of volume %s has changed meanwhile: %w", m.Copy.ID, replication.ErrBusy)
+			return nil, fmt.Errorf("the replica of volume %s changed during the transfer: %w", m.Copy.ID, replication.ErrBusy)
 		}
 	}
 	for _, m := range end.Members {
 		m.Copy.Number = m.Base + 1
-		r.copies[m.Copy.ID], copies = &folder{Copy: m.Copy, data: m.Data}, append(copies, m.Copy)
+		r.replicas[m.Copy.ID], copies = &volumeDir{Copy: m.Copy, data: m.Data}, append(copies, m.Copy)
 	}
 	return copies, nil
 }
 
-// Copies lists the copies of other machines' volumes.
+// Replicas lists the replicas of other nodes' volumes.
 func (r *Replicator) Copies() ([]replication.Copy, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []replication.Copy
-	for _, c := range r.copies {
+	for _, c := range r.replicas {
 		out = append(out, c.Copy)
 	}
 	return out, nil
 }
 
-// Remove forgets a copy.
+// Remove deletes a replica.
 func (r *Replicator) Remove(_ context.Context, id string) error {
 	if err := r.Alive(); err != nil {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.copies, id)
+	delete(r.replicas, id)
 	return nil
 }
 
-// Verify finds each copy as it was sent.
+// Verify returns the replica's state. Simulated replicas are never damaged.
 func (r *Replicator) Verify(_ context.Context, id string) (replication.Copy, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c := r.copies[id]; c != nil {
+	if c := r.replicas[id]; c != nil {
 		return c.Copy, nil
 	}
 	return replication.Copy{}, replication.ErrNoCopy

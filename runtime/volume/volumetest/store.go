@@ -12,58 +12,57 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// Folders are the persistent volumes on the disk of a machine, and what it has of others: copies,
-// and what earlier owners have left. They outlive agents, and follow the rules of packages volume
-// and replication on who may overwrite what. The data of a volume is what Write was told.
+// Store simulates the persistent volumes, replicas and quarantined data on a node's disk. It
+// outlives agents, and follows the overwrite rules of packages volume and replication. A volume's
+// data is the sequence numbers recorded by Write.
 type Folders struct {
 	*model
 	now func() time.Time // the wall clock
 
-	mu     sync.Mutex
-	own    map[string]*folder
-	bin    map[string]*folder
-	copies map[string]*folder
-	asides []replication.Aside
-	mounts map[mount]*folder
-	// Sealed is told of the moment that each copy has, while nobody writes.
+	mu          sync.Mutex
+	own         map[string]*volumeDir
+	trash       map[string]*volumeDir
+	replicas    map[string]*volumeDir
+	quarantined []replication.Aside
+	mounts      map[mount]*volumeDir
+	// sealed is called with the point in time and the data of each replica that is sent.
 	sealed func(id string, at time.Time, data Data)
 }
 
-type model = Volumes // a field of their own name would hide a method
+type model = Volumes // embedding Volumes by name would hide its Volumes method
 
-// A folder is a volume, or a copy of one: that of a volume keeps from when it was a copy itself
-// how many were made.
-type folder struct {
+// volumeDir is a volume or a replica. A volume keeps the Number that it had as a replica.
+type volumeDir struct {
 	replication.Copy
 	data  Data
-	moved time.Time // all of it went to the next owner; zero: no
+	moved time.Time // when all data was sent to the next owner; zero if it was not
 }
 
-// A mount is that of a volume in a container.
+// mount is a volume mount in a container.
 type mount struct{ pod, container, id string }
 
-// NewFolders returns an empty disk. sealed is told of the moment of each copy and what it has; it
-// may be nil.
+// NewStore returns an empty disk. If sealed is not nil, it is called with the point in time and the
+// data of each replica that is sent.
 func NewFolders(now func() time.Time, sealed func(id string, at time.Time, data Data)) *Folders {
 	return &Folders{
 		model: &Volumes{}, now: now, sealed: sealed,
-		own: map[string]*folder{}, bin: map[string]*folder{}, copies: map[string]*folder{}, mounts: map[mount]*folder{},
+		own: map[string]*volumeDir{}, trash: map[string]*volumeDir{}, replicas: map[string]*volumeDir{}, mounts: map[mount]*volumeDir{},
 	}
 }
 
-// Reboot ends all containers, and with them their mounts.
+// Reboot removes all mounts, as if all containers had stopped.
 func (f *Folders) Reboot() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	clear(f.mounts)
 }
 
-// Write has a Pod write a number to each persistent volume that it has mounted. next gives the
-// number, and is told what the volume has had before, and of which generation it is.
-func (f *Folders) Write(pod string, next func(id string, generation int64, had Data) int64) {
+// Write writes a number to each persistent volume that the Pod has mounted. next returns the
+// number, given the volume's ID, generation and current data.
+func (f *Folders) Write(pod string, next func(id string, generation int64, current Data) int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	written := map[*folder]bool{}
+	written := map[*volumeDir]bool{}
 	for m, to := range f.mounts {
 		if m.pod == pod && !written[to] {
 			written[to] = true
@@ -72,7 +71,8 @@ func (f *Folders) Write(pod string, next func(id string, generation int64, had D
 	}
 }
 
-// Has returns what a machine's own folder of a volume holds, and its generation; 0: it has none.
+// Has returns the data and generation of a local volume. The generation is 0 if the node does not
+// have it.
 func (f *Folders) Has(id string) (Data, int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -86,18 +86,18 @@ func (f *Folders) Has(id string) (Data, int64) {
 func (f *Folders) Restore(id string, data Data) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.own[id] = &folder{Copy: replication.Copy{ID: id, Generation: 1}, data: data}
+	f.own[id] = &volumeDir{Copy: replication.Copy{ID: id, Generation: 1}, data: data}
 }
 
 // Holds reports whether the disk has a volume, or a replica of it.
 func (f *Folders) Holds(id string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.own[id] != nil || f.copies[id] != nil || f.bin[id] != nil
+	return f.own[id] != nil || f.replicas[id] != nil || f.trash[id] != nil
 }
 
-// Persistent mounts a volume as package volume does: what is here with the generation asked for,
-// or the copy that goes on as it, or a new one if it may be made.
+// Persistent mounts a volume as package volume does. It uses the local volume if that has the
+// requested generation, promotes a replica, or creates a new volume if that is allowed.
 func (f *Folders) Persistent(ctx context.Context, pod, container string, number int, p volume.Persistent, sub string) (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -111,38 +111,38 @@ func (f *Folders) Persistent(ctx context.Context, pod, container string, number 
 	return f.model.Persistent(ctx, pod, container, number, p, sub)
 }
 
-func (f *Folders) find(p volume.Persistent) (*folder, error) {
-	if f.own[p.ID] == nil && f.bin[p.ID] != nil {
-		f.own[p.ID] = f.bin[p.ID]
-		delete(f.bin, p.ID)
+func (f *Folders) find(p volume.Persistent) (*volumeDir, error) {
+	if f.own[p.ID] == nil && f.trash[p.ID] != nil {
+		f.own[p.ID] = f.trash[p.ID]
+		delete(f.trash, p.ID)
 	}
-	own, copied := f.own[p.ID], f.copies[p.ID]
+	own, replica := f.own[p.ID], f.replicas[p.ID]
 	if own != nil && own.Generation >= p.Generation {
 		return own, nil
 	}
-	if copied != nil && copied.Generation < p.Generation {
+	if replica != nil && replica.Generation < p.Generation {
 		f.yield(p.ID, p.Generation)
-		copied.Generation = p.Generation
-		f.own[p.ID] = copied
-		delete(f.copies, p.ID)
-		return copied, nil
+		replica.Generation = p.Generation
+		f.own[p.ID] = replica
+		delete(f.replicas, p.ID)
+		return replica, nil
 	}
-	if own != nil || copied != nil || !p.New {
+	if own != nil || replica != nil || !p.New {
 		return nil, fmt.Errorf("volume %s: %w", p.ID, volume.ErrNoData)
 	}
-	f.own[p.ID] = &folder{Copy: replication.Copy{ID: p.ID, Generation: max(1, p.Generation)}}
+	f.own[p.ID] = &volumeDir{Copy: replication.Copy{ID: p.ID, Generation: max(1, p.Generation)}}
 	return f.own[p.ID], nil
 }
 
-// Adopt has the copy that is here go on as the volume of a generation.
+// Adopt promotes the local replica to the volume of the given generation.
 func (f *Folders) Adopt(_ context.Context, id string, generation int64, _ string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, _ = f.find(volume.Persistent{ID: id, Generation: generation}) // nothing of it may be here
+	_, _ = f.find(volume.Persistent{ID: id, Generation: generation}) // there may be no local data
 	return nil
 }
 
-// Release unmounts what a container had.
+// Release removes a container's mounts.
 func (f *Folders) Release(pod, container string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -154,7 +154,7 @@ func (f *Folders) Release(pod, container string) error {
 	return f.model.Release(pod, container)
 }
 
-// Remove unmounts what a Pod had.
+// Remove removes a Pod's mounts.
 func (f *Folders) Remove(pod string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -166,23 +166,23 @@ func (f *Folders) Remove(pod string) error {
 	return f.model.Remove(pod)
 }
 
-// Deleted puts volumes into the bin, and removes those whose time is over.
+// Deleted moves volumes to the trash, and removes those whose retention time has passed.
 func (f *Folders) Deleted(until map[string]time.Time, now time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for id, keep := range until {
+	for id, deadline := range until {
 		if own := f.own[id]; own != nil {
-			f.bin[id] = own
+			f.trash[id] = own
 			delete(f.own, id)
 		}
-		if now.After(keep) {
-			delete(f.bin, id)
+		if now.After(deadline) {
+			delete(f.trash, id)
 		}
 	}
 	return f.model.Deleted(until, now)
 }
 
-// Owned lists the generations of the volumes' own folders by ID.
+// Owned returns the generation of each local volume by ID.
 func (f *Folders) Owned() (map[string]int64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -193,7 +193,7 @@ func (f *Folders) Owned() (map[string]int64, error) {
 	return out, nil
 }
 
-// Mounted tells whether a container has a volume.
+// Mounted reports whether a container has the volume mounted.
 func (f *Folders) Mounted(id string) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -209,24 +209,24 @@ func (f *Folders) mounted(id string) bool {
 	return false
 }
 
-// Moved notes that all data of a volume went to its next owner.
+// Moved records that all of a volume's data has been sent to its next owner.
 func (f *Folders) Moved(id string, generation int64, at time.Time) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	own := f.own[id]
 	if own == nil || own.Generation != generation {
-		return fmt.Errorf("volume %s is not here with generation %d", id, generation)
+		return fmt.Errorf("volume %s with generation %d is not on this node", id, generation)
 	}
 	own.moved = at
 	return nil
 }
 
-// Yield gives way to the owner of a generation.
+// Yield gives up a volume to the owner with the given generation.
 func (f *Folders) Yield(_ context.Context, id string, generation int64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mounted(id) {
-		return errors.New("a container has volume " + id)
+		return errors.New("a container has mounted volume " + id)
 	}
 	f.yield(id, generation)
 	return nil
@@ -238,29 +238,29 @@ func (f *Folders) yield(id string, generation int64) {
 		return
 	}
 	delete(f.own, id)
-	if newer := f.copies[id]; own.moved.IsZero() || newer != nil && newer.Generation > own.Generation {
-		f.asides = append(f.asides, replication.Aside{ID: id, Name: fmt.Sprintf("owner-%d", own.Generation), Generation: own.Generation, Since: f.now()})
+	if newer := f.replicas[id]; own.moved.IsZero() || newer != nil && newer.Generation > own.Generation {
+		f.quarantined = append(f.quarantined, replication.Aside{ID: id, Name: fmt.Sprintf("owner-%d", own.Generation), Generation: own.Generation, Since: f.now()})
 		return
 	}
 	own.At, own.moved = own.moved, time.Time{}
 	own.Number++
-	f.copies[id] = own
+	f.replicas[id] = own
 }
 
-// Origin returns nothing: the model does not remember which copy a volume has gone on from.
+// Origin returns the zero value, because the simulation does not record which replica was promoted.
 func (f *Folders) Origin(string) (replication.Copy, error) { return replication.Copy{}, nil }
 
-// Asides lists what earlier owners have left.
+// ListQuarantined lists the quarantined data of previous owners.
 func (f *Folders) Asides() ([]replication.Aside, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return slices.Clone(f.asides), nil
+	return slices.Clone(f.quarantined), nil
 }
 
-// RemoveAside forgets some of it.
+// RemoveQuarantined deletes quarantined data.
 func (f *Folders) RemoveAside(id, name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asides = slices.DeleteFunc(f.asides, func(a replication.Aside) bool { return a.ID == id && a.Name == name })
+	f.quarantined = slices.DeleteFunc(f.quarantined, func(a replication.Aside) bool { return a.ID == id && a.Name == name })
 	return nil
 }
