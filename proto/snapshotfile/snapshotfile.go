@@ -1,13 +1,12 @@
-// Package snapshotfile owns the format of a snapshot of a cluster, so that an
-// agent writes and reads the same files as the command line does offline. What
-// is in a snapshot, and what becomes of it, is the agent's business.
+// Package snapshotfile defines the file format of cluster snapshots, which is shared by the agent
+// and by the CLI's offline commands. The agent decides what a snapshot contains and how it is
+// restored.
 //
-// A file begins with the line "skein snapshot" and goes on in frames: a letter,
-// the length of the payload and its CRC-32C in four bytes each, the highest
-// first, then the payload. The first frame (H) is a skein.v1.SnapshotHeader,
-// each of the next (D) some log.v1.Object, with the length of each in front as
-// a varint, together as gzip. The last one (E) is the SHA-256 of the whole file
-// before it, and nothing follows it.
+// A file starts with the line "skein snapshot", followed by frames. A frame consists of a type
+// letter, the payload's length and CRC-32C as four big-endian bytes each, and the payload. The
+// first frame (H) is a skein.v1.SnapshotHeader. Each data frame (D) is a gzip stream of
+// log.v1.Object records, each prefixed with its length as a varint. The last frame (E) is the
+// SHA-256 of everything before it, and must end the file.
 package snapshotfile
 
 import (
@@ -29,8 +28,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Formats of a file. A build that knows only the first would take Secrets that a
-// passphrase opens for those of another cluster.
+// File format versions. A sealed file needs its own version, because a build that supports only the
+// first would mistake passphrase-encrypted Secrets for those of another cluster.
 const (
 	Format       = 1
 	FormatSealed = 2 // the header has a seal
@@ -38,35 +37,36 @@ const (
 
 const (
 	magic     = "skein snapshot\n"
-	chunkSize = 1 << 20 // of objects before they are packed, in bytes, unless one alone is larger
+	chunkSize = 1 << 20 // uncompressed bytes per data frame; a single object may exceed it
 	maxFrame  = 16 << 20
-	maxChunk  = 32 << 20 // unpacked, so that a bomb cannot take all memory
+	maxChunk  = 32 << 20 // uncompressed, to guard against decompression bombs
 )
 
-// Letters of the frames.
+// Frame types.
 const (
 	frameHeader = 'H'
 	frameData   = 'D'
 	frameEnd    = 'E'
 )
 
-// Errors of files that are no good. All say that nothing was read of them.
+// Errors for invalid files. After any of them, the caller must discard all objects that it has
+// read.
 var (
-	ErrNoSnapshot = errors.New("this is no snapshot of skein")
-	ErrCut        = errors.New("the snapshot is cut short")
-	ErrAltered    = errors.New("the snapshot is damaged or was altered: its checksum is another")
+	ErrNoSnapshot = errors.New("not a skein snapshot")
+	ErrCut        = errors.New("snapshot is truncated")
+	ErrAltered    = errors.New("snapshot is corrupt or was modified: checksum mismatch")
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// A Writer writes a snapshot.
+// Writer writes a snapshot.
 type Writer struct {
 	w       io.Writer
 	sum     hash.Hash
 	pending bytes.Buffer
 }
 
-// NewWriter begins a snapshot. It sets the header's format.
+// NewWriter starts a snapshot. It sets the header's format.
 func NewWriter(w io.Writer, header *skeinv1.SnapshotHeader) (*Writer, error) {
 	s := &Writer{w: w, sum: sha256.New()}
 	header.Format = Format
@@ -75,7 +75,7 @@ func NewWriter(w io.Writer, header *skeinv1.SnapshotHeader) (*Writer, error) {
 	}
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(header)
 	if err != nil {
-		return nil, fmt.Errorf("encode the snapshot's header: %w", err)
+		return nil, fmt.Errorf("encode snapshot header: %w", err)
 	}
 	if err := s.write([]byte(magic)); err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func NewWriter(w io.Writer, header *skeinv1.SnapshotHeader) (*Writer, error) {
 // Add writes one object.
 func (s *Writer) Add(o *logv1.Object) error {
 	if _, err := protodelim.MarshalTo(&s.pending, o); err != nil {
-		return fmt.Errorf("encode an object of the snapshot: %w", err)
+		return fmt.Errorf("encode snapshot object: %w", err)
 	}
 	if s.pending.Len() < chunkSize {
 		return nil
@@ -94,8 +94,8 @@ func (s *Writer) Add(o *logv1.Object) error {
 	return s.flush()
 }
 
-// Close ends the snapshot; without it the file is no good. It does not close
-// what is written to.
+// Close finishes the snapshot, which is invalid without it. It does not close the underlying
+// writer.
 func (s *Writer) Close() error {
 	if err := s.flush(); err != nil {
 		return err
@@ -107,13 +107,13 @@ func (s *Writer) flush() error {
 	if s.pending.Len() == 0 {
 		return nil
 	}
-	var packed bytes.Buffer
-	z := gzip.NewWriter(&packed)
+	var compressed bytes.Buffer
+	z := gzip.NewWriter(&compressed)
 	_, err := s.pending.WriteTo(z)
 	if err = errors.Join(err, z.Close()); err != nil {
-		return fmt.Errorf("pack the snapshot: %w", err)
+		return fmt.Errorf("compress snapshot: %w", err)
 	}
-	return s.frame(frameData, packed.Bytes())
+	return s.frame(frameData, compressed.Bytes())
 }
 
 func (s *Writer) frame(kind byte, payload []byte) error {
@@ -130,14 +130,14 @@ func (s *Writer) write(b []byte) error {
 	return nil
 }
 
-// Read reads a whole snapshot and hands over its objects, in their order. It
-// fails with ErrNoSnapshot, ErrCut or ErrAltered, and on a newer format; each
-// may be called before that is found out, so act on none until Read has ended.
-// each may be nil.
+// Read reads a whole snapshot and calls each, if it is not nil, for every object in order. It
+// returns ErrNoSnapshot, ErrTruncated or ErrCorrupt for an invalid file, and also fails on a newer
+// format. each may be called before an error is detected, so do not act on any object until Read
+// has returned.
 func Read(r io.Reader, each func(*logv1.Object) error) (*skeinv1.SnapshotHeader, error) {
 	in := &reader{r: bufio.NewReader(r), sum: sha256.New()}
-	begin := make([]byte, len(magic))
-	if _, err := io.ReadFull(in, begin); err != nil || string(begin) != magic {
+	prefix := make([]byte, len(magic))
+	if _, err := io.ReadFull(in, prefix); err != nil || string(prefix) != magic {
 		return nil, ErrNoSnapshot
 	}
 	kind, payload, err := in.frame()
@@ -149,7 +149,7 @@ func Read(r io.Reader, each func(*logv1.Object) error) (*skeinv1.SnapshotHeader,
 		return nil, ErrAltered
 	}
 	if header.GetFormat() > FormatSealed {
-		return header, fmt.Errorf("the snapshot has format %d, this build reads up to %d: upgrade skein", header.GetFormat(), FormatSealed)
+		return header, fmt.Errorf("snapshot has format %d, but this build supports up to %d: upgrade skein", header.GetFormat(), FormatSealed)
 	}
 	found := uint64(0)
 	for {
@@ -162,7 +162,7 @@ func Read(r io.Reader, each func(*logv1.Object) error) (*skeinv1.SnapshotHeader,
 		case kind != frameData:
 			return header, ErrAltered
 		}
-		n, err := objects(payload, each)
+		n, err := readObjects(payload, each)
 		if err != nil {
 			return header, err
 		}
@@ -184,15 +184,15 @@ func (r *reader) Read(b []byte) (int, error) {
 func (r *reader) frame() (kind byte, payload []byte, err error) {
 	var head [9]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return 0, nil, cut(err)
+		return 0, nil, readError(err)
 	}
 	length := binary.BigEndian.Uint32(head[1:])
 	if length > maxFrame {
 		return 0, nil, ErrAltered
 	}
-	var buf bytes.Buffer // grows with what is there, not with what is promised
+	var buf bytes.Buffer // grows with the actual data, not the declared length
 	if _, err := io.CopyN(&buf, r, int64(length)); err != nil {
-		return 0, nil, cut(err)
+		return 0, nil, readError(err)
 	}
 	if crc32.Checksum(buf.Bytes(), castagnoli) != binary.BigEndian.Uint32(head[5:]) {
 		return 0, nil, ErrAltered
@@ -200,28 +200,27 @@ func (r *reader) frame() (kind byte, payload []byte, err error) {
 	return head[0], buf.Bytes(), nil
 }
 
-func cut(err error) error {
+func readError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return ErrCut
 	}
 	return fmt.Errorf("read the snapshot: %w", err)
 }
 
-// end checks the last frame, and that there are as many objects as the header
-// says.
+// end verifies the final frame and the object count in the header.
 func (r *reader) end(header *skeinv1.SnapshotHeader, sum, want []byte, found uint64) error {
-	promised := uint64(0)
+	declared := uint64(0)
 	for _, n := range header.GetCounts() {
-		promised += n
+		declared += n
 	}
-	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) || !bytes.Equal(sum, want) || promised != found {
+	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) || !bytes.Equal(sum, want) || declared != found {
 		return ErrAltered
 	}
 	return nil
 }
 
-func objects(packed []byte, each func(*logv1.Object) error) (uint64, error) {
-	z, err := gzip.NewReader(bytes.NewReader(packed))
+func readObjects(compressed []byte, each func(*logv1.Object) error) (uint64, error) {
+	z, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
 		return 0, ErrAltered
 	}

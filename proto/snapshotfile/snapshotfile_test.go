@@ -31,7 +31,7 @@ func sample(t testing.TB, count int) []byte {
 }
 
 func TestWhatIsWrittenIsRead(t *testing.T) {
-	for _, count := range []int{0, 1, 120} { // none, one, several chunks
+	for _, count := range []int{0, 1, 120} { // zero, one and several data frames
 		var names []string
 		header, err := Read(bytes.NewReader(sample(t, count)), func(o *logv1.Object) error {
 			names = append(names, o.GetKey().GetName())
@@ -48,19 +48,19 @@ func TestAFileThatIsCutOrAlteredIsRefused(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs on one goroutine, so the race detector has nothing to find")
 	}
-	whole := sample(t, 60)
-	for i := range whole {
-		if _, err := Read(bytes.NewReader(whole[:i]), nil); !errors.Is(err, ErrCut) && !errors.Is(err, ErrNoSnapshot) {
-			t.Fatalf("cut after %d of %d bytes: got %v", i, len(whole), err)
+	data := sample(t, 60)
+	for i := range data {
+		if _, err := Read(bytes.NewReader(data[:i]), nil); !errors.Is(err, ErrCut) && !errors.Is(err, ErrNoSnapshot) {
+			t.Fatalf("truncated to %d of %d bytes: got %v, want a truncation error", i, len(data), err)
 		}
-		altered := bytes.Clone(whole)
+		altered := bytes.Clone(data)
 		altered[i] ^= 0x20
 		if _, err := Read(bytes.NewReader(altered), nil); err == nil {
-			t.Fatalf("byte %d of %d altered: it is read", i, len(whole))
+			t.Fatalf("Read succeeded with byte %d of %d modified", i, len(data))
 		}
 	}
-	if _, err := Read(bytes.NewReader(append(whole, 0)), nil); !errors.Is(err, ErrAltered) {
-		t.Errorf("something behind the end: got %v, want ErrAltered", err)
+	if _, err := Read(bytes.NewReader(append(data, 0)), nil); !errors.Is(err, ErrAltered) {
+		t.Errorf("trailing data: got %v, want ErrCorrupt", err)
 	}
 }
 

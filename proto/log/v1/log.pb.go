@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: log/v1/log.proto
 
-// Package log.v1 is what the raft log and its snapshots are made of. It
-// outlives every build: a field number is for ever, removed ones are reserved.
+// Package log.v1 defines the stored format of the Raft log and its snapshots. Field numbers must
+// never change, and removed ones must be reserved.
 
 package logv1
 
@@ -24,11 +24,11 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Key names one object.
+// Key identifies an object.
 type Key struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty for kinds that belong to the cluster
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty for cluster-scoped kinds
 	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -85,16 +85,16 @@ func (x *Key) GetName() string {
 	return ""
 }
 
-// Object is one Kubernetes object as the store keeps it. The store reads the
-// key and the index strings; the body is opaque to it.
+// Object is a stored Kubernetes object. The store interprets only the key and the index strings;
+// the body is opaque.
 type Object struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Uid   string                 `protobuf:"bytes,2,opt,name=uid,proto3" json:"uid,omitempty"`
-	// Raft index of the entry that wrote this row. Set by the store, ignored in
-	// an operation. Printed as metadata.resourceVersion.
+	// Raft index of the entry that wrote this row, shown as metadata.resourceVersion. It is set by
+	// the store and ignored in an Op.
 	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	// What the object can be found by, for example "node=n1".
+	// Lookup keys, such as "node=n1".
 	Index []string `protobuf:"bytes,4,rep,name=index,proto3" json:"index,omitempty"`
 	// Kubernetes JSON without metadata.resourceVersion.
 	Body          []byte `protobuf:"bytes,5,opt,name=body,proto3" json:"body,omitempty"`
@@ -167,12 +167,12 @@ func (x *Object) GetBody() []byte {
 	return nil
 }
 
-// Op is one change to one object.
+// Op is a change to one object.
 type Op struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// The version that the change was based on: 0 means that the object must not
-	// exist, absent means that any version will do.
+	// The version that the object must have. 0 means that it must not exist. If absent, any version
+	// matches.
 	Expect *uint64 `protobuf:"varint,2,opt,name=expect,proto3,oneof" json:"expect,omitempty"`
 	// Types that are valid to be assigned to Change:
 	//
@@ -271,11 +271,11 @@ type Op_Put struct {
 }
 
 type Op_Delete struct {
-	Delete bool `protobuf:"varint,4,opt,name=delete,proto3,oneof"` // deleting what is not there is no error unless expect says otherwise
+	Delete bool `protobuf:"varint,4,opt,name=delete,proto3,oneof"` // deleting a missing object fails only if expect does not match
 }
 
 type Op_Check struct {
-	Check bool `protobuf:"varint,5,opt,name=check,proto3,oneof"` // changes nothing, but refuses the transaction when expect does not hold
+	Check bool `protobuf:"varint,5,opt,name=check,proto3,oneof"` // changes nothing, but fails the transaction if expect does not match
 }
 
 func (*Op_Put) isOp_Change() {}
@@ -284,7 +284,7 @@ func (*Op_Delete) isOp_Change() {}
 
 func (*Op_Check) isOp_Change() {}
 
-// Txn is applied whole or not at all.
+// Txn is applied atomically.
 type Txn struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ops           []*Op                  `protobuf:"bytes,1,rep,name=ops,proto3" json:"ops,omitempty"`
@@ -329,13 +329,13 @@ func (x *Txn) GetOps() []*Op {
 	return nil
 }
 
-// Entry is one entry of the raft log: the transactions that waited together.
-// Each succeeds or is refused by itself.
+// Entry is a Raft log entry: a batch of transactions, each of which succeeds or fails
+// independently.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Txns  []*Txn                 `protobuf:"bytes,1,rep,name=txns,proto3" json:"txns,omitempty"`
-	// Names the lineage of indexes that begins here; empty: as before. The first
-	// leader of a cluster writes it, and whoever re-forms one.
+	// If set, the new store ID, which identifies the sequence of indexes that starts here. It is
+	// written by the first leader of a cluster and when a cluster is re-formed.
 	Epoch         string `protobuf:"bytes,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -385,9 +385,8 @@ func (x *Entry) GetEpoch() string {
 	return ""
 }
 
-// SnapshotHeader begins a snapshot; Object records follow, each with its
-// length in front as a varint, then the CRC-32C of all before it in four bytes,
-// the highest first.
+// SnapshotHeader starts a snapshot. It is followed by Object records, each prefixed with its length
+// as a varint, and then by the CRC-32C of all preceding bytes as four big-endian bytes.
 type SnapshotHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`

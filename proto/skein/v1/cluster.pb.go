@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: skein/v1/cluster.proto
 
-// Package skein.v1 is what people and agents say to a cluster. Objects travel
-// as Kubernetes JSON; the server decodes, fills in defaults and draws tables.
+// Package skein.v1 defines the API that clients and agents use to talk to a cluster. Objects are
+// sent as Kubernetes JSON. The server decodes them, applies defaults and builds tables.
 
 package skeinv1
 
@@ -82,8 +82,8 @@ func (Format) EnumDescriptor() ([]byte, []int) {
 // ErrorInfo is attached to an error as a detail.
 type ErrorInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Hint          string                 `protobuf:"bytes,1,opt,name=hint,proto3" json:"hint,omitempty"`                          // the command to run next, or empty
-	ExitCode      int32                  `protobuf:"varint,2,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // what the command line exits with, see the CLI contract
+	Hint          string                 `protobuf:"bytes,1,opt,name=hint,proto3" json:"hint,omitempty"`                          // suggested next command, or empty
+	ExitCode      int32                  `protobuf:"varint,2,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // exit code for the CLI
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -132,8 +132,7 @@ func (x *ErrorInfo) GetExitCode() int32 {
 	return 0
 }
 
-// ObjectRef names an object as a person does: kind may be singular, plural or
-// short.
+// ObjectRef names an object as a user would. kind may be singular, plural or a short name.
 type ObjectRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -197,27 +196,25 @@ func (x *ObjectRef) GetName() string {
 type ApplyRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Manifest   []byte                 `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"`
-	Filename   string                 `protobuf:"bytes,2,opt,name=filename,proto3" json:"filename,omitempty"`                        // for errors: "web.yaml", "stdin"
-	Namespace  string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`                      // for objects that name none
-	CreateOnly bool                   `protobuf:"varint,4,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"` // refuse objects that exist already
-	DryRun     bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`             // validate and default, change nothing
-	Diff       bool                   `protobuf:"varint,10,opt,name=diff,proto3" json:"diff,omitempty"`                              // a dry run that tells what would change, conflicts among it
-	// Delete what earlier manifests made, whose labels match this, and which this
-	// manifest no longer names.
+	Filename   string                 `protobuf:"bytes,2,opt,name=filename,proto3" json:"filename,omitempty"`                        // used in errors: "web.yaml", "stdin"
+	Namespace  string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`                      // default for objects without a namespace
+	CreateOnly bool                   `protobuf:"varint,4,opt,name=create_only,json=createOnly,proto3" json:"create_only,omitempty"` // reject objects that already exist
+	DryRun     bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`             // validate and apply defaults, but store nothing
+	Diff       bool                   `protobuf:"varint,10,opt,name=diff,proto3" json:"diff,omitempty"`                              // a dry run that returns the changes, including conflicts
+	// Delete previously applied objects that match this label selector and are not in this manifest.
 	PruneSelector string `protobuf:"bytes,11,opt,name=prune_selector,json=pruneSelector,proto3" json:"prune_selector,omitempty"`
-	Force         bool   `protobuf:"varint,12,opt,name=force,proto3" json:"force,omitempty"`                        // overwrite what others have changed since
-	Format        Format `protobuf:"varint,13,opt,name=format,proto3,enum=skein.v1.Format" json:"format,omitempty"` // with dry_run: answer with the objects as they would be
-	// Heed the resourceVersion and uid that an object of the manifest names: refuse it
-	// if there is another by now. Otherwise they are read past.
+	Force         bool   `protobuf:"varint,12,opt,name=force,proto3" json:"force,omitempty"`                        // overwrite changes made by others since the last apply
+	Format        Format `protobuf:"varint,13,opt,name=format,proto3,enum=skein.v1.Format" json:"format,omitempty"` // with dry_run, return the resulting objects in this format
+	// Treat the resourceVersion and uid in the manifest as preconditions. Otherwise they are ignored.
 	IfUnchanged bool `protobuf:"varint,14,opt,name=if_unchanged,json=ifUnchanged,proto3" json:"if_unchanged,omitempty"`
-	// Several files may be sent as one: the line on which each begins, from 1.
+	// If several files are concatenated, the 1-based line on which each one starts.
 	FileLines        []int32 `protobuf:"varint,15,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"`
-	EnforceNamespace bool    `protobuf:"varint,16,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"` // refuse objects that name another namespace
-	// Have the namespaces of its objects allow what their Pods ask of their machines.
+	EnforceNamespace bool    `protobuf:"varint,16,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"` // reject objects in a different namespace
+	// Update the objects' namespaces to allow the host access that their Pods request.
 	Allow bool `protobuf:"varint,17,opt,name=allow,proto3" json:"allow,omitempty"`
-	// Leave out what is not supported, where that changes nothing of what runs elsewhere.
+	// Skip unsupported parts of the manifest, provided that nothing else depends on them.
 	AllowUnsupported bool `protobuf:"varint,18,opt,name=allow_unsupported,json=allowUnsupported,proto3" json:"allow_unsupported,omitempty"`
-	// Further parts of the same set are applied after this one: what it lacks may be in them.
+	// More parts of the same set will be applied next, so missing objects may be in those.
 	MoreFollows   bool `protobuf:"varint,19,opt,name=more_follows,json=moreFollows,proto3" json:"more_follows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -361,12 +358,12 @@ func (x *ApplyRequest) GetMoreFollows() bool {
 type ApplyResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Applied  []*Applied             `protobuf:"bytes,1,rep,name=applied,proto3" json:"applied,omitempty"`
-	Document []byte                 `protobuf:"bytes,10,opt,name=document,proto3" json:"document,omitempty"` // for ApplyRequest.format, ready to print
-	// Whatever of the request has a number from 10 on was heeded. Builds that do not
-	// know it leave this out.
+	Document []byte                 `protobuf:"bytes,10,opt,name=document,proto3" json:"document,omitempty"` // in ApplyRequest.format, ready to print
+	// The server honored the request fields numbered 10 and higher. Builds that do not support them
+	// leave this unset.
 	Heeded        bool     `protobuf:"varint,11,opt,name=heeded,proto3" json:"heeded,omitempty"`
-	Warnings      []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"` // what of the manifest was read past
-	Notes         []string `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`       // of a dry run: what would come of the objects
+	Warnings      []string `protobuf:"bytes,12,rep,name=warnings,proto3" json:"warnings,omitempty"` // parts of the manifest that were ignored
+	Notes         []string `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`       // for a dry run, the expected effects of the objects
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -438,14 +435,14 @@ func (x *ApplyResponse) GetNotes() []string {
 
 type Applied struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"` // kind in the form that is printed: "deployment"
+	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"` // kind as printed, such as "deployment"
 	Action        string                 `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"` // created, configured, unchanged, pruned
 	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	Generation    int64                  `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
-	Awaitable     bool                   `protobuf:"varint,5,opt,name=awaitable,proto3" json:"awaitable,omitempty"` // Await has something to wait for
-	Diff          string                 `protobuf:"bytes,10,opt,name=diff,proto3" json:"diff,omitempty"`           // a unified diff of YAML, empty if nothing would change
-	Conflicts     []string               `protobuf:"bytes,11,rep,name=conflicts,proto3" json:"conflicts,omitempty"` // with diff: what somebody else has set and would be lost
-	Uid           string                 `protobuf:"bytes,12,opt,name=uid,proto3" json:"uid,omitempty"`             // of what is deleted
+	Awaitable     bool                   `protobuf:"varint,5,opt,name=awaitable,proto3" json:"awaitable,omitempty"` // the object can be passed to Await
+	Diff          string                 `protobuf:"bytes,10,opt,name=diff,proto3" json:"diff,omitempty"`           // unified diff of the YAML; empty if nothing would change
+	Conflicts     []string               `protobuf:"bytes,11,rep,name=conflicts,proto3" json:"conflicts,omitempty"` // with diff, changes by others that would be overwritten
+	Uid           string                 `protobuf:"bytes,12,opt,name=uid,proto3" json:"uid,omitempty"`             // set for a deleted object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -545,10 +542,10 @@ type GetRequest struct {
 	LabelSelector string                 `protobuf:"bytes,5,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"` // a=b,c!=d,e,!f,g in (h,i)
 	FieldSelector string                 `protobuf:"bytes,6,opt,name=field_selector,json=fieldSelector,proto3" json:"field_selector,omitempty"` // spec.nodeName=n1, involvedObject.name=web-1
 	Format        Format                 `protobuf:"varint,7,opt,name=format,proto3,enum=skein.v1.Format" json:"format,omitempty"`
-	ManagedFields bool                   `protobuf:"varint,10,opt,name=managed_fields,json=managedFields,proto3" json:"managed_fields,omitempty"` // show who changed which field, in JSON and YAML
-	LabelColumns  []string               `protobuf:"bytes,11,rep,name=label_columns,json=labelColumns,proto3" json:"label_columns,omitempty"`     // tables: a column for each of these labels
-	ShowLabels    bool                   `protobuf:"varint,12,opt,name=show_labels,json=showLabels,proto3" json:"show_labels,omitempty"`          // tables: a column with all labels
-	WithoutCopies bool                   `protobuf:"varint,13,opt,name=without_copies,json=withoutCopies,proto3" json:"without_copies,omitempty"` // tables: leave out ConfigMaps and Secrets that revisions keep
+	ManagedFields bool                   `protobuf:"varint,10,opt,name=managed_fields,json=managedFields,proto3" json:"managed_fields,omitempty"` // include field ownership in JSON and YAML output
+	LabelColumns  []string               `protobuf:"bytes,11,rep,name=label_columns,json=labelColumns,proto3" json:"label_columns,omitempty"`     // add a table column for each of these labels
+	ShowLabels    bool                   `protobuf:"varint,12,opt,name=show_labels,json=showLabels,proto3" json:"show_labels,omitempty"`          // add a table column with all labels
+	WithoutCopies bool                   `protobuf:"varint,13,opt,name=without_copies,json=withoutCopies,proto3" json:"without_copies,omitempty"` // omit from tables the ConfigMap and Secret copies kept for revisions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -660,7 +657,7 @@ func (x *GetRequest) GetWithoutCopies() bool {
 	return false
 }
 
-// Table is drawn by the client, which alone knows its terminal.
+// Table is rendered by the client, because the layout depends on its terminal.
 type Table struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Columns       []string               `protobuf:"bytes,1,rep,name=columns,proto3" json:"columns,omitempty"`
@@ -715,8 +712,8 @@ func (x *Table) GetRows() []*TableRow {
 
 type TableRow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cells         []string               `protobuf:"bytes,1,rep,name=cells,proto3" json:"cells,omitempty"` // a time is sent as RFC 3339 in a cell of kind age
-	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`     // namespace/name: a watch replaces the row with the same key
+	Cells         []string               `protobuf:"bytes,1,rep,name=cells,proto3" json:"cells,omitempty"` // cells in an age column hold an RFC 3339 time
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`     // namespace/name; in a watch, replaces the row with the same key
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -768,13 +765,12 @@ func (x *TableRow) GetKey() string {
 type GetResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Table    *Table                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`       // for FORMAT_UNSPECIFIED and FORMAT_WIDE
-	Document []byte                 `protobuf:"bytes,2,opt,name=document,proto3" json:"document,omitempty"` // for the others, ready to print
-	// Staleness of the answer in milliseconds; 0 when the leader gave it, -1
-	// where nobody can tell.
+	Document []byte                 `protobuf:"bytes,2,opt,name=document,proto3" json:"document,omitempty"` // for other formats, ready to print
+	// Staleness of the response in milliseconds: 0 if it came from the leader, -1 if unknown.
 	AgeMs         int64  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
 	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
-	Note          string `protobuf:"bytes,5,opt,name=note,proto3" json:"note,omitempty"`      // what the answer cannot tell, or empty
-	Copies        int32  `protobuf:"varint,6,opt,name=copies,proto3" json:"copies,omitempty"` // how many were left out, see GetRequest.without_copies
+	Note          string `protobuf:"bytes,5,opt,name=note,proto3" json:"note,omitempty"`      // caveat about the response, or empty
+	Copies        int32  `protobuf:"varint,6,opt,name=copies,proto3" json:"copies,omitempty"` // number of objects omitted by GetRequest.without_copies
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -853,11 +849,11 @@ func (x *GetResponse) GetCopies() int32 {
 
 type WatchResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reset_        bool                   `protobuf:"varint,1,opt,name=reset,proto3" json:"reset,omitempty"` // forget what was sent so far: all that is there follows
+	Reset_        bool                   `protobuf:"varint,1,opt,name=reset,proto3" json:"reset,omitempty"` // discard earlier responses; the full state follows
 	Table         *Table                 `protobuf:"bytes,2,opt,name=table,proto3" json:"table,omitempty"`
-	Document      []byte                 `protobuf:"bytes,3,opt,name=document,proto3" json:"document,omitempty"` // one object, on FORMAT_JSON, _YAML, _NAME
-	Deleted       []string               `protobuf:"bytes,4,rep,name=deleted,proto3" json:"deleted,omitempty"`   // keys
-	Synced        bool                   `protobuf:"varint,5,opt,name=synced,proto3" json:"synced,omitempty"`    // the present state has been sent; what follows are changes
+	Document      []byte                 `protobuf:"bytes,3,opt,name=document,proto3" json:"document,omitempty"` // one object, for FORMAT_JSON, FORMAT_YAML and FORMAT_NAME
+	Deleted       []string               `protobuf:"bytes,4,rep,name=deleted,proto3" json:"deleted,omitempty"`   // keys of deleted rows
+	Synced        bool                   `protobuf:"varint,5,opt,name=synced,proto3" json:"synced,omitempty"`    // the initial state is complete; only changes follow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -931,14 +927,14 @@ type PatchRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Object         *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
 	MergePatch     []byte                 `protobuf:"bytes,2,opt,name=merge_patch,json=mergePatch,proto3" json:"merge_patch,omitempty"`              // JSON merge patch, RFC 7386
-	ExpectVersion  uint64                 `protobuf:"varint,3,opt,name=expect_version,json=expectVersion,proto3" json:"expect_version,omitempty"`    // 0: whatever is there
-	StrategicPatch []byte                 `protobuf:"bytes,10,opt,name=strategic_patch,json=strategicPatch,proto3" json:"strategic_patch,omitempty"` // Kubernetes' own: lists are merged by the keys of their items
-	JsonPatch      []byte                 `protobuf:"bytes,11,opt,name=json_patch,json=jsonPatch,proto3" json:"json_patch,omitempty"`                // a list of operations, RFC 6902
+	ExpectVersion  uint64                 `protobuf:"varint,3,opt,name=expect_version,json=expectVersion,proto3" json:"expect_version,omitempty"`    // 0 matches any version
+	StrategicPatch []byte                 `protobuf:"bytes,10,opt,name=strategic_patch,json=strategicPatch,proto3" json:"strategic_patch,omitempty"` // Kubernetes strategic merge patch; merges lists by item key
+	JsonPatch      []byte                 `protobuf:"bytes,11,opt,name=json_patch,json=jsonPatch,proto3" json:"json_patch,omitempty"`                // JSON patch, RFC 6902
 	Edit           *Edit                  `protobuf:"bytes,12,opt,name=edit,proto3" json:"edit,omitempty"`
-	// Check this patch, and change nothing. The request around it has no patch: builds that
-	// do not know the field refuse it.
+	// A patch to validate without applying it. The outer request has no patch, so builds without this
+	// field reject the request.
 	DryRun        *PatchRequest `protobuf:"bytes,13,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	Format        Format        `protobuf:"varint,14,opt,name=format,proto3,enum=skein.v1.Format" json:"format,omitempty"` // in dry_run: answer with the object as it would be
+	Format        Format        `protobuf:"varint,14,opt,name=format,proto3,enum=skein.v1.Format" json:"format,omitempty"` // within dry_run, return the resulting object in this format
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1029,13 +1025,13 @@ func (x *PatchRequest) GetFormat() Format {
 	return Format_FORMAT_UNSPECIFIED
 }
 
-// Edit is a document as a person was given it and as they left it. What they changed
-// is changed in the object that is there by now; the rest of it stays.
+// Edit is a document before and after a user edited it. The difference is applied to the current
+// object, whose other fields are preserved.
 type Edit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Before        []byte                 `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"` // YAML or JSON
 	After         []byte                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
-	Filename      string                 `protobuf:"bytes,3,opt,name=filename,proto3" json:"filename,omitempty"` // for errors
+	Filename      string                 `protobuf:"bytes,3,opt,name=filename,proto3" json:"filename,omitempty"` // used in errors
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1094,10 +1090,10 @@ func (x *Edit) GetFilename() string {
 type PatchResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Applied *Applied               `protobuf:"bytes,1,opt,name=applied,proto3" json:"applied,omitempty"`
-	// Deployments that read the ConfigMap or Secret, and make a new revision of it.
+	// Deployments that use the ConfigMap or Secret and will roll out a new revision.
 	Followers     []*Applied `protobuf:"bytes,2,rep,name=followers,proto3" json:"followers,omitempty"`
-	Warnings      []string   `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // what may not be as the person means
-	Document      []byte     `protobuf:"bytes,4,opt,name=document,proto3" json:"document,omitempty"` // for PatchRequest.format, ready to print
+	Warnings      []string   `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // possibly unintended effects
+	Document      []byte     `protobuf:"bytes,4,opt,name=document,proto3" json:"document,omitempty"` // in PatchRequest.format, ready to print
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1163,16 +1159,15 @@ func (x *PatchResponse) GetDocument() []byte {
 type DeleteRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Objects          []*ObjectRef           `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"`
-	Manifest         []byte                 `protobuf:"bytes,2,opt,name=manifest,proto3" json:"manifest,omitempty"` // instead of objects: those that it names
+	Manifest         []byte                 `protobuf:"bytes,2,opt,name=manifest,proto3" json:"manifest,omitempty"` // instead of objects, delete the objects in this manifest
 	Filename         string                 `protobuf:"bytes,3,opt,name=filename,proto3" json:"filename,omitempty"`
 	Namespace        string                 `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	GraceSeconds     int64                  `protobuf:"varint,5,opt,name=grace_seconds,json=graceSeconds,proto3" json:"grace_seconds,omitempty"`   // -1: what the Pod says
-	LabelSelector    string                 `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"` // with objects that have no name
+	GraceSeconds     int64                  `protobuf:"varint,5,opt,name=grace_seconds,json=graceSeconds,proto3" json:"grace_seconds,omitempty"`   // -1 uses the Pod's grace period
+	LabelSelector    string                 `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"` // for entries in objects that have no name
 	IgnoreNotFound   bool                   `protobuf:"varint,7,opt,name=ignore_not_found,json=ignoreNotFound,proto3" json:"ignore_not_found,omitempty"`
-	FileLines        []int32                `protobuf:"varint,8,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"` // as those of ApplyRequest, as are the next
+	FileLines        []int32                `protobuf:"varint,8,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"` // this field and the next are as in ApplyRequest
 	EnforceNamespace bool                   `protobuf:"varint,9,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"`
-	// Delete what can be deleted, and tell the rest in failures. Without it the first
-	// failure ends the call.
+	// Continue after errors and return them in failures. Otherwise the first error ends the call.
 	KeepGoing     bool `protobuf:"varint,10,opt,name=keep_going,json=keepGoing,proto3" json:"keep_going,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1282,7 +1277,7 @@ type DeleteResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Deleted       []*Applied             `protobuf:"bytes,1,rep,name=deleted,proto3" json:"deleted,omitempty"`
 	Failures      []*Failure             `protobuf:"bytes,2,rep,name=failures,proto3" json:"failures,omitempty"`
-	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // as those of ApplyResponse
+	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // as in ApplyResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1338,7 +1333,7 @@ func (x *DeleteResponse) GetWarnings() []string {
 	return nil
 }
 
-// Failure is what became of one object of several.
+// Failure is the error for one of several objects.
 type Failure struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
@@ -1446,9 +1441,9 @@ func (x *DescribeRequest) GetObject() *ObjectRef {
 type TextResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
-	Json          []byte                 `protobuf:"bytes,2,opt,name=json,proto3" json:"json,omitempty"`                 // the same facts for programs, where asked for
-	AgeMs         int64                  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // as that of GetResponse
-	Note          string                 `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`                 // what the answer cannot tell, or empty
+	Json          []byte                 `protobuf:"bytes,2,opt,name=json,proto3" json:"json,omitempty"`                 // the same information as JSON, if requested
+	AgeMs         int64                  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // as in GetResponse
+	Note          string                 `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`                 // caveat about the response, or empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1514,13 +1509,13 @@ func (x *TextResponse) GetNote() string {
 type AwaitRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Object     *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // the generation to converge on; 0: whichever is there
-	Gone       bool                   `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`             // wait for its deletion
+	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // generation to wait for; 0 means the current one
+	Gone       bool                   `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`             // wait for the object to be deleted
 	TimeoutMs  int64                  `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	// Only the number of Pods was changed: which revision they are of is told, and is
-	// no failure.
+	// Only the replica count changed, so the Pods' revision is reported but never treated as a
+	// failure.
 	Scaled        bool   `protobuf:"varint,8,opt,name=scaled,proto3" json:"scaled,omitempty"`
-	Uid           string `protobuf:"bytes,9,opt,name=uid,proto3" json:"uid,omitempty"` // with gone: another object of the same name counts as gone; empty: any
+	Uid           string `protobuf:"bytes,9,opt,name=uid,proto3" json:"uid,omitempty"` // with gone, a different object of the same name counts as deleted; empty matches any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1600,14 +1595,13 @@ func (x *AwaitRequest) GetUid() string {
 type AwaitResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Line  string                 `protobuf:"bytes,1,opt,name=line,proto3" json:"line,omitempty"` // one line of progress
-	// A live summary that replaces the last one on a terminal: "3/5 ready".
+	// A live summary, such as "3/5 ready", that replaces the previous one on a terminal.
 	Summary  string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
 	Done     bool   `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
-	ExitCode int32  `protobuf:"varint,4,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // with done
-	Error    string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`                        // with done and exit_code other than 0
+	ExitCode int32  `protobuf:"varint,4,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"` // set with done
+	Error    string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`                        // set with done if exit_code is not 0
 	Hint     string `protobuf:"bytes,6,opt,name=hint,proto3" json:"hint,omitempty"`
-	// Images that are on their way to the nodes, in a message that says nothing
-	// else. They replace the last ones.
+	// Image pulls in progress, replacing the previous list. No other field is set in such a message.
 	Pulls         []*ImagePull `protobuf:"bytes,7,rep,name=pulls,proto3" json:"pulls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1853,12 +1847,12 @@ type LogsRequest struct {
 	Objects       []*ObjectRef           `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"` // Pods or Deployments
 	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	LabelSelector string                 `protobuf:"bytes,3,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
-	Container     string                 `protobuf:"bytes,4,opt,name=container,proto3" json:"container,omitempty"` // empty: the only one, or all
+	Container     string                 `protobuf:"bytes,4,opt,name=container,proto3" json:"container,omitempty"` // empty selects all containers
 	Follow        bool                   `protobuf:"varint,5,opt,name=follow,proto3" json:"follow,omitempty"`
 	Previous      bool                   `protobuf:"varint,6,opt,name=previous,proto3" json:"previous,omitempty"`
-	SinceMs       int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`       // how far back; 0: all
-	TailLines     int64                  `protobuf:"varint,8,opt,name=tail_lines,json=tailLines,proto3" json:"tail_lines,omitempty"` // -1: all
-	Batches       bool                   `protobuf:"varint,9,opt,name=batches,proto3" json:"batches,omitempty"`                      // the client understands LogsResponse.batch
+	SinceMs       int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`       // maximum age of lines; 0 means no limit
+	TailLines     int64                  `protobuf:"varint,8,opt,name=tail_lines,json=tailLines,proto3" json:"tail_lines,omitempty"` // -1 means all lines
+	Batches       bool                   `protobuf:"varint,9,opt,name=batches,proto3" json:"batches,omitempty"`                      // the client supports LogsResponse.batch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1962,10 +1956,10 @@ type LogsResponse struct {
 	Container     string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
 	TimeUnixNano  int64                  `protobuf:"varint,3,opt,name=time_unix_nano,json=timeUnixNano,proto3" json:"time_unix_nano,omitempty"`
 	Stderr        bool                   `protobuf:"varint,4,opt,name=stderr,proto3" json:"stderr,omitempty"`
-	Line          []byte                 `protobuf:"bytes,5,opt,name=line,proto3" json:"line,omitempty"`        // without its newline
-	Partial       bool                   `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"` // the line goes on in the next message
-	Notice        string                 `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`    // for the person, not part of the log
-	Batch         []*LogsResponse        `protobuf:"bytes,8,rep,name=batch,proto3" json:"batch,omitempty"`      // in the place of all else
+	Line          []byte                 `protobuf:"bytes,5,opt,name=line,proto3" json:"line,omitempty"`        // without the trailing newline
+	Partial       bool                   `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"` // the line continues in the next message
+	Notice        string                 `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`    // message for the user, not part of the log
+	Batch         []*LogsResponse        `protobuf:"bytes,8,rep,name=batch,proto3" json:"batch,omitempty"`      // if set, no other field is
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2173,8 +2167,8 @@ type ExecRequest_Resize struct {
 }
 
 type ExecRequest_StartExactly struct {
-	// In place of start where that has a field from 8 on: builds that know none of them
-	// would run the program as another user, or in another Pod.
+	// Replaces start when it uses a field numbered 8 or higher. Older builds would ignore those
+	// fields and run the program as the wrong user or in the wrong Pod.
 	StartExactly *ExecStart `protobuf:"bytes,5,opt,name=start_exactly,json=startExactly,proto3,oneof"`
 }
 
@@ -2197,9 +2191,9 @@ type ExecStart struct {
 	Tty           bool                   `protobuf:"varint,5,opt,name=tty,proto3" json:"tty,omitempty"`
 	Size          *TerminalSize          `protobuf:"bytes,6,opt,name=size,proto3" json:"size,omitempty"`
 	Env           []string               `protobuf:"bytes,7,rep,name=env,proto3" json:"env,omitempty"`
-	User          string                 `protobuf:"bytes,8,opt,name=user,proto3" json:"user,omitempty"`       // USER[:GROUP], names of the image or numbers; empty: the container's own
-	Workdir       string                 `protobuf:"bytes,9,opt,name=workdir,proto3" json:"workdir,omitempty"` // empty: the container's own
-	Index         int32                  `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`   // which of several Pods, from 1 in the order of their names; 0: the fittest
+	User          string                 `protobuf:"bytes,8,opt,name=user,proto3" json:"user,omitempty"`       // USER[:GROUP], as names in the image or IDs; empty uses the container's user
+	Workdir       string                 `protobuf:"bytes,9,opt,name=workdir,proto3" json:"workdir,omitempty"` // empty uses the container's working directory
+	Index         int32                  `protobuf:"varint,10,opt,name=index,proto3" json:"index,omitempty"`   // 1-based position among the Pods, sorted by name; 0 picks the most suitable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2445,7 +2439,7 @@ type ExecResponse_Stderr struct {
 }
 
 type ExecResponse_ExitCode struct {
-	ExitCode int32 `protobuf:"varint,3,opt,name=exit_code,json=exitCode,proto3,oneof"` // the last message
+	ExitCode int32 `protobuf:"varint,3,opt,name=exit_code,json=exitCode,proto3,oneof"` // sent last
 }
 
 func (*ExecResponse_Stdout) isExecResponse_Message() {}
@@ -2457,12 +2451,12 @@ func (*ExecResponse_ExitCode) isExecResponse_Message() {}
 type DrainRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Node      string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	TimeoutMs int64                  `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // what has not moved by then stays
-	Force     bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`                          // Pods that nobody makes again go, too
-	// Its machine goes down: the node takes Pods again once its agent is back. Root of
-	// the machine may say so by the local socket, and need not name the node.
+	TimeoutMs int64                  `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // Pods that have not moved by then stay on the node
+	Force     bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`                          // also evict Pods that no controller would recreate
+	// The host is shutting down, and the node accepts Pods again once its agent is back. Root on the
+	// host may request this over the local socket, without naming the node.
 	Shutdown      bool `protobuf:"varint,4,opt,name=shutdown,proto3" json:"shutdown,omitempty"`
-	Volumes       bool `protobuf:"varint,5,opt,name=volumes,proto3" json:"volumes,omitempty"` // the data of PersistentVolumeClaims goes along
+	Volumes       bool `protobuf:"varint,5,opt,name=volumes,proto3" json:"volumes,omitempty"` // also move the data of PersistentVolumeClaims
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2536,7 +2530,7 @@ type RemoveNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
-	Volumes       bool                   `protobuf:"varint,3,opt,name=volumes,proto3" json:"volumes,omitempty"` // although the only copy of a volume's data is there
+	Volumes       bool                   `protobuf:"varint,3,opt,name=volumes,proto3" json:"volumes,omitempty"` // even if the node has the only copy of a volume's data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2638,10 +2632,10 @@ func (x *RemoveNodeResponse) GetMessage() string {
 
 type CreateTokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`                 // empty: a token to join with; view, edit or admin: a person's
-	TtlMs         int64                  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // 0: 24 hours to join, 365 days for a person
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`                 // empty for a join token; view, edit or admin for a user token
+	TtlMs         int64                  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // 0 means 24 hours for a join token, 365 days for a user token
 	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	Uses          int32                  `protobuf:"varint,4,opt,name=uses,proto3" json:"uses,omitempty"` // how many machines may join with it; 0: any number
+	Uses          int32                  `protobuf:"varint,4,opt,name=uses,proto3" json:"uses,omitempty"` // number of nodes that may join with it; 0 means unlimited
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2898,10 +2892,10 @@ func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
 
 type ReviewAccessRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Verb          string                 `protobuf:"bytes,1,opt,name=verb,proto3" json:"verb,omitempty"`               // get, list, create … as in Kubernetes; empty: only who the caller is
-	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`               // by any of its words; *: all
-	Subresource   string                 `protobuf:"bytes,3,opt,name=subresource,proto3" json:"subresource,omitempty"` // log, exec …
-	As            string                 `protobuf:"bytes,4,opt,name=as,proto3" json:"as,omitempty"`                   // a role, or the ID of a token; empty: the caller
+	Verb          string                 `protobuf:"bytes,1,opt,name=verb,proto3" json:"verb,omitempty"`               // a Kubernetes verb such as get or create; empty returns only the identity
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`               // any name of the kind, or * for all
+	Subresource   string                 `protobuf:"bytes,3,opt,name=subresource,proto3" json:"subresource,omitempty"` // such as log or exec
+	As            string                 `protobuf:"bytes,4,opt,name=as,proto3" json:"as,omitempty"`                   // a role or a token ID; empty means the caller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2967,9 +2961,9 @@ func (x *ReviewAccessRequest) GetAs() string {
 type ReviewAccessResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Person        string                 `protobuf:"bytes,2,opt,name=person,proto3" json:"person,omitempty"` // whose token it is, as its maker described it
+	Person        string                 `protobuf:"bytes,2,opt,name=person,proto3" json:"person,omitempty"` // the token's owner, from its description
 	Role          string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
-	Needs         string                 `protobuf:"bytes,4,opt,name=needs,proto3" json:"needs,omitempty"` // the least role that allows it
+	Needs         string                 `protobuf:"bytes,4,opt,name=needs,proto3" json:"needs,omitempty"` // the least privileged role that allows the action
 	Allowed       bool                   `protobuf:"varint,5,opt,name=allowed,proto3" json:"allowed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3043,7 +3037,7 @@ func (x *ReviewAccessResponse) GetAllowed() bool {
 type ImportImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // in the first message: where to keep it; empty: any
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // node to store the image on, in the first message; empty means any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3173,9 +3167,9 @@ type ImportedImage struct {
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
 	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	MediaType     string                 `protobuf:"bytes,3,opt,name=media_type,json=mediaType,proto3" json:"media_type,omitempty"`
-	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`          // bytes, manifest and layers together
-	Layers        []*ImageLayer          `protobuf:"bytes,5,rep,name=layers,proto3" json:"layers,omitempty"`       // what it is made of, as far as is known
-	Manifests     []string               `protobuf:"bytes,6,rep,name=manifests,proto3" json:"manifests,omitempty"` // digests of the manifests of a pushed image with several platforms
+	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`          // total bytes of manifest and layers
+	Layers        []*ImageLayer          `protobuf:"bytes,5,rep,name=layers,proto3" json:"layers,omitempty"`       // the image's layers, as far as they are known
+	Manifests     []string               `protobuf:"bytes,6,rep,name=manifests,proto3" json:"manifests,omitempty"` // manifest digests of a pushed multi-platform image
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3306,7 +3300,7 @@ func (x *ImageLayer) GetSize() int64 {
 
 type SaveSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Passphrase    string                 `protobuf:"bytes,1,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // opens the Secrets on any cluster; empty: only this one opens them
+	Passphrase    string                 `protobuf:"bytes,1,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // decrypts the Secrets on any cluster; if empty, only this cluster can
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3395,8 +3389,8 @@ func (x *SaveSnapshotResponse) GetChunk() []byte {
 type RestoreSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // in the first message, as is prune
-	Prune         bool                   `protobuf:"varint,3,opt,name=prune,proto3" json:"prune,omitempty"`                 // delete objects of people that are not in the snapshot
+	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // this field and prune are read from the first message
+	Prune         bool                   `protobuf:"varint,3,opt,name=prune,proto3" json:"prune,omitempty"`                 // delete user-created objects that are not in the snapshot
 	Passphrase    string                 `protobuf:"bytes,4,opt,name=passphrase,proto3" json:"passphrase,omitempty"`        // in the first message, if the snapshot was saved with one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3463,9 +3457,9 @@ func (x *RestoreSnapshotRequest) GetPassphrase() string {
 type RestoreSnapshotResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Applied       []*Applied             `protobuf:"bytes,1,rep,name=applied,proto3" json:"applied,omitempty"` // created, configured, unchanged, deleted
-	Kept          []*ObjectRef           `protobuf:"bytes,2,rep,name=kept,proto3" json:"kept,omitempty"`       // not in the snapshot, and left alone
+	Kept          []*ObjectRef           `protobuf:"bytes,2,rep,name=kept,proto3" json:"kept,omitempty"`       // objects that are not in the snapshot and were not deleted
 	Header        *SnapshotHeader        `protobuf:"bytes,3,opt,name=header,proto3" json:"header,omitempty"`
-	Unopened      []*ObjectRef           `protobuf:"bytes,4,rep,name=unopened,proto3" json:"unopened,omitempty"` // Secrets that only the cluster of the snapshot can open, and that were left out
+	Unopened      []*ObjectRef           `protobuf:"bytes,4,rep,name=unopened,proto3" json:"unopened,omitempty"` // Secrets that were skipped because only the original cluster can decrypt them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3528,20 +3522,20 @@ func (x *RestoreSnapshotResponse) GetUnopened() []*ObjectRef {
 	return nil
 }
 
-// SnapshotHeader begins a snapshot file.
+// SnapshotHeader starts a snapshot file.
 type SnapshotHeader struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Format        uint32                 `protobuf:"varint,1,opt,name=format,proto3" json:"format,omitempty"`
 	ClusterId     string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Epoch         string                 `protobuf:"bytes,3,opt,name=epoch,proto3" json:"epoch,omitempty"`  // the lineage that index belongs to
-	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"` // all up to here is in it
+	Epoch         string                 `protobuf:"bytes,3,opt,name=epoch,proto3" json:"epoch,omitempty"`  // identifies the log that index refers to
+	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"` // the snapshot contains all changes up to this index
 	TimeUnix      int64                  `protobuf:"varint,5,opt,name=time_unix,json=timeUnix,proto3" json:"time_unix,omitempty"`
-	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                                                                                            // of the skein that wrote it
-	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`                                                                                                  // whose copy it is
-	AgeMs         int64                  `protobuf:"varint,8,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                                                                                  // staleness of that copy; 0: the leader's own
-	Counts        map[string]uint64      `protobuf:"bytes,9,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`                   // objects by kind
-	LeftOut       map[string]uint64      `protobuf:"bytes,10,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // objects that only the cluster itself can use, by kind
-	Seal          *SnapshotSeal          `protobuf:"bytes,11,opt,name=seal,proto3" json:"seal,omitempty"`                                                                                                 // of Secrets; absent: they are sealed with the key of their cluster, which never leaves it
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                                                                                            // version of skein that wrote it
+	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`                                                                                                  // node whose store was read
+	AgeMs         int64                  `protobuf:"varint,8,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                                                                                  // staleness of that store; 0 for the leader
+	Counts        map[string]uint64      `protobuf:"bytes,9,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`                   // number of objects by kind
+	LeftOut       map[string]uint64      `protobuf:"bytes,10,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // number of omitted cluster-internal objects by kind
+	Seal          *SnapshotSeal          `protobuf:"bytes,11,opt,name=seal,proto3" json:"seal,omitempty"`                                                                                                 // if absent, Secrets are encrypted with the cluster's key, which is never exported
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3653,13 +3647,13 @@ func (x *SnapshotHeader) GetSeal() *SnapshotSeal {
 	return nil
 }
 
-// SnapshotSeal tells how the Secrets of a snapshot are opened: with a key that
-// PBKDF2-HMAC-SHA-256 makes of a passphrase.
+// SnapshotSeal describes the key that encrypts a snapshot's Secrets. The key is derived from a
+// passphrase with PBKDF2-HMAC-SHA-256.
 type SnapshotSeal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Salt          []byte                 `protobuf:"bytes,1,opt,name=salt,proto3" json:"salt,omitempty"`
 	Rounds        uint32                 `protobuf:"varint,2,opt,name=rounds,proto3" json:"rounds,omitempty"`
-	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // that key, sealed for the cluster itself, which needs no passphrase
+	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // the derived key, encrypted so that the same cluster needs no passphrase
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3753,9 +3747,9 @@ func (*DoctorRequest) Descriptor() ([]byte, []int) {
 
 type DoctorResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"` // none: all is well
-	Summary       []string               `protobuf:"bytes,2,rep,name=summary,proto3" json:"summary,omitempty"`   // what was looked at, a line each
-	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`       // facts that are not problems, a line each
+	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"` // empty if no problems were found
+	Summary       []string               `protobuf:"bytes,2,rep,name=summary,proto3" json:"summary,omitempty"`   // one line for each check
+	Notes         []string               `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`       // informational, one line each
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3811,12 +3805,12 @@ func (x *DoctorResponse) GetNotes() []string {
 	return nil
 }
 
-// Finding is something that is not as it should be.
+// Finding is a problem found by Doctor.
 type Finding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // that it is about
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the affected node
 	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	Hint          string                 `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"` // what to do about it; empty: nothing that is known
+	Hint          string                 `protobuf:"bytes,3,opt,name=hint,proto3" json:"hint,omitempty"` // how to fix it; empty if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -25,7 +25,7 @@ type ExportPartKind int32
 
 const (
 	ExportPartKind_EXPORT_PART_KIND_UNSPECIFIED ExportPartKind = 0
-	ExportPartKind_EXPORT_PART_KIND_OBJECTS     ExportPartKind = 1 // a Kubernetes List as JSON, with Secrets in clear
+	ExportPartKind_EXPORT_PART_KIND_OBJECTS     ExportPartKind = 1 // a Kubernetes List as JSON, with Secrets in plaintext
 	ExportPartKind_EXPORT_PART_KIND_IMAGE       ExportPartKind = 2 // an OCI image layout as a tar
 	ExportPartKind_EXPORT_PART_KIND_VOLUMES     ExportPartKind = 3 // a volume archive with the claims of one consistency group
 )
@@ -79,7 +79,7 @@ const (
 	RestorePhase_RESTORE_PHASE_UNSPECIFIED RestorePhase = 0
 	RestorePhase_RESTORE_PHASE_PLAN        RestorePhase = 1 // validate everything and change nothing
 	RestorePhase_RESTORE_PHASE_PREPARE     RestorePhase = 2 // write namespaces, configuration and claims
-	RestorePhase_RESTORE_PHASE_WORKLOADS   RestorePhase = 3 // write the rest; refused while a claim lacks its data
+	RestorePhase_RESTORE_PHASE_WORKLOADS   RestorePhase = 3 // write the rest; fails while a claim is missing its data
 )
 
 // Enum value maps for RestorePhase.
@@ -127,7 +127,7 @@ func (RestorePhase) EnumDescriptor() ([]byte, []int) {
 
 type ExportClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty: the whole cluster
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty means the whole cluster
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -169,7 +169,7 @@ func (x *ExportClusterRequest) GetNamespace() string {
 	return ""
 }
 
-// The stream is: start, then for each part a part, chunks and a part_end, and finally done.
+// The stream consists of start, then part, chunks and part_end for each part, and finally done.
 type ExportClusterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -297,7 +297,7 @@ type ExportClusterResponse_PartEnd struct {
 }
 
 type ExportClusterResponse_Warning struct {
-	Warning string `protobuf:"bytes,5,opt,name=warning,proto3,oneof"` // about data that is not in the backup
+	Warning string `protobuf:"bytes,5,opt,name=warning,proto3,oneof"` // describes data that is missing from the backup
 }
 
 type ExportClusterResponse_Done struct {
@@ -319,7 +319,7 @@ func (*ExportClusterResponse_Done) isExportClusterResponse_Message() {}
 type ExportStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"` // of the agent
+	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"` // agent version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -371,7 +371,7 @@ func (x *ExportStart) GetVersion() string {
 type ExportPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          ExportPartKind         `protobuf:"varint,1,opt,name=kind,proto3,enum=skein.v1.ExportPartKind" json:"kind,omitempty"`
-	Image         string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`                        // the reference that the cluster has for the image
+	Image         string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`                        // the image's reference in the cluster
 	SizeHint      int64                  `protobuf:"varint,3,opt,name=size_hint,json=sizeHint,proto3" json:"size_hint,omitempty"` // estimated size in bytes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -430,9 +430,9 @@ func (x *ExportPart) GetSizeHint() int64 {
 
 type ExportPartEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Sha256        []byte                 `protobuf:"bytes,1,opt,name=sha256,proto3" json:"sha256,omitempty"`       // of the part's chunks
-	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // of the claims
-	Claims        []string               `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`       // in a volume archive, the main one first
+	Sha256        []byte                 `protobuf:"bytes,1,opt,name=sha256,proto3" json:"sha256,omitempty"`       // checksum of the part's chunks
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claims
+	Claims        []string               `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`       // claims in a volume archive, the main one first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -490,8 +490,8 @@ func (x *ExportPartEnd) GetClaims() []string {
 
 type RestoreClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Start         *RestoreClusterStart   `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // in the first message
-	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"` // of the objects part
+	Start         *RestoreClusterStart   `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // set in the first message
+	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"` // a chunk of the objects part
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -544,9 +544,9 @@ type RestoreClusterStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Phase         RestorePhase           `protobuf:"varint,1,opt,name=phase,proto3,enum=skein.v1.RestorePhase" json:"phase,omitempty"`
 	BackupId      string                 `protobuf:"bytes,2,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
-	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`                            // empty: everything in the backup
-	Replace       bool                   `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`                               // overwrite objects and data that exist
-	SkipExisting  bool                   `protobuf:"varint,5,opt,name=skip_existing,json=skipExisting,proto3" json:"skip_existing,omitempty"` // keep claims that have other data, instead of failing
+	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`                            // empty means everything in the backup
+	Replace       bool                   `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`                               // overwrite existing objects and data
+	SkipExisting  bool                   `protobuf:"varint,5,opt,name=skip_existing,json=skipExisting,proto3" json:"skip_existing,omitempty"` // keep claims that already have other data, instead of failing
 	Groups        []*RestoreGroup        `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"`                                  // the volume archives of the backup
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -624,12 +624,12 @@ func (x *RestoreClusterStart) GetGroups() []*RestoreGroup {
 	return nil
 }
 
-// A RestoreGroup is the claims in one volume archive.
+// RestoreGroup lists the claims in one volume archive.
 type RestoreGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
-	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"` // in a response: where to restore it
+	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"` // in a response, the node to restore it on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -689,10 +689,10 @@ type RestoreClusterResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Applied  []*Applied             `protobuf:"bytes,1,rep,name=applied,proto3" json:"applied,omitempty"` // objects of this phase; all objects for a plan
 	Images   []string               `protobuf:"bytes,2,rep,name=images,proto3" json:"images,omitempty"`   // references of the pushed images to import
-	Groups   []*RestoreGroup        `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`   // to restore
-	Kept     []*RestoreGroup        `protobuf:"bytes,4,rep,name=kept,proto3" json:"kept,omitempty"`       // not to restore, because the claims have data
+	Groups   []*RestoreGroup        `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`   // groups to restore
+	Kept     []*RestoreGroup        `protobuf:"bytes,4,rep,name=kept,proto3" json:"kept,omitempty"`       // groups to skip because their claims have data
 	Warnings []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// Workloads whose Pods no node of this cluster matches. They are restored, and stay Pending.
+	// Workloads whose Pods match no node in this cluster. They are restored but stay Pending.
 	Unschedulable []*UnschedulableWorkload `protobuf:"bytes,6,rep,name=unschedulable,proto3" json:"unschedulable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -833,16 +833,16 @@ func (x *UnschedulableWorkload) GetHint() string {
 type PutBackupScheduleRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Destination  string                 `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"` // s3://BUCKET/PREFIX
-	Namespace    string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`     // empty: the whole cluster
-	Schedule     string                 `protobuf:"bytes,3,opt,name=schedule,proto3" json:"schedule,omitempty"`       // cron
+	Namespace    string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`     // empty means the whole cluster
+	Schedule     string                 `protobuf:"bytes,3,opt,name=schedule,proto3" json:"schedule,omitempty"`       // in cron syntax
 	KeepSeconds  int64                  `protobuf:"varint,4,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"`
 	Endpoint     string                 `protobuf:"bytes,5,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
 	Region       string                 `protobuf:"bytes,6,opt,name=region,proto3" json:"region,omitempty"`
 	AccessKey    string                 `protobuf:"bytes,7,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
 	SecretKey    string                 `protobuf:"bytes,8,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
 	SessionToken string                 `protobuf:"bytes,9,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
-	// The public half of the backup key, and its secret half encrypted for the user's passphrase or
-	// recipients. The cluster can therefore write backups, but not decrypt them.
+	// The public half of the backup key, and the private half encrypted with the user's passphrase or
+	// recipients. The cluster can therefore write backups but not decrypt them.
 	Recipient     string `protobuf:"bytes,10,opt,name=recipient,proto3" json:"recipient,omitempty"`
 	EncryptedKey  []byte `protobuf:"bytes,11,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1095,10 +1095,10 @@ type BackupScheduleInfo struct {
 	Namespace       string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Schedule        string                 `protobuf:"bytes,4,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	KeepSeconds     int64                  `protobuf:"varint,5,opt,name=keep_seconds,json=keepSeconds,proto3" json:"keep_seconds,omitempty"`
-	LastBackup      string                 `protobuf:"bytes,6,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"` // ID of the last good backup
+	LastBackup      string                 `protobuf:"bytes,6,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"` // ID of the last successful backup
 	LastSuccessUnix int64                  `protobuf:"varint,7,opt,name=last_success_unix,json=lastSuccessUnix,proto3" json:"last_success_unix,omitempty"`
 	NextUnix        int64                  `protobuf:"varint,8,opt,name=next_unix,json=nextUnix,proto3" json:"next_unix,omitempty"` // when the next backup is due
-	Error           string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`                        // of the last attempt
+	Error           string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`                        // error from the last attempt
 	Overdue         bool                   `protobuf:"varint,10,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

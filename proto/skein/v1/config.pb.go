@@ -21,8 +21,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ClientConfig is the file in which the command line keeps its contexts, as
-// JSON, readable by its owner alone.
+// ClientConfig is the CLI's configuration file. It is stored as JSON, readable only by its owner.
 type ClientConfig struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Current       string                 `protobuf:"bytes,1,opt,name=current,proto3" json:"current,omitempty"`
@@ -75,14 +74,14 @@ func (x *ClientConfig) GetContexts() []*ClientContext {
 	return nil
 }
 
-// ClientContext is one cluster as one person reaches it.
+// ClientContext holds the address of a cluster and one user's credentials for it.
 type ClientContext struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Server        string                 `protobuf:"bytes,2,opt,name=server,proto3" json:"server,omitempty"`            // https://host:port, or unix:///path
 	CaPem         string                 `protobuf:"bytes,3,opt,name=ca_pem,json=caPem,proto3" json:"ca_pem,omitempty"` // the cluster's CA; not needed for a local socket
 	Token         string                 `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`              // sent as a bearer token; not needed for a local socket
-	Namespace     string                 `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`      // where no -n is given; empty means "default"
+	Namespace     string                 `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`      // used without -n; empty means "default"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

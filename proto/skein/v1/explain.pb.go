@@ -24,7 +24,7 @@ const (
 type ExplainRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Json          bool                   `protobuf:"varint,2,opt,name=json,proto3" json:"json,omitempty"` // the facts, for a program
+	Json          bool                   `protobuf:"varint,2,opt,name=json,proto3" json:"json,omitempty"` // return the facts as JSON
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,8 +75,8 @@ func (x *ExplainRequest) GetJson() bool {
 
 type ExplainFieldsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`            // "pod", "deploy.spec.replicas"
-	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"` // the names of all fields below
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`            // such as "pod" or "deploy.spec.replicas"
+	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"` // list the names of all nested fields
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -171,7 +171,7 @@ func (x *PodRecordRequest) GetUid() string {
 
 type PodRecordResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Record        []byte                 `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"` // as JSON; empty: there is none
+	Record        []byte                 `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"` // JSON; empty if there is no record
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

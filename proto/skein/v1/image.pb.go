@@ -76,8 +76,8 @@ func (x *ListImagesRequest) GetNoHeaders() bool {
 type ListImagesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Images        []*ImageEntry          `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
-	Silent        []string               `protobuf:"bytes,2,rep,name=silent,proto3" json:"silent,omitempty"` // nodes that did not answer
-	Text          []byte                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`     // the same as a table
+	Silent        []string               `protobuf:"bytes,2,rep,name=silent,proto3" json:"silent,omitempty"` // nodes that did not respond
+	Text          []byte                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`     // the images formatted as a table
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -133,16 +133,16 @@ func (x *ListImagesResponse) GetText() []byte {
 	return nil
 }
 
-// ImageEntry is one image that nodes hold.
+// ImageEntry is an image that is stored on one or more nodes.
 type ImageEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	References    []string               `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"`
 	Digest        string                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
-	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`     // bytes, compressed
-	Shared        int64                  `protobuf:"varint,4,opt,name=shared,proto3" json:"shared,omitempty"` // of them in layers that other images have, too
+	Size          int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`     // compressed size in bytes
+	Shared        int64                  `protobuf:"varint,4,opt,name=shared,proto3" json:"shared,omitempty"` // bytes in layers shared with other images
 	Nodes         []string               `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	UsedUnix      int64                  `protobuf:"varint,6,opt,name=used_unix,json=usedUnix,proto3" json:"used_unix,omitempty"`   // when one of them used it last
-	Pushed        bool                   `protobuf:"varint,7,opt,name=pushed,proto3" json:"pushed,omitempty"`                       // it was pushed or imported, so no registry has it
+	UsedUnix      int64                  `protobuf:"varint,6,opt,name=used_unix,json=usedUnix,proto3" json:"used_unix,omitempty"`   // time of last use on any of the nodes
+	Pushed        bool                   `protobuf:"varint,7,opt,name=pushed,proto3" json:"pushed,omitempty"`                       // pushed or imported, so it is not in any registry
 	DownNodes     []string               `protobuf:"bytes,8,rep,name=down_nodes,json=downNodes,proto3" json:"down_nodes,omitempty"` // nodes that have a pushed image and are down
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -238,7 +238,7 @@ type PullImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
 	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"` // on every node that is ready; without it and nodes: on one
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"` // pull on every ready node; by default, with no nodes listed, pull on one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -296,7 +296,7 @@ func (x *PullImageRequest) GetAll() bool {
 
 type PullImageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pull          *ImagePull             `protobuf:"bytes,1,opt,name=pull,proto3" json:"pull,omitempty"` // how far it is on its node; with done and no error it is there
+	Pull          *ImagePull             `protobuf:"bytes,1,opt,name=pull,proto3" json:"pull,omitempty"` // progress on one node; done without an error means success
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -341,7 +341,7 @@ func (x *PullImageResponse) GetPull() *ImagePull {
 type RemoveImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // though Pods use it: they keep what they run on
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // even if Pods use it; they keep the image they are running
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -444,8 +444,8 @@ func (x *RemoveImageResponse) GetSilent() []string {
 
 type PruneImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	All           bool                   `protobuf:"varint,1,opt,name=all,proto3" json:"all,omitempty"`                                      // also what came by no registry, and could not be pulled again
-	OlderThanMs   int64                  `protobuf:"varint,2,opt,name=older_than_ms,json=olderThanMs,proto3" json:"older_than_ms,omitempty"` // unused for so long
+	All           bool                   `protobuf:"varint,1,opt,name=all,proto3" json:"all,omitempty"`                                      // include images that are not from a registry and cannot be pulled again
+	OlderThanMs   int64                  `protobuf:"varint,2,opt,name=older_than_ms,json=olderThanMs,proto3" json:"older_than_ms,omitempty"` // only images unused for at least this long
 	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -554,7 +554,7 @@ func (x *PruneImagesResponse) GetSilent() []string {
 	return nil
 }
 
-// GivenUp is what one node has given up, or would.
+// GivenUp lists the images that one node removed, or would remove in a dry run.
 type GivenUp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -689,7 +689,7 @@ func (x *HeldImagesResponse) GetImages() []*HeldImage {
 
 type HeldImage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Image         *ImageEntry            `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"` // without shared and nodes
+	Image         *ImageEntry            `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"` // shared and nodes are not set
 	Blobs         []*HeldBlob            `protobuf:"bytes,2,rep,name=blobs,proto3" json:"blobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -882,7 +882,7 @@ func (x *PullHereResponse) GetPull() *ImagePull {
 type CopyImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Image         *ImportedImage         `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
-	Sources       []string               `protobuf:"bytes,2,rep,name=sources,proto3" json:"sources,omitempty"` // nodes that have it
+	Sources       []string               `protobuf:"bytes,2,rep,name=sources,proto3" json:"sources,omitempty"` // nodes that have the image
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -969,8 +969,8 @@ func (*CopyImageResponse) Descriptor() ([]byte, []int) {
 
 type GiveUpImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	References    []string               `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"` // these names; empty: all that is not kept
-	Keep          []string               `protobuf:"bytes,2,rep,name=keep,proto3" json:"keep,omitempty"`             // references that somebody needs
+	References    []string               `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"` // references to remove; empty means all except keep
+	Keep          []string               `protobuf:"bytes,2,rep,name=keep,proto3" json:"keep,omitempty"`             // references that are in use
 	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
 	OlderThanMs   int64                  `protobuf:"varint,4,opt,name=older_than_ms,json=olderThanMs,proto3" json:"older_than_ms,omitempty"`
 	DryRun        bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
@@ -1176,7 +1176,7 @@ type PushImageRequest_Part struct {
 }
 
 type PushImageRequest_Complete struct {
-	Complete bool `protobuf:"varint,3,opt,name=complete,proto3,oneof"` // all that was asked for has come
+	Complete bool `protobuf:"varint,3,opt,name=complete,proto3,oneof"` // all requested parts have been sent
 }
 
 func (*PushImageRequest_Start) isPushImageRequest_Message() {}
@@ -1187,8 +1187,8 @@ func (*PushImageRequest_Complete) isPushImageRequest_Message() {}
 
 type PushStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"` // what the image is to be called; empty: as the archive says
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`           // where to keep it; empty: any
+	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"` // name for the image; empty uses the name in the archive
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`           // node to store the image on; empty means any
 	Entries       []*PushEntry           `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1245,15 +1245,15 @@ func (x *PushStart) GetEntries() []*PushEntry {
 	return nil
 }
 
-// PushEntry is one file of an archive, in the archive's order.
+// PushEntry describes a file in the archive. Entries are in archive order.
 type PushEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Size          int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
-	Digest        string                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"` // sha256:…
-	Link          string                 `protobuf:"bytes,4,opt,name=link,proto3" json:"link,omitempty"`     // of a symbolic or hard link: its target as the tar has it
+	Digest        string                 `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"` // sha256:HEX
+	Link          string                 `protobuf:"bytes,4,opt,name=link,proto3" json:"link,omitempty"`     // target of a symbolic or hard link, as stored in the tar
 	Symbolic      bool                   `protobuf:"varint,5,opt,name=symbolic,proto3" json:"symbolic,omitempty"`
-	Data          []byte                 `protobuf:"bytes,6,opt,name=data,proto3" json:"data,omitempty"` // all of it, of index.json and manifest.json
+	Data          []byte                 `protobuf:"bytes,6,opt,name=data,proto3" json:"data,omitempty"` // full contents, for index.json and manifest.json
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1332,8 +1332,8 @@ func (x *PushEntry) GetData() []byte {
 
 type PushPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entry         int32                  `protobuf:"varint,1,opt,name=entry,proto3" json:"entry,omitempty"` // which of them, from 0
-	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`  // follows the chunk before it
+	Entry         int32                  `protobuf:"varint,1,opt,name=entry,proto3" json:"entry,omitempty"` // 0-based index into PushStart.entries
+	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`  // continues the previous chunk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1457,7 +1457,7 @@ type PushImageResponse_Needs struct {
 }
 
 type PushImageResponse_Done struct {
-	Done *ImportImageResponse `protobuf:"bytes,2,opt,name=done,proto3,oneof"` // the last message
+	Done *ImportImageResponse `protobuf:"bytes,2,opt,name=done,proto3,oneof"` // sent last
 }
 
 func (*PushImageResponse_Needs) isPushImageResponse_Message() {}
@@ -1467,7 +1467,7 @@ func (*PushImageResponse_Done) isPushImageResponse_Message() {}
 type PushNeeds struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       []int32                `protobuf:"varint,1,rep,packed,name=entries,proto3" json:"entries,omitempty"`
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // that keeps it
+	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"` // node that will store the image
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -21,8 +21,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// PullPolicy selects when the registry is asked for the digest of a reference. The registry is
-// never asked for an image that was pushed to the cluster.
+// PullPolicy selects when to query the registry for the digest of a reference. The registry is
+// never queried for an image that was pushed to the cluster.
 type PullPolicy int32
 
 const (
@@ -79,7 +79,7 @@ type InspectImageRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Reference  string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
 	PullPolicy PullPolicy             `protobuf:"varint,2,opt,name=pull_policy,json=pullPolicy,proto3,enum=skein.v1.PullPolicy" json:"pull_policy,omitempty"`
-	// With PULL_POLICY_ALWAYS: skip the registry if it was asked less than this long ago.
+	// With PULL_POLICY_ALWAYS, skip the registry if it was queried within this many seconds.
 	MaxAgeSeconds int64 `protobuf:"varint,3,opt,name=max_age_seconds,json=maxAgeSeconds,proto3" json:"max_age_seconds,omitempty"`
 	// Do not record the digest that the reference resolves to.
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
@@ -156,10 +156,10 @@ func (x *InspectImageRequest) GetArchitecture() string {
 
 type InspectImageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Digest        string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"` // of the manifest or index
+	Digest        string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"` // digest of the manifest or index
 	MediaType     string                 `protobuf:"bytes,2,opt,name=media_type,json=mediaType,proto3" json:"media_type,omitempty"`
 	Config        *ImageConfig           `protobuf:"bytes,3,opt,name=config,proto3" json:"config,omitempty"`
-	Resolved      bool                   `protobuf:"varint,4,opt,name=resolved,proto3" json:"resolved,omitempty"` // the registry returned the digest just now
+	Resolved      bool                   `protobuf:"varint,4,opt,name=resolved,proto3" json:"resolved,omitempty"` // the digest was just resolved by the registry
 	Stale         string                 `protobuf:"bytes,5,opt,name=stale,proto3" json:"stale,omitempty"`        // why the registry was unavailable, if the recorded digest is returned instead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -237,7 +237,7 @@ type ImageConfig struct {
 	Command       []string               `protobuf:"bytes,2,rep,name=command,proto3" json:"command,omitempty"`
 	User          string                 `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
 	WorkingDir    string                 `protobuf:"bytes,4,opt,name=working_dir,json=workingDir,proto3" json:"working_dir,omitempty"`
-	ExposedPorts  []string               `protobuf:"bytes,5,rep,name=exposed_ports,json=exposedPorts,proto3" json:"exposed_ports,omitempty"` // "8080/tcp"
+	ExposedPorts  []string               `protobuf:"bytes,5,rep,name=exposed_ports,json=exposedPorts,proto3" json:"exposed_ports,omitempty"` // such as "8080/tcp"
 	Volumes       []string               `protobuf:"bytes,6,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	StopSignal    string                 `protobuf:"bytes,7,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
 	Healthcheck   *ImageHealthcheck      `protobuf:"bytes,8,opt,name=healthcheck,proto3" json:"healthcheck,omitempty"`

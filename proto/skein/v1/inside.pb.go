@@ -96,7 +96,7 @@ type AttachRequest_Start struct {
 }
 
 type AttachRequest_Input struct {
-	Input *ExecRequest `protobuf:"bytes,2,opt,name=input,proto3,oneof"` // stdin, its end, or a new size
+	Input *ExecRequest `protobuf:"bytes,2,opt,name=input,proto3,oneof"` // stdin data, end of stdin, or a terminal resize
 }
 
 func (*AttachRequest_Start) isAttachRequest_Message() {}
@@ -106,11 +106,11 @@ func (*AttachRequest_Input) isAttachRequest_Message() {}
 type AttachStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pod           *ObjectRef             `protobuf:"bytes,1,opt,name=pod,proto3" json:"pod,omitempty"`
-	Container     string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"` // empty: the first
+	Container     string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"` // empty selects the first container
 	Stdin         bool                   `protobuf:"varint,3,opt,name=stdin,proto3" json:"stdin,omitempty"`
 	Size          *TerminalSize          `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`
-	Replay        bool                   `protobuf:"varint,5,opt,name=replay,proto3" json:"replay,omitempty"` // begin with all output that is kept
-	Remove        bool                   `protobuf:"varint,6,opt,name=remove,proto3" json:"remove,omitempty"` // delete the Pod once this call has ended, however it does
+	Replay        bool                   `protobuf:"varint,5,opt,name=replay,proto3" json:"replay,omitempty"` // start with all retained output
+	Remove        bool                   `protobuf:"varint,6,opt,name=remove,proto3" json:"remove,omitempty"` // delete the Pod when this call ends, for any reason
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,7 +190,7 @@ func (x *AttachStart) GetRemove() bool {
 type CopyOutRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pod           *ObjectRef             `protobuf:"bytes,1,opt,name=pod,proto3" json:"pod,omitempty"`
-	Container     string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"` // empty: the first
+	Container     string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"` // empty selects the first container
 	Path          string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -249,8 +249,8 @@ func (x *CopyOutRequest) GetPath() string {
 
 type CopyOutResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`   // of the tar; its names begin with the last element of the path
-	Notice        string                 `protobuf:"bytes,2,opt,name=notice,proto3" json:"notice,omitempty"` // for the person: what was left out
+	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`   // tar data; entry names start with the last element of the path
+	Notice        string                 `protobuf:"bytes,2,opt,name=notice,proto3" json:"notice,omitempty"` // message for the user about skipped files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -301,7 +301,7 @@ func (x *CopyOutResponse) GetNotice() string {
 
 type CopyInRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Start         *CopyInStart           `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // in the first message
+	Start         *CopyInStart           `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // set in the first message
 	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -354,11 +354,10 @@ func (x *CopyInRequest) GetChunk() []byte {
 type CopyInStart struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Pod       *ObjectRef             `protobuf:"bytes,1,opt,name=pod,proto3" json:"pod,omitempty"`
-	Container string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"` // empty: the first
+	Container string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"` // empty selects the first container
 	Path      string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
-	// Unpack all that comes in the folder of that path. Otherwise there is one
-	// file or folder in the tar, which is put into the folder of that path where
-	// there is one, else takes that path itself.
+	// Extract the whole archive into the directory at path. Otherwise the archive contains a single
+	// file or directory, which is placed inside path if that is a directory, and at path if not.
 	Archive       bool `protobuf:"varint,4,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -425,7 +424,7 @@ func (x *CopyInStart) GetArchive() bool {
 type CopyInResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       int64                  `protobuf:"varint,1,opt,name=entries,proto3" json:"entries,omitempty"`
-	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"` // for the person: what was left out
+	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"` // message for the user about skipped files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -476,10 +475,10 @@ func (x *CopyInResponse) GetNotices() []string {
 
 type PortForwardRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pod           *ObjectRef             `protobuf:"bytes,1,opt,name=pod,proto3" json:"pod,omitempty"`    // in the first message
-	Port          uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"` // in the first message
+	Pod           *ObjectRef             `protobuf:"bytes,1,opt,name=pod,proto3" json:"pod,omitempty"`    // set in the first message
+	Port          uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"` // set in the first message
 	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
-	Closed        bool                   `protobuf:"varint,4,opt,name=closed,proto3" json:"closed,omitempty"` // no more data follows this way
+	Closed        bool                   `protobuf:"varint,4,opt,name=closed,proto3" json:"closed,omitempty"` // no more data follows in this direction
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -545,7 +544,7 @@ func (x *PortForwardRequest) GetClosed() bool {
 type PortForwardResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
-	Closed        bool                   `protobuf:"varint,2,opt,name=closed,proto3" json:"closed,omitempty"` // no more data follows this way
+	Closed        bool                   `protobuf:"varint,2,opt,name=closed,proto3" json:"closed,omitempty"` // no more data follows in this direction
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,9 +600,9 @@ type TopRequest struct {
 	AllNamespaces bool                   `protobuf:"varint,3,opt,name=all_namespaces,json=allNamespaces,proto3" json:"all_namespaces,omitempty"`
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	LabelSelector string                 `protobuf:"bytes,5,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
-	Containers    bool                   `protobuf:"varint,6,opt,name=containers,proto3" json:"containers,omitempty"`      // of Pods: a row for each container
-	SortBy        string                 `protobuf:"bytes,7,opt,name=sort_by,json=sortBy,proto3" json:"sort_by,omitempty"` // cpu, memory, or empty: name
-	Wide          bool                   `protobuf:"varint,8,opt,name=wide,proto3" json:"wide,omitempty"`                  // with more columns at the end
+	Containers    bool                   `protobuf:"varint,6,opt,name=containers,proto3" json:"containers,omitempty"`      // for Pods, one row per container
+	SortBy        string                 `protobuf:"bytes,7,opt,name=sort_by,json=sortBy,proto3" json:"sort_by,omitempty"` // cpu, memory, or empty to sort by name
+	Wide          bool                   `protobuf:"varint,8,opt,name=wide,proto3" json:"wide,omitempty"`                  // append additional columns
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -697,7 +696,7 @@ func (x *TopRequest) GetWide() bool {
 type TopResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Table         *Table                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
-	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"` // nodes that did not answer
+	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"` // nodes that did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -830,10 +829,10 @@ type ContainerUsage struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	PodUid            string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	Container         string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
-	CpuMilli          int64                  `protobuf:"varint,3,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"` // thousandths of a core, over the last second or a few
+	CpuMilli          int64                  `protobuf:"varint,3,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"` // millicores, averaged over the last few seconds at most
 	MemoryBytes       int64                  `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	Pids              int64                  `protobuf:"varint,5,opt,name=pids,proto3" json:"pids,omitempty"`
-	ThrottledPermille int64                  `protobuf:"varint,6,opt,name=throttled_permille,json=throttledPermille,proto3" json:"throttled_permille,omitempty"` // of the time in which it ran, by its CPU limit
+	ThrottledPermille int64                  `protobuf:"varint,6,opt,name=throttled_permille,json=throttledPermille,proto3" json:"throttled_permille,omitempty"` // share of its running time in which the CPU limit throttled it
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -912,7 +911,7 @@ func (x *ContainerUsage) GetThrottledPermille() int64 {
 
 type PodSamplesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	PodUids       []string               `protobuf:"bytes,1,rep,name=pod_uids,json=podUids,proto3" json:"pod_uids,omitempty"` // empty: of all Pods
+	PodUids       []string               `protobuf:"bytes,1,rep,name=pod_uids,json=podUids,proto3" json:"pod_uids,omitempty"` // empty means all Pods
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -956,7 +955,7 @@ func (x *PodSamplesRequest) GetPodUids() []string {
 
 type PodSamplesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Containers    []*ContainerSample     `protobuf:"bytes,1,rep,name=containers,proto3" json:"containers,omitempty"` // that run
+	Containers    []*ContainerSample     `protobuf:"bytes,1,rep,name=containers,proto3" json:"containers,omitempty"` // running containers only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -998,23 +997,23 @@ func (x *PodSamplesResponse) GetContainers() []*ContainerSample {
 	return nil
 }
 
-// A ContainerSample is what a container has used since it started. Two of them, of the
-// same attempt, tell what it used between them.
+// ContainerSample holds a container's counters since it started. The difference between two samples
+// of the same attempt is the usage between them.
 type ContainerSample struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	PodUid           string                 `protobuf:"bytes,1,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	Container        string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
-	Attempt          int32                  `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`          // how often it was started before
-	AgeNs            int64                  `protobuf:"varint,4,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"` // how long before the answer it was read
+	Attempt          int32                  `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`          // number of previous starts
+	AgeNs            int64                  `protobuf:"varint,4,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"` // age of the sample when the response was sent
 	CpuNs            int64                  `protobuf:"varint,5,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
-	Periods          int64                  `protobuf:"varint,6,opt,name=periods,proto3" json:"periods,omitempty"`     // of its CPU limit; 0: it has none
-	Throttled        int64                  `protobuf:"varint,7,opt,name=throttled,proto3" json:"throttled,omitempty"` // periods in which it was held back
+	Periods          int64                  `protobuf:"varint,6,opt,name=periods,proto3" json:"periods,omitempty"`     // CPU limit enforcement periods; 0 without a limit
+	Throttled        int64                  `protobuf:"varint,7,opt,name=throttled,proto3" json:"throttled,omitempty"` // periods in which it was throttled
 	ThrottledNs      int64                  `protobuf:"varint,8,opt,name=throttled_ns,json=throttledNs,proto3" json:"throttled_ns,omitempty"`
-	WorkingSetBytes  int64                  `protobuf:"varint,9,opt,name=working_set_bytes,json=workingSetBytes,proto3" json:"working_set_bytes,omitempty"` // all but the pages of files that were not used lately
-	ChargedBytes     int64                  `protobuf:"varint,10,opt,name=charged_bytes,json=chargedBytes,proto3" json:"charged_bytes,omitempty"`           // all that the kernel charges it with
+	WorkingSetBytes  int64                  `protobuf:"varint,9,opt,name=working_set_bytes,json=workingSetBytes,proto3" json:"working_set_bytes,omitempty"` // memory excluding inactive file pages
+	ChargedBytes     int64                  `protobuf:"varint,10,opt,name=charged_bytes,json=chargedBytes,proto3" json:"charged_bytes,omitempty"`           // all memory charged to the container
 	AnonymousBytes   int64                  `protobuf:"varint,11,opt,name=anonymous_bytes,json=anonymousBytes,proto3" json:"anonymous_bytes,omitempty"`
 	FileBytes        int64                  `protobuf:"varint,12,opt,name=file_bytes,json=fileBytes,proto3" json:"file_bytes,omitempty"`
-	UnreclaimedBytes int64                  `protobuf:"varint,13,opt,name=unreclaimed_bytes,json=unreclaimedBytes,proto3" json:"unreclaimed_bytes,omitempty"` // what the kernel cannot take back
+	UnreclaimedBytes int64                  `protobuf:"varint,13,opt,name=unreclaimed_bytes,json=unreclaimedBytes,proto3" json:"unreclaimed_bytes,omitempty"` // memory that the kernel cannot reclaim
 	Pids             int64                  `protobuf:"varint,14,opt,name=pids,proto3" json:"pids,omitempty"`                                                 // threads of all processes
 	Processes        int64                  `protobuf:"varint,15,opt,name=processes,proto3" json:"processes,omitempty"`
 	unknownFields    protoimpl.UnknownFields
@@ -1158,8 +1157,8 @@ func (x *ContainerSample) GetProcesses() int64 {
 
 type ServiceTrafficRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`   // NAMESPACE/NAME; empty: all
-	Endpoints     []string               `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"` // addresses of Pods, which are asked for in place of Services
+	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`   // NAMESPACE/NAME; empty means all
+	Endpoints     []string               `protobuf:"bytes,2,rep,name=endpoints,proto3" json:"endpoints,omitempty"` // Pod addresses to query instead of Services
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1210,9 +1209,9 @@ func (x *ServiceTrafficRequest) GetEndpoints() []string {
 
 type ServiceTrafficResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
-	Services []*ServiceTraffic      `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // that have an address or a port of the nodes
-	// Open connections by each of the endpoints that were asked for, with those that have none.
-	// Earlier builds leave it empty.
+	Services []*ServiceTraffic      `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // Services that have an address or a node port
+	// Open connections for each requested endpoint, including those with none. Older builds leave it
+	// empty.
 	OpenByEndpoint map[string]int64 `protobuf:"bytes,2,rep,name=open_by_endpoint,json=openByEndpoint,proto3" json:"open_by_endpoint,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1262,13 +1261,13 @@ func (x *ServiceTrafficResponse) GetOpenByEndpoint() map[string]int64 {
 	return nil
 }
 
-// A ServiceTraffic is what has come to a Service through one node.
+// ServiceTraffic counts the connections to a Service through one node.
 type ServiceTraffic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Begun         int64                  `protobuf:"varint,3,opt,name=begun,proto3" json:"begun,omitempty"` // connections since the node began to count
-	Open          int64                  `protobuf:"varint,4,opt,name=open,proto3" json:"open,omitempty"`   // now
+	Begun         int64                  `protobuf:"varint,3,opt,name=begun,proto3" json:"begun,omitempty"` // total connections since the node started counting
+	Open          int64                  `protobuf:"varint,4,opt,name=open,proto3" json:"open,omitempty"`   // currently open connections
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -59,7 +59,7 @@ func (*FollowPullsRequest) Descriptor() ([]byte, []int) {
 
 type FollowPullsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pulls         []*ImagePull           `protobuf:"bytes,1,rep,name=pulls,proto3" json:"pulls,omitempty"` // all that there are: they replace the last ones
+	Pulls         []*ImagePull           `protobuf:"bytes,1,rep,name=pulls,proto3" json:"pulls,omitempty"` // the complete list, replacing the previous one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -101,21 +101,21 @@ func (x *FollowPullsResponse) GetPulls() []*ImagePull {
 	return nil
 }
 
-// ImagePull is how far an image is that a node is pulling, or has just pulled.
+// ImagePull is the progress of a current or recently finished image pull on one node.
 type ImagePull struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Image         string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"` // as the Pod names it
-	Pods          []string               `protobuf:"bytes,3,rep,name=pods,proto3" json:"pods,omitempty"`   // that wait for it, by uid
+	Image         string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"` // reference as written in the Pod
+	Pods          []string               `protobuf:"bytes,3,rep,name=pods,proto3" json:"pods,omitempty"`   // UIDs of the Pods waiting for it
 	LayersDone    int32                  `protobuf:"varint,4,opt,name=layers_done,json=layersDone,proto3" json:"layers_done,omitempty"`
-	Layers        int32                  `protobuf:"varint,5,opt,name=layers,proto3" json:"layers,omitempty"`                        // 0: not known yet
-	BytesDone     int64                  `protobuf:"varint,6,opt,name=bytes_done,json=bytesDone,proto3" json:"bytes_done,omitempty"` // that are here, compressed
+	Layers        int32                  `protobuf:"varint,5,opt,name=layers,proto3" json:"layers,omitempty"`                        // 0 if not known yet
+	BytesDone     int64                  `protobuf:"varint,6,opt,name=bytes_done,json=bytesDone,proto3" json:"bytes_done,omitempty"` // compressed bytes present on the node
 	Bytes         int64                  `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Fetched       int64                  `protobuf:"varint,8,opt,name=fetched,proto3" json:"fetched,omitempty"` // bytes that came during this pull
+	Fetched       int64                  `protobuf:"varint,8,opt,name=fetched,proto3" json:"fetched,omitempty"` // bytes downloaded by this pull
 	ElapsedMs     int64                  `protobuf:"varint,9,opt,name=elapsed_ms,json=elapsedMs,proto3" json:"elapsed_ms,omitempty"`
-	From          []string               `protobuf:"bytes,10,rep,name=from,proto3" json:"from,omitempty"`   // registries by their host, and nodes
-	Done          bool                   `protobuf:"varint,11,opt,name=done,proto3" json:"done,omitempty"`  // it is here, or has failed
-	Error         string                 `protobuf:"bytes,12,opt,name=error,proto3" json:"error,omitempty"` // with done: why it is not here
+	From          []string               `protobuf:"bytes,10,rep,name=from,proto3" json:"from,omitempty"`   // source registry hosts and node names
+	Done          bool                   `protobuf:"varint,11,opt,name=done,proto3" json:"done,omitempty"`  // the pull succeeded or failed
+	Error         string                 `protobuf:"bytes,12,opt,name=error,proto3" json:"error,omitempty"` // set with done if the pull failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -27,7 +27,7 @@ type ProbeResult int32
 const (
 	ProbeResult_PROBE_RESULT_UNSPECIFIED ProbeResult = 0
 	ProbeResult_PROBE_RESULT_ALIVE       ProbeResult = 1
-	ProbeResult_PROBE_RESULT_AGENT_GONE  ProbeResult = 2 // its kernel answers, its agent does not
+	ProbeResult_PROBE_RESULT_AGENT_GONE  ProbeResult = 2 // the kernel responds but the agent does not
 	ProbeResult_PROBE_RESULT_SILENT      ProbeResult = 3
 )
 
@@ -74,15 +74,15 @@ func (ProbeResult) EnumDescriptor() ([]byte, []int) {
 	return file_skein_v1_peer_proto_rawDescGZIP(), []int{0}
 }
 
-// BlobState is how a node stands to a blob.
+// BlobState is the state of a blob on the calling node.
 type BlobState int32
 
 const (
 	BlobState_BLOB_STATE_UNSPECIFIED BlobState = 0
 	BlobState_BLOB_STATE_WANTED      BlobState = 1
-	BlobState_BLOB_STATE_FETCHING    BlobState = 2 // from its registry, as the desk has said
+	BlobState_BLOB_STATE_FETCHING    BlobState = 2 // downloading from the registry, as the coordinator instructed
 	BlobState_BLOB_STATE_HELD        BlobState = 3
-	BlobState_BLOB_STATE_GIVEN_UP    BlobState = 4 // it was to be fetched from its registry
+	BlobState_BLOB_STATE_GIVEN_UP    BlobState = 4 // abandoned its download from the registry
 )
 
 // Enum value maps for BlobState.
@@ -132,7 +132,7 @@ func (BlobState) EnumDescriptor() ([]byte, []int) {
 
 type InspectRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pods          map[string]string      `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by node, the address of one of its Pods to reach
+	Pods          map[string]string      `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // address of a Pod to probe, by node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -176,14 +176,14 @@ func (x *InspectRequest) GetPods() map[string]string {
 
 type InspectResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // up to where in the log it has taken in what concerns the network
-	Names         string                 `protobuf:"bytes,2,opt,name=names,proto3" json:"names,omitempty"`  // a hash of all names and what they lead to
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // log index up to which network changes have been applied
+	Names         string                 `protobuf:"bytes,2,opt,name=names,proto3" json:"names,omitempty"`  // hash of all DNS names and their targets
 	Services      int64                  `protobuf:"varint,3,opt,name=services,proto3" json:"services,omitempty"`
-	Mtu           int32                  `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`                                                                                      // of Pods, in bytes
-	Wrong         []string               `protobuf:"bytes,5,rep,name=wrong,proto3" json:"wrong,omitempty"`                                                                                   // what in its kernel is not as it wrote it
-	Paths         map[string]string      `protobuf:"bytes,6,rep,name=paths,proto3" json:"paths,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`         // by node: how its Pods are reached
-	Unreached     map[string]string      `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by node: why its Pod did not answer
-	Problems      []*NetworkProblem      `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`                                                                             // found by the self-test just now
+	Mtu           int32                  `protobuf:"varint,4,opt,name=mtu,proto3" json:"mtu,omitempty"`                                                                                      // Pod MTU in bytes
+	Wrong         []string               `protobuf:"bytes,5,rep,name=wrong,proto3" json:"wrong,omitempty"`                                                                                   // kernel state that differs from what the agent configured
+	Paths         map[string]string      `protobuf:"bytes,6,rep,name=paths,proto3" json:"paths,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`         // how each node's Pods are reached
+	Unreached     map[string]string      `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why each unreachable node's Pod did not respond
+	Problems      []*NetworkProblem      `protobuf:"bytes,8,rep,name=problems,proto3" json:"problems,omitempty"`                                                                             // found by the self-test during this call
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -274,7 +274,7 @@ func (x *InspectResponse) GetProblems() []*NetworkProblem {
 	return nil
 }
 
-// A NetworkProblem is a failure of a node's network self-test.
+// NetworkProblem is a failure of a node's network self-test.
 type NetworkProblem struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"` // as in the Node condition NetworkUnavailable
@@ -485,7 +485,7 @@ func (x *ReleaseRequest) GetUid() string {
 
 type ReleaseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Late          []string               `protobuf:"bytes,1,rep,name=late,proto3" json:"late,omitempty"` // nodes that had not acknowledged when the wait was over
+	Late          []string               `protobuf:"bytes,1,rep,name=late,proto3" json:"late,omitempty"` // nodes that had not acknowledged before the timeout
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -529,7 +529,7 @@ func (x *ReleaseResponse) GetLate() []string {
 
 type EpochRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the caller's name; its key is that of the connection
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // the caller's name; its key comes from the connection
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -573,9 +573,9 @@ func (x *EpochRequest) GetNode() string {
 
 type EpochResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Epoch         *SignedEpoch           `protobuf:"bytes,1,opt,name=epoch,proto3" json:"epoch,omitempty"`      // absent: the first one, that of a cluster never re-formed
-	Removed       bool                   `protobuf:"varint,2,opt,name=removed,proto3" json:"removed,omitempty"` // no node of this name and key is in the cluster; only the leader says so, and only with a quorum
-	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`    // the address of who leads, if that is another
+	Epoch         *SignedEpoch           `protobuf:"bytes,1,opt,name=epoch,proto3" json:"epoch,omitempty"`      // absent if the cluster has never been re-formed
+	Removed       bool                   `protobuf:"varint,2,opt,name=removed,proto3" json:"removed,omitempty"` // no node with this name and key is in the cluster; set only by a leader with quorum
+	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`    // the leader's address, if it is another node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -631,11 +631,11 @@ func (x *EpochResponse) GetLeader() string {
 	return ""
 }
 
-// SignedEpoch is an Epoch with the CA's word for it.
+// SignedEpoch is an Epoch signed by the cluster's CA.
 type SignedEpoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         []byte                 `protobuf:"bytes,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Signature     []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"` // ECDSA, ASN.1, of the SHA-256 of "skein epoch" and epoch
+	Signature     []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"` // ASN.1 ECDSA signature over the SHA-256 of "skein epoch" and epoch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -684,14 +684,14 @@ func (x *SignedEpoch) GetSignature() []byte {
 	return nil
 }
 
-// Epoch is one life of a cluster: whoever re-forms one that has lost its quorum
-// begins another. Nodes of different epochs do not talk to each other.
+// Epoch identifies one incarnation of a cluster. Re-forming a cluster that has lost quorum starts a
+// new epoch. Nodes in different epochs do not communicate.
 type Epoch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // how often the cluster has been re-formed
-	Lineage       string                 `protobuf:"bytes,3,opt,name=lineage,proto3" json:"lineage,omitempty"`        // of the log, begins with the generation
-	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`              // that re-formed it
+	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // number of times the cluster has been re-formed
+	Lineage       string                 `protobuf:"bytes,3,opt,name=lineage,proto3" json:"lineage,omitempty"`        // the log's store ID, which starts with the generation
+	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`              // node that re-formed the cluster
 	TimeUnix      int64                  `protobuf:"varint,5,opt,name=time_unix,json=timeUnix,proto3" json:"time_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -767,7 +767,7 @@ type JoinRequest struct {
 	Token         string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	PublicKey     []byte                 `protobuf:"bytes,3,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"` // PKIX, DER
-	Advertise     string                 `protobuf:"bytes,4,opt,name=advertise,proto3" json:"advertise,omitempty"`                  // ip:port, or empty for the address that is seen
+	Advertise     string                 `protobuf:"bytes,4,opt,name=advertise,proto3" json:"advertise,omitempty"`                  // ip:port; empty uses the connection's source address
 	FormatVersion string                 `protobuf:"bytes,5,opt,name=format_version,json=formatVersion,proto3" json:"format_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -843,7 +843,7 @@ type JoinResponse struct {
 	Certificate   []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"` // DER
 	Ca            []byte                 `protobuf:"bytes,2,opt,name=ca,proto3" json:"ca,omitempty"`                   // DER
 	ClusterId     string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	GossipKeys    [][]byte               `protobuf:"bytes,4,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"` // the first one seals
+	GossipKeys    [][]byte               `protobuf:"bytes,4,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"` // the first key is used to encrypt
 	Peers         []*Peer                `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -969,8 +969,8 @@ func (x *Peer) GetAddr() string {
 type Selector struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty: all
-	Index         string                 `protobuf:"bytes,3,opt,name=index,proto3" json:"index,omitempty"`         // an index string, empty: all
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty matches all
+	Index         string                 `protobuf:"bytes,3,opt,name=index,proto3" json:"index,omitempty"`         // an index string; empty matches all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1029,8 +1029,8 @@ func (x *Selector) GetIndex() string {
 type FollowRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Selectors     []*Selector            `protobuf:"bytes,1,rep,name=selectors,proto3" json:"selectors,omitempty"`
-	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"` // resume after this index; 0: from a snapshot
-	Epoch         string                 `protobuf:"bytes,3,opt,name=epoch,proto3" json:"epoch,omitempty"`  // of the copy that is resumed: another cluster's index means nothing
+	Since         uint64                 `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"` // resume after this index; 0 starts with a snapshot
+	Epoch         string                 `protobuf:"bytes,3,opt,name=epoch,proto3" json:"epoch,omitempty"`  // store ID that since refers to; indexes of different stores are not comparable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1088,9 +1088,9 @@ func (x *FollowRequest) GetEpoch() string {
 
 type FollowResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // all up to here is told
-	Reset_        bool                   `protobuf:"varint,2,opt,name=reset,proto3" json:"reset,omitempty"` // drop what you have: a snapshot follows, in one or more parts
-	More          bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`   // the snapshot goes on
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // the stream is complete up to this index
+	Reset_        bool                   `protobuf:"varint,2,opt,name=reset,proto3" json:"reset,omitempty"` // discard all rows; a snapshot follows in one or more parts
+	More          bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`   // the snapshot continues in the next message
 	Puts          []*v1.Object           `protobuf:"bytes,4,rep,name=puts,proto3" json:"puts,omitempty"`
 	Deletes       []*v1.Key              `protobuf:"bytes,5,rep,name=deletes,proto3" json:"deletes,omitempty"`
 	Epoch         string                 `protobuf:"bytes,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -1208,7 +1208,7 @@ func (*LeaderRequest) Descriptor() ([]byte, []int) {
 
 type LeaderResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Leader        string                 `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"` // empty while there is none
+	Leader        string                 `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"` // empty if there is no leader
 	Voters        []*Peer                `protobuf:"bytes,2,rep,name=voters,proto3" json:"voters,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1264,7 +1264,7 @@ type PodStatus struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Uid           string                 `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
 	Status        []byte                 `protobuf:"bytes,4,opt,name=status,proto3" json:"status,omitempty"` // JSON of v1.PodStatus
-	Gone          bool                   `protobuf:"varint,5,opt,name=gone,proto3" json:"gone,omitempty"`    // a Pod that is being deleted has no container left here
+	Gone          bool                   `protobuf:"varint,5,opt,name=gone,proto3" json:"gone,omitempty"`    // the Pod is being deleted and has no containers left on the node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1337,11 +1337,11 @@ func (x *PodStatus) GetGone() bool {
 type ReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pods          []*PodStatus           `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"`
-	NodeStatus    []byte                 `protobuf:"bytes,2,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"` // JSON of v1.NodeStatus, empty: as before
+	NodeStatus    []byte                 `protobuf:"bytes,2,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"` // JSON of v1.NodeStatus; empty if unchanged
 	Events        [][]byte               `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`                           // JSON of v1.Event about the caller's Pods or the caller
-	NodeLabels    []byte                 `protobuf:"bytes,4,opt,name=node_labels,json=nodeLabels,proto3" json:"node_labels,omitempty"` // JSON object: labels that the node says of itself
-	Advertise     string                 `protobuf:"bytes,5,opt,name=advertise,proto3" json:"advertise,omitempty"`                     // ip:port where the node is reached now, empty: as before
-	TunnelKey     []byte                 `protobuf:"bytes,6,opt,name=tunnel_key,json=tunnelKey,proto3" json:"tunnel_key,omitempty"`    // 32 bytes: WireGuard's public key of the node; empty: it does not encrypt
+	NodeLabels    []byte                 `protobuf:"bytes,4,opt,name=node_labels,json=nodeLabels,proto3" json:"node_labels,omitempty"` // JSON object of the labels that the node sets on itself
+	Advertise     string                 `protobuf:"bytes,5,opt,name=advertise,proto3" json:"advertise,omitempty"`                     // the node's current ip:port; empty if unchanged
+	TunnelKey     []byte                 `protobuf:"bytes,6,opt,name=tunnel_key,json=tunnelKey,proto3" json:"tunnel_key,omitempty"`    // the node's 32-byte WireGuard public key; empty if it does not encrypt
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1456,7 +1456,7 @@ func (*ReportResponse) Descriptor() ([]byte, []int) {
 
 type LeaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pods          []string               `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"` // uids
+	Pods          []string               `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"` // Pod UIDs
 	Addresses     []*AddressClaim        `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1506,13 +1506,13 @@ func (x *LeaseRequest) GetAddresses() []*AddressClaim {
 	return nil
 }
 
-// An AddressClaim asks for an address that moves between nodes, or gives it back.
+// AddressClaim requests or releases a floating address, which can move between nodes.
 type AddressClaim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
-	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // by which the log gives it to a node
-	Held          uint64                 `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`             // the generation of the lease that the caller has, or had until now; 0: none
-	Released      bool                   `protobuf:"varint,4,opt,name=released,proto3" json:"released,omitempty"`     // the caller has taken the address away
+	Generation    uint64                 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // generation of the address's assignment in the log
+	Held          uint64                 `protobuf:"varint,3,opt,name=held,proto3" json:"held,omitempty"`             // generation of the lease that the caller holds or just held; 0 if none
+	Released      bool                   `protobuf:"varint,4,opt,name=released,proto3" json:"released,omitempty"`     // the caller has removed the address
 	Conflict      string                 `protobuf:"bytes,5,opt,name=conflict,proto3" json:"conflict,omitempty"`      // MAC address of another host that answers ARP for the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1585,8 +1585,8 @@ func (x *AddressClaim) GetConflict() string {
 
 type LeaseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Granted       []string               `protobuf:"bytes,1,rep,name=granted,proto3" json:"granted,omitempty"`     // uids
-	Addresses     []string               `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"` // granted
+	Granted       []string               `protobuf:"bytes,1,rep,name=granted,proto3" json:"granted,omitempty"`     // Pod UIDs
+	Addresses     []string               `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"` // granted addresses
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1638,11 +1638,11 @@ func (x *LeaseResponse) GetAddresses() []string {
 type SuspectRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`     // boot epoch of the node as the observer knows it
-	Cleared       bool                   `protobuf:"varint,3,opt,name=cleared,proto3" json:"cleared,omitempty"` // the beats are back
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`     // the node's boot epoch as seen by the observer
+	Cleared       bool                   `protobuf:"varint,3,opt,name=cleared,proto3" json:"cleared,omitempty"` // heartbeats have resumed
 	View          uint64                 `protobuf:"varint,4,opt,name=view,proto3" json:"view,omitempty"`       // hash of the observer's view of the ring
 	SilentMs      int64                  `protobuf:"varint,5,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
-	MachineSilent bool                   `protobuf:"varint,6,opt,name=machine_silent,json=machineSilent,proto3" json:"machine_silent,omitempty"` // neither the agent nor its kernel answers the observer
+	MachineSilent bool                   `protobuf:"varint,6,opt,name=machine_silent,json=machineSilent,proto3" json:"machine_silent,omitempty"` // neither the agent nor its kernel responds to the observer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2037,7 +2037,7 @@ type PodLogsRequest struct {
 	Previous      bool                   `protobuf:"varint,6,opt,name=previous,proto3" json:"previous,omitempty"`
 	SinceMs       int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	TailLines     int64                  `protobuf:"varint,8,opt,name=tail_lines,json=tailLines,proto3" json:"tail_lines,omitempty"`
-	Batches       bool                   `protobuf:"varint,9,opt,name=batches,proto3" json:"batches,omitempty"` // as that of LogsRequest
+	Batches       bool                   `protobuf:"varint,9,opt,name=batches,proto3" json:"batches,omitempty"` // as in LogsRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2190,7 +2190,7 @@ func (x *BlobRequest) GetOffset() int64 {
 type BlobResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Size          int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"` // of the whole, in the first message
+	Size          int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"` // total size of the blob, set in the first message
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2243,7 +2243,7 @@ type FindBlobRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Digest        string                 `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
 	State         BlobState              `protobuf:"varint,2,opt,name=state,proto3,enum=skein.v1.BlobState" json:"state,omitempty"`
-	Failed        []string               `protobuf:"bytes,3,rep,name=failed,proto3" json:"failed,omitempty"` // nodes that did not give it
+	Failed        []string               `protobuf:"bytes,3,rep,name=failed,proto3" json:"failed,omitempty"` // nodes from which the download failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2301,9 +2301,9 @@ func (x *FindBlobRequest) GetFailed() []string {
 
 type FindBlobResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Fetch         bool                   `protobuf:"varint,1,opt,name=fetch,proto3" json:"fetch,omitempty"` // the caller is to get it from its registry
+	Fetch         bool                   `protobuf:"varint,1,opt,name=fetch,proto3" json:"fetch,omitempty"` // the caller should download it from the registry
 	Holders       []string               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
-	Fetching      string                 `protobuf:"bytes,3,opt,name=fetching,proto3" json:"fetching,omitempty"` // the node that is getting it, and gives on what it has
+	Fetching      string                 `protobuf:"bytes,3,opt,name=fetching,proto3" json:"fetching,omitempty"` // node that is downloading it and can serve the part it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2362,7 +2362,7 @@ func (x *FindBlobResponse) GetFetching() string {
 type NameImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Image         *ImportedImage         `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
-	Moved         bool                   `protobuf:"varint,2,opt,name=moved,proto3" json:"moved,omitempty"` // the registry was asked anew: an older meaning gives way
+	Moved         bool                   `protobuf:"varint,2,opt,name=moved,proto3" json:"moved,omitempty"` // the reference was resolved again; replace the recorded digest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2413,7 +2413,7 @@ func (x *NameImageRequest) GetMoved() bool {
 
 type NameImageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Image         *ImportedImage         `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"` // what the reference means from now on
+	Image         *ImportedImage         `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"` // the image that the reference now resolves to
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -25,11 +25,11 @@ type RolloutChange int32
 
 const (
 	RolloutChange_ROLLOUT_CHANGE_UNSPECIFIED RolloutChange = 0
-	RolloutChange_ROLLOUT_CHANGE_UNDO        RolloutChange = 1 // ask for the template of an earlier revision again
-	RolloutChange_ROLLOUT_CHANGE_PAUSE       RolloutChange = 2 // what is changed from now on waits
+	RolloutChange_ROLLOUT_CHANGE_UNDO        RolloutChange = 1 // restore the template of an earlier revision
+	RolloutChange_ROLLOUT_CHANGE_PAUSE       RolloutChange = 2 // further changes are not rolled out until resumed
 	RolloutChange_ROLLOUT_CHANGE_RESUME      RolloutChange = 3
-	RolloutChange_ROLLOUT_CHANGE_PROMOTE     RolloutChange = 4 // the canary was good: all Pods become so
-	RolloutChange_ROLLOUT_CHANGE_ABORT       RolloutChange = 5 // back to the last revision that was healthy
+	RolloutChange_ROLLOUT_CHANGE_PROMOTE     RolloutChange = 4 // accept the canary and update all Pods
+	RolloutChange_ROLLOUT_CHANGE_ABORT       RolloutChange = 5 // return to the last healthy revision
 )
 
 // Enum value maps for RolloutChange.
@@ -178,7 +178,7 @@ func (x *RolloutStatusResponse) GetAgeMs() int64 {
 type RolloutHistoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Revision      int64                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // show this one; 0: list all
+	Revision      int64                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // revision to show; 0 lists all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -229,8 +229,8 @@ func (x *RolloutHistoryRequest) GetRevision() int64 {
 
 type RolloutHistoryResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Table         *Table                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`               // of the list
-	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                 // of one revision
+	Table         *Table                 `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`               // set when listing
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                 // set for a single revision
 	AgeMs         int64                  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // as in GetResponse
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -291,8 +291,8 @@ type ChangeRolloutRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Object     *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
 	Change     RolloutChange          `protobuf:"varint,2,opt,name=change,proto3,enum=skein.v1.RolloutChange" json:"change,omitempty"`
-	ToRevision int64                  `protobuf:"varint,3,opt,name=to_revision,json=toRevision,proto3" json:"to_revision,omitempty"` // of an undo; 0: the last good one before
-	// Check this change, and make none. The request around it has no change, as that of PatchRequest.
+	ToRevision int64                  `protobuf:"varint,3,opt,name=to_revision,json=toRevision,proto3" json:"to_revision,omitempty"` // for an undo; 0 means the previous healthy revision
+	// A change to validate without applying it. As in PatchRequest, the outer request has no change.
 	DryRun        *ChangeRolloutRequest `protobuf:"bytes,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -358,8 +358,8 @@ func (x *ChangeRolloutRequest) GetDryRun() *ChangeRolloutRequest {
 
 type ChangeRolloutResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Applied       *Applied               `protobuf:"bytes,1,opt,name=applied,proto3" json:"applied,omitempty"` // to await
-	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"` // what was done: "back to revision 2"
+	Applied       *Applied               `protobuf:"bytes,1,opt,name=applied,proto3" json:"applied,omitempty"` // for use with Await
+	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"` // describes the action, such as "back to revision 2"
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

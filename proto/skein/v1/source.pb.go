@@ -57,14 +57,13 @@ func (*SourcesRequest) Descriptor() ([]byte, []int) {
 	return file_skein_v1_source_proto_rawDescGZIP(), []int{0}
 }
 
-// SourcesResponse is one piece of news. What was told before holds until it is
-// told otherwise.
+// SourcesResponse is one update. Earlier data stays valid until it is replaced or deleted.
 type SourcesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reset_        bool                   `protobuf:"varint,1,opt,name=reset,proto3" json:"reset,omitempty"`   // the first one: what follows is all there is
-	Synced        bool                   `protobuf:"varint,2,opt,name=synced,proto3" json:"synced,omitempty"` // everything is told that there is now
+	Reset_        bool                   `protobuf:"varint,1,opt,name=reset,proto3" json:"reset,omitempty"`   // first message; the full set follows
+	Synced        bool                   `protobuf:"varint,2,opt,name=synced,proto3" json:"synced,omitempty"` // the full set has been sent
 	Put           *Source                `protobuf:"bytes,3,opt,name=put,proto3" json:"put,omitempty"`
-	Delete        *SourceKey             `protobuf:"bytes,4,opt,name=delete,proto3" json:"delete,omitempty"` // not there, or no longer named
+	Delete        *SourceKey             `protobuf:"bytes,4,opt,name=delete,proto3" json:"delete,omitempty"` // deleted, or no longer referenced
 	Policy        *NamespacePolicy       `protobuf:"bytes,5,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -200,7 +199,7 @@ type Source struct {
 	Key           *SourceKey             `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Uid           string                 `protobuf:"bytes,2,opt,name=uid,proto3" json:"uid,omitempty"`
 	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	Type          string                 `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"` // of a Secret
+	Type          string                 `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"` // Secret type
 	Data          map[string][]byte      `protobuf:"bytes,5,rep,name=data,proto3" json:"data,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -271,12 +270,12 @@ func (x *Source) GetData() map[string][]byte {
 	return nil
 }
 
-// NamespacePolicy says what the Pods of a namespace may do to their machine.
+// NamespacePolicy describes the host access that a namespace allows its Pods.
 type NamespacePolicy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Allows        []string               `protobuf:"bytes,2,rep,name=allows,proto3" json:"allows,omitempty"`                         // annotations of the namespace that say allow
-	NoProject     bool                   `protobuf:"varint,3,opt,name=no_project,json=noProject,proto3" json:"no_project,omitempty"` // it was not made of a Compose file
+	Allows        []string               `protobuf:"bytes,2,rep,name=allows,proto3" json:"allows,omitempty"`                         // the namespace's annotations that are set to allow
+	NoProject     bool                   `protobuf:"varint,3,opt,name=no_project,json=noProject,proto3" json:"no_project,omitempty"` // the namespace was not created from a Compose file
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

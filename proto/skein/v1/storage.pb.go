@@ -23,8 +23,8 @@ const (
 
 type ListVolumesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty: all
-	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`       // by name; none: all
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"` // empty matches all
+	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`       // claim names; empty means all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -76,7 +76,7 @@ func (x *ListVolumesRequest) GetClaims() []string {
 type ListVolumesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volumes       []*VolumeInfo          `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"` // nodes that did not answer
+	Notices       []string               `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"` // nodes that did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -127,29 +127,29 @@ func (x *ListVolumesResponse) GetNotices() []string {
 
 type VolumeInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`       // the name of the PersistentVolume
-	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // of its claim
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`       // name of the PersistentVolume
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claim
 	Claim         string                 `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"`
-	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`   // that has the data; empty: no node alone
-	Phase         string                 `protobuf:"bytes,5,opt,name=phase,proto3" json:"phase,omitempty"` // of the PersistentVolume; Terminating: its claim goes with the last Pod that uses it
+	Node          string                 `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`   // node that has the data; empty if it is not tied to one node
+	Phase         string                 `protobuf:"bytes,5,opt,name=phase,proto3" json:"phase,omitempty"` // PersistentVolume phase; Terminating means the claim is deleted once no Pod uses it
 	StorageClass  string                 `protobuf:"bytes,6,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
-	SizeBytes     int64                  `protobuf:"varint,7,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // asked for
+	SizeBytes     int64                  `protobuf:"varint,7,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // requested size
 	UsedBytes     int64                  `protobuf:"varint,8,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	Files         int64                  `protobuf:"varint,9,opt,name=files,proto3" json:"files,omitempty"`
-	Measured      bool                   `protobuf:"varint,10,opt,name=measured,proto3" json:"measured,omitempty"`                       // the last two are known
-	LimitBytes    int64                  `protobuf:"varint,11,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // that the file system lets it grow to; 0: as far as the disk goes
+	Measured      bool                   `protobuf:"varint,10,opt,name=measured,proto3" json:"measured,omitempty"`                       // used_bytes and files are known
+	LimitBytes    int64                  `protobuf:"varint,11,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // limit enforced by the file system; 0 if there is none
 	Copies        []*VolumeCopyInfo      `protobuf:"bytes,12,rep,name=copies,proto3" json:"copies,omitempty"`
 	MovingTo      string                 `protobuf:"bytes,13,opt,name=moving_to,json=movingTo,proto3" json:"moving_to,omitempty"`
-	KeptUntil     int64                  `protobuf:"varint,14,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"`       // in seconds since 1970: when the data of a deleted claim goes; 0: it has its claim
-	Removing      bool                   `protobuf:"varint,15,opt,name=removing,proto3" json:"removing,omitempty"`                          // the data is about to go
-	Pods          []string               `protobuf:"bytes,16,rep,name=pods,proto3" json:"pods,omitempty"`                                   // that use it
-	Discarded     bool                   `protobuf:"varint,17,opt,name=discarded,proto3" json:"discarded,omitempty"`                        // the next claim of its name begins empty
-	Mine          bool                   `protobuf:"varint,18,opt,name=mine,proto3" json:"mine,omitempty"`                                  // the directory is skein's own
-	Remains       []*VolumeRemains       `protobuf:"bytes,19,rep,name=remains,proto3" json:"remains,omitempty"`                             // what earlier owners have left
-	NodeStatus    string                 `protobuf:"bytes,20,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"`     // why the node is not there: Lost, NotReady, removed; empty: it is
-	UnusedSince   int64                  `protobuf:"varint,21,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"` // in seconds since 1970: since when no Pod has used it; 0: one does, or nobody knows
-	Replaced      bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                          // its claim was not deleted: it has got another volume, from a backup
-	Made          int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                  // in seconds since 1970
+	KeptUntil     int64                  `protobuf:"varint,14,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"`       // Unix time at which a deleted claim's data is removed; 0 if the claim exists
+	Removing      bool                   `protobuf:"varint,15,opt,name=removing,proto3" json:"removing,omitempty"`                          // the data is about to be removed
+	Pods          []string               `protobuf:"bytes,16,rep,name=pods,proto3" json:"pods,omitempty"`                                   // Pods that use the volume
+	Discarded     bool                   `protobuf:"varint,17,opt,name=discarded,proto3" json:"discarded,omitempty"`                        // a new claim with the same name will start empty
+	Mine          bool                   `protobuf:"varint,18,opt,name=mine,proto3" json:"mine,omitempty"`                                  // the directory is managed by skein
+	Remains       []*VolumeRemains       `protobuf:"bytes,19,rep,name=remains,proto3" json:"remains,omitempty"`                             // data left by previous owners
+	NodeStatus    string                 `protobuf:"bytes,20,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"`     // Lost, NotReady or removed; empty if the node is available
+	UnusedSince   int64                  `protobuf:"varint,21,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"` // Unix time since which no Pod has used it; 0 if in use or unknown
+	Replaced      bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                          // the claim still exists, but a restore gave it another volume
+	Made          int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                  // creation time, in Unix seconds
 	Backup        *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent if the volume has no backups in a bucket and none has failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -357,10 +357,10 @@ func (x *VolumeInfo) GetBackup() *VolumeBackupInfo {
 type VolumeBackupInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`       // empty if there is none
-	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`      // the time of its data, in seconds since 1970
+	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`      // point in time of its data, in Unix seconds
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // failed, overdue, damaged or unverified; empty if there is no problem
 	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
-	VerifiedAt    int64                  `protobuf:"varint,5,opt,name=verified_at,json=verifiedAt,proto3" json:"verified_at,omitempty"`          // when a backup last passed verification, in seconds since 1970
+	VerifiedAt    int64                  `protobuf:"varint,5,opt,name=verified_at,json=verifiedAt,proto3" json:"verified_at,omitempty"`          // when a backup last passed verification, in Unix seconds
 	RestoreTested bool                   `protobuf:"varint,6,opt,name=restore_tested,json=restoreTested,proto3" json:"restore_tested,omitempty"` // that verification included a restore
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -438,14 +438,13 @@ func (x *VolumeBackupInfo) GetRestoreTested() bool {
 	return false
 }
 
-// VolumeRemains is the data of a node that was lost and came back after the work went on
-// elsewhere.
+// VolumeRemains is the data on a lost node that returned after the volume had failed over.
 type VolumeRemains struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Since         int64                  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`     // in seconds since 1970
-	Written       int64                  `protobuf:"varint,4,opt,name=written,proto3" json:"written,omitempty"` // likewise, when it was last written to; 0: nobody knows
+	Since         int64                  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`     // when it was quarantined, in Unix seconds
+	Written       int64                  `protobuf:"varint,4,opt,name=written,proto3" json:"written,omitempty"` // time of the last write, in Unix seconds; 0 if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -511,10 +510,10 @@ func (x *VolumeRemains) GetWritten() int64 {
 type VolumeCopyInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"` // in seconds since 1970: the moment that it has; 0: it is not whole yet
+	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"` // point in time of the replica, in Unix seconds; 0 if it is incomplete
 	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`                         // why there is no newer one
-	NodeStatus    string                 `protobuf:"bytes,5,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"` // as of a VolumeInfo
+	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`                         // why the replica could not be updated
+	NodeStatus    string                 `protobuf:"bytes,5,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"` // as in VolumeInfo
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -588,7 +587,7 @@ type RemoveVolumesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Claims        []string               `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
-	Now           bool                   `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"` // their data goes at once, also that of claims of these names that were deleted before
+	Now           bool                   `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"` // remove the data immediately, including that of earlier claims with these names
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -794,7 +793,7 @@ func (*RemoveRemainsResponse) Descriptor() ([]byte, []int) {
 
 type RemoveAsideRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // its ID
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -883,8 +882,8 @@ func (*RemoveAsideResponse) Descriptor() ([]byte, []int) {
 type RemovedVolume struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Claim         string                 `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"`
-	Volume        string                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`                         // empty: the claim had none
-	KeptUntil     int64                  `protobuf:"varint,3,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"` // in seconds since 1970; 0: the data goes now
+	Volume        string                 `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`                         // empty if the claim had no volume
+	KeptUntil     int64                  `protobuf:"varint,3,opt,name=kept_until,json=keptUntil,proto3" json:"kept_until,omitempty"` // in Unix seconds; 0 if the data is removed immediately
 	AtRisk        bool                   `protobuf:"varint,4,opt,name=at_risk,json=atRisk,proto3" json:"at_risk,omitempty"`          // the data is on a nearly full disk and may be deleted early; a warning has the details
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -950,8 +949,9 @@ func (x *RemovedVolume) GetAtRisk() bool {
 
 type VolumeUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the volumes of the callee may grow to, in bytes, by ID. The leader tells it, and has
-	// them measured again where that is due. Without it the last figures are told.
+	// Size limits of the callee's volumes in bytes, by ID. The leader sets this field, which also
+	// makes the callee measure volumes again when that is due. Without it, the callee returns its
+	// latest measurements.
 	Sizes         map[string]int64 `protobuf:"bytes,1,rep,name=sizes,proto3" json:"sizes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -997,7 +997,7 @@ func (x *VolumeUsageRequest) GetSizes() map[string]int64 {
 type VolumeUsageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volumes       []*VolumeUsage         `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
-	DiskBytes     int64                  `protobuf:"varint,2,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"` // of the file system that holds them
+	DiskBytes     int64                  `protobuf:"varint,2,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"` // size of the file system that holds the volumes
 	FreeBytes     int64                  `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1059,9 +1059,9 @@ type VolumeUsage struct {
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Files         int64                  `protobuf:"varint,3,opt,name=files,proto3" json:"files,omitempty"`
-	LimitBytes    int64                  `protobuf:"varint,4,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // that the file system enforces; 0: none
-	AgeMs         int64                  `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                // since it was measured
-	Deleted       bool                   `protobuf:"varint,6,opt,name=deleted,proto3" json:"deleted,omitempty"`                         // it is in the bin
+	LimitBytes    int64                  `protobuf:"varint,4,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"` // limit enforced by the file system; 0 if there is none
+	AgeMs         int64                  `protobuf:"varint,5,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                // time since it was measured
+	Deleted       bool                   `protobuf:"varint,6,opt,name=deleted,proto3" json:"deleted,omitempty"`                         // the volume is in the trash
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -73,20 +73,20 @@ func (x *CopyVolumeRequest) GetClaim() string {
 	return ""
 }
 
-// A CopyVolumeResponse is how far one copy is.
+// CopyVolumeResponse is the progress of one replica.
 type CopyVolumeResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Node       string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                                 // that keeps it
-	BytesSent  int64                  `protobuf:"varint,2,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"`     // over the connection
-	BytesRead  int64                  `protobuf:"varint,3,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`     // of the volume's files, since they were last looked through
-	BytesTotal int64                  `protobuf:"varint,10,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"` // of all its files, as far as is known; 0: nobody knows yet
-	Done       bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`                                // it is made, or has failed: nothing more is told of it
-	Problem    string                 `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`                           // why it has failed
-	// Of one that is made:
-	TimeMs        int64 `protobuf:"varint,6,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // the moment of the volume that it has, since 1970
-	Bytes         int64 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`                 // of all its files
+	Node       string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                                 // node that will store the image
+	BytesSent  int64                  `protobuf:"varint,2,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"`     // bytes sent over the connection
+	BytesRead  int64                  `protobuf:"varint,3,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`     // bytes read from the volume's files since the last scan
+	BytesTotal int64                  `protobuf:"varint,10,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"` // total size of the files as far as known; 0 if not known yet
+	Done       bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`                                // succeeded or failed; the last message for this replica
+	Problem    string                 `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`                           // why it failed
+	// Set on success:
+	TimeMs        int64 `protobuf:"varint,6,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // point in time of the replica, in Unix milliseconds
+	Bytes         int64 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`                 // total size of its files
 	Files         int64 `protobuf:"varint,8,opt,name=files,proto3" json:"files,omitempty"`
-	FrozenUs      int64 `protobuf:"varint,9,opt,name=frozen_us,json=frozenUs,proto3" json:"frozen_us,omitempty"` // for how long the Pods stood still
+	FrozenUs      int64 `protobuf:"varint,9,opt,name=frozen_us,json=frozenUs,proto3" json:"frozen_us,omitempty"` // how long the Pods were frozen
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,11 +193,11 @@ func (x *CopyVolumeResponse) GetFrozenUs() int64 {
 
 type TakeCopyRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Volume     string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`          // its ID, in the first message
-	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // of the caller's data, in the first message
+	Volume     string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`          // volume ID, set in the first message
+	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // generation of the caller's data, set in the first message
 	Data       []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
-	// images are those of the Pods that use it, in the first message: the digest by the reference,
-	// empty where a Pod runs what the reference means.
+	// The images of the Pods that use the volume, set in the first message. It maps each reference to
+	// its digest, which is empty if the Pod runs whatever the reference resolves to.
 	Images        map[string]string `protobuf:"bytes,4,rep,name=images,proto3" json:"images,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -385,20 +385,20 @@ func (*ReportCopiesResponse) Descriptor() ([]byte, []int) {
 	return file_skein_v1_volume_proto_rawDescGZIP(), []int{5}
 }
 
-// A CopyReport is what the owner of a volume says of one of its copies.
+// CopyReport is a volume owner's report on one of its replicas.
 type CopyReport struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Volume     string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`                // its ID
-	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`       // of the caller's data
-	Node       string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                    // that keeps the copy
-	TimeMs     int64                  `protobuf:"varint,4,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // the moment of the volume that the last whole copy has, since 1970; 0: nothing new
-	Bytes      int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`                 // of all its files
+	Volume     string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`                // volume ID
+	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`       // generation of the caller's data
+	Node       string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`                    // node that stores the replica
+	TimeMs     int64                  `protobuf:"varint,4,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"` // point in time of the last complete replica, in Unix milliseconds; 0 if unchanged
+	Bytes      int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`                 // total size of its files
 	Files      int64                  `protobuf:"varint,6,opt,name=files,proto3" json:"files,omitempty"`
-	Problem    string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                       // why there is no newer one
-	BytesSent  int64                  `protobuf:"varint,8,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"` // for the last copy
-	// No container had the volume when the copy was made, and none gets it: it has moved.
+	Problem    string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                       // why the replica could not be updated
+	BytesSent  int64                  `protobuf:"varint,8,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"` // bytes sent for the last update
+	// The volume is moving: no container had it mounted during the update, and none will mount it.
 	Stopped       bool   `protobuf:"varint,9,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	MoveNs        int64  `protobuf:"varint,10,opt,name=move_ns,json=moveNs,proto3" json:"move_ns,omitempty"` // when the move was asked for that the copy was made for, since 1970
+	MoveNs        int64  `protobuf:"varint,10,opt,name=move_ns,json=moveNs,proto3" json:"move_ns,omitempty"` // when the move that this update serves was requested, in Unix nanoseconds
 	Warning       string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`              // metadata that the replica lacks, although it is usable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -513,7 +513,7 @@ func (x *CopyReport) GetWarning() string {
 
 type CopyNowRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // its ID
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -25,7 +25,7 @@ type SaveVolumeRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	Remains   string                 `protobuf:"bytes,3,opt,name=remains,proto3" json:"remains,omitempty"` // the node with what an earlier owner has left, which is saved; empty: the data itself
+	Remains   string                 `protobuf:"bytes,3,opt,name=remains,proto3" json:"remains,omitempty"` // save the data that a previous owner left on this node; empty saves the current data
 	// Save all claims of the claim's consistency group, from one freeze. The stream is then a group
 	// archive (package internal/grouparchive), unless the claim is alone in its group.
 	Group         bool `protobuf:"varint,4,opt,name=group,proto3" json:"group,omitempty"`
@@ -94,7 +94,7 @@ func (x *SaveVolumeRequest) GetGroup() bool {
 type SaveVolumeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Saved         *SavedVolume           `protobuf:"bytes,2,opt,name=saved,proto3" json:"saved,omitempty"` // in the last message: without it the archive is not whole
+	Saved         *SavedVolume           `protobuf:"bytes,2,opt,name=saved,proto3" json:"saved,omitempty"` // set in the last message; without it the archive is incomplete
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -145,11 +145,11 @@ func (x *SaveVolumeResponse) GetSaved() *SavedVolume {
 
 type SavedVolume struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
-	MomentUnixMs int64                  `protobuf:"varint,1,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"` // that the data is of
+	MomentUnixMs int64                  `protobuf:"varint,1,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"` // point in time of the data
 	Files        int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
-	Bytes        int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`    // of the files
-	Sha256       []byte                 `protobuf:"bytes,4,opt,name=sha256,proto3" json:"sha256,omitempty"`   // of all chunks
-	Notices      []string               `protobuf:"bytes,5,rep,name=notices,proto3" json:"notices,omitempty"` // for the person: what was left out
+	Bytes        int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`    // total size of the files
+	Sha256       []byte                 `protobuf:"bytes,4,opt,name=sha256,proto3" json:"sha256,omitempty"`   // checksum of all chunks
+	Notices      []string               `protobuf:"bytes,5,rep,name=notices,proto3" json:"notices,omitempty"` // message for the user about skipped files
 	Others       []*SavedClaim          `protobuf:"bytes,6,rep,name=others,proto3" json:"others,omitempty"`   // the other claims in a group archive; files and bytes exclude them
 	// The names of all claims of the group, whether saved or not. Older agents leave it empty.
 	Group         []string `protobuf:"bytes,7,rep,name=group,proto3" json:"group,omitempty"`
@@ -298,9 +298,9 @@ func (x *SavedClaim) GetBytes() int64 {
 
 type RestoreVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Start         *RestoreVolumeStart    `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // in the first message
+	Start         *RestoreVolumeStart    `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // set in the first message
 	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Next          bool                   `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"` // with this chunk another archive begins: the changes upon the one before
+	Next          bool                   `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"` // this chunk starts the next archive, an increment on the previous one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,21 +359,21 @@ func (x *RestoreVolumeRequest) GetNext() bool {
 type RestoreVolumeStart struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`                  // is made if it is not there
-	From      string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`                    // ID of a backup in the claim's bucket, or CLAIM/ID of another's; empty: the archive follows
-	Identity  string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`            // that opens it, if it is encrypted for age recipients
+	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`                  // created if it does not exist
+	From      string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`                    // backup ID in the claim's bucket, or CLAIM/ID for another claim; empty if archives follow
+	Identity  string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`            // age identity that decrypts the backup
 	Replace   bool                   `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`             // restart the Pods that use the claim
-	Node      string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`                    // that gets the data; empty: where the claim's data is, or else any
-	Archives  int32                  `protobuf:"varint,7,opt,name=archives,proto3" json:"archives,omitempty"`           // how many follow: a full one, and one of changes
-	WaitMs    int64                  `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // for the Pods that are restarted; 0: a minute, less: not at all
+	Node      string                 `protobuf:"bytes,6,opt,name=node,proto3" json:"node,omitempty"`                    // target node; empty means the claim's current node, or else any
+	Archives  int32                  `protobuf:"varint,7,opt,name=archives,proto3" json:"archives,omitempty"`           // number of archives that follow: a full one and optionally an incremental one
+	WaitMs    int64                  `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // how long to wait for restarted Pods; 0 means a minute, negative means no wait
 	// If the backup is of a consistency group that includes the claim, restore all of the group's
-	// claims on one node and bind them in one transaction. Otherwise one claim is restored: from a
-	// group archive the claim of the same name, or else the archive's main claim.
+	// claims on one node and bind them in one transaction. Otherwise only one claim is restored. From
+	// a group archive, that is the claim with the same name, or else the archive's main claim.
 	Group bool `protobuf:"varint,9,opt,name=group,proto3" json:"group,omitempty"`
-	// Whether the user confirms that a lost node which ran the claim's Pods is off. If false, a
-	// restore that cannot replace those Pods is refused. If absent, it proceeds with a warning.
+	// Whether the user confirms that a lost node that ran the claim's Pods is off. If false, a
+	// restore that cannot replace those Pods is rejected. If absent, it proceeds with a warning.
 	NodeIsOff     *bool  `protobuf:"varint,10,opt,name=node_is_off,json=nodeIsOff,proto3,oneof" json:"node_is_off,omitempty"`
-	Passphrase    string `protobuf:"bytes,11,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // with from: replaces the passphrase in the claim's Secret
+	Passphrase    string `protobuf:"bytes,11,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // with from, overrides the passphrase in the claim's Secret
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -489,10 +489,10 @@ type RestoreVolumeResponse struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Filled         *FilledVolume          `protobuf:"bytes,1,opt,name=filled,proto3" json:"filled,omitempty"`
 	Node           string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
-	Volume         string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`                                          // that the claim has now
-	Replaced       string                 `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"`                                      // the volume that it had
-	Made           bool                   `protobuf:"varint,5,opt,name=made,proto3" json:"made,omitempty"`                                             // the claim was made
-	Pods           []string               `protobuf:"bytes,6,rep,name=pods,proto3" json:"pods,omitempty"`                                              // that were restarted
+	Volume         string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`                                          // the claim's new volume
+	Replaced       string                 `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"`                                      // its previous volume
+	Made           bool                   `protobuf:"varint,5,opt,name=made,proto3" json:"made,omitempty"`                                             // the claim was created
+	Pods           []string               `protobuf:"bytes,6,rep,name=pods,proto3" json:"pods,omitempty"`                                              // Pods that were restarted
 	Others         []*RestoredClaim       `protobuf:"bytes,7,rep,name=others,proto3" json:"others,omitempty"`                                          // the other claims of the group, on the same node
 	ReplacedAtRisk bool                   `protobuf:"varint,8,opt,name=replaced_at_risk,json=replacedAtRisk,proto3" json:"replaced_at_risk,omitempty"` // a replaced volume is on a nearly full disk; a notice has the details
 	unknownFields  protoimpl.UnknownFields
@@ -587,7 +587,7 @@ func (x *RestoreVolumeResponse) GetReplacedAtRisk() bool {
 
 type RestoredClaim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Claim         string                 `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"` // its name
+	Claim         string                 `protobuf:"bytes,1,opt,name=claim,proto3" json:"claim,omitempty"` // claim name
 	Filled        *FilledVolume          `protobuf:"bytes,2,opt,name=filled,proto3" json:"filled,omitempty"`
 	Volume        string                 `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`     // the claim's new volume
 	Replaced      string                 `protobuf:"bytes,4,opt,name=replaced,proto3" json:"replaced,omitempty"` // its previous volume
@@ -665,7 +665,7 @@ type RunBackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	Full          bool                   `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"` // also if changes would do
+	Full          bool                   `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"` // force a full backup instead of an incremental one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -725,7 +725,7 @@ type RunBackupResponse struct {
 	state         protoimpl.MessageState   `protogen:"open.v1"`
 	Backup        *StoredBackup            `protobuf:"bytes,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	Notices       []string                 `protobuf:"bytes,2,rep,name=notices,proto3" json:"notices,omitempty"`
-	Others        map[string]*StoredBackup `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // of the other claims of the consistency group, by name
+	Others        map[string]*StoredBackup `protobuf:"bytes,3,rep,name=others,proto3" json:"others,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // backups of the other claims in the consistency group, by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -836,7 +836,7 @@ func (x *ListBackupsRequest) GetClaim() string {
 type ListBackupsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backups       []*StoredBackup        `protobuf:"bytes,1,rep,name=backups,proto3" json:"backups,omitempty"` // newest first
-	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`   // where they are
+	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`   // location of the backups
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -885,13 +885,13 @@ func (x *ListBackupsResponse) GetTarget() string {
 	return ""
 }
 
-// A StoredBackup is a backup in a bucket.
+// StoredBackup is a backup in a bucket.
 type StoredBackup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"` // the full one that these are changes of; empty: it is one itself
+	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"` // full backup that this one is based on; empty for a full backup
 	MomentUnixMs  int64                  `protobuf:"varint,3,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"`
-	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"` // of the archive, in bytes
+	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"` // archive size in bytes
 	Volume        string                 `protobuf:"bytes,5,opt,name=volume,proto3" json:"volume,omitempty"`
 	Group         []string               `protobuf:"bytes,6,rep,name=group,proto3" json:"group,omitempty"`          // the other claims of the namespace that have a backup with this ID from the same freeze
 	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`      // why the backup cannot be restored; empty if no problem is known
@@ -988,7 +988,7 @@ func (x *StoredBackup) GetUnchecked() bool {
 
 type VerifyBackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Start         *VerifyBackupStart     `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // in the first message
+	Start         *VerifyBackupStart     `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // set in the first message
 	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	Next          bool                   `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"` // this chunk starts the next archive
 	unknownFields protoimpl.UnknownFields
@@ -1051,8 +1051,8 @@ type VerifyBackupStart struct {
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`           // empty if archives follow
 	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`             // the ID of a backup; empty for the newest
-	Identity      string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`     // replaces the key in the claim's Secret
-	Passphrase    string                 `protobuf:"bytes,5,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // replaces the key in the claim's Secret
+	Identity      string                 `protobuf:"bytes,4,opt,name=identity,proto3" json:"identity,omitempty"`     // overrides the key in the claim's Secret
+	Passphrase    string                 `protobuf:"bytes,5,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // overrides the key in the claim's Secret
 	Archives      int32                  `protobuf:"varint,6,opt,name=archives,proto3" json:"archives,omitempty"`    // how many unencrypted archives follow
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1189,8 +1189,8 @@ type VerifyBackupResponse struct {
 	NotRestored   string                 `protobuf:"bytes,3,opt,name=not_restored,json=notRestored,proto3" json:"not_restored,omitempty"` // why only checksums were compared; empty if a restore was tested
 	NoKey         bool                   `protobuf:"varint,4,opt,name=no_key,json=noKey,proto3" json:"no_key,omitempty"`                  // the backup could not be decrypted
 	Files         int64                  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`
-	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"` // of the files
-	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`    // that verified it
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"` // total size of the files
+	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`    // node that verified it
 	Notices       []string               `protobuf:"bytes,8,rep,name=notices,proto3" json:"notices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1334,16 +1334,16 @@ func (x *ArchiveVolumeRequest) GetOthers() []*BackupSource {
 	return nil
 }
 
-// A BackupSource is a volume of the callee that is to be saved.
+// BackupSource is a volume on the callee to back up.
 type BackupSource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // the ID of its directory
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // ID of the volume's directory
 	Generation    int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	Claim         string                 `protobuf:"bytes,3,opt,name=claim,proto3" json:"claim,omitempty"` // namespace/name
-	Size          string                 `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`   // of the claim, for one that is made anew
+	Size          string                 `protobuf:"bytes,4,opt,name=size,proto3" json:"size,omitempty"`   // the claim's size, used to recreate it
 	StorageClass  string                 `protobuf:"bytes,5,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
-	Aside         string                 `protobuf:"bytes,6,opt,name=aside,proto3" json:"aside,omitempty"`       // the name of what an earlier owner has left; empty: the data itself
-	Manifest      []byte                 `protobuf:"bytes,7,opt,name=manifest,proto3" json:"manifest,omitempty"` // of the claim, as JSON, for one that is made anew
+	Aside         string                 `protobuf:"bytes,6,opt,name=aside,proto3" json:"aside,omitempty"`       // name of quarantined data to save; empty saves the current data
+	Manifest      []byte                 `protobuf:"bytes,7,opt,name=manifest,proto3" json:"manifest,omitempty"` // the claim as JSON, used to recreate it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1429,9 +1429,9 @@ func (x *BackupSource) GetManifest() []byte {
 
 type FillVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Start         *FillVolumeStart       `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // in the first message
+	Start         *FillVolumeStart       `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"` // set in the first message
 	Chunk         []byte                 `protobuf:"bytes,2,opt,name=chunk,proto3" json:"chunk,omitempty"`
-	Next          bool                   `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"` // as that of RestoreVolumeRequest
+	Next          bool                   `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"` // as in RestoreVolumeRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1489,8 +1489,8 @@ func (x *FillVolumeRequest) GetNext() bool {
 
 type FillVolumeStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // the ID of the new one
-	Target        *BackupTarget          `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // where the backup is; absent: archives follow
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // ID of the new volume
+	Target        *BackupTarget          `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // location of the backup; absent if archives follow
 	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	Archives      int32                  `protobuf:"varint,4,opt,name=archives,proto3" json:"archives,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1599,17 +1599,17 @@ func (x *FillVolumeResponse) GetFilled() *FilledVolume {
 	return nil
 }
 
-// A FilledVolume is a volume that has the data of a backup.
+// FilledVolume is a volume that was restored from a backup.
 type FilledVolume struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MomentUnixMs  int64                  `protobuf:"varint,1,opt,name=moment_unix_ms,json=momentUnixMs,proto3" json:"moment_unix_ms,omitempty"`
 	Files         int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
 	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Claim         string                 `protobuf:"bytes,4,opt,name=claim,proto3" json:"claim,omitempty"` // namespace/name of the claim that was saved
-	Size          string                 `protobuf:"bytes,5,opt,name=size,proto3" json:"size,omitempty"`   // that it had asked for
+	Size          string                 `protobuf:"bytes,5,opt,name=size,proto3" json:"size,omitempty"`   // size that the saved claim requested
 	StorageClass  string                 `protobuf:"bytes,6,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"`
 	Notices       []string               `protobuf:"bytes,7,rep,name=notices,proto3" json:"notices,omitempty"`
-	Manifest      []byte                 `protobuf:"bytes,8,opt,name=manifest,proto3" json:"manifest,omitempty"` // of that claim, as JSON; empty: the backup is of an older build
+	Manifest      []byte                 `protobuf:"bytes,8,opt,name=manifest,proto3" json:"manifest,omitempty"` // the saved claim as JSON; empty in backups from older builds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1708,7 +1708,7 @@ type StoreVolumeRequest struct {
 	// the backup is the time of its data; older builds use this value instead.
 	Id     string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	Full   bool   `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
-	KeepMs int64  `protobuf:"varint,5,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // older ones are removed, and never the last; 0: none are
+	KeepMs int64  `protobuf:"varint,5,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // delete older backups, but never the latest; 0 keeps all
 	// The other volumes of the consistency group. Only source and target are used. Older builds ignore
 	// this field, and return no others.
 	Others        []*StoreVolumeRequest `protobuf:"bytes,6,rep,name=others,proto3" json:"others,omitempty"`
@@ -1864,19 +1864,19 @@ func (x *StoreVolumeResponse) GetDamage() string {
 	return ""
 }
 
-// A BackupTarget is a place for backups with what opens it. It is never logged or stored.
+// BackupTarget is a backup location with its credentials and keys. It is never logged or stored.
 type BackupTarget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bucket        string                 `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`     // of all that is there of the claim, with a slash at its end
+	Prefix        string                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`     // prefix of all of the claim's objects, ending in a slash
 	Endpoint      string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // a URL
 	Region        string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
 	AccessKey     string                 `protobuf:"bytes,5,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
 	SecretKey     string                 `protobuf:"bytes,6,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
 	SessionToken  string                 `protobuf:"bytes,7,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
-	Recipients    []string               `protobuf:"bytes,8,rep,name=recipients,proto3" json:"recipients,omitempty"` // of age: backups are encrypted for them
+	Recipients    []string               `protobuf:"bytes,8,rep,name=recipients,proto3" json:"recipients,omitempty"` // age recipients to encrypt backups for
 	Passphrase    string                 `protobuf:"bytes,9,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // instead of recipients
-	Identity      string                 `protobuf:"bytes,10,opt,name=identity,proto3" json:"identity,omitempty"`    // that opens what is encrypted for recipients
+	Identity      string                 `protobuf:"bytes,10,opt,name=identity,proto3" json:"identity,omitempty"`    // age identity that decrypts backups encrypted for recipients
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

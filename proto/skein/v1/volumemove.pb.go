@@ -25,7 +25,7 @@ type MoveVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"` // the node; empty: the one that fits best
+	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"` // destination node; empty picks the best fit
 	TimeoutMs     int64                  `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -93,11 +93,11 @@ type FailoverVolumeRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Claim     string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
-	// The word of a person that the node which has the data is off. Without it the answer is an
-	// error that says what would be lost.
+	// The user confirms that the node with the data is powered off. Without this, the call fails with
+	// an error that describes what would be lost.
 	NodeIsOff bool `protobuf:"varint,3,opt,name=node_is_off,json=nodeIsOff,proto3" json:"node_is_off,omitempty"`
-	// The node with what an earlier owner has left: the work goes on from that, and not from a
-	// copy. Empty: from the newest copy.
+	// Fail over to the data that a previous owner left on this node. If empty, the newest replica is
+	// used.
 	Remains string `protobuf:"bytes,4,opt,name=remains,proto3" json:"remains,omitempty"`
 	// Fail over even if the replicas of a consistency group are from different times.
 	Force         bool `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`
@@ -216,9 +216,9 @@ func (x *FailoverVolumeResponse) GetMessage() string {
 
 type PlaceVolumesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volumes       map[string]int64       `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // the generation of their owner, by ID
+	Volumes       map[string]int64       `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // ownership generation by volume ID
 	Asides        []*VolumeAside         `protobuf:"bytes,2,rep,name=asides,proto3" json:"asides,omitempty"`
-	Origins       []*VolumeOrigin        `protobuf:"bytes,3,rep,name=origins,proto3" json:"origins,omitempty"`     // of volumes that began as copies
+	Origins       []*VolumeOrigin        `protobuf:"bytes,3,rep,name=origins,proto3" json:"origins,omitempty"`     // for volumes that were promoted from replicas
 	Inventory     *VolumeInventory       `protobuf:"bytes,4,opt,name=inventory,proto3" json:"inventory,omitempty"` // not set by builds of format 11 and earlier
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -285,7 +285,7 @@ func (x *PlaceVolumesRequest) GetInventory() *VolumeInventory {
 // VolumeInventory lists the rest of the data on a node's disk, by volume ID.
 type VolumeInventory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Replicas      []string               `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"` // complete ones only
+	Replicas      []string               `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"` // complete replicas only
 	Deleted       []string               `protobuf:"bytes,2,rep,name=deleted,proto3" json:"deleted,omitempty"`   // volumes of deleted claims that are still kept
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -335,12 +335,12 @@ func (x *VolumeInventory) GetDeleted() []string {
 	return nil
 }
 
-// VolumeOrigin is the copy that an owner of a volume has gone on from.
+// VolumeOrigin identifies the replica from which a volume was promoted.
 type VolumeOrigin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`                        // its ID
-	Generation    int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`               // of the owner that the copy was of
-	AtUnixMs      int64                  `protobuf:"varint,3,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"` // the moment that it had
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`                        // volume ID
+	Generation    int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`               // generation of the owner that sent the replica
+	AtUnixMs      int64                  `protobuf:"varint,3,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"` // point in time of the replica
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -396,14 +396,14 @@ func (x *VolumeOrigin) GetAtUnixMs() int64 {
 	return 0
 }
 
-// VolumeAside is what an earlier owner of a volume has left.
+// VolumeAside is quarantined data that a previous owner of a volume left behind.
 type VolumeAside struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // its ID
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Generation    int64                  `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
-	SinceUnix     int64                  `protobuf:"varint,4,opt,name=since_unix,json=sinceUnix,proto3" json:"since_unix,omitempty"`       // it is kept aside
-	WrittenUnix   int64                  `protobuf:"varint,5,opt,name=written_unix,json=writtenUnix,proto3" json:"written_unix,omitempty"` // when it was last written to; 0: nobody knows
+	SinceUnix     int64                  `protobuf:"varint,4,opt,name=since_unix,json=sinceUnix,proto3" json:"since_unix,omitempty"`       // when it was quarantined
+	WrittenUnix   int64                  `protobuf:"varint,5,opt,name=written_unix,json=writtenUnix,proto3" json:"written_unix,omitempty"` // time of the last write; 0 if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -475,7 +475,7 @@ func (x *VolumeAside) GetWrittenUnix() int64 {
 
 type PlaceVolumesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those of the volumes that another node owns: the generation of that, by ID.
+	// The reported volumes that another node now owns, with that owner's generation, by ID.
 	Others        map[string]int64 `protobuf:"bytes,1,rep,name=others,proto3" json:"others,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -2,8 +2,8 @@
 //
 // Source: skein/v1/cluster.proto
 
-// Package skein.v1 is what people and agents say to a cluster. Objects travel
-// as Kubernetes JSON; the server decodes, fills in defaults and draws tables.
+// Package skein.v1 defines the API that clients and agents use to talk to a cluster. Objects are
+// sent as Kubernetes JSON. The server decodes them, applies defaults and builds tables.
 package skeinv1connect
 
 import (
@@ -225,24 +225,24 @@ var (
 
 // ClusterServiceClient is a client for the skein.v1.ClusterService service.
 type ClusterServiceClient interface {
-	// Apply creates or changes the objects of a manifest (YAML or JSON, any
-	// number of documents): all of them in one transaction, or none.
+	// Apply creates or updates the objects of a manifest in a single transaction. The manifest is
+	// YAML or JSON with any number of documents.
 	Apply(context.Context, *v1.ApplyRequest) (*v1.ApplyResponse, error)
-	// Get answers with one object, or those of a kind that the selectors leave.
+	// Get returns one object, or the objects of a kind that match the selectors.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
-	// Watch answers like Get and then with every change, until cancelled.
+	// Watch sends the result of Get, then every change, until it is canceled.
 	Watch(context.Context, *v1.GetRequest) (ClusterServiceWatchClientStream, error)
-	// Patch changes one object by one of the patches that a request can hold.
+	// Patch updates one object, using one of the patch types in the request.
 	Patch(context.Context, *v1.PatchRequest) (*v1.PatchResponse, error)
 	Delete(context.Context, *v1.DeleteRequest) (*v1.DeleteResponse, error)
 	Describe(context.Context, *v1.DescribeRequest) (*v1.TextResponse, error)
-	// Await reports progress until an object is as wanted, has failed, or the
-	// deadline is over. The last message holds the outcome.
+	// Await streams progress until an object reaches its desired state, fails, or the timeout
+	// expires. The last message contains the outcome.
 	Await(context.Context, *v1.AwaitRequest) (ClusterServiceAwaitClientStream, error)
 	Status(context.Context, *v1.StatusRequest) (*v1.TextResponse, error)
 	Version(context.Context, *v1.VersionRequest) (*v1.VersionResponse, error)
-	// Doctor asks every node what it believes of the network, has each reach the
-	// others, and tells what differs.
+	// Doctor collects each node's view of the network, tests connectivity between the nodes, and
+	// reports discrepancies.
 	Doctor(context.Context, *v1.DoctorRequest) (*v1.DoctorResponse, error)
 	Logs(context.Context, *v1.LogsRequest) (ClusterServiceLogsClientStream, error)
 	// Exec runs a program in a container. The first request starts it.
@@ -252,15 +252,15 @@ type ClusterServiceClient interface {
 	CreateToken(context.Context, *v1.CreateTokenRequest) (*v1.CreateTokenResponse, error)
 	ListTokens(context.Context, *v1.ListTokensRequest) (*v1.GetResponse, error)
 	RevokeToken(context.Context, *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error)
-	// ReviewAccess tells who the caller is, and whether their role allows something.
+	// ReviewAccess returns the caller's identity and whether their role allows an action.
 	ReviewAccess(context.Context, *v1.ReviewAccessRequest) (*v1.ReviewAccessResponse, error)
-	// ImportImage takes a docker-save tar or an OCI layout tar, plain, gzip or
-	// zstd, in chunks.
+	// ImportImage receives a docker-save or OCI layout tar in chunks. It may be compressed with gzip
+	// or zstd.
 	ImportImage(context.Context) (ClusterServiceImportImageClientStream, error)
-	// SaveSnapshot streams the file that proto/snapshotfile describes: all
-	// objects at one index, without the cluster's keys and tokens.
+	// SaveSnapshot streams a file in the format of proto/snapshotfile. It contains all objects at one
+	// index, except the cluster's keys and tokens.
 	SaveSnapshot(context.Context, *v1.SaveSnapshotRequest) (ClusterServiceSaveSnapshotClientStream, error)
-	// RestoreSnapshot takes such a file and puts the objects of people back.
+	// RestoreSnapshot receives a snapshot file and restores the user-created objects in it.
 	RestoreSnapshot(context.Context) (ClusterServiceRestoreSnapshotClientStream, error)
 }
 
@@ -469,24 +469,24 @@ func (s ClusterServiceRestoreSnapshotClientStream) CloseAndReceive() (*v1.Restor
 
 // ClusterServiceHandler is an implementation of the skein.v1.ClusterService service.
 type ClusterServiceHandler interface {
-	// Apply creates or changes the objects of a manifest (YAML or JSON, any
-	// number of documents): all of them in one transaction, or none.
+	// Apply creates or updates the objects of a manifest in a single transaction. The manifest is
+	// YAML or JSON with any number of documents.
 	Apply(context.Context, *v1.ApplyRequest) (*v1.ApplyResponse, error)
-	// Get answers with one object, or those of a kind that the selectors leave.
+	// Get returns one object, or the objects of a kind that match the selectors.
 	Get(context.Context, *v1.GetRequest) (*v1.GetResponse, error)
-	// Watch answers like Get and then with every change, until cancelled.
+	// Watch sends the result of Get, then every change, until it is canceled.
 	Watch(context.Context, *v1.GetRequest, ClusterServiceWatchServerStream) error
-	// Patch changes one object by one of the patches that a request can hold.
+	// Patch updates one object, using one of the patch types in the request.
 	Patch(context.Context, *v1.PatchRequest) (*v1.PatchResponse, error)
 	Delete(context.Context, *v1.DeleteRequest) (*v1.DeleteResponse, error)
 	Describe(context.Context, *v1.DescribeRequest) (*v1.TextResponse, error)
-	// Await reports progress until an object is as wanted, has failed, or the
-	// deadline is over. The last message holds the outcome.
+	// Await streams progress until an object reaches its desired state, fails, or the timeout
+	// expires. The last message contains the outcome.
 	Await(context.Context, *v1.AwaitRequest, ClusterServiceAwaitServerStream) error
 	Status(context.Context, *v1.StatusRequest) (*v1.TextResponse, error)
 	Version(context.Context, *v1.VersionRequest) (*v1.VersionResponse, error)
-	// Doctor asks every node what it believes of the network, has each reach the
-	// others, and tells what differs.
+	// Doctor collects each node's view of the network, tests connectivity between the nodes, and
+	// reports discrepancies.
 	Doctor(context.Context, *v1.DoctorRequest) (*v1.DoctorResponse, error)
 	Logs(context.Context, *v1.LogsRequest, ClusterServiceLogsServerStream) error
 	// Exec runs a program in a container. The first request starts it.
@@ -496,15 +496,15 @@ type ClusterServiceHandler interface {
 	CreateToken(context.Context, *v1.CreateTokenRequest) (*v1.CreateTokenResponse, error)
 	ListTokens(context.Context, *v1.ListTokensRequest) (*v1.GetResponse, error)
 	RevokeToken(context.Context, *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error)
-	// ReviewAccess tells who the caller is, and whether their role allows something.
+	// ReviewAccess returns the caller's identity and whether their role allows an action.
 	ReviewAccess(context.Context, *v1.ReviewAccessRequest) (*v1.ReviewAccessResponse, error)
-	// ImportImage takes a docker-save tar or an OCI layout tar, plain, gzip or
-	// zstd, in chunks.
+	// ImportImage receives a docker-save or OCI layout tar in chunks. It may be compressed with gzip
+	// or zstd.
 	ImportImage(context.Context, ClusterServiceImportImageServerStream) (*v1.ImportImageResponse, error)
-	// SaveSnapshot streams the file that proto/snapshotfile describes: all
-	// objects at one index, without the cluster's keys and tokens.
+	// SaveSnapshot streams a file in the format of proto/snapshotfile. It contains all objects at one
+	// index, except the cluster's keys and tokens.
 	SaveSnapshot(context.Context, *v1.SaveSnapshotRequest, ClusterServiceSaveSnapshotServerStream) error
-	// RestoreSnapshot takes such a file and puts the objects of people back.
+	// RestoreSnapshot receives a snapshot file and restores the user-created objects in it.
 	RestoreSnapshot(context.Context, ClusterServiceRestoreSnapshotServerStream) (*v1.RestoreSnapshotResponse, error)
 }
 

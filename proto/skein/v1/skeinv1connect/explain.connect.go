@@ -55,10 +55,10 @@ var (
 
 // ExplainServiceClient is a client for the skein.v1.ExplainService service.
 type ExplainServiceClient interface {
-	// Explain tells why a Pod, a Deployment or a node is as it is, the newest
-	// matter first.
+	// Explain describes why a Pod, Deployment or node is in its current state, most recent cause
+	// first.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.TextResponse, error)
-	// ExplainFields describes the fields that a kind has in manifests.
+	// ExplainFields describes the manifest fields of a kind.
 	ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error)
 }
 
@@ -70,10 +70,10 @@ func NewExplainServiceClient(client *connect.Client) ExplainServiceClient {
 
 // ExplainServiceHandler is an implementation of the skein.v1.ExplainService service.
 type ExplainServiceHandler interface {
-	// Explain tells why a Pod, a Deployment or a node is as it is, the newest
-	// matter first.
+	// Explain describes why a Pod, Deployment or node is in its current state, most recent cause
+	// first.
 	Explain(context.Context, *v1.ExplainRequest) (*v1.TextResponse, error)
-	// ExplainFields describes the fields that a kind has in manifests.
+	// ExplainFields describes the manifest fields of a kind.
 	ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error)
 }
 
@@ -156,7 +156,7 @@ var (
 
 // ExplainPeerServiceClient is a client for the skein.v1.ExplainPeerService service.
 type ExplainPeerServiceClient interface {
-	// PodRecord reads what the callee has written down of one of its Pods.
+	// PodRecord returns the callee's local record of one of its Pods.
 	PodRecord(context.Context, *v1.PodRecordRequest) (*v1.PodRecordResponse, error)
 }
 
@@ -168,7 +168,7 @@ func NewExplainPeerServiceClient(client *connect.Client) ExplainPeerServiceClien
 
 // ExplainPeerServiceHandler is an implementation of the skein.v1.ExplainPeerService service.
 type ExplainPeerServiceHandler interface {
-	// PodRecord reads what the callee has written down of one of its Pods.
+	// PodRecord returns the callee's local record of one of its Pods.
 	PodRecord(context.Context, *v1.PodRecordRequest) (*v1.PodRecordResponse, error)
 }
 

@@ -102,16 +102,16 @@ var (
 
 // ImageServiceClient is a client for the skein.v1.ImageService service.
 type ImageServiceClient interface {
-	// ListImages asks the nodes what they hold.
+	// ListImages lists the images on all nodes.
 	ListImages(context.Context, *v1.ListImagesRequest) (*v1.ListImagesResponse, error)
-	// PullImage brings an image to nodes, and tells how far it is on each.
+	// PullImage pulls an image on one or more nodes and streams the progress of each.
 	PullImage(context.Context, *v1.PullImageRequest) (ImageServicePullImageClientStream, error)
-	// PushImage takes an archive, of which only those parts come that the cluster
-	// lacks: the first request lists all, the first answer says which to send.
+	// PushImage uploads the parts of an image archive that the cluster is missing. The first request
+	// lists all parts, and the first response lists those to send.
 	PushImage(context.Context) (ImageServicePushImageClientStream, error)
-	// RemoveImage takes a reference away from the whole cluster.
+	// RemoveImage removes an image reference from all nodes.
 	RemoveImage(context.Context, *v1.RemoveImageRequest) (*v1.RemoveImageResponse, error)
-	// PruneImages takes away what no Pod and no Deployment needs.
+	// PruneImages removes images that no Pod or Deployment uses.
 	PruneImages(context.Context, *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error)
 	// InspectImage resolves a reference as a Pod would, and returns the image's configuration.
 	InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)
@@ -181,16 +181,16 @@ func (s ImageServicePushImageClientStream) Close() error {
 
 // ImageServiceHandler is an implementation of the skein.v1.ImageService service.
 type ImageServiceHandler interface {
-	// ListImages asks the nodes what they hold.
+	// ListImages lists the images on all nodes.
 	ListImages(context.Context, *v1.ListImagesRequest) (*v1.ListImagesResponse, error)
-	// PullImage brings an image to nodes, and tells how far it is on each.
+	// PullImage pulls an image on one or more nodes and streams the progress of each.
 	PullImage(context.Context, *v1.PullImageRequest, ImageServicePullImageServerStream) error
-	// PushImage takes an archive, of which only those parts come that the cluster
-	// lacks: the first request lists all, the first answer says which to send.
+	// PushImage uploads the parts of an image archive that the cluster is missing. The first request
+	// lists all parts, and the first response lists those to send.
 	PushImage(context.Context, ImageServicePushImageServerStream) error
-	// RemoveImage takes a reference away from the whole cluster.
+	// RemoveImage removes an image reference from all nodes.
 	RemoveImage(context.Context, *v1.RemoveImageRequest) (*v1.RemoveImageResponse, error)
-	// PruneImages takes away what no Pod and no Deployment needs.
+	// PruneImages removes images that no Pod or Deployment uses.
 	PruneImages(context.Context, *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error)
 	// InspectImage resolves a reference as a Pod would, and returns the image's configuration.
 	InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)

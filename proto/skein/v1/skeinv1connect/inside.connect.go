@@ -99,17 +99,17 @@ var (
 
 // InsideServiceClient is a client for the skein.v1.InsideService service.
 type InsideServiceClient interface {
-	// Attach joins the input and output of a container that runs. The first
-	// request says of which.
+	// Attach connects to the standard streams of a running container, which the first request
+	// identifies.
 	Attach(context.Context) (InsideServiceAttachClientStream, error)
-	// CopyOut streams files out of a container, as a tar.
+	// CopyOut streams files from a container as a tar archive.
 	CopyOut(context.Context, *v1.CopyOutRequest) (InsideServiceCopyOutClientStream, error)
-	// CopyIn takes a tar and unpacks it in a container.
+	// CopyIn extracts a tar archive into a container.
 	CopyIn(context.Context) (InsideServiceCopyInClientStream, error)
-	// PortForward is one connection into a Pod's network. The first request says
-	// to which port; the first answer, without data, that it was made.
+	// PortForward forwards one connection to a port of a Pod. The first request names the port. The
+	// first response has no data and confirms the connection.
 	PortForward(context.Context) (InsideServicePortForwardClientStream, error)
-	// Top tells what nodes or Pods use now.
+	// Top returns the current resource usage of nodes or Pods.
 	Top(context.Context, *v1.TopRequest) (*v1.TopResponse, error)
 }
 
@@ -243,17 +243,17 @@ func (s InsideServicePortForwardClientStream) Close() error {
 
 // InsideServiceHandler is an implementation of the skein.v1.InsideService service.
 type InsideServiceHandler interface {
-	// Attach joins the input and output of a container that runs. The first
-	// request says of which.
+	// Attach connects to the standard streams of a running container, which the first request
+	// identifies.
 	Attach(context.Context, InsideServiceAttachServerStream) error
-	// CopyOut streams files out of a container, as a tar.
+	// CopyOut streams files from a container as a tar archive.
 	CopyOut(context.Context, *v1.CopyOutRequest, InsideServiceCopyOutServerStream) error
-	// CopyIn takes a tar and unpacks it in a container.
+	// CopyIn extracts a tar archive into a container.
 	CopyIn(context.Context, InsideServiceCopyInServerStream) (*v1.CopyInResponse, error)
-	// PortForward is one connection into a Pod's network. The first request says
-	// to which port; the first answer, without data, that it was made.
+	// PortForward forwards one connection to a port of a Pod. The first request names the port. The
+	// first response has no data and confirms the connection.
 	PortForward(context.Context, InsideServicePortForwardServerStream) error
-	// Top tells what nodes or Pods use now.
+	// Top returns the current resource usage of nodes or Pods.
 	Top(context.Context, *v1.TopRequest) (*v1.TopResponse, error)
 }
 
@@ -511,11 +511,11 @@ type InsidePeerServiceClient interface {
 	PodCopyOut(context.Context, *v1.CopyOutRequest) (InsidePeerServicePodCopyOutClientStream, error)
 	PodCopyIn(context.Context) (InsidePeerServicePodCopyInClientStream, error)
 	PodForward(context.Context) (InsidePeerServicePodForwardClientStream, error)
-	// NodeUsage tells what the containers of the callee use now.
+	// NodeUsage returns the current resource usage of the callee's containers.
 	NodeUsage(context.Context, *v1.NodeUsageRequest) (*v1.NodeUsageResponse, error)
-	// PodSamples reads what the containers of some Pods of the callee have used so far.
+	// PodSamples returns cumulative resource counters for the containers of the callee's Pods.
 	PodSamples(context.Context, *v1.PodSamplesRequest) (*v1.PodSamplesResponse, error)
-	// ServiceTraffic counts the connections to Services that have come through the callee.
+	// ServiceTraffic counts the connections to Services that passed through the callee.
 	ServiceTraffic(context.Context, *v1.ServiceTrafficRequest) (*v1.ServiceTrafficResponse, error)
 }
 
@@ -656,11 +656,11 @@ type InsidePeerServiceHandler interface {
 	PodCopyOut(context.Context, *v1.CopyOutRequest, InsidePeerServicePodCopyOutServerStream) error
 	PodCopyIn(context.Context, InsidePeerServicePodCopyInServerStream) (*v1.CopyInResponse, error)
 	PodForward(context.Context, InsidePeerServicePodForwardServerStream) error
-	// NodeUsage tells what the containers of the callee use now.
+	// NodeUsage returns the current resource usage of the callee's containers.
 	NodeUsage(context.Context, *v1.NodeUsageRequest) (*v1.NodeUsageResponse, error)
-	// PodSamples reads what the containers of some Pods of the callee have used so far.
+	// PodSamples returns cumulative resource counters for the containers of the callee's Pods.
 	PodSamples(context.Context, *v1.PodSamplesRequest) (*v1.PodSamplesResponse, error)
-	// ServiceTraffic counts the connections to Services that have come through the callee.
+	// ServiceTraffic counts the connections to Services that passed through the callee.
 	ServiceTraffic(context.Context, *v1.ServiceTrafficRequest) (*v1.ServiceTrafficResponse, error)
 }
 

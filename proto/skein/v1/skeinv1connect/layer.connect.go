@@ -40,8 +40,8 @@ var (
 
 // LayerServiceClient is a client for the skein.v1.LayerService service.
 type LayerServiceClient interface {
-	// FollowPulls streams to a voter what the callee is pulling, whenever that
-	// changes and at most four times a second, until cancelled.
+	// FollowPulls streams the callee's image pulls to a voter until it is canceled. It sends an
+	// update on each change, at most four times a second.
 	FollowPulls(context.Context, *v1.FollowPullsRequest) (LayerServiceFollowPullsClientStream, error)
 }
 
@@ -73,8 +73,8 @@ func (s LayerServiceFollowPullsClientStream) Close() error {
 
 // LayerServiceHandler is an implementation of the skein.v1.LayerService service.
 type LayerServiceHandler interface {
-	// FollowPulls streams to a voter what the callee is pulling, whenever that
-	// changes and at most four times a second, until cancelled.
+	// FollowPulls streams the callee's image pulls to a voter until it is canceled. It sends an
+	// update on each change, at most four times a second.
 	FollowPulls(context.Context, *v1.FollowPullsRequest, LayerServiceFollowPullsServerStream) error
 }
 

@@ -199,46 +199,45 @@ var (
 
 // PeerServiceClient is a client for the skein.v1.PeerService service.
 type PeerServiceClient interface {
-	// Follow streams the objects of a selector: a consistent snapshot, or what
-	// changed since an index, then every change.
+	// Follow streams the objects that match the selectors. It starts with a consistent snapshot or
+	// the changes since an index, then sends every change.
 	Follow(context.Context, *v1.FollowRequest) (PeerServiceFollowClientStream, error)
-	// Leader tells who leads, to a node that takes no part in raft itself.
+	// Leader returns the current leader, for nodes that are not Raft members.
 	Leader(context.Context, *v1.LeaderRequest) (*v1.LeaderResponse, error)
-	// Report brings the leader what a node says of itself and of its own Pods.
+	// Report sends the leader the status of the calling node and its Pods.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
-	// Lease grants the caller leases of its own exclusive Pods, if a quorum
-	// confirms the leader after it was asked.
+	// Lease grants the caller leases for its exclusive Pods. The leader must first be confirmed by a
+	// quorum, after the request arrived.
 	Lease(context.Context, *v1.LeaseRequest) (*v1.LeaseResponse, error)
-	// Ack tells the leader up to where in the log the caller sends nothing new any
-	// more to endpoints that go.
+	// Ack reports to the leader the log index up to which the caller has stopped sending new
+	// connections to terminating endpoints.
 	Ack(context.Context, *v1.AckRequest) (*v1.AckResponse, error)
-	// Release answers once no node sends anything new to a Pod of the caller's that
-	// is to go, or those that do not say so have waited long enough.
+	// Release returns once all nodes have stopped sending new connections to one of the caller's
+	// terminating Pods, or the wait for their acknowledgments has timed out.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
-	// Inspect tells what the callee believes of the network, and has it reach Pods of
-	// other nodes.
+	// Inspect returns the callee's view of the network, and tests its connectivity to Pods on other
+	// nodes.
 	Inspect(context.Context, *v1.InspectRequest) (*v1.InspectResponse, error)
-	// Suspect tells the leader that the caller misses the beats of a node.
+	// Suspect reports to the leader that the caller is missing a node's heartbeats.
 	Suspect(context.Context, *v1.SuspectRequest) (*v1.SuspectResponse, error)
-	// Probe asks the callee to try to reach a node by fresh datagrams.
+	// Probe asks the callee to probe a node with new datagrams.
 	Probe(context.Context, *v1.ProbeRequest) (*v1.ProbeResponse, error)
-	// Enroll is Join, passed on to the leader by the agent that a newcomer
-	// has reached.
+	// Enroll is a Join request, forwarded to the leader by the agent that the new node contacted.
 	Enroll(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
 	// Renew signs a new certificate for the caller's enrolled key.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
-	// Prepare hands a node what it must hold before it may vote.
+	// Prepare gives a node the key that it needs before it can become a voter.
 	Prepare(context.Context, *v1.PrepareRequest) (*v1.PrepareResponse, error)
-	// Logs and Exec of Pods that run on the callee.
+	// PodLogs and PodExec implement Logs and Exec for Pods on the callee.
 	PodLogs(context.Context, *v1.PodLogsRequest) (PeerServicePodLogsClientStream, error)
 	PodExec(context.Context) (PeerServicePodExecClientStream, error)
-	// Blob streams a piece of an image that the callee holds.
+	// Blob streams an image blob that is stored on the callee.
 	Blob(context.Context, *v1.BlobRequest) (PeerServiceBlobClientStream, error)
 	PeerImport(context.Context) (PeerServicePeerImportClientStream, error)
-	// FindBlob asks the desk of a blob, which is at the callee, where to get it,
-	// and tells it what the caller has.
+	// FindBlob asks the callee, which coordinates downloads of the blob, where to get it. It also
+	// reports what the caller has.
 	FindBlob(context.Context, *v1.FindBlobRequest) (*v1.FindBlobResponse, error)
-	// NameImage tells the leader what a reference means at its registry.
+	// NameImage reports to the leader the digest that a reference resolved to at its registry.
 	NameImage(context.Context, *v1.NameImageRequest) (*v1.NameImageResponse, error)
 }
 
@@ -375,46 +374,45 @@ func (s PeerServicePeerImportClientStream) CloseAndReceive() (*v1.ImportImageRes
 
 // PeerServiceHandler is an implementation of the skein.v1.PeerService service.
 type PeerServiceHandler interface {
-	// Follow streams the objects of a selector: a consistent snapshot, or what
-	// changed since an index, then every change.
+	// Follow streams the objects that match the selectors. It starts with a consistent snapshot or
+	// the changes since an index, then sends every change.
 	Follow(context.Context, *v1.FollowRequest, PeerServiceFollowServerStream) error
-	// Leader tells who leads, to a node that takes no part in raft itself.
+	// Leader returns the current leader, for nodes that are not Raft members.
 	Leader(context.Context, *v1.LeaderRequest) (*v1.LeaderResponse, error)
-	// Report brings the leader what a node says of itself and of its own Pods.
+	// Report sends the leader the status of the calling node and its Pods.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
-	// Lease grants the caller leases of its own exclusive Pods, if a quorum
-	// confirms the leader after it was asked.
+	// Lease grants the caller leases for its exclusive Pods. The leader must first be confirmed by a
+	// quorum, after the request arrived.
 	Lease(context.Context, *v1.LeaseRequest) (*v1.LeaseResponse, error)
-	// Ack tells the leader up to where in the log the caller sends nothing new any
-	// more to endpoints that go.
+	// Ack reports to the leader the log index up to which the caller has stopped sending new
+	// connections to terminating endpoints.
 	Ack(context.Context, *v1.AckRequest) (*v1.AckResponse, error)
-	// Release answers once no node sends anything new to a Pod of the caller's that
-	// is to go, or those that do not say so have waited long enough.
+	// Release returns once all nodes have stopped sending new connections to one of the caller's
+	// terminating Pods, or the wait for their acknowledgments has timed out.
 	Release(context.Context, *v1.ReleaseRequest) (*v1.ReleaseResponse, error)
-	// Inspect tells what the callee believes of the network, and has it reach Pods of
-	// other nodes.
+	// Inspect returns the callee's view of the network, and tests its connectivity to Pods on other
+	// nodes.
 	Inspect(context.Context, *v1.InspectRequest) (*v1.InspectResponse, error)
-	// Suspect tells the leader that the caller misses the beats of a node.
+	// Suspect reports to the leader that the caller is missing a node's heartbeats.
 	Suspect(context.Context, *v1.SuspectRequest) (*v1.SuspectResponse, error)
-	// Probe asks the callee to try to reach a node by fresh datagrams.
+	// Probe asks the callee to probe a node with new datagrams.
 	Probe(context.Context, *v1.ProbeRequest) (*v1.ProbeResponse, error)
-	// Enroll is Join, passed on to the leader by the agent that a newcomer
-	// has reached.
+	// Enroll is a Join request, forwarded to the leader by the agent that the new node contacted.
 	Enroll(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
 	// Renew signs a new certificate for the caller's enrolled key.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
-	// Prepare hands a node what it must hold before it may vote.
+	// Prepare gives a node the key that it needs before it can become a voter.
 	Prepare(context.Context, *v1.PrepareRequest) (*v1.PrepareResponse, error)
-	// Logs and Exec of Pods that run on the callee.
+	// PodLogs and PodExec implement Logs and Exec for Pods on the callee.
 	PodLogs(context.Context, *v1.PodLogsRequest, PeerServicePodLogsServerStream) error
 	PodExec(context.Context, PeerServicePodExecServerStream) error
-	// Blob streams a piece of an image that the callee holds.
+	// Blob streams an image blob that is stored on the callee.
 	Blob(context.Context, *v1.BlobRequest, PeerServiceBlobServerStream) error
 	PeerImport(context.Context, PeerServicePeerImportServerStream) (*v1.ImportImageResponse, error)
-	// FindBlob asks the desk of a blob, which is at the callee, where to get it,
-	// and tells it what the caller has.
+	// FindBlob asks the callee, which coordinates downloads of the blob, where to get it. It also
+	// reports what the caller has.
 	FindBlob(context.Context, *v1.FindBlobRequest) (*v1.FindBlobResponse, error)
-	// NameImage tells the leader what a reference means at its registry.
+	// NameImage reports to the leader the digest that a reference resolved to at its registry.
 	NameImage(context.Context, *v1.NameImageRequest) (*v1.NameImageResponse, error)
 }
 
@@ -963,9 +961,9 @@ var (
 // JoinServiceClient is a client for the skein.v1.JoinService service.
 type JoinServiceClient interface {
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
-	// Epoch tells the newest cluster epoch that the callee obeys. It is signed by
-	// the cluster's CA, so it is as good from anybody. The leader also tells a node
-	// that was removed.
+	// Epoch returns the latest cluster epoch that the callee has accepted. The epoch is signed by the
+	// cluster's CA, so it can be trusted from any node. The leader also reports whether the caller
+	// was removed.
 	Epoch(context.Context, *v1.EpochRequest) (*v1.EpochResponse, error)
 }
 
@@ -978,9 +976,9 @@ func NewJoinServiceClient(client *connect.Client) JoinServiceClient {
 // JoinServiceHandler is an implementation of the skein.v1.JoinService service.
 type JoinServiceHandler interface {
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
-	// Epoch tells the newest cluster epoch that the callee obeys. It is signed by
-	// the cluster's CA, so it is as good from anybody. The leader also tells a node
-	// that was removed.
+	// Epoch returns the latest cluster epoch that the callee has accepted. The epoch is signed by the
+	// cluster's CA, so it can be trusted from any node. The leader also reports whether the caller
+	// was removed.
 	Epoch(context.Context, *v1.EpochRequest) (*v1.EpochResponse, error)
 }
 

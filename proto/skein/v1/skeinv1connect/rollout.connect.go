@@ -61,11 +61,11 @@ var (
 
 // RolloutServiceClient is a client for the skein.v1.RolloutService service.
 type RolloutServiceClient interface {
-	// RolloutStatus says in one line how far a rollout is.
+	// RolloutStatus returns a one-line summary of a rollout's progress.
 	RolloutStatus(context.Context, *v1.RolloutStatusRequest) (*v1.RolloutStatusResponse, error)
 	// RolloutHistory lists the revisions, or shows one of them.
 	RolloutHistory(context.Context, *v1.RolloutHistoryRequest) (*v1.RolloutHistoryResponse, error)
-	// ChangeRollout goes back, holds a rollout, or lets it go on.
+	// ChangeRollout undoes, pauses, resumes, promotes or aborts a rollout.
 	ChangeRollout(context.Context, *v1.ChangeRolloutRequest) (*v1.ChangeRolloutResponse, error)
 }
 
@@ -77,11 +77,11 @@ func NewRolloutServiceClient(client *connect.Client) RolloutServiceClient {
 
 // RolloutServiceHandler is an implementation of the skein.v1.RolloutService service.
 type RolloutServiceHandler interface {
-	// RolloutStatus says in one line how far a rollout is.
+	// RolloutStatus returns a one-line summary of a rollout's progress.
 	RolloutStatus(context.Context, *v1.RolloutStatusRequest) (*v1.RolloutStatusResponse, error)
 	// RolloutHistory lists the revisions, or shows one of them.
 	RolloutHistory(context.Context, *v1.RolloutHistoryRequest) (*v1.RolloutHistoryResponse, error)
-	// ChangeRollout goes back, holds a rollout, or lets it go on.
+	// ChangeRollout undoes, pauses, resumes, promotes or aborts a rollout.
 	ChangeRollout(context.Context, *v1.ChangeRolloutRequest) (*v1.ChangeRolloutResponse, error)
 }
 

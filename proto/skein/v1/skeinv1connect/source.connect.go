@@ -40,7 +40,7 @@ var (
 
 // SourceServiceClient is a client for the skein.v1.SourceService service.
 type SourceServiceClient interface {
-	// Sources streams all of them, then what changes.
+	// Sources streams the full set, then every change.
 	Sources(context.Context, *v1.SourcesRequest) (SourceServiceSourcesClientStream, error)
 }
 
@@ -72,7 +72,7 @@ func (s SourceServiceSourcesClientStream) Close() error {
 
 // SourceServiceHandler is an implementation of the skein.v1.SourceService service.
 type SourceServiceHandler interface {
-	// Sources streams all of them, then what changes.
+	// Sources streams the full set, then every change.
 	Sources(context.Context, *v1.SourcesRequest, SourceServiceSourcesServerStream) error
 }
 

@@ -68,11 +68,11 @@ var (
 
 // StorageServiceClient is a client for the skein.v1.StorageService service.
 type StorageServiceClient interface {
-	// ListVolumes lists volumes, those of deleted claims among them.
+	// ListVolumes lists volumes, including those of deleted claims.
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
-	// RemoveVolumes deletes claims with their data.
+	// RemoveVolumes deletes claims and their data.
 	RemoveVolumes(context.Context, *v1.RemoveVolumesRequest) (*v1.RemoveVolumesResponse, error)
-	// RemoveRemains deletes what an earlier owner of a claim's data has left on a node.
+	// RemoveRemains deletes the data that a previous owner of a claim's volume left on a node.
 	RemoveRemains(context.Context, *v1.RemoveRemainsRequest) (*v1.RemoveRemainsResponse, error)
 }
 
@@ -84,11 +84,11 @@ func NewStorageServiceClient(client *connect.Client) StorageServiceClient {
 
 // StorageServiceHandler is an implementation of the skein.v1.StorageService service.
 type StorageServiceHandler interface {
-	// ListVolumes lists volumes, those of deleted claims among them.
+	// ListVolumes lists volumes, including those of deleted claims.
 	ListVolumes(context.Context, *v1.ListVolumesRequest) (*v1.ListVolumesResponse, error)
-	// RemoveVolumes deletes claims with their data.
+	// RemoveVolumes deletes claims and their data.
 	RemoveVolumes(context.Context, *v1.RemoveVolumesRequest) (*v1.RemoveVolumesResponse, error)
-	// RemoveRemains deletes what an earlier owner of a claim's data has left on a node.
+	// RemoveRemains deletes the data that a previous owner of a claim's volume left on a node.
 	RemoveRemains(context.Context, *v1.RemoveRemainsRequest) (*v1.RemoveRemainsResponse, error)
 }
 
@@ -203,9 +203,9 @@ var (
 
 // StoragePeerServiceClient is a client for the skein.v1.StoragePeerService service.
 type StoragePeerServiceClient interface {
-	// VolumeUsage tells what the volumes of the callee hold.
+	// VolumeUsage returns the disk usage of the callee's volumes.
 	VolumeUsage(context.Context, *v1.VolumeUsageRequest) (*v1.VolumeUsageResponse, error)
-	// RemoveAside deletes what an earlier owner of a volume has left on the callee.
+	// RemoveAside deletes the quarantined data that a previous owner of a volume left on the callee.
 	RemoveAside(context.Context, *v1.RemoveAsideRequest) (*v1.RemoveAsideResponse, error)
 }
 
@@ -217,9 +217,9 @@ func NewStoragePeerServiceClient(client *connect.Client) StoragePeerServiceClien
 
 // StoragePeerServiceHandler is an implementation of the skein.v1.StoragePeerService service.
 type StoragePeerServiceHandler interface {
-	// VolumeUsage tells what the volumes of the callee hold.
+	// VolumeUsage returns the disk usage of the callee's volumes.
 	VolumeUsage(context.Context, *v1.VolumeUsageRequest) (*v1.VolumeUsageResponse, error)
-	// RemoveAside deletes what an earlier owner of a volume has left on the callee.
+	// RemoveAside deletes the quarantined data that a previous owner of a volume left on the callee.
 	RemoveAside(context.Context, *v1.RemoveAsideRequest) (*v1.RemoveAsideResponse, error)
 }
 

@@ -71,13 +71,13 @@ var (
 
 // VolumeServiceClient is a client for the skein.v1.VolumeService service.
 type VolumeServiceClient interface {
-	// CopyVolume makes the copies of a claim's data now, and tells how far they are. It ends
-	// once each is made or has failed.
+	// CopyVolume updates the replicas of a claim's volume immediately and streams their progress. It
+	// ends when each one has succeeded or failed.
 	CopyVolume(context.Context, *v1.CopyVolumeRequest) (VolumeServiceCopyVolumeClientStream, error)
-	// MoveVolume has the data of a claim, and the Pods that use it, go to another node. It follows
-	// the move until its Pods run there. The move goes on when nobody follows it.
+	// MoveVolume moves a claim's data, and the Pods that use it, to another node. It streams progress
+	// until the Pods run there. The move continues if the client disconnects.
 	MoveVolume(context.Context, *v1.MoveVolumeRequest) (VolumeServiceMoveVolumeClientStream, error)
-	// FailoverVolume has the work on a claim go on from its copy: its node is lost.
+	// FailoverVolume fails a claim over to its replica after its node was lost.
 	FailoverVolume(context.Context, *v1.FailoverVolumeRequest) (*v1.FailoverVolumeResponse, error)
 }
 
@@ -129,13 +129,13 @@ func (s VolumeServiceMoveVolumeClientStream) Close() error {
 
 // VolumeServiceHandler is an implementation of the skein.v1.VolumeService service.
 type VolumeServiceHandler interface {
-	// CopyVolume makes the copies of a claim's data now, and tells how far they are. It ends
-	// once each is made or has failed.
+	// CopyVolume updates the replicas of a claim's volume immediately and streams their progress. It
+	// ends when each one has succeeded or failed.
 	CopyVolume(context.Context, *v1.CopyVolumeRequest, VolumeServiceCopyVolumeServerStream) error
-	// MoveVolume has the data of a claim, and the Pods that use it, go to another node. It follows
-	// the move until its Pods run there. The move goes on when nobody follows it.
+	// MoveVolume moves a claim's data, and the Pods that use it, to another node. It streams progress
+	// until the Pods run there. The move continues if the client disconnects.
 	MoveVolume(context.Context, *v1.MoveVolumeRequest, VolumeServiceMoveVolumeServerStream) error
-	// FailoverVolume has the work on a claim go on from its copy: its node is lost.
+	// FailoverVolume fails a claim over to its replica after its node was lost.
 	FailoverVolume(context.Context, *v1.FailoverVolumeRequest) (*v1.FailoverVolumeResponse, error)
 }
 
@@ -286,15 +286,15 @@ var (
 
 // VolumePeerServiceClient is a client for the skein.v1.VolumePeerService service.
 type VolumePeerServiceClient interface {
-	// TakeCopy brings the callee a copy of a volume that the caller owns. The first request
-	// says of which; from then on the two streams are one connection.
+	// TakeCopy replicates a volume that the caller owns to the callee. The first request identifies
+	// the volume. After that, the two streams act as one connection.
 	TakeCopy(context.Context) (VolumePeerServiceTakeCopyClientStream, error)
-	// ReportCopies tells the leader of the copies of the caller's volumes.
+	// ReportCopies reports the replicas of the caller's volumes to the leader.
 	ReportCopies(context.Context, *v1.ReportCopiesRequest) (*v1.ReportCopiesResponse, error)
-	// CopyNow is CopyVolume of a volume that the callee owns. Voters alone may call, having
-	// asked who the person is.
+	// CopyNow implements CopyVolume for a volume that the callee owns. Only voters may call it, after
+	// authenticating the user.
 	CopyNow(context.Context, *v1.CopyNowRequest) (VolumePeerServiceCopyNowClientStream, error)
-	// PlaceVolumes tells the leader which volumes are on the caller's disk.
+	// PlaceVolumes reports the volumes on the caller's disk to the leader.
 	PlaceVolumes(context.Context, *v1.PlaceVolumesRequest) (*v1.PlaceVolumesResponse, error)
 }
 
@@ -364,15 +364,15 @@ func (s VolumePeerServiceCopyNowClientStream) Close() error {
 
 // VolumePeerServiceHandler is an implementation of the skein.v1.VolumePeerService service.
 type VolumePeerServiceHandler interface {
-	// TakeCopy brings the callee a copy of a volume that the caller owns. The first request
-	// says of which; from then on the two streams are one connection.
+	// TakeCopy replicates a volume that the caller owns to the callee. The first request identifies
+	// the volume. After that, the two streams act as one connection.
 	TakeCopy(context.Context, VolumePeerServiceTakeCopyServerStream) error
-	// ReportCopies tells the leader of the copies of the caller's volumes.
+	// ReportCopies reports the replicas of the caller's volumes to the leader.
 	ReportCopies(context.Context, *v1.ReportCopiesRequest) (*v1.ReportCopiesResponse, error)
-	// CopyNow is CopyVolume of a volume that the callee owns. Voters alone may call, having
-	// asked who the person is.
+	// CopyNow implements CopyVolume for a volume that the callee owns. Only voters may call it, after
+	// authenticating the user.
 	CopyNow(context.Context, *v1.CopyNowRequest, VolumePeerServiceCopyNowServerStream) error
-	// PlaceVolumes tells the leader which volumes are on the caller's disk.
+	// PlaceVolumes reports the volumes on the caller's disk to the leader.
 	PlaceVolumes(context.Context, *v1.PlaceVolumesRequest) (*v1.PlaceVolumesResponse, error)
 }
 

@@ -95,14 +95,14 @@ var (
 
 // VolumeBackupServiceClient is a client for the skein.v1.VolumeBackupService service.
 type VolumeBackupServiceClient interface {
-	// SaveVolume streams the data of a claim as an archive, as it was at one moment.
+	// SaveVolume streams a point-in-time archive of a claim's data.
 	SaveVolume(context.Context, *v1.SaveVolumeRequest) (VolumeBackupServiceSaveVolumeClientStream, error)
-	// RestoreVolume gives a claim a new volume with the data of a backup. The volume that it had
-	// is kept as that of a deleted claim is. The first request says which claim.
+	// RestoreVolume gives a claim a new volume with the data of a backup. The previous volume is
+	// retained like that of a deleted claim. The first request identifies the claim.
 	RestoreVolume(context.Context) (VolumeBackupServiceRestoreVolumeClientStream, error)
-	// RunBackup makes a backup now, where those on the claim's schedule go.
+	// RunBackup creates a backup immediately, at the destination of the claim's backup schedule.
 	RunBackup(context.Context, *v1.RunBackupRequest) (*v1.RunBackupResponse, error)
-	// ListBackups lists what is there of a claim, also of one that is gone.
+	// ListBackups lists the backups of a claim, even if the claim has been deleted.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
 	// VerifyBackup restores a backup into scratch space and compares its files with their checksums.
 	// A damaged backup is a result, not an error.
@@ -198,14 +198,14 @@ func (s VolumeBackupServiceVerifyBackupClientStream) CloseAndReceive() (*v1.Veri
 
 // VolumeBackupServiceHandler is an implementation of the skein.v1.VolumeBackupService service.
 type VolumeBackupServiceHandler interface {
-	// SaveVolume streams the data of a claim as an archive, as it was at one moment.
+	// SaveVolume streams a point-in-time archive of a claim's data.
 	SaveVolume(context.Context, *v1.SaveVolumeRequest, VolumeBackupServiceSaveVolumeServerStream) error
-	// RestoreVolume gives a claim a new volume with the data of a backup. The volume that it had
-	// is kept as that of a deleted claim is. The first request says which claim.
+	// RestoreVolume gives a claim a new volume with the data of a backup. The previous volume is
+	// retained like that of a deleted claim. The first request identifies the claim.
 	RestoreVolume(context.Context, VolumeBackupServiceRestoreVolumeServerStream) (*v1.RestoreVolumeResponse, error)
-	// RunBackup makes a backup now, where those on the claim's schedule go.
+	// RunBackup creates a backup immediately, at the destination of the claim's backup schedule.
 	RunBackup(context.Context, *v1.RunBackupRequest) (*v1.RunBackupResponse, error)
-	// ListBackups lists what is there of a claim, also of one that is gone.
+	// ListBackups lists the backups of a claim, even if the claim has been deleted.
 	ListBackups(context.Context, *v1.ListBackupsRequest) (*v1.ListBackupsResponse, error)
 	// VerifyBackup restores a backup into scratch space and compares its files with their checksums.
 	// A damaged backup is a result, not an error.
@@ -422,7 +422,7 @@ var (
 // VolumeBackupPeerServiceClient is a client for the skein.v1.VolumeBackupPeerService service.
 type VolumeBackupPeerServiceClient interface {
 	ArchiveVolume(context.Context, *v1.ArchiveVolumeRequest) (VolumeBackupPeerServiceArchiveVolumeClientStream, error)
-	// FillVolume makes a volume with the data of a backup: whole, or not at all.
+	// FillVolume atomically creates a volume from a backup.
 	FillVolume(context.Context) (VolumeBackupPeerServiceFillVolumeClientStream, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
 	// VerifyStored verifies a backup in a bucket, using scratch space on the callee.
@@ -490,7 +490,7 @@ func (s VolumeBackupPeerServiceFillVolumeClientStream) CloseAndReceive() (*v1.Fi
 // service.
 type VolumeBackupPeerServiceHandler interface {
 	ArchiveVolume(context.Context, *v1.ArchiveVolumeRequest, VolumeBackupPeerServiceArchiveVolumeServerStream) error
-	// FillVolume makes a volume with the data of a backup: whole, or not at all.
+	// FillVolume atomically creates a volume from a backup.
 	FillVolume(context.Context, VolumeBackupPeerServiceFillVolumeServerStream) (*v1.FillVolumeResponse, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
 	// VerifyStored verifies a backup in a bucket, using scratch space on the callee.
