@@ -12,7 +12,10 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-const examples = "../../docs/examples"
+const (
+	examples     = "../../docs/examples"
+	examplesPage = "../../docs/deploy/examples.md"
+)
 
 // created finds the keys that a command in the head of an example gives a Secret.
 var (
@@ -27,7 +30,7 @@ func TestExamplesAreAppliedAsTheySay(t *testing.T) {
 	if err != nil || len(files) < 9 {
 		t.Fatalf("found %q, %v", files, err)
 	}
-	page, err := os.ReadFile(examples + ".md")
+	page, err := os.ReadFile(examplesPage)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,8 +46,8 @@ func TestExamplesAreAppliedAsTheySay(t *testing.T) {
 			if !strings.Contains(head, "skein apply -f "+name) {
 				t.Errorf("its head does not say how to apply it:\n%s", head)
 			}
-			if !strings.Contains(string(page), "(examples/"+name+")") {
-				t.Errorf("%s.md has no link to it", examples)
+			if !strings.Contains(string(page), "(../examples/"+name+")") {
+				t.Errorf("%s has no link to it", examplesPage)
 			}
 			secrets := map[string][]string{}
 			for _, m := range created.FindAllStringSubmatch(head, -1) {

@@ -190,7 +190,7 @@ func (s *scenario) readRecording() error {
 // documentedDifferences returns the rows of the table "Differences from Docker".
 func documentedDifferences(t *testing.T) []string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/compose.md")
+	page, err := os.ReadFile("../../../docs/deploy/compose.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +214,7 @@ func TestScenariosAreRecordedAndDifferencesDocumented(t *testing.T) {
 			case d.observation == step.docker:
 				t.Errorf("%s: %s: the declared difference equals Docker's observation", s.path, step.line)
 			case d.row == "" || !slices.ContainsFunc(rows, func(row string) bool { return strings.Contains(row, d.row) }):
-				t.Errorf("%s: %s: no row of \"Differences from Docker\" in docs/compose.md contains %q", s.path, step.line, d.row)
+				t.Errorf("%s: %s: no row of \"Differences from Docker\" in docs/deploy/compose.md contains %q", s.path, step.line, d.row)
 			}
 		}
 	}
