@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -12,69 +11,143 @@ import (
 	"unicode"
 )
 
-// named is how a page names a test: `folder:TestName`, the folder from the top.
-var named = regexp.MustCompile("`([a-z0-9_/]+):((?:Test|Fuzz|Benchmark)[A-Za-z0-9_]+)`")
+var (
+	// testReference matches `directory:TestName`. The directory is relative to the repository root.
+	testReference   = regexp.MustCompile("`([a-z0-9_/]+):((?:Test|Fuzz|Benchmark)[A-Za-z0-9_]+)`")
+	testDeclaration = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Benchmark)[A-Za-z0-9_]+)\(`)
+	markdownLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	markdownHeading = regexp.MustCompile("(?m)^#+ +(.+)$")
+	markdownFence   = regexp.MustCompile("(?ms)^```.*?^```")
+	// pageReference matches the path of a page in the manual. It skips paths that follow a colon,
+	// which refer to another commit, as in "git show COMMIT:PATH".
+	pageReference = regexp.MustCompile(`(?m)(?:^|[^:])(docs/(?:[a-z]+/)*[A-Za-z-]+\.md)`)
+)
 
-// tests are the functions of a folder's test files, whatever tags they are built for.
-func tests(t *testing.T, folder string) []string {
+func TestDocsReferenceExistingTests(t *testing.T) {
+	t.Parallel()
+	skipUnderRaceDetector(t)
+	declared := map[string][]string{} // by directory
+	references := 0
+	walkRepository(t, []string{".md"}, func(path, text string) {
+		for _, m := range testReference.FindAllStringSubmatch(text, -1) {
+			references++
+			dir, name := m[1], m[2]
+			if declared[dir] == nil {
+				declared[dir] = declaredTests(t, dir)
+			}
+			if !slices.Contains(declared[dir], name) {
+				t.Errorf("%s refers to %s, which does not exist in %s", path, name, dir)
+			}
+		}
+	})
+	if references < 500 {
+		t.Errorf("found %d references to tests, want at least 500; has their format changed?", references)
+	}
+}
+
+func TestMarkdownLinksResolve(t *testing.T) {
+	t.Parallel()
+	skipUnderRaceDetector(t)
+	pages := 0
+	walkRepository(t, []string{".md"}, func(path, text string) {
+		pages++
+		for _, m := range markdownLink.FindAllStringSubmatch(markdownFence.ReplaceAllString(text, ""), -1) {
+			checkLink(t, path, m[1])
+		}
+	})
+	if pages < 5 {
+		t.Errorf("found %d pages, want at least 5", pages)
+	}
+}
+
+func TestCodeReferencesExistingPages(t *testing.T) {
+	t.Parallel()
+	skipUnderRaceDetector(t)
+	walkRepository(t, []string{".go", ".sh", ".txtar", ".yaml", ""}, func(path, text string) {
+		for _, m := range pageReference.FindAllStringSubmatch(text, -1) {
+			if _, err := os.Stat(filepath.Join("..", m[1])); err != nil {
+				t.Errorf("%s refers to %s: %v", path, m[1], err)
+			}
+		}
+	})
+}
+
+// skipUnderRaceDetector skips a test that is slow with -race and has no concurrency to check.
+func skipUnderRaceDetector(t *testing.T) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join("..", folder, "*_test.go"))
+	if testing.Short() {
+		t.Skip("single-threaded, so there is nothing for the race detector to find")
+	}
+}
+
+// walkRepository calls visit for each file of up to 1 MiB that has one of the extensions. It skips
+// hidden directories and build output.
+func walkRepository(t *testing.T, extensions []string, visit func(path, text string)) {
+	t.Helper()
+	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && (d.Name() == "bin" || d.Name() != ".." && strings.HasPrefix(d.Name(), ".")) {
+			return fs.SkipDir
+		}
+		if !d.Type().IsRegular() || !slices.Contains(extensions, filepath.Ext(path)) {
+			return nil
+		}
+		info, err := d.Info()
+		if err != nil || info.Size() > 1<<20 {
+			return err
+		}
+		visit(path, readText(t, path))
+		return nil
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out []string
-	declared := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Benchmark)[A-Za-z0-9_]+)\(`)
+}
+
+// declaredTests returns the tests, fuzz tests and benchmarks in a directory, for all build tags.
+func declaredTests(t *testing.T, dir string) []string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join("..", dir, "*_test.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
 	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range declared.FindAllSubmatch(text, -1) {
-			out = append(out, string(m[1]))
+		for _, m := range testDeclaration.FindAllStringSubmatch(readText(t, file), -1) {
+			names = append(names, m[1])
 		}
 	}
-	return out
+	return names
 }
 
-func TestPagesNameTestsThatExist(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("runs on one goroutine, so the race detector has nothing to find")
+// checkLink checks that a relative link in a page points to an existing file and heading.
+func checkLink(t *testing.T, page, link string) {
+	t.Helper()
+	file, fragment, _ := strings.Cut(link, "#")
+	if strings.Contains(file, ":") {
+		return // an absolute URL
 	}
-	there := map[string][]string{} // by folder
-	for page, least := range map[string]int{"security.md": 50, "guarantees.md": 1} {
-		text, err := os.ReadFile(filepath.Join("../docs", page))
-		if errors.Is(err, fs.ErrNotExist) && page == "guarantees.md" {
-			continue
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		found := named.FindAllSubmatch(text, -1)
-		if len(found) < least {
-			t.Errorf("docs/%s names %d tests, want at least %d: has their form changed?", page, len(found), least)
-		}
-		for _, m := range found {
-			folder, test := string(m[1]), string(m[2])
-			if there[folder] == nil {
-				there[folder] = tests(t, folder)
-			}
-			if !slices.Contains(there[folder], test) {
-				t.Errorf("docs/%s names %s in %s, which is not there", page, test, folder)
-			}
-		}
+	target := page
+	if file != "" {
+		target = filepath.Join(filepath.Dir(page), file)
+	}
+	if _, err := os.Stat(target); err != nil {
+		t.Errorf("%s links to %s: %v", page, link, err)
+		return
+	}
+	if fragment == "" {
+		return
+	}
+	headings := markdownHeading.FindAllStringSubmatch(readText(t, target), -1)
+	if !slices.ContainsFunc(headings, func(m []string) bool { return headingAnchor(m[1]) == fragment }) {
+		t.Errorf("%s links to %s: no such heading", page, link)
 	}
 }
 
-var (
-	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading = regexp.MustCompile("(?m)^#+ +(.+)$")
-	fence   = regexp.MustCompile("(?ms)^```.*?^```")
-	mention = regexp.MustCompile(`docs/[a-z-]+\.md`)
-)
-
-// anchor is the fragment that GitHub gives a heading.
-func anchor(heading string) string {
+// headingAnchor returns the URL fragment that GitHub generates for a heading.
+func headingAnchor(heading string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == ' ':
@@ -86,79 +159,11 @@ func anchor(heading string) string {
 	}, heading)
 }
 
-// Relative links of Markdown files lead to files and headings that exist, and
-// so does each docs/PAGE.md that code, scripts and messages name.
-func TestPagesThatAreNamedExist(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("runs on one goroutine, so the race detector has nothing to find")
-	}
-	pages := 0
-	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if d.IsDir() {
-			if d.Name() == "bin" || d.Name() != ".." && strings.HasPrefix(d.Name(), ".") {
-				return fs.SkipDir
-			}
-			return nil
-		}
-		switch filepath.Ext(path) {
-		case ".md":
-			pages++
-			return checkLinks(t, path)
-		case ".go", ".sh", ".txtar", "":
-			info, err := d.Info()
-			if err != nil || !info.Mode().IsRegular() || info.Size() > 1<<20 {
-				return err
-			}
-			text, err := os.ReadFile(path)
-			for _, page := range mention.FindAllString(string(text), -1) {
-				if _, err := os.Stat(filepath.Join("..", page)); err != nil {
-					t.Errorf("%s names %s: %v", path, page, err)
-				}
-			}
-			return err
-		}
-		return nil
-	})
-	if err != nil || pages < 5 {
-		t.Errorf("%d pages found: %v", pages, err)
-	}
-}
-
-func checkLinks(t *testing.T, path string) error {
+func readText(t *testing.T, path string) string {
 	t.Helper()
-	text, err := os.ReadFile(path)
+	data, err := os.ReadFile(path)
 	if err != nil {
-		return err
+		t.Fatal(err)
 	}
-	for _, m := range link.FindAllStringSubmatch(fence.ReplaceAllString(string(text), ""), -1) {
-		file, fragment, _ := strings.Cut(m[1], "#")
-		if strings.Contains(file, ":") {
-			continue // https:
-		}
-		target := path
-		if file != "" {
-			target = filepath.Join(filepath.Dir(path), file)
-		}
-		if _, err := os.Stat(target); err != nil {
-			t.Errorf("%s links to %s: %v", path, m[1], err)
-			continue
-		}
-		if fragment == "" {
-			continue
-		}
-		there, err := os.ReadFile(target)
-		if err != nil {
-			return err
-		}
-		if !slices.ContainsFunc(heading.FindAllSubmatch(there, -1), func(h [][]byte) bool {
-			return anchor(string(h[1])) == fragment
-		}) {
-			t.Errorf("%s links to %s: there is no such heading", path, m[1])
-		}
-	}
-	return nil
+	return string(data)
 }

@@ -1,7 +1,7 @@
 package compose
 
 // decisions has one decision for every key of the Compose specification. It drives the warnings and
-// refusals of checkKeys, and docs/compose-keys.md is generated from it:
+// refusals of checkKeys, and docs/reference/compose-keys.md is generated from it:
 //
 //	go test ./cli/compose -run Reference -update
 //

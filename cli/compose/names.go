@@ -11,7 +11,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// Annotations that give a service its Docker names. See docs/kubernetes.md.
+// Annotations that give a service its Docker names. See docs/reference/fields.md.
 const (
 	allPortsAnnotation         = "skein.dev/all-ports"
 	extraNamesAnnotation       = "skein.dev/names"

@@ -1,4 +1,4 @@
-# Apache with a website of your own.
+# Apache serving your own website.
 #
 #   skein apply -f apache.yaml
 #   skein cp ./site/. deploy/apache:/usr/local/apache2/htdocs
@@ -18,14 +18,14 @@ kind: Deployment
 metadata:
   name: apache
 spec:
-  replicas: 2 # both run where the files are
+  replicas: 2 # both Pods run on the node that has the volume
   selector:
     matchLabels: {app: apache}
   template:
     metadata:
       labels: {app: apache}
       annotations:
-        skein.dev/image-files: site # begin with the page that the image has
+        skein.dev/image-files: site # initialize the volume with the image's default page
     spec:
       containers:
       - name: apache

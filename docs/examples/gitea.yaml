@@ -25,12 +25,12 @@ spec:
       labels: {app: gitea}
     spec:
       securityContext:
-        fsGroup: 1000 # of the image's user, who writes the data
+        fsGroup: 1000 # lets the image's user write to the volume
       containers:
       - name: gitea
         image: gitea/gitea:1.25-rootless
         env:
-        - {name: GITEA__security__INSTALL_LOCK, value: "true"} # no page on which the first visitor sets it up
+        - {name: GITEA__security__INSTALL_LOCK, value: "true"} # disable the public setup page
         - {name: GITEA__service__DISABLE_REGISTRATION, value: "true"}
         ports:
         - {name: http, containerPort: 3000}
@@ -42,7 +42,7 @@ spec:
           limits: {memory: 1Gi}
         volumeMounts:
         - {name: data, mountPath: /var/lib/gitea, subPath: data}
-        - {name: data, mountPath: /etc/gitea, subPath: config} # keys that it makes at its first start
+        - {name: data, mountPath: /etc/gitea, subPath: config} # holds the keys generated at first start
       volumes:
       - name: data
         persistentVolumeClaim: {claimName: gitea}

@@ -1,5 +1,5 @@
-# Grafana with Prometheus, which watches the cluster. The two commands with jq give Prometheus a token
-# that reads metrics alone; the last one but one brings the dashboard, from docs/monitoring.
+# Grafana and Prometheus, configured to monitor the cluster. The first two commands give Prometheus
+# a token that can only read metrics. The third loads the dashboard, which is in docs/monitoring.
 #
 #   skein token create --role metrics --description prometheus -o json > token.json
 #   skein create secret generic grafana --random password \
@@ -11,7 +11,7 @@ kind: ConfigMap
 metadata:
   name: grafana
 data:
-  prometheus.yml: | # NODE becomes the address of the node that Prometheus runs on
+  prometheus.yml: | # NODE is replaced with the address of this Pod's node
     scrape_configs:
     - job_name: skein
       scheme: https
@@ -63,7 +63,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 60
       securityContext:
-        fsGroup: 65534 # of the image's user, who writes the data
+        fsGroup: 65534 # lets the image's user write to the volume
       containers:
       - name: prometheus
         image: prom/prometheus:v3.5.0
@@ -123,12 +123,12 @@ spec:
       labels: {app: grafana}
     spec:
       securityContext:
-        fsGroup: 472 # of the image's user, who writes the data
+        fsGroup: 472 # lets the image's user write to the volume
       containers:
       - name: grafana
         image: grafana/grafana:12.4.10
         env:
-        - name: GF_SECURITY_ADMIN_PASSWORD # of the user admin, set at the first start
+        - name: GF_SECURITY_ADMIN_PASSWORD # for the user admin; used only at first start
           valueFrom:
             secretKeyRef: {name: grafana, key: password}
         ports:

@@ -26,7 +26,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 60
       securityContext:
-        fsGroup: 1000 # of the image's user, who writes the data
+        fsGroup: 1000 # lets the image's user write to the volume
       containers:
       - name: jenkins
         image: jenkins/jenkins:lts-jdk21

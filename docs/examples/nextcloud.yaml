@@ -1,5 +1,5 @@
-# Nextcloud with its database, MariaDB. Its first start takes a few minutes. It answers only under the
-# names and addresses that "domains" has.
+# Nextcloud with a MariaDB database. The first start takes a few minutes. Nextcloud accepts requests
+# only for the names and addresses listed in "domains".
 #
 #   skein create secret generic nextcloud --random admin-password --random password --random root-password \
 #     --from-literal domains="cloud.example.com 192.0.2.10"
@@ -39,7 +39,7 @@ spec:
       containers:
       - name: mariadb
         image: mariadb:11.4
-        args: [--transaction-isolation=READ-COMMITTED] # as Nextcloud asks for
+        args: [--transaction-isolation=READ-COMMITTED] # required by Nextcloud
         env:
         - name: MARIADB_ROOT_PASSWORD
           valueFrom:
@@ -97,7 +97,7 @@ spec:
           valueFrom:
             secretKeyRef: {name: nextcloud, key: password}
         - {name: NEXTCLOUD_ADMIN_USER, value: admin}
-        - name: NEXTCLOUD_ADMIN_PASSWORD # set when it is installed
+        - name: NEXTCLOUD_ADMIN_PASSWORD # used only at first start
           valueFrom:
             secretKeyRef: {name: nextcloud, key: admin-password}
         - name: NEXTCLOUD_TRUSTED_DOMAINS
@@ -116,7 +116,7 @@ spec:
           limits: {memory: 2Gi}
         volumeMounts:
         - {name: data, mountPath: /var/www/html}
-      - name: cron # runs what Nextcloud does in the background
+      - name: cron # runs Nextcloud's background jobs
         image: nextcloud:32-apache
         command: [/cron.sh]
         resources:

@@ -1,4 +1,4 @@
-# Nexus Repository. Its first start takes a few minutes.
+# Nexus Repository. The first start takes a few minutes.
 #
 #   skein apply -f nexus.yaml --timeout 10m
 #   skein exec deploy/nexus -- cat /nexus-data/admin.password
@@ -24,9 +24,9 @@ spec:
     metadata:
       labels: {app: nexus}
     spec:
-      terminationGracePeriodSeconds: 120 # it closes its database
+      terminationGracePeriodSeconds: 120 # time to close the database
       securityContext:
-        fsGroup: 200 # of the image's user, who writes the data
+        fsGroup: 200 # lets the image's user write to the volume
       containers:
       - name: nexus
         image: sonatype/nexus3:3.89.1
@@ -36,7 +36,7 @@ spec:
           httpGet: {path: /service/rest/v1/status, port: http}
           timeoutSeconds: 5
         resources:
-          requests: {cpu: 500m, memory: 3Gi} # Java takes 2.7 GB of it
+          requests: {cpu: 500m, memory: 3Gi} # the JVM uses 2.7 GB
           limits: {memory: 6Gi}
         volumeMounts:
         - {name: data, mountPath: /nexus-data}

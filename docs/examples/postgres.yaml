@@ -1,4 +1,4 @@
-# PostgreSQL. Pods of the cluster reach it as postgres:5432.
+# PostgreSQL. Pods in the same namespace can reach it at postgres:5432.
 #
 #   skein create secret generic postgres --random password
 #   skein apply -f postgres.yaml
@@ -7,7 +7,7 @@ kind: PersistentVolumeClaim
 metadata:
   name: postgres
 spec:
-  accessModes: [ReadWriteOncePod] # two servers never write the same files
+  accessModes: [ReadWriteOncePod] # prevents two servers from writing to the same files
   resources:
     requests: {storage: 5Gi}
 ---
@@ -29,12 +29,12 @@ spec:
       - name: postgres
         image: postgres:18
         env:
-        - name: POSTGRES_PASSWORD # of the user postgres, set when the data is made
+        - name: POSTGRES_PASSWORD # for the user postgres; used only at first start
           valueFrom:
             secretKeyRef: {name: postgres, key: password}
         ports:
         - {name: postgres, containerPort: 5432}
-        readinessProbe: # by TCP, which the server of the first start does not answer
+        readinessProbe: # uses TCP, so that it fails while the database is being initialized
           exec:
             command: [pg_isready, --host=127.0.0.1, --username=postgres]
           timeoutSeconds: 5

@@ -1,4 +1,4 @@
-# Redis, which writes each change to its disk. Pods of the cluster reach it as redis:6379.
+# Redis, persisting every change to disk. Pods in the same namespace can reach it at redis:6379.
 #
 #   skein create secret generic redis --random password
 #   skein apply -f redis.yaml
@@ -29,7 +29,7 @@ spec:
         image: redis:8
         args: [--appendonly, "yes", --requirepass, $(REDISCLI_AUTH)]
         env:
-        - name: REDISCLI_AUTH # where redis-cli looks for the password, too
+        - name: REDISCLI_AUTH # redis-cli also reads the password from this variable
           valueFrom:
             secretKeyRef: {name: redis, key: password}
         ports:

@@ -1,4 +1,4 @@
-# WordPress with its database, MariaDB.
+# WordPress with a MariaDB database.
 #
 #   skein create secret generic wordpress --random password --random root-password
 #   skein apply -f wordpress.yaml

@@ -1,4 +1,4 @@
-# Alerts for a cluster of skein, as rules of Prometheus.
+# Prometheus alerting rules for a skein cluster.
 groups:
 - name: skein
   rules:
@@ -7,35 +7,35 @@ groups:
     for: 2m
     labels: {severity: warning}
     annotations:
-      summary: The agent of node {{ $labels.instance }} does not answer
-      description: Its Pods run on if the machine does. See "skein status", and there the journal of the service.
+      summary: The agent on node {{ $labels.instance }} is not responding
+      description: If the host is up, its Pods are still running. Run "skein status", and "journalctl -u skein" on the node.
   - alert: SkeinClusterMetricsMissing
     expr: absent(skein_raft_term{job="skein"})
     for: 3m
     labels: {severity: critical}
     annotations:
-      summary: Prometheus gets no metrics of the cluster, so no alert about nodes or workloads can fire
-      description: See its page of targets. The nodes that it asks for the targets may be down, or its token may have expired.
+      summary: Cluster metrics are missing, so node and workload alerts cannot fire
+      description: Check the Targets page in Prometheus. The nodes used for service discovery may be down, or the token may have expired.
   - alert: SkeinNodeNotReady
     expr: kube_node_status_condition{condition="Ready",status="true"} == 0
     for: 2m
     labels: {severity: warning}
     annotations:
       summary: Node {{ $labels.node }} is not ready
-      description: '"skein explain node/{{ $labels.node }}" tells why.'
+      description: '"skein explain node/{{ $labels.node }}" shows the cause.'
   - alert: SkeinNodeInTrouble
     expr: kube_node_status_condition{condition!~"Ready|NetworkUnavailable",status="true"} == 1
     for: 2m
     labels: {severity: warning}
     annotations:
-      summary: Node {{ $labels.node }} has {{ $labels.condition }}
-      description: '"skein describe node {{ $labels.node }}" tells the reason.'
+      summary: Node {{ $labels.node }} has the condition {{ $labels.condition }}
+      description: '"skein describe node {{ $labels.node }}" shows the reason.'
   - alert: SkeinPodNetworkFailing
     expr: skein_network_probe_success == 0
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: Node {{ $labels.instance }} fails the network self-test ({{ $labels.probe }})
+      summary: Node {{ $labels.instance }} is failing the network self-test ({{ $labels.probe }})
       description: '"skein doctor net" shows the cause and the command that fixes it.'
   - alert: SkeinNoLeader
     expr: max(skein_raft_is_leader) == 0
@@ -43,54 +43,54 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The cluster has no leader
-      description: Nothing can be changed, and no Pod is replaced. See which voters are missing with "skein status".
+      description: The cluster is read-only, and failed Pods are not replaced. Run "skein status" to see which voters are down.
   - alert: SkeinPodNotScheduled
     expr: kube_pod_status_scheduled{condition="false"} == 1
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: No node takes Pod {{ $labels.namespace }}/{{ $labels.pod }}
-      description: '"skein explain pod/{{ $labels.pod }} -n {{ $labels.namespace }}" tells why.'
+      summary: Pod {{ $labels.namespace }}/{{ $labels.pod }} cannot be scheduled
+      description: '"skein explain pod/{{ $labels.pod }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinDeploymentNotAvailable
     expr: kube_deployment_status_replicas_available < kube_deployment_spec_replicas
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: Deployment {{ $labels.namespace }}/{{ $labels.deployment }} lacks replicas
-      description: '"skein explain deploy/{{ $labels.deployment }} -n {{ $labels.namespace }}" tells why.'
+      summary: Deployment {{ $labels.namespace }}/{{ $labels.deployment }} has unavailable replicas
+      description: '"skein explain deploy/{{ $labels.deployment }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinStatefulSetNotAvailable
     expr: kube_statefulset_status_replicas_available < kube_statefulset_replicas
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: StatefulSet {{ $labels.namespace }}/{{ $labels.statefulset }} lacks replicas
-      description: '"skein explain sts/{{ $labels.statefulset }} -n {{ $labels.namespace }}" tells why.'
+      summary: StatefulSet {{ $labels.namespace }}/{{ $labels.statefulset }} has unavailable replicas
+      description: '"skein explain sts/{{ $labels.statefulset }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinDaemonSetNotAvailable
     expr: kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: DaemonSet {{ $labels.namespace }}/{{ $labels.daemonset }} lacks Pods on some nodes
-      description: '"skein explain daemonset/{{ $labels.daemonset }} -n {{ $labels.namespace }}" tells why.'
+      summary: DaemonSet {{ $labels.namespace }}/{{ $labels.daemonset }} has unavailable Pods
+      description: '"skein explain daemonset/{{ $labels.daemonset }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinJobFailed
     expr: kube_job_failed{condition="true"} == 1
     labels: {severity: warning}
     annotations:
       summary: Job {{ $labels.namespace }}/{{ $labels.job_name }} has failed
-      description: '"skein explain job/{{ $labels.job_name }} -n {{ $labels.namespace }}" tells why. Deleting the Job ends this alert.'
+      description: '"skein explain job/{{ $labels.job_name }} -n {{ $labels.namespace }}" shows the cause. Delete the Job to resolve this alert.'
   - alert: SkeinCronJobLate
     expr: time() - kube_cronjob_next_schedule_time > 600
     labels: {severity: warning}
     annotations:
-      summary: CronJob {{ $labels.namespace }}/{{ $labels.cronjob }} has not started a run that was due
-      description: '"skein explain cronjob/{{ $labels.cronjob }} -n {{ $labels.namespace }}" tells why.'
+      summary: CronJob {{ $labels.namespace }}/{{ $labels.cronjob }} has not started a scheduled run
+      description: '"skein explain cronjob/{{ $labels.cronjob }} -n {{ $labels.namespace }}" shows the cause.'
   - alert: SkeinQuotaFull
     expr: kube_resourcequota{type="used"} >= ignoring(type) (kube_resourcequota{type="hard"} > 0)
     for: 15m
     labels: {severity: warning}
     annotations:
       summary: ResourceQuota {{ $labels.namespace }}/{{ $labels.resourcequota }} has no {{ $labels.resource }} left
-      description: '"skein describe resourcequota/{{ $labels.resourcequota }} -n {{ $labels.namespace }}" shows what is used.'
+      description: '"skein describe resourcequota/{{ $labels.resourcequota }} -n {{ $labels.namespace }}" shows the usage.'
   - alert: SkeinVolumeNearlyFull
     expr: kubelet_volume_stats_available_bytes / kubelet_volume_stats_capacity_bytes < 0.1
     for: 5m
@@ -133,48 +133,48 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: HorizontalPodAutoscaler {{ $labels.namespace }}/{{ $labels.horizontalpodautoscaler }} asks for as many replicas as it may
+      summary: HorizontalPodAutoscaler {{ $labels.namespace }}/{{ $labels.horizontalpodautoscaler }} is at its maximum number of replicas
   - alert: SkeinServiceWithoutEndpoints
     expr: skein_service_endpoints{ready="true"} == 0 and ignoring(ready) skein_service_endpoints{ready="false"} > 0
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: No Pod of Service {{ $labels.namespace }}/{{ $labels.service }} is ready
+      summary: Service {{ $labels.namespace }}/{{ $labels.service }} has no ready Pods
   - alert: SkeinClusterBackupFailed
     # A failed backup is retried after 1, 2, 4 and 8 minutes.
     expr: skein_cluster_backup_failed == 1
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: The backups of schedule {{ $labels.schedule }} fail
+      summary: Cluster backups for schedule {{ $labels.schedule }} are failing
       description: '"skein backup schedules" shows the error.'
   - alert: SkeinClusterBackupOverdue
     expr: skein_cluster_backup_overdue == 1
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: A backup of schedule {{ $labels.schedule }} is overdue
+      summary: The cluster backup for schedule {{ $labels.schedule }} is overdue
       description: '"skein backup schedules" shows the last good backup.'
   - alert: SkeinContainerRestarts
-    # The back-off grows to 5 minutes, so 20 minutes of a crash loop have three restarts or more.
+    # The backoff is capped at 5 minutes, so a crash loop causes at least 3 restarts in 20 minutes.
     expr: >-
       increase(kube_pod_container_status_restarts_total[20m]) >= 3
       or increase(kube_pod_init_container_status_restarts_total[20m]) >= 3
     labels: {severity: warning}
     annotations:
-      summary: Container {{ $labels.container }} of Pod {{ $labels.namespace }}/{{ $labels.pod }} restarts again and again
-      description: '"skein explain pod/{{ $labels.pod }} -n {{ $labels.namespace }}" has its last output.'
+      summary: Container {{ $labels.container }} of Pod {{ $labels.namespace }}/{{ $labels.pod }} is restarting repeatedly
+      description: '"skein explain pod/{{ $labels.pod }} -n {{ $labels.namespace }}" shows its last log lines.'
   - alert: SkeinContainerNearMemoryLimit
     expr: container_memory_working_set_bytes / container_spec_memory_limit_bytes > 0.95
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Container {{ $labels.container }} of Pod {{ $labels.namespace }}/{{ $labels.pod }} is about to be killed for want of memory
+      summary: Container {{ $labels.container }} of Pod {{ $labels.namespace }}/{{ $labels.pod }} is close to its memory limit
   - alert: SkeinControllerFails
-    # An object that fails each time is tried again at least every 30 s.
+    # An object that keeps failing is retried at least every 30 s.
     expr: rate(skein_controller_reconciles_total{result="error"}[5m]) > 0.025
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: A controller of the leader fails again and again ({{ $labels.controller }})
-      description: The log of the leader's agent has the error.
+      summary: Controller {{ $labels.controller }} is failing repeatedly
+      description: Check the agent log on the leader for the error.

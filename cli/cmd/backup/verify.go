@@ -133,7 +133,7 @@ func (v *verification) allClaims() (err error) {
 		}
 	}
 	if v.total == 0 {
-		return clierr.Failed("docs/backups.md describes how to back up a claim to a bucket", "no claim in %s has a backup to verify", where)
+		return clierr.Failed("docs/operate/backup.md describes how to back up a claim to a bucket", "no claim in %s has a backup to verify", where)
 	}
 	return v.result(otherBackupsHint)
 }

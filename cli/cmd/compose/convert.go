@@ -27,7 +27,7 @@ skein convert -f compose.yaml
 skein convert -f compose.yaml > app.yaml      to go on with Kubernetes' objects
 skein convert -f compose.yaml -f compose.prod.yaml -p shop
 curl … | skein convert -f - -p shop`,
-		Description: "It needs no cluster, so it cannot inspect images. \"skein apply -f compose.yaml\" applies the same objects, plus the digests, VOLUMEs and HEALTHCHECKs of the images. See docs/compose.md.",
+		Description: "It needs no cluster, so it cannot inspect images. \"skein apply -f compose.yaml\" applies the same objects, plus the digests, VOLUMEs and HEALTHCHECKs of the images. See docs/deploy/compose.md.",
 		Flags:       append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag()),
 		Action: func(c *cli.Context) error {
 			if len(c.StringSlice("filename")) == 0 && len(manifest.ComposeOptions(c, ".").Find()) > 0 {

@@ -63,7 +63,7 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector stands in place of a name")
 	}
 	if format := c.String("output"); format != "" && format != "wide" {
-		return clierr.Usage("", "-o %s: top has the format wide alone; for programs there are metrics, see docs/metrics.md", format)
+		return clierr.Usage("", "-o %s: top has the format wide alone; for programs there are metrics, see docs/reference/metrics.md", format)
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {

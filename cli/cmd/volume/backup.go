@@ -36,7 +36,7 @@ func backupCommands(s *cmdutil.Session) []*cli.Command {
 			UsageText: `skein volume backup data data.tar.zst                      to a file on this machine
 skein volume backup data backups/                          named after the claim and the time
 skein volume backup data - --recipient age1… | ssh …       encrypted
-skein volume backup data                                   to the bucket of the claim, see docs/backups.md`,
+skein volume backup data                                   to the bucket of the claim, see docs/operate/backup.md`,
 			Description: "Claims that Pods use together are saved together, from the same moment, in one file. The file is a tar, compressed by zstd, which can be read without skein; an encrypted one is opened by \"age -d\". It holds all that the application has written: protect it. A file that is there is replaced once all is written, as a command that runs each night wants it. Refused is what would lose data: a file with a newer backup, or one of another claim. An encrypted file does not tell what it holds, and is always replaced.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "force", Usage: "replace a file, although its data is newer or of another claim"},

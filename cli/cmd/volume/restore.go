@@ -101,7 +101,7 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 			f.Hint = "if the machine is off and stays off: " + confirmedRestore(c)
 			return f
 		case f.Code == clierr.ExitFailed && f.Hint == "" && groupFile && otherBuild(c.Context, cluster, s.Version):
-			f.Hint = "older builds cannot read the backup of several claims: upgrade the cluster, or extract each claim as docs/backups.md describes"
+			f.Hint = "older builds cannot read the backup of several claims: upgrade the cluster, or extract each claim as docs/reference/storage.md describes"
 			return f
 		}
 		return err

@@ -92,7 +92,7 @@ func (v *volumeSetup) restore(start *skeinv1.RestoreVolumeStart, fill func(*volu
 	return stream.CloseAndReceive()
 }
 
-// A volumeArchive writes files in the backup format that docs/backups.md describes.
+// A volumeArchive writes files in the backup format that docs/reference/storage.md describes.
 type volumeArchive struct {
 	out   *tar.Writer
 	sums  []string // lines of SHA256SUMS
