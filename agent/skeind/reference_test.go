@@ -1,7 +1,6 @@
 package main
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"strings"
@@ -9,11 +8,11 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
 const referencePath = "../../docs/reference/skeind.md"
-
-var update = flag.Bool("update", false, "rewrite "+referencePath)
 
 // referenceIntro starts the reference page. Each ~ stands for a backquote.
 const referenceIntro = `# skeind
@@ -55,7 +54,7 @@ func TestReferencePageIsCurrent(t *testing.T) {
 	b.WriteString(strings.ReplaceAll(referenceIntro, "~", "`"))
 	writeCommands(t, &b, "skeind", app().Commands)
 	want := b.String()
-	if *update {
+	if *objecttest.Update {
 		if err := os.WriteFile(referencePath, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
