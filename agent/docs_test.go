@@ -18,9 +18,7 @@ var (
 	markdownLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	markdownHeading = regexp.MustCompile("(?m)^#+ +(.+)$")
 	markdownFence   = regexp.MustCompile("(?ms)^```.*?^```")
-	// pageReference matches the path of a page in the manual. It skips paths that follow a colon,
-	// which refer to another commit, as in "git show COMMIT:PATH".
-	pageReference = regexp.MustCompile(`(?m)(?:^|[^:])(docs/(?:[a-z]+/)*[A-Za-z-]+\.md)`)
+	pageReference   = regexp.MustCompile(`docs/(?:[a-z]+/)*[A-Za-z-]+\.md`)
 )
 
 func TestDocsReferenceExistingTests(t *testing.T) {
@@ -64,9 +62,13 @@ func TestCodeReferencesExistingPages(t *testing.T) {
 	t.Parallel()
 	skipUnderRaceDetector(t)
 	walkRepository(t, []string{".go", ".sh", ".txtar", ".yaml", ""}, func(path, text string) {
-		for _, m := range pageReference.FindAllStringSubmatch(text, -1) {
-			if _, err := os.Stat(filepath.Join("..", m[1])); err != nil {
-				t.Errorf("%s refers to %s: %v", path, m[1], err)
+		for _, loc := range pageReference.FindAllStringIndex(text, -1) {
+			if strings.HasSuffix(text[:loc[0]], ":") {
+				continue // a page in another commit, as in "git show COMMIT:PATH"
+			}
+			page := text[loc[0]:loc[1]]
+			if _, err := os.Stat(filepath.Join("..", page)); err != nil {
+				t.Errorf("%s refers to %s: %v", path, page, err)
 			}
 		}
 	})
