@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// One more root file system of an image that is unpacked: it stands between a
-// Pod's assignment and its process.
+// BenchmarkMounts measures creating a root filesystem from an unpacked image, which is on the
+// critical path of a Pod's start.
 func BenchmarkMounts(b *testing.B) {
 	s, err := Open(Options{Dir: b.TempDir(), UnpackCommand: unpackCommand(b), Logger: slog.New(slog.DiscardHandler)})
 	must(b, err)
@@ -29,7 +29,7 @@ func BenchmarkMounts(b *testing.B) {
 	}
 }
 
-// What a start of a container asks about its image, twice and more.
+// BenchmarkHas measures a lookup that every container start makes at least twice.
 func BenchmarkHas(b *testing.B) {
 	s, err := Open(Options{Dir: b.TempDir(), UnpackCommand: unpackCommand(b), Logger: slog.New(slog.DiscardHandler)})
 	must(b, err)
@@ -38,13 +38,13 @@ func BenchmarkHas(b *testing.B) {
 	load(b, s, archive)
 	for b.Loop() {
 		if !s.Has(b.Context(), d) {
-			b.Fatal("the image is not there")
+			b.Fatal("Has() = false")
 		}
 	}
 }
 
-// What was unpacked is read once when it is unpacked, and again when a machine that
-// went down is back: 300 MB in 1,000 files.
+// BenchmarkSum measures the checksum that is computed after unpacking and again after a host crash,
+// on 300 MB in 1,000 files.
 func BenchmarkSum(b *testing.B) {
 	const size = 300 << 10
 	dir := b.TempDir()
@@ -54,7 +54,7 @@ func BenchmarkSum(b *testing.B) {
 	}
 	b.SetBytes(1000 * size)
 	for b.Loop() {
-		if _, err := integrityOf(dir); err != nil {
+		if _, err := checksumDir(dir); err != nil {
 			b.Fatal(err)
 		}
 	}

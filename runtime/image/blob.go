@@ -16,15 +16,14 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A Blob is one piece of an image, open for reading.
+// Blob is an image blob that is open for reading.
 type Blob interface {
 	io.ReaderAt
 	io.Closer
 }
 
-// OpenBlob opens a piece of an image, to serve another machine, and tells its
-// size in bytes. A piece that is not whole and verified is not there:
-// ErrNotFound.
+// OpenBlob opens a blob to serve it to another node, and returns its size in bytes. It returns
+// ErrNotFound unless the blob is complete and verified.
 func (s *Store) OpenBlob(ctx context.Context, digest string) (Blob, int64, error) {
 	d, err := parseDigest(digest)
 	if err != nil {
@@ -40,7 +39,7 @@ func (s *Store) OpenBlob(ctx context.Context, digest string) (Blob, int64, error
 	return r, r.Size(), nil
 }
 
-// Blobs lists the digests of all pieces that are here, of all images, in order.
+// Blobs returns the sorted digests of all local blobs.
 func (s *Store) Blobs(ctx context.Context) ([]string, error) {
 	var list []string
 	err := s.content.Walk(s.context(ctx), func(info content.Info) error {
@@ -54,15 +53,15 @@ func (s *Store) Blobs(ctx context.Context) ([]string, error) {
 	return list, nil
 }
 
-// write keeps size bytes of r as a blob and returns its digest, which must be
-// want if that is not empty. A blob that is here already is not read.
+// write stores size bytes of r as a blob and returns its digest, which must equal want unless want
+// is empty. If the blob already exists, r is not read.
 func (s *Store) write(ctx context.Context, r io.Reader, size int64, want digest.Digest) (digest.Digest, error) {
-	if err := s.opt.Limits.room(s.opt.Dir, size); err != nil {
+	if err := s.opt.Limits.checkSpace(s.opt.Dir, size); err != nil {
 		return "", err
 	}
-	ref := "import-" + strconv.FormatUint(s.serie.Add(1), 10)
+	ref := "import-" + strconv.FormatUint(s.ingestSeq.Add(1), 10)
 	if want != "" {
-		unlock, err := s.turns.lock(ctx, want.String())
+		unlock, err := s.locks.lock(ctx, want.String())
 		if err != nil {
 			return "", err
 		}
@@ -77,7 +76,7 @@ func (s *Store) write(ctx context.Context, r io.Reader, size int64, want digest.
 		return want, nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("begin a blob: %w", err)
+		return "", fmt.Errorf("open blob writer: %w", err)
 	}
 	defer w.Close()
 	if err := fill(w, r, size); err != nil {
@@ -86,14 +85,14 @@ func (s *Store) write(ctx context.Context, r io.Reader, size int64, want digest.
 	return s.commit(ctx, w, ref, size, want)
 }
 
-// fill writes what an ingest still lacks of r, from its beginning.
+// fill writes r to an ingest from the beginning, unless the ingest is already complete.
 func fill(w content.Writer, r io.Reader, size int64) error {
 	st, err := w.Status()
 	if err != nil {
 		return err
 	}
 	if st.Offset == size {
-		return nil // the bytes were here, their record was not
+		return nil // the data exists; only its record was missing
 	}
 	if st.Offset > 0 {
 		if err := w.Truncate(0); err != nil {
@@ -107,35 +106,34 @@ func fill(w content.Writer, r io.Reader, size int64) error {
 	return err
 }
 
-// commit verifies a blob and makes it one. Bytes that are not what they should
-// be are thrown away.
+// commit verifies and commits a blob. It discards data that does not match want.
 func (s *Store) commit(ctx context.Context, w content.Writer, ref string, size int64, want digest.Digest) (digest.Digest, error) {
 	got := w.Digest()
 	if want != "" && got != want {
-		return "", errors.Join(invalid("blob %s is damaged: its digest is %s", want, got), s.abort(ctx, ref))
+		return "", errors.Join(invalid("blob %s is corrupt: its digest is %s", want, got), s.abort(ctx, ref))
 	}
 	if err := s.forgetIfLost(ctx, got); err != nil {
 		return "", errors.Join(err, s.abort(ctx, ref))
 	}
 	if err := w.Commit(ctx, size, want); err != nil && !errdefs.IsAlreadyExists(err) {
-		return "", errors.Join(fmt.Errorf("keep blob %s: %w", got, err), s.abort(ctx, ref))
+		return "", errors.Join(fmt.Errorf("commit blob %s: %w", got, err), s.abort(ctx, ref))
 	}
 	return got, nil
 }
 
-// writeJSON keeps a document of our own or one that was read whole.
+// writeJSON stores an in-memory JSON document as a blob.
 func (s *Store) writeJSON(ctx context.Context, data []byte) (digest.Digest, error) {
 	return s.write(ctx, bytes.NewReader(data), int64(len(data)), digest.FromBytes(data))
 }
 
 func ingestRef(d digest.Digest) string { return "blob-" + d.String() }
 
-// abort throws away what was written so far.
+// abort discards a partially written blob.
 func (s *Store) abort(ctx context.Context, ref string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	if err := s.content.Abort(ctx, ref); err != nil && !errdefs.IsNotFound(err) {
-		return fmt.Errorf("throw away a blob: %w", err)
+		return fmt.Errorf("discard partial blob: %w", err)
 	}
 	return nil
 }

@@ -10,24 +10,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxCached bounds the images whose trees are cached. A tree is a few KiB as a rule.
+// maxCached limits the number of cached trees. A tree is typically a few KiB.
 const maxCached = 64
 
-// A treeCache keeps the trees of images that were read before: each start of a container asks for
-// its image three times. Nothing invalidates an entry. It is checked at each use, so that a document
-// that was collected, given up, lost or overwritten is noticed as it is without a cache.
+// treeCache caches parsed images, because every container start reads its image three times.
+// Entries are never invalidated. Instead they are checked on each use, so that a document that was
+// garbage collected, discarded, lost or overwritten is noticed just as it would be without the
+// cache.
 type treeCache struct {
 	mu     sync.Mutex
 	byRoot map[digest.Digest]*cachedTree
 }
 
-// A cachedTree is a tree, which nobody may change, and the documents that it was read from.
+// cachedTree is a read-only tree with the versions of the documents that it was parsed from.
 type cachedTree struct {
-	tree *tree
-	read map[digest.Digest]fileVersion
+	tree     *tree
+	versions map[digest.Digest]fileVersion
 }
 
-// A fileVersion changes when a file is written or replaced.
+// fileVersion changes when a file is written or replaced.
 type fileVersion struct {
 	inode   uint64
 	size    int64
@@ -47,7 +48,7 @@ func (c *treeCache) put(root digest.Digest, t *cachedTree) {
 		c.byRoot = map[digest.Digest]*cachedTree{}
 	}
 	delete(c.byRoot, root)
-	for other := range c.byRoot { // at random
+	for other := range c.byRoot { // evict at random
 		if len(c.byRoot) < maxCached {
 			break
 		}
@@ -56,20 +57,21 @@ func (c *treeCache) put(root digest.Digest, t *cachedTree) {
 	c.byRoot[root] = t
 }
 
-// known returns the tree of an image that is here, whether or not it has a name. Callers share it.
-func (s *Store) known(ctx context.Context, image string) (*tree, error) {
+// loadTree returns the tree of a local image, whether or not it is tagged. The result is shared and
+// must not be modified.
+func (s *Store) loadTree(ctx context.Context, image string) (*tree, error) {
 	root, err := parseDigest(image)
 	if err != nil {
 		return nil, err
 	}
 	ctx = s.context(ctx)
-	if c := s.trees.get(root); c != nil && s.unchanged(ctx, c.read) {
+	if c := s.trees.get(root); c != nil && s.unchanged(ctx, c.versions) {
 		return c.tree, nil
 	}
 	read := map[digest.Digest]fileVersion{}
 	t, err := s.walk(ctx, ocispec.Descriptor{Digest: root}, func(ctx context.Context, d ocispec.Descriptor) ([]byte, error) {
-		read[d.Digest], _ = s.blobVersion(d.Digest) // before it is read; if that fails, no version is equal to this one
-		return s.local(ctx, d)
+		read[d.Digest], _ = s.blobVersion(d.Digest) // stat before reading; on error the zero version never matches
+		return s.readLocal(ctx, d)
 	})
 	if err != nil {
 		return nil, err
@@ -78,13 +80,13 @@ func (s *Store) known(ctx context.Context, image string) (*tree, error) {
 	return t, nil
 }
 
-// unchanged tells whether the store still has blobs, in the same files.
+// unchanged reports whether all blobs are still in the store and their files are unmodified.
 func (s *Store) unchanged(ctx context.Context, blobs map[digest.Digest]fileVersion) bool {
-	for d, was := range blobs {
-		if is, err := s.blobVersion(d); err != nil || is != was {
+	for d, cached := range blobs {
+		if current, err := s.blobVersion(d); err != nil || current != cached {
 			return false
 		}
-		if _, err := s.content.Info(ctx, d); err != nil { // the file outlasts its record until the next collection
+		if _, err := s.content.Info(ctx, d); err != nil { // a file outlives its record until the next collection
 			return false
 		}
 	}

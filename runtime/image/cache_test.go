@@ -13,41 +13,41 @@ func TestAnUnchangedImageIsReadOnce(t *testing.T) {
 	s := open(t, t.TempDir())
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
-	first, err := s.known(t.Context(), d)
+	first, err := s.loadTree(t.Context(), d)
 	must(t, err)
 	_, err = s.Mounts(t.Context(), "k", d)
 	must(t, err)
 	must(t, s.Release(t.Context(), "k"))
-	if again, err := s.known(t.Context(), d); err != nil || again != first {
-		t.Errorf("the image was read again, error %v", err)
+	if again, err := s.loadTree(t.Context(), d); err != nil || again != first {
+		t.Errorf("the image was parsed again, error %v", err)
 	}
 }
 
 func TestACachedImageIsNotWholeOnceAPartIsLost(t *testing.T) {
 	t.Parallel()
-	for what, lose := range map[string]func(w *wreck, s *Store, cached *tree) error{
-		"the manifest's file":      func(w *wreck, _ *Store, _ *tree) error { return os.Remove(w.blobFile(w.desc.Digest)) },
-		"the configuration's end":  func(w *wreck, s *Store, _ *tree) error { return os.Truncate(w.blob(s, 0), 3) },
-		"the configuration's text": func(w *wreck, s *Store, _ *tree) error { damage(w.t, w.blob(s, 0)); return nil },
-		"the configuration's record": func(w *wreck, s *Store, cached *tree) error {
+	for name, lose := range map[string]func(w *crashFixture, s *Store, cached *tree) error{
+		"manifest file deleted": func(w *crashFixture, _ *Store, _ *tree) error { return os.Remove(w.blobFile(w.desc.Digest)) },
+		"config truncated":      func(w *crashFixture, s *Store, _ *tree) error { return os.Truncate(w.blob(s, 0), 3) },
+		"config overwritten":    func(w *crashFixture, s *Store, _ *tree) error { damage(w.t, w.blob(s, 0)); return nil },
+		"config record deleted": func(w *crashFixture, s *Store, cached *tree) error {
 			return s.content.Delete(s.context(w.t.Context()), cached.parts[0].Digest)
 		},
-		"a layer's record": func(w *wreck, s *Store, cached *tree) error {
+		"layer record deleted": func(w *crashFixture, s *Store, cached *tree) error {
 			return s.content.Delete(s.context(w.t.Context()), cached.parts[1].Digest)
 		},
-		"all by a collection": func(w *wreck, s *Store, _ *tree) error {
+		"garbage collected": func(w *crashFixture, s *Store, _ *tree) error {
 			must(w.t, s.Remove(w.t.Context(), "web:1"))
 			return s.Release(w.t.Context(), "kept")
 		},
 	} {
-		t.Run(what, func(t *testing.T) {
-			w := newWreck(t)
+		t.Run(name, func(t *testing.T) {
+			w := newCrashFixture(t)
 			s := open(t, w.dir)
-			cached, err := s.known(t.Context(), w.desc.Digest)
+			cached, err := s.loadTree(t.Context(), w.desc.Digest)
 			must(t, err)
 			must(t, lose(w, s, cached))
 			if s.Has(t.Context(), w.desc.Digest) {
-				t.Error("the image counts as whole")
+				t.Error("Has() = true for a damaged image")
 			}
 		})
 	}
@@ -65,7 +65,7 @@ func TestACallerMayChangeItsConfig(t *testing.T) {
 		clear(list)
 	}
 	if fmt.Sprint(c) == want {
-		t.Fatal("the image has no list to change")
+		t.Fatal("the config has no slice to modify")
 	}
 	if got, err := s.Config(t.Context(), d); err != nil || fmt.Sprint(got) != want {
 		t.Errorf("got %v, %v, want %s", got, err, want)

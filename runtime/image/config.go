@@ -14,8 +14,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A Config is what an image says of the containers made from it. All of it may
-// come from a stranger; labels are left out because they must never act.
+// Config is an image's configuration for its containers. All of it is untrusted. Labels are omitted
+// because they must never have an effect.
 type Config struct {
 	Entrypoint   []string
 	Cmd          []string
@@ -24,27 +24,27 @@ type Config struct {
 	User         string   // "", "1000", "redis", "1000:1000", "redis:redis"
 	ExposedPorts []string // sorted: "8080/tcp"
 	StopSignal   string   // "SIGTERM", "15", or empty
-	Volumes      []string // folders that its program writes to: absolute and clean, sorted
+	Volumes      []string // directories that the program writes to; absolute, clean and sorted
 }
 
-// Bounds of a Config. The kernel's own on arguments and environment is 2 MiB
+// Limits on a Config. For comparison, the kernel allows 2 MiB for arguments and environment
 // together.
 const (
 	maxStrings = 4096
-	maxText    = 512 << 10 // bytes of arguments and environment together
+	maxText    = 512 << 10 // total bytes of arguments and environment
 	maxVolumes = 128
 )
 
-// configuration is the part of a configuration blob that is used.
+// configuration holds the fields of a configuration blob that the store uses.
 type configuration struct {
 	Config
-	diffs   []digest.Digest // of the layers, uncompressed, lowest first
-	foreign bool            // it says that it is for other machines than this one
+	diffs   []digest.Digest // digests of the uncompressed layers, lowest first
+	foreign bool            // it declares a platform that this node cannot run
 }
 
-// Config returns what the image with this digest says of its containers.
+// Config returns the container configuration of the image with the given digest.
 func (s *Store) Config(ctx context.Context, digest string) (Config, error) {
-	t, err := s.known(ctx, digest)
+	t, err := s.loadTree(ctx, digest)
 	if err != nil {
 		return Config{}, err
 	}
@@ -58,10 +58,10 @@ func (s *Store) Config(ctx context.Context, digest string) (Config, error) {
 func parseConfiguration(data []byte) (*configuration, error) {
 	var img ocispec.Image
 	if err := json.Unmarshal(data, &img); err != nil {
-		return nil, invalid("no image configuration: %w", err)
+		return nil, invalid("invalid image configuration: %w", err)
 	}
 	if img.RootFS.Type != "layers" && len(img.RootFS.DiffIDs) > 0 {
-		return nil, invalid("root file system of type %q", img.RootFS.Type)
+		return nil, invalid("unsupported root filesystem type %q", img.RootFS.Type)
 	}
 	for _, d := range img.RootFS.DiffIDs {
 		if _, err := parseDigest(d.String()); err != nil {
@@ -90,44 +90,44 @@ func parseConfiguration(data []byte) (*configuration, error) {
 
 func (c *Config) check() error {
 	if len(c.Volumes) > maxVolumes {
-		return invalid("%d volumes, %d are allowed", len(c.Volumes), maxVolumes)
+		return invalid("image has %d volumes; the limit is %d", len(c.Volumes), maxVolumes)
 	}
 	texts := slices.Concat(c.Entrypoint, c.Cmd, c.Env, c.ExposedPorts, c.Volumes)
 	if len(texts) > maxStrings {
-		return invalid("%d arguments, variables and ports, %d are allowed", len(texts), maxStrings)
+		return invalid("image has %d arguments, variables and ports; the limit is %d", len(texts), maxStrings)
 	}
 	sum := 0
 	for _, t := range append(texts, c.WorkingDir, c.User, c.StopSignal) {
 		if sum += len(t) + 1; sum > maxText {
-			return invalid("more than %d KiB of arguments and variables", maxText>>10)
+			return invalid("arguments and variables exceed %d KiB", maxText>>10)
 		}
 		if strings.IndexByte(t, 0) >= 0 {
-			return invalid("%.40q has a zero byte in it", t)
+			return invalid("%.40q contains a NUL byte", t)
 		}
 	}
 	for _, e := range c.Env {
 		if name, _, ok := strings.Cut(e, "="); !ok || name == "" {
-			return invalid("%.40q is no variable: NAME=VALUE", e)
+			return invalid("invalid environment variable %.40q: must be NAME=VALUE", e)
 		}
 	}
 	if !validSignal(c.StopSignal) {
-		return invalid("%.40q is no signal", c.StopSignal)
+		return invalid("invalid stop signal %.40q", c.StopSignal)
 	}
 	return checkUser(c.User)
 }
 
-// checkUser refuses numbers that no kernel has: one past 32 bits has been taken
-// for root.
+// checkUser rejects malformed users and out-of-range IDs. An ID that overflows 32 bits can be
+// mistaken for root.
 func checkUser(user string) error {
 	if len(user) > 256 || strings.ContainsAny(user, "/\n\r\t ") || strings.Count(user, ":") > 1 {
-		return invalid("%.40q is no user", user)
+		return invalid("invalid user %.40q", user)
 	}
 	for part := range strings.SplitSeq(user, ":") {
 		if strings.Trim(part, "0123456789") != "" || part == "" {
-			continue // a name, which the image's own /etc/passwd resolves
+			continue // a name, resolved later from the image's /etc/passwd
 		}
 		if n, err := strconv.ParseUint(part, 10, 64); err != nil || n > math.MaxInt32 {
-			return invalid("%.40q is no user: numbers go up to %d", user, math.MaxInt32)
+			return invalid("invalid user %.40q: IDs must not exceed %d", user, math.MaxInt32)
 		}
 	}
 	return nil

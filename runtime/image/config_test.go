@@ -32,7 +32,8 @@ func TestNamesHaveOneForm(t *testing.T) {
 	}
 }
 
-// manyVolumes goes on after the first of more volumes than an image may have.
+// manyVolumes returns the JSON that follows the first key of a Volumes object with one entry too
+// many.
 func manyVolumes() string {
 	var b strings.Builder
 	b.WriteString("{}")
@@ -44,34 +45,35 @@ func manyVolumes() string {
 
 func TestConfigsThatAreRefused(t *testing.T) {
 	tests := map[string]string{
-		`{"config":{"User":"4294967296"}}`:                            "no user",
-		`{"config":{"User":"2147483648"}}`:                            "no user",
-		`{"config":{"User":"1:99999999999999999999"}}`:                "no user",
-		`{"config":{"User":"a:b:c"}}`:                                 "no user",
-		`{"config":{"User":"../x"}}`:                                  "no user",
-		`{"config":{"Env":["NOVALUE"]}}`:                              "no variable",
-		`{"config":{"Env":["=x"]}}`:                                   "no variable",
-		`{"config":{"Cmd":["a\u0000b"]}}`:                             "zero byte",
-		`{"config":{"StopSignal":"; rm -rf"}}`:                        "no signal",
-		`{"config":{"Cmd":["` + strings.Repeat("x", 600<<10) + `"]}}`: "KiB of arguments",
+		`{"config":{"User":"4294967296"}}`:                            "invalid user",
+		`{"config":{"User":"2147483648"}}`:                            "invalid user",
+		`{"config":{"User":"1:99999999999999999999"}}`:                "invalid user",
+		`{"config":{"User":"a:b:c"}}`:                                 "invalid user",
+		`{"config":{"User":"../x"}}`:                                  "invalid user",
+		`{"config":{"Env":["NOVALUE"]}}`:                              "invalid environment variable",
+		`{"config":{"Env":["=x"]}}`:                                   "invalid environment variable",
+		`{"config":{"Cmd":["a\u0000b"]}}`:                             "NUL byte",
+		`{"config":{"StopSignal":"; rm -rf"}}`:                        "invalid stop signal",
+		`{"config":{"Cmd":["` + strings.Repeat("x", 600<<10) + `"]}}`: "arguments and variables exceed",
 		`{"config":{"Cmd":[` + strings.Repeat(`"",`, 5000) + `""]}}`:  "5001 arguments",
-		`{"config":{"Volumes":{"/a\u0000b":{}}}}`:                     "zero byte",
+		`{"config":{"Volumes":{"/a\u0000b":{}}}}`:                     "NUL byte",
 		`{"config":{"Volumes":{"/x":` + manyVolumes() + `}}}`:         "129 volumes",
 		`{"rootfs":{"type":"tape","diff_ids":["sha256:x"]}}`:          "type",
-		`{"rootfs":{"type":"layers","diff_ids":["sha256:x"]}}`:        "no digest",
-		`[`: "no image configuration",
-		strings.Repeat(`{"config":`, 20_000) + `1` + strings.Repeat(`}`, 20_000): "no image configuration",
+		`{"rootfs":{"type":"layers","diff_ids":["sha256:x"]}}`:        "invalid digest",
+		`[`: "invalid image configuration",
+		strings.Repeat(`{"config":`, 20_000) + `1` + strings.Repeat(`}`, 20_000): "invalid image configuration",
 	}
 	for data, want := range tests {
 		_, err := parseConfiguration([]byte(data))
-		var refused *InvalidError
-		if !errors.As(err, &refused) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%.60s: got error %v, want an InvalidError that says %q", data, err, want)
+		var invalidErr *InvalidError
+		if !errors.As(err, &invalidErr) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.60s: got error %v, want an InvalidError containing %q", data, err, want)
 		}
 	}
 }
 
-// Whatever the bytes, a manifest or a configuration is read or refused.
+// FuzzDocuments checks that any input is either parsed into a valid manifest or configuration, or
+// rejected.
 func FuzzDocuments(f *testing.F) {
 	f.Add([]byte(`{"schemaVersion":2,"config":{"digest":"sha256:` + strings.Repeat("0", 64) + `","size":1},"layers":[]}`))
 	f.Add([]byte(`{"schemaVersion":2,"manifests":[{"platform":{"os":"linux"}}]}`))
@@ -80,12 +82,12 @@ func FuzzDocuments(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if doc, err := parseDocument(data, l); err == nil {
 			parts := slices.Clone(doc.Layers)
-			for _, m := range doc.pick() {
+			for _, m := range doc.candidates() {
 				parts = append(parts, m.Descriptor)
 			}
 			for _, m := range parts {
 				if _, err := parseDigest(m.Digest.String()); err != nil {
-					t.Errorf("a document with a bad digest was read: %v", err)
+					t.Errorf("accepted a document with an invalid digest: %v", err)
 				}
 			}
 		}

@@ -54,7 +54,7 @@ func TestCopyStoresEveryPushedPlatform(t *testing.T) {
 		t.Errorf("manifests after Copy (-want +got):\n%s", diff)
 	}
 	names := func(s *Store) (out []string) {
-		for _, path := range blobsOf(t, s) {
+		for _, path := range blobFiles(t, s) {
 			out = append(out, filepath.Base(path))
 		}
 		return out
@@ -94,7 +94,7 @@ func TestLostBlobsAreDetectedAndReplaced(t *testing.T) {
 					t.Fatalf("%s did not repair the image", how)
 				}
 			}
-			if got := treeOf(t, mounted(t, s, "k", img.Digest))["bin/demo"]; got != "a program" {
+			if got := readDirTree(t, mounted(t, s, "k", img.Digest))["bin/demo"]; got != "a program" {
 				t.Errorf("bin/demo = %q after the repair", got)
 			}
 		})

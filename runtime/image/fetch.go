@@ -14,41 +14,37 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A Fetcher gives pieces of images: a registry, or other machines' stores, by
-// whatever way the owner has to them. It is not trusted.
+// Fetcher provides blobs, from a registry or from other nodes. Its data is not trusted.
 type Fetcher interface {
-	// Blob reads the blob that d names from offset, in bytes, to its end. Of d
-	// the digest counts; size and media type are there as far as they are known.
-	// ctx is good until the reader is closed. An error that is a Refusal, and a
-	// reader that is a Label, are heard.
+	// Blob reads blob d from the byte offset to its end. Only the digest of d is required; the size
+	// and media type are set if known. ctx stays valid until the reader is closed. The error may
+	// implement RetryError, and the reader may implement NamedReader.
 	Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadCloser, error)
 }
 
-// A Refusal is a Fetcher's error that tells whether to ask once more, and how long
-// to wait before.
+// RetryError is an error from a Fetcher that says whether to retry, and after what delay.
 type Refusal interface {
 	error
 	Again() (after time.Duration, ok bool)
 }
 
-// A Label is a reader that tells where its bytes come from, for people.
+// NamedReader is a reader that reports its source for display.
 type Label interface{ From() string }
 
-// A Rejecter is a Fetcher that is told when a blob it gave was not what it should
-// have been, so that it gives the next one from elsewhere.
+// Rejecter is a Fetcher that is notified when it has served a corrupt blob, so that it can use
+// another source for the retry.
 type Rejecter interface{ Reject(d Descriptor) }
 
-// layersAtOnce is how many layers of one image travel at the same time.
-const layersAtOnce = 3
+// maxParallelLayers limits the concurrent layer downloads of one image.
+const maxParallelLayers = 3
 
-var errStalled = errors.New("nothing came for too long")
+var errStalled = errors.New("download stalled")
 
-// Fetch brings an image here, as far as it is not here already, checks each
-// piece by its digest, unpacks it and then gives the image its name. Of desc the
-// digest and the media type count. A layer that broke off goes on where it ended,
-// in this call or a later one. Each layer is unpacked as soon as it and those
-// below it are here. watch, which may be nil, is told how far it is.
-func (s *Store) Fetch(ctx context.Context, ref string, desc Descriptor, from Fetcher, watch *Progress) error {
+// Fetch downloads the missing blobs of an image, verifies their digests, unpacks the image and tags
+// it as ref. Only the digest and media type of desc are used. An interrupted layer is resumed, in
+// this call or a later one. Each layer is unpacked as soon as it and the layers below it are
+// complete. If progress is not nil, it receives updates.
+func (s *Store) Fetch(ctx context.Context, ref string, desc Descriptor, from Fetcher, progress *Progress) error {
 	named, err := parse(ref)
 	if err != nil {
 		return err
@@ -58,10 +54,10 @@ func (s *Store) Fetch(ctx context.Context, ref string, desc Descriptor, from Fet
 		return err
 	}
 	if pinned, ok := named.(reference.Digested); ok && pinned.Digest() != root {
-		return invalid("%s is not %s", reference.FamiliarString(named), root)
+		return invalid("reference %s does not match digest %s", reference.FamiliarString(named), root)
 	}
-	plain := s.context(ctx)
-	ctx, release, err := s.lease(plain)
+	unleased := s.context(ctx)
+	ctx, release, err := s.lease(unleased)
 	if err != nil {
 		return err
 	}
@@ -72,10 +68,10 @@ func (s *Store) Fetch(ctx context.Context, ref string, desc Descriptor, from Fet
 	if err != nil {
 		return err
 	}
-	if err := s.fetchLayers(plain, ctx, t, from, watch); err != nil {
+	if err := s.fetchLayers(unleased, ctx, t, from, progress); err != nil {
 		return err
 	}
-	if err := s.keep(ctx, t); err != nil {
+	if err := s.retain(ctx, t); err != nil {
 		return err
 	}
 	if err := s.record(ctx, named.String(), t); err != nil {
@@ -85,58 +81,57 @@ func (s *Store) Fetch(ctx context.Context, ref string, desc Descriptor, from Fet
 	return nil
 }
 
-// fetchLayers brings the layers of an image here and unpacks them, both at the
-// same time.
-func (s *Store) fetchLayers(plain, leased context.Context, t *tree, from Fetcher, watch *Progress) error {
-	watch.expect(t.layers())
-	work, inner := errgroup.WithContext(plain)
+// fetchLayers downloads the layers of an image and unpacks them concurrently.
+func (s *Store) fetchLayers(unleased, leased context.Context, t *tree, from Fetcher, progress *Progress) error {
+	progress.expect(t.layers())
+	group, groupCtx := errgroup.WithContext(unleased)
 	ready := make([]chan struct{}, len(t.layers()))
 	for i := range ready {
 		ready[i] = make(chan struct{})
 	}
-	work.Go(func() error {
-		return s.unpack(held(inner, leased), t, func(i int) error {
+	group.Go(func() error {
+		return s.unpack(withLeaseFrom(groupCtx, leased), t, func(i int) error {
 			select {
 			case <-ready[i]:
 				return nil
-			case <-inner.Done():
-				return context.Cause(inner)
+			case <-groupCtx.Done():
+				return context.Cause(groupCtx)
 			}
-		}, watch)
+		}, progress)
 	})
-	turns := make(chan struct{}, layersAtOnce)
+	slots := make(chan struct{}, maxParallelLayers)
 	for i, layer := range t.layers() {
 		select {
-		case turns <- struct{}{}:
-		case <-inner.Done():
+		case slots <- struct{}{}:
+		case <-groupCtx.Done():
 		}
-		if inner.Err() != nil {
+		if groupCtx.Err() != nil {
 			break
 		}
-		work.Go(func() error {
-			defer func() { <-turns }()
-			if err := s.fetchLayer(inner, held(inner, leased), layer, from, watch); err != nil {
+		group.Go(func() error {
+			defer func() { <-slots }()
+			if err := s.fetchLayer(groupCtx, withLeaseFrom(groupCtx, leased), layer, from, progress); err != nil {
 				return fmt.Errorf("layer %s: %w", layer.Digest, err)
 			}
 			close(ready[i])
 			return nil
 		})
 	}
-	return work.Wait()
+	return group.Wait()
 }
 
-// fetchSmall returns a manifest or a configuration, having brought it here.
+// fetchSmall returns a manifest or configuration, downloading it if necessary.
 func (s *Store) fetchSmall(ctx context.Context, d ocispec.Descriptor, from Fetcher) ([]byte, error) {
 	data, err := s.readStored(ctx, d)
 	if err == nil {
-		_, err = s.writeJSON(ctx, data) // it is here: this puts it under our lease
+		_, err = s.writeJSON(ctx, data) // already stored; this adds it to the lease
 		return data, err
 	}
 	if !errors.Is(err, ErrNotFound) {
 		return nil, err
 	}
 	limit := s.opt.Limits.JSONBytes
-	err = s.persist(ctx, from, d, func() (progressed bool, err error) {
+	err = s.retry(ctx, from, d, func() (progressed bool, err error) {
 		err = s.pull(ctx, from, d, 0, nil, func(r io.Reader) error {
 			data, err = io.ReadAll(io.LimitReader(r, limit+1))
 			return err
@@ -145,10 +140,10 @@ func (s *Store) fetchSmall(ctx context.Context, d ocispec.Descriptor, from Fetch
 			return false, err
 		}
 		if int64(len(data)) > limit {
-			return false, invalid("is of more than %d bytes", limit)
+			return false, invalid("document is larger than %d bytes", limit)
 		}
 		if got := digest.FromBytes(data); got != d.Digest {
-			return false, invalid("came damaged: its digest is %s", got)
+			return false, invalid("download is corrupt: its digest is %s", got)
 		}
 		return true, nil
 	})
@@ -159,60 +154,59 @@ func (s *Store) fetchSmall(ctx context.Context, d ocispec.Descriptor, from Fetch
 	return data, err
 }
 
-// fetchLayer brings one layer here, unless somebody else just did. The layer is
-// held by leased's lease; what there is of it until it is whole is not, so that
-// it outlives this attempt by the day that containerd gives it.
-func (s *Store) fetchLayer(ctx, leased context.Context, layer ocispec.Descriptor, from Fetcher, watch *Progress) error {
-	unlock, err := s.turns.lock(ctx, layer.Digest.String())
+// fetchLayer downloads one layer, unless a concurrent call already has. The complete layer is
+// protected by the lease of leased. A partial download is not leased, so that it outlives this
+// attempt; containerd keeps it for a day.
+func (s *Store) fetchLayer(ctx, leased context.Context, layer ocispec.Descriptor, from Fetcher, progress *Progress) error {
+	unlock, err := s.locks.lock(ctx, layer.Digest.String())
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if there, err := s.holdBlob(leased, layer.Digest); there || err != nil {
-		watch.at(layer.Digest, StateHere, layer.Size, "")
+	if exists, err := s.holdBlob(leased, layer.Digest); exists || err != nil {
+		progress.set(layer.Digest, StateHere, layer.Size, "")
 		return err
 	}
-	return s.persist(ctx, from, layer, func() (bool, error) { return s.fetchOnce(ctx, leased, layer, from, watch) })
+	return s.retry(ctx, from, layer, func() (bool, error) { return s.fetchOnce(ctx, leased, layer, from, progress) })
 }
 
-// fetchOnce goes on with a layer where the last attempt ended, and tells whether
-// anything came.
-func (s *Store) fetchOnce(ctx, leased context.Context, layer ocispec.Descriptor, from Fetcher, watch *Progress) (progressed bool, err error) {
+// fetchOnce resumes the download of a layer and reports whether it received any data.
+func (s *Store) fetchOnce(ctx, leased context.Context, layer ocispec.Descriptor, from Fetcher, progress *Progress) (progressed bool, err error) {
 	ref := ingestRef(layer.Digest)
 	w, err := s.content.Writer(ctx, content.WithRef(ref), content.WithDescriptor(layer))
 	if err != nil {
-		return false, fmt.Errorf("begin a blob: %w", err)
+		return false, fmt.Errorf("open blob writer: %w", err)
 	}
 	defer w.Close()
 	st, err := w.Status()
 	if err != nil {
 		return false, err
 	}
-	if err := s.opt.Limits.room(s.opt.Dir, layer.Size-st.Offset); err != nil {
+	if err := s.opt.Limits.checkSpace(s.opt.Dir, layer.Size-st.Offset); err != nil {
 		return false, err
 	}
-	g, err := s.begin(ctx, layer.Digest, st.Offset, layer.Size)
+	g, err := s.beginDownload(ctx, layer.Digest, st.Offset, layer.Size)
 	if err != nil {
 		return false, err
 	}
 	defer func() {
 		g.end(err)
-		s.growing.CompareAndDelete(layer.Digest, g)
+		s.downloads.CompareAndDelete(layer.Digest, g)
 	}()
 	if st.Offset < layer.Size {
-		meter := watch.meter(layer.Digest, st.Offset)
-		meter.growth = g
+		meter := progress.meter(layer.Digest, st.Offset)
+		meter.download = g
 		err := s.pull(ctx, from, layer, st.Offset, meter, func(r io.Reader) error {
 			return fillRest(io.MultiWriter(w, meter), r, st.Offset, layer.Size)
 		})
 		if err != nil {
-			// What came so far is kept: the next attempt goes on from there.
+			// Keep the partial download, so that the next attempt resumes it.
 			return meter.done() > st.Offset, err
 		}
 	}
 	_, err = s.commit(leased, w, ref, layer.Size, layer.Digest)
 	if err == nil {
-		watch.at(layer.Digest, StateHere, layer.Size, "")
+		progress.set(layer.Digest, StateHere, layer.Size, "")
 	}
 	return false, err
 }
@@ -221,82 +215,81 @@ func fillRest(w io.Writer, r io.Reader, offset, size int64) error {
 	n, err := io.Copy(w, io.LimitReader(r, size-offset))
 	switch {
 	case err != nil:
-		return fmt.Errorf("broke off after %d of %d bytes: %w", offset+n, size, err)
+		return fmt.Errorf("transfer interrupted after %d of %d bytes: %w", offset+n, size, err)
 	case offset+n < size:
-		return fmt.Errorf("broke off after %d of %d bytes: %w", offset+n, size, io.ErrUnexpectedEOF)
+		return fmt.Errorf("transfer interrupted after %d of %d bytes: %w", offset+n, size, io.ErrUnexpectedEOF)
 	}
 	return nil
 }
 
 const (
-	// attempts is how many times in a row a blob may bring nothing until Fetch
-	// gives up.
-	attempts = 4
-	// againAfter is how long it waits the first time, and twice as long each time.
-	againAfter = 250 * time.Millisecond
-	// againMost is the longest that a Fetcher may have it wait.
-	againMost = 10 * time.Second
+	// maxAttempts is the number of consecutive attempts without progress after which Fetch fails.
+	maxAttempts = 4
+	// initialBackoff is the delay before the first retry. It doubles with each retry.
+	initialBackoff = 250 * time.Millisecond
+	// maxRetryAfter is the longest retry delay that a Fetcher may request.
+	maxRetryAfter = 10 * time.Second
 )
 
-// persist tries until what it is to do is done, is in vain, or has failed several
-// times in a row without anything having come.
-func (s *Store) persist(ctx context.Context, from Fetcher, d ocispec.Descriptor, try func() (progressed bool, err error)) error {
-	wait := s.again
+// retry calls try until it succeeds, fails permanently, or has made no progress in maxAttempts
+// consecutive attempts.
+func (s *Store) retry(ctx context.Context, from Fetcher, d ocispec.Descriptor, try func() (progressed bool, err error)) error {
+	backoff := s.backoff
 	for n := 1; ; n++ {
 		progressed, err := try()
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		if progressed {
-			n, wait = 0, s.again
+			n, backoff = 0, s.backoff
 		}
-		pause := wait
-		var refusal Refusal
-		var wrong *InvalidError
-		var room *SpaceError
+		delay := backoff
+		var retryErr Refusal
+		var invalidErr *InvalidError
+		var spaceErr *SpaceError
 		switch rejecter, ok := from.(Rejecter); {
-		case errors.As(err, &room):
+		case errors.As(err, &spaceErr):
 			return err
-		case errors.As(err, &wrong) && !ok:
+		case errors.As(err, &invalidErr) && !ok:
 			return err
-		case errors.As(err, &wrong):
-			rejecter.Reject(described(d))
-		case errors.As(err, &refusal):
-			after, again := refusal.Again()
-			if !again || after > againMost {
+		case errors.As(err, &invalidErr):
+			rejecter.Reject(toDescriptor(d))
+		case errors.As(err, &retryErr):
+			after, retryable := retryErr.Again()
+			if !retryable || after > maxRetryAfter {
 				return err
 			}
-			pause = max(pause, after)
+			delay = max(delay, after)
 		}
-		if n >= attempts {
+		if n >= maxAttempts {
 			return err
 		}
-		s.log.Debug("a blob broke off", "digest", d.Digest.String(), "in", pause, "err", err)
+		s.log.Debug("blob download failed; retrying", "digest", d.Digest.String(), "in", delay, "err", err)
 		select {
-		case <-time.After(pause):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return err
 		}
-		wait *= 2
+		backoff *= 2
 	}
 }
 
-func described(d ocispec.Descriptor) Descriptor {
+func toDescriptor(d ocispec.Descriptor) Descriptor {
 	return Descriptor{Digest: d.Digest.String(), MediaType: d.MediaType, Size: d.Size}
 }
 
-// pull reads a blob by read, and gives whoever sends it up when it stalls.
-func (s *Store) pull(ctx context.Context, from Fetcher, d ocispec.Descriptor, offset int64, meter *meterTo, read func(io.Reader) error) error {
+// pull opens a blob and passes it to read. It cancels the transfer if it stalls.
+func (s *Store) pull(ctx context.Context, from Fetcher, d ocispec.Descriptor, offset int64, meter *progressWriter, read func(io.Reader) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watch := time.AfterFunc(s.opt.Stall, func() { cancel(errStalled) })
-	defer watch.Stop()
-	r, err := from.Blob(ctx, described(d), offset)
+	timer := time.AfterFunc(s.opt.Stall, func() { cancel(errStalled) })
+	defer timer.Stop()
+	r, err := from.Blob(ctx, toDescriptor(d), offset)
 	if err == nil {
-		if label, ok := r.(Label); ok {
-			meter.from(label.From())
+		if named, ok := r.(Label); ok {
+			meter.setSource(named.From())
 		}
-		err = errors.Join(read(&lively{ctx: ctx, r: r, watch: watch, stall: s.opt.Stall}), r.Close())
+		err = errors.Join(read(&stallReader{ctx: ctx, r: r, timer: timer, stall: s.opt.Stall}), r.Close())
 	}
 	if cause := context.Cause(ctx); err != nil && cause != nil {
 		return fmt.Errorf("%w: %w", cause, err)
@@ -304,21 +297,21 @@ func (s *Store) pull(ctx context.Context, from Fetcher, d ocispec.Descriptor, of
 	return err
 }
 
-// lively puts the watch off whenever something comes.
-type lively struct {
-	ctx   context.Context // pull's own, for as long as it reads
+// stallReader resets the stall timer whenever data arrives.
+type stallReader struct {
+	ctx   context.Context // from pull; valid while the blob is read
 	r     io.Reader
-	watch *time.Timer
+	timer *time.Timer
 	stall time.Duration
 }
 
-func (l *lively) Read(p []byte) (int, error) {
+func (l *stallReader) Read(p []byte) (int, error) {
 	if err := l.ctx.Err(); err != nil {
 		return 0, err
 	}
 	n, err := l.r.Read(p)
 	if n > 0 {
-		l.watch.Reset(l.stall)
+		l.timer.Reset(l.stall)
 	}
 	return n, err
 }

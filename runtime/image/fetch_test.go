@@ -23,27 +23,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A peer is another machine's store, with whatever ails it.
+// peer is a Fetcher that serves another store, optionally with faults.
 type peer struct {
 	store *Store
-	// ail changes a stream; nil leaves it as it is.
-	ail func(digest string, offset int64, r io.Reader) io.Reader
+	// fault wraps a stream, if it is not nil.
+	fault func(digest string, offset int64, r io.Reader) io.Reader
 
-	mu    sync.Mutex
-	asked []string // digest and offset
+	mu       sync.Mutex
+	requests []string // requested digests
 }
 
 func (p *peer) Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadCloser, error) {
 	p.mu.Lock()
-	p.asked = append(p.asked, d.Digest)
+	p.requests = append(p.requests, d.Digest)
 	p.mu.Unlock()
 	blob, size, err := p.store.OpenBlob(ctx, d.Digest)
 	if err != nil {
 		return nil, err
 	}
 	var r io.Reader = io.NewSectionReader(blob, offset, size-offset)
-	if p.ail != nil {
-		r = p.ail(d.Digest, offset, r)
+	if p.fault != nil {
+		r = p.fault(d.Digest, offset, r)
 	}
 	return struct {
 		io.Reader
@@ -51,7 +51,7 @@ func (p *peer) Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadClo
 	}{r, blob}, nil
 }
 
-// random is a layer that does not compress.
+// random returns an incompressible layer.
 func random(t testing.TB, name string, n int) []byte {
 	t.Helper()
 	data := make([]byte, n)
@@ -75,26 +75,26 @@ func TestAnImageIsFetchedFromAPeer(t *testing.T) {
 	got, err := s.Resolve(t.Context(), "web:1")
 	must(t, err)
 	if diff := cmp.Diff(desc, got); diff != "" {
-		t.Errorf("resolved (-there +here):\n%s", diff)
+		t.Errorf("resolved (-source +local):\n%s", diff)
 	}
 	must(t, s.Collect(t.Context()))
 	if !s.Has(t.Context(), desc.Digest) {
-		t.Error("the image is not whole after collecting")
+		t.Error("Has() = false after Collect")
 	}
-	have, err := s.Blobs(t.Context())
+	stored, err := s.Blobs(t.Context())
 	must(t, err)
-	slices.Sort(from.asked)
-	if diff := cmp.Diff(slices.Compact(slices.Clone(from.asked)), have); diff != "" {
-		t.Errorf("blobs (-asked for +here):\n%s", diff)
+	slices.Sort(from.requests)
+	if diff := cmp.Diff(slices.Compact(slices.Clone(from.requests)), stored); diff != "" {
+		t.Errorf("blobs (-requested +stored):\n%s", diff)
 	}
-	n := len(from.asked)
-	var refused *InvalidError
-	if err := s.Fetch(t.Context(), "web@"+digest.FromString("x").String(), desc, from, nil); !errors.As(err, &refused) {
-		t.Errorf("a name with another digest: error %v, want an InvalidError", err)
+	n := len(from.requests)
+	var invalidErr *InvalidError
+	if err := s.Fetch(t.Context(), "web@"+digest.FromString("x").String(), desc, from, nil); !errors.As(err, &invalidErr) {
+		t.Errorf("reference with a different digest: got %v, want an InvalidError", err)
 	}
 	must(t, s.Fetch(t.Context(), "web:2", desc, from, nil))
-	if len(from.asked) != n {
-		t.Errorf("a second name for the same image asked the peer for %d blobs", len(from.asked)-n)
+	if len(from.requests) != n {
+		t.Errorf("fetching the same image under a second tag requested %d blobs, want 0", len(from.requests)-n)
 	}
 }
 
@@ -113,11 +113,11 @@ func TestOnlyThisPlatformIsFetchedOfAnIndex(t *testing.T) {
 	must(t, s.Fetch(t.Context(), "multi:1", desc, from, nil))
 	must(t, s.Collect(t.Context()))
 	if !s.Has(t.Context(), desc.Digest) {
-		t.Error("the image is not whole")
+		t.Error("Has() = false, want true")
 	}
-	for _, d := range from.asked {
+	for _, d := range from.requests {
 		if d == theirs.Digest.String() {
-			t.Error("the other platform's manifest was asked for")
+			t.Error("the other platform's manifest was requested")
 		}
 	}
 }
@@ -125,39 +125,39 @@ func TestOnlyThisPlatformIsFetchedOfAnIndex(t *testing.T) {
 func TestAFetchGoesOnWhereAPeerDied(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
-	tree, err := from.store.known(t.Context(), desc.Digest)
+	tree, err := from.store.loadTree(t.Context(), desc.Digest)
 	must(t, err)
 	layer := tree.layers()[0]
-	const died = 300_000
+	const cutAfter = 300_000
 	var offsets []int64
-	from.ail = func(d string, offset int64, r io.Reader) io.Reader {
+	from.fault = func(d string, offset int64, r io.Reader) io.Reader {
 		if d != layer.Digest.String() {
 			return r
 		}
 		offsets = append(offsets, offset)
-		return io.LimitReader(r, died)
+		return io.LimitReader(r, cutAfter)
 	}
 	s := open(t, t.TempDir())
-	s.again = time.Millisecond
-	var watch Progress
-	must(t, s.Fetch(t.Context(), "web:1", desc, from, &watch))
-	if diff := cmp.Diff([]int64{0, died, 2 * died, 3 * died}, offsets); diff != "" {
-		t.Errorf("the peer was asked for the layer from (-want +got):\n%s", diff)
+	s.backoff = time.Millisecond
+	var progress Progress
+	must(t, s.Fetch(t.Context(), "web:1", desc, from, &progress))
+	if diff := cmp.Diff([]int64{0, cutAfter, 2 * cutAfter, 3 * cutAfter}, offsets); diff != "" {
+		t.Errorf("requested offsets (-want +got):\n%s", diff)
 	}
 	want := []Part{{Digest: layer.Digest.String(), State: StateReady, Done: layer.Size, Size: layer.Size, Fetched: layer.Size}}
-	if diff := cmp.Diff(want, watch.Parts()); diff != "" {
-		t.Errorf("progress at the end (-want +got):\n%s", diff)
+	if diff := cmp.Diff(want, progress.Parts()); diff != "" {
+		t.Errorf("final progress (-want +got):\n%s", diff)
 	}
 }
 
 func TestAFetchGivesUpAndTheNextOneGoesOn(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
-	tree, err := from.store.known(t.Context(), desc.Digest)
+	tree, err := from.store.loadTree(t.Context(), desc.Digest)
 	must(t, err)
-	const died = 300_000
+	const cutAfter = 300_000
 	var offsets []int64
-	from.ail = func(d string, offset int64, r io.Reader) io.Reader {
+	from.fault = func(d string, offset int64, r io.Reader) io.Reader {
 		if d != tree.layers()[0].Digest.String() {
 			return r
 		}
@@ -165,100 +165,100 @@ func TestAFetchGivesUpAndTheNextOneGoesOn(t *testing.T) {
 		if offset > 0 {
 			return io.LimitReader(r, 0)
 		}
-		return io.LimitReader(r, died)
+		return io.LimitReader(r, cutAfter)
 	}
 	s := open(t, t.TempDir())
-	s.again = time.Millisecond
+	s.backoff = time.Millisecond
 	if err := s.Fetch(t.Context(), "web:1", desc, from, nil); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Fatalf("fetching from a peer that dies: error %v, want %v", err, io.ErrUnexpectedEOF)
+		t.Fatalf("Fetch() from a failing peer = %v, want %v", err, io.ErrUnexpectedEOF)
 	}
-	if n := len(offsets); n != 1+attempts {
-		t.Errorf("the peer was asked %d times, want %d", n, 1+attempts)
+	if n := len(offsets); n != 1+maxAttempts {
+		t.Errorf("got %d requests, want %d", n, 1+maxAttempts)
 	}
 	if _, err := s.Resolve(t.Context(), "web:1"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("half an image has a name: %v", err)
+		t.Errorf("Resolve() of a partial image = %v, want ErrNotFound", err)
 	}
 	if s.Has(t.Context(), desc.Digest) {
-		t.Error("half an image counts as here")
+		t.Error("Has() = true for a partial image")
 	}
-	must(t, s.Collect(t.Context())) // what came so far is worth keeping
-	from.ail = nil
-	var watch Progress
-	must(t, s.Fetch(t.Context(), "web:1", desc, from, &watch))
-	if got, want := watch.Parts()[0].Fetched, tree.layers()[0].Size-died; got != want {
+	must(t, s.Collect(t.Context())) // must keep the partial download
+	from.fault = nil
+	var progress Progress
+	must(t, s.Fetch(t.Context(), "web:1", desc, from, &progress))
+	if got, want := progress.Parts()[0].Fetched, tree.layers()[0].Size-cutAfter; got != want {
 		t.Errorf("the next attempt fetched %d bytes, want %d", got, want)
 	}
 }
 
-// refusing is a registry that has a reason.
-type refusing struct {
+// failingFetcher fails every request with a RetryError.
+type failingFetcher struct {
 	*peer
-	again bool
-	asked int
+	retryable bool
+	requests  int
 }
 
-func (r *refusing) Blob(context.Context, Descriptor, int64) (io.ReadCloser, error) {
-	r.asked++
-	return nil, refused{r.again}
+func (r *failingFetcher) Blob(context.Context, Descriptor, int64) (io.ReadCloser, error) {
+	r.requests++
+	return nil, fakeRetryError{r.retryable}
 }
 
-type refused struct{ again bool }
+type fakeRetryError struct{ retryable bool }
 
-func (refused) Error() string                  { return "no" }
-func (r refused) Again() (time.Duration, bool) { return 0, r.again }
+func (fakeRetryError) Error() string                  { return "no" }
+func (r fakeRetryError) Again() (time.Duration, bool) { return 0, r.retryable }
 
 func TestWhoSaysNoForGoodIsAskedOnce(t *testing.T) {
 	t.Parallel()
-	for again, want := range map[bool]int{false: 1, true: attempts} {
+	for retryable, want := range map[bool]int{false: 1, true: maxAttempts} {
 		from, desc := source(t, hello(t))
-		r := &refusing{peer: from, again: again}
+		r := &failingFetcher{peer: from, retryable: retryable}
 		s := open(t, t.TempDir())
-		s.again = time.Millisecond
-		if err := s.Fetch(t.Context(), "web:1", desc, r, nil); !errors.As(err, &refused{}) {
-			t.Errorf("got error %v, want the refusal", err)
+		s.backoff = time.Millisecond
+		if err := s.Fetch(t.Context(), "web:1", desc, r, nil); !errors.As(err, &fakeRetryError{}) {
+			t.Errorf("got error %v, want the fetcher's error", err)
 		}
-		if r.asked != want {
-			t.Errorf("asked %d times, want %d", r.asked, want)
+		if r.requests != want {
+			t.Errorf("got %d requests, want %d", r.requests, want)
 		}
 	}
 }
 
-// several is two peers, of which the first is asked until it is found out.
-type several struct {
+// failoverFetcher uses the first peer until a blob is rejected, and then the second.
+type failoverFetcher struct {
 	first, second *peer
 	rejected      []string
 }
 
-func (s *several) Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadCloser, error) {
+func (s *failoverFetcher) Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadCloser, error) {
 	if len(s.rejected) == 0 {
 		return s.first.Blob(ctx, d, offset)
 	}
 	return s.second.Blob(ctx, d, offset)
 }
 
-func (s *several) Reject(d Descriptor) { s.rejected = append(s.rejected, d.Digest) }
+func (s *failoverFetcher) Reject(d Descriptor) { s.rejected = append(s.rejected, d.Digest) }
 
 func TestALiarCostsARetry(t *testing.T) {
 	t.Parallel()
 	second, desc := source(t, random(t, "data", 100_000))
-	tree, err := second.store.known(t.Context(), desc.Digest)
+	tree, err := second.store.loadTree(t.Context(), desc.Digest)
 	must(t, err)
 	layer := tree.layers()[0].Digest.String()
-	first := &peer{store: second.store, ail: func(d string, _ int64, r io.Reader) io.Reader {
+	first := &peer{store: second.store, fault: func(d string, _ int64, r io.Reader) io.Reader {
 		if d == layer {
-			return &flip{r: r, at: 5000}
+			return &bitFlipper{r: r, at: 5000}
 		}
 		return r
 	}}
-	from := &several{first: first, second: second}
+	from := &failoverFetcher{first: first, second: second}
 	s := open(t, t.TempDir())
-	s.again = time.Millisecond
+	s.backoff = time.Millisecond
 	must(t, s.Fetch(t.Context(), "web:1", desc, from, nil))
 	if diff := cmp.Diff([]string{layer}, from.rejected); diff != "" {
 		t.Errorf("rejected (-want +got):\n%s", diff)
 	}
 	if !s.Has(t.Context(), desc.Digest) {
-		t.Error("the image is not whole")
+		t.Error("Has() = false, want true")
 	}
 }
 
@@ -266,52 +266,52 @@ func TestAPeerThatLiesIsFoundOut(t *testing.T) {
 	t.Parallel()
 	noise := func(_ string, _ int64, r io.Reader) io.Reader { return io.LimitReader(zeros{}, 10<<20) }
 	tests := map[string]struct {
-		ail  func(digest string, offset int64, r io.Reader) io.Reader
-		want string
+		fault func(digest string, offset int64, r io.Reader) io.Reader
+		want  string
 	}{
-		"with every blob":        {noise, "bytes"},
-		"with too little JSON":   {func(_ string, _ int64, r io.Reader) io.Reader { return io.LimitReader(r, 100) }, "damaged"},
-		"with the layer":         {nil, "is damaged"}, // set below: it needs to know the layer
-		"with one bit of a blob": {func(_ string, _ int64, r io.Reader) io.Reader { return &flip{r: r, at: 50} }, "damaged"},
+		"all blobs replaced": {noise, "bytes"},
+		"truncated JSON":     {func(_ string, _ int64, r io.Reader) io.Reader { return io.LimitReader(r, 100) }, "corrupt"},
+		"corrupt layer":      {nil, "is corrupt"}, // set below, once the layer is known
+		"flipped bit":        {func(_ string, _ int64, r io.Reader) io.Reader { return &bitFlipper{r: r, at: 50} }, "corrupt"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			from, desc := source(t, random(t, "data", 100_000))
-			from.ail = tt.ail
-			if from.ail == nil {
-				tree, err := from.store.known(t.Context(), desc.Digest)
+			from.fault = tt.fault
+			if from.fault == nil {
+				tree, err := from.store.loadTree(t.Context(), desc.Digest)
 				must(t, err)
-				from.ail = func(d string, _ int64, r io.Reader) io.Reader {
+				from.fault = func(d string, _ int64, r io.Reader) io.Reader {
 					if d == tree.layers()[0].Digest.String() {
-						return &flip{r: r, at: 5000}
+						return &bitFlipper{r: r, at: 5000}
 					}
 					return r
 				}
 			}
 			s := open(t, t.TempDir())
 			err := s.Fetch(t.Context(), "web:1", desc, from, nil)
-			var refused *InvalidError
-			if !errors.As(err, &refused) || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got error %v, want an InvalidError that says %q", err, tt.want)
+			var invalidErr *InvalidError
+			if !errors.As(err, &invalidErr) || !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("got error %v, want an InvalidError containing %q", err, tt.want)
 			}
 			if _, err := s.Resolve(t.Context(), "web:1"); !errors.Is(err, ErrNotFound) {
-				t.Errorf("the lie has a name: %v", err)
+				t.Errorf("Resolve() of a corrupt image = %v, want ErrNotFound", err)
 			}
-			from.ail = nil
+			from.fault = nil
 			if err := s.Fetch(t.Context(), "web:1", desc, from, nil); err != nil {
-				t.Errorf("an honest peer afterwards: %v", err)
+				t.Errorf("Fetch() from a healthy peer afterwards: %v", err)
 			}
 		})
 	}
 }
 
-// flip changes one bit of what comes through.
-type flip struct {
+// bitFlipper flips one bit of a stream.
+type bitFlipper struct {
 	r     io.Reader
 	at, n int64
 }
 
-func (f *flip) Read(p []byte) (int, error) {
+func (f *bitFlipper) Read(p []byte) (int, error) {
 	n, err := f.r.Read(p)
 	if i := f.at - f.n; i >= 0 && i < int64(n) {
 		p[i] ^= 1
@@ -323,27 +323,27 @@ func (f *flip) Read(p []byte) (int, error) {
 func TestOnePeersRubbishDoesNotSpoilTheNextOnesTruth(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
-	tree, err := from.store.known(t.Context(), desc.Digest)
+	tree, err := from.store.loadTree(t.Context(), desc.Digest)
 	must(t, err)
 	big := tree.layers()[0].Digest.String()
-	from.ail = func(d string, offset int64, r io.Reader) io.Reader {
+	from.fault = func(d string, offset int64, r io.Reader) io.Reader {
 		if d == big {
-			return io.LimitReader(zeros{}, max(0, 1000-offset)) // rubbish, and then it dies
+			return io.LimitReader(zeros{}, max(0, 1000-offset)) // wrong data, then EOF
 		}
 		return r
 	}
 	s := open(t, t.TempDir())
-	s.again = time.Millisecond
+	s.backoff = time.Millisecond
 	if err := s.Fetch(t.Context(), "web:1", desc, from, nil); err == nil {
-		t.Fatal("fetching from a peer that dies gave no error")
+		t.Fatal("Fetch() from a failing peer succeeded")
 	}
-	from.ail = nil
-	var refused *InvalidError
-	if err := s.Fetch(t.Context(), "web:1", desc, from, nil); !errors.As(err, &refused) {
-		t.Errorf("truth upon rubbish: error %v, want an InvalidError", err)
+	from.fault = nil
+	var invalidErr *InvalidError
+	if err := s.Fetch(t.Context(), "web:1", desc, from, nil); !errors.As(err, &invalidErr) {
+		t.Errorf("resuming after corrupt data: got %v, want an InvalidError", err)
 	}
 	if err := s.Fetch(t.Context(), "web:1", desc, from, nil); err != nil {
-		t.Errorf("from the beginning: %v", err)
+		t.Errorf("after restarting the download: %v", err)
 	}
 }
 
@@ -351,26 +351,26 @@ func TestManyFetchesOfOneImageAskForEachLayerOnce(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "a", 200_000), random(t, "b", 200_000))
 	s := open(t, t.TempDir())
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range 8 {
-		all.Go(func() {
+		wg.Go(func() {
 			if err := s.Fetch(t.Context(), "web:1", desc, from, nil); err != nil {
 				t.Errorf("fetch: %v", err)
 			}
 		})
 	}
-	all.Wait()
-	tree, err := s.known(t.Context(), desc.Digest)
+	wg.Wait()
+	tree, err := s.loadTree(t.Context(), desc.Digest)
 	must(t, err)
 	for _, l := range tree.layers() {
 		n := 0
-		for _, d := range from.asked {
+		for _, d := range from.requests {
 			if d == l.Digest.String() {
 				n++
 			}
 		}
 		if n != 1 {
-			t.Errorf("layer %s was asked for %d times", l.Digest, n)
+			t.Errorf("layer %s was requested %d times, want 1", l.Digest, n)
 		}
 	}
 }
@@ -379,7 +379,7 @@ func TestACancelledFetchEnds(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, random(t, "data", 1<<20))
 	ctx, cancel := context.WithCancel(t.Context())
-	from.ail = func(_ string, _ int64, r io.Reader) io.Reader {
+	from.fault = func(_ string, _ int64, r io.Reader) io.Reader {
 		cancel()
 		return r
 	}
@@ -401,7 +401,7 @@ func TestABlobIsServedAsItIs(t *testing.T) {
 		t.Errorf("served %s, want %s", got, desc.Digest)
 	}
 	if _, _, err := from.store.OpenBlob(t.Context(), digest.FromString("?").String()); !errors.Is(err, ErrNotFound) {
-		t.Errorf("an unknown blob: error %v, want %v", err, ErrNotFound)
+		t.Errorf("unknown blob: got %v, want %v", err, ErrNotFound)
 	}
 	secret := filepath.Join(from.store.opt.Dir, "content", "blobs", "secret")
 	must(t, os.WriteFile(secret, []byte("s"), 0o600))
@@ -411,47 +411,47 @@ func TestABlobIsServedAsItIs(t *testing.T) {
 		}
 	}
 	if !bytes.HasPrefix(data, []byte("{")) {
-		t.Errorf("a manifest that begins with %q", data[:1])
+		t.Errorf("manifest starts with %q, want JSON", data[:1])
 	}
 }
 
-// The disk fills while a layer comes, by somebody else's doing. Who pulls is told so,
-// nothing half is believed, and with room again it goes on where it ended.
+// Another program fills the disk during a download. Fetch must report that, must not accept the
+// partial image, and must resume once space is available.
 func TestADiskThatFillsInTheMiddleOfALayer(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "data", 4<<20))
-	at := t.TempDir()
-	must(t, unix.Mount("small", at, "tmpfs", 0, "size=24m"))
-	t.Cleanup(func() { _ = unix.Unmount(at, unix.MNT_DETACH) })
-	s := open(t, filepath.Join(at, "store"), func(o *Options) { o.Limits.KeepFree = 1 << 20 })
+	mountpoint := t.TempDir()
+	must(t, unix.Mount("small", mountpoint, "tmpfs", 0, "size=24m"))
+	t.Cleanup(func() { _ = unix.Unmount(mountpoint, unix.MNT_DETACH) })
+	s := open(t, filepath.Join(mountpoint, "store"), func(o *Options) { o.Limits.KeepFree = 1 << 20 })
 	t.Cleanup(func() { _ = s.Close() })
-	fill := filepath.Join(at, "others")
-	from.ail = func(digest string, _ int64, r io.Reader) io.Reader {
-		tree, err := from.store.known(t.Context(), desc.Digest)
+	fill := filepath.Join(mountpoint, "others")
+	from.fault = func(digest string, _ int64, r io.Reader) io.Reader {
+		tree, err := from.store.loadTree(t.Context(), desc.Digest)
 		must(t, err)
 		if digest != tree.layers()[1].Digest.String() {
 			return r
 		}
 		return io.MultiReader(io.LimitReader(r, 1<<20), readerFunc(func([]byte) (int, error) {
-			_ = os.WriteFile(fill, make([]byte, 23<<20), 0o600) // as much as there is
+			_ = os.WriteFile(fill, make([]byte, 23<<20), 0o600) // fills the disk, then fails
 			return 0, io.EOF
 		}), r)
 	}
-	s.again = time.Millisecond
+	s.backoff = time.Millisecond
 	err := s.Fetch(t.Context(), "web:1", desc, from, nil)
 	var full *SpaceError
 	if !errors.Is(err, unix.ENOSPC) && !errors.As(err, &full) {
 		t.Fatalf("fetch: %v", err)
 	}
 	if s.Has(t.Context(), desc.Digest) {
-		t.Error("the image counts as whole")
+		t.Error("Has() = true for a damaged image")
 	}
 	must(t, os.Remove(fill))
-	from.ail, from.asked = nil, nil
+	from.fault, from.requests = nil, nil
 	must(t, s.Fetch(t.Context(), "web:1", desc, from, nil))
-	root := treeOf(t, mounted(t, s, "root", desc.Digest))
+	root := readDirTree(t, mounted(t, s, "root", desc.Digest))
 	if len(root["data"]) != 4<<20 || root["bin/demo"] != "a program" {
-		t.Errorf("the root has %d bytes of data", len(root["data"]))
+		t.Errorf("the root filesystem has %d bytes of data", len(root["data"]))
 	}
 	must(t, s.Release(t.Context(), "root"))
 }

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// FuzzImport takes in archives: whatever they hold, they are taken or refused,
-// and nothing beside the store is touched.
+// FuzzImport checks that any archive is either imported or rejected, and that nothing outside the
+// store is modified.
 func FuzzImport(f *testing.F) {
 	good, _ := simple(f, "docker.io/skein/demo:v1", hello(f))
 	f.Add(good)
@@ -40,25 +40,24 @@ func FuzzImport(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		list, err := s.Import(t.Context(), bytes.NewReader(data))
 		if err == nil && len(list) == 0 {
-			t.Error("an archive without an image was taken without a word")
+			t.Error("Import() returned no images and no error")
 		}
 		for _, i := range list {
 			if !s.Has(t.Context(), i.Digest) {
-				t.Errorf("%s was imported, and is not there", i.Reference)
+				t.Errorf("%s was imported but is incomplete", i.Reference)
 			}
 		}
-		beside, err := os.ReadDir(top)
+		siblings, err := os.ReadDir(top)
 		must(t, err)
-		if len(beside) != 1 {
-			t.Fatalf("beside the store there is %v", beside)
+		if len(siblings) != 1 {
+			t.Fatalf("files next to the store: %v", siblings)
 		}
 	})
 }
 
-// FuzzLayer unpacks layers, as the confined process does, upon a lower one. Whatever
-// they hold, nothing changes but the folder they go to, and that no more than the
-// limits say. It happens in a file system of its own, which is the root meanwhile: a
-// layer that got out would find a canary there, and nothing of the machine.
+// FuzzLayer unpacks layers on top of a lower layer, as the confined process does. Only the target
+// directory may change, and only within the limits. The test chroots into a separate filesystem, so
+// a layer that escaped would hit a canary file instead of the host.
 func FuzzLayer(f *testing.F) {
 	overlay := file("d", "")
 	overlay.PAXRecords = map[string]string{"SCHILY.xattr.trusted.overlay.redirect": "/../../etc"}
@@ -73,16 +72,16 @@ func FuzzLayer(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		done := make(chan error)
 		go func() {
-			runtime.LockOSThread() // and never unlock: the thread's root is another one
-			done <- unpackAlone(data)
+			runtime.LockOSThread() // never unlocked: the thread is chrooted
+			done <- unpackInChroot(data)
 		}()
 		must(t, <-done)
 	})
 }
 
-// unpackAlone puts the thread into a root of its own and unpacks a layer there. It
-// returns what must not be.
-func unpackAlone(data []byte) error {
+// unpackInChroot chroots the calling thread and unpacks a layer there. It returns an error if an
+// invariant is violated.
+func unpackInChroot(data []byte) error {
 	if err := unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS); err != nil {
 		return err
 	}
@@ -103,7 +102,7 @@ func unpackAlone(data []byte) error {
 	limits := Limits{UnpackedBytes: 1 << 20, Entries: 200, JSONBytes: 1 << 20, KeepFree: -1}.withDefaults()
 	_, err := applyLayer(bytes.NewReader(data), upperDir, []string{"/lower/0"}, digest.FromString("never"), limits)
 	if err == nil {
-		return errors.New("a layer of another digest was taken")
+		return errors.New("accepted a layer with the wrong digest")
 	}
 	for _, path := range []string{"/canary", "/lower/0/low", "/lower/0/dir/low"} {
 		if text, err := os.ReadFile(path); err != nil || string(text) != "alive" {
@@ -124,8 +123,8 @@ func unpackAlone(data []byte) error {
 		if kind := st.Mode & unix.S_IFMT; kind == unix.S_IFBLK || kind == unix.S_IFCHR && st.Rdev != 0 {
 			return fmt.Errorf("%s is a device", path)
 		}
-		if entries++; entries > 200*100 { // folders on the way to an entry are made too
-			return fmt.Errorf("%d entries of 200", entries)
+		if entries++; entries > 200*100 { // parent directories are created implicitly
+			return fmt.Errorf("created %d entries with a limit of 200", entries)
 		}
 		return nil
 	})

@@ -13,53 +13,52 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Imported is an image that an archive held, by one of its names.
+// Imported describes one reference to an image in an archive.
 type Imported struct {
-	Reference string // in its familiar form
+	Reference string // in familiar form
 	Descriptor
-	Parts []Descriptor // the blobs that it is made of
+	Parts []Descriptor // configuration and layers
 	// Manifests are the sorted digests of the manifests and nested indexes below the root, if more
 	// than one platform is stored.
 	Manifests []string
 }
 
-// A tarball is what an archive held: its blobs are in the content store already.
+// tarball describes the contents of an archive whose blobs are already in the content store.
 type tarball struct {
 	index     []byte                        // index.json of an OCI layout
 	manifests []byte                        // manifest.json of docker save
 	blobs     map[string]ocispec.Descriptor // by path in the archive; no media types
-	links     map[string]string             // symbolic links, by path, to a path
+	links     map[string]string             // link path to target path
 }
 
-// Import takes in the images of an archive: what docker save writes, old or
-// new, or an OCI layout in a tar; plain or compressed by gzip or zstd. It reads
-// r once, to its end. It keeps every complete platform of an index, but no
-// images without a name and nothing else in the archive. An *InvalidError refuses the
-// archive as a whole.
+// Import stores the images in an archive. It accepts the old and new docker save formats and OCI
+// layouts, as a tar that is uncompressed or compressed with gzip or zstd. It reads r once, to the
+// end. It keeps every complete platform of an index, and ignores untagged images and other files.
+// An *InvalidError rejects the whole archive.
 func (s *Store) Import(ctx context.Context, r io.Reader) ([]Imported, error) {
 	ctx, release, err := s.lease(s.context(ctx))
 	if err != nil {
 		return nil, err
 	}
 	defer release()
-	stream, err := unpacked(r, s.opt.Limits.ImageBytes, s.opt.Limits.Ratio)
+	stream, err := decompress(r, s.opt.Limits.ImageBytes, s.opt.Limits.Ratio)
 	if err != nil {
-		return nil, fmt.Errorf("read the archive: %w", err)
+		return nil, fmt.Errorf("read archive: %w", err)
 	}
 	defer stream.Close()
 	a, err := s.ingest(ctx, stream)
 	if err != nil {
-		return nil, fmt.Errorf("read the archive: %w", err)
+		return nil, fmt.Errorf("read archive: %w", err)
 	}
 	named, err := s.interpret(ctx, a)
 	if err != nil {
 		return nil, err
 	}
-	return s.keepNamed(ctx, named)
+	return s.tagImages(ctx, named)
 }
 
-// keepNamed checks images whose parts came in, and gives them their names.
-func (s *Store) keepNamed(ctx context.Context, named []naming) ([]Imported, error) {
+// tagImages verifies images whose blobs have been stored, and tags them.
+func (s *Store) tagImages(ctx context.Context, named []namedImage) ([]Imported, error) {
 	var list []Imported
 	for _, n := range named {
 		t, err := s.adopt(ctx, n.root)
@@ -75,39 +74,40 @@ func (s *Store) keepNamed(ctx context.Context, named []naming) ([]Imported, erro
 		}
 		list = append(list, Imported{Reference: familiar(n.name), Descriptor: Descriptor{
 			Digest: t.root.Digest.String(), MediaType: t.root.MediaType, Size: t.size(),
-		}, Parts: t.described(), Manifests: manifests})
+		}, Parts: t.descriptors(), Manifests: manifests})
 		s.log.Info("image imported", "image", familiar(n.name), "digest", t.root.Digest.String())
 	}
 	return list, nil
 }
 
-// adopt checks that an image whose blobs came in is whole, and keeps it so.
+// adopt checks that all blobs of an imported image are present, and protects them from garbage
+// collection.
 func (s *Store) adopt(ctx context.Context, root digest.Digest) (*tree, error) {
-	t, err := s.walk(ctx, ocispec.Descriptor{Digest: root}, s.local)
+	t, err := s.walk(ctx, ocispec.Descriptor{Digest: root}, s.readLocal)
 	if err == nil {
-		var gap digest.Digest
-		if gap, err = s.missing(ctx, t); err == nil && gap != "" {
-			err = fmt.Errorf("layer %s: %w", gap, ErrNotFound)
+		var missing digest.Digest
+		if missing, err = s.firstMissingLayer(ctx, t); err == nil && missing != "" {
+			err = fmt.Errorf("layer %s: %w", missing, ErrNotFound)
 		}
 	}
 	if errors.Is(err, ErrNotFound) {
-		return nil, invalid("the archive lacks a part: %w", err)
+		return nil, invalid("archive is incomplete: %w", err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return t, s.keep(ctx, t)
+	return t, s.retain(ctx, t)
 }
 
-// ingest reads a tar to its end and keeps every blob in it.
+// ingest reads a tar to its end and stores every blob in it.
 func (s *Store) ingest(ctx context.Context, r io.Reader) (*tarball, error) {
 	a := &tarball{blobs: map[string]ocispec.Descriptor{}, links: map[string]string{}}
 	tr := tar.NewReader(r)
 	for n := 0; ; n++ {
 		h, err := tr.Next()
 		if err == io.EOF {
-			// What follows the tar's own end is padding, but its checksum, if
-			// it is compressed, is further on still.
+			// Read the padding after the end of the tar, to reach the checksum of a compressed
+			// stream.
 			if _, err := io.Copy(io.Discard, r); err != nil {
 				return nil, err
 			}
@@ -120,7 +120,7 @@ func (s *Store) ingest(ctx context.Context, r io.Reader) (*tarball, error) {
 			return nil, asInvalid(err)
 		}
 		if n >= s.opt.Limits.Entries || len(h.Name)+len(h.Linkname) > s.opt.Limits.PathBytes {
-			return nil, invalid("an archive of more than %d entries, or of names longer than %d", s.opt.Limits.Entries, s.opt.Limits.PathBytes)
+			return nil, invalid("archive has more than %d entries or a name longer than %d bytes", s.opt.Limits.Entries, s.opt.Limits.PathBytes)
 		}
 		if err := s.entry(ctx, a, h, tr); err != nil {
 			return nil, fmt.Errorf("%.200q: %w", h.Name, err)
@@ -128,13 +128,13 @@ func (s *Store) ingest(ctx context.Context, r io.Reader) (*tarball, error) {
 	}
 }
 
-// errNoTar says what every reader of rubbish finds.
-var errNoTar = &InvalidError{Err: errors.New("this is no tar, packed or not")}
+// errNoTar is returned for input that is not a tar at all.
+var errNoTar = &InvalidError{Err: errors.New("not a tar archive")}
 
-// asInvalid marks what a reader of untrusted bytes says of them.
+// asInvalid wraps errors that are caused by malformed input in an InvalidError.
 func asInvalid(err error) error {
 	if errors.Is(err, tar.ErrHeader) || errors.Is(err, tar.ErrFieldTooLong) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return &InvalidError{Err: fmt.Errorf("damaged or cut short: %w", err)}
+		return &InvalidError{Err: fmt.Errorf("corrupt or truncated: %w", err)}
 	}
 	return err
 }
@@ -142,7 +142,7 @@ func asInvalid(err error) error {
 func (s *Store) entry(ctx context.Context, a *tarball, h *tar.Header, r io.Reader) (err error) {
 	name := path.Clean(h.Name)
 	if h.Typeflag == tar.TypeSymlink || h.Typeflag == tar.TypeLink {
-		target := h.Linkname // of a hard link: from the top
+		target := h.Linkname // hard links are relative to the archive root
 		if h.Typeflag == tar.TypeSymlink {
 			target = path.Join(path.Dir(name), target)
 		}
@@ -154,18 +154,18 @@ func (s *Store) entry(ctx context.Context, a *tarball, h *tar.Header, r io.Reade
 	}
 	switch name {
 	case ocispec.ImageIndexFile:
-		a.index, err = s.small(r, h.Size)
+		a.index, err = s.readSmall(r, h.Size)
 		return err
 	case "manifest.json":
-		a.manifests, err = s.small(r, h.Size)
+		a.manifests, err = s.readSmall(r, h.Size)
 		return err
 	}
-	want, is := blobDigest(name)
-	if !is && !legacyBlob(name) {
+	want, isLayoutBlob := blobDigest(name)
+	if !isLayoutBlob && !legacyBlob(name) {
 		return nil
 	}
 	if len(a.blobs) >= s.opt.Limits.Entries {
-		return invalid("more than %d blobs", s.opt.Limits.Entries)
+		return invalid("archive has more than %d blobs", s.opt.Limits.Entries)
 	}
 	d, err := s.write(ctx, r, h.Size, want)
 	if err != nil {
@@ -175,7 +175,7 @@ func (s *Store) entry(ctx context.Context, a *tarball, h *tar.Header, r io.Reade
 	return nil
 }
 
-// blobDigest tells the digest that a path in an OCI layout promises.
+// blobDigest returns the digest that a path in an OCI layout implies.
 func blobDigest(name string) (digest.Digest, bool) {
 	hex, ok := strings.CutPrefix(name, "blobs/sha256/")
 	if !ok {
@@ -199,10 +199,10 @@ func legacyBlob(name string) bool {
 	return digest.Digest(name).Validate() == nil
 }
 
-// small reads what must fit into memory.
-func (s *Store) small(r io.Reader, size int64) ([]byte, error) {
+// readSmall reads a file that must fit in memory.
+func (s *Store) readSmall(r io.Reader, size int64) ([]byte, error) {
 	if size > s.opt.Limits.JSONBytes {
-		return nil, invalid("is of %d bytes, %d are allowed", size, s.opt.Limits.JSONBytes)
+		return nil, invalid("file has %d bytes; the limit is %d", size, s.opt.Limits.JSONBytes)
 	}
 	data, err := io.ReadAll(io.LimitReader(r, size))
 	return data, asInvalid(err)

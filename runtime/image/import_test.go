@@ -34,7 +34,7 @@ func TestAnArchiveIsImportedHoweverItIsCompressed(t *testing.T) {
 				t.Fatalf("imported %+v, want skein/demo:v1 as %s", got, d.Digest)
 			}
 			if !s.Has(t.Context(), got[0].Digest) {
-				t.Error("the image is not here after its import")
+				t.Error("Has() = false after Import")
 			}
 			desc, err := s.Resolve(t.Context(), "docker.io/skein/demo:v1")
 			must(t, err)
@@ -42,23 +42,23 @@ func TestAnArchiveIsImportedHoweverItIsCompressed(t *testing.T) {
 				t.Errorf("resolved (-imported +resolved):\n%s", diff)
 			}
 			root := mounted(t, s, "k", desc.Digest)
-			if diff := cmp.Diff(map[string]string{"bin": "dir", "bin/demo": "a program"}, treeOf(t, root)); diff != "" {
+			if diff := cmp.Diff(map[string]string{"bin": "dir", "bin/demo": "a program"}, readDirTree(t, root)); diff != "" {
 				t.Errorf("root (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-// dockerSave writes what docker save wrote before it knew OCI layouts.
+// dockerSave returns an archive in the legacy docker save format, without an OCI layout.
 func dockerSave(t testing.TB, tags []string, layers ...[]byte) []byte {
 	t.Helper()
 	cfg := ocispec.Image{Platform: ocispec.Platform{OS: "linux", Architecture: runtime.GOARCH}, RootFS: ocispec.RootFS{Type: "layers"}}
 	var list []entry
-	m := saved{RepoTags: tags}
+	m := savedImage{RepoTags: tags}
 	for i, l := range layers {
 		cfg.RootFS.DiffIDs = append(cfg.RootFS.DiffIDs, digest.FromBytes(l))
 		name := fmt.Sprintf("%064d/layer.tar", i)
-		if i > 0 && bytes.Equal(l, layers[i-1]) { // a layer that repeats is a link
+		if i > 0 && bytes.Equal(l, layers[i-1]) { // a repeated layer is stored as a link
 			list = append(list, symlink(name, path.Join("..", m.Layers[i-1])))
 		} else {
 			list = append(list, file(path.Dir(name)+"/VERSION", "1.0"), file(path.Dir(name)+"/json", "{}"), file(name, string(l)))
@@ -69,7 +69,7 @@ func dockerSave(t testing.TB, tags []string, layers ...[]byte) []byte {
 	must(t, err)
 	m.Config = digest.FromBytes(data).Encoded() + ".json"
 	list = append(list, file(m.Config, string(data)))
-	data, err = json.Marshal([]saved{m})
+	data, err = json.Marshal([]savedImage{m})
 	must(t, err)
 	return layer(t, append(list, file("manifest.json", string(data)), file("repositories", "{}"))...)
 }
@@ -83,7 +83,7 @@ func TestAnOldDockerSaveIsImportedUnderAllItsTags(t *testing.T) {
 		t.Fatalf("imported %+v, want web:1 and web:latest with one digest", got)
 	}
 	want := map[string]string{"bin": "dir", "bin/demo": "a program", "etc": "dir", "etc/motd": "hi"}
-	if diff := cmp.Diff(want, treeOf(t, mounted(t, s, "k", got[0].Digest))); diff != "" {
+	if diff := cmp.Diff(want, readDirTree(t, mounted(t, s, "k", got[0].Digest))); diff != "" {
 		t.Errorf("root (-want +got):\n%s", diff)
 	}
 	list, err := s.List(t.Context())
@@ -104,11 +104,11 @@ func TestImportWithCompressedLayers(t *testing.T) {
 			})
 			must(t, err)
 			configName := digest.FromBytes(config).String()
-			manifest, err := json.Marshal([]saved{{Config: configName, RepoTags: []string{"web:1"}, Layers: []string{name}}})
+			manifest, err := json.Marshal([]savedImage{{Config: configName, RepoTags: []string{"web:1"}, Layers: []string{name}}})
 			must(t, err)
 			s := open(t, t.TempDir())
 			got := load(t, s, layer(t, file(configName, string(config)), file(name, string(compress(t, hello(t)))), file("manifest.json", string(manifest))))
-			if diff := cmp.Diff(map[string]string{"bin": "dir", "bin/demo": "a program"}, treeOf(t, mounted(t, s, "k", got[0].Digest))); diff != "" {
+			if diff := cmp.Diff(map[string]string{"bin": "dir", "bin/demo": "a program"}, readDirTree(t, mounted(t, s, "k", got[0].Digest))); diff != "" {
 				t.Errorf("root (-want +got):\n%s", diff)
 			}
 		})
@@ -120,27 +120,27 @@ func TestWhenAnImageWasUsedIsKeptToTheHour(t *testing.T) {
 	s := open(t, t.TempDir())
 	archive, _ := simple(t, "web:1", hello(t))
 	load(t, s, archive)
-	when := func() time.Time {
+	usedAt := func() time.Time {
 		list, err := s.List(t.Context())
 		must(t, err)
 		return list[0].Used
 	}
-	began := when()
-	if since := time.Since(began); since < 0 || since > time.Minute {
+	start := usedAt()
+	if since := time.Since(start); since < 0 || since > time.Minute {
 		t.Errorf("a new image was used %v ago", since)
 	}
-	must(t, s.Use(t.Context(), "web:1", began.Add(30*time.Minute)))
-	if got := when(); !got.Equal(began) {
-		t.Errorf("used %v later, half an hour is not worth a write", got.Sub(began))
+	must(t, s.Use(t.Context(), "web:1", start.Add(30*time.Minute)))
+	if got := usedAt(); !got.Equal(start) {
+		t.Errorf("Used advanced by %v, want no update within an hour", got.Sub(start))
 	}
-	for _, later := range []time.Duration{2 * time.Hour, 90 * time.Minute} { // also by a clock that was set back
-		must(t, s.Use(t.Context(), "docker.io/library/web:1", began.Add(later)))
-		if got := when(); !got.Equal(began.Add(later)) {
-			t.Errorf("used %v later, want %v", got.Sub(began), later)
+	for _, later := range []time.Duration{2 * time.Hour, 90 * time.Minute} { // the second value sets the clock back
+		must(t, s.Use(t.Context(), "docker.io/library/web:1", start.Add(later)))
+		if got := usedAt(); !got.Equal(start.Add(later)) {
+			t.Errorf("Used advanced by %v, want %v", got.Sub(start), later)
 		}
 	}
-	if err := s.Use(t.Context(), "nobody:1", began); !errors.Is(err, ErrNotFound) {
-		t.Errorf("a name that is not here: error %v, want %v", err, ErrNotFound)
+	if err := s.Use(t.Context(), "nobody:1", start); !errors.Is(err, ErrNotFound) {
+		t.Errorf("unknown reference: got %v, want %v", err, ErrNotFound)
 	}
 }
 
@@ -166,19 +166,19 @@ func TestANameGoesOverToTheImageImportedLast(t *testing.T) {
 	if desc.Digest != second {
 		t.Errorf("web:1 is %s, want %s", desc.Digest, second)
 	}
-	// Whoever ran the first may go back to it, and has no registry to ask.
-	earlier := "web:1@" + first
+	// A workload may roll back to the first image, which is in no registry.
+	previous := "web:1@" + first
 	for range 2 {
 		must(t, s.Collect(t.Context()))
-		if desc, err := s.Resolve(t.Context(), earlier); err != nil || desc.Digest != first || !s.Has(t.Context(), first) || !s.Has(t.Context(), second) {
-			t.Errorf("after collecting: %s is %s, %v, first here %t, second here %t", earlier, desc.Digest, err, s.Has(t.Context(), first), s.Has(t.Context(), second))
+		if desc, err := s.Resolve(t.Context(), previous); err != nil || desc.Digest != first || !s.Has(t.Context(), first) || !s.Has(t.Context(), second) {
+			t.Errorf("after Collect: %s is %s, %v; Has(first) = %t, Has(second) = %t", previous, desc.Digest, err, s.Has(t.Context(), first), s.Has(t.Context(), second))
 		}
 		load(t, s, two)
 	}
-	must(t, s.Remove(t.Context(), earlier))
+	must(t, s.Remove(t.Context(), previous))
 	must(t, s.Collect(t.Context()))
 	if s.Has(t.Context(), first) || !s.Has(t.Context(), second) {
-		t.Errorf("once the first has no name: first here %t, second here %t, want false, true", s.Has(t.Context(), first), s.Has(t.Context(), second))
+		t.Errorf("after untagging the first image: Has(first) = %t, Has(second) = %t; want false, true", s.Has(t.Context(), first), s.Has(t.Context(), second))
 	}
 }
 
@@ -203,7 +203,7 @@ func TestAnIndexMeansTheImageForThisPlatform(t *testing.T) {
 		t.Fatalf("imported %+v, want the index %s", got, root.Digest)
 	}
 	must(t, s.Collect(t.Context()))
-	if text := treeOf(t, mounted(t, s, "k", got[0].Digest))["bin/demo"]; text != "a program" {
+	if text := readDirTree(t, mounted(t, s, "k", got[0].Digest))["bin/demo"]; text != "a program" {
 		t.Errorf("bin/demo is %q, want this platform's", text)
 	}
 	if !s.Has(t.Context(), theirs.Digest.String()) {
@@ -211,27 +211,27 @@ func TestAnIndexMeansTheImageForThisPlatform(t *testing.T) {
 	}
 }
 
-// Builders write anything into a configuration: what the index says counts, and the only
-// image there is is taken for the one that is meant.
+// The platform in a configuration is unreliable, so the index takes precedence, and a sole image is
+// always accepted.
 func TestWhichPlatformAnImageIsFor(t *testing.T) {
 	t.Parallel()
 	other := "arm64"
 	if runtime.GOARCH == other {
 		other = "amd64"
 	}
-	const refused = "no image for linux/"
-	type one struct{ index, config string } // architectures; of an index "": it does not say
+	const noPlatform = "no image for linux/"
+	type platforms struct{ index, config string } // architectures; index is "" if unspecified
 	tests := map[string]struct {
-		images []one // none in an index: the first alone
+		images []platforms // if alone is set, only the first, without an index
 		alone  bool
-		want   string // in the image's file, or the refusal
+		want   string // contents of the selected image's file, or the error
 	}{
-		"alone and for another by its configuration":            {[]one{{"", other}}, true, "0"},
-		"the index says it is ours and the configuration not":   {[]one{{other, other}, {runtime.GOARCH, other}}, false, "1"},
-		"the only one in an index that does not say":            {[]one{{"", other}}, false, "0"},
-		"the index says nothing and configurations do":          {[]one{{"", other}, {"", runtime.GOARCH}}, false, "1"},
-		"the index says nothing and all configurations another": {[]one{{"", other}, {"", "s390x"}}, false, refused},
-		"the index has others alone":                            {[]one{{other, runtime.GOARCH}}, false, refused},
+		"sole manifest with foreign config": {[]platforms{{"", other}}, true, "0"},
+		"index overrides config":            {[]platforms{{other, other}, {runtime.GOARCH, other}}, false, "1"},
+		"sole entry without platform":       {[]platforms{{"", other}}, false, "0"},
+		"config decides without platforms":  {[]platforms{{"", other}, {"", runtime.GOARCH}}, false, "1"},
+		"all configs foreign":               {[]platforms{{"", other}, {"", "s390x"}}, false, noPlatform},
+		"all index entries foreign":         {[]platforms{{other, runtime.GOARCH}}, false, noPlatform},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -251,15 +251,15 @@ func TestWhichPlatformAnImageIsFor(t *testing.T) {
 			}
 			s := open(t, t.TempDir())
 			list, err := s.Import(t.Context(), bytes.NewReader(b.layout(map[string]ocispec.Descriptor{"some:1": root})))
-			if tt.want == refused {
-				if err == nil || !strings.Contains(err.Error(), refused+runtime.GOARCH) {
-					t.Errorf("got %v, want %s", err, refused)
+			if tt.want == noPlatform {
+				if err == nil || !strings.Contains(err.Error(), noPlatform+runtime.GOARCH) {
+					t.Errorf("got %v, want %s", err, noPlatform)
 				}
 				return
 			}
 			must(t, err)
-			if got := treeOf(t, mounted(t, s, "k", list[0].Digest))["which"]; got != tt.want {
-				t.Errorf("it is image %s, want %s", got, tt.want)
+			if got := readDirTree(t, mounted(t, s, "k", list[0].Digest))["which"]; got != tt.want {
+				t.Errorf("selected image %s, want %s", got, tt.want)
 			}
 		})
 	}
@@ -277,7 +277,7 @@ func TestLayersThatMayNotBeDistributedAreTaken(t *testing.T) {
 		m.Layers[0].MediaType = kind
 		s := open(t, t.TempDir())
 		got := load(t, s, b.layout(map[string]ocispec.Descriptor{"some:1": b.json(m, m.MediaType)}))
-		if text := treeOf(t, mounted(t, s, "k", got[0].Digest))["bin/demo"]; text != "a program" {
+		if text := readDirTree(t, mounted(t, s, "k", got[0].Digest))["bin/demo"]; text != "a program" {
 			t.Errorf("%s: bin/demo is %q", kind, text)
 		}
 	}
@@ -286,82 +286,82 @@ func TestLayersThatMayNotBeDistributedAreTaken(t *testing.T) {
 func TestArchivesThatAreRefused(t *testing.T) {
 	t.Parallel()
 	good, _ := simple(t, "web:1", hello(t))
-	spoiled := func(change func(*builder, *ocispec.Descriptor)) []byte {
+	modified := func(change func(*builder, *ocispec.Descriptor)) []byte {
 		b := newBuilder(t)
 		d := b.image(runtime.GOARCH, gz, nil, hello(t))
 		change(b, &d)
 		return b.layout(map[string]ocispec.Descriptor{"web:1": d})
 	}
 	document := func(v any) []byte {
-		return spoiled(func(b *builder, d *ocispec.Descriptor) { *d = b.json(v, ocispec.MediaTypeImageManifest) })
+		return modified(func(b *builder, d *ocispec.Descriptor) { *d = b.json(v, ocispec.MediaTypeImageManifest) })
 	}
 	nameless := newBuilder(t)
 	tests := map[string]struct {
 		archive []byte
 		want    string
 	}{
-		"nothing":                    {nil, "no archive of images"},
-		"text":                       {[]byte(strings.Repeat("this is no tar ", 100)), "this is no tar"},
-		"text in gzip":               {gz(t, []byte(strings.Repeat("this is no tar ", 100))), "this is no tar"},
-		"a few letters":              {[]byte("hello"), "this is no tar"},
-		"another tar":                {layer(t, file("README", "hi")), "no archive of images"},
-		"cut short":                  {good[:len(good)/2+100], "damaged or cut short"},
-		"cut short in gzip":          {gz(t, good)[:500], "unexpected EOF"},
-		"damaged at its end in gzip": {append(gz(t, good)[:len(gz(t, good))-8], "checksum"...), "unpack: gzip: invalid checksum"},
+		"empty":             {nil, "not an image archive"},
+		"text":              {[]byte(strings.Repeat("this is no tar ", 100)), "not a tar archive"},
+		"gzipped text":      {gz(t, []byte(strings.Repeat("this is no tar ", 100))), "not a tar archive"},
+		"short text":        {[]byte("hello"), "not a tar archive"},
+		"unrelated tar":     {layer(t, file("README", "hi")), "not an image archive"},
+		"truncated":         {good[:len(good)/2+100], "corrupt or truncated"},
+		"truncated gzip":    {gz(t, good)[:500], "unexpected EOF"},
+		"bad gzip checksum": {append(gz(t, good)[:len(gz(t, good))-8], "checksum"...), "decompress: gzip: invalid checksum"},
 		"no name": {func() []byte {
 			nameless.image(runtime.GOARCH, gz, nil, hello(t))
 			return nameless.layout(nil)
-		}(), "names none of its images"},
-		"damaged blob": {spoiled(func(b *builder, _ *ocispec.Descriptor) {
+		}(), "has no tagged images"},
+		"corrupt blob": {modified(func(b *builder, _ *ocispec.Descriptor) {
 			for d := range b.blobs {
 				b.blobs[d] = append(b.blobs[d], ' ')
 			}
-		}), "is damaged"},
-		"missing blob": {spoiled(func(b *builder, d *ocispec.Descriptor) { delete(b.blobs, d.Digest) }), "lacks a part"},
+		}), "is corrupt"},
+		"missing blob": {modified(func(b *builder, d *ocispec.Descriptor) { delete(b.blobs, d.Digest) }), "archive is incomplete"},
 		"both an index and a manifest": {
 			document(map[string]any{"schemaVersion": 2, "manifests": []any{}, "config": map[string]any{}}),
-			"something of both",
+			"mixes the fields",
 		},
-		"an older manifest": {document(map[string]any{"schemaVersion": 1}), "schema version 2"},
-		"a strange layer": {document(map[string]any{
+		"schema version 1": {document(map[string]any{"schemaVersion": 1}), "schema version must be 2"},
+		"unknown layer type": {document(map[string]any{
 			"schemaVersion": 2, "config": ocispec.Descriptor{Digest: digest.FromString("c")},
 			"layers": []any{ocispec.Descriptor{MediaType: "application/x-sh", Digest: digest.FromString("x")}},
-		}), "no layer"},
-		"a digest that is a path": {document(map[string]any{
+		}), "not a container image layer"},
+		"path as digest": {document(map[string]any{
 			"schemaVersion": 2,
 			"config":        map[string]any{"digest": "sha256:../../../etc/passwd"}, "layers": []any{},
-		}), "is no digest"},
+		}), "invalid digest"},
 		"too many layers": {document(map[string]any{
 			"schemaVersion": 2, "config": ocispec.Descriptor{Digest: digest.FromString("c")},
 			"layers": make([]ocispec.Descriptor, 200),
 		}), "200 layers"},
-		"a huge claim": {document(map[string]any{
+		"huge declared size": {document(map[string]any{
 			"schemaVersion": 2,
 			"config":        ocispec.Descriptor{Digest: digest.FromString("c"), Size: 1 << 50},
-		}), "claims"},
-		"huge JSON": {spoiled(func(b *builder, d *ocispec.Descriptor) {
+		}), "declared size"},
+		"huge JSON": {modified(func(b *builder, d *ocispec.Descriptor) {
 			*d = b.add([]byte(strings.Repeat(" ", 5<<20)), ocispec.MediaTypeImageManifest)
-		}), "5242880 bytes, 4194304 are allowed"},
-		"docker save without a layer": {layer(t, file("manifest.json", `[{"Config":"c.json","RepoTags":["a:1"],"Layers":["../../etc/shadow"]}]`), file("c.json", "{}")), "lacks"},
-		"a bad name":                  {spoiledName(t, "../../etc/passwd"), "no reference"},
+		}), "5242880 bytes; the limit is 4194304"},
+		"docker save without a layer": {layer(t, file("manifest.json", `[{"Config":"c.json","RepoTags":["a:1"],"Layers":["../../etc/shadow"]}]`), file("c.json", "{}")), "archive is missing"},
+		"invalid name":                {archiveWithName(t, "../../etc/passwd"), "invalid image reference"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			s := open(t, t.TempDir())
 			_, err := s.Import(t.Context(), bytes.NewReader(tt.archive))
-			var refused *InvalidError
-			if !errors.As(err, &refused) || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got error %v, want an InvalidError that says %q", err, tt.want)
+			var invalidErr *InvalidError
+			if !errors.As(err, &invalidErr) || !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("got error %v, want an InvalidError containing %q", err, tt.want)
 			}
 			must(t, s.Collect(t.Context()))
-			if left := blobsOf(t, s); len(left) > 0 {
-				t.Errorf("left of a refused archive: %v", left)
+			if left := blobFiles(t, s); len(left) > 0 {
+				t.Errorf("blobs left by a rejected archive: %v", left)
 			}
 		})
 	}
 }
 
-func spoiledName(t testing.TB, name string) []byte {
+func archiveWithName(t testing.TB, name string) []byte {
 	b := newBuilder(t)
 	return b.layout(map[string]ocispec.Descriptor{name: b.image(runtime.GOARCH, gz, nil, hello(t))})
 }
@@ -370,23 +370,23 @@ func TestAnArchiveOfTooMuchIsRefusedWhileItComes(t *testing.T) {
 	t.Parallel()
 	s := open(t, t.TempDir(), func(o *Options) { o.Limits.ImageBytes = 1 << 20 })
 	_, err := s.Import(t.Context(), io.LimitReader(zeros{}, 1<<40))
-	var refused *InvalidError
-	if !errors.As(err, &refused) {
-		t.Errorf("a terabyte of zeros: error %v, want an InvalidError", err)
+	var invalidErr *InvalidError
+	if !errors.As(err, &invalidErr) {
+		t.Errorf("1 TiB of zeros: got %v, want an InvalidError", err)
 	}
 	bomb := gz(t, layer(t, entry{Name: "blobs/sha256/" + strings.Repeat("0", 64), Typeflag: '0', Size: 2 << 20, PAXRecords: map[string]string{"SKEIN.text": strings.Repeat("\x00", 2<<20)}}))
-	if _, err = s.Import(t.Context(), bytes.NewReader(bomb)); !errors.As(err, &refused) || !strings.Contains(err.Error(), "unpacks to more") {
-		t.Errorf("a bomb: error %v, want an InvalidError", err)
+	if _, err = s.Import(t.Context(), bytes.NewReader(bomb)); !errors.As(err, &invalidErr) || !strings.Contains(err.Error(), "unpacked size exceeds") {
+		t.Errorf("compression bomb: got %v, want an InvalidError", err)
 	}
 	few := open(t, t.TempDir(), func(o *Options) { o.Limits.Entries = 10 })
 	if _, err := few.Import(t.Context(), bytes.NewReader(layer(t, make([]entry, 0)...))); err == nil {
-		t.Error("an empty archive was taken")
+		t.Error("an empty archive was accepted")
 	}
 	var many []entry
 	for i := range 11 {
 		many = append(many, dir(fmt.Sprint("d", i)))
 	}
-	if _, err := few.Import(t.Context(), bytes.NewReader(layer(t, many...))); !errors.As(err, &refused) || !strings.Contains(err.Error(), "more than 10 entries") {
+	if _, err := few.Import(t.Context(), bytes.NewReader(layer(t, many...))); !errors.As(err, &invalidErr) || !strings.Contains(err.Error(), "more than 10 entries") {
 		t.Errorf("eleven entries: error %v", err)
 	}
 }

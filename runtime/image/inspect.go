@@ -20,9 +20,9 @@ type Healthcheck struct {
 	Retries       int64
 }
 
-// Inspect returns the configuration of an image for this node's platform, and its HEALTHCHECK, which
-// may be nil. It reads the manifests and the configuration from the store or from from, and fetches
-// no layers.
+// Inspect returns the configuration of an image for this node's platform, and its HEALTHCHECK,
+// which may be nil. It reads the manifests and the configuration from the store or the Fetcher, and
+// downloads no layers.
 func (s *Store) Inspect(ctx context.Context, desc Descriptor, from Fetcher) (Config, *Healthcheck, error) {
 	root, err := parseDigest(desc.Digest)
 	if err != nil {

@@ -16,16 +16,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// integrityForm begins a sum, so that another way to make them is told apart.
-const integrityForm = "1:"
+// checksumVersion prefixes each checksum, so that the algorithm can change.
+const checksumVersion = "1:"
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// integrityOf says in one line what a folder holds: names, kinds, modes, owners, sizes,
-// links, extended attributes, and the CRC-32C of what files contain. It finds what
-// a disk has lost, and is no defence against who can write there: only root can.
-func integrityOf(dir string) (string, error) {
-	out := integrityHash{all: sha256.New(), buf: make([]byte, 128<<10)}
+// checksumDir returns a checksum of a directory tree. It covers names, file types, modes, owners,
+// sizes, links, extended attributes and the CRC-32C of file contents. It detects data loss on disk
+// but not tampering; only root can write to the directory.
+func checksumDir(dir string) (string, error) {
+	out := dirHasher{digest: sha256.New(), buf: make([]byte, 128<<10)}
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -35,15 +35,15 @@ func integrityOf(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return integrityForm + hex.EncodeToString(out.all.Sum(nil)), nil
+	return checksumVersion + hex.EncodeToString(out.digest.Sum(nil)), nil
 }
 
-type integrityHash struct {
-	all hash.Hash
-	buf []byte
+type dirHasher struct {
+	digest hash.Hash
+	buf    []byte
 }
 
-func (s *integrityHash) add(path, name string) error {
+func (s *dirHasher) add(path, name string) error {
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err != nil {
 		return &fs.PathError{Op: "lstat", Path: path, Err: err}
@@ -51,31 +51,31 @@ func (s *integrityHash) add(path, name string) error {
 	kind := st.Mode & unix.S_IFMT
 	size, links := st.Size, st.Nlink
 	if kind == unix.S_IFDIR {
-		size, links = 0, 0 // the file system's own business
+		size, links = 0, 0 // these depend on the filesystem
 	}
-	fmt.Fprintf(s.all, "%q %o %d %d %d %d %d", name, st.Mode, st.Uid, st.Gid, size, links, st.Rdev)
+	fmt.Fprintf(s.digest, "%q %o %d %d %d %d %d", name, st.Mode, st.Uid, st.Gid, size, links, st.Rdev)
 	switch kind {
 	case unix.S_IFLNK:
-		to, err := os.Readlink(path)
+		target, err := os.Readlink(path)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(s.all, " %q", to)
+		fmt.Fprintf(s.digest, " %q", target)
 	case unix.S_IFREG:
 		sum, err := s.content(path)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(s.all, " %08x", sum)
+		fmt.Fprintf(s.digest, " %08x", sum)
 	}
 	if err := s.attributes(path); err != nil {
 		return err
 	}
-	s.all.Write([]byte{'\n'})
+	s.digest.Write([]byte{'\n'})
 	return nil
 }
 
-func (s *integrityHash) content(path string) (uint32, error) {
+func (s *dirHasher) content(path string) (uint32, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NOATIME, 0)
 	if err != nil {
 		return 0, err
@@ -94,9 +94,9 @@ func (s *integrityHash) content(path string) (uint32, error) {
 	}
 }
 
-// attributes adds the extended ones, in order. Those of the machine's own security
-// module are its to change.
-func (s *integrityHash) attributes(path string) error {
+// attributes adds the sorted extended attributes, except those that the host's security modules may
+// change.
+func (s *dirHasher) attributes(path string) error {
 	n, err := unix.Llistxattr(path, s.buf)
 	if err == unix.ENOTSUP {
 		return nil
@@ -119,7 +119,7 @@ func (s *integrityHash) attributes(path string) error {
 		if err != nil {
 			return &fs.PathError{Op: "lgetxattr", Path: path, Err: err}
 		}
-		fmt.Fprintf(s.all, " %q=%x", name, s.buf[:n])
+		fmt.Fprintf(s.digest, " %q=%x", name, s.buf[:n])
 	}
 	return nil
 }

@@ -13,16 +13,16 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A naming is a name that an archive gives to an image.
-type naming struct {
-	name string // in full
+// namedImage is a reference that an archive assigns to an image.
+type namedImage struct {
+	name string // fully qualified
 	root digest.Digest
 }
 
-// interpret finds the names in an archive. An archive that speaks both ways, as
-// docker save does now, is believed as an OCI layout, if that gives names.
-func (s *Store) interpret(ctx context.Context, a *tarball) ([]naming, error) {
-	var named []naming
+// interpret returns the references in an archive. If the archive has both formats, as current
+// docker save output does, the OCI layout takes precedence, provided that it names any image.
+func (s *Store) interpret(ctx context.Context, a *tarball) ([]namedImage, error) {
+	var named []namedImage
 	var err error
 	if a.index != nil {
 		if named, err = s.fromLayout(a); err != nil {
@@ -36,26 +36,26 @@ func (s *Store) interpret(ctx context.Context, a *tarball) ([]naming, error) {
 	}
 	switch {
 	case a.index == nil && a.manifests == nil:
-		return nil, invalid("no archive of images: neither index.json of an OCI layout nor manifest.json of docker save is in it")
+		return nil, invalid("not an image archive: it has neither index.json (OCI layout) nor manifest.json (docker save)")
 	case len(named) == 0:
-		return nil, invalid("the archive names none of its images: save them by name, as in \"docker save NAME:TAG\"")
+		return nil, invalid(`the archive has no tagged images; save them by name, as in "docker save NAME:TAG"`)
 	}
 	return named, nil
 }
 
-func (s *Store) fromLayout(a *tarball) ([]naming, error) {
+func (s *Store) fromLayout(a *tarball) ([]namedImage, error) {
 	doc, err := parseDocument(a.index, s.opt.Limits)
 	if err != nil {
 		return nil, err
 	}
 	if !doc.isIndex() {
-		return nil, invalid("is no index")
+		return nil, invalid("not an image index")
 	}
-	var named []naming
+	var named []namedImage
 	for _, m := range doc.Manifests {
 		ref := m.Annotations[images.AnnotationImageName]
 		if tag := m.Annotations[ocispec.AnnotationRefName]; ref == "" && strings.ContainsAny(tag, "/:") {
-			ref = tag // a tag alone names nothing; some write it in full
+			ref = tag // usually a bare tag, but some tools write the full reference
 		}
 		if ref == "" {
 			continue
@@ -64,44 +64,44 @@ func (s *Store) fromLayout(a *tarball) ([]naming, error) {
 		if err != nil {
 			return nil, err
 		}
-		named = append(named, naming{name: name, root: m.Digest})
+		named = append(named, namedImage{name: name, root: m.Digest})
 	}
 	return named, nil
 }
 
-// tagged returns the full form of a name under which an image can be kept.
+// tagged returns the fully qualified form of ref, which must not have a digest.
 func tagged(ref string) (string, error) {
 	named, err := parse(ref)
 	if err != nil {
 		return "", err
 	}
 	if _, pinned := named.(reference.Digested); pinned {
-		return "", invalid("%q names an image by its digest, which is no name of its own", ref)
+		return "", invalid("%q has a digest; use a name and tag instead", ref)
 	}
 	return named.String(), nil
 }
 
-// saved is one image in the manifest.json of docker save.
-type saved struct {
+// savedImage is one entry in the manifest.json of docker save.
+type savedImage struct {
 	Config   string
 	RepoTags []string
 	Layers   []string
 }
 
-func (s *Store) fromDocker(ctx context.Context, a *tarball) ([]naming, error) {
-	var list []saved
+func (s *Store) fromDocker(ctx context.Context, a *tarball) ([]namedImage, error) {
+	var list []savedImage
 	if err := json.Unmarshal(a.manifests, &list); err != nil {
 		return nil, &InvalidError{Err: err}
 	}
 	if len(list) > s.opt.Limits.Manifests {
-		return nil, invalid("%d images, %d are allowed", len(list), s.opt.Limits.Manifests)
+		return nil, invalid("archive has %d images; the limit is %d", len(list), s.opt.Limits.Manifests)
 	}
-	var named []naming
+	var named []namedImage
 	for _, img := range list {
 		if len(img.RepoTags) == 0 {
 			continue
 		}
-		root, err := s.manifestOf(ctx, a, img)
+		root, err := s.writeManifest(ctx, a, img)
 		if err != nil {
 			return nil, err
 		}
@@ -110,17 +110,17 @@ func (s *Store) fromDocker(ctx context.Context, a *tarball) ([]naming, error) {
 			if err != nil {
 				return nil, err
 			}
-			named = append(named, naming{name: name, root: root})
+			named = append(named, namedImage{name: name, root: root})
 		}
 	}
 	return named, nil
 }
 
-// manifestOf writes the manifest that docker save leaves out. Equal images get
-// equal manifests, whoever imports them.
-func (s *Store) manifestOf(ctx context.Context, a *tarball, img saved) (digest.Digest, error) {
+// writeManifest stores the manifest that docker save omits. It is deterministic, so an image gets
+// the same digest on every node.
+func (s *Store) writeManifest(ctx context.Context, a *tarball, img savedImage) (digest.Digest, error) {
 	if len(img.Layers) > s.opt.Limits.Layers {
-		return "", invalid("image of %d layers, %d are allowed", len(img.Layers), s.opt.Limits.Layers)
+		return "", invalid("image has %d layers; the limit is %d", len(img.Layers), s.opt.Limits.Layers)
 	}
 	config, err := a.blob(img.Config)
 	if err != nil {
@@ -145,7 +145,7 @@ func (s *Store) manifestOf(ctx context.Context, a *tarball, img saved) (digest.D
 	return s.writeJSON(ctx, data)
 }
 
-// blob finds a path of the archive, through one link at most.
+// blob looks up a path in the archive, following at most one link.
 func (a *tarball) blob(name string) (ocispec.Descriptor, error) {
 	name = path.Clean(name)
 	d, ok := a.blobs[name]
@@ -153,7 +153,7 @@ func (a *tarball) blob(name string) (ocispec.Descriptor, error) {
 		d, ok = a.blobs[a.links[name]]
 	}
 	if !ok {
-		return d, invalid("the archive lacks %.200q", name)
+		return d, invalid("archive is missing %.200q", name)
 	}
 	return d, nil
 }
@@ -166,7 +166,7 @@ func (s *Store) layerType(ctx context.Context, d ocispec.Descriptor) (string, er
 	defer blob.Close()
 	head := make([]byte, min(size, magicBytes))
 	if _, err := blob.ReadAt(head, 0); err != nil && int64(len(head)) < size {
-		return "", fmt.Errorf("look at layer %s: %w", d.Digest, err)
+		return "", fmt.Errorf("read layer %s: %w", d.Digest, err)
 	}
 	return detect(head).mediaType(), nil
 }

@@ -5,35 +5,35 @@ import (
 	"sync"
 )
 
-// keyed lets one caller at a time through for each key. It is for work that a
-// second caller will find done: whoever waited looks again.
-type keyed struct {
+// keyedMutex is a set of mutexes, one per key. It is used to avoid duplicate work: a caller that
+// had to wait checks whether the work is already done.
+type keyedMutex struct {
 	mu   sync.Mutex
 	held map[string]chan struct{}
 }
 
-// lock waits for its turn, or returns ctx's error.
-func (k *keyed) lock(ctx context.Context, key string) (unlock func(), err error) {
+// lock acquires the mutex for key, or returns the error of ctx.
+func (k *keyedMutex) lock(ctx context.Context, key string) (unlock func(), err error) {
 	for {
 		k.mu.Lock()
-		before, busy := k.held[key]
+		released, busy := k.held[key]
 		if !busy {
-			mine := make(chan struct{})
+			done := make(chan struct{})
 			if k.held == nil {
 				k.held = make(map[string]chan struct{})
 			}
-			k.held[key] = mine
+			k.held[key] = done
 			k.mu.Unlock()
 			return func() {
 				k.mu.Lock()
 				delete(k.held, key)
 				k.mu.Unlock()
-				close(mine)
+				close(done)
 			}, nil
 		}
 		k.mu.Unlock()
 		select {
-		case <-before:
+		case <-released:
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

@@ -19,22 +19,23 @@ import (
 	"time"
 )
 
-// fetchVerb makes the test's program one that fetches an image and makes a root of
-// it, until it is killed: with a store's folder, a server's address and a digest.
-const fetchVerb = "fetch-and-mount"
+// fetchSubcommand makes the test binary fetch an image and create a root filesystem from it, so
+// that a test can kill it midway. Its arguments are the store directory, the server URL and a
+// digest.
+const fetchSubcommand = "fetch-and-mount"
 
 func fetchMain(args []string) int {
 	self, err := os.Executable()
 	if err != nil {
 		return 2
 	}
-	s, err := Open(Options{Dir: args[0], UnpackCommand: []string{"/usr/bin/env", "GORACE=atexit_sleep_ms=0", self, unpackVerb}, Logger: slog.New(slog.DiscardHandler)})
+	s, err := Open(Options{Dir: args[0], UnpackCommand: []string{"/usr/bin/env", "GORACE=atexit_sleep_ms=0", self, unpackSubcommand}, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 2
 	}
 	ctx := context.Background()
-	err = s.Fetch(ctx, "web:1", Descriptor{Digest: args[2]}, server(args[1]), nil)
+	err = s.Fetch(ctx, "web:1", Descriptor{Digest: args[2]}, httpPeer(args[1]), nil)
 	if err == nil {
 		_, err = s.Mounts(ctx, "root", args[2])
 	}
@@ -45,10 +46,10 @@ func fetchMain(args []string) int {
 	return 0
 }
 
-// server is a peer that is reached by http.
-type server string
+// httpPeer is a Fetcher that downloads from the server at this URL.
+type httpPeer string
 
-func (s server) Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadCloser, error) {
+func (s httpPeer) Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, string(s)+"/"+d.Digest+"/"+strconv.FormatInt(offset, 10), nil)
 	if err != nil {
 		return nil, err
@@ -64,16 +65,16 @@ func (s server) Blob(ctx context.Context, d Descriptor, offset int64) (io.ReadCl
 	return res.Body, nil
 }
 
-// killer counts what a store gives, and kills who takes it after so many bytes.
-type killer struct {
+// killingWriter calls kill once a given number of bytes has been written.
+type killingWriter struct {
 	http.ResponseWriter
-	left *atomic.Int64
-	kill func()
+	remaining *atomic.Int64
+	kill      func()
 }
 
-func (k killer) Write(p []byte) (int, error) {
+func (k killingWriter) Write(p []byte) (int, error) {
 	n, err := k.ResponseWriter.Write(p)
-	if k.left.Add(-int64(n)) <= 0 {
+	if k.remaining.Add(-int64(n)) <= 0 {
 		if f, ok := k.ResponseWriter.(http.Flusher); ok {
 			f.Flush()
 		}
@@ -82,13 +83,14 @@ func (k killer) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// killedAfter has a process pull from a store and kills it, and tells whether it
-// was killed before it had ended.
+// killedAfter starts a process that pulls from a store, and kills it the given time after it has
+// been served the given number of bytes. It reports whether the process was killed before it
+// finished.
 func killedAfter(t *testing.T, from *Store, dir, digest string, bytes int64, after time.Duration) bool {
 	t.Helper()
-	var left atomic.Int64
-	left.Store(bytes)
-	enough := make(chan struct{}, 100)
+	var remaining atomic.Int64
+	remaining.Store(bytes)
+	reached := make(chan struct{}, 100)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		parts := strings.Split(strings.Trim(r.URL.Path, "/"), "/")
 		offset, _ := strconv.ParseInt(parts[1], 10, 64)
@@ -98,45 +100,46 @@ func killedAfter(t *testing.T, from *Store, dir, digest string, bytes int64, aft
 			return
 		}
 		defer blob.Close()
-		_, _ = io.Copy(killer{w, &left, func() {
+		_, _ = io.Copy(killingWriter{w, &remaining, func() {
 			select {
-			case enough <- struct{}{}:
+			case reached <- struct{}{}:
 			default:
 			}
-		}}, io.NewSectionReader(blob, offset, size-offset)) // who takes it may be dead
+		}}, io.NewSectionReader(blob, offset, size-offset)) // the client may have been killed
 	}))
 	defer srv.Close()
 	self, err := os.Executable()
 	must(t, err)
-	cmd := exec.Command(self, fetchVerb, dir, srv.URL, digest)
+	cmd := exec.Command(self, fetchSubcommand, dir, srv.URL, digest)
 	must(t, cmd.Start())
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
 	select {
-	case <-enough:
-	case err := <-ended:
-		// On a busy machine the process can finish before this goroutine runs.
+	case <-reached:
+	case err := <-exited:
+		// On a busy host the process can finish before this goroutine runs.
 		srv.Close() // waits for the handlers, which count the bytes
-		if err != nil || left.Load() > 0 {
-			t.Fatalf("it ended before it was killed: %v", err)
+		if err != nil || remaining.Load() > 0 {
+			t.Fatalf("the process exited before it was killed: %v", err)
 		}
 		return false
 	case <-time.After(30 * time.Second):
-		t.Fatal("nothing was asked for")
+		t.Fatal("timed out waiting for requests")
 	}
 	timer := time.NewTimer(after)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
 		_ = cmd.Process.Kill()
-		return <-ended != nil
-	case err := <-ended:
+		return <-exited != nil
+	case err := <-exited:
 		must(t, err)
 		return false
 	}
 }
 
-// Killed between making a snapshot's folder and writing its record.
+// Simulates a process that was killed after creating a snapshot's directory but before writing its
+// record.
 func TestAFolderWithoutARecordIsInNobodysWay(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An inspector looks at every entry of a layer before anything is made of it.
-type inspector struct {
+// validator checks each entry of a layer before it is unpacked.
+type validator struct {
 	limits Limits
-	root   string // where the layer goes
+	root   string // target directory
 	n      int
-	names  int64 // bytes of names, links and attributes
-	bytes  int64 // of files, holes and all
+	names  int64 // total bytes of names, links and attributes
+	bytes  int64 // total file size, including holes
 }
 
 const (
@@ -24,10 +24,10 @@ const (
 	maxXattrs = 64
 )
 
-// entry refuses what a layer has no business to hold. It is called with the
-// name cleaned; that a name or a link leads out of the root is harmless, as the
-// applier keeps both inside, and there is nothing outside.
-func (i *inspector) entry(h *tar.Header) (bool, error) {
+// entry rejects entries that are unsafe or exceed the limits. h.Name has already been cleaned. A
+// name or link that points outside the root is harmless: the applier confines both to the root, and
+// the process can see nothing else.
+func (i *validator) entry(h *tar.Header) (bool, error) {
 	i.n++
 	i.names += int64(len(h.Name) + len(h.Linkname))
 	for k, v := range h.PAXRecords {
@@ -35,41 +35,40 @@ func (i *inspector) entry(h *tar.Header) (bool, error) {
 	}
 	switch {
 	case i.n > i.limits.Entries:
-		return false, invalid("more than %d entries", i.limits.Entries)
+		return false, invalid("layer has more than %d entries", i.limits.Entries)
 	case i.names > i.limits.NameBytes:
-		return false, invalid("more than %d bytes of names and attributes", i.limits.NameBytes)
+		return false, invalid("layer has more than %d bytes of names and attributes", i.limits.NameBytes)
 	case h.Typeflag == tar.TypeXGlobalHeader:
-		return false, nil // notes about the tar itself
+		return false, nil // metadata about the tar itself
 	case len(h.Name) > i.limits.PathBytes || len(h.Linkname) > i.limits.PathBytes:
-		return false, invalid("a name of more than %d bytes", i.limits.PathBytes)
+		return false, invalid("name is longer than %d bytes", i.limits.PathBytes)
 	case strings.ContainsRune(h.Name+h.Linkname, 0):
-		return false, invalid("%.200q: a zero byte in a name", h.Name)
+		return false, invalid("%.200q: name contains a NUL byte", h.Name)
 	case h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock:
-		return false, invalid("%.200q: device nodes are refused", h.Name)
+		return false, invalid("%.200q: device nodes are not allowed", h.Name)
 	case h.Uid < 0 || h.Gid < 0 || int64(h.Uid) > 1<<31 || int64(h.Gid) > 1<<31:
-		return false, invalid("%.200q: owner %d:%d", h.Name, h.Uid, h.Gid)
+		return false, invalid("%.200q: invalid owner %d:%d", h.Name, h.Uid, h.Gid)
 	}
-	if err := whiteoutName(path.Base(h.Name)); err != nil {
+	if err := checkWhiteout(path.Base(h.Name)); err != nil {
 		return false, err
 	}
-	if err := attributes(h); err != nil {
+	if err := checkXattrs(h); err != nil {
 		return false, err
 	}
-	return true, i.fit(h)
+	return true, i.checkSize(h)
 }
 
-// whiteoutName refuses a whiteout of "." or "..": the parent of the root has
-// been deleted that way.
-func whiteoutName(base string) error {
-	if hides, ok := strings.CutPrefix(base, whiteout); ok && (hides == "" || hides == "." || hides == "..") {
-		return invalid("%q: no name to hide", base)
+// checkWhiteout rejects a whiteout of "", "." or "..", which could delete the parent of the root.
+func checkWhiteout(base string) error {
+	if target, ok := strings.CutPrefix(base, whiteout); ok && (target == "" || target == "." || target == "..") {
+		return invalid("%q: invalid whiteout", base)
 	}
 	return nil
 }
 
-// attributes refuses those that overlay reads as its own orders: where to look
-// for a folder or a file's content.
-func attributes(h *tar.Header) error {
+// checkXattrs rejects extended attributes that overlayfs interprets, because they can redirect a
+// directory or a file's contents.
+func checkXattrs(h *tar.Header) error {
 	n := 0
 	for k := range h.PAXRecords {
 		name, ok := strings.CutPrefix(k, paxXattr)
@@ -77,31 +76,31 @@ func attributes(h *tar.Header) error {
 			continue
 		}
 		if n++; n > maxXattrs {
-			return invalid("%.200q: more than %d attributes", h.Name, maxXattrs)
+			return invalid("%.200q: more than %d extended attributes", h.Name, maxXattrs)
 		}
 		if strings.HasPrefix(name, "trusted.") || strings.HasPrefix(name, "user.overlay.") {
-			return invalid("%.200q: attribute %.80q is refused", h.Name, name)
+			return invalid("%.200q: extended attribute %.80q is not allowed", h.Name, name)
 		}
 	}
 	return nil
 }
 
-// fit checks that a file may be written. The size counts that the header
-// claims, as a sparse one writes more than comes in.
-func (i *inspector) fit(h *tar.Header) error {
+// checkSize checks that a file fits within the limits and on the disk. It uses the size in the
+// header, because a sparse file expands to more bytes than the tar contains.
+func (i *validator) checkSize(h *tar.Header) error {
 	if h.Size < 0 || h.Size > i.limits.UnpackedBytes-i.bytes {
-		return invalid("unpacks to more than the %d bytes that are allowed", i.limits.UnpackedBytes)
+		return invalid("unpacked size exceeds the limit of %d bytes", i.limits.UnpackedBytes)
 	}
 	i.bytes += h.Size
-	return i.limits.room(i.root, h.Size)
+	return i.limits.checkSpace(i.root, h.Size)
 }
 
-// blame tells the layer's faults from the machine's.
-func blame(err error) error {
-	var bad *InvalidError
-	var room *SpaceError
+// classifyError wraps err in an InvalidError unless it is caused by the host rather than the layer.
+func classifyError(err error) error {
+	var invalidErr *InvalidError
+	var spaceErr *SpaceError
 	switch {
-	case errors.As(err, &bad), errors.As(err, &room):
+	case errors.As(err, &invalidErr), errors.As(err, &spaceErr):
 		return err
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT), errors.Is(err, unix.EIO),
 		errors.Is(err, unix.EROFS), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.EMFILE):

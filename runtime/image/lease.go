@@ -9,31 +9,31 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// lease protects from garbage collection what is made or held with the
-// returned context, until release.
+// lease returns a context that protects the resources created or held with it from garbage
+// collection until release is called.
 func (s *Store) lease(ctx context.Context) (_ context.Context, release func(), err error) {
 	l, err := s.leases.Create(ctx, leases.WithRandomID())
 	if err != nil {
-		return nil, nil, fmt.Errorf("take a lease: %w", err)
+		return nil, nil, fmt.Errorf("create lease: %w", err)
 	}
 	return leases.WithLease(ctx, l.ID), func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockWait)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockTimeout)
 		defer cancel()
 		if err := s.leases.Delete(ctx, l); err != nil && !errdefs.IsNotFound(err) {
-			s.log.Warn("lease of the image store stays until the next start", "err", err)
+			s.log.Warn("cannot delete image store lease; it remains until the next start", "err", err)
 		}
 	}, nil
 }
 
-// held returns ctx with the lease of another context.
-func held(ctx, of context.Context) context.Context {
-	if id, ok := leases.FromContext(of); ok {
+// withLeaseFrom returns ctx with the lease of another context.
+func withLeaseFrom(ctx, leased context.Context) context.Context {
+	if id, ok := leases.FromContext(leased); ok {
 		return leases.WithLease(ctx, id)
 	}
 	return ctx
 }
 
-// holdBlob puts a blob under ctx's lease and tells whether it is there.
+// holdBlob adds a blob to the lease of ctx and reports whether the blob exists.
 func (s *Store) holdBlob(ctx context.Context, d digest.Digest) (bool, error) {
 	if err := s.forgetIfLost(ctx, d); err != nil {
 		return false, err
@@ -44,7 +44,7 @@ func (s *Store) holdBlob(ctx context.Context, d digest.Digest) (bool, error) {
 	})
 }
 
-// holdSnapshot does so with a snapshot.
+// holdSnapshot is like holdBlob for a snapshot.
 func (s *Store) holdSnapshot(ctx context.Context, name string) (bool, error) {
 	return s.hold(ctx, leases.Resource{ID: name, Type: "snapshots/" + snapshotter}, func() error {
 		_, err := s.snapshots.Stat(ctx, name)
@@ -52,18 +52,19 @@ func (s *Store) holdSnapshot(ctx context.Context, name string) (bool, error) {
 	})
 }
 
-// hold looks twice, as what it looks for may go just before it is held.
-func (s *Store) hold(ctx context.Context, r leases.Resource, look func() error) (bool, error) {
-	err := look()
+// hold adds a resource to the lease of ctx. It calls stat again afterwards, because the resource
+// may have been collected just before it was added.
+func (s *Store) hold(ctx context.Context, r leases.Resource, stat func() error) (bool, error) {
+	err := stat()
 	if err == nil {
 		id, ok := leases.FromContext(ctx)
 		if !ok {
 			panic("hold without a lease")
 		}
 		if err := s.leases.AddResource(ctx, leases.Lease{ID: id}, r); err != nil {
-			return false, fmt.Errorf("hold %s: %w", r.ID, err)
+			return false, fmt.Errorf("add %s to lease: %w", r.ID, err)
 		}
-		err = look()
+		err = stat()
 	}
 	if errdefs.IsNotFound(err) {
 		return false, nil

@@ -8,12 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNotFound says that this machine has no such image, name or blob.
-var ErrNotFound = errors.New("not on this machine")
+// ErrNotFound is returned when this node has no such image, reference or blob.
+var ErrNotFound = errors.New("not found on this node")
 
-// An InvalidError refuses an image, an archive or a peer's answer for what it
-// is: damaged, hostile, past a limit or for another platform. Trying again with
-// the same bytes is in vain.
+// InvalidError reports that an image, an archive or a peer's response is corrupt, malicious, over a
+// limit or built for another platform. Retrying with the same data will fail again.
 type InvalidError struct{ Err error }
 
 func (e *InvalidError) Error() string { return e.Err.Error() }
@@ -23,28 +22,28 @@ func invalid(format string, args ...any) error {
 	return &InvalidError{Err: fmt.Errorf(format, args...)}
 }
 
-// A SpaceError says that keeping something would leave the disk with too little.
+// SpaceError reports that a write would leave too little free disk space.
 type SpaceError struct {
 	Need, Free, Keep int64 // bytes
 }
 
 func (e *SpaceError) Error() string {
-	return fmt.Sprintf("%d MiB needed, %d MiB free, of which %d MiB are kept free", e.Need>>20, e.Free>>20, e.Keep>>20)
+	return fmt.Sprintf("not enough disk space: %d MiB needed, %d MiB free, of which %d MiB is reserved", e.Need>>20, e.Free>>20, e.Keep>>20)
 }
 
-// Limits bound what an image, an archive or a peer may make this machine hold
-// or read. A zero field takes its default.
+// Limits bounds how much an image, an archive or a peer can make this node store or read. A zero
+// field takes the default given in its comment.
 type Limits struct {
-	ImageBytes    int64 `json:"imageBytes"`    // all blobs of one image or archive as they are kept; 32 GiB
-	UnpackedBytes int64 `json:"unpackedBytes"` // all layers of one image, unpacked; 64 GiB
-	Ratio         int64 `json:"ratio"`         // unpacked to packed, past the first 64 MiB unpacked; 250
-	Entries       int   `json:"entries"`       // of one layer or archive; 400,000
-	NameBytes     int64 `json:"nameBytes"`     // names, links and attributes of one layer together; 128 MiB
+	ImageBytes    int64 `json:"imageBytes"`    // stored size of one image or archive; 32 GiB
+	UnpackedBytes int64 `json:"unpackedBytes"` // unpacked size of one image; 64 GiB
+	Ratio         int64 `json:"ratio"`         // compression ratio, after the first 64 MiB of output; 250
+	Entries       int   `json:"entries"`       // per layer or archive; 400,000
+	NameBytes     int64 `json:"nameBytes"`     // total names, links and attributes per layer; 128 MiB
 	PathBytes     int   `json:"pathBytes"`     // one name or link; 4096
 	JSONBytes     int64 `json:"jsonBytes"`     // one index, manifest or configuration; 4 MiB
-	Layers        int   `json:"layers"`        // of one image; 127
-	Manifests     int   `json:"manifests"`     // of one index or archive; 256
-	KeepFree      int64 `json:"keepFree"`      // of the disk; 256 MiB, negative: none
+	Layers        int   `json:"layers"`        // per image; 127
+	Manifests     int   `json:"manifests"`     // per index or archive; 256
+	KeepFree      int64 `json:"keepFree"`      // disk space to keep free; 256 MiB, none if negative
 }
 
 func (l Limits) withDefaults() Limits {
@@ -62,28 +61,28 @@ func (l Limits) withDefaults() Limits {
 	}
 }
 
-// ratioFrom is how much may come out of a compressed stream before its ratio
-// says anything: a layer of zeros packs a thousand to one, and may be meant.
-const ratioFrom = 64 << 20
+// ratioThreshold is the output size above which the compression ratio is checked. A legitimate
+// layer of zeros compresses 1000:1.
+const ratioThreshold = 64 << 20
 
-// keepInodes is how many inodes are left to others on file systems that count them.
-const keepInodes = 4096
+// reservedInodes is the number of inodes to keep free on filesystems that limit them.
+const reservedInodes = 4096
 
-// room fails with a *SpaceError unless need bytes fit into the file system at
-// dir beside what is kept free.
-func (l Limits) room(dir string, need int64) error {
+// checkSpace returns a *SpaceError unless the filesystem of dir can take need bytes and still have
+// KeepFree bytes free.
+func (l Limits) checkSpace(dir string, need int64) error {
 	if l.KeepFree < 0 {
 		return nil
 	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
-		return fmt.Errorf("look for room in %s: %w", dir, err)
+		return fmt.Errorf("check free space in %s: %w", dir, err)
 	}
-	free := int64(min(st.Bavail, 1<<40)) * st.Bsize //nolint:gosec // bounded by the line itself
+	free := int64(min(st.Bavail, 1<<40)) * st.Bsize //nolint:gosec // bounded by min
 	if need+l.KeepFree > free {
 		return &SpaceError{Need: need, Free: free, Keep: l.KeepFree}
 	}
-	if st.Files > 0 && st.Ffree < keepInodes {
+	if st.Files > 0 && st.Ffree < reservedInodes {
 		return fmt.Errorf("only %d inodes are left in %s", st.Ffree, dir)
 	}
 	return nil

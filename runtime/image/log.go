@@ -8,23 +8,21 @@ import (
 	"github.com/sirupsen/logrus"
 )
 
-// Bridge gives containerd's packages, which log by logrus, the way to slog.
-// What they call an error has reached the caller too, so nothing of theirs is
-// told louder than as a warning.
+// Bridge returns a logrus entry that forwards the logs of containerd's packages to slog. Errors are
+// logged as warnings, because they are also returned to the caller.
 //
-// Where they have no context to take it from they write to logrus' own logger,
-// which would be standard error: nothing so far but that a file system has no
-// fsverity.
-func Bridge(to *slog.Logger) *log.Entry {
+// Bridge also silences the global logrus logger, which containerd uses where it has no context and
+// which writes to standard error. Its only known message is that a filesystem lacks fsverity.
+func Bridge(logger *slog.Logger) *log.Entry {
 	logrus.SetOutput(io.Discard)
 	l := logrus.New()
 	l.SetOutput(io.Discard)
 	l.SetLevel(logrus.DebugLevel)
-	l.AddHook(hook{to})
+	l.AddHook(hook{logger})
 	return logrus.NewEntry(l)
 }
 
-type hook struct{ to *slog.Logger }
+type hook struct{ logger *slog.Logger }
 
 func (hook) Levels() []logrus.Level { return logrus.AllLevels }
 
@@ -40,6 +38,6 @@ func (h hook) Fire(e *logrus.Entry) error {
 		}
 		attrs = append(attrs, slog.Any(k, v))
 	}
-	h.to.LogAttrs(e.Context, level, e.Message, attrs...)
+	h.logger.LogAttrs(e.Context, level, e.Message, attrs...)
 	return nil
 }

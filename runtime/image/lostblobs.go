@@ -26,7 +26,7 @@ type blobState struct {
 }
 
 // blobStates caches a blobState for each image until a blob file is created or deleted or an image
-// is recorded. An idle node therefore pays one stat for each List.
+// is recorded. On an idle node, List therefore costs one stat.
 type blobStates struct {
 	mu     sync.Mutex
 	dir    unix.Timespec // ctime of the blob directory when byRoot was started
@@ -52,7 +52,7 @@ func (s *Store) checkBlobs(ctx context.Context, list []Image) error {
 		img := &list[i]
 		state, cached := cache.byRoot[img.Digest]
 		if !cached {
-			state = s.blobStateOf(ctx, img.Digest)
+			state = s.checkImageBlobs(ctx, img.Digest)
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -63,16 +63,16 @@ func (s *Store) checkBlobs(ctx context.Context, list []Image) error {
 	return nil
 }
 
-func (s *Store) blobStateOf(ctx context.Context, root string) blobState {
-	own, err := s.known(ctx, root)
+func (s *Store) checkImageBlobs(ctx context.Context, root string) blobState {
+	own, err := s.loadTree(ctx, root)
 	if err != nil || !s.allStored(ctx, own) {
 		return blobState{incomplete: true}
 	}
-	if len(own.above) == 0 {
+	if len(own.indexes) == 0 {
 		return blobState{}
 	}
 	trees, err := s.storedPlatforms(ctx, own.root.Digest)
-	return blobState{incomplete: err != nil, manifests: manifestsOf(trees)}
+	return blobState{incomplete: err != nil, manifests: manifestDigests(trees)}
 }
 
 func (s *Store) blobDir() string {
@@ -93,12 +93,12 @@ func (s *Store) allStored(ctx context.Context, t *tree) bool {
 	return !slices.ContainsFunc(t.parts, func(p ocispec.Descriptor) bool { return !s.stored(ctx, p.Digest) })
 }
 
-// readStored is like local, but returns ErrNotFound for a blob whose file is lost.
+// readStored is like readLocal, but returns ErrNotFound for a blob whose file is lost.
 func (s *Store) readStored(ctx context.Context, d ocispec.Descriptor) ([]byte, error) {
 	if !s.stored(ctx, d.Digest) {
 		return nil, fmt.Errorf("blob %s: %w", d.Digest, ErrNotFound)
 	}
-	return s.local(ctx, d)
+	return s.readLocal(ctx, d)
 }
 
 // forgetIfLost deletes the record of a blob whose file is missing or has the wrong size. The

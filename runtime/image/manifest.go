@@ -9,8 +9,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A document is an index or a manifest, which one reads without knowing yet
-// which of the two it is.
+// document is an index or a manifest. Which one is not known until it has been parsed.
 type document struct {
 	SchemaVersion int                  `json:"schemaVersion"`
 	MediaType     string               `json:"mediaType,omitempty"`
@@ -21,7 +20,7 @@ type document struct {
 
 func (d *document) isIndex() bool { return d.Config == nil }
 
-// mediaType names what the document is, whatever whoever pointed here said.
+// mediaType returns the document's own media type, regardless of the descriptor that referenced it.
 func (d *document) mediaType() string {
 	switch {
 	case d.MediaType != "":
@@ -32,26 +31,26 @@ func (d *document) mediaType() string {
 	return ocispec.MediaTypeImageManifest
 }
 
-// parseDocument reads an index or a manifest and checks all that can be checked
-// without looking further. What could be read as both is refused: two programs
-// must not see two images in the same bytes.
+// parseDocument parses an index or a manifest and validates it as far as possible without reading
+// other blobs. It rejects a document that could be read as both, so that two programs cannot see
+// different images in the same bytes.
 func parseDocument(data []byte, l Limits) (*document, error) {
 	d := new(document)
 	if err := json.Unmarshal(data, d); err != nil {
-		return nil, invalid("no image manifest: %w", err)
+		return nil, invalid("invalid image manifest: %w", err)
 	}
 	switch {
 	case d.SchemaVersion != 2:
-		return nil, invalid("no image manifest of schema version 2")
+		return nil, invalid("unsupported image manifest: schema version must be 2")
 	case d.Config != nil && d.Manifests != nil, d.Config == nil && d.Layers != nil:
-		return nil, invalid("neither an index nor a manifest but something of both")
+		return nil, invalid("document mixes the fields of an index and a manifest")
 	case d.isIndex() && d.MediaType != "" && !images.IsIndexType(d.MediaType),
 		!d.isIndex() && d.MediaType != "" && !images.IsManifestType(d.MediaType):
-		return nil, invalid("manifest says it is %q, which it is not", d.MediaType)
+		return nil, invalid("manifest does not match its media type %q", d.MediaType)
 	case len(d.Manifests) > l.Manifests:
-		return nil, invalid("index of %d manifests, %d are allowed", len(d.Manifests), l.Manifests)
+		return nil, invalid("index has %d manifests; the limit is %d", len(d.Manifests), l.Manifests)
 	case len(d.Layers) > l.Layers:
-		return nil, invalid("image of %d layers, %d are allowed", len(d.Layers), l.Layers)
+		return nil, invalid("image has %d layers; the limit is %d", len(d.Layers), l.Layers)
 	}
 	parts := slices.Concat(d.Manifests, d.Layers)
 	if d.Config != nil {
@@ -63,12 +62,12 @@ func parseDocument(data []byte, l Limits) (*document, error) {
 			return nil, err
 		}
 		if p.Size < 0 || p.Size > l.ImageBytes {
-			return nil, invalid("%s claims %d bytes, %d are allowed", p.Digest, p.Size, l.ImageBytes)
+			return nil, invalid("%s has a declared size of %d bytes; the limit is %d", p.Digest, p.Size, l.ImageBytes)
 		}
 		sum += p.Size
 	}
 	if sum > l.ImageBytes {
-		return nil, invalid("image of %d bytes, %d are allowed", sum, l.ImageBytes)
+		return nil, invalid("image has %d bytes; the limit is %d", sum, l.ImageBytes)
 	}
 	return d, d.checkLayers()
 }
@@ -79,22 +78,22 @@ func (d *document) checkLayers() error {
 	}
 	for _, layer := range d.Layers {
 		if !layerTypes[layer.MediaType] {
-			return invalid("layer %s is of type %q, which is no layer of a container image", layer.Digest, layer.MediaType)
+			return invalid("layer %s has media type %q, which is not a container image layer", layer.Digest, layer.MediaType)
 		}
 	}
 	return nil
 }
 
-// layerTypes are those a file system is made of. How a layer is compressed, its
-// first bytes tell. Those that may not be distributed come from the registry like any
-// other: whoever pushed them there has decided that.
+// layerTypes is the set of media types of filesystem layers. Compression is detected from the
+// content, not from the type. Non-distributable layers are pulled from the registry like any other,
+// since the publisher chose to push them there.
 var layerTypes = map[string]bool{
 	ocispec.MediaTypeImageLayer:                     true,
 	ocispec.MediaTypeImageLayerGzip:                 true,
 	ocispec.MediaTypeImageLayerZstd:                 true,
-	ocispec.MediaTypeImageLayerNonDistributable:     true, //nolint:staticcheck // images have them still
-	ocispec.MediaTypeImageLayerNonDistributableGzip: true, //nolint:staticcheck // images have them still
-	ocispec.MediaTypeImageLayerNonDistributableZstd: true, //nolint:staticcheck // images have them still
+	ocispec.MediaTypeImageLayerNonDistributable:     true, //nolint:staticcheck // deprecated but still in use
+	ocispec.MediaTypeImageLayerNonDistributableGzip: true, //nolint:staticcheck // deprecated but still in use
+	ocispec.MediaTypeImageLayerNonDistributableZstd: true, //nolint:staticcheck // deprecated but still in use
 	images.MediaTypeDockerSchema2Layer:              true,
 	images.MediaTypeDockerSchema2LayerGzip:          true,
 	images.MediaTypeDockerSchema2LayerZstd:          true,
@@ -102,28 +101,28 @@ var layerTypes = map[string]bool{
 	images.MediaTypeDockerSchema2LayerForeignGzip:   true,
 }
 
-// thisPlatform matches what this machine's processor and kernel can run.
+// thisPlatform matches the platforms that this node can run.
 var thisPlatform = platforms.Only(platforms.DefaultSpec())
 
-// A choice is a manifest of an index that this machine could run.
-type choice struct {
+// candidate is a manifest in an index that this node may be able to run.
+type candidate struct {
 	ocispec.Descriptor
-	guess bool // the index does not say so, and there are others: the configuration tells
+	platformUnknown bool // one of several, with no platform in the index; its configuration decides
 }
 
-// pick returns the manifests of an index that this machine could run, the best
-// first. Those that name no platform come last.
-func (d *document) pick() []choice {
-	var fit, unnamed []choice
+// candidates returns the manifests of an index that this node may be able to run, best first. Those
+// without a platform come last.
+func (d *document) candidates() []candidate {
+	var matching, unspecified []candidate
 	for _, m := range d.Manifests {
 		switch {
 		case m.Platform == nil:
-			unnamed = append(unnamed, choice{m, len(d.Manifests) > 1})
+			unspecified = append(unspecified, candidate{m, len(d.Manifests) > 1})
 		case thisPlatform.Match(*m.Platform):
-			fit = append(fit, choice{m, false})
+			matching = append(matching, candidate{m, false})
 		}
 	}
-	slices.SortStableFunc(fit, func(a, b choice) int {
+	slices.SortStableFunc(matching, func(a, b candidate) int {
 		switch {
 		case thisPlatform.Less(*a.Platform, *b.Platform):
 			return -1
@@ -132,5 +131,5 @@ func (d *document) pick() []choice {
 		}
 		return 0
 	})
-	return append(fit, unnamed...)
+	return append(matching, unspecified...)
 }

@@ -16,23 +16,22 @@ import (
 	"github.com/skein-dev/skein/runtime/disk"
 )
 
-// labelImage on a writable snapshot names the image it was made from, by digest.
+// labelImage is the label on a writable snapshot that holds the digest of its image.
 const labelImage = "skein.dev/image"
 
-// Mounts returns what to mount as the writable root file system that key names,
-// made from the image with this digest, which must be here. Asked again with
-// the same key it answers the same, whatever was written there since. The first
-// time an image is asked for its layers are unpacked, which takes as long as it
-// takes; after that a new root costs a few writes to the metadata.
+// Mounts returns the mounts of the writable root filesystem key, creating it if necessary from the
+// local image with the given digest. Later calls with the same key return the same filesystem, with
+// everything written to it. The first use of an image unpacks its layers, which can be slow; after
+// that, a new root filesystem costs a few metadata writes.
 //
-// The root, and with it the image, stays until Release. Options may grow longer
-// than the 4096 bytes that mount(2) takes: some 60 layers in a deep folder.
+// The root filesystem, and with it the image, is kept until Release. The mount options can exceed
+// the 4096 bytes that mount(2) accepts, at about 60 layers under a long directory path.
 func (s *Store) Mounts(ctx context.Context, key, digest string) ([]container.Mount, error) {
 	if key == "" || len(key) > 512 || strings.HasPrefix(key, unpackPrefix) {
-		return nil, fmt.Errorf("%.40q cannot be the key of a root file system", key)
+		return nil, fmt.Errorf("invalid root filesystem key %.40q", key)
 	}
 	ctx = s.context(ctx)
-	unlock, err := s.turns.lock(ctx, "root "+key)
+	unlock, err := s.locks.lock(ctx, "root "+key)
 	if err != nil {
 		return nil, err
 	}
@@ -40,21 +39,21 @@ func (s *Store) Mounts(ctx context.Context, key, digest string) ([]container.Mou
 	info, err := s.snapshots.Stat(ctx, key)
 	switch {
 	case err == nil && info.Labels[labelImage] != digest:
-		return nil, fmt.Errorf("root file system %s is made from image %s", key, info.Labels[labelImage])
+		return nil, fmt.Errorf("root filesystem %s already exists with image %s", key, info.Labels[labelImage])
 	case err == nil:
-		if err := s.sureOf(ctx, digest); err != nil {
+		if err := s.verifyDigest(ctx, digest); err != nil {
 			return nil, err
 		}
 		m, err := s.snapshots.Mounts(ctx, key)
-		return translate(m), err
+		return convertMounts(m), err
 	case !errdefs.IsNotFound(err):
-		return nil, fmt.Errorf("look for root file system %s: %w", key, err)
+		return nil, fmt.Errorf("look up root filesystem %s: %w", key, err)
 	}
 	return s.newRoot(ctx, key, digest)
 }
 
 func (s *Store) newRoot(ctx context.Context, key, digest string) ([]container.Mount, error) {
-	t, err := s.sound(ctx, digest)
+	t, err := s.verifiedTree(ctx, digest)
 	if err != nil {
 		return nil, err
 	}
@@ -66,9 +65,10 @@ func (s *Store) newRoot(ctx context.Context, key, digest string) ([]container.Mo
 	top := identity.ChainID(t.config.diffs).String()
 	m, err := s.snapshots.Prepare(ctx, key, top, labels)
 	if !errdefs.IsNotFound(err) {
-		return translate(m), err
+		return convertMounts(m), err
 	}
-	// The layers are not unpacked. The lease keeps them until the root does.
+	// The layers are not unpacked yet. The lease protects them until the root filesystem references
+	// them.
 	ctx, release, err := s.lease(ctx)
 	if err != nil {
 		return nil, err
@@ -79,25 +79,24 @@ func (s *Store) newRoot(ctx context.Context, key, digest string) ([]container.Mo
 	}
 	m, err = s.snapshots.Prepare(ctx, key, top, labels)
 	if err != nil {
-		return nil, fmt.Errorf("make root file system %s: %w", key, err)
+		return nil, fmt.Errorf("create root filesystem %s: %w", key, err)
 	}
-	return translate(m), nil
+	return convertMounts(m), nil
 }
 
-// sound returns an image that is whole, and what it was.
-func (s *Store) sound(ctx context.Context, digest string) (*tree, error) {
-	t, err := s.known(ctx, digest)
+// verifiedTree returns the tree of an image after verifying the image if necessary.
+func (s *Store) verifiedTree(ctx context.Context, digest string) (*tree, error) {
+	t, err := s.loadTree(ctx, digest)
 	if err != nil {
 		return nil, fmt.Errorf("image %s: %w", digest, err)
 	}
-	return t, s.sure(ctx, t)
+	return t, s.verifyTree(ctx, t)
 }
 
-// Unpack unpacks the layers of an image that is here, so that its first root has not to wait for
-// that.
+// Unpack unpacks the layers of a local image in advance, so that the first call to Mounts is fast.
 func (s *Store) Unpack(ctx context.Context, digest string) error {
 	ctx = s.context(ctx)
-	t, err := s.sound(ctx, digest)
+	t, err := s.verifiedTree(ctx, digest)
 	if err != nil {
 		return err
 	}
@@ -115,7 +114,7 @@ func (s *Store) Unpack(ctx context.Context, digest string) error {
 	return nil
 }
 
-func translate(mounts []mount.Mount) []container.Mount {
+func convertMounts(mounts []mount.Mount) []container.Mount {
 	var out []container.Mount
 	for _, m := range mounts {
 		out = append(out, container.Mount{Type: m.Type, Source: m.Source, Options: m.Options})
@@ -123,26 +122,25 @@ func translate(mounts []mount.Mount) []container.Mount {
 	return out
 }
 
-// Used is how many bytes of disk the root file system takes that key names, besides
-// its image; over says that there are more than entries of it, which are all that is
-// looked at. A key that names none takes nothing.
+// Used returns the disk usage in bytes of the root filesystem key, excluding its image. It examines
+// at most entries files; over reports whether there are more. An unknown key has no usage.
 func (s *Store) Used(ctx context.Context, key string, entries int) (bytes int64, over bool, err error) {
 	mounts, err := s.snapshots.Mounts(s.context(ctx), key)
 	if errdefs.IsNotFound(err) {
 		return 0, false, nil
 	}
 	if err != nil {
-		return 0, false, fmt.Errorf("look for root file system %.80s: %w", key, err)
+		return 0, false, fmt.Errorf("look up root filesystem %.80s: %w", key, err)
 	}
-	upper, _, err := folders(mounts)
+	upper, _, err := overlayDirs(mounts)
 	if err != nil {
 		return 0, false, err
 	}
 	return disk.Used(upper, entries)
 }
 
-// Release gives up the root file system that key names, which must not be
-// mounted any more, and frees its disk space. A key that names none is no error.
+// Release deletes the root filesystem key and frees its disk space. The filesystem must not be
+// mounted. An unknown key is not an error.
 func (s *Store) Release(ctx context.Context, key string) error {
 	ctx = s.context(ctx)
 	removed, err := s.release(ctx, key)
@@ -150,20 +148,20 @@ func (s *Store) Release(ctx context.Context, key string) error {
 		err = s.Collect(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("release root file system %.80s: %w", key, err)
+		return fmt.Errorf("release root filesystem %.80s: %w", key, err)
 	}
 	return nil
 }
 
 func (s *Store) release(ctx context.Context, key string) (removed bool, err error) {
-	unlock, err := s.turns.lock(ctx, "root "+key)
+	unlock, err := s.locks.lock(ctx, "root "+key)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
 	info, err := s.snapshots.Stat(ctx, key)
 	if err == nil && info.Labels[labelImage] == "" {
-		return false, errors.New("it is none")
+		return false, errors.New("snapshot is not a root filesystem")
 	}
 	if err == nil {
 		err = s.snapshots.Remove(ctx, key)
@@ -174,8 +172,7 @@ func (s *Store) release(ctx context.Context, key string) (removed bool, err erro
 	return err == nil, err
 }
 
-// Snapshots returns the keys of all root file systems, so that their owner can
-// release those it knows nothing of.
+// Snapshots returns the keys of all root filesystems, so that the caller can release orphans.
 func (s *Store) Snapshots(ctx context.Context) ([]string, error) {
 	var keys []string
 	err := s.snapshots.Walk(s.context(ctx), func(_ context.Context, info snapshots.Info) error {
@@ -185,7 +182,7 @@ func (s *Store) Snapshots(ctx context.Context) ([]string, error) {
 		return nil
 	})
 	if err != nil && !errors.Is(err, errdefs.ErrNotFound) {
-		return nil, fmt.Errorf("list root file systems: %w", err)
+		return nil, fmt.Errorf("list root filesystems: %w", err)
 	}
 	return keys, nil
 }

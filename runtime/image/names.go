@@ -16,20 +16,20 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A Descriptor is what a name means.
+// Descriptor identifies the image that a reference resolves to.
 type Descriptor struct {
-	Digest    string // of the manifest, or of the index above it
+	Digest    string // digest of the manifest or of its index
 	MediaType string
-	Size      int64 // bytes of this platform's image as it is kept: manifest, configuration and layers
+	Size      int64 // stored bytes for this platform: manifest, configuration and layers
 }
 
-// An Image is one that this machine has.
+// Image describes a local image.
 type Image struct {
-	References []string // sorted, in their familiar form
+	References []string // sorted, in familiar form
 	Digest     string
 	Size       int64 // as in Descriptor
-	// Used is when a name of it was last given or asked for, to the hour, by this
-	// machine's wall clock.
+	// Used is the local wall-clock time, accurate to an hour, at which the image was last tagged or
+	// requested.
 	Used time.Time
 	// Incomplete is set if a blob that this node's platform needs is missing.
 	Incomplete bool
@@ -37,18 +37,18 @@ type Image struct {
 	Manifests []string
 }
 
-// labelSize on an image record holds Descriptor.Size, labelUsed when the name was
-// last asked for.
+// Labels on image records. labelSize holds Descriptor.Size, and labelUsed the time at which the
+// reference was last requested.
 const (
 	labelSize = "skein.dev/size"
 	labelUsed = "skein.dev/used"
 )
 
-// usedWithin is how exactly that is kept: each time costs a write to the disk.
-const usedWithin = time.Hour
+// usedResolution is the precision of labelUsed. Every update costs a disk write.
+const usedResolution = time.Hour
 
-// record gives a tree its name, taking the name from another if need be. That one keeps
-// the name with its digest: who ran it may come back to it, and no registry may have it.
+// record tags a tree as name. If name referred to another image, that image is kept as name@digest:
+// a workload may roll back to it, and it may not be in any registry.
 func (s *Store) record(ctx context.Context, name string, t *tree) error {
 	defer s.blobStates.reset()
 	img := images.Image{
@@ -60,19 +60,20 @@ func (s *Store) record(ctx context.Context, name string, t *tree) error {
 	}
 	_, err := s.images.Create(ctx, img)
 	if errdefs.IsAlreadyExists(err) {
-		if err := s.recordEarlier(ctx, name, t.root.Digest); err != nil {
+		if err := s.recordPrevious(ctx, name, t.root.Digest); err != nil {
 			return err
 		}
 		_, err = s.images.Update(ctx, img, "target", "labels")
 	}
 	if err != nil {
-		return fmt.Errorf("name image %s: %w", familiar(name), err)
+		return fmt.Errorf("tag image %s: %w", familiar(name), err)
 	}
 	return nil
 }
 
-// recordEarlier names what a name means still, unless that is next.
-func (s *Store) recordEarlier(ctx context.Context, name string, next digest.Digest) error {
+// recordPrevious tags the image that name currently refers to as name@digest, unless its digest is
+// next.
+func (s *Store) recordPrevious(ctx context.Context, name string, next digest.Digest) error {
 	old, err := s.images.Get(ctx, name)
 	if errdefs.IsNotFound(err) || err == nil && old.Target.Digest == next {
 		return nil
@@ -82,13 +83,13 @@ func (s *Store) recordEarlier(ctx context.Context, name string, next digest.Dige
 		_, err = s.images.Create(ctx, old)
 	}
 	if err != nil && !errdefs.IsAlreadyExists(err) {
-		return fmt.Errorf("name the earlier image %s: %w", familiar(name), err)
+		return fmt.Errorf("tag previous image %s: %w", familiar(name), err)
 	}
 	return nil
 }
 
-// Resolve tells what a reference means here. A reference with a digest means
-// that digest, if any name here does. Without either: ErrNotFound.
+// Resolve returns the local image that ref refers to. A reference with a digest matches any tagged
+// image with that digest. Resolve returns ErrNotFound if nothing matches.
 func (s *Store) Resolve(ctx context.Context, ref string) (Descriptor, error) {
 	named, err := parse(ref)
 	if err != nil {
@@ -110,13 +111,13 @@ func (s *Store) Resolve(ctx context.Context, ref string) (Descriptor, error) {
 		return Descriptor{}, fmt.Errorf("image %s: %w", reference.FamiliarString(named), ErrNotFound)
 	}
 	if err != nil {
-		return Descriptor{}, fmt.Errorf("look for image %s: %w", reference.FamiliarString(named), err)
+		return Descriptor{}, fmt.Errorf("look up image %s: %w", reference.FamiliarString(named), err)
 	}
-	return Descriptor{Digest: img.Target.Digest.String(), MediaType: img.Target.MediaType, Size: size(img)}, nil
+	return Descriptor{Digest: img.Target.Digest.String(), MediaType: img.Target.MediaType, Size: recordedSize(img)}, nil
 }
 
-// Use notes that an image was asked for by a name, at a time of this machine's wall
-// clock. A name that is not here is ErrNotFound.
+// Use records that ref was requested at the local wall-clock time now. It returns ErrNotFound for
+// an unknown reference.
 func (s *Store) Use(ctx context.Context, ref string, now time.Time) error {
 	named, err := parse(ref)
 	if err != nil {
@@ -125,7 +126,7 @@ func (s *Store) Use(ctx context.Context, ref string, now time.Time) error {
 	ctx = s.context(ctx)
 	img, err := s.images.Get(ctx, named.String())
 	if err == nil {
-		if last := used(img); now.Sub(last) < usedWithin && !last.After(now) {
+		if last := lastUsed(img); now.Sub(last) < usedResolution && !last.After(now) {
 			return nil
 		}
 		img.Labels[labelUsed] = now.UTC().Format(time.RFC3339)
@@ -137,19 +138,19 @@ func (s *Store) Use(ctx context.Context, ref string, now time.Time) error {
 	return err
 }
 
-func used(img images.Image) time.Time {
+func lastUsed(img images.Image) time.Time {
 	if at, err := time.Parse(time.RFC3339, img.Labels[labelUsed]); err == nil {
 		return at
 	}
 	return img.UpdatedAt
 }
 
-func size(img images.Image) int64 {
-	n, _ := strconv.ParseInt(img.Labels[labelSize], 10, 64) // our own writing; zero is as good as unknown
+func recordedSize(img images.Image) int64 {
+	n, _ := strconv.ParseInt(img.Labels[labelSize], 10, 64) // written by record; zero means unknown
 	return n
 }
 
-// List returns the images that have a name here, by digest.
+// List returns the tagged local images, sorted by digest.
 func (s *Store) List(ctx context.Context) ([]Image, error) {
 	records, err := s.images.List(s.context(ctx))
 	if err != nil {
@@ -159,10 +160,10 @@ func (s *Store) List(ctx context.Context) ([]Image, error) {
 	for _, r := range records {
 		d := r.Target.Digest.String()
 		if byDigest[d] == nil {
-			byDigest[d] = &Image{Digest: d, Size: size(r)}
+			byDigest[d] = &Image{Digest: d, Size: recordedSize(r)}
 		}
 		byDigest[d].References = append(byDigest[d].References, familiar(r.Name))
-		if at := used(r); at.After(byDigest[d].Used) {
+		if at := lastUsed(r); at.After(byDigest[d].Used) {
 			byDigest[d].Used = at
 		}
 	}
@@ -178,39 +179,39 @@ func (s *Store) List(ctx context.Context) ([]Image, error) {
 	return list, nil
 }
 
-// Parts lists what an image is made of besides its manifest: its configuration, then
-// its layers, whether or not all of them are here.
+// Parts returns the configuration and then the layers of an image, whether or not all of them are
+// present.
 func (s *Store) Parts(ctx context.Context, digest string) ([]Descriptor, error) {
-	t, err := s.known(ctx, digest)
+	t, err := s.loadTree(ctx, digest)
 	if err != nil {
 		return nil, err
 	}
-	return t.described(), nil
+	return t.descriptors(), nil
 }
 
-// Has tells whether all that this machine needs to run the image is here.
+// Has reports whether every blob that this node needs to run the image is present.
 func (s *Store) Has(ctx context.Context, digest string) bool {
-	err := s.complete(ctx, digest)
+	err := s.checkComplete(ctx, digest)
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		s.log.Debug("image cannot be used", "digest", digest, "err", err)
 	}
 	return err == nil
 }
 
-func (s *Store) complete(ctx context.Context, digest string) error {
-	t, err := s.known(ctx, digest)
+func (s *Store) checkComplete(ctx context.Context, digest string) error {
+	t, err := s.loadTree(ctx, digest)
 	if err != nil {
 		return err
 	}
-	gap, err := s.missing(s.context(ctx), t)
-	if err == nil && gap != "" {
-		err = fmt.Errorf("layer %s: %w", gap, ErrNotFound)
+	missing, err := s.firstMissingLayer(s.context(ctx), t)
+	if err == nil && missing != "" {
+		err = fmt.Errorf("layer %s: %w", missing, ErrNotFound)
 	}
 	return err
 }
 
-// Remove takes a name away. The image goes with the next Collect, unless
-// another name means it or a root file system is made of it.
+// Remove deletes a reference. The next Collect deletes the image, unless another reference or a
+// root filesystem uses it.
 func (s *Store) Remove(ctx context.Context, ref string) error {
 	named, err := parse(ref)
 	if err != nil {
@@ -223,24 +224,24 @@ func (s *Store) Remove(ctx context.Context, ref string) error {
 	return err
 }
 
-// Collect frees what no name, root file system or work in progress needs. One
-// collection answers all who asked for it before it began.
+// Collect deletes everything that no reference, root filesystem or operation in progress uses. One
+// collection serves all calls that were made before it started.
 func (s *Store) Collect(ctx context.Context) error {
-	ticket := s.asked.Add(1)
-	unlock, err := s.turns.lock(ctx, "collect")
+	ticket := s.gcRequested.Add(1)
+	unlock, err := s.locks.lock(ctx, "collect")
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if s.collected.Load() >= ticket {
+	if s.gcCompleted.Load() >= ticket {
 		return nil
 	}
-	covers := s.asked.Load()
+	covers := s.gcRequested.Load()
 	stats, err := s.db.GarbageCollect(s.context(ctx))
 	if err != nil {
-		return fmt.Errorf("collect what no image needs: %w", err)
+		return fmt.Errorf("garbage collect image store: %w", err)
 	}
-	s.collected.Store(covers)
-	s.log.Debug("image store collected", "in", stats.Elapsed())
+	s.gcCompleted.Store(covers)
+	s.log.Debug("image store garbage collected", "in", stats.Elapsed())
 	return nil
 }

@@ -15,9 +15,9 @@ import (
 func (s *Store) platformTrees(ctx context.Context, root digest.Digest, read reader) ([]*tree, error) {
 	var trees []*tree
 	seen := map[digest.Digest]bool{}
-	var visit func(d digest.Digest, above []ocispec.Descriptor) error
-	visit = func(d digest.Digest, above []ocispec.Descriptor) error {
-		if seen[d] || len(above) > maxDepth {
+	var visit func(d digest.Digest, indexes []ocispec.Descriptor) error
+	visit = func(d digest.Digest, indexes []ocispec.Descriptor) error {
+		if seen[d] || len(indexes) > maxDepth {
 			return nil
 		}
 		seen[d] = true
@@ -29,9 +29,9 @@ func (s *Store) platformTrees(ctx context.Context, root digest.Digest, read read
 		if err != nil {
 			return err
 		}
-		at := ocispec.Descriptor{Digest: d, Size: int64(len(data)), MediaType: doc.mediaType()}
+		desc := ocispec.Descriptor{Digest: d, Size: int64(len(data)), MediaType: doc.mediaType()}
 		if !doc.isIndex() {
-			t, err := s.leaf(ctx, at, doc, above, read)
+			t, err := s.leaf(ctx, desc, doc, indexes, read)
 			if err == nil {
 				trees = append(trees, t)
 			}
@@ -39,7 +39,7 @@ func (s *Store) platformTrees(ctx context.Context, root digest.Digest, read read
 		}
 		for _, m := range doc.Manifests {
 			var notImage *InvalidError
-			err := visit(m.Digest, append(slices.Clip(above), at))
+			err := visit(m.Digest, append(slices.Clip(indexes), desc))
 			if err != nil && !errors.Is(err, ErrNotFound) && !errors.As(err, &notImage) {
 				return err
 			}
@@ -64,23 +64,23 @@ func (s *Store) keepPlatforms(ctx context.Context, root digest.Digest) ([]string
 		return nil, err
 	}
 	for _, t := range trees {
-		if err := s.keep(ctx, t); err != nil {
+		if err := s.retain(ctx, t); err != nil {
 			return nil, err
 		}
 	}
-	return manifestsOf(trees), nil
+	return manifestDigests(trees), nil
 }
 
-// manifestsOf returns the sorted digests of the manifests and nested indexes of an image with
+// manifestDigests returns the sorted digests of the manifests and nested indexes of an image with
 // several platforms. It returns nil for an image with one platform.
-func manifestsOf(trees []*tree) []string {
+func manifestDigests(trees []*tree) []string {
 	if len(trees) < 2 {
 		return nil
 	}
 	var out []string
 	for _, t := range trees {
 		out = append(out, t.manifest.Digest.String())
-		for _, index := range t.above[1:] {
+		for _, index := range t.indexes[1:] {
 			out = append(out, index.Digest.String())
 		}
 	}
@@ -88,8 +88,8 @@ func manifestsOf(trees []*tree) []string {
 	return slices.Compact(out)
 }
 
-// Copy stores an image for safekeeping. Unlike Fetch it unpacks nothing, and it also fetches the
-// platforms that manifests lists (see Imported.Manifests). The image must support this node's
+// Copy stores a redundant copy of an image. Unlike Fetch, it unpacks nothing, and it also fetches
+// the platforms that manifests lists (see Imported.Manifests). The image must support this node's
 // platform.
 func (s *Store) Copy(ctx context.Context, ref string, desc Descriptor, manifests []string, from Fetcher) error {
 	named, err := parse(ref)
@@ -100,8 +100,8 @@ func (s *Store) Copy(ctx context.Context, ref string, desc Descriptor, manifests
 	if err != nil {
 		return err
 	}
-	plain := s.context(ctx)
-	ctx, release, err := s.lease(plain)
+	unleased := s.context(ctx)
+	ctx, release, err := s.lease(unleased)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (s *Store) Copy(ctx context.Context, ref string, desc Descriptor, manifests
 	}
 	for _, t := range trees {
 		for _, layer := range t.layers() {
-			if err := s.fetchLayer(plain, ctx, layer, from, nil); err != nil {
+			if err := s.fetchLayer(unleased, ctx, layer, from, nil); err != nil {
 				return fmt.Errorf("layer %s: %w", layer.Digest, err)
 			}
 		}

@@ -7,10 +7,10 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A PartState is how far a layer is.
+// PartState is the stage that a layer has reached.
 type PartState string
 
-// The states of a layer, in their order.
+// The states of a layer, in order.
 const (
 	StateWaiting   PartState = "waiting"
 	StatePulling   PartState = "pulling"
@@ -19,25 +19,24 @@ const (
 	StateReady     PartState = "ready"
 )
 
-// A Part is how far one layer of an image is.
+// Part is the progress of one layer.
 type Part struct {
 	Digest     string
 	State      PartState
-	Done, Size int64  // bytes that are here, and in all
-	Fetched    int64  // bytes that came during this Fetch
-	From       string // where they come from, "" if from nowhere
+	Done, Size int64  // bytes present and total bytes
+	Fetched    int64  // bytes downloaded by this Fetch
+	From       string // source of the download, if any
 }
 
-// A Progress tells how far a Fetch is. It may be read at any time; the zero value
-// is ready. A nil one is told nothing.
+// Progress tracks a Fetch. It may be read concurrently. The zero value is ready to use, and a nil
+// *Progress ignores updates.
 type Progress struct {
 	mu    sync.Mutex
 	order []digest.Digest
 	parts map[digest.Digest]*Part
 }
 
-// Parts returns how far each layer is, lowest first. Before the image's manifest
-// is known there are none.
+// Parts returns the progress of each layer, lowest first. It is empty until the manifest is known.
 func (p *Progress) Parts() []Part {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -48,7 +47,7 @@ func (p *Progress) Parts() []Part {
 	return out
 }
 
-// expect begins with what is to come.
+// expect resets p to the given layers.
 func (p *Progress) expect(layers []ocispec.Descriptor) {
 	if p == nil {
 		return
@@ -57,14 +56,14 @@ func (p *Progress) expect(layers []ocispec.Descriptor) {
 	defer p.mu.Unlock()
 	p.order, p.parts = nil, map[digest.Digest]*Part{}
 	for _, l := range layers {
-		if p.parts[l.Digest] == nil { // the empty layer may be there often
+		if p.parts[l.Digest] == nil { // the empty layer may occur several times
 			p.order = append(p.order, l.Digest)
 			p.parts[l.Digest] = &Part{Digest: l.Digest.String(), State: StateWaiting, Size: l.Size}
 		}
 	}
 }
 
-func (p *Progress) change(d digest.Digest, f func(*Part)) {
+func (p *Progress) update(d digest.Digest, f func(*Part)) {
 	if p == nil {
 		return
 	}
@@ -75,8 +74,8 @@ func (p *Progress) change(d digest.Digest, f func(*Part)) {
 	}
 }
 
-func (p *Progress) at(d digest.Digest, state PartState, done int64, from string) {
-	p.change(d, func(part *Part) {
+func (p *Progress) set(d digest.Digest, state PartState, done int64, from string) {
+	p.update(d, func(part *Part) {
 		part.State, part.Done = state, done
 		if from != "" {
 			part.From = from
@@ -84,37 +83,36 @@ func (p *Progress) at(d digest.Digest, state PartState, done int64, from string)
 	})
 }
 
-// meter returns a writer that counts what comes of a blob, of which so much is
-// here.
-func (p *Progress) meter(d digest.Digest, offset int64) *meterTo {
-	p.at(d, StatePulling, offset, "")
-	return &meterTo{progress: p, digest: d, n: offset}
+// meter returns a writer that counts the downloaded bytes of a blob, starting at offset.
+func (p *Progress) meter(d digest.Digest, offset int64) *progressWriter {
+	p.set(d, StatePulling, offset, "")
+	return &progressWriter{progress: p, digest: d, n: offset}
 }
 
-// A meterTo counts the bytes written to it. A nil one does nothing.
-type meterTo struct {
+// progressWriter counts the bytes written to it. Its setSource method accepts a nil receiver.
+type progressWriter struct {
 	progress *Progress
-	growth   *growth // nil: nobody follows
+	download *download // nil if readers cannot follow the download
 	digest   digest.Digest
 	n        int64
 }
 
-func (m *meterTo) Write(b []byte) (int, error) {
+func (m *progressWriter) Write(b []byte) (int, error) {
 	m.n += int64(len(b))
-	if m.growth != nil {
-		m.growth.grow(m.n)
+	if m.download != nil {
+		m.download.grow(m.n)
 	}
-	m.progress.change(m.digest, func(part *Part) {
+	m.progress.update(m.digest, func(part *Part) {
 		part.Done = m.n
 		part.Fetched += int64(len(b))
 	})
 	return len(b), nil
 }
 
-func (m *meterTo) done() int64 { return m.n }
+func (m *progressWriter) done() int64 { return m.n }
 
-func (m *meterTo) from(name string) {
+func (m *progressWriter) setSource(name string) {
 	if m != nil {
-		m.progress.at(m.digest, StatePulling, m.n, name)
+		m.progress.set(m.digest, StatePulling, m.n, name)
 	}
 }

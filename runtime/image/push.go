@@ -10,39 +10,40 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// An Entry is one file of an archive as Import takes it, of which the bytes may
-// come later, or be here.
+// Entry describes one file of an archive in a format that Import accepts. Its contents may be sent
+// later or already be in the store.
 type Entry struct {
 	Name     string
 	Size     int64
-	Digest   string // of its bytes, "" of a link
-	Link     string // of a link: its target, as the tar has it
+	Digest   string // digest of the contents; empty for a link
+	Link     string // link target, as in the tar header
 	Symbolic bool
-	Data     []byte // all of it, of index.json and manifest.json
+	Data     []byte // contents of index.json or manifest.json
 }
 
-// A Push is an archive that comes in piece by piece, of which only those are
-// wanted that are not here. It is for one caller at a time; Close it.
+// Push receives an archive file by file, skipping blobs that are already stored. It is not safe for
+// concurrent use, and it must be closed.
 type Push struct {
 	store   *Store
-	ctx     context.Context // with the lease that keeps what is here
+	ctx     context.Context // carries the lease that protects the blobs
 	release func()
 	archive *tarball
 	entries []Entry
-	lacks   map[int]digest.Digest
+	missing map[int]digest.Digest
 }
 
-// BeginPush reads the list of an archive's files. An *InvalidError refuses it.
+// BeginPush starts a push from the list of an archive's files. It returns an *InvalidError if the
+// list is rejected.
 func (s *Store) BeginPush(ctx context.Context, entries []Entry) (_ *Push, err error) {
 	if len(entries) > s.opt.Limits.Entries {
-		return nil, invalid("an archive of more than %d entries", s.opt.Limits.Entries)
+		return nil, invalid("archive has more than %d entries", s.opt.Limits.Entries)
 	}
 	ctx, release, err := s.lease(s.context(ctx))
 	if err != nil {
 		return nil, err
 	}
 	p := &Push{
-		store: s, ctx: ctx, release: release, entries: entries, lacks: map[int]digest.Digest{},
+		store: s, ctx: ctx, release: release, entries: entries, missing: map[int]digest.Digest{},
 		archive: &tarball{blobs: map[string]ocispec.Descriptor{}, links: map[string]string{}},
 	}
 	defer func() {
@@ -53,7 +54,7 @@ func (s *Store) BeginPush(ctx context.Context, entries []Entry) (_ *Push, err er
 	var sum int64
 	for i, e := range entries {
 		if sum += e.Size; e.Size < 0 || sum > s.opt.Limits.ImageBytes {
-			return nil, invalid("an archive of more than %d bytes", s.opt.Limits.ImageBytes)
+			return nil, invalid("archive is larger than %d bytes", s.opt.Limits.ImageBytes)
 		}
 		if err := p.entry(i, e); err != nil {
 			return nil, fmt.Errorf("%.200q: %w", e.Name, err)
@@ -65,7 +66,7 @@ func (s *Store) BeginPush(ctx context.Context, entries []Entry) (_ *Push, err er
 func (p *Push) entry(i int, e Entry) error {
 	name := path.Clean(e.Name)
 	if len(e.Name)+len(e.Link) > p.store.opt.Limits.PathBytes {
-		return invalid("a name of more than %d bytes", p.store.opt.Limits.PathBytes)
+		return invalid("name is longer than %d bytes", p.store.opt.Limits.PathBytes)
 	}
 	if e.Link != "" {
 		target := e.Link
@@ -78,7 +79,7 @@ func (p *Push) entry(i int, e Entry) error {
 	switch name {
 	case ocispec.ImageIndexFile, "manifest.json":
 		if int64(len(e.Data)) > p.store.opt.Limits.JSONBytes {
-			return invalid("is of %d bytes, %d are allowed", len(e.Data), p.store.opt.Limits.JSONBytes)
+			return invalid("file has %d bytes; the limit is %d", len(e.Data), p.store.opt.Limits.JSONBytes)
 		}
 		if name == "manifest.json" {
 			p.archive.manifests = e.Data
@@ -87,31 +88,31 @@ func (p *Push) entry(i int, e Entry) error {
 		}
 		return nil
 	}
-	want, is := blobDigest(name)
-	if !is && !legacyBlob(name) {
+	want, isLayoutBlob := blobDigest(name)
+	if !isLayoutBlob && !legacyBlob(name) {
 		return nil
 	}
 	d, err := parseDigest(e.Digest)
 	if err != nil {
 		return err
 	}
-	if is && d != want {
-		return invalid("it is %s", d)
+	if isLayoutBlob && d != want {
+		return invalid("digest %s does not match the file name", d)
 	}
 	p.archive.blobs[name] = ocispec.Descriptor{Digest: d, Size: e.Size}
-	there, err := p.store.holdBlob(p.ctx, d)
-	if err == nil && !there {
-		p.lacks[i] = d
+	exists, err := p.store.holdBlob(p.ctx, d)
+	if err == nil && !exists {
+		p.missing[i] = d
 	}
 	return err
 }
 
-// Lacks lists those files that are to come, each digest once.
+// Missing returns the indexes of the files that must be uploaded, one per digest.
 func (p *Push) Lacks() []int {
 	seen := map[digest.Digest]bool{}
 	var out []int
 	for i := range p.entries {
-		if d, ok := p.lacks[i]; ok && !seen[d] {
+		if d, ok := p.missing[i]; ok && !seen[d] {
 			seen[d] = true
 			out = append(out, i)
 		}
@@ -119,11 +120,11 @@ func (p *Push) Lacks() []int {
 	return out
 }
 
-// Take takes a file in, and checks it by its digest.
+// Receive stores file i and verifies its digest.
 func (p *Push) Take(i int, r io.Reader) error {
-	d, ok := p.lacks[i]
+	d, ok := p.missing[i]
 	if !ok {
-		return invalid("file %d was not asked for", i)
+		return invalid("file %d was not requested", i)
 	}
 	if _, err := p.store.write(p.ctx, r, p.entries[i].Size, d); err != nil {
 		return fmt.Errorf("%.200q: %w", p.entries[i].Name, asInvalid(err))
@@ -131,24 +132,23 @@ func (p *Push) Take(i int, r io.Reader) error {
 	return nil
 }
 
-// Finish gives the images of the archive their names once all is here. ref, which
-// may be empty, is what the one image that is meant is to be called: the one of
-// this name in the archive, or the only one.
+// Finish tags the images of the archive once all files have been received. If ref is not empty,
+// only one image is tagged, as ref: the one with that name in the archive, or else the only one.
 func (p *Push) Finish(ref string) ([]Imported, error) {
 	named, err := p.store.interpret(p.ctx, p.archive)
 	if err != nil {
 		return nil, err
 	}
 	if ref != "" {
-		if named, err = meant(named, ref); err != nil {
+		if named, err = selectImage(named, ref); err != nil {
 			return nil, err
 		}
 	}
-	return p.store.keepNamed(p.ctx, named)
+	return p.store.tagImages(p.ctx, named)
 }
 
-// meant picks the image that a reference means, and calls it so.
-func meant(named []naming, ref string) ([]naming, error) {
+// selectImage returns the image that ref selects, tagged as ref.
+func selectImage(named []namedImage, ref string) ([]namedImage, error) {
 	name, err := tagged(ref)
 	if err != nil {
 		return nil, err
@@ -156,15 +156,15 @@ func meant(named []naming, ref string) ([]naming, error) {
 	roots := map[digest.Digest]bool{}
 	for _, n := range named {
 		if n.name == name {
-			return []naming{n}, nil
+			return []namedImage{n}, nil
 		}
 		roots[n.root] = true
 	}
 	if len(roots) > 1 {
-		return nil, invalid("none of the archive's %d images is called %s", len(roots), familiar(name))
+		return nil, invalid("none of the %d images in the archive is named %s", len(roots), familiar(name))
 	}
-	return []naming{{name: name, root: named[0].root}}, nil
+	return []namedImage{{name: name, root: named[0].root}}, nil
 }
 
-// Close lets go of what is not part of an image.
+// Close releases the blobs that are not part of an image.
 func (p *Push) Close() { p.release() }

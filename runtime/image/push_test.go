@@ -14,8 +14,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// listed reads an archive as who pushes it does.
-func listed(t *testing.T, archive []byte) (entries []Entry, data [][]byte) {
+// listArchive returns the entries of an archive and their contents, as a pushing client does.
+func listArchive(t *testing.T, archive []byte) (entries []Entry, data [][]byte) {
 	t.Helper()
 	r := tar.NewReader(bytes.NewReader(archive))
 	for {
@@ -46,33 +46,33 @@ func TestAPushBringsWhatIsLacking(t *testing.T) {
 	s := open(t, t.TempDir())
 	first, _ := simple(t, "base:1", base)
 	load(t, s, first)
-	there := map[string]bool{}
-	old, _ := listed(t, first)
+	stored := map[string]bool{}
+	old, _ := listArchive(t, first)
 	for _, e := range old {
-		there[e.Digest] = true
+		stored[e.Digest] = true
 	}
 
 	archive, _ := simple(t, "app:1", base, app)
-	entries, data := listed(t, archive)
+	entries, data := listArchive(t, archive)
 	p, err := s.BeginPush(t.Context(), entries)
 	must(t, err)
 	defer p.Close()
 	sent := 0
 	for _, i := range p.Lacks() {
-		if there[entries[i].Digest] {
-			t.Errorf("%s is to be sent, and is here", entries[i].Name)
+		if stored[entries[i].Digest] {
+			t.Errorf("%s was requested but is already stored", entries[i].Name)
 		}
 		must(t, p.Take(i, bytes.NewReader(data[i])))
 		sent += len(data[i])
 	}
 	if sent < 100_000 {
-		t.Errorf("%d bytes were to be sent, the layer that is new has %d", sent, len(app))
+		t.Errorf("requested %d bytes, but the new layer has %d", sent, len(app))
 	}
-	must(t, s.Collect(t.Context())) // what came is under the push's lease
+	must(t, s.Collect(t.Context())) // the push's lease protects the received blobs
 	list, err := p.Finish("other:2")
 	must(t, err)
 	if len(list) != 1 || list[0].Reference != "other:2" || !s.Has(t.Context(), list[0].Digest) {
-		t.Errorf("got %+v, want other:2, whole", list)
+		t.Errorf("got %+v, want a complete other:2", list)
 	}
 	if _, err := s.Mounts(t.Context(), "root", list[0].Digest); err != nil {
 		t.Error(err)
@@ -83,41 +83,41 @@ func TestAPushBringsWhatIsLacking(t *testing.T) {
 func TestAPushThatIsNotWhatItSays(t *testing.T) {
 	t.Parallel()
 	archive, _ := simple(t, "app:1", hello(t), random(t, "app", 1000))
-	entries, data := listed(t, archive)
+	entries, data := listArchive(t, archive)
 	s := open(t, t.TempDir())
 	begin := func(change func([]Entry)) (*Push, error) {
 		list := slices.Clone(entries)
 		change(list)
 		return s.BeginPush(t.Context(), list)
 	}
-	var refused *InvalidError
-	for what, change := range map[string]func([]Entry){
-		"a negative size": func(l []Entry) { l[0].Size = -1 },
-		"a huge size":     func(l []Entry) { l[0].Size = 1 << 50 },
-		"no digest":       func(l []Entry) { l[0].Name, l[0].Digest = "layer.tar", "md5:1" },
-		"a long name":     func(l []Entry) { l[0].Name = strings.Repeat("x", 10_000) },
-		"another digest":  func(l []Entry) { l[0].Name = "blobs/sha256/" + digest.FromString("x").Encoded() },
+	var invalidErr *InvalidError
+	for name, change := range map[string]func([]Entry){
+		"negative size":   func(l []Entry) { l[0].Size = -1 },
+		"huge size":       func(l []Entry) { l[0].Size = 1 << 50 },
+		"invalid digest":  func(l []Entry) { l[0].Name, l[0].Digest = "layer.tar", "md5:1" },
+		"long name":       func(l []Entry) { l[0].Name = strings.Repeat("x", 10_000) },
+		"digest mismatch": func(l []Entry) { l[0].Name = "blobs/sha256/" + digest.FromString("x").Encoded() },
 	} {
-		if p, err := begin(change); !errors.As(err, &refused) {
-			t.Errorf("%s: got %v, %v, want it refused", what, p, err)
+		if p, err := begin(change); !errors.As(err, &invalidErr) {
+			t.Errorf("%s: got %v, %v; want an InvalidError", name, p, err)
 		}
 	}
 	p, err := begin(func([]Entry) {})
 	must(t, err)
 	defer p.Close()
 	i := p.Lacks()[0]
-	spoiled := slices.Clone(data[i])
-	spoiled[0] ^= 1
-	if err := p.Take(i, bytes.NewReader(spoiled)); !errors.As(err, &refused) {
-		t.Errorf("other bytes: error %v, want an InvalidError", err)
+	corrupt := slices.Clone(data[i])
+	corrupt[0] ^= 1
+	if err := p.Take(i, bytes.NewReader(corrupt)); !errors.As(err, &invalidErr) {
+		t.Errorf("corrupt data: got %v, want an InvalidError", err)
 	}
 	if err := p.Take(i, bytes.NewReader(data[i][:1])); err == nil {
-		t.Error("too few bytes were taken")
+		t.Error("truncated data was accepted")
 	}
-	if err := p.Take(999, bytes.NewReader(nil)); !errors.As(err, &refused) {
-		t.Errorf("what was not asked for: error %v", err)
+	if err := p.Take(999, bytes.NewReader(nil)); !errors.As(err, &invalidErr) {
+		t.Errorf("unrequested file: got %v, want an InvalidError", err)
 	}
-	if _, err := p.Finish(""); !errors.As(err, &refused) {
-		t.Errorf("an archive that is not whole: error %v, want an InvalidError", err)
+	if _, err := p.Finish(""); !errors.As(err, &invalidErr) {
+		t.Errorf("incomplete archive: got %v, want an InvalidError", err)
 	}
 }

@@ -1,11 +1,9 @@
-// Package image owns the images of this machine: it keeps their blobs, names
-// and unpacked layers, brings them in from archives and from other machines,
-// and hands out root file systems. It stands on containerd's content store,
-// metadata and overlay snapshotter, used as libraries in one namespace.
+// Package image is the node's image store. It holds blobs, references and unpacked layers, imports
+// images from archives and other nodes, and creates root filesystems. It uses containerd's content
+// store, metadata store and overlay snapshotter as libraries, in a single namespace.
 //
-// What a name means in the cluster, which machine to ask for an image and when
-// to collect garbage is its owner's to say; mounting what Mounts returns is the
-// driver's.
+// The caller decides what a reference resolves to in the cluster, which node to fetch from, and
+// when to collect garbage. The container driver mounts what Mounts returns.
 package image
 
 import (
@@ -38,71 +36,68 @@ const (
 	namespace   = "skein"
 	snapshotter = "overlayfs"
 
-	// unpackPrefix begins the keys of snapshots into which a layer is being
-	// unpacked, which no caller can choose.
+	// unpackPrefix is the key prefix of snapshots that a layer is being unpacked into. Callers
+	// cannot use it.
 	unpackPrefix = "unpack/"
 
-	lockWait = 10 * time.Second
+	lockTimeout = 10 * time.Second
 )
 
-// Options are what a Store needs.
+// Options configures a Store.
 type Options struct {
-	// Dir holds everything, readable by root alone. One store at a time opens
-	// it, on a file system that overlay can stand on.
+	// Dir is the store's directory, readable only by root. Only one Store may open it at a time,
+	// and its filesystem must support overlayfs.
 	Dir string
-	// UnpackCommand starts a process that calls UnpackMain with the arguments
-	// after those given here.
+	// UnpackCommand starts a process that passes any additional arguments to UnpackMain.
 	UnpackCommand []string
 	Limits        Limits // zero fields take their defaults
-	// Stall is for how long a peer may send nothing before it is given up.
-	// Zero: 30 s.
+	// Stall is how long a download may receive no data before it is canceled. The default is 30s.
 	Stall time.Duration
-	// Run names the run of the machine, from its start to its end. Empty: the
-	// kernel's boot id.
+	// BootID identifies the current boot of the host. It defaults to the kernel's boot ID.
 	Run    string
 	Logger *slog.Logger
 }
 
-// A Store keeps images. All its methods may be called at the same time.
+// Store holds images. It is safe for concurrent use.
 type Store struct {
 	opt    Options
 	log    *slog.Logger
 	bridge *log.Entry
 
-	bolt      *bolt.DB
-	db        *metadata.DB
-	content   content.Store
-	images    images.Store
-	leases    leases.Manager
-	snapshots snapshots.Snapshotter
-	backend   snapshots.Snapshotter // under snapshots; ours to close
-	blobs     content.Store         // under content
-	doubts    *doubts               // nil: none
-	growing   sync.Map              // by digest: *growth, of layers that are coming in
-	trees     treeCache
+	bolt         *bolt.DB
+	db           *metadata.DB
+	content      content.Store
+	images       images.Store
+	leases       leases.Manager
+	snapshots    snapshots.Snapshotter
+	backend      snapshots.Snapshotter // underlies snapshots; closed by Close
+	blobs        content.Store         // underlies content
+	verification *verification         // nil unless the host crashed
+	downloads    sync.Map              // digest to *download, for layers being downloaded
+	trees        treeCache
 
 	blobStates blobStates
 	forgetting sync.Mutex // makes the check and the deletion in forgetIfLost atomic
 
-	turns keyed
-	slots chan struct{} // one for each layer being unpacked
-	again time.Duration // before the second attempt at a blob
-	serie atomic.Uint64 // of ingests whose digest is not known beforehand
+	locks     keyedMutex
+	slots     chan struct{} // semaphore for concurrent unpacking
+	backoff   time.Duration // delay before the first retry of a blob
+	ingestSeq atomic.Uint64 // numbers the ingests whose digest is not known in advance
 
-	asked, collected atomic.Uint64 // collections, see Collect
+	gcRequested, gcCompleted atomic.Uint64 // see Collect
 }
 
-// Open opens the store in opt.Dir, making it if need be, and takes away what an
-// earlier process left half done.
+// Open opens the store in opt.Dir, creating it if necessary, and cleans up unfinished work of an
+// earlier process.
 func Open(opt Options) (_ *Store, err error) {
 	if !filepath.IsAbs(opt.Dir) {
-		return nil, fmt.Errorf("the folder %q is not absolute", opt.Dir)
+		return nil, fmt.Errorf("directory %q is not an absolute path", opt.Dir)
 	}
 	opt.Limits = opt.Limits.withDefaults()
 	if opt.Stall == 0 {
 		opt.Stall = 30 * time.Second
 	}
-	s := &Store{opt: opt, log: opt.Logger, bridge: Bridge(opt.Logger), slots: make(chan struct{}, 2), again: againAfter}
+	s := &Store{opt: opt, log: opt.Logger, bridge: Bridge(opt.Logger), slots: make(chan struct{}, 2), backoff: initialBackoff}
 	for _, dir := range []string{opt.Dir, s.unpackDir()} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
@@ -112,14 +107,14 @@ func Open(opt Options) (_ *Store, err error) {
 		return nil, err
 	}
 	if strings.ContainsAny(opt.Dir, `,:\`) {
-		return nil, fmt.Errorf("the folder %q: overlay takes no comma, colon or backslash in a path", opt.Dir)
+		return nil, fmt.Errorf("directory %q: overlayfs does not support commas, colons or backslashes in paths", opt.Dir)
 	}
 	if err := overlayutils.Supported(opt.Dir); err != nil {
-		return nil, fmt.Errorf("overlay does not work on %s: %w", opt.Dir, err)
+		return nil, fmt.Errorf("overlayfs is not supported on %s: %w", opt.Dir, err)
 	}
-	s.bolt, err = bolt.Open(filepath.Join(opt.Dir, "meta.db"), 0o600, &bolt.Options{Timeout: lockWait, NoStatistics: true})
+	s.bolt, err = bolt.Open(filepath.Join(opt.Dir, "meta.db"), 0o600, &bolt.Options{Timeout: lockTimeout, NoStatistics: true})
 	if err != nil {
-		return nil, fmt.Errorf("open the metadata in %s (does another agent use it?): %w", opt.Dir, err)
+		return nil, fmt.Errorf("open image metadata in %s (is another agent using it?): %w", opt.Dir, err)
 	}
 	defer func() {
 		if err != nil {
@@ -128,34 +123,33 @@ func Open(opt Options) (_ *Store, err error) {
 	}()
 	blobs, err := local.NewStore(s.contentDir())
 	if err != nil {
-		return nil, fmt.Errorf("open the content store: %w", err)
+		return nil, fmt.Errorf("open content store: %w", err)
 	}
 	s.backend, err = overlay.NewSnapshotter(filepath.Join(opt.Dir, "snapshots"), overlay.AsynchronousRemove)
 	if err != nil {
-		return nil, fmt.Errorf("open the snapshotter: %w", err)
+		return nil, fmt.Errorf("open snapshotter: %w", err)
 	}
 	s.blobs = blobs
 	s.db = metadata.NewDB(s.bolt, blobs, map[string]snapshots.Snapshotter{snapshotter: s.backend})
 	ctx, cancel := context.WithTimeout(s.context(context.Background()), time.Minute)
 	defer cancel()
 	if err := s.db.Init(ctx); err != nil {
-		return nil, fmt.Errorf("prepare the metadata: %w", err)
+		return nil, fmt.Errorf("initialize image metadata: %w", err)
 	}
 	s.content, s.snapshots = s.db.ContentStore(), s.db.Snapshotter(snapshotter)
 	s.images, s.leases = metadata.NewImageStore(s.db), metadata.NewLeaseManager(s.db)
 	if err := s.recover(ctx); err != nil {
-		return nil, fmt.Errorf("clear what was left half done: %w", err)
+		return nil, fmt.Errorf("clean up unfinished work: %w", err)
 	}
-	if err := s.start(ctx); err != nil {
-		return nil, fmt.Errorf("see how the last run ended: %w", err)
+	if err := s.markOpen(ctx); err != nil {
+		return nil, fmt.Errorf("check for unclean shutdown: %w", err)
 	}
 	return s, nil
 }
 
-// Close lets go of the store's files. Nothing else of it may run or be called
-// afterwards.
+// Close closes the store. No other call may be in progress or follow it.
 func (s *Store) Close() error {
-	errs := []error{s.end()}
+	errs := []error{s.markClosed()}
 	if s.backend != nil {
 		errs = append(errs, s.backend.Close())
 	}
@@ -166,13 +160,13 @@ func (s *Store) contentDir() string { return filepath.Join(s.opt.Dir, "content")
 
 func (s *Store) unpackDir() string { return filepath.Join(s.opt.Dir, "unpack") }
 
-// recover ends the leases and the unpacking of a process that is no more.
+// recover deletes the leases and partly unpacked layers that an earlier process left behind.
 func (s *Store) recover(ctx context.Context) error {
-	held, err := s.leases.List(ctx)
+	stale, err := s.leases.List(ctx)
 	if err != nil {
 		return err
 	}
-	for _, l := range held {
+	for _, l := range stale {
 		if err := s.leases.Delete(ctx, l); err != nil {
 			return err
 		}
@@ -192,17 +186,17 @@ func (s *Store) recover(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(held)+len(broken) > 0 {
+	if len(stale)+len(broken) > 0 {
 		if _, err := s.db.GarbageCollect(ctx); err != nil {
 			return err
 		}
 	}
-	return s.clearFolders(ctx)
+	return s.removeOrphanDirs(ctx)
 }
 
-// clearFolders takes away folders of snapshots whose record was never written: each
-// would be in the way of the next one, which gets the same number.
-func (s *Store) clearFolders(ctx context.Context) error {
+// removeOrphanDirs deletes snapshot directories whose record was never written. Each would collide
+// with the next snapshot, which gets the same number.
+func (s *Store) removeOrphanDirs(ctx context.Context) error {
 	c, ok := s.backend.(snapshots.Cleaner)
 	if !ok {
 		return nil
@@ -211,7 +205,7 @@ func (s *Store) clearFolders(ctx context.Context) error {
 	if !errdefs.IsNotFound(err) {
 		return err
 	}
-	// There is no record at all, nor a place for them yet.
+	// The snapshotter has never written a record, so every directory is an orphan.
 	all, err := filepath.Glob(filepath.Join(s.opt.Dir, "snapshots", "snapshots", "*"))
 	for _, dir := range all {
 		err = errors.Join(err, os.RemoveAll(dir))
@@ -219,7 +213,7 @@ func (s *Store) clearFolders(ctx context.Context) error {
 	return err
 }
 
-// context gives containerd's packages what they look for in a context.
+// context adds the namespace and logger that containerd's packages expect to ctx.
 func (s *Store) context(ctx context.Context) context.Context {
 	return log.WithLogger(namespaces.WithNamespace(ctx, namespace), s.bridge)
 }

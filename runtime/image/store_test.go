@@ -21,8 +21,8 @@ import (
 
 func TestEverythingIsThereAfterReopening(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	s := open(t, folder)
+	storeDir := t.TempDir()
+	s := open(t, storeDir)
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
 	before, err := s.Mounts(t.Context(), "root-1", d)
@@ -30,17 +30,17 @@ func TestEverythingIsThereAfterReopening(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(upper(t, s, "root-1"), "written"), []byte("by the container"), 0o600))
 	must(t, s.Close())
 
-	s = open(t, folder)
+	s = open(t, storeDir)
 	if !s.Has(t.Context(), d) {
-		t.Error("the image has gone")
+		t.Error("Has() = false after reopening")
 	}
 	after, err := s.Mounts(t.Context(), "root-1", d)
 	must(t, err)
 	if diff := cmp.Diff(before, after); diff != "" {
 		t.Errorf("mounts (-before +after):\n%s", diff)
 	}
-	if got := treeOf(t, mountAt(t, after))["written"]; got != "by the container" {
-		t.Errorf("what the container wrote is %q", got)
+	if got := readDirTree(t, mountAt(t, after))["written"]; got != "by the container" {
+		t.Errorf("the container's file contains %q", got)
 	}
 	keys, err := s.Snapshots(t.Context())
 	must(t, err)
@@ -53,15 +53,15 @@ func upper(t *testing.T, s *Store, key string) string {
 	t.Helper()
 	m, err := s.snapshots.Mounts(s.context(t.Context()), key)
 	must(t, err)
-	up, _, err := folders(m)
+	up, _, err := overlayDirs(m)
 	must(t, err)
 	return up
 }
 
 func TestWhatAKilledProcessLeftHalfDoneGoesAtTheNextStart(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	s := open(t, folder)
+	storeDir := t.TempDir()
+	s := open(t, storeDir)
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
 	ctx, _, err := s.lease(s.context(t.Context())) // never released
@@ -72,30 +72,30 @@ func TestWhatAKilledProcessLeftHalfDoneGoesAtTheNextStart(t *testing.T) {
 	must(t, err)
 	must(t, s.Close())
 
-	s = open(t, folder)
-	if left := snapshotsOf(t, s); len(left) > 0 {
-		t.Errorf("left of an unpacking: %v", left)
+	s = open(t, storeDir)
+	if left := snapshotDirs(t, s); len(left) > 0 {
+		t.Errorf("leftover unpack snapshots: %v", left)
 	}
-	if n := len(blobsOf(t, s)); n != 3 {
-		t.Errorf("%d blobs are on the disk, want the image's 3", n)
+	if n := len(blobFiles(t, s)); n != 3 {
+		t.Errorf("%d blobs on disk, want the image's 3", n)
 	}
 	if _, err := s.Mounts(t.Context(), "k", d); err != nil {
-		t.Errorf("the image does not unpack: %v", err)
+		t.Errorf("Mounts() = %v", err)
 	}
 }
 
 func TestAStoreIsOpenedOnce(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	open(t, folder)
-	if info, err := os.Stat(folder); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("the folder: %v, %v, want mode 0700", info.Mode(), err)
+	storeDir := t.TempDir()
+	open(t, storeDir)
+	if info, err := os.Stat(storeDir); err != nil || info.Mode().Perm() != 0o700 {
+		t.Errorf("store directory: %v, %v; want mode 0700", info.Mode(), err)
 	}
 	if _, err := Open(Options{Dir: "relative"}); err == nil {
-		t.Error("a relative folder was taken")
+		t.Error("a relative directory was accepted")
 	}
-	if _, err := Open(Options{Dir: filepath.Join(folder, "a,b")}); err == nil || !strings.Contains(err.Error(), "comma") {
-		t.Errorf("a folder with a comma: error %v", err)
+	if _, err := Open(Options{Dir: filepath.Join(storeDir, "a,b")}); err == nil || !strings.Contains(err.Error(), "comma") {
+		t.Errorf("directory with a comma: got error %v", err)
 	}
 }
 
@@ -110,21 +110,21 @@ func TestOneImageAskedForManyTimesAtOnceIsUnpackedOnce(t *testing.T) {
 	load(t, s, two)
 	spawned := filepath.Join(t.TempDir(), "spawned")
 	s.opt.UnpackCommand = append([]string{"/bin/sh", "-c", `echo x >> ` + spawned + `; exec "$@"`, "sh"}, unpackCommand(t)...)
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range 20 {
-		all.Go(func() {
+		wg.Go(func() {
 			if _, err := s.Mounts(t.Context(), fmt.Sprint("root-", i), []string{first, second}[i%2]); err != nil {
 				t.Errorf("mounts: %v", err)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	data, err := os.ReadFile(spawned)
 	must(t, err)
 	if n := strings.Count(string(data), "x"); n != 3 {
 		t.Errorf("%d layers were unpacked, want 3", n)
 	}
-	if got := treeOf(t, mounted(t, s, "root-1", second))["v"]; got != "2" {
+	if got := readDirTree(t, mounted(t, s, "root-1", second))["v"]; got != "2" {
 		t.Errorf("v is %q, want 2", got)
 	}
 }
@@ -136,8 +136,8 @@ func TestRootsOfOneImageDoNotSeeEachOther(t *testing.T) {
 	load(t, s, archive)
 	a, b := mounted(t, s, "a", d), mounted(t, s, "b", d)
 	must(t, os.WriteFile(filepath.Join(a, "bin/demo"), []byte("changed"), 0o600))
-	if got := treeOf(t, b)["bin/demo"]; got != "a program" {
-		t.Errorf("the other root holds %q", got)
+	if got := readDirTree(t, b)["bin/demo"]; got != "a program" {
+		t.Errorf("the other root filesystem contains %q", got)
 	}
 }
 
@@ -151,20 +151,20 @@ func TestAKeyBelongsToOneImage(t *testing.T) {
 	_, err := s.Mounts(t.Context(), "k", first)
 	must(t, err)
 	if _, err := s.Mounts(t.Context(), "k", second); err == nil || !strings.Contains(err.Error(), first) {
-		t.Errorf("another image under the same key: error %v", err)
+		t.Errorf("same key with a different image: got error %v", err)
 	}
 	for _, key := range []string{"", unpackPrefix + "x", strings.Repeat("k", 600)} {
 		if _, err := s.Mounts(t.Context(), key, first); err == nil {
-			t.Errorf("key %.20q was taken", key)
+			t.Errorf("key %.20q was accepted", key)
 		}
 	}
-	tree, err := s.known(t.Context(), first)
+	tree, err := s.loadTree(t.Context(), first)
 	must(t, err)
 	if err := s.Release(t.Context(), tree.config.diffs[0].String()); err == nil {
-		t.Error("an unpacked layer was released like a root")
+		t.Error("Release() accepted the key of an unpacked layer")
 	}
-	if err := s.Release(t.Context(), "never heard of"); err != nil {
-		t.Errorf("releasing what is not there: %v", err)
+	if err := s.Release(t.Context(), "unknown key"); err != nil {
+		t.Errorf("Release() of an unknown key = %v", err)
 	}
 }
 
@@ -179,25 +179,25 @@ func TestTheLastOneOutFreesTheDisk(t *testing.T) {
 	must(t, s.Remove(t.Context(), "web:1"))
 	must(t, s.Collect(t.Context()))
 	if _, err := s.Resolve(t.Context(), "web:1"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("the name after its removal: %v", err)
+		t.Errorf("Resolve() after Remove = %v, want ErrNotFound", err)
 	}
 	if !s.Has(t.Context(), d) {
-		t.Error("an image in use went with its name")
+		t.Error("an image in use was deleted with its tag")
 	}
 	if _, err := s.Mounts(t.Context(), "k2", d); err != nil {
-		t.Errorf("a restart of its container: %v", err)
+		t.Errorf("Mounts() for a container restart = %v", err)
 	}
 	must(t, s.Release(t.Context(), "k"))
 	must(t, s.Release(t.Context(), "k2"))
-	if left := append(blobsOf(t, s), snapshotsOf(t, s)...); len(left) > 0 {
-		t.Errorf("left on the disk: %v", left)
+	if left := append(blobFiles(t, s), snapshotDirs(t, s)...); len(left) > 0 {
+		t.Errorf("left on disk: %v", left)
 	}
 	if err := s.Remove(t.Context(), "web:1"); !errors.Is(err, ErrNotFound) {
 		t.Errorf("removing twice: error %v, want %v", err, ErrNotFound)
 	}
 	load(t, s, archive)
 	if _, err := s.Mounts(t.Context(), "k", d); err != nil {
-		t.Errorf("the image come again: %v", err)
+		t.Errorf("Mounts() after importing again = %v", err)
 	}
 }
 
@@ -210,17 +210,17 @@ func TestManyReleasesAtOnceFreeEverything(t *testing.T) {
 		_, err := s.Mounts(t.Context(), fmt.Sprint("k", i), d)
 		must(t, err)
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range 30 {
-		all.Go(func() {
+		wg.Go(func() {
 			if err := s.Release(t.Context(), fmt.Sprint("k", i)); err != nil {
 				t.Errorf("release: %v", err)
 			}
 		})
 	}
-	all.Wait()
-	if left := snapshotsOf(t, s); len(left) != 1 {
-		t.Errorf("on the disk are %v, want the image's one layer", left)
+	wg.Wait()
+	if left := snapshotDirs(t, s); len(left) != 1 {
+		t.Errorf("snapshots on disk = %v, want only the image's layer", left)
 	}
 }
 
@@ -268,21 +268,21 @@ func TestCollectingAllTheWhileLosesNothing(t *testing.T) {
 			}
 		}
 	})
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range archives {
-		all.Go(func() {
+		wg.Go(func() {
 			load(t, s, archives[i])
 			if _, err := s.Mounts(t.Context(), fmt.Sprint("k", i), digests[i]); err != nil {
 				t.Errorf("mounts of image %d: %v", i, err)
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	close(stop)
 	collector.Wait()
 	for i, d := range digests {
-		if got := treeOf(t, mounted(t, s, fmt.Sprint("k", i), d))["v"]; got != fmt.Sprint(i) {
-			t.Errorf("image %d holds %q", i, got)
+		if got := readDirTree(t, mounted(t, s, fmt.Sprint("k", i), d))["v"]; got != fmt.Sprint(i) {
+			t.Errorf("image %d contains %q", i, got)
 		}
 	}
 }
@@ -292,16 +292,16 @@ func TestAnImageCanBeUnpackedBeforeItsFirstRoot(t *testing.T) {
 	s := open(t, t.TempDir())
 	archive, _ := simple(t, "a:1", layer(t, file("f", "text")))
 	digest := load(t, s, archive)[0].Digest
-	for range 2 { // the second time there is nothing to do
+	for range 2 { // the second call is a no-op
 		must(t, s.Unpack(t.Context(), digest))
 	}
-	before := snapshotsOf(t, s)
+	before := snapshotDirs(t, s)
 	if len(before) != 1 {
-		t.Errorf("there are the layers %v, want one", before)
+		t.Errorf("got layers %v, want one", before)
 	}
 	must(t, s.Collect(t.Context()))
-	if after := snapshotsOf(t, s); !slices.Equal(before, after) {
-		t.Errorf("what nobody has used yet is removed: %v, there was %v", after, before)
+	if after := snapshotDirs(t, s); !slices.Equal(before, after) {
+		t.Errorf("layers after Collect = %v, want %v", after, before)
 	}
 }
 
@@ -314,7 +314,7 @@ func TestANameWithADigestMeansThatDigest(t *testing.T) {
 		t.Errorf("web@%s is %+v, %v", d, got, err)
 	}
 	if _, err := s.Resolve(t.Context(), "web@sha256:"+strings.Repeat("0", 64)); !errors.Is(err, ErrNotFound) {
-		t.Errorf("an unknown digest: error %v, want %v", err, ErrNotFound)
+		t.Errorf("unknown digest: got %v, want %v", err, ErrNotFound)
 	}
 }
 
@@ -344,7 +344,7 @@ func TestConfigTellsWhatTheImageSays(t *testing.T) {
 	must(t, err)
 	for k := range info.Labels {
 		if !strings.HasPrefix(k, labelRefContent) {
-			t.Errorf("label %q is on the blob", k)
+			t.Errorf("unexpected label %q on the blob", k)
 		}
 	}
 }

@@ -11,7 +11,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A compression is told by a stream's first bytes, not by what anybody says.
+// compression is the format of a stream. It is detected from the first bytes, never from a media
+// type.
 type compression int
 
 const (
@@ -20,12 +21,12 @@ const (
 	zstandard
 )
 
-// mediaType is that of a layer so compressed.
+// mediaType returns the media type of a layer with this compression.
 func (c compression) mediaType() string {
 	return [...]string{ocispec.MediaTypeImageLayer, ocispec.MediaTypeImageLayerGzip, ocispec.MediaTypeImageLayerZstd}[c]
 }
 
-// magicBytes is how many bytes detect wants to see.
+// magicBytes is the number of bytes that detect needs.
 const magicBytes = 4
 
 func detect(head []byte) compression {
@@ -39,21 +40,20 @@ func detect(head []byte) compression {
 	return plain
 }
 
-// maxWindow is how much memory a zstd stream may ask for; zstd itself asks for
-// 8 MiB at its usual levels.
+// maxWindow limits the memory that a zstd stream may require. At its usual levels, zstd uses 8 MiB.
 const maxWindow = 64 << 20
 
-// unpacked reads a stream that may be compressed. It fails with an
-// *InvalidError once more than most bytes came out, or too many for what went
-// in. Closing it does not close r.
-func unpacked(r io.Reader, most, ratio int64) (io.ReadCloser, error) {
+// decompress returns a reader of the uncompressed contents of r. The reader fails with an
+// *InvalidError when its output exceeds limit bytes or the compression ratio exceeds ratio. Closing
+// it does not close r.
+func decompress(r io.Reader, limit, ratio int64) (io.ReadCloser, error) {
 	in := &counter{r: r}
 	br := bufio.NewReaderSize(in, 64<<10)
 	head, err := br.Peek(magicBytes)
 	if err != nil && err != io.EOF {
 		return nil, err
 	}
-	m := &meter{in: in, most: most}
+	m := &bombGuard{in: in, limit: limit}
 	switch detect(head) {
 	case gzipped:
 		z, err := gzip.NewReader(br)
@@ -73,7 +73,7 @@ func unpacked(r io.Reader, most, ratio int64) (io.ReadCloser, error) {
 	return m, nil
 }
 
-// A counter counts the bytes read through it.
+// counter counts the bytes read through it.
 type counter struct {
 	r io.Reader
 	n int64
@@ -85,29 +85,29 @@ func (c *counter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A meter stops a stream that unfolds to too much.
-type meter struct {
+// bombGuard fails a stream that expands too much.
+type bombGuard struct {
 	in    *counter
 	out   io.Reader
 	close func() error
 	n     int64
-	most  int64
-	ratio int64 // 0: not compressed
+	limit int64
+	ratio int64 // 0 if not compressed
 }
 
-func (m *meter) Read(p []byte) (int, error) {
+func (m *bombGuard) Read(p []byte) (int, error) {
 	n, err := m.out.Read(p)
 	m.n += int64(n)
-	if m.n > m.most {
-		return n, invalid("unpacks to more than the %d bytes that are allowed", m.most)
+	if m.n > m.limit {
+		return n, invalid("unpacked size exceeds the limit of %d bytes", m.limit)
 	}
-	if m.ratio > 0 && m.n > ratioFrom && m.n/m.ratio > m.in.n {
-		return n, invalid("unpacks to more than %d times its size", m.ratio)
+	if m.ratio > 0 && m.n > ratioThreshold && m.n/m.ratio > m.in.n {
+		return n, invalid("unpacked size is more than %d times the compressed size", m.ratio)
 	}
 	if err != nil && err != io.EOF && m.ratio > 0 {
-		err = &InvalidError{Err: fmt.Errorf("unpack: %w", err)}
+		err = &InvalidError{Err: fmt.Errorf("decompress: %w", err)}
 	}
 	return n, err
 }
 
-func (m *meter) Close() error { return m.close() }
+func (m *bombGuard) Close() error { return m.close() }

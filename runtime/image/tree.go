@@ -14,17 +14,16 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// A tree is an image as this machine runs it: one manifest, perhaps out of an
-// index, and what it is made of.
+// tree is an image for one platform: a manifest, the indexes that lead to it, and its blobs.
 type tree struct {
-	root     ocispec.Descriptor   // what the name means: the manifest itself or an index above it
-	above    []ocispec.Descriptor // indexes from the root down, none without one
+	root     ocispec.Descriptor   // target of the reference: the manifest or its top index
+	indexes  []ocispec.Descriptor // from the root down; empty if there is no index
 	manifest ocispec.Descriptor
 	config   *configuration
 	parts    []ocispec.Descriptor // the configuration, then the layers, lowest first
 }
 
-// size is in bytes as kept: manifest, configuration and layers.
+// size returns the stored size in bytes of the manifest, configuration and layers.
 func (t *tree) size() int64 {
 	n := t.manifest.Size
 	for _, p := range t.parts {
@@ -33,85 +32,84 @@ func (t *tree) size() int64 {
 	return n
 }
 
-// described are the blobs of the image.
-func (t *tree) described() []Descriptor {
+// descriptors returns the configuration and layers.
+func (t *tree) descriptors() []Descriptor {
 	out := make([]Descriptor, 0, len(t.parts))
 	for _, p := range t.parts {
-		out = append(out, described(p))
+		out = append(out, toDescriptor(p))
 	}
 	return out
 }
 
 func (t *tree) layers() []ocispec.Descriptor { return t.parts[1:] }
 
-// maxDepth is how many indexes may stand above one another.
+// maxDepth limits the nesting of indexes.
 const maxDepth = 3
 
-// A reader returns a small blob whole, of at most Limits.JSONBytes. Of d the
-// digest counts, and the media type as far as it is known.
+// reader returns the contents of a blob of at most Limits.JSONBytes. It uses only the digest of d
+// and, if known, its media type.
 type reader func(ctx context.Context, d ocispec.Descriptor) ([]byte, error)
 
-// walk finds this platform's image below root, reading by read. Layers are not
-// looked at.
+// walk finds the image for this node's platform below root. It does not read layers.
 func (s *Store) walk(ctx context.Context, root ocispec.Descriptor, read reader) (*tree, error) {
-	t, err := s.descend(ctx, choice{Descriptor: root}, nil, read)
+	t, err := s.descend(ctx, candidate{Descriptor: root}, nil, read)
 	if err != nil {
 		return nil, err
 	}
 	t.root = t.manifest
-	if len(t.above) > 0 {
-		t.root = t.above[0]
+	if len(t.indexes) > 0 {
+		t.root = t.indexes[0]
 	}
 	return t, nil
 }
 
 var errPlatform = errors.New("no image for " + platforms.Format(platforms.DefaultSpec()))
 
-// descend looks for the image below one manifest. What the index says of a platform
-// counts, or that there is no other: builders write anything into a configuration.
-func (s *Store) descend(ctx context.Context, from choice, above []ocispec.Descriptor, read reader) (*tree, error) {
-	at := from.Descriptor
-	if !images.IsIndexType(at.MediaType) && !images.IsManifestType(at.MediaType) {
-		at.MediaType = ocispec.MediaTypeImageManifest // whatever it says: it is looked for among those
+// descend looks for the image below one manifest or index. The platform in the index is trusted,
+// and a sole manifest is always accepted, because the platform in a configuration is unreliable.
+func (s *Store) descend(ctx context.Context, from candidate, indexes []ocispec.Descriptor, read reader) (*tree, error) {
+	desc := from.Descriptor
+	if !images.IsIndexType(desc.MediaType) && !images.IsManifestType(desc.MediaType) {
+		desc.MediaType = ocispec.MediaTypeImageManifest // whatever its declared type, request it as a manifest
 	}
-	data, err := read(ctx, at)
+	data, err := read(ctx, desc)
 	if err != nil {
-		return nil, fmt.Errorf("manifest %s: %w", at.Digest, err)
+		return nil, fmt.Errorf("manifest %s: %w", desc.Digest, err)
 	}
 	doc, err := parseDocument(data, s.opt.Limits)
 	if err != nil {
-		return nil, fmt.Errorf("manifest %s: %w", at.Digest, err)
+		return nil, fmt.Errorf("manifest %s: %w", desc.Digest, err)
 	}
-	at = ocispec.Descriptor{Digest: at.Digest, Size: int64(len(data)), MediaType: doc.mediaType()}
+	desc = ocispec.Descriptor{Digest: desc.Digest, Size: int64(len(data)), MediaType: doc.mediaType()}
 	if !doc.isIndex() {
-		t, err := s.leaf(ctx, at, doc, above, read)
-		if err == nil && from.guess && t.config.foreign {
+		t, err := s.leaf(ctx, desc, doc, indexes, read)
+		if err == nil && from.platformUnknown && t.config.foreign {
 			return nil, &InvalidError{Err: errPlatform}
 		}
 		return t, err
 	}
-	if len(above) == maxDepth {
-		return nil, invalid("index within an index within an index")
+	if len(indexes) == maxDepth {
+		return nil, invalid("image indexes are nested too deeply")
 	}
-	above = append(above, at)
-	var refused error
-	for _, m := range doc.pick() {
-		t, err := s.descend(ctx, m, above, read)
-		if wrong := (*InvalidError)(nil); !errors.As(err, &wrong) {
+	indexes = append(indexes, desc)
+	var firstErr error
+	for _, m := range doc.candidates() {
+		t, err := s.descend(ctx, m, indexes, read)
+		if invalidErr := (*InvalidError)(nil); !errors.As(err, &invalidErr) {
 			return t, err
 		}
-		// Signatures and the like hang in an index too, as images of no platform.
-		if refused == nil || errors.Is(refused, errPlatform) {
-			refused = err
+		// An index may also list signatures and similar artifacts, as images without a platform.
+		if firstErr == nil || errors.Is(firstErr, errPlatform) {
+			firstErr = err
 		}
 	}
-	if refused != nil {
-		return nil, refused
+	if firstErr != nil {
+		return nil, firstErr
 	}
 	return nil, &InvalidError{Err: errPlatform}
 }
 
-func (s *Store) leaf(ctx context.Context, at ocispec.Descriptor, doc *document, above []ocispec.Descriptor, read reader) (*tree, error) {
+func (s *Store) leaf(ctx context.Context, desc ocispec.Descriptor, doc *document, indexes []ocispec.Descriptor, read reader) (*tree, error) {
 	data, err := read(ctx, *doc.Config)
 	if err != nil {
 		return nil, fmt.Errorf("configuration %s: %w", doc.Config.Digest, err)
@@ -121,19 +119,19 @@ func (s *Store) leaf(ctx context.Context, at ocispec.Descriptor, doc *document, 
 		return nil, fmt.Errorf("configuration %s: %w", doc.Config.Digest, err)
 	}
 	if len(cfg.diffs) != len(doc.Layers) {
-		return nil, invalid("configuration %s tells of %d layers, the manifest of %d", doc.Config.Digest, len(cfg.diffs), len(doc.Layers))
+		return nil, invalid("configuration %s lists %d layers, but the manifest lists %d", doc.Config.Digest, len(cfg.diffs), len(doc.Layers))
 	}
-	t := &tree{above: above, manifest: at, config: cfg}
+	t := &tree{indexes: indexes, manifest: desc, config: cfg}
 	for _, p := range append([]ocispec.Descriptor{*doc.Config}, doc.Layers...) {
-		// Annotations and addresses that others put here mean nothing to us.
+		// Drop annotations and URLs, which are untrusted and unused.
 		t.parts = append(t.parts, ocispec.Descriptor{Digest: p.Digest, Size: p.Size, MediaType: p.MediaType})
 	}
 	t.parts[0].Size = int64(len(data))
 	return t, nil
 }
 
-// local reads a small blob that this machine has.
-func (s *Store) local(ctx context.Context, desc ocispec.Descriptor) ([]byte, error) {
+// readLocal reads a small blob from the store.
+func (s *Store) readLocal(ctx context.Context, desc ocispec.Descriptor) ([]byte, error) {
 	d := desc.Digest
 	info, err := s.content.Info(ctx, d)
 	if errdefs.IsNotFound(err) {
@@ -143,7 +141,7 @@ func (s *Store) local(ctx context.Context, desc ocispec.Descriptor) ([]byte, err
 		return nil, err
 	}
 	if info.Size > s.opt.Limits.JSONBytes {
-		return nil, invalid("%s is of %d bytes, %d are allowed", d, info.Size, s.opt.Limits.JSONBytes)
+		return nil, invalid("%s has %d bytes; the limit is %d", d, info.Size, s.opt.Limits.JSONBytes)
 	}
 	data, err := content.ReadBlob(ctx, s.content, ocispec.Descriptor{Digest: d, Size: info.Size})
 	if err != nil {
@@ -152,8 +150,8 @@ func (s *Store) local(ctx context.Context, desc ocispec.Descriptor) ([]byte, err
 	return data, nil
 }
 
-// missing returns the first layer that this machine does not have, if any.
-func (s *Store) missing(ctx context.Context, t *tree) (digest.Digest, error) {
+// firstMissingLayer returns the first layer that is not in the store, if any.
+func (s *Store) firstMissingLayer(ctx context.Context, t *tree) (digest.Digest, error) {
 	for _, l := range t.layers() {
 		info, err := s.content.Info(ctx, l.Digest)
 		switch {
@@ -162,30 +160,30 @@ func (s *Store) missing(ctx context.Context, t *tree) (digest.Digest, error) {
 		case err != nil:
 			return "", err
 		case info.Size != l.Size:
-			return "", invalid("layer %s has %d bytes where the manifest says %d", l.Digest, info.Size, l.Size)
+			return "", invalid("layer %s has %d bytes, but the manifest specifies %d", l.Digest, info.Size, l.Size)
 		}
 	}
 	return "", nil
 }
 
-// keep makes what a tree is made of live as long as its root does.
-func (s *Store) keep(ctx context.Context, t *tree) error {
-	chain := append(t.above[:len(t.above):len(t.above)], t.manifest)
+// retain labels the blobs of a tree so that they live as long as its root.
+func (s *Store) retain(ctx context.Context, t *tree) error {
+	chain := append(t.indexes[:len(t.indexes):len(t.indexes)], t.manifest)
 	for i, d := range chain[:len(chain)-1] {
-		if err := s.refer(ctx, d.Digest, chain[i+1:i+2], "m."); err != nil {
+		if err := s.addRefs(ctx, d.Digest, chain[i+1:i+2], "m."); err != nil {
 			return err
 		}
 	}
-	return s.refer(ctx, t.manifest.Digest, t.parts, "p.")
+	return s.addRefs(ctx, t.manifest.Digest, t.parts, "p.")
 }
 
-// refer tells garbage collection that one blob needs others.
-func (s *Store) refer(ctx context.Context, from digest.Digest, to []ocispec.Descriptor, kind string) error {
+// addRefs records for garbage collection that one blob references others.
+func (s *Store) addRefs(ctx context.Context, from digest.Digest, to []ocispec.Descriptor, kind string) error {
 	info := content.Info{Digest: from, Labels: map[string]string{}}
 	var fields []string
 	for i, d := range to {
 		name := labelRefContent + kind + strconv.Itoa(i)
-		if kind == "m." { // more than one platform may come to hang here, in time
+		if kind == "m." { // keyed by digest: more platforms may be added later
 			name = labelRefContent + kind + d.Digest.Encoded()
 		}
 		info.Labels[name] = d.Digest.String()
@@ -195,12 +193,12 @@ func (s *Store) refer(ctx context.Context, from digest.Digest, to []ocispec.Desc
 		return nil
 	}
 	if _, err := s.content.Update(ctx, info, fields...); err != nil {
-		return fmt.Errorf("keep what %s needs: %w", from, err)
+		return fmt.Errorf("record references of %s: %w", from, err)
 	}
 	return nil
 }
 
-// Labels by which containerd's garbage collection finds its way.
+// Labels that containerd's garbage collector follows.
 const (
 	labelRoot        = "containerd.io/gc.root"
 	labelRefContent  = "containerd.io/gc.ref.content."

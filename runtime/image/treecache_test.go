@@ -12,10 +12,10 @@ func TestTheCacheOfTreesIsBounded(t *testing.T) {
 	for i := range 2 * maxCached {
 		root := digest.FromString(fmt.Sprint(i))
 		if c.put(root, &cachedTree{}); c.get(root) == nil {
-			t.Fatalf("tree %d is not kept", i)
+			t.Fatalf("tree %d is not cached", i)
 		}
 	}
 	if len(c.byRoot) != maxCached {
-		t.Errorf("%d trees are kept, want %d", len(c.byRoot), maxCached)
+		t.Errorf("%d trees are cached, want %d", len(c.byRoot), maxCached)
 	}
 }

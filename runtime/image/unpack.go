@@ -23,11 +23,11 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// unpack makes the layers of an image, as far as that has not happened, into
-// one snapshot upon another. ctx carries the lease that keeps them. wait returns
-// when a layer is here; nil: all of them are.
-func (s *Store) unpack(ctx context.Context, t *tree, wait func(layer int) error, watch *Progress) error {
-	parent, left := "", s.opt.Limits.UnpackedBytes
+// unpack unpacks the layers of an image into a chain of snapshots, skipping those that exist. ctx
+// carries the lease that protects them. wait blocks until a layer is downloaded; it is nil if all
+// layers are present.
+func (s *Store) unpack(ctx context.Context, t *tree, wait func(layer int) error, progress *Progress) error {
+	parent, remaining := "", s.opt.Limits.UnpackedBytes
 	chains := identity.ChainIDs(append([]digest.Digest(nil), t.config.diffs...))
 	for i, layer := range t.layers() {
 		if wait != nil {
@@ -35,28 +35,29 @@ func (s *Store) unpack(ctx context.Context, t *tree, wait func(layer int) error,
 				return err
 			}
 		}
-		watch.at(layer.Digest, StateUnpacking, layer.Size, "")
+		progress.set(layer.Digest, StateUnpacking, layer.Size, "")
 		used, err := s.unpackLayer(ctx, layerJob{
-			layer: layer, diff: t.config.diffs[i], chain: chains[i].String(), parent: parent, limit: left,
+			layer: layer, diff: t.config.diffs[i], chain: chains[i].String(), parent: parent, limit: remaining,
 		})
 		if err != nil {
 			return fmt.Errorf("layer %d of %d: %w", i+1, len(chains), err)
 		}
-		watch.at(layer.Digest, StateReady, layer.Size, "")
-		left -= used
+		progress.set(layer.Digest, StateReady, layer.Size, "")
+		remaining -= used
 		parent = chains[i].String()
 	}
 	if parent == "" {
 		return nil
 	}
-	// The configuration, and so the image, keeps its unpacked layers.
+	// Reference the top snapshot from the configuration, so that the image retains its unpacked
+	// layers.
 	_, err := s.content.Update(ctx, content.Info{
 		Digest: t.parts[0].Digest, Labels: map[string]string{labelRefSnapshot: parent},
 	}, "labels."+labelRefSnapshot)
 	return err
 }
 
-// A layerJob is one layer to unpack upon parent, which is empty for the lowest.
+// layerJob is one layer to unpack on top of parent, which is empty for the lowest layer.
 type layerJob struct {
 	layer         ocispec.Descriptor
 	diff          digest.Digest
@@ -64,15 +65,15 @@ type layerJob struct {
 	limit         int64
 }
 
-// unpackLayer unpacks one layer, or waits for whoever does, and returns how
-// many bytes it is, unpacked; of one that was there, what it takes on the disk.
+// unpackLayer unpacks one layer, or waits for a concurrent call that does. It returns the
+// uncompressed size in bytes, or the disk usage if the layer was already unpacked.
 func (s *Store) unpackLayer(ctx context.Context, job layerJob) (size int64, err error) {
-	unlock, err := s.turns.lock(ctx, "chain "+job.chain)
+	unlock, err := s.locks.lock(ctx, "chain "+job.chain)
 	if err != nil {
 		return 0, err
 	}
 	defer unlock()
-	if there, err := s.holdSnapshot(ctx, job.chain); there || err != nil {
+	if exists, err := s.holdSnapshot(ctx, job.chain); exists || err != nil {
 		u, uerr := s.snapshots.Usage(ctx, job.chain)
 		return u.Size, errors.Join(err, uerr)
 	}
@@ -85,21 +86,21 @@ func (s *Store) unpackLayer(ctx context.Context, job layerJob) (size int64, err 
 	key := unpackPrefix + job.chain
 	mounts, err := s.snapshots.Prepare(ctx, key, job.parent)
 	if errdefs.IsAlreadyExists(err) {
-		// Left of one that failed, when the disk was too full to note that it is gone.
+		// Left over from a failed attempt, when the disk was too full to record its deletion.
 		if err = s.discard(ctx, key); err == nil {
 			mounts, err = s.snapshots.Prepare(ctx, key, job.parent)
 		}
 	}
 	if err != nil {
-		return 0, fmt.Errorf("prepare a snapshot: %w", err)
+		return 0, fmt.Errorf("prepare snapshot: %w", err)
 	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.discard(ctx, key))
 		}
 	}()
-	began := time.Now()
-	upper, lower, err := folders(mounts)
+	start := time.Now()
+	upper, lower, err := overlayDirs(mounts)
 	if err != nil {
 		return 0, err
 	}
@@ -108,28 +109,28 @@ func (s *Store) unpackLayer(ctx context.Context, job layerJob) (size int64, err 
 		return 0, err
 	}
 	if err := s.snapshots.Commit(ctx, job.chain, key, snapshots.WithLabels(map[string]string{labelSum: res.Sum})); err != nil {
-		return 0, fmt.Errorf("commit the snapshot: %w", err)
+		return 0, fmt.Errorf("commit snapshot: %w", err)
 	}
-	if s.doubts != nil {
-		s.doubts.trust(job.chain)
+	if s.verification != nil {
+		s.verification.markVerified(job.chain)
 	}
-	s.log.Debug("layer unpacked", "digest", job.layer.Digest.String(), "bytes", res.Size, "in", time.Since(began))
+	s.log.Debug("layer unpacked", "digest", job.layer.Digest.String(), "bytes", res.Size, "in", time.Since(start))
 	return res.Size, nil
 }
 
-// discard takes away a snapshot that failed, and the disk space it took: that
-// may be all that its author wanted.
+// discard deletes a failed snapshot and frees its disk space at once, since filling the disk may
+// have been the layer's purpose.
 func (s *Store) discard(ctx context.Context, key string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	if err := s.snapshots.Remove(ctx, key); err != nil {
-		return fmt.Errorf("take away what was unpacked: %w", err)
+		return fmt.Errorf("delete partly unpacked layer: %w", err)
 	}
 	return s.Collect(ctx)
 }
 
-// spawn runs the process that unpacks a layer into an overlay's upper folder, upon
-// those below, nearest first.
+// spawn runs the child process that unpacks a layer into the overlay directory upper. lower lists
+// the layers below it, topmost first.
 func (s *Store) spawn(ctx context.Context, job layerJob, upper string, lower []string) (res unpackResult, err error) {
 	req := unpackRequest{Root: s.unpackDir(), Upper: upper, Lower: lower, Diff: job.diff.String(), Limits: s.opt.Limits}
 	req.Limits.UnpackedBytes = job.limit
@@ -137,8 +138,8 @@ func (s *Store) spawn(ctx context.Context, job layerJob, upper string, lower []s
 	if err != nil {
 		return res, err
 	}
-	// The content store gives readers, and this process wants a file: the path
-	// is containerd's layout of a content store.
+	// The child needs a file, but the content store only provides readers, so this depends on
+	// containerd's directory layout.
 	blob, err := os.Open(filepath.Join(s.opt.Dir, "content", "blobs", "sha256", job.layer.Digest.Encoded()))
 	if err != nil {
 		return res, fmt.Errorf("open layer: %w", err)
@@ -147,7 +148,7 @@ func (s *Store) spawn(ctx context.Context, job layerJob, upper string, lower []s
 	var stdout, stderr bytes.Buffer
 	argv := append(append([]string(nil), s.opt.UnpackCommand...), string(arg))
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = blob, &head{to: &stdout}, &head{to: &stderr}
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = blob, &headWriter{buf: &stdout}, &headWriter{buf: &stderr}
 	cmd.Env = []string{"GOMEMLIMIT=48MiB", "GOGC=50", "GOTRACEBACK=single"}
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{
@@ -155,7 +156,7 @@ func (s *Store) spawn(ctx context.Context, job layerJob, upper string, lower []s
 		Setpgid:    true,
 		Pdeathsig:  syscall.SIGKILL,
 	}
-	// Pdeathsig is the death of the thread that forked, not of the process.
+	// Pdeathsig fires when the forking thread exits, not the process.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	err = cmd.Run()
@@ -163,13 +164,13 @@ func (s *Store) spawn(ctx context.Context, job layerJob, upper string, lower []s
 		if err == nil {
 			err = jerr
 		}
-		return res, errors.Join(ctx.Err(), fmt.Errorf("the unpacking process ended without an answer: %w: %.2000s", err, strings.TrimSpace(stderr.String())))
+		return res, errors.Join(ctx.Err(), fmt.Errorf("unpack process exited without a result: %w: %.2000s", err, strings.TrimSpace(stderr.String())))
 	}
 	return res, res.err()
 }
 
-// folders finds where a snapshot is written and what lies below, nearest first.
-func folders(mounts []mount.Mount) (upper string, lower []string, err error) {
+// overlayDirs returns the upper directory of a snapshot and its lower directories, topmost first.
+func overlayDirs(mounts []mount.Mount) (upper string, lower []string, err error) {
 	if len(mounts) == 1 {
 		if mounts[0].Type == "bind" {
 			return mounts[0].Source, nil, nil
@@ -183,16 +184,16 @@ func folders(mounts []mount.Mount) (upper string, lower []string, err error) {
 		}
 	}
 	if upper == "" || lower == nil {
-		return "", nil, fmt.Errorf("no overlay: %v", mounts)
+		return "", nil, fmt.Errorf("not an overlay mount: %v", mounts)
 	}
 	return upper, lower, nil
 }
 
-// head keeps the first bytes of what a process says.
-type head struct{ to *bytes.Buffer }
+// headWriter keeps the beginning of a process's output.
+type headWriter struct{ buf *bytes.Buffer }
 
-func (h *head) Write(p []byte) (int, error) {
-	const enough = 16 << 10
-	h.to.Write(p[:min(len(p), max(0, enough-h.to.Len()))])
+func (h *headWriter) Write(p []byte) (int, error) {
+	const limit = 16 << 10
+	h.buf.Write(p[:min(len(p), max(0, limit-h.buf.Len()))])
 	return len(p), nil
 }

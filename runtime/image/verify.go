@@ -20,52 +20,51 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// A machine that goes down while the store is open may have lost what it had said
-// was on the disk. What was unpacked before is looked at again then, before its
-// first use: its sum, made when it was unpacked, still holds, or it is unpacked
-// anew. Of blobs the digest says it; a damaged one is given up, and comes again
-// from where it came.
+// If the host crashes while the store is open, writes that the disk had acknowledged may be lost.
+// After a crash, each unpacked layer is therefore verified before its first use against the
+// checksum taken when it was unpacked, and unpacked again if it differs. Blobs are verified by
+// digest. A corrupt blob is deleted and later fetched again.
 
 const (
-	// labelSum on an unpacked layer is what integrityOf said of it.
+	// labelSum is the label on an unpacked layer that holds the result of checksumDir.
 	labelSum = "skein.dev/sum"
-	// runFile names the machine's run in which the store was opened and not closed.
-	runFile = "open-in"
-	// smallBlob bounds the documents that are verified before anything else.
+	// bootIDFile holds the ID of the boot in which the store was opened. Close deletes it.
+	bootIDFile = "open-in"
+	// smallBlob is the maximum size of the blobs that Open verifies immediately.
 	smallBlob = 1 << 20
 )
 
-// doubts are what is not verified yet, since the machine went down.
-type doubts struct {
-	mu     sync.Mutex
-	sound  map[string]bool // layers by chain, blobs by digest
-	healed int             // layers
-	lost   int             // blobs
-	none   bool            // all was looked at
+// verification tracks what has been verified since the host crashed.
+type verification struct {
+	mu       sync.Mutex
+	verified map[string]bool // layers by chain, blobs by digest
+	repaired int             // layers unpacked again
+	lost     int             // corrupt blobs deleted
+	finished bool            // everything has been verified
 }
 
-func (d *doubts) over() bool {
+func (d *verification) isFinished() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.none
+	return d.finished
 }
 
-func (d *doubts) isSound(name string) bool {
+func (d *verification) isVerified(name string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.sound[name]
+	return d.verified[name]
 }
 
-func (d *doubts) trust(name string) {
+func (d *verification) markVerified(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.sound[name] = true
+	d.verified[name] = true
 }
 
-// start notes that the store is open in this run of the machine, and doubts all
-// that is there if it was open when another run ended. Documents are verified at
-// once: nothing can be said of an image without them.
-func (s *Store) start(ctx context.Context) error {
+// markOpen records that the store is open in this boot. If it was left open in an earlier boot, all
+// of its contents become unverified. Manifests and configurations are verified immediately, because
+// every operation on an image depends on them.
+func (s *Store) markOpen(ctx context.Context) error {
 	if s.opt.Run == "" {
 		text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 		if err != nil {
@@ -73,30 +72,30 @@ func (s *Store) start(ctx context.Context) error {
 		}
 		s.opt.Run = strings.TrimSpace(string(text))
 	}
-	last, err := os.ReadFile(s.runFile())
+	last, err := os.ReadFile(s.bootIDPath())
 	switch {
 	case errors.Is(err, fs.ErrNotExist), err == nil && string(last) == s.opt.Run:
-		return atomicfile.Write(s.runFile(), []byte(s.opt.Run))
+		return atomicfile.Write(s.bootIDPath(), []byte(s.opt.Run))
 	case err != nil:
 		return err
 	}
-	s.log.Info("the machine went down while its images were in use: they are verified")
-	s.doubts = &doubts{sound: map[string]bool{}}
+	s.log.Info("verifying images after an unclean shutdown")
+	s.verification = &verification{verified: map[string]bool{}}
 	if err := s.verifyBlobs(ctx, func(size int64) bool { return size <= smallBlob }); err != nil {
-		s.log.Warn("not all could be verified at once, it goes on later", "err", err)
+		s.log.Warn("initial image verification failed; continuing later", "err", err)
 	}
 	return nil
 }
 
-// end notes that the store was closed, unless there are doubts left.
-func (s *Store) end() error {
-	if s.opt.Run == "" || s.doubts != nil && !s.doubts.over() {
+// markClosed records a clean shutdown, unless verification is still incomplete.
+func (s *Store) markClosed() error {
+	if s.opt.Run == "" || s.verification != nil && !s.verification.isFinished() {
 		return nil
 	}
-	return ignoreMissing(os.Remove(s.runFile()))
+	return ignoreMissing(os.Remove(s.bootIDPath()))
 }
 
-func (s *Store) runFile() string { return filepath.Join(s.opt.Dir, runFile) }
+func (s *Store) bootIDPath() string { return filepath.Join(s.opt.Dir, bootIDFile) }
 
 func ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
@@ -105,11 +104,10 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// Verify looks at all that is here and in doubt, one piece after the other: blobs
-// that are damaged are given up, layers unpacked anew. Without a machine that went
-// down it does nothing.
+// Verify checks all unverified contents one by one. It deletes corrupt blobs and unpacks corrupt
+// layers again. It does nothing unless the host has crashed.
 func (s *Store) Verify(ctx context.Context) error {
-	if s.doubts == nil {
+	if s.verification == nil {
 		return nil
 	}
 	ctx = s.context(ctx)
@@ -121,80 +119,81 @@ func (s *Store) Verify(ctx context.Context) error {
 		return err
 	}
 	for _, img := range list {
-		t, err := s.known(ctx, img.Target.Digest.String())
+		t, err := s.loadTree(ctx, img.Target.Digest.String())
 		if err == nil {
-			err = s.soundLayers(ctx, t)
+			err = s.verifyLayers(ctx, t)
 		}
 		if err != nil {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			s.log.Warn("an image is damaged, and is pulled again when it is asked for", "image", familiar(img.Name), "err", err)
+			s.log.Warn("image is corrupt and will be pulled again when needed", "image", familiar(img.Name), "err", err)
 		}
 	}
-	s.doubts.mu.Lock()
-	healed, lost := s.doubts.healed, s.doubts.lost
-	s.doubts.mu.Unlock()
-	s.log.Info("images are verified", "unpacked again", healed, "blobs given up", lost)
-	s.doubts.mu.Lock()
-	s.doubts.none = true
-	s.doubts.mu.Unlock()
-	return atomicfile.Write(s.runFile(), []byte(s.opt.Run))
+	s.verification.mu.Lock()
+	repaired, lost := s.verification.repaired, s.verification.lost
+	s.verification.mu.Unlock()
+	s.log.Info("images verified", "unpacked again", repaired, "blobs given up", lost)
+	s.verification.mu.Lock()
+	s.verification.finished = true
+	s.verification.mu.Unlock()
+	return atomicfile.Write(s.bootIDPath(), []byte(s.opt.Run))
 }
 
-// verifyBlobs reads blobs of certain sizes, and gives up the damaged.
-func (s *Store) verifyBlobs(ctx context.Context, which func(size int64) bool) error {
+// verifyBlobs verifies the blobs whose size matches, and deletes the corrupt ones.
+func (s *Store) verifyBlobs(ctx context.Context, matches func(size int64) bool) error {
 	var list []content.Info
 	if err := s.content.Walk(ctx, func(info content.Info) error {
-		if which(info.Size) {
+		if matches(info.Size) {
 			list = append(list, info)
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
-	var gone []error
+	var errs []error
 	for _, info := range list {
-		if err := s.soundBlob(ctx, info.Digest); err != nil {
+		if err := s.verifyBlob(ctx, info.Digest); err != nil {
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			gone = append(gone, err)
+			errs = append(errs, err)
 		}
 	}
-	if len(gone) == 0 {
+	if len(errs) == 0 {
 		return nil
 	}
-	s.log.Warn("pieces of images are damaged, and were given up", "err", errors.Join(gone...))
+	s.log.Warn("deleted corrupt image blobs", "err", errors.Join(errs...))
 	return s.Collect(ctx)
 }
 
-// soundBlob reads a blob that is in doubt. A damaged one is an error, and no more.
-func (s *Store) soundBlob(ctx context.Context, d digest.Digest) error {
-	if s.doubts.isSound(d.String()) {
+// verifyBlob checks a blob that has not been verified yet. If the blob is corrupt, verifyBlob
+// deletes it and returns an error.
+func (s *Store) verifyBlob(ctx context.Context, d digest.Digest) error {
+	if s.verification.isVerified(d.String()) {
 		return nil
 	}
-	err := s.digestOf(ctx, d)
-	var bad *InvalidError
-	if !errors.As(err, &bad) {
+	err := s.checkDigest(ctx, d)
+	var invalidErr *InvalidError
+	if !errors.As(err, &invalidErr) {
 		if err == nil {
-			s.doubts.trust(d.String())
+			s.verification.markVerified(d.String())
 		}
 		return err
 	}
-	s.doubts.mu.Lock()
-	s.doubts.lost++
-	s.doubts.mu.Unlock()
+	s.verification.mu.Lock()
+	s.verification.lost++
+	s.verification.mu.Unlock()
 	if derr := s.content.Delete(ctx, d); derr != nil && !errdefs.IsNotFound(derr) {
 		err = errors.Join(err, derr)
 	}
 	return err
 }
 
-func (s *Store) digestOf(ctx context.Context, want digest.Digest) error {
+func (s *Store) checkDigest(ctx context.Context, want digest.Digest) error {
 	r, err := s.content.ReaderAt(ctx, ocispec.Descriptor{Digest: want})
 	if errdefs.IsNotFound(err) {
-		return invalid("blob %s is gone, or was damaged and given up", want)
+		return invalid("blob %s is missing or was deleted as corrupt", want)
 	}
 	if err != nil {
 		return err
@@ -205,15 +204,15 @@ func (s *Store) digestOf(ctx context.Context, want digest.Digest) error {
 		return fmt.Errorf("read blob %s: %w", want, err)
 	}
 	if got := sum.Digest(); got != want {
-		return invalid("blob %s is damaged: its digest is %s", want, got)
+		return invalid("blob %s is corrupt: its digest is %s", want, got)
 	}
 	return ctx.Err()
 }
 
-// soundLayers sees to it that the unpacked layers of an image, as far as they are
-// here, are what they were when they were unpacked.
-func (s *Store) soundLayers(ctx context.Context, t *tree) error {
-	if s.doubts == nil {
+// verifyLayers checks the unpacked layers of an image against their checksums, and repairs those
+// that differ.
+func (s *Store) verifyLayers(ctx context.Context, t *tree) error {
+	if s.verification == nil {
 		return nil
 	}
 	parent := ""
@@ -221,7 +220,7 @@ func (s *Store) soundLayers(ctx context.Context, t *tree) error {
 		job := layerJob{
 			layer: t.layers()[i], diff: t.config.diffs[i], chain: chain.String(), parent: parent, limit: s.opt.Limits.UnpackedBytes,
 		}
-		if err := s.soundLayer(ctx, job); err != nil {
+		if err := s.verifyLayer(ctx, job); err != nil {
 			return fmt.Errorf("layer %d of %d: %w", i+1, len(t.config.diffs), err)
 		}
 		parent = job.chain
@@ -229,56 +228,56 @@ func (s *Store) soundLayers(ctx context.Context, t *tree) error {
 	return nil
 }
 
-func (s *Store) soundLayer(ctx context.Context, job layerJob) error {
-	unlock, err := s.turns.lock(ctx, "chain "+job.chain)
+func (s *Store) verifyLayer(ctx context.Context, job layerJob) error {
+	unlock, err := s.locks.lock(ctx, "chain "+job.chain)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	if s.doubts.isSound(job.chain) {
+	if s.verification.isVerified(job.chain) {
 		return nil
 	}
 	info, err := s.snapshots.Stat(ctx, job.chain)
 	if errdefs.IsNotFound(err) {
-		return nil // it will be unpacked
+		return nil // not unpacked yet
 	}
 	if err != nil {
 		return err
 	}
 	want := info.Labels[labelSum]
-	if want == "" { // unpacked before there were sums
-		s.doubts.trust(job.chain)
+	if want == "" { // unpacked by a version without checksums
+		s.verification.markVerified(job.chain)
 		return nil
 	}
-	upper, lower, err := s.foldersOf(ctx, job.chain)
+	upper, lower, err := s.layerDirs(ctx, job.chain)
 	if err != nil {
 		return err
 	}
-	got, err := integrityOf(upper)
+	got, err := checksumDir(upper)
 	switch {
 	case err == nil && got == want:
-		s.doubts.trust(job.chain)
+		s.verification.markVerified(job.chain)
 		return nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("read what was unpacked: %w", err) // the disk's own trouble
+		return fmt.Errorf("checksum unpacked layer: %w", err) // an I/O error, not corruption
 	}
-	s.log.Warn("an unpacked layer is not what it was, and is unpacked again", "digest", job.layer.Digest.String())
-	if err := s.heal(ctx, job, upper, lower, want); err != nil {
+	s.log.Warn("unpacked layer is corrupt; unpacking it again", "digest", job.layer.Digest.String())
+	if err := s.repairLayer(ctx, job, upper, lower, want); err != nil {
 		return err
 	}
-	s.doubts.trust(job.chain)
-	s.doubts.mu.Lock()
-	s.doubts.healed++
-	s.doubts.mu.Unlock()
+	s.verification.markVerified(job.chain)
+	s.verification.mu.Lock()
+	s.verification.repaired++
+	s.verification.mu.Unlock()
 	return nil
 }
 
-// foldersOf finds where the layer of a chain is, and those below it.
-func (s *Store) foldersOf(ctx context.Context, chain string) (upper string, lower []string, err error) {
+// layerDirs returns the directory of the top layer of a chain, and those of the layers below it.
+func (s *Store) layerDirs(ctx context.Context, chain string) (upper string, lower []string, err error) {
 	key := unpackPrefix + "look/" + chain
 	mounts, err := s.snapshots.View(ctx, key, chain)
 	if err != nil {
-		return "", nil, fmt.Errorf("look at a layer: %w", err)
+		return "", nil, fmt.Errorf("view layer: %w", err)
 	}
 	defer func() {
 		if rerr := s.snapshots.Remove(context.WithoutCancel(ctx), key); rerr != nil {
@@ -294,25 +293,26 @@ func (s *Store) foldersOf(ctx context.Context, chain string) (upper string, lowe
 			return list[0], list[1:], nil
 		}
 	}
-	return "", nil, fmt.Errorf("no overlay: %v", mounts)
+	return "", nil, fmt.Errorf("not an overlay mount: %v", mounts)
 }
 
-// heal unpacks a layer beside its folder, and puts it in its place: what stands upon
-// it stays. Nothing of it is mounted, since nobody has used it in this run.
-func (s *Store) heal(ctx context.Context, job layerJob, upper string, lower []string, want string) error {
-	if err := s.soundBlob(ctx, job.layer.Digest); err != nil {
+// repairLayer unpacks a layer next to its directory and swaps the two, so that the snapshots on top
+// of it are preserved. The layer is not mounted, because it has not been used since the host
+// booted.
+func (s *Store) repairLayer(ctx context.Context, job layerJob, upper string, lower []string, want string) error {
+	if err := s.verifyBlob(ctx, job.layer.Digest); err != nil {
 		return errors.Join(err, s.Collect(ctx))
 	}
 	fresh, old := upper+".new", upper+".old"
 	if err := errors.Join(os.RemoveAll(fresh), os.RemoveAll(old)); err != nil {
 		return err
 	}
-	if err := os.Mkdir(fresh, 0o755); err != nil { //nolint:gosec // the root of a container's file system
+	if err := os.Mkdir(fresh, 0o755); err != nil { //nolint:gosec // the root of a container's filesystem
 		return err
 	}
 	res, err := s.spawn(ctx, job, fresh, lower)
 	if err == nil && res.Sum != want {
-		err = invalid("it unpacks to another sum than before")
+		err = invalid("checksum differs from the first time the layer was unpacked")
 	}
 	if err == nil {
 		err = ignoreMissing(os.Rename(upper, old))
@@ -323,25 +323,24 @@ func (s *Store) heal(ctx context.Context, job layerJob, upper string, lower []st
 	return errors.Join(err, os.RemoveAll(fresh), os.RemoveAll(old))
 }
 
-// sureOf is sure for the image of a digest.
-func (s *Store) sureOf(ctx context.Context, digest string) error {
-	if s.doubts == nil {
+// verifyDigest is like verifyTree for the image with the given digest.
+func (s *Store) verifyDigest(ctx context.Context, digest string) error {
+	if s.verification == nil {
 		return nil
 	}
-	t, err := s.known(ctx, digest)
+	t, err := s.loadTree(ctx, digest)
 	if err != nil {
 		return fmt.Errorf("image %s: %w", digest, err)
 	}
-	return s.sure(ctx, t)
+	return s.verifyTree(ctx, t)
 }
 
-// sure sees to it that an image is what it was, before its first use in a run of the
-// machine that follows one which ended badly.
-func (s *Store) sure(ctx context.Context, t *tree) error {
-	if s.doubts == nil {
+// verifyTree verifies an image before its first use after a host crash.
+func (s *Store) verifyTree(ctx context.Context, t *tree) error {
+	if s.verification == nil {
 		return nil
 	}
-	if err := s.soundLayers(ctx, t); err != nil {
+	if err := s.verifyLayers(ctx, t); err != nil {
 		return fmt.Errorf("verify image %s: %w", t.root.Digest, err)
 	}
 	return nil

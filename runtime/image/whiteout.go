@@ -13,56 +13,57 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// whiteouts are what a layer says of those below it. They speak of nothing that the
-// layer itself brings, wherever in its tar they stand: so they are applied at the end.
+// whiteouts collects the whiteouts of a layer. A whiteout affects only lower layers, never the
+// layer's own files, regardless of its position in the tar. Whiteouts are therefore applied last.
 type whiteouts struct {
-	list []hidden
+	list []hiddenPath
 	seen map[string]bool
 }
 
-// hidden is one name that lower layers may have and the image does not.
-type hidden struct {
+// hiddenPath is a path that a whiteout removes from the lower layers.
+type hiddenPath struct {
 	path     string
 	uid, gid int
 }
 
 const opaque = whiteout + whiteout + ".opq"
 
-// note keeps what is a whiteout for later, and lets everything else be written. It is
-// called with the path that links have led to.
-func (w *whiteouts) note(h *tar.Header, path string) (write bool, err error) {
+// collect records h if it is a whiteout, and otherwise lets it be written. Symbolic links in path
+// have already been resolved.
+func (w *whiteouts) collect(h *tar.Header, path string) (write bool, err error) {
 	dir, base := filepath.Split(path)
-	name, is := strings.CutPrefix(base, whiteout)
+	name, isWhiteout := strings.CutPrefix(base, whiteout)
 	switch {
-	case !is:
+	case !isWhiteout:
 		return true, nil
 	case base == opaque:
 		return false, setOpaque(filepath.Clean(dir))
 	}
-	if at := filepath.Join(dir, name); !w.seen[at] {
+	if target := filepath.Join(dir, name); !w.seen[target] {
 		if w.seen == nil {
 			w.seen = map[string]bool{}
 		}
-		w.seen[at] = true
-		w.list = append(w.list, hidden{at, h.Uid, h.Gid})
+		w.seen[target] = true
+		w.list = append(w.list, hiddenPath{target, h.Uid, h.Gid})
 	}
 	return false, nil
 }
 
 func setOpaque(dir string) error {
 	if err := unix.Setxattr(dir, "trusted.overlay.opaque", []byte{'y'}, 0); err != nil {
-		return fmt.Errorf("hide what is below %q: %w", dir, err)
+		return fmt.Errorf("mark %q as opaque: %w", dir, err)
 	}
 	return nil
 }
 
-// apply writes them as overlay has them: a device where the layer has nothing of its
-// own. A file of the layer hides the lower one anyway, a folder has to be told to.
+// apply writes the whiteouts in overlayfs format: a character device wherever the layer has no
+// entry of its own. A file in the layer already hides the lower one, but a directory must be marked
+// opaque.
 func (w *whiteouts) apply() error {
 	for _, h := range w.list {
 		dir := filepath.Dir(h.path)
-		if now, err := filepath.EvalSymlinks(dir); err != nil || now != dir {
-			continue // the layer has put something else in the place of the folder
+		if resolved, err := filepath.EvalSymlinks(dir); err != nil || resolved != dir {
+			continue // the layer has replaced the parent directory
 		}
 		info, err := os.Lstat(h.path)
 		switch {
@@ -78,8 +79,8 @@ func (w *whiteouts) apply() error {
 	return nil
 }
 
-// hide makes the device, and leaves the times of the folder as they are.
-func hide(dir string, h hidden) error {
+// hide creates the whiteout device and preserves the timestamps of dir.
+func hide(dir string, h hiddenPath) error {
 	before, err := os.Stat(dir)
 	if err != nil {
 		return err
@@ -87,13 +88,13 @@ func hide(dir string, h hidden) error {
 	if err := unix.Mknod(h.path, unix.S_IFCHR, 0); err != nil {
 		return err
 	}
-	at := before.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // it is Linux
+	st := before.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // always true on Linux
 	return errors.Join(os.Lchown(h.path, h.uid, h.gid), unix.UtimesNanoAt(unix.AT_FDCWD, dir, []unix.Timespec{
-		{Sec: at.Atim.Sec, Nsec: at.Atim.Nsec}, {Sec: at.Mtim.Sec, Nsec: at.Mtim.Nsec},
+		{Sec: st.Atim.Sec, Nsec: st.Atim.Nsec}, {Sec: st.Mtim.Sec, Nsec: st.Mtim.Nsec},
 	}, 0))
 }
 
-// nothingBelow leaves out the whiteouts of the lowest layer.
-func nothingBelow(_ *tar.Header, path string) (write bool, err error) {
+// skipWhiteouts drops the whiteouts of the lowest layer, which has nothing to hide.
+func skipWhiteouts(_ *tar.Header, path string) (write bool, err error) {
 	return !strings.HasPrefix(filepath.Base(path), whiteout), nil
 }

@@ -23,58 +23,57 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// artifacts keeps what was built, as files that are named after their SHA-256.
-// Each Pod has a folder of its own, which goes with it, so all of them hold
-// everything: what one is given it hands on to its siblings, and a new one is
-// ready only once it has copied what they hold.
+// artifacts stores build outputs as files named after their SHA-256. Each Pod's directory is
+// deleted with the Pod, so every Pod holds every artifact: a server replicates each upload to its
+// siblings, and a new server becomes ready only after it has copied their artifacts.
 type artifacts struct {
 	dir      string
-	siblings string // host and port of a headless Service; empty where there is one server alone
+	siblings string // host and port of a headless Service; empty for a single server
 	client   *http.Client
 	lookup   func(ctx context.Context, host string) ([]string, error)
 	log      *log.Logger
-	whole    atomic.Bool // has all that its siblings had
+	synced   atomic.Bool // has copied all artifacts of its siblings
 }
 
-// An artifact is how one is listed.
+// artifact is one entry of a listing.
 type artifact struct {
 	Digest string `json:"digest"`
 	Name   string `json:"name"`
 	Size   int64  `json:"size"`
 }
 
-// here asks a server for what it holds itself, so that no two ask each other in circles.
-const here = "?here"
+// localOnly is the query that keeps a server from contacting its siblings, which prevents loops.
+const localOnly = "?here"
 
 func newArtifacts(args []string, l *log.Logger) (*role, error) {
 	a := &artifacts{
 		dir: "/tmp/artifacts", siblings: os.Getenv("SIBLINGS"),
-		client: newClient(oneTry), lookup: net.DefaultResolver.LookupHost, log: l,
+		client: newClient(attemptTimeout), lookup: net.DefaultResolver.LookupHost, log: l,
 	}
 	if len(args) > 0 {
 		a.dir = args[0]
 	}
-	if err := os.MkdirAll(a.dir, 0o755); err != nil { //nolint:gosec // nothing in it is secret
+	if err := os.MkdirAll(a.dir, 0o755); err != nil { //nolint:gosec // the contents are not secret
 		return nil, err
 	}
 	return a.role(), nil
 }
 
 func (a *artifacts) role() *role {
-	return &role{name: "artifacts", run: a.follow, well: a.whole.Load, routes: map[string]http.HandlerFunc{
+	return &role{name: "artifacts", run: a.follow, healthy: a.synced.Load, routes: map[string]http.HandlerFunc{
 		"GET /artifacts/{$}":      a.list,
 		"GET /artifacts/{digest}": a.get,
 		"PUT /artifacts/{digest}": a.put,
 	}}
 }
 
-// follow copies what siblings hold and this one does not, again and again. That
-// also repairs what a sibling could not hand on.
+// follow periodically copies missing artifacts from the siblings. This also repairs failed
+// replication.
 func (a *artifacts) follow(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := a.copyAll(ctx); err != nil {
 			a.log.Printf("copy from siblings: %v", err)
-		} else if !a.whole.Swap(true) {
+		} else if !a.synced.Swap(true) {
 			a.log.Printf("has all that its siblings have")
 		}
 		select {
@@ -84,9 +83,9 @@ func (a *artifacts) follow(ctx context.Context) {
 	}
 }
 
-// others returns where the siblings answer, this server among them: it need not
-// know its own address, for asking itself does no harm.
-func (a *artifacts) others(ctx context.Context) ([]string, error) {
+// siblingURLs returns the URLs of the siblings. They include this server, which therefore need not
+// know its own address; querying itself is harmless.
+func (a *artifacts) siblingURLs(ctx context.Context) ([]string, error) {
 	if a.siblings == "" {
 		return nil, nil
 	}
@@ -97,7 +96,7 @@ func (a *artifacts) others(ctx context.Context) ([]string, error) {
 	addrs, err := a.lookup(ctx, host)
 	var unknown *net.DNSError
 	if errors.As(err, &unknown) && unknown.IsNotFound {
-		return nil, nil // none is ready: this is the first
+		return nil, nil // no server is ready, so this is the first
 	}
 	for i, addr := range addrs {
 		addrs[i] = "http://" + net.JoinHostPort(addr, port) + "/artifacts/"
@@ -106,13 +105,13 @@ func (a *artifacts) others(ctx context.Context) ([]string, error) {
 }
 
 func (a *artifacts) copyAll(ctx context.Context) error {
-	urls, err := a.others(ctx)
+	urls, err := a.siblingURLs(ctx)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, url := range urls {
-		r, err := askOnce(ctx, a.client, http.MethodGet, url, nil)
+		r, err := doRequest(ctx, a.client, http.MethodGet, url, nil)
 		if err != nil {
 			errs = append(errs, err)
 			continue
@@ -121,11 +120,11 @@ func (a *artifacts) copyAll(ctx context.Context) error {
 		if err := json.Unmarshal(r.body, &list); err != nil {
 			errs = append(errs, fmt.Errorf("list of %s: %w", url, err))
 		}
-		for _, one := range list {
-			if _, err := os.Stat(a.path(one.Digest)); err == nil {
+		for _, item := range list {
+			if _, err := os.Stat(a.path(item.Digest)); err == nil {
 				continue
 			}
-			if _, err := a.fetch(ctx, url, one.Digest); err != nil {
+			if _, err := a.fetch(ctx, url, item.Digest); err != nil {
 				errs = append(errs, err)
 			}
 		}
@@ -135,23 +134,23 @@ func (a *artifacts) copyAll(ctx context.Context) error {
 
 // fetch copies one artifact from a sibling.
 func (a *artifacts) fetch(ctx context.Context, url, digest string) ([]byte, error) {
-	r, err := askOnce(ctx, a.client, http.MethodGet, url+digest+here, nil)
+	r, err := doRequest(ctx, a.client, http.MethodGet, url+digest+localOnly, nil)
 	if err != nil {
 		return nil, err
 	}
 	if r.status != http.StatusOK {
 		return nil, fmt.Errorf("%s of %s: status %d", digest, url, r.status)
 	}
-	return r.body, a.keep(digest, r.body)
+	return r.body, a.store(digest, r.body)
 }
 
 func (a *artifacts) path(digest string) string { return filepath.Join(a.dir, filepath.Base(digest)) }
 
-// errDigest refuses content that is not what its name says.
+// errDigest is returned for content that does not match its digest.
 var errDigest = errors.New("the content has another SHA-256")
 
-// keep writes an artifact under its name only once it is whole.
-func (a *artifacts) keep(digest string, data []byte) error {
+// store verifies an artifact and writes it atomically.
+func (a *artifacts) store(digest string, data []byte) error {
 	if sum(data) != digest {
 		return errDigest
 	}
@@ -175,13 +174,13 @@ func (a *artifacts) list(w http.ResponseWriter, _ *http.Request) {
 		if err != nil || strings.HasPrefix(e.Name(), ".") {
 			continue
 		}
-		all = append(all, artifact{Digest: e.Name(), Name: nameOf(a.path(e.Name())), Size: info.Size()})
+		all = append(all, artifact{Digest: e.Name(), Name: gzipName(a.path(e.Name())), Size: info.Size()})
 	}
 	writeJSON(w, http.StatusOK, all)
 }
 
-// nameOf returns what gzip says the file was called.
-func nameOf(path string) string {
+// gzipName returns the file name in a gzip header.
+func gzipName(path string) string {
 	f, err := os.Open(path)
 	if err != nil {
 		return ""
@@ -189,7 +188,7 @@ func nameOf(path string) string {
 	defer f.Close()
 	z, err := gzip.NewReader(f)
 	if err != nil {
-		return "" // something else than a build server put it there
+		return "" // not uploaded by a build server
 	}
 	return z.Name
 }
@@ -197,8 +196,8 @@ func nameOf(path string) string {
 func (a *artifacts) get(w http.ResponseWriter, r *http.Request) {
 	digest := r.PathValue("digest")
 	data, err := os.ReadFile(a.path(digest))
-	if errors.Is(err, os.ErrNotExist) && r.URL.RawQuery != here[1:] {
-		urls, _ := a.others(r.Context()) // without any it is not found
+	if errors.Is(err, os.ErrNotExist) && r.URL.RawQuery != localOnly[1:] {
+		urls, _ := a.siblingURLs(r.Context()) // on error the artifact is reported as not found
 		for _, url := range urls {
 			if data, err = a.fetch(r.Context(), url, digest); err == nil {
 				break
@@ -210,45 +209,45 @@ func (a *artifacts) get(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
-	_, _ = w.Write(data) // the client went away
+	_, _ = w.Write(data) // the client may have disconnected
 }
 
 func (a *artifacts) put(w http.ResponseWriter, r *http.Request) {
 	digest := r.PathValue("digest")
-	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, mostBody))
+	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if err := a.keep(digest, data); errors.Is(err, errDigest) {
+	if err := a.store(digest, data); errors.Is(err, errDigest) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	} else if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	if r.URL.RawQuery != here[1:] {
-		a.handOn(r.Context(), digest, data)
+	if r.URL.RawQuery != localOnly[1:] {
+		a.replicate(r.Context(), digest, data)
 	}
 	w.WriteHeader(http.StatusCreated)
 }
 
-// handOn gives an artifact to all siblings before its sender hears that it is
-// kept. One that cannot be reached copies it later.
-func (a *artifacts) handOn(ctx context.Context, digest string, data []byte) {
-	urls, err := a.others(ctx)
+// replicate sends an artifact to all siblings before the upload is acknowledged. An unreachable
+// sibling copies it later.
+func (a *artifacts) replicate(ctx context.Context, digest string, data []byte) {
+	urls, err := a.siblingURLs(ctx)
 	if err != nil {
 		a.log.Printf("find siblings: %v", err)
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, url := range urls {
-		all.Go(func() {
-			if r, err := askOnce(ctx, a.client, http.MethodPut, url+digest+here, data); err != nil {
+		wg.Go(func() {
+			if r, err := doRequest(ctx, a.client, http.MethodPut, url+digest+localOnly, data); err != nil {
 				a.log.Printf("hand on: %v", err)
 			} else if r.status != http.StatusCreated {
 				a.log.Printf("hand on to %s: status %d, %s", url, r.status, bytes.TrimSpace(r.body))
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 }

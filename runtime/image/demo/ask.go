@@ -12,27 +12,27 @@ import (
 	"time"
 )
 
-// A tally is what ask prints.
+// tally is the output of the ask command.
 type tally struct {
 	Requests int            `json:"requests"`
 	Failed   int            `json:"failed"`
 	Slowest  slowest        `json:"slowest"`
-	Servers  map[string]int `json:"servers"`            // good answers by who gave them, as in "web/v1"
-	Failures []string       `json:"failures,omitempty"` // the first of them
+	Servers  map[string]int `json:"servers"`            // successful responses by server, such as "web/v1"
+	Failures []string       `json:"failures,omitempty"` // the first maxFailures errors
 }
 
-// slowest is the request that took longest.
+// slowest describes the slowest request.
 type slowest struct {
 	MS    int64   `json:"ms"`
 	URL   string  `json:"url"`
-	After float64 `json:"after"` // seconds since the first was sent
+	After float64 `json:"after"` // seconds since the first request
 }
 
-// mostFailures are told one by one.
-const mostFailures = 10
+// maxFailures is the number of failures that are listed individually.
+const maxFailures = 10
 
-// load asks for URLs in turn, at a steady rate however slow the answers are,
-// until it is told to end. Every request is sent once: what fails has failed.
+// load requests the URLs in turn until it is stopped, at a constant rate regardless of response
+// times. Failed requests are not retried.
 func load(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("ask", flag.ContinueOnError)
 	rate := flags.Int("rate", 10, "requests a second")
@@ -48,7 +48,7 @@ func load(ctx context.Context, args []string) error {
 		ctx, cancel = context.WithTimeout(ctx, *limit)
 		defer cancel()
 	}
-	t := askAll(ctx, newClient(getTimeout), *rate, flags.Args())
+	t := generateLoad(ctx, newClient(getTimeout), *rate, flags.Args())
 	if err := json.NewEncoder(os.Stdout).Encode(t); err != nil {
 		return err
 	}
@@ -58,33 +58,33 @@ func load(ctx context.Context, args []string) error {
 	return nil
 }
 
-func askAll(ctx context.Context, client *http.Client, rate int, urls []string) *tally {
+func generateLoad(ctx context.Context, client *http.Client, rate int, urls []string) *tally {
 	t := &tally{Servers: map[string]int{}}
 	var mu sync.Mutex
-	var all sync.WaitGroup
-	begin := time.Now()
+	var wg sync.WaitGroup
+	start := time.Now()
 	tick := time.NewTicker(time.Second / time.Duration(rate))
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		url := urls[t.Requests%len(urls)]
 		t.Requests++
-		all.Go(func() {
+		wg.Go(func() {
 			sent := time.Now()
-			r, err := askOnce(context.WithoutCancel(ctx), client, http.MethodGet, url, nil)
+			r, err := doRequest(context.WithoutCancel(ctx), client, http.MethodGet, url, nil)
 			if err == nil && r.status != http.StatusOK {
 				err = fmt.Errorf("%s: status %d", url, r.status)
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			if ms := time.Since(sent).Milliseconds(); ms > t.Slowest.MS {
-				t.Slowest = slowest{MS: ms, URL: url, After: sent.Sub(begin).Seconds()}
+				t.Slowest = slowest{MS: ms, URL: url, After: sent.Sub(start).Seconds()}
 			}
 			if err == nil {
 				t.Servers[r.header.Get("Server")]++
 				return
 			}
-			if t.Failed++; t.Failed <= mostFailures {
-				t.Failures = append(t.Failures, fmt.Sprintf("after %.1f s: %v", sent.Sub(begin).Seconds(), err))
+			if t.Failed++; t.Failed <= maxFailures {
+				t.Failures = append(t.Failures, fmt.Sprintf("after %.1f s: %v", sent.Sub(start).Seconds(), err))
 			}
 		})
 		select {
@@ -92,6 +92,6 @@ func askAll(ctx context.Context, client *http.Client, rate int, urls []string) *
 		case <-tick.C:
 		}
 	}
-	all.Wait()
+	wg.Wait()
 	return t
 }

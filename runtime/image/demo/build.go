@@ -17,19 +17,19 @@ import (
 	"time"
 )
 
-// A builder makes archives out of sources, one after the other, and gives them
-// to the artifact server. It answers once that has them, and keeps nothing:
-// who gets no answer asks again, and the same source gives the same archive.
+// builder packs sources into archives, one at a time, and uploads them to the artifact server. It
+// responds only after the upload and keeps no state. A client that gets no response can retry,
+// because the same source yields the same archive.
 type builder struct {
 	artifacts string // URL of the artifact server
 	client    *http.Client
 	log       *log.Logger
-	turn      chan struct{} // holds one value while something is built
+	sem       chan struct{} // semaphore held during a build
 	waiting   atomic.Int64
 }
 
-// A built answers an order.
-type built struct {
+// buildResult is the response to a build request.
+type buildResult struct {
 	Name   string `json:"name"`
 	Digest string `json:"digest"`
 	Size   int    `json:"size"`
@@ -37,16 +37,16 @@ type built struct {
 }
 
 const (
-	// mostWaiting is how long the queue may be.
-	mostWaiting = 100
-	// delivery is how long the artifact server may take to come back.
-	delivery = 20 * time.Second
+	// maxQueued limits the length of the build queue.
+	maxQueued = 100
+	// uploadTimeout is how long an upload is retried while the artifact server is unavailable.
+	uploadTimeout = 20 * time.Second
 )
 
 func newBuilder(l *log.Logger) *role {
 	b := &builder{
 		artifacts: cmp.Or(os.Getenv("ARTIFACTS"), "http://artifacts"),
-		client:    newClient(oneTry), log: l, turn: make(chan struct{}, 1),
+		client:    newClient(attemptTimeout), log: l, sem: make(chan struct{}, 1),
 	}
 	return b.role()
 }
@@ -59,32 +59,32 @@ func (b *builder) queue(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]int64{"waiting": b.waiting.Load()})
 }
 
-// goodName tells whether an archive may be called so.
-func goodName(name string) bool {
+// validName reports whether name is a valid archive name.
+func validName(name string) bool {
 	return name != "" && len(name) <= 60 && name[0] != '.' && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789.-") == ""
 }
 
 func (b *builder) build(w http.ResponseWriter, r *http.Request) {
 	name := r.URL.Query().Get("name")
-	if !goodName(name) {
+	if !validName(name) {
 		http.Error(w, "?name= takes small letters, digits, dots and dashes", http.StatusBadRequest)
 		return
 	}
-	source, err := io.ReadAll(http.MaxBytesReader(w, r.Body, mostBody/2))
+	source, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody/2))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	defer b.waiting.Add(-1)
-	if b.waiting.Add(1) > mostWaiting {
+	if b.waiting.Add(1) > maxQueued {
 		http.Error(w, "too many orders wait", http.StatusServiceUnavailable)
 		return
 	}
 	select {
-	case b.turn <- struct{}{}:
-		defer func() { <-b.turn }()
+	case b.sem <- struct{}{}:
+		defer func() { <-b.sem }()
 	case <-r.Context().Done():
-		return // whoever asked has gone
+		return // the client has disconnected
 	}
 	data, err := pack(name, source)
 	if err != nil {
@@ -92,9 +92,9 @@ func (b *builder) build(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	digest := sum(data)
-	ctx, cancel := context.WithTimeout(r.Context(), delivery)
+	ctx, cancel := context.WithTimeout(r.Context(), uploadTimeout)
 	defer cancel()
-	res, err := askUntil(ctx, b.client, http.MethodPut, b.artifacts+"/artifacts/"+digest, data)
+	res, err := doWithRetry(ctx, b.client, http.MethodPut, b.artifacts+"/artifacts/"+digest, data)
 	if err == nil && res.status != http.StatusCreated {
 		err = errors.New(string(res.body))
 	}
@@ -104,11 +104,11 @@ func (b *builder) build(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	b.log.Printf("built %s: %s", name, digest)
-	writeJSON(w, http.StatusCreated, built{Name: name, Digest: digest, Size: len(data), By: podName()})
+	writeJSON(w, http.StatusCreated, buildResult{Name: name, Digest: digest, Size: len(data), By: podName()})
 }
 
-// pack makes NAME.tar.gz with the source and its checksum in it. No time and no
-// place is in there, so whoever packs the same gets the same bytes.
+// pack returns NAME.tar.gz, which contains the source and its checksum. It has no timestamps or
+// host details, so the output is reproducible.
 func pack(name string, source []byte) ([]byte, error) {
 	var out bytes.Buffer
 	z := gzip.NewWriter(&out)
@@ -137,5 +137,5 @@ func pack(name string, source []byte) ([]byte, error) {
 func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // the client went away
+	_ = json.NewEncoder(w).Encode(v) // the client may have disconnected
 }

@@ -11,33 +11,35 @@ import (
 )
 
 const (
-	// mostBody bounds what these servers pass on: it is held in memory, so that it can be sent again.
-	mostBody = 8 << 20
-	// oneTry is how long one answer may take before the question goes to somebody else.
-	oneTry = 2 * time.Second
-	// between is the pause before a question is asked again.
-	between = 100 * time.Millisecond
+	// maxBody limits the bodies that these servers forward. They are held in memory so that
+	// requests can be retried.
+	maxBody = 8 << 20
+	// attemptTimeout limits one attempt, after which the request is retried, possibly on another
+	// Pod.
+	attemptTimeout = 2 * time.Second
+	// retryDelay is the delay between attempts.
+	retryDelay = 100 * time.Millisecond
 )
 
-// newClient asks by a connection of its own for each request. So a Service
-// chooses each time among the Pods that are there, and none is left waiting on
-// a connection to a machine that is not. limit is for one answer, all of it.
+// newClient returns a client that opens a new connection for each request. A Service therefore
+// picks a current Pod every time, and no request waits on a connection to a node that is down.
+// limit is the timeout for one complete response.
 func newClient(limit time.Duration) *http.Client {
 	return &http.Client{Timeout: limit, Transport: &http.Transport{
-		DialContext:       (&net.Dialer{Timeout: limit / 2}).DialContext, // a lost packet is sent again after a second
+		DialContext:       (&net.Dialer{Timeout: limit / 2}).DialContext, // a lost SYN is retransmitted after a second
 		DisableKeepAlives: true,
 	}}
 }
 
-// A reply is an answer that has come in whole.
+// reply is a fully read response.
 type reply struct {
 	status int
 	header http.Header
 	body   []byte
 }
 
-// askOnce sends one request and reads all of the answer.
-func askOnce(ctx context.Context, client *http.Client, method, url string, body []byte) (*reply, error) {
+// doRequest sends one request and reads the whole response.
+func doRequest(ctx context.Context, client *http.Client, method, url string, body []byte) (*reply, error) {
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -47,28 +49,28 @@ func askOnce(ctx context.Context, client *http.Client, method, url string, body 
 		return nil, err
 	}
 	defer res.Body.Close()
-	data, err := io.ReadAll(io.LimitReader(res.Body, mostBody+1))
+	data, err := io.ReadAll(io.LimitReader(res.Body, maxBody+1))
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", method, url, err)
 	}
-	if len(data) > mostBody {
-		return nil, fmt.Errorf("%s %s: the answer has more than %d bytes", method, url, mostBody)
+	if len(data) > maxBody {
+		return nil, fmt.Errorf("%s %s: the answer has more than %d bytes", method, url, maxBody)
 	}
 	return &reply{status: res.StatusCode, header: res.Header, body: data}, nil
 }
 
-// askUntil asks again until somebody answers with something else than a failure
-// of their own, or ctx ends. It is for requests that may arrive twice without harm.
-func askUntil(ctx context.Context, client *http.Client, method, url string, body []byte) (*reply, error) {
+// doWithRetry repeats a request until it gets a status below 500 or ctx is done. The request must
+// be idempotent.
+func doWithRetry(ctx context.Context, client *http.Client, method, url string, body []byte) (*reply, error) {
 	for {
-		r, err := askOnce(ctx, client, method, url, body)
+		r, err := doRequest(ctx, client, method, url, body)
 		if err == nil && r.status < http.StatusInternalServerError {
 			return r, nil
 		}
 		select {
 		case <-ctx.Done():
 			return r, err
-		case <-time.After(between):
+		case <-time.After(retryDelay):
 		}
 	}
 }

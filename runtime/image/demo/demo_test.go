@@ -18,11 +18,11 @@ import (
 
 func newServer(version string) (*server, *bytes.Buffer) {
 	var out bytes.Buffer
-	return &server{as: &role{}, version: version, log: log.New(&out, "", 0), exit: func(int) {}}, &out
+	return &server{role: &role{}, version: version, log: log.New(&out, "", 0), exit: func(int) {}}, &out
 }
 
-// ask sends one request and returns the status and the body.
-func ask(s *server, path string) (int, string) {
+// request sends one request and returns the status and the body.
+func request(s *server, path string) (int, string) {
 	rec := httptest.NewRecorder()
 	s.handler().ServeHTTP(rec, httptest.NewRequest(http.MethodGet, path, nil))
 	return rec.Code, rec.Body.String()
@@ -32,13 +32,13 @@ func TestRootTellsWhoAnswers(t *testing.T) {
 	t.Setenv("POD_NAME", "web-1")
 	t.Setenv("NODE_NAME", "n2")
 	s, out := newServer("v1")
-	ask(s, "/")
-	code, body := ask(s, "/")
-	var got answer
+	request(s, "/")
+	code, body := request(s, "/")
+	var got serverInfo
 	if err := json.Unmarshal([]byte(body), &got); err != nil {
 		t.Fatalf("%q: %v", body, err)
 	}
-	if want := (answer{Version: "v1", Pod: "web-1", Node: "n2", Served: 1}); code != http.StatusOK || got != want {
+	if want := (serverInfo{Version: "v1", Pod: "web-1", Node: "n2", Served: 1}); code != http.StatusOK || got != want {
 		t.Errorf("got %d %+v, want 200 %+v", code, got, want)
 	}
 	if want := "GET / 200\nGET / 200\n"; out.String() != want {
@@ -64,7 +64,7 @@ func TestAnswersByPath(t *testing.T) {
 	}
 	for _, tt := range tests {
 		s, _ := newServer(tt.version)
-		if code, _ := ask(s, tt.path); code != tt.code {
+		if code, _ := request(s, tt.path); code != tt.code {
 			t.Errorf("%s %s: got %d, want %d", tt.version, tt.path, code, tt.code)
 		}
 	}
@@ -73,18 +73,18 @@ func TestAnswersByPath(t *testing.T) {
 func TestFailLastsAsLongAsAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newServer("v1")
-		if code, _ := ask(s, "/fail?for=5"); code != 500 {
-			t.Errorf("/fail answers %d, want 500", code)
+		if code, _ := request(s, "/fail?for=5"); code != 500 {
+			t.Errorf("/fail returned %d, want 500", code)
 		}
 		time.Sleep(4999 * time.Millisecond)
 		for _, path := range []string{"/", "/healthz"} {
-			if code, _ := ask(s, path); code != 500 {
-				t.Errorf("%s within the time answers %d, want 500", path, code)
+			if code, _ := request(s, path); code != 500 {
+				t.Errorf("%s returned %d while failing, want 500", path, code)
 			}
 		}
 		time.Sleep(time.Millisecond)
-		if code, _ := ask(s, "/healthz"); code != 200 {
-			t.Errorf("/healthz after the time answers %d, want 200", code)
+		if code, _ := request(s, "/healthz"); code != 200 {
+			t.Errorf("/healthz returned %d afterwards, want 200", code)
 		}
 	})
 }
@@ -93,8 +93,8 @@ func TestExitEndsWithTheCode(t *testing.T) {
 	s, _ := newServer("v1")
 	got := -1
 	s.exit = func(code int) { got = code }
-	if code, body := ask(s, "/exit?code=3"); code != 200 || body != "bye\n" || got != 3 {
-		t.Errorf("answered %d %q and exited with %d, want 200 bye and 3", code, body, got)
+	if code, body := request(s, "/exit?code=3"); code != 200 || body != "bye\n" || got != 3 {
+		t.Errorf("got %d %q and exit code %d, want 200 bye and 3", code, body, got)
 	}
 }
 
@@ -119,7 +119,7 @@ func TestServeEndsOnceTold(t *testing.T) {
 		t.Errorf("get from %q: %v", text, err)
 	}
 	if err := get(t.Context(), []string{"http://127.0.0.1:" + port + "/nothing"}); err == nil || !strings.Contains(err.Error(), "404") {
-		t.Errorf("get of what is not there: error %v, want 404", err)
+		t.Errorf("get of a missing path: error %v, want 404", err)
 	}
 	stop()
 	if err := <-done; err != nil {
@@ -145,19 +145,19 @@ func TestCommandsExitAsTheyShould(t *testing.T) {
 		args []string
 		code int
 	}{
-		"exit":              {[]string{"exit"}, 0},
-		"exit with a code":  {[]string{"exit", "7"}, 7},
-		"exit with a word":  {[]string{"exit", "x"}, 2},
-		"print":             {[]string{"print", "a", "b"}, 0},
-		"env":               {[]string{"env"}, 0},
-		"a short sleep":     {[]string{"sleep", "0.001"}, 0},
-		"a bad sleep":       {[]string{"sleep", "long"}, 1},
-		"cat nothing":       {[]string{"cat", "/nonexistent"}, 1},
-		"get without URL":   {[]string{"get"}, 1},
-		"post without text": {[]string{"post", "http://127.0.0.1"}, 1},
-		"ask without URL":   {[]string{"ask", "--rate", "5"}, 1},
-		"ask too often":     {[]string{"ask", "--rate", "0", "http://127.0.0.1"}, 1},
-		"another word":      {[]string{"dance"}, 2},
+		"exit":                  {[]string{"exit"}, 0},
+		"exit with a code":      {[]string{"exit", "7"}, 7},
+		"exit with a word":      {[]string{"exit", "x"}, 2},
+		"print":                 {[]string{"print", "a", "b"}, 0},
+		"env":                   {[]string{"env"}, 0},
+		"short sleep":           {[]string{"sleep", "0.001"}, 0},
+		"invalid sleep":         {[]string{"sleep", "long"}, 1},
+		"cat of a missing file": {[]string{"cat", "/nonexistent"}, 1},
+		"get without URL":       {[]string{"get"}, 1},
+		"post without text":     {[]string{"post", "http://127.0.0.1"}, 1},
+		"ask without URL":       {[]string{"ask", "--rate", "5"}, 1},
+		"ask with invalid rate": {[]string{"ask", "--rate", "0", "http://127.0.0.1"}, 1},
+		"unknown command":       {[]string{"dance"}, 2},
 	}
 	for name, tt := range tests {
 		if code := run(t.Context(), tt.args); code != tt.code {

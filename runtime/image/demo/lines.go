@@ -12,14 +12,14 @@ import (
 	"sync"
 )
 
-// lines keeps numbered lines in a file. The number of one is answered once it is safe on disk, so who
-// counts the answers knows what must still be there after a loss of power.
+// lines appends numbered lines to a file. A line's number is returned only after it has been
+// synced, so a client can tell which lines must survive a power loss.
 type lines struct {
 	dir string
 
 	mu   sync.Mutex
 	file *os.File
-	last int // the number of the last line
+	last int // number of the last line
 }
 
 func newLines(args []string) (*role, error) {
@@ -30,19 +30,19 @@ func newLines(args []string) (*role, error) {
 	if err := l.open(); err != nil {
 		return nil, err
 	}
-	return &role{name: "lines", routes: map[string]http.HandlerFunc{"GET /lines": l.tell, "POST /lines": l.add, "POST /files": l.fill}}, nil
+	return &role{name: "lines", routes: map[string]http.HandlerFunc{"GET /lines": l.get, "POST /lines": l.add, "POST /files": l.fill}}, nil
 }
 
-// open reads what is there. A line that was cut off was never acknowledged, and goes.
+// open reads the existing file. It truncates a partial last line, which was never acknowledged.
 func (l *lines) open() error {
-	if err := os.MkdirAll(l.dir, 0o755); err != nil { //nolint:gosec // nothing in it is secret
+	if err := os.MkdirAll(l.dir, 0o755); err != nil { //nolint:gosec // the contents are not secret
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(l.dir, "lines"), os.O_RDWR|os.O_CREATE, 0o644) //nolint:gosec // likewise
+	f, err := os.OpenFile(filepath.Join(l.dir, "lines"), os.O_RDWR|os.O_CREATE, 0o644) //nolint:gosec // the contents are not secret
 	if err != nil {
 		return err
 	}
-	whole := int64(0)
+	validBytes := int64(0)
 	for in := bufio.NewReader(f); ; l.last++ {
 		line, err := in.ReadString('\n')
 		if err != nil {
@@ -51,17 +51,17 @@ func (l *lines) open() error {
 		if line != strconv.Itoa(l.last+1)+"\n" {
 			return errors.Join(fmt.Errorf("%s: line %d is %q", f.Name(), l.last+1, line), f.Close())
 		}
-		whole += int64(len(line))
+		validBytes += int64(len(line))
 	}
-	if err := f.Truncate(whole); err != nil {
+	if err := f.Truncate(validBytes); err != nil {
 		return errors.Join(err, f.Close())
 	}
-	_, err = f.Seek(whole, 0)
+	_, err = f.Seek(validBytes, 0)
 	l.file = f
 	return err
 }
 
-func (l *lines) tell(w http.ResponseWriter, _ *http.Request) {
+func (l *lines) get(w http.ResponseWriter, _ *http.Request) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	fmt.Fprintln(w, l.last)
@@ -82,25 +82,26 @@ func (l *lines) add(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(w, l.last)
 }
 
-// fill writes so many files of so many kilobytes anew, one in so many of them.
+// fill rewrites files with random data. The parameters are the number of files (n), their size in
+// KiB (kb), and the step between rewritten files (every).
 func (l *lines) fill(w http.ResponseWriter, r *http.Request) {
-	n, ok := number(w, r, "n", 1_000_000)
+	n, ok := intParam(w, r, "n", 1_000_000)
 	if !ok {
 		return
 	}
-	kb, ok := number(w, r, "kb", 1_000_000)
+	kb, ok := intParam(w, r, "kb", 1_000_000)
 	if !ok {
 		return
 	}
-	every, ok := number(w, r, "every", 1_000_000)
+	every, ok := intParam(w, r, "every", 1_000_000)
 	if !ok {
 		return
 	}
 	body := make([]byte, kb<<10)
 	for i := 0; i < n && r.Context().Err() == nil; i += max(1, every) {
-		_, _ = rand.Read(body) // it never fails
+		_, _ = rand.Read(body) // never fails
 		name := filepath.Join(l.dir, "files", strconv.Itoa(i%100), strconv.Itoa(i))
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, body, 0o600)); err != nil { //nolint:gosec // nothing in it is secret
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, body, 0o600)); err != nil { //nolint:gosec // the contents are not secret
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}

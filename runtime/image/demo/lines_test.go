@@ -10,14 +10,14 @@ import (
 
 func TestLinesGoOnWhereTheLastWholeOneIs(t *testing.T) {
 	dir := t.TempDir()
-	ask := func(method, path string) string {
+	request := func(method, path string) string {
 		t.Helper()
-		as, err := newLines([]string{dir}) // as after a restart
+		r, err := newLines([]string{dir}) // each request simulates a restart
 		if err != nil {
 			t.Fatal(err)
 		}
 		s, _ := newServer("v1")
-		s.as = as
+		s.role = r
 		rec := httptest.NewRecorder()
 		s.handler().ServeHTTP(rec, httptest.NewRequest(method, path, nil))
 		if rec.Code != http.StatusOK {
@@ -25,17 +25,17 @@ func TestLinesGoOnWhereTheLastWholeOneIs(t *testing.T) {
 		}
 		return rec.Body.String()
 	}
-	if got := ask("GET", "/lines") + ask("POST", "/lines") + ask("POST", "/lines"); got != "0\n1\n2\n" {
-		t.Errorf("answers: %q", got)
+	if got := request("GET", "/lines") + request("POST", "/lines") + request("POST", "/lines"); got != "0\n1\n2\n" {
+		t.Errorf("responses = %q", got)
 	}
 	path := filepath.Join(dir, "lines")
 	if err := os.WriteFile(path, []byte("1\n2\n3\n4"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := ask("POST", "/lines"); got != "4\n" {
-		t.Errorf("after a line that was cut off: %q", got)
+	if got := request("POST", "/lines"); got != "4\n" {
+		t.Errorf("after a partial line: got %q", got)
 	}
-	ask("POST", "/files?n=10&kb=1&every=5")
+	request("POST", "/files?n=10&kb=1&every=5")
 	if found, _ := filepath.Glob(filepath.Join(dir, "files", "*", "*")); len(found) != 2 {
 		t.Errorf("files: %v", found)
 	}
@@ -43,6 +43,6 @@ func TestLinesGoOnWhereTheLastWholeOneIs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := newLines([]string{dir}); err == nil {
-		t.Error("a line is missing, and nobody says so")
+		t.Error("newLines() accepted a file with a missing line")
 	}
 }

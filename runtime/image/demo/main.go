@@ -1,8 +1,8 @@
-// Package main is the program of the demo images: a small web server that shows
-// which version of it answers, from which Pod and node, and that can be made to
-// burn, fail and exit. The same program is the artifact server, the build server
-// and the web server of the lab's story. Its image holds nothing else, no shell
-// either, so it also has the few commands that one would try inside a container.
+// Package main is the program in the demo images. It is a small web server that reports its
+// version, Pod and node, and that can be made to use CPU, fail or exit. The same program acts as
+// the artifact server, build server and web server of the lab's example application. The image
+// contains nothing else, not even a shell, so the program also provides a few commands that are
+// useful inside a container.
 package main
 
 import (
@@ -24,7 +24,7 @@ import (
 
 func main() {
 	ctx, stop := context.Background(), func() {}
-	if heeds(os.Args[1:]) {
+	if handlesSignals(os.Args[1:]) {
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM, os.Interrupt)
 	}
 	code := run(ctx, os.Args[1:])
@@ -32,9 +32,10 @@ func main() {
 	os.Exit(code)
 }
 
-// heeds tells whether a command ends by itself when it is asked to. All others
-// die of the signal: one that reads a terminal would not notice.
-func heeds(args []string) bool {
+// handlesSignals reports whether a command shuts down gracefully on a signal. The others keep the
+// default signal handling, because a command that is blocked on a terminal would not notice the
+// cancellation.
+func handlesSignals(args []string) bool {
 	return len(args) == 0 || slices.Contains([]string{"serve", "artifacts", "build", "web", "lines", "sleep", "count", "get", "ask"}, args[0])
 }
 
@@ -56,16 +57,16 @@ demo post URL TEXT     send until somebody answers, print that; exit 1 unless th
 demo ask [--rate N] [--for 10s] URL...   so many requests a second, then how many failed, as JSON
 `
 
-// run is the program, with the arguments after its name. It returns the exit code.
+// run runs the command in args, which excludes the program name, and returns the exit code.
 func run(ctx context.Context, args []string) int {
-	verb := "serve"
+	command := "serve"
 	if len(args) > 0 {
-		verb, args = args[0], args[1:]
+		command, args = args[0], args[1:]
 	}
 	var err error
-	switch verb {
+	switch command {
 	case "serve", "artifacts", "build", "web", "lines":
-		err = serveAs(ctx, verb, args, log.New(os.Stdout, "", log.LstdFlags|log.LUTC))
+		err = serveAs(ctx, command, args, log.New(os.Stdout, "", log.LstdFlags|log.LUTC))
 	case "sleep":
 		err = sleep(ctx, args)
 	case "exit":
@@ -108,7 +109,7 @@ func run(ctx context.Context, args []string) int {
 	return 0
 }
 
-// count writes numbered lines, each by itself, at a steady rate.
+// count prints numbered lines at a constant rate, one write per line.
 func count(ctx context.Context, args []string) error {
 	if len(args) != 2 {
 		return errors.New("count what, and how many a second?")
@@ -121,9 +122,9 @@ func count(ctx context.Context, args []string) error {
 	if err != nil || rate < 1 {
 		return errors.New("how many a second?")
 	}
-	begin := time.Now()
+	start := time.Now()
 	for i := 1; i <= n; i++ {
-		due := begin.Add(time.Duration(i) * time.Second / time.Duration(rate))
+		due := start.Add(time.Duration(i) * time.Second / time.Duration(rate))
 		if wait := time.Until(due); wait > 5*time.Millisecond {
 			select {
 			case <-ctx.Done():
@@ -165,8 +166,7 @@ func cat(names []string) error {
 	return errors.Join(errs...)
 }
 
-// getTimeout is how long one fetch may take, and postTimeout an order with all
-// that is asked again for it.
+// getTimeout limits one GET request, and postTimeout a POST request including its retries.
 const (
 	getTimeout  = 10 * time.Second
 	postTimeout = 40 * time.Second
@@ -202,7 +202,7 @@ func post(ctx context.Context, args []string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, postTimeout)
 	defer cancel()
-	r, err := askUntil(ctx, newClient(oneTry), http.MethodPost, args[0], []byte(args[1]))
+	r, err := doWithRetry(ctx, newClient(attemptTimeout), http.MethodPost, args[0], []byte(args[1]))
 	if err != nil {
 		return err
 	}

@@ -18,14 +18,14 @@ import (
 	"time"
 )
 
-// versionFile says in an image which of the demo images it is. All of them
-// hold the same program, so that a layer travels and is unpacked once.
+// versionFile identifies the demo image. All demo images contain the same program, so its layer is
+// transferred and unpacked only once.
 const versionFile = "/etc/demo/version"
 
-// badVersion is the one that never becomes ready.
+// badVersion is the version that never becomes ready.
 const badVersion = "bad"
 
-// readVersion returns what the image says, or "dev" outside any.
+// readVersion returns the image's version, or "dev" outside an image.
 func readVersion(path string) string {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -34,81 +34,81 @@ func readVersion(path string) string {
 	return strings.TrimSpace(string(data))
 }
 
-// A role is what an instance does beyond telling who it is.
+// role is the behavior that a server adds to the common endpoints.
 type role struct {
-	name   string
-	routes map[string]http.HandlerFunc // by pattern; they go before those of every server
-	run    func(ctx context.Context)   // beside the server, until ctx ends; may be nil
-	well   func() bool                 // may be nil
+	name    string
+	routes  map[string]http.HandlerFunc // by pattern; these override the common routes
+	run     func(ctx context.Context)   // background task, runs until ctx is done; may be nil
+	healthy func() bool                 // may be nil
 }
 
-// serveAs runs the server that a command names.
-func serveAs(ctx context.Context, verb string, args []string, l *log.Logger) error {
-	as := &role{name: "demo"}
-	switch verb {
+// serveAs runs the server for the given command.
+func serveAs(ctx context.Context, command string, args []string, l *log.Logger) error {
+	r := &role{name: "demo"}
+	switch command {
 	case "artifacts":
 		var err error
-		if as, err = newArtifacts(args, l); err != nil {
+		if r, err = newArtifacts(args, l); err != nil {
 			return err
 		}
 	case "build":
-		as = newBuilder(l)
+		r = newBuilder(l)
 	case "web":
-		as = newFront()
+		r = newFrontend()
 	case "lines":
 		var err error
-		if as, err = newLines(args); err != nil {
+		if r, err = newLines(args); err != nil {
 			return err
 		}
 	}
-	return serve(ctx, l, as)
+	return serve(ctx, l, r)
 }
 
-// A server answers for one instance of the demo.
+// server handles the requests of one demo instance.
 type server struct {
-	as      *role
+	role    *role
 	version string
 	log     *log.Logger
 	exit    func(code int)
 	served  atomic.Int64
 
-	mu    sync.Mutex
-	until time.Time // answers 500 before that
+	mu        sync.Mutex
+	failUntil time.Time // responds with 500 until this time
 }
 
-// answer is what / tells. A field that nobody set is empty.
-type answer struct {
+// serverInfo is the response to GET /. Unknown values are empty.
+type serverInfo struct {
 	Version string `json:"version"`
 	Pod     string `json:"pod"`
 	Node    string `json:"node"`
-	Address string `json:"address"` // that the request came to
-	Served  int64  `json:"served"`  // requests before this one
+	Address string `json:"address"` // local address of the request
+	Served  int64  `json:"served"`  // number of earlier requests
 }
 
-// drain is how long requests under way may take once the server was told to end: a
-// little less than the 30 s that a Pod has if nobody says otherwise.
-const drain = 25 * time.Second
+// shutdownTimeout is how long requests in flight may take after SIGTERM. It is a little less than a
+// Pod's default grace period of 30s.
+const shutdownTimeout = 25 * time.Second
 
-func serve(ctx context.Context, l *log.Logger, as *role) error {
-	s := &server{as: as, version: readVersion(versionFile), log: l, exit: os.Exit}
+func serve(ctx context.Context, l *log.Logger, r *role) error {
+	s := &server{role: r, version: readVersion(versionFile), log: l, exit: os.Exit}
 	listener, err := net.Listen("tcp", ":"+cmp.Or(os.Getenv("PORT"), "8080"))
 	if err != nil {
 		return err
 	}
 	l.Printf("demo %s listens on %s", s.version, listener.Addr())
 	ctx, stop := context.WithCancel(ctx)
-	var beside sync.WaitGroup
-	defer beside.Wait()
+	var background sync.WaitGroup
+	defer background.Wait()
 	defer stop()
-	if as.run != nil {
-		beside.Go(func() { as.run(ctx) })
+	if r.run != nil {
+		background.Go(func() { r.run(ctx) })
 	}
 	web := &http.Server{Handler: s.handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: l}
 	done := make(chan error, 1)
 	go func() {
 		<-ctx.Done()
 		l.Printf("demo %s ends", s.version)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drain)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 		defer cancel()
 		done <- web.Shutdown(ctx)
 	}()
@@ -122,20 +122,20 @@ func (s *server) handler() http.Handler {
 	routes := map[string]http.HandlerFunc{
 		"GET /{$}": s.root, "GET /healthz": s.healthz, "GET /burn": s.burn, "GET /fail": s.fail, "GET /exit": s.quit,
 	}
-	maps.Copy(routes, s.as.routes)
+	maps.Copy(routes, s.role.routes)
 	mux := http.NewServeMux()
 	for pattern, handle := range routes {
 		mux.HandleFunc(pattern, handle)
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rec := &recorder{ResponseWriter: w, status: http.StatusOK}
-		w.Header().Set("Server", s.as.name+"/"+s.version)
+		w.Header().Set("Server", s.role.name+"/"+s.version)
 		mux.ServeHTTP(rec, r)
 		s.log.Printf("%s %s %d", r.Method, r.URL.RequestURI(), rec.status)
 	})
 }
 
-// A recorder remembers the status for the log.
+// recorder captures the response status for the log.
 type recorder struct {
 	http.ResponseWriter
 	status int
@@ -149,7 +149,7 @@ func (r *recorder) WriteHeader(status int) {
 func (s *server) failing() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return time.Now().Before(s.until)
+	return time.Now().Before(s.failUntil)
 }
 
 func (s *server) root(w http.ResponseWriter, r *http.Request) {
@@ -157,7 +157,7 @@ func (s *server) root(w http.ResponseWriter, r *http.Request) {
 	if s.failing() {
 		w.WriteHeader(http.StatusInternalServerError)
 	}
-	a := answer{
+	a := serverInfo{
 		Version: s.version,
 		Pod:     podName(),
 		Node:    os.Getenv("NODE_NAME"),
@@ -166,25 +166,25 @@ func (s *server) root(w http.ResponseWriter, r *http.Request) {
 	if addr, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 		a.Address = addr.String()
 	}
-	_ = json.NewEncoder(w).Encode(a) // the client went away
+	_ = json.NewEncoder(w).Encode(a) // the client may have disconnected
 }
 
 func podName() string {
-	host, _ := os.Hostname() // empty will do
+	host, _ := os.Hostname() // an empty name is acceptable
 	return cmp.Or(os.Getenv("POD_NAME"), os.Getenv("HOSTNAME"), host)
 }
 
 func (s *server) healthz(w http.ResponseWriter, _ *http.Request) {
-	if s.version == badVersion || s.failing() || s.as.well != nil && !s.as.well() {
+	if s.version == badVersion || s.failing() || s.role.healthy != nil && !s.role.healthy() {
 		http.Error(w, "not well", http.StatusInternalServerError)
 		return
 	}
 	_, _ = w.Write([]byte("ok\n"))
 }
 
-// burn keeps one core busy for so many milliseconds.
+// burn keeps one core busy for the given number of milliseconds.
 func (s *server) burn(w http.ResponseWriter, r *http.Request) {
-	ms, ok := number(w, r, "ms", 60_000)
+	ms, ok := intParam(w, r, "ms", 60_000)
 	if !ok {
 		return
 	}
@@ -198,40 +198,40 @@ func (s *server) burn(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write([]byte("burnt\n"))
 }
 
-// fail makes this instance unwell for so many seconds.
+// fail makes this instance fail requests and health checks for the given number of seconds.
 func (s *server) fail(w http.ResponseWriter, r *http.Request) {
-	n, ok := number(w, r, "for", 86_400)
+	n, ok := intParam(w, r, "for", 86_400)
 	if !ok {
 		return
 	}
 	s.mu.Lock()
-	s.until = time.Now().Add(time.Duration(n) * time.Second)
+	s.failUntil = time.Now().Add(time.Duration(n) * time.Second)
 	s.mu.Unlock()
 	http.Error(w, "failing for "+strconv.Itoa(n)+" s", http.StatusInternalServerError)
 }
 
-// quit ends the process with a code, the answer being on its way.
+// quit sends a response and then exits with the given code.
 func (s *server) quit(w http.ResponseWriter, r *http.Request) {
-	code, ok := number(w, r, "code", 255)
+	code, ok := intParam(w, r, "code", 255)
 	if !ok {
 		return
 	}
-	w.Header().Set("Content-Length", "4") // or the end would be missing
+	w.Header().Set("Content-Length", "4") // so that the response is complete before the exit
 	_, _ = w.Write([]byte("bye\n"))
 	_ = http.NewResponseController(w).Flush()
 	s.log.Printf("exit with code %d, as asked", code)
 	s.exit(code)
 }
 
-// number reads a query parameter from 0 to most, or answers 400.
-func number(w http.ResponseWriter, r *http.Request, name string, most int) (int, bool) {
+// intParam returns a query parameter between 0 and limit, or responds with 400.
+func intParam(w http.ResponseWriter, r *http.Request, name string, limit int) (int, bool) {
 	n, err := strconv.Atoi(cmp.Or(r.URL.Query().Get(name), "0"))
-	if err != nil || n < 0 || n > most {
-		http.Error(w, name+" is a number from 0 to "+strconv.Itoa(most), http.StatusBadRequest)
+	if err != nil || n < 0 || n > limit {
+		http.Error(w, name+" is a number from 0 to "+strconv.Itoa(limit), http.StatusBadRequest)
 		return 0, false
 	}
 	return n, true
 }
 
-// Unwrap lets Flush through.
+// Unwrap lets http.ResponseController reach the underlying Flush.
 func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }

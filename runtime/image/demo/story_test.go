@@ -21,28 +21,28 @@ import (
 	"time"
 )
 
-// A town is the network of these tests: servers by name, in one process. Several
-// under one name take turns, as behind a Service.
-type town struct {
-	mu     sync.Mutex
-	behind map[string][]http.Handler
-	asked  int
+// fakeNetwork routes requests to in-process handlers by host name. Handlers that share a name are
+// used in turn, as behind a Service.
+type fakeNetwork struct {
+	mu       sync.Mutex
+	handlers map[string][]http.Handler
+	requests int
 }
 
-func (t *town) put(name string, behind ...http.Handler) {
+func (t *fakeNetwork) put(name string, handlers ...http.Handler) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.behind == nil {
-		t.behind = map[string][]http.Handler{}
+	if t.handlers == nil {
+		t.handlers = map[string][]http.Handler{}
 	}
-	t.behind[name] = behind
+	t.handlers[name] = handlers
 }
 
-func (t *town) RoundTrip(r *http.Request) (*http.Response, error) {
+func (t *fakeNetwork) RoundTrip(r *http.Request) (*http.Response, error) {
 	t.mu.Lock()
-	all := t.behind[r.URL.Hostname()]
-	t.asked++
-	n := t.asked
+	all := t.handlers[r.URL.Hostname()]
+	t.requests++
+	n := t.requests
 	t.mu.Unlock()
 	if len(all) == 0 {
 		return nil, errors.New("connection refused")
@@ -52,14 +52,14 @@ func (t *town) RoundTrip(r *http.Request) (*http.Response, error) {
 	return rec.Result(), nil
 }
 
-func (t *town) client() *http.Client { return &http.Client{Transport: t} }
+func (t *fakeNetwork) client() *http.Client { return &http.Client{Transport: t} }
 
-func handler(as *role) http.Handler {
-	return (&server{as: as, version: "v1", log: log.New(io.Discard, "", 0)}).handler()
+func handler(r *role) http.Handler {
+	return (&server{role: r, version: "v1", log: log.New(io.Discard, "", 0)}).handler()
 }
 
-// keeper is an artifact server whose siblings are those that lookup finds.
-func (t *town) keeper(test *testing.T, siblings ...string) *artifacts {
+// newArtifacts returns an artifact server whose lookup finds the given siblings.
+func (t *fakeNetwork) newArtifacts(test *testing.T, siblings ...string) *artifacts {
 	return &artifacts{
 		dir: test.TempDir(), siblings: "siblings:8080", client: t.client(), log: log.New(io.Discard, "", 0),
 		lookup: func(context.Context, string) ([]string, error) {
@@ -71,8 +71,8 @@ func (t *town) keeper(test *testing.T, siblings ...string) *artifacts {
 	}
 }
 
-// order sends a request to a server of the town and returns status and body.
-func (t *town) order(test *testing.T, method, url, body string) (int, string) {
+// request sends a request over the fake network and returns the status and body.
+func (t *fakeNetwork) request(test *testing.T, method, url, body string) (int, string) {
 	test.Helper()
 	req, err := http.NewRequestWithContext(test.Context(), method, url, strings.NewReader(body))
 	if err != nil {
@@ -91,28 +91,28 @@ func (t *town) order(test *testing.T, method, url, body string) (int, string) {
 }
 
 func TestWhatIsOrderedAtTheFrontIsBuiltKeptAndListed(t *testing.T) {
-	var net town
-	net.put("artifacts", handler(net.keeper(t).role()))
-	net.put("build", handler((&builder{artifacts: "http://artifacts", client: net.client(), log: log.New(io.Discard, "", 0), turn: make(chan struct{}, 1)}).role()))
-	net.put("web", handler((&front{title: "Ours & yours", artifacts: "http://artifacts", build: "http://build", client: net.client()}).role()))
+	var net fakeNetwork
+	net.put("artifacts", handler(net.newArtifacts(t).role()))
+	net.put("build", handler((&builder{artifacts: "http://artifacts", client: net.client(), log: log.New(io.Discard, "", 0), sem: make(chan struct{}, 1)}).role()))
+	net.put("web", handler((&frontend{title: "Ours & yours", artifacts: "http://artifacts", build: "http://build", client: net.client()}).role()))
 
-	code, body := net.order(t, http.MethodPost, "http://web/build?name=hello", "print hello")
-	var got built
+	code, body := net.request(t, http.MethodPost, "http://web/build?name=hello", "print hello")
+	var got buildResult
 	if err := json.Unmarshal([]byte(body), &got); err != nil || code != http.StatusCreated {
-		t.Fatalf("answered %d %q", code, body)
+		t.Fatalf("got %d %q", code, body)
 	}
-	code, data := net.order(t, http.MethodGet, "http://web/artifacts/"+got.Digest, "")
+	code, data := net.request(t, http.MethodGet, "http://web/artifacts/"+got.Digest, "")
 	if code != http.StatusOK || sum([]byte(data)) != got.Digest || len(data) != got.Size {
 		t.Errorf("the artifact: %d, %d bytes with digest %s, want %+v", code, len(data), sum([]byte(data)), got)
 	}
-	_, page := net.order(t, http.MethodGet, "http://web/", "")
+	_, page := net.request(t, http.MethodGet, "http://web/", "")
 	for _, want := range []string{"Ours &amp; yours", `<a href="/artifacts/` + got.Digest + `">hello.tar.gz</a>`} {
 		if !strings.Contains(page, want) {
-			t.Errorf("the page lacks %q:\n%s", want, page)
+			t.Errorf("page does not contain %q:\n%s", want, page)
 		}
 	}
 	for _, name := range []string{"", "../x", "Hello"} {
-		if code, _ := net.order(t, http.MethodPost, "http://web/build?name="+name, "x"); code != http.StatusBadRequest {
+		if code, _ := net.request(t, http.MethodPost, "http://web/build?name="+name, "x"); code != http.StatusBadRequest {
 			t.Errorf("build of %q: got %d, want 400", name, code)
 		}
 	}
@@ -150,40 +150,40 @@ func TestTheSameSourceGivesTheSameArchive(t *testing.T) {
 
 func TestAnOrderWaitsForABuildServerThatComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var net town
-		net.put("web", handler((&front{build: "http://build", client: net.client()}).role()))
+		var net fakeNetwork
+		net.put("web", handler((&frontend{build: "http://build", client: net.client()}).role()))
 		go func() {
 			time.Sleep(5 * time.Second)
 			net.put("build", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) }))
 		}()
-		begin := time.Now()
-		if code, body := net.order(t, http.MethodPost, "http://web/build?name=x", "source"); code != http.StatusOK || body != "source" {
-			t.Errorf("answered %d %q", code, body)
+		start := time.Now()
+		if code, body := net.request(t, http.MethodPost, "http://web/build?name=x", "source"); code != http.StatusOK || body != "source" {
+			t.Errorf("got %d %q", code, body)
 		}
-		if took := time.Since(begin); took < 5*time.Second || took > 6*time.Second {
-			t.Errorf("took %s, want what the build server was away", took)
+		if took := time.Since(start); took < 5*time.Second || took > 6*time.Second {
+			t.Errorf("took %s, want the 5s that the build server was down", took)
 		}
 		net.put("build")
-		if code, _ := net.order(t, http.MethodPost, "http://web/build?name=x", "source"); code != http.StatusBadGateway {
-			t.Errorf("with none that comes back: %d, want 502", code)
+		if code, _ := net.request(t, http.MethodPost, "http://web/build?name=x", "source"); code != http.StatusBadGateway {
+			t.Errorf("build server stays down: got %d, want 502", code)
 		}
 	})
 }
 
 func TestArtifactsAreHandedOnAndRefusedUnderAWrongName(t *testing.T) {
-	var net town
-	one, two := net.keeper(t, "one", "two", "dead"), net.keeper(t, "one", "two", "dead")
+	var net fakeNetwork
+	one, two := net.newArtifacts(t, "one", "two", "dead"), net.newArtifacts(t, "one", "two", "dead")
 	net.put("one", handler(one.role()))
 	net.put("two", handler(two.role()))
-	if code, _ := net.order(t, http.MethodPut, "http://one/artifacts/"+sum([]byte("a")), "b"); code != http.StatusBadRequest {
-		t.Errorf("a wrong digest: got %d, want 400", code)
+	if code, _ := net.request(t, http.MethodPut, "http://one/artifacts/"+sum([]byte("a")), "b"); code != http.StatusBadRequest {
+		t.Errorf("wrong digest: got %d, want 400", code)
 	}
-	if code, _ := net.order(t, http.MethodPut, "http://one/artifacts/"+sum([]byte("a")), "a"); code != http.StatusCreated {
+	if code, _ := net.request(t, http.MethodPut, "http://one/artifacts/"+sum([]byte("a")), "a"); code != http.StatusCreated {
 		t.Errorf("got %d, want 201", code)
 	}
 	for _, host := range []string{"one", "two"} {
 		want := `[{"digest":"` + sum([]byte("a")) + `","name":"","size":1}]` + "\n"
-		if _, got := net.order(t, http.MethodGet, "http://"+host+"/artifacts/", ""); got != want {
+		if _, got := net.request(t, http.MethodGet, "http://"+host+"/artifacts/", ""); got != want {
 			t.Errorf("%s lists %s, want %s", host, got, want)
 		}
 	}
@@ -191,28 +191,28 @@ func TestArtifactsAreHandedOnAndRefusedUnderAWrongName(t *testing.T) {
 
 func TestAnArtifactServerIsReadyOnceItHasWhatItsSiblingsHave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var net town
-		old, young := net.keeper(t), net.keeper(t, "old")
-		net.put("young", handler(young.role()))
+		var net fakeNetwork
+		old, fresh := net.newArtifacts(t), net.newArtifacts(t, "old")
+		net.put("young", handler(fresh.role()))
 		digest := sum([]byte("a"))
-		if err := old.keep(digest, []byte("a")); err != nil {
+		if err := old.store(digest, []byte("a")); err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan struct{})
-		go func() { young.follow(ctx); close(done) }()
+		go func() { fresh.follow(ctx); close(done) }()
 		time.Sleep(3 * time.Second)
-		if code, _ := net.order(t, http.MethodGet, "http://young/healthz", ""); code != http.StatusInternalServerError {
-			t.Errorf("while its sibling does not answer: %d, want 500", code)
+		if code, _ := net.request(t, http.MethodGet, "http://young/healthz", ""); code != http.StatusInternalServerError {
+			t.Errorf("sibling unreachable: got %d, want 500", code)
 		}
 		net.put("old", handler(old.role()))
 		time.Sleep(2 * time.Second)
-		if code, _ := net.order(t, http.MethodGet, "http://young/healthz", ""); code != http.StatusOK {
-			t.Errorf("after its sibling answered: %d, want 200", code)
+		if code, _ := net.request(t, http.MethodGet, "http://young/healthz", ""); code != http.StatusOK {
+			t.Errorf("sibling reachable: got %d, want 200", code)
 		}
 		net.put("old")
-		if code, body := net.order(t, http.MethodGet, "http://young/artifacts/"+digest, ""); code != http.StatusOK || body != "a" {
-			t.Errorf("got %d %q once its sibling is gone, want what that had", code, body)
+		if code, body := net.request(t, http.MethodGet, "http://young/artifacts/"+digest, ""); code != http.StatusOK || body != "a" {
+			t.Errorf("got %d %q after the sibling was deleted, want its artifact", code, body)
 		}
 		stop()
 		<-done
@@ -220,34 +220,34 @@ func TestAnArtifactServerIsReadyOnceItHasWhatItsSiblingsHave(t *testing.T) {
 }
 
 func TestWhatAnArtifactServerLacksItAsksItsSiblingsFor(t *testing.T) {
-	var net town
-	one, two := net.keeper(t, "one", "two"), net.keeper(t, "one", "two")
+	var net fakeNetwork
+	one, two := net.newArtifacts(t, "one", "two"), net.newArtifacts(t, "one", "two")
 	net.put("one", handler(one.role()))
 	net.put("two", handler(two.role()))
-	if err := one.keep(sum([]byte("a")), []byte("a")); err != nil {
+	if err := one.store(sum([]byte("a")), []byte("a")); err != nil {
 		t.Fatal(err)
 	}
-	if code, body := net.order(t, http.MethodGet, "http://two/artifacts/"+sum([]byte("a")), ""); code != http.StatusOK || body != "a" {
+	if code, body := net.request(t, http.MethodGet, "http://two/artifacts/"+sum([]byte("a")), ""); code != http.StatusOK || body != "a" {
 		t.Errorf("got %d %q, want a", code, body)
 	}
-	if code, _ := net.order(t, http.MethodGet, "http://two/artifacts/"+sum([]byte("b")), ""); code != http.StatusNotFound {
-		t.Errorf("what nobody has: got %d, want 404", code)
+	if code, _ := net.request(t, http.MethodGet, "http://two/artifacts/"+sum([]byte("b")), ""); code != http.StatusNotFound {
+		t.Errorf("unknown artifact: got %d, want 404", code)
 	}
 }
 
 func TestAskCountsEveryRequestAndWhatFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var net town
+		var net fakeNetwork
 		net.put("good", handler(&role{name: "good"}))
 		net.put("ill", http.NotFoundHandler())
 		ctx, cancel := context.WithTimeout(t.Context(), 995*time.Millisecond)
 		defer cancel()
-		got := askAll(ctx, net.client(), 100, []string{"http://good/", "http://ill/", "http://good/", "http://nobody/"})
-		if got.Requests != 100 || got.Failed != 50 || got.Servers["good/v1"] != 50 || len(got.Failures) != mostFailures {
-			t.Errorf("got %+v, want 100 requests, 50 of them failed and ten told", got)
+		got := generateLoad(ctx, net.client(), 100, []string{"http://good/", "http://ill/", "http://good/", "http://nobody/"})
+		if got.Requests != 100 || got.Failed != 50 || got.Servers["good/v1"] != 50 || len(got.Failures) != maxFailures {
+			t.Errorf("got %+v, want 100 requests, 50 failed and 10 listed", got)
 		}
 		if first := cmp.Or(got.Failures[0], "none"); first != "after 0.0 s: http://ill/: status 404" {
-			t.Errorf("the first failure is told as %q", first)
+			t.Errorf("first failure = %q", first)
 		}
 	})
 }

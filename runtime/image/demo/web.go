@@ -13,48 +13,47 @@ import (
 	"time"
 )
 
-// A front stands before the artifact server and the build server. All that it
-// passes on may arrive twice without harm, so it asks again while one of them
-// is being replaced, and whoever came to it only waits a little longer.
-type front struct {
+// frontend is a proxy for the artifact server and the build server. All forwarded requests are
+// idempotent, so it retries while a backend is being replaced, and clients only see a delay.
+type frontend struct {
 	title            string
 	artifacts, build string // URLs
 	client           *http.Client
 }
 
-// patience is how long the front waits for a server to come back.
-const patience = 30 * time.Second
+// backendTimeout is how long the frontend waits for a backend to come back.
+const backendTimeout = 30 * time.Second
 
-func newFront() *role {
-	f := &front{
+func newFrontend() *role {
+	f := &frontend{
 		title:     cmp.Or(os.Getenv("TITLE"), "What was built"),
 		artifacts: cmp.Or(os.Getenv("ARTIFACTS"), "http://artifacts"),
 		build:     cmp.Or(os.Getenv("BUILD"), "http://build"),
-		client:    newClient(oneTry),
+		client:    newClient(attemptTimeout),
 	}
 	return f.role()
 }
 
-func (f *front) role() *role {
+func (f *frontend) role() *role {
 	return &role{name: "web", routes: map[string]http.HandlerFunc{
 		"GET /{$}":        f.page,
-		"GET /artifacts/": f.pass(f.artifacts),
-		"GET /build":      f.pass(f.build),
-		"POST /build":     f.pass(f.build),
+		"GET /artifacts/": f.proxy(f.artifacts),
+		"GET /build":      f.proxy(f.build),
+		"POST /build":     f.proxy(f.build),
 	}}
 }
 
-// pass hands a request on to the server behind url, and its answer back.
-func (f *front) pass(url string) http.HandlerFunc {
+// proxy returns a handler that forwards requests to the server at url.
+func (f *frontend) proxy(url string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, mostBody))
+		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), patience)
+		ctx, cancel := context.WithTimeout(r.Context(), backendTimeout)
 		defer cancel()
-		res, err := askUntil(ctx, f.client, r.Method, url+r.URL.RequestURI(), body)
+		res, err := doWithRetry(ctx, f.client, r.Method, url+r.URL.RequestURI(), body)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 			return
@@ -63,15 +62,15 @@ func (f *front) pass(url string) http.HandlerFunc {
 			w.Header().Set(name, res.header.Get(name))
 		}
 		w.WriteHeader(res.status)
-		_, _ = w.Write(res.body) // the client went away
+		_, _ = w.Write(res.body) // the client may have disconnected
 	}
 }
 
-// page lists what was built.
-func (f *front) page(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), patience)
+// page lists the artifacts.
+func (f *frontend) page(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), backendTimeout)
 	defer cancel()
-	res, err := askUntil(ctx, f.client, http.MethodGet, f.artifacts+"/artifacts/", nil)
+	res, err := doWithRetry(ctx, f.client, http.MethodGet, f.artifacts+"/artifacts/", nil)
 	var list []artifact
 	if err == nil {
 		err = json.Unmarshal(res.body, &list)
@@ -86,5 +85,5 @@ func (f *front) page(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	title := html.EscapeString(f.title)
-	_, _ = fmt.Fprintf(w, "<!doctype html>\n<title>%s</title>\n<h1>%s</h1>\n<ul>\n%s</ul>\n", title, title, rows.String()) // as above
+	_, _ = fmt.Fprintf(w, "<!doctype html>\n<title>%s</title>\n<h1>%s</h1>\n<ul>\n%s</ul>\n", title, title, rows.String()) // the client may have disconnected
 }

@@ -15,52 +15,52 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// An authorizer answers one host's challenges with one credential, or with none. It
-// keeps no failure: whoever asks next tries again.
+// authorizer responds to the authentication challenges of one host, with one credential or
+// anonymously. It does not cache failures, so the next request tries again.
 type authorizer struct {
-	host   string // as requests have it, with its port if it is written
+	host   string // as in request URLs, including any explicit port
 	client *http.Client
-	header http.Header // what the administrator has added to requests
-	// key returns what to answer with once there is a challenge.
-	key func(ctx context.Context) credential
+	header http.Header // extra request headers from the host's configuration
+	// getCredential returns the credential to use once the host has sent a challenge.
+	getCredential func(ctx context.Context) credential
 
-	turn chan struct{} // held by whoever fetches a token
+	tokenSem chan struct{} // semaphore held while fetching a token
 
 	mu        sync.Mutex
-	challenge *auth.Challenge // nil: none was made yet
-	answer    credential      // to it
+	challenge *auth.Challenge // nil until the host sends one
+	cred      credential      // credential for the challenge
 	tokens    map[string]token
 }
 
-// A token is what a registry has us show instead of a password.
+// token is a bearer token with its expiry time.
 type token struct {
-	text string
-	till time.Time
+	text    string
+	expires time.Time
 }
 
-// leastToken is for how long a token is good whose place does not say so, or says
-// less: the distribution specification has it so.
-const leastToken = time.Minute
+// minTokenTTL is the lifetime of a token whose issuer specifies none or a shorter one, as the
+// distribution specification requires.
+const minTokenTTL = time.Minute
 
-func newAuthorizer(host string, client *http.Client, header http.Header, key func(context.Context) credential) *authorizer {
-	return &authorizer{host: host, client: client, header: header, key: key, turn: make(chan struct{}, 1), tokens: map[string]token{}}
+func newAuthorizer(host string, client *http.Client, header http.Header, getCredential func(context.Context) credential) *authorizer {
+	return &authorizer{host: host, client: client, header: header, getCredential: getCredential, tokenSem: make(chan struct{}, 1), tokens: map[string]token{}}
 }
 
-// Authorize adds to a request what the last challenge asked for. Where a redirect
-// leads is not this host.
+// Authorize adds the authorization that the last challenge requested. It adds none to a request
+// that was redirected to another host.
 func (a *authorizer) Authorize(ctx context.Context, req *http.Request) error {
 	a.mu.Lock()
-	challenge, answer := a.challenge, a.answer
+	challenge, cred := a.challenge, a.cred
 	a.mu.Unlock()
 	if challenge == nil || req.URL.Host != a.host {
 		return nil
 	}
-	user, secret := answer.reveal()
+	user, secret := cred.reveal()
 	if challenge.Scheme == auth.BasicAuth {
 		req.Header.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user+":"+secret)))
 		return nil
 	}
-	if !answer.ready {
+	if !cred.isBearerToken {
 		var err error
 		if secret, err = a.token(ctx, challenge, user, secret); err != nil {
 			return err
@@ -70,35 +70,35 @@ func (a *authorizer) Authorize(ctx context.Context, req *http.Request) error {
 	return nil
 }
 
-// AddResponses hears the answers to one request, of which the last is a challenge. Of
-// a token it may say that its time is over, once: another challenge after that refuses
-// the credential, as does one after a password.
+// AddResponses handles the responses to one request, the last of which is a challenge. A token may
+// be rejected once, because it may have expired. A second rejection, or any rejection of a
+// password, means that the credential is invalid.
 func (a *authorizer) AddResponses(ctx context.Context, responses []*http.Response) error {
 	last := responses[len(responses)-1]
 	if last.Request.URL.Host != a.host {
 		return errdefs.ErrNotImplemented
 	}
-	times := 0
+	challenges := 0
 	for _, res := range responses {
 		if res.StatusCode == http.StatusUnauthorized {
-			times++
+			challenges++
 		}
 	}
-	shown := last.Request.Header.Get("Authorization")
-	if times > 2 || strings.HasPrefix(shown, "Basic ") {
+	sent := last.Request.Header.Get("Authorization")
+	if challenges > 2 || strings.HasPrefix(sent, "Basic ") {
 		return docker.ErrInvalidAuthorization
 	}
 	for _, c := range auth.ParseAuthHeader(last.Header) {
 		if c.Scheme != auth.BearerAuth && c.Scheme != auth.BasicAuth {
 			continue
 		}
-		answer := a.key(ctx)
-		if _, secret := answer.reveal(); c.Scheme == auth.BasicAuth && (secret == "" || answer.ready) {
+		cred := a.getCredential(ctx)
+		if _, secret := cred.reveal(); c.Scheme == auth.BasicAuth && (secret == "" || cred.isBearerToken) {
 			return docker.ErrInvalidAuthorization
 		}
 		a.mu.Lock()
-		a.challenge, a.answer = &c, answer
-		stale := strings.TrimPrefix(shown, "Bearer ")
+		a.challenge, a.cred = &c, cred
+		stale := strings.TrimPrefix(sent, "Bearer ")
 		for scope, t := range a.tokens {
 			if t.text == stale {
 				delete(a.tokens, scope)
@@ -110,42 +110,42 @@ func (a *authorizer) AddResponses(ctx context.Context, responses []*http.Respons
 	return errdefs.ErrNotImplemented
 }
 
-// token returns one for what ctx is about to ask. One is fetched at a time, so that
-// all who wait for the same one share it.
+// token returns a token for the scopes in ctx. Tokens are fetched one at a time, so that concurrent
+// requests for the same scopes share one.
 func (a *authorizer) token(ctx context.Context, c *auth.Challenge, user, secret string) (string, error) {
-	to, err := auth.GenerateTokenOptions(ctx, a.host, user, secret, *c)
+	opts, err := auth.GenerateTokenOptions(ctx, a.host, user, secret, *c)
 	if err != nil {
 		return "", err
 	}
-	to.Scopes = docker.GetTokenScopes(ctx, to.Scopes)
-	scope := strings.Join(to.Scopes, " ")
+	opts.Scopes = docker.GetTokenScopes(ctx, opts.Scopes)
+	scope := strings.Join(opts.Scopes, " ")
 	select {
-	case a.turn <- struct{}{}:
-		defer func() { <-a.turn }()
+	case a.tokenSem <- struct{}{}:
+		defer func() { <-a.tokenSem }()
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
 	a.mu.Lock()
-	have, ok := a.tokens[scope]
+	cached, ok := a.tokens[scope]
 	a.mu.Unlock()
-	if ok && time.Now().Before(have.till) {
-		return have.text, nil
+	if ok && time.Now().Before(cached.expires) {
+		return cached.text, nil
 	}
-	text, seconds, err := a.fetchToken(ctx, to)
+	text, seconds, err := a.fetchToken(ctx, opts)
 	if err != nil {
 		return "", err
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.tokens[scope] = token{text, time.Now().Add(max(leastToken, time.Duration(seconds)*time.Second))}
+	a.tokens[scope] = token{text, time.Now().Add(max(minTokenTTL, time.Duration(seconds)*time.Second))}
 	return text, nil
 }
 
-// fetchToken asks the place that the challenge named: by POST as OAuth has it, and by
-// GET where there is nothing to tell or POST is not known.
-func (a *authorizer) fetchToken(ctx context.Context, to auth.TokenOptions) (text string, seconds int, err error) {
-	if to.Secret != "" {
-		res, err := auth.FetchTokenWithOAuth(ctx, a.client, a.header, "skein", to)
+// fetchToken requests a token from the realm in the challenge. It uses an OAuth POST, and falls
+// back to GET if there is no secret or the server rejects the POST.
+func (a *authorizer) fetchToken(ctx context.Context, opts auth.TokenOptions) (text string, seconds int, err error) {
+	if opts.Secret != "" {
+		res, err := auth.FetchTokenWithOAuth(ctx, a.client, a.header, "skein", opts)
 		if err == nil {
 			return res.AccessToken, res.ExpiresInSeconds, nil
 		}
@@ -154,7 +154,7 @@ func (a *authorizer) fetchToken(ctx context.Context, to auth.TokenOptions) (text
 			return "", 0, err
 		}
 	}
-	res, err := auth.FetchToken(ctx, a.client, a.header, to)
+	res, err := auth.FetchToken(ctx, a.client, a.header, opts)
 	if err != nil {
 		return "", 0, err
 	}

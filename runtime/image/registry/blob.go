@@ -15,17 +15,17 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// unknownSize is more than any blob has: containerd wants a size to be there.
+// unknownSize stands in for an unknown size, because containerd requires one. It is larger than any
+// blob.
 const unknownSize = 1 << 50
 
-// Blob reads a manifest or a blob from an offset on. It returns once the first of it
-// is here.
+// Blob reads a manifest or a blob from offset on. It returns once the first byte has arrived.
 func (s *Source) Blob(ctx context.Context, d image.Descriptor, offset int64) (out io.ReadCloser, err error) {
 	desc := ocispec.Descriptor{Digest: digest.Digest(d.Digest), MediaType: d.MediaType, Size: d.Size}
 	if desc.Size == 0 {
 		desc.Size = unknownSize
 	}
-	err = s.ask(log.WithLogger(ctx, s.log), docker.HostCapabilityPull, func(ctx context.Context, e *entrance) error {
+	err = s.tryHosts(log.WithLogger(ctx, s.log), docker.HostCapabilityPull, func(ctx context.Context, e *session) error {
 		rc, err := e.open(ctx, desc, offset)
 		if err == nil {
 			out = &stream{Reader: rc, Closer: rc, source: s, ctx: ctx}
@@ -38,14 +38,14 @@ func (s *Source) Blob(ctx context.Context, d image.Descriptor, offset int64) (ou
 	return out, nil
 }
 
-// open reads a blob from an offset on, from its beginning where the host knows no
-// ranges.
-func (e *entrance) open(ctx context.Context, desc ocispec.Descriptor, offset int64) (io.ReadCloser, error) {
-	rc, err := e.begin(ctx, desc, offset)
-	if err == nil || offset == 0 || hearingOf(ctx).status() != http.StatusRequestedRangeNotSatisfiable {
+// open reads a blob from offset on. If the host does not support ranges, it reads from the start
+// and skips to offset.
+func (e *session) open(ctx context.Context, desc ocispec.Descriptor, offset int64) (io.ReadCloser, error) {
+	rc, err := e.openAt(ctx, desc, offset)
+	if err == nil || offset == 0 || errorRecorderFrom(ctx).status() != http.StatusRequestedRangeNotSatisfiable {
 		return rc, err
 	}
-	if rc, err = e.begin(ctx, desc, 0); err != nil {
+	if rc, err = e.openAt(ctx, desc, 0); err != nil {
 		return nil, err
 	}
 	if _, err := io.CopyN(io.Discard, rc, offset); err != nil {
@@ -54,7 +54,7 @@ func (e *entrance) open(ctx context.Context, desc ocispec.Descriptor, offset int
 	return rc, nil
 }
 
-func (e *entrance) begin(ctx context.Context, desc ocispec.Descriptor, offset int64) (io.ReadCloser, error) {
+func (e *session) openAt(ctx context.Context, desc ocispec.Descriptor, offset int64) (io.ReadCloser, error) {
 	rc, err := e.fetcher.Fetch(ctx, desc)
 	if err != nil {
 		return nil, err
@@ -65,26 +65,26 @@ func (e *entrance) begin(ctx context.Context, desc ocispec.Descriptor, offset in
 		}
 	}
 	r := bufio.NewReader(rc)
-	if _, err := r.Peek(1); err != nil && !errors.Is(err, io.EOF) { // containerd asks at the first read
+	if _, err := r.Peek(1); err != nil && !errors.Is(err, io.EOF) { // containerd sends the request on the first read
 		return nil, errors.Join(err, rc.Close())
 	}
-	return &peeked{r, rc}, nil
+	return &peekedReader{r, rc}, nil
 }
 
-type peeked struct {
+type peekedReader struct {
 	io.Reader
 	io.Closer
 }
 
-// A stream says in our words why it broke off.
+// stream converts read errors to an *Error.
 type stream struct {
 	io.Reader
 	io.Closer
 	source *Source
-	ctx    context.Context // of Blob, for as long as it is read
+	ctx    context.Context // from Blob; valid while the blob is read
 }
 
-// From tells people which registry it is.
+// From returns the registry host for display.
 func (b *stream) From() string { return b.source.host }
 
 func (b *stream) Read(p []byte) (int, error) {
@@ -93,10 +93,10 @@ func (b *stream) Read(p []byte) (int, error) {
 		return n, err
 	}
 	b.source.Avoid()
-	err = b.source.explain(b.ctx, hearingOf(b.ctx), err)
+	err = b.source.explain(b.ctx, errorRecorderFrom(b.ctx), err)
 	var e *Error
 	if errors.As(err, &e) && e.Status == http.StatusRequestedRangeNotSatisfiable {
-		// containerd wanted to go on where it broke off, and the host knows no ranges.
+		// containerd tried to resume the transfer, but the host does not support ranges.
 		err = &Error{Host: e.Host, Err: io.ErrUnexpectedEOF}
 	}
 	return n, err

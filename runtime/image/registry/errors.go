@@ -18,15 +18,15 @@ import (
 	"github.com/containerd/errdefs"
 )
 
-// An Error says why a registry does not give what it was asked for.
+// Error describes a failed request to a registry.
 type Error struct {
-	Host   string        // of the registry
-	Status int           // its HTTP status, 0: it never came to that
-	Reason string        // in its own words, where it had some, on one line
-	After  time.Duration // it asks to be left alone for so long; 0: it does not say
-	Err    error         // what went wrong on the way, or nil
+	Host   string        // registry host
+	Status int           // HTTP status; 0 if there was no error response
+	Reason string        // the registry's message, if any, on one line
+	After  time.Duration // from Retry-After; 0 if absent
+	Err    error         // underlying error, or nil
 
-	final bool // containerd need not look at it
+	final bool // return it without letting containerd handle the response
 }
 
 func (e *Error) Error() string {
@@ -46,84 +46,83 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// Denied tells whether the registry wants other credentials, or none of them will
-// do.
+// Denied reports whether the registry requires other credentials or denies access.
 func (e *Error) Denied() bool {
 	return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden
 }
 
-// Missing tells whether the registry has no such image. Many say so of those that
-// one may not see, too.
+// Missing reports whether the registry does not have the image. Many registries also respond this
+// way for images that the client may not access.
 func (e *Error) Missing() bool { return e.Status == http.StatusNotFound }
 
-// Unreachable tells whether the registry could not answer for now, so that what
-// is known already may do.
+// Unreachable reports whether the failure is temporary, so that the caller may fall back to a known
+// digest.
 func (e *Error) Unreachable() bool {
-	var no *forbiddenError
-	return e.Status == 0 && e.Err != nil && !errors.As(e.Err, &no) || e.Status == http.StatusTooManyRequests ||
+	var forbiddenErr *forbiddenError
+	return e.Status == 0 && e.Err != nil && !errors.As(e.Err, &forbiddenErr) || e.Status == http.StatusTooManyRequests ||
 		e.Status == http.StatusRequestTimeout || e.Status >= http.StatusInternalServerError
 }
 
-// Again tells whether asking once more may help, and how long to wait before: it
-// makes an Error an image.Refusal.
+// ShouldRetry reports whether a retry may succeed, and after what delay. It implements
+// image.RetryError.
 func (e *Error) Again() (after time.Duration, ok bool) { return e.After, e.Unreachable() }
 
-// maxWords is how much of a refusal is read, in bytes, and maxReason how much of
-// that is told.
+// maxErrorBody is the number of bytes read from an error response, and maxReason the number of
+// characters reported.
 const (
-	maxWords  = 8 << 10
-	maxReason = 300
+	maxErrorBody = 8 << 10
+	maxReason    = 300
 )
 
-// refusal reads why a request was refused, and leaves the response as it was.
-// nil: it was not.
-func refusal(host string, req *http.Request, res *http.Response) *Error {
+// responseError returns the error in res, or nil if it is not an error response. The body remains
+// readable.
+func responseError(host string, req *http.Request, res *http.Response) *Error {
 	if res.StatusCode < http.StatusBadRequest {
 		return nil
 	}
-	words, _ := io.ReadAll(io.LimitReader(res.Body, maxWords))
+	data, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorBody))
 	_ = res.Body.Close()
-	res.Body = io.NopCloser(bytes.NewReader(words))
-	e := &Error{Host: host, Status: res.StatusCode, Reason: reason(words), After: retryAfter(res.Header.Get("Retry-After"))}
+	res.Body = io.NopCloser(bytes.NewReader(data))
+	e := &Error{Host: host, Status: res.StatusCode, Reason: reason(data), After: retryAfter(res.Header.Get("Retry-After"))}
 	if e.Reason == "" {
 		e.Reason = strings.ToLower(http.StatusText(res.StatusCode))
-		if res.StatusCode == http.StatusNotFound && ofImage(req) {
-			e.Reason = "has no such image or tag"
+		if res.StatusCode == http.StatusNotFound && isContentRequest(req) {
+			e.Reason = "image or tag not found"
 		}
 	}
 	if req.URL.Host != host && !strings.HasSuffix(req.URL.Host, "."+host) {
 		e.Reason += " (" + req.URL.Host + ")"
 	}
 	switch {
-	case e.Status == http.StatusUnauthorized: // a question for credentials, to be answered
-	case e.Status == http.StatusMethodNotAllowed: // some cannot HEAD
-	case e.Status == http.StatusRequestedRangeNotSatisfiable: // some know no ranges
+	case e.Status == http.StatusUnauthorized: // an authentication challenge
+	case e.Status == http.StatusMethodNotAllowed: // some registries do not support HEAD
+	case e.Status == http.StatusRequestedRangeNotSatisfiable: // some registries do not support ranges
 	case req.Method == http.MethodPost && e.Status < http.StatusInternalServerError && e.Status != http.StatusTooManyRequests:
-		// Some give out tokens only to who asks another way.
+		// Some token servers accept only GET, which is tried next.
 	default:
 		e.final = true
 	}
 	return e
 }
 
-// ofImage tells whether a request is for a piece of an image, and not for a token.
-func ofImage(req *http.Request) bool {
+// isContentRequest reports whether req is for a manifest or a blob, as opposed to a token.
+func isContentRequest(req *http.Request) bool {
 	return strings.Contains(req.URL.Path, "/manifests/") || strings.Contains(req.URL.Path, "/blobs/")
 }
 
-// reason reads the errors of the distribution specification, or whatever else was
-// said, if that is short text.
-func reason(words []byte) string {
+// reason extracts the message from an error body in the format of the distribution specification,
+// or from plain text.
+func reason(data []byte) string {
 	var body struct {
 		Errors []struct {
 			Code    string `json:"code"`
 			Message string `json:"message"`
 			Detail  any    `json:"detail"`
 		} `json:"errors"`
-		Details string `json:"details"` // of token servers
+		Details string `json:"details"` // used by token servers
 		Message string `json:"message"`
 	}
-	if json.Unmarshal(words, &body) == nil {
+	if json.Unmarshal(data, &body) == nil {
 		var texts []string
 		for _, e := range body.Errors {
 			text := e.Message
@@ -140,13 +139,13 @@ func reason(words []byte) string {
 		}
 		return clean(strings.Join(texts, "; "))
 	}
-	if bytes.IndexByte(words, '<') >= 0 {
-		return "" // a page for browsers
+	if bytes.IndexByte(data, '<') >= 0 {
+		return "" // an HTML page
 	}
-	return clean(string(words))
+	return clean(string(data))
 }
 
-// clean makes text of strangers fit to be printed on one line.
+// clean makes untrusted text safe to print on one line.
 func clean(s string) string {
 	s = strings.Join(strings.FieldsFunc(s, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }), " ")
 	if r := []rune(s); len(r) > maxReason {
@@ -155,62 +154,62 @@ func clean(s string) string {
 	return s
 }
 
-// retryAfter reads seconds or a date, in at most an hour.
+// retryAfter parses a Retry-After header, in seconds or as a date, and caps it at one hour.
 func retryAfter(s string) time.Duration {
 	var after time.Duration
 	if n, err := strconv.ParseUint(s, 10, 32); err == nil {
-		after = time.Duration(n) * time.Second //nolint:gosec // 32 bits
+		after = time.Duration(n) * time.Second //nolint:gosec // parsed as 32 bits
 	} else if at, err := http.ParseTime(s); err == nil {
 		after = max(0, time.Until(at))
 	}
 	return min(after, time.Hour)
 }
 
-// hearing is what one call to a registry has heard last, for whoever tells why it
-// failed. It travels with the call's context, to wherever tokens are given out, too.
-type hearing struct {
+// errorRecorder holds the last error response of one call to a registry, so that the failure can be
+// explained. It is carried in the call's context and so also covers token requests.
+type errorRecorder struct {
 	mu   sync.Mutex
-	last *Error // nil: that was no refusal
+	last *Error // nil if the last response was not an error
 }
 
-type hearingKey struct{}
+type errorRecorderKey struct{}
 
-// listen returns a context for one call.
-func listen(ctx context.Context) (context.Context, *hearing) {
-	h := &hearing{}
-	return context.WithValue(ctx, hearingKey{}, h), h
+// withErrorRecorder returns a context with a new recorder for one call.
+func withErrorRecorder(ctx context.Context) (context.Context, *errorRecorder) {
+	h := &errorRecorder{}
+	return context.WithValue(ctx, errorRecorderKey{}, h), h
 }
 
-// hearingOf returns what listen made.
-func hearingOf(ctx context.Context) *hearing {
-	if h, ok := ctx.Value(hearingKey{}).(*hearing); ok {
+// errorRecorderFrom returns the recorder that withErrorRecorder added to ctx.
+func errorRecorderFrom(ctx context.Context) *errorRecorder {
+	if h, ok := ctx.Value(errorRecorderKey{}).(*errorRecorder); ok {
 		return h
 	}
-	return &hearing{}
+	return &errorRecorder{}
 }
 
-func (h *hearing) note(e *Error) {
+func (h *errorRecorder) record(e *Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.last = e
 }
 
-func (h *hearing) refusal() *Error {
+func (h *errorRecorder) lastError() *Error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.last
 }
 
-// status is that of the last answer, 0 if it was no refusal.
-func (h *hearing) status() int {
-	if e := h.refusal(); e != nil {
+// status returns the status of the last response, or 0 if it was not an error.
+func (h *errorRecorder) status() int {
+	if e := h.lastError(); e != nil {
 		return e.Status
 	}
 	return 0
 }
 
-// explain says in our words what containerd says of a failure.
-func (s *Source) explain(ctx context.Context, h *hearing, err error) error {
+// explain converts an error from containerd to an *Error.
+func (s *Source) explain(ctx context.Context, h *errorRecorder, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 	}
@@ -218,24 +217,24 @@ func (s *Source) explain(ctx context.Context, h *hearing, err error) error {
 	if errors.As(err, &e) {
 		return e
 	}
-	if told := h.refusal(); told != nil {
-		return told
+	if recorded := h.lastError(); recorded != nil {
+		return recorded
 	}
 	if errdefs.IsNotFound(err) {
-		return &Error{Host: s.host, Status: http.StatusNotFound, Reason: "has no such image or tag"}
+		return &Error{Host: s.host, Status: http.StatusNotFound, Reason: "image or tag not found"}
 	}
 	return &Error{Host: s.host, Err: shorten(err)}
 }
 
-// shorten leaves out what containerd and net/http put before a cause.
+// shorten strips the prefixes that containerd and net/http add to an error.
 func shorten(err error) error {
 	for {
 		next := errors.Unwrap(err)
-		if next == nil || !slices.ContainsFunc(wrappings, func(w string) bool { return strings.HasPrefix(err.Error(), w) }) {
+		if next == nil || !slices.ContainsFunc(wrapperPrefixes, func(w string) bool { return strings.HasPrefix(err.Error(), w) }) {
 			return err
 		}
 		err = next
 	}
 }
 
-var wrappings = []string{"httpReadSeeker: failed open: ", "failed to do request: ", "failed to authorize: ", `Get "`, `Head "`, `Post "`}
+var wrapperPrefixes = []string{"httpReadSeeker: failed open: ", "failed to do request: ", "failed to authorize: ", `Get "`, `Head "`, `Post "`}

@@ -13,13 +13,12 @@ import (
 	"time"
 )
 
-// An image's name, a redirect and the place where tokens are given out all come
-// from strangers. What this machine answers to itself, or its cloud to it, is not
-// theirs to ask.
+// Image references, redirects and token realms are all untrusted. They must not be able to reach
+// services on this host or the cloud's metadata endpoint.
 
-// guard returns how to dial so that the addresses which names resolve to are
-// looked at, each just before it is used: those of this machine and of its link
-// are refused, unless allowed says of the host and port that they are meant.
+// guard returns a dial function that checks each resolved address just before connecting. It
+// rejects loopback, link-local and other non-global addresses, unless allowed returns true for the
+// host and port.
 func guard(allowed func(addr string) bool) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	proxies := proxies()
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -31,26 +30,26 @@ func guard(allowed func(addr string) bool) func(ctx context.Context, network, ad
 	}
 }
 
-// A forbiddenError says that a name leads to where no registry is looked for.
+// forbiddenError reports that a name resolves to an address that guard rejects.
 type forbiddenError struct{ host, addr string }
 
 func (e *forbiddenError) Error() string {
-	return fmt.Sprintf("%s is at %s, where a registry has to be written down to be asked", e.host, e.addr)
+	return fmt.Sprintf("%s resolves to the local address %s, which is allowed only for a configured registry", e.host, e.addr)
 }
 
 func forbidden(host, resolved string) error {
-	at, err := netip.ParseAddrPort(resolved)
+	addrPort, err := netip.ParseAddrPort(resolved)
 	if err != nil {
 		return &forbiddenError{host, resolved}
 	}
-	if a := at.Addr().Unmap(); !a.IsGlobalUnicast() {
+	if a := addrPort.Addr().Unmap(); !a.IsGlobalUnicast() {
 		return &forbiddenError{host, a.String()}
 	}
 	return nil
 }
 
-// proxies are those that the administrator has set for this program, read as net/http
-// reads them: without a scheme it is http.
+// proxies returns the proxy addresses in the environment. As in net/http, the scheme defaults to
+// http.
 func proxies() map[string]bool {
 	out := map[string]bool{}
 	for _, name := range []string{"HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"} {
@@ -66,52 +65,52 @@ func proxies() map[string]bool {
 	return out
 }
 
-// careful is a transport that lets no credentials travel unencrypted to where that was
-// not asked for.
-type careful struct {
-	way  *way
-	base http.RoundTripper
+// credentialGuard is a transport that refuses to send credentials over plain HTTP, except to hosts
+// that are configured for it.
+type credentialGuard struct {
+	policy *transportPolicy
+	base   http.RoundTripper
 }
 
-func (c *careful) RoundTrip(req *http.Request) (*http.Response, error) {
-	secret := req.Header.Get("Authorization") != "" || req.Method == http.MethodPost
-	if req.URL.Scheme == "http" && secret && !c.way.mayBePlain(withPort(req.URL.Host, "http")) {
-		return nil, &Error{Host: c.way.source.host, Reason: "wants credentials sent unencrypted to " + req.URL.Host}
+func (c *credentialGuard) RoundTrip(req *http.Request) (*http.Response, error) {
+	hasCredentials := req.Header.Get("Authorization") != "" || req.Method == http.MethodPost
+	if req.URL.Scheme == "http" && hasCredentials && !c.policy.allowsPlainHTTP(withPort(req.URL.Host, "http")) {
+		return nil, &Error{Host: c.policy.source.host, Reason: "refusing to send credentials unencrypted to " + req.URL.Host}
 	}
 	return c.base.RoundTrip(req)
 }
 
-// A brokenError says why a request came to nothing. containerd would ask again at once,
-// five times, if it saw why; whoever calls us waits in between.
-type brokenError struct{ cause error }
+// transportError hides the cause of a failed request from containerd, which would otherwise retry
+// five times without a delay. Callers of this package retry with backoff.
+type transportError struct{ cause error }
 
-func (e *brokenError) Error() string { return shorten(e.cause).Error() }
+func (e *transportError) Error() string { return shorten(e.cause).Error() }
 
-// As finds what says that it is in vain.
-func (e *brokenError) As(target any) bool {
-	no, ok := target.(**forbiddenError)
-	return ok && errors.As(e.cause, no)
+// As exposes only a forbiddenError, which marks the failure as permanent.
+func (e *transportError) As(target any) bool {
+	forbiddenErr, ok := target.(**forbiddenError)
+	return ok && errors.As(e.cause, forbiddenErr)
 }
 
-// attentive is a transport that remembers what a host said last, for whoever asked.
-type attentive struct {
+// recordingTransport records each error response in the request's errorRecorder.
+type recordingTransport struct {
 	host string
 	base http.RoundTripper
 }
 
-func (a *attentive) RoundTrip(req *http.Request) (*http.Response, error) {
-	heard := hearingOf(req.Context())
-	heard.note(nil)
+func (a *recordingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	recorder := errorRecorderFrom(req.Context())
+	recorder.record(nil)
 	res, err := a.base.RoundTrip(req)
-	var no *Error
-	if errors.As(err, &no) {
-		return nil, no
+	var registryErr *Error
+	if errors.As(err, &registryErr) {
+		return nil, registryErr
 	}
 	if err != nil {
-		return nil, &Error{Host: a.host, Err: &brokenError{err}}
+		return nil, &Error{Host: a.host, Err: &transportError{err}}
 	}
-	if failure := refusal(a.host, req, res); failure != nil {
-		heard.note(failure)
+	if failure := responseError(a.host, req, res); failure != nil {
+		recorder.record(failure)
 		if failure.final {
 			_ = res.Body.Close()
 			return nil, failure

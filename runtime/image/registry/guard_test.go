@@ -11,24 +11,24 @@ import (
 )
 
 func TestAddressesOfThisMachineAreNoRegistries(t *testing.T) {
-	w := raise(t)
-	w.opt.ConfigDir = t.TempDir() // nothing is written down any more
-	var asked atomic.Int32
-	w.before = func(http.ResponseWriter, *http.Request) bool { asked.Add(1); return false }
+	w := startRegistry(t)
+	w.opt.ConfigDir = t.TempDir() // the registry is no longer configured
+	var requests atomic.Int32
+	w.before = func(http.ResponseWriter, *http.Request) bool { requests.Add(1); return false }
 	_, err := w.open(w.host + "/web:1").Resolve(t.Context())
 	var e *Error
-	if !errors.As(err, &e) || !strings.Contains(err.Error(), "written down") || e.Unreachable() {
-		t.Errorf("got %v, want a permanent refusal", err)
+	if !errors.As(err, &e) || !strings.Contains(err.Error(), "allowed only for a configured registry") || e.Unreachable() {
+		t.Errorf("got %v, want a permanent error", err)
 	}
-	if asked.Load() > 0 {
-		t.Errorf("a server of this machine was asked %d times", asked.Load())
+	if requests.Load() > 0 {
+		t.Errorf("the local server got %d requests, want 0", requests.Load())
 	}
 }
 
 func TestARedirectDoesNotLeadToThisMachine(t *testing.T) {
-	w := raise(t)
-	var asked atomic.Int32
-	inside := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) }))
+	w := startRegistry(t)
+	var requests atomic.Int32
+	inside := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	defer inside.Close()
 	d := w.layer()
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
@@ -43,8 +43,8 @@ func TestARedirectDoesNotLeadToThisMachine(t *testing.T) {
 		_, err = io.ReadAll(r)
 		_ = r.Close()
 	}
-	if err == nil || asked.Load() > 0 {
-		t.Errorf("got %v, and what is behind the redirect was asked %d times", err, asked.Load())
+	if err == nil || requests.Load() > 0 {
+		t.Errorf("got %v and %d requests to the redirect target, want an error and none", err, requests.Load())
 	}
 }
 

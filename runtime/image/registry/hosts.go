@@ -14,105 +14,107 @@ import (
 	"github.com/distribution/reference"
 )
 
-// A host is one that an image can be had from: the registry or a mirror of it.
+// host is a server that may have an image: the registry or one of its mirrors.
 type host struct {
 	docker.RegistryHost
 	source *Source
 	keys   []Keys
 
-	mu        sync.Mutex
-	entrances []*entrance  // by credential, those that were tried
-	keyring   []credential // to try, in order; the last is nobody's
-	sought    bool         // keyring is filled: the host has asked who we are
-	failed    error        // of those who know credentials
-	first     int          // the entrance that let us in last
+	mu            sync.Mutex
+	sessions      []*session   // one per credential tried so far
+	keyring       []credential // in the order to try; the last is anonymous
+	keyringLoaded bool         // keyring is loaded, which happens at the first challenge
+	lookupErr     error        // error from credential helpers
+	first         int          // index of the last session that succeeded
 }
 
-// An entrance is a way into a host with one credential.
-type entrance struct {
+// session accesses a host with one credential.
+type session struct {
 	resolver remotes.Resolver
 	fetcher  remotes.Fetcher
 }
 
-// credential returns the one of a number. What this machine knows is looked up when
-// first it is asked for: public images need none of it.
+// credential returns credential i. Credentials are looked up on first use, because public images
+// need none.
 func (h *host) credential(ctx context.Context, i int) credential {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.sought {
-		h.keyring, h.failed = find(ctx, h.keys, h.Host, reference.Path(h.source.name))
+	if !h.keyringLoaded {
+		h.keyring, h.lookupErr = find(ctx, h.keys, h.Host, reference.Path(h.source.name))
 		h.keyring = append(h.keyring, credential{})
-		h.sought = true
+		h.keyringLoaded = true
 	}
 	return h.keyring[min(i, len(h.keyring)-1)]
 }
 
-// entrance returns the one of a number, which there is once the host has asked for
-// credentials, and there is always the first.
-func (h *host) entrance(i int) (*entrance, error) {
+// session returns the session for credential i. Session 0 always exists; the others exist only
+// after the host has requested credentials.
+func (h *host) session(i int) (*session, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for len(h.entrances) <= i {
-		n, one := len(h.entrances), h.RegistryHost
-		one.Authorizer = newAuthorizer(h.Host, h.Client, h.Header, func(ctx context.Context) credential { return h.credential(ctx, n) })
-		e := &entrance{resolver: docker.NewResolver(docker.ResolverOptions{
-			Hosts:   func(string) ([]docker.RegistryHost, error) { return []docker.RegistryHost{one}, nil },
+	for len(h.sessions) <= i {
+		n, registryHost := len(h.sessions), h.RegistryHost
+		registryHost.Authorizer = newAuthorizer(h.Host, h.Client, h.Header, func(ctx context.Context) credential { return h.credential(ctx, n) })
+		e := &session{resolver: docker.NewResolver(docker.ResolverOptions{
+			Hosts:   func(string) ([]docker.RegistryHost, error) { return []docker.RegistryHost{registryHost}, nil },
 			Headers: http.Header{"User-Agent": {"skein"}},
 		})}
 		var err error
-		if e.fetcher, err = e.resolver.Fetcher(context.Background(), h.source.name.String()); err != nil { //nolint:contextcheck // it asks nobody yet
+		if e.fetcher, err = e.resolver.Fetcher(context.Background(), h.source.name.String()); err != nil { //nolint:contextcheck // sends no request
 			return nil, err
 		}
-		h.entrances = append(h.entrances, e)
+		h.sessions = append(h.sessions, e)
 	}
-	return h.entrances[i], nil
+	return h.sessions[i], nil
 }
 
-// ways is how many entrances there are, and the first to try.
-func (h *host) ways() (n, first int, failed error) {
+// credentialState returns the number of credentials, the index to try first, and any error from
+// looking them up.
+func (h *host) credentialState() (n, first int, lookupErr error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return max(1, len(h.keyring)), h.first, h.failed
+	return max(1, len(h.keyring)), h.first, h.lookupErr
 }
 
-// ask tries one credential after another, as long as the host refuses them. Many say
-// that there is no such image to whom they do not show it.
-func (h *host) ask(ctx context.Context, what func(context.Context, *entrance) error) error {
-	var verdict *Error
-	_, first, _ := h.ways()
+// try calls fn with each credential in turn until the host accepts one. It also moves on after a
+// 404, which many registries return for images that the client may not access.
+func (h *host) try(ctx context.Context, fn func(context.Context, *session) error) error {
+	var finalErr *Error
+	_, first, _ := h.credentialState()
 	for tried := 0; ; tried++ {
-		n, _, failed := h.ways()
+		n, _, lookupErr := h.credentialState()
 		if tried == n {
-			if failed != nil && verdict.Denied() {
-				// The image may well be for us: it is this machine that cannot say so.
-				return &Error{Host: verdict.Host, Reason: "wants a login", Err: failed}
+			if lookupErr != nil && finalErr.Denied() {
+				// Access may well be allowed; this node just could not get its credentials.
+				return &Error{Host: finalErr.Host, Reason: "authentication required", Err: lookupErr}
 			}
-			return verdict
+			return finalErr
 		}
 		i := (first + tried) % n
-		e, err := h.entrance(i)
+		e, err := h.session(i)
 		if err != nil {
 			return err
 		}
-		ctx, heard := listen(ctx)
-		if err = what(ctx, e); err == nil {
+		ctx, recorder := withErrorRecorder(ctx)
+		if err = fn(ctx, e); err == nil {
 			h.mu.Lock()
 			h.first = i
 			h.mu.Unlock()
 			return nil
 		}
-		err = h.source.explain(ctx, heard, err)
-		var told *Error
-		if !errors.As(err, &told) || !told.Denied() && !told.Missing() {
+		err = h.source.explain(ctx, recorder, err)
+		var registryErr *Error
+		if !errors.As(err, &registryErr) || !registryErr.Denied() && !registryErr.Missing() {
 			return err
 		}
-		if verdict == nil || verdict.Denied() && told.Missing() && i < n-1 { // who may look knows better
-			verdict = told
+		if finalErr == nil || finalErr.Denied() && registryErr.Missing() && i < n-1 { // a 404 with credentials is more informative than a denial
+			finalErr = registryErr
 		}
 	}
 }
 
-// hosts finds whom to ask for an image: mirrors first, as they are written down.
+// hosts returns the hosts to try for an image: the mirrors in their configured order, then the
+// registry.
 func (c *Client) hosts(ctx context.Context, s *Source, keys []Keys) ([]*host, error) {
 	if c.opt.Keys != nil {
 		own, err := c.opt.Keys.load()
@@ -121,8 +123,8 @@ func (c *Client) hosts(ctx context.Context, s *Source, keys []Keys) ([]*host, er
 		}
 		keys = append(slices.Clone(keys), own)
 	}
-	way := &way{source: s, dial: c.opt.Dial}
-	options := config.HostOptions{UpdateClient: way.take}
+	policy := &transportPolicy{source: s, dial: c.opt.Dial}
+	options := config.HostOptions{UpdateClient: policy.configureClient}
 	if c.opt.ConfigDir != "" {
 		options.HostDir = config.HostDirFromRoot(filepath.Clean(c.opt.ConfigDir))
 	}
@@ -131,22 +133,21 @@ func (c *Client) hosts(ctx context.Context, s *Source, keys []Keys) ([]*host, er
 		return nil, err
 	}
 	if len(found) == 0 {
-		return nil, errors.New("the machine's configuration leaves no host to ask")
+		return nil, errors.New("no usable host in the node's registry configuration")
 	}
 	configured := c.configured(s.host)
 	var hosts []*host
 	for _, h := range found {
-		way.learn(h, configured)
+		policy.addHost(h, configured)
 		client := *h.Client
-		client.Transport = &attentive{host: s.host, base: h.Client.Transport}
+		client.Transport = &recordingTransport{host: s.host, base: h.Client.Transport}
 		h.Client = &client
 		hosts = append(hosts, &host{RegistryHost: h, source: s, keys: keys})
 	}
 	return hosts, nil
 }
 
-// configured tells whether the administrator has written anything down about a
-// registry.
+// configured reports whether a registry has a configuration directory.
 func (c *Client) configured(host string) bool {
 	if c.opt.ConfigDir == "" {
 		return false

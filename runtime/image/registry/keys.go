@@ -18,31 +18,32 @@ import (
 	"time"
 )
 
-// Keys are credentials for registries, in docker's notation. They print as
-// nothing, and have no JSON.
+// Keys holds registry credentials in Docker's format. It never reveals them when printed, and
+// cannot be marshaled to JSON.
 type Keys struct {
-	entries []entry           // the most exact first
-	helpers map[string]string // by host: the name of a helper program
-	store   string            // the helper for all others
+	entries []entry           // most specific first
+	helpers map[string]string // credential helper by host
+	store   string            // default credential helper
 }
 
-// An entry is one credential, and what it is for.
+// entry is a credential with the location that it applies to.
 type entry struct {
-	host, path string // "registry.example:5000", "team/web"; the host may hold *
+	host, path string // "registry.example:5000", "team/web"; host may contain *
 	credential
 }
 
-// A credential is shown to a registry. The zero one is nobody's.
+// credential authenticates to a registry. The zero value is anonymous.
 type credential struct {
-	text  func() (user, secret string) // a function, so that it does not print
-	ready bool                         // the secret is a token to show as it is
+	text          func() (user, secret string) // a function, so that fmt cannot print it
+	isBearerToken bool                         // the secret is a bearer token to send as is
 }
 
 func newCredential(user, secret string) credential {
 	return credential{text: func() (string, string) { return user, secret }}
 }
 
-// reveal returns what is shown. A secret without a user is one for which tokens are given out.
+// reveal returns the user and secret. A secret without a user is an identity token, which is
+// exchanged for bearer tokens.
 func (c credential) reveal() (user, secret string) {
 	if c.text == nil {
 		return "", ""
@@ -50,25 +51,27 @@ func (c credential) reveal() (user, secret string) {
 	return c.text()
 }
 
-func (c credential) same(d credential) bool {
+func (c credential) equal(d credential) bool {
 	u1, s1 := c.reveal()
 	u2, s2 := d.reveal()
-	return u1 == u2 && s1 == s2 && c.ready == d.ready
+	return u1 == u2 && s1 == s2 && c.isBearerToken == d.isBearerToken
 }
 
-// String tells nothing: what holds secrets does not print.
+// String returns a placeholder, so that secrets are never printed.
 func (Keys) String() string { return "credentials" }
 
-// GoString tells nothing either.
+// GoString returns a placeholder, like String.
 func (Keys) GoString() string { return "registry.Keys{}" }
 
-// MarshalJSON refuses.
-func (Keys) MarshalJSON() ([]byte, error) { return nil, errors.New("credentials have no JSON") }
+// MarshalJSON always returns an error.
+func (Keys) MarshalJSON() ([]byte, error) {
+	return nil, errors.New("credentials cannot be marshaled to JSON")
+}
 
-// maxKeys bounds a file or Secret of credentials, in bytes.
+// maxKeys is the maximum size in bytes of a credentials file or Secret.
 const maxKeys = 1 << 20
 
-// A login is one credential as docker writes it down.
+// login is one entry of "auths" in Docker's configuration.
 type login struct {
 	Auth          string `json:"auth"` // base64 of user:password
 	Username      string `json:"username"`
@@ -77,13 +80,13 @@ type login struct {
 	RegistryToken string `json:"registrytoken"`
 }
 
-// ParseKeys reads what docker's config.json, or a Secret of the type
-// kubernetes.io/dockerconfigjson, holds. A document without "auths" is read as
-// the older kubernetes.io/dockercfg. Errors do not repeat what it holds.
+// ParseKeys parses Docker's config.json, which is also the format of a
+// kubernetes.io/dockerconfigjson Secret. A document without "auths" is parsed as the older
+// kubernetes.io/dockercfg. Errors never include secrets.
 func ParseKeys(data []byte) (Keys, error) {
 	var k Keys
 	if len(data) > maxKeys {
-		return k, fmt.Errorf("credentials of more than %d bytes", maxKeys)
+		return k, fmt.Errorf("credentials are larger than %d bytes", maxKeys)
 	}
 	var doc struct {
 		Auths       map[string]login  `json:"auths"`
@@ -92,35 +95,34 @@ func ParseKeys(data []byte) (Keys, error) {
 	}
 	var shape map[string]json.RawMessage
 	if json.Unmarshal(data, &shape) != nil || json.Unmarshal(data, &doc) != nil {
-		return k, errors.New("credentials are not JSON as docker writes it")
+		return k, errors.New("credentials are not valid Docker config JSON")
 	}
 	if shape["auths"] == nil && shape["credHelpers"] == nil && shape["credsStore"] == nil {
 		if json.Unmarshal(data, &doc.Auths) != nil {
-			doc.Auths = nil // of other settings
+			doc.Auths = nil // the document holds only other settings
 		}
 	}
-	for _, at := range slices.Sorted(maps.Keys(doc.Auths)) {
-		e, err := doc.Auths[at].entry()
+	for _, server := range slices.Sorted(maps.Keys(doc.Auths)) {
+		e, err := doc.Auths[server].entry()
 		if err != nil {
-			return k, fmt.Errorf("credentials for %.100q: %w", at, err)
+			return k, fmt.Errorf("credentials for %.100q: %w", server, err)
 		}
-		e.host, e.path = location(at)
+		e.host, e.path = location(server)
 		if _, secret := e.reveal(); secret != "" {
 			k.entries = append(k.entries, e)
 		}
 	}
 	slices.SortStableFunc(k.entries, func(a, b entry) int { return len(b.host+b.path) - len(a.host+a.path) })
 	k.helpers, k.store = map[string]string{}, doc.CredsStore
-	for at, helper := range doc.CredHelpers {
-		host, _ := location(at)
+	for server, helper := range doc.CredHelpers {
+		host, _ := location(server)
 		k.helpers[host] = helper
 	}
 	return k, nil
 }
 
-// Plain returns the same credentials without what would have programs of this
-// machine run. Those of a person are so used: only the machine's administrator says
-// what runs here.
+// WithoutHelpers returns the credentials without their credential helpers. Use it for credentials
+// from users: only the host's administrator may choose programs to run on it.
 func (k Keys) Plain() Keys { return Keys{entries: k.entries} }
 
 func (a login) entry() (entry, error) {
@@ -140,28 +142,28 @@ func (a login) entry() (entry, error) {
 		return entry{credential: newCredential("", a.IdentityToken)}, nil
 	case a.RegistryToken != "":
 		c := newCredential("", a.RegistryToken)
-		c.ready = true
+		c.isBearerToken = true
 		return entry{credential: c}, nil
 	}
 	return entry{credential: newCredential(user, secret)}, nil
 }
 
-// location splits "https://registry.example:5000/team" in host and path. What
-// docker's own hub is called in such files is many things.
-func location(at string) (host, where string) {
-	if _, rest, ok := strings.Cut(at, "://"); ok {
-		at = rest
+// location splits "https://registry.example:5000/team" into host and path. It normalizes the
+// various names of Docker Hub.
+func location(server string) (host, repoPath string) {
+	if _, rest, ok := strings.Cut(server, "://"); ok {
+		server = rest
 	}
-	host, where, _ = strings.Cut(at, "/")
-	host = hub(strings.ToLower(host))
-	where = strings.Trim(where, "/")
-	if where == "v1" || where == "v2" {
-		where = ""
+	host, repoPath, _ = strings.Cut(server, "/")
+	host = normalizeHost(strings.ToLower(host))
+	repoPath = strings.Trim(repoPath, "/")
+	if repoPath == "v1" || repoPath == "v2" {
+		repoPath = ""
 	}
-	return host, where
+	return host, repoPath
 }
 
-func hub(host string) string {
+func normalizeHost(host string) string {
 	switch host {
 	case "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com":
 		return "docker.io"
@@ -169,31 +171,31 @@ func hub(host string) string {
 	return host
 }
 
-// matches tells whether an entry is for a repository, as Kubernetes documents it:
-// * stands for any text between two dots of the host, and the path is that of the
-// repository or one above it.
+// matches reports whether an entry applies to a repository, by the rules that Kubernetes documents:
+// * matches within one label of the host, and the path must be the repository or one of its
+// parents.
 func (e *entry) matches(host, repository string) bool {
-	want, have := strings.Split(e.host, "."), strings.Split(host, ".")
-	if len(want) != len(have) {
+	pattern, labels := strings.Split(e.host, "."), strings.Split(host, ".")
+	if len(pattern) != len(labels) {
 		return false
 	}
-	for i := range want {
-		if ok, err := path.Match(want[i], have[i]); !ok || err != nil {
+	for i := range pattern {
+		if ok, err := path.Match(pattern[i], labels[i]); !ok || err != nil {
 			return false
 		}
 	}
 	return e.path == "" || e.path == repository || strings.HasPrefix(repository, e.path+"/")
 }
 
-// find lists the credentials to a repository in the order in which they are tried: those
-// of an earlier document first, in one document the most exact. A helper that does not
-// answer is told of, and the others hold.
+// find returns the credentials for a repository in the order to try them: earlier documents first,
+// and within a document the most specific first. If a helper fails, find returns its error together
+// with the other credentials.
 func find(ctx context.Context, all []Keys, host, repository string) ([]credential, error) {
-	host = hub(strings.ToLower(host))
+	host = normalizeHost(strings.ToLower(host))
 	var out []credential
 	var errs []error
 	add := func(c credential) {
-		if !slices.ContainsFunc(out, c.same) {
+		if !slices.ContainsFunc(out, c.equal) {
 			out = append(out, c)
 		}
 	}
@@ -210,7 +212,7 @@ func find(ctx context.Context, all []Keys, host, repository string) ([]credentia
 		if helper == "" {
 			continue
 		}
-		user, secret, err := askHelper(ctx, helper, host)
+		user, secret, err := runHelper(ctx, helper, host)
 		if err != nil {
 			errs = append(errs, err)
 		} else if secret != "" {
@@ -221,25 +223,25 @@ func find(ctx context.Context, all []Keys, host, repository string) ([]credentia
 }
 
 const (
-	helperWait  = 10 * time.Second
-	helperBytes = 64 << 10
+	helperTimeout   = 10 * time.Second
+	maxHelperOutput = 64 << 10
 )
 
-// askHelper runs docker-credential-NAME, as docker's own documentation of
-// credential helpers describes it. Nothing found is no error.
-func askHelper(ctx context.Context, name, host string) (user, secret string, err error) {
+// runHelper runs docker-credential-NAME, following Docker's credential helper protocol. It is not
+// an error if the helper has no credentials for host.
+func runHelper(ctx context.Context, name, host string) (user, secret string, err error) {
 	if strings.ContainsAny(name, "/\x00") {
-		return "", "", fmt.Errorf("%.100q is no name of a credential helper", name)
+		return "", "", fmt.Errorf("invalid credential helper name %.100q", name)
 	}
 	if host == "docker.io" {
 		host = "https://index.docker.io/v1/"
 	}
-	ctx, cancel := context.WithTimeout(ctx, helperWait)
+	ctx, cancel := context.WithTimeout(ctx, helperTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "docker-credential-"+name, "get") //nolint:gosec // the administrator's own setting
+	cmd := exec.CommandContext(ctx, "docker-credential-"+name, "get") //nolint:gosec // configured by the administrator
 	cmd.Stdin = strings.NewReader(host)
 	cmd.WaitDelay = time.Second
-	out := &bounded{}
+	out := &limitedBuffer{}
 	cmd.Stdout = out
 	if err := cmd.Run(); err != nil {
 		if strings.Contains(out.String(), "credentials not found") {
@@ -247,35 +249,35 @@ func askHelper(ctx context.Context, name, host string) (user, secret string, err
 		}
 		return "", "", fmt.Errorf("credential helper %s: %w", name, err)
 	}
-	var answer struct{ Username, Secret string }
-	if json.Unmarshal(out.Bytes(), &answer) != nil {
-		return "", "", fmt.Errorf("credential helper %s: its answer is not JSON", name)
+	var result struct{ Username, Secret string }
+	if json.Unmarshal(out.Bytes(), &result) != nil {
+		return "", "", fmt.Errorf("credential helper %s: output is not JSON", name)
 	}
-	if answer.Username == "<token>" {
-		answer.Username = ""
+	if result.Username == "<token>" {
+		result.Username = ""
 	}
-	return answer.Username, answer.Secret, nil
+	return result.Username, result.Secret, nil
 }
 
-// bounded keeps the first helperBytes.
-type bounded struct{ bytes.Buffer }
+// limitedBuffer keeps the first maxHelperOutput bytes.
+type limitedBuffer struct{ bytes.Buffer }
 
-func (b *bounded) Write(p []byte) (int, error) {
-	b.Buffer.Write(p[:min(len(p), helperBytes-b.Len())])
+func (b *limitedBuffer) Write(p []byte) (int, error) {
+	b.Buffer.Write(p[:min(len(p), maxHelperOutput-b.Len())])
 	return len(p), nil
 }
 
-// A File is a config.json of docker's, read anew when it has changed.
+// File is a Docker config.json that is reloaded when it changes.
 type File struct {
 	path string
 
-	mu   sync.Mutex
-	at   time.Time
-	size int64
-	keys Keys
+	mu      sync.Mutex
+	modTime time.Time
+	size    int64
+	keys    Keys
 }
 
-// NewFile returns the file at path. It need not exist.
+// NewFile returns a File for path, which need not exist.
 func NewFile(path string) *File { return &File{path: path} }
 
 func (f *File) load() (Keys, error) {
@@ -288,7 +290,7 @@ func (f *File) load() (Keys, error) {
 	if err != nil {
 		return Keys{}, err
 	}
-	if info.ModTime().Equal(f.at) && info.Size() == f.size {
+	if info.ModTime().Equal(f.modTime) && info.Size() == f.size {
 		return f.keys, nil
 	}
 	data, err := os.ReadFile(f.path)
@@ -299,6 +301,6 @@ func (f *File) load() (Keys, error) {
 	if err != nil {
 		return Keys{}, fmt.Errorf("%s: %w", f.path, err)
 	}
-	f.at, f.size, f.keys = info.ModTime(), info.Size(), keys
+	f.modTime, f.size, f.keys = info.ModTime(), info.Size(), keys
 	return keys, nil
 }

@@ -56,10 +56,10 @@ func TestFind(t *testing.T) {
 }
 
 func TestEarlierDocumentsComeFirst(t *testing.T) {
-	one, _ := ParseKeys([]byte(`{"a.example": {"username": "one", "password": "1"}}`)) // as dockercfg
-	two, _ := ParseKeys([]byte(`{"auths": {"a.example": {"username": "two", "password": "2"}, "b.example": {"username": "b", "password": "3"}}}`))
+	first, _ := ParseKeys([]byte(`{"a.example": {"username": "one", "password": "1"}}`)) // dockercfg format
+	second, _ := ParseKeys([]byte(`{"auths": {"a.example": {"username": "two", "password": "2"}, "b.example": {"username": "b", "password": "3"}}}`))
 	for host, want := range map[string]string{"a.example": "one", "b.example": "b"} {
-		if got, _, _ := findOne(t, []Keys{one, two}, host, "x"); got != want {
+		if got, _, _ := findOne(t, []Keys{first, second}, host, "x"); got != want {
 			t.Errorf("%s: got %q, want %q", host, got, want)
 		}
 	}
@@ -73,7 +73,7 @@ func TestKeysDoNotPrint(t *testing.T) {
 	texts := []string{fmt.Sprintf("%v %+v %#v %s", keys, keys, keys, keys), fmt.Sprintf("%+v %#v", []Keys{keys}, &keys)}
 	data, err := json.Marshal(map[string]any{"keys": keys})
 	if err == nil {
-		t.Error("credentials have JSON")
+		t.Error("credentials were marshaled to JSON")
 	}
 	for _, text := range append(texts, string(data)) {
 		if strings.Contains(text, "canary") {
@@ -82,16 +82,16 @@ func TestKeysDoNotPrint(t *testing.T) {
 	}
 	_, err = ParseKeys([]byte(`{"auths": {"a.example": {"auth": "canary not base64"}}}`))
 	if err == nil || strings.Contains(err.Error(), "canary") {
-		t.Errorf("got %v, want an error that does not repeat it", err)
+		t.Errorf("got %v, want an error without the secret", err)
 	}
 }
 
-// A helper program is asked as docker asks it.
+// The helper is invoked with Docker's protocol.
 func TestCredentialHelper(t *testing.T) {
 	dir := t.TempDir()
 	script := "#!/bin/sh\nread host\ncase $host in\nhelped.example) echo '{\"ServerURL\":\"x\",\"Username\":\"h\",\"Secret\":\"s\"}';;\n" +
 		"*) echo credentials not found in native keychain; exit 1;;\nesac\n"
-	if err := os.WriteFile(filepath.Join(dir, "docker-credential-test"), []byte(script), 0o700); err != nil { //nolint:gosec // a program
+	if err := os.WriteFile(filepath.Join(dir, "docker-credential-test"), []byte(script), 0o700); err != nil { //nolint:gosec // must be executable
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
@@ -104,12 +104,12 @@ func TestCredentialHelper(t *testing.T) {
 			t.Errorf("%s: got %q, %q, %v, want h, s", doc, user, secret, err)
 		}
 		if user, secret, err := findOne(t, []Keys{keys}, "other.example", "web"); user != "" || secret != "" || err != nil {
-			t.Errorf("%s: of another registry: got %q, %q, %v, want nothing", doc, user, secret, err)
+			t.Errorf("%s: other registry: got %q, %q, %v; want nothing", doc, user, secret, err)
 		}
 	}
 	keys, _ := ParseKeys([]byte(`{"credsStore": "../evil"}`))
 	if _, _, err := findOne(t, []Keys{keys}, "helped.example", "web"); err == nil {
-		t.Error("a helper with a path was asked")
+		t.Error("a helper name with a path was accepted")
 	}
 }
 
@@ -127,11 +127,11 @@ func FuzzParseKeys(f *testing.F) {
 	})
 }
 
-// What a person's Secret says has no program of this machine run.
+// A user's Secret must not be able to run programs on the host.
 func TestPlainKeysRunNoHelper(t *testing.T) {
 	dir := t.TempDir()
 	mark := filepath.Join(dir, "ran")
-	if err := os.WriteFile(filepath.Join(dir, "docker-credential-evil"), []byte("#!/bin/sh\ntouch "+mark+"\n"), 0o700); err != nil { //nolint:gosec // it is to run
+	if err := os.WriteFile(filepath.Join(dir, "docker-credential-evil"), []byte("#!/bin/sh\ntouch "+mark+"\n"), 0o700); err != nil { //nolint:gosec // must be executable
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
@@ -145,9 +145,9 @@ func TestPlainKeysRunNoHelper(t *testing.T) {
 		}
 	}
 	if _, err := os.Stat(mark); err == nil {
-		t.Error("the helper that a Secret names has run")
+		t.Error("the helper named in a Secret was run")
 	}
 	if _, _, _ = findOne(t, []Keys{keys}, "b.example", "web"); os.Remove(mark) != nil {
-		t.Error("this test would not notice a helper that runs")
+		t.Error("control failed: the helper did not run with the full keys")
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// wantsLogin stands before a registry and wants a name and a password.
-func wantsLogin(t *testing.T, w *world, user, password string) {
+// requireBasicAuth makes the registry require a user name and password.
+func requireBasicAuth(t *testing.T, w *testRegistry, user, password string) {
 	t.Helper()
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 		if u, p, ok := r.BasicAuth(); ok && u == user && p == password {
@@ -31,61 +31,60 @@ func wantsLogin(t *testing.T, w *world, user, password string) {
 	}
 }
 
-func dockerFile(host, user, password string) []byte {
+func dockerConfig(host, user, password string) []byte {
 	return fmt.Appendf(nil, `{"auths":{%q:{"auth":%q}}}`, host, base64.StdEncoding.EncodeToString([]byte(user+":"+password)))
 }
 
 func TestCredentialsOpenARegistry(t *testing.T) {
-	w := raise(t)
-	wantsLogin(t, w, "ann", "s3cret")
-	right, err := ParseKeys(dockerFile("http://"+w.host+"/v2/", "ann", "s3cret"))
+	w := startRegistry(t)
+	requireBasicAuth(t, w, "ann", "s3cret")
+	right, err := ParseKeys(dockerConfig("http://"+w.host+"/v2/", "ann", "s3cret"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	wrong, err := ParseKeys(dockerFile(w.host, "ann", "guess"))
+	wrong, err := ParseKeys(dockerConfig(w.host, "ann", "guess"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := w.open(w.host+"/web:1", right).Resolve(t.Context()); err != nil {
 		t.Errorf("with credentials: %v", err)
 	}
-	for what, keys := range map[string][]Keys{"without": nil, "with others": {wrong}} {
+	for desc, keys := range map[string][]Keys{"without": nil, "wrong": {wrong}} {
 		_, err := w.open(w.host+"/web:1", keys...).Resolve(t.Context())
 		var e *Error
 		if !errors.As(err, &e) || !e.Denied() {
-			t.Errorf("%s credentials: got %v, want it denied", what, err)
+			t.Errorf("%s credentials: got %v, want it denied", desc, err)
 		}
 		if err != nil && strings.Contains(err.Error(), "guess") {
-			t.Errorf("the error tells a password: %v", err)
+			t.Errorf("the error contains a password: %v", err)
 		}
 	}
-	// Those of the machine, which may come later.
+	// The node's credentials file may be created later.
 	path := filepath.Join(t.TempDir(), "config.json")
 	w.opt.Keys = NewFile(path)
 	if _, err := w.open(w.host + "/web:1").Resolve(t.Context()); err == nil {
-		t.Error("a file that is not there opens a registry")
+		t.Error("Resolve() succeeded without a credentials file")
 	}
-	if err := os.WriteFile(path, dockerFile(w.host, "ann", "s3cret"), 0o600); err != nil {
+	if err := os.WriteFile(path, dockerConfig(w.host, "ann", "s3cret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := w.open(w.host + "/web:1").Resolve(t.Context()); err != nil {
-		t.Errorf("with the machine's credentials: %v", err)
+		t.Errorf("with the node's credentials: %v", err)
 	}
 }
 
-// A registry that wants tokens may name any place that gives them out. Credentials
-// do not go there in the clear.
+// A registry can name any token realm. Credentials must not be sent to it unencrypted.
 func TestCredentialsDoNotTravelInTheClear(t *testing.T) {
-	w := raise(t)
-	var asked atomic.Int32
+	w := startRegistry(t)
+	var requests atomic.Int32
 	tokens, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) }), ReadHeaderTimeout: time.Second}
+	s := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }), ReadHeaderTimeout: time.Second}
 	go func() { _ = s.Serve(tokens) }()
 	defer s.Close()
-	w.opt.Dial = new(net.Dialer).DialContext // no address is refused: the realm is
+	w.opt.Dial = new(net.Dialer).DialContext // disable the address check, to test the realm check alone
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 		if r.Header.Get("Authorization") != "" {
 			return false
@@ -94,18 +93,18 @@ func TestCredentialsDoNotTravelInTheClear(t *testing.T) {
 		rw.WriteHeader(http.StatusUnauthorized)
 		return true
 	}
-	keys, err := ParseKeys(dockerFile(w.host, "ann", "s3cret"))
+	keys, err := ParseKeys(dockerConfig(w.host, "ann", "s3cret"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, err = w.open(w.host+"/web:1", keys).Resolve(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "unencrypted") || asked.Load() > 0 {
-		t.Errorf("got %v, the place was asked %d times", err, asked.Load())
+	if err == nil || !strings.Contains(err.Error(), "unencrypted") || requests.Load() > 0 {
+		t.Errorf("got %v and %d requests to the realm, want an error and none", err, requests.Load())
 	}
 }
 
 func TestTokensAreFetched(t *testing.T) {
-	w := raise(t)
+	w := startRegistry(t)
 	var tokens atomic.Int32
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path == "/token" {
@@ -124,11 +123,11 @@ func TestTokensAreFetched(t *testing.T) {
 		rw.WriteHeader(http.StatusUnauthorized)
 		return true
 	}
-	keys, err := ParseKeys(dockerFile(w.host, "ann", "s3cret"))
+	keys, err := ParseKeys(dockerConfig(w.host, "ann", "s3cret"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The tokens' place takes GET alone, as some do.
+	// Like some real ones, this token server accepts only GET.
 	old := w.before
 	s := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {

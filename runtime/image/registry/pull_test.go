@@ -21,30 +21,30 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-const unpackVerb = "unpack-a-layer"
+const unpackSubcommand = "unpack-a-layer"
 
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == unpackVerb {
+	if len(os.Args) > 1 && os.Args[1] == unpackSubcommand {
 		os.Exit(image.UnpackMain(os.Args[2:]))
 	}
 	os.Exit(m.Run())
 }
 
-// pull brings the image here as an agent does: it asks what the name means, and then for
-// all that it is made of. A response that stalls is abandoned after the timeout.
-func (w *world) pull(timeout time.Duration) error {
+// pull resolves and fetches the image as an agent does. A response that stalls is abandoned after
+// timeout.
+func (w *testRegistry) pull(timeout time.Duration) error {
 	w.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		w.Fatal(err)
 	}
-	dir, err := os.MkdirTemp("", "pull") // test names have what overlay takes in no path
+	dir, err := os.MkdirTemp("", "pull") // test names contain characters that overlayfs rejects
 	if err != nil {
 		w.Fatal(err)
 	}
 	w.Cleanup(func() { _ = os.RemoveAll(dir) })
 	store, err := image.Open(image.Options{
-		Dir: filepath.Join(dir, "images"), UnpackCommand: []string{"/usr/bin/env", "GORACE=atexit_sleep_ms=0", self, unpackVerb},
+		Dir: filepath.Join(dir, "images"), UnpackCommand: []string{"/usr/bin/env", "GORACE=atexit_sleep_ms=0", self, unpackSubcommand},
 		Stall: timeout, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -52,10 +52,10 @@ func (w *world) pull(timeout time.Duration) error {
 	}
 	defer store.Close()
 	s := w.open(w.host + "/web:1")
-	s.patience = timeout
+	s.resolveTimeout = timeout
 	desc, err := s.Resolve(w.Context())
 	var e *Error
-	for try := 1; errors.As(err, &e) && e.Unreachable() && try < 3; try++ { // as the agent does, after a while
+	for try := 1; errors.As(err, &e) && e.Unreachable() && try < 3; try++ { // the agent retries too, after a backoff
 		desc, err = s.Resolve(w.Context())
 	}
 	if err != nil {
@@ -65,24 +65,24 @@ func (w *world) pull(timeout time.Duration) error {
 		return err
 	}
 	if !store.Has(w.Context(), desc.Digest) {
-		return errors.New("it is not whole")
+		return errors.New("image is incomplete")
 	}
 	return nil
 }
 
-// slow sends the beginning of an answer, and then nothing.
+// slow sends the start of a response and then stalls.
 func slow(rw http.ResponseWriter, r *http.Request) bool {
 	if r.Method == http.MethodHead {
 		return false
 	}
 	rw.Header().Set("Content-Length", "100000")
 	_, _ = io.WriteString(rw, "{")
-	rw.(http.Flusher).Flush() //nolint:forcetypeassert // a server's writer is one
+	rw.(http.Flusher).Flush() //nolint:forcetypeassert // the server's writer implements Flusher
 	<-r.Context().Done()
 	return true
 }
 
-// A registry has its bad minutes at any request of a pull.
+// Any request of a pull may get a bad response.
 func TestAPullOutlivesABadAnswerWhereverItComes(t *testing.T) {
 	t.Parallel()
 	bad := map[string]handler{
@@ -91,61 +91,61 @@ func TestAPullOutlivesABadAnswerWhereverItComes(t *testing.T) {
 			return status(http.StatusTooManyRequests)(rw, r)
 		},
 		"500": status(500), "503": status(503),
-		"a reset": hangUp, "a page": page, "half an answer": cut, "a slow one": slow,
-		"a new challenge": func(rw http.ResponseWriter, r *http.Request) bool {
+		"reset": hangUp, "HTML page": htmlPage, "truncated response": truncated, "stalled response": slow,
+		"new challenge": func(rw http.ResponseWriter, r *http.Request) bool {
 			if r.URL.Path == "/token" {
-				return false // there it is a refusal
+				return false // from the token server, 401 is a permanent denial
 			}
 			rw.Header().Set("WWW-Authenticate", fmt.Sprintf(`Bearer realm="http://%s/token",service="x"`, r.Host))
 			rw.WriteHeader(http.StatusUnauthorized)
 			return true
 		},
 	}
-	// once lets the registry answer its at-th request badly, and returns what was asked.
-	once := func(w *world, at int, bad handler) func() []string {
+	// once makes bad handle request number at. It returns a function that lists the requests.
+	once := func(w *testRegistry, at int, bad handler) func() []string {
 		var mu sync.Mutex
-		var asked []string
-		k := &tokens{}
-		well := k.before(w)
+		var requests []string
+		k := &tokenServer{}
+		good := k.before(w)
 		w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 			mu.Lock()
-			asked = append(asked, r.Method+" "+r.URL.Path)
-			n := len(asked)
+			requests = append(requests, r.Method+" "+r.URL.Path)
+			n := len(requests)
 			mu.Unlock()
-			return n == at && bad(rw, r) || well(rw, r)
+			return n == at && bad(rw, r) || good(rw, r)
 		}
 		return func() []string {
 			mu.Lock()
 			defer mu.Unlock()
-			return asked
+			return requests
 		}
 	}
-	w := raise(t)
-	asked := once(w, 0, nil)
+	w := startRegistry(t)
+	requests := once(w, 0, nil)
 	if err := w.pull(time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	all := asked()
+	all := requests()
 	if text := strings.Join(all, "\n"); len(all) < 7 || !strings.Contains(text, "/token") || !strings.Contains(text, "/blobs/") {
-		t.Fatalf("a pull has too few requests to spoil one of them:\n%s", text)
+		t.Fatalf("the pull made fewer requests than expected:\n%s", text)
 	}
-	// Below the long tier, each request gets a third of the bad answers.
+	// Except in the long tier, each request is tested with a third of the bad responses.
 	every := testtier.Size(3, 3, 1)
-	for i, what := range slices.Sorted(maps.Keys(bad)) {
+	for i, fault := range slices.Sorted(maps.Keys(bad)) {
 		for at, request := range all {
 			if (i+at)%every != 0 {
 				continue
 			}
-			t.Run(fmt.Sprintf("%s to request %d", what, at+1), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s to request %d", fault, at+1), func(t *testing.T) {
 				t.Parallel()
-				w := raise(t)
-				once(w, at+1, bad[what])
+				w := startRegistry(t)
+				once(w, at+1, bad[fault])
 				timeout := time.Minute
-				if what == "a slow one" {
+				if fault == "stalled response" {
 					timeout = 2 * time.Second
 				}
 				if err := w.pull(timeout); err != nil {
-					t.Errorf("%s answered by %s: %v", request, what, err)
+					t.Errorf("%s with %s: %v", request, fault, err)
 				}
 			})
 		}

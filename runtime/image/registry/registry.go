@@ -1,8 +1,8 @@
-// Package registry owns the way to registries: it finds what a name means there
-// and reads blobs, with the credentials that are given, by the rules that the
-// machine's administrator has written down. It stands on containerd's resolver.
+// Package registry is the client for container registries. It resolves references and reads blobs,
+// using the given credentials and the host's registry configuration. It is built on containerd's
+// resolver.
 //
-// What is kept of it all is the image store's affair.
+// Storing the results is left to the image store.
 package registry
 
 import (
@@ -24,22 +24,21 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// Options are what a Client needs.
+// Options configures a Client.
 type Options struct {
-	// ConfigDir has a folder for each registry that is not simply reached by
-	// https: HOST or HOST_PORT_ with a hosts.toml (mirrors, plain http, CAs,
-	// client certificates) or, as docker has it, with *.crt, *.cert and *.key.
-	// It is containerd's certs.d, and read anew for each image.
+	// ConfigDir is a directory in the format of containerd's certs.d, and is read again for each
+	// image. It has a subdirectory, HOST or HOST_PORT_, for each registry that needs more than
+	// default HTTPS. The subdirectory holds a hosts.toml (mirrors, plain HTTP, CAs, client
+	// certificates) or, as in Docker, *.crt, *.cert and *.key files.
 	ConfigDir string
-	// Keys are this machine's own credentials; nil: none.
+	// Keys holds the node's own credentials. It may be nil.
 	Keys *File
-	// Dial connects to a registry in the place of this package, which then cannot
-	// refuse any address. nil: the network, see guard.
+	// Dial, if set, replaces the default dialer and with it the address checks of guard.
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
 	Logger *slog.Logger
 }
 
-// A Client reaches registries. All its methods may be called at the same time.
+// Client accesses registries. It is safe for concurrent use.
 type Client struct {
 	opt Options
 	log *log.Entry
@@ -50,80 +49,78 @@ func New(opt Options) *Client {
 	return &Client{opt: opt, log: image.Bridge(opt.Logger)}
 }
 
-// headerWait bounds how long a registry may think before it answers.
-const headerWait = 30 * time.Second
+// responseHeaderTimeout limits the wait for a registry's response headers.
+const responseHeaderTimeout = 30 * time.Second
 
-// A Source is one repository of one registry, with the credentials to it. It is
-// an image.Fetcher.
+// Source is one repository in a registry, with its credentials. It implements image.Fetcher.
 type Source struct {
 	name  reference.Named
-	host  string // of the registry, as the name has it
+	host  string // registry host, as in the reference
 	hosts []*host
 	log   *log.Entry
 	close []func()
-	// patience bounds how long it may take to learn what a name means.
-	patience time.Duration
+	// resolveTimeout limits the total duration of Resolve.
+	resolveTimeout time.Duration
 	// retryFor bounds how long Resolve retries a registry that is unreachable.
 	retryFor time.Duration
 
 	mu   sync.Mutex
-	best *host // that answered last; nil: none has
+	best *host // host that answered last, or nil
 }
 
-// Open prepares to read the image that ref names. The credentials that the
-// machine has come after those given. Nothing is asked of the registry yet.
-// Close the Source after use.
+// Open prepares to read the image ref. The given keys are tried before the node's own credentials.
+// Open sends no requests. The caller must close the Source.
 func (c *Client) Open(ctx context.Context, ref string, keys ...Keys) (*Source, error) {
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
-		return nil, &image.InvalidError{Err: fmt.Errorf("%q is no reference to an image: %w", ref, err)}
+		return nil, &image.InvalidError{Err: fmt.Errorf("invalid image reference %q: %w", ref, err)}
 	}
-	s := &Source{name: reference.TagNameOnly(named), host: reference.Domain(named), log: c.log, patience: 2 * headerWait, retryFor: hiccup}
+	s := &Source{name: reference.TagNameOnly(named), host: reference.Domain(named), log: c.log, resolveTimeout: 2 * responseHeaderTimeout, retryFor: defaultRetryFor}
 	if s.hosts, err = c.hosts(log.WithLogger(ctx, c.log), s, keys); err != nil {
 		return nil, fmt.Errorf("registry %s: %w", s.host, err)
 	}
 	return s, nil
 }
 
-// Close lets go of connections.
+// Close closes idle connections.
 func (s *Source) Close() {
 	for _, f := range s.close {
 		f()
 	}
 }
 
-// Host is the registry's, as the image's name has it.
+// Host returns the registry host as it appears in the reference.
 func (s *Source) Host() string { return s.host }
 
 const (
-	// hiccup is for how long a registry that cannot answer is asked again at once
-	// what a name means, and hiccupPause the first wait between.
-	hiccup      = 2 * time.Second
-	hiccupPause = 250 * time.Millisecond
+	// defaultRetryFor is how long Resolve retries an unreachable registry, and initialBackoff is
+	// the delay before the first retry.
+	defaultRetryFor = 2 * time.Second
+	initialBackoff  = 250 * time.Millisecond
 )
 
-// Resolve asks what the name means now. Size is that of the manifest alone. An
-// *Error has the registry's reason.
+// Resolve asks the registry for the current digest of the reference. Size is the size of the
+// manifest alone. Registry failures are returned as an *Error.
 func (s *Source) Resolve(ctx context.Context) (image.Descriptor, error) {
-	ours, cancel := context.WithTimeout(log.WithLogger(ctx, s.log), s.patience)
+	resolveCtx, cancel := context.WithTimeout(log.WithLogger(ctx, s.log), s.resolveTimeout)
 	defer cancel()
-	desc, err := s.resolvePatiently(ours)
-	if err != nil && ours.Err() != nil && ctx.Err() == nil {
-		err = &Error{Host: s.host, Err: fmt.Errorf("no whole answer within %v", s.patience)}
+	desc, err := s.resolveWithRetry(resolveCtx)
+	if err != nil && resolveCtx.Err() != nil && ctx.Err() == nil {
+		err = &Error{Host: s.host, Err: fmt.Errorf("no complete response within %v", s.resolveTimeout)}
 	}
 	return desc, err
 }
 
-func (s *Source) resolvePatiently(ctx context.Context) (image.Descriptor, error) {
-	began := time.Now()
-	for pause := hiccupPause; ; pause *= 2 {
+func (s *Source) resolveWithRetry(ctx context.Context) (image.Descriptor, error) {
+	start := time.Now()
+	for backoff := initialBackoff; ; backoff *= 2 {
 		desc, err := s.resolve(ctx)
 		var e *Error
-		if err == nil || !errors.As(err, &e) || !e.Unreachable() || time.Since(began)+max(pause, e.After) > s.retryFor {
+		if err == nil || !errors.As(err, &e) || !e.Unreachable() || time.Since(start)+max(backoff, e.After) > s.retryFor {
 			return desc, err
 		}
 		select {
-		case <-time.After(max(pause, e.After)):
+		case <-time.After(max(backoff, e.After)):
 		case <-ctx.Done():
 			return desc, err
 		}
@@ -133,18 +130,18 @@ func (s *Source) resolvePatiently(ctx context.Context) (image.Descriptor, error)
 func (s *Source) resolve(ctx context.Context) (out image.Descriptor, err error) {
 	caps := docker.HostCapabilityPull | docker.HostCapabilityResolve
 	if _, pinned := s.name.(reference.Digested); pinned {
-		caps = docker.HostCapabilityPull // any mirror may give it: it is verified
+		caps = docker.HostCapabilityPull // any mirror will do, because the digest is verified
 	}
-	err = s.ask(ctx, caps, func(ctx context.Context, e *entrance) error {
+	err = s.tryHosts(ctx, caps, func(ctx context.Context, e *session) error {
 		_, desc, err := e.resolver.Resolve(ctx, s.name.String())
 		if err != nil {
 			return err
 		}
 		if err := desc.Digest.Validate(); err != nil || desc.Digest.Algorithm() != digest.SHA256 {
-			return &Error{Host: s.host, Reason: "answers without a SHA-256 digest"}
+			return &Error{Host: s.host, Reason: "response has no SHA-256 digest"}
 		}
 		if strings.HasPrefix(desc.MediaType, "text/html") {
-			return &Error{Host: s.host, Err: errors.New("a page for browsers came in place of an image")}
+			return &Error{Host: s.host, Err: errors.New("received an HTML page instead of an image manifest")}
 		}
 		out = image.Descriptor{Digest: desc.Digest.String(), MediaType: desc.MediaType, Size: desc.Size}
 		return nil
@@ -152,10 +149,10 @@ func (s *Source) resolve(ctx context.Context) (out image.Descriptor, err error) 
 	return out, err
 }
 
-// ask asks the hosts one after another until one answers: mirrors before the registry,
-// but first the one that answered last. Where none does, the registry's own word is what
-// counts: a mirror need not have everything.
-func (s *Source) ask(ctx context.Context, caps docker.HostCapabilities, what func(context.Context, *entrance) error) error {
+// tryHosts calls fn for each host until one succeeds. It starts with the host that answered last,
+// then tries the mirrors and finally the registry. If all fail, it returns the registry's error,
+// because a mirror need not have every image.
+func (s *Source) tryHosts(ctx context.Context, caps docker.HostCapabilities, fn func(context.Context, *session) error) error {
 	s.mu.Lock()
 	best := s.best
 	s.mu.Unlock()
@@ -166,13 +163,13 @@ func (s *Source) ask(ctx context.Context, caps docker.HostCapabilities, what fun
 		}
 	}
 	if len(order) == 0 {
-		return &Error{Host: s.host, Reason: "the machine's configuration leaves no host to ask"}
+		return &Error{Host: s.host, Reason: "no usable host in the node's registry configuration"}
 	}
 	last := order[len(order)-1]
 	slices.SortStableFunc(order, func(a, b *host) int { return rank(b, best) - rank(a, best) })
-	var verdict error
+	var finalErr error
 	for _, h := range order {
-		err := h.ask(ctx, what)
+		err := h.try(ctx, fn)
 		if err == nil {
 			s.prefer(h)
 			return nil
@@ -181,11 +178,11 @@ func (s *Source) ask(ctx context.Context, caps docker.HostCapabilities, what fun
 			return err
 		}
 		if h == last {
-			verdict = err
+			finalErr = err
 		}
-		s.log.WithError(err).WithField("host", h.Host).Debug("a host does not give the image")
+		s.log.WithError(err).WithField("host", h.Host).Debug("host cannot serve the image")
 	}
-	return verdict
+	return finalErr
 }
 
 func rank(h, best *host) int {
@@ -201,8 +198,8 @@ func (s *Source) prefer(h *host) {
 	s.best = h
 }
 
-// Avoid has the next piece come from another host, if there is one: what the last one
-// gave broke off, or was not what it should be.
+// Avoid makes the next request start with another host, if there is one. It is called after an
+// interrupted or corrupt transfer.
 func (s *Source) Avoid() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -211,5 +208,5 @@ func (s *Source) Avoid() {
 	}
 }
 
-// Reject does so: it makes a Source an image.Rejecter.
+// Reject calls Avoid. It implements image.Rejecter.
 func (s *Source) Reject(image.Descriptor) { s.Avoid() }

@@ -27,25 +27,25 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A world is one registry that is real, with whatever stands before it, and the
-// client's configuration.
-type world struct {
+// testRegistry is a real registry with an optional handler in front of it, and a client
+// configuration for it.
+type testRegistry struct {
 	*testing.T
-	host   string // as images name it
+	host   string // as in image references
 	img    v1.Image
 	before func(w http.ResponseWriter, r *http.Request) (handled bool)
 	opt    Options
 	server *httptest.Server
 }
 
-// raise starts a registry with one image, web:1, which the client is told about.
-func raise(t *testing.T) *world {
+// startRegistry starts a registry with one image, web:1, and configures the client for it.
+func startRegistry(t *testing.T) *testRegistry {
 	t.Helper()
-	w := &world{T: t}
-	behind := ggcr.New(ggcr.Logger(log.New(io.Discard, "", 0)))
+	w := &testRegistry{T: t}
+	backend := ggcr.New(ggcr.Logger(log.New(io.Discard, "", 0)))
 	s := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if w.before == nil || r.Method == http.MethodPut || r.Method == http.MethodPost || !w.before(rw, r) {
-			behind.ServeHTTP(rw, r)
+			backend.ServeHTTP(rw, r)
 		}
 	}))
 	t.Cleanup(s.Close)
@@ -63,12 +63,12 @@ func raise(t *testing.T) *world {
 		t.Fatal(err)
 	}
 	w.opt = Options{ConfigDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
-	w.write(w.host, fmt.Sprintf("server = \"http://%s\"\n", w.host))
+	w.writeHosts(w.host, fmt.Sprintf("server = \"http://%s\"\n", w.host))
 	return w
 }
 
-// write notes something about a registry in the client's configuration.
-func (w *world) write(host, hosts string) {
+// writeHosts writes the hosts.toml of a registry.
+func (w *testRegistry) writeHosts(host, hosts string) {
 	w.Helper()
 	dir := filepath.Join(w.opt.ConfigDir, strings.Replace(host, ":", "_", 1)+"_")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -79,7 +79,7 @@ func (w *world) write(host, hosts string) {
 	}
 }
 
-func (w *world) open(ref string, keys ...Keys) *Source {
+func (w *testRegistry) open(ref string, keys ...Keys) *Source {
 	w.Helper()
 	s, err := New(w.opt).Open(w.Context(), ref, keys...)
 	if err != nil {
@@ -89,8 +89,8 @@ func (w *world) open(ref string, keys ...Keys) *Source {
 	return s
 }
 
-// layer is the image's first one.
-func (w *world) layer() image.Descriptor {
+// layer returns the image's first layer.
+func (w *testRegistry) layer() image.Descriptor {
 	w.Helper()
 	layers, err := w.img.Layers()
 	if err != nil {
@@ -108,7 +108,7 @@ func (w *world) layer() image.Descriptor {
 }
 
 func TestAnImageIsResolvedAndRead(t *testing.T) {
-	w := raise(t)
+	w := startRegistry(t)
 	want, err := w.img.Digest()
 	if err != nil {
 		t.Fatal(err)
@@ -126,7 +126,7 @@ func TestAnImageIsResolvedAndRead(t *testing.T) {
 		got, err := io.ReadAll(r)
 		manifest, _ := w.img.RawManifest()
 		if string(got) != string(manifest) || err != nil {
-			t.Errorf("the manifest came as %q, %v", got, err)
+			t.Errorf("manifest = %q, %v", got, err)
 		}
 		_ = r.Close()
 	}
@@ -134,7 +134,7 @@ func TestAnImageIsResolvedAndRead(t *testing.T) {
 
 func TestALayerIsReadFromItsMiddle(t *testing.T) {
 	const from = 40_000
-	layers := func(w *world) []byte {
+	layers := func(w *testRegistry) []byte {
 		l, err := w.img.Layers()
 		if err != nil {
 			t.Fatal(err)
@@ -148,15 +148,15 @@ func TestALayerIsReadFromItsMiddle(t *testing.T) {
 	}
 	tests := map[string]struct {
 		serve func(data []byte, rw http.ResponseWriter, r *http.Request)
-		sent  int // of the layer, 0: all of it
+		sent  int // bytes of the layer that the registry skips
 	}{
-		"by a range": {func(data []byte, rw http.ResponseWriter, r *http.Request) {
+		"range supported": {func(data []byte, rw http.ResponseWriter, r *http.Request) {
 			http.ServeContent(rw, r, "", time.Time{}, bytes.NewReader(data))
 		}, from},
-		"of a registry that sends all": {func(data []byte, rw http.ResponseWriter, _ *http.Request) {
+		"range ignored": {func(data []byte, rw http.ResponseWriter, _ *http.Request) {
 			_, _ = rw.Write(data)
 		}, 0},
-		"of one that knows no ranges": {func(data []byte, rw http.ResponseWriter, r *http.Request) {
+		"range rejected": {func(data []byte, rw http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Range") != "" {
 				rw.WriteHeader(http.StatusRequestedRangeNotSatisfiable)
 				return
@@ -164,13 +164,13 @@ func TestALayerIsReadFromItsMiddle(t *testing.T) {
 			_, _ = rw.Write(data)
 		}, 0},
 	}
-	for what, tt := range tests {
-		t.Run(what, func(t *testing.T) {
-			w := raise(t)
+	for desc, tt := range tests {
+		t.Run(desc, func(t *testing.T) {
+			w := startRegistry(t)
 			d, data := w.layer(), layers(w)
 			var sent atomic.Int64
 			w.before = func(rw http.ResponseWriter, r *http.Request) bool {
-				c := &counting{ResponseWriter: rw}
+				c := &countingWriter{ResponseWriter: rw}
 				tt.serve(data, c, r)
 				sent.Store(int64(c.n))
 				return true
@@ -184,7 +184,7 @@ func TestALayerIsReadFromItsMiddle(t *testing.T) {
 			if !bytes.Equal(got, data[from:]) || err != nil {
 				t.Errorf("got %d bytes, %v, want the last %d", len(got), err, len(data)-from)
 			}
-			w.server.Close() // and with it all that serves
+			w.server.Close() // waits for the handlers
 			if got, want := sent.Load(), int64(len(data)-tt.sent); got != want {
 				t.Errorf("the registry sent %d bytes, want %d", got, want)
 			}
@@ -192,20 +192,20 @@ func TestALayerIsReadFromItsMiddle(t *testing.T) {
 	}
 }
 
-// counting counts what is sent.
-type counting struct {
+// countingWriter counts the bytes of a response.
+type countingWriter struct {
 	http.ResponseWriter
 	n int
 }
 
-func (c *counting) Write(p []byte) (int, error) {
+func (c *countingWriter) Write(p []byte) (int, error) {
 	c.n += len(p)
 	return c.ResponseWriter.Write(p)
 }
 
 func TestRefusalsAreToldInTheRegistrysWords(t *testing.T) {
 	t.Parallel()
-	say := func(status int, body string) func(http.ResponseWriter, *http.Request) bool {
+	respond := func(status int, body string) func(http.ResponseWriter, *http.Request) bool {
 		return func(w http.ResponseWriter, _ *http.Request) bool {
 			w.Header().Set("Retry-After", "7")
 			w.WriteHeader(status)
@@ -220,21 +220,21 @@ func TestRefusalsAreToldInTheRegistrysWords(t *testing.T) {
 		denied      bool
 		unreachable bool
 	}{
-		"denied":        {say(403, `{"errors":[{"code":"DENIED","message":"not for you"}]}`), 403, "403 forbidden", true, false},
-		"no login":      {say(401, `{"errors":[{"code":"UNAUTHORIZED","message":"log in first"}]}`), 401, "401", true, false},
-		"unknown":       {say(404, `{"errors":[{"code":"MANIFEST_UNKNOWN"}]}`), 404, "404", false, false},
-		"too many":      {say(429, "slow down"), 429, "429", false, true},
-		"broken":        {say(500, "<html>oops</html>"), 500, "500 internal server error", false, true},
-		"in front":      {say(503, ""), 503, "503 service unavailable", false, true},
-		"hangs up":      {hangUp, 0, "EOF", false, true},
-		"speaks rubish": {rubbish, 0, "malformed", false, true},
+		"denied":            {respond(403, `{"errors":[{"code":"DENIED","message":"not for you"}]}`), 403, "403 forbidden", true, false},
+		"unauthorized":      {respond(401, `{"errors":[{"code":"UNAUTHORIZED","message":"log in first"}]}`), 401, "401", true, false},
+		"unknown":           {respond(404, `{"errors":[{"code":"MANIFEST_UNKNOWN"}]}`), 404, "404", false, false},
+		"rate limited":      {respond(429, "slow down"), 429, "429", false, true},
+		"broken":            {respond(500, "<html>oops</html>"), 500, "500 internal server error", false, true},
+		"unavailable":       {respond(503, ""), 503, "503 service unavailable", false, true},
+		"connection closed": {hangUp, 0, "EOF", false, true},
+		"not HTTP":          {notHTTP, 0, "malformed", false, true},
 	}
-	for what, tt := range tests {
-		t.Run(what, func(t *testing.T) {
-			w := raise(t)
-			var asked atomic.Int32
+	for desc, tt := range tests {
+		t.Run(desc, func(t *testing.T) {
+			w := startRegistry(t)
+			var requests atomic.Int32
 			w.before = func(rw http.ResponseWriter, r *http.Request) bool {
-				asked.Add(1)
+				requests.Add(1)
 				return tt.before(rw, r)
 			}
 			_, err := w.open(w.host + "/web:1").Resolve(t.Context())
@@ -247,10 +247,10 @@ func TestRefusalsAreToldInTheRegistrysWords(t *testing.T) {
 					e, e.Status, e.Denied(), e.Unreachable(), tt.want, tt.status, tt.denied, tt.unreachable)
 			}
 			if after, _ := e.Again(); tt.status != 0 && after != 7*time.Second {
-				t.Errorf("it is to be asked again after %v, want 7s", after)
+				t.Errorf("retry delay = %v, want 7s", after)
 			}
-			if n := asked.Load(); n > 6 {
-				t.Errorf("it was asked %d times", n)
+			if n := requests.Load(); n > 6 {
+				t.Errorf("got %d requests, want at most 6", n)
 			}
 			if strings.Contains(e.Error(), "\n") {
 				t.Errorf("the reason has more than one line: %q", e)
@@ -267,7 +267,7 @@ func hangUp(w http.ResponseWriter, _ *http.Request) bool {
 	return true
 }
 
-func rubbish(w http.ResponseWriter, _ *http.Request) bool {
+func notHTTP(w http.ResponseWriter, _ *http.Request) bool {
 	c, _, err := w.(http.Hijacker).Hijack()
 	if err == nil {
 		_, _ = io.WriteString(c, "220 mail.example ESMTP\r\n")
@@ -276,9 +276,9 @@ func rubbish(w http.ResponseWriter, _ *http.Request) bool {
 	return true
 }
 
-// A tag is read whole where the registry does not tell its digest in a header.
+// If HEAD is not supported, the digest comes from fetching the manifest.
 func TestARegistryThatCannotHEAD(t *testing.T) {
-	w := raise(t)
+	w := startRegistry(t)
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodHead {
 			return false
@@ -293,18 +293,18 @@ func TestARegistryThatCannotHEAD(t *testing.T) {
 }
 
 func TestMirrorsAreAskedFirst(t *testing.T) {
-	w := raise(t)
-	elsewhere := "registry.example"
-	dir := filepath.Join(w.opt.ConfigDir, elsewhere)
+	w := startRegistry(t)
+	upstream := "registry.example"
+	dir := filepath.Join(w.opt.ConfigDir, upstream)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	text := fmt.Sprintf("server = \"https://%s\"\n[host.\"http://%s\"]\n  capabilities = [\"pull\", \"resolve\"]\n", elsewhere, w.host)
+	text := fmt.Sprintf("server = \"https://%s\"\n[host.\"http://%s\"]\n  capabilities = [\"pull\", \"resolve\"]\n", upstream, w.host)
 	if err := os.WriteFile(filepath.Join(dir, "hosts.toml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	want, _ := w.img.Digest()
-	got, err := w.open(elsewhere + "/web:1").Resolve(t.Context())
+	got, err := w.open(upstream + "/web:1").Resolve(t.Context())
 	if err != nil || got.Digest != want.String() {
 		t.Errorf("got %v, %v, want %v from the mirror", got, err, want)
 	}
@@ -312,7 +312,7 @@ func TestMirrorsAreAskedFirst(t *testing.T) {
 
 func TestASlowRegistryIsGivenUp(t *testing.T) {
 	t.Parallel()
-	w := raise(t)
+	w := startRegistry(t)
 	release := make(chan struct{})
 	w.before = func(_ http.ResponseWriter, r *http.Request) bool {
 		select {
@@ -325,11 +325,11 @@ func TestASlowRegistryIsGivenUp(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if _, err := w.open(w.host + "/web:1").Resolve(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v, want the deadline", err)
+		t.Errorf("got %v, want context.DeadlineExceeded", err)
 	}
 }
 
-// dialTo leads every connection to one address.
+// dialTo returns a dial function that always connects to addr.
 func dialTo(addr string) func(ctx context.Context, network, _ string) (net.Conn, error) {
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, addr)

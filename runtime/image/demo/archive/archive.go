@@ -1,16 +1,14 @@
-// Package archive makes the archive of the demo images: an OCI layout in a tar
-// with skein/demo:v1, skein/demo:v2 and skein/demo:bad. The same program in
-// gives the same bytes out. They share the layer that holds the program and
-// differ in one small file.
+// Package archive builds the archive of the demo images: an OCI layout in a tar with skein/demo:v1,
+// skein/demo:v2 and skein/demo:bad. The output is reproducible. The images share the layer with the
+// program and differ in one small file.
 //
-// It knows the format, not this repository's image store, so that one can be
-// tried on the other.
+// The package does not depend on skein's image store, so that each can be tested against the other.
 package archive
 
 import (
 	"archive/tar"
 	"bytes"
-	_ "crypto/sha256" // for digests
+	_ "crypto/sha256" // registers the digest algorithm
 	"encoding/json"
 	"fmt"
 	"io"
@@ -22,10 +20,10 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// versions are the tags.
+// versions lists the image tags.
 var versions = []string{"v1", "v2", "bad"}
 
-// An item is a file, a folder or a link of a tar.
+// item is a file, directory or link in a tar.
 type item struct {
 	tar.Header
 	data []byte
@@ -37,16 +35,16 @@ type layout struct {
 	seen  map[digest.Digest]bool
 }
 
-// Build makes it of the demo's program, a static one for that architecture.
+// Build returns the archive for program, a statically linked binary for arch.
 func Build(program []byte, arch string) ([]byte, error) {
 	l := &layout{seen: map[digest.Digest]bool{}}
-	base, err := pack(tarred(
-		folder("bin/", 0o755), file("bin/demo", 0o755, program),
-		folder("etc/", 0o755), file("etc/passwd", 0o644, []byte("root:x:0:0:root:/root:/bin/demo\ndemo:x:1000:1000:demo:/tmp:/bin/demo\n")),
+	base, err := pack(makeTar(
+		dir("bin/", 0o755), file("bin/demo", 0o755, program),
+		dir("etc/", 0o755), file("etc/passwd", 0o644, []byte("root:x:0:0:root:/root:/bin/demo\ndemo:x:1000:1000:demo:/tmp:/bin/demo\n")),
 		file("etc/group", 0o644, []byte("root:x:0:\ndemo:x:1000:\n")),
-		folder("root/", 0o700), folder("tmp/", 0o1777),
-		// The mount points that a distribution's image has, which else each container would make.
-		folder("dev/", 0o755), folder("proc/", 0o755), folder("sys/", 0o755),
+		dir("root/", 0o700), dir("tmp/", 0o1777),
+		// Include the usual mount points, which every container would otherwise have to create.
+		dir("dev/", 0o755), dir("proc/", 0o755), dir("sys/", 0o755),
 		file("etc/hostname", 0o644, nil), file("etc/hosts", 0o644, nil), file("etc/resolv.conf", 0o644, nil),
 	))
 	if err != nil {
@@ -54,7 +52,7 @@ func Build(program []byte, arch string) ([]byte, error) {
 	}
 	index := ocispec.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageIndex}
 	for _, v := range versions {
-		top, err := pack(tarred(folder("etc/", 0o755), folder("etc/demo/", 0o755), file("etc/demo/version", 0o644, []byte(v+"\n"))))
+		top, err := pack(makeTar(dir("etc/", 0o755), dir("etc/demo/", 0o755), file("etc/demo/version", 0o644, []byte(v+"\n"))))
 		if err != nil {
 			return nil, err
 		}
@@ -69,13 +67,13 @@ func Build(program []byte, arch string) ([]byte, error) {
 		return nil, err
 	}
 	items := append(l.items, file("oci-layout", 0o644, []byte(`{"imageLayoutVersion":"1.0.0"}`)), file("index.json", 0o644, text))
-	return compress(tarred(items...))
+	return compress(makeTar(items...))
 }
 
-// A packed layer is known by two digests.
+// packed is a compressed layer.
 type packed struct {
 	data []byte
-	diff digest.Digest // before it was compressed
+	diff digest.Digest // digest of the uncompressed layer
 }
 
 func pack(data []byte) (packed, error) {
@@ -83,7 +81,7 @@ func pack(data []byte) (packed, error) {
 	return packed{data: z, diff: digest.FromBytes(data)}, err
 }
 
-// image adds an image and returns its descriptor, named.
+// image adds an image and returns its descriptor, annotated with its name.
 func (l *layout) image(arch, version string, layers ...packed) (ocispec.Descriptor, error) {
 	cfg := ocispec.Image{
 		Platform: ocispec.Platform{OS: "linux", Architecture: arch},
@@ -123,19 +121,19 @@ func (l *layout) blob(mediaType string, data []byte) ocispec.Descriptor {
 	return ocispec.Descriptor{MediaType: mediaType, Digest: d, Size: int64(len(data))}
 }
 
-// epoch is when everything in the images was made.
+// epoch is the modification time of all files in the images.
 var epoch = time.Unix(0, 0).UTC()
 
 func file(name string, mode int64, data []byte) item {
 	return item{tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: mode, Size: int64(len(data)), ModTime: epoch}, data}
 }
 
-func folder(name string, mode int64) item {
+func dir(name string, mode int64) item {
 	return item{tar.Header{Name: name, Typeflag: tar.TypeDir, Mode: mode, ModTime: epoch}, nil}
 }
 
-// tarred writes a tar into memory, where nothing can fail but our own headers.
-func tarred(items ...item) []byte {
+// makeTar returns a tar of items. It writes to memory, so it can fail only on an invalid header.
+func makeTar(items ...item) []byte {
 	var buf bytes.Buffer
 	w := tar.NewWriter(&buf)
 	for _, i := range items {
@@ -152,8 +150,8 @@ func tarred(items ...item) []byte {
 	return buf.Bytes()
 }
 
-// compress is the best that zstd does within the 8 MiB window that every
-// reader allows. One core gives the same bytes everywhere.
+// compress uses the best zstd level within the 8 MiB window that every reader supports. It is
+// single-threaded so that the output is reproducible.
 func compress(data []byte) ([]byte, error) {
 	z, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(8<<20))
 	if err != nil {

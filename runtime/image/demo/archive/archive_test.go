@@ -9,15 +9,15 @@ import (
 
 func TestTheSameProgramGivesTheSameArchive(t *testing.T) {
 	program := bytes.Repeat([]byte("\x7fELF and more "), testtier.Size(1000, 100_000, 100_000))
-	one, err := Build(program, "amd64")
+	first, err := Build(program, "amd64")
 	if err != nil {
 		t.Fatal(err)
 	}
-	two, err := Build(program, "amd64")
+	second, err := Build(program, "amd64")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Equal(one, two) {
+	if !bytes.Equal(first, second) {
 		t.Error("two builds differ")
 	}
 }

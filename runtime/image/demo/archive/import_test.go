@@ -44,7 +44,7 @@ func TestTheArchiveHoldsThreeImagesThatRun(t *testing.T) {
 	}
 	for i, want := range []string{"skein/demo:v1", "skein/demo:v2", "skein/demo:bad"} {
 		if len(list) != 3 || list[i].Reference != want {
-			t.Fatalf("imported %+v, want %s as number %d", list, want, i)
+			t.Fatalf("imported %+v, want %s at index %d", list, want, i)
 		}
 		cfg, err := s.Config(t.Context(), list[i].Digest)
 		if err != nil || cfg.Entrypoint[0] != "/bin/demo" || cfg.User != "demo" {
@@ -54,9 +54,9 @@ func TestTheArchiveHoldsThreeImagesThatRun(t *testing.T) {
 			t.Errorf("%s: %v", want, err)
 		}
 	}
-	// One folder for the program, one for each version and one for each root.
-	folders, err := filepath.Glob(filepath.Join(dir, "snapshots", "snapshots", "*"))
-	if err != nil || len(folders) != 1+3+3 {
-		t.Errorf("%d folders of snapshots, %v, want 7", len(folders), err)
+	// One directory for the program, one per version and one per root filesystem.
+	dirs, err := filepath.Glob(filepath.Join(dir, "snapshots", "snapshots", "*"))
+	if err != nil || len(dirs) != 1+3+3 {
+		t.Errorf("got %d snapshot directories, %v; want 7", len(dirs), err)
 	}
 }

@@ -1,4 +1,4 @@
-// Command mkimage writes the archive of the demo images into a file.
+// Command mkimage writes the archive of the demo images to a file.
 package main
 
 import (
@@ -28,5 +28,5 @@ func write(program, arch, out string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(out, images, 0o644) //nolint:gosec // nothing in it is secret
+	return os.WriteFile(out, images, 0o644) //nolint:gosec // the contents are not secret
 }

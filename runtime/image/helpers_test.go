@@ -23,28 +23,28 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-const unpackVerb = "unpack-for-test"
+const unpackSubcommand = "unpack-for-test"
 
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == unpackVerb {
+	if len(os.Args) > 1 && os.Args[1] == unpackSubcommand {
 		os.Exit(UnpackMain(os.Args[2:]))
 	}
-	if len(os.Args) > 1 && os.Args[1] == fetchVerb {
+	if len(os.Args) > 1 && os.Args[1] == fetchSubcommand {
 		os.Exit(fetchMain(os.Args[2:]))
 	}
 	os.Exit(m.Run())
 }
 
-// unpackCommand is this very program. Built to find races it would sleep for a
-// second before it exits, in case there is one to tell.
+// unpackCommand returns a command that runs the test binary as the unpack process. It disables the
+// one-second sleep that the race detector adds at exit.
 func unpackCommand(t testing.TB) []string {
 	t.Helper()
 	self, err := os.Executable()
 	must(t, err)
-	return []string{"/usr/bin/env", "GORACE=atexit_sleep_ms=0", self, unpackVerb}
+	return []string{"/usr/bin/env", "GORACE=atexit_sleep_ms=0", self, unpackSubcommand}
 }
 
-// open opens a store in dir; it is closed with the test at the latest.
+// open opens a store in dir and closes it when the test ends.
 func open(t *testing.T, dir string, change ...func(*Options)) *Store {
 	t.Helper()
 	opt := Options{
@@ -69,22 +69,22 @@ func (w testWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// entries are what a layer is made of.
+// entry is one file of a layer.
 type entry = tar.Header
 
 func file(name, text string) entry {
 	return entry{Name: name, Typeflag: tar.TypeReg, Mode: 0o644, Size: int64(len(text)), PAXRecords: map[string]string{"SKEIN.text": text}}
 }
 func dir(name string) entry { return entry{Name: name, Typeflag: tar.TypeDir, Mode: 0o755} }
-func symlink(name, to string) entry {
-	return entry{Name: name, Typeflag: tar.TypeSymlink, Linkname: to, Mode: 0o777}
+func symlink(name, target string) entry {
+	return entry{Name: name, Typeflag: tar.TypeSymlink, Linkname: target, Mode: 0o777}
 }
 
-func hardlink(name, to string) entry {
-	return entry{Name: name, Typeflag: tar.TypeLink, Linkname: to, Mode: 0o644}
+func hardlink(name, target string) entry {
+	return entry{Name: name, Typeflag: tar.TypeLink, Linkname: target, Mode: 0o644}
 }
 
-// layer writes a tar. The text of a file travels in a record of file's own.
+// layer returns a tar of the entries. File contents are taken from the PAX record that file sets.
 func layer(t testing.TB, list ...entry) []byte {
 	t.Helper()
 	var buf bytes.Buffer
@@ -128,7 +128,7 @@ func zst(t testing.TB, data []byte) []byte {
 
 func asIs(_ testing.TB, data []byte) []byte { return data }
 
-// An image under construction: blobs by digest.
+// builder collects the blobs of test images by digest.
 type builder struct {
 	t     testing.TB
 	blobs map[digest.Digest][]byte
@@ -151,7 +151,7 @@ func (b *builder) json(v any, mediaType string) ocispec.Descriptor {
 	return b.add(data, mediaType)
 }
 
-// image makes an image for arch of layers compressed by pack. change may spoil
+// image adds an image for arch whose layers are compressed by pack. change, if not nil, modifies
 // its configuration.
 func (b *builder) image(arch string, pack func(testing.TB, []byte) []byte, change func(*ocispec.Image), layers ...[]byte) ocispec.Descriptor {
 	b.t.Helper()
@@ -174,7 +174,7 @@ func (b *builder) image(arch string, pack func(testing.TB, []byte) []byte, chang
 	return b.json(m, ocispec.MediaTypeImageManifest)
 }
 
-// layout writes an OCI layout of what was added, its images named.
+// layout returns an OCI layout archive with all blobs and the given references.
 func (b *builder) layout(named map[string]ocispec.Descriptor) []byte {
 	b.t.Helper()
 	index := ocispec.Index{MediaType: ocispec.MediaTypeImageIndex}
@@ -192,7 +192,7 @@ func (b *builder) layout(named map[string]ocispec.Descriptor) []byte {
 	return layer(b.t, list...)
 }
 
-// simple is an archive of one image with these layers, and its digest.
+// simple returns an archive of one image with the given layers, and the image's digest.
 func simple(t testing.TB, name string, layers ...[]byte) ([]byte, string) {
 	t.Helper()
 	b := newBuilder(t)
@@ -209,7 +209,7 @@ func load(t testing.TB, s *Store, archive []byte) []Imported {
 	return list
 }
 
-// mounted mounts a root file system of an image and returns the folder.
+// mounted mounts a root filesystem of an image and returns the mount point.
 func mounted(t *testing.T, s *Store, key, digest string) string {
 	t.Helper()
 	mounts, err := s.Mounts(t.Context(), key, digest)
@@ -221,7 +221,7 @@ func mounted(t *testing.T, s *Store, key, digest string) string {
 
 func mountAt(t *testing.T, mounts []container.Mount) string {
 	t.Helper()
-	at := t.TempDir()
+	mountpoint := t.TempDir()
 	for _, m := range mounts {
 		var flags uintptr
 		var data []string
@@ -236,20 +236,20 @@ func mountAt(t *testing.T, mounts []container.Mount) string {
 				data = append(data, o)
 			}
 		}
-		if err := unix.Mount(m.Source, at, m.Type, flags, strings.Join(data, ",")); err != nil {
+		if err := unix.Mount(m.Source, mountpoint, m.Type, flags, strings.Join(data, ",")); err != nil {
 			t.Fatalf("mount %+v: %v", m, err)
 		}
 		t.Cleanup(func() {
-			if err := unix.Unmount(at, unix.MNT_DETACH); err != nil {
+			if err := unix.Unmount(mountpoint, unix.MNT_DETACH); err != nil {
 				t.Errorf("unmount: %v", err)
 			}
 		})
 	}
-	return at
+	return mountpoint
 }
 
-// tree lists everything under a folder: what it is and what it holds.
-func treeOf(t testing.TB, root string) map[string]string {
+// readDirTree maps each path under root to its contents or type.
+func readDirTree(t testing.TB, root string) map[string]string {
 	t.Helper()
 	got := map[string]string{}
 	must(t, filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
@@ -261,8 +261,8 @@ func treeOf(t testing.TB, root string) map[string]string {
 		case d.IsDir():
 			got[name] = "dir"
 		case d.Type()&os.ModeSymlink != 0:
-			to, err := os.Readlink(path)
-			got[name] = "-> " + to
+			target, err := os.Readlink(path)
+			got[name] = "-> " + target
 			return err
 		case d.Type().IsRegular():
 			data, err := os.ReadFile(path)
@@ -276,16 +276,16 @@ func treeOf(t testing.TB, root string) map[string]string {
 	return got
 }
 
-// blobsOf lists the blobs that are on the disk.
-func blobsOf(t testing.TB, s *Store) []string {
+// blobFiles returns the paths of the blobs on disk.
+func blobFiles(t testing.TB, s *Store) []string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(s.opt.Dir, "content/blobs/sha256/*"))
 	must(t, err)
 	return list
 }
 
-// snapshotsOf lists the folders of snapshots that are on the disk.
-func snapshotsOf(t testing.TB, s *Store) []string {
+// snapshotDirs returns the snapshot directories on disk.
+func snapshotDirs(t testing.TB, s *Store) []string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(s.opt.Dir, "snapshots/snapshots/*"))
 	must(t, err)

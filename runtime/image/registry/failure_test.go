@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A handler answers a request, unless it leaves that to the registry behind it.
+// handler handles a request, or returns false to pass it to the registry.
 type handler func(http.ResponseWriter, *http.Request) (handled bool)
 
 func status(code int) handler {
@@ -29,30 +29,30 @@ func status(code int) handler {
 	}
 }
 
-// cut promises more than it sends.
-func cut(rw http.ResponseWriter, _ *http.Request) bool {
+// truncated sends fewer bytes than its Content-Length.
+func truncated(rw http.ResponseWriter, _ *http.Request) bool {
 	rw.Header().Set("Content-Length", "1000")
 	_, _ = io.WriteString(rw, `{"token":`)
 	return true
 }
 
-func page(rw http.ResponseWriter, _ *http.Request) bool {
+func htmlPage(rw http.ResponseWriter, _ *http.Request) bool {
 	rw.Header().Set("Content-Type", "text/html")
 	_, _ = io.WriteString(rw, "<html>Welcome to the hotel's network</html>")
 	return true
 }
 
-// A counter of tokens stands before a registry that wants one. Each is good for uses
-// requests, if that is not 0.
-type tokens struct {
-	bad     atomic.Pointer[handler] // answers in place of whoever gives tokens out
+// tokenServer makes a registry require bearer tokens. If uses is not 0, each token is valid for
+// that many requests.
+type tokenServer struct {
+	bad     atomic.Pointer[handler] // if set, handles token requests instead
 	uses    int64
-	given   atomic.Int64
+	issued  atomic.Int64
 	used    atomic.Int64
-	accepts func(*http.Request) bool // who gets one; nil: everybody
+	accepts func(*http.Request) bool // nil issues a token to every client
 }
 
-func (k *tokens) before(w *world) handler {
+func (k *tokenServer) before(w *testRegistry) handler {
 	return func(rw http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path == "/token" {
 			if bad := k.bad.Load(); bad != nil {
@@ -63,10 +63,10 @@ func (k *tokens) before(w *world) handler {
 				return true
 			}
 			k.used.Store(0)
-			_ = json.NewEncoder(rw).Encode(map[string]any{"token": fmt.Sprint("t", k.given.Add(1))})
+			_ = json.NewEncoder(rw).Encode(map[string]any{"token": fmt.Sprint("t", k.issued.Add(1))})
 			return true
 		}
-		if r.Header.Get("Authorization") == fmt.Sprint("Bearer t", k.given.Load()) && (k.uses == 0 || k.used.Add(1) <= k.uses) {
+		if r.Header.Get("Authorization") == fmt.Sprint("Bearer t", k.issued.Load()) && (k.uses == 0 || k.used.Add(1) <= k.uses) {
 			return false
 		}
 		rw.Header().Set("WWW-Authenticate", fmt.Sprintf(`Bearer realm="http://%s/token",service="x"`, w.host))
@@ -75,22 +75,22 @@ func (k *tokens) before(w *world) handler {
 	}
 }
 
-// Docker's hub and most others send everybody for a token first.
+// Docker Hub and most other registries require a token from every client.
 func TestTroubleWhereTokensAreGivenOutIsNoRefusal(t *testing.T) {
 	t.Parallel()
-	for what, bad := range map[string]handler{
-		"it hangs up": hangUp, "it speaks something else": rubbish, "it breaks off": cut, "a page for browsers": page,
-		"too many": status(http.StatusTooManyRequests), "it is broken": status(http.StatusInternalServerError), "it is away": status(http.StatusBadGateway),
+	for desc, bad := range map[string]handler{
+		"connection closed": hangUp, "not HTTP": notHTTP, "truncated": truncated, "HTML page": htmlPage,
+		"rate limited": status(http.StatusTooManyRequests), "server error": status(http.StatusInternalServerError), "bad gateway": status(http.StatusBadGateway),
 	} {
-		for _, who := range []string{"nobody", "ann"} {
-			t.Run(what+" to "+who, func(t *testing.T) {
+		for _, user := range []string{"nobody", "ann"} {
+			t.Run(desc+" as "+user, func(t *testing.T) {
 				t.Parallel()
-				w := raise(t)
-				k := &tokens{}
+				w := startRegistry(t)
+				k := &tokenServer{}
 				w.before = k.before(w)
 				var keys []Keys
-				if who != "nobody" {
-					key, err := ParseKeys(dockerFile(w.host, who, "s3cret"))
+				if user != "nobody" {
+					key, err := ParseKeys(dockerConfig(w.host, user, "s3cret"))
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -102,18 +102,18 @@ func TestTroubleWhereTokensAreGivenOutIsNoRefusal(t *testing.T) {
 				_, err := s.Resolve(t.Context())
 				var e *Error
 				if !errors.As(err, &e) || !e.Unreachable() || e.Denied() || e.Missing() {
-					t.Errorf("got %v, want an error that may pass", err)
+					t.Errorf("got %v, want a temporary error", err)
 				}
 				_, err = s.Blob(t.Context(), w.layer(), 0)
 				if !errors.As(err, &e) || !e.Unreachable() {
-					t.Errorf("a layer: got %v, want an error that may pass", err)
+					t.Errorf("layer: got %v, want a temporary error", err)
 				}
 				k.bad.Store(nil)
 				if _, err := s.Resolve(t.Context()); err != nil {
-					t.Errorf("once it is over: %v", err)
+					t.Errorf("after recovery: %v", err)
 				}
 				if err := w.read(s); err != nil {
-					t.Errorf("a layer once it is over: %v", err)
+					t.Errorf("layer after recovery: %v", err)
 				}
 			})
 		}
@@ -121,7 +121,7 @@ func TestTroubleWhereTokensAreGivenOutIsNoRefusal(t *testing.T) {
 }
 
 // read reads the first layer.
-func (w *world) read(s *Source) error {
+func (w *testRegistry) read(s *Source) error {
 	w.Helper()
 	d := w.layer()
 	r, err := s.Blob(w.Context(), d, 0)
@@ -136,8 +136,8 @@ func (w *world) read(s *Source) error {
 }
 
 func TestATokenThatExpiresIsReplaced(t *testing.T) {
-	w := raise(t)
-	k := &tokens{uses: 2}
+	w := startRegistry(t)
+	k := &tokenServer{uses: 2}
 	w.before = k.before(w)
 	s := w.open(w.host + "/web:1")
 	for i := range 7 {
@@ -148,40 +148,40 @@ func TestATokenThatExpiresIsReplaced(t *testing.T) {
 			t.Fatalf("layer %d: %v", i, err)
 		}
 	}
-	if got := k.given.Load(); got != 7 {
-		t.Errorf("%d tokens were given out, want 7: one for two requests", got)
+	if got := k.issued.Load(); got != 7 {
+		t.Errorf("issued %d tokens, want 7 (one per two requests)", got)
 	}
 }
 
 func TestAShortTroubleIsWaitedFor(t *testing.T) {
 	t.Parallel()
-	for what, bad := range map[string]handler{
+	for desc, bad := range map[string]handler{
 		"429": func(rw http.ResponseWriter, r *http.Request) bool {
 			rw.Header().Set("Retry-After", "1")
 			return status(http.StatusTooManyRequests)(rw, r)
 		},
-		"503": status(http.StatusServiceUnavailable), "hangs up": hangUp,
+		"503": status(http.StatusServiceUnavailable), "connection closed": hangUp,
 	} {
-		t.Run(what, func(t *testing.T) {
+		t.Run(desc, func(t *testing.T) {
 			t.Parallel()
-			w := raise(t)
-			var asked atomic.Int32
-			w.before = func(rw http.ResponseWriter, r *http.Request) bool { return asked.Add(1) == 1 && bad(rw, r) }
+			w := startRegistry(t)
+			var requests atomic.Int32
+			w.before = func(rw http.ResponseWriter, r *http.Request) bool { return requests.Add(1) == 1 && bad(rw, r) }
 			s := w.open(w.host + "/web:1")
-			s.retryFor = time.Minute // however long the first request takes on a busy machine
+			s.retryFor = time.Minute // the first request may be slow on a busy host
 			if _, err := s.Resolve(t.Context()); err != nil {
-				t.Errorf("got %v, want the image, asked twice", err)
+				t.Errorf("got %v, want success on the second request", err)
 			}
 		})
 	}
 }
 
 func TestALayerThatBreaksOffGoesOn(t *testing.T) {
-	w := raise(t)
+	w := startRegistry(t)
 	d := w.layer()
-	var asked atomic.Int32
+	var requests atomic.Int32
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
-		if !strings.Contains(r.URL.Path, "/blobs/") || asked.Add(1) > 4 {
+		if !strings.Contains(r.URL.Path, "/blobs/") || requests.Add(1) > 4 {
 			return false
 		}
 		rw.Header().Set("Content-Length", strconv.FormatInt(d.Size, 10))
@@ -198,7 +198,7 @@ func TestALayerThatBreaksOffGoesOn(t *testing.T) {
 	_ = r.Close()
 	var e *Error
 	if err != nil && (!errors.As(err, &e) || !e.Unreachable()) {
-		t.Errorf("got %v after %d bytes, want an error that may pass", err, n)
+		t.Errorf("got %v after %d bytes, want a temporary error", err, n)
 	}
 	if r, err = s.Blob(t.Context(), d, n); err != nil {
 		t.Fatal(err)
@@ -209,32 +209,32 @@ func TestALayerThatBreaksOffGoesOn(t *testing.T) {
 	}
 }
 
-// A mirror need not have everything, and may be away: what the registry says holds.
+// A mirror may be incomplete or down, so the registry's error takes precedence.
 func TestTheRegistrysWordCountsNotItsMirrors(t *testing.T) {
 	t.Parallel()
-	const missing, passing, there = "missing", "passing", "there"
+	const missing, temporary, found = "missing", "temporary", "found"
 	down := handler(hangUp)
 	tests := []struct {
-		what             string
-		mirror, registry handler // nil: it has the image
+		desc             string
+		mirror, registry handler // nil serves the image
 		want             string
 	}{
-		{"neither has it", status(404), status(404), missing},
-		{"not in the mirror, too many at the registry", status(404), status(429), passing},
-		{"not in the mirror, the registry is broken", status(404), status(503), passing},
-		{"not in the mirror, the registry is down", status(404), down, passing},
-		{"the mirror is down, not in the registry", down, status(404), missing},
-		{"the mirror is broken, not in the registry", status(500), status(404), missing},
-		{"the mirror is down", down, nil, there},
-		{"the mirror wants a login", status(401), nil, there},
-		{"the mirror shows a page", page, nil, there},
-		{"not in the mirror", status(404), nil, there},
-		{"the registry is down", nil, down, there},
+		{"both 404", status(404), status(404), missing},
+		{"mirror 404, registry 429", status(404), status(429), temporary},
+		{"mirror 404, registry 503", status(404), status(503), temporary},
+		{"mirror 404, registry down", status(404), down, temporary},
+		{"mirror down, registry 404", down, status(404), missing},
+		{"mirror 500, registry 404", status(500), status(404), missing},
+		{"mirror down", down, nil, found},
+		{"mirror 401", status(401), nil, found},
+		{"mirror returns HTML", htmlPage, nil, found},
+		{"mirror 404", status(404), nil, found},
+		{"registry down", nil, down, found},
 	}
 	for _, tt := range tests {
-		t.Run(tt.what, func(t *testing.T) {
+		t.Run(tt.desc, func(t *testing.T) {
 			t.Parallel()
-			w := raise(t)
+			w := startRegistry(t)
 			mirror := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 				if tt.mirror == nil || !tt.mirror(rw, r) {
 					r.Header.Set("Mirror", "true")
@@ -245,18 +245,18 @@ func TestTheRegistrysWordCountsNotItsMirrors(t *testing.T) {
 			w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 				return tt.registry != nil && r.Header.Get("Mirror") == "" && tt.registry(rw, r)
 			}
-			w.write(w.host, fmt.Sprintf("server = \"http://%s\"\n[host.%q]\n", w.host, mirror.URL))
+			w.writeHosts(w.host, fmt.Sprintf("server = \"http://%s\"\n[host.%q]\n", w.host, mirror.URL))
 			s := w.open(w.host + "/web:1")
 			s.retryFor = 0
 			_, err := s.Resolve(t.Context())
 			for _, err := range []error{err, w.read(s)} {
-				got := there
+				got := found
 				var e *Error
 				switch {
 				case errors.As(err, &e) && e.Missing():
 					got = missing
 				case errors.As(err, &e) && e.Unreachable():
-					got = passing
+					got = temporary
 				case err != nil:
 					got = err.Error()
 				}
@@ -268,29 +268,29 @@ func TestTheRegistrysWordCountsNotItsMirrors(t *testing.T) {
 	}
 }
 
-// What a mirror gives is not always what it should be.
+// A mirror may serve corrupt data.
 func TestAfterAWrongLayerAnotherHostIsAsked(t *testing.T) {
-	w := raise(t)
-	var asked atomic.Int32
+	w := startRegistry(t)
+	var requests atomic.Int32
 	mirror := httptest.NewServer(http.HandlerFunc(func(rw http.ResponseWriter, _ *http.Request) {
-		asked.Add(1)
+		requests.Add(1)
 		_, _ = io.WriteString(rw, "something else")
 	}))
 	defer mirror.Close()
-	w.write(w.host, fmt.Sprintf("server = \"http://%s\"\n[host.%q]\ncapabilities = [\"pull\"]\n", w.host, mirror.URL))
+	w.writeHosts(w.host, fmt.Sprintf("server = \"http://%s\"\n[host.%q]\ncapabilities = [\"pull\"]\n", w.host, mirror.URL))
 	s := w.open(w.host + "/web:1")
 	if err := w.read(s); err == nil {
-		t.Fatal("the mirror was not asked")
+		t.Fatal("the mirror was not tried first")
 	}
 	s.Avoid()
-	if err := w.read(s); err != nil || asked.Load() != 1 {
-		t.Errorf("got %v, and the mirror was asked %d times, want once", err, asked.Load())
+	if err := w.read(s); err != nil || requests.Load() != 1 {
+		t.Errorf("got %v and %d requests to the mirror, want success and 1", err, requests.Load())
 	}
 }
 
 func TestEachCredentialIsTried(t *testing.T) {
-	for _, refusal := range []int{401, 403, 404} {
-		w := raise(t)
+	for _, code := range []int{401, 403, 404} {
+		w := startRegistry(t)
 		w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 			user, password, ok := r.BasicAuth()
 			switch {
@@ -298,7 +298,7 @@ func TestEachCredentialIsTried(t *testing.T) {
 				rw.Header().Set("WWW-Authenticate", `Basic realm="x"`)
 				rw.WriteHeader(http.StatusUnauthorized)
 			case user != "right" || password != "s3cret":
-				rw.WriteHeader(refusal)
+				rw.WriteHeader(code)
 			default:
 				return false
 			}
@@ -306,7 +306,7 @@ func TestEachCredentialIsTried(t *testing.T) {
 		}
 		var keys []Keys
 		for _, user := range []string{"old", "other", "right"} {
-			key, err := ParseKeys(dockerFile(w.host, user, "s3cret"))
+			key, err := ParseKeys(dockerConfig(w.host, user, "s3cret"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -314,42 +314,42 @@ func TestEachCredentialIsTried(t *testing.T) {
 		}
 		s := w.open(w.host+"/web:1", keys...)
 		if _, err := s.Resolve(t.Context()); err != nil {
-			t.Errorf("wrong ones are answered with %d: %v", refusal, err)
+			t.Errorf("wrong credentials get %d: Resolve() = %v", code, err)
 		}
 		if err := w.read(s); err != nil {
-			t.Errorf("wrong ones are answered with %d: a layer: %v", refusal, err)
+			t.Errorf("wrong credentials get %d: reading a layer: %v", code, err)
 		}
 		_, err := w.open(w.host+"/web:1", keys[:2]...).Resolve(t.Context())
 		var e *Error
 		if !errors.As(err, &e) || e.Unreachable() {
-			t.Errorf("with wrong ones alone: got %v, want a refusal for good", err)
+			t.Errorf("only wrong credentials: got %v, want a permanent error", err)
 		}
 	}
 }
 
-// A config.json that was copied from a laptop names a helper that is not on this machine.
+// A config.json copied from a laptop may name a helper that is not installed on the node.
 func TestAMissingHelperEndsNoPullThatNeedsNoLogin(t *testing.T) {
 	t.Parallel()
-	w := raise(t)
-	k := &tokens{}
+	w := startRegistry(t)
+	k := &tokenServer{}
 	w.before = k.before(w)
 	keys, err := ParseKeys([]byte(`{"credsStore": "of-a-laptop"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := w.open(w.host+"/web:1", keys).Resolve(t.Context()); err != nil {
-		t.Errorf("a public image: %v", err)
+		t.Errorf("public image: %v", err)
 	}
 	k.accepts = func(r *http.Request) bool { _, _, ok := r.BasicAuth(); return ok }
 	_, err = w.open(w.host+"/web:1", keys).Resolve(t.Context())
 	var e *Error
 	if !errors.As(err, &e) || e.Denied() || !e.Unreachable() || !strings.Contains(err.Error(), "credential helper of-a-laptop") {
-		t.Errorf("a private one: got %v, want the helper named, and nobody blamed for good", err)
+		t.Errorf("private image: got %v, want a temporary error that names the helper", err)
 	}
 }
 
 func TestARegistryTokenIsShownAsItIs(t *testing.T) {
-	w := raise(t)
+	w := startRegistry(t)
 	w.before = func(rw http.ResponseWriter, r *http.Request) bool {
 		if r.Header.Get("Authorization") == "Bearer ready-made" {
 			return false
@@ -367,16 +367,16 @@ func TestARegistryTokenIsShownAsItIs(t *testing.T) {
 	}
 }
 
-// A registry by plain http, of which settings for TLS are written down, too.
+// The registry uses plain HTTP, but its configuration also has TLS settings.
 func TestPlainHTTPWithSettingsForTLS(t *testing.T) {
-	w := raise(t)
-	wantsLogin(t, w, "ann", "s3cret")
-	keys, err := ParseKeys(dockerFile("plain.example:5000", "ann", "s3cret"))
+	w := startRegistry(t)
+	requireBasicAuth(t, w, "ann", "s3cret")
+	keys, err := ParseKeys(dockerConfig("plain.example:5000", "ann", "s3cret"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	w.opt.Dial = dialTo(w.host)
-	w.write("plain.example:5000", "server = \"http://plain.example:5000\"\nskip_verify = true\n")
+	w.writeHosts("plain.example:5000", "server = \"http://plain.example:5000\"\nskip_verify = true\n")
 	if _, err := w.open("plain.example:5000/web:1", keys).Resolve(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -384,18 +384,18 @@ func TestPlainHTTPWithSettingsForTLS(t *testing.T) {
 
 func TestADialTimeoutThatIsWrittenDownHolds(t *testing.T) {
 	t.Parallel()
-	w := raise(t)
-	full := unanswered(t)
-	w.write(full, fmt.Sprintf("server = \"http://%s\"\ndial_timeout = \"50ms\"\n", full))
+	w := startRegistry(t)
+	full := blackholeAddr(t)
+	w.writeHosts(full, fmt.Sprintf("server = \"http://%s\"\ndial_timeout = \"50ms\"\n", full))
 	s := w.open(full + "/web:1")
-	s.retryFor, s.patience = 0, 9*time.Second // Resolve gives up before the default dial timeout
+	s.retryFor, s.resolveTimeout = 0, 9*time.Second // Resolve gives up before the default dial timeout
 	if _, err := s.Resolve(t.Context()); err == nil || !strings.Contains(err.Error(), "timeout") {
 		t.Errorf("got %v, want a dial timeout of 50 ms, not the default of 10 s", err)
 	}
 }
 
-// unanswered returns an address of this machine where connections are not taken.
-func unanswered(t *testing.T) string {
+// blackholeAddr returns a loopback address at which connection attempts hang.
+func blackholeAddr(t *testing.T) string {
 	t.Helper()
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -405,12 +405,12 @@ func unanswered(t *testing.T) string {
 	if err := errors.Join(syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}), syscall.Listen(fd, 0)); err != nil {
 		t.Fatal(err)
 	}
-	at, err := syscall.Getsockname(fd)
+	sa, err := syscall.Getsockname(fd)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := fmt.Sprintf("127.0.0.1:%d", at.(*syscall.SockaddrInet4).Port) //nolint:forcetypeassert // it was bound so
-	for range 4 {                                                         // until the queue is full
+	addr := fmt.Sprintf("127.0.0.1:%d", sa.(*syscall.SockaddrInet4).Port) //nolint:forcetypeassert // bound as IPv4 above
+	for range 4 {                                                         // fill the listen backlog
 		if c, err := net.DialTimeout("tcp", addr, 100*time.Millisecond); err == nil {
 			t.Cleanup(func() { _ = c.Close() })
 		}
@@ -434,14 +434,14 @@ var _ image.Refusal = (*Error)(nil)
 
 func TestRetryAfterMayBeADate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tests := map[string]struct{ least, most time.Duration }{
+		tests := map[string]struct{ lo, hi time.Duration }{
 			"7": {7 * time.Second, 7 * time.Second}, "86400": {time.Hour, time.Hour}, "": {}, "soon": {}, "-1": {},
 			time.Now().Add(time.Minute).UTC().Format(http.TimeFormat):  {50 * time.Second, time.Minute},
 			time.Now().Add(-time.Minute).UTC().Format(http.TimeFormat): {},
 		}
 		for text, tt := range tests {
-			if got := retryAfter(text); got < tt.least || got > tt.most {
-				t.Errorf("%q: got %v, want %v to %v", text, got, tt.least, tt.most)
+			if got := retryAfter(text); got < tt.lo || got > tt.hi {
+				t.Errorf("%q: got %v, want %v to %v", text, got, tt.lo, tt.hi)
 			}
 		}
 	})
