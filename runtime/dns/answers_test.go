@@ -16,30 +16,30 @@ import (
 
 func TestAnAddressHasANameAsLongAsSomebodyHasIt(t *testing.T) {
 	s, addr := start(t, Config{})
-	one, vip := netip.MustParseAddr("10.64.0.9"), netip.MustParseAddr("10.96.0.9")
-	host := []Host{{Name: "db-0", Addr: one}}
-	name := func(when string, of netip.Addr, want ...string) {
+	addr1, vip := netip.MustParseAddr("10.64.0.9"), netip.MustParseAddr("10.96.0.9")
+	host := []Host{{Name: "db-0", Addr: addr1}}
+	name := func(when string, target netip.Addr, want ...string) {
 		t.Helper()
-		question, err := dns.ReverseAddr(of.String())
+		question, err := dns.ReverseAddr(target.String())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := told(ask(t, "udp", addr, question, dns.TypePTR)); !slices.Equal(got, want) {
-			t.Errorf("%s %s is %v, want %v", when, of, got, want)
+		if got := summarize(query(t, "udp", addr, question, dns.TypePTR)); !slices.Equal(got, want) {
+			t.Errorf("%s: %s = %v, want %v", when, target, got, want)
 		}
 	}
 	s.Apply(map[string]Entry{
-		"a": {Name: "a.default.svc", Addrs: []netip.Addr{one}, Hosts: host},
-		"b": {Name: "b.default.svc", Addrs: []netip.Addr{one}, Hosts: host},
+		"a": {Name: "a.default.svc", Addrs: []netip.Addr{addr1}, Hosts: host},
+		"b": {Name: "b.default.svc", Addrs: []netip.Addr{addr1}, Hosts: host},
 		"c": {Name: "c.default.svc", Addrs: []netip.Addr{vip}, Hosts: host},
 	}, nil)
-	name("of three", one, "NOERROR", "5 IN PTR db-0.a.default.svc.cluster.local.")
-	name("with hosts below it", vip, "NOERROR", "5 IN PTR c.default.svc.cluster.local.")
+	name("three owners", addr1, "NOERROR", "5 IN PTR db-0.a.default.svc.cluster.local.")
+	name("entry with hosts", vip, "NOERROR", "5 IN PTR c.default.svc.cluster.local.")
 	s.Apply(nil, []string{"a"})
-	name("of two", one, "NOERROR", "5 IN PTR db-0.b.default.svc.cluster.local.")
+	name("two owners", addr1, "NOERROR", "5 IN PTR db-0.b.default.svc.cluster.local.")
 	s.Apply(nil, []string{"b", "c"})
-	name("of nobody", one, "NXDOMAIN")
-	name("of nobody", vip, "NXDOMAIN")
+	name("no owner", addr1, "NXDOMAIN")
+	name("no owner", vip, "NXDOMAIN")
 }
 
 func TestAnAliasIsAsGoodAsWhatItLeadsTo(t *testing.T) {
@@ -52,33 +52,33 @@ func TestAnAliasIsAsGoodAsWhatItLeadsTo(t *testing.T) {
 		"lost.default.svc.cluster.local.": {"NXDOMAIN", "5 IN CNAME nope.default.svc.cluster.local."},
 		"mute.default.svc.cluster.local.": {"SERVFAIL", "5 IN CNAME example.com."},
 	} {
-		if got := told(ask(t, "udp", addr, name, dns.TypeA)); !slices.Equal(got, want) {
-			t.Errorf("%s is %v, want %v", name, got, want)
+		if got := summarize(query(t, "udp", addr, name, dns.TypeA)); !slices.Equal(got, want) {
+			t.Errorf("%s = %v, want %v", name, got, want)
 		}
 	}
 }
 
 func TestAFurtherNameLeadsWhereItsOwnerDoesUnlessAnotherHasIt(t *testing.T) {
 	s, addr := start(t, Config{})
-	one, two := netip.MustParseAddr("10.64.0.9"), netip.MustParseAddr("10.64.0.10")
-	name := func(when, of string, want ...string) {
+	addr1, addr2 := netip.MustParseAddr("10.64.0.9"), netip.MustParseAddr("10.64.0.10")
+	name := func(when, target string, want ...string) {
 		t.Helper()
-		if got := told(ask(t, "udp", addr, of+".shop.svc.cluster.local.", dns.TypeA)); !slices.Equal(got, want) {
-			t.Errorf("%s %s is %v, want %v", when, of, got, want)
+		if got := summarize(query(t, "udp", addr, target+".shop.svc.cluster.local.", dns.TypeA)); !slices.Equal(got, want) {
+			t.Errorf("%s: %s = %v, want %v", when, target, got, want)
 		}
 	}
 	s.Apply(map[string]Entry{
-		"db":    {Name: "db.shop.svc", Addrs: []netip.Addr{one}, Also: []string{"my_DB.shop.svc", "cache.shop.svc", "shared.shop.svc"}},
-		"cache": {Name: "cache.shop.svc", Addrs: []netip.Addr{two}, Also: []string{"shared.shop.svc"}},
+		"db":    {Name: "db.shop.svc", Addrs: []netip.Addr{addr1}, Also: []string{"my_DB.shop.svc", "cache.shop.svc", "shared.shop.svc"}},
+		"cache": {Name: "cache.shop.svc", Addrs: []netip.Addr{addr2}, Also: []string{"shared.shop.svc"}},
 	}, nil)
-	name("at first", "my_db", "NOERROR", "5 IN A 10.64.0.9")
-	name("with an owner", "cache", "NOERROR", "5 IN A 10.64.0.10")
-	name("of two", "shared", "NOERROR", "5 IN A 10.64.0.10")
-	s.Apply(map[string]Entry{"db": {Name: "db.shop.svc", Addrs: []netip.Addr{two}, Also: []string{"cache.shop.svc"}}}, []string{"cache"})
-	name("given up", "my_db", "NXDOMAIN")
-	name("without its owner", "cache", "NOERROR", "5 IN A 10.64.0.10")
+	name("initial", "my_db", "NOERROR", "5 IN A 10.64.0.9")
+	name("owned by another entry", "cache", "NOERROR", "5 IN A 10.64.0.10")
+	name("two owners", "shared", "NOERROR", "5 IN A 10.64.0.10")
+	s.Apply(map[string]Entry{"db": {Name: "db.shop.svc", Addrs: []netip.Addr{addr2}, Also: []string{"cache.shop.svc"}}}, []string{"cache"})
+	name("removed", "my_db", "NXDOMAIN")
+	name("other entry deleted", "cache", "NOERROR", "5 IN A 10.64.0.10")
 	s.Apply(nil, []string{"db"})
-	name("of nobody", "cache", "NXDOMAIN")
+	name("no owner", "cache", "NXDOMAIN")
 }
 
 func TestWhatIsNotThereSaysForHowLong(t *testing.T) {
@@ -93,13 +93,13 @@ func TestWhatIsNotThereSaysForHowLong(t *testing.T) {
 		{"99.99.64.10.in-addr.arpa.", dns.TypePTR, "64.10.in-addr.arpa."},
 		{"7.0.96.10.in-addr.arpa.", dns.TypeA, "96.10.in-addr.arpa."},
 	} {
-		m := ask(t, "udp", addr, tt.name, tt.kind)
+		m := query(t, "udp", addr, tt.name, tt.kind)
 		if len(m.Ns) != 1 || m.Ns[0].Header().Rrtype != dns.TypeSOA || m.Ns[0].Header().Name != tt.zone {
 			t.Errorf("%s %s: authority %v, want the SOA of %s", tt.name, dns.TypeToString[tt.kind], m.Ns, tt.zone)
 		}
 	}
 	for kind, want := range map[uint16]string{dns.TypeSOA: "SOA", dns.TypeNS: "NS"} {
-		if m := ask(t, "udp", addr, "cluster.local.", kind); len(m.Answer) != 1 || dns.TypeToString[m.Answer[0].Header().Rrtype] != want {
+		if m := query(t, "udp", addr, "cluster.local.", kind); len(m.Answer) != 1 || dns.TypeToString[m.Answer[0].Header().Rrtype] != want {
 			t.Errorf("cluster.local. %s: %v", want, m.Answer)
 		}
 	}
@@ -113,20 +113,20 @@ func TestAnUpstreamsOddCodeReachesWhoCannotReadIt(t *testing.T) {
 		return out
 	})
 	_, addr := start(t, Config{Upstreams: func() []string { return []string{up} }})
-	if got := fmt.Sprint(told(ask(t, "udp", addr, "example.com.", dns.TypeA))); got != "[SERVFAIL]" {
-		t.Errorf("it is told %s, want SERVFAIL", got)
+	if got := fmt.Sprint(summarize(query(t, "udp", addr, "example.com.", dns.TypeA))); got != "[SERVFAIL]" {
+		t.Errorf("got %s, want SERVFAIL", got)
 	}
 }
 
 func TestADeadUpstreamIsWaitedForOnce(t *testing.T) {
-	up := upstream(t, anAddress)
-	var asked []string
+	up := upstream(t, replyWithA)
+	var queried []string
 	s := New(Config{
 		Domain: "cluster.local", Upstreams: func() []string { return []string{"192.0.2.53:53", up} },
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			asked = append(asked, addr)
+			queried = append(queried, addr)
 			if addr != up {
-				return nil, errors.New("nobody is there")
+				return nil, errors.New("connection refused")
 			}
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		},
@@ -138,8 +138,8 @@ func TestADeadUpstreamIsWaitedForOnce(t *testing.T) {
 			t.Fatalf("got %v", m)
 		}
 	}
-	if want := []string{"192.0.2.53:53", up, up, up, up, up}; !slices.Equal(asked, want) {
-		t.Errorf("asked were %v, want %v", asked, want)
+	if want := []string{"192.0.2.53:53", up, up, up, up, up}; !slices.Equal(queried, want) {
+		t.Errorf("queried %v, want %v", queried, want)
 	}
 }
 
@@ -147,60 +147,60 @@ func TestWhatIsRememberedIsBounded(t *testing.T) {
 	f := newForwarder(Config{})
 	big := new(dns.Msg)
 	for range 500 {
-		big.Answer = append(big.Answer, &dns.TXT{Hdr: head("example.com.", dns.TypeTXT, 60), Txt: []string{strings.Repeat("x", 100)}})
+		big.Answer = append(big.Answer, &dns.TXT{Hdr: rrHeader("example.com.", dns.TypeTXT, 60), Txt: []string{strings.Repeat("x", 100)}})
 	}
 	for i := range 300 {
 		q := dns.Question{Name: fmt.Sprintf("n%d.example.com.", i), Qtype: dns.TypeTXT, Qclass: dns.ClassINET}
-		f.keep(q, big)
-		f.keep(q, big) // twice counts once
-		if _, there := f.known[q]; !there {
-			t.Fatalf("%s is not remembered", q.Name)
+		f.store(q, big)
+		f.store(q, big) // must not be counted twice
+		if _, ok := f.cache[q]; !ok {
+			t.Fatalf("%s is not cached", q.Name)
 		}
 	}
 	sum := 0
-	for _, k := range f.known {
+	for _, k := range f.cache {
 		sum += k.bytes
 	}
-	if sum != f.bytes || sum > maxBytes || len(f.known) < 10 {
-		t.Errorf("%d answers of %d bytes are remembered, counted as %d, and %d are allowed", len(f.known), sum, f.bytes, maxBytes)
+	if sum != f.bytes || sum > maxBytes || len(f.cache) < 10 {
+		t.Errorf("cache has %d responses totaling %d bytes, counted as %d; limit is %d", len(f.cache), sum, f.bytes, maxBytes)
 	}
 }
 
 func TestAFurtherAskerIsLimitedToo(t *testing.T) {
-	a, now := newAskers(), time.Now()
+	a, now := newRateLimiter(), time.Now()
 	addr := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 64, byte(i >> 8), byte(i)}) }
-	for i := range 2 * maxAskers {
-		a.may(addr(i), now)
+	for i := range 2 * maxClients {
+		a.allow(addr(i), now)
 	}
-	if len(a.of) > maxAskers {
-		t.Errorf("%d askers are known, and %d are allowed", len(a.of), maxAskers)
+	if len(a.buckets) > maxClients {
+		t.Errorf("tracking %d clients, want at most %d", len(a.buckets), maxClients)
 	}
-	loud, passed := addr(3*maxAskers), 0
-	for range 3 * askBurst {
-		if a.may(loud, now) {
+	flooder, passed := addr(3*maxClients), 0
+	for range 3 * queryBurst {
+		if a.allow(flooder, now) {
 			passed++
 		}
 	}
-	if passed != askBurst {
-		t.Errorf("of a flood %d pass, want %d", passed, askBurst)
+	if passed != queryBurst {
+		t.Errorf("allowed %d queries of a flood, want %d", passed, queryBurst)
 	}
 }
 
 func TestOneLabelIsAServiceOfTheAskersNamespace(t *testing.T) {
 	s, _ := start(t, Config{})
-	for asker, want := range map[string][]string{
-		"10.64.0.1": {"NOERROR", "5 IN A 10.64.0.1", "5 IN A 10.64.0.2"}, // is of db itself
-		"10.64.0.7": {"NXDOMAIN"},                                        // no Service has it, so its namespace is not known
+	for src, want := range map[string][]string{
+		"10.64.0.1": {"NOERROR", "5 IN A 10.64.0.1", "5 IN A 10.64.0.2"}, // an endpoint of db
+		"10.64.0.7": {"NXDOMAIN"},                                        // in no Service, so its namespace is unknown
 	} {
 		req := new(dns.Msg)
 		req.SetQuestion("DB.", dns.TypeA)
-		out := s.answer(netip.MustParseAddr(asker), req)
-		if got := told(out); !slices.Equal(got, want) {
-			t.Errorf("%s is told %v, want %v", asker, got, want)
+		out := s.answer(netip.MustParseAddr(src), req)
+		if got := summarize(out); !slices.Equal(got, want) {
+			t.Errorf("response to %s = %v, want %v", src, got, want)
 		}
 		for _, rr := range out.Answer {
 			if rr.Header().Name != "DB." {
-				t.Errorf("asked for DB., %s is answered", rr.Header().Name)
+				t.Errorf("record name = %s, want DB.", rr.Header().Name)
 			}
 		}
 	}

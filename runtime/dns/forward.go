@@ -11,69 +11,70 @@ import (
 )
 
 const (
-	maxCached  = 10_000  // answers
-	maxBytes   = 4 << 20 // of all of them
-	maxKept    = 30 * time.Second
-	failedKept = time.Second // that no upstream knows
+	maxCached       = 10_000  // cached responses
+	maxBytes        = 4 << 20 // total size of the cache
+	maxCacheTTL     = 30 * time.Second
+	failureCacheTTL = time.Second // cache time for failed lookups
 )
 
-// A forwarder asks others, each question once at a time, and remembers for a while.
+// forwarder sends queries to the upstreams. It merges concurrent identical queries and caches the
+// responses.
 type forwarder struct {
 	cfg    Config
 	flight singleflight.Group
 	now    func() time.Time
 
-	mu    sync.Mutex
-	known map[dns.Question]kept
-	bytes int                // of what is known
-	last  string             // the upstream that has answered last
-	busy  map[netip.Addr]int // questions on their way, by asker
+	mu       sync.Mutex
+	cache    map[dns.Question]cacheEntry
+	bytes    int                // total size of the cache
+	last     string             // upstream that answered most recently
+	inFlight map[netip.Addr]int // in-flight queries by client
 }
 
-type kept struct {
-	msg   *dns.Msg // nil: no upstream knows
-	since time.Time
-	until time.Time
-	bytes int
+type cacheEntry struct {
+	msg     *dns.Msg // nil if no upstream could answer
+	created time.Time
+	expires time.Time
+	bytes   int
 }
 
 func newForwarder(cfg Config) *forwarder {
-	return &forwarder{cfg: cfg, now: time.Now, known: map[dns.Question]kept{}, busy: map[netip.Addr]int{}}
+	return &forwarder{cfg: cfg, now: time.Now, cache: map[dns.Question]cacheEntry{}, inFlight: map[netip.Addr]int{}}
 }
 
-// ask returns an answer that must not be changed; nil: there is none.
-func (f *forwarder) ask(asker netip.Addr, req *dns.Msg) *dns.Msg {
+// resolve returns the response to req, or nil if there is none. The caller must not modify it.
+func (f *forwarder) resolve(src netip.Addr, req *dns.Msg) *dns.Msg {
 	q := req.Question[0]
 	q.Name = strings.ToLower(q.Name)
 	f.mu.Lock()
 	now := f.now()
-	if k, ok := f.known[q]; ok && now.Before(k.until) {
+	if k, ok := f.cache[q]; ok && now.Before(k.expires) {
 		f.mu.Unlock()
-		return k.aged(now, req.Question[0].Name)
+		return k.response(now, req.Question[0].Name)
 	}
-	if f.busy[asker] >= askAhead {
+	if f.inFlight[src] >= maxForwardsPerClient {
 		f.mu.Unlock()
 		return nil
 	}
-	f.busy[asker]++
+	f.inFlight[src]++
 	f.mu.Unlock()
 	defer func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.busy[asker]--; f.busy[asker] == 0 {
-			delete(f.busy, asker)
+		if f.inFlight[src]--; f.inFlight[src] == 0 {
+			delete(f.inFlight, src)
 		}
 	}()
 	found, _, _ := f.flight.Do(q.String(), func() (any, error) {
 		f.mu.Lock()
-		k, ok := f.known[q]
+		k, ok := f.cache[q]
 		f.mu.Unlock()
-		if ok && now.Before(k.until) { // somebody else has asked since we looked
+		if ok && now.Before(k.expires) { // another query has filled the cache in the meantime
 			return k.msg, nil
 		}
-		msg, heard := f.askAll(q)
-		if heard { // who asks again may be luckier where datagrams were lost
-			f.keep(q, msg)
+		msg, responded := f.queryAll(q)
+		if responded { // do not cache timeouts: a retry may succeed after packet loss
+			f.store(q, msg)
 		}
 		return msg, nil
 	})
@@ -81,67 +82,68 @@ func (f *forwarder) ask(asker netip.Addr, req *dns.Msg) *dns.Msg {
 	if msg == nil {
 		return nil
 	}
-	return kept{msg: msg, since: now}.aged(now, req.Question[0].Name)
+	return cacheEntry{msg: msg, created: now}.response(now, req.Question[0].Name)
 }
 
-// keep remembers an answer for as long as all of it says.
-func (f *forwarder) keep(q dns.Question, msg *dns.Msg) {
+// store caches a response for its lowest TTL.
+func (f *forwarder) store(q dns.Question, msg *dns.Msg) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := f.now()
-	one := kept{msg: msg, since: now, until: now.Add(lifetime(msg)), bytes: len(q.Name)}
+	entry := cacheEntry{msg: msg, created: now, expires: now.Add(cacheTTL(msg)), bytes: len(q.Name)}
 	if msg != nil {
-		one.bytes += msg.Len()
+		entry.bytes += msg.Len()
 	}
-	f.forget(q)
-	for old := range f.known { // in random order
-		if len(f.known) < maxCached && f.bytes+one.bytes <= maxBytes {
+	f.evict(q)
+	for old := range f.cache { // evict in random order
+		if len(f.cache) < maxCached && f.bytes+entry.bytes <= maxBytes {
 			break
 		}
-		f.forget(old)
+		f.evict(old)
 	}
-	f.known[q] = one
-	f.bytes += one.bytes
+	f.cache[q] = entry
+	f.bytes += entry.bytes
 }
 
-// forget drops what is known of a question. With mu held.
-func (f *forwarder) forget(q dns.Question) {
-	f.bytes -= f.known[q].bytes
-	delete(f.known, q)
+// evict removes a query from the cache. The caller must hold mu.
+func (f *forwarder) evict(q dns.Question) {
+	f.bytes -= f.cache[q].bytes
+	delete(f.cache, q)
 }
 
-func lifetime(msg *dns.Msg) time.Duration {
+func cacheTTL(msg *dns.Msg) time.Duration {
 	if msg == nil {
-		return failedKept
+		return failureCacheTTL
 	}
-	least := maxKept
+	lowest := maxCacheTTL
 	for _, rr := range append(append([]dns.RR{}, msg.Answer...), msg.Ns...) {
 		ttl := time.Duration(rr.Header().Ttl) * time.Second
 		if soa, ok := rr.(*dns.SOA); ok {
 			ttl = min(ttl, time.Duration(soa.Minttl)*time.Second)
 		}
-		least = min(least, ttl)
+		lowest = min(lowest, ttl)
 	}
 	if len(msg.Answer)+len(msg.Ns) == 0 || msg.Truncated {
-		return failedKept
+		return failureCacheTTL
 	}
-	return least
+	return lowest
 }
 
-// aged is the answer as it is some time later, to a question spelled so.
-func (k kept) aged(now time.Time, name string) *dns.Msg {
+// response returns a copy of the cached response with its TTLs reduced by its age. Records for name
+// are given the capitalization of name.
+func (k cacheEntry) response(now time.Time, name string) *dns.Msg {
 	if k.msg == nil {
 		return nil
 	}
 	out := k.msg.Copy()
-	gone := uint32(max(0, now.Sub(k.since)/time.Second)) //nolint:gosec // half a minute at most
+	age := uint32(max(0, now.Sub(k.created)/time.Second)) //nolint:gosec // at most 30 seconds
 	for _, list := range [][]dns.RR{out.Answer, out.Ns, out.Extra} {
 		for _, rr := range list {
 			h := rr.Header()
 			if h.Rrtype == dns.TypeOPT {
 				continue
 			}
-			h.Ttl -= min(h.Ttl, gone)
+			h.Ttl -= min(h.Ttl, age)
 			if strings.EqualFold(h.Name, name) {
 				h.Name = name
 			}

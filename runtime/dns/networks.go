@@ -20,8 +20,8 @@ type Client struct {
 	Service   string // the Scope.Service that it belongs to, if any
 	Networks  []string
 	Links     map[string]string // lower-case aliases for a name or an address
-	// Upstreams replace the server's, as host:port. Dial reaches them from the Pod's network, so
-	// that its loopback and its egress policies apply.
+	// Upstreams, as host:port, replace the server's upstreams. Dial connects to them from the Pod's
+	// network namespace, so that its loopback interface and egress policies apply.
 	Upstreams []string
 	Dial      func(ctx context.Context, network, addr string) (net.Conn, error)
 }
@@ -88,7 +88,7 @@ func (s scopes) remove(scope *Scope) {
 	}
 	for _, r := range scope.Records {
 		names, name := s[r.Network], dns.CanonicalName(r.Name)
-		if rest := slices.DeleteFunc(names[name], func(have scopedRecord) bool { return have.scope == scope }); len(rest) > 0 {
+		if rest := slices.DeleteFunc(names[name], func(other scopedRecord) bool { return other.scope == scope }); len(rest) > 0 {
 			names[name] = rest
 			continue
 		}
@@ -128,7 +128,7 @@ func (s scopes) visible(c *Client, name string) []scopedRecord {
 }
 
 // resolveScoped returns the addresses of a name on the client's networks.
-func (z *zone) resolveScoped(c *Client, asker netip.Addr, name string) (addrs []netip.Addr, found bool) {
+func (z *zone) resolveScoped(c *Client, src netip.Addr, name string) (addrs []netip.Addr, found bool) {
 	z.mu.RLock()
 	defer z.mu.RUnlock()
 	records := z.scopes.visible(c, name)
@@ -150,8 +150,8 @@ func (z *zone) resolveScoped(c *Client, asker netip.Addr, name string) (addrs []
 	slices.SortFunc(addrs, netip.Addr.Compare)
 	addrs = slices.Compact(addrs)
 	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
-	if self { // first, and even before the Pod is an endpoint
-		addrs = slices.Insert(slices.DeleteFunc(addrs, func(a netip.Addr) bool { return a == asker }), 0, asker)
+	if self { // list the client first, even before its Pod is an endpoint
+		addrs = slices.Insert(slices.DeleteFunc(addrs, func(a netip.Addr) bool { return a == src }), 0, src)
 	}
 	return addrs, len(records) > 0
 }
@@ -186,7 +186,7 @@ func (z *zone) clusterName(namespace, name string) string {
 	return ""
 }
 
-// A client is a Client with the forwarder for its names outside the cluster.
+// client is a Client with the forwarder for its external queries.
 type client struct {
 	Client
 	forwarder *forwarder
@@ -209,7 +209,7 @@ func (s *Server) SetClients(all map[netip.Addr]Client) {
 	defer s.clients.mu.Unlock()
 	next := make(map[netip.Addr]*client, len(all))
 	for addr, c := range all {
-		next[addr] = &client{Client: c, forwarder: s.ahead}
+		next[addr] = &client{Client: c, forwarder: s.forwarder}
 		switch old := s.clients.byAddr[addr]; {
 		case len(c.Upstreams) == 0:
 		case old != nil && old.ID == c.ID && slices.Equal(old.Upstreams, c.Upstreams):
@@ -222,12 +222,12 @@ func (s *Server) SetClients(all map[netip.Addr]Client) {
 }
 
 // answerScoped answers from the client's links and networks, and reports whether it did.
-func (s *Server) answerScoped(c *client, asker netip.Addr, out *dns.Msg, q dns.Question) bool {
+func (s *Server) answerScoped(c *client, src netip.Addr, out *dns.Msg, q dns.Question) bool {
 	name := dns.CanonicalName(q.Name)
-	if addr, ok := reversed(name); ok && q.Qtype == dns.TypePTR {
+	if addr, ok := parseReverseName(name); ok && q.Qtype == dns.TypePTR {
 		target := s.zone.pointerScoped(&c.Client, addr)
 		if target != "" {
-			out.Authoritative, out.Answer = true, []dns.RR{&dns.PTR{Hdr: head(q.Name, dns.TypePTR, s.cfg.TTL), Ptr: target}}
+			out.Authoritative, out.Answer = true, []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR, s.cfg.TTL), Ptr: target}}
 		}
 		return target != ""
 	}
@@ -235,24 +235,24 @@ func (s *Server) answerScoped(c *client, asker netip.Addr, out *dns.Msg, q dns.Q
 	if q.Qtype != dns.TypeA && q.Qtype != dns.TypeAAAA && dns.CountLabel(name) > 1 {
 		return false
 	}
-	addrs, found := s.resolveLink(c, asker, name)
+	addrs, found := s.resolveLink(c, src, name)
 	if !found {
 		return false
 	}
 	out.Authoritative = true
 	for _, addr := range addrs {
 		if q.Qtype == dns.TypeA && addr.Is4() {
-			out.Answer = append(out.Answer, &dns.A{Hdr: head(q.Name, dns.TypeA, s.cfg.TTL), A: addr.AsSlice()})
+			out.Answer = append(out.Answer, &dns.A{Hdr: rrHeader(q.Name, dns.TypeA, s.cfg.TTL), A: addr.AsSlice()})
 		}
 	}
 	if len(out.Answer) == 0 {
-		out.Ns = []dns.RR{s.zone.nothing(s.cfg.TTL)}
+		out.Ns = []dns.RR{s.zone.rootSOA(s.cfg.TTL)}
 	}
 	return true
 }
 
 // resolveLink resolves a name on the client's networks, after following its link if it has one.
-func (s *Server) resolveLink(c *client, asker netip.Addr, name string) ([]netip.Addr, bool) {
+func (s *Server) resolveLink(c *client, src netip.Addr, name string) ([]netip.Addr, bool) {
 	if target, ok := c.Links[strings.TrimSuffix(name, ".")]; ok {
 		if addr, err := netip.ParseAddr(target); err == nil {
 			return []netip.Addr{addr}, true
@@ -262,37 +262,37 @@ func (s *Server) resolveLink(c *client, asker netip.Addr, name string) ([]netip.
 		}
 		name = target + "."
 	}
-	return s.zone.resolveScoped(&c.Client, asker, name)
+	return s.zone.resolveScoped(&c.Client, src, name)
 }
 
-// answerUnscoped answers a client's question for a name that is on none of its networks. A
-// Service never shadows a public name: NAME.NAMESPACE is used only if the upstreams do not have it.
-func (s *Server) answerUnscoped(c *client, asker netip.Addr, out, req *dns.Msg) {
+// answerUnscoped answers a client's query for a name that is on none of its networks. A Service
+// never shadows a public name: NAME.NAMESPACE is used only if the upstreams do not have it.
+func (s *Server) answerUnscoped(c *client, src netip.Addr, out, req *dns.Msg) {
 	q := req.Question[0]
 	name := dns.CanonicalName(q.Name)
 	full, single := s.zone.clusterName(c.Namespace, name), dns.CountLabel(name) == 1
 	switch {
 	case full != "" && (single || strings.HasSuffix(name, ".svc.")):
 	case single && len(c.Upstreams) == 0 && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
-		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.nothing(s.cfg.TTL)}
+		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA(s.cfg.TTL)}
 		return
 	default:
-		if s.other(c.forwarder, asker, out, req); full == "" || out.Rcode == dns.RcodeSuccess {
+		if s.forward(c.forwarder, src, out, req); full == "" || out.Rcode == dns.RcodeSuccess {
 			return
 		}
 		out.Ns = nil
 	}
-	s.ownAs(full, asker, out, q)
+	s.answerLocalAs(full, src, out, q)
 }
 
-// ownAs answers a question with the records of the cluster name full.
-func (s *Server) ownAs(full string, asker netip.Addr, out *dns.Msg, q dns.Question) {
-	asked := q.Name
+// answerLocalAs answers a query with the records of the cluster name full.
+func (s *Server) answerLocalAs(full string, src netip.Addr, out *dns.Msg, q dns.Question) {
+	queryName := q.Name
 	q.Name = full
-	s.own(asker, out, q)
+	s.answerLocal(src, out, q)
 	for _, rr := range out.Answer {
 		if rr.Header().Name == full {
-			rr.Header().Name = asked
+			rr.Header().Name = queryName
 		}
 	}
 }

@@ -39,7 +39,7 @@ func dialZone(records map[string]string) func(context.Context, string, string) (
 			}
 			out, name := new(dns.Msg).SetRcode(req, dns.RcodeNameError), req.Question[0].Name
 			if addr, ok := records[name]; ok {
-				out.Rcode, out.Answer = dns.RcodeSuccess, []dns.RR{&dns.A{Hdr: head(name, dns.TypeA, 5), A: net.ParseIP(addr)}}
+				out.Rcode, out.Answer = dns.RcodeSuccess, []dns.RR{&dns.A{Hdr: rrHeader(name, dns.TypeA, 5), A: net.ParseIP(addr)}}
 			}
 			conn.WriteMsg(out)
 		}()
@@ -74,19 +74,19 @@ func TestClientsResolveTheirNetworks(t *testing.T) {
 		},
 		netip.MustParseAddr(blog): {Namespace: "blog", Networks: []string{"proxy"}},
 	})
-	check := func(why, asker, name string, kind uint16, want string) {
+	check := func(why, src, name string, kind uint16, want string) {
 		t.Helper()
-		out := s.answer(netip.MustParseAddr(asker), new(dns.Msg).SetQuestion(name, kind))
+		out := s.answer(netip.MustParseAddr(src), new(dns.Msg).SetQuestion(name, kind))
 		got := dns.RcodeToString[out.Rcode]
 		if len(out.Answer) > 0 {
 			got = out.Answer[0].String()
 			got = got[strings.LastIndexByte(got, '\t')+1:]
 		}
 		if got != want {
-			t.Errorf("%s: %s from %s = %s, want %s", why, name, asker, got, want)
+			t.Errorf("%s: %s from %s = %s, want %s", why, name, src, got, want)
 		}
 	}
-	for _, tt := range []struct{ why, asker, name, want string }{
+	for _, tt := range []struct{ why, src, name, want string }{
 		{"service", worker, "web.", "10.96.0.1"},
 		{"dotted alias", worker, "mail.example.COM.", "10.96.0.1"},
 		{"with its network", worker, "web.shop_front.", "10.96.0.1"},
@@ -110,10 +110,10 @@ func TestClientsResolveTheirNetworks(t *testing.T) {
 		{"single label, own upstream", worker, "nas.", "203.0.113.2"},
 		{"single label, node's upstream", web, "nas.", "NXDOMAIN"},
 	} {
-		check(tt.why, tt.asker, tt.name, dns.TypeA, tt.want)
+		check(tt.why, tt.src, tt.name, dns.TypeA, tt.want)
 	}
 	check("no IPv6", worker, "web.", dns.TypeAAAA, "NOERROR")
 	check("reverse", worker, "1.0.96.10.in-addr.arpa.", dns.TypePTR, "web.shop_front.")
 	s.Apply(nil, []string{"app"})
-	check("after the own service is deleted", web, "app.", dns.TypeA, "10.96.0.4")
+	check("after deleting the project's own service", web, "app.", dns.TypeA, "10.96.0.4")
 }

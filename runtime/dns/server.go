@@ -17,51 +17,51 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HostName leads a Pod to the node that it runs on, as Docker's name does.
+// HostName resolves to the node that the Pod runs on, as it does in Docker.
 const HostName = "host.docker.internal"
 
-// Config is what a Server needs.
+// Config is the configuration of a Server.
 type Config struct {
-	Domain string         // that it answers for: "cluster.local"
-	Addr   netip.AddrPort // where it listens, UDP and TCP
-	// Pods and Services are where the cluster's addresses are from: nobody else is
-	// asked for their names.
+	Domain string         // cluster domain, such as "cluster.local"
+	Addr   netip.AddrPort // listen address for UDP and TCP
+	// Pods and Services are the cluster's address ranges. Reverse lookups in them are never
+	// forwarded.
 	Pods, Services netip.Prefix
-	// Host is this machine's own address, which programs in containers know as [HostName];
-	// none: that name is one like others.
+	// Host is the node's address, which containers resolve as [HostName]. If it is unset, that name
+	// gets no special treatment.
 	Host netip.Addr
-	// Upstreams lists whom to ask for other names, as host:port; none: they are
-	// refused. It may be asked for each such question.
+	// Upstreams returns the resolvers for external names, as host:port. If there are none, external
+	// queries fail. It may be called for every external query.
 	Upstreams func() []string
-	// Dial reaches them; nil: by this machine's network.
+	// Dial connects to an upstream. If it is nil, the host's network is used.
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
-	TTL    uint32 // of the cluster's own names, in seconds; 0: 5
+	TTL    uint32 // for cluster names, in seconds; defaults to 5
 	Logger *slog.Logger
 }
 
 const (
-	// maxUDP is how long an answer by UDP may be, in bytes, whatever more the asker
-	// would take: longer ones are cut into fragments that get lost.
+	// maxUDP is the maximum size of a UDP response in bytes, even if the client accepts more.
+	// Larger responses are fragmented, and fragments are often lost.
 	maxUDP = 1232
-	// sockets share the port, so that cores need not wait for each other.
-	sockets = 2
-	// maxStreams bounds the TCP connections, of all and of one asker.
-	maxStreams    = 256
-	maxStreamsOne = 32
-	streamIdle    = 8 * time.Second
+	// udpSockets is the number of sockets that share the port, to reduce contention between cores.
+	udpSockets = 2
+	// Limits on TCP connections, in total and per client.
+	maxTCPConns          = 256
+	maxTCPConnsPerClient = 32
+	tcpIdleTimeout       = 8 * time.Second
 )
 
-// A Server answers for names. Until the first Set it knows none.
+// Server is the cluster DNS server. It has no records until the first call to Set.
 type Server struct {
-	cfg     Config
-	log     *slog.Logger
-	zone    *zone
-	ahead   *forwarder
-	askers  *askers
-	clients clients
+	cfg       Config
+	log       *slog.Logger
+	zone      *zone
+	forwarder *forwarder
+	limiter   *rateLimiter
+	clients   clients
 }
 
-// New returns a server that does not listen yet.
+// New returns a Server. It does not listen until Run is called.
 func New(cfg Config) *Server {
 	cfg.TTL = cmp.Or(cfg.TTL, 5)
 	if cfg.Upstreams == nil {
@@ -73,20 +73,20 @@ func New(cfg Config) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Server{cfg: cfg, log: cfg.Logger.With("component", "dns"), zone: newZone(cfg.Domain), ahead: newForwarder(cfg), askers: newAskers()}
+	return &Server{cfg: cfg, log: cfg.Logger.With("component", "dns"), zone: newZone(cfg.Domain), forwarder: newForwarder(cfg), limiter: newRateLimiter()}
 }
 
-// Set says what names there are, by owner. Apply changes those of some owners, and
-// costs the same whatever others there are.
+// Set replaces all entries, which are keyed by owner.
 func (s *Server) Set(all map[string]Entry) { s.zone.set(all) }
 
-// Apply takes the names of the owners that are gone away, and puts others' in place.
-func (s *Server) Apply(put map[string]Entry, gone []string) { s.zone.apply(put, gone) }
+// Apply deletes the entries in deleted, and adds or replaces those in put. Its cost does not depend
+// on the number of other entries.
+func (s *Server) Apply(put map[string]Entry, deleted []string) { s.zone.apply(put, deleted) }
 
-// Lookup lists what the server would answer for a name of the cluster: addresses,
-// or names. It is for those who check.
-func (s *Server) Lookup(name string, kind uint16) (found []string, exists bool) {
-	a := s.zone.lookup(dns.Question{Name: dns.CanonicalName(name), Qtype: kind, Qclass: dns.ClassINET}, s.cfg.TTL, s.cfg.Pods)
+// Lookup returns the addresses or names that the server would answer with for a cluster name. It is
+// meant for checks and tests.
+func (s *Server) Lookup(name string, qtype uint16) (found []string, exists bool) {
+	a := s.zone.lookup(dns.Question{Name: dns.CanonicalName(name), Qtype: qtype, Qclass: dns.ClassINET}, s.cfg.TTL, s.cfg.Pods)
 	for _, rr := range a.rrs {
 		switch rr := rr.(type) {
 		case *dns.A:
@@ -100,14 +100,14 @@ func (s *Server) Lookup(name string, kind uint16) (found []string, exists bool) 
 	return found, a.rcode == dns.RcodeSuccess
 }
 
-// Run listens and answers until ctx ends. While it cannot listen it tries on.
+// Run serves queries until ctx is done. If it cannot listen, it keeps retrying.
 func (s *Server) Run(ctx context.Context) error {
 	for {
-		packets, streams, err := s.listen(ctx)
+		udpConns, tcpListener, err := s.listen(ctx)
 		if err == nil {
-			return s.serve(ctx, packets, streams)
+			return s.serve(ctx, udpConns, tcpListener)
 		}
-		s.log.Warn("cannot listen for questions about names; trying on", "addr", s.cfg.Addr, "err", err)
+		s.log.Warn("cannot listen for DNS queries; retrying", "addr", s.cfg.Addr, "err", err)
 		select {
 		case <-ctx.Done():
 			return nil
@@ -116,13 +116,13 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-func (s *Server) listen(ctx context.Context) (packets []net.PacketConn, streams net.Listener, err error) {
+func (s *Server) listen(ctx context.Context) (udpConns []net.PacketConn, tcpListener net.Listener, err error) {
 	control := func(_, _ string, c syscall.RawConn) error {
 		var errs error
 		err := c.Control(func(fd uintptr) {
 			errs = errors.Join(
-				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1), //nolint:gosec // a descriptor
-				unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1),      //nolint:gosec // a descriptor
+				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1), //nolint:gosec // a file descriptor fits in an int
+				unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1),      //nolint:gosec // a file descriptor fits in an int
 			)
 		})
 		return errors.Join(err, errs)
@@ -130,78 +130,78 @@ func (s *Server) listen(ctx context.Context) (packets []net.PacketConn, streams 
 	lc := net.ListenConfig{Control: control}
 	defer func() {
 		if err != nil {
-			for _, p := range packets {
-				_ = p.Close() // nobody has read from it
+			for _, p := range udpConns {
+				_ = p.Close() // not in use yet
 			}
 		}
 	}()
-	for range sockets {
+	for range udpSockets {
 		p, err := lc.ListenPacket(ctx, "udp4", s.cfg.Addr.String())
 		if err != nil {
-			return packets, nil, err
+			return udpConns, nil, err
 		}
-		packets = append(packets, p)
+		udpConns = append(udpConns, p)
 	}
-	streams, err = lc.Listen(ctx, "tcp4", s.cfg.Addr.String())
-	return packets, streams, err
+	tcpListener, err = lc.Listen(ctx, "tcp4", s.cfg.Addr.String())
+	return udpConns, tcpListener, err
 }
 
-func (s *Server) serve(ctx context.Context, packets []net.PacketConn, streams net.Listener) error {
+func (s *Server) serve(ctx context.Context, udpConns []net.PacketConn, tcpListener net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
-	var all []*dns.Server
-	for _, p := range packets {
-		all = append(all, &dns.Server{PacketConn: p, Handler: s, UDPSize: 4096})
+	var servers []*dns.Server
+	for _, p := range udpConns {
+		servers = append(servers, &dns.Server{PacketConn: p, Handler: s, UDPSize: 4096})
 	}
-	all = append(all, &dns.Server{
-		Listener: &limited{Listener: streams, askers: s.askers}, Handler: s, ReadTimeout: 2 * time.Second,
-		IdleTimeout: func() time.Duration { return streamIdle },
+	servers = append(servers, &dns.Server{
+		Listener: &limitListener{Listener: tcpListener, limiter: s.limiter}, Handler: s, ReadTimeout: 2 * time.Second,
+		IdleTimeout: func() time.Duration { return tcpIdleTimeout },
 	})
-	for _, one := range all {
+	for _, srv := range servers {
 		group.Go(func() error {
-			if err := one.ActivateAndServe(); err != nil && ctx.Err() == nil {
-				return fmt.Errorf("answer for names: %w", err)
+			if err := srv.ActivateAndServe(); err != nil && ctx.Err() == nil {
+				return fmt.Errorf("serve DNS: %w", err)
 			}
 			return nil
 		})
 	}
 	group.Go(func() error {
 		<-ctx.Done()
-		for _, one := range all {
-			_ = one.Shutdown() // it may not have begun
+		for _, srv := range servers {
+			_ = srv.Shutdown() // it may not have started
 		}
-		for _, p := range packets {
+		for _, p := range udpConns {
 			_ = p.Close()
 		}
-		_ = streams.Close()
+		_ = tcpListener.Close()
 		return nil
 	})
 	return group.Wait()
 }
 
-// ServeDNS answers one question.
+// ServeDNS handles one query.
 func (s *Server) ServeDNS(w dns.ResponseWriter, req *dns.Msg) {
-	defer func() { // no datagram ends an agent
+	defer func() { // a malformed packet must not crash the agent
 		if p := recover(); p != nil {
-			s.log.Error("a question could not be answered", "panic", p)
+			s.log.Error("panic while handling a DNS query", "panic", p)
 		}
 	}()
-	var asker netip.Addr
-	stream := false
+	var src netip.Addr
+	isTCP := false
 	switch from := w.RemoteAddr().(type) {
 	case *net.TCPAddr:
-		asker, stream = from.AddrPort().Addr().Unmap(), true
+		src, isTCP = from.AddrPort().Addr().Unmap(), true
 	case *net.UDPAddr:
-		asker = from.AddrPort().Addr().Unmap()
+		src = from.AddrPort().Addr().Unmap()
 	}
-	if !s.askers.may(asker, time.Now()) {
-		return // an answer to a flood is a flood
+	if !s.limiter.allow(src, time.Now()) {
+		return // responding would add to the flood
 	}
-	out := s.answer(asker, req)
+	out := s.answer(src, req)
 	if out == nil {
 		return
 	}
 	size := dns.MaxMsgSize
-	if !stream {
+	if !isTCP {
 		size = dns.MinMsgSize
 		if opt := req.IsEdns0(); opt != nil {
 			size = min(max(int(opt.UDPSize()), dns.MinMsgSize), maxUDP)
@@ -210,17 +210,17 @@ func (s *Server) ServeDNS(w dns.ResponseWriter, req *dns.Msg) {
 	if req.IsEdns0() != nil && out.IsEdns0() == nil {
 		out.SetEdns0(maxUDP, false)
 	}
-	if out.Rcode > 15 && out.IsEdns0() == nil { // what has no room without EDNS
+	if out.Rcode > 15 && out.IsEdns0() == nil { // extended codes need EDNS
 		out.Rcode = dns.RcodeServerFailure
 	}
 	out.Compress = true
 	out.Truncate(size)
-	out.Truncated = out.Truncated && !stream // there is no other way left to ask for more
-	_ = w.WriteMsg(out)                      // who has gone needs no answer
+	out.Truncated = out.Truncated && !isTCP // a TCP client has no larger transport to retry on
+	_ = w.WriteMsg(out)                     // the client may have disconnected
 }
 
-// answer works out the answer to a message; nil: none.
-func (s *Server) answer(asker netip.Addr, req *dns.Msg) *dns.Msg {
+// answer returns the response to req, or nil if none should be sent.
+func (s *Server) answer(src netip.Addr, req *dns.Msg) *dns.Msg {
 	out := new(dns.Msg)
 	out.SetReply(req)
 	out.RecursionAvailable = true
@@ -247,27 +247,27 @@ func (s *Server) answer(asker netip.Addr, req *dns.Msg) *dns.Msg {
 		return out
 	}
 	name := dns.CanonicalName(q.Name)
-	if s.zone.within(name) {
-		s.own(asker, out, q)
+	if s.zone.contains(name) {
+		s.answerLocal(src, out, q)
 		return out
 	}
-	client := s.clients.get(asker)
-	if client != nil && s.answerScoped(client, asker, out, q) {
+	client := s.clients.get(src)
+	if client != nil && s.answerScoped(client, src, out, q) {
 		return out
 	}
 	if name == HostName+"." && s.cfg.Host.Is4() {
 		if q.Qtype == dns.TypeA {
-			out.Answer = []dns.RR{&dns.A{Hdr: head(q.Name, dns.TypeA, s.cfg.TTL), A: s.cfg.Host.AsSlice()}}
+			out.Answer = []dns.RR{&dns.A{Hdr: rrHeader(q.Name, dns.TypeA, s.cfg.TTL), A: s.cfg.Host.AsSlice()}}
 		} else {
 			out.Ns = []dns.RR{soa(name, s.cfg.TTL)}
 		}
 		return out
 	}
-	if addr, ok := reversed(name); ok {
+	if addr, ok := parseReverseName(name); ok {
 		if target, known := s.zone.pointer(addr); known {
 			out.Authoritative = true
 			if q.Qtype == dns.TypePTR {
-				out.Answer = []dns.RR{&dns.PTR{Hdr: head(q.Name, dns.TypePTR, s.cfg.TTL), Ptr: target}}
+				out.Answer = []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR, s.cfg.TTL), Ptr: target}}
 			} else {
 				out.Ns = []dns.RR{soa(reverseZone(addr), s.cfg.TTL)}
 			}
@@ -280,37 +280,37 @@ func (s *Server) answer(asker netip.Addr, req *dns.Msg) *dns.Msg {
 		}
 	}
 	if client != nil {
-		s.answerUnscoped(client, asker, out, req)
+		s.answerUnscoped(client, src, out, req)
 		return out
 	}
-	if whole := s.zone.beside(asker, name); whole != "" {
-		s.ownAs(whole, asker, out, q)
+	if fqdn := s.zone.expandLabel(src, name); fqdn != "" {
+		s.answerLocalAs(fqdn, src, out, q)
 		return out
 	}
-	short, only := s.zone.short(name, q.Qtype)
-	if !only {
-		s.other(s.ahead, asker, out, req)
+	short, clusterOnly := s.zone.isShortName(name, q.Qtype)
+	if !clusterOnly {
+		s.forward(s.forwarder, src, out, req)
 	}
-	if only || short && out.Rcode == dns.RcodeServerFailure {
-		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.nothing(s.cfg.TTL)}
+	if clusterOnly || short && out.Rcode == dns.RcodeServerFailure {
+		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA(s.cfg.TTL)}
 	}
 	return out
 }
 
-// own answers for a name of the cluster.
-func (s *Server) own(asker netip.Addr, out *dns.Msg, q dns.Question) {
+// answerLocal answers a query for a cluster name.
+func (s *Server) answerLocal(src netip.Addr, out *dns.Msg, q dns.Question) {
 	a := s.zone.lookup(q, s.cfg.TTL, s.cfg.Pods)
 	out.Authoritative, out.Rcode, out.Answer, out.Extra = true, a.rcode, a.rrs, a.extra
 	if a.follow != "" {
 		next := new(dns.Msg)
 		next.SetQuestion(a.follow, q.Qtype)
-		if s.zone.within(a.follow) { // once: aliases of aliases are the asker's to follow
+		if s.zone.contains(a.follow) { // follow one CNAME; the client follows longer chains
 			b := s.zone.lookup(next.Question[0], s.cfg.TTL, s.cfg.Pods)
 			out.Rcode, out.Answer = b.rcode, append(out.Answer, b.rrs...)
-		} else if found := s.ahead.ask(asker, next); found != nil {
+		} else if found := s.forwarder.resolve(src, next); found != nil {
 			out.Rcode, out.Answer = found.Rcode, append(out.Answer, found.Answer...)
 		} else {
-			out.Rcode = dns.RcodeServerFailure // the alias alone would say that there is nothing
+			out.Rcode = dns.RcodeServerFailure // a bare CNAME would imply that the target has no records
 		}
 	}
 	if len(out.Answer) == 0 {
@@ -318,13 +318,13 @@ func (s *Server) own(asker netip.Addr, out *dns.Msg, q dns.Question) {
 	}
 }
 
-// other forwards a question.
-func (*Server) other(via *forwarder, asker netip.Addr, out, req *dns.Msg) {
+// forward answers a query from the upstreams.
+func (*Server) forward(via *forwarder, src netip.Addr, out, req *dns.Msg) {
 	if !req.RecursionDesired {
 		out.Rcode = dns.RcodeRefused
 		return
 	}
-	found := via.ask(asker, req)
+	found := via.resolve(src, req)
 	if found == nil {
 		out.Rcode = dns.RcodeServerFailure
 		return
@@ -337,35 +337,35 @@ func (*Server) other(via *forwarder, asker netip.Addr, out, req *dns.Msg) {
 	}
 }
 
-// limited bounds connections.
-type limited struct {
+// limitListener limits the number of TCP connections.
+type limitListener struct {
 	net.Listener
-	askers *askers
+	limiter *rateLimiter
 }
 
-// Accept takes the next connection that there is room for.
-func (l *limited) Accept() (net.Conn, error) {
+// Accept returns the next connection that is within the limits, and closes the others.
+func (l *limitListener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
 		addr, _ := netip.ParseAddrPort(c.RemoteAddr().String())
-		if !l.askers.open(addr.Addr()) {
+		if !l.limiter.acquireConn(addr.Addr()) {
 			_ = c.Close()
 			continue
 		}
-		return &counted{Conn: c, close: sync.OnceFunc(func() { l.askers.close(addr.Addr()) })}, nil
+		return &limitConn{Conn: c, close: sync.OnceFunc(func() { l.limiter.releaseConn(addr.Addr()) })}, nil
 	}
 }
 
-type counted struct {
+type limitConn struct {
 	net.Conn
 	close func()
 }
 
-// Close gives the place back.
-func (c *counted) Close() error {
+// Close closes the connection and releases its slot.
+func (c *limitConn) Close() error {
 	c.close()
 	return c.Conn.Close()
 }

@@ -36,7 +36,7 @@ func entries() map[string]Entry {
 	}
 }
 
-// start runs a server on the loopback, and returns where.
+// start runs a server on a loopback address and returns it with that address.
 func start(t testing.TB, cfg Config) (*Server, string) {
 	t.Helper()
 	// The port must be free for both UDP and TCP. Other tests and their lingering connections use
@@ -66,7 +66,7 @@ func start(t testing.TB, cfg Config) (*Server, string) {
 	return s, addr.String()
 }
 
-func ask(t testing.TB, network, addr, name string, kind uint16) *dns.Msg {
+func query(t testing.TB, network, addr, name string, kind uint16) *dns.Msg {
 	t.Helper()
 	req := new(dns.Msg)
 	req.SetQuestion(name, kind)
@@ -78,8 +78,8 @@ func ask(t testing.TB, network, addr, name string, kind uint16) *dns.Msg {
 	return out
 }
 
-// told is an answer in short, its records sorted.
-func told(m *dns.Msg) []string {
+// summarize returns the response code of m followed by its sorted answer records.
+func summarize(m *dns.Msg) []string {
 	var out []string
 	for _, rr := range m.Answer {
 		out = append(out, strings.Join(strings.Fields(strings.TrimPrefix(rr.String(), rr.Header().Name)), " "))
@@ -95,35 +95,35 @@ func TestNamesOfTheCluster(t *testing.T) {
 		kind uint16
 		want []string
 	}{
-		"a Service":                         {"web.default.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.96.0.7"}},
-		"in any case of letters":            {"WeB.default.SVC.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.96.0.7"}},
-		"no such type of it":                {"web.default.svc.cluster.local.", dns.TypeAAAA, []string{"NOERROR"}},
-		"its ports":                         {"_http._tcp.web.default.svc.cluster.local.", dns.TypeSRV, []string{"NOERROR", "5 IN SRV 0 100 80 web.default.svc.cluster.local."}},
-		"no such port":                      {"_ftp._tcp.web.default.svc.cluster.local.", dns.TypeSRV, []string{"NXDOMAIN"}},
-		"one with no address":               {"none.default.svc.cluster.local.", dns.TypeA, []string{"NOERROR"}},
-		"Pods of one without an address":    {"db.shop.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.0.1", "5 IN A 10.64.0.2"}},
-		"one of them":                       {"db-0.db.shop.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.0.1"}},
-		"one by its address":                {"10-64-0-2.db.shop.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.0.2"}},
-		"their ports":                       {"_peer._tcp.db.shop.svc.cluster.local.", dns.TypeSRV, []string{"NOERROR", "5 IN SRV 0 100 7000 10-64-0-2.db.shop.svc.cluster.local.", "5 IN SRV 0 100 7000 db-0.db.shop.svc.cluster.local."}},
-		"a Pod by its address":              {"10-64-9-1.shop.pod.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.9.1"}},
-		"no Pod":                            {"192-0-2-1.shop.pod.cluster.local.", dns.TypeA, []string{"NXDOMAIN"}},
-		"nothing":                           {"nope.default.svc.cluster.local.", dns.TypeA, []string{"NXDOMAIN"}},
-		"a namespace is there":              {"default.svc.cluster.local.", dns.TypeA, []string{"NOERROR"}},
-		"a namespace is not":                {"nowhere.svc.cluster.local.", dns.TypeA, []string{"NXDOMAIN"}},
-		"another name of a Service":         {"other.default.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.96.0.7", "5 IN CNAME web.default.svc.cluster.local."}},
-		"an address of a Service":           {"7.0.96.10.in-addr.arpa.", dns.TypePTR, []string{"NOERROR", "5 IN PTR web.default.svc.cluster.local."}},
-		"an address of a Pod":               {"1.0.64.10.in-addr.arpa.", dns.TypePTR, []string{"NOERROR", "5 IN PTR db-0.db.shop.svc.cluster.local."}},
-		"an address of nobody":              {"9.9.64.10.in-addr.arpa.", dns.TypePTR, []string{"NXDOMAIN"}},
-		"the version of these names":        {"dns-version.cluster.local.", dns.TypeTXT, []string{"NOERROR", `5 IN TXT "1.1.0"`}},
-		"a whole zone":                      {"cluster.local.", dns.TypeAXFR, []string{"REFUSED"}},
-		"the node itself":                   {"host.docker.internal.", dns.TypeA, []string{"NOERROR", "5 IN A 192.0.2.7"}},
-		"no such type of it either":         {"host.docker.internal.", dns.TypeAAAA, []string{"NOERROR"}},
-		"others, where nobody can be asked": {"example.com.", dns.TypeA, []string{"SERVFAIL"}},
+		"Service":                         {"web.default.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.96.0.7"}},
+		"mixed case":                      {"WeB.default.SVC.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.96.0.7"}},
+		"no record of that type":          {"web.default.svc.cluster.local.", dns.TypeAAAA, []string{"NOERROR"}},
+		"Service port":                    {"_http._tcp.web.default.svc.cluster.local.", dns.TypeSRV, []string{"NOERROR", "5 IN SRV 0 100 80 web.default.svc.cluster.local."}},
+		"unknown port":                    {"_ftp._tcp.web.default.svc.cluster.local.", dns.TypeSRV, []string{"NXDOMAIN"}},
+		"Service without addresses":       {"none.default.svc.cluster.local.", dns.TypeA, []string{"NOERROR"}},
+		"headless Service":                {"db.shop.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.0.1", "5 IN A 10.64.0.2"}},
+		"headless Pod by name":            {"db-0.db.shop.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.0.1"}},
+		"headless Pod by address":         {"10-64-0-2.db.shop.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.0.2"}},
+		"headless ports":                  {"_peer._tcp.db.shop.svc.cluster.local.", dns.TypeSRV, []string{"NOERROR", "5 IN SRV 0 100 7000 10-64-0-2.db.shop.svc.cluster.local.", "5 IN SRV 0 100 7000 db-0.db.shop.svc.cluster.local."}},
+		"Pod by address":                  {"10-64-9-1.shop.pod.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.64.9.1"}},
+		"address outside the Pod range":   {"192-0-2-1.shop.pod.cluster.local.", dns.TypeA, []string{"NXDOMAIN"}},
+		"unknown name":                    {"nope.default.svc.cluster.local.", dns.TypeA, []string{"NXDOMAIN"}},
+		"existing namespace":              {"default.svc.cluster.local.", dns.TypeA, []string{"NOERROR"}},
+		"unknown namespace":               {"nowhere.svc.cluster.local.", dns.TypeA, []string{"NXDOMAIN"}},
+		"alias of a Service":              {"other.default.svc.cluster.local.", dns.TypeA, []string{"NOERROR", "5 IN A 10.96.0.7", "5 IN CNAME web.default.svc.cluster.local."}},
+		"reverse Service":                 {"7.0.96.10.in-addr.arpa.", dns.TypePTR, []string{"NOERROR", "5 IN PTR web.default.svc.cluster.local."}},
+		"reverse Pod":                     {"1.0.64.10.in-addr.arpa.", dns.TypePTR, []string{"NOERROR", "5 IN PTR db-0.db.shop.svc.cluster.local."}},
+		"reverse unassigned":              {"9.9.64.10.in-addr.arpa.", dns.TypePTR, []string{"NXDOMAIN"}},
+		"schema version":                  {"dns-version.cluster.local.", dns.TypeTXT, []string{"NOERROR", `5 IN TXT "1.1.0"`}},
+		"zone transfer":                   {"cluster.local.", dns.TypeAXFR, []string{"REFUSED"}},
+		"host":                            {"host.docker.internal.", dns.TypeA, []string{"NOERROR", "5 IN A 192.0.2.7"}},
+		"host without AAAA":               {"host.docker.internal.", dns.TypeAAAA, []string{"NOERROR"}},
+		"external name without upstreams": {"example.com.", dns.TypeA, []string{"SERVFAIL"}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			for _, network := range []string{"udp", "tcp"} {
-				if diff := cmp.Diff(tt.want, told(ask(t, network, addr, tt.name, tt.kind))); diff != "" {
+				if diff := cmp.Diff(tt.want, summarize(query(t, network, addr, tt.name, tt.kind))); diff != "" {
 					t.Errorf("%s (-want +got):\n%s", network, diff)
 				}
 			}
@@ -140,12 +140,12 @@ func TestWhatHasChangedIsAnsweredAtOnce(t *testing.T) {
 		"db-0.db.shop.svc.cluster.local.":           {"NXDOMAIN"},
 		"shop.svc.cluster.local.":                   {"NXDOMAIN"},
 	} {
-		if diff := cmp.Diff(want, told(ask(t, "udp", addr, name, dns.TypeA))); diff != "" {
+		if diff := cmp.Diff(want, summarize(query(t, "udp", addr, name, dns.TypeA))); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
-	if got := told(ask(t, "udp", addr, "7.0.96.10.in-addr.arpa.", dns.TypePTR)); got[0] != "NXDOMAIN" {
-		t.Errorf("an address that was given back: %v", got)
+	if got := summarize(query(t, "udp", addr, "7.0.96.10.in-addr.arpa.", dns.TypePTR)); got[0] != "NXDOMAIN" {
+		t.Errorf("released address: got %v, want NXDOMAIN", got)
 	}
 }
 
@@ -156,24 +156,24 @@ func TestALongAnswerIsCutByUDPAndWholeByTCP(t *testing.T) {
 		e.Addrs = append(e.Addrs, netip.AddrFrom4([4]byte{10, 64, 1, byte(i)}))
 	}
 	s.Apply(map[string]Entry{"many": e}, nil)
-	cut := ask(t, "udp", addr, "many.default.svc.cluster.local.", dns.TypeA)
-	cut.Compress = true
-	if !cut.Truncated || cut.Len() > dns.MinMsgSize {
-		t.Errorf("by UDP: %d bytes, truncated %v", cut.Len(), cut.Truncated)
+	truncated := query(t, "udp", addr, "many.default.svc.cluster.local.", dns.TypeA)
+	truncated.Compress = true
+	if !truncated.Truncated || truncated.Len() > dns.MinMsgSize {
+		t.Errorf("UDP: %d bytes, truncated %v", truncated.Len(), truncated.Truncated)
 	}
 	req := new(dns.Msg)
 	req.SetQuestion("many.default.svc.cluster.local.", dns.TypeA)
 	req.SetEdns0(4096, false)
 	more, _, err := (&dns.Client{UDPSize: 4096, Timeout: 30 * time.Second}).Exchange(req, addr)
-	if err != nil || !more.Truncated || len(more.Answer) <= len(cut.Answer) || more.IsEdns0() == nil {
-		t.Errorf("with room for more: %d answers after %d, %v", len(more.Answer), len(cut.Answer), err)
+	if err != nil || !more.Truncated || len(more.Answer) <= len(truncated.Answer) || more.IsEdns0() == nil {
+		t.Errorf("EDNS: %d answers, %d without EDNS, %v", len(more.Answer), len(truncated.Answer), err)
 	}
-	if whole := ask(t, "tcp", addr, "many.default.svc.cluster.local.", dns.TypeA); len(whole.Answer) != 200 {
-		t.Errorf("by TCP: %d answers", len(whole.Answer))
+	if full := query(t, "tcp", addr, "many.default.svc.cluster.local.", dns.TypeA); len(full.Answer) != 200 {
+		t.Errorf("TCP: %d answers, want 200", len(full.Answer))
 	}
 }
 
-// upstream answers all that it is asked.
+// upstream starts a UDP server that responds with answer, and returns its address.
 func upstream(t *testing.T, answer func(req *dns.Msg) *dns.Msg) string {
 	t.Helper()
 	p, err := net.ListenPacket("udp4", "127.0.0.1:0")
@@ -186,25 +186,25 @@ func upstream(t *testing.T, answer func(req *dns.Msg) *dns.Msg) string {
 	return p.LocalAddr().String()
 }
 
-// anAddress answers every name with one, that is good for a minute.
-func anAddress(req *dns.Msg) *dns.Msg {
+// replyWithA responds to any query with one A record that has a TTL of one minute.
+func replyWithA(req *dns.Msg) *dns.Msg {
 	out := new(dns.Msg)
 	out.SetReply(req)
-	out.Answer = []dns.RR{&dns.A{Hdr: head(req.Question[0].Name, dns.TypeA, 60), A: net.IPv4(192, 0, 2, 1)}}
+	out.Answer = []dns.RR{&dns.A{Hdr: rrHeader(req.Question[0].Name, dns.TypeA, 60), A: net.IPv4(192, 0, 2, 1)}}
 	return out
 }
 
 func TestOtherNamesAreAskedOnceAndRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		may := make(chan struct{})
-		var asked atomic.Int64
+		release := make(chan struct{})
+		var queries atomic.Int64
 		s := resolver(func(req *dns.Msg) *dns.Msg {
-			asked.Add(1)
-			<-may
-			return anAddress(req)
+			queries.Add(1)
+			<-release
+			return replyWithA(req)
 		})
 		now := time.Now()
-		s.ahead.now = func() time.Time { return now }
+		s.forwarder.now = func() time.Time { return now }
 		req := new(dns.Msg)
 		req.SetQuestion("Example.com.", dns.TypeA)
 		got := make(chan *dns.Msg, 10)
@@ -212,7 +212,7 @@ func TestOtherNamesAreAskedOnceAndRemembered(t *testing.T) {
 			go func() { got <- s.answer(netip.MustParseAddr("10.64.0.1"), req) }()
 		}
 		synctest.Wait() // all ten are waiting for the upstream
-		close(may)
+		close(release)
 		for range 10 {
 			if m := <-got; len(m.Answer) != 1 || m.Answer[0].Header().Name != "Example.com." {
 				t.Errorf("got %v", m)
@@ -220,27 +220,27 @@ func TestOtherNamesAreAskedOnceAndRemembered(t *testing.T) {
 		}
 		now = now.Add(20 * time.Second)
 		if m := s.answer(netip.MustParseAddr("10.64.0.2"), req); m.Answer[0].Header().Ttl != 40 {
-			t.Errorf("later it is good for %d s, want 40", m.Answer[0].Header().Ttl)
+			t.Errorf("TTL after 20s = %d, want 40", m.Answer[0].Header().Ttl)
 		}
-		if n := asked.Load(); n != 1 {
-			t.Errorf("upstream was asked %d times", n)
+		if n := queries.Load(); n != 1 {
+			t.Errorf("upstream was queried %d times, want 1", n)
 		}
-		before := asked.Load()
-		now = now.Add(maxKept)
+		before := queries.Load()
+		now = now.Add(maxCacheTTL)
 		s.answer(netip.MustParseAddr("10.64.0.2"), req)
-		if asked.Load() != before+1 {
-			t.Error("an old answer is given for ever")
+		if queries.Load() != before+1 {
+			t.Error("an expired response was served from the cache")
 		}
 	})
 }
 
 func TestAnUpstreamThatIsSilentIsPassedOver(t *testing.T) {
-	up := upstream(t, anAddress)
+	up := upstream(t, replyWithA)
 	dead, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = dead.Close() // refuses
+	_ = dead.Close() // the port now refuses queries
 	s := New(Config{Domain: "cluster.local", Upstreams: func() []string { return []string{dead.LocalAddr().String(), up} }})
 	req := new(dns.Msg)
 	req.SetQuestion("example.com.", dns.TypeA)
@@ -250,7 +250,7 @@ func TestAnUpstreamThatIsSilentIsPassedOver(t *testing.T) {
 }
 
 func TestAShortNameIsAskedOfNobodyElse(t *testing.T) {
-	up := upstream(t, anAddress)
+	up := upstream(t, replyWithA)
 	s := New(Config{Domain: "cluster.local", Upstreams: func() []string { return []string{up} }})
 	s.Set(entries())
 	for question, want := range map[dns.Question]string{
@@ -263,28 +263,28 @@ func TestAShortNameIsAskedOfNobodyElse(t *testing.T) {
 		req := new(dns.Msg)
 		req.SetQuestion(question.Name, question.Qtype)
 		if got := dns.RcodeToString[s.answer(netip.Addr{}, req).Rcode]; got != want {
-			t.Errorf("%s %s is %s, want %s", question.Name, dns.TypeToString[question.Qtype], got, want)
+			t.Errorf("%s %s = %s, want %s", question.Name, dns.TypeToString[question.Qtype], got, want)
 		}
 	}
 }
 
 func TestAFloodTakesNothingFromOthers(t *testing.T) {
-	a, now := newAskers(), time.Now()
-	loud, quiet := netip.MustParseAddr("10.64.0.1"), netip.MustParseAddr("10.64.0.2")
+	a, now := newRateLimiter(), time.Now()
+	flooder, quiet := netip.MustParseAddr("10.64.0.1"), netip.MustParseAddr("10.64.0.2")
 	passed := 0
-	for range 10 * askBurst {
-		if a.may(loud, now) {
+	for range 10 * queryBurst {
+		if a.allow(flooder, now) {
 			passed++
 		}
 	}
-	if passed != askBurst {
-		t.Errorf("of a flood %d pass, want %d", passed, askBurst)
+	if passed != queryBurst {
+		t.Errorf("allowed %d queries of a flood, want %d", passed, queryBurst)
 	}
-	if !a.may(quiet, now) {
-		t.Error("another is not answered")
+	if !a.allow(quiet, now) {
+		t.Error("another client was rate limited")
 	}
-	if !a.may(loud, now.Add(time.Second)) {
-		t.Error("a second later it is still not answered")
+	if !a.allow(flooder, now.Add(time.Second)) {
+		t.Error("still rate limited after one second")
 	}
 }
 
@@ -309,8 +309,8 @@ func FuzzAnswer(f *testing.F) {
 		if out := s.answer(netip.MustParseAddr("10.64.0.1"), req); out != nil {
 			out.Truncate(512)
 			if _, err := out.Pack(); err != nil && len(req.Question) == 1 {
-				if _, again := req.Pack(); again == nil {
-					t.Errorf("an answer that cannot be sent: %v\n%v", err, req)
+				if _, reqErr := req.Pack(); reqErr == nil {
+					t.Errorf("cannot pack response: %v\n%v", err, req)
 				}
 			}
 		}
@@ -326,9 +326,9 @@ func BenchmarkQuestions(b *testing.B) {
 		b.Fatal(err)
 	}
 	b.SetParallelism(8)
-	var askers atomic.Int32
+	var clients atomic.Int32
 	b.RunParallel(func(pb *testing.PB) {
-		d := net.Dialer{LocalAddr: &net.UDPAddr{IP: net.IPv4(127, 0, 1, byte(askers.Add(1)))}} // each may ask so much
+		d := net.Dialer{LocalAddr: &net.UDPAddr{IP: net.IPv4(127, 0, 1, byte(clients.Add(1)))}} // the rate limit is per address
 		c, err := d.Dial("udp4", addr)
 		if err != nil {
 			b.Error(err)

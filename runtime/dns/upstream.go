@@ -10,99 +10,99 @@ import (
 	"github.com/miekg/dns"
 )
 
-// Whoever asks gives up after some five seconds, and datagrams get lost: an upstream that
-// is silent is asked again, and others beside it.
+// Clients time out after about five seconds, and UDP packets get lost. A silent upstream is
+// therefore queried again, in parallel with the others.
 const (
-	askPatience = 4500 * time.Millisecond // for all of them together
-	askStream   = 1500 * time.Millisecond // by TCP, for what was cut by UDP
-	askPlain    = 2                       // rounds after which it is asked without EDNS: some drop that
+	forwardTimeout  = 4500 * time.Millisecond // across all upstreams
+	tcpQueryTimeout = 1500 * time.Millisecond // for the TCP retry of a truncated response
+	ednsRounds      = 2                       // later rounds omit EDNS, which some upstreams drop
 )
 
-// askAfter is how long one is waited for before the next is asked, in each round: a first
-// answer may take an upstream some time, which asks others itself.
-var askAfter = []time.Duration{500 * time.Millisecond, 800 * time.Millisecond, 1200 * time.Millisecond, askPatience}
+// roundDelays is, for each round, how long to wait for one upstream before querying the next. A
+// first response can be slow, because the upstream has to query other servers.
+var roundDelays = []time.Duration{500 * time.Millisecond, 800 * time.Millisecond, 1200 * time.Millisecond, forwardTimeout}
 
-// askAll asks one upstream after the other until one knows, and then all of them again:
-// first the one that has answered last, so that one that is dead is waited for once.
-// Without an answer, heard tells whether all have said that they have none.
-func (f *forwarder) askAll(q dns.Question) (msg *dns.Msg, heard bool) {
-	all := slices.DeleteFunc(slices.Clone(f.cfg.Upstreams()), func(addr string) bool {
+// queryAll queries the upstreams in turn, for several rounds, until one answers. It starts with the
+// one that answered most recently, so that a dead upstream delays only one query. If there is no
+// answer, responded reports whether every upstream returned a failure, as opposed to timing out.
+func (f *forwarder) queryAll(q dns.Question) (msg *dns.Msg, responded bool) {
+	upstreams := slices.DeleteFunc(slices.Clone(f.cfg.Upstreams()), func(addr string) bool {
 		at, err := netip.ParseAddrPort(addr)
-		return err == nil && at == f.cfg.Addr // that is this one
+		return err == nil && at == f.cfg.Addr // do not forward to this server
 	})
 	f.mu.Lock()
 	last := f.last
 	f.mu.Unlock()
-	if at := slices.Index(all, last); at > 0 {
-		all[0], all[at] = all[at], all[0]
+	if at := slices.Index(upstreams, last); at > 0 {
+		upstreams[0], upstreams[at] = upstreams[at], upstreams[0]
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), askPatience) // whoever asked first may be gone: others wait, too
+	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout) // shared by all waiting clients, so not tied to the first
 	defer cancel()
 	type outcome struct {
 		msg  *dns.Msg
 		addr string
 	}
-	came, refused, pending := make(chan outcome), map[string]bool{}, 0
-	for round, wait := range askAfter {
-		for _, addr := range all {
+	results, refused, pending := make(chan outcome), map[string]bool{}, 0
+	for round, wait := range roundDelays {
+		for _, addr := range upstreams {
 			if refused[addr] {
 				continue
 			}
 			pending++
 			go func() {
-				one := outcome{f.askOne(ctx, q, addr, round < askPlain), addr}
+				res := outcome{f.queryOne(ctx, q, addr, round < ednsRounds), addr}
 				select {
-				case came <- one:
+				case results <- res:
 				case <-ctx.Done():
 				}
 			}()
 			next := time.NewTimer(wait)
-			for waits := true; waits && pending > 0; {
+			for waiting := true; waiting && pending > 0; {
 				select {
 				case <-ctx.Done():
 					next.Stop()
 					return nil, false
 				case <-next.C:
-					waits = false
-				case one := <-came:
+					waiting = false
+				case res := <-results:
 					pending--
-					if answers(one.msg) {
+					if isAnswer(res.msg) {
 						next.Stop()
 						f.mu.Lock()
-						f.last = one.addr
+						f.last = res.addr
 						f.mu.Unlock()
-						return one.msg, true
+						return res.msg, true
 					}
-					refused[one.addr] = refused[one.addr] || one.msg != nil
-					waits = one.addr != addr
+					refused[res.addr] = refused[res.addr] || res.msg != nil
+					waiting = res.addr != addr
 				}
 			}
 			next.Stop()
 		}
 	}
-	return nil, len(refused) == len(all)
+	return nil, len(refused) == len(upstreams)
 }
 
-// answers tells whether an upstream knows, and not only that it cannot tell.
-func answers(msg *dns.Msg) bool {
+// isAnswer reports whether msg is a result, as opposed to SERVFAIL or REFUSED.
+func isAnswer(msg *dns.Msg) bool {
 	return msg != nil && msg.Rcode != dns.RcodeServerFailure && msg.Rcode != dns.RcodeRefused
 }
 
-// askOne asks one upstream; nil: it was not heard. What is too long for UDP is asked for
-// by TCP, and taken as it is from one that has none.
-func (f *forwarder) askOne(ctx context.Context, q dns.Question, addr string, edns bool) *dns.Msg {
+// queryOne queries one upstream and returns nil if it does not respond. A truncated response is
+// retried over TCP, and returned as is if that fails.
+func (f *forwarder) queryOne(ctx context.Context, q dns.Question, addr string, edns bool) *dns.Msg {
 	msg := f.exchange(ctx, q, "udp", addr, edns)
 	if msg != nil && edns && (msg.Rcode == dns.RcodeFormatError || msg.Rcode == dns.RcodeNotImplemented) {
-		edns = false // it is older than that
+		edns = false // the upstream predates EDNS
 		msg = f.exchange(ctx, q, "udp", addr, edns)
 	}
 	if msg == nil || !msg.Truncated {
 		return msg
 	}
-	ctx, cancel := context.WithTimeout(ctx, askStream)
+	ctx, cancel := context.WithTimeout(ctx, tcpQueryTimeout)
 	defer cancel()
-	if whole := f.exchange(ctx, q, "tcp", addr, edns); answers(whole) {
-		return whole
+	if full := f.exchange(ctx, q, "tcp", addr, edns); isAnswer(full) {
+		return full
 	}
 	return msg
 }
@@ -128,18 +128,18 @@ func (f *forwarder) exchange(ctx context.Context, q dns.Question, network, addr 
 		if err != nil {
 			return nil
 		}
-		if msg.Id == req.Id && msg.Response && repeats(msg, q) {
+		if msg.Id == req.Id && msg.Response && matchesQuestion(msg, q) {
 			return msg
 		}
 		if network == "tcp" {
 			return nil
-		} // by UDP anybody may have sent it: the real one may still come
+		} // a UDP packet may be stray or spoofed, so wait for the real response
 	}
 }
 
-// repeats tells whether an answer is one to a question. Who could not read that need not
-// repeat it.
-func repeats(msg *dns.Msg, q dns.Question) bool {
+// matchesQuestion reports whether msg is a response to q. A server that could not parse the query
+// may omit the question.
+func matchesQuestion(msg *dns.Msg, q dns.Question) bool {
 	if len(msg.Question) == 0 {
 		return msg.Rcode == dns.RcodeFormatError || msg.Rcode == dns.RcodeNotImplemented
 	}

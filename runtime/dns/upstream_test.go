@@ -14,17 +14,16 @@ import (
 	"github.com/miekg/dns"
 )
 
-// A datagrams is one end of a pipe that keeps messages apart.
-type datagrams struct{ net.Conn }
+// packetPipe makes one end of a net.Pipe look like a packet connection.
+type packetPipe struct{ net.Conn }
 
-func (d datagrams) ReadFrom(b []byte) (int, net.Addr, error) {
+func (d packetPipe) ReadFrom(b []byte) (int, net.Addr, error) {
 	n, err := d.Read(b)
 	return n, nil, err
 }
-func (d datagrams) WriteTo(b []byte, _ net.Addr) (int, error) { return d.Write(b) }
+func (d packetPipe) WriteTo(b []byte, _ net.Addr) (int, error) { return d.Write(b) }
 
-// resolver is a server with one upstream, which hears questions by UDP alone, and may lose
-// them: nil is no answer.
+// resolver returns a Server with one UDP-only upstream. If answer returns nil, the query is lost.
 func resolver(answer func(req *dns.Msg) *dns.Msg) *Server {
 	return New(Config{
 		Domain: "cluster.local", Upstreams: func() []string { return []string{"192.0.2.53:53"} },
@@ -43,17 +42,17 @@ func resolver(answer func(req *dns.Msg) *dns.Msg) *Server {
 				}
 				if out := answer(req); out != nil {
 					if wire, err := out.Pack(); err == nil {
-						_, _ = theirs.Write(wire) // who has gone needs none
+						_, _ = theirs.Write(wire) // the client may have given up
 					}
 				}
-				_, _ = theirs.Read(b) // until it is closed: a datagram ends nothing
+				_, _ = theirs.Read(b) // wait for the client to close; UDP has no EOF
 			}()
-			return datagrams{ours}, nil
+			return packetPipe{ours}, nil
 		},
 	})
 }
 
-func asks(s *Server, name string) *dns.Msg {
+func queryA(s *Server, name string) *dns.Msg {
 	req := new(dns.Msg)
 	req.SetQuestion(name, dns.TypeA)
 	return s.answer(netip.MustParseAddr("10.64.0.1"), req)
@@ -63,16 +62,16 @@ func TestALostDatagramFailsNothing(t *testing.T) {
 	for lost := range 4 {
 		t.Run(fmt.Sprint(lost, " lost"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var asked atomic.Int64
+				var queries atomic.Int64
 				s := resolver(func(req *dns.Msg) *dns.Msg {
-					if asked.Add(1) <= int64(lost) {
+					if queries.Add(1) <= int64(lost) {
 						return nil
 					}
-					return anAddress(req)
+					return replyWithA(req)
 				})
-				began := time.Now()
-				if m := asks(s, "example.com."); len(m.Answer) != 1 || time.Since(began) >= 5*time.Second {
-					t.Errorf("after %v: %v", time.Since(began), m)
+				start := time.Now()
+				if m := queryA(s, "example.com."); len(m.Answer) != 1 || time.Since(start) >= 5*time.Second {
+					t.Errorf("after %v: %v", time.Since(start), m)
 				}
 				synctest.Wait()
 			})
@@ -82,29 +81,29 @@ func TestALostDatagramFailsNothing(t *testing.T) {
 
 func TestThatNobodyWasHeardIsNotRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var silent, knows atomic.Bool
+		var silent, healthy atomic.Bool
 		silent.Store(true)
 		s := resolver(func(req *dns.Msg) *dns.Msg {
 			switch {
 			case silent.Load():
 				return nil
-			case knows.Load():
-				return anAddress(req)
+			case healthy.Load():
+				return replyWithA(req)
 			}
 			return new(dns.Msg).SetRcode(req, dns.RcodeServerFailure)
 		})
-		if m := asks(s, "example.com."); m.Rcode != dns.RcodeServerFailure {
-			t.Errorf("with a silent upstream: %v", m)
+		if m := queryA(s, "example.com."); m.Rcode != dns.RcodeServerFailure {
+			t.Errorf("silent upstream: %v", m)
 		}
 		silent.Store(false)
-		knows.Store(true)
-		if m := asks(s, "example.com."); len(m.Answer) != 1 {
-			t.Errorf("once it answers: %v", m)
+		healthy.Store(true)
+		if m := queryA(s, "example.com."); len(m.Answer) != 1 {
+			t.Errorf("after the upstream recovered: %v", m)
 		}
-		knows.Store(false)
-		began := time.Now()
-		if m := asks(s, "example.org."); m.Rcode != dns.RcodeServerFailure || time.Since(began) > 0 {
-			t.Errorf("one that cannot tell was waited for %v: %v", time.Since(began), m)
+		healthy.Store(false)
+		start := time.Now()
+		if m := queryA(s, "example.org."); m.Rcode != dns.RcodeServerFailure || time.Since(start) > 0 {
+			t.Errorf("SERVFAIL from the upstream took %v: %v", time.Since(start), m)
 		}
 		synctest.Wait()
 	})
@@ -112,14 +111,14 @@ func TestThatNobodyWasHeardIsNotRemembered(t *testing.T) {
 
 func TestOldUpstreamsWork(t *testing.T) {
 	for name, refuse := range map[string]func(req *dns.Msg) *dns.Msg{
-		"EDNS is an error": func(req *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(req, dns.RcodeFormatError) },
-		"EDNS is an error, and the question is not repeated": func(req *dns.Msg) *dns.Msg {
+		"FORMERR": func(req *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(req, dns.RcodeFormatError) },
+		"FORMERR without question": func(req *dns.Msg) *dns.Msg {
 			out := new(dns.Msg).SetRcode(req, dns.RcodeFormatError)
 			out.Question = nil
 			return out
 		},
-		"EDNS is not implemented": func(req *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(req, dns.RcodeNotImplemented) },
-		"EDNS is dropped":         func(*dns.Msg) *dns.Msg { return nil },
+		"NOTIMP":  func(req *dns.Msg) *dns.Msg { return new(dns.Msg).SetRcode(req, dns.RcodeNotImplemented) },
+		"dropped": func(*dns.Msg) *dns.Msg { return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -127,9 +126,9 @@ func TestOldUpstreamsWork(t *testing.T) {
 					if req.IsEdns0() != nil {
 						return refuse(req)
 					}
-					return anAddress(req)
+					return replyWithA(req)
 				})
-				if m := asks(s, "example.com."); len(m.Answer) != 1 {
+				if m := queryA(s, "example.com."); len(m.Answer) != 1 {
 					t.Errorf("got %v", m)
 				}
 				synctest.Wait()
@@ -140,14 +139,14 @@ func TestOldUpstreamsWork(t *testing.T) {
 
 func TestWhatWasCutIsPassedOnWhereThereIsNoTCP(t *testing.T) {
 	up := upstream(t, func(req *dns.Msg) *dns.Msg {
-		out := anAddress(req)
+		out := replyWithA(req)
 		out.Truncated = true
 		return out
 	})
 	_, addr := start(t, Config{Upstreams: func() []string { return []string{up} }})
-	for network, cut := range map[string]bool{"udp": true, "tcp": false} {
-		if m := ask(t, network, addr, "example.com.", dns.TypeA); len(m.Answer) != 1 || m.Truncated != cut {
-			t.Errorf("by %s: %v", network, m)
+	for network, truncated := range map[string]bool{"udp": true, "tcp": false} {
+		if m := query(t, network, addr, "example.com.", dns.TypeA); len(m.Answer) != 1 || m.Truncated != truncated {
+			t.Errorf("over %s: %v", network, m)
 		}
 	}
 }
@@ -157,19 +156,19 @@ func TestADomainIsNotHiddenByAServiceOfItsName(t *testing.T) {
 	outside.Store(true)
 	up := upstream(t, func(req *dns.Msg) *dns.Msg {
 		if outside.Load() {
-			return anAddress(req)
+			return replyWithA(req)
 		}
 		return new(dns.Msg).SetRcode(req, dns.RcodeServerFailure)
 	})
 	s := New(Config{Domain: "cluster.local", Upstreams: func() []string { return []string{up} }})
 	s.Set(entries())
-	if m := asks(s, "web.default."); len(m.Answer) != 1 {
-		t.Errorf("a domain that is there: %v", m)
+	if m := queryA(s, "web.default."); len(m.Answer) != 1 {
+		t.Errorf("existing public domain: %v", m)
 	}
 	outside.Store(false)
-	for _, name := range []string{"db.shop.", "db.shop.svc.", "web."} { // who asks gets no failure for it
-		if m := asks(s, name); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 || m.Ns[0].Header().Rrtype != dns.TypeSOA {
-			t.Errorf("%s, which nobody outside knows: %v", name, m)
+	for _, name := range []string{"db.shop.", "db.shop.svc.", "web."} { // NXDOMAIN instead of SERVFAIL
+		if m := queryA(s, name); m.Rcode != dns.RcodeNameError || len(m.Ns) != 1 || m.Ns[0].Header().Rrtype != dns.TypeSOA {
+			t.Errorf("%s with a failing upstream: %v", name, m)
 		}
 	}
 }

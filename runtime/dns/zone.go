@@ -1,5 +1,5 @@
-// Package dns owns names: it answers for those of the cluster from what it was
-// told, and forwards the others. What names there are is for others to say.
+// Package dns implements the cluster DNS server. It answers queries for cluster names from the
+// entries that its caller provides, and forwards all other queries.
 package dns
 
 import (
@@ -13,32 +13,32 @@ import (
 	"github.com/miekg/dns"
 )
 
-// An Entry is what is known of one owner of names.
+// Entry holds the DNS names of one owner, such as a Service.
 type Entry struct {
-	Name  string       // below the domain: "web.default.svc"
-	Also  []string     // further names that lead where Name does, unless an entry has them as its own
-	Addrs []netip.Addr // of Name
-	Ports []Port       // of Name
-	Hosts []Host       // below Name
-	Alias string       // in place of all else: another name, of anywhere
+	Name  string       // relative to the domain: "web.default.svc"
+	Also  []string     // extra names for Name; another entry's Name takes precedence
+	Addrs []netip.Addr // records for Name
+	Ports []Port       // records for Name
+	Hosts []Host       // subdomains of Name
+	Alias string       // CNAME target in any domain; replaces the other records
 	Scope *Scope       // its names on Compose networks; nil if it is on none
 }
 
-// A Host is one of several below a Name.
+// Host is a subdomain of an Entry's Name.
 type Host struct {
-	Name  string // "" : it goes by its address, "10-64-1-5"
+	Name  string // if empty, derived from the address: "10-64-1-5"
 	Addr  netip.Addr
 	Ports []Port
 }
 
-// A Port is found by its name and protocol.
+// Port is published as an SRV record under its name and protocol.
 type Port struct {
-	Name     string // "" : by none
+	Name     string // empty for an unnamed port
 	Protocol string // "tcp" or "udp"
 	Number   uint16
 }
 
-// records are those of one name.
+// records holds the records of one name.
 type records struct {
 	addrs    []netip.Addr
 	services []service
@@ -46,28 +46,28 @@ type records struct {
 	scoped   bool // the entry has a Scope
 }
 
-// A service is a place where a port is.
+// service is the target of an SRV record.
 type service struct {
 	target string
 	port   uint16
 	addr   netip.Addr
 }
 
-// A zone is what names there are. Names are lower-case, and end with a dot.
+// zone holds the cluster's names. Names are lower case and end with a dot.
 type zone struct {
 	domain string // "cluster.local."
 
-	mu      sync.RWMutex
-	entries map[string]Entry
-	names   map[string]*records
-	also    map[string][]string    // by a further name: the names that it may stand for, in their order
-	above   map[string]int         // how many names are below one, which is there because of them
-	reverse map[netip.Addr][]owned // in the order of their owners: the first is told
-	scopes  scopes
+	mu          sync.RWMutex
+	entries     map[string]Entry
+	names       map[string]*records
+	extraNames  map[string][]string        // extra name to the sorted names that it may stand for
+	descendants map[string]int             // number of names below each ancestor, which exists because of them
+	reverse     map[netip.Addr][]ownedName // sorted by owner; the first is served
+	scopes      scopes
 }
 
-// An owned is the name of an address, and whose it is.
-type owned struct{ key, name string }
+// ownedName is the name of an address with the key of its owner.
+type ownedName struct{ key, name string }
 
 func newZone(domain string) *zone {
 	z := &zone{domain: dns.CanonicalName(domain)}
@@ -76,9 +76,9 @@ func newZone(domain string) *zone {
 }
 
 func (z *zone) clear() {
-	z.entries, z.names, z.above, z.reverse = map[string]Entry{}, map[string]*records{}, map[string]int{}, map[netip.Addr][]owned{}
-	z.also, z.scopes = map[string][]string{}, scopes{}
-	z.above[z.domain]++
+	z.entries, z.names, z.descendants, z.reverse = map[string]Entry{}, map[string]*records{}, map[string]int{}, map[netip.Addr][]ownedName{}
+	z.extraNames, z.scopes = map[string][]string{}, scopes{}
+	z.descendants[z.domain]++
 }
 
 func (z *zone) set(all map[string]Entry) {
@@ -90,10 +90,10 @@ func (z *zone) set(all map[string]Entry) {
 	}
 }
 
-func (z *zone) apply(put map[string]Entry, gone []string) {
+func (z *zone) apply(put map[string]Entry, deleted []string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	for _, key := range gone {
+	for _, key := range deleted {
 		z.remove(key)
 	}
 	for key := range put {
@@ -104,35 +104,35 @@ func (z *zone) apply(put map[string]Entry, gone []string) {
 	}
 }
 
-// expand works out the records of an entry.
+// expand returns the forward and reverse records of an entry.
 func (z *zone) expand(e Entry) (names map[string]*records, reverse map[netip.Addr]string) {
 	own := dns.CanonicalName(e.Name + "." + z.domain)
 	names, reverse = map[string]*records{}, map[netip.Addr]string{}
-	at := func(name string) *records {
+	recordsFor := func(name string) *records {
 		if names[name] == nil {
 			names[name] = &records{}
 		}
 		return names[name]
 	}
 	if e.Alias != "" {
-		at(own).alias = dns.CanonicalName(e.Alias)
+		recordsFor(own).alias = dns.CanonicalName(e.Alias)
 		return names, reverse
 	}
-	at(own).addrs, at(own).scoped = e.Addrs, e.Scope != nil
-	place := func(p Port, target string, addr netip.Addr) {
+	recordsFor(own).addrs, recordsFor(own).scoped = e.Addrs, e.Scope != nil
+	addSRV := func(p Port, target string, addr netip.Addr) {
 		s := service{target, p.Number, addr}
-		at(own).services = append(at(own).services, s)
+		recordsFor(own).services = append(recordsFor(own).services, s)
 		if p.Name != "" {
 			name := "_" + strings.ToLower(p.Name) + "._" + p.Protocol + "." + own
-			at(name).services = append(at(name).services, s)
+			recordsFor(name).services = append(recordsFor(name).services, s)
 		}
 	}
 	for _, p := range e.Ports {
 		for _, addr := range e.Addrs {
-			place(p, own, addr)
+			addSRV(p, own, addr)
 		}
 	}
-	for _, addr := range e.Addrs { // which a host may have, too, and then goes by
+	for _, addr := range e.Addrs { // a Host with the same address overrides this below
 		reverse[addr] = own
 	}
 	for _, h := range e.Hosts {
@@ -141,34 +141,34 @@ func (z *zone) expand(e Entry) (names map[string]*records, reverse map[netip.Add
 			label = strings.ReplaceAll(h.Addr.String(), ".", "-")
 		}
 		host := label + "." + own
-		at(host).addrs = append(at(host).addrs, h.Addr)
+		recordsFor(host).addrs = append(recordsFor(host).addrs, h.Addr)
 		reverse[h.Addr] = host
 		for _, p := range h.Ports {
-			place(p, host, h.Addr)
+			addSRV(p, host, h.Addr)
 		}
 	}
 	return names, reverse
 }
 
-// put and remove are called with mu held.
+// put adds an entry. Callers of put and remove must hold mu.
 func (z *zone) put(key string, e Entry) {
 	z.entries[key] = e
 	z.scopes.put(e.Scope)
 	names, reverse := z.expand(e)
 	for name, r := range names {
 		if z.names[name] == nil {
-			z.climb(name, 1)
+			z.countAncestors(name, 1)
 		}
 		z.names[name] = r
 	}
 	for _, name := range e.Also {
-		list := append(z.also[z.full(name)], z.full(e.Name))
-		slices.Sort(list) // each node gives the same answer
-		z.also[z.full(name)] = list
+		list := append(z.extraNames[z.fqdn(name)], z.fqdn(e.Name))
+		slices.Sort(list) // so that every node gives the same answer
+		z.extraNames[z.fqdn(name)] = list
 	}
 	for addr, name := range reverse {
-		list := append(z.reverse[addr], owned{key, name})
-		slices.SortFunc(list, func(a, b owned) int { return strings.Compare(a.key, b.key) })
+		list := append(z.reverse[addr], ownedName{key, name})
+		slices.SortFunc(list, func(a, b ownedName) int { return strings.Compare(a.key, b.key) })
 		z.reverse[addr] = list
 	}
 }
@@ -184,86 +184,88 @@ func (z *zone) remove(key string) {
 	for name := range names {
 		if z.names[name] != nil {
 			delete(z.names, name)
-			z.climb(name, -1)
+			z.countAncestors(name, -1)
 		}
 	}
 	for _, name := range old.Also {
-		list := z.also[z.full(name)]
-		if at := slices.Index(list, z.full(old.Name)); at >= 0 {
+		list := z.extraNames[z.fqdn(name)]
+		if at := slices.Index(list, z.fqdn(old.Name)); at >= 0 {
 			list = slices.Delete(list, at, at+1)
 		}
-		if z.also[z.full(name)] = list; len(list) == 0 {
-			delete(z.also, z.full(name))
+		if z.extraNames[z.fqdn(name)] = list; len(list) == 0 {
+			delete(z.extraNames, z.fqdn(name))
 		}
 	}
 	for addr := range reverse {
-		if z.reverse[addr] = slices.DeleteFunc(z.reverse[addr], func(o owned) bool { return o.key == key }); len(z.reverse[addr]) == 0 {
+		if z.reverse[addr] = slices.DeleteFunc(z.reverse[addr], func(o ownedName) bool { return o.key == key }); len(z.reverse[addr]) == 0 {
 			delete(z.reverse, addr)
 		}
 	}
 }
 
-// full is a name below the domain as it is asked for.
-func (z *zone) full(name string) string { return dns.CanonicalName(name + "." + z.domain) }
+// fqdn returns the canonical form of a name that is relative to the domain.
+func (z *zone) fqdn(name string) string { return dns.CanonicalName(name + "." + z.domain) }
 
-// find returns the records of a name, or else those of the one that it stands for.
-func (z *zone) find(name string) (r *records, there bool) {
-	if r, there = z.names[name]; !there && len(z.also[name]) > 0 {
-		r, there = z.names[z.also[name][0]]
+// find returns the records of name or, if it is an extra name, of the name that it stands for.
+func (z *zone) find(name string) (r *records, found bool) {
+	if r, found = z.names[name]; !found && len(z.extraNames[name]) > 0 {
+		r, found = z.names[z.extraNames[name][0]]
 	}
-	return r, there
+	return r, found
 }
 
-// beside returns the whole name of what one label means to an asker: a Service of the namespace in
-// which a Service has the asker's address. Most resolvers add the namespace themselves; those of
-// proxies do not. It is "" where there is none.
-func (z *zone) beside(asker netip.Addr, label string) string {
+// expandLabel resolves a single label to a Service in the client's namespace and returns its full
+// name, or "" if there is none. The namespace is that of a Service that lists the client's address.
+// Most resolvers append the namespace themselves, but those in proxies do not.
+func (z *zone) expandLabel(src netip.Addr, label string) string {
 	if dns.CountLabel(label) != 1 {
 		return ""
 	}
 	z.mu.RLock()
 	defer z.mu.RUnlock()
-	end := ".svc." + z.domain
-	for _, own := range z.reverse[asker] {
-		within, ok := strings.CutSuffix(own.name, end)
+	suffix := ".svc." + z.domain
+	for _, own := range z.reverse[src] {
+		prefix, ok := strings.CutSuffix(own.name, suffix)
 		if !ok {
 			continue
 		}
-		name := label + within[strings.LastIndexByte(within, '.')+1:] + end
-		if _, there := z.find(name); there {
+		name := label + prefix[strings.LastIndexByte(prefix, '.')+1:] + suffix
+		if _, found := z.find(name); found {
 			return name
 		}
 	}
 	return ""
 }
 
-// climb counts a name for all that it is below.
-func (z *zone) climb(name string, by int) {
+// countAncestors adds delta to the descendant count of every ancestor of name.
+func (z *zone) countAncestors(name string, delta int) {
 	for {
 		_, parent, ok := strings.Cut(name, ".")
 		if !ok || parent == "" || parent == z.domain {
 			return
 		}
-		if z.above[parent] += by; z.above[parent] == 0 {
-			delete(z.above, parent)
+		if z.descendants[parent] += delta; z.descendants[parent] == 0 {
+			delete(z.descendants, parent)
 		}
 		name = parent
 	}
 }
 
-// within tells whether a name is the zone's to answer.
-func (z *zone) within(name string) bool {
+// contains reports whether name is in the zone.
+func (z *zone) contains(name string) bool {
 	return name == z.domain || strings.HasSuffix(name, "."+z.domain)
 }
 
-// short tells whether an address is asked for by a name of the cluster without its end,
-// and whether it can be nothing else. Resolvers do so last, when none of the domains to
-// search had an address. Nobody else is asked then: who has no answer would turn "there is
-// none" into a failure. A single label is always taken for such a name, as no domain of one
-// has addresses. Where the cluster's own name has an address a resolver would have found it:
-// who asks for shop.dev means the domain.
-func (z *zone) short(name string, kind uint16) (short, only bool) {
-	if kind != dns.TypeA && kind != dns.TypeAAAA {
+// isShortName reports whether an address query is for a cluster name without its domain (short),
+// and whether it cannot be anything else (only). Resolvers send such a query last, after no search
+// domain has produced an address. If only is true, the query must not be forwarded, because an
+// unresponsive upstream would turn NXDOMAIN into a failure.
+//
+// A single label always counts as such a name, since top-level domains have no addresses. If the
+// full cluster name has an address, the resolver would already have found it, so a query for
+// shop.dev means the public domain.
+func (z *zone) isShortName(name string, qtype uint16) (short, only bool) {
+	if qtype != dns.TypeA && qtype != dns.TypeAAAA {
 		return false, false
 	}
 	if dns.CountLabel(name) == 1 {
@@ -271,54 +273,55 @@ func (z *zone) short(name string, kind uint16) (short, only bool) {
 	}
 	z.mu.RLock()
 	defer z.mu.RUnlock()
-	for _, end := range []string{"svc.", ""} {
-		if r := z.names[name+end+z.domain]; r != nil {
+	for _, suffix := range []string{"svc.", ""} {
+		if r := z.names[name+suffix+z.domain]; r != nil {
 			return true, len(r.addrs) == 0 && r.alias == ""
 		}
 	}
 	return false, false
 }
 
-// nothing goes with the answer that there is no such name in any zone of ours.
-func (z *zone) nothing(ttl uint32) dns.RR {
+// rootSOA returns the SOA record for a negative response that belongs to none of the server's
+// zones.
+func (z *zone) rootSOA(ttl uint32) dns.RR {
 	out := soa(z.domain, ttl)
 	out.Header().Name = "."
 	return out
 }
 
-// An answer is what is known of a question.
+// answer is the result of a zone lookup.
 type answer struct {
 	rcode  int
 	rrs    []dns.RR
 	extra  []dns.RR
-	follow string // an alias that leads out of the zone
+	follow string // CNAME target that the caller must resolve
 }
 
-// lookup answers for a name within. ttl is in seconds, pods tells which addresses
-// Pods may have.
+// lookup answers a query for a name in the zone. ttl is in seconds, and pods is the Pod address
+// range.
 func (z *zone) lookup(q dns.Question, ttl uint32, pods netip.Prefix) answer {
 	name := strings.ToLower(q.Name)
 	z.mu.RLock()
 	defer z.mu.RUnlock()
-	r, there := z.find(name)
-	if !there {
+	r, found := z.find(name)
+	if !found {
 		switch {
 		case name == z.domain && q.Qtype == dns.TypeSOA:
 			return answer{rrs: []dns.RR{soa(z.domain, ttl)}}
 		case name == z.domain && q.Qtype == dns.TypeNS:
-			return answer{rrs: []dns.RR{&dns.NS{Hdr: head(q.Name, dns.TypeNS, ttl), Ns: "ns.dns." + z.domain}}}
-		case z.above[name] > 0:
+			return answer{rrs: []dns.RR{&dns.NS{Hdr: rrHeader(q.Name, dns.TypeNS, ttl), Ns: "ns.dns." + z.domain}}}
+		case z.descendants[name] > 0:
 			return answer{}
 		case name == "dns-version."+z.domain:
 			if q.Qtype == dns.TypeTXT {
-				return answer{rrs: []dns.RR{&dns.TXT{Hdr: head(q.Name, dns.TypeTXT, ttl), Txt: []string{"1.1.0"}}}}
+				return answer{rrs: []dns.RR{&dns.TXT{Hdr: rrHeader(q.Name, dns.TypeTXT, ttl), Txt: []string{"1.1.0"}}}}
 			}
 			return answer{}
 		}
 		return z.podAddress(name, q, ttl, pods)
 	}
 	if r.alias != "" {
-		out := answer{rrs: []dns.RR{&dns.CNAME{Hdr: head(q.Name, dns.TypeCNAME, ttl), Target: r.alias}}}
+		out := answer{rrs: []dns.RR{&dns.CNAME{Hdr: rrHeader(q.Name, dns.TypeCNAME, ttl), Target: r.alias}}}
 		if q.Qtype != dns.TypeCNAME {
 			out.follow = r.alias
 		}
@@ -329,32 +332,32 @@ func (z *zone) lookup(q dns.Question, ttl uint32, pods netip.Prefix) answer {
 	case dns.TypeA:
 		for _, a := range r.addrs {
 			if a.Is4() {
-				out.rrs = append(out.rrs, &dns.A{Hdr: head(q.Name, dns.TypeA, ttl), A: a.AsSlice()})
+				out.rrs = append(out.rrs, &dns.A{Hdr: rrHeader(q.Name, dns.TypeA, ttl), A: a.AsSlice()})
 			}
 		}
 	case dns.TypeAAAA:
 		for _, a := range r.addrs {
 			if a.Is6() {
-				out.rrs = append(out.rrs, &dns.AAAA{Hdr: head(q.Name, dns.TypeAAAA, ttl), AAAA: a.AsSlice()})
+				out.rrs = append(out.rrs, &dns.AAAA{Hdr: rrHeader(q.Name, dns.TypeAAAA, ttl), AAAA: a.AsSlice()})
 			}
 		}
 	case dns.TypeSRV:
-		told := map[string]bool{}
+		seen := map[string]bool{}
 		for _, s := range r.services {
-			out.rrs = append(out.rrs, &dns.SRV{Hdr: head(q.Name, dns.TypeSRV, ttl), Weight: 100, Port: s.port, Target: s.target})
-			if s.addr.Is4() && !told[s.target] {
-				told[s.target] = true
-				out.extra = append(out.extra, &dns.A{Hdr: head(s.target, dns.TypeA, ttl), A: s.addr.AsSlice()})
+			out.rrs = append(out.rrs, &dns.SRV{Hdr: rrHeader(q.Name, dns.TypeSRV, ttl), Weight: 100, Port: s.port, Target: s.target})
+			if s.addr.Is4() && !seen[s.target] {
+				seen[s.target] = true
+				out.extra = append(out.extra, &dns.A{Hdr: rrHeader(s.target, dns.TypeA, ttl), A: s.addr.AsSlice()})
 			}
 		}
-	case dns.TypeANY: // RFC 8482: one is enough
-		out.rrs = []dns.RR{&dns.HINFO{Hdr: head(q.Name, dns.TypeHINFO, ttl), Cpu: "RFC8482"}}
+	case dns.TypeANY: // RFC 8482: one record is enough
+		out.rrs = []dns.RR{&dns.HINFO{Hdr: rrHeader(q.Name, dns.TypeHINFO, ttl), Cpu: "RFC8482"}}
 	}
 	rand.Shuffle(len(out.rrs), func(i, j int) { out.rrs[i], out.rrs[j] = out.rrs[j], out.rrs[i] })
 	return out
 }
 
-// podAddress answers for 10-64-1-5.default.pod: the address is in the name.
+// podAddress answers for names like 10-64-1-5.default.pod, which encode their address.
 func (z *zone) podAddress(name string, q dns.Question, ttl uint32, pods netip.Prefix) answer {
 	base := "pod." + z.domain
 	if name == base || strings.HasSuffix(name, "."+base) && strings.Count(strings.TrimSuffix(name, "."+base), ".") == 0 {
@@ -372,10 +375,10 @@ func (z *zone) podAddress(name string, q dns.Question, ttl uint32, pods netip.Pr
 	if q.Qtype != dns.TypeA {
 		return answer{}
 	}
-	return answer{rrs: []dns.RR{&dns.A{Hdr: head(q.Name, dns.TypeA, ttl), A: addr.AsSlice()}}}
+	return answer{rrs: []dns.RR{&dns.A{Hdr: rrHeader(q.Name, dns.TypeA, ttl), A: addr.AsSlice()}}}
 }
 
-// pointer answers for the name of an address, "5.1.64.10.in-addr.arpa.".
+// pointer returns the target of the PTR record for addr.
 func (z *zone) pointer(addr netip.Addr) (string, bool) {
 	z.mu.RLock()
 	defer z.mu.RUnlock()
@@ -386,28 +389,26 @@ func (z *zone) pointer(addr netip.Addr) (string, bool) {
 	return list[0].name, true
 }
 
-// soa begins a zone of ours; with an answer that has nothing it says for how long that
-// holds (RFC 2308).
+// soa returns the SOA record of a zone. In a negative response it sets the cache time (RFC 2308).
 func soa(zone string, ttl uint32) dns.RR {
 	return &dns.SOA{
-		Hdr: head(zone, dns.TypeSOA, ttl), Ns: "ns.dns." + zone, Mbox: "hostmaster." + zone,
+		Hdr: rrHeader(zone, dns.TypeSOA, ttl), Ns: "ns.dns." + zone, Mbox: "hostmaster." + zone,
 		Serial: 1, Refresh: 7200, Retry: 1800, Expire: 86400, Minttl: ttl,
 	}
 }
 
-// reverseZone is the zone of ours that has the name of an address: the sixteen bits
-// that it begins with.
+// reverseZone returns the /16 reverse zone that contains addr.
 func reverseZone(addr netip.Addr) string {
 	b := addr.As4()
 	return strconv.Itoa(int(b[1])) + "." + strconv.Itoa(int(b[0])) + ".in-addr.arpa."
 }
 
-func head(name string, kind uint16, ttl uint32) dns.RR_Header {
-	return dns.RR_Header{Name: name, Rrtype: kind, Class: dns.ClassINET, Ttl: ttl}
+func rrHeader(name string, qtype uint16, ttl uint32) dns.RR_Header {
+	return dns.RR_Header{Name: name, Rrtype: qtype, Class: dns.ClassINET, Ttl: ttl}
 }
 
-// reversed reads the address out of a name of the reverse zone.
-func reversed(name string) (netip.Addr, bool) {
+// parseReverseName returns the address that an in-addr.arpa name encodes.
+func parseReverseName(name string) (netip.Addr, bool) {
 	name, ok := strings.CutSuffix(strings.ToLower(name), ".in-addr.arpa.")
 	parts := strings.Split(name, ".")
 	if !ok || len(parts) != 4 {
