@@ -9,18 +9,18 @@ import (
 	"github.com/google/nftables"
 )
 
-// A chain is a chain of nftables or of the legacy iptables.
+// chain is an nftables or legacy iptables chain.
 type chain struct {
 	family, table, name string
 	legacy              bool
 	hook                hook
-	drops               bool // by policy
+	drops               bool // its policy is drop
 }
 
 type hook int
 
 const (
-	otherHook hook = iota // or none
+	otherHook hook = iota // or no hook
 	inputHook
 	forwardHook
 )
@@ -37,7 +37,8 @@ func Detect(own string) (Host, error) {
 // plainName matches names that are safe in a shell command without quotes.
 var plainName = regexp.MustCompile(`^[\w.-]+$`)
 
-// nftablesChains lists the chains that IPv4 packets pass, without base chains that do nothing.
+// nftablesChains lists the chains that IPv4 packets pass through, except base chains that have no
+// effect.
 func nftablesChains(own string) ([]chain, error) {
 	conn, err := nftables.New()
 	if err != nil {
@@ -50,21 +51,21 @@ func nftablesChains(own string) ([]chain, error) {
 	families := map[nftables.TableFamily]string{nftables.TableFamilyIPv4: "ip", nftables.TableFamilyINet: "inet"}
 	var out []chain
 	for _, c := range all {
-		one := chain{family: families[c.Table.Family], table: c.Table.Name, name: c.Name}
-		if one.family == "" || one.table == own || !plainName.MatchString(one.table+one.name) {
+		ch := chain{family: families[c.Table.Family], table: c.Table.Name, name: c.Name}
+		if ch.family == "" || ch.table == own || !plainName.MatchString(ch.table+ch.name) {
 			continue
 		}
 		if c.Hooknum != nil && c.Type == nftables.ChainTypeFilter {
-			one.hook = map[nftables.ChainHook]hook{*nftables.ChainHookInput: inputHook, *nftables.ChainHookForward: forwardHook}[*c.Hooknum]
-			one.drops = c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
+			ch.hook = map[nftables.ChainHook]hook{*nftables.ChainHookInput: inputHook, *nftables.ChainHookForward: forwardHook}[*c.Hooknum]
+			ch.drops = c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
 		}
-		if one.hook != otherHook && !one.drops {
+		if ch.hook != otherHook && !ch.drops {
 			// The library cannot decode every rule, so an error means that there may be some.
 			if rules, err := conn.GetRules(c.Table, c); err == nil && len(rules) == 0 {
 				continue
 			}
 		}
-		out = append(out, one)
+		out = append(out, ch)
 	}
 	return out, nil
 }
@@ -77,7 +78,7 @@ func filtersAt(h hook, chains []chain) []Filter {
 		if c.hook != h {
 			continue
 		}
-		f, list := filterOf(c, chains), &lenient
+		f, list := identifyFilter(c, chains), &lenient
 		if c.drops || f.Manager == Firewalld { // its last rule rejects
 			list = &strict
 		}
@@ -91,8 +92,8 @@ func filtersAt(h hook, chains []chain) []Filter {
 	return lenient
 }
 
-// filterOf identifies the manager of a base chain by the other chains in its table.
-func filterOf(base chain, chains []chain) Filter {
+// identifyFilter identifies the manager of a base chain by the other chains in its table.
+func identifyFilter(base chain, chains []chain) Filter {
 	has := func(name string) bool {
 		return slices.ContainsFunc(chains, func(c chain) bool {
 			return c.name == name && c.table == base.table && c.family == base.family && c.legacy == base.legacy

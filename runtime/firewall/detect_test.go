@@ -44,7 +44,7 @@ func TestDetect(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			runtime.LockOSThread() // never unlocked: the thread ends with the test
+			runtime.LockOSThread() // never unlocked: the thread exits with the test
 			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 				t.Fatal(err)
 			}

@@ -1,7 +1,7 @@
 // Package firewall finds the packet filters that other programs have installed on this host, and
-// returns the commands that let the cluster's traffic through them. It changes nothing: in netfilter
-// an "accept" in one table does not override a "drop" in another, and rules that are added behind
-// the owner's back are lost at its next reload.
+// returns the commands that let the cluster's traffic through them. It changes nothing itself: in
+// netfilter an "accept" in one table does not override a "drop" in another, and rules added without
+// the filter's manager are lost at its next reload.
 package firewall
 
 import (
@@ -35,7 +35,8 @@ type Host struct {
 	Forward []Filter // for packets of Pods to anywhere else
 }
 
-// A Fix lets some traffic through. It is empty if no filter is on the traffic's path.
+// A Fix holds the commands that allow some traffic. It is empty if no filter is on the traffic's
+// path.
 type Fix struct {
 	Managers []Manager
 	Commands []string // for a root shell
@@ -61,7 +62,7 @@ func (h Host) AllowForwarding(pods netip.Prefix) Fix {
 	})
 }
 
-// AllowDNS returns the fix for Pods' queries to the resolver on this host, by UDP and TCP.
+// AllowDNS returns the fix for Pods' UDP and TCP queries to the resolver on this host.
 func (h Host) AllowDNS(pods netip.Prefix, resolver netip.Addr) Fix {
 	return fix(h.Input, func(f Filter) []string {
 		switch f.Manager {

@@ -40,7 +40,7 @@ const (
 	verdictDrop = 0xffffffff // -NF_DROP - 1
 )
 
-// legacyChains lists the chains of the legacy iptables' table "filter", if it is in use.
+// legacyChains lists the chains of the legacy iptables "filter" table, if it is in use.
 func legacyChains() ([]chain, error) {
 	// Querying a table that is not listed here would create it.
 	names, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
@@ -78,7 +78,8 @@ func queryFilterTable(fd, option int, buf []byte) error {
 	return nil
 }
 
-// parseLegacy returns the user-defined chains of a table, and INPUT and FORWARD unless they do nothing.
+// parseLegacy returns the user-defined chains of a table, plus INPUT and FORWARD unless they have
+// no effect.
 func parseLegacy(info [infoLen]byte, rules []byte) []chain {
 	var out []chain
 	for at := 0; at+entryLen <= len(rules); {
