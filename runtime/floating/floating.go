@@ -1,7 +1,7 @@
-// Package floating owns what this machine does with addresses that move between machines: it
-// has one for as long as it may, and tells its neighbours where that is. The kernel itself
-// stops telling where an address is whose time is up, and takes it away soon after, so none
-// stays longer because a program has ended or hangs. Who may have which address, and when, is for others to say.
+// Package floating manages floating IP addresses on this host. It assigns an address for as long as
+// the caller keeps renewing it, and announces it to neighbors with ARP. When the renewals stop, the
+// kernel itself stops answering ARP for the address and soon deletes it, so an agent that exits or
+// hangs cannot keep an address. The caller decides which node holds which address.
 package floating
 
 import (
@@ -16,83 +16,83 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lifetime is how long neighbours are told that an address is here after it was last held.
+// Lifetime is how long the host answers ARP for an address after the last call to Hold.
 const Lifetime = 550 * time.Millisecond
 
-// kernelLifetime is how long the machine has the address: the least that the kernel knows. It may
-// take up to 300 ms longer, as it gathers such work.
+// kernelLifetime is how long an address stays assigned; it is the smallest lifetime that the kernel
+// supports. Deletion can take up to 300ms longer, because the kernel batches it.
 const kernelLifetime = time.Second
 
-// A Machine has addresses. Its methods may be called from several goroutines.
+// Host manages the floating addresses of this host. It is safe for concurrent use.
 type Machine struct {
 	h    *netlink.Handle
-	gate *gate
-	mu   sync.Mutex // of the gate
-	raw  int        // sends frames
-	self netip.Addr // its own address, on the link for addresses of other networks
+	arp  *arpFilter
+	mu   sync.Mutex // guards arp
+	raw  int        // packet socket for sending frames
+	self netip.Addr // node address; its link carries addresses outside all local subnets
 }
 
-// Open prepares to work in the calling thread's network namespace.
+// Open returns a Host for the calling thread's network namespace.
 func Open(self netip.Addr) (*Machine, error) {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
-		return nil, fmt.Errorf("talk to the kernel: %w", err)
+		return nil, fmt.Errorf("open netlink: %w", err)
 	}
-	raw, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0) // of no protocol: it hears nothing
+	raw, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0) // protocol 0: receives nothing
 	if err != nil {
 		h.Close()
-		return nil, fmt.Errorf("open a socket for frames: %w", err)
+		return nil, fmt.Errorf("open packet socket: %w", err)
 	}
-	gate, err := newGate()
+	arp, err := newARPFilter()
 	if err != nil {
 		h.Close()
 		return nil, errors.Join(err, unix.Close(raw))
 	}
-	return &Machine{h: h, gate: gate, raw: raw, self: self}, nil
+	return &Machine{h: h, arp: arp, raw: raw, self: self}, nil
 }
 
-// Close lets go of the kernel. Addresses stay until their time is up.
+// Close closes the kernel sockets. Addresses remain until they expire.
 func (m *Machine) Close() error {
 	m.h.Close()
-	return errors.Join(m.gate.conn.CloseLasting(), unix.Close(m.raw))
+	return errors.Join(m.arp.conn.CloseLasting(), unix.Close(m.raw))
 }
 
-// Remove takes away what filters ARP.
+// Remove deletes the ARP filter.
 func (m *Machine) Remove() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.gate.remove()
+	return m.arp.remove()
 }
 
-// Hold has the machine answer at an address for another Lifetime.
+// Hold assigns an address, or renews it, for another Lifetime.
 func (m *Machine) Hold(addr netip.Addr) error {
 	link, err := m.linkFor(addr)
 	if err != nil {
 		return err
 	}
 	m.mu.Lock()
-	err = m.gate.hold(addr, link) // before the address: it would be told for too long
+	err = m.arp.hold(addr, link) // first, or ARP could be answered for too long
 	m.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	a := only(addr)
+	a := toSlash32(addr)
 	a.ValidLft, a.PreferedLft = int(kernelLifetime.Seconds()), int(kernelLifetime.Seconds())
 	if err := m.h.AddrReplace(link, a); err != nil {
-		return fmt.Errorf("put the address %s on %s: %w", addr, link.Attrs().Name, err)
+		return fmt.Errorf("add address %s to %s: %w", addr, link.Attrs().Name, err)
 	}
 	return nil
 }
 
-// Drop takes an address away, wherever it is, and whoever has put it there. One that a machine has
-// with a network around it is its own, and stays.
+// Drop deletes an address from every link, even if another program added it. Only /32 addresses are
+// deleted; one with a shorter prefix is the host's own.
 func (m *Machine) Drop(addr netip.Addr) error {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
 	}
 	for i := range all {
-		if have, ok := single(&all[i]); !ok || have != addr {
+		if ip, ok := asSlash32(&all[i]); !ok || ip != addr {
 			continue
 		}
 		link, err := m.h.LinkByIndex(all[i].LinkIndex)
@@ -100,21 +100,20 @@ func (m *Machine) Drop(addr netip.Addr) error {
 			err = m.h.AddrDel(link, &all[i])
 		}
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-			return fmt.Errorf("take the address %s away: %w", addr, err)
+			return fmt.Errorf("delete address %s: %w", addr, err)
 		}
 	}
 	return nil
 }
 
-// single returns an address that has no network around it.
-func single(a *netlink.Addr) (netip.Addr, bool) {
+// asSlash32 returns the IP of a, and whether its prefix length is 32.
+func asSlash32(a *netlink.Addr) (netip.Addr, bool) {
 	addr, ok := netip.AddrFromSlice(a.IP)
 	ones, _ := a.Mask.Size()
 	return addr.Unmap(), ok && ones == 32
 }
 
-// Addresses lists those that the machine has without a network around them, whoever has put them
-// there.
+// Addresses returns all /32 addresses of the host, including those that other programs added.
 func (m *Machine) Addresses() ([]netip.Addr, error) {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
@@ -122,16 +121,15 @@ func (m *Machine) Addresses() ([]netip.Addr, error) {
 	}
 	out := make([]netip.Addr, 0, len(all))
 	for i := range all {
-		if a, ok := single(&all[i]); ok {
+		if a, ok := asSlash32(&all[i]); ok {
 			out = append(out, a)
 		}
 	}
 	return out, nil
 }
 
-// Announce tells the neighbours that an address is here now: by a request for itself and by an
-// answer that nobody has asked for, as some listen to the one and some to the other (RFC 5227,
-// section 3).
+// Announce sends gratuitous ARP for an address. It sends both a request and a reply, because some
+// neighbors honor only one of them (RFC 5227, section 3).
 func (m *Machine) Announce(addr netip.Addr) error {
 	link, err := m.linkFor(addr)
 	if err != nil {
@@ -139,12 +137,12 @@ func (m *Machine) Announce(addr netip.Addr) error {
 	}
 	mac := link.Attrs().HardwareAddr
 	if len(mac) != 6 {
-		return nil // a link without neighbours
+		return nil // not an Ethernet link
 	}
 	to := &unix.SockaddrLinklayer{Ifindex: link.Attrs().Index, Halen: 6, Addr: [8]byte{255, 255, 255, 255, 255, 255}}
 	for _, op := range []byte{arpRequest, arpReply} {
 		if err := unix.Sendto(m.raw, announcement(op, mac, addr), 0, to); err != nil {
-			return fmt.Errorf("announce the address %s on %s: %w", addr, link.Attrs().Name, err)
+			return fmt.Errorf("announce address %s on %s: %w", addr, link.Attrs().Name, err)
 		}
 	}
 	return nil
@@ -155,18 +153,18 @@ const (
 	arpReply   = 2
 )
 
-// announcement is a frame of Ethernet with ARP (RFC 826) that says who has an address.
+// announcement returns an Ethernet frame with an ARP packet (RFC 826) that maps addr to mac.
 func announcement(op byte, mac net.HardwareAddr, addr netip.Addr) []byte {
-	everybody := []byte{255, 255, 255, 255, 255, 255}
+	broadcast := []byte{255, 255, 255, 255, 255, 255}
 	target := make([]byte, 6)
 	if op == arpReply {
-		target = everybody
+		target = broadcast
 	}
 	ip := addr.As4()
 	var out []byte
 	for _, part := range [][]byte{
-		everybody, mac, {0x08, 0x06}, // to, from, ARP
-		{0, 1, 0x08, 0, 6, 4, 0, op}, // Ethernet, IPv4, the lengths of both addresses
+		broadcast, mac, {0x08, 0x06}, // destination, source, EtherType
+		{0, 1, 0x08, 0, 6, 4, 0, op}, // Ethernet, IPv4, address lengths, operation
 		mac, ip[:], target, ip[:],
 	} {
 		out = append(out, part...)
@@ -174,12 +172,12 @@ func announcement(op byte, mac net.HardwareAddr, addr netip.Addr) []byte {
 	return out
 }
 
-func only(addr netip.Addr) *netlink.Addr {
+func toSlash32(addr netip.Addr) *netlink.Addr {
 	return &netlink.Addr{IPNet: &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(32, 32)}}
 }
 
-// linkFor finds the link whose network an address is of, or else that of the machine's own
-// address.
+// linkFor returns the link whose subnet contains addr or, if there is none, the link with the
+// node's address.
 func (m *Machine) linkFor(addr netip.Addr) (netlink.Link, error) {
 	all, err := m.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
@@ -197,11 +195,11 @@ func (m *Machine) linkFor(addr netip.Addr) (netlink.Link, error) {
 		}
 	}
 	if index == 0 {
-		return nil, fmt.Errorf("no link of this machine has the network of %s, or its address %s", addr, m.self)
+		return nil, fmt.Errorf("no interface is on the subnet of %s or has the node address %s", addr, m.self)
 	}
 	link, err := m.h.LinkByIndex(index)
 	if err != nil {
-		return nil, fmt.Errorf("find the link for %s: %w", addr, err)
+		return nil, fmt.Errorf("find interface for %s: %w", addr, err)
 	}
 	return link, nil
 }

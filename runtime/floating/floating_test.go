@@ -17,15 +17,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onMachine runs a test on a thread in a network of its own: 192.0.2.1/24 on eth0, whose other
-// end is up.
-func onMachine(t *testing.T, test func(m *Machine)) {
+// withHost runs test on a thread in a new network namespace, with 192.0.2.1/24 on the veth eth0,
+// whose peer is up.
+func withHost(t *testing.T, test func(m *Machine)) {
 	t.Helper()
 	t.Parallel()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // and ends with it
+		runtime.LockOSThread() // never unlocked: the thread exits with the goroutine
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			t.Error(err)
 			return
@@ -62,9 +62,9 @@ func has(t *testing.T, m *Machine, addr netip.Addr) bool {
 const eventTimeout = 30 * time.Second
 
 func TestTheKernelTakesAnAddressAway(t *testing.T) {
-	onMachine(t, func(m *Machine) {
+	withHost(t, func(m *Machine) {
 		addr := netip.MustParseAddr("192.0.2.50")
-		for range 8 { // longer than it would last by itself
+		for range 8 { // longer than a single hold lasts
 			held := time.Now()
 			if err := m.Hold(addr); err != nil {
 				t.Error(err)
@@ -73,7 +73,7 @@ func TestTheKernelTakesAnAddressAway(t *testing.T) {
 			time.Sleep(250 * time.Millisecond)
 			// If the test was stalled for most of the lifetime, the address may have expired.
 			if !has(t, m, addr) && time.Since(held) < kernelLifetime*9/10 {
-				t.Error("it went though it was held")
+				t.Error("the address expired while it was held")
 			}
 		}
 		// A busy kernel removes expired addresses late, so check the lifetime that it was given.
@@ -96,31 +96,31 @@ func TestTheKernelTakesAnAddressAway(t *testing.T) {
 }
 
 func TestAnAddressIsDroppedWhoeverMadeIt(t *testing.T) {
-	onMachine(t, func(m *Machine) {
+	withHost(t, func(m *Machine) {
 		sh(t, "ip addr add 192.0.2.51/32 dev lo; ip addr add 192.0.2.51/32 dev eth0; ip addr add 192.0.2.52/24 dev eth0")
 		addr := netip.MustParseAddr("192.0.2.51")
-		for range 2 { // the second time nothing is there
+		for range 2 { // the second call finds nothing to delete
 			if err := m.Drop(addr); err != nil {
 				t.Error(err)
 			}
 		}
 		if has(t, m, addr) {
-			t.Error("it is still there")
+			t.Error("the address still exists")
 		}
 		if err := m.Drop(netip.MustParseAddr("192.0.2.52")); err != nil {
 			t.Error(err)
 		}
-		sh(t, "ip -o addr show dev eth0 | grep -q 192.0.2.52/24") // the machine's own stays
+		sh(t, "ip -o addr show dev eth0 | grep -q 192.0.2.52/24") // the host's own address is kept
 	})
 }
 
-// A neighbour is at the other end of the link.
-type neighbour struct {
+// neighbor simulates a host at the other end of the link.
+type neighbor struct {
 	t    *testing.T
 	sock int
 }
 
-func newNeighbour(t *testing.T) *neighbour {
+func newNeighbor(t *testing.T) *neighbor {
 	t.Helper()
 	far, err := net.InterfaceByName("far")
 	if err != nil {
@@ -137,14 +137,14 @@ func newNeighbour(t *testing.T) *neighbour {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = unix.Close(sock) })
-	return &neighbour{t: t, sock: sock}
+	return &neighbor{t: t, sock: sock}
 }
 
-// asks tells whether the machine answers who asks for an address.
-func (n *neighbour) asks(addr netip.Addr) bool {
+// resolves sends an ARP request for addr and reports whether the host answers.
+func (n *neighbor) resolves(addr netip.Addr) bool {
 	n.t.Helper()
 	frame := announcement(arpRequest, net.HardwareAddr{2, 0, 0, 0, 0, 9}, addr)
-	copy(frame[28:], []byte{192, 0, 2, 9}) // who asks
+	copy(frame[28:], []byte{192, 0, 2, 9}) // sender IP
 	if _, err := unix.Write(n.sock, frame); err != nil {
 		n.t.Error(err)
 		return false
@@ -165,8 +165,8 @@ func (n *neighbour) asks(addr netip.Addr) bool {
 }
 
 func TestTheKernelAnswersNobodyForAnAddressWhoseTimeIsUp(t *testing.T) {
-	onMachine(t, func(m *Machine) {
-		addr, far := netip.MustParseAddr("192.0.2.50"), newNeighbour(t)
+	withHost(t, func(m *Machine) {
+		addr, far := netip.MustParseAddr("192.0.2.50"), newNeighbor(t)
 		hold := func() time.Time {
 			if err := m.Hold(addr); err != nil {
 				t.Error(err)
@@ -176,56 +176,56 @@ func TestTheKernelAnswersNobodyForAnAddressWhoseTimeIsUp(t *testing.T) {
 		// answersWhileHeld renews the address as the agent does. A new link starts to carry
 		// packets asynchronously, and a single hold can expire while the test is stalled.
 		answersWhileHeld := func() bool {
-			for deadline := hold().Add(eventTimeout); !far.asks(addr); {
+			for deadline := hold().Add(eventTimeout); !far.resolves(addr); {
 				if hold().After(deadline) {
 					return false
 				}
 			}
 			return true
 		}
-		for range 5 { // longer than it would last by itself
+		for range 5 { // longer than a single hold lasts
 			hold()
 			time.Sleep(200 * time.Millisecond)
 		}
 		for last := hold(); ; {
-			asked := time.Since(last)
-			if !far.asks(addr) {
-				t.Logf("it was told for less than %v", asked)
+			elapsed := time.Since(last)
+			if !far.resolves(addr) {
+				t.Logf("ARP answers stopped within %v", elapsed)
 				break
 			}
-			if most := Lifetime + 20*time.Millisecond; asked > most {
-				t.Errorf("it is told after %v, want at most %v", asked, most)
+			if limit := Lifetime + 20*time.Millisecond; elapsed > limit {
+				t.Errorf("ARP answered after %v, want at most %v", elapsed, limit)
 				break
 			}
 		}
 		if !answersWhileHeld() {
-			t.Error("it is not told though it is held again")
+			t.Error("no ARP answer after holding the address again")
 		}
 		sh(t, "nft flush ruleset")
 		hold()
 		sh(t, "nft list table netdev "+tableName+" | grep -q 'arp daddr ip @had arp daddr ip != @held drop'")
 		sh(t, "ip link del eth0; ip link add eth0 type veth peer name far; ip link set far up; ip link set eth0 up; ip addr add 192.0.2.1/24 dev eth0")
-		if far = newNeighbour(t); !answersWhileHeld() {
-			t.Error("it is not told on a link that was made again")
+		if far = newNeighbor(t); !answersWhileHeld() {
+			t.Error("no ARP answer on a re-created link")
 		}
 		if err := m.Remove(); err != nil {
 			t.Error(err)
 		}
 		if err := m.Remove(); err != nil {
-			t.Errorf("a table that is not there: %v", err)
+			t.Errorf("Remove() without a table: %v", err)
 		}
 	})
 }
 
 func TestNeighboursAreTold(t *testing.T) {
-	onMachine(t, func(m *Machine) {
-		hear, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(arpProtocol))
+	withHost(t, func(m *Machine) {
+		sock, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(arpProtocol))
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		defer unix.Close(hear)
-		if err := unix.SetsockoptTimeval(hear, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: int64(eventTimeout.Seconds())}); err != nil {
+		defer unix.Close(sock)
+		if err := unix.SetsockoptTimeval(sock, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: int64(eventTimeout.Seconds())}); err != nil {
 			t.Error(err)
 		}
 		if err := m.Announce(netip.MustParseAddr("192.0.2.50")); err != nil {
@@ -235,12 +235,12 @@ func TestNeighboursAreTold(t *testing.T) {
 		ops := map[byte]bool{}
 		for len(ops) < 2 {
 			buf := make([]byte, 128)
-			n, _, err := unix.Recvfrom(hear, buf, 0)
+			n, _, err := unix.Recvfrom(sock, buf, 0)
 			if errors.Is(err, unix.EINTR) {
 				continue
 			}
 			if err != nil {
-				t.Errorf("heard only %v: %v", ops, err)
+				t.Errorf("received only operations %v: %v", ops, err)
 				return
 			}
 			if frame := buf[:n]; n >= 42 && bytes.Equal(frame[28:32], []byte{192, 0, 2, 50}) && bytes.Equal(frame[38:42], []byte{192, 0, 2, 50}) {
@@ -250,11 +250,11 @@ func TestNeighboursAreTold(t *testing.T) {
 	})
 }
 
-// arpProtocol is ETH_P_ARP with the highest byte first, as sockets of packets want it.
+// arpProtocol is ETH_P_ARP in network byte order, as packet sockets require.
 const arpProtocol = 0x0608
 
 func TestProbeFindsAnotherHost(t *testing.T) {
-	onMachine(t, func(m *Machine) {
+	withHost(t, func(m *Machine) {
 		// The other end of the link moves to a second namespace, which lasts until its input ends.
 		host := exec.Command("cat")
 		host.SysProcAttr = &unix.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
@@ -281,16 +281,16 @@ func TestProbeFindsAnotherHost(t *testing.T) {
 				return
 			}
 		}
-		for what, addr := range map[string]string{"a free address": "192.0.2.8", "a routed address": "198.51.100.7"} {
+		for desc, addr := range map[string]string{"a free address": "192.0.2.8", "a routed address": "198.51.100.7"} {
 			if mac, err := m.Probe(netip.MustParseAddr(addr)); mac != nil || err != nil {
-				t.Errorf("Probe of %s = %v, %v; want no conflict", what, mac, err)
+				t.Errorf("Probe of %s = %v, %v; want no conflict", desc, mac, err)
 			}
 		}
 	})
 }
 
 func TestSubnetsAndGateways(t *testing.T) {
-	onMachine(t, func(m *Machine) {
+	withHost(t, func(m *Machine) {
 		sh(t, "ip addr add 192.0.2.50/32 dev eth0; ip route add default via 192.0.2.254; ip route add 10.64.1.0/24 via 192.0.2.2")
 		subnets, err1 := m.Subnets()
 		gateways, err2 := m.Gateways(netip.MustParsePrefix("10.64.0.0/12"))

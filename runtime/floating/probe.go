@@ -19,8 +19,9 @@ const (
 	probeInterval = 80 * time.Millisecond
 )
 
-// Probe sends ARP probes for an address (RFC 5227), and returns the MAC address of another host that
-// answers for it, or nil. It takes about a quarter of a second. Probes change no neighbour's cache.
+// Probe sends ARP probes for an address (RFC 5227), and returns the MAC address of another host
+// that answers for it, or nil. It takes about a quarter of a second. Probes do not change any
+// neighbor's ARP cache.
 //
 // An address outside this host's subnets is not probed: it is routed here, and a router with proxy
 // ARP would answer for it.
