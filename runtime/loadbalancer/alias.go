@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An Alias is the address by which a local Pod knows a frontend of protocol Any.
+// Alias is the address at which a local Pod reaches a frontend of protocol Any.
 type Alias struct {
 	Pod     netip.Addr
 	Service netip.Addr // the frontend's address
-	// Addr is Service, or another address that leads there for this Pod only.
+	// Addr is Service, or another address that is translated to it for this Pod only.
 	Addr netip.Addr
 	// Sources are endpoints whose connections to the Pod appear to come from Addr. Policies still
 	// see their real addresses, because the source is translated after the filter chains.
@@ -26,8 +26,9 @@ const MaxReplicas = 255
 // replicaRange is reserved by RFC 1112, so it hides no host. Its addresses never leave the node.
 var replicaRange = netip.MustParsePrefix("240.0.0.0/8")
 
-// ReplicaAddr returns the nth further address of a frontend of protocol Any, whose own address must
-// be in a range of at most 16 host bits. Unless it is a frontend itself, it leads where service does.
+// ReplicaAddr returns the nth additional address of a frontend of protocol Any, whose own address
+// must be in a range of at most 16 host bits. Unless the result is a frontend itself, it has the
+// same endpoints as service.
 func ReplicaAddr(service netip.Addr, n uint8) netip.Addr {
 	b := service.As4()
 	return netip.AddrFrom4([4]byte{replicaRange.Addr().As4()[0], n, b[2], b[3]})
@@ -38,7 +39,7 @@ func (l *layout) chooseByReplicaAddr(services netip.Prefix) []expr.Any {
 	base := services.Addr().As4()
 	return slices.Concat([]expr.Any{daddr(reg0)}, within(replicaRange, expr.CmpOpEq), []expr.Any{
 		daddr(reg0), &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: 4, Mask: []byte{0, 0, 255, 255}, Xor: []byte{base[0], base[1], 0, 0}},
-		mapTo(l.allPorts), setConn(), to(expr.VerdictGoto, l.pick),
+		mapTo(l.allPorts), setConn(), verdictTo(expr.VerdictGoto, l.pick),
 	})
 }
 
@@ -46,7 +47,7 @@ func (l *layout) chooseByReplicaAddr(services netip.Prefix) []expr.Any {
 // conflict, the last one wins.
 func (t *Table) aliasSets(want map[*nftables.Set]map[string][]byte, aliases []Alias) {
 	for _, a := range aliases {
-		front := t.fronts[Frontend{Addr: a.Service}]
+		front := t.frontends[Frontend{Addr: a.Service}]
 		if front == nil {
 			continue
 		}

@@ -12,7 +12,7 @@ import (
 
 func TestAllPortsFrontend(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
 	for _, addr := range []string{"10.64.0.2", "10.64.0.3"} {
 		pod := m.pod(addr)
@@ -23,22 +23,22 @@ func TestAllPortsFrontend(t *testing.T) {
 	for _, affinity := range []bool{false, true} {
 		m.set(table, m.config(map[Frontend]Service{front: {Endpoints: ports("10.64.0.2:0"), Affinity: affinity}}))
 		for _, network := range []string{"tcp", "udp"} {
-			wants(t, client, network, "10.96.0.7:80", "10.64.0.1 to 10.64.0.2")
-			wants(t, client, network, "10.96.0.7:9000", "10.64.0.1 to 10.64.0.2 high")
+			wantReply(t, client, network, "10.96.0.7:80", "10.64.0.1 to 10.64.0.2")
+			wantReply(t, client, network, "10.96.0.7:9000", "10.64.0.1 to 10.64.0.2 high")
 		}
 	}
 
 	m.set(table, m.config(map[Frontend]Service{front: {Endpoints: ports("10.64.0.2:0", "10.64.0.3:0")}}))
 	seen := map[string]bool{}
 	for range 40 {
-		got, err := ask(t, client, "tcp", "10.96.0.7:80")
+		got, err := request(t, client, "tcp", "10.96.0.7:80")
 		if err != nil {
 			t.Fatal(err)
 		}
 		seen[got] = true
 	}
 	if len(seen) != 2 {
-		t.Errorf("answers = %v, want both endpoints", seen)
+		t.Errorf("responses = %v, want both endpoints", seen)
 	}
 	if traffic, err := table.Traffic(t.Context()); err != nil || traffic[front].Begun < 40 {
 		t.Errorf("Traffic = %v, %v; want at least 40 connections", traffic, err)
@@ -47,18 +47,18 @@ func TestAllPortsFrontend(t *testing.T) {
 	// A replica's address has its own endpoint, or else that of the Service.
 	first, second := ReplicaAddr(front.Addr, 1), ReplicaAddr(front.Addr, 2)
 	m.set(table, m.config(map[Frontend]Service{front: {Endpoints: ports("10.64.0.2:0")}, {Addr: first}: {Endpoints: ports("10.64.0.3:0")}}))
-	wants(t, client, "tcp", first.String()+":80", "10.64.0.1 to 10.64.0.3")
-	wants(t, client, "udp", second.String()+":80", "10.64.0.1 to 10.64.0.2")
+	wantReply(t, client, "tcp", first.String()+":80", "10.64.0.1 to 10.64.0.3")
+	wantReply(t, client, "udp", second.String()+":80", "10.64.0.1 to 10.64.0.2")
 
 	m.set(table, m.config(map[Frontend]Service{front: {}}))
-	if _, err := ask(t, client, "tcp", "10.96.0.7:80"); !errors.Is(err, unix.ECONNREFUSED) {
+	if _, err := request(t, client, "tcp", "10.96.0.7:80"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("without endpoints: %v, want connection refused", err)
 	}
 }
 
 func TestAliasTranslatesBothDirections(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	app, proxy, stranger := m.pod("10.64.0.1"), m.pod("10.64.0.2"), m.pod("10.64.0.3")
 	serve(t, app, ":80", "app")
 	serve(t, proxy, ":80", "proxy")
@@ -68,12 +68,12 @@ func TestAliasTranslatesBothDirections(t *testing.T) {
 	cfg.Aliases = []Alias{{Pod: addr("10.64.0.1"), Service: addr("10.96.0.7"), Addr: addr("172.20.0.5"), Sources: []netip.Addr{addr("10.64.0.2")}}}
 	m.set(table, cfg)
 
-	wants(t, app, "tcp", "172.20.0.5:80", "10.64.0.1 to proxy")
-	wants(t, stranger, "tcp", "10.64.0.1:80", "10.64.0.3 to app")
-	if got, err := askDropped(t, stranger, "tcp", "172.20.0.5:80"); err == nil {
+	wantReply(t, app, "tcp", "172.20.0.5:80", "10.64.0.1 to proxy")
+	wantReply(t, stranger, "tcp", "10.64.0.1:80", "10.64.0.3 to app")
+	if got, err := requestDropped(t, stranger, "tcp", "172.20.0.5:80"); err == nil {
 		t.Errorf("a Pod without the alias reached %q", got)
 	}
-	wants(t, proxy, "udp", "10.64.0.1:80", "172.20.0.5 to app")
+	wantReply(t, proxy, "udp", "10.64.0.1:80", "172.20.0.5 to app")
 	// One connection went to the proxy and one came from it.
 	if n, err := table.Forget(Stale{Gone: []netip.Addr{addr("10.64.0.2")}}); n != 2 || err != nil {
 		t.Errorf("Forget = %d, %v; want 2", n, err)

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// BenchmarkOneEndpoint swaps one endpoint of one Service, and then takes it away and
-// brings it back, beside others.
+// BenchmarkOneEndpoint measures removing and re-adding one endpoint of one Service in tables of
+// different sizes.
 func BenchmarkOneEndpoint(b *testing.B) {
 	for _, services := range []int{10, 10_000} {
 		b.Run(fmt.Sprintf("services=%d", services), func(b *testing.B) {
@@ -39,7 +39,7 @@ func BenchmarkOneEndpoint(b *testing.B) {
 			n := 0
 			var took []time.Duration
 			for b.Loop() {
-				begin := time.Now()
+				start := time.Now()
 				s := five
 				if n++; n%2 == 1 {
 					s = four
@@ -47,7 +47,7 @@ func BenchmarkOneEndpoint(b *testing.B) {
 				if err := table.Apply(b.Context(), Change{Put: map[Frontend]Service{f: s}}); err != nil {
 					b.Fatal(err)
 				}
-				took = append(took, time.Since(begin))
+				took = append(took, time.Since(start))
 			}
 			slices.Sort(took)
 			b.ReportMetric(float64(took[len(took)/2].Nanoseconds()), "p50-ns")

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Check reads the table back and says in words what in it is not as it was written.
+// Check reads the table from the kernel and describes how it differs from what was written.
 func (t *Table) Check(ctx context.Context) ([]string, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -23,7 +23,7 @@ func (t *Table) Check(ctx context.Context) ([]string, error) {
 	return t.check()
 }
 
-// Repair replaces the table if somebody else has changed it, and tells whether.
+// Repair replaces the table if another program has changed it, and reports whether it did.
 func (t *Table) Repair(ctx context.Context) (repaired bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -33,67 +33,67 @@ func (t *Table) Repair(ctx context.Context) (repaired bool, err error) {
 	if t.layout == nil {
 		return false, nil
 	}
-	wrong, err := t.check()
-	if err == nil && len(wrong) == 0 && t.whole {
+	problems, err := t.check()
+	if err == nil && len(problems) == 0 && t.inSync {
 		return false, nil
 	}
-	return true, t.replace(t.all(Change{}))
+	return true, t.replace(t.fullConfigAfter(Change{}))
 }
 
 func (t *Table) check() ([]string, error) {
 	if t.layout == nil {
-		return []string{"the table " + Name + " was not written yet"}, nil
+		return []string{"table " + Name + " has not been written yet"}, nil
 	}
-	var wrong []string
-	for chain, want := range t.layout.count {
+	var problems []string
+	for chain, want := range t.layout.ruleCount {
 		rules, err := t.conn.GetRules(t.layout.table, chain)
-		if missing(err) {
-			return []string{"the table " + Name + " is not there, or not whole"}, nil
+		if isNotExist(err) {
+			return []string{"table " + Name + " is missing or incomplete"}, nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read the chain %s: %w", chain.Name, err)
+			return nil, fmt.Errorf("read chain %s: %w", chain.Name, err)
 		}
 		if len(rules) != want {
-			wrong = append(wrong, fmt.Sprintf("the chain %s has %d rules, and should have %d", chain.Name, len(rules), want))
+			problems = append(problems, fmt.Sprintf("chain %s has %d rules, want %d", chain.Name, len(rules), want))
 		}
 	}
 	for set, want := range t.expected() {
 		elements, err := t.conn.GetSetElements(set)
-		if missing(err) {
-			return append(wrong, "the set "+set.Name+" is not there"), nil
+		if isNotExist(err) {
+			return append(problems, "set "+set.Name+" is missing"), nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("read the set %s: %w", set.Name, err)
+			return nil, fmt.Errorf("read set %s: %w", set.Name, err)
 		}
-		more, other := 0, 0
+		extra, changed := 0, 0
 		seen := make(map[string]bool, len(elements))
 		for _, e := range elements {
 			if seen[string(e.Key)] {
-				continue // the kernel tells some twice while it makes room for more
+				continue // a dump can contain duplicates while the kernel resizes the set
 			}
 			seen[string(e.Key)] = true
-			val, there := want[string(e.Key)]
+			val, ok := want[string(e.Key)]
 			switch {
-			case !there:
-				more++
-			case set.Interval && !bytes.Equal(e.KeyEnd, val), set.IsMap && !bytes.Equal(worth(e, set), val):
-				other++
+			case !ok:
+				extra++
+			case set.Interval && !bytes.Equal(e.KeyEnd, val), set.IsMap && !bytes.Equal(elementValue(e, set), val):
+				changed++
 			}
 			delete(want, string(e.Key))
 		}
-		if more+other+len(want) > 0 {
-			wrong = append(wrong, fmt.Sprintf("in the set %s %d elements are missing, %d are too many and %d are others", set.Name, len(want), more, other))
+		if extra+changed+len(want) > 0 {
+			problems = append(problems, fmt.Sprintf("set %s has %d missing, %d extra and %d changed elements", set.Name, len(want), extra, changed))
 		}
 	}
-	return wrong, nil
+	return problems, nil
 }
 
-// worth is what an element of a map leads to: of a verdict, the chain's name.
-func worth(e nftables.SetElement, of *nftables.Set) []byte {
-	if of.DataType != nftables.TypeVerdict {
+// elementValue returns the value of a map element. For a verdict, that is the name of the chain.
+func elementValue(e nftables.SetElement, set *nftables.Set) []byte {
+	if set.DataType != nftables.TypeVerdict {
 		return e.Val
 	}
-	attrs, err := netlink.UnmarshalAttributes(e.Val) // the library leaves verdicts as they come
+	attrs, err := netlink.UnmarshalAttributes(e.Val) // the library does not decode verdicts
 	if err != nil {
 		return nil
 	}
@@ -105,28 +105,28 @@ func worth(e nftables.SetElement, of *nftables.Set) []byte {
 	return nil
 }
 
-func missing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, fs.ErrNotExist) }
+func isNotExist(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, fs.ErrNotExist) }
 
-// expected is what was written to each set.
+// expected returns the elements that each set should have.
 func (t *Table) expected() map[*nftables.Set]map[string][]byte {
 	l := t.layout
-	out := map[*nftables.Set]map[string][]byte{l.svc: {}, l.nodeport: {}, l.counts: {}, l.eps: {}, l.dispatch: {}, l.fenced: {}, l.clients: {}, l.allPorts: {}, l.hosts: {}}
+	out := map[*nftables.Set]map[string][]byte{l.svc: {}, l.nodeport: {}, l.counts: {}, l.eps: {}, l.dispatch: {}, l.restricted: {}, l.clients: {}, l.allPorts: {}, l.hosts: {}}
 	for count, chain := range l.special() {
 		out[l.dispatch][string(number(count))] = []byte(chain.Name)
 	}
 	for count, chain := range l.chains {
 		out[l.dispatch][string(number(count))] = []byte(chain.Name)
 	}
-	for f, have := range t.fronts {
-		set, key := t.keyOf(f)
-		out[set][string(key)] = number(have.id)
-		out[l.counts][string(number(have.id))] = number(have.count)
-		if len(have.is.Sources) > 0 {
-			out[l.fenced][string(number(have.id))] = nil
-			maps.Copy(out[l.clients], clientKeys(have.id, have.is.Sources))
+	for f, fe := range t.frontends {
+		set, key := t.frontendKey(f)
+		out[set][string(key)] = number(fe.id)
+		out[l.counts][string(number(fe.id))] = number(fe.count)
+		if len(fe.service.Sources) > 0 {
+			out[l.restricted][string(number(fe.id))] = nil
+			maps.Copy(out[l.clients], clientKeys(fe.id, fe.service.Sources))
 		}
-		for i, e := range have.slots {
-			set, key, val := t.slot(f, have.id, i, e)
+		for i, e := range fe.slots {
+			set, key, val := t.slot(f, fe.id, i, e)
 			out[set][string(key)] = val
 		}
 	}

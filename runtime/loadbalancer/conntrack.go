@@ -13,30 +13,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stale says which connections the kernel is to forget: it would go on with them for
-// minutes, or as long as their clients say something.
+// Stale selects the conntrack entries to delete. The kernel would otherwise keep them for minutes,
+// or for as long as their clients keep sending.
 type Stale struct {
-	Gone []netip.Addr // endpoints that are: all of theirs
-	UDP  []netip.Addr // endpoints that are not sent anything more: those by UDP
-	// Led says to whom frontends of UDP lead. What goes elsewhere is stale, which
-	// includes what came before there was anybody, and goes to this machine itself. A
-	// frontend that leads to nobody is this machine's again.
+	Gone []netip.Addr // deleted endpoints; selects all their connections
+	UDP  []netip.Addr // endpoints that get no new traffic; selects their UDP flows
+	// Current holds the current endpoints of UDP frontends. A flow to any other destination is
+	// stale. That includes an untranslated flow, which started before the frontend had endpoints
+	// and goes to the host itself. If a frontend has no endpoints, its untranslated flows are kept.
 	Led map[Frontend][]netip.Addr
 }
 
-// Forget ends what the kernel knows of such connections: the next packet of their
-// clients finds another endpoint, or is refused. It returns how many they were. Whoever
-// has several asks for all at once: each call looks through the whole table of the
-// kernel.
+// Forget deletes the stale conntrack entries and returns their number. The next packet from each
+// client gets a new endpoint or is rejected. Each call scans the whole conntrack table, so callers
+// should batch.
 func (t *Table) Forget(s Stale) (uint, error) {
 	if len(s.Gone)+len(s.UDP)+len(s.Led) == 0 {
 		return 0, nil
 	}
 	own, err := t.addresses()
 	if err != nil {
-		return 0, fmt.Errorf("list the addresses of this machine: %w", err)
+		return 0, fmt.Errorf("list host addresses: %w", err)
 	}
-	k, err := t.tracker()
+	k, err := t.openConntrack()
 	if err != nil {
 		return 0, err
 	}
@@ -45,42 +44,42 @@ func (t *Table) Forget(s Stale) (uint, error) {
 	if err != nil {
 		return 0, fmt.Errorf("list connections: %w", err)
 	}
-	n, err := k.end(slices.DeleteFunc(flows, func(f flow) bool { return !s.has(f, own) }))
+	n, err := k.deleteFlows(slices.DeleteFunc(flows, func(f flow) bool { return !s.matches(f, own) }))
 	if err != nil {
-		return n, fmt.Errorf("end stale connections: %w", err)
+		return n, fmt.Errorf("delete stale connections: %w", err)
 	}
 	return n, nil
 }
 
-// has tells whether a connection is stale on a machine with these addresses.
-func (s *Stale) has(f flow, own map[netip.Addr]bool) bool {
-	if slices.Contains(s.Gone, f.from.Addr()) {
+// matches reports whether a flow is stale. own holds the host's addresses.
+func (s *Stale) matches(f flow, own map[netip.Addr]bool) bool {
+	if slices.Contains(s.Gone, f.replySrc.Addr()) {
 		return true
 	}
-	// The client was renamed by an Alias, whose next owner must get the packets for that address.
+	// An Alias translated the client's address. The alias's next owner must get the packets for it.
 	if f.seenAs != f.client && !own[f.seenAs] && slices.Contains(s.Gone, f.client) {
 		return true
 	}
 	if f.protocol != UDP {
 		return false
 	}
-	if slices.Contains(s.UDP, f.from.Addr()) {
+	if slices.Contains(s.UDP, f.replySrc.Addr()) {
 		return true
 	}
-	to, led := s.Led[Frontend{Addr: f.to.Addr(), Protocol: UDP, Port: f.to.Port()}]
-	if !led {
-		to, led = s.Led[Frontend{Addr: f.to.Addr()}]
+	endpoints, isFrontend := s.Led[Frontend{Addr: f.origDst.Addr(), Protocol: UDP, Port: f.origDst.Port()}]
+	if !isFrontend {
+		endpoints, isFrontend = s.Led[Frontend{Addr: f.origDst.Addr()}]
 	}
-	if !led && own[f.to.Addr()] {
-		to, led = s.Led[Frontend{Protocol: UDP, Port: f.to.Port()}]
+	if !isFrontend && own[f.origDst.Addr()] {
+		endpoints, isFrontend = s.Led[Frontend{Protocol: UDP, Port: f.origDst.Port()}]
 	}
-	if f.from == f.to { // nobody has translated it
-		return led && len(to) > 0
+	if f.replySrc == f.origDst { // not translated
+		return isFrontend && len(endpoints) > 0
 	}
-	return led && !slices.Contains(to, f.from.Addr())
+	return isFrontend && !slices.Contains(endpoints, f.replySrc.Addr())
 }
 
-// addresses are those of the machine, at which it hears what comes to any of them.
+// addresses returns the host's addresses, on all of which node ports are served.
 func (t *Table) addresses() (map[netip.Addr]bool, error) {
 	h, err := netlink.NewHandleAt(t.namespace(), unix.NETLINK_ROUTE)
 	if err != nil {
@@ -104,29 +103,29 @@ func (t *Table) namespace() netns.NsHandle {
 	return netns.None()
 }
 
-// A tracker speaks with what tracks connections in the kernel.
-type tracker struct{ *nl.NetlinkSocket }
+// conntrackConn is a netlink connection to the kernel's connection tracker.
+type conntrackConn struct{ *nl.NetlinkSocket }
 
-func (t *Table) tracker() (tracker, error) {
+func (t *Table) openConntrack() (conntrackConn, error) {
 	socket, err := nl.GetNetlinkSocketAt(t.namespace(), netns.None(), unix.NETLINK_NETFILTER)
 	if err != nil {
-		return tracker{}, fmt.Errorf("talk to conntrack: %w", err)
+		return conntrackConn{}, fmt.Errorf("open conntrack: %w", err)
 	}
-	return tracker{socket}, nil
+	return conntrackConn{socket}, nil
 }
 
-// A flow is a connection as the kernel knows it.
+// flow is a conntrack entry.
 type flow struct {
-	protocol Protocol
-	to       netip.AddrPort // whom its client speaks to
-	from     netip.AddrPort // who was chosen to answer
-	answer   []byte         // how the packets look that come back, as the kernel writes it
-	client   netip.Addr
-	seenAs   netip.Addr // the client's address after source NAT
+	protocol   Protocol
+	origDst    netip.AddrPort // original destination
+	replySrc   netip.AddrPort // endpoint that replies
+	replyTuple []byte         // reply tuple, in the kernel's encoding
+	client     netip.Addr
+	seenAs     netip.Addr // the client's address after source NAT
 }
 
-// flows lists those there are.
-func (k tracker) flows() ([]flow, error) {
+// flows returns all IPv4 conntrack entries.
+func (k conntrackConn) flows() ([]flow, error) {
 	list, err := k.call(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP)
 	var out []flow
 	for _, b := range list {
@@ -134,62 +133,63 @@ func (k tracker) flows() ([]flow, error) {
 			continue
 		}
 		b = b[nl.SizeofNfgenmsg:]
-		answer := inner(b, nl.CTA_TUPLE_REPLY)
-		protocol := inner(answer, nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_NUM)
-		from := endOf(answer, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT)
+		reply := nestedAttr(b, nl.CTA_TUPLE_REPLY)
+		protocol := nestedAttr(reply, nl.CTA_TUPLE_PROTO, nl.CTA_PROTO_NUM)
+		from := tupleAddr(reply, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT)
 		if len(protocol) == 1 && from.IsValid() {
-			request := inner(b, nl.CTA_TUPLE_ORIG)
+			request := nestedAttr(b, nl.CTA_TUPLE_ORIG)
 			out = append(out, flow{
-				protocol: Protocol(protocol[0]), to: endOf(request, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), from: from, answer: answer,
-				client: endOf(request, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT).Addr(), seenAs: endOf(answer, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT).Addr(),
+				protocol: Protocol(protocol[0]), origDst: tupleAddr(request, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT), replySrc: from, replyTuple: reply,
+				client: tupleAddr(request, nl.CTA_IP_V4_SRC, nl.CTA_PROTO_SRC_PORT).Addr(), seenAs: tupleAddr(reply, nl.CTA_IP_V4_DST, nl.CTA_PROTO_DST_PORT).Addr(),
 			})
 		}
 	}
 	return out, err
 }
 
-// endOf is one end of a tuple. What has no ports has the port 0.
-func endOf(tuple []byte, addr, port uint16) netip.AddrPort {
-	a, ok := netip.AddrFromSlice(inner(tuple, nl.CTA_TUPLE_IP, addr))
+// tupleAddr returns the source or destination of a tuple. The port is 0 for protocols without
+// ports.
+func tupleAddr(tuple []byte, addr, port uint16) netip.AddrPort {
+	a, ok := netip.AddrFromSlice(nestedAttr(tuple, nl.CTA_TUPLE_IP, addr))
 	if !ok {
 		return netip.AddrPort{}
 	}
-	p := inner(tuple, nl.CTA_TUPLE_PROTO, port)
+	p := nestedAttr(tuple, nl.CTA_TUPLE_PROTO, port)
 	if len(p) != 2 {
 		p = []byte{0, 0}
 	}
 	return netip.AddrPortFrom(a, binary.BigEndian.Uint16(p))
 }
 
-// end forgets connections by their answers. A client may have used its port anew since
-// they were listed: its new connection looks the same from its side, even to the
-// kernel, and is with another endpoint.
-func (k tracker) end(list []flow) (uint, error) {
-	ended := uint(0)
+// deleteFlows deletes entries by their reply tuples. A client may have reused its port since the
+// entries were listed. The new connection then has the same original tuple, even to the kernel, but
+// a different endpoint.
+func (k conntrackConn) deleteFlows(list []flow) (uint, error) {
+	deleted := uint(0)
 	var errs []error
 	for _, f := range list {
-		_, err := k.call(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_REPLY, f.answer))
+		_, err := k.call(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_REPLY, f.replyTuple))
 		if err == nil {
-			ended++
+			deleted++
 		} else if !errors.Is(err, unix.ENOENT) {
 			errs = append(errs, err)
 		}
 	}
-	return ended, errors.Join(errs...)
+	return deleted, errors.Join(errs...)
 }
 
-func (k tracker) call(what, flags int, with ...nl.NetlinkRequestData) ([][]byte, error) {
-	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|what, flags)
+func (k conntrackConn) call(msgType, flags int, attrs ...nl.NetlinkRequestData) ([][]byte, error) {
+	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|msgType, flags)
 	req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: k.NetlinkSocket}}
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_INET, Version: nl.NFNETLINK_V0})
-	for _, one := range with {
-		req.AddData(one)
+	for _, attr := range attrs {
+		req.AddData(attr)
 	}
 	return req.Execute(unix.NETLINK_NETFILTER, 0)
 }
 
-// inner finds one inside others, nil if there is none.
-func inner(b []byte, path ...uint16) []byte {
+// nestedAttr returns the nested netlink attribute at path, or nil if there is none.
+func nestedAttr(b []byte, path ...uint16) []byte {
 	for _, kind := range path {
 		list, err := nl.ParseRouteAttr(b)
 		if err != nil {

@@ -9,60 +9,61 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Name is that of the table, of family ip.
+// Name is the name of the nftables table, in the ip family.
 const Name = "skein"
 
-// Connections to a frontend bear a mark of conntrack that says which: the upper
-// byte whether the client's address is kept, the lower ones the frontend's number. Those
-// that a Peer has sent here have the Peer's number.
+// Each connection to a frontend has a conntrack mark. The top byte says how the client's address is
+// treated, and the lower bytes hold the frontend's number. Connections that a Peer has forwarded
+// hold the Peer's number instead.
 const (
-	markKept    = 0x5a000000
-	markMasked  = 0x5b000000
-	markOutside = 0x5c000000 // kept, where the answer finds back
-	markPeer    = 0x5d000000
-	markKind    = 0xff000000
+	markPreserve   = 0x5a000000
+	markMasquerade = 0x5b000000
+	markExternal   = 0x5c000000 // preserved if replies return through this node
+	markPeer       = 0x5d000000
+	markKind       = 0xff000000
 )
 
-// What a frontend has in place of a number of slots.
+// Special values that a frontend has instead of a slot count.
 const (
 	countRefuse = 0x10000 + iota
 	countSilent
 	countSticky
 )
 
-// maxTracked is how many connections of one Pod are tracked at the same time. The
-// kernel's table holds some 260,000 for all.
+// maxTracked limits the tracked connections of one Pod. The kernel's table holds about 260,000 in
+// total.
 const maxTracked = 16384
 
-// Registers: the first, and those of four bytes from its second quarter on.
+// Registers. reg0 is the first 16-byte register; reg1 to reg3 are its second to fourth 4-byte
+// words.
 const (
 	reg0 = 1
 	reg1 = 9
 	reg2 = 10
 	reg3 = 11
-	regB = 2 // another one of sixteen bytes
+	regB = 2 // the second 16-byte register
 )
 
-// A layout is the table, its sets and its chains as the library knows them.
+// layout holds the nftables library's handles for the table, its sets and its chains.
 type layout struct {
 	table *nftables.Table
 
-	svc, nodeport, counts, dispatch, eps         *nftables.Set
-	allPorts, hosts, aliases, sources            *nftables.Set
-	hairpin, nodes, here, ours, conns            *nftables.Set
-	shutIn, shutOut, classIn, classOut           *nftables.Set
-	peers, peerPorts, nets, netPorts             *nftables.Set
-	fenced, clients, floating                    *nftables.Set
-	macs, ways, returning, tunneled              *nftables.Set
-	refuse, silence, sticky, pick, choose        *nftables.Chain
-	pre, out, post, guard, quiet, input, forward *nftables.Chain
-	enter, leave, letIn, letOut, answers         *nftables.Chain
-	chains                                       map[uint32]*nftables.Chain // by number of slots
-	count                                        map[*nftables.Chain]int    // of rules
+	svc, nodeport, counts, dispatch, eps             *nftables.Set
+	allPorts, hosts, aliases, sources                *nftables.Set
+	hairpin, nodes, localLinks, localPods, conns     *nftables.Set
+	isolatedIn, isolatedOut, classIn, classOut       *nftables.Set
+	peers, peerPorts, nets, netPorts                 *nftables.Set
+	restricted, clients, floating                    *nftables.Set
+	macs, peerRoutes, returning, tunneled            *nftables.Set
+	refuse, silence, sticky, pick, choose            *nftables.Chain
+	pre, out, post, guard, rawOutput, input, forward *nftables.Chain
+	ingress, egress, allowIn, allowOut, replies      *nftables.Chain
+	chains                                           map[uint32]*nftables.Chain // by slot count
+	ruleCount                                        map[*nftables.Chain]int    // number of rules in each chain
 }
 
-// firstChains is how many numbers of slots have their chain from the beginning.
-const firstChains = 64
+// initialChains is the number of per-slot-count chains that are created up front.
+const initialChains = 64
 
 func concat(types ...nftables.SetDatatype) nftables.SetDatatype {
 	return nftables.MustConcatSetType(types...)
@@ -70,22 +71,22 @@ func concat(types ...nftables.SetDatatype) nftables.SetDatatype {
 
 func newLayout() *layout {
 	t := &nftables.Table{Name: Name, Family: nftables.TableFamilyIPv4}
-	l := &layout{table: t, chains: map[uint32]*nftables.Chain{}, count: map[*nftables.Chain]int{}}
+	l := &layout{table: t, chains: map[uint32]*nftables.Chain{}, ruleCount: map[*nftables.Chain]int{}}
 	addr, mark, proto, port, link := nftables.TypeIPAddr, nftables.TypeMark, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeIFName
-	note := nftables.TypeClassID // see setNote
-	set := func(name string, key nftables.SetDatatype, many bool) *nftables.Set {
-		return &nftables.Set{Table: t, Name: name, KeyType: key, Concatenation: many}
+	scratch := nftables.TypeClassID // see setScratch
+	set := func(name string, key nftables.SetDatatype, concatenated bool) *nftables.Set {
+		return &nftables.Set{Table: t, Name: name, KeyType: key, Concatenation: concatenated}
 	}
-	mapping := func(name string, key nftables.SetDatatype, many bool, data nftables.SetDatatype) *nftables.Set {
-		s := set(name, key, many)
+	mapping := func(name string, key nftables.SetDatatype, concatenated bool, data nftables.SetDatatype) *nftables.Set {
+		s := set(name, key, concatenated)
 		s.IsMap, s.DataType = true, data
 		return s
 	}
 	l.svc = mapping("svc", concat(addr, proto, port), true, mark)
 	l.nodeport = mapping("nodeport", concat(proto, port), true, mark)
-	l.svc.Counter, l.nodeport.Counter = true, true // each element counts, see Traffic
-	l.counts = mapping("counts", mark, false, note)
-	l.dispatch = mapping("dispatch", note, false, nftables.TypeVerdict)
+	l.svc.Counter, l.nodeport.Counter = true, true // per-element counters, see Traffic
+	l.counts = mapping("counts", mark, false, scratch)
+	l.dispatch = mapping("dispatch", scratch, false, nftables.TypeVerdict)
 	l.eps = mapping("eps", concat(mark, mark), true, concat(addr, port))
 	l.allPorts = mapping("all_ports", addr, false, mark)
 	l.allPorts.Counter = true
@@ -95,21 +96,21 @@ func newLayout() *layout {
 	l.hairpin = set("hairpin", concat(addr, addr), true)
 	l.nodes = set("nodes", addr, false)
 	l.tunneled = set("tunneled", addr, false)
-	l.here = set("here", concat(link, addr), true)
-	l.ours = set("ours", addr, false)
+	l.localLinks = set("here", concat(link, addr), true)
+	l.localPods = set("ours", addr, false)
 	l.conns = set("conns", addr, false)
 	l.conns.Dynamic, l.conns.Size = true, 65535
-	l.shutIn, l.shutOut = set("shut_in", addr, false), set("shut_out", addr, false)
-	l.classIn, l.classOut = mapping("class_in", addr, false, note), mapping("class_out", addr, false, note)
-	l.peers = set("peers", concat(note, addr), true)
-	l.peerPorts = set("peer_ports", concat(note, addr, proto, port), true)
-	l.nets = set("nets", concat(note, addr), true)
-	l.netPorts = set("net_ports", concat(note, addr, proto, port), true)
+	l.isolatedIn, l.isolatedOut = set("shut_in", addr, false), set("shut_out", addr, false)
+	l.classIn, l.classOut = mapping("class_in", addr, false, scratch), mapping("class_out", addr, false, scratch)
+	l.peers = set("peers", concat(scratch, addr), true)
+	l.peerPorts = set("peer_ports", concat(scratch, addr, proto, port), true)
+	l.nets = set("nets", concat(scratch, addr), true)
+	l.netPorts = set("net_ports", concat(scratch, addr, proto, port), true)
 	l.nets.Interval, l.netPorts.Interval = true, true
-	l.fenced, l.clients = set("fenced", mark, false), set("clients", concat(mark, addr), true)
+	l.restricted, l.clients = set("fenced", mark, false), set("clients", concat(mark, addr), true)
 	l.clients.Interval = true
 	l.floating, l.returning = set("floating", addr, false), set("returning", addr, false)
-	l.macs, l.ways = mapping("macs", nftables.TypeEtherAddr, false, mark), mapping("ways", mark, false, addr)
+	l.macs, l.peerRoutes = mapping("macs", nftables.TypeEtherAddr, false, mark), mapping("ways", mark, false, addr)
 
 	chain := func(name string) *nftables.Chain { return &nftables.Chain{Table: t, Name: name} }
 	base := func(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
@@ -119,13 +120,13 @@ func newLayout() *layout {
 		return c
 	}
 	l.refuse, l.silence, l.sticky, l.pick, l.choose = chain("refuse"), chain("silence"), chain("sticky"), chain("pick"), chain("choose")
-	l.enter, l.leave, l.letIn, l.letOut = chain("enter"), chain("leave"), chain("let_in"), chain("let_out")
+	l.ingress, l.egress, l.allowIn, l.allowOut = chain("enter"), chain("leave"), chain("let_in"), chain("let_out")
 	l.pre = base("pre", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 	l.out = base("out", nftables.ChainTypeNAT, nftables.ChainHookOutput, -100)
 	l.post = base("post", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, 100)
-	l.answers = base("answers", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -150)
+	l.replies = base("answers", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -150)
 	l.guard = base("guard", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -300)
-	l.quiet = base("quiet", nftables.ChainTypeFilter, nftables.ChainHookOutput, -300)
+	l.rawOutput = base("quiet", nftables.ChainTypeFilter, nftables.ChainHookOutput, -300)
 	l.input = base("input", nftables.ChainTypeFilter, nftables.ChainHookInput, 0)
 	l.forward = base("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, 0)
 	return l
@@ -133,14 +134,14 @@ func newLayout() *layout {
 
 func (l *layout) sets() []*nftables.Set {
 	return []*nftables.Set{
-		l.svc, l.nodeport, l.counts, l.dispatch, l.eps, l.hairpin, l.nodes, l.here, l.ours, l.conns,
-		l.shutIn, l.shutOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts,
-		l.fenced, l.clients, l.floating, l.macs, l.ways, l.returning, l.tunneled,
+		l.svc, l.nodeport, l.counts, l.dispatch, l.eps, l.hairpin, l.nodes, l.localLinks, l.localPods, l.conns,
+		l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts,
+		l.restricted, l.clients, l.floating, l.macs, l.peerRoutes, l.returning, l.tunneled,
 		l.allPorts, l.hosts, l.aliases, l.sources,
 	}
 }
 
-// build adds the whole table to a batch, without elements but those of dispatch.
+// build adds the whole table to a batch. Only the dispatch map gets elements.
 func (l *layout) build(c *nftables.Conn, cfg Config) error {
 	c.AddTable(l.table)
 	for _, s := range l.sets() {
@@ -149,7 +150,7 @@ func (l *layout) build(c *nftables.Conn, cfg Config) error {
 		}
 	}
 	for _, chain := range []*nftables.Chain{
-		l.refuse, l.silence, l.sticky, l.pick, l.choose, l.enter, l.leave, l.letIn, l.letOut, l.pre, l.out, l.post, l.answers, l.guard, l.quiet, l.input, l.forward,
+		l.refuse, l.silence, l.sticky, l.pick, l.choose, l.ingress, l.egress, l.allowIn, l.allowOut, l.pre, l.out, l.post, l.replies, l.guard, l.rawOutput, l.input, l.forward,
 	} {
 		c.AddChain(chain)
 	}
@@ -159,7 +160,7 @@ func (l *layout) build(c *nftables.Conn, cfg Config) error {
 			return err
 		}
 	}
-	for n := range uint32(firstChains) {
+	for n := range uint32(initialChains) {
 		if err := l.chainFor(c, n+1); err != nil {
 			return err
 		}
@@ -167,31 +168,31 @@ func (l *layout) build(c *nftables.Conn, cfg Config) error {
 	return nil
 }
 
-// special are the chains of what is there in place of a number of slots.
+// special returns the chains for the special slot counts.
 func (l *layout) special() map[uint32]*nftables.Chain {
 	return map[uint32]*nftables.Chain{countRefuse: l.refuse, countSilent: l.silence, countSticky: l.sticky}
 }
 
-// chainFor adds the chain for a number of slots, if it is not there yet.
+// chainFor adds the chain for n slots if it does not exist yet.
 func (l *layout) chainFor(c *nftables.Conn, n uint32) error {
 	if l.chains[n] != nil {
 		return nil
 	}
 	chain := c.AddChain(&nftables.Chain{Table: l.table, Name: "n" + itoa(n)})
 	l.chains[n] = chain
-	l.rule(c, chain, forget()...)
+	l.rule(c, chain, clearScratch()...)
 	slot := &expr.Numgen{Register: reg1, Modulus: n, Type: unix.NFT_NG_RANDOM}
-	l.rule(c, chain, append(ported(), concatKey(slot, l.eps)...)...)
+	l.rule(c, chain, append(hasPorts(), translateEndpoint(slot, l.eps)...)...)
 	l.rule(c, chain, l.translateAddress(slot)...)
 	return c.SetAddElements(l.dispatch, []nftables.SetElement{{Key: number(n), VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: chain.Name}}})
 }
 
 func (l *layout) rule(c *nftables.Conn, chain *nftables.Chain, exprs ...expr.Any) {
-	l.count[chain]++
+	l.ruleCount[chain]++
 	c.AddRule(&nftables.Rule{Table: l.table, Chain: chain, Exprs: exprs})
 }
 
-// Expressions that rules are made of.
+// Helpers that build rule expressions.
 
 func saddr(reg uint32) expr.Any {
 	return &expr.Payload{DestRegister: reg, Base: expr.PayloadBaseNetworkHeader, Offset: 12, Len: 4}
@@ -207,18 +208,18 @@ func dport(reg uint32) expr.Any {
 
 func l4proto(reg uint32) expr.Any { return &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg} }
 
-// setNote keeps a value for the rules that follow: in the priority of the packet, which
-// the kernel works out anew for those that it forwards. Its mark belongs to others, who
-// choose routes by it. Nothing of it stays: see forget.
-func setNote() expr.Any {
+// setScratch saves a value for the following rules. It uses the packet's priority, which the kernel
+// recomputes for forwarded packets. The packet mark cannot be used, because other programs route by
+// it. clearScratch resets the value afterwards.
+func setScratch() expr.Any {
 	return &expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg0, SourceRegister: true}
 }
 
-func loadNote(reg uint32) expr.Any { return &expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg} }
+func loadScratch(reg uint32) expr.Any { return &expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg} }
 
-// forget takes the note away.
-func forget() []expr.Any {
-	return []expr.Any{&expr.Immediate{Register: reg0, Data: number(0)}, setNote()}
+// clearScratch resets the value that setScratch saved.
+func clearScratch() []expr.Any {
+	return []expr.Any{&expr.Immediate{Register: reg0, Data: number(0)}, setScratch()}
 }
 
 func loadConn(reg uint32) expr.Any { return &expr.Ct{Key: expr.CtKeyMARK, Register: reg} }
@@ -227,10 +228,10 @@ func setConn() expr.Any { return &expr.Ct{Key: expr.CtKeyMARK, Register: reg0, S
 
 func equal(b ...byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpEq, Register: reg0, Data: b} }
 
-func differs(b ...byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpNeq, Register: reg0, Data: b} }
+func notEqual(b ...byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpNeq, Register: reg0, Data: b} }
 
-func mask(n int, with []byte) expr.Any {
-	return &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: uint32(n), Mask: with, Xor: make([]byte, n)} //nolint:gosec // small
+func mask(n int, bits []byte) expr.Any {
+	return &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: uint32(n), Mask: bits, Xor: make([]byte, n)} //nolint:gosec // the value is small
 }
 
 func inSet(s *nftables.Set) expr.Any {
@@ -245,19 +246,19 @@ func mapTo(s *nftables.Set) expr.Any {
 	return &expr.Lookup{SourceRegister: reg0, DestRegister: reg0, IsDestRegSet: true, SetName: s.Name, SetID: s.ID}
 }
 
-func verdictOf(s *nftables.Set) expr.Any {
+func verdictMap(s *nftables.Set) expr.Any {
 	return &expr.Lookup{SourceRegister: reg0, DestRegister: 0, IsDestRegSet: true, SetName: s.Name, SetID: s.ID}
 }
 
-func drop() expr.Any   { return &expr.Verdict{Kind: expr.VerdictDrop} }
-func accept() expr.Any { return &expr.Verdict{Kind: expr.VerdictAccept} }
-func back() expr.Any   { return &expr.Verdict{Kind: expr.VerdictReturn} }
+func drop() expr.Any          { return &expr.Verdict{Kind: expr.VerdictDrop} }
+func accept() expr.Any        { return &expr.Verdict{Kind: expr.VerdictAccept} }
+func returnVerdict() expr.Any { return &expr.Verdict{Kind: expr.VerdictReturn} }
 
-func to(kind expr.VerdictKind, c *nftables.Chain) expr.Any {
+func verdictTo(kind expr.VerdictKind, c *nftables.Chain) expr.Any {
 	return &expr.Verdict{Kind: kind, Chain: c.Name}
 }
 
-// within compares an address in the first register with a prefix.
+// within compares the address in reg0 with a prefix.
 func within(p netip.Prefix, op expr.CmpOp) []expr.Any {
 	b := p.Masked().Addr().As4()
 	m := [4]byte{}
@@ -267,18 +268,18 @@ func within(p netip.Prefix, op expr.CmpOp) []expr.Any {
 	return []expr.Any{mask(4, m[:]), &expr.Cmp{Op: op, Register: reg0, Data: b[:]}}
 }
 
-// ported passes TCP and UDP alone: what is mapped to a port must have one.
-func ported() []expr.Any {
+// hasPorts matches only TCP and UDP, since a port translation needs a port.
+func hasPorts() []expr.Any {
 	return []expr.Any{l4proto(reg0), &expr.Range{Op: expr.CmpOpEq, Register: reg0, FromData: []byte{byte(TCP)}, ToData: []byte{byte(UDP)}}}
 }
 
-// concatKey sends a connection to the endpoint in a slot.
-func concatKey(slot expr.Any, eps *nftables.Set) []expr.Any {
+// translateEndpoint sends a connection to the endpoint in a slot.
+func translateEndpoint(slot expr.Any, eps *nftables.Set) []expr.Any {
 	return []expr.Any{
 		loadConn(reg0), slot, mapTo(eps),
 		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: reg0, RegProtoMin: reg1, Specified: true},
 	}
 }
 
-// number is a mark or a count as the kernel keeps it.
+// number encodes a mark or a count in host byte order.
 func number(n uint32) []byte { return binaryutil.NativeEndian.PutUint32(n) }

@@ -1,9 +1,8 @@
-// Package loadbalancer owns what becomes of packets on this machine: which endpoint a
-// connection to a Service goes to, which Pods may speak to which, and whose address
-// a packet leaves with. All of it is one nftables table, "ip skein", written by
-// netlink: a fixed set of chains, and sets and maps whose elements change. So a
-// change costs the same whatever else there is. Who is behind a Service, and what a
-// policy means, is for others to say.
+// Package loadbalancer programs this node's packet handling: it picks the endpoint for each
+// connection to a Service, enforces network policies, and translates source addresses. Everything
+// is in one nftables table, "ip skein", which is written over netlink. The chains are fixed and
+// only the elements of sets and maps change, so the cost of a change does not depend on the size of
+// the table. The caller decides which endpoints a Service has and what a policy allows.
 package loadbalancer
 
 import (
@@ -11,7 +10,7 @@ import (
 	"net/netip"
 )
 
-// A Protocol is one of IP's, by its number there.
+// Protocol is an IP protocol number.
 type Protocol uint8
 
 // The protocols of a Frontend.
@@ -34,9 +33,9 @@ func (p Protocol) String() string {
 	}
 }
 
-// A Frontend is a port that connections come to.
+// Frontend is an address and port that accepts connections.
 type Frontend struct {
-	Addr     netip.Addr // of a Service, or one of this machine's; zero: any of this machine's but its loopback
+	Addr     netip.Addr // Service or host address; zero means any non-loopback host address
 	Protocol Protocol
 	Port     uint16
 }
@@ -45,115 +44,114 @@ func (f Frontend) compare(o Frontend) int {
 	return cmp.Or(f.Addr.Compare(o.Addr), cmp.Compare(f.Protocol, o.Protocol), cmp.Compare(f.Port, o.Port))
 }
 
-// A Service is what is behind a Frontend.
+// Service holds the endpoints and options of a Frontend.
 type Service struct {
-	// Endpoints take new connections, by chance each alike. There are at most
-	// MaxEndpoints. None: connections are refused at once.
+	// Endpoints receive new connections, chosen uniformly at random. There may be at most
+	// MaxEndpoints. If there are none, connections are rejected immediately.
 	Endpoints []netip.AddrPort
-	// Affinity says that a client goes to the same endpoint, by its address, as long
-	// as that is there; when others come or go, few clients are moved.
+	// Affinity sends each client address to the same endpoint for as long as that endpoint exists.
+	// Adding or removing other endpoints moves few clients.
 	Affinity bool
-	// Keep says that the endpoints see the address of a client from outside: they are
-	// all on this machine. Connections that come to a Service's own address, or from
-	// this machine's Pods, keep it anyway.
+	// PreserveSource lets the endpoints see the address of an external client. All endpoints must
+	// be on this node. Connections to a Service's own address, or from local Pods, always keep
+	// their source.
 	Keep bool
-	// Outside says that clients are outside of the cluster. Their addresses are kept also
-	// where an endpoint is on another machine, if that is a Peer that returns answers.
+	// External marks a frontend for clients outside the cluster. Their addresses are preserved even
+	// for an endpoint on another node, if that node is a Peer that returns replies.
 	Outside bool
-	// Sources are who may connect; connections of others are dropped. None: everybody may.
+	// Sources, if not empty, lists the clients that may connect. Other connections are dropped.
 	Sources []netip.Prefix
-	// Silent says that without Endpoints connections are dropped, not refused.
+	// Silent drops connections instead of rejecting them when there are no Endpoints.
 	Silent bool
 	// Uncounted leaves the frontend out of Traffic. It is for probes, which would otherwise make
 	// every call walk the connection table.
 	Uncounted bool
 }
 
-// MaxEndpoints is how many one Service may have here.
+// MaxEndpoints is the maximum number of endpoints of one Service.
 const MaxEndpoints = 4096
 
-// A Pod is one of this machine's with an address of its own.
+// Pod is a local Pod that has its own address.
 type Pod struct {
 	Addr netip.Addr
-	Link string // this machine's end of its link
+	Link string // host end of its veth pair
 }
 
-// A Peer is another machine that sends connections of clients outside on to Pods here, with
-// the client's address: answers have to go back through it, which alone knows the connection.
+// Peer is another node that forwards external connections to local Pods without changing the
+// client's address. Replies must return through it, because only it has the conntrack entry.
 type Peer struct {
-	Via  netip.Addr // by the route to it, answers reach it
-	MACs [][6]byte  // the addresses of links that its packets come from
-	// Blocks are those of its Pods, if it does the same for what this machine sends there.
-	// They are of BlockBits; others are left out.
+	Via  netip.Addr // next hop for replies
+	MACs [][6]byte  // source MAC addresses of its packets
+	// Blocks holds the Peer's Pod ranges, if it also returns replies for connections that this node
+	// forwards. Prefixes whose length is not BlockBits are ignored.
 	Blocks []netip.Prefix
 }
 
-// BlockBits is the length of the prefixes that Peer.Blocks may have.
+// BlockBits is the required prefix length of Peer.Blocks.
 const BlockBits = 24
 
-// A Config is all that a Table is to be. Addresses are IPv4.
+// Config is the desired state of a Table. All addresses are IPv4.
 type Config struct {
-	Pods     netip.Prefix // those of the cluster
+	Pods     netip.Prefix // the cluster's Pod range
 	Services netip.Prefix
-	Resolver netip.Addr   // on this machine, for it and its Pods alone: no policy is in the way
-	Nodes    []netip.Addr // machines of the cluster: Pods reach them with their own address
-	// Tunnel is the UDP port at which packets of Pods come from other machines; from
-	// strangers they are dropped. 0: there is none.
+	Resolver netip.Addr   // local DNS address, for this node and its Pods only; exempt from policies
+	Nodes    []netip.Addr // node addresses, which Pods reach without masquerading
+	// Tunnel is the UDP port that receives encapsulated Pod traffic, or 0 for none. Packets to it
+	// are dropped unless they come from Nodes.
 	Tunnel uint16
 	// TunnelLink is the VXLAN interface, and Tunneled are the Nodes whose Pods are reached through
 	// it. The network between such nodes may drop Pod addresses, so Pods connect to them with this
 	// node's address, and this node connects to their Pods with its address in the tunnel.
 	TunnelLink string
 	Tunneled   []netip.Addr
-	// Sealed is the link by which alone packets come that other machines' Pods send,
-	// and by which they get only what bears the address of a Pod, or one that the link
-	// has. What this machine's Pods send to other machines bears its address. Empty:
-	// by any link.
+	// EncryptedLink, if set, is the only link on which packets from other nodes' Pods are accepted.
+	// Packets sent over it must have a Pod address or the link's own address as their source.
+	// Packets from local Pods to other nodes' addresses are masqueraded. If it is empty, any link
+	// may be used.
 	Sealed string
 	Peers  []Peer
-	// Floating are addresses that move between machines. They are Services' alone: nothing else
-	// that this machine has answers there.
+	// Floating lists the addresses that move between nodes. They serve only Services; the host's
+	// own listeners are not reachable on them.
 	Floating  []netip.Addr
 	Frontends map[Frontend]Service
 	Here      []Pod
 	Policy    Policy
 	Aliases   []Alias
 
-	returns bool // the kernel can hand answers back to Peers
+	canReturnReplies bool // the kernel can send replies back through Peers
 }
 
-// A Policy says which packets of this machine's Pods are let through. Pods that are
-// not in it speak to whom they will.
+// Policy restricts the traffic of local Pods. Pods that it does not list are unrestricted.
 type Policy struct {
-	Ingress map[netip.Addr]Class // by Pod: what comes in
-	Egress  map[netip.Addr]Class // what goes out
+	Ingress map[netip.Addr]Class // by Pod address
+	Egress  map[netip.Addr]Class // by Pod address
 }
 
-// A Class is what is let through; all else is dropped. Answers to what was let
-// through are, too. Pods with the same Class share a name for it.
+// Class is a set of rules that allow traffic, and the replies to it. Everything else is dropped.
+// Pods with the same rules share a Class name.
 type Class struct {
 	Name  string
 	Rules []Rule
 }
 
-// A Rule lets packets through that come from, or go to, some peers at some ports.
+// Rule allows packets from or to the given peers on the given ports.
 type Rule struct {
 	Peers []netip.Addr
 	Nets  []netip.Prefix
-	Ports []PortRange // none: all ports, of all protocols
+	Ports []PortRange // if empty, all ports and protocols
 }
 
-// A PortRange is the ports of a protocol from First to Last.
+// PortRange is an inclusive range of ports of one protocol.
 type PortRange struct {
 	Protocol    Protocol
 	First, Last uint16
 }
 
-// A Change is what becomes different. What it does not name stays.
+// Change is an incremental update. Anything that it does not mention stays the same.
 type Change struct {
 	Put    map[Frontend]Service
 	Delete []Frontend
-	// The others take the place of those of the Config.
+	// Each of these fields, if not nil, replaces the corresponding field of the Config.
 	Nodes    *[]netip.Addr
 	Tunneled *[]netip.Addr
 	Here     *[]Pod

@@ -9,58 +9,58 @@ import (
 	"github.com/google/nftables"
 )
 
-// plain brings the sets up to date that are worked out whole each time: they have
-// only what concerns this machine.
-func (t *Table) plain(b *batch, cfg Config, change Change) {
+// syncNodeSets updates the sets that are recomputed in full on each change. That is affordable
+// because they hold only what concerns this node.
+func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 	want := map[*nftables.Set]map[string][]byte{}
 	l := t.layout
-	begin := func(sets ...*nftables.Set) {
+	reset := func(sets ...*nftables.Set) {
 		for _, s := range sets {
 			want[s] = map[string][]byte{}
 		}
 	}
 	if change.Nodes != nil {
-		begin(l.nodes)
+		reset(l.nodes)
 		for _, n := range cfg.Nodes {
 			want[l.nodes][string(addrKey(n))] = nil
 		}
 	}
 	if change.Tunneled != nil {
-		begin(l.tunneled)
+		reset(l.tunneled)
 		for _, n := range cfg.Tunneled {
 			want[l.tunneled][string(addrKey(n))] = nil
 		}
 	}
 	if change.Here != nil {
-		t.hereSets(b, cfg.Here)
+		t.syncLocalPodSets(b, cfg.Here)
 	}
 	if change.Peers != nil {
-		begin(l.macs, l.ways, l.returning)
+		reset(l.macs, l.peerRoutes, l.returning)
 		t.peerSets(want, cfg.Peers)
 	}
 	if change.Floating != nil {
-		begin(l.floating)
+		reset(l.floating)
 		for _, a := range cfg.Floating {
 			want[l.floating][string(addrKey(a))] = nil
 		}
 	}
 	if change.Aliases != nil {
-		begin(l.aliases, l.sources)
+		reset(l.aliases, l.sources)
 		t.aliasSets(want, cfg.Aliases)
 	}
 	if change.Policy != nil {
-		begin(l.shutIn, l.shutOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts)
-		t.classes(want, cfg.Policy)
+		reset(l.isolatedIn, l.isolatedOut, l.classIn, l.classOut, l.peers, l.peerPorts, l.nets, l.netPorts)
+		t.policySets(want, cfg.Policy)
 	}
 	for s, elems := range want {
-		have := t.elems[s]
-		for key, val := range have {
-			if now, still := elems[key]; !still || string(now) != string(val) {
+		current := t.elems[s]
+		for key, val := range current {
+			if desired, ok := elems[key]; !ok || string(desired) != string(val) {
 				b.del[s] = append(b.del[s], element(s, key, val))
 			}
 		}
 		for key, val := range elems {
-			if old, was := have[key]; !was || string(old) != string(val) {
+			if old, existed := current[key]; !existed || string(old) != string(val) {
 				b.add[s] = append(b.add[s], element(s, key, val))
 			}
 		}
@@ -68,17 +68,17 @@ func (t *Table) plain(b *batch, cfg Config, change Change) {
 	}
 }
 
-// hereSets brings the sets of this machine's Pods up to date. It makes keys only for the addresses of
-// Pods that differ from the last list, which are few if both lists are in the same order.
-func (t *Table) hereSets(b *batch, now []Pod) {
-	sets, old := []*nftables.Set{t.layout.here, t.layout.ours, t.layout.hairpin}, t.cfg.Here
+// syncLocalPodSets updates the sets of local Pods. It builds keys only for the addresses of Pods
+// that differ from the previous list, which are few if both lists are in the same order.
+func (t *Table) syncLocalPodSets(b *batch, pods []Pod) {
+	sets, old := []*nftables.Set{t.layout.localLinks, t.layout.localPods, t.layout.hairpin}, t.cfg.Here
 	if t.elems[sets[0]] == nil { // the table is new
 		old = nil
 		for _, s := range sets {
 			t.elems[s] = map[string][]byte{}
 		}
 	}
-	changed := changedAddrs(old, now)
+	changed := changedAddrs(old, pods)
 	keys := func(pods []Pod) [3]map[string]bool {
 		out := [3]map[string]bool{{}, {}, {}}
 		for _, p := range pods {
@@ -90,16 +90,16 @@ func (t *Table) hereSets(b *batch, now []Pod) {
 		}
 		return out
 	}
-	have, want := keys(old), keys(now)
+	oldKeys, newKeys := keys(old), keys(pods)
 	for i, s := range sets {
-		for key := range have[i] {
-			if !want[i][key] {
+		for key := range oldKeys[i] {
+			if !newKeys[i][key] {
 				b.del[s] = append(b.del[s], element(s, key, nil))
 				delete(t.elems[s], key)
 			}
 		}
-		for key := range want[i] {
-			if !have[i][key] {
+		for key := range newKeys[i] {
+			if !oldKeys[i][key] {
 				b.add[s] = append(b.add[s], element(s, key, nil))
 				t.elems[s][key] = nil
 			}
@@ -122,7 +122,8 @@ func changedAddrs(a, b []Pod) map[netip.Addr]bool {
 	return out
 }
 
-// element is one of a map, by its value, or of a set of ranges, by its end.
+// element returns a set element. val is the value in a map, or the end of the range in an interval
+// set.
 func element(s *nftables.Set, key string, val []byte) nftables.SetElement {
 	e := nftables.SetElement{Key: []byte(key)}
 	if s.Interval {
@@ -133,28 +134,28 @@ func element(s *nftables.Set, key string, val []byte) nftables.SetElement {
 	return e
 }
 
-// classes numbers what is let through, and lists it.
-func (t *Table) classes(want map[*nftables.Set]map[string][]byte, p Policy) {
+// policySets assigns a number to each class and computes the elements for the policy.
+func (t *Table) policySets(want map[*nftables.Set]map[string][]byte, p Policy) {
 	l := t.layout
 	used := map[string]bool{}
-	for _, way := range []struct {
-		pods  map[netip.Addr]Class
-		shut  *nftables.Set
-		class *nftables.Set
-		kind  string
-	}{{p.Ingress, l.shutIn, l.classIn, "in "}, {p.Egress, l.shutOut, l.classOut, "out "}} {
-		for addr, c := range way.pods {
-			name := way.kind + c.Name
+	for _, dir := range []struct {
+		pods     map[netip.Addr]Class
+		isolated *nftables.Set
+		class    *nftables.Set
+		kind     string
+	}{{p.Ingress, l.isolatedIn, l.classIn, "in "}, {p.Egress, l.isolatedOut, l.classOut, "out "}} {
+		for addr, c := range dir.pods {
+			name := dir.kind + c.Name
 			id, known := t.class[name]
 			if !known {
 				id = t.freeClass()
 				t.class[name] = id
 			}
-			want[way.shut][string(addrKey(addr))] = nil
-			want[way.class][string(addrKey(addr))] = number(id)
+			want[dir.isolated][string(addrKey(addr))] = nil
+			want[dir.class][string(addrKey(addr))] = number(id)
 			if !used[name] {
 				used[name] = true
-				t.let(want, id, c.Rules)
+				t.classElements(want, id, c.Rules)
 			}
 		}
 	}
@@ -170,11 +171,11 @@ func (t *Table) freeClass() uint32 {
 	}
 }
 
-// let lists what the rules of a class let through.
-func (t *Table) let(want map[*nftables.Set]map[string][]byte, id uint32, rules []Rule) {
+// classElements computes the elements that allow the rules of a class.
+func (t *Table) classElements(want map[*nftables.Set]map[string][]byte, id uint32, rules []Rule) {
 	l := t.layout
-	whole := map[netip.Prefix]bool{}
-	some := map[Protocol]map[netip.Prefix][]PortRange{TCP: {}, UDP: {}}
+	allPorts := map[netip.Prefix]bool{}
+	portRanges := map[Protocol]map[netip.Prefix][]PortRange{TCP: {}, UDP: {}}
 	for _, r := range rules {
 		for _, peer := range r.Peers {
 			if len(r.Ports) == 0 {
@@ -184,45 +185,45 @@ func (t *Table) let(want map[*nftables.Set]map[string][]byte, id uint32, rules [
 				if p.First == p.Last {
 					want[l.peerPorts][string(join(number(id), addrKey(peer), protoKey(p.Protocol), portKey(p.First)))] = nil
 				} else {
-					one := netip.PrefixFrom(peer, 32)
-					some[p.Protocol][one] = append(some[p.Protocol][one], p)
+					host := netip.PrefixFrom(peer, 32)
+					portRanges[p.Protocol][host] = append(portRanges[p.Protocol][host], p)
 				}
 			}
 		}
 		for _, net := range r.Nets {
 			net = net.Masked()
 			if len(r.Ports) == 0 {
-				whole[net] = true
+				allPorts[net] = true
 			}
 			for _, p := range r.Ports {
-				some[p.Protocol][net] = append(some[p.Protocol][net], p)
+				portRanges[p.Protocol][net] = append(portRanges[p.Protocol][net], p)
 			}
 		}
 	}
-	big := binary.BigEndian.AppendUint32(nil, id)
-	for net := range whole {
-		if !slices.ContainsFunc(around(net), func(p netip.Prefix) bool { return whole[p] }) {
+	bigEndianID := binary.BigEndian.AppendUint32(nil, id)
+	for net := range allPorts {
+		if !slices.ContainsFunc(supernets(net), func(p netip.Prefix) bool { return allPorts[p] }) {
 			first, last := bounds(net)
-			want[l.nets][string(join(big, first))] = join(big, last)
+			want[l.nets][string(join(bigEndianID, first))] = join(bigEndianID, last)
 		}
 	}
-	for protocol, nets := range some {
+	for protocol, nets := range portRanges {
 		for net, own := range nets {
-			var above []PortRange
-			for _, p := range around(net) {
-				above = append(above, nets[p]...)
+			var covered []PortRange
+			for _, p := range supernets(net) {
+				covered = append(covered, nets[p]...)
 			}
 			first, last := bounds(net)
-			for _, p := range beyond(own, above) {
-				want[l.netPorts][string(join(big, first, protoKey(protocol), portKey(p.First)))] = join(big, last, protoKey(protocol), portKey(p.Last))
+			for _, p := range subtractPorts(own, covered) {
+				want[l.netPorts][string(join(bigEndianID, first, protoKey(protocol), portKey(p.First)))] = join(bigEndianID, last, protoKey(protocol), portKey(p.Last))
 			}
 		}
 	}
 }
 
-// around are the prefixes that a prefix is part of. The kernel takes no two ranges
-// that overlap: what a wider one lets through is not listed again for this one.
-func around(p netip.Prefix) []netip.Prefix {
+// supernets returns the prefixes that contain p. The kernel rejects overlapping ranges, so anything
+// that a wider prefix allows must not be listed again for p.
+func supernets(p netip.Prefix) []netip.Prefix {
 	var out []netip.Prefix
 	for bits := range p.Bits() {
 		out = append(out, netip.PrefixFrom(p.Addr(), bits).Masked())
@@ -230,8 +231,9 @@ func around(p netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// beyond merges ranges of one protocol, without what others have.
-func beyond(own, others []PortRange) []PortRange {
+// subtractPorts returns the merged ranges of own that are not in others. All ranges have the same
+// protocol.
+func subtractPorts(own, others []PortRange) []PortRange {
 	var in [1 << 16]int8
 	for _, p := range own {
 		for n := int(p.First); n <= int(p.Last); n++ {
@@ -252,14 +254,14 @@ func beyond(own, others []PortRange) []PortRange {
 		for n+1 < len(in) && in[n+1] == 1 {
 			n++
 		}
-		out = append(out, PortRange{own[0].Protocol, uint16(first), uint16(n)}) //nolint:gosec // 16 bits
+		out = append(out, PortRange{own[0].Protocol, uint16(first), uint16(n)}) //nolint:gosec // ports fit in 16 bits
 	}
 	return out
 }
 
-// bounds are the first and the last address of a prefix.
+// bounds returns the first and last address of a prefix.
 func bounds(p netip.Prefix) (first, last []byte) {
 	a := p.Masked().Addr().As4()
 	n := binary.BigEndian.Uint32(a[:])
-	return a[:], binary.BigEndian.AppendUint32(nil, n|uint32(1<<(32-p.Bits())-1)) //nolint:gosec // of a prefix of IPv4
+	return a[:], binary.BigEndian.AppendUint32(nil, n|uint32(1<<(32-p.Bits())-1)) //nolint:gosec // an IPv4 prefix has at most 32 bits
 }

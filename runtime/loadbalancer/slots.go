@@ -7,13 +7,12 @@ import (
 	"slices"
 )
 
-// stickySlots is how many slots a Service with affinity has. A client's is always
-// the same one.
+// stickySlots is the number of slots of a Service with affinity. A client always hashes to the same
+// slot.
 const stickySlots = 256
 
-// slotsOf says which endpoint is in each slot, so that as few slots as possible are
-// others than before.
-func slotsOf(s Service, before []netip.AddrPort) []netip.AddrPort {
+// assignSlots assigns an endpoint to each slot, changing as few slots as possible.
+func assignSlots(s Service, before []netip.AddrPort) []netip.AddrPort {
 	want := slices.Clone(s.Endpoints)
 	slices.SortFunc(want, netip.AddrPort.Compare)
 	want = slices.Compact(want)
@@ -21,21 +20,21 @@ func slotsOf(s Service, before []netip.AddrPort) []netip.AddrPort {
 		return sticky(want)
 	}
 	out := make([]netip.AddrPort, 0, len(want))
-	left := make(map[netip.AddrPort]bool, len(want))
+	unassigned := make(map[netip.AddrPort]bool, len(want))
 	for _, e := range want {
-		left[e] = true
+		unassigned[e] = true
 	}
 	for _, e := range before[:min(len(before), len(want))] {
-		if left[e] {
-			delete(left, e)
+		if unassigned[e] {
+			delete(unassigned, e)
 			out = append(out, e)
 		} else {
-			out = append(out, netip.AddrPort{}) // a hole
+			out = append(out, netip.AddrPort{}) // filled below
 		}
 	}
 	var rest []netip.AddrPort
 	for _, e := range want {
-		if left[e] {
+		if unassigned[e] {
 			rest = append(rest, e)
 		}
 	}
@@ -47,9 +46,9 @@ func slotsOf(s Service, before []netip.AddrPort) []netip.AddrPort {
 	return append(out, rest...)
 }
 
-// sticky gives each slot the endpoint that weighs most for it: highest random
-// weight hashing (Thaler and Ravishankar, 1998). Every machine finds the same, and
-// when an endpoint goes only its own slots change hands.
+// sticky assigns endpoints to slots by rendezvous hashing (highest random weight; Thaler and
+// Ravishankar, 1998). Every node computes the same assignment, and removing an endpoint changes
+// only its own slots.
 func sticky(endpoints []netip.AddrPort) []netip.AddrPort {
 	out := make([]netip.AddrPort, stickySlots)
 	for slot := range out {
@@ -57,7 +56,7 @@ func sticky(endpoints []netip.AddrPort) []netip.AddrPort {
 		for _, e := range endpoints {
 			h := fnv.New64a()
 			b, _ := e.MarshalBinary()
-			_, _ = h.Write(binary.BigEndian.AppendUint32(b, uint32(slot))) //nolint:gosec // small
+			_, _ = h.Write(binary.BigEndian.AppendUint32(b, uint32(slot))) //nolint:gosec // the value is small
 			if w := mix(h.Sum64()); w > best || !out[slot].IsValid() {
 				best, out[slot] = w, e
 			}
@@ -66,8 +65,8 @@ func sticky(endpoints []netip.AddrPort) []netip.AddrPort {
 	return out
 }
 
-// mix spreads what differs in few bits over all (the finaliser of MurmurHash3, by
-// Austin Appleby, who gave it to the public).
+// mix spreads small differences in a hash over all its bits. It is the finalizer of MurmurHash3
+// (Austin Appleby, public domain).
 func mix(x uint64) uint64 {
 	x ^= x >> 33
 	x *= 0xff51afd7ed558ccd

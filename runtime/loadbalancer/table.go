@@ -15,51 +15,51 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Table is the one in the kernel, and what of it this process has written.
+// Table manages the kernel's table and remembers what this process has written to it.
 type Table struct {
 	mu     sync.Mutex
 	conn   *nftables.Conn
 	layout *layout
 	cfg    Config
-	ns     int    // of the network; 0: that of the thread
+	ns     int    // network namespace descriptor; 0 for the calling thread's
 	port   uint32 // the netlink port ID of conn
-	whole  bool   // what the kernel has is what was written last, as far as is known
+	inSync bool   // the kernel is believed to have what was last written
 
-	probed, returns bool // whether the kernel was asked for Dup, and has it
+	probed, hasDup bool // whether dup support was probed, and the result
 
-	writes uint64 // to the kernel, whole or in part
-	looked tally  // what Traffic read last
-	unused tally  // at which the kernel tracked no connection to any frontend
+	writes    uint64 // number of full or partial writes
+	lastTally tally  // counters at the last call to Traffic
+	idleTally tally  // counters when no frontend last had a tracked connection
 
-	fronts map[Frontend]*front
-	next   uint32
-	free   []uint32
-	elems  map[*nftables.Set]map[string][]byte // of the sets that are not of frontends: key to end of range
-	class  map[string]uint32
+	frontends map[Frontend]*frontendState
+	next      uint32
+	free      []uint32
+	elems     map[*nftables.Set]map[string][]byte // elements of the non-frontend sets: key to value or range end
+	class     map[string]uint32
 }
 
-// A front is a Frontend as it is in the kernel.
-type front struct {
-	id    uint32 // with the kind of mark
-	count uint32
-	slots []netip.AddrPort
-	is    Service
+// frontendState is a Frontend as it was written to the kernel.
+type frontendState struct {
+	id      uint32 // conntrack mark, including its kind
+	count   uint32
+	slots   []netip.AddrPort
+	service Service
 }
 
-// socketBuffer holds the answers to a batch of thousands of elements, in bytes.
+// socketBuffer is the netlink buffer size in bytes. It must hold the replies to a batch of
+// thousands of elements.
 const socketBuffer = 16 << 20
 
-// Open talks to the kernel of the network that the calling thread is in, and writes
-// nothing yet.
+// Open returns a Table for the calling thread's network namespace. It writes nothing.
 func Open() (*Table, error) { return open(0) }
 
-// OpenAt is Open for a network namespace, by its descriptor.
+// OpenAt is like Open for the network namespace with the given descriptor.
 func OpenAt(ns int) (*Table, error) { return open(ns) }
 
 func open(ns int) (*Table, error) {
 	var port uint32
 	opts := []nftables.ConnOption{nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) (err error) {
-		port, err = portOf(c)
+		port, err = portID(c)
 		return errors.Join(err, c.SetReadBuffer(socketBuffer), c.SetWriteBuffer(socketBuffer))
 	})}
 	if ns > 0 {
@@ -67,51 +67,51 @@ func open(ns int) (*Table, error) {
 	}
 	conn, err := nftables.New(opts...)
 	if err != nil {
-		return nil, fmt.Errorf("talk to nftables: %w", err)
+		return nil, fmt.Errorf("open nftables: %w", err)
 	}
-	return &Table{conn: conn, ns: ns, port: port, fronts: map[Frontend]*front{}, class: map[string]uint32{}}, nil
+	return &Table{conn: conn, ns: ns, port: port, frontends: map[Frontend]*frontendState{}, class: map[string]uint32{}}, nil
 }
 
-// Close lets go of the kernel. The table stays.
+// Close closes the netlink connection. The table remains in the kernel.
 func (t *Table) Close() error { return t.conn.CloseLasting() }
 
-// Remove takes the table away.
+// Remove deletes the table.
 func (t *Table) Remove() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.whole = false
+	t.inSync = false
 	t.conn.DelTable(&nftables.Table{Name: Name, Family: nftables.TableFamilyIPv4})
 	if err := t.conn.Flush(); err != nil && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("remove the table %s: %w", Name, err)
+		return fmt.Errorf("delete table %s: %w", Name, err)
 	}
 	return nil
 }
 
-// Set makes the table so. Where the kernel has what this process wrote last, only
-// differences are written. Else the whole table is replaced, in one step: there is
-// no moment without it, and established connections go on.
+// Set makes the table match cfg. If the kernel has what this process last wrote, only the
+// differences are written. Otherwise the table is replaced atomically, and established connections
+// are not affected.
 func (t *Table) Set(ctx context.Context, cfg Config) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := fitting(whole(cfg)); err != nil {
+	if err := validate(fullChange(cfg)); err != nil {
 		return err
 	}
-	for what, p := range map[string]netip.Prefix{"Pods": cfg.Pods, "Services": cfg.Services} {
+	for name, p := range map[string]netip.Prefix{"Pods": cfg.Pods, "Services": cfg.Services} {
 		if !p.Addr().Is4() {
-			return fmt.Errorf("the range of %s is %s: want one of IPv4", what, p)
+			return fmt.Errorf("%s range %s is not IPv4", name, p)
 		}
 	}
-	if t.whole && t.fits(cfg) {
-		change := whole(cfg)
-		for f := range t.fronts {
-			if _, still := cfg.Frontends[f]; !still {
+	if t.inSync && t.sameChains(cfg) {
+		change := fullChange(cfg)
+		for f := range t.frontends {
+			if _, ok := cfg.Frontends[f]; !ok {
 				change.Delete = append(change.Delete, f)
 			}
 		}
-		cfg.returns = t.returns
+		cfg.canReturnReplies = t.hasDup
 		if err := t.write(cfg, change); err == nil {
 			return nil
 		}
@@ -119,14 +119,14 @@ func (t *Table) Set(ctx context.Context, cfg Config) error {
 	return t.replace(cfg)
 }
 
-// fits tells whether the chains would be the same.
-func (t *Table) fits(cfg Config) bool {
+// sameChains reports whether cfg results in the current chains.
+func (t *Table) sameChains(cfg Config) bool {
 	return t.cfg.Pods == cfg.Pods && t.cfg.Services == cfg.Services && t.cfg.Tunnel == cfg.Tunnel && t.cfg.Resolver == cfg.Resolver && t.cfg.Sealed == cfg.Sealed &&
 		t.cfg.TunnelLink == cfg.TunnelLink
 }
 
-// Apply changes some frontends. It costs the same whatever others there are. Where
-// somebody else has changed the table meanwhile, it is replaced.
+// Apply applies a change. Its cost does not depend on the number of other frontends. If the write
+// fails because another program has changed the table, Apply replaces the table.
 func (t *Table) Apply(ctx context.Context, change Change) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -134,26 +134,26 @@ func (t *Table) Apply(ctx context.Context, change Change) error {
 		return err
 	}
 	if t.layout == nil {
-		return errors.New("change a table that was never set")
+		return errors.New("cannot change the table before it has been set")
 	}
-	if err := fitting(change); err != nil {
+	if err := validate(change); err != nil {
 		return err
 	}
-	if t.whole {
-		if err := t.write(t.with(change), change); err == nil {
+	if t.inSync {
+		if err := t.write(t.configAfter(change), change); err == nil {
 			return nil
 		}
 	}
-	return t.replace(t.all(change))
+	return t.replace(t.fullConfigAfter(change))
 }
 
-// whole is the change from nothing.
-func whole(cfg Config) Change {
+// fullChange returns the change that builds cfg from an empty table.
+func fullChange(cfg Config) Change {
 	return Change{Put: cfg.Frontends, Nodes: &cfg.Nodes, Tunneled: &cfg.Tunneled, Here: &cfg.Here, Policy: &cfg.Policy, Peers: &cfg.Peers, Floating: &cfg.Floating, Aliases: &cfg.Aliases}
 }
 
-// with is what the table is to be after a change, Frontends aside.
-func (t *Table) with(change Change) Config {
+// configAfter returns the configuration after a change, without Frontends.
+func (t *Table) configAfter(change Change) Config {
 	cfg := t.cfg
 	if change.Nodes != nil {
 		cfg.Nodes = *change.Nodes
@@ -179,12 +179,12 @@ func (t *Table) with(change Change) Config {
 	return cfg
 }
 
-// all is what the table is to be after a change.
-func (t *Table) all(change Change) Config {
-	cfg := t.with(change)
+// fullConfigAfter returns the configuration after a change, including Frontends.
+func (t *Table) fullConfigAfter(change Change) Config {
+	cfg := t.configAfter(change)
 	cfg.Frontends = map[Frontend]Service{}
-	for f, have := range t.fronts {
-		cfg.Frontends[f] = have.is
+	for f, fe := range t.frontends {
+		cfg.Frontends[f] = fe.service
 	}
 	for _, f := range change.Delete {
 		delete(cfg.Frontends, f)
@@ -193,89 +193,88 @@ func (t *Table) all(change Change) Config {
 	return cfg
 }
 
-// replace writes all of the table anew.
+// replace rewrites the whole table.
 func (t *Table) replace(cfg Config) error {
-	t.whole = false
+	t.inSync = false
 	if !t.probed {
-		can, err := t.canReturn()
+		supported, err := t.supportsDup()
 		if err != nil {
 			return err
 		}
-		t.probed, t.returns = true, can
+		t.probed, t.hasDup = true, supported
 	}
-	cfg.returns = t.returns
+	cfg.canReturnReplies = t.hasDup
 	t.layout = newLayout()
-	t.fronts, t.next, t.free = map[Frontend]*front{}, 0, nil
+	t.frontends, t.next, t.free = map[Frontend]*frontendState{}, 0, nil
 	t.elems, t.class = map[*nftables.Set]map[string][]byte{}, map[string]uint32{}
-	t.conn.AddTable(t.layout.table) // so that there is one to delete
+	t.conn.AddTable(t.layout.table) // so that the deletion cannot fail
 	t.conn.DelTable(t.layout.table)
 	if err := t.layout.build(t.conn, cfg); err != nil {
-		return fmt.Errorf("write the table %s: %w", Name, err)
+		return fmt.Errorf("write table %s: %w", Name, err)
 	}
 	t.cfg = cfg
-	return t.write(cfg, whole(cfg))
+	return t.write(cfg, fullChange(cfg))
 }
 
-// write adds what is different to the batch and sends it. What the kernel then has is
-// not known if that fails.
+// write adds the differences to the batch and sends it. If it fails, the kernel's state is unknown.
 func (t *Table) write(cfg Config, change Change) error {
 	t.writes++
-	t.whole = false
+	t.inSync = false
 	b := &batch{conn: t.conn, add: map[*nftables.Set][]nftables.SetElement{}, del: map[*nftables.Set][]nftables.SetElement{}}
 	for _, f := range change.Delete {
 		t.remove(b, f)
 	}
-	for _, f := range slices.SortedFunc(maps.Keys(change.Put), Frontend.compare) { // so that equal changes make equal tables
+	for _, f := range slices.SortedFunc(maps.Keys(change.Put), Frontend.compare) { // sorted, so that the result is deterministic
 		if err := t.put(b, f, change.Put[f]); err != nil {
 			return err
 		}
 	}
-	t.plain(b, cfg, change)
+	t.syncNodeSets(b, cfg, change)
 	if err := b.flush(); err != nil {
-		return fmt.Errorf("write to the table %s: %w", Name, err)
+		return fmt.Errorf("update table %s: %w", Name, err)
 	}
-	t.cfg, t.whole = cfg, true
-	t.cfg.Frontends = nil // they are in fronts
+	t.cfg, t.inSync = cfg, true
+	t.cfg.Frontends = nil // kept in t.frontends
 	if change.Here != nil {
-		t.cfg.Here = slices.Clone(cfg.Here) // the next change is compared with it, and the caller's may change
+		t.cfg.Here = slices.Clone(cfg.Here) // the next change is compared with this, and the caller may modify its slice
 	}
 	return nil
 }
 
 func (t *Table) put(b *batch, f Frontend, s Service) error {
-	have := t.fronts[f]
-	kind := uint32(markMasked)
+	fe := t.frontends[f]
+	kind := uint32(markMasquerade)
 	switch {
 	case s.Outside:
-		kind = markOutside
+		kind = markExternal
 	case f.Addr.IsValid() || s.Keep:
-		kind = markKept
+		kind = markPreserve
 	}
-	if have != nil && have.id&markKind != kind {
+	if fe != nil && fe.id&markKind != kind {
 		t.remove(b, f)
-		have = nil
+		fe = nil
 	}
-	if have == nil {
-		have = &front{id: t.number(kind), count: countRefuse - 1}
-		t.fronts[f] = have
-		set, key := t.keyOf(f)
-		b.put(set, key, number(have.id))
-	} else if sameService(have.is, s) {
+	if fe == nil {
+		fe = &frontendState{id: t.allocateMark(kind), count: countRefuse - 1}
+		t.frontends[f] = fe
+		set, key := t.frontendKey(f)
+		b.put(set, key, number(fe.id))
+	} else if sameService(fe.service, s) {
 		return nil
 	}
-	t.fence(b, have, s.Sources)
-	slots := slotsOf(s, have.slots)
-	for i, old := range have.slots {
+	t.setSources(b, fe, s.Sources)
+	slots := assignSlots(s, fe.slots)
+	for i, old := range fe.slots {
 		if i >= len(slots) || slots[i] != old {
-			b.delete(t.slot(f, have.id, i, old))
+			b.delete(t.slot(f, fe.id, i, old))
 		}
 	}
 	for i, e := range slots {
-		if i >= len(have.slots) || have.slots[i] != e {
-			b.put(t.slot(f, have.id, i, e))
+		if i >= len(fe.slots) || fe.slots[i] != e {
+			b.put(t.slot(f, fe.id, i, e))
 		}
 	}
-	count := uint32(len(slots)) //nolint:gosec // bounded
+	count := uint32(len(slots)) //nolint:gosec // bounded by MaxEndpoints
 	switch {
 	case count == 0 && s.Silent:
 		count = countSilent
@@ -288,14 +287,14 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 			return err
 		}
 	}
-	if count != have.count {
-		if have.count != countRefuse-1 {
-			b.delete(t.layout.counts, number(have.id), number(have.count))
+	if count != fe.count {
+		if fe.count != countRefuse-1 {
+			b.delete(t.layout.counts, number(fe.id), number(fe.count))
 		}
-		b.put(t.layout.counts, number(have.id), number(count))
+		b.put(t.layout.counts, number(fe.id), number(count))
 	}
-	have.slots, have.count, have.is = slots, count, s
-	have.is.Endpoints, have.is.Sources = slices.Clone(s.Endpoints), slices.Clone(s.Sources) // the caller's may change
+	fe.slots, fe.count, fe.service = slots, count, s
+	fe.service.Endpoints, fe.service.Sources = slices.Clone(s.Endpoints), slices.Clone(s.Sources) // the caller may modify its slices
 	return nil
 }
 
@@ -303,54 +302,55 @@ func sameService(a, b Service) bool {
 	return a.Affinity == b.Affinity && a.Keep == b.Keep && a.Outside == b.Outside && a.Silent == b.Silent && slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Sources, b.Sources)
 }
 
-// fence says who may connect to a frontend.
-func (t *Table) fence(b *batch, f *front, sources []netip.Prefix) {
-	if slices.Equal(f.is.Sources, sources) {
+// setSources updates the clients that may connect to a frontend.
+func (t *Table) setSources(b *batch, f *frontendState, sources []netip.Prefix) {
+	if slices.Equal(f.service.Sources, sources) {
 		return
 	}
-	for key, end := range clientKeys(f.id, f.is.Sources) {
+	for key, end := range clientKeys(f.id, f.service.Sources) {
 		b.del[t.layout.clients] = append(b.del[t.layout.clients], element(t.layout.clients, key, end))
 	}
 	for key, end := range clientKeys(f.id, sources) {
 		b.add[t.layout.clients] = append(b.add[t.layout.clients], element(t.layout.clients, key, end))
 	}
-	switch was, is := len(f.is.Sources) > 0, len(sources) > 0; {
-	case is && !was:
-		b.put(t.layout.fenced, number(f.id), nil)
-	case was && !is:
-		b.delete(t.layout.fenced, number(f.id), nil)
+	switch wasRestricted, isRestricted := len(f.service.Sources) > 0, len(sources) > 0; {
+	case isRestricted && !wasRestricted:
+		b.put(t.layout.restricted, number(f.id), nil)
+	case wasRestricted && !isRestricted:
+		b.delete(t.layout.restricted, number(f.id), nil)
 	}
 }
 
-// clientKeys are the ranges of who may connect to a frontend, each with its end.
+// clientKeys returns the interval elements for the allowed clients of a frontend, as a map from
+// start to end.
 func clientKeys(id uint32, sources []netip.Prefix) map[string][]byte {
 	out := map[string][]byte{}
-	big := binary.BigEndian.AppendUint32(nil, id)
-	for _, p := range widest(sources) {
+	bigEndianID := binary.BigEndian.AppendUint32(nil, id)
+	for _, p := range dropNested(sources) {
 		first, last := bounds(p)
-		out[string(join(big, first))] = join(big, last)
+		out[string(join(bigEndianID, first))] = join(bigEndianID, last)
 	}
 	return out
 }
 
 func (t *Table) remove(b *batch, f Frontend) {
-	have := t.fronts[f]
-	if have == nil {
+	fe := t.frontends[f]
+	if fe == nil {
 		return
 	}
-	t.fence(b, have, nil)
-	set, key := t.keyOf(f)
-	b.delete(set, key, number(have.id))
-	b.delete(t.layout.counts, number(have.id), number(have.count))
-	for i, e := range have.slots {
-		b.delete(t.slot(f, have.id, i, e))
+	t.setSources(b, fe, nil)
+	set, key := t.frontendKey(f)
+	b.delete(set, key, number(fe.id))
+	b.delete(t.layout.counts, number(fe.id), number(fe.count))
+	for i, e := range fe.slots {
+		b.delete(t.slot(f, fe.id, i, e))
 	}
-	t.free = append(t.free, have.id&^uint32(markKind))
-	delete(t.fronts, f)
+	t.free = append(t.free, fe.id&^uint32(markKind))
+	delete(t.frontends, f)
 }
 
-// number gives a frontend its mark, of a kind.
-func (t *Table) number(kind uint32) uint32 {
+// allocateMark returns an unused frontend mark of the given kind.
+func (t *Table) allocateMark(kind uint32) uint32 {
 	n := t.next
 	if last := len(t.free) - 1; last >= 0 {
 		n, t.free = t.free[last], t.free[:last]
@@ -360,7 +360,7 @@ func (t *Table) number(kind uint32) uint32 {
 	return kind | n
 }
 
-func (t *Table) keyOf(f Frontend) (*nftables.Set, []byte) {
+func (t *Table) frontendKey(f Frontend) (*nftables.Set, []byte) {
 	if f.Protocol == Any {
 		return t.layout.allPorts, addrKey(f.Addr)
 	}
@@ -370,11 +370,11 @@ func (t *Table) keyOf(f Frontend) (*nftables.Set, []byte) {
 	return t.layout.nodeport, join(protoKey(f.Protocol), portKey(f.Port))
 }
 
-func slotKey(id uint32, slot int) []byte { return join(number(id), number(uint32(slot))) } //nolint:gosec // bounded
+func slotKey(id uint32, slot int) []byte { return join(number(id), number(uint32(slot))) } //nolint:gosec // bounded by MaxEndpoints
 
 func endpoint(e netip.AddrPort) []byte { return join(addrKey(e.Addr()), portKey(e.Port())) }
 
-// A batch gathers elements, so that there is one message for many.
+// batch collects elements, so that many share one message.
 type batch struct {
 	conn     *nftables.Conn
 	add, del map[*nftables.Set][]nftables.SetElement
@@ -388,10 +388,10 @@ func (b *batch) delete(s *nftables.Set, key, val []byte) {
 	b.del[s] = append(b.del[s], nftables.SetElement{Key: key, Val: val})
 }
 
-// perMessage bounds the elements of one message, whose length has 16 bits.
+// perMessage limits the elements per message, because the length field has 16 bits.
 const perMessage = 256
 
-// flush sends deletions before additions: a key may be in both.
+// flush sends deletions before additions, because a key may be in both.
 func (b *batch) flush() error {
 	for s, list := range b.del {
 		for part := range slices.Chunk(list, perMessage) {

@@ -20,7 +20,7 @@ import (
 
 func TestAServiceLeadsToItsEndpoints(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
 	for i := 2; i < 5; i++ {
 		addr := fmt.Sprint("10.64.0.", i)
@@ -30,54 +30,54 @@ func TestAServiceLeadsToItsEndpoints(t *testing.T) {
 	all := Service{Endpoints: ports("10.64.0.2:8080", "10.64.0.3:8080", "10.64.0.4:8080")}
 	m.set(table, m.config(map[Frontend]Service{vip("10.96.0.7:80", TCP): all, vip("10.96.0.7:80", UDP): all, {Protocol: TCP, Port: 30080}: all}))
 
-	for name, from := range map[string]netns.NsHandle{"the machine": m.ns, "a Pod": client} {
+	for name, from := range map[string]netns.NsHandle{"same node": m.ns, "Pod": client} {
 		for _, network := range []string{"tcp", "udp"} {
 			seen := map[string]int{}
 			for range 90 {
-				got, err := ask(t, from, network, "10.96.0.7:80")
+				got, err := request(t, from, network, "10.96.0.7:80")
 				if err != nil {
 					t.Fatalf("%s from %s: %v", network, name, err)
 				}
-				who, to, _ := strings.Cut(got, " to ")
-				if name == "a Pod" && who != "10.64.0.1" {
-					t.Fatalf("an endpoint sees %s, and the client is 10.64.0.1", who)
+				src, to, _ := strings.Cut(got, " to ")
+				if name == "Pod" && src != "10.64.0.1" {
+					t.Fatalf("the endpoint saw client %s, want 10.64.0.1", src)
 				}
 				seen[to]++
 			}
 			for _, n := range seen {
 				if len(seen) != 3 || n < 10 {
-					t.Errorf("%s from %s: spread as %v", network, name, seen)
+					t.Errorf("%s from %s: uneven distribution %v", network, name, seen)
 				}
 			}
 		}
 	}
-	// An endpoint reaches itself by its Service, too.
+	// An endpoint can reach itself through its Service.
 	m.set(table, m.config(map[Frontend]Service{vip("10.96.0.7:80", TCP): {Endpoints: ports("10.64.0.2:8080")}}))
-	if got, err := ask(t, m.pods["10.64.0.2"], "tcp", "10.96.0.7:80"); err != nil || !strings.HasSuffix(got, "to 10.64.0.2") {
-		t.Errorf("to itself: %q, %v", got, err)
+	if got, err := request(t, m.pods["10.64.0.2"], "tcp", "10.96.0.7:80"); err != nil || !strings.HasSuffix(got, "to 10.64.0.2") {
+		t.Errorf("hairpin: %q, %v", got, err)
 	}
 }
 
 func TestNobodyBehindAServiceIsToldAtOnce(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
 	table := m.table()
 	m.set(table, m.config(map[Frontend]Service{vip("10.96.0.7:80", TCP): {}, vip("10.96.0.7:53", UDP): {}}))
-	for name, from := range map[string]netns.NsHandle{"the machine": m.ns, "a Pod": client} {
+	for name, from := range map[string]netns.NsHandle{"same node": m.ns, "Pod": client} {
 		for _, to := range []string{"10.96.0.7:80", "10.96.0.7:81", "10.96.9.9:80"} {
-			if _, err := ask(t, from, "tcp", to); !errors.Is(err, unix.ECONNREFUSED) {
+			if _, err := request(t, from, "tcp", to); !errors.Is(err, unix.ECONNREFUSED) {
 				t.Errorf("tcp %s from %s: %v, want refused", to, name, err)
 			}
 		}
-		if _, err := ask(t, from, "udp", "10.96.0.7:53"); !errors.Is(err, unix.ECONNREFUSED) && !errors.Is(err, unix.EPERM) { // of its own sockets
+		if _, err := request(t, from, "udp", "10.96.0.7:53"); !errors.Is(err, unix.ECONNREFUSED) && !errors.Is(err, unix.EPERM) { // local sockets get EPERM
 			t.Errorf("udp from %s: %v, want refused", name, err)
 		}
 	}
 }
 
-// outside is a machine beside this one.
-func (m *machine) outside() netns.NsHandle {
+// outside returns the namespace of an external host on the node's link.
+func (m *testNode) outside() netns.NsHandle {
 	m.t.Helper()
 	ns := newNS(m.t)
 	must(m.t, m.ns, func() error {
@@ -92,8 +92,8 @@ func (m *machine) outside() netns.NsHandle {
 
 func TestANodePortIsReachedFromOutside(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
-	client, far := m.pod("10.64.0.1"), m.outside()
+	m := newTestNode(t)
+	client, external := m.pod("10.64.0.1"), m.outside()
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
 	table := m.table()
 	fronts := map[Frontend]Service{
@@ -103,41 +103,41 @@ func TestANodePortIsReachedFromOutside(t *testing.T) {
 		{Protocol: UDP, Port: 30080}: {Endpoints: ports("10.64.0.2:8080")},
 	}
 	m.set(table, m.config(fronts))
-	wants(t, far, "tcp", "192.0.2.1:30081", "192.0.2.9 to web")
-	if got, err := ask(t, far, "tcp", "192.0.2.1:30080"); err != nil || got == "192.0.2.9 to web" {
-		t.Errorf("got %q, %v; want a machine's own address", got, err)
+	wantReply(t, external, "tcp", "192.0.2.1:30081", "192.0.2.9 to web")
+	if got, err := request(t, external, "tcp", "192.0.2.1:30080"); err != nil || got == "192.0.2.9 to web" {
+		t.Errorf("got %q, %v; want a masqueraded source", got, err)
 	}
-	for _, from := range []netns.NsHandle{far, client, m.ns} {
+	for _, from := range []netns.NsHandle{external, client, m.ns} {
 		for _, network := range []string{"tcp", "udp"} {
-			if got, err := ask(t, from, network, "192.0.2.1:30080"); err != nil || !strings.HasSuffix(got, " to web") {
+			if got, err := request(t, from, network, "192.0.2.1:30080"); err != nil || !strings.HasSuffix(got, " to web") {
 				t.Errorf("%s: %q, %v", network, got, err)
 			}
 		}
 	}
-	wants(t, client, "tcp", "192.0.2.1:30080", "10.64.0.1 to web") // as policies of the endpoint's machine know it
-	if _, err := askDropped(t, far, "tcp", "192.0.2.1:30082"); err == nil || errors.Is(err, unix.ECONNREFUSED) {
-		t.Errorf("a silent port answers: %v", err)
+	wantReply(t, client, "tcp", "192.0.2.1:30080", "10.64.0.1 to web") // preserved for the policies on the endpoint's node
+	if _, err := requestDropped(t, external, "tcp", "192.0.2.1:30082"); err == nil || errors.Is(err, unix.ECONNREFUSED) {
+		t.Errorf("silent port: got %v, want a timeout", err)
 	}
 }
 
 func TestPodsLeaveTheClusterWithTheirMachinesAddress(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
-	client, far := m.pod("10.64.0.1"), m.outside()
-	serve(t, far, ":80", "far")
+	m := newTestNode(t)
+	client, external := m.pod("10.64.0.1"), m.outside()
+	serve(t, external, ":80", "far")
 	table := m.table()
 	cfg := m.config(nil)
 	m.set(table, cfg)
-	wants(t, client, "tcp", "192.0.2.9:80", "192.0.2.1 to far")
+	wantReply(t, client, "tcp", "192.0.2.9:80", "192.0.2.1 to far")
 	cfg.Nodes = []netip.Addr{netip.MustParseAddr("192.0.2.9")}
 	m.set(table, cfg)
-	run(t, far, "ip route add 10.64.0.0/24 via 192.0.2.1")
-	wants(t, client, "tcp", "192.0.2.9:80", "10.64.0.1 to far")
+	run(t, external, "ip route add 10.64.0.0/24 via 192.0.2.1")
+	wantReply(t, client, "tcp", "192.0.2.9:80", "10.64.0.1 to far")
 }
 
 func TestAClientStaysWithItsEndpoint(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
 	var all []netip.AddrPort
 	for i := 2; i < 7; i++ {
@@ -148,14 +148,14 @@ func TestAClientStaysWithItsEndpoint(t *testing.T) {
 	table := m.table()
 	f := vip("10.96.0.7:80", TCP)
 	m.set(table, m.config(map[Frontend]Service{f: {Endpoints: all, Affinity: true}}))
-	first, err := ask(t, client, "tcp", "10.96.0.7:80")
+	first, err := request(t, client, "tcp", "10.96.0.7:80")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 20 {
-		wants(t, client, "tcp", "10.96.0.7:80", first)
+		wantReply(t, client, "tcp", "10.96.0.7:80", first)
 	}
-	for i, e := range all { // others go, one after the other
+	for i, e := range all { // remove each of the other endpoints in turn
 		if strings.HasSuffix(first, e.Addr().String()) {
 			continue
 		}
@@ -163,59 +163,59 @@ func TestAClientStaysWithItsEndpoint(t *testing.T) {
 		if err := table.Apply(t.Context(), Change{Put: map[Frontend]Service{f: {Endpoints: rest, Affinity: true}}}); err != nil {
 			t.Fatal(err)
 		}
-		wants(t, client, "tcp", "10.96.0.7:80", first)
+		wantReply(t, client, "tcp", "10.96.0.7:80", first)
 	}
 }
 
 func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
 	table := m.table()
 	m.set(table, m.config(map[Frontend]Service{vip("10.96.0.7:80", TCP): {Endpoints: ports("10.64.0.2:8080")}}))
-	conn, err := in(t, client, func() (net.Conn, error) { return net.Dial("tcp", "10.96.0.7:80") })
+	conn, err := inNS(t, client, func() (net.Conn, error) { return net.Dial("tcp", "10.96.0.7:80") })
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	told := make(chan struct{}, 16)
-	go func() { _ = table.Watch(t.Context(), func() { told <- struct{}{} }) }()
-	// Watch must have subscribed before the table is deleted: nothing can be changed in it afterwards.
+	changed := make(chan struct{}, 16)
+	go func() { _ = table.Watch(t.Context(), func() { changed <- struct{}{} }) }()
+	// Wait until Watch has subscribed, which cannot be checked once the table is deleted.
 	for subscribed, deadline := false, time.After(replyTimeout); !subscribed; {
 		run(t, m.ns, "nft add counter ip skein x; nft delete counter ip skein x")
 		select {
-		case <-told:
+		case <-changed:
 			subscribed = true
-		case <-time.After(2 * settle):
+		case <-time.After(2 * debounceDelay):
 		case <-deadline:
 			t.Fatal("Watch reports no change")
 		}
 	}
 	for name, line := range map[string]string{
-		"the table is deleted": "nft delete table ip skein", "the table is flushed": "nft flush table ip skein",
-		"all is flushed": "nft flush ruleset", "an element is deleted": "nft flush map ip skein svc",
+		"table deleted": "nft delete table ip skein", "table flushed": "nft flush table ip skein",
+		"ruleset flushed": "nft flush ruleset", "map flushed": "nft flush map ip skein svc",
 	} {
 		t.Run(name, func(t *testing.T) {
 			for drained := false; !drained; { // discard the reports of earlier changes
 				select {
-				case <-told:
-				case <-time.After(2 * settle):
+				case <-changed:
+				case <-time.After(2 * debounceDelay):
 					drained = true
 				}
 			}
 			run(t, m.ns, line)
 			select {
-			case <-told:
+			case <-changed:
 			case <-time.After(replyTimeout):
 				t.Fatal("Watch did not report the change")
 			}
 			if repaired, err := table.Repair(t.Context()); err != nil || !repaired {
 				t.Fatalf("repair: %v, %v", repaired, err)
 			}
-			wants(t, client, "tcp", "10.96.0.7:80", "10.64.0.1 to web")
-			if wrong, err := table.Check(t.Context()); err != nil || len(wrong) > 0 {
-				t.Errorf("after the repair: %v, %v", wrong, err)
+			wantReply(t, client, "tcp", "10.96.0.7:80", "10.64.0.1 to web")
+			if problems, err := table.Check(t.Context()); err != nil || len(problems) > 0 {
+				t.Errorf("after the repair: %v, %v", problems, err)
 			}
 		})
 	}
@@ -228,23 +228,23 @@ func TestWhatOthersDoToTheTableIsNoticedAndMended(t *testing.T) {
 	for !strings.Contains(all, "still here") {
 		n, err := conn.Read(buf)
 		if all += string(buf[:n]); err != nil {
-			t.Fatalf("a connection that was there: %q, %v", all, err)
+			t.Fatalf("established connection: %q, %v", all, err)
 		}
 	}
 }
 
 func TestASpoofedSourceIsDropped(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
-	liar := m.pod("10.64.0.1")
+	m := newTestNode(t)
+	spoofer := m.pod("10.64.0.1")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
 	table := m.table()
 	m.set(table, m.config(nil))
-	wants(t, liar, "udp", "10.64.0.2:8080", "10.64.0.1 to web")
-	run(t, liar, "ip addr add 10.64.0.9/32 dev eth0; ip route replace default via 169.254.1.1 src 10.64.0.9")
-	run(t, m.ns, "ip route add 10.64.0.9 dev "+linkOf("10.64.0.1")) // though it would find back
-	if got, err := askDropped(t, liar, "udp", "10.64.0.2:8080"); err == nil {
-		t.Errorf("it was answered: %q", got)
+	wantReply(t, spoofer, "udp", "10.64.0.2:8080", "10.64.0.1 to web")
+	run(t, spoofer, "ip addr add 10.64.0.9/32 dev eth0; ip route replace default via 169.254.1.1 src 10.64.0.9")
+	run(t, m.ns, "ip route add 10.64.0.9 dev "+linkName("10.64.0.1")) // so that a reply would be routable
+	if got, err := requestDropped(t, spoofer, "udp", "10.64.0.2:8080"); err == nil {
+		t.Errorf("the spoofed packet got a reply: %q", got)
 	}
 }
 
@@ -252,7 +252,7 @@ var update = os.Getenv("SKEIN_UPDATE") != ""
 
 func TestTheTableAsNftPrintsIt(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	m.pod("10.64.0.1")
 	m.pod("10.64.0.2")
 	table := m.table()
@@ -271,7 +271,7 @@ func TestTheTableAsNftPrintsIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got != string(want) {
-			t.Errorf("%s is not as it was (SKEIN_UPDATE=1 writes it):\n%s", name, got)
+			t.Errorf("%s differs from the golden file (set SKEIN_UPDATE=1 to update it):\n%s", name, got)
 		}
 	}
 	apply := func(c Change) {
@@ -302,46 +302,46 @@ func TestTheTableAsNftPrintsIt(t *testing.T) {
 
 func TestTheResolverIsForThisMachineAndItsPodsAlone(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
-	client, far := m.pod("10.64.0.1"), m.outside()
+	m := newTestNode(t)
+	client, external := m.pod("10.64.0.1"), m.outside()
 	run(t, m.ns, "ip addr add 169.254.53.53/32 dev lo scope host")
-	run(t, far, "ip route add 169.254.53.53 via 192.0.2.1")
+	run(t, external, "ip route add 169.254.53.53 via 192.0.2.1")
 	serve(t, m.ns, "169.254.53.53:53", "resolver")
 	serve(t, m.ns, "169.254.53.53:22", "something else")
 	table := m.table()
 	cfg := m.config(nil)
 	m.set(table, cfg)
-	shut := netip.MustParseAddr("10.64.0.1")
-	for what, policy := range map[string]Policy{"free": {}, "one that may say nothing": {Egress: map[netip.Addr]Class{shut: {Name: "x"}}}} {
+	isolated := netip.MustParseAddr("10.64.0.1")
+	for desc, policy := range map[string]Policy{"unrestricted": {}, "denied all egress": {Egress: map[netip.Addr]Class{isolated: {Name: "x"}}}} {
 		cfg.Policy = policy
 		m.set(table, cfg)
 		for _, network := range []string{"udp", "tcp"} {
-			wants(t, client, network, "169.254.53.53:53", "10.64.0.1 to resolver")
-			if got, err := ask(t, m.ns, network, "169.254.53.53:53"); err != nil || !strings.HasSuffix(got, "to resolver") {
-				t.Errorf("%s from the machine, beside a Pod that is %s: %q, %v", network, what, got, err)
+			wantReply(t, client, network, "169.254.53.53:53", "10.64.0.1 to resolver")
+			if got, err := request(t, m.ns, network, "169.254.53.53:53"); err != nil || !strings.HasSuffix(got, "to resolver") {
+				t.Errorf("%s from the node while the Pod is %s: %q, %v", network, desc, got, err)
 			}
 		}
 	}
-	if got, err := askDropped(t, client, "tcp", "169.254.53.53:22"); err == nil {
+	if got, err := requestDropped(t, client, "tcp", "169.254.53.53:22"); err == nil {
 		t.Errorf("a Pod reaches %q at the resolver's address", got)
 	}
-	if got, err := askDropped(t, far, "udp", "169.254.53.53:53"); err == nil {
-		t.Errorf("a stranger is answered: %q", got)
+	if got, err := requestDropped(t, external, "udp", "169.254.53.53:53"); err == nil {
+		t.Errorf("an external host got a reply: %q", got)
 	}
-	serve(t, m.ns, "192.0.2.1:80", "machine") // which is tracked
-	wants(t, far, "tcp", "192.0.2.1:80", "192.0.2.9 to machine")
-	k, err := table.tracker()
+	serve(t, m.ns, "192.0.2.1:80", "machine") // creates a tracked connection
+	wantReply(t, external, "tcp", "192.0.2.1:80", "192.0.2.9 to machine")
+	k, err := table.openConntrack()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer k.Close()
 	flows, err := k.flows()
 	if err != nil || len(flows) == 0 {
-		t.Fatalf("what is tracked: %v, %v", flows, err)
+		t.Fatalf("flows() = %v, %v", flows, err)
 	}
 	for _, a := range flows {
-		if a.from.Addr().String() == "169.254.53.53" {
-			t.Errorf("a question is tracked: %v", a)
+		if a.replySrc.Addr().String() == "169.254.53.53" {
+			t.Errorf("a DNS query is tracked: %v", a)
 		}
 	}
 }

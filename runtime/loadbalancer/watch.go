@@ -13,21 +13,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// settle is how long changes of others may gather before they are told.
-const settle = 50 * time.Millisecond
+// debounceDelay is how long Watch lets external changes accumulate before it reports them.
+const debounceDelay = 50 * time.Millisecond
 
-// Watch calls changed when others than this process have changed something in the
-// table, or the table itself, until ctx ends. Repair then looks, and mends.
+// Watch calls changed whenever another process modifies or deletes the table, until ctx is done.
+// The caller should then call Repair.
 func (t *Table) Watch(ctx context.Context, changed func()) error {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: t.ns})
 	if err != nil {
-		return fmt.Errorf("listen to nftables: %w", err)
+		return fmt.Errorf("watch nftables: %w", err)
 	}
-	defer func() { _ = conn.Close() }() // it was only read from
+	defer func() { _ = conn.Close() }() // read-only socket
 	if err := conn.JoinGroup(unix.NFNLGRP_NFTABLES); err != nil {
-		return fmt.Errorf("listen to nftables: %w", err)
+		return fmt.Errorf("watch nftables: %w", err)
 	}
-	_ = conn.SetReadBuffer(socketBuffer) // what does not fit is told as an error
+	_ = conn.SetReadBuffer(socketBuffer) // an overflow is reported as ENOBUFS
 	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Now()) })()
 	touched := false
 	for {
@@ -39,18 +39,18 @@ func (t *Table) Watch(ctx context.Context, changed func()) error {
 			changed()
 			continue
 		case err != nil:
-			return fmt.Errorf("listen to nftables: %w", err)
+			return fmt.Errorf("watch nftables: %w", err)
 		}
 		for _, m := range messages {
 			if m.Header.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN {
-				touched = touched || ours(m.Data)
+				touched = touched || affectsTable(m.Data)
 				continue
 			}
-			if touched && !t.mine(m) { // the last message of a transaction tells who made it
+			if touched && !t.isOwnTransaction(m) { // the last message of a transaction identifies its author
 				select {
 				case <-ctx.Done():
 					return nil
-				case <-time.After(settle):
+				case <-time.After(debounceDelay):
 				}
 				changed()
 			}
@@ -59,29 +59,32 @@ func (t *Table) Watch(ctx context.Context, changed func()) error {
 	}
 }
 
-// ours tells whether a message is about the table: each has its name first.
-func ours(data []byte) bool {
+// affectsTable reports whether a message is about this table. The table name is attribute 1 of
+// every message.
+func affectsTable(data []byte) bool {
 	return attribute(data, 1, func(a *netlink.AttributeDecoder) bool { return a.String() == Name })
 }
 
-// mine tells whether a transaction is this process's. The kernel names the socket and the thread. The
-// thread alone does not do: it may have ended since, as those do that make namespaces.
-func (t *Table) mine(m netlink.Message) bool {
+// isOwnTransaction reports whether this process made a transaction. The kernel reports both the
+// socket and the thread. The thread alone is not enough, because it may have exited, as threads
+// that create namespaces do.
+func (t *Table) isOwnTransaction(m netlink.Message) bool {
 	return m.Header.PID == t.port || attribute(m.Data, unix.NFTA_GEN_PROC_PID, func(a *netlink.AttributeDecoder) bool {
 		_, err := os.Stat("/proc/self/task/" + strconv.FormatUint(uint64(a.Uint32()), 10))
 		return err == nil
 	})
 }
 
-// portOf returns the port ID of a socket, which the kernel puts into the notifications of its changes.
-func portOf(c *netlink.Conn) (port uint32, err error) {
+// portID returns the port ID of a socket, which the kernel includes in notifications of the
+// socket's changes.
+func portID(c *netlink.Conn) (port uint32, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return 0, err
 	}
 	var name unix.Sockaddr
-	if failed := raw.Control(func(fd uintptr) { name, err = unix.Getsockname(int(fd)) }); failed != nil { //nolint:gosec // a descriptor
-		return 0, failed
+	if controlErr := raw.Control(func(fd uintptr) { name, err = unix.Getsockname(int(fd)) }); controlErr != nil { //nolint:gosec // a file descriptor fits in an int
+		return 0, controlErr
 	}
 	if name, ok := name.(*unix.SockaddrNetlink); ok {
 		port = name.Pid
@@ -89,7 +92,7 @@ func portOf(c *netlink.Conn) (port uint32, err error) {
 	return port, err
 }
 
-func attribute(data []byte, kind uint16, holds func(*netlink.AttributeDecoder) bool) bool {
+func attribute(data []byte, kind uint16, match func(*netlink.AttributeDecoder) bool) bool {
 	if len(data) < 4 {
 		return false
 	}
@@ -100,7 +103,7 @@ func attribute(data []byte, kind uint16, holds func(*netlink.AttributeDecoder) b
 	attrs.ByteOrder = binary.BigEndian
 	for attrs.Next() {
 		if attrs.Type() == kind {
-			return holds(attrs)
+			return match(attrs)
 		}
 	}
 	return false

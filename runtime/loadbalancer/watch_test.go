@@ -11,7 +11,7 @@ import (
 
 func TestAChangeIsKnownAsOursWithoutItsThread(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	table := m.table()
 	m.set(table, m.config(nil))
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: int(m.ns)})
@@ -22,15 +22,15 @@ func TestAChangeIsKnownAsOursWithoutItsThread(t *testing.T) {
 	if err := conn.JoinGroup(unix.NFNLGRP_NFTABLES); err != nil {
 		t.Fatal(err)
 	}
-	next := func() netlink.Message { // the end of a transaction, without the name of the thread
+	next := func() netlink.Message { // the last message of a transaction, without its thread ID
 		for {
 			messages, err := conn.Receive()
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, one := range messages {
-				if one.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN {
-					return netlink.Message{Header: one.Header}
+			for _, msg := range messages {
+				if msg.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN {
+					return netlink.Message{Header: msg.Header}
 				}
 			}
 		}
@@ -38,11 +38,11 @@ func TestAChangeIsKnownAsOursWithoutItsThread(t *testing.T) {
 	if err := table.Apply(t.Context(), Change{Put: map[Frontend]Service{vip("10.96.0.7:80", TCP): {}}}); err != nil {
 		t.Fatal(err)
 	}
-	if !table.mine(next()) {
-		t.Error("the table's own change is taken for another program's")
+	if !table.isOwnTransaction(next()) {
+		t.Error("the table's own change was attributed to another program")
 	}
 	run(t, m.ns, "nft add counter ip skein x")
-	if table.mine(next()) {
-		t.Error("another program's change is taken for the table's own")
+	if table.isOwnTransaction(next()) {
+		t.Error("another program's change was attributed to the table")
 	}
 }

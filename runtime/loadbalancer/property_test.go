@@ -22,42 +22,42 @@ import (
 	"github.com/skein-dev/skein/internal/testtier"
 )
 
-// A sight is what a table does, as the kernel has it: numbers of frontends and of
-// classes, which depend on how it came to be so, are not in it.
-type sight struct {
+// tableDump describes the behavior of a table in the kernel. It omits frontend and class numbers,
+// which depend on the table's history.
+type tableDump struct {
 	Fronts map[string]string
 	Plain  map[string][]string // elements by set
-	Pods   map[string][]string // by way and Pod: what is let through
-	Left   map[string]int      // elements that nothing leads to, by set
+	Pods   map[string][]string // allowed traffic by direction and Pod
+	Left   map[string]int      // unreferenced elements by set
 }
 
-// look reads a table back.
-func look(t *Table) (sight, error) {
+// dumpTable reads a table from the kernel.
+func dumpTable(t *Table) (tableDump, error) {
 	l := t.layout
 	all := map[*nftables.Set][]nftables.SetElement{}
 	for _, s := range l.sets() {
 		elems, err := t.conn.GetSetElements(s)
 		if err != nil {
-			return sight{}, fmt.Errorf("read the set %s: %w", s.Name, err)
+			return tableDump{}, fmt.Errorf("read set %s: %w", s.Name, err)
 		}
 		all[s] = elems
 	}
-	out := sight{Fronts: map[string]string{}, Plain: map[string][]string{}, Pods: map[string][]string{}, Left: map[string]int{}}
-	for _, s := range []*nftables.Set{l.nodes, l.here, l.ours, l.hairpin, l.shutIn, l.shutOut} {
+	out := tableDump{Fronts: map[string]string{}, Plain: map[string][]string{}, Pods: map[string][]string{}, Left: map[string]int{}}
+	for _, s := range []*nftables.Set{l.nodes, l.localLinks, l.localPods, l.hairpin, l.isolatedIn, l.isolatedOut} {
 		for _, e := range all[s] {
 			out.Plain[s.Name] = append(out.Plain[s.Name], fmt.Sprintf("%x", e.Key))
 		}
 		slices.Sort(out.Plain[s.Name])
 	}
-	seeFronts(&out, l, all)
-	seePolicy(&out, l, all)
+	dumpFrontends(&out, l, all)
+	dumpPolicy(&out, l, all)
 	return out, nil
 }
 
-func seeFronts(out *sight, l *layout, all map[*nftables.Set][]nftables.SetElement) {
-	counts, goes := map[string]uint32{}, map[uint32]string{}
+func dumpFrontends(out *tableDump, l *layout, all map[*nftables.Set][]nftables.SetElement) {
+	counts, targets := map[string]uint32{}, map[uint32]string{}
 	for _, e := range all[l.dispatch] {
-		goes[number32(e.Key)] = string(e.Val)
+		targets[number32(e.Key)] = string(e.Val)
 	}
 	for _, e := range all[l.counts] {
 		counts[string(e.Key)] = number32(e.Val)
@@ -75,14 +75,14 @@ func seeFronts(out *sight, l *layout, all map[*nftables.Set][]nftables.SetElemen
 			id := string(e.Val)
 			count, known := counts[id]
 			var to []string
-			for i := range uint32(len(slots[id])) { //nolint:gosec // few
-				to = append(to, slots[id][i]) // empty: a hole
+			for i := range uint32(len(slots[id])) { //nolint:gosec // the number is small
+				to = append(to, slots[id][i]) // empty for a missing slot
 			}
 			if count != countSticky {
-				slices.Sort(to) // by chance each alike
+				slices.Sort(to) // slots are chosen at random, so order is irrelevant
 			}
 			kind := number32(e.Val) & markKind
-			out.Fronts[fmt.Sprintf("%s %x", s.Name, e.Key)] = fmt.Sprintf("%v %x %x %q: %s", known, kind, count, goes[count], strings.Join(to, " "))
+			out.Fronts[fmt.Sprintf("%s %x", s.Name, e.Key)] = fmt.Sprintf("%v %x %x %q: %s", known, kind, count, targets[count], strings.Join(to, " "))
 			delete(counts, id)
 			delete(slots, id)
 		}
@@ -90,18 +90,18 @@ func seeFronts(out *sight, l *layout, all map[*nftables.Set][]nftables.SetElemen
 	out.Left["counts"], out.Left["eps"] = len(counts), len(slots)
 }
 
-func seePolicy(out *sight, l *layout, all map[*nftables.Set][]nftables.SetElement) {
-	through := map[uint32][]string{}
+func dumpPolicy(out *tableDump, l *layout, all map[*nftables.Set][]nftables.SetElement) {
+	allowed := map[uint32][]string{}
 	for _, s := range []*nftables.Set{l.peers, l.peerPorts} {
 		for _, e := range all[s] {
 			id := number32(e.Key)
-			through[id] = append(through[id], fmt.Sprintf("%s %x", s.Name, e.Key[4:]))
+			allowed[id] = append(allowed[id], fmt.Sprintf("%s %x", s.Name, e.Key[4:]))
 		}
 	}
 	for _, s := range []*nftables.Set{l.nets, l.netPorts} {
 		for _, e := range all[s] {
 			id := binary.BigEndian.Uint32(e.Key)
-			through[id] = append(through[id], fmt.Sprintf("%s %x to %x", s.Name, e.Key[4:], e.KeyEnd[4:]))
+			allowed[id] = append(allowed[id], fmt.Sprintf("%s %x to %x", s.Name, e.Key[4:], e.KeyEnd[4:]))
 		}
 	}
 	used := map[uint32]bool{}
@@ -109,11 +109,11 @@ func seePolicy(out *sight, l *layout, all map[*nftables.Set][]nftables.SetElemen
 		for _, e := range all[s] {
 			id := number32(e.Val)
 			used[id] = true
-			list := slices.Sorted(slices.Values(through[id]))
+			list := slices.Sorted(slices.Values(allowed[id]))
 			out.Pods[fmt.Sprintf("%s %x", s.Name, e.Key)] = list
 		}
 	}
-	for id := range through {
+	for id := range allowed {
 		if !used[id] {
 			out.Left["classes"]++
 		}
@@ -122,29 +122,29 @@ func seePolicy(out *sight, l *layout, all map[*nftables.Set][]nftables.SetElemen
 
 func number32(b []byte) uint32 { return binary.NativeEndian.Uint32(b) }
 
-// What laws are tried on: few of each, so that they meet.
+// The generators draw from small ranges, so that values collide.
 
-func someAddr(net byte) *rapid.Generator[netip.Addr] {
+func genAddr(net byte) *rapid.Generator[netip.Addr] {
 	return rapid.Custom(func(t *rapid.T) netip.Addr {
 		return netip.AddrFrom4([4]byte{10, net, 0, rapid.ByteRange(0, 5).Draw(t, "addr")})
 	})
 }
 
-func someFront() *rapid.Generator[Frontend] {
+func genFrontend() *rapid.Generator[Frontend] {
 	return rapid.Custom(func(t *rapid.T) Frontend {
 		f := Frontend{Protocol: rapid.SampledFrom([]Protocol{TCP, UDP}).Draw(t, "protocol"), Port: rapid.Uint16Range(80, 82).Draw(t, "port")}
 		if rapid.Bool().Draw(t, "vip") {
-			f.Addr = someAddr(96).Draw(t, "vip")
+			f.Addr = genAddr(96).Draw(t, "vip")
 		}
 		return f
 	})
 }
 
-func someService() *rapid.Generator[Service] {
+func genService() *rapid.Generator[Service] {
 	return rapid.Custom(func(t *rapid.T) Service {
 		var list []netip.AddrPort
-		most := rapid.SampledFrom([]int{0, 1, 6, 70}).Draw(t, "most")
-		for range rapid.IntRange(0, most).Draw(t, "endpoints") {
+		limit := rapid.SampledFrom([]int{0, 1, 6, 70}).Draw(t, "most")
+		for range rapid.IntRange(0, limit).Draw(t, "endpoints") {
 			host := rapid.ByteRange(1, 90).Draw(t, "host")
 			list = append(list, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 64, 0, host}), 8080))
 		}
@@ -155,7 +155,7 @@ func someService() *rapid.Generator[Service] {
 	})
 }
 
-func somePolicy() *rapid.Generator[Policy] {
+func genPolicy() *rapid.Generator[Policy] {
 	ranges := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) PortRange {
 		first := rapid.SampledFrom([]uint16{0, 1, 79, 80, 81, 65534, 65535}).Draw(t, "first")
 		last := max(first, rapid.SampledFrom([]uint16{0, 80, 82, 65535}).Draw(t, "last"))
@@ -163,55 +163,55 @@ func somePolicy() *rapid.Generator[Policy] {
 	}), 0, 3)
 	net := rapid.Custom(func(t *rapid.T) netip.Prefix {
 		bits := rapid.SampledFrom([]int{0, 1, 8, 30, 31, 32}).Draw(t, "bits")
-		return netip.PrefixFrom(someAddr(64).Draw(t, "net"), bits)
+		return netip.PrefixFrom(genAddr(64).Draw(t, "net"), bits)
 	})
 	rule := rapid.Custom(func(t *rapid.T) Rule {
 		return Rule{
-			Peers: rapid.SliceOfN(someAddr(64), 0, 3).Draw(t, "peers"),
+			Peers: rapid.SliceOfN(genAddr(64), 0, 3).Draw(t, "peers"),
 			Nets:  rapid.SliceOfN(net, 0, 3).Draw(t, "nets"), Ports: ranges.Draw(t, "ports"),
 		}
 	})
 	return rapid.Custom(func(t *rapid.T) Policy {
-		named := map[string]Class{} // Pods of one name have one class
+		named := map[string]Class{} // a class name always has the same rules
 		for _, name := range []string{"a", "b"} {
 			named[name] = Class{Name: name, Rules: rapid.SliceOfN(rule, 0, 3).Draw(t, "rules")}
 		}
 		class := rapid.Custom(func(t *rapid.T) Class { return named[rapid.SampledFrom([]string{"a", "b"}).Draw(t, "class")] })
-		way := rapid.MapOfN(someAddr(64), class, 0, 3)
-		return Policy{Ingress: way.Draw(t, "ingress"), Egress: way.Draw(t, "egress")}
+		direction := rapid.MapOfN(genAddr(64), class, 0, 3)
+		return Policy{Ingress: direction.Draw(t, "ingress"), Egress: direction.Draw(t, "egress")}
 	})
 }
 
-func someChange() *rapid.Generator[Change] {
+func genChange() *rapid.Generator[Change] {
 	return rapid.Custom(func(t *rapid.T) Change {
-		c := Change{Put: rapid.MapOfN(someFront(), someService(), 0, 4).Draw(t, "put")}
-		for _, f := range rapid.SliceOfN(someFront(), 0, 3).Draw(t, "delete") {
+		c := Change{Put: rapid.MapOfN(genFrontend(), genService(), 0, 4).Draw(t, "put")}
+		for _, f := range rapid.SliceOfN(genFrontend(), 0, 3).Draw(t, "delete") {
 			if _, put := c.Put[f]; !put {
 				c.Delete = append(c.Delete, f)
 			}
 		}
 		if rapid.Bool().Draw(t, "nodes") {
-			nodes := rapid.SliceOfN(someAddr(1), 0, 4).Draw(t, "nodes")
+			nodes := rapid.SliceOfN(genAddr(1), 0, 4).Draw(t, "nodes")
 			c.Nodes = &nodes
 		}
 		if rapid.Bool().Draw(t, "here") {
 			var here []Pod
-			for _, a := range rapid.SliceOfNDistinct(someAddr(64), 0, 4, rapid.ID).Draw(t, "here") {
-				here = append(here, Pod{a, linkOf(a.String())})
+			for _, a := range rapid.SliceOfNDistinct(genAddr(64), 0, 4, rapid.ID).Draw(t, "here") {
+				here = append(here, Pod{a, linkName(a.String())})
 			}
 			c.Here = &here
 		}
 		if rapid.Bool().Draw(t, "policy") {
-			p := somePolicy().Draw(t, "policy")
+			p := genPolicy().Draw(t, "policy")
 			c.Policy = &p
 		}
 		return c
 	})
 }
 
-// mischief is what others may do to the table.
-var mischief = []string{
-	"", "", "", "", // mostly nothing
+// tampering lists the changes that other programs make to the table.
+var tampering = []string{
+	"", "", "", "", // usually none
 	"nft delete table ip skein",
 	"nft flush table ip skein",
 	"nft flush map ip skein svc",
@@ -223,8 +223,8 @@ var mischief = []string{
 	"nft add element ip skein nodes '{ 10.9.9.9 }'",
 }
 
-// However the table came to be what it is, it is the same as one that was made so
-// from nothing; also where others meddle meanwhile.
+// Any sequence of changes must produce the same table as building it from scratch, even if other
+// programs tamper with it in between.
 func TestChangesAddUpToTheWhole(t *testing.T) {
 	t.Parallel()
 	// Each check waits for the kernel dozens of times. This is the package's only property test.
@@ -233,20 +233,20 @@ func TestChangesAddUpToTheWhole(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	one, other := newNS(t), newNS(t)
+	ns, freshNS := newNS(t), newNS(t)
 	testtier.Check(t, func(rt *rapid.T) {
-		table, again := openIn(rt, one), openIn(rt, other)
-		defer func() { _, _ = table.Close(), again.Close() }()
+		table, fresh := openIn(rt, ns), openIn(rt, freshNS)
+		defer func() { _, _ = table.Close(), fresh.Close() }()
 		cfg := Config{Pods: netip.MustParsePrefix("10.64.0.0/12"), Services: netip.MustParsePrefix("10.96.0.0/16"), Frontends: map[Frontend]Service{}}
 		if err := table.Set(t.Context(), cfg); err != nil {
 			rt.Fatal(err)
 		}
 		for range rapid.IntRange(1, 6).Draw(rt, "changes") {
-			if line := rapid.SampledFrom(mischief).Draw(rt, "mischief"); line != "" {
-				run(t, one, line+" 2>/dev/null || true") // it may be gone already
+			if line := rapid.SampledFrom(tampering).Draw(rt, "mischief"); line != "" {
+				run(t, ns, line+" 2>/dev/null || true") // the target may already be deleted
 			}
-			c := someChange().Draw(rt, "change")
-			cfg = after(cfg, c)
+			c := genChange().Draw(rt, "change")
+			cfg = applyChange(cfg, c)
 			if rapid.IntRange(0, 3).Draw(rt, "how") == 0 {
 				if err := table.Set(t.Context(), cfg); err != nil {
 					rt.Fatal(err)
@@ -258,31 +258,30 @@ func TestChangesAddUpToTheWhole(t *testing.T) {
 		if _, err := table.Repair(t.Context()); err != nil {
 			rt.Fatal(err)
 		}
-		if wrong, err := table.Check(t.Context()); err != nil || len(wrong) > 0 {
-			rt.Fatalf("after all: %v, %v", wrong, err)
+		if problems, err := table.Check(t.Context()); err != nil || len(problems) > 0 {
+			rt.Fatalf("Check() after Repair = %v, %v", problems, err)
 		}
-		if err := again.Set(t.Context(), cfg); err != nil {
+		if err := fresh.Set(t.Context(), cfg); err != nil {
 			rt.Fatal(err)
 		}
-		if diff := differ(rt, again, table); diff != "" {
-			rt.Errorf("made so from nothing, and by changes (-want +got):\n%s", diff)
+		if diff := diffTables(rt, fresh, table); diff != "" {
+			rt.Errorf("table (-from scratch +incremental):\n%s", diff)
 		}
-		if diff := cmp.Diff(rulesIn(t, other), rulesIn(t, one)); diff != "" {
-			rt.Errorf("the chains (-want +got):\n%s", diff)
+		if diff := cmp.Diff(listChains(t, freshNS), listChains(t, ns)); diff != "" {
+			rt.Errorf("chains (-want +got):\n%s", diff)
 		}
 	})
 }
 
-// differ tells in what got is not as want. While the kernel resizes a set of hashes, which it
-// does some time after elements were added, a list of them lacks some: so a difference has to
-// last.
-func differ(t *rapid.T, want, got *Table) (diff string) {
+// diffTables returns the difference between two tables. It retries, because the kernel resizes a
+// hash set some time after elements are added, and a dump taken meanwhile is incomplete.
+func diffTables(t *rapid.T, want, got *Table) (diff string) {
 	for range 50 {
-		a, err := look(want)
+		a, err := dumpTable(want)
 		if err != nil {
 			t.Fatal(err)
 		}
-		b, err := look(got)
+		b, err := dumpTable(got)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -302,8 +301,8 @@ func openIn(t *rapid.T, ns netns.NsHandle) *Table {
 	return table
 }
 
-// after is what a table is to be after a change.
-func after(cfg Config, c Change) Config {
+// applyChange returns the configuration after a change.
+func applyChange(cfg Config, c Change) Config {
 	fronts := maps.Clone(cfg.Frontends)
 	for _, f := range c.Delete {
 		delete(fronts, f)
@@ -322,12 +321,12 @@ func after(cfg Config, c Change) Config {
 	return cfg
 }
 
-var grown = regexp.MustCompile(`(?ms)^\tchain n\d+ \{.*?^\t\}\n\n?`) // which of these there are depends on what was there
+var slotChains = regexp.MustCompile(`(?ms)^\tchain n\d+ \{.*?^\t\}\n\n?`) // which of these exist depends on the table's history
 
-// rulesIn are the chains of a network, as nft prints them.
-func rulesIn(t *testing.T, ns netns.NsHandle) string {
+// listChains returns the chains in a namespace as nft prints them.
+func listChains(t *testing.T, ns netns.NsHandle) string {
 	t.Helper()
 	text := run(t, ns, "nft -s list table ip skein")
 	_, chains, _ := strings.Cut(text, "\tchain ")
-	return grown.ReplaceAllString("\tchain "+chains, "")
+	return slotChains.ReplaceAllString("\tchain "+chains, "")
 }

@@ -6,15 +6,14 @@ import (
 	"slices"
 )
 
-// fitting refuses what the table has no room or no form for, before anything is
-// written.
-func fitting(c Change) error {
+// validate rejects a change that the table cannot represent, before anything is written.
+func validate(c Change) error {
 	for f, s := range c.Put {
 		if (f.Addr.IsValid() || f.Protocol == Any) && !f.Addr.Is4() {
 			return notIPv4("Service", f.Addr)
 		}
 		if len(s.Endpoints) > MaxEndpoints {
-			return fmt.Errorf("%d endpoints behind port %d of %s: at most %d", len(s.Endpoints), f.Port, f.Addr, MaxEndpoints)
+			return fmt.Errorf("%d endpoints for port %d of %s exceed the limit of %d", len(s.Endpoints), f.Port, f.Addr, MaxEndpoints)
 		}
 		for _, e := range s.Endpoints {
 			if !e.Addr().Is4() {
@@ -22,7 +21,7 @@ func fitting(c Change) error {
 			}
 		}
 		if i := slices.IndexFunc(s.Sources, func(n netip.Prefix) bool { return !n.IsValid() || !n.Addr().Is4() }); i >= 0 {
-			return fmt.Errorf("the block %s of clients is none of IPv4", s.Sources[i])
+			return fmt.Errorf("source range %s is not IPv4", s.Sources[i])
 		}
 	}
 	for _, f := range c.Delete {
@@ -68,14 +67,14 @@ func fitting(c Change) error {
 		}
 	}
 	if c.Policy != nil {
-		return fittingPolicy(*c.Policy)
+		return validatePolicy(*c.Policy)
 	}
 	return nil
 }
 
-func fittingPolicy(p Policy) error {
-	for _, way := range []map[netip.Addr]Class{p.Ingress, p.Egress} {
-		for pod, class := range way {
+func validatePolicy(p Policy) error {
+	for _, direction := range []map[netip.Addr]Class{p.Ingress, p.Egress} {
+		for pod, class := range direction {
 			if !pod.Is4() {
 				return notIPv4("Pod", pod)
 			}
@@ -84,7 +83,7 @@ func fittingPolicy(p Policy) error {
 					return notIPv4("peer", r.Peers[i])
 				}
 				if i := slices.IndexFunc(r.Nets, func(n netip.Prefix) bool { return !n.IsValid() || !n.Addr().Is4() }); i >= 0 {
-					return fmt.Errorf("the block %s of a policy is none of IPv4", r.Nets[i])
+					return fmt.Errorf("network policy range %s is not IPv4", r.Nets[i])
 				}
 			}
 		}
@@ -92,6 +91,6 @@ func fittingPolicy(p Policy) error {
 	return nil
 }
 
-func notIPv4(what string, a netip.Addr) error {
-	return fmt.Errorf("the address %s of a %s is none of IPv4", a, what)
+func notIPv4(kind string, a netip.Addr) error {
+	return fmt.Errorf("%s address %s is not IPv4", kind, a)
 }

@@ -13,10 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Others choose routes by the marks of packets: a VPN on the same machine does.
+// Other programs, such as a VPN on the same host, route by packet marks.
 func TestMarksOfOthersStayOnPackets(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
+	m := newTestNode(t)
 	client := m.pod("10.64.0.1")
 	serve(t, m.pod("10.64.0.2"), ":8080", "web")
 	table := m.table()
@@ -24,9 +24,9 @@ func TestMarksOfOthersStayOnPackets(t *testing.T) {
 	sticky := all
 	sticky.Affinity = true
 	cfg := m.config(map[Frontend]Service{vip("10.96.0.7:80", TCP): all, vip("10.96.0.8:80", TCP): sticky})
-	one, two := netip.MustParseAddr("10.64.0.1"), netip.MustParseAddr("10.64.0.2")
-	let := func(a netip.Addr) Class { return Class{Name: "x", Rules: []Rule{{Peers: []netip.Addr{a}}}} }
-	cfg.Policy = Policy{Ingress: map[netip.Addr]Class{two: let(one)}, Egress: map[netip.Addr]Class{one: let(two)}}
+	clientAddr, serverAddr := netip.MustParseAddr("10.64.0.1"), netip.MustParseAddr("10.64.0.2")
+	allow := func(a netip.Addr) Class { return Class{Name: "x", Rules: []Rule{{Peers: []netip.Addr{a}}}} }
+	cfg.Policy = Policy{Ingress: map[netip.Addr]Class{serverAddr: allow(clientAddr)}, Egress: map[netip.Addr]Class{clientAddr: allow(serverAddr)}}
 	m.set(table, cfg)
 	run(t, m.ns, `nft -f - <<'X'
 table ip other {
@@ -40,31 +40,31 @@ table ip other {
 }
 X`)
 	for _, to := range []string{"10.96.0.7:80", "10.96.0.8:80"} {
-		wants(t, client, "tcp", to, "10.64.0.1 to web")
-		if _, err := ask(t, m.ns, "tcp", to); err != nil {
+		wantReply(t, client, "tcp", to, "10.64.0.1 to web")
+		if _, err := request(t, m.ns, "tcp", to); err != nil {
 			t.Error(err)
 		}
 	}
 	text := run(t, m.ns, "nft list chain ip other last")
 	if strings.Count(text, "counter packets 4 ") != 2 {
-		t.Errorf("of 4 connections that came with a mark not all have it, or others have something:\n%s", text)
+		t.Errorf("want all 4 connections to keep their mark and have no priority set:\n%s", text)
 	}
 }
 
-// A late answer that belongs to no connection is not translated: it would reach its
-// client from an address that this one never spoke to.
+// A late reply that belongs to no connection is not translated, so it would reach the client from
+// an address that the client never dialed.
 func TestWhatBelongsToNoConnectionStaysHere(t *testing.T) {
 	t.Parallel()
-	m := newMachine(t)
-	from, far := m.pod("10.64.0.1"), m.outside()
-	run(t, far, "ip route add 10.64.0.0/12 via 192.0.2.1")
+	m := newTestNode(t)
+	from, external := m.pod("10.64.0.1"), m.outside()
+	run(t, external, "ip route add 10.64.0.0/12 via 192.0.2.1")
 	m.set(m.table(), m.config(nil))
-	heard, err := in(t, far, func() (*net.IPConn, error) { return net.ListenIP("ip4:tcp", nil) })
+	capture, err := inNS(t, external, func() (*net.IPConn, error) { return net.ListenIP("ip4:tcp", nil) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer heard.Close()
-	raw, err := in(t, from, func() (*net.IPConn, error) {
+	defer capture.Close()
+	raw, err := inNS(t, from, func() (*net.IPConn, error) {
 		return net.DialIP("ip4:tcp", nil, &net.IPAddr{IP: net.IPv4(192, 0, 2, 9)})
 	})
 	if err != nil {
@@ -79,18 +79,18 @@ func TestWhatBelongsToNoConnectionStaysHere(t *testing.T) {
 	if _, err := raw.Write(late); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ask(t, from, "tcp", "192.0.2.9:81"); err == nil { // which comes after it
-		t.Fatal("nobody listens there, and it is answered")
+	if _, err := request(t, from, "tcp", "192.0.2.9:81"); err == nil { // marks the end of the capture
+		t.Fatal("connected to a port with no listener")
 	}
-	_ = heard.SetReadDeadline(time.Now().Add(replyTimeout))
+	_ = capture.SetReadDeadline(time.Now().Add(replyTimeout))
 	buf := make([]byte, 128)
 	for {
-		n, who, err := heard.ReadFromIP(buf)
+		n, src, err := capture.ReadFromIP(buf)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if who.IP.String() != "192.0.2.1" {
-			t.Errorf("%s is heard outside: % x", who, buf[:n])
+		if src.IP.String() != "192.0.2.1" {
+			t.Errorf("a packet from %s left the node: % x", src, buf[:n])
 		}
 		if n >= 14 && binary.BigEndian.Uint16(buf[2:]) == 81 {
 			return
@@ -98,9 +98,9 @@ func TestWhatBelongsToNoConnectionStaysHere(t *testing.T) {
 	}
 }
 
-// checksum is that of a segment from 10.64.0.1 to 192.0.2.9.
+// checksum returns the TCP checksum of a segment from 10.64.0.1 to 192.0.2.9.
 func checksum(segment []byte) uint16 {
-	sum := uint32(unix.IPPROTO_TCP) + uint32(len(segment)) //nolint:gosec // small
+	sum := uint32(unix.IPPROTO_TCP) + uint32(len(segment)) //nolint:gosec // the value is small
 	for _, b := range [][]byte{{10, 64, 0, 1, 192, 0, 2, 9}, segment} {
 		for i := 0; i < len(b); i += 2 {
 			sum += uint32(binary.BigEndian.Uint16(b[i:]))
@@ -109,5 +109,5 @@ func checksum(segment []byte) uint16 {
 	for sum > 0xffff {
 		sum = sum>>16 + sum&0xffff
 	}
-	return ^uint16(sum) //nolint:gosec // 16 bits are left
+	return ^uint16(sum) //nolint:gosec // folded to 16 bits
 }

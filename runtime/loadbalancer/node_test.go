@@ -25,35 +25,35 @@ const (
 	dropTimeout = 300 * time.Millisecond
 )
 
-// A machine is a network of its own, with Pods that are networks of their own.
-type machine struct {
+// testNode is a network namespace with a further namespace for each of its Pods.
+type testNode struct {
 	t    *testing.T
 	ns   netns.NsHandle
 	pods map[string]netns.NsHandle
 }
 
-// newNS makes a network namespace that lasts as long as the test.
+// newBenchNS creates a network namespace that lasts as long as the benchmark.
 func newBenchNS(b *testing.B) int { return int(newNS(b)) }
 
 func newNS(t testing.TB) netns.NsHandle {
 	t.Helper()
-	made := make(chan netns.NsHandle, 1)
+	created := make(chan netns.NsHandle, 1)
 	go func() {
-		runtime.LockOSThread() // and ends with it
+		runtime.LockOSThread() // never unlocked: the thread exits with the goroutine
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			t.Error(err)
-			close(made)
+			close(created)
 			return
 		}
 		ns, err := netns.Get()
 		if err != nil {
 			t.Error(err)
-			close(made)
+			close(created)
 			return
 		}
-		made <- ns
+		created <- ns
 	}()
-	ns, ok := <-made
+	ns, ok := <-created
 	if !ok {
 		t.FailNow()
 	}
@@ -61,15 +61,15 @@ func newNS(t testing.TB) netns.NsHandle {
 	return ns
 }
 
-// in runs f on a thread that is in a network.
-func in[T any](t *testing.T, ns netns.NsHandle, f func() (T, error)) (T, error) {
+// inNS runs f on a thread in the namespace ns.
+func inNS[T any](t *testing.T, ns netns.NsHandle, f func() (T, error)) (T, error) {
 	t.Helper()
 	var out T
 	var err error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // and ends with it
+		runtime.LockOSThread() // never unlocked: the thread exits with the goroutine
 		if err = netns.Set(ns); err == nil {
 			out, err = f()
 		}
@@ -80,14 +80,14 @@ func in[T any](t *testing.T, ns netns.NsHandle, f func() (T, error)) (T, error) 
 
 func must(t *testing.T, ns netns.NsHandle, f func() error) {
 	t.Helper()
-	if _, err := in(t, ns, func() (int, error) { return 0, f() }); err != nil {
+	if _, err := inNS(t, ns, func() (int, error) { return 0, f() }); err != nil {
 		t.Fatal(err)
 	}
 }
 
 func run(t *testing.T, ns netns.NsHandle, line string) string {
 	t.Helper()
-	out, err := in(t, ns, func() (string, error) {
+	out, err := inNS(t, ns, func() (string, error) {
 		b, err := exec.Command("sh", "-c", line).CombinedOutput()
 		return string(b), err
 	})
@@ -97,17 +97,17 @@ func run(t *testing.T, ns netns.NsHandle, line string) string {
 	return out
 }
 
-func newMachine(t *testing.T) *machine {
-	m := &machine{t: t, ns: newNS(t), pods: map[string]netns.NsHandle{}}
+func newTestNode(t *testing.T) *testNode {
+	m := &testNode{t: t, ns: newNS(t), pods: map[string]netns.NsHandle{}}
 	run(t, m.ns, "ip link set lo up; echo 1 > /proc/sys/net/ipv4/ip_forward; ip route add 10.96.0.0/16 dev lo")
 	return m
 }
 
-// pod joins a network with an address, by a link as Pods have it.
-func (m *machine) pod(addr string) netns.NsHandle {
+// pod creates a namespace with the given address and connects it to the node like a Pod.
+func (m *testNode) pod(addr string) netns.NsHandle {
 	m.t.Helper()
 	ns := newNS(m.t)
-	link := linkOf(addr)
+	link := linkName(addr)
 	must(m.t, m.ns, func() error {
 		veth := netlink.NewVeth(netlink.LinkAttrs{Name: link})
 		veth.PeerName, veth.PeerNamespace = "eth0", netlink.NsFd(ns)
@@ -119,13 +119,12 @@ func (m *machine) pod(addr string) netns.NsHandle {
 	return ns
 }
 
-func linkOf(addr string) string { return "sk-p" + strings.ReplaceAll(addr[3:], ".", "") }
+func linkName(addr string) string { return "sk-p" + strings.ReplaceAll(addr[3:], ".", "") }
 
-// serve answers each connection in a network with its client's address and its own
-// name.
+// serve starts TCP and UDP servers in ns that reply with the client's address and name.
 func serve(t *testing.T, ns netns.NsHandle, addr, name string) {
 	t.Helper()
-	ln, err := in(t, ns, func() (net.Listener, error) { return net.Listen("tcp4", addr) })
+	ln, err := inNS(t, ns, func() (net.Listener, error) { return net.Listen("tcp4", addr) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +143,7 @@ func serve(t *testing.T, ns netns.NsHandle, addr, name string) {
 			}()
 		}
 	}()
-	pc, err := in(t, ns, func() (net.PacketConn, error) { return net.ListenPacket("udp4", addr) })
+	pc, err := inNS(t, ns, func() (net.PacketConn, error) { return net.ListenPacket("udp4", addr) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,21 +161,21 @@ func serve(t *testing.T, ns netns.NsHandle, addr, name string) {
 	}()
 }
 
-// ask connects from a network and returns what comes first.
-func ask(t *testing.T, ns netns.NsHandle, network, addr string) (string, error) {
+// request connects from ns and returns the first reply.
+func request(t *testing.T, ns netns.NsHandle, network, addr string) (string, error) {
 	t.Helper()
-	return askWithin(t, ns, network, addr, replyTimeout)
+	return requestWithin(t, ns, network, addr, replyTimeout)
 }
 
-// askDropped is ask for a connection that is expected to fail.
-func askDropped(t *testing.T, ns netns.NsHandle, network, addr string) (string, error) {
+// requestDropped is like request for a connection that is expected to fail.
+func requestDropped(t *testing.T, ns netns.NsHandle, network, addr string) (string, error) {
 	t.Helper()
-	return askWithin(t, ns, network, addr, dropTimeout)
+	return requestWithin(t, ns, network, addr, dropTimeout)
 }
 
-func askWithin(t *testing.T, ns netns.NsHandle, network, addr string, timeout time.Duration) (string, error) {
+func requestWithin(t *testing.T, ns netns.NsHandle, network, addr string, timeout time.Duration) (string, error) {
 	t.Helper()
-	conn, err := in(t, ns, func() (net.Conn, error) { return net.DialTimeout(network, addr, timeout) })
+	conn, err := inNS(t, ns, func() (net.Conn, error) { return net.DialTimeout(network, addr, timeout) })
 	if err != nil {
 		return "", err
 	}
@@ -195,14 +194,14 @@ func askWithin(t *testing.T, ns netns.NsHandle, network, addr string, timeout ti
 	return strings.TrimSpace(string(buf[:n])), err
 }
 
-func wants(t *testing.T, ns netns.NsHandle, network, addr, want string) {
+func wantReply(t *testing.T, ns netns.NsHandle, network, addr, want string) {
 	t.Helper()
-	if got, err := ask(t, ns, network, addr); err != nil || got != want {
+	if got, err := request(t, ns, network, addr); err != nil || got != want {
 		t.Errorf("%s %s: got %q, %v; want %q", network, addr, got, err, want)
 	}
 }
 
-func (m *machine) table() *Table {
+func (m *testNode) table() *Table {
 	m.t.Helper()
 	table, err := OpenAt(int(m.ns))
 	if err != nil {
@@ -221,28 +220,28 @@ func ports(list ...string) []netip.AddrPort {
 }
 
 func vip(text string, p Protocol) Frontend {
-	at := netip.MustParseAddrPort(text)
-	return Frontend{Addr: at.Addr(), Protocol: p, Port: at.Port()}
+	addrPort := netip.MustParseAddrPort(text)
+	return Frontend{Addr: addrPort.Addr(), Protocol: p, Port: addrPort.Port()}
 }
 
-func (m *machine) config(fronts map[Frontend]Service) Config {
+func (m *testNode) config(fronts map[Frontend]Service) Config {
 	cfg := Config{
 		Pods: netip.MustParsePrefix("10.64.0.0/12"), Services: netip.MustParsePrefix("10.96.0.0/16"),
 		Resolver: netip.MustParseAddr("169.254.53.53"), Tunnel: 4789, Frontends: fronts,
 	}
 	for addr := range m.pods {
-		cfg.Here = append(cfg.Here, Pod{netip.MustParseAddr(addr), linkOf(addr)})
+		cfg.Here = append(cfg.Here, Pod{netip.MustParseAddr(addr), linkName(addr)})
 	}
 	return cfg
 }
 
-func (m *machine) set(table *Table, cfg Config) {
+func (m *testNode) set(table *Table, cfg Config) {
 	m.t.Helper()
 	if err := table.Set(m.t.Context(), cfg); err != nil {
 		m.t.Fatal(err)
 	}
-	wrong, err := table.Check(m.t.Context())
-	if err != nil || len(wrong) > 0 {
-		m.t.Errorf("after Set: %v, %v", wrong, err)
+	problems, err := table.Check(m.t.Context())
+	if err != nil || len(problems) > 0 {
+		m.t.Errorf("after Set: %v, %v", problems, err)
 	}
 }
