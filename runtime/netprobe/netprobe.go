@@ -1,10 +1,11 @@
 // Package netprobe sends test packets from two network namespaces that are connected to the node
 // exactly as Pods are. The caller decides what to probe and what a lost probe means.
 //
-// A probe is a TCP SYN to a closed port, or a DNS query. The kernel answers the SYN with a reset, so
-// nothing listens in the namespaces, and they answer while their agent is busy or restarting. Each
-// SYN is a new connection: a firewall cannot pass it as established traffic, and the reset removes
-// its conntrack entry. Pings would not do, because ufw forwards them while it drops everything else.
+// A probe is a TCP SYN to a closed port, or a DNS query. The kernel answers the SYN with a reset,
+// so nothing listens in the namespaces, and they answer even while their agent is busy or
+// restarting. Each SYN is a new connection: a firewall cannot pass it as established traffic, and
+// the reset removes its conntrack entry. Pings would not work, because ufw forwards them even when
+// it drops everything else.
 package netprobe
 
 import (
@@ -49,7 +50,7 @@ type Probe struct {
 	DNS  bool // query Config.Resolver from Primary, and ignore the other fields
 	From Endpoint
 	To   netip.Addr // a probe namespace, or an address that is translated to one
-	Size int        // of the IP packet, which must not be fragmented; 0 is the smallest
+	Size int        // IP packet size, sent unfragmented; 0 means MinSize
 }
 
 // A Reply is the response to a Probe.
@@ -159,7 +160,7 @@ func (p *Prober) Receive() []Reply {
 	return replies
 }
 
-// Close closes the sockets. The namespaces stay, and keep answering other nodes.
+// Close closes the sockets. The namespaces remain and keep answering other nodes.
 func (p *Prober) Close() {
 	if p.sockets != nil {
 		p.sockets.close()

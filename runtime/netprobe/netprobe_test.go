@@ -31,7 +31,7 @@ func must(tb testing.TB, err error) {
 
 // newNode moves the test's goroutine into a new network namespace with a DNS server and a Prober.
 func newNode(tb testing.TB) *Prober {
-	runtime.LockOSThread() // never unlocked: the thread ends with the test
+	runtime.LockOSThread() // never unlocked: the thread exits with the test
 	must(tb, unix.Unshare(unix.CLONE_NEWNET))
 	must(tb, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0))
 	lo, err := netlink.LinkByName("lo")
@@ -62,7 +62,8 @@ func nft(t *testing.T, rules string) {
 }
 
 // exchange sends a probe and then a DNS query, and returns the probe's reply, if any. The kernel
-// handles the probe before the DNS server sees the query, so no reply is awaited in vain.
+// handles the probe before the DNS server sees the query, so a lost probe is detected without a
+// timeout.
 func exchange(t *testing.T, p *Prober, probe Probe) (reply Reply, ok bool) {
 	t.Helper()
 	id, err := p.Send(probe)
@@ -107,7 +108,7 @@ func TestProbes(t *testing.T) {
 	} else {
 		for _, f := range flows {
 			if f.Forward.Protocol == unix.IPPROTO_TCP {
-				t.Errorf("a probe has left a conntrack entry: %s", f)
+				t.Errorf("a probe left a conntrack entry: %s", f)
 			}
 		}
 	}
@@ -128,7 +129,7 @@ func TestProbes(t *testing.T) {
 	for _, verdict := range []string{"drop", "reject with tcp reset"} {
 		nft(t, "insert rule ip fw through ct state new meta l4proto tcp "+verdict)
 		if _, ok := exchange(t, p, small); ok {
-			t.Errorf("a probe has passed a firewall with %q", verdict)
+			t.Errorf("a probe passed a firewall with %q", verdict)
 		}
 	}
 }

@@ -76,8 +76,9 @@ func (s *sockets) close() {
 	}
 }
 
-// acceptOnly makes a raw socket drop packets unless the 16 bits at offset in their transport header,
-// masked, equal want. Other traffic, such as the probes of peers, cannot fill its buffer then.
+// acceptOnly makes a raw socket drop packets unless the 16 bits at offset in their transport
+// header, masked, equal want. That keeps other traffic, such as the probes of peers, from filling
+// its buffer.
 func acceptOnly(fd int, offset, mask, want uint32) error {
 	program := []unix.SockFilter{
 		{Code: unix.BPF_LDX | unix.BPF_B | unix.BPF_MSH}, // X = length of the IP header
