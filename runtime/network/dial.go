@@ -13,10 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dial connects from inside a network namespace. The address is literal, or
-// localhost: names are resolved by nobody here. The thread is away from the
-// machine's own network only while it makes the socket, so a peer that does not
-// answer holds up nothing.
+// Dial connects from inside a network namespace. The host must be an IP address or localhost; names
+// are not resolved. The thread is in the namespace only while it creates the socket, so an
+// unresponsive peer does not tie it up.
 func (p *Namespaces) Dial(ctx context.Context, name, network, address string) (net.Conn, error) {
 	switch network {
 	case "tcp", "tcp4", "tcp6", "udp", "udp4", "udp6":
@@ -31,7 +30,7 @@ func (p *Namespaces) Dial(ctx context.Context, name, network, address string) (n
 		host = "127.0.0.1"
 	}
 	if _, err := netip.ParseAddr(host); err != nil {
-		return nil, fmt.Errorf("dial %s: not an address: %w", address, err)
+		return nil, fmt.Errorf("dial %s: not an IP address: %w", address, err)
 	}
 	return p.dial(ctx, name, network, net.JoinHostPort(host, port))
 }
@@ -39,47 +38,47 @@ func (p *Namespaces) Dial(ctx context.Context, name, network, address string) (n
 func (p *Namespaces) dial(ctx context.Context, name, network, address string) (net.Conn, error) {
 	target, err := os.Open(p.Path(name, Net))
 	if err != nil {
-		return nil, fmt.Errorf("open the network of %s: %w", name, err)
+		return nil, fmt.Errorf("open network namespace of %s: %w", name, err)
 	}
 	defer target.Close()
 	runtime.LockOSThread()
-	home, err := os.Open("/proc/thread-self/ns/net")
+	hostNS, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
 		runtime.UnlockOSThread()
 		return nil, err
 	}
-	defer home.Close()
-	if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a descriptor is small
+	defer hostNS.Close()
+	if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a file descriptor fits in an int
 		runtime.UnlockOSThread()
-		return nil, fmt.Errorf("enter the network of %s: %w", name, err)
+		return nil, fmt.Errorf("enter network namespace of %s: %w", name, err)
 	}
-	away := true
-	back := func() error {
-		if !away {
+	inPodNS := true
+	restore := func() error {
+		if !inPodNS {
 			return nil
 		}
-		if err := unix.Setns(int(home.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a descriptor is small
-			return err // stays locked, so that the thread ends with its goroutine
+		if err := unix.Setns(int(hostNS.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a file descriptor fits in an int
+			return err // stay locked, so that the thread exits with its goroutine
 		}
-		away = false
+		inPodNS = false
 		runtime.UnlockOSThread()
 		return nil
 	}
 	sockets := 0
 	d := net.Dialer{Control: func(string, string, syscall.RawConn) error {
-		// Go makes a second socket when a connection met itself, or found no
-		// port. It would be one of the machine's own network by then.
+		// Go creates a second socket after a self-connect or if no port was available. By then it
+		// would be created in the host's namespace.
 		if sockets++; sockets > 1 {
 			return errSecondSocket
 		}
-		return back()
+		return restore()
 	}}
 	d.SetMultipathTCP(false)
 	conn, err := d.DialContext(ctx, network, address)
-	return conn, errors.Join(err, back())
+	return conn, errors.Join(err, restore())
 }
 
-var errSecondSocket = errors.New("nobody listens")
+var errSecondSocket = errors.New("no listener at this address")
 
 // Do calls f on a thread in the named network namespace. Sockets that f opens stay in it.
 func (p *Namespaces) Do(name string, f func() error) error {
@@ -89,7 +88,7 @@ func (p *Namespaces) Do(name string, f func() error) error {
 	}
 	defer ns.Close()
 	return onThrowawayThread(func() error {
-		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a descriptor is small
+		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a file descriptor fits in an int
 			return fmt.Errorf("enter network namespace %s: %w", name, err)
 		}
 		return f()

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onMachine runs f on a thread with a network of its own, as a machine has one.
-func onMachine(t *testing.T, f func()) {
+// inHostNS runs f on a thread in a new network namespace that stands in for the host.
+func inHostNS(t *testing.T, f func()) {
 	t.Helper()
 	err := onThrowawayThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -33,15 +33,15 @@ func onMachine(t *testing.T, f func()) {
 	}
 }
 
-func wired(t *testing.T, p *Namespaces, name, addr string) {
+func setupPod(t *testing.T, p *Namespaces, name, addr string) {
 	t.Helper()
 	if err := p.Set(Spec{Name: name, Hostname: name, Address: netip.MustParseAddr(addr), MTU: 1450}); err != nil {
 		t.Error(err)
 	}
 }
 
-// speak sends a line from one Pod to another and gives back what came.
-func speak(t *testing.T, p *Namespaces, from, to, addr string) string {
+// send sends a datagram from one Pod to another, and returns what was received and its source.
+func send(t *testing.T, p *Namespaces, from, to, addr string) string {
 	t.Helper()
 	var ln net.PacketConn
 	inside(t, p, to, []Kind{Net}, func() (err error) {
@@ -69,7 +69,7 @@ func speak(t *testing.T, p *Namespaces, from, to, addr string) string {
 			host, _, _ := net.SplitHostPort(peer.String())
 			return string(buf[:n]) + " from " + host
 		}
-		_, _ = conn.Write([]byte("hello")) // a datagram may get lost
+		_, _ = conn.Write([]byte("hello")) // resend in case it was lost
 	}
 	return "nothing"
 }
@@ -77,10 +77,10 @@ func speak(t *testing.T, p *Namespaces, from, to, addr string) string {
 func TestPodsOfOneMachineReachEachOtherByTheirOwnAddresses(t *testing.T) {
 	t.Parallel()
 	p := open(t)
-	onMachine(t, func() {
-		wired(t, p, "a", "10.64.0.1")
-		wired(t, p, "b", "10.64.0.2")
-		if got, want := speak(t, p, "a", "b", "10.64.0.2"), "hello from 10.64.0.1"; got != want {
+	inHostNS(t, func() {
+		setupPod(t, p, "a", "10.64.0.1")
+		setupPod(t, p, "b", "10.64.0.2")
+		if got, want := send(t, p, "a", "b", "10.64.0.2"), "hello from 10.64.0.1"; got != want {
 			t.Errorf("a to b: %q, want %q", got, want)
 		}
 	})
@@ -98,12 +98,12 @@ func link(t *testing.T, pod string) netlink.Link {
 func TestWiringAgainLeavesTheLinkAsItIs(t *testing.T) {
 	t.Parallel()
 	p := open(t)
-	onMachine(t, func() {
-		wired(t, p, "a", "10.64.0.1")
+	inHostNS(t, func() {
+		setupPod(t, p, "a", "10.64.0.1")
 		before := link(t, "a").Attrs().Index
-		wired(t, p, "a", "10.64.0.1")
+		setupPod(t, p, "a", "10.64.0.1")
 		if after := link(t, "a").Attrs().Index; after != before {
-			t.Errorf("link %d has become %d", before, after)
+			t.Errorf("link index changed from %d to %d", before, after)
 		}
 	})
 }
@@ -111,8 +111,8 @@ func TestWiringAgainLeavesTheLinkAsItIs(t *testing.T) {
 func TestAnotherMTUKeepsTheLink(t *testing.T) {
 	t.Parallel()
 	p := open(t)
-	onMachine(t, func() {
-		wired(t, p, "a", "10.64.0.1")
+	inHostNS(t, func() {
+		setupPod(t, p, "a", "10.64.0.1")
 		before := link(t, "a").Attrs().Index
 		if err := p.Set(Spec{Name: "a", Hostname: "a", Address: netip.MustParseAddr("10.64.0.1"), MTU: 1400}); err != nil {
 			t.Error(err)
@@ -121,7 +121,7 @@ func TestAnotherMTUKeepsTheLink(t *testing.T) {
 		if after.Index != before || after.MTU != 1400 {
 			t.Errorf("link %d with MTU %d, want %d with 1400", after.Index, after.MTU, before)
 		}
-		_ = p.atEnd("a", func(_ *netlink.Handle, end netlink.Link) error {
+		_ = p.withPodEnd("a", func(_ *netlink.Handle, end netlink.Link) error {
 			if end.Attrs().MTU != 1400 {
 				t.Errorf("the Pod's end has MTU %d", end.Attrs().MTU)
 			}
@@ -132,48 +132,48 @@ func TestAnotherMTUKeepsTheLink(t *testing.T) {
 
 func TestWhatSomebodyRemovedIsMadeAgain(t *testing.T) {
 	t.Parallel()
-	var theirs *Namespaces
-	breaks := map[string]func(t *testing.T){
-		"the link": func(t *testing.T) {
+	var current *Namespaces
+	faults := map[string]func(t *testing.T){
+		"link deleted": func(t *testing.T) {
 			if err := netlink.LinkDel(link(t, "b")); err != nil {
 				t.Error(err)
 			}
 		},
-		"the route": func(t *testing.T) {
+		"route deleted": func(t *testing.T) {
 			if err := netlink.RouteDel(routeTo(netip.MustParseAddr("10.64.0.2"), link(t, "b").Attrs().Index)); err != nil {
 				t.Error(err)
 			}
 		},
-		"the mark, as if it was left half made": func(t *testing.T) {
+		"alias missing": func(t *testing.T) {
 			if err := netlink.LinkSetAlias(link(t, "b"), "half"); err != nil {
 				t.Error(err)
 			}
 		},
-		"its being up inside": func(t *testing.T) {
-			inside(t, theirs, "b", []Kind{Net}, func() error {
-				end, err := netlink.LinkByName(inner)
+		"Pod end down": func(t *testing.T) {
+			inside(t, current, "b", []Kind{Net}, func() error {
+				end, err := netlink.LinkByName(podLinkName)
 				if err != nil {
 					return err
 				}
 				return netlink.LinkSetDown(end)
 			})
 		},
-		"its being up": func(t *testing.T) {
+		"host end down": func(t *testing.T) {
 			if err := netlink.LinkSetDown(link(t, "b")); err != nil {
 				t.Error(err)
 			}
 		},
 	}
-	for name, ruin := range breaks {
+	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
 			p := open(t)
-			theirs = p
-			onMachine(t, func() {
-				wired(t, p, "a", "10.64.0.1")
-				wired(t, p, "b", "10.64.0.2")
-				ruin(t)
-				wired(t, p, "b", "10.64.0.2")
-				if got, want := speak(t, p, "a", "b", "10.64.0.2"), "hello from 10.64.0.1"; got != want {
+			current = p
+			inHostNS(t, func() {
+				setupPod(t, p, "a", "10.64.0.1")
+				setupPod(t, p, "b", "10.64.0.2")
+				fault(t)
+				setupPod(t, p, "b", "10.64.0.2")
+				if got, want := send(t, p, "a", "b", "10.64.0.2"), "hello from 10.64.0.1"; got != want {
 					t.Errorf("a to b: %q, want %q", got, want)
 				}
 			})
@@ -184,10 +184,10 @@ func TestWhatSomebodyRemovedIsMadeAgain(t *testing.T) {
 func TestAPodThatTakesAnotherAddressIsNotHeard(t *testing.T) {
 	t.Parallel()
 	p := open(t)
-	onMachine(t, func() {
-		wired(t, p, "a", "10.64.0.1")
-		wired(t, p, "b", "10.64.0.2")
-		err := p.atEnd("a", func(h *netlink.Handle, end netlink.Link) error {
+	inHostNS(t, func() {
+		setupPod(t, p, "a", "10.64.0.1")
+		setupPod(t, p, "b", "10.64.0.2")
+		err := p.withPodEnd("a", func(h *netlink.Handle, end netlink.Link) error {
 			for _, err := range []error{
 				h.AddrAdd(end, &netlink.Addr{IPNet: host32(netip.MustParseAddr("10.64.0.9"))}),
 				h.RouteReplace(&netlink.Route{LinkIndex: end.Attrs().Index, Gw: Gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK), Src: net.IPv4(10, 64, 0, 9)}),
@@ -201,8 +201,8 @@ func TestAPodThatTakesAnotherAddressIsNotHeard(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		if got := speak(t, p, "a", "b", "10.64.0.2"); !strings.HasPrefix(got, "nothing") {
-			t.Errorf("b heard %q", got)
+		if got := send(t, p, "a", "b", "10.64.0.2"); !strings.HasPrefix(got, "nothing") {
+			t.Errorf("b received %q", got)
 		}
 	})
 }
@@ -210,10 +210,10 @@ func TestAPodThatTakesAnotherAddressIsNotHeard(t *testing.T) {
 func TestRemoveLinksIncludesDeletedPods(t *testing.T) {
 	t.Parallel()
 	p := open(t)
-	onMachine(t, func() {
-		wired(t, p, "a", "10.64.0.1")
-		wired(t, p, "b", "10.64.0.2")
-		held, err := os.Open(p.Path("b", Net)) // its namespace lives on
+	inHostNS(t, func() {
+		setupPod(t, p, "a", "10.64.0.1")
+		setupPod(t, p, "b", "10.64.0.2")
+		held, err := os.Open(p.Path("b", Net)) // keeps the namespace alive
 		if err != nil {
 			t.Error(err)
 			return
@@ -223,7 +223,7 @@ func TestRemoveLinksIncludesDeletedPods(t *testing.T) {
 			t.Error(err)
 		}
 		if routes, _ := netlink.RouteGet(net.IPv4(10, 64, 0, 2)); len(routes) > 0 {
-			t.Errorf("the address of a Pod that is gone still leads to %v", routes)
+			t.Errorf("the deleted Pod's address still has routes %v", routes)
 		}
 		if err := RemoveLinks(); err != nil {
 			t.Error(err)

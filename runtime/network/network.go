@@ -1,8 +1,7 @@
-// Package network owns the namespaces that the containers of a Pod share,
-// network, IPC and hostname, and the link by which each network is reached. The
-// namespaces are pinned by bind mounts below one folder, so no process has to hold
-// them. Which address a Pod has is for others to say, and so is the way from one
-// machine to another.
+// Package network manages the network, IPC and UTS namespaces that the containers of a Pod share,
+// and the link that connects each network namespace to the host. The namespaces are pinned by bind
+// mounts under one directory, so no process has to keep them alive. Address assignment and routing
+// between nodes are left to other packages.
 package network
 
 import (
@@ -21,25 +20,26 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// A Kind is a kind of namespace.
+// Kind is a type of namespace.
 type Kind string
 
-// The kinds that a Pod shares.
+// The kinds of namespace that a Pod shares.
 const (
 	Net Kind = "net"
 	IPC Kind = "ipc"
 	UTS Kind = "uts"
-	// User is pinned for those that have users of their own, whose the others are then.
+	// User is pinned for a Pod with its own user namespace, which then owns the Pod's other
+	// namespaces.
 	User Kind = "user"
-	// PID is pinned for a Pod whose containers share processes, by [Namespaces.Pin].
+	// PID is pinned with [Namespaces.Pin] for a Pod whose containers share a process namespace.
 	PID Kind = "pid"
 )
 
-// Namespaces are the pinned namespaces of Pods, by name, below one folder.
+// Namespaces manages the pinned namespaces of Pods, by name, under one directory.
 type Namespaces struct{ dir string }
 
-// Open makes dir the folder of pinned namespaces. It becomes a mount of its own, and private:
-// else mount namespaces made later would hold them for ever.
+// Open uses dir for pinned namespaces. It makes dir a private mount, because mount namespaces
+// created later would otherwise keep the pins alive forever.
 func Open(dir string) (*Namespaces, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func Open(dir string) (*Namespaces, error) {
 	return &Namespaces{dir: dir}, nil
 }
 
-// MountPrivate makes dir a private mount of its own, once.
+// MountPrivate makes dir a private mount point. It is idempotent.
 func MountPrivate(dir string) error {
 	mounted, err := isMount(dir)
 	if err != nil {
@@ -75,25 +75,25 @@ func isMount(dir string) (bool, error) {
 	return st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0, nil
 }
 
-// Path is where a namespace is pinned, for whoever joins it.
+// Path returns the path at which a namespace is pinned.
 func (p *Namespaces) Path(name string, kind Kind) string {
 	return filepath.Join(p.dir, name, string(kind))
 }
 
-// A Spec is a set of namespaces to pin.
+// Spec describes a set of namespaces to pin.
 type Spec struct {
 	Name       string
 	Hostname   string
 	Domainname string
-	Host       bool // share the machine's network: none is pinned
-	// Users is the machine's user and group that root inside is, and Users+1 the next,
-	// so on for UserCount of them. 0: users are the machine's.
+	Host       bool // use the host's network instead of pinning one
+	// Users is the host UID and GID that root maps to, at the start of a range of UserCount IDs. If
+	// it is 0, there is no user namespace.
 	Users uint32
-	// Address is the Pod's on the cluster's network, IPv4; zero: it has its loopback
-	// alone. MTU is that of its link, in bytes; 0: the kernel's.
+	// Address is the Pod's IPv4 address on the cluster network. If it is zero, the Pod has only a
+	// loopback interface. MTU is the MTU of its link in bytes, or 0 for the kernel's default.
 	Address netip.Addr
 	MTU     int
-	// Resolver leads questions about names on that come to an address of the loopback; zero: none.
+	// Resolver, if not zero, redirects the DNS queries that are sent to a loopback address.
 	Resolver container.Redirect
 }
 
@@ -115,36 +115,36 @@ func (s Spec) flags() uintptr {
 	return unix.CLONE_NEWIPC | unix.CLONE_NEWUTS | unix.CLONE_NEWNET
 }
 
-// Set sees to it that the namespaces are pinned, and that the network is wired
-// where it has an address. What is so stays as it is; of a set that is not whole,
-// all are made anew.
+// Set ensures that the namespaces are pinned and, if s has an address, that the network is
+// connected. It leaves correct state alone. If any namespace of the set is missing, it re-creates
+// all of them.
 func (p *Namespaces) Set(s Spec) error {
 	if s.Name == "" || s.Name != filepath.Base(s.Name) || strings.HasPrefix(s.Name, ".") {
-		return fmt.Errorf("no name for a namespace: %q", s.Name)
+		return fmt.Errorf("invalid namespace name %q", s.Name)
 	}
-	whole := true
+	complete := true
 	for _, kind := range s.kinds() {
-		whole = whole && p.pinned(s.Name, kind)
+		complete = complete && p.pinned(s.Name, kind)
 	}
-	if !whole {
-		if err := p.make(s); err != nil {
+	if !complete {
+		if err := p.create(s); err != nil {
 			return err
 		}
 	}
 	if s.Host || !s.Address.IsValid() {
 		return nil
 	}
-	if err := p.wire(s); err != nil {
-		return fmt.Errorf("wire %s: %w", s.Name, err)
+	if err := p.setupLink(s); err != nil {
+		return fmt.Errorf("set up network of %s: %w", s.Name, err)
 	}
 	if s.Resolver != (container.Redirect{}) {
-		return p.leadQuestions(s.Name, s.Resolver)
+		return p.redirectDNS(s.Name, s.Resolver)
 	}
 	return nil
 }
 
-// make pins the namespaces of a set anew.
-func (p *Namespaces) make(s Spec) (err error) {
+// create creates and pins a new set of namespaces, replacing any existing one.
+func (p *Namespaces) create(s Spec) (err error) {
 	if err := p.Remove(s.Name); err != nil {
 		return err
 	}
@@ -157,38 +157,38 @@ func (p *Namespaces) make(s Spec) (err error) {
 		}
 	}()
 	if s.Users > 0 {
-		return p.makeForUsers(s)
+		return p.createWithUserNS(s)
 	}
 	return onThrowawayThread(func() error {
 		if err := unix.Unshare(int(s.flags())); err != nil {
 			return fmt.Errorf("unshare: %w", err)
 		}
-		if err := furnish(s); err != nil {
+		if err := initNamespaces(s); err != nil {
 			return err
 		}
 		return p.pin(s, "/proc/thread-self/ns")
 	})
 }
 
-// onThrowawayThread runs f on a thread that ends afterwards, with whatever
-// namespaces f has left it in. It is never the main thread: that one cannot
-// end, and /proc/self is its view.
+// onThrowawayThread runs f on a thread that exits afterwards, so f may leave it in any namespace.
+// It never uses the main thread, which cannot exit and which /proc/self refers to.
 func onThrowawayThread(f func() error) error {
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			done <- onThrowawayThread(f) // on another one, as this one is taken
+			done <- onThrowawayThread(f) // this thread is locked, so the call gets another
 			runtime.UnlockOSThread()
 			return
 		}
-		done <- f() // and never unlock
+		done <- f() // never unlocked, so the thread exits
 	}()
 	return <-done
 }
 
-// furnish gives the thread's namespaces their name and their loopback.
-func furnish(s Spec) error {
+// initNamespaces sets the hostname and brings up the loopback interface in the calling thread's
+// namespaces.
+func initNamespaces(s Spec) error {
 	if s.Hostname != "" {
 		if err := unix.Sethostname([]byte(s.Hostname)); err != nil {
 			return fmt.Errorf("set hostname %q: %w", s.Hostname, err)
@@ -207,17 +207,17 @@ func furnish(s Spec) error {
 	return nil
 }
 
-// pin binds namespaces that somebody is in, by their links in a folder of /proc.
-func (p *Namespaces) pin(s Spec, of string) error {
+// pin pins the namespaces of a process or thread, given its ns directory in /proc.
+func (p *Namespaces) pin(s Spec, nsDir string) error {
 	for _, kind := range s.kinds() {
-		if err := p.Pin(s.Name, kind, of+"/"+string(kind)); err != nil {
+		if err := p.Pin(s.Name, kind, nsDir+"/"+string(kind)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// loopbackUp brings up lo in the thread's network.
+// loopbackUp brings up lo in the calling thread's network namespace.
 func loopbackUp() error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -236,15 +236,15 @@ func loopbackUp() error {
 }
 
 func ioctl(fd int, request uintptr, req *unix.Ifreq) error {
-	_, _, e := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(req))) //nolint:gosec // as ioctl wants it
+	_, _, e := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(req))) //nolint:gosec // required by ioctl
 	if e != 0 {
 		return e
 	}
 	return nil
 }
 
-// Pin pins one more namespace of a set that is pinned: that of a process, by its
-// file in /proc. It takes the place of one of its kind that was pinned before.
+// Pin adds a namespace to a pinned set, replacing any existing one of the same kind. source is the
+// namespace's file in /proc.
 func (p *Namespaces) Pin(name string, kind Kind, source string) error {
 	path := p.Path(name, kind)
 	for p.pinned(name, kind) {
@@ -261,8 +261,7 @@ func (p *Namespaces) Pin(name string, kind Kind, source string) error {
 	return nil
 }
 
-// Same tells whether what is pinned is the namespace of a process, by its file in
-// /proc.
+// Same reports whether the pinned namespace is the one that source, a file in /proc, refers to.
 func (p *Namespaces) Same(name string, kind Kind, source string) bool {
 	var a, b unix.Stat_t
 	return p.pinned(name, kind) && unix.Stat(p.Path(name, kind), &a) == nil && unix.Stat(source, &b) == nil && a.Dev == b.Dev && a.Ino == b.Ino
@@ -273,11 +272,10 @@ func (p *Namespaces) pinned(name string, kind Kind) bool {
 	return unix.Statfs(p.Path(name, kind), &st) == nil && st.Type == unix.NSFS_MAGIC
 }
 
-// Remove lets go of the namespaces. The kernel ends them once nobody else is in
-// them.
+// Remove unpins the namespaces. The kernel destroys them once no process uses them.
 func (p *Namespaces) Remove(name string) error {
 	if p.pinned(name, Net) {
-		if err := p.unwire(name); err != nil {
+		if err := p.disconnect(name); err != nil {
 			return err
 		}
 	}
@@ -291,7 +289,7 @@ func (p *Namespaces) Remove(name string) error {
 	return os.RemoveAll(filepath.Join(p.dir, name))
 }
 
-// List lists the names of which something is pinned.
+// List returns the names of all sets, complete or not.
 func (p *Namespaces) List() ([]string, error) {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil {
@@ -304,7 +302,7 @@ func (p *Namespaces) List() ([]string, error) {
 	return names, nil
 }
 
-// Close unmounts the folder, where nothing is pinned any more.
+// Close unmounts the directory. All namespaces must have been removed.
 func (p *Namespaces) Close() error {
 	err := unix.Unmount(p.dir, 0)
 	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {

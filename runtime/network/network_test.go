@@ -76,7 +76,7 @@ func TestSetPinsNamespaces(t *testing.T) {
 	for _, kind := range []Kind{Net, IPC, UTS} {
 		before[kind] = inode(t, p.Path("pod", kind))
 		if own := inode(t, "/proc/self/ns/"+string(kind)); own == before[kind] {
-			t.Errorf("%s is the machine's own", kind)
+			t.Errorf("%s namespace is the host's", kind)
 		}
 	}
 	inside(t, p, "pod", []Kind{Net, UTS}, func() error {
@@ -98,12 +98,12 @@ func TestSetPinsNamespaces(t *testing.T) {
 	}
 	for kind, want := range before {
 		if got := inode(t, p.Path("pod", kind)); got != want {
-			t.Errorf("%s was made anew", kind)
+			t.Errorf("%s namespace was re-created", kind)
 		}
 	}
 	own, err := os.Hostname()
 	if err != nil || own == "web-1" {
-		t.Errorf("the machine is called %q, %v", own, err)
+		t.Errorf("host's hostname = %q, %v", own, err)
 	}
 }
 
@@ -149,20 +149,20 @@ func TestRemoveLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := p.List(); err != nil || !cmp.Equal(got, []string{"b"}) {
-		t.Errorf("left %v, %v; want b", got, err)
+		t.Errorf("List() = %v, %v; want b", got, err)
 	}
 	if err := p.Remove("b"); err != nil {
 		t.Fatal(err)
 	}
 	if got := mounts(t, p.dir); got != 1 {
-		t.Errorf("%d mounts below %s, want its own alone", got, p.dir)
+		t.Errorf("%d mounts under %s, want only the directory's own", got, p.dir)
 	}
-	// A second Open finds the first one's mount.
+	// A second Open reuses the existing mount.
 	if _, err := Open(p.dir); err != nil {
 		t.Fatal(err)
 	}
 	if got := mounts(t, p.dir); got != 1 {
-		t.Errorf("opened twice, %d mounts below %s", got, p.dir)
+		t.Errorf("%d mounts under %s after opening twice, want 1", got, p.dir)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestNamesStayBelowTheFolder(t *testing.T) {
 	p := open(t)
 	for _, name := range []string{"", ".", "..", "../x", "a/b", ".x"} {
 		if err := p.Set(Spec{Name: name}); err == nil {
-			t.Errorf("%q was taken as a name", name)
+			t.Errorf("name %q was accepted", name)
 		}
 	}
 }
@@ -215,13 +215,13 @@ func TestDialReachesThePodAlone(t *testing.T) {
 	addr := l.Addr().String()
 	if c, err := net.Dial("tcp", addr); err == nil {
 		_ = c.Close()
-		t.Errorf("%s is reachable from the machine", addr)
+		t.Errorf("%s is reachable from the host", addr)
 	}
 	own := inode(t, "/proc/self/ns/net")
-	before := abroad(t, own) // threads of above that have not ended yet
-	var wait sync.WaitGroup
+	before := foreignThreads(t, own) // earlier threads that have not exited yet
+	var wg sync.WaitGroup
 	for range 20 {
-		wait.Go(func() {
+		wg.Go(func() {
 			c, err := p.Dial(t.Context(), "pod", "tcp", strings.Replace(addr, "127.0.0.1", "localhost", 1))
 			if err != nil {
 				t.Error(err)
@@ -233,16 +233,16 @@ func TestDialReachesThePodAlone(t *testing.T) {
 			}
 		})
 	}
-	wait.Wait()
-	for task := range abroad(t, own) {
+	wg.Wait()
+	for task := range foreignThreads(t, own) {
 		if !before[task] {
-			t.Errorf("thread %s stayed in another network", task)
+			t.Errorf("thread %s stayed in another network namespace", task)
 		}
 	}
 }
 
-// abroad lists this program's threads that are in another network.
-func abroad(t *testing.T, own uint64) map[string]bool {
+// foreignThreads returns this process's threads that are in another network namespace.
+func foreignThreads(t *testing.T, own uint64) map[string]bool {
 	t.Helper()
 	tasks, err := os.ReadDir("/proc/self/task")
 	if err != nil {
@@ -264,7 +264,7 @@ func TestDialRefuses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := p.Dial(t.Context(), "pod", "tcp", "127.0.0.1:1"); !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("where nobody listens: %v", err)
+		t.Errorf("closed port: got %v, want ECONNREFUSED", err)
 	}
 	socket, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
 	if err != nil {
@@ -274,15 +274,15 @@ func TestDialRefuses(t *testing.T) {
 	for network, address := range map[string]string{"unix": socket.Addr().String(), "tcp": "name.invalid:80", "udp": "no port"} {
 		if c, err := p.Dial(t.Context(), "pod", network, address); err == nil {
 			_ = c.Close()
-			t.Errorf("dialled %s %s", network, address)
+			t.Errorf("Dial(%s, %s) succeeded", network, address)
 		}
 	}
 	if _, err := p.Dial(t.Context(), "gone", "tcp", "127.0.0.1:1"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a Pod that is not here: %v", err)
+		t.Errorf("unknown Pod: got %v, want ErrNotExist", err)
 	}
 }
 
-// Root inside is nobody outside, and the other namespaces are its own to rule.
+// Root in the user namespace is unprivileged on the host, and the user namespace owns the others.
 func TestNamespacesOfUsers(t *testing.T) {
 	const base = 0x70010000
 	p := open(t)
@@ -310,7 +310,7 @@ func TestNamespacesOfUsers(t *testing.T) {
 		}
 		var st unix.Stat_t
 		if err := unix.Fstat(owner, &st); err != nil || st.Ino != own {
-			t.Errorf("%s belongs to %d, the users are %d, %v", kind, st.Ino, own, err)
+			t.Errorf("%s namespace is owned by %d, want %d; %v", kind, st.Ino, own, err)
 		}
 		_ = unix.Close(owner)
 	}
@@ -324,7 +324,7 @@ func TestNamespacesOfUsers(t *testing.T) {
 		}
 		return nil
 	})
-	// A set without users is another one.
+	// The same name can be set again without a user namespace.
 	if err := p.Set(Spec{Name: "pod"}); err != nil {
 		t.Fatal(err)
 	}

@@ -15,69 +15,69 @@ import (
 
 func TestQuestionsToTheLoopbackReachTheMachinesNameserver(t *testing.T) {
 	p := open(t)
-	by := container.Redirect{From: netip.MustParseAddr("127.0.0.11"), To: netip.MustParseAddr("169.254.53.53")}
-	onMachine(t, func() {
+	redirect := container.Redirect{From: netip.MustParseAddr("127.0.0.11"), To: netip.MustParseAddr("169.254.53.53")}
+	inHostNS(t, func() {
 		lo, err := netlink.LinkByName("lo")
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		if err := netlink.AddrAdd(lo, &netlink.Addr{IPNet: host32(by.To)}); err != nil {
+		if err := netlink.AddrAdd(lo, &netlink.Addr{IPNet: host32(redirect.To)}); err != nil {
 			t.Error(err)
 		}
 		if err := netlink.LinkSetUp(lo); err != nil {
 			t.Error(err)
 		}
-		for range 2 { // the second time it is there
-			if err := p.Set(Spec{Name: "a", Hostname: "a", Address: netip.MustParseAddr("10.64.0.1"), Resolver: by}); err != nil {
+		for range 2 { // the second call finds the existing table
+			if err := p.Set(Spec{Name: "a", Hostname: "a", Address: netip.MustParseAddr("10.64.0.1"), Resolver: redirect}); err != nil {
 				t.Error(err)
 			}
 		}
-		packets, err := net.ListenPacket("udp4", by.To.String()+":53")
+		udpConn, err := net.ListenPacket("udp4", redirect.To.String()+":53")
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		defer packets.Close()
-		streams, err := net.Listen("tcp4", by.To.String()+":53")
+		defer udpConn.Close()
+		tcpListener, err := net.Listen("tcp4", redirect.To.String()+":53")
 		if err != nil {
 			t.Error(err)
 			return
 		}
-		defer streams.Close()
-		go func() { // ends as its socket is closed
+		defer tcpListener.Close()
+		go func() { // exits when the socket is closed
 			buf := make([]byte, 16)
 			for {
-				n, from, err := packets.ReadFrom(buf)
+				n, from, err := udpConn.ReadFrom(buf)
 				if err != nil {
 					return
 				}
-				_, _ = packets.WriteTo(append(buf[:n], []byte(" "+from.(*net.UDPAddr).IP.String())...), from) //nolint:forcetypeassert // it is UDP's
+				_, _ = udpConn.WriteTo(append(buf[:n], []byte(" "+from.(*net.UDPAddr).IP.String())...), from) //nolint:forcetypeassert // a UDP socket
 			}
 		}()
-		go func() { // likewise
+		go func() { // exits when the socket is closed
 			for {
-				c, err := streams.Accept()
+				c, err := tcpListener.Accept()
 				if err != nil {
 					return
 				}
-				_, _ = c.Write([]byte("hello " + c.RemoteAddr().(*net.TCPAddr).IP.String())) //nolint:forcetypeassert // it is TCP's
+				_, _ = c.Write([]byte("hello " + c.RemoteAddr().(*net.TCPAddr).IP.String())) //nolint:forcetypeassert // a TCP socket
 				_ = c.Close()
 			}
 		}()
 		for _, network := range []string{"udp", "tcp"} {
-			if got, want := asked(t, p, network, by.From.String()+":53"), "hello 10.64.0.1"; got != want {
+			if got, want := requestFromPod(t, p, network, redirect.From.String()+":53"), "hello 10.64.0.1"; got != want {
 				t.Errorf("%s: %q, want %q", network, got, want)
 			}
 		}
-		if got := asked(t, p, "tcp", by.From.String()+":54"); got != "" {
-			t.Errorf("another port answers %q", got)
+		if got := requestFromPod(t, p, "tcp", redirect.From.String()+":54"); got != "" {
+			t.Errorf("another port replied %q", got)
 		}
 	})
 }
 
-// asked is what answers a Pod at an address.
-func asked(t *testing.T, p *Namespaces, network, address string) string {
+// requestFromPod sends a request from the Pod to address and returns the reply.
+func requestFromPod(t *testing.T, p *Namespaces, network, address string) string {
 	t.Helper()
 	conn, err := p.Dial(t.Context(), "a", network, address)
 	if err != nil {

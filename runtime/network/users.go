@@ -10,17 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// UserCount is how many users and groups there are in a namespace of users.
+// UserCount is the number of UIDs and GIDs in a user namespace.
 const UserCount = 1 << 16
 
-// WithUsers calls f while there is a process in a namespace of users, of which root
-// is the machine's user base, and in further namespaces by the flags of clone(2),
-// which belong to it. The process is held before its first instruction and ends with
-// f; what f has pinned or opened of its namespaces stays. They are the machine's
-// root's own, who therefore has all powers in them, whatever it lacks outside.
+// WithUsers starts a process in a new user namespace whose root is the host's user base, and calls
+// f with its PID. flags are clone(2) flags for further namespaces, which the user namespace owns.
+// The process is stopped before its first instruction and killed when f returns; namespaces that f
+// has pinned or opened survive. The host's root user owns the user namespace, and so has all
+// capabilities in it, even those that it lacks outside.
 func WithUsers(base uint32, flags uintptr, f func(pid int) error) error {
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: int(base), Size: UserCount}}
-	// Whoever traces a process is a thread, and must not be another one meanwhile.
+	// The tracer of a process is a thread, so this goroutine must stay on it.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	p, err := os.StartProcess("/proc/self/exe", []string{"namespaces"}, &os.ProcAttr{Env: []string{}, Sys: &syscall.SysProcAttr{
@@ -28,11 +28,11 @@ func WithUsers(base uint32, flags uintptr, f func(pid int) error) error {
 		Ptrace: true, Pdeathsig: syscall.SIGKILL,
 	}})
 	if err != nil {
-		return fmt.Errorf("make a namespace of users: %w", err)
+		return fmt.Errorf("create user namespace: %w", err)
 	}
 	err = f(p.Pid)
 	_ = p.Kill()
-	// It is told of its stop first, and then of its end.
+	// wait4 reports the stop first, and then the exit.
 	for {
 		var status syscall.WaitStatus
 		_, werr := syscall.Wait4(p.Pid, &status, syscall.WALL, nil)
@@ -44,7 +44,7 @@ func WithUsers(base uint32, flags uintptr, f func(pid int) error) error {
 	}
 }
 
-// enter puts the thread into a namespace.
+// enter moves the calling thread into a namespace.
 func enter(path string, flag int) error {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -57,8 +57,8 @@ func enter(path string, flag int) error {
 	return nil
 }
 
-// makeForUsers makes namespaces that belong to one of users.
-func (p *Namespaces) makeForUsers(s Spec) error {
+// createWithUserNS creates namespaces that are owned by a new user namespace.
+func (p *Namespaces) createWithUserNS(s Spec) error {
 	return WithUsers(s.Users, s.flags(), func(pid int) error {
 		if err := p.pin(s, fmt.Sprintf("/proc/%d/ns", pid)); err != nil {
 			return err
@@ -72,7 +72,7 @@ func (p *Namespaces) makeForUsers(s Spec) error {
 					return err
 				}
 			}
-			return furnish(s)
+			return initNamespaces(s)
 		})
 	})
 }

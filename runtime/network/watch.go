@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WatchLinks calls torn with the name of a link to a Pod that is gone or down, or with the
-// address of a Pod that no route leads to any more, until ctx ends. Set makes either whole.
-// It is told of Pods that are to go, too. An error means that something may have been missed.
-func WatchLinks(ctx context.Context, torn func(link string, addr netip.Addr)) error {
+// WatchLinks calls broken with the name of a Pod link that is deleted or down, or with the address
+// of a Pod whose route is deleted, until ctx is done. Set repairs either. broken is also called for
+// Pods that are being removed. If WatchLinks returns an error, events may have been missed.
+func WatchLinks(ctx context.Context, broken func(link string, addr netip.Addr)) error {
 	links, routes := make(chan netlink.LinkUpdate, 64), make(chan netlink.RouteUpdate, 64)
 	failed := make(chan error, 8)
 	fail := func(err error) {
@@ -29,7 +29,7 @@ func WatchLinks(ctx context.Context, torn func(link string, addr netip.Addr)) er
 		netlink.RouteSubscribeWithOptions(routes, done, netlink.RouteSubscribeOptions{ErrorCallback: fail}),
 	)
 	if err != nil {
-		return fmt.Errorf("listen to the kernel: %w", err)
+		return fmt.Errorf("watch links and routes: %w", err)
 	}
 	for {
 		select {
@@ -37,29 +37,29 @@ func WatchLinks(ctx context.Context, torn func(link string, addr netip.Addr)) er
 			return nil
 		case err := <-failed:
 			if ctx.Err() == nil {
-				return fmt.Errorf("listen to the kernel: %w", err)
+				return fmt.Errorf("watch links and routes: %w", err)
 			}
 			return nil
 		case u, ok := <-links:
 			if !ok {
 				links = nil
-			} else if strings.HasPrefix(u.Attrs().Name, LinkPrefix) && (u.Header.Type == unix.RTM_DELLINK || !whole(u.Link)) {
-				torn(u.Attrs().Name, netip.Addr{})
+			} else if strings.HasPrefix(u.Attrs().Name, LinkPrefix) && (u.Header.Type == unix.RTM_DELLINK || !isUp(u.Link)) {
+				broken(u.Attrs().Name, netip.Addr{})
 			}
 		case u, ok := <-routes:
 			if !ok {
 				routes = nil
 			} else if u.Type == unix.RTM_DELROUTE && u.Protocol == Protocol && u.Dst != nil {
 				if addr, ok := netip.AddrFromSlice(u.Dst.IP.To4()); ok {
-					torn("", addr)
+					broken("", addr)
 				}
 			}
 		}
 	}
 }
 
-// whole tells whether packets pass a link: both of its ends are up.
-func whole(l netlink.Link) bool {
+// isUp reports whether both ends of a link are up.
+func isUp(l netlink.Link) bool {
 	const up = unix.IFF_UP | unix.IFF_LOWER_UP
 	return l.Attrs().RawFlags&up == up
 }

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// quiet reports whether Quiet returns for the connections as they are now. The timeout is short
-// only while a request is pending, since Quiet would otherwise outwait the request.
-func quiet(t *testing.T, p *Namespaces, name string) bool {
+// isIdle reports whether WaitIdle returns for the current connections. The timeout is short only
+// while a request is pending, since WaitIdle would otherwise outlast responseTimeout.
+func isIdle(t *testing.T, p *Namespaces, name string) bool {
 	t.Helper()
 	timeout := time.Minute
 	inside(t, p, name, []Kind{Net}, func() error {
@@ -27,7 +27,7 @@ func quiet(t *testing.T, p *Namespaces, name string) bool {
 		}
 		defer socket.Close()
 		all, err := tcpSockets(socket, listening|connected)
-		if waiting(all, map[uint64]bool{}) {
+		if hasPending(all, map[uint64]bool{}) {
 			timeout = 50 * time.Millisecond
 		}
 		return err
@@ -36,13 +36,13 @@ func quiet(t *testing.T, p *Namespaces, name string) bool {
 	defer cancel()
 	err := p.Quiet(ctx, name)
 	if err != nil && !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("quiet: %v", err)
+		t.Errorf("WaitIdle() = %v", err)
 	}
 	return err == nil
 }
 
-// served pins a network where a program listens on port 7.
-func served(t *testing.T, network, addr string) (*Namespaces, net.Listener) {
+// listenInPod pins a network namespace and listens in it.
+func listenInPod(t *testing.T, network, addr string) (*Namespaces, net.Listener) {
 	t.Helper()
 	p := open(t)
 	if err := p.Set(Spec{Name: "a", Hostname: "a"}); err != nil {
@@ -60,20 +60,20 @@ func served(t *testing.T, network, addr string) (*Namespaces, net.Listener) {
 	return p, ln
 }
 
-func dialed(t *testing.T, p *Namespaces, says string) net.Conn {
+func dialAndSend(t *testing.T, p *Namespaces, data string) net.Conn {
 	t.Helper()
 	conn, err := p.Dial(t.Context(), "a", "tcp", "127.0.0.1:7")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	if _, err := io.WriteString(conn, says); err != nil {
+	if _, err := io.WriteString(conn, data); err != nil {
 		t.Fatal(err)
 	}
 	return conn
 }
 
-func accepted(t *testing.T, ln net.Listener) net.Conn {
+func accept(t *testing.T, ln net.Listener) net.Conn {
 	t.Helper()
 	conn, err := ln.Accept()
 	if err != nil {
@@ -83,14 +83,14 @@ func accepted(t *testing.T, ln net.Listener) net.Conn {
 	return conn
 }
 
-func take(t *testing.T, conn net.Conn, n int) {
+func readN(t *testing.T, conn net.Conn, n int) {
 	t.Helper()
 	if _, err := io.ReadFull(conn, make([]byte, n)); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func answer(t *testing.T, conn net.Conn) {
+func respond(t *testing.T, conn net.Conn) {
 	t.Helper()
 	if _, err := io.WriteString(conn, "yes"); err != nil {
 		t.Fatal(err)
@@ -99,32 +99,32 @@ func answer(t *testing.T, conn net.Conn) {
 
 func TestANetworkIsQuietOnceAllAreAnswered(t *testing.T) {
 	t.Parallel()
-	for name, at := range map[string][2]string{"IPv4": {"tcp4", "127.0.0.1:7"}, "IPv4 by IPv6": {"tcp", ":7"}} {
+	for name, listen := range map[string][2]string{"IPv4": {"tcp4", "127.0.0.1:7"}, "dual stack": {"tcp", ":7"}} {
 		t.Run(name, func(t *testing.T) {
-			p, ln := served(t, at[0], at[1])
-			if !quiet(t, p, "a") {
-				t.Error("nobody came, and it is not quiet")
+			p, ln := listenInPod(t, listen[0], listen[1])
+			if !isIdle(t, p, "a") {
+				t.Error("not idle without connections")
 			}
-			client := dialed(t, p, "")
-			if quiet(t, p, "a") {
-				t.Error("quiet with a connection that nobody has accepted")
+			client := dialAndSend(t, p, "")
+			if isIdle(t, p, "a") {
+				t.Error("idle with a connection that has not been accepted")
 			}
-			conn := accepted(t, ln)
-			if quiet(t, p, "a") {
-				t.Error("quiet with a connection that has said nothing yet")
+			conn := accept(t, ln)
+			if isIdle(t, p, "a") {
+				t.Error("idle with a connection that has not sent anything yet")
 			}
 			_, _ = io.WriteString(client, "hello")
-			take(t, conn, 4)
-			if quiet(t, p, "a") {
-				t.Error("quiet with half a request read")
+			readN(t, conn, 4)
+			if isIdle(t, p, "a") {
+				t.Error("idle with a partly read request")
 			}
-			take(t, conn, 1)
-			if quiet(t, p, "a") {
-				t.Error("quiet with a request that was read and not answered")
+			readN(t, conn, 1)
+			if isIdle(t, p, "a") {
+				t.Error("idle with a request that was read but not answered")
 			}
-			answer(t, conn)
-			if !quiet(t, p, "a") {
-				t.Error("all are answered, and it is not quiet")
+			respond(t, conn)
+			if !isIdle(t, p, "a") {
+				t.Error("not idle after the response")
 			}
 		})
 	}
@@ -132,43 +132,43 @@ func TestANetworkIsQuietOnceAllAreAnswered(t *testing.T) {
 
 func TestAnAnswerMayTakeLongerThanAnybodyWaits(t *testing.T) {
 	t.Parallel()
-	p, ln := served(t, "tcp", ":7")
-	began := time.Now()
-	dialed(t, p, "hello")
-	conn := accepted(t, ln)
-	ctx, cancel := context.WithTimeout(t.Context(), quietAnswer+quietAnswer/4)
+	p, ln := listenInPod(t, "tcp", ":7")
+	start := time.Now()
+	dialAndSend(t, p, "hello")
+	conn := accept(t, ln)
+	ctx, cancel := context.WithTimeout(t.Context(), responseTimeout+responseTimeout/4)
 	defer cancel()
 	if err := p.Quiet(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("with a request that nobody reads: %v", err)
+		t.Errorf("with an unread request: got %v, want a timeout", err)
 	}
-	take(t, conn, 5)
-	if !quiet(t, p, "a") {
-		t.Errorf("not quiet %v after a request that was read", time.Since(began))
+	readN(t, conn, 5)
+	if !isIdle(t, p, "a") {
+		t.Errorf("not idle %v after a request that was read", time.Since(start))
 	}
 }
 
 func TestWhatAPodItselfAsksForDoesNotCount(t *testing.T) {
 	t.Parallel()
-	p, ln := served(t, "tcp", ":7")
-	dialed(t, p, "") // its answer is never read
-	answer(t, accepted(t, ln))
-	if !quiet(t, p, "a") {
-		t.Error("not quiet")
+	p, ln := listenInPod(t, "tcp", ":7")
+	dialAndSend(t, p, "") // the client never reads the response
+	respond(t, accept(t, ln))
+	if !isIdle(t, p, "a") {
+		t.Error("not idle")
 	}
 }
 
-// Some programs leave connections open that their client has closed long ago.
+// Some programs keep connections open long after the client has closed them.
 func TestAnEndThatNobodyLooksForDoesNotCount(t *testing.T) {
 	t.Parallel()
-	p, ln := served(t, "tcp", ":7")
-	client := dialed(t, p, "hello")
-	conn := accepted(t, ln)
-	take(t, conn, 5)
-	answer(t, conn)
-	take(t, client, 3)
+	p, ln := listenInPod(t, "tcp", ":7")
+	client := dialAndSend(t, p, "hello")
+	conn := accept(t, ln)
+	readN(t, conn, 5)
+	respond(t, conn)
+	readN(t, client, 3)
 	_ = client.Close()
-	if !quiet(t, p, "a") {
-		t.Error("not quiet")
+	if !isIdle(t, p, "a") {
+		t.Error("not idle")
 	}
 }
 

@@ -1,0 +1,159 @@
+package network
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"time"
+	"unsafe"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// minPollInterval is the time between two polls. While connections are pending it doubles up to
+	// maxPollInterval, because listing all connections takes the kernel 3ms: it scans those of
+	// every namespace on the host.
+	minPollInterval = 5 * time.Millisecond
+	maxPollInterval = 40 * time.Millisecond
+	// pollPauseFactor is the minimum ratio of the pause after a poll to the poll's duration. With
+	// 100,000 connections a poll is slow, and the host must stay responsive.
+	pollPauseFactor = 4
+	// responseTimeout is how long a connection without a response is waited for, counted from the
+	// last data received or from its start.
+	responseTimeout = 2 * time.Second
+)
+
+// WaitIdle waits until the TCP servers in a network namespace have caught up: no connection is
+// waiting to be accepted, and every client has had a response to all that it sent. A program that
+// is told to stop drops such clients, deliberately or not. Go's http.Server, for example, drops
+// requests that it has read but not started to handle. Since a response can take arbitrarily long,
+// a request that was read more than responseTimeout ago counts as being handled.
+func (p *Namespaces) Quiet(ctx context.Context, name string) error {
+	ns, err := netns.GetFromPath(p.Path(name, Net))
+	if err != nil {
+		return fmt.Errorf("open network namespace of %s: %w", name, err)
+	}
+	defer func() { _ = ns.Close() }() // closes the descriptor, not the namespace
+	socket, err := nl.GetNetlinkSocketAt(ns, netns.None(), unix.NETLINK_SOCK_DIAG)
+	if err != nil {
+		return fmt.Errorf("open netlink: %w", err)
+	}
+	defer socket.Close()
+	settled := map[uint64]bool{}
+	states, backoff := uint32(listening), minPollInterval
+	for {
+		start := time.Now()
+		all, err := tcpSockets(socket, states)
+		took, pause := time.Since(start), minPollInterval
+		switch {
+		case err != nil:
+			return fmt.Errorf("list sockets of %s: %w", name, err)
+		case hasPending(all, settled):
+			backoff = min(2*backoff, maxPollInterval)
+			states, pause = listening, backoff
+		case states == listening:
+			states |= connected
+		default:
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(max(pause, pollPauseFactor*took)):
+		}
+	}
+}
+
+// tcpSocket is the kernel's description of a TCP socket.
+type tcpSocket struct {
+	state   uint8
+	port    uint16 // local port
+	id      uint64 // socket cookie; never reused
+	queued  uint32 // accept queue length if listening, else unread bytes
+	settled bool   // sent data last, or received none for responseTimeout
+}
+
+// hasPending reports whether any connection still has to be waited for. It adds the IDs of settled
+// sockets to settled. They stay settled, because keep-alive connections keep sending new requests.
+func hasPending(all []tcpSocket, settled map[uint64]bool) bool {
+	listenPorts, pending := map[uint16]bool{}, false
+	for _, s := range all {
+		if s.state == netlink.TCP_LISTEN {
+			listenPorts[s.port] = true
+			pending = pending || s.queued > 0
+		}
+	}
+	for _, s := range all {
+		if s.state == netlink.TCP_LISTEN || !listenPorts[s.port] || settled[s.id] {
+			continue // not an unsettled incoming connection
+		}
+		unread := s.queued > 0
+		if s.state == netlink.TCP_CLOSE_WAIT {
+			unread = s.queued > 1 // the FIN counts as a byte, and some programs never read it
+		}
+		if s.settled && !unread && s.state != netlink.TCP_SYN_RECV {
+			settled[s.id] = true
+		} else {
+			pending = true
+		}
+	}
+	return pending
+}
+
+// Sets of socket states. Other states are excluded, because thousands of sockets may just be
+// waiting to expire.
+const (
+	listening = 1 << netlink.TCP_LISTEN
+	connected = 1<<netlink.TCP_SYN_RECV | 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_CLOSE_WAIT
+)
+
+// From linux/inet_diag.h. This is the older request, the only one that covers both IPv4 and IPv6.
+const (
+	diagGet     = 18 // TCPDIAG_GETSOCK
+	diagRequest = 60 // size of struct inet_diag_req
+	diagMessage = 72 // size of struct inet_diag_msg
+	diagInfo    = 2  // INET_DIAG_INFO, the attribute with a struct tcp_info
+)
+
+// tcpSockets returns the TCP sockets that are in one of the given states.
+func tcpSockets(socket *nl.NetlinkSocket, states uint32) ([]tcpSocket, error) {
+	payload := make([]byte, diagRequest)
+	payload[3] = 1 << (diagInfo - 1)
+	binary.NativeEndian.PutUint32(payload[52:], states)
+	req := nl.NewNetlinkRequest(diagGet, unix.NLM_F_DUMP)
+	req.Sockets = map[int]*nl.SocketHandle{unix.NETLINK_SOCK_DIAG: {Socket: socket}}
+	req.AddRawData(payload)
+	var out []tcpSocket
+	err := req.ExecuteIter(unix.NETLINK_SOCK_DIAG, diagGet, func(b []byte) bool {
+		if len(b) >= diagMessage {
+			out = append(out, tcpSocket{
+				state: b[1], port: binary.BigEndian.Uint16(b[4:]), id: binary.NativeEndian.Uint64(b[44:]), queued: binary.NativeEndian.Uint32(b[56:]),
+				settled: isSettled(b[diagMessage:]),
+			})
+		}
+		return true
+	})
+	return out, err
+}
+
+// isSettled reports, from a socket's attributes, whether it has sent data since it last received
+// any, or has received none for responseTimeout.
+func isSettled(attributes []byte) bool {
+	list, err := nl.ParseRouteAttr(attributes)
+	if err != nil {
+		return false
+	}
+	for _, a := range list {
+		if a.Attr.Type != diagInfo || len(a.Value) < int(unsafe.Offsetof(unix.TCPInfo{}.Delivery_rate)) {
+			continue
+		}
+		field := func(offset uintptr) uint32 { return binary.NativeEndian.Uint32(a.Value[offset:]) }
+		sent, received := field(unsafe.Offsetof(unix.TCPInfo{}.Last_data_sent)), field(unsafe.Offsetof(unix.TCPInfo{}.Last_data_recv)) // ms ago
+		return field(unsafe.Offsetof(unix.TCPInfo{}.Data_segs_out)) > 0 && sent <= received || time.Duration(received)*time.Millisecond >= responseTimeout
+	}
+	return false
+}
