@@ -12,8 +12,7 @@ const (
 	defaultWireGuardPort = 51820
 )
 
-// complete checks what no network could be made without and fills in defaults. The
-// original stays as it is.
+// complete validates c and returns a copy with the defaults filled in.
 func (c *Config) complete() (*Config, error) {
 	out := *c
 	if out.Mode == "" {
@@ -28,43 +27,43 @@ func (c *Config) complete() (*Config, error) {
 	out.Network &= 1<<24 - 1
 	switch {
 	case out.Mode != Auto && out.Mode != Tunnel && out.Mode != Direct:
-		return nil, fmt.Errorf("no such mode %q", out.Mode)
+		return nil, fmt.Errorf("unknown mode %q", out.Mode)
 	case !out.Self.Addr.Is4():
-		return nil, fmt.Errorf("this machine has no IPv4 address: %s", out.Self.Addr)
+		return nil, fmt.Errorf("node address %s is not IPv4", out.Self.Addr)
 	case !out.Pods.IsValid() || !out.Pods.Addr().Is4():
-		return nil, fmt.Errorf("no IPv4 range for Pods: %s", out.Pods)
+		return nil, fmt.Errorf("range %s for Pods is not IPv4", out.Pods)
 	case out.Services.IsValid() && !out.Services.Addr().Is4():
-		return nil, fmt.Errorf("no IPv4 range for Services: %s", out.Services)
+		return nil, fmt.Errorf("range %s for Services is not IPv4", out.Services)
 	case out.Resolver.IsValid() && !out.Resolver.Is4():
-		return nil, fmt.Errorf("no IPv4 address for the resolver: %s", out.Resolver)
+		return nil, fmt.Errorf("resolver address %s is not IPv4", out.Resolver)
 	case out.Encrypt && out.PrivateKey == [32]byte{}:
-		return nil, errors.New("encrypt without a private key")
+		return nil, errors.New("encryption requires a private key")
 	}
 	out.Pods, out.Services = out.Pods.Masked(), out.Services.Masked()
 	for _, b := range out.Self.Blocks {
 		if !within(b, out.Pods) {
-			return nil, fmt.Errorf("block %s of this machine is not within %s", b, out.Pods)
+			return nil, fmt.Errorf("block %s of this node is not within %s", b, out.Pods)
 		}
 	}
 	return &out, nil
 }
 
-// within tells whether inner is a part of outer.
+// within reports whether outer contains inner.
 func within(inner, outer netip.Prefix) bool {
 	return inner.IsValid() && outer.IsValid() && inner.Bits() >= outer.Bits() && outer.Contains(inner.Addr())
 }
 
-// A claim is one block of one machine. Claims stand in the order they are heard.
+// claim is one address block of one node. Earlier claims take precedence.
 type claim struct {
 	owner string
-	peer  int // index in Peers, -1 for ourselves
+	peer  int // index in Peers, or -1 for this node
 	block netip.Prefix
 }
 
-// settle gives each peer the blocks it may have: those within the Pods' range that
-// nobody named before it has a part of. It answers by the peers' order, and says
-// why for those it left out.
-func settle(c *Config) (blocks [][]netip.Prefix, errs []error) {
+// resolveBlocks returns the valid blocks of each peer, in the order of c.Peers. A block is valid if
+// it is within the Pod range and does not overlap an earlier claim. It returns an error for each
+// block that it omits.
+func resolveBlocks(c *Config) (blocks [][]netip.Prefix, errs []error) {
 	blocks = make([][]netip.Prefix, len(c.Peers))
 	claims := make([]claim, 0, len(c.Self.Blocks)+len(c.Peers))
 	for _, b := range c.Self.Blocks {
@@ -87,8 +86,8 @@ func settle(c *Config) (blocks [][]netip.Prefix, errs []error) {
 			switch {
 			case i < 0:
 				kept = append(kept, b)
-			case kept[i].peer != b.peer || kept[i].block != b.block: // said twice of one is no harm
-				errs = append(errs, fmt.Errorf("block %s of %s belongs to %s, which has %s", b.block, b.owner, kept[i].owner, kept[i].block))
+			case kept[i].peer != b.peer || kept[i].block != b.block: // a duplicate from the same node is harmless
+				errs = append(errs, fmt.Errorf("block %s of %s conflicts with %s, which has %s", b.block, b.owner, kept[i].owner, kept[i].block))
 			}
 		}
 	}
@@ -100,8 +99,8 @@ func settle(c *Config) (blocks [][]netip.Prefix, errs []error) {
 	return blocks, errs
 }
 
-// overlap tells whether any two claims share an address: in order, two that do
-// stand side by side. It is the quick look; finding out who is slow, and rare.
+// overlap reports whether any two claims overlap. After sorting, overlapping claims are adjacent.
+// This is the fast check; finding the conflicting owners is slow but rarely needed.
 func overlap(claims []claim) bool {
 	order := make([]netip.Prefix, len(claims))
 	for i, c := range claims {

@@ -11,25 +11,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A kernel is what is there of ours, in the words of a plan.
-type kernel struct {
-	tunnel    *tunnel // nil: no such link
-	wire      *wire   // nil: no such link
+// kernelState is the overlay's current state in the kernel, in the same form as a plan.
+type kernelState struct {
+	tunnel    *tunnel   // nil if there is no such link
+	wg        *wgDevice // nil if there is no such link
 	down      map[string]bool
-	switches  map[string]string
+	sysctls   map[string]string
 	addresses map[address]bool
 	routes    map[routeKey]route
 	neighbors map[netip.Addr]mac
 	forwards  map[mac]netip.Addr
-	// foreign are routes of others where a plan may want one, by key.
+	// foreign holds the keys of other programs' routes that a plan could conflict with.
 	foreign map[routeKey]bool
-	// extra are routes of ours beside the first with their key.
+	// extra holds the overlay's routes whose key duplicates one in routes.
 	extra []route
 }
 
-// read reads what is there of ours, and of others where it matters to want.
-func (f *Fabric) read(want plan) (kernel, error) {
-	have := kernel{
+// read reads the overlay's state from the kernel, and any other state that is relevant to want.
+func (f *Fabric) read(want plan) (kernelState, error) {
+	current := kernelState{
 		down:      map[string]bool{},
 		addresses: map[address]bool{},
 		routes:    make(map[routeKey]route, len(want.routes)),
@@ -38,29 +38,29 @@ func (f *Fabric) read(want plan) (kernel, error) {
 		foreign:   map[routeKey]bool{},
 	}
 	var err error
-	if have.switches, err = f.readSwitches(want.switches); err != nil {
-		return have, err
+	if current.sysctls, err = f.readSysctls(want.sysctls); err != nil {
+		return current, err
 	}
 	names := map[int]string{}
 	for _, name := range []string{loopback, VXLANLink, WireGuardLink} {
 		link, err := f.h.LinkByName(name)
 		switch {
-		case missing(err):
+		case isLinkNotFound(err):
 			continue
 		case err != nil:
-			return have, fmt.Errorf("look for link %s: %w", name, err)
+			return current, fmt.Errorf("look up link %s: %w", name, err)
 		}
 		names[link.Attrs().Index] = name
-		have.down[name] = link.Attrs().Flags&net.FlagUp == 0
-		if err := f.readLink(&have, want, link); err != nil {
-			return have, err
+		current.down[name] = link.Attrs().Flags&net.FlagUp == 0
+		if err := f.readLink(&current, want, link); err != nil {
+			return current, err
 		}
 	}
-	return have, f.readRoutes(&have, names)
+	return current, f.readRoutes(&current, names)
 }
 
-// readLink reads a link of ours, or lo: its addresses and what is written down for it.
-func (f *Fabric) readLink(have *kernel, want plan, link netlink.Link) error {
+// readLink reads the addresses and static entries of an overlay link or of lo.
+func (f *Fabric) readLink(current *kernelState, want plan, link netlink.Link) error {
 	name := link.Attrs().Name
 	addrs, err := f.h.AddrList(link, netlink.FAMILY_V4)
 	if err != nil {
@@ -69,26 +69,26 @@ func (f *Fabric) readLink(have *kernel, want plan, link netlink.Link) error {
 	for _, a := range addrs {
 		addr := address{name, prefix(a.IPNet).Addr()}
 		if name != loopback || a.Label == loopbackLabel || want.addresses[addr] {
-			have.addresses[addr] = true
+			current.addresses[addr] = true
 		}
 	}
 	switch name {
 	case VXLANLink:
 	case WireGuardLink:
-		have.wire, err = f.wireOf(link)
+		current.wg, err = f.readWireGuard(link)
 		return err
 	default:
 		return nil
 	}
-	have.tunnel = tunnelOf(link)
+	current.tunnel = tunnelFromLink(link)
 	index := link.Attrs().Index
 	neighbors, err := f.h.NeighList(index, netlink.FAMILY_V4)
 	if err != nil {
-		return fmt.Errorf("list neighbours on %s: %w", name, err)
+		return fmt.Errorf("list neighbors on %s: %w", name, err)
 	}
 	for _, n := range neighbors {
 		if addr, ok := netip.AddrFromSlice(n.IP); ok && n.State&unix.NUD_PERMANENT != 0 && len(n.HardwareAddr) == 6 {
-			have.neighbors[addr.Unmap()] = mac(n.HardwareAddr)
+			current.neighbors[addr.Unmap()] = mac(n.HardwareAddr)
 		}
 	}
 	forwards, err := f.h.NeighList(index, unix.AF_BRIDGE)
@@ -97,14 +97,15 @@ func (f *Fabric) readLink(have *kernel, want plan, link netlink.Link) error {
 	}
 	for _, n := range forwards {
 		if addr, ok := netip.AddrFromSlice(n.IP); ok && n.State&unix.NUD_PERMANENT != 0 && len(n.HardwareAddr) == 6 {
-			have.forwards[mac(n.HardwareAddr)] = addr.Unmap()
+			current.forwards[mac(n.HardwareAddr)] = addr.Unmap()
 		}
 	}
 	return nil
 }
 
-// tunnelOf answers an empty tunnel, equal to none wanted, for a link of another type.
-func tunnelOf(link netlink.Link) *tunnel {
+// tunnelFromLink describes a VXLAN link. For any other link it returns an empty tunnel, which
+// matches no plan.
+func tunnelFromLink(link netlink.Link) *tunnel {
 	v, ok := link.(*netlink.Vxlan)
 	if !ok || v.Learning || v.FlowBased || v.VtepDevIndex != 0 || v.Group != nil || len(v.HardwareAddr) != 6 {
 		return &tunnel{}
@@ -116,8 +117,8 @@ func tunnelOf(link netlink.Link) *tunnel {
 	}
 }
 
-// readRoutes reads the main table: routes of ours whole, and of others where they are.
-func (f *Fabric) readRoutes(have *kernel, names map[int]string) error {
+// readRoutes reads the overlay's routes from the main table, and the keys of all other routes.
+func (f *Fabric) readRoutes(current *kernelState, names map[int]string) error {
 	all, err := f.table()
 	if err != nil {
 		return err
@@ -125,21 +126,21 @@ func (f *Fabric) readRoutes(have *kernel, names map[int]string) error {
 	for _, r := range all {
 		key := routeKey{prefix(r.Dst), r.Priority}
 		if r.Protocol != Protocol {
-			have.foreign[key] = key.metric != 0
+			current.foreign[key] = key.metric != 0
 			continue
 		}
-		got := f.routeOf(r, names)
-		if _, twice := have.routes[key]; twice {
-			have.extra = append(have.extra, got)
+		got := f.convertRoute(r, names)
+		if _, duplicate := current.routes[key]; duplicate {
+			current.extra = append(current.extra, got)
 		} else {
-			have.routes[key] = got
+			current.routes[key] = got
 		}
 	}
 	return nil
 }
 
-// table reads the main table whole before it answers: while a dump is under way the
-// kernel can be asked nothing else.
+// table returns the whole main table. It does not stream, because no other request can be made
+// while a dump is in progress.
 func (f *Fabric) table() ([]netlink.Route, error) {
 	all, err := f.h.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{}, 0)
 	if err != nil {
@@ -148,11 +149,11 @@ func (f *Fabric) table() ([]netlink.Route, error) {
 	return all, nil
 }
 
-// routeOf puts a route of the kernel into our words. What we would never write
-// makes it unlike any route of a plan.
-func (f *Fabric) routeOf(r netlink.Route, names map[int]string) route {
-	out := route{routeKey: routeKey{prefix(r.Dst), r.Priority}, end: r.Type == unix.RTN_UNREACHABLE}
-	if out.end {
+// convertRoute converts a kernel route. A route with attributes that the overlay never sets will
+// match no planned route.
+func (f *Fabric) convertRoute(r netlink.Route, names map[int]string) route {
+	out := route{routeKey: routeKey{prefix(r.Dst), r.Priority}, unreachable: r.Type == unix.RTN_UNREACHABLE}
+	if out.unreachable {
 		return out
 	}
 	link, err := f.name(names, r.LinkIndex)
@@ -172,8 +173,8 @@ func (f *Fabric) routeOf(r netlink.Route, names map[int]string) route {
 	return out
 }
 
-// leads tells whether a route of others has all of dst.
-func (f *Fabric) leads(dst netip.Prefix) (bool, error) {
+// isRouted reports whether another program's route covers all of dst.
+func (f *Fabric) isRouted(dst netip.Prefix) (bool, error) {
 	all, err := f.table()
 	if err != nil {
 		return false, err

@@ -8,53 +8,54 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// An Origin tells by which link's address packets of a peer are known, and how an answer is
-// handed back to it, whoever the answer is for.
+// Origin holds the MAC addresses that identify a peer's packets, and the next hop that sends a
+// reply back to the peer regardless of the reply's destination.
 type Origin struct {
 	Peer string
-	Via  netip.Addr // of the peer's first block: its route leads to the peer itself
+	Via  netip.Addr // first address of the peer's first block, which is routed to the peer
 	MACs [][6]byte
 }
 
-// Origins lists the peers that can be told by what they send, and that get what is sent to
-// them: those on the same link, and those behind a tunnel of VXLAN. WireGuard lets no address
-// through that is not a Pod's, and a gateway sends on by the address alone.
+// Origins returns the peers whose packets can be identified by MAC address and that can be sent
+// arbitrary replies: those on the same link and those behind a VXLAN tunnel. It excludes WireGuard
+// peers, because WireGuard passes only Pod addresses, and peers behind a gateway, which forwards by
+// destination only.
 func (f *Fabric) Origins() []Origin {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.config == nil || f.config.Encrypt {
 		return nil
 	}
-	f.known = map[netip.Addr]mac{}
-	near := map[string]map[netip.Addr]mac{} // neighbours by link
+	f.peerMACs = map[netip.Addr]mac{}
+	neighbors := map[string]map[netip.Addr]mac{} // neighbors by link
 	var out []Origin
 	for _, p := range f.config.Peers {
-		w, there := f.last.ways[p.Name]
-		if !there || w.kind == direct && w.via != p.Addr {
+		w, ok := f.last.paths[p.Name]
+		if !ok || w.kind == direct && w.via != p.Addr {
 			continue
 		}
 		via := p.Blocks[0].Masked().Addr()
-		one := Origin{Peer: p.Name, Via: via, MACs: [][6]byte{vtep(via)}} // it may see us behind a tunnel
+		origin := Origin{Peer: p.Name, Via: via, MACs: [][6]byte{vtep(via)}} // the peer may send through the tunnel even if this node does not
 		if w.kind == direct {
-			if near[w.link] == nil {
-				near[w.link] = f.neighborsOn(w.link)
+			if neighbors[w.link] == nil {
+				neighbors[w.link] = f.neighborsOn(w.link)
 			}
-			m, resolved := near[w.link][p.Addr]
-			f.known[p.Addr] = m
+			m, resolved := neighbors[w.link][p.Addr]
+			f.peerMACs[p.Addr] = m
 			if !resolved {
-				f.resolve(w.link, p.Addr) // and Watch tells
+				f.resolve(w.link, p.Addr) // Watch reports the result
 				continue
 			}
-			one.MACs = append(one.MACs, m)
+			origin.MACs = append(origin.MACs, m)
 		}
-		out = append(out, one)
+		out = append(out, origin)
 	}
 	slices.SortFunc(out, func(a, b Origin) int { return cmp.Compare(a.Peer, b.Peer) })
 	return out
 }
 
-// neighborsOn lists the Ethernet addresses that are known on a link. What cannot be read is asked
-// for again when a peer is heard.
+// neighborsOn returns the known MAC addresses on a link. Errors are ignored; the next neighbor
+// update triggers another read.
 func (f *Fabric) neighborsOn(link string) map[netip.Addr]mac {
 	out := map[netip.Addr]mac{}
 	l, err := f.h.LinkByName(link)
@@ -73,21 +74,21 @@ func (f *Fabric) neighborsOn(link string) map[netip.Addr]mac {
 	return out
 }
 
-// resolve has the kernel ask who has an address.
+// resolve makes the kernel send an ARP request for addr.
 func (f *Fabric) resolve(link string, addr netip.Addr) {
 	if l, err := f.h.LinkByName(link); err == nil {
-		_ = f.h.NeighSet(&netlink.Neigh{LinkIndex: l.Attrs().Index, Family: netlink.FAMILY_V4, Flags: netlink.NTF_USE, IP: addr.AsSlice()}) // a peer that is heard is known anyway
+		_ = f.h.NeighSet(&netlink.Neigh{LinkIndex: l.Attrs().Index, Family: netlink.FAMILY_V4, Flags: netlink.NTF_USE, IP: addr.AsSlice()}) // best effort: traffic from the peer resolves it too
 	}
 }
 
-// hasMoved tells whether a peer has another link's address than Origins has told.
-func (f *Fabric) hasMoved(n netlink.Neigh) bool {
+// macChanged reports whether a peer's MAC address differs from the one that Origins last saw.
+func (f *Fabric) macChanged(n netlink.Neigh) bool {
 	addr, ok := netip.AddrFromSlice(n.IP)
 	if !ok || len(n.HardwareAddr) != len(mac{}) {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	was, peer := f.known[addr.Unmap()]
-	return peer && was != mac(n.HardwareAddr)
+	previous, peer := f.peerMACs[addr.Unmap()]
+	return peer && previous != mac(n.HardwareAddr)
 }

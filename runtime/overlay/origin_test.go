@@ -14,17 +14,17 @@ import (
 func TestAPeerIsKnownByItsLink(t *testing.T) {
 	t.Parallel()
 	a, b, c, r := host(t), host(t), host(t), router(t)
-	sw := bridge(t, map[*machine]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
+	sw := bridge(t, map[*testNS]string{a: "192.168.1.1/24", b: "192.168.1.2/24"})
 	cable(r, "west", "192.168.1.254/24", sw, "up", "")
-	ok(t, sw.h.LinkSetMaster(sw.link("up"), sw.link("br0")))
+	must(t, sw.h.LinkSetMaster(sw.link("up"), sw.link("br0")))
 	a.defaultVia(addr("192.168.1.254"))
 	b.defaultVia(addr("192.168.1.254"))
-	r.serve(c, "east", "192.168.2.254/24", "192.168.2.1/24")
-	set(t, Config{}, []*machine{a, b, c}, []Peer{peer(1, "192.168.1.1"), peer(2, "192.168.1.2"), peer(3, "192.168.2.1")})
+	r.attach(c, "east", "192.168.2.254/24", "192.168.2.1/24")
+	set(t, Config{}, []*testNS{a, b, c}, []Peer{peer(1, "192.168.1.1"), peer(2, "192.168.1.2"), peer(3, "192.168.2.1")})
 
-	told := watch(t, a)
-	if !noticed(t, told, func() { a.f.Origins() }) { // which has the kernel ask
-		t.Fatal("that a peer's address is known is not told")
+	changed := watch(t, a)
+	if !noticed(t, changed, func() { a.f.Origins() }) { // triggers ARP resolution
+		t.Fatal("Watch did not report the peer's resolved MAC address")
 	}
 	check := func() {
 		t.Helper()
@@ -37,12 +37,12 @@ func TestAPeerIsKnownByItsLink(t *testing.T) {
 		}
 	}
 	check()
-	if !noticed(t, told, func() {
+	if !noticed(t, changed, func() {
 		other := net.HardwareAddr{2, 0, 0, 0, 0, 9}
-		ok(t, b.h.LinkSetHardwareAddr(b.link("eth0"), other))
-		ok(t, a.h.NeighSet(neighbor(step{addr: addr("192.168.1.2"), mac: mac(other)}, a.link("eth0").Attrs().Index)))
+		must(t, b.h.LinkSetHardwareAddr(b.link("eth0"), other))
+		must(t, a.h.NeighSet(neighbor(step{addr: addr("192.168.1.2"), mac: mac(other)}, a.link("eth0").Attrs().Index)))
 	}) {
-		t.Error("another link's address is not told")
+		t.Error("Watch did not report the changed MAC address")
 	}
 	check()
 }

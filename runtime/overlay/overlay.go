@@ -1,10 +1,8 @@
-// Package overlay makes the ways between the machines of a cluster, for the packets
-// of their Pods: plain routes where another machine is on the same link, VXLAN with
-// written-down entries where it is not. It owns the links named here, the routes
-// that bear its Protocol, its addresses on lo and a few switches of the kernel; it
-// leaves everything else in the namespace as it finds it. What joins a Pod to its
-// machine is made elsewhere, and it knows of no objects: peers are names, addresses
-// and keys.
+// Package overlay routes Pod traffic between the nodes of a cluster. It uses plain routes to nodes
+// on the same link, and VXLAN with static entries to the others. It owns the links named in this
+// package, the routes with its Protocol, its addresses on lo, and a few sysctls, and leaves
+// everything else in the namespace unchanged. Package network connects Pods to their node. The
+// package has no notion of API objects: a peer is a name, addresses and a key.
 package overlay
 
 import (
@@ -23,48 +21,47 @@ import (
 )
 
 const (
-	// Protocol marks our routes in the kernel, so that we find them again and leave
-	// those of others alone. That of the Pods' own routes is another.
+	// Protocol identifies the overlay's routes in the kernel, so that other routes are left alone.
+	// The routes to local Pods use a different protocol.
 	Protocol netlink.RouteProtocol = 74
-	// VXLANLink is the link of the tunnel to peers that are not on-link.
+	// VXLANLink is the tunnel interface for peers that are not on-link.
 	VXLANLink = "sk-vxlan"
-	// LinkPrefix begins the name of every link of ours, Pods' included.
+	// linkPrefix is the name prefix of all of skein's links, including those of Pods.
 	linkPrefix = "sk-"
-	// loopback holds the resolver's address, under a label that tells it is ours.
+	// The loopback interface holds the resolver's address, with a label that marks it as skein's.
 	loopback      = "lo"
 	loopbackLabel = "lo:skein"
 
-	// What a packet grows by: outer IPv4, UDP and VXLAN headers and the inner
-	// Ethernet header; WireGuard's is that of IPv6 outside, as is customary.
+	// Encapsulation overhead in bytes. For VXLAN it is the outer IPv4, UDP and VXLAN headers plus
+	// the inner Ethernet header. For WireGuard it assumes an outer IPv6 header, as is customary.
 	vxlanOverhead     = 50
 	wireguardOverhead = 80
 )
 
-// Mode says how packets reach peers.
+// Mode selects how packets reach peers.
 type Mode string
 
 const (
-	// Auto takes a direct route where a peer is on-link and VXLAN elsewhere, peer
-	// by peer.
+	// Auto uses a direct route to each peer that is on-link, and VXLAN to the others.
 	Auto Mode = "auto"
-	// Tunnel takes VXLAN to every peer.
+	// Tunnel uses VXLAN for every peer.
 	Tunnel Mode = "tunnel"
-	// Direct takes plain routes to every peer: through the gateway that leads to
-	// it where it is not on-link, which then must know the peer's Blocks.
+	// Direct uses plain routes for every peer. A peer that is not on-link is reached through its
+	// gateway, which must then have routes to the peer's Blocks.
 	Direct Mode = "direct"
 )
 
-// A Peer is a machine of the cluster.
+// Peer is a node of the cluster.
 type Peer struct {
 	Name string
-	// Addr is its address on the network that joins the machines.
-	// That of Config.Self may be behind 1:1 NAT.
+	// Addr is the node's address on the underlying network. The address of Config.Self may be
+	// behind 1:1 NAT.
 	Addr netip.Addr
-	// Blocks are its Pods' addresses, no other machine's. The first address of the
-	// first block names the machine within tunnels, so no Pod has it, and all
-	// machines must be told the same block first.
+	// Blocks are the node's Pod ranges, which no other node shares. The first address of the first
+	// block is the node's address inside tunnels. It is never assigned to a Pod, and all nodes must
+	// be given the same first block.
 	Blocks []netip.Prefix
-	// Key is its WireGuard public key; zero is none.
+	// Key is the node's WireGuard public key, or zero if it has none.
 	Key [32]byte
 	// Tunnel selects VXLAN for this peer in mode Auto even if it is on-link.
 	Tunnel bool
@@ -73,98 +70,96 @@ type Peer struct {
 	Probe netip.Addr
 }
 
-// A Config is all that Set makes so.
+// Config is the desired state that Set applies.
 type Config struct {
-	Mode Mode // empty is Auto
+	Mode Mode // defaults to Auto
 	Self Peer
-	// Pods holds every block. Addresses in it that no peer has are unreachable, so
-	// nothing for a Pod ever leaves by the default route.
+	// Pods contains all blocks. Addresses in it that belong to no peer are unreachable, so Pod
+	// traffic never leaves by the default route.
 	Pods netip.Prefix
-	// Services are given a route if nothing leads there, because a local process's
-	// packet needs one before its destination is translated. Invalid: none.
+	// Services, if valid, gets a route unless one already covers it. A local process's packet needs
+	// a route before its destination is translated.
 	Services netip.Prefix
-	// Network keeps clusters that share a link apart: the VXLAN network
-	// identifier, of which the low 24 bits count.
+	// Network is the VXLAN network identifier, which separates clusters on the same link. Only the
+	// low 24 bits are used.
 	Network uint32
-	Port    uint16 // of VXLAN, over UDP; 0 is 4789
+	Port    uint16 // VXLAN UDP port; defaults to 4789
 	Peers   []Peer
-	// Encrypt sends all packets to peers through WireGuard, and none to those
-	// without a Key.
+	// Encrypt sends all traffic to peers through WireGuard. Peers without a Key get no traffic.
 	Encrypt       bool
 	PrivateKey    [32]byte
-	WireGuardPort uint16 // over UDP, the same on all machines; 0 is 51820
-	// Resolver is an address put on lo, seen by this machine alone. Invalid: none.
+	WireGuardPort uint16 // UDP port, the same on all nodes; defaults to 51820
+	// Resolver, if valid, is added to lo with host scope.
 	Resolver netip.Addr
 }
 
-// A Fabric is the cluster's network in one network namespace. Its methods may be
-// called from several goroutines.
+// Fabric manages the cluster network in one network namespace. It is safe for concurrent use.
 type Fabric struct {
 	ns  netns.NsHandle
 	h   *netlink.Handle
 	log *slog.Logger
-	mtu atomic.Int64 // that of last, for whoever cannot wait while Set reads the kernel
+	mtu atomic.Int64 // copy of last.mtu that is readable while Set holds mu
 
-	mu     sync.Mutex
-	config *Config        // of the last Set; nil before it
-	last   plan           // what the last Set wanted
-	served *device.Device // the tunnel for WireGuard that this process serves; nil: the kernel does, or nobody
-	// indexes are links' numbers by name, as this Set has found them.
-	indexes map[string]int
-	known   map[netip.Addr]mac // of peers on the same link, as Origins has last told them
+	mu          sync.Mutex
+	config      *Config        // from the last Set; nil before the first
+	last        plan           // plan of the last Set
+	userspaceWG *device.Device // in-process WireGuard device; nil if unused
+	// indexes caches link indexes by name for the duration of one Set.
+	indexes  map[string]int
+	peerMACs map[netip.Addr]mac // MACs of on-link peers as of the last call to Origins
 }
 
-// Open prepares to work in the calling thread's network namespace.
+// Open returns a Fabric for the calling thread's network namespace.
 func Open(log *slog.Logger) (*Fabric, error) {
 	ns, err := netns.Get()
 	if err != nil {
-		return nil, fmt.Errorf("find this network namespace: %w", err)
+		return nil, fmt.Errorf("get current network namespace: %w", err)
 	}
-	defer func() { _ = ns.Close() }() // a descriptor, whose namespace stays
+	defer func() { _ = ns.Close() }() // closes the descriptor, not the namespace
 	return OpenAt(ns, log)
 }
 
-// OpenAt is Open for another network namespace; the handle stays the caller's.
+// OpenAt is like Open for another network namespace. The caller keeps ownership of ns.
 func OpenAt(ns netns.NsHandle, log *slog.Logger) (*Fabric, error) {
-	own, err := unix.FcntlInt(uintptr(ns), unix.F_DUPFD_CLOEXEC, 0) //nolint:gosec // a descriptor is small and not negative
+	own, err := unix.FcntlInt(uintptr(ns), unix.F_DUPFD_CLOEXEC, 0) //nolint:gosec // a file descriptor is small and not negative
 	if err != nil {
-		return nil, fmt.Errorf("keep the network namespace: %w", err)
+		return nil, fmt.Errorf("duplicate network namespace handle: %w", err)
 	}
 	f := &Fabric{ns: netns.NsHandle(own), log: log}
 	if f.h, err = netlink.NewHandleAt(f.ns, unix.NETLINK_ROUTE); err != nil {
-		return nil, errors.Join(fmt.Errorf("talk to the kernel: %w", err), f.ns.Close())
+		return nil, errors.Join(fmt.Errorf("open netlink: %w", err), f.ns.Close())
 	}
 	return f, nil
 }
 
-// Close lets go of the kernel and leaves there what Set made, but for a tunnel that
-// this process served: packets for peers are unreachable then, and never go out in
-// the clear.
+// Close releases the kernel handles and leaves the configuration in place. An in-process WireGuard
+// tunnel is closed; its peers then become unreachable, and traffic to them is never sent
+// unencrypted.
 func (f *Fabric) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.served != nil {
-		f.served.Close()
-		f.served = nil
+	if f.userspaceWG != nil {
+		f.userspaceWG.Close()
+		f.userspaceWG = nil
 	}
 	f.h.Close()
 	return f.ns.Close()
 }
 
-// Set makes the kernel so as c says. It changes nothing that is right and nothing
-// that is not ours, and may be called again at any time. What cannot be done for
-// one peer does not hold up the others: the error joins all that went wrong.
+// Set makes the kernel's state match c. It is idempotent, and changes only state that the overlay
+// owns and that differs. A failure for one peer does not affect the others; the returned error
+// joins all failures.
 func (f *Fabric) Set(ctx context.Context, c Config) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	want, have, err := f.compare(&c)
+	want, current, err := f.compare(&c)
 	if err != nil {
 		return err
 	}
 	f.config, f.last, f.indexes = &c, want, map[string]int{}
 	f.mtu.Store(int64(want.mtu))
 	errs := want.errs
-	for _, s := range difference(want, have) {
+	for _, s := range difference(want, current) {
 		if err := ctx.Err(); err != nil {
 			return errors.Join(append(errs, err)...)
 		}
@@ -175,30 +170,30 @@ func (f *Fabric) Set(ctx context.Context, c Config) error {
 	return errors.Join(errs...)
 }
 
-// compare works out what c wants on this machine as it is, and reads what is there.
-func (f *Fabric) compare(c *Config) (plan, kernel, error) {
+// compare computes the desired state for c on this host, and reads the current state.
+func (f *Fabric) compare(c *Config) (plan, kernelState, error) {
 	c, err := c.complete()
 	if err != nil {
-		return plan{}, kernel{}, err
+		return plan{}, kernelState{}, err
 	}
 	var want plan
-	var have kernel
+	var current kernelState
 	var under underlay
-	// A dump that others' changes ran into is not whole, and is begun again.
+	// Retry if a concurrent change interrupts a dump.
 	for range 5 {
-		if under, err = f.survey(c); err == nil {
-			want = lay(c, under)
-			have, err = f.read(want)
+		if under, err = f.readUnderlay(c); err == nil {
+			want = makePlan(c, under)
+			current, err = f.read(want)
 		}
 		if !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
 	}
-	return want, have, err
+	return want, current, err
 }
 
-// MTU is what Pods' links may carry in bytes: what the machines' network does, less
-// what the last Set's tunnels add. 0 before the first Set.
+// MTU returns the MTU for Pod links in bytes: that of the underlying network minus the tunnel
+// overhead as of the last Set. It returns 0 before the first Set.
 func (f *Fabric) MTU() int { return int(f.mtu.Load()) }
 
 // Link returns the name of the interface that carries traffic to other nodes, as of the last Set.
@@ -208,17 +203,17 @@ func (f *Fabric) Link() string {
 	return f.last.link
 }
 
-// Path tells how packets to a peer go since the last Set: by which kind of way
-// ("direct", "vxlan" or "wireguard"), and through what. Both are empty if none do.
+// Path returns how packets reach a peer as of the last Set: the kind of path ("direct", "vxlan" or
+// "wireguard") and the next hop. Both are empty if the peer has no path.
 func (f *Fabric) Path(peer string) (kind, via string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	w := f.last.ways[peer]
+	w := f.last.paths[peer]
 	return string(w.kind), w.String()
 }
 
-// Check reads the kernel and says in words what differs from what the last Set
-// wanted, and which peers it could not serve. Nothing is nil.
+// Check describes how the kernel's state differs from the last Set, and which peers could not be
+// configured. It returns nil if there are no problems.
 func (f *Fabric) Check(ctx context.Context) ([]string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -228,16 +223,16 @@ func (f *Fabric) Check(ctx context.Context) ([]string, error) {
 	if f.config == nil {
 		return []string{"the network has not been set up"}, nil
 	}
-	want, have, err := f.compare(f.config)
+	want, current, err := f.compare(f.config)
 	if err != nil {
 		return nil, err
 	}
-	var found []string
+	var problems []string
 	for _, err := range want.errs {
-		found = append(found, err.Error())
+		problems = append(problems, err.Error())
 	}
-	for _, s := range difference(want, have) {
-		found = append(found, s.String())
+	for _, s := range difference(want, current) {
+		problems = append(problems, s.String())
 	}
-	return found, nil
+	return problems, nil
 }

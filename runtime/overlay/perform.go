@@ -9,26 +9,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// perform makes one change.
+// perform applies one step.
 func (f *Fabric) perform(s step) error {
-	switch s.verb {
-	case rebuild:
-		return f.rebuild(s.tunnel)
-	case turn:
-		return f.writeSwitch(s.sysctl)
+	switch s.action {
+	case createVXLAN:
+		return f.createVXLAN(s.tunnel)
+	case setSysctl:
+		return f.writeSysctl(s.sysctl)
 	case addRoute, dropRoute:
 		return f.performRoute(s)
-	case rewire:
-		return f.rewire(s.wire)
+	case createWireGuard:
+		return f.createWireGuard(s.wg)
 	case addPeer, dropPeer:
 		return f.performPeer(s)
-	case dismiss:
+	case deleteLink:
 		if s.link == WireGuardLink {
-			return f.unwire()
+			return f.deleteWireGuard()
 		}
 	}
 	name := s.link
-	switch s.verb {
+	switch s.action {
 	case addAddress, dropAddress:
 		name = s.address.link
 	case addForward, dropForward, addNeighbor, dropNeighbor:
@@ -39,17 +39,17 @@ func (f *Fabric) perform(s step) error {
 		return err
 	}
 	link := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Name: name, Index: index}}
-	switch s.verb {
-	case resize:
+	switch s.action {
+	case updateVXLAN:
 		return errors.Join(f.h.LinkSetHardwareAddr(link, s.tunnel.mac[:]), f.h.LinkSetMTU(link, s.tunnel.mtu))
-	case tune:
-		return errors.Join(f.tune(s.wire), f.h.LinkSetMTU(link, s.wire.mtu))
-	case raise:
+	case updateWireGuard:
+		return errors.Join(f.setKeyAndPort(s.wg), f.h.LinkSetMTU(link, s.wg.mtu))
+	case setLinkUp:
 		if name == WireGuardLink {
-			return f.raiseWire(link)
+			return f.bringUpWireGuard(link)
 		}
 		return f.h.LinkSetUp(link)
-	case dismiss:
+	case deleteLink:
 		delete(f.indexes, name)
 		return f.h.LinkDel(link)
 	case addAddress, dropAddress:
@@ -57,24 +57,24 @@ func (f *Fabric) perform(s step) error {
 	case addForward:
 		return f.h.NeighSet(forward(s, index))
 	case dropForward:
-		return gone(f.h.NeighDel(forward(s, index)))
+		return ignoreNotFound(f.h.NeighDel(forward(s, index)))
 	case addNeighbor:
 		return f.h.NeighSet(neighbor(s, index))
 	case dropNeighbor:
-		return gone(f.h.NeighDel(neighbor(s, index)))
+		return ignoreNotFound(f.h.NeighDel(neighbor(s, index)))
 	}
-	panic(fmt.Sprintf("step %d is not known", s.verb))
+	panic(fmt.Sprintf("unknown step %d", s.action))
 }
 
-// gone forgives the absence of what was to be removed.
-func gone(err error) error {
+// ignoreNotFound returns nil if err means that the entry to delete does not exist.
+func ignoreNotFound(err error) error {
 	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EADDRNOTAVAIL) {
 		return nil
 	}
 	return err
 }
 
-// index answers a link's number. It is remembered for the length of one Set.
+// index returns a link's index, which is cached for the duration of one Set.
 func (f *Fabric) index(name string) (int, error) {
 	if i, ok := f.indexes[name]; ok {
 		return i, nil
@@ -90,16 +90,16 @@ func (f *Fabric) index(name string) (int, error) {
 	return f.indexes[name], nil
 }
 
-// rebuild makes the tunnel's link, in place of one that may be there.
-func (f *Fabric) rebuild(t *tunnel) error {
+// createVXLAN creates the VXLAN link, replacing any existing one.
+func (f *Fabric) createVXLAN(t *tunnel) error {
 	delete(f.indexes, VXLANLink)
 	switch link, err := f.h.LinkByName(VXLANLink); {
-	case missing(err):
+	case isLinkNotFound(err):
 	case err != nil:
 		return err
 	default:
-		if err := f.h.LinkDel(link); err != nil && !missing(err) {
-			return fmt.Errorf("remove what is there: %w", err)
+		if err := f.h.LinkDel(link); err != nil && !isLinkNotFound(err) {
+			return fmt.Errorf("delete existing link: %w", err)
 		}
 	}
 	attrs := netlink.NewLinkAttrs()
@@ -112,17 +112,16 @@ func (f *Fabric) rebuild(t *tunnel) error {
 func (f *Fabric) performAddress(s step, link netlink.Link) error {
 	a := &netlink.Addr{IPNet: &net.IPNet{IP: s.address.addr.AsSlice(), Mask: net.CIDRMask(s.address.addr.BitLen(), s.address.addr.BitLen())}}
 	if s.address.link == loopback {
-		// Of host scope, or the kernel would take it for the source of packets
-		// that leave.
+		// Use host scope, or the kernel could pick it as the source of outgoing packets.
 		a.Scope, a.Label = unix.RT_SCOPE_HOST, loopbackLabel
 	}
-	if s.verb == addAddress {
+	if s.action == addAddress {
 		return f.h.AddrReplace(link, a)
 	}
-	return gone(f.h.AddrDel(link, a))
+	return ignoreNotFound(f.h.AddrDel(link, a))
 }
 
-// forward says behind which machine a peer's end of the tunnel is.
+// forward returns the forwarding entry that maps a peer's tunnel MAC address to its node address.
 func forward(s step, link int) *netlink.Neigh {
 	return &netlink.Neigh{
 		LinkIndex: link, Family: unix.AF_BRIDGE, Flags: netlink.NTF_SELF, State: netlink.NUD_PERMANENT,
@@ -130,7 +129,7 @@ func forward(s step, link int) *netlink.Neigh {
 	}
 }
 
-// neighbor says which Ethernet address a peer's end of the tunnel has.
+// neighbor returns the neighbor entry that maps a peer's tunnel IP address to its MAC address.
 func neighbor(s step, link int) *netlink.Neigh {
 	return &netlink.Neigh{
 		LinkIndex: link, Family: netlink.FAMILY_V4, State: netlink.NUD_PERMANENT, Type: unix.RTN_UNICAST,
@@ -139,24 +138,24 @@ func neighbor(s step, link int) *netlink.Neigh {
 }
 
 func (f *Fabric) performRoute(s step) error {
-	if s.foreign && s.verb == addRoute {
-		return errors.New("left alone") // the step's own words say why
+	if s.foreign && s.action == addRoute {
+		return errors.New("skipped") // the step's description gives the reason
 	}
 	r := &netlink.Route{
 		Family: netlink.FAMILY_V4, Table: unix.RT_TABLE_MAIN, Protocol: Protocol,
 		Dst: ipNet(s.route.dst), Priority: s.route.metric,
 	}
-	if s.verb == dropRoute {
-		r.Scope = netlink.SCOPE_NOWHERE // whichever it has
+	if s.action == dropRoute {
+		r.Scope = netlink.SCOPE_NOWHERE // matches any scope
 	}
 	index, err := f.index(s.route.link)
 	switch {
-	case s.verb == dropRoute && err != nil: // its link is none of those we make
-		return gone(f.h.RouteDel(r))
-	case s.verb == dropRoute:
+	case s.action == dropRoute && err != nil: // its link is unknown
+		return ignoreNotFound(f.h.RouteDel(r))
+	case s.action == dropRoute:
 		r.LinkIndex, r.Gw = index, s.route.via.AsSlice()
-		return gone(f.h.RouteDel(r))
-	case s.route.end:
+		return ignoreNotFound(f.h.RouteDel(r))
+	case s.route.unreachable:
 		r.Type = unix.RTN_UNREACHABLE
 		return f.h.RouteReplace(r)
 	case err != nil:

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 )
 
-// A kind is how packets reach a peer.
+// kind is the method by which packets reach a peer.
 type kind string
 
 const (
@@ -15,47 +15,47 @@ const (
 	wireguard kind = "wireguard"
 )
 
-// Metrics of our routes. None of them is 0, which is what routes written by hand
-// have, so that ours never take the place of one.
+// Metrics of the overlay's routes. Neither is 0, the default for manually added routes, so the
+// overlay never replaces one of those.
 const (
-	wayMetric = 74
-	endMetric = 65535 // of what leads nowhere: any other route is better
+	routeMetric       = 74
+	unreachableMetric = 65535 // for unreachable routes, so that any other route wins
 )
 
-// A way is how packets reach one peer.
-type way struct {
+// peerPath describes how packets reach one peer.
+type peerPath struct {
 	kind kind
-	via  netip.Addr // next machine, or the peer's address for tunnels
+	via  netip.Addr // next hop, or the peer's address for tunnels
 	link string
 }
 
-func (w way) String() string {
+func (w peerPath) String() string {
 	if w.kind == "" {
 		return ""
 	}
 	return w.via.String() + " dev " + w.link
 }
 
-// A routeKey tells one IPv4 route from another within the kernel's main table.
+// routeKey identifies an IPv4 route in the kernel's main table.
 type routeKey struct {
 	dst    netip.Prefix
 	metric int
 }
 
-// A route is one of ours, by the name of its link and not by its number, so it can
-// be compared before the link is there.
+// route is one of the overlay's routes. It refers to its link by name, not index, so that it can be
+// compared before the link exists.
 type route struct {
 	routeKey
-	end    bool       // unreachable: via, link and src are empty
-	via    netip.Addr // invalid: straight out of the link
-	link   string
-	src    netip.Addr // what a local process's packets bear; invalid: the kernel's choice
-	onlink bool       // via needs no route of its own
+	unreachable bool       // if set, via, link and src are empty
+	via         netip.Addr // invalid for a link-scope route
+	link        string
+	src         netip.Addr // source for local processes; if invalid, the kernel chooses
+	onlink      bool       // via needs no route of its own
 }
 
 func (r route) String() string {
 	s := "route " + r.dst.String()
-	if r.end {
+	if r.unreachable {
 		return s + " unreachable"
 	}
 	if r.via.IsValid() {
@@ -68,17 +68,17 @@ func (r route) String() string {
 	return s
 }
 
-// A mac is an Ethernet address.
+// mac is an Ethernet address.
 type mac [6]byte
 
-// vtep is the Ethernet address of a machine within the tunnel, made of its IP
-// address there, so that nobody needs to be told.
+// vtep returns a node's MAC address inside the tunnel. It is derived from the node's tunnel IP
+// address, so it need not be distributed.
 func vtep(a netip.Addr) mac {
 	b := a.As4()
 	return mac{0x02, 0x73, b[0], b[1], b[2], b[3]}
 }
 
-// A tunnel is the link for VXLAN. Its peers are written down: nothing is learned.
+// tunnel describes the VXLAN link. Its entries are static; learning is off.
 type tunnel struct {
 	network uint32
 	port    uint16
@@ -87,54 +87,54 @@ type tunnel struct {
 	mtu     int
 }
 
-// An address is one of ours on a link.
+// address is one of the overlay's addresses on a link.
 type address struct {
 	link string
 	addr netip.Addr
 }
 
-// A plan is what is wanted in the kernel, and what became of each peer.
+// plan is the desired kernel state, with the resulting path to each peer.
 type plan struct {
-	tunnel    *tunnel // nil: no such link
-	wire      *wire   // nil: no such link
-	switches  []sysctl
+	tunnel    *tunnel   // nil if there is no such link
+	wg        *wgDevice // nil if there is no such link
+	sysctls   []sysctl
 	addresses map[address]bool
 	routes    map[routeKey]route
-	neighbors map[netip.Addr]mac // on the tunnel
-	forwards  map[mac]netip.Addr // on the tunnel: where a machine really is
-	ways      map[string]way
-	link      string // of the underlay
+	neighbors map[netip.Addr]mac // on the VXLAN link
+	forwards  map[mac]netip.Addr // on the VXLAN link: tunnel MAC to node address
+	paths     map[string]peerPath
+	link      string // underlay interface
 	mtu       int
-	errs      []error // what cannot be done, by peer
+	errs      []error // peers that cannot be configured
 }
 
-// An underlay is what lay must know of the machine: where packets for each peer's
-// address would go, and the link that bears our own.
+// underlay is the host's network state that makePlan depends on: the next hop to each peer, and the
+// link with this node's address.
 type underlay struct {
-	link  string
-	local netip.Addr // source of our packets: Self.Addr, or the private address behind NAT
-	mtu   int
-	hops  []hop // by the order of Peers
-	leads bool  // some route of others covers the Services
+	link           string
+	local          netip.Addr // source address: Self.Addr, or the private address behind NAT
+	mtu            int
+	hops           []hop // in the order of Peers
+	servicesRouted bool  // another program's route covers the Services range
 }
 
-// A hop is where packets for a peer's own address go next.
+// hop is the next hop to a peer's node address.
 type hop struct {
 	link    string
-	gateway netip.Addr // invalid: none
-	onlink  bool       // the peer is on a network of that link
-	err     error      // nothing leads there
+	gateway netip.Addr // invalid if there is none
+	onlink  bool       // the peer is in a subnet of the link
+	err     error      // there is no route
 }
 
-// lay plans the network of c over the underlay. It depends on its arguments alone.
-func lay(c *Config, u underlay) plan {
+// makePlan computes the desired state for c on the given underlay. It is a pure function.
+func makePlan(c *Config, u underlay) plan {
 	p := plan{
-		switches:  []sysctl{{"ipv4/ip_forward", "1"}},
+		sysctls:   []sysctl{{"ipv4/ip_forward", "1"}},
 		addresses: map[address]bool{},
 		routes:    make(map[routeKey]route, len(c.Peers)+4),
 		neighbors: map[netip.Addr]mac{},
 		forwards:  map[mac]netip.Addr{},
-		ways:      make(map[string]way, len(c.Peers)),
+		paths:     make(map[string]peerPath, len(c.Peers)),
 		link:      u.link,
 		mtu:       u.mtu,
 	}
@@ -146,26 +146,26 @@ func lay(c *Config, u underlay) plan {
 	if c.Resolver.IsValid() {
 		p.addresses[address{loopback, c.Resolver}] = true
 	}
-	p.end(c.Pods)
+	p.addUnreachable(c.Pods)
 	for _, b := range c.Self.Blocks {
-		p.end(b.Masked())
+		p.addUnreachable(b.Masked())
 	}
-	if c.Services.IsValid() && !u.leads {
-		p.add(route{routeKey: routeKey{c.Services, wayMetric}, link: u.link, src: u.local})
+	if c.Services.IsValid() && !u.servicesRouted {
+		p.add(route{routeKey: routeKey{c.Services, routeMetric}, link: u.link, src: u.local})
 	}
 	tunneled := false
 	if c.Encrypt {
-		c.layWire(&p, u)
+		c.planWireGuard(&p, u)
 	} else {
-		tunneled = c.layTunnel(&p, u)
+		tunneled = c.planTunnel(&p, u)
 	}
-	blocks, errs := settle(c)
+	blocks, errs := resolveBlocks(c)
 	p.errs = append(p.errs, errs...)
 	for i, peer := range c.Peers {
-		if err := p.reach(c, peer, blocks[i], u.hops[i], u.local); err != nil {
+		if err := p.addPeer(c, peer, blocks[i], u.hops[i], u.local); err != nil {
 			p.errs = append(p.errs, fmt.Errorf("peer %s: %w", peer.Name, err))
 		}
-		tunneled = tunneled || p.ways[peer.Name].kind == vxlan
+		tunneled = tunneled || p.paths[peer.Name].kind == vxlan
 	}
 	if tunneled {
 		p.mtu -= vxlanOverhead
@@ -173,25 +173,24 @@ func lay(c *Config, u underlay) plan {
 	return p
 }
 
-// layTunnel plans the tunnel's link, even if no peer is found to need it yet: a
-// peer that cannot see us on-link, though we see it, sends through it. It tells
-// whether every packet will go by it.
-func (c *Config) layTunnel(p *plan, u underlay) bool {
+// planTunnel plans the VXLAN link even if no peer needs it yet, because a peer that is on-link from
+// here may not see this node as on-link, and then sends through the tunnel. It reports whether all
+// traffic uses the tunnel.
+func (c *Config) planTunnel(p *plan, u underlay) bool {
 	if c.Mode == Direct || len(c.Self.Blocks) == 0 {
 		return false
 	}
 	self := c.Self.Blocks[0].Masked().Addr()
 	p.tunnel = &tunnel{network: c.Network, port: c.Port, local: u.local, mac: vtep(self), mtu: u.mtu - vxlanOverhead}
 	p.addresses[address{VXLANLink, self}] = true
-	p.guard(VXLANLink)
+	p.hardenLink(VXLANLink)
 	return c.Mode == Tunnel
 }
 
-// guard plans the kernel's own checks on a tunnel's link. What comes out of it may
-// be on its way while our own route back has not moved into the tunnel yet, so the
-// source must be reachable, but not by this link.
-func (p *plan) guard(link string) {
-	p.switches = append(p.switches,
+// hardenLink plans the sysctls of a tunnel link. Reverse path filtering is loose, because packets
+// may arrive through the tunnel before this node's return route has moved into it.
+func (p *plan) hardenLink(link string) {
+	p.sysctls = append(p.sysctls,
 		sysctl{"ipv4/conf/" + link + "/rp_filter", "2"},
 		sysctl{"ipv4/conf/" + link + "/accept_redirects", "0"},
 		sysctl{"ipv4/conf/" + link + "/send_redirects", "0"},
@@ -201,80 +200,80 @@ func (p *plan) guard(link string) {
 
 func (p *plan) add(r route) { p.routes[r.routeKey] = r }
 
-// end makes packets to what is not there fail at once, where they would go round in
-// circles or out by the default route.
-func (p *plan) end(dst netip.Prefix) {
-	p.add(route{routeKey: routeKey{dst, endMetric}, end: true})
+// addUnreachable makes packets to unassigned addresses in dst fail immediately, instead of looping
+// or leaving by the default route.
+func (p *plan) addUnreachable(dst netip.Prefix) {
+	p.add(route{routeKey: routeKey{dst, unreachableMetric}, unreachable: true})
 }
 
-// reach plans the way to one peer.
-func (p *plan) reach(c *Config, peer Peer, blocks []netip.Prefix, h hop, local netip.Addr) error {
-	switch _, twice := p.ways[peer.Name]; {
-	case twice:
-		return errors.New("named twice")
+// addPeer plans the path to one peer.
+func (p *plan) addPeer(c *Config, peer Peer, blocks []netip.Prefix, h hop, local netip.Addr) error {
+	switch _, duplicate := p.paths[peer.Name]; {
+	case duplicate:
+		return errors.New("duplicate name")
 	case !peer.Addr.Is4():
-		return fmt.Errorf("no IPv4 address: %s", peer.Addr)
+		return fmt.Errorf("address %s is not IPv4", peer.Addr)
 	case peer.Addr == c.Self.Addr:
-		return fmt.Errorf("has our own address %s", peer.Addr)
+		return fmt.Errorf("address %s is the same as this node's", peer.Addr)
 	case c.Pods.Contains(peer.Addr):
-		return fmt.Errorf("its address %s is among those of Pods", peer.Addr)
+		return fmt.Errorf("address %s is in the Pod range", peer.Addr)
 	case len(blocks) == 0:
-		return nil // no Pods, no ways
+		return nil // no Pods, so no routes
 	}
 	switch {
 	case c.Encrypt:
-		return p.reachWire(c, peer, blocks)
+		return p.addWireGuardPeer(c, peer, blocks)
 	case peer.Key != (key{}):
-		return errors.New("it encrypts, and this machine does not: start the agent here with --encrypt-pods")
+		return errors.New("it encrypts Pod traffic but this node does not; start this node's agent with --encrypt-pods")
 	}
 	if peer.Probe.IsValid() && p.tunnel != nil && peer.Blocks[0].Masked() == blocks[0] {
 		p.routeThroughTunnel(c, peer, netip.PrefixFrom(peer.Probe, peer.Probe.BitLen()))
 	}
 	if c.Mode == Direct || c.Mode == Auto && h.onlink && !peer.Tunnel {
-		return p.reachDirect(peer, blocks, h, local)
+		return p.addDirectPeer(peer, blocks, h, local)
 	}
-	return p.reachTunnel(c, peer, blocks)
+	return p.addTunnelPeer(c, peer, blocks)
 }
 
-func (p *plan) reachDirect(peer Peer, blocks []netip.Prefix, h hop, local netip.Addr) error {
+func (p *plan) addDirectPeer(peer Peer, blocks []netip.Prefix, h hop, local netip.Addr) error {
 	if h.err != nil {
 		return h.err
 	}
-	w := way{direct, h.gateway, h.link}
+	w := peerPath{direct, h.gateway, h.link}
 	if !w.via.IsValid() {
 		w.via = peer.Addr
 	}
-	p.ways[peer.Name] = w
+	p.paths[peer.Name] = w
 	for _, b := range blocks {
 		p.add(route{
-			routeKey: routeKey{b, wayMetric},
+			routeKey: routeKey{b, routeMetric},
 			via:      w.via, link: w.link, src: local, onlink: !h.gateway.IsValid() && !h.onlink,
 		})
 	}
 	return nil
 }
 
-func (p *plan) reachTunnel(c *Config, peer Peer, blocks []netip.Prefix) error {
+func (p *plan) addTunnelPeer(c *Config, peer Peer, blocks []netip.Prefix) error {
 	if p.tunnel == nil {
-		return errors.New("not on-link, and without a block of our own we have no end of a tunnel")
+		return errors.New("not on-link, and this node has no Pod block to use as its tunnel address")
 	}
 	if first := peer.Blocks[0].Masked(); first != blocks[0] {
-		return fmt.Errorf("its first block %s, which names it in the tunnel, is not its own", first)
+		return fmt.Errorf("its first block %s, which provides its tunnel address, is invalid or belongs to another node", first)
 	}
-	p.ways[peer.Name] = way{vxlan, peer.Addr, VXLANLink}
+	p.paths[peer.Name] = peerPath{vxlan, peer.Addr, VXLANLink}
 	p.routeThroughTunnel(c, peer, blocks...)
 	return nil
 }
 
 // routeThroughTunnel plans routes to the peer's end of the VXLAN tunnel.
 func (p *plan) routeThroughTunnel(c *Config, peer Peer, blocks ...netip.Prefix) {
-	far := peer.Blocks[0].Masked().Addr()
-	p.neighbors[far] = vtep(far)
-	p.forwards[vtep(far)] = peer.Addr
+	remote := peer.Blocks[0].Masked().Addr()
+	p.neighbors[remote] = vtep(remote)
+	p.forwards[vtep(remote)] = peer.Addr
 	for _, b := range blocks {
 		p.add(route{
-			routeKey: routeKey{b, wayMetric},
-			via:      far, link: VXLANLink, src: c.Self.Blocks[0].Masked().Addr(), onlink: true,
+			routeKey: routeKey{b, routeMetric},
+			via:      remote, link: VXLANLink, src: c.Self.Blocks[0].Masked().Addr(), onlink: true,
 		})
 	}
 }

@@ -21,7 +21,7 @@ func TestRemoveLeavesNothingOfOurs(t *testing.T) {
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			runtime.LockOSThread() // and ends with it
+			runtime.LockOSThread() // never unlocked: the thread exits with the goroutine
 			if err := netns.Set(m.ns); err != nil {
 				t.Error(err)
 				return
@@ -37,7 +37,7 @@ func TestRemoveLeavesNothingOfOurs(t *testing.T) {
 		<-done
 		return out
 	}
-	cable(m, "eth0", "192.0.2.1/24", empty(t), "eth0", "192.0.2.2/24")
+	cable(m, "eth0", "192.0.2.1/24", newTestNS(t), "eth0", "192.0.2.2/24")
 	before := state()
 	cfg := Config{
 		Mode: Tunnel, Self: Peer{Name: "a", Addr: netip.MustParseAddr("192.0.2.1"), Blocks: []netip.Prefix{netip.MustParsePrefix("10.64.0.0/24")}},
@@ -48,17 +48,17 @@ func TestRemoveLeavesNothingOfOurs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := state(); !strings.Contains(got, "10.64.1.0/24") || !strings.Contains(got, "169.254.53.53") {
-		t.Errorf("Set has made nothing:\n%s", got)
+		t.Errorf("Set did not create the expected state:\n%s", got)
 	}
-	another, err := OpenAt(m.ns, m.f.log) // of a program that has set nothing
+	fresh, err := OpenAt(m.ns, m.f.log) // a Fabric that has never called Set
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer another.Close()
-	if err := another.Remove(); err != nil {
+	defer fresh.Close()
+	if err := fresh.Remove(); err != nil {
 		t.Fatal(err)
 	}
 	if got := state(); got != before {
-		t.Errorf("after Remove there is\n%s\nand before Set there was\n%s", got, before)
+		t.Errorf("state after Remove:\n%s\nwant the state before Set:\n%s", got, before)
 	}
 }

@@ -5,19 +5,19 @@ import (
 	"net/netip"
 )
 
-// A verb is what a step does.
-type verb int
+// action is the type of a step.
+type action int
 
 const (
-	rebuild verb = iota // the tunnel's link, as it cannot be changed
-	resize              // the tunnel's link
-	rewire              // the link of the encrypted tunnel
-	tune                // its key and port
-	addPeer             // of it
+	createVXLAN     action = iota // create or re-create the VXLAN link
+	updateVXLAN                   // set its MTU and MAC address
+	createWireGuard               // create or re-create the WireGuard link
+	updateWireGuard               // set its key, port and MTU
+	addPeer                       // WireGuard peer
 	dropPeer
-	dismiss // a link
-	raise   // a link
-	turn    // a switch
+	deleteLink
+	setLinkUp
+	setSysctl
 	addAddress
 	dropAddress
 	addForward
@@ -28,46 +28,46 @@ const (
 	dropRoute
 )
 
-// A step is one change to the kernel. It is plain data, so that a thousand of them
-// cost nothing until somebody asks what they say.
+// step is one change to the kernel. It is plain data, so that thousands of steps are cheap until
+// they are formatted.
 type step struct {
-	verb    verb
-	link    string
-	tunnel  *tunnel
-	wire    *wire
-	key     key
-	peer    wirePeer
-	was     string
-	sysctl  sysctl
-	address address
-	mac     mac
-	addr    netip.Addr
-	route   route
-	had     route // with the same key; empty: none
-	foreign bool  // another's route has the key
+	action   action
+	link     string
+	tunnel   *tunnel
+	wg       *wgDevice
+	key      key
+	peer     wgPeer
+	actual   string
+	sysctl   sysctl
+	address  address
+	mac      mac
+	addr     netip.Addr
+	route    route
+	oldRoute route // existing route with the same key, if any
+	foreign  bool  // another program's route has the same key
 }
 
-// String says what is wrong, as an answer to "what differs?".
+// String describes the difference that the step corrects.
 func (s step) String() string {
-	switch s.verb {
-	case rebuild:
-		return "link " + s.link + " is " + s.was
-	case resize:
-		return fmt.Sprintf("link %s has another size or address than %d and %s", s.link, s.tunnel.mtu, s.tunnel.mac)
-	case rewire:
-		return "link " + s.link + " is " + s.was
-	case tune:
-		return "link " + s.link + " has another size, key or port"
+	switch s.action {
+	case createVXLAN:
+		return "link " + s.link + " is " + s.actual
+	case updateVXLAN:
+		return fmt.Sprintf("link %s should have MTU %d and address %s", s.link, s.tunnel.mtu, s.tunnel.mac)
+	case createWireGuard:
+		return "link " + s.link + " is " + s.actual
+	case updateWireGuard:
+		return "link " + s.link + " has the wrong MTU, key or port"
 	case addPeer:
 		return fmt.Sprintf("peer %s with %v is missing on %s", s.peer.endpoint, s.peer.allowed, WireGuardLink)
 	case dropPeer:
 		return fmt.Sprintf("peer %s with %v is not needed on %s", s.peer.endpoint, s.peer.allowed, WireGuardLink)
-	case dismiss:
+	case deleteLink:
 		return "link " + s.link + " is not needed"
-	case raise:
+	case setLinkUp:
 		return "link " + s.link + " is down"
-	case turn:
-		return fmt.Sprintf("switch %s is %q and not %q", s.sysctl.path, s.was, s.sysctl.value)
+	case setSysctl:
+		return fmt.Sprintf("sysctl %s is %q instead of %q", s.sysctl.path, s.actual, s.sysctl.value)
 	case addAddress:
 		return fmt.Sprintf("address %s is missing on %s", s.address.addr, s.address.link)
 	case dropAddress:
@@ -77,17 +77,17 @@ func (s step) String() string {
 	case dropForward:
 		return fmt.Sprintf("forwarding entry %s to %s is not needed", s.mac, s.addr)
 	case addNeighbor:
-		return fmt.Sprintf("neighbour %s at %s is missing", s.addr, s.mac)
+		return fmt.Sprintf("neighbor %s at %s is missing", s.addr, s.mac)
 	case dropNeighbor:
-		return fmt.Sprintf("neighbour %s at %s is not needed", s.addr, s.mac)
+		return fmt.Sprintf("neighbor %s at %s is not needed", s.addr, s.mac)
 	case dropRoute:
 		return s.route.String() + " is not needed"
 	}
 	switch {
 	case s.foreign:
-		return s.route.String() + " cannot be made, as another's route has its place"
-	case s.had.dst.IsValid():
-		return s.route.String() + " is missing, there is " + s.had.String()
+		return s.route.String() + " conflicts with another program's route"
+	case s.oldRoute.dst.IsValid():
+		return s.route.String() + " is missing; found " + s.oldRoute.String()
 	}
 	return s.route.String() + " is missing"
 }
@@ -96,135 +96,135 @@ func (m mac) String() string {
 	return fmt.Sprintf("%02x:%02x:%02x:%02x:%02x:%02x", m[0], m[1], m[2], m[3], m[4], m[5])
 }
 
-// difference lists the steps from have to want. Their order leaves no gap: what a
-// route needs comes before it, and what it needed goes after it.
-func difference(want plan, have kernel) []step {
-	steps := links(want, have)
+// difference returns the steps from current to want. The order avoids interruptions: a route's
+// dependencies are added before it and deleted after it.
+func difference(want plan, current kernelState) []step {
+	steps := linkSteps(want, current)
 	for a := range want.addresses {
-		if !have.addresses[a] {
-			steps = append(steps, step{verb: addAddress, address: a})
+		if !current.addresses[a] {
+			steps = append(steps, step{action: addAddress, address: a})
 		}
 	}
 	for m, addr := range want.forwards {
-		if have.forwards[m] != addr {
-			steps = append(steps, step{verb: addForward, mac: m, addr: addr})
+		if current.forwards[m] != addr {
+			steps = append(steps, step{action: addForward, mac: m, addr: addr})
 		}
 	}
 	for addr, m := range want.neighbors {
-		if have.neighbors[addr] != m {
-			steps = append(steps, step{verb: addNeighbor, addr: addr, mac: m})
+		if current.neighbors[addr] != m {
+			steps = append(steps, step{action: addNeighbor, addr: addr, mac: m})
 		}
 	}
-	before, after := wires(want.wire, have.wire)
+	before, after := wgPeerSteps(want.wg, current.wg)
 	steps = append(steps, before...)
-	steps = append(steps, routes(want, have)...)
+	steps = append(steps, routeSteps(want, current)...)
 	steps = append(steps, after...)
-	for addr, m := range have.neighbors {
+	for addr, m := range current.neighbors {
 		if _, ok := want.neighbors[addr]; !ok {
-			steps = append(steps, step{verb: dropNeighbor, addr: addr, mac: m})
+			steps = append(steps, step{action: dropNeighbor, addr: addr, mac: m})
 		}
 	}
-	for m, addr := range have.forwards {
+	for m, addr := range current.forwards {
 		if _, ok := want.forwards[m]; !ok {
-			steps = append(steps, step{verb: dropForward, mac: m, addr: addr})
+			steps = append(steps, step{action: dropForward, mac: m, addr: addr})
 		}
 	}
-	for a := range have.addresses {
-		goes := a.link == VXLANLink && want.tunnel == nil || a.link == WireGuardLink && want.wire == nil
-		if !want.addresses[a] && !goes {
-			steps = append(steps, step{verb: dropAddress, address: a})
+	for a := range current.addresses {
+		linkDeleted := a.link == VXLANLink && want.tunnel == nil || a.link == WireGuardLink && want.wg == nil
+		if !want.addresses[a] && !linkDeleted {
+			steps = append(steps, step{action: dropAddress, address: a})
 		}
 	}
-	if want.tunnel == nil && have.tunnel != nil {
-		steps = append(steps, step{verb: dismiss, link: VXLANLink})
+	if want.tunnel == nil && current.tunnel != nil {
+		steps = append(steps, step{action: deleteLink, link: VXLANLink})
 	}
-	if want.wire == nil && have.wire != nil {
-		steps = append(steps, step{verb: dismiss, link: WireGuardLink})
+	if want.wg == nil && current.wg != nil {
+		steps = append(steps, step{action: deleteLink, link: WireGuardLink})
 	}
 	return steps
 }
 
-// links lists the steps that make links and switches right. A link that is made
-// anew takes everything on it along, so have is told.
-func links(want plan, have kernel) []step {
+// linkSteps returns the steps for links and sysctls. Re-creating a link deletes everything on it,
+// so linkSteps removes that from current.
+func linkSteps(want plan, current kernelState) []step {
 	var steps []step
 	fresh := map[string]bool{}
 	if t := want.tunnel; t != nil {
-		switch was := have.tunnel; {
-		case was == nil:
+		switch old := current.tunnel; {
+		case old == nil:
 			fresh[VXLANLink] = true
-			steps = append(steps, step{verb: rebuild, link: VXLANLink, tunnel: t, was: "missing"})
-		case was.network != t.network || was.port != t.port || was.local != t.local:
+			steps = append(steps, step{action: createVXLAN, link: VXLANLink, tunnel: t, actual: "missing"})
+		case old.network != t.network || old.port != t.port || old.local != t.local:
 			fresh[VXLANLink] = true
-			steps = append(steps, step{verb: rebuild, link: VXLANLink, tunnel: t, was: "for another network"})
-			have.forget(VXLANLink)
-		case *was != *t:
-			steps = append(steps, step{verb: resize, link: VXLANLink, tunnel: t})
+			steps = append(steps, step{action: createVXLAN, link: VXLANLink, tunnel: t, actual: "configured for another network"})
+			current.forget(VXLANLink)
+		case *old != *t:
+			steps = append(steps, step{action: updateVXLAN, link: VXLANLink, tunnel: t})
 		}
 	}
-	if w := want.wire; w != nil {
-		switch was := have.wire; {
-		case was == nil:
+	if w := want.wg; w != nil {
+		switch old := current.wg; {
+		case old == nil:
 			fresh[WireGuardLink] = true
-			steps = append(steps, step{verb: rewire, link: WireGuardLink, wire: w, was: "missing"})
-		case was.peers == nil:
+			steps = append(steps, step{action: createWireGuard, link: WireGuardLink, wg: w, actual: "missing"})
+		case old.peers == nil:
 			fresh[WireGuardLink] = true
-			steps = append(steps, step{verb: rewire, link: WireGuardLink, wire: w, was: "not the one that was made"})
-			have.forget(WireGuardLink)
-		case was.private != w.private || was.port != w.port || was.mtu != w.mtu:
-			steps = append(steps, step{verb: tune, link: WireGuardLink, wire: w})
+			steps = append(steps, step{action: createWireGuard, link: WireGuardLink, wg: w, actual: "not managed by this agent"})
+			current.forget(WireGuardLink)
+		case old.private != w.private || old.port != w.port || old.mtu != w.mtu:
+			steps = append(steps, step{action: updateWireGuard, link: WireGuardLink, wg: w})
 		}
 	}
-	for _, s := range want.switches {
-		value, known := have.switches[s.path]
+	for _, s := range want.sysctls {
+		value, known := current.sysctls[s.path]
 		if fresh[s.link()] || known && value != s.value {
-			steps = append(steps, step{verb: turn, sysctl: s, was: value})
+			steps = append(steps, step{action: setSysctl, sysctl: s, actual: value})
 		}
 	}
-	if have.down[loopback] {
-		steps = append(steps, step{verb: raise, link: loopback})
+	if current.down[loopback] {
+		steps = append(steps, step{action: setLinkUp, link: loopback})
 	}
-	for link, wanted := range map[string]bool{VXLANLink: want.tunnel != nil, WireGuardLink: want.wire != nil} {
-		if wanted && (fresh[link] || have.down[link]) {
-			steps = append(steps, step{verb: raise, link: link})
+	for link, desired := range map[string]bool{VXLANLink: want.tunnel != nil, WireGuardLink: want.wg != nil} {
+		if desired && (fresh[link] || current.down[link]) {
+			steps = append(steps, step{action: setLinkUp, link: link})
 		}
 	}
 	return steps
 }
 
-// forget drops from have what goes with a link.
-func (have *kernel) forget(link string) {
-	for a := range have.addresses {
+// forget removes the state that is deleted along with a link.
+func (current *kernelState) forget(link string) {
+	for a := range current.addresses {
 		if a.link == link {
-			delete(have.addresses, a)
+			delete(current.addresses, a)
 		}
 	}
-	for k, r := range have.routes {
+	for k, r := range current.routes {
 		if r.link == link {
-			delete(have.routes, k)
+			delete(current.routes, k)
 		}
 	}
 	if link == VXLANLink {
-		clear(have.neighbors)
-		clear(have.forwards)
+		clear(current.neighbors)
+		clear(current.forwards)
 	}
 }
 
-// routes lists the steps that make routes right: first the new and the changed
-// ones, so that no packet finds a hole.
-func routes(want plan, have kernel) []step {
+// routeSteps returns the steps for routes. Additions and changes come first, so that no packet is
+// left without a route.
+func routeSteps(want plan, current kernelState) []step {
 	var steps []step
 	for key, r := range want.routes {
-		if had := have.routes[key]; had != r {
-			steps = append(steps, step{verb: addRoute, route: r, had: had, foreign: have.foreign[key]})
+		if old := current.routes[key]; old != r {
+			steps = append(steps, step{action: addRoute, route: r, oldRoute: old, foreign: current.foreign[key]})
 		}
 	}
-	for _, r := range have.extra {
-		steps = append(steps, step{verb: dropRoute, route: r})
+	for _, r := range current.extra {
+		steps = append(steps, step{action: dropRoute, route: r})
 	}
-	for key, r := range have.routes {
+	for key, r := range current.routes {
 		if _, ok := want.routes[key]; !ok {
-			steps = append(steps, step{verb: dropRoute, route: r})
+			steps = append(steps, step{action: dropRoute, route: r})
 		}
 	}
 	return steps

@@ -12,10 +12,10 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// A sysctl is a switch of the kernel, by its path below /proc/sys/net.
+// sysctl is a kernel parameter, identified by its path under /proc/sys/net.
 type sysctl struct{ path, value string }
 
-// link is whose switch it is, "" of none.
+// link returns the link that the parameter belongs to, or "".
 func (s sysctl) link() string {
 	parts := strings.Split(s.path, "/")
 	if len(parts) != 4 {
@@ -26,14 +26,14 @@ func (s sysctl) link() string {
 
 func (s sysctl) file() string { return filepath.Join("/proc/sys/net", s.path) }
 
-// inside runs do on a thread that is in the network namespace and ends with it, so
-// nothing else ever runs there by mistake.
-func inside(ns netns.NsHandle, do func() error) error {
+// inNamespace runs do on a thread in the network namespace ns. The thread exits afterwards, so no
+// other code can run in ns by accident.
+func inNamespace(ns netns.NsHandle, do func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with this function
+		runtime.LockOSThread() // never unlocked: the thread exits with this goroutine
 		if err := netns.Set(ns); err != nil {
-			done <- fmt.Errorf("enter the network namespace: %w", err)
+			done <- fmt.Errorf("enter network namespace: %w", err)
 			return
 		}
 		done <- do()
@@ -41,31 +41,31 @@ func inside(ns netns.NsHandle, do func() error) error {
 	return <-done
 }
 
-// readSwitches reads the present values. What this kernel does not have, such as
-// IPv6, is left out; so are those of links that are not there yet.
-func (f *Fabric) readSwitches(want []sysctl) (map[string]string, error) {
-	have := make(map[string]string, len(want))
-	err := inside(f.ns, func() error {
+// readSysctls returns the current values. It omits parameters that do not exist, such as those of
+// IPv6 on a kernel without it or of links that have not been created yet.
+func (f *Fabric) readSysctls(want []sysctl) (map[string]string, error) {
+	values := make(map[string]string, len(want))
+	err := inNamespace(f.ns, func() error {
 		for _, s := range want {
 			b, err := os.ReadFile(s.file())
 			switch {
 			case errors.Is(err, fs.ErrNotExist):
 			case err != nil:
-				return fmt.Errorf("read switch: %w", err)
+				return fmt.Errorf("read sysctl: %w", err)
 			default:
-				have[s.path] = strings.TrimSpace(string(b))
+				values[s.path] = strings.TrimSpace(string(b))
 			}
 		}
 		return nil
 	})
-	return have, err
+	return values, err
 }
 
-func (f *Fabric) writeSwitch(s sysctl) error {
-	return inside(f.ns, func() error {
+func (f *Fabric) writeSysctl(s sysctl) error {
+	return inNamespace(f.ns, func() error {
 		err := os.WriteFile(s.file(), []byte(s.value), 0)
 		if errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(s.path, "ipv6/") {
-			return nil // a kernel without IPv6
+			return nil // missing on a kernel without IPv6
 		}
 		return err
 	})

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// survey finds out how this machine stands among its peers.
-func (f *Fabric) survey(c *Config) (underlay, error) {
+// readUnderlay determines this node's uplink and the next hop to each peer.
+func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
 	addrs, err := f.h.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return underlay{}, fmt.Errorf("list addresses: %w", err)
@@ -22,13 +22,13 @@ func (f *Fabric) survey(c *Config) (underlay, error) {
 	names := map[int]string{}
 	nets := map[int][]netip.Prefix{}
 	u := underlay{local: c.Self.Addr, hops: make([]hop, len(c.Peers))}
-	onLoopback := false // the administrator has put Self.Addr there
+	onLoopback := false // the administrator has added Self.Addr to lo
 	for _, a := range addrs {
 		p := prefix(a.IPNet)
 		link, err := f.name(names, a.LinkIndex)
 		onLoopback = onLoopback || link == loopback && p.Addr() == c.Self.Addr && a.Label != loopbackLabel
 		if err != nil || link == loopback || strings.HasPrefix(link, linkPrefix) {
-			continue // a link that just went has no addresses
+			continue // includes links that were just deleted
 		}
 		nets[a.LinkIndex] = append(nets[a.LinkIndex], p)
 		if p.Addr() == c.Self.Addr {
@@ -36,8 +36,8 @@ func (f *Fabric) survey(c *Config) (underlay, error) {
 		}
 	}
 	if u.link == "" {
-		// An address in a local network is a mistake rather than NAT, and claiming it would take it
-		// from its owner.
+		// An address in a local subnet is a configuration error rather than NAT, and claiming it
+		// would take it from its owner.
 		if !onLoopback && onNet(nets, c.Self.Addr) {
 			return u, fmt.Errorf("no interface has the advertised address %s", c.Self.Addr)
 		}
@@ -55,7 +55,7 @@ func (f *Fabric) survey(c *Config) (underlay, error) {
 	}
 	u.mtu = link.Attrs().MTU
 	if c.Services.IsValid() {
-		if u.leads, err = f.leads(c.Services); err != nil {
+		if u.servicesRouted, err = f.isRouted(c.Services); err != nil {
 			return u, err
 		}
 	}
@@ -98,18 +98,18 @@ func (f *Fabric) uplink(c *Config, nets map[int][]netip.Prefix) (index int, src 
 	return 0, src, fmt.Errorf("no interface has the advertised address %s, and there is no route to it", c.Self.Addr)
 }
 
-// onNet tells whether any link has a network with addr: the quick look, which
-// spares the kernel's for the rest.
+// onNet reports whether addr is in a subnet of any link. It is a cheap check that avoids a kernel
+// route lookup for other addresses.
 func onNet(nets map[int][]netip.Prefix, addr netip.Addr) bool {
-	for _, of := range nets {
-		if has(of, addr) {
+	for _, subnets := range nets {
+		if inSubnets(subnets, addr) {
 			return true
 		}
 	}
 	return false
 }
 
-func has(nets []netip.Prefix, addr netip.Addr) bool {
+func inSubnets(nets []netip.Prefix, addr netip.Addr) bool {
 	for _, n := range nets {
 		if n.Contains(addr) && n.Addr() != addr {
 			return true
@@ -118,25 +118,25 @@ func has(nets []netip.Prefix, addr netip.Addr) bool {
 	return false
 }
 
-// hop asks the kernel where packets for addr go.
+// hop asks the kernel for the next hop to addr.
 func (f *Fabric) hop(names map[int]string, nets map[int][]netip.Prefix, addr netip.Addr) hop {
 	routes, err := f.h.RouteGet(addr.AsSlice())
 	if err != nil {
-		return hop{err: fmt.Errorf("look for a route to %s: %w", addr, err)}
+		return hop{err: fmt.Errorf("look up route to %s: %w", addr, err)}
 	}
 	if len(routes) != 1 || routes[0].Type != unix.RTN_UNICAST {
-		return hop{err: fmt.Errorf("no route leads to %s on another machine", addr)}
+		return hop{err: fmt.Errorf("no unicast route to %s", addr)}
 	}
 	r := routes[0]
 	link, err := f.name(names, r.LinkIndex)
 	if err != nil {
-		return hop{err: fmt.Errorf("find the link to %s: %w", addr, err)}
+		return hop{err: fmt.Errorf("find link to %s: %w", addr, err)}
 	}
 	gateway, _ := netip.AddrFromSlice(r.Gw)
-	return hop{link: link, gateway: gateway.Unmap(), onlink: r.Gw == nil && has(nets[r.LinkIndex], addr)}
+	return hop{link: link, gateway: gateway.Unmap(), onlink: r.Gw == nil && inSubnets(nets[r.LinkIndex], addr)}
 }
 
-// name looks up a link's name by its number, and remembers.
+// name returns the name of the link with the given index, and caches it in names.
 func (f *Fabric) name(names map[int]string, index int) (string, error) {
 	if n, ok := names[index]; ok {
 		return n, nil
@@ -149,7 +149,7 @@ func (f *Fabric) name(names map[int]string, index int) (string, error) {
 	return names[index], nil
 }
 
-// prefix keeps the address's own bits. nil is the default route.
+// prefix converts n without masking its host bits. nil is the default route.
 func prefix(n *net.IPNet) netip.Prefix {
 	if n == nil {
 		return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
@@ -163,8 +163,8 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// missing tells whether err says that a link is not there.
-func missing(err error) bool {
-	var no netlink.LinkNotFoundError
-	return errors.As(err, &no) || errors.Is(err, unix.ENODEV)
+// isLinkNotFound reports whether err means that a link does not exist.
+func isLinkNotFound(err error) bool {
+	var notFound netlink.LinkNotFoundError
+	return errors.As(err, &notFound) || errors.Is(err, unix.ENODEV)
 }

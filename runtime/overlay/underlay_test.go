@@ -13,11 +13,11 @@ import (
 func TestAdvertisedAddressBehindNAT(t *testing.T) {
 	t.Parallel()
 	a := host(t)
-	router(t).serve(a, "west", "192.168.1.254/24", "192.168.1.1/24")
+	router(t).attach(a, "west", "192.168.1.254/24", "192.168.1.1/24")
 	config := Config{Self: peer(1, "203.0.113.1"), Peers: []Peer{peer(2, "203.0.113.2")}, Pods: pods, Services: services}
-	for range 2 { // the second time the address is on lo
-		ok(t, a.f.Set(t.Context(), config))
-		sound(t, a)
+	for range 2 { // on the second pass the address is on lo
+		must(t, a.f.Set(t.Context(), config))
+		checkInSync(t, a)
 		if got := a.link(VXLANLink).(*netlink.Vxlan).SrcAddr.String(); got != "192.168.1.1" || a.f.Link() != "eth0" {
 			t.Errorf("the tunnel sends from %s on %s, want the private address on eth0", got, a.f.Link())
 		}
@@ -25,33 +25,33 @@ func TestAdvertisedAddressBehindNAT(t *testing.T) {
 	if err := a.reach("203.0.113.1", a.echo(), 1400); err != nil {
 		t.Errorf("the node does not reach its own public address: %v", err)
 	}
-	ok(t, a.f.Remove())
+	must(t, a.f.Remove())
 	if left, err := a.h.AddrList(a.link("lo"), netlink.FAMILY_V4); err != nil || len(left) != 1 {
 		t.Errorf("addresses on lo after Remove: %v, %v", left, err)
 	}
 
 	config.Self = peer(1, "192.168.1.2")
 	if err := a.f.Set(t.Context(), config); err == nil {
-		t.Error("a neighbor's address was taken for NAT")
+		t.Error("a neighbor's address was accepted as a NAT address")
 	}
 }
 
 func TestTunnelBetweenNodesOnOneLink(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)
-	bridge(t, map[*machine]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
+	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24"})
 	peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
 	peers[0].Probe, peers[1].Probe = addr("10.79.240.1"), addr("10.79.240.2")
 	tunneled := func(to netip.Addr) bool {
 		routes, err := a.h.RouteGet(to.AsSlice())
-		ok(t, err)
+		must(t, err)
 		return slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.LinkIndex == a.link(VXLANLink).Attrs().Index })
 	}
 	for _, mtu := range []int{1500, 1450} {
 		fallback := mtu == 1450
 		peers[0].Tunnel, peers[1].Tunnel = fallback, fallback
-		set(t, Config{}, []*machine{a, b}, peers)
-		sound(t, a, b)
+		set(t, Config{}, []*testNS{a, b}, peers)
+		checkInSync(t, a, b)
 		if probe, pod := tunneled(peers[1].Probe), tunneled(addr("10.64.2.5")); !probe || pod != fallback || a.f.MTU() != mtu {
 			t.Errorf("Tunnel = %t: probe tunneled = %t, Pods tunneled = %t, MTU = %d", fallback, probe, pod, a.f.MTU())
 		}

@@ -13,12 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// gathering is how long changes may gather before they are told.
-const gathering = 50 * time.Millisecond
+// debounceDelay is how long Watch lets changes accumulate before it reports them.
+const debounceDelay = 50 * time.Millisecond
 
-// Watch calls changed when links, addresses, routes or peers' links are not what they were and Set
-// may have something to mend or to decide anew, until ctx ends. Links of Pods come
-// and go without it.
+// Watch calls changed whenever links, addresses, routes or peers' MAC addresses change in a way
+// that may require another Set, until ctx is done. It ignores Pod links.
 func (f *Fabric) Watch(ctx context.Context, changed func()) error {
 	links, addrs, routes := make(chan netlink.LinkUpdate, 64), make(chan netlink.AddrUpdate, 64), make(chan netlink.RouteUpdate, 64)
 	neighbors := make(chan netlink.NeighUpdate, 64)
@@ -37,60 +36,61 @@ func (f *Fabric) Watch(ctx context.Context, changed func()) error {
 		netlink.NeighSubscribeWithOptions(neighbors, done, netlink.NeighSubscribeOptions{Namespace: &f.ns, ErrorCallback: fail}),
 	} {
 		if err != nil {
-			return fmt.Errorf("listen to the kernel: %w", err)
+			return fmt.Errorf("watch links and routes: %w", err)
 		}
 	}
 	for {
-		var news bool
+		var relevant bool
 		select {
 		case <-done:
 			return nil
 		case err := <-failed:
 			if !errors.Is(err, unix.ENOBUFS) && ctx.Err() == nil {
-				return fmt.Errorf("listen to the kernel: %w", err)
+				return fmt.Errorf("watch links and routes: %w", err)
 			}
-			news = true
+			relevant = true
 		case u, ok := <-links:
-			news = ok && !strings.HasPrefix(u.Attrs().Name, podLinks) && (u.Attrs().Name != "" || u.Header.Type == unix.RTM_DELLINK)
-			links = open(links, ok)
+			relevant = ok && !strings.HasPrefix(u.Attrs().Name, podLinkPrefix) && (u.Attrs().Name != "" || u.Header.Type == unix.RTM_DELLINK)
+			links = nilIfClosed(links, ok)
 		case u, ok := <-addrs:
-			news = ok && u.LinkAddress.IP.To4() != nil && (u.ValidLft == 0 || u.ValidLft > shortLived)
-			addrs = open(addrs, ok)
+			relevant = ok && u.LinkAddress.IP.To4() != nil && (u.ValidLft == 0 || u.ValidLft > shortLived)
+			addrs = nilIfClosed(addrs, ok)
 		case u, ok := <-routes:
-			news = ok && f.matters(u.Dst)
-			routes = open(routes, ok)
+			relevant = ok && f.isRelevantRoute(u.Dst)
+			routes = nilIfClosed(routes, ok)
 		case u, ok := <-neighbors:
-			news = ok && f.hasMoved(u.Neigh)
-			neighbors = open(neighbors, ok)
+			relevant = ok && f.macChanged(u.Neigh)
+			neighbors = nilIfClosed(neighbors, ok)
 		}
-		if !news {
+		if !relevant {
 			continue
 		}
-		if !quiet(ctx, links, addrs, routes) {
+		if !debounce(ctx, links, addrs, routes) {
 			return nil
 		}
 		changed()
 	}
 }
 
-// shortLived is how long addresses last, in seconds, that are renewed all the time and lead
-// nowhere else.
+// shortLived is the maximum lifetime, in seconds, of addresses that are renewed constantly and do
+// not affect routing.
 const shortLived = 2
 
-// podLinks begins the names of links to Pods, which are nobody's business here.
-const podLinks = "sk-p"
+// podLinkPrefix is the name prefix of Pod links, which Watch ignores.
+const podLinkPrefix = "sk-p"
 
-// open is the channel, or one that delivers nothing once it is closed.
-func open[T any](c chan T, ok bool) chan T {
+// nilIfClosed returns c, or nil once c is closed, so that a select no longer fires on it.
+func nilIfClosed[T any](c chan T, ok bool) chan T {
 	if ok {
 		return c
 	}
 	return nil
 }
 
-// quiet waits a little, and drops what comes meanwhile: one look sees it all.
-func quiet(ctx context.Context, links chan netlink.LinkUpdate, addrs chan netlink.AddrUpdate, routes chan netlink.RouteUpdate) bool {
-	timer := time.NewTimer(gathering)
+// debounce waits for debounceDelay and discards the events that arrive meanwhile, since one Set
+// covers them all. It returns false if ctx is done.
+func debounce(ctx context.Context, links chan netlink.LinkUpdate, addrs chan netlink.AddrUpdate, routes chan netlink.RouteUpdate) bool {
+	timer := time.NewTimer(debounceDelay)
 	defer timer.Stop()
 	for {
 		select {
@@ -105,9 +105,9 @@ func quiet(ctx context.Context, links chan netlink.LinkUpdate, addrs chan netlin
 	}
 }
 
-// matters tells whether a change of a route may concern the ways to peers. Those to
-// this machine's own Pods do not.
-func (f *Fabric) matters(dst *net.IPNet) bool {
+// isRelevantRoute reports whether a route change may affect the paths to peers. Routes to local
+// Pods do not.
+func (f *Fabric) isRelevantRoute(dst *net.IPNet) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if dst == nil || f.config == nil {
@@ -118,15 +118,15 @@ func (f *Fabric) matters(dst *net.IPNet) bool {
 	return !(ok && ones == bits && f.config.Pods.Contains(addr.Unmap()))
 }
 
-// Remove takes away all that Set has made.
+// Remove deletes everything that Set has created.
 func (f *Fabric) Remove() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.indexes = map[string]int{}
-	var have kernel
+	var current kernelState
 	var err error
 	for range 5 {
-		if have, err = f.read(plan{}); !errors.Is(err, netlink.ErrDumpInterrupted) {
+		if current, err = f.read(plan{}); !errors.Is(err, netlink.ErrDumpInterrupted) {
 			break
 		}
 	}
@@ -134,7 +134,7 @@ func (f *Fabric) Remove() error {
 		return err
 	}
 	errs := []error{nil}
-	for _, s := range difference(plan{}, have) {
+	for _, s := range difference(plan{}, current) {
 		errs = append(errs, f.perform(s))
 	}
 	f.config, f.last = nil, plan{}

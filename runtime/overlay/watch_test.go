@@ -13,10 +13,10 @@ import (
 )
 
 // watch runs Watch until the test ends. It returns once Watch has subscribed to the kernel's events.
-func watch(t *testing.T, m *machine) <-chan struct{} {
+func watch(t *testing.T, m *testNS) <-chan struct{} {
 	t.Helper()
-	told, done := make(chan struct{}, 64), make(chan error, 1)
-	go func() { done <- m.f.Watch(t.Context(), func() { told <- struct{}{} }) }()
+	changed, done := make(chan struct{}, 64), make(chan error, 1)
+	go func() { done <- m.f.Watch(t.Context(), func() { changed <- struct{}{} }) }()
 	t.Cleanup(func() {
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -24,12 +24,12 @@ func watch(t *testing.T, m *machine) <-chan struct{} {
 	})
 	probe := &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix("198.51.100.1/32"))}
 	for deadline := time.After(replyTimeout); ; {
-		ok(t, m.h.AddrAdd(m.link("lo"), probe))
-		ok(t, m.h.AddrDel(m.link("lo"), probe))
+		must(t, m.h.AddrAdd(m.link("lo"), probe))
+		must(t, m.h.AddrDel(m.link("lo"), probe))
 		select {
-		case <-told:
-			return told
-		case <-time.After(3 * gathering):
+		case <-changed:
+			return changed
+		case <-time.After(3 * debounceDelay):
 		case <-deadline:
 			t.Fatal("Watch reports no change")
 		}
@@ -37,18 +37,18 @@ func watch(t *testing.T, m *machine) <-chan struct{} {
 }
 
 // noticed reports whether Watch reports a change.
-func noticed(t *testing.T, told <-chan struct{}, change func()) bool {
+func noticed(t *testing.T, changed <-chan struct{}, change func()) bool {
 	t.Helper()
-	for quiet := false; !quiet; { // of what came before
+	for drained := false; !drained; { // discard reports of earlier changes
 		select {
-		case <-told:
-		case <-time.After(3 * gathering):
-			quiet = true
+		case <-changed:
+		case <-time.After(3 * debounceDelay):
+			drained = true
 		}
 	}
 	change()
 	select {
-	case <-told:
+	case <-changed:
 		return true
 	case <-time.After(replyTimeout):
 		return false
@@ -61,34 +61,34 @@ func TestWhatOthersChangeIsToldAndMended(t *testing.T) {
 	cable(a, "eth0", "192.168.0.1/24", b, "eth0", "192.168.0.2/24")
 	resolver := netip.MustParseAddr("169.254.53.53")
 	cfg := Config{Mode: Tunnel, Network: 7, Resolver: resolver}
-	set(t, cfg, []*machine{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")})
+	set(t, cfg, []*testNS{a, b}, []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")})
 	pa, pb := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450)
-	told := watch(t, a)
-	again := *a.f.config
-	for what, change := range map[string]func(){
-		"the tunnel's link": func() { ok(t, a.h.LinkDel(a.link(VXLANLink))) },
-		"a route": func() {
+	changed := watch(t, a)
+	config := *a.f.config
+	for name, change := range map[string]func(){
+		"VXLAN link": func() { must(t, a.h.LinkDel(a.link(VXLANLink))) },
+		"routes": func() {
 			routes, err := a.h.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Protocol: Protocol, Type: unix.RTN_UNICAST}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TYPE)
-			ok(t, err)
+			must(t, err)
 			for _, r := range routes {
 				r.Scope = netlink.SCOPE_NOWHERE
-				ok(t, a.h.RouteDel(&r))
+				must(t, a.h.RouteDel(&r))
 			}
 		},
-		"the resolver's address": func() {
-			ok(t, a.h.AddrDel(a.link("lo"), &netlink.Addr{IPNet: &net.IPNet{IP: resolver.AsSlice(), Mask: net.CIDRMask(32, 32)}}))
+		"resolver address": func() {
+			must(t, a.h.AddrDel(a.link("lo"), &netlink.Addr{IPNet: &net.IPNet{IP: resolver.AsSlice(), Mask: net.CIDRMask(32, 32)}}))
 		},
 	} {
-		if !noticed(t, told, change) {
-			t.Errorf("%s is gone, and nobody is told", what)
+		if !noticed(t, changed, change) {
+			t.Errorf("%s deleted: Watch did not report it", name)
 		}
-		if wrong, err := a.f.Check(t.Context()); err != nil || len(wrong) == 0 {
-			t.Errorf("%s is gone, and Check says %v, %v", what, wrong, err)
+		if problems, err := a.f.Check(t.Context()); err != nil || len(problems) == 0 {
+			t.Errorf("%s deleted: Check() = %v, %v", name, problems, err)
 		}
-		ok(t, a.f.Set(t.Context(), again))
-		if wrong, err := a.f.Check(t.Context()); err != nil || len(wrong) > 0 {
-			t.Errorf("after Set: %v, %v", wrong, err)
+		must(t, a.f.Set(t.Context(), config))
+		if problems, err := a.f.Check(t.Context()); err != nil || len(problems) > 0 {
+			t.Errorf("after Set: %v, %v", problems, err)
 		}
-		both(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
+		checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
 	}
 }
