@@ -18,33 +18,33 @@ import (
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 
-// Ensure makes an image present. What its name means is the cluster's to say, once
-// one of its machines has asked the registry; an image that only this machine has
-// keeps its name here.
-func (i *Images) Ensure(ctx context.Context, ask imagepull.Request) (string, error) {
-	if ask.Watch == nil {
-		ask.Watch = unwatched{}
+// Ensure makes an image available on this node and returns its digest. Once any node has resolved a
+// reference at the registry, the cluster's record determines its digest. A reference that the
+// cluster has no record of is resolved from the local store.
+func (i *Images) Ensure(ctx context.Context, req imagepull.Request) (string, error) {
+	if req.Watch == nil {
+		req.Watch = nopWatcher{}
 	}
-	ref, err := image.Familiar(ask.Reference)
+	ref, err := image.Familiar(req.Reference)
 	if err != nil {
 		return "", &imagepull.Error{Reason: "InvalidImageName", Err: err}
 	}
-	if ask.Digest == "" {
-		return i.ensure(ctx, ref, ask)
+	if req.Digest == "" {
+		return i.ensure(ctx, ref, req)
 	}
-	digest, err := i.ensureDigest(ctx, ref, ask)
+	digest, err := i.ensureDigest(ctx, ref, req)
 	if !isGone(err) {
 		return digest, err
 	}
-	digest, err = i.ensure(ctx, ref, ask)
-	if err == nil && digest != ask.Digest {
-		ask.Watch.Gone(ask.Digest, digest)
+	digest, err = i.ensure(ctx, ref, req)
+	if err == nil && digest != req.Digest {
+		req.Watch.Gone(req.Digest, digest)
 	}
 	return digest, err
 }
 
-// Prepare has an image here, and ready, before a container is to start from it. digest is what
-// it is to be; "": what its reference means.
+// Prepare pulls and unpacks an image ahead of a container's start. If digest is empty, ref is
+// resolved as in Ensure.
 func (i *Images) Prepare(ctx context.Context, ref, digest string) error {
 	digest, err := i.Ensure(ctx, imagepull.Request{Reference: ref, Digest: digest, Policy: corev1.PullIfNotPresent})
 	if err != nil {
@@ -53,76 +53,76 @@ func (i *Images) Prepare(ctx context.Context, ref, digest string) error {
 	return i.store.Unpack(ctx, digest)
 }
 
-// ensure brings what a reference means.
-func (i *Images) ensure(ctx context.Context, ref string, ask imagepull.Request) (string, error) {
-	spec, known, err := i.meaning(ctx, ref)
+// ensure makes the image that ref currently resolves to available.
+func (i *Images) ensure(ctx context.Context, ref string, req imagepull.Request) (string, error) {
+	spec, known, err := i.lookup(ctx, ref)
 	if err != nil {
 		return "", err
 	}
-	if known && (ask.Policy != corev1.PullAlways || !spec.Registry) && i.store.Has(ctx, spec.Digest) {
-		i.used(ctx, ref)
+	if known && (req.Policy != corev1.PullAlways || !spec.Registry) && i.store.Has(ctx, spec.Digest) {
+		i.markUsed(ctx, ref)
 		return spec.Digest, nil
 	}
-	if ask.Policy == corev1.PullNever {
-		return "", i.neverPulled(ref, spec)
+	if req.Policy == corev1.PullNever {
+		return "", i.pullNeverError(ref, spec)
 	}
 	if known && !spec.Registry {
-		err = i.fetch(ctx, ref, spec, nil, ask)
+		err = i.fetch(ctx, ref, spec, nil, req)
 	} else {
-		spec, err = i.pull(ctx, ref, spec, known, ask)
+		spec, err = i.pull(ctx, ref, spec, known, req)
 	}
 	if err != nil {
 		return "", pullError(ref, err)
 	}
-	i.used(ctx, ref)
+	i.markUsed(ctx, ref)
 	return spec.Digest, nil
 }
 
-// neverPulled says that a Pod does without an image that is not here, and which node has it.
-func (i *Images) neverPulled(ref string, spec object.ImageSpec) error {
-	elsewhere := ""
+// pullNeverError returns the error for a missing image whose pull policy is Never. It names a node
+// that has the image, if any.
+func (i *Images) pullNeverError(ref string, spec object.ImageSpec) error {
+	hint := ""
 	if spec.Digest != "" {
-		if have := i.holders(spec); len(have) > 0 {
-			elsewhere = fmt.Sprintf("; node %s has it, and IfNotPresent brings it from there", have[0])
+		if holders := i.holders(spec); len(holders) > 0 {
+			hint = fmt.Sprintf("; node %s has it, so set the policy to IfNotPresent to copy it from there", holders[0])
 		}
 	}
-	return &imagepull.Error{Reason: "ErrImageNeverPull", Err: fmt.Errorf("image %s is not on this machine, and imagePullPolicy is Never%s", ref, elsewhere)}
+	return &imagepull.Error{Reason: "ErrImageNeverPull", Err: fmt.Errorf("image %s is not on this node and imagePullPolicy is Never%s", ref, hint)}
 }
 
 func pullError(ref string, err error) error {
-	return &imagepull.Error{Reason: "ErrImagePull", Passing: !refusedForGood(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
+	return &imagepull.Error{Reason: "ErrImagePull", Passing: !isPermanent(err), Err: fmt.Errorf("pull image %s: %w", ref, err)}
 }
 
-// refusedForGood tells whether it is in vain to ask for an image again: there is none,
-// or not for us, or it cannot run here.
-func refusedForGood(err error) bool {
-	var refused *registry.Error
+// isPermanent reports whether retrying a pull is pointless: the image does not exist, access is
+// denied, or it cannot run on this node.
+func isPermanent(err error) bool {
+	var registryErr *registry.Error
 	var invalid *image.InvalidError
-	return errors.As(err, &refused) && !refused.Unreachable() || errors.As(err, &invalid)
+	return errors.As(err, &registryErr) && !registryErr.Unreachable() || errors.As(err, &invalid)
 }
 
-// unwatched is the watch of an image that nobody waits for.
-type unwatched struct{}
+// nopWatcher discards the events of a pull that has no watcher.
+type nopWatcher struct{}
 
-// Pulling tells nobody.
-func (unwatched) Pulling(*image.Progress) {}
+// Pulling does nothing.
+func (nopWatcher) Pulling(*image.Progress) {}
 
-// Stale tells nobody.
-func (unwatched) Stale(error) {}
+// Stale does nothing.
+func (nopWatcher) Stale(error) {}
 
-// Gone tells nobody.
-func (unwatched) Gone(string, string) {}
+// Gone does nothing.
+func (nopWatcher) Gone(string, string) {}
 
-// used notes that an image was asked for, so that it is not the first to be given
-// up.
-func (i *Images) used(ctx context.Context, ref string) {
+// markUsed records the use of an image, so that garbage collection deletes other images first.
+func (i *Images) markUsed(ctx context.Context, ref string) {
 	if err := i.store.Use(ctx, ref, i.cfg.Now()); err != nil && !errors.Is(err, image.ErrNotFound) {
-		i.log.Debug("cannot note that an image is used", "image", ref, "err", err)
+		i.log.Debug("cannot record image use", "image", ref, "err", err)
 	}
 }
 
-// agreed is what the cluster has a reference mean.
-func (i *Images) agreed(ref string) (spec object.ImageSpec, known bool, err error) {
+// clusterSpec returns the cluster's record for ref.
+func (i *Images) clusterSpec(ref string) (spec object.ImageSpec, known bool, err error) {
 	row, known := i.cfg.Replica.Store().Get(state.Key{Kind: object.KindImage, Name: object.ImageName(ref)})
 	if !known {
 		return spec, false, nil
@@ -134,41 +134,41 @@ func (i *Images) agreed(ref string) (spec object.ImageSpec, known bool, err erro
 	return img.Spec, true, nil
 }
 
-// meaning tells what a reference means, as far as anybody here knows.
-func (i *Images) meaning(ctx context.Context, ref string) (spec object.ImageSpec, known bool, err error) {
-	if spec, known, err = i.agreed(ref); known || err != nil {
+// lookup resolves ref from the cluster's record or, failing that, from the local store.
+func (i *Images) lookup(ctx context.Context, ref string) (spec object.ImageSpec, known bool, err error) {
+	if spec, known, err = i.clusterSpec(ref); known || err != nil {
 		return spec, known, err
 	}
 	desc, err := i.store.Resolve(ctx, ref)
 	if err != nil {
-		return spec, false, nil //nolint:nilerr // nobody knows it, then
+		return spec, false, nil //nolint:nilerr // not an error: the reference is unknown
 	}
 	return object.ImageSpec{Reference: ref, Digest: desc.Digest, MediaType: desc.MediaType, Size: desc.Size, Registry: true}, true, nil
 }
 
-// pull brings an image that is known to its registry. What the cluster knows
-// already does for a registry that cannot answer.
-func (i *Images) pull(ctx context.Context, ref string, spec object.ImageSpec, known bool, ask imagepull.Request) (object.ImageSpec, error) {
-	keys, err := keysOf(ask.Keys)
+// pull pulls an image that comes from a registry. If the registry is unreachable, it falls back to
+// the known digest.
+func (i *Images) pull(ctx context.Context, ref string, spec object.ImageSpec, known bool, req imagepull.Request) (object.ImageSpec, error) {
+	keys, err := parseKeys(req.Keys)
 	if err != nil {
 		return spec, err
 	}
-	from, err := i.open(ctx, ref, keys...)
+	repo, err := i.open(ctx, ref, keys...)
 	if err != nil {
 		return spec, err
 	}
-	defer from.Close()
-	asked := false
-	if !known || ask.Policy == corev1.PullAlways {
-		desc, err := from.Resolve(ctx)
-		var refused *registry.Error
+	defer repo.Close()
+	resolved := false
+	if !known || req.Policy == corev1.PullAlways {
+		desc, err := repo.Resolve(ctx)
+		var registryErr *registry.Error
 		switch {
 		case err == nil:
-			asked = true
-			spec = i.agree(ctx, object.ImageSpec{Reference: ref, Digest: desc.Digest, MediaType: desc.MediaType, Registry: true}, known)
-		case known && errors.As(err, &refused) && refused.Unreachable():
-			i.log.Warn("registry does not answer, what was known of the image holds", "image", ref, "err", err)
-			ask.Watch.Stale(err)
+			resolved = true
+			spec = i.publish(ctx, object.ImageSpec{Reference: ref, Digest: desc.Digest, MediaType: desc.MediaType, Registry: true}, known)
+		case known && errors.As(err, &registryErr) && registryErr.Unreachable():
+			i.log.Warn("registry is unreachable; using the known image digest", "image", ref, "err", err)
+			req.Watch.Stale(err)
 		default:
 			return spec, err
 		}
@@ -176,53 +176,53 @@ func (i *Images) pull(ctx context.Context, ref string, spec object.ImageSpec, kn
 	if i.store.Has(ctx, spec.Digest) {
 		return spec, nil
 	}
-	err = i.fetch(ctx, ref, spec, from, ask)
-	if isGone(err) && !asked {
-		spec, err = i.pullAnew(ctx, ref, spec, from, ask, err)
+	err = i.fetch(ctx, ref, spec, repo, req)
+	if isGone(err) && !resolved {
+		spec, err = i.resolveAndPull(ctx, ref, spec, repo, req, err)
 	}
 	if err != nil {
 		return spec, err
 	}
-	i.tellParts(ctx, ref, spec)
+	i.publishLayers(ctx, ref, spec)
 	return spec, nil
 }
 
-// pullAnew asks a registry what a name means now, as it has not what the cluster knows of
-// it any more.
-func (i *Images) pullAnew(ctx context.Context, ref string, spec object.ImageSpec, from Repository, ask imagepull.Request, gone error) (object.ImageSpec, error) {
-	desc, err := from.Resolve(ctx)
+// resolveAndPull resolves ref again and pulls the result. It is called when the registry no longer
+// has the digest that the cluster recorded.
+func (i *Images) resolveAndPull(ctx context.Context, ref string, spec object.ImageSpec, repo Repository, req imagepull.Request, goneErr error) (object.ImageSpec, error) {
+	desc, err := repo.Resolve(ctx)
 	if err != nil {
 		return spec, err
 	}
 	if desc.Digest == spec.Digest {
-		return spec, gone
+		return spec, goneErr
 	}
-	was := spec.Digest
-	spec = i.agree(ctx, object.ImageSpec{Reference: ref, Digest: desc.Digest, MediaType: desc.MediaType, Registry: true}, true)
-	if err := i.fetch(ctx, ref, spec, from, ask); err != nil {
+	oldDigest := spec.Digest
+	spec = i.publish(ctx, object.ImageSpec{Reference: ref, Digest: desc.Digest, MediaType: desc.MediaType, Registry: true}, true)
+	if err := i.fetch(ctx, ref, spec, repo, req); err != nil {
 		return spec, err
 	}
-	ask.Watch.Gone(was, spec.Digest)
+	req.Watch.Gone(oldDigest, spec.Digest)
 	return spec, nil
 }
 
-// tellParts tells the cluster what an image is made of, unless it knows.
-func (i *Images) tellParts(ctx context.Context, ref string, spec object.ImageSpec) {
+// publishLayers adds the size and layers of an image to the cluster's record if they are missing.
+func (i *Images) publishLayers(ctx context.Context, ref string, spec object.ImageSpec) {
 	if spec.Size > 0 && len(spec.Layers) > 0 {
 		return
 	}
 	desc, err := i.store.Resolve(ctx, ref)
 	parts, err2 := i.store.Parts(ctx, spec.Digest)
 	if err := errors.Join(err, err2); err != nil {
-		i.log.Debug("cannot tell what an image is made of", "image", ref, "err", err)
+		i.log.Debug("cannot list image layers", "image", ref, "err", err)
 		return
 	}
-	spec.Size, spec.Layers = desc.Size, layersOf(parts)
-	i.agree(ctx, spec, false)
+	spec.Size, spec.Layers = desc.Size, toLayers(parts)
+	i.publish(ctx, spec, false)
 }
 
-// keysOf reads the credentials that a Pod names.
-func keysOf(docs [][]byte) ([]registry.Keys, error) {
+// parseKeys parses the registry credentials from a Pod's imagePullSecrets.
+func parseKeys(docs [][]byte) ([]registry.Keys, error) {
 	var out []registry.Keys
 	for _, doc := range docs {
 		keys, err := registry.ParseKeys(doc)
@@ -234,46 +234,47 @@ func keysOf(docs [][]byte) ([]registry.Keys, error) {
 	return out, nil
 }
 
-// agreeWait bounds how long the leader is waited for: without one a machine goes on
-// with what it has found out itself.
-const agreeWait = 3 * time.Second
+// publishTimeout limits the wait for the leader. Without a leader, a node uses the digest that it
+// resolved itself.
+const publishTimeout = 3 * time.Second
 
-// tellLeader tells the leader what a reference means, and returns what holds. moved says
-// that an older meaning may be replaced.
-func (i *Images) tellLeader(ctx context.Context, spec object.ImageSpec, moved bool) object.ImageSpec {
-	ctx, cancel := context.WithTimeout(ctx, agreeWait)
+// publishToLeader asks the leader to record the digest of a reference and returns the record that
+// is in effect. If replace is set, an existing record may be replaced.
+func (i *Images) publishToLeader(ctx context.Context, spec object.ImageSpec, replace bool) object.ImageSpec {
+	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	leader := i.cfg.Peers.Leader()
 	if leader == "" {
 		return spec
 	}
-	got, err := i.cfg.Peers.NameImage(ctx, leader, spec, moved)
+	got, err := i.cfg.Peers.NameImage(ctx, leader, spec, replace)
 	if err != nil {
-		i.log.Debug("cannot tell the leader what an image means", "image", spec.Reference, "err", err)
+		i.log.Debug("cannot send image digest to the leader", "image", spec.Reference, "err", err)
 		return spec
 	}
 	got.Registry = true
 	return got
 }
 
-// fetch brings an image here, from other machines as far as they have it, else
-// from its registry, if it has one.
-func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, from Repository, ask imagepull.Request) error {
+// fetch downloads an image from other nodes where possible, and otherwise from its registry, if it
+// has one.
+func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, repo Repository, req imagepull.Request) error {
 	var origin pull.Origin
-	if from != nil {
-		origin = registryOrigin{from}
+	if repo != nil {
+		origin = registryOrigin{repo}
 	}
 	desc := image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType, Size: spec.Size}
 	progress := &image.Progress{}
-	ask.Watch.Pulling(progress)
-	if err := i.store.Fetch(ctx, ref, desc, i.from(spec, origin), progress); err != nil {
+	req.Watch.Pulling(progress)
+	if err := i.store.Fetch(ctx, ref, desc, i.newFetcher(spec, origin), progress); err != nil {
 		return i.explainMissing(spec, err)
 	}
 	i.Touched()
 	return nil
 }
 
-// explainMissing replaces the error of a blob that no node has with the nodes that the image is on.
+// explainMissing turns the error for a blob that no reachable node has into one that says where the
+// image is stored.
 func (i *Images) explainMissing(spec object.ImageSpec, err error) error {
 	var missing *pull.NobodyError
 	if !errors.As(err, &missing) {

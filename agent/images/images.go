@@ -1,7 +1,7 @@
-// Package images brings images to this machine: by the pull policy of Pods, from other
-// nodes as far as they have them, else from their registry. What a name means the whole
-// cluster agrees on. Its child pull finds out which node fetches what, and where the
-// others find it.
+// Package images makes images available on this node according to each Pod's pull policy. It
+// fetches them from other nodes where possible, and otherwise from the registry. All nodes agree on
+// the digest that a reference resolves to. Package pull decides which node fetches each blob and
+// where the other nodes find it.
 package images
 
 import (
@@ -28,38 +28,38 @@ import (
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 
-// Config is what Images need.
+// Config is the configuration of Images.
 type Config struct {
-	Name    string // of this node
+	Name    string // node name
 	Store   Store
 	Open    OpenRepository
 	Peers   Peers
 	Replica *consensus.Replica
-	Log     *state.Store // all objects; only a voter's are up to date
+	Log     *state.Store // all objects; up to date only on voters
 	Now     func() time.Time
 	Logger  *slog.Logger
 }
 
-// Peers are the other nodes, and what they say of their images.
+// Peers provides access to the other nodes and the blobs that they advertise.
 type Peers interface {
 	Client(node string) skeinv1connect.PeerServiceClient
 	Leader() string
-	// Zone is a node's failure domain, "" where nobody has said.
+	// Zone returns a node's failure domain, or "" if it is not set.
 	Zone(node string) string
-	// IsAlive tells whether a node, this one or another, is there.
+	// IsAlive reports whether a node, possibly this one, is up.
 	IsAlive(node string) bool
-	// Alive lists the other nodes of the cluster that are there.
+	// Alive returns the other nodes that are up.
 	Alive() []string
-	// Pieces is what a node has said last of the pieces it has, as pull.Filter made it.
+	// BlobFilter returns the filter that a node last advertised, in the format of pull.Filter.
 	Pieces(node string) []byte
-	// TellPieces says which pieces are here.
+	// AdvertiseBlobs announces the blobs that this node has.
 	TellPieces(digests []string) error
-	// NameImage has the leader agree on what a reference means, and returns what holds.
-	// moved says that an older meaning may be replaced.
-	NameImage(ctx context.Context, leader string, spec object.ImageSpec, moved bool) (object.ImageSpec, error)
+	// NameImage asks the leader to record the digest of a reference and returns the record that is
+	// in effect. If replace is set, an existing record may be replaced.
+	NameImage(ctx context.Context, leader string, spec object.ImageSpec, replace bool) (object.ImageSpec, error)
 }
 
-// An Store holds the images of one machine; image.Store is the real one.
+// Store holds the images of one node. It is implemented by image.Store.
 type Store interface {
 	Resolve(ctx context.Context, ref string) (image.Descriptor, error)
 	Has(ctx context.Context, digest string) bool
@@ -85,63 +85,64 @@ type Store interface {
 	Close() error
 }
 
-// An OpenRepository prepares to read the image that ref names, with these
-// credentials or the machine's own. It asks nobody anything yet.
+// OpenRepository prepares to read the image ref, using keys or the node's own credentials. It sends
+// no requests.
 type OpenRepository func(ctx context.Context, ref string, keys ...registry.Keys) (Repository, error)
 
-// A Repository is one image at a registry; registry.Source is the real one.
+// Repository is one image in a registry. It is implemented by registry.Source.
 type Repository interface {
 	image.Fetcher
-	Host() string // of the registry
+	Host() string // registry host
 	Resolve(ctx context.Context) (image.Descriptor, error)
 	Close()
 }
 
-// Images joins this machine's store with the cluster's agreement on what names
-// mean, and with the stores of the other machines.
+// Images combines the local image store with the cluster's image records and the stores of other
+// nodes.
 type Images struct {
 	cfg     Config
 	log     *slog.Logger
 	store   Store
 	open    OpenRepository
 	tracker *pull.Tracker
-	// agree and from are how the cluster is told and where pieces come from.
-	agree func(ctx context.Context, spec object.ImageSpec, moved bool) object.ImageSpec
-	from  func(spec object.ImageSpec, origin pull.Origin) image.Fetcher
+	// publish records an image in the cluster, and newFetcher returns the source of its blobs.
+	// Tests replace both.
+	publish    func(ctx context.Context, spec object.ImageSpec, replace bool) object.ImageSpec
+	newFetcher func(spec object.ImageSpec, origin pull.Origin) image.Fetcher
 
 	mu      sync.Mutex
 	changed chan struct{}
 }
 
-// New returns the images of a store.
+// New returns an Images for the store in cfg.
 func New(cfg Config) *Images {
 	i := &Images{
 		cfg: cfg, log: cfg.Logger, store: cfg.Store, open: cfg.Open, tracker: pull.NewTracker(cfg.Peers.IsAlive), changed: make(chan struct{}),
 	}
-	i.agree = i.tellLeader
-	i.from = func(spec object.ImageSpec, origin pull.Origin) image.Fetcher {
-		return pieces{pull.NewSource(peerBlobs{i}, origin, i.holders(spec))}
+	i.publish = i.publishToLeader
+	i.newFetcher = func(spec object.ImageSpec, origin pull.Origin) image.Fetcher {
+		return sourceFetcher{pull.NewSource(peerBlobs{i}, origin, i.holders(spec))}
 	}
 	return i
 }
 
-// Run tells the others which pieces are here, and looks once at what is here after the
-// machine went down, until ctx ends.
+// Run advertises the local blobs to other nodes until ctx is done. It also verifies the store once
+// if the host has crashed.
 func (i *Images) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return i.tellPieces(ctx) })
+	group.Go(func() error { return i.advertiseBlobs(ctx) })
 	group.Go(func() error { return i.verify(ctx) })
 	return group.Wait()
 }
 
-// Changed is closed when Present would answer differently.
+// Changed returns a channel that is closed when the result of Present changes.
 func (i *Images) Changed() <-chan struct{} {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.changed
 }
 
-// Touched tells that what is here has changed.
+// NotifyChanged signals that the local images have changed.
 func (i *Images) Touched() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -149,35 +150,35 @@ func (i *Images) Touched() {
 	i.changed = make(chan struct{})
 }
 
-// Config is what an image says of its containers.
+// Config returns the container configuration of an image.
 func (i *Images) Config(ctx context.Context, digest string) (image.Config, error) {
 	return i.store.Config(ctx, digest)
 }
 
-// Mounts prepares a root file system.
+// Mounts prepares a root filesystem and returns its mounts.
 func (i *Images) Mounts(ctx context.Context, key, digest string) ([]container.Mount, error) {
 	return i.store.Mounts(ctx, key, digest)
 }
 
-// Release gives a root file system back.
+// Release deletes a root filesystem.
 func (i *Images) Release(ctx context.Context, key string) error { return i.store.Release(ctx, key) }
 
-// Used is what a root file system takes besides its image.
+// Used returns the disk usage of a root filesystem, excluding its image.
 func (i *Images) Used(ctx context.Context, key string, entries int) (bytes int64, over bool, err error) {
 	return i.store.Used(ctx, key, entries)
 }
 
-// Snapshots lists the root file systems.
+// Snapshots returns the keys of all root filesystems.
 func (i *Images) Snapshots(ctx context.Context) ([]string, error) { return i.store.Snapshots(ctx) }
 
-// Collect frees what nothing needs any more.
+// Collect deletes unreferenced content.
 func (i *Images) Collect(ctx context.Context) error {
 	defer i.Touched()
 	return i.store.Collect(ctx)
 }
 
-// maxImagesReported limits the images in a node's status to those that were used last. Pushed
-// images are exempt, because their copies are counted there.
+// maxImagesReported limits a node's status to the most recently used images. Pushed images are
+// exempt, because their copies are counted from node statuses.
 const maxImagesReported = 100
 
 // Present lists the complete images of this node for its status: each with its references, its
@@ -208,18 +209,18 @@ func (i *Images) isPushed(digest string) bool {
 	})
 }
 
-// Import keeps an archive that somebody has sent.
+// Import stores the images in an uploaded archive.
 func (i *Images) Import(ctx context.Context, r io.Reader) ([]object.ImageSpec, error) {
 	list, err := i.store.Import(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	i.Touched()
-	debug.FreeOSMemory() // decompressing took much, once
-	return specsOf(list), nil
+	debug.FreeOSMemory() // decompression causes a one-time memory spike
+	return toSpecs(list), nil
 }
 
-// Blob reads a piece of an image for another machine.
+// Blob opens a blob to serve it to another node.
 func (i *Images) Blob(ctx context.Context, digest string, offset int64) (io.ReadCloser, int64, error) {
 	return i.store.FollowBlob(ctx, digest, offset)
 }

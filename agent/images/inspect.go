@@ -28,10 +28,10 @@ func (i *Images) Inspect(ctx context.Context, ref string, policy skeinv1.PullPol
 	return nil, connect.NewError(connect.CodeFailedPrecondition, err.Error())
 }
 
-var errNotInCluster = errors.New("the cluster does not have the image, and the pull policy is never")
+var errNotInCluster = errors.New("image is not in the cluster and the pull policy is never")
 
 func (i *Images) inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
-	spec, known, err := i.meaning(ctx, ref)
+	spec, known, err := i.lookup(ctx, ref)
 	switch {
 	case err != nil:
 		return nil, err
@@ -40,20 +40,20 @@ func (i *Images) inspect(ctx context.Context, ref string, policy skeinv1.PullPol
 	case known && (!spec.Registry || policy == skeinv1.PullPolicy_PULL_POLICY_NEVER):
 		return i.readConfig(ctx, spec, nil)
 	}
-	from, err := i.open(ctx, ref)
+	repo, err := i.open(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
-	defer from.Close()
+	defer repo.Close()
 	if known && policy != skeinv1.PullPolicy_PULL_POLICY_ALWAYS {
 		// If the registry has deleted the recorded digest, resolve the tag again, as a Pod does.
-		if out, err := i.readConfig(ctx, spec, registryOrigin{from}); !isGone(err) {
+		if out, err := i.readConfig(ctx, spec, registryOrigin{repo}); !isGone(err) {
 			return out, err
 		}
 	}
-	desc, err := from.Resolve(ctx)
-	var refused *registry.Error
-	if known && errors.As(err, &refused) && refused.Unreachable() {
+	desc, err := repo.Resolve(ctx)
+	var registryErr *registry.Error
+	if known && errors.As(err, &registryErr) && registryErr.Unreachable() {
 		if out, readErr := i.readConfig(ctx, spec, nil); readErr == nil {
 			out.Stale = err.Error()
 			return out, nil
@@ -62,7 +62,7 @@ func (i *Images) inspect(ctx context.Context, ref string, policy skeinv1.PullPol
 	if err != nil {
 		return nil, err
 	}
-	out, err := i.readConfig(ctx, object.ImageSpec{Digest: desc.Digest, MediaType: desc.MediaType}, registryOrigin{from})
+	out, err := i.readConfig(ctx, object.ImageSpec{Digest: desc.Digest, MediaType: desc.MediaType}, registryOrigin{repo})
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (i *Images) inspect(ctx context.Context, ref string, policy skeinv1.PullPol
 
 // readConfig reads an image's configuration from this node, other nodes or origin, which may be nil.
 func (i *Images) readConfig(ctx context.Context, spec object.ImageSpec, origin pull.Origin) (*skeinv1.InspectImageResponse, error) {
-	config, check, err := i.store.Inspect(ctx, image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType}, i.from(spec, origin))
+	config, check, err := i.store.Inspect(ctx, image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType}, i.newFetcher(spec, origin))
 	if err != nil && origin == nil && !spec.Registry {
 		return nil, i.explainMissing(spec, err)
 	}

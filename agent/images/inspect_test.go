@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 
-func (s *shelf) Inspect(ctx context.Context, desc image.Descriptor, from image.Fetcher) (image.Config, *image.Healthcheck, error) {
+func (s *fakeStore) Inspect(ctx context.Context, desc image.Descriptor, from image.Fetcher) (image.Config, *image.Healthcheck, error) {
 	if s.Has(ctx, desc.Digest) {
 		return image.Config{}, nil, nil
 	}
@@ -30,7 +30,7 @@ func TestInspectFollowsThePullPolicy(t *testing.T) {
 		known  string
 		down   bool
 		policy skeinv1.PullPolicy
-		want   string // "" is an error
+		want   string // "" if Inspect fails
 		stale  bool
 	}{
 		"missing and unknown":    {policy: missing, want: "new"},
@@ -43,11 +43,11 @@ func TestInspectFollowsThePullPolicy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := &hub{tag: "new", has: map[string]bool{"new": true}, down: tt.down}
+			h := &fakeRegistry{tag: "new", has: map[string]bool{"new": true}, down: tt.down}
 			i := &Images{
-				cfg: Config{Replica: consensus.NewReplica(consensus.ReplicaConfig{})}, store: &shelf{names: map[string]string{"app:1": tt.known}},
+				cfg: Config{Replica: consensus.NewReplica(consensus.ReplicaConfig{})}, store: &fakeStore{names: map[string]string{"app:1": tt.known}},
 				open: func(context.Context, string, ...registry.Keys) (Repository, error) { return h, nil },
-				from: func(_ object.ImageSpec, origin pull.Origin) image.Fetcher {
+				newFetcher: func(_ object.ImageSpec, origin pull.Origin) image.Fetcher {
 					if origin == nil {
 						return nil
 					}

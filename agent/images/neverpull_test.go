@@ -18,12 +18,12 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// awake are peers that are all there.
-type awake struct{ Peers }
+// allAlive is a Peers whose nodes are all up.
+type allAlive struct{ Peers }
 
-func (awake) IsAlive(string) bool { return true }
+func (allAlive) IsAlive(string) bool { return true }
 
-func (s *shelf) List(context.Context) (out []image.Image, err error) {
+func (s *fakeStore) List(context.Context) (out []image.Image, err error) {
 	for ref, digest := range s.names {
 		out = append(out, image.Image{References: []string{ref}, Digest: digest})
 	}
@@ -54,15 +54,15 @@ func TestAnImageThatIsNeverPulled(t *testing.T) {
 		t.Fatal(err)
 	}
 	i := &Images{
-		cfg: Config{Name: "n1", Peers: awake{}, Replica: consensus.NewReplica(consensus.ReplicaConfig{Store: rows}), Log: rows},
-		log: slog.New(slog.DiscardHandler), store: &shelf{names: map[string]string{"never:latest": a, "missing:latest": b}},
+		cfg: Config{Name: "n1", Peers: allAlive{}, Replica: consensus.NewReplica(consensus.ReplicaConfig{Store: rows}), Log: rows},
+		log: slog.New(slog.DiscardHandler), store: &fakeStore{names: map[string]string{"never:latest": a, "missing:latest": b}},
 	}
 	for digest, want := range map[string]bool{a: true, b: false, c: false} {
 		if got := i.Keeps(t.Context(), digest); got != want {
-			t.Errorf("%.9s is kept: %t, want %t", digest, got, want)
+			t.Errorf("Keeps(%.9s) = %t, want %t", digest, got, want)
 		}
 	}
 	if _, err := i.Ensure(t.Context(), imagepull.Request{Reference: "far", Policy: corev1.PullNever}); err == nil || !strings.Contains(err.Error(), "node n2 has it") {
-		t.Errorf("%v does not say which node has the image", err)
+		t.Errorf("got %v, want an error that names the node with the image", err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// peerBlobs reaches the other machines for the pieces of images.
+// peerBlobs gives access to the blobs on other nodes. It implements pull.Cluster.
 type peerBlobs struct{ images *Images }
 
 func (m peerBlobs) Self() string { return m.images.cfg.Name }
@@ -27,7 +27,7 @@ func (m peerBlobs) Near(node string) bool {
 	return m.images.cfg.Peers.Zone(node) == m.images.cfg.Peers.Zone(m.Self())
 }
 
-// Hinted lists who has hinted at a piece. It is advice.
+// Hinted returns the nodes whose advertised filter matches a blob. It may include false positives.
 func (m peerBlobs) Hinted(digest string) []string {
 	var out []string
 	for _, node := range m.Alive() {
@@ -38,11 +38,11 @@ func (m peerBlobs) Hinted(digest string) []string {
 	return out
 }
 
-// hintPause is how much time passes between two hints at the least.
-const hintPause = 2 * time.Second
+// minAdvertiseInterval is the minimum time between two advertisements.
+const minAdvertiseInterval = 2 * time.Second
 
-// tellPieces hints the others at the pieces that are here, until ctx ends.
-func (i *Images) tellPieces(ctx context.Context) error {
+// advertiseBlobs advertises the local blobs after each change until ctx is done.
+func (i *Images) advertiseBlobs(ctx context.Context) error {
 	for {
 		changed := i.Changed()
 		list, err := i.store.Blobs(ctx)
@@ -50,12 +50,12 @@ func (i *Images) tellPieces(ctx context.Context) error {
 			err = i.cfg.Peers.TellPieces(list)
 		}
 		if err != nil && ctx.Err() == nil {
-			i.log.Warn("cannot tell which pieces of images are here", "err", err)
+			i.log.Warn("cannot advertise image blobs", "err", err)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(hintPause):
+		case <-time.After(minAdvertiseInterval):
 		}
 		select {
 		case <-ctx.Done():
@@ -65,23 +65,23 @@ func (i *Images) tellPieces(ctx context.Context) error {
 	}
 }
 
-// verify looks at what is here after the machine went down, besides all else.
+// verify checks the store in the background after a host crash.
 func (i *Images) verify(ctx context.Context) error {
 	if err := i.store.Verify(ctx); err != nil && ctx.Err() == nil {
-		i.log.Warn("cannot verify the images of this machine", "err", err)
+		i.log.Warn("cannot verify local images", "err", err)
 	}
 	i.Touched()
 	return nil
 }
 
-// Read streams a piece from another machine.
+// Read streams a blob from another node.
 func (m peerBlobs) Read(ctx context.Context, node, digest string, offset int64) (io.ReadCloser, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := m.images.cfg.Peers.Client(node).Blob(ctx, &skeinv1.BlobRequest{Digest: digest, Offset: offset})
 	r := &blobReader{cancel: cancel}
 	if err == nil {
 		r.receive, r.close = stream.Receive, stream.Close
-		_, err = stream.Receive() // its size, or why there is none
+		_, err = stream.Receive() // the first message has the size, or the call fails
 	}
 	if err != nil {
 		_ = r.Close()
@@ -93,17 +93,17 @@ func (m peerBlobs) Read(ctx context.Context, node, digest string, offset int64) 
 	return r, nil
 }
 
-// Ask asks the tracker at a machine.
+// Ask queries the tracker on node.
 func (m peerBlobs) Ask(ctx context.Context, node string, q pull.Question) (pull.Answer, error) {
 	req := &skeinv1.FindBlobRequest{Digest: q.Digest, State: blobStates[q.State], Failed: q.Failed}
 	if node == m.Self() {
-		return answerOf(m.images.Find(node, req)), nil
+		return toFindResult(m.images.Find(node, req)), nil
 	}
 	res, err := m.images.cfg.Peers.Client(node).FindBlob(ctx, req)
 	if err != nil {
 		return pull.Answer{}, err
 	}
-	return answerOf(res), nil
+	return toFindResult(res), nil
 }
 
 var blobStates = map[pull.State]skeinv1.BlobState{
@@ -111,15 +111,15 @@ var blobStates = map[pull.State]skeinv1.BlobState{
 	pull.Held: skeinv1.BlobState_BLOB_STATE_HELD, pull.GivenUp: skeinv1.BlobState_BLOB_STATE_GIVEN_UP,
 }
 
-func answerOf(res *skeinv1.FindBlobResponse) pull.Answer {
+func toFindResult(res *skeinv1.FindBlobResponse) pull.Answer {
 	return pull.Answer{Fetch: res.GetFetch(), Holders: res.GetHolders(), Fetching: res.GetFetching()}
 }
 
-// Find answers for the tracker at this machine.
+// Find handles a query from node to the local tracker.
 func (i *Images) Find(node string, req *skeinv1.FindBlobRequest) *skeinv1.FindBlobResponse {
 	q := pull.Question{Digest: req.GetDigest(), Failed: req.GetFailed(), State: pull.Wanted}
-	for state, said := range blobStates {
-		if said == req.GetState() {
+	for state, wireState := range blobStates {
+		if wireState == req.GetState() {
 			q.State = state
 		}
 	}
@@ -127,7 +127,7 @@ func (i *Images) Find(node string, req *skeinv1.FindBlobRequest) *skeinv1.FindBl
 	return &skeinv1.FindBlobResponse{Fetch: a.Fetch, Holders: a.Holders, Fetching: a.Fetching}
 }
 
-// blobReader reads a stream of messages as the bytes they carry.
+// blobReader adapts a stream of chunks to an io.Reader.
 type blobReader struct {
 	receive func() (*skeinv1.BlobResponse, error)
 	close   func() error
@@ -139,7 +139,7 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	for len(b.rest) == 0 {
 		msg, err := b.receive()
 		if errors.Is(err, io.EOF) {
-			return 0, io.EOF // readers know the bare one only
+			return 0, io.EOF // callers expect an unwrapped io.EOF
 		}
 		if err != nil {
 			return 0, err
@@ -151,57 +151,57 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Close ends the stream; a peer that has more to say is cut short.
+// Close closes the stream and cancels any transfer in progress.
 func (b *blobReader) Close() error {
 	b.cancel()
 	if b.close != nil {
-		_ = b.close() // it was cancelled, and says so
+		_ = b.close() // only reports the cancellation
 	}
 	return nil
 }
 
-// pieces lets the store read by a Source.
-type pieces struct{ source *pull.Source }
+// sourceFetcher adapts a pull.Source to image.Fetcher.
+type sourceFetcher struct{ source *pull.Source }
 
-func (p pieces) Blob(ctx context.Context, d image.Descriptor, offset int64) (io.ReadCloser, error) {
+func (p sourceFetcher) Blob(ctx context.Context, d image.Descriptor, offset int64) (io.ReadCloser, error) {
 	return p.source.Read(ctx, pull.Piece(d), offset)
 }
 
-func (p pieces) Reject(d image.Descriptor) { p.source.Reject(pull.Piece(d)) }
+func (p sourceFetcher) Reject(d image.Descriptor) { p.source.Reject(pull.Piece(d)) }
 
-// registryOrigin lets a Source read at a registry.
+// registryOrigin adapts a Repository to pull.Origin.
 type registryOrigin struct{ Repository }
 
 func (o registryOrigin) Read(ctx context.Context, p pull.Piece, offset int64) (io.ReadCloser, error) {
 	return o.Blob(ctx, image.Descriptor(p), offset)
 }
 
-// Avoid has it come from another mirror, if there is one.
+// Avoid switches to another mirror, if there is one.
 func (o registryOrigin) Avoid() {
 	if from, ok := o.Repository.(interface{ Avoid() }); ok {
 		from.Avoid()
 	}
 }
 
-// holders are the other machines that say they have an image, those that
-// gossip hears first.
+// holders returns the other nodes whose status lists an image. Nodes that are alive according to
+// gossip come first.
 func (i *Images) holders(spec object.ImageSpec) []string {
-	var near, far []string
+	var alive, down []string
 	for _, row := range i.cfg.Replica.Store().List(object.KindNode, "", "") {
 		n, err := object.Decode[corev1.Node](row)
-		if err != nil || n.Name == i.cfg.Name || !has(n, spec) {
+		if err != nil || n.Name == i.cfg.Name || !nodeHasImage(n, spec) {
 			continue
 		}
 		if i.cfg.Peers.IsAlive(n.Name) {
-			near = append(near, n.Name)
+			alive = append(alive, n.Name)
 		} else {
-			far = append(far, n.Name)
+			down = append(down, n.Name)
 		}
 	}
-	return append(near, far...)
+	return append(alive, down...)
 }
 
-func has(n *corev1.Node, spec object.ImageSpec) bool {
+func nodeHasImage(n *corev1.Node, spec object.ImageSpec) bool {
 	for _, img := range n.Status.Images {
 		for _, name := range img.Names {
 			if name == spec.Digest {

@@ -11,71 +11,71 @@ import (
 	"github.com/skein-dev/skein/runtime/image/registry"
 )
 
-// isGone tells whether a registry has not what is asked for.
+// isGone reports whether err means that the registry does not have the requested content.
 func isGone(err error) bool {
-	var refused *registry.Error
-	return errors.As(err, &refused) && refused.Missing()
+	var registryErr *registry.Error
+	return errors.As(err, &registryErr) && registryErr.Missing()
 }
 
-// ensureDigest brings the image that a Pod's Revision runs, whatever its name means by
-// now: the cluster's agreement on that stays as it is.
-func (i *Images) ensureDigest(ctx context.Context, ref string, ask imagepull.Request) (string, error) {
+// ensureDigest makes the digest pinned by a Pod's Revision available, regardless of what the
+// reference resolves to now. It does not change the cluster's record for the reference.
+func (i *Images) ensureDigest(ctx context.Context, ref string, req imagepull.Request) (string, error) {
 	name := ref
-	spec, known, err := i.meaning(ctx, ref)
-	if err == nil && (!known || spec.Digest != ask.Digest) {
-		name = object.EarlierImage(ref, ask.Digest)
-		// An image that was pushed has replaced one that was pushed, if nobody knows better.
-		guess := object.ImageSpec{Reference: name, Digest: ask.Digest, Registry: !known || spec.Registry}
-		if spec, known, err = i.agreed(name); !known {
+	spec, known, err := i.lookup(ctx, ref)
+	if err == nil && (!known || spec.Digest != req.Digest) {
+		name = object.EarlierImage(ref, req.Digest)
+		// Without a record, assume that the earlier image has the same origin (pushed or pulled) as
+		// the current one.
+		guess := object.ImageSpec{Reference: name, Digest: req.Digest, Registry: !known || spec.Registry}
+		if spec, known, err = i.clusterSpec(name); !known {
 			spec = guess
 		}
 	}
 	if err != nil {
 		return "", err
 	}
-	here := i.store.Has(ctx, spec.Digest)
+	present := i.store.Has(ctx, spec.Digest)
 	switch {
-	case here && (ask.Policy != corev1.PullAlways || !spec.Registry):
-		i.used(ctx, name)
+	case present && (req.Policy != corev1.PullAlways || !spec.Registry):
+		i.markUsed(ctx, name)
 		return spec.Digest, nil
-	case ask.Policy == corev1.PullNever:
-		return "", i.neverPulled(ref, spec)
+	case req.Policy == corev1.PullNever:
+		return "", i.pullNeverError(ref, spec)
 	case !spec.Registry:
-		err = i.fetch(ctx, name, spec, nil, ask)
+		err = i.fetch(ctx, name, spec, nil, req)
 	default:
-		err = i.pullDigest(ctx, ref, name, spec, here, ask)
+		err = i.pullDigest(ctx, ref, name, spec, present, req)
 	}
 	if err != nil {
 		return "", pullError(ref, err)
 	}
-	i.used(ctx, name)
+	i.markUsed(ctx, name)
 	return spec.Digest, nil
 }
 
-// pullDigest brings one that is known to its registry. Who always asks there does so to
-// learn whether the image is still for them: that what the tag means has changed is
-// nothing to this Revision.
-func (i *Images) pullDigest(ctx context.Context, ref, name string, spec object.ImageSpec, here bool, ask imagepull.Request) error {
-	keys, err := keysOf(ask.Keys)
+// pullDigest pulls a pinned image from its registry. With pull policy Always, it resolves the tag
+// only to check that access is still allowed. A tag that has moved does not affect the Revision.
+func (i *Images) pullDigest(ctx context.Context, ref, name string, spec object.ImageSpec, present bool, req imagepull.Request) error {
+	keys, err := parseKeys(req.Keys)
 	if err != nil {
 		return err
 	}
-	from, err := i.open(ctx, ref, keys...)
+	repo, err := i.open(ctx, ref, keys...)
 	if err != nil {
 		return err
 	}
-	defer from.Close()
-	if ask.Policy == corev1.PullAlways {
-		_, err := from.Resolve(ctx)
-		var refused *registry.Error
-		if errors.As(err, &refused) && refused.Unreachable() {
-			ask.Watch.Stale(err)
+	defer repo.Close()
+	if req.Policy == corev1.PullAlways {
+		_, err := repo.Resolve(ctx)
+		var registryErr *registry.Error
+		if errors.As(err, &registryErr) && registryErr.Unreachable() {
+			req.Watch.Stale(err)
 		} else if err != nil {
 			return err
 		}
 	}
-	if here {
+	if present {
 		return nil
 	}
-	return i.fetch(ctx, name, spec, from, ask)
+	return i.fetch(ctx, name, spec, repo, req)
 }

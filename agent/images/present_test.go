@@ -50,7 +50,7 @@ func TestNodeStatusListsEveryCompletePushedImage(t *testing.T) {
 	}
 	for name, want := range map[string]bool{"pushed": true, "arm64": true, "0": true, "old": false, "damaged": false} {
 		if got := slices.ContainsFunc(list, func(img corev1.ContainerImage) bool { return slices.Contains(img.Names, name) }); got != want {
-			t.Errorf("%s is listed: %t, want %t", name, got, want)
+			t.Errorf("%s listed = %t, want %t", name, got, want)
 		}
 	}
 	if !i.Keeps(t.Context(), "pushed") {

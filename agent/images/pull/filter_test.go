@@ -9,77 +9,77 @@ import (
 )
 
 func TestAHintSaysYesToAllThatIsThereAndSeldomElse(t *testing.T) {
-	const most = 640
+	const maxSize = 640
 	for _, n := range []int{1, 5, 40, 200, 500} {
-		var have []string
+		var digests []string
 		for i := range n {
-			have = append(have, fmt.Sprintf("sha256:%064x", i*7919))
+			digests = append(digests, fmt.Sprintf("sha256:%064x", i*7919))
 		}
-		h := Filter(have, most)
-		if want := 2 + n*hintBits/8; len(h) > want || len(h) > most {
-			t.Errorf("the hint of %d blobs is of %d bytes, want at most %d", n, len(h), min(want, most))
+		h := Filter(digests, maxSize)
+		if want := 2 + n*bitsPerBlob/8; len(h) > want || len(h) > maxSize {
+			t.Errorf("filter of %d blobs has %d bytes, want at most %d", n, len(h), min(want, maxSize))
 		}
-		for _, d := range have {
+		for _, d := range digests {
 			if !InFilter(h, d) {
-				t.Fatalf("the hint of %d blobs says no to %s", n, d)
+				t.Fatalf("filter of %d blobs does not contain %s", n, d)
 			}
 		}
-		wrong := 0
+		falsePositives := 0
 		const tries = 10_000
 		for i := range tries {
 			if InFilter(h, fmt.Sprintf("sha256:%064x", i+1<<40)) {
-				wrong++
+				falsePositives++
 			}
 		}
-		if wrong > tries*3/100 {
-			t.Errorf("the hint of %d blobs says yes to %d of %d others", n, wrong, tries)
+		if falsePositives > tries*3/100 {
+			t.Errorf("filter of %d blobs has %d false positives in %d lookups", n, falsePositives, tries)
 		}
 	}
 }
 
 func TestHintsOfAnyBytes(t *testing.T) {
-	for _, h := range [][]byte{nil, {}, {hintForm}, {9, 255, 255}} {
+	for _, h := range [][]byte{nil, {}, {filterVersion}, {9, 255, 255}} {
 		if InFilter(h, "sha256:0") {
-			t.Errorf("%v says yes", h)
+			t.Errorf("InFilter(%v) = true, want false", h)
 		}
 	}
 	if h := Filter(nil, 100); h != nil {
-		t.Errorf("the hint of nothing is %v", h)
+		t.Errorf("Filter(nil) = %v, want nil", h)
 	}
-	// One that lies says yes to all, or no.
-	if !InFilter([]byte{hintForm, 255}, "x") || InFilter([]byte{hintForm, 0}, "x") {
-		t.Error("a filter that is full or empty says otherwise")
+	// A forged filter can at worst match everything or nothing.
+	if !InFilter([]byte{filterVersion, 255}, "x") || InFilter([]byte{filterVersion, 0}, "x") {
+		t.Error("want a full filter to match and an empty filter not to match")
 	}
 }
 
 func FuzzHinted(f *testing.F) {
-	f.Add([]byte{hintForm, 1, 2, 3}, "sha256:0")
+	f.Add([]byte{filterVersion, 1, 2, 3}, "sha256:0")
 	f.Fuzz(func(t *testing.T, hint []byte, digest string) {
 		_ = InFilter(hint, digest)
 		if h := Filter([]string{digest}, len(hint)); len(h) > len(hint) || len(h) > 0 && !InFilter(h, digest) {
-			t.Fatalf("hint %v of %q", h, digest)
+			t.Fatalf("invalid filter %v for %q", h, digest)
 		}
 	})
 }
 
-// A filter finds a blob that no tracker and no image's name knows of, whatever others
-// pretend, and the registry being down.
+// Filters locate a blob that no tracker or node status lists, even without a registry and when
+// other nodes advertise it falsely.
 func TestAHintIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 12)
-		w.machines["n7"].data = w.blob
-		for name, m := range w.machines {
+		w := newFakeCluster(t, 12)
+		w.nodes["n7"].data = w.blob
+		for name, m := range w.nodes {
 			m.hint = name != "n1"
 		}
-		m := w.machines["n1"]
+		m := w.nodes["n1"]
 		if from, err := m.fetch(NewSource(m, nil, nil)); err != nil || !slices.Equal(from, []string{"n7"}) {
-			t.Errorf("without a registry it came from %v, %v, want n7", from, err)
+			t.Errorf("without a registry: fetched from %v, %v; want n7", from, err)
 		}
-		// With one, liars cost a few questions, and no more than that.
-		m = w.machines["n2"]
-		began := time.Now()
-		if _, err := m.fetch(NewSource(m, &registry{w: w}, nil)); err != nil || time.Since(began) > 4*time.Second {
-			t.Errorf("with a registry: %v after %v", err, time.Since(began))
+		// With a registry, false advertisements cost only a few requests.
+		m = w.nodes["n2"]
+		start := time.Now()
+		if _, err := m.fetch(NewSource(m, &registry{w: w}, nil)); err != nil || time.Since(start) > 4*time.Second {
+			t.Errorf("with a registry: %v after %v", err, time.Since(start))
 		}
 	})
 }

@@ -11,29 +11,29 @@ import (
 	"time"
 )
 
-// ErrNotThere says that a machine has nothing of a blob.
-var ErrNotThere = errors.New("it is not there")
+// ErrBlobNotFound is returned when a node has no part of a blob.
+var ErrNotThere = errors.New("blob not found")
 
-// A Piece is one blob of an image.
+// Blob describes one blob of an image.
 type Piece struct {
 	Digest    string
 	MediaType string
-	Size      int64 // in bytes, 0 where it is not known
+	Size      int64 // in bytes; 0 if unknown
 }
 
-// Cluster is how a Source reaches the other machines.
+// Cluster gives a Source access to the other nodes.
 type Cluster interface {
 	Self() string
-	// Alive lists the other machines that are there, in no order.
+	// Alive returns the other nodes that are up, in no particular order.
 	Alive() []string
-	// Near tells whether a machine is as near as can be.
+	// Near reports whether node is in the same zone as this node.
 	Near(node string) bool
-	// Hinted lists the machines of these that have hinted that they have a blob.
+	// Hinted returns the live nodes whose advertised filter matches a blob.
 	Hinted(digest string) []string
-	// Read reads a blob, or what is there of it while it still comes in, from an
-	// offset on. ErrNotThere: nothing of it is.
+	// Read reads a blob from node, starting at offset. If node is still downloading the blob, Read
+	// follows the download. It returns ErrBlobNotFound if node has no part of the blob.
 	Read(ctx context.Context, node, digest string, offset int64) (io.ReadCloser, error)
-	// Ask asks the tracker at a machine, which may be this one.
+	// Ask queries the tracker on node, which may be this node.
 	Ask(ctx context.Context, node string, q Question) (Answer, error)
 }
 
@@ -41,33 +41,33 @@ type Cluster interface {
 type Origin interface {
 	Host() string
 	Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser, error)
-	// Avoid says that what came last was not what it should be: a mirror may have given it.
+	// Avoid reports that the last blob was corrupt, so that the mirror that served it is skipped.
 	Avoid()
 }
 
-// A NobodyError reports that no reachable node has a blob of an image that has no registry.
+// UnavailableError reports that no reachable node has a blob of an image that has no registry.
 type NobodyError struct{ Digest string }
 
 func (e *NobodyError) Error() string {
 	return fmt.Sprintf("no reachable node has blob %s", e.Digest)
 }
 
-// Again tells that asking once more at once is in vain.
+// ShouldRetry reports that an immediate retry is pointless.
 func (e *NobodyError) Again() (time.Duration, bool) { return 0, false }
 
-// A Source gives the blobs of one image, for one attempt to bring it here.
+// Source provides the blobs of one image during one pull attempt.
 type Source struct {
 	cluster Cluster
-	origin  Origin   // nil: there is none
-	holders []string // other machines that say they have all of the image
+	origin  Origin   // nil if the image has no registry
+	holders []string // other nodes that report having the whole image
 
 	mu       sync.Mutex
-	failures map[string]map[string]int // by digest and machine
-	last     map[string]string         // by digest: the machine that gave it last
+	failures map[string]map[string]int // by digest and node
+	last     map[string]string         // node that last served each digest
 }
 
-// NewSource returns a Source of an image that holders say they have. origin may
-// be nil.
+// NewSource returns a Source for an image that the nodes in holders report having. origin may be
+// nil.
 func NewSource(cluster Cluster, origin Origin, holders []string) *Source {
 	return &Source{
 		cluster: cluster, origin: origin, holders: holders,
@@ -76,31 +76,30 @@ func NewSource(cluster Cluster, origin Origin, holders []string) *Source {
 }
 
 const (
-	// tolerated is how often a machine may break off before it counts as failed.
-	tolerated = 3
-	// held is how many machines that have a blob are tried before others are
-	// asked. Where there is no registry, all are.
-	held = 3
+	// maxFailures is the number of interrupted transfers after which a node counts as failed.
+	maxFailures = 3
+	// maxPeerAttempts limits the nodes that are tried from each list of candidates. There is no
+	// limit if the image has no registry.
+	maxPeerAttempts = 3
 
-	askWait   = 2 * time.Second
-	lookAgain = 50 * time.Millisecond
-	lookMost  = time.Second
+	trackerTimeout  = 2 * time.Second
+	minPollInterval = 50 * time.Millisecond
+	maxPollInterval = time.Second
 )
 
-// Read reads a blob from wherever it is to be had: from machines that have the
-// whole image, from those that have hinted at it, from those that its tracker knows,
-// from the registry. While another
-// machine is fetching it from there, it comes from that one as it comes in.
+// Read opens a blob. It tries, in order, the nodes that have the whole image, the nodes that
+// advertise the blob, the nodes known to the blob's tracker, and the registry. If another node is
+// already fetching the blob from the registry, Read streams it from that node as it arrives.
 func (s *Source) Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser, error) {
-	if r := s.fromAny(ctx, p, offset, s.holders, tolerated); r != nil {
+	if r := s.fromAny(ctx, p, offset, s.holders, maxFailures); r != nil {
 		return r, nil
 	}
-	if r := s.fromAny(ctx, p, offset, s.cluster.Hinted(p.Digest), tolerated); r != nil {
+	if r := s.fromAny(ctx, p, offset, s.cluster.Hinted(p.Digest), maxFailures); r != nil {
 		return r, nil
 	}
-	for wait := lookAgain; ; wait = min(2*wait, lookMost) {
+	for wait := minPollInterval; ; wait = min(2*wait, maxPollInterval) {
 		tracker := At(append(s.cluster.Alive(), s.cluster.Self()), p.Digest)
-		answer, err := s.ask(ctx, tracker, p.Digest, Wanted)
+		result, err := s.ask(ctx, tracker, p.Digest, Wanted)
 		switch {
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
@@ -108,18 +107,18 @@ func (s *Source) Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser
 			return nil, &NobodyError{p.Digest}
 		case err != nil:
 			return s.fromOrigin(ctx, p, offset, "")
-		case answer.Fetch && s.origin == nil:
-			_, _ = s.ask(ctx, tracker, p.Digest, GivenUp) // it expires anyway
+		case result.Fetch && s.origin == nil:
+			_, _ = s.ask(ctx, tracker, p.Digest, GivenUp) // best effort: the grant expires
 			return nil, &NobodyError{p.Digest}
-		case answer.Fetch:
+		case result.Fetch:
 			return s.fromOrigin(ctx, p, offset, tracker)
 		}
-		if len(answer.Holders) > 0 {
-			// Those that fail for good the tracker is told of next time.
-			if r := s.fromAny(ctx, p, offset, answer.Holders, 1); r != nil {
+		if len(result.Holders) > 0 {
+			// The next query reports the nodes that have reached maxFailures to the tracker.
+			if r := s.fromAny(ctx, p, offset, result.Holders, 1); r != nil {
 				return r, nil
 			}
-		} else if r := s.fromAny(ctx, p, offset, []string{answer.Fetching}, 0); r != nil { // or it is just about to begin
+		} else if r := s.fromAny(ctx, p, offset, []string{result.Fetching}, 0); r != nil { // no penalty: it may be about to start
 			return r, nil
 		}
 		select {
@@ -131,95 +130,96 @@ func (s *Source) Read(ctx context.Context, p Piece, offset int64) (io.ReadCloser
 }
 
 func (s *Source) ask(ctx context.Context, tracker, digest string, state State) (Answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
+	ctx, cancel := context.WithTimeout(ctx, trackerTimeout)
 	defer cancel()
 	return s.cluster.Ask(ctx, tracker, Question{Digest: digest, State: state, Failed: s.failed(digest)})
 }
 
-// fromAny tries machines, the near ones first, else by chance. absent is how much
-// it counts against one that has nothing.
-func (s *Source) fromAny(ctx context.Context, p Piece, offset int64, nodes []string, absent int) io.ReadCloser {
+// fromAny opens a blob on one of nodes, or returns nil. It tries nodes in the same zone first,
+// otherwise in random order. missingPenalty is added to the failure count of a node that lacks the
+// blob.
+func (s *Source) fromAny(ctx context.Context, p Piece, offset int64, nodes []string, missingPenalty int) io.ReadCloser {
 	nodes = slices.Clone(nodes)
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	slices.SortStableFunc(nodes, func(a, b string) int { return weigh(s.cluster.Near(b)) - weigh(s.cluster.Near(a)) })
+	slices.SortStableFunc(nodes, func(a, b string) int { return boolToInt(s.cluster.Near(b)) - boolToInt(s.cluster.Near(a)) })
 	tries := 0
 	for _, node := range nodes {
-		if s.hasFailed(p.Digest, node) || tries == held && s.origin != nil {
+		if s.hasFailed(p.Digest, node) || tries == maxPeerAttempts && s.origin != nil {
 			continue
 		}
 		tries++
 		r, err := s.cluster.Read(ctx, node, p.Digest, offset)
 		if err == nil {
-			s.gave(p.Digest, node)
-			return &watched{ReadCloser: r, source: s, ctx: ctx, digest: p.Digest, node: node, left: p.Size - offset, sized: p.Size > 0}
+			s.setLastSource(p.Digest, node)
+			return &peerReader{ReadCloser: r, source: s, ctx: ctx, digest: p.Digest, node: node, remaining: p.Size - offset, sizeKnown: p.Size > 0}
 		}
 		if ctx.Err() != nil {
 			return nil
 		}
 		if errors.Is(err, ErrNotThere) {
-			s.fail(p.Digest, node, absent)
+			s.fail(p.Digest, node, missingPenalty)
 		} else {
-			s.fail(p.Digest, node, tolerated)
+			s.fail(p.Digest, node, maxFailures)
 		}
 	}
 	return nil
 }
 
-func weigh(near bool) int {
+func boolToInt(near bool) int {
 	if near {
 		return 1
 	}
 	return 0
 }
 
-// fromOrigin reads from the registry, and tells the tracker so as long as it lasts.
+// fromOrigin opens a blob in the registry, and renews the tracker's grant while it is read.
 func (s *Source) fromOrigin(ctx context.Context, p Piece, offset int64, tracker string) (io.ReadCloser, error) {
-	s.gave(p.Digest, "")
+	s.setLastSource(p.Digest, "")
 	r, err := s.origin.Read(ctx, p, offset)
 	switch {
 	case err != nil && tracker != "":
-		_, _ = s.ask(ctx, tracker, p.Digest, GivenUp) // it expires anyway
+		_, _ = s.ask(ctx, tracker, p.Digest, GivenUp) // best effort: the grant expires
 		return nil, err
 	case err != nil:
 		return nil, err
 	case tracker == "":
-		return labelled{r, s.origin.Host()}, nil
+		return namedReader{r, s.origin.Host()}, nil
 	}
-	g := &granted{ReadCloser: r, source: s, digest: p.Digest, tracker: tracker, left: p.Size - offset, done: make(chan struct{})}
+	g := &originReader{ReadCloser: r, source: s, digest: p.Digest, tracker: tracker, remaining: p.Size - offset, done: make(chan struct{})}
 	g.ctx, g.stop = context.WithCancel(ctx)
 	go g.renew()
 	return g, nil
 }
 
-// labelled says where it comes from.
-type labelled struct {
+// namedReader is a reader that reports its source.
+type namedReader struct {
 	io.ReadCloser
 	from string
 }
 
-// From is for people.
-func (l labelled) From() string { return l.from }
+// From returns the name of the source for display.
+func (l namedReader) From() string { return l.from }
 
-func (s *Source) gave(digest, node string) {
+func (s *Source) setLastSource(digest, node string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last[digest] = node
 }
 
-// fail counts against a machine.
-func (s *Source) fail(digest, node string, much int) {
+// fail adds n to a node's failure count for a blob.
+func (s *Source) fail(digest, node string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failures[digest] == nil {
 		s.failures[digest] = map[string]int{}
 	}
-	s.failures[digest][node] += much
+	s.failures[digest][node] += n
 }
 
 func (s *Source) hasFailed(digest, node string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.failures[digest][node] >= tolerated
+	return s.failures[digest][node] >= maxFailures
 }
 
 func (s *Source) failed(digest string) []string {
@@ -227,7 +227,7 @@ func (s *Source) failed(digest string) []string {
 	defer s.mu.Unlock()
 	var out []string
 	for node, n := range s.failures[digest] {
-		if n >= tolerated {
+		if n >= maxFailures {
 			out = append(out, node)
 		}
 	}
@@ -235,96 +235,97 @@ func (s *Source) failed(digest string) []string {
 	return out
 }
 
-// Reject notes that what was given last of a blob was not what it should be: that
-// machine is not asked for it again.
+// Reject records that the data last read for a blob was corrupt. The node that served it is not
+// asked for the blob again.
 func (s *Source) Reject(p Piece) {
 	s.mu.Lock()
 	node := s.last[p.Digest]
 	s.mu.Unlock()
 	if node != "" {
-		s.fail(p.Digest, node, tolerated)
+		s.fail(p.Digest, node, maxFailures)
 	} else if s.origin != nil {
 		s.origin.Avoid()
 	}
 }
 
-// watched notes when a machine breaks off, and tells the tracker of what came whole.
-type watched struct {
+// peerReader reads a blob from another node. It counts interrupted transfers and reports completed
+// ones to the tracker.
+type peerReader struct {
 	io.ReadCloser
 	source       *Source
-	ctx          context.Context // of Read, for as long as it is read
+	ctx          context.Context // from Source.Read; valid while the blob is read
 	digest, node string
-	left         int64
-	sized        bool
+	remaining    int64
+	sizeKnown    bool
 }
 
-func (w *watched) Read(p []byte) (int, error) {
+func (w *peerReader) Read(p []byte) (int, error) {
 	n, err := w.ReadCloser.Read(p)
-	w.left -= int64(n)
-	if err != nil && (!errors.Is(err, io.EOF) || w.sized && w.left > 0) {
+	w.remaining -= int64(n)
+	if err != nil && (!errors.Is(err, io.EOF) || w.sizeKnown && w.remaining > 0) {
 		w.source.fail(w.digest, w.node, 1)
 	}
 	return n, err
 }
 
-// From is for people.
-func (w *watched) From() string { return w.node }
+// From returns the name of the source for display.
+func (w *peerReader) From() string { return w.node }
 
-// Close tells the tracker that this machine has it, too, if that is so.
-func (w *watched) Close() error {
-	if w.sized && w.left <= 0 {
+// Close registers this node as a holder with the tracker if the whole blob was read.
+func (w *peerReader) Close() error {
+	if w.sizeKnown && w.remaining <= 0 {
 		tracker := At(append(w.source.cluster.Alive(), w.source.cluster.Self()), w.digest)
-		_, _ = w.source.ask(context.WithoutCancel(w.ctx), tracker, w.digest, Held) // others ask elsewhere, then
+		_, _ = w.source.ask(context.WithoutCancel(w.ctx), tracker, w.digest, Held) // best effort: other nodes find another source
 	}
 	return w.ReadCloser.Close()
 }
 
-// granted reads from the registry what the tracker has said this machine is to fetch.
-type granted struct {
+// originReader reads a blob from the registry under a grant from the tracker.
+type originReader struct {
 	io.ReadCloser
 	source          *Source
 	digest, tracker string
-	left            int64
+	remaining       int64
 
-	ctx  context.Context // of Read, for as long as it is read
-	stop context.CancelFunc
-	done chan struct{}
-	full bool
+	ctx      context.Context // from Source.Read; valid while the blob is read
+	stop     context.CancelFunc
+	done     chan struct{}
+	complete bool
 }
 
-func (g *granted) Read(p []byte) (int, error) {
+func (g *originReader) Read(p []byte) (int, error) {
 	n, err := g.ReadCloser.Read(p)
-	if g.left -= int64(n); errors.Is(err, io.EOF) || g.left <= 0 && err == nil {
-		g.full = true
+	if g.remaining -= int64(n); errors.Is(err, io.EOF) || g.remaining <= 0 && err == nil {
+		g.complete = true
 	}
 	return n, err
 }
 
-// From is for people.
-func (g *granted) From() string { return g.source.origin.Host() }
+// From returns the name of the source for display.
+func (g *originReader) From() string { return g.source.origin.Host() }
 
-func (g *granted) renew() {
+func (g *originReader) renew() {
 	defer close(g.done)
-	again := time.NewTicker(grantFor / 3)
-	defer again.Stop()
+	ticker := time.NewTicker(grantTTL / 3)
+	defer ticker.Stop()
 	for {
 		select {
 		case <-g.ctx.Done():
 			return
-		case <-again.C:
-			_, _ = g.source.ask(g.ctx, g.tracker, g.digest, Fetching) // the next one tells, or it expires
+		case <-ticker.C:
+			_, _ = g.source.ask(g.ctx, g.tracker, g.digest, Fetching) // retried on the next tick; otherwise the grant expires
 		}
 	}
 }
 
-// Close tells the tracker how it ended.
-func (g *granted) Close() error {
+// Close reports the outcome to the tracker.
+func (g *originReader) Close() error {
 	g.stop()
 	<-g.done
 	state := GivenUp
-	if g.full {
+	if g.complete {
 		state = Held
 	}
-	_, _ = g.source.ask(context.WithoutCancel(g.ctx), g.tracker, g.digest, state) // it expires anyway
+	_, _ = g.source.ask(context.WithoutCancel(g.ctx), g.tracker, g.digest, state) // best effort: the grant expires
 	return g.ReadCloser.Close()
 }

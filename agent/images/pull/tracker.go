@@ -1,12 +1,11 @@
-// Package pull owns how a machine comes by the pieces of an image: which other
-// machine, or the registry, it asks for each, and in which order, so that the
-// cluster fetches each piece from the registry once.
+// Package pull decides where a node fetches each blob of an image from, another node or the
+// registry, so that the cluster downloads each blob from the registry only once.
 //
-// Each blob has a tracker, at a machine that all of them find by themselves. Who
-// lacks a blob asks there, and is told who has it, who is fetching it just now and
-// gives on what came so far, or that it is its own turn to fetch it. A tracker's
-// word is advice: where views differ a blob is fetched twice, and where a machine
-// lies a digest tells.
+// Each blob has a tracker on a node that all nodes compute independently. A node that needs a blob
+// queries the tracker. The result names the nodes that have the blob, or the node that is fetching
+// it and can forward what it has received so far, or tells the caller to fetch it from the
+// registry. Results are advisory: if nodes disagree about membership, a blob is fetched twice, and
+// if a node serves wrong data, the digest check catches it.
 package pull
 
 import (
@@ -16,71 +15,70 @@ import (
 	"time"
 )
 
-// A State is how a machine stands to a blob.
+// State is the state of a blob on a node.
 type State int
 
-// The states that a machine tells a tracker of.
+// The states that a node reports to a tracker.
 const (
 	Wanted   State = iota + 1
-	Fetching       // from the registry, as the tracker has said
+	Fetching       // from the registry, under a grant from the tracker
 	Held
-	GivenUp // it was to be fetched
+	GivenUp // the node abandoned its fetch
 )
 
-// A Question is what a tracker is asked and told.
+// FindRequest reports a node's state to a tracker and asks where to get a blob.
 type Question struct {
 	Digest string
 	State  State
-	Failed []string // machines that did not give it
+	Failed []string // nodes that failed to serve the blob
 }
 
-// An Answer tells where to get a blob. One field is set, or none: nothing is known
+// FindResult says where to get a blob. At most one field is set; none means that nothing is known
 // yet.
 type Answer struct {
-	Fetch    bool     // the asker is to fetch it from the registry
-	Holders  []string // machines that have it
-	Fetching string   // the machine that is fetching it
+	Fetch    bool     // the caller should fetch it from the registry
+	Holders  []string // nodes that have it
+	Fetching string   // node that is fetching it
 }
 
 const (
-	// grantFor is for how long a machine is believed to fetch a blob without
-	// saying so again.
-	grantFor = 6 * time.Second
-	// forgetAfter is how long a tracker remembers a blob that nobody asks for.
-	forgetAfter = 30 * time.Minute
-	// maxBlobs bounds what a tracker remembers, and maxHolders what it tells.
+	// grantTTL is how long a node's grant to fetch a blob lasts without renewal.
+	grantTTL = 6 * time.Second
+	// entryTTL is how long a tracker remembers a blob that is not queried.
+	entryTTL = 30 * time.Minute
+	// maxBlobs limits the blobs that a tracker remembers, and maxHolders the holders per blob.
 	maxBlobs   = 20_000
 	maxHolders = 16
 )
 
-// A Tracker keeps account of blobs. Its zero value is not ready: see NewTracker.
+// Tracker records which nodes have or are fetching each blob. Use NewTracker to create one.
 type Tracker struct {
 	alive func(node string) bool
 
 	mu    sync.Mutex
-	blobs map[string]*account
+	blobs map[string]*blobEntry
 }
 
-// An account is what a tracker knows of one blob.
-type account struct {
-	fetching string
-	until    time.Time
-	holders  []string // the latest last
-	touched  time.Time
+// blobEntry is a tracker's state for one blob.
+type blobEntry struct {
+	fetching    string
+	grantExpiry time.Time
+	holders     []string // most recent last
+	lastUsed    time.Time
 }
 
-// NewTracker returns a tracker that trusts only machines that are alive.
+// NewTracker returns a tracker that ignores nodes for which alive returns false.
 func NewTracker(alive func(node string) bool) *Tracker {
-	return &Tracker{alive: alive, blobs: map[string]*account{}}
+	return &Tracker{alive: alive, blobs: map[string]*blobEntry{}}
 }
 
-// Ask answers a machine, and takes note of what it says.
+// Ask records the state that node reports and returns where it should get the blob.
 func (d *Tracker) Ask(node string, q Question) Answer {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	a := d.account(q.Digest, now)
-	if a.fetching != "" && (now.After(a.until) || !d.alive(a.fetching)) {
+	a := d.entry(q.Digest, now)
+	if a.fetching != "" && (now.After(a.grantExpiry) || !d.alive(a.fetching)) {
 		a.fetching = ""
 	}
 	switch q.State {
@@ -100,12 +98,12 @@ func (d *Tracker) Ask(node string, q Question) Answer {
 		return Answer{}
 	case Fetching, Wanted:
 	}
-	return a.answer(node, q, now, d.alive)
+	return a.find(node, q, now, d.alive)
 }
 
-func (a *account) answer(node string, q Question, now time.Time, alive func(string) bool) Answer {
+func (a *blobEntry) find(node string, q Question, now time.Time, alive func(string) bool) Answer {
 	if a.fetching == node {
-		a.until = now.Add(grantFor)
+		a.grantExpiry = now.Add(grantTTL)
 		return Answer{Fetch: true}
 	}
 	var holders []string
@@ -120,32 +118,32 @@ func (a *account) answer(node string, q Question, now time.Time, alive func(stri
 	if a.fetching != "" && !slices.Contains(q.Failed, a.fetching) {
 		return Answer{Fetching: a.fetching}
 	}
-	a.fetching, a.until = node, now.Add(grantFor)
+	a.fetching, a.grantExpiry = node, now.Add(grantTTL)
 	return Answer{Fetch: true}
 }
 
-func (a *account) drop(node string) {
+func (a *blobEntry) drop(node string) {
 	a.holders = slices.DeleteFunc(a.holders, func(h string) bool { return h == node })
 }
 
-// account finds what is known of a blob. The caller holds mu.
-func (d *Tracker) account(digest string, now time.Time) *account {
+// entry returns the entry for a blob, creating it if necessary. The caller must hold mu.
+func (d *Tracker) entry(digest string, now time.Time) *blobEntry {
 	a := d.blobs[digest]
 	if a == nil {
 		if len(d.blobs) >= maxBlobs {
-			d.forget(now)
+			d.evict(now)
 		}
-		a = &account{}
+		a = &blobEntry{}
 		d.blobs[digest] = a
 	}
-	a.touched = now
+	a.lastUsed = now
 	return a
 }
 
-// forget makes room: for what nobody asks for any more, and else for anything.
-func (d *Tracker) forget(now time.Time) {
+// evict makes room for an entry. It deletes expired entries first, then arbitrary ones.
+func (d *Tracker) evict(now time.Time) {
 	for digest, a := range d.blobs {
-		if now.Sub(a.touched) > forgetAfter {
+		if now.Sub(a.lastUsed) > entryTTL {
 			delete(d.blobs, digest)
 		}
 	}
@@ -157,25 +155,25 @@ func (d *Tracker) forget(now time.Time) {
 	}
 }
 
-// At tells which of these machines has a blob's tracker: the one that weighs most for
-// this digest (highest random weight, Thaler and Ravishankar, 1998), so that few
-// trackers move when a machine comes or goes.
+// TrackerNode returns the node that runs the tracker for a blob. It uses rendezvous hashing
+// (highest random weight; Thaler and Ravishankar, 1998), so that few trackers move when a node
+// joins or leaves.
 func At(nodes []string, digest string) string {
-	best, most := "", uint64(0)
+	best, bestWeight := "", uint64(0)
 	for _, n := range nodes {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(n))
 		_, _ = h.Write([]byte{0})
 		_, _ = h.Write([]byte(digest))
-		if w := mix(h.Sum64()); best == "" || w > most || w == most && n < best {
-			best, most = n, w
+		if w := mix(h.Sum64()); best == "" || w > bestWeight || w == bestWeight && n < best {
+			best, bestWeight = n, w
 		}
 	}
 	return best
 }
 
-// mix spreads a hash whose last bytes were almost the same over all bits: the
-// finisher of MurmurHash3 (Appleby, public domain).
+// mix spreads small differences in a hash over all its bits. It is the finalizer of MurmurHash3
+// (Appleby, public domain).
 func mix(h uint64) uint64 {
 	h ^= h >> 33
 	h *= 0xff51afd7ed558ccd

@@ -17,10 +17,10 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// Held lists the images of this machine.
+// Held returns the images on this node.
 func (i *Images) Held(ctx context.Context) ([]image.Image, error) { return i.store.List(ctx) }
 
-// Forget takes all names of an image away.
+// Forget removes all references to an image.
 func (i *Images) Forget(ctx context.Context, img image.Image) error {
 	var errs []error
 	for _, ref := range img.References {
@@ -35,7 +35,7 @@ func (i *Images) Forget(ctx context.Context, img image.Image) error {
 // Keeps reports whether garbage collection must leave an image on this node: a workload uses it with
 // imagePullPolicy Never, or this is one of the two copies of a pushed image.
 func (i *Images) Keeps(ctx context.Context, digest string) bool {
-	if i.unpulled(ctx, digest) {
+	if i.hasPullNeverUser(ctx, digest) {
 		return true
 	}
 	inv, err := imagecopies.Read(i.cfg.Replica.Store())
@@ -44,29 +44,30 @@ func (i *Images) Keeps(ctx context.Context, digest string) bool {
 	}
 	img, pushed := inv.Image(digest)
 	return pushed && !inv.Surplus(img, i.cfg.Name, func(node string) bool {
-		return i.cfg.Peers.IsAlive(node) && i.whole(ctx, node, digest)
+		return i.cfg.Peers.IsAlive(node) && i.peerHasImage(ctx, node, digest)
 	})
 }
 
 // Copy stores a complete copy of a pushed image, which it reads from sources or other nodes.
 func (i *Images) Copy(ctx context.Context, spec object.ImageSpec, sources []string) error {
 	desc := image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType, Size: spec.Size}
-	if err := i.store.Copy(ctx, spec.Reference, desc, spec.Manifests, pieces{pull.NewSource(peerBlobs{i}, nil, sources)}); err != nil {
+	if err := i.store.Copy(ctx, spec.Reference, desc, spec.Manifests, sourceFetcher{pull.NewSource(peerBlobs{i}, nil, sources)}); err != nil {
 		return err
 	}
 	i.Touched()
 	return nil
 }
 
-// unpulled tells whether a workload names an image with imagePullPolicy Never, so that its next Pod here
-// could not start without it. Only voters know the workloads; other nodes know their own Pods.
-func (i *Images) unpulled(ctx context.Context, digest string) bool {
+// hasPullNeverUser reports whether a workload uses an image with imagePullPolicy Never, so that its
+// next Pod on this node could not start without it. Only voters have the workloads; other nodes see
+// only their own Pods.
+func (i *Images) hasPullNeverUser(ctx context.Context, digest string) bool {
 	held, err := i.store.List(ctx)
 	if err != nil {
-		return true // it may be
+		return true // assume that it is needed
 	}
-	at := slices.IndexFunc(held, func(img image.Image) bool { return img.Digest == digest })
-	if at < 0 {
+	idx := slices.IndexFunc(held, func(img image.Image) bool { return img.Digest == digest })
+	if idx < 0 {
 		return false
 	}
 	for _, kind := range object.Kinds() {
@@ -83,7 +84,7 @@ func (i *Images) unpulled(ctx context.Context, digest string) bool {
 			}
 			spec := kind.PodTemplate(obj).Spec
 			for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-				if c.ImagePullPolicy == corev1.PullNever && slices.Contains(held[at].References, podspec.FamiliarImage(c.Image)) {
+				if c.ImagePullPolicy == corev1.PullNever && slices.Contains(held[idx].References, podspec.FamiliarImage(c.Image)) {
 					return true
 				}
 			}
@@ -92,13 +93,13 @@ func (i *Images) unpulled(ctx context.Context, digest string) bool {
 	return false
 }
 
-// wholeWait bounds how long another machine may take to show that it has an image.
-const wholeWait = 5 * time.Second
+// peerCheckTimeout limits the time to confirm that another node has an image.
+const peerCheckTimeout = 5 * time.Second
 
-// whole tells whether another machine has all of an image that is here. What is known
-// of it may be from before its disk was replaced.
-func (i *Images) whole(ctx context.Context, name, digest string) bool {
-	ctx, cancel := context.WithTimeout(ctx, wholeWait)
+// peerHasImage reports whether another node has every blob of a local image. It asks the node
+// directly, because the node's status may predate a disk replacement.
+func (i *Images) peerHasImage(ctx context.Context, name, digest string) bool {
+	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
 	defer cancel()
 	parts, err := i.store.Parts(ctx, digest)
 	if err != nil {
@@ -138,29 +139,30 @@ func (i *Images) Holds(ctx context.Context) ([]*skeinv1.HeldImage, error) {
 	return out, nil
 }
 
-// Having lists those that have hinted at a blob.
+// NodesWithBlob returns the nodes whose advertised filter matches a blob.
 func (i *Images) Having(digest string) []string { return peerBlobs{i}.Hinted(digest) }
 
-// ReadFrom reads a blob of another machine.
+// ReadFrom reads a blob from another node.
 func (i *Images) ReadFrom(ctx context.Context, node, digest string) (io.ReadCloser, error) {
 	return peerBlobs{i}.Read(ctx, node, digest, 0)
 }
 
-// Entry is an image as others are told of it.
+// Entry converts an image to its wire representation.
 func Entry(img image.Image) *skeinv1.ImageEntry {
 	return &skeinv1.ImageEntry{References: img.References, Digest: img.Digest, Size: img.Size, UsedUnix: img.Used.Unix()}
 }
 
-// A Push takes an archive in.
+// Push is an image archive upload in progress.
 type Push struct{ *image.Push }
 
-// Finish names what came, the one image that ref means if ref is not empty.
+// Finish tags the received images. If ref is not empty, only the image with that reference is
+// tagged.
 func (p Push) Finish(ref string) ([]object.ImageSpec, error) {
 	list, err := p.Push.Finish(ref)
-	return specsOf(list), err
+	return toSpecs(list), err
 }
 
-// BeginPush begins to take an archive in.
+// BeginPush starts an archive upload.
 func (i *Images) BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (Push, error) {
 	list := make([]image.Entry, 0, len(entries))
 	for _, e := range entries {
@@ -175,19 +177,19 @@ func (i *Images) BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (P
 	return Push{p}, nil
 }
 
-func specsOf(list []image.Imported) []object.ImageSpec {
+func toSpecs(list []image.Imported) []object.ImageSpec {
 	var out []object.ImageSpec
 	for _, img := range list {
 		out = append(out, object.ImageSpec{
-			Reference: img.Reference, Digest: img.Digest, MediaType: img.MediaType, Size: img.Size, Layers: layersOf(img.Parts),
+			Reference: img.Reference, Digest: img.Digest, MediaType: img.MediaType, Size: img.Size, Layers: toLayers(img.Parts),
 			Manifests: img.Manifests,
 		})
 	}
 	return out
 }
 
-// layersOf are what an image is made of, as the cluster is told.
-func layersOf(parts []image.Descriptor) []object.ImageLayer {
+// toLayers converts blob descriptors to the layers of an Image object, up to object.MaxLayers.
+func toLayers(parts []image.Descriptor) []object.ImageLayer {
 	var out []object.ImageLayer
 	for _, p := range parts[:min(len(parts), object.MaxLayers)] {
 		out = append(out, object.ImageLayer{Digest: p.Digest, Size: p.Size})
