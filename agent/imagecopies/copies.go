@@ -30,8 +30,8 @@ type Node struct {
 	zone     string
 	arch     string
 	cordoned bool
-	diskBad  bool            // its disk is full, read-only or failing
-	has      map[string]bool // references and digests in its status
+	diskBad  bool            // disk is full, read-only or failing
+	has      map[string]bool // set of references and digests in its status
 }
 
 // Holds reports whether the node has a complete copy of an image.
@@ -71,7 +71,7 @@ func Pushed(store *state.Store) ([]object.ImageSpec, error) {
 	return out, nil
 }
 
-// Read returns the inventory of a store that has Images and Nodes.
+// Read builds the inventory from the Images and Nodes in store.
 func Read(store *state.Store) (*Inventory, error) {
 	images, err := Pushed(store)
 	if err != nil || len(images) == 0 {
@@ -83,13 +83,13 @@ func Read(store *state.Store) (*Inventory, error) {
 		if err != nil {
 			return nil, err
 		}
-		inv.Nodes = append(inv.Nodes, nodeOf(node))
+		inv.Nodes = append(inv.Nodes, newNode(node))
 	}
 	slices.SortFunc(inv.Nodes, func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
 	return inv, nil
 }
 
-func nodeOf(node *corev1.Node) *Node {
+func newNode(node *corev1.Node) *Node {
 	n := &Node{
 		Name: node.Name, Up: core.NodeStatus(node) == "Ready", zone: node.Labels[corev1.LabelTopologyZone],
 		arch: node.Status.NodeInfo.Architecture, cordoned: node.Spec.Unschedulable, has: map[string]bool{},
@@ -105,7 +105,7 @@ func nodeOf(node *corev1.Node) *Node {
 	return n
 }
 
-// Image returns the pushed image with a digest.
+// Image returns the pushed image with the given digest.
 func (inv *Inventory) Image(digest string) (object.ImageSpec, bool) {
 	i := slices.IndexFunc(inv.Images, func(img object.ImageSpec) bool { return img.Digest == digest })
 	if i < 0 {
@@ -128,7 +128,7 @@ func (inv *Inventory) Holders(img object.ImageSpec) (up, down []string) {
 	return up, down
 }
 
-// OnlyOn returns the images that a node holds and no other node that is up.
+// OnlyOn returns the images that node holds and that no other reachable node has.
 func (inv *Inventory) OnlyOn(node string) []object.ImageSpec {
 	var out []object.ImageSpec
 	for _, img := range inv.Images {
@@ -140,7 +140,7 @@ func (inv *Inventory) OnlyOn(node string) []object.ImageSpec {
 	return out
 }
 
-// References returns the references of images as text.
+// References returns the references of images as a comma-separated list.
 func References(images []object.ImageSpec) string {
 	var refs []string
 	for _, img := range images {
@@ -169,7 +169,7 @@ func (inv *Inventory) candidates(img object.ImageSpec, holders []string) []strin
 			nodes = append(nodes, n)
 		}
 	}
-	// Ties are broken by the repository, so that its versions share their layers on one node.
+	// Break ties by repository, so that all versions of an image share their layers on one node.
 	repository, _, _ := strings.Cut(img.Reference, "@")
 	repository = repository[:max(0, strings.LastIndexByte(repository, ':'))]
 	slices.SortFunc(nodes, func(a, b *Node) int {
@@ -208,9 +208,9 @@ func outranks(a, b, key string) bool {
 // Surplus reports whether node self may delete its copy of an image. confirm asks another node
 // whether it really has the image.
 //
-// A holder relies only on holders that outrank it. The two highest therefore keep their copies, even
-// if all holders decide at once and from stale state. So does the highest holder in another zone,
-// if those two share a zone.
+// A holder relies only on holders that outrank it. The two highest-ranked holders therefore keep
+// their copies, even if all holders decide at once and from stale state. If those two share a zone,
+// the highest-ranked holder in another zone keeps its copy too.
 func (inv *Inventory) Surplus(img object.ImageSpec, self string, confirm func(node string) bool) bool {
 	i := slices.IndexFunc(inv.Nodes, func(n *Node) bool { return n.Name == self })
 	if i < 0 {
@@ -238,5 +238,5 @@ func isUp(store *state.Store, name string) bool {
 		return false
 	}
 	node, err := object.Decode[corev1.Node](row)
-	return err == nil && nodeOf(node).Up
+	return err == nil && newNode(node).Up
 }

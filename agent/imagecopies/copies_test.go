@@ -99,7 +99,7 @@ func (c *cluster) put(obj object.Object) {
 	c.apply(op)
 }
 
-// node creates or changes a node.
+// node creates or updates a Node.
 func (c *cluster) node(name string, options ...option) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "u"}}
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
@@ -116,7 +116,7 @@ func (c *cluster) remove(name string) {
 	c.apply(object.Delete(state.Key{Kind: object.KindNode, Name: name}, object.AnyVersion))
 }
 
-// want checks the holders that are up, and the problem that Status reports, after 20 s.
+// want waits 20s, then checks the reachable holders and the problem that Status reports.
 func (c *cluster) want(holders, problem string) {
 	c.t.Helper()
 	time.Sleep(20 * time.Second)

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// settle is the delay between a change and the sync. It batches changes, and lets a push or a
-	// removal that is in progress finish first.
-	settle = 2 * time.Second
+	// settleDelay is the delay between a change and the sync. It batches changes, and lets a push
+	// or a removal that is in progress finish first.
+	settleDelay = 2 * time.Second
 	// A failed sync is retried after minBackoff, doubling up to maxBackoff.
 	minBackoff = 5 * time.Second
 	maxBackoff = 5 * time.Minute
@@ -28,11 +28,11 @@ const (
 	// per second. The next attempt resumes it.
 	minCopyTimeout = time.Minute
 	minCopyRate    = 1 << 20
-	// maxAttempts limits the nodes that one call of Replicate tries.
+	// maxAttempts limits the number of nodes that one call to Replicate tries.
 	maxAttempts = 3
-	// maxParallel limits the images that a sync copies at a time.
+	// maxParallel limits the number of images that a sync copies concurrently.
 	maxParallel = 2
-	// gracePeriod is how long an image may have a single copy before that is a problem.
+	// gracePeriod is how long an image may have a single copy before Status reports a problem.
 	gracePeriod = 30 * time.Second
 )
 
@@ -72,13 +72,13 @@ func NewReplicator(cfg Config) *Replicator {
 func (r *Replicator) Run(ctx context.Context) error {
 	watch := r.cfg.Store().Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindImage})
 	defer watch.Close()
-	defer r.observe(&Inventory{}) // the next term starts afresh
+	defer r.observe(&Inventory{}) // reset the state for the next leadership term
 	backoff := minBackoff
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(settle):
+		case <-time.After(settleDelay):
 		}
 		var retry <-chan time.Time
 		if r.sync(ctx) {
@@ -119,8 +119,8 @@ func (r *Replicator) sync(ctx context.Context) bool {
 	return !failed.Load()
 }
 
-// observe returns the images that have one reachable copy although another node could hold them,
-// and records since when that is so.
+// observe returns the images that have a single reachable copy although another node could hold
+// one, and records when each entered that state.
 func (r *Replicator) observe(inv *Inventory) []object.ImageSpec {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,23 +128,24 @@ func (r *Replicator) observe(inv *Inventory) []object.ImageSpec {
 	single := map[string]*singleCopy{}
 	for _, img := range inv.Images {
 		if up, _ := inv.Holders(img); len(up) == 1 && len(inv.candidates(img, up)) > 0 {
-			out, single[img.Digest] = append(out, img), r.stateOf(img.Digest)
+			out, single[img.Digest] = append(out, img), r.getOrCreateState(img.Digest)
 		}
 	}
 	r.single = single
 	return out
 }
 
-// stateOf returns the state of an image, and creates it if necessary. The caller holds r.mu.
-func (r *Replicator) stateOf(digest string) *singleCopy {
+// getOrCreateState returns the state of an image, creating it if necessary. The caller must hold
+// r.mu.
+func (r *Replicator) getOrCreateState(digest string) *singleCopy {
 	if r.single[digest] == nil {
 		r.single[digest] = &singleCopy{since: time.Now(), failures: map[string]int{}}
 	}
 	return r.single[digest]
 }
 
-// Replicate gives a pushed image a second copy if it has one only. source, if not empty, is a node
-// that has the image even if its status does not list it yet.
+// Replicate creates a second copy of a pushed image that has only one. source, if not empty, is a
+// node that has the image even if its status does not list it yet.
 func (r *Replicator) Replicate(ctx context.Context, digest, source string) error {
 	inv, err := Read(r.cfg.Store())
 	if err != nil {
@@ -159,13 +160,13 @@ func (r *Replicator) Replicate(ctx context.Context, digest, source string) error
 		holders = append(holders, source)
 	}
 	if len(holders) == 0 {
-		return errors.New("no node that is ready has the image")
+		return errors.New("no ready node has the image")
 	}
 	if len(holders) >= Desired {
 		return nil
 	}
 	r.mu.Lock()
-	single := r.stateOf(digest)
+	single := r.getOrCreateState(digest)
 	failures := maps.Clone(single.failures)
 	r.mu.Unlock()
 	targets := inv.candidates(img, holders)
