@@ -16,30 +16,30 @@ func validateRetention(p *schema.Problems, s *appsv1.StatefulSet) {
 	if policy == nil {
 		return
 	}
-	for _, one := range []struct {
-		path string
-		is   appsv1.PersistentVolumeClaimRetentionPolicyType
+	for _, field := range []struct {
+		path  string
+		value appsv1.PersistentVolumeClaimRetentionPolicyType
 	}{{"whenDeleted", policy.WhenDeleted}, {"whenScaled", policy.WhenScaled}} {
-		switch one.is {
+		switch field.value {
 		case "", appsv1.RetainPersistentVolumeClaimRetentionPolicyType, appsv1.DeletePersistentVolumeClaimRetentionPolicyType:
 		default:
-			p.Add("spec.persistentVolumeClaimRetentionPolicy."+one.path, "%q: want Retain or Delete", schema.Clip(string(one.is)))
+			p.Add("spec.persistentVolumeClaimRetentionPolicy."+field.path, "%q: must be Retain or Delete", schema.Clip(string(field.value)))
 		}
 	}
 }
 
-// DeletesClaims tells whether the claims of a StatefulSet go with it.
+// DeletesClaims reports whether a StatefulSet's claims are deleted with it.
 func DeletesClaims(s *appsv1.StatefulSet) bool {
 	policy := s.Spec.PersistentVolumeClaimRetentionPolicy
 	return policy != nil && policy.WhenDeleted == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
 }
 
-// OrdinalOfClaim returns the ordinal of the Pod that a claim is made for; ok is false of one that the
-// StatefulSet does not make.
+// OrdinalOfClaim returns the ordinal of the Pod that a claim belongs to. ok is false if the name
+// does not match one of the StatefulSet's claim templates.
 func OrdinalOfClaim(s *appsv1.StatefulSet, claim string) (ordinal int, ok bool) {
 	for i := range s.Spec.VolumeClaimTemplates {
-		text, ours := strings.CutPrefix(claim, ClaimName(s.Spec.VolumeClaimTemplates[i].Name, s.Name)+"-")
-		if n, err := strconv.Atoi(text); ours && err == nil && n >= 0 && strconv.Itoa(n) == text {
+		text, matched := strings.CutPrefix(claim, ClaimName(s.Spec.VolumeClaimTemplates[i].Name, s.Name)+"-")
+		if n, err := strconv.Atoi(text); matched && err == nil && n >= 0 && strconv.Itoa(n) == text {
 			return n, true
 		}
 	}

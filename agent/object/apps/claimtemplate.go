@@ -18,17 +18,17 @@ var claimTemplateRules = slices.Concat(
 	schema.Within("spec.volumeClaimTemplates", []schema.Rule{
 		schema.Accept("apiVersion", "kind", "metadata.name", "metadata.labels", "metadata.annotations"),
 		schema.ClusterSets("metadata.creationTimestamp", "metadata.namespace", "status"),
-		schema.Refuse("a template takes a name, labels and annotations", "metadata.generateName", "metadata.selfLink",
+		schema.Refuse("a claim template supports only name, labels and annotations", "metadata.generateName", "metadata.selfLink",
 			"metadata.uid", "metadata.resourceVersion", "metadata.generation", "metadata.deletionTimestamp", "metadata.deletionGracePeriodSeconds",
 			"metadata.ownerReferences", "metadata.finalizers", "metadata.managedFields"),
 	}),
 )
 
-// ClaimName is what the claim of a Pod of a StatefulSet is called.
+// ClaimName returns the name of the claim that a template yields for a StatefulSet Pod.
 func ClaimName(template, pod string) string { return template + "-" + pod }
 
-// WithClaims returns what a Pod of a StatefulSet is made of: the template, with a volume for each
-// claim that the Pod gets. A volume of the template of that name gives way to it.
+// WithClaims returns the spec of a StatefulSet Pod: the template plus one volume per claim
+// template. A claim replaces a template volume with the same name.
 func WithClaims(s *appsv1.StatefulSet, template *corev1.PodSpec, pod string) *corev1.PodSpec {
 	claims := s.Spec.VolumeClaimTemplates
 	if len(claims) == 0 {
@@ -56,53 +56,53 @@ func claimTemplate(s *appsv1.StatefulSet, name string) *corev1.PersistentVolumeC
 func validateClaimTemplates(p *schema.Problems, s *appsv1.StatefulSet) {
 	seen := map[string]bool{}
 	for i := range s.Spec.VolumeClaimTemplates {
-		c, at := &s.Spec.VolumeClaimTemplates[i], schema.Indexed("spec.volumeClaimTemplates", i)
-		p.Each(at+".metadata.name", c.Name, validation.IsDNS1123Label(c.Name))
+		c, path := &s.Spec.VolumeClaimTemplates[i], schema.Indexed("spec.volumeClaimTemplates", i)
+		p.Each(path+".metadata.name", c.Name, validation.IsDNS1123Label(c.Name))
 		if seen[c.Name] {
-			p.Add(at+".metadata.name", "%q is there twice", schema.Clip(c.Name))
+			p.Add(path+".metadata.name", "duplicate name %q", schema.Clip(c.Name))
 		}
 		seen[c.Name] = true
-		p.Labels(c.Labels, at+".metadata.labels")
+		p.Labels(c.Labels, path+".metadata.labels")
 		for _, key := range storage.VolumeSettings {
-			if value, given := c.Annotations[key]; given {
+			if value, ok := c.Annotations[key]; ok {
 				if err := storage.CheckVolumeSetting(key, value); err != nil {
-					p.Add(schema.Keyed(at+".metadata.annotations", key), "%q: %v", schema.Clip(value), err)
+					p.Add(schema.Keyed(path+".metadata.annotations", key), "%q: %v", schema.Clip(value), err)
 				}
 			}
 		}
 		for _, key := range backup.Settings {
-			if value, given := c.Annotations[key]; given {
+			if value, ok := c.Annotations[key]; ok {
 				if err := backup.Check(key, value); err != nil {
-					p.Add(schema.Keyed(at+".metadata.annotations", key), "%q: %v", schema.Clip(value), err)
+					p.Add(schema.Keyed(path+".metadata.annotations", key), "%q: %v", schema.Clip(value), err)
 				}
 			}
 		}
-		podspec.ValidateClaimSpec(p, &c.Spec, at+".spec")
+		podspec.ValidateClaimSpec(p, &c.Spec, path+".spec")
 	}
 }
 
-// immutableClaimTemplates lets a template ask for more storage, and for nothing else: the claims
-// that are there grow with it.
+// immutableClaimTemplates allows only one change to a claim template: a larger storage request,
+// which expands the existing claims.
 func immutableClaimTemplates(next, old *appsv1.StatefulSet, p *schema.Problems) {
-	const hint = "delete the StatefulSet, whose claims and data stay, and apply it again"
+	const hint = "delete the StatefulSet and apply it again; its claims and data are kept"
 	if len(next.Spec.VolumeClaimTemplates) != len(old.Spec.VolumeClaimTemplates) {
-		p.Hint("spec.volumeClaimTemplates", hint, "none can be added or removed")
+		p.Hint("spec.volumeClaimTemplates", hint, "templates cannot be added or removed")
 		return
 	}
 	for i := range next.Spec.VolumeClaimTemplates {
-		is, at := next.Spec.VolumeClaimTemplates[i].DeepCopy(), schema.Indexed("spec.volumeClaimTemplates", i)
-		was := claimTemplate(old, is.Name)
-		if was == nil {
-			p.Hint(at+".metadata.name", hint, "cannot be changed")
+		nextClaim, path := next.Spec.VolumeClaimTemplates[i].DeepCopy(), schema.Indexed("spec.volumeClaimTemplates", i)
+		oldClaim := claimTemplate(old, nextClaim.Name)
+		if oldClaim == nil {
+			p.Hint(path+".metadata.name", hint, "cannot be changed")
 			continue
 		}
-		size, had := is.Spec.Resources.Requests[corev1.ResourceStorage], was.Spec.Resources.Requests[corev1.ResourceStorage]
-		if size.Cmp(had) < 0 {
-			p.Hint(at+".spec.resources.requests.storage", "a claim can only grow", "%s is less than %s", size.String(), had.String())
+		size, oldSize := nextClaim.Spec.Resources.Requests[corev1.ResourceStorage], oldClaim.Spec.Resources.Requests[corev1.ResourceStorage]
+		if size.Cmp(oldSize) < 0 {
+			p.Hint(path+".spec.resources.requests.storage", "a claim can only grow", "%s is less than %s", size.String(), oldSize.String())
 		}
-		is.Spec.Resources = was.Spec.Resources
-		if !schema.SameJSON(is.Spec, was.Spec) {
-			p.Hint(at+".spec", hint, "cannot be changed, but for resources.requests.storage, which may grow")
+		nextClaim.Spec.Resources = oldClaim.Spec.Resources
+		if !schema.SameJSON(nextClaim.Spec, oldClaim.Spec) {
+			p.Hint(path+".spec", hint, "cannot be changed, except to increase resources.requests.storage")
 		}
 	}
 }

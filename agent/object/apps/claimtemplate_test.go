@@ -20,9 +20,9 @@ func TestABadScheduleOfAClaimTemplateIsRefused(t *testing.T) {
 		var found []string
 		p := &schema.Problems{}
 		validateClaimTemplates(p, s)
-		for _, one := range p.List {
-			if strings.Contains(one.Path, backup.AnnotationSchedule) {
-				found = append(found, one.Path+": "+one.Msg)
+		for _, problem := range p.List {
+			if strings.Contains(problem.Path, backup.AnnotationSchedule) {
+				found = append(found, problem.Path+": "+problem.Msg)
 			}
 		}
 		if (len(found) > 0) != bad {

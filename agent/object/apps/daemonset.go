@@ -14,7 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// formatBatch is the stored format that brought DaemonSets, ReplicaSets and ReplicationControllers.
+// formatBatch is the stored format that introduced DaemonSets, ReplicaSets and
+// ReplicationControllers.
 const formatBatch = kind.FormatReleased + 3
 
 // DaemonSetKind describes DaemonSets.
@@ -29,7 +30,7 @@ func DaemonSetKind() *kind.Kind {
 		Columns: daemonSetColumns, Default: defaultDaemonSet, Validate: validateDaemonSet,
 		Immutable: func(next, old *appsv1.DaemonSet, p *schema.Problems) {
 			if !schema.SameJSON(next.Spec.Selector, old.Spec.Selector) {
-				p.Hint("spec.selector", "delete the DaemonSet and apply it again, or give it another name", "cannot be changed")
+				p.Hint("spec.selector", "delete the DaemonSet and apply it again, or use a different name", "cannot be changed")
 			}
 		},
 		Spec:   func(d *appsv1.DaemonSet) any { return &d.Spec },
@@ -59,25 +60,25 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 		u.Type = appsv1.RollingUpdateDaemonSetStrategyType
 	}
 	if u.Type == appsv1.OnDeleteDaemonSetStrategyType {
-		u.RollingUpdate = nil // it has no effect, and an older leader refuses to change an object that has both
+		u.RollingUpdate = nil // unused, and older leaders reject updates to an object that sets both
 	}
 	if u.Type == appsv1.RollingUpdateDaemonSetStrategyType {
 		if u.RollingUpdate == nil {
 			u.RollingUpdate = &appsv1.RollingUpdateDaemonSet{}
 		}
 		schema.SetDefault(&u.RollingUpdate.MaxSurge, intstr.FromInt32(0))
-		one := int32(1)
+		maxUnavailable := int32(1)
 		if surge := u.RollingUpdate.MaxSurge; *surge != intstr.FromInt32(0) && *surge != intstr.FromString("0%") {
-			one = 0 // who lets new Pods start first need not say that no old one goes before
+			maxUnavailable = 0 // maxSurge implies maxUnavailable 0
 		}
-		schema.SetDefault(&u.RollingUpdate.MaxUnavailable, intstr.FromInt32(one))
+		schema.SetDefault(&u.RollingUpdate.MaxUnavailable, intstr.FromInt32(maxUnavailable))
 	}
 	podspec.Default(&d.Spec.Template.Spec)
 }
 
 func validateDaemonSet(p *schema.Problems, d *appsv1.DaemonSet) {
-	if len(d.Name) > longestSet {
-		p.Add("metadata.name", "has %d characters: a DaemonSet's may have %d", len(d.Name), longestSet)
+	if len(d.Name) > maxSetNameLen {
+		p.Add("metadata.name", "has %d characters; the limit for a DaemonSet is %d", len(d.Name), maxSetNameLen)
 	}
 	s := &d.Spec
 	p.Between("spec.minReadySeconds", int64(s.MinReadySeconds), 0, 1<<31-1)
@@ -86,31 +87,31 @@ func validateDaemonSet(p *schema.Problems, d *appsv1.DaemonSet) {
 	switch u := &s.UpdateStrategy; {
 	case u.Type == appsv1.RollingUpdateDaemonSetStrategyType:
 		surge, ok1 := p.IntOrPercent(path+".rollingUpdate.maxSurge", *u.RollingUpdate.MaxSurge, 100)
-		down, ok2 := p.IntOrPercent(path+".rollingUpdate.maxUnavailable", *u.RollingUpdate.MaxUnavailable, 100)
+		unavailable, ok2 := p.IntOrPercent(path+".rollingUpdate.maxUnavailable", *u.RollingUpdate.MaxUnavailable, 100)
 		switch {
 		case !ok1 || !ok2:
-		case surge == 0 && down == 0:
-			p.Add(path+".rollingUpdate.maxUnavailable", "may not be 0 while maxSurge is 0: nothing could be replaced")
-		case surge > 0 && down > 0:
-			p.Hint(path+".rollingUpdate.maxSurge", "leave maxUnavailable out", "has a new Pod start before the old one goes, and maxUnavailable after: want one of them")
+		case surge == 0 && unavailable == 0:
+			p.Add(path+".rollingUpdate.maxUnavailable", "cannot be 0 when maxSurge is 0, because no Pod could be replaced")
+		case surge > 0 && unavailable > 0:
+			p.Hint(path+".rollingUpdate.maxSurge", "remove maxUnavailable", "cannot be combined with maxUnavailable: a new Pod starts either before or after the old one stops")
 		}
 	case u.Type != appsv1.OnDeleteDaemonSetStrategyType:
-		p.Add(path+".type", "%q: want RollingUpdate or OnDelete", schema.Clip(string(u.Type)))
+		p.Add(path+".type", "%q: must be RollingUpdate or OnDelete", schema.Clip(string(u.Type)))
 	}
 	validateSelector(p, s.Selector, s.Template.Labels)
-	validateAlways(p, "DaemonSet", &s.Template.Spec)
+	validateLongRunning(p, "DaemonSet", &s.Template.Spec)
 	if s.Template.Spec.NodeName != "" {
-		p.Hint("spec.template.spec.nodeName", "choose nodes by nodeSelector: {kubernetes.io/hostname: "+schema.Clip(s.Template.Spec.NodeName)+"}", "a DaemonSet has a Pod on each node that it may use")
+		p.Hint("spec.template.spec.nodeName", "select nodes with nodeSelector: {kubernetes.io/hostname: "+schema.Clip(s.Template.Spec.NodeName)+"}", "not allowed, because a DaemonSet runs a Pod on every eligible node")
 	}
 }
 
-// validateAlways refuses what only Pods can have that come to an end.
-func validateAlways(p *schema.Problems, of string, template *corev1.PodSpec) {
+// validateLongRunning rejects the fields that only apply to Pods that run to completion.
+func validateLongRunning(p *schema.Problems, kindName string, template *corev1.PodSpec) {
 	if policy := template.RestartPolicy; policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure {
-		p.Add("spec.template.spec.restartPolicy", "%q: Pods of a %s restart Always", policy, of)
+		p.Add("spec.template.spec.restartPolicy", "%q: must be Always in a %s", policy, kindName)
 	}
 	if template.ActiveDeadlineSeconds != nil {
-		p.Add("spec.template.spec.activeDeadlineSeconds", "Pods of a %s have no deadline", of)
+		p.Add("spec.template.spec.activeDeadlineSeconds", "not allowed in a %s", kindName)
 	}
 }
 
@@ -142,18 +143,18 @@ var daemonSetColumns = []kind.ColumnOf[appsv1.DaemonSet]{
 	}},
 }
 
-// DaemonSetText says in a line how far a DaemonSet is.
+// DaemonSetText returns a one-line summary of a DaemonSet's progress.
 func DaemonSetText(d *appsv1.DaemonSet) string {
 	s := &d.Status
 	text := fmt.Sprintf("%d of %d available", s.NumberAvailable, s.DesiredNumberScheduled)
 	if s.DesiredNumberScheduled == 0 {
-		text = "there is no node that it may use"
+		text = "no eligible nodes"
 	}
 	if updatesDaemons(d) && s.UpdatedNumberScheduled < s.DesiredNumberScheduled {
 		text += fmt.Sprintf(", %d of %d updated", s.UpdatedNumberScheduled, s.DesiredNumberScheduled)
 	}
 	if old := s.CurrentNumberScheduled - s.UpdatedNumberScheduled; !updatesDaemons(d) && old > 0 {
-		text += untilDeleted(old)
+		text += onDeleteSuffix(old)
 	}
 	if kept := daemonCondition(d, DaemonSetPodsKept); kept != "" {
 		text += "; " + kept
@@ -166,12 +167,13 @@ func DaemonSetText(d *appsv1.DaemonSet) string {
 	return text
 }
 
-// untilDeleted goes on from the counts of a workload whose strategy is OnDelete.
-func untilDeleted(old int32) string {
-	return fmt.Sprintf(", %d of an old revision and replaced only when deleted (OnDelete)", old)
+// onDeleteSuffix returns the text that follows the Pod counts of a workload with the OnDelete
+// strategy.
+func onDeleteSuffix(old int32) string {
+	return fmt.Sprintf(", %d outdated and replaced only when deleted (OnDelete)", old)
 }
 
-// updatesDaemons tells whether Pods get another template without a person's doing.
+// updatesDaemons reports whether a DaemonSet's Pods are updated automatically.
 func updatesDaemons(d *appsv1.DaemonSet) bool {
 	return d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType
 }
@@ -181,10 +183,10 @@ func daemonSetProgress(d *appsv1.DaemonSet, _ []*corev1.Pod) kind.Progress {
 	if s.ObservedGeneration < d.Generation {
 		return kind.Progress{}
 	}
-	there := s.NumberAvailable >= s.DesiredNumberScheduled
-	back := daemonCondition(d, DaemonSetProgressing)
+	available := s.NumberAvailable >= s.DesiredNumberScheduled
+	rollback := daemonCondition(d, DaemonSetProgressing)
 	return kind.Progress{
-		Summary: DaemonSetText(d), Failure: back, RolledBack: back != "",
-		Done: there && (back != "" || !updatesDaemons(d) || s.UpdatedNumberScheduled >= s.DesiredNumberScheduled),
+		Summary: DaemonSetText(d), Failure: rollback, RolledBack: rollback != "",
+		Done: available && (rollback != "" || !updatesDaemons(d) || s.UpdatedNumberScheduled >= s.DesiredNumberScheduled),
 	}
 }

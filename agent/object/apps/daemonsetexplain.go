@@ -14,30 +14,31 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// Conditions of a DaemonSet. Each is there only while it has something to say.
+// DaemonSet conditions. Each is present only while it applies.
 const (
-	// DaemonSetProgressing says that it runs an earlier revision than its template asks for, as
-	// that one failed. Its reason is [ReasonRolledBack].
+	// DaemonSetProgressing means that the desired revision failed and an earlier one is running.
+	// Its reason is [ReasonRolledBack].
 	DaemonSetProgressing appsv1.DaemonSetConditionType = "Progressing"
-	// DaemonSetNodesAway names the nodes that get their Pod, or its new version, when they are back.
+	// DaemonSetNodesAway lists the unavailable nodes whose Pods will be created or updated when
+	// they return.
 	DaemonSetNodesAway appsv1.DaemonSetConditionType = "NodesAway"
-	// DaemonSetHeld says what an update waits for that is no matter of time.
+	// DaemonSetHeld explains why an update is blocked by something that waiting will not resolve.
 	DaemonSetHeld appsv1.DaemonSetConditionType = "UpdateHeld"
-	// DaemonSetPodsKept names the nodes whose Pod is from before a taint that keeps new ones out.
+	// DaemonSetPodsKept lists the nodes whose Pod predates a taint that blocks new Pods.
 	DaemonSetPodsKept appsv1.DaemonSetConditionType = "PodsKept"
 )
 
-// The reasons of [DaemonSetPodsKept].
+// Reasons for [DaemonSetPodsKept].
 const (
 	ReasonKeptCurrent  = "Tainted"
-	ReasonKeptOutdated = "TaintedAndOutdated" // one of those Pods has missed an update
+	ReasonKeptOutdated = "TaintedAndOutdated" // at least one of the Pods missed an update
 )
 
-// daemonCondition returns what a condition of a DaemonSet says, "" if it is not so.
-func daemonCondition(d *appsv1.DaemonSet, of appsv1.DaemonSetConditionType) string {
+// daemonCondition returns the message of a DaemonSet condition, or "" if it is absent or stale.
+func daemonCondition(d *appsv1.DaemonSet, condType appsv1.DaemonSetConditionType) string {
 	for i := range d.Status.Conditions {
 		c := &d.Status.Conditions[i]
-		if c.Type == of && d.Status.ObservedGeneration >= d.Generation {
+		if c.Type == condType && d.Status.ObservedGeneration >= d.Generation {
 			return kind.OneLine(c.Message)
 		}
 	}
@@ -51,28 +52,28 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 	if s.NumberReady < s.DesiredNumberScheduled {
 		text = append(text, fmt.Sprintf("%d of %d Pods ready", s.NumberReady, s.DesiredNumberScheduled))
 	}
-	for _, of := range []appsv1.DaemonSetConditionType{DaemonSetProgressing, DaemonSetHeld} {
-		if said := daemonCondition(d, of); said != "" {
-			text = append(text, said)
+	for _, condType := range []appsv1.DaemonSetConditionType{DaemonSetProgressing, DaemonSetHeld} {
+		if msg := daemonCondition(d, condType); msg != "" {
+			text = append(text, msg)
 		}
 	}
 	if kept := daemonCondition(d, DaemonSetPodsKept); kept != "" {
 		out.Wanted += int(s.NumberMisscheduled)
 		if slices.ContainsFunc(s.Conditions, func(c appsv1.DaemonSetCondition) bool { return c.Reason == ReasonKeptOutdated }) {
-			text = append(text, "not all Pods are of the current revision; "+kept)
+			text = append(text, "some Pods are outdated; "+kept)
 		}
 	}
 	if s.NumberReady < s.DesiredNumberScheduled {
 		if worst := core.WorstPod(pods()); worst != nil {
 			text = append(text, worst.Name+": "+core.WhyNotReady(worst))
 		}
-	} else if len(text) == 0 && s.UpdatedNumberScheduled < s.DesiredNumberScheduled { // with maxSurge, old Pods serve beside a new one
+	} else if len(text) == 0 && s.UpdatedNumberScheduled < s.DesiredNumberScheduled { // with maxSurge, old Pods stay ready while a new one fails
 		if worst := core.WorstPod(pods()); worst != nil && core.ProblemOf(worst).Severity >= core.Unschedulable {
-			text = append(text, "its rollout does not get on; "+worst.Name+": "+core.WhyNotReady(worst))
+			text = append(text, "rollout is stuck; "+worst.Name+": "+core.WhyNotReady(worst))
 		}
 	}
 	if s.DesiredNumberScheduled+s.NumberMisscheduled == 0 && s.ObservedGeneration >= d.Generation && daemonCondition(d, DaemonSetNodesAway) == "" {
-		out.Notes = []string{fmt.Sprintf("daemonset %s/%s has no Pods, as there is no node that it may use: \"skein explain ds/%[2]s -n %[1]s\"", d.Namespace, d.Name)}
+		out.Notes = []string{fmt.Sprintf(`daemonset %s/%s has no Pods because no node is eligible: "skein explain ds/%[2]s -n %[1]s"`, d.Namespace, d.Name)}
 	}
 	if len(text) > 0 {
 		out.Problems = []string{fmt.Sprintf("daemonset %s/%s: %s", d.Namespace, d.Name, strings.Join(text, "; "))}
@@ -80,15 +81,15 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 	return out
 }
 
-// keptOff returns the taint that keeps the Pods of a DaemonSet off a node with the labels that they
-// ask for, nil if none does. Those that tell the state of a node are tolerated, or pass.
-func keptOff(d *appsv1.DaemonSet, n *corev1.Node) *corev1.Taint {
+// blockingTaint returns the taint that keeps a DaemonSet's Pods off a node that matches its node
+// selector, or nil. It ignores node condition taints, which are either tolerated or temporary.
+func blockingTaint(d *appsv1.DaemonSet, n *corev1.Node) *corev1.Taint {
 	spec := &d.Spec.Template.Spec
 	if a := spec.Affinity; a != nil && a.NodeAffinity != nil && a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil {
-		return nil // that may be what keeps them off
+		return nil // the affinity may be the real cause
 	}
 	for k, v := range spec.NodeSelector {
-		if have, ok := n.Labels[k]; !ok || have != v {
+		if value, ok := n.Labels[k]; !ok || value != v {
 			return nil
 		}
 	}
@@ -101,21 +102,21 @@ func keptOff(d *appsv1.DaemonSet, n *corev1.Node) *corev1.Taint {
 	return nil
 }
 
-// explainNoNodes tells of the labels that a DaemonSet without Pods asks for.
-func explainNoNodes(e *kind.Explanation, spec *corev1.PodSpec, from kind.Facts) {
+// explainNoNodes explains which required node labels leave a DaemonSet without Pods.
+func explainNoNodes(e *kind.Explanation, spec *corev1.PodSpec, facts kind.Facts) {
 	var labels []map[string]string
-	for _, n := range from.All("Node") {
+	for _, n := range facts.All("Node") {
 		labels = append(labels, n.GetLabels())
 	}
-	if asked := podspec.Misspelt(spec, slices.Values(labels)); len(asked) > 0 {
-		e.Add("nodes", e.Now, "Why it has no Pods: "+asked[0], asked[1:]...)
+	if hints := podspec.Misspelt(spec, slices.Values(labels)); len(hints) > 0 {
+		e.Add("nodes", e.Now, "Why it has no Pods: "+hints[0], hints[1:]...)
 	} else if len(spec.NodeSelector) > 0 {
 		e.Add("nodes", e.Now, "Why it has no Pods: no node has the labels "+metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: spec.NodeSelector}),
-			"\"skein label node/NAME KEY=VALUE\" gives them to one.")
+			`Label a node with "skein label node/NAME KEY=VALUE".`)
 	}
 }
 
-func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, from kind.Facts) {
+func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, facts kind.Facts) {
 	e.State = e.Object + " has " + DaemonSetText(d)
 	if d.Status.DesiredNumberScheduled == 0 {
 		e.State = e.Object + " has no Pods: " + DaemonSetText(d)
@@ -124,45 +125,45 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, from kind.Facts)
 	if d.Namespace != metav1.NamespaceDefault {
 		name += " -n " + d.Namespace
 	}
-	if back := daemonCondition(d, DaemonSetProgressing); back != "" {
-		e.Add("rollback", e.Now, "Why it does not run what its template asks for: "+back,
-			fmt.Sprintf("It stays so until another template is applied. \"skein restart %s\" tries this one again.", name))
+	if rollback := daemonCondition(d, DaemonSetProgressing); rollback != "" {
+		e.Add("rollback", e.Now, "Why it was rolled back: "+rollback,
+			fmt.Sprintf(`It stays rolled back until the template changes. Run "skein restart %s" to retry this template.`, name))
 	}
 	if held := daemonCondition(d, DaemonSetHeld); held != "" {
-		e.Add("rollout", e.Now, "Why the update does not get on: "+held,
-			fmt.Sprintf("\"skein rollout undo %s\" goes back to the last healthy version.", name))
+		e.Add("rollout", e.Now, "Why the update is stuck: "+held,
+			fmt.Sprintf(`Run "skein rollout undo %s" to return to the last healthy revision.`, name))
 	}
 	if away := daemonCondition(d, DaemonSetNodesAway); away != "" {
-		e.Add("away", e.Now, "Why not all nodes count: "+away)
+		e.Add("away", e.Now, "Why some nodes are not counted: "+away)
 	}
 	if d.Status.DesiredNumberScheduled == 0 {
-		explainNoNodes(e, &d.Spec.Template.Spec, from)
+		explainNoNodes(e, &d.Spec.Template.Spec, facts)
 	}
-	pods := from.Pods(d)
-	for _, obj := range from.All("Node") {
+	pods := facts.Pods(d)
+	for _, obj := range facts.All("Node") {
 		if n, ok := obj.(*corev1.Node); ok {
 			explainTaint(e, d, n, pods)
 		}
 	}
-	core.ExplainWorstPod(e, pods, from)
+	core.ExplainWorstPod(e, pods, facts)
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.Add("fine", e.Now, "No problems found.")
 	}
 }
 
-// explainTaint tells what a taint of a node means for a DaemonSet that does not tolerate it.
+// explainTaint explains the effect of a node taint that a DaemonSet does not tolerate.
 func explainTaint(e *kind.Explanation, d *appsv1.DaemonSet, n *corev1.Node, pods []*corev1.Pod) {
-	t := keptOff(d, n)
+	t := blockingTaint(d, n)
 	if t == nil {
 		return
 	}
-	there := slices.IndexFunc(pods, func(p *corev1.Pod) bool {
+	i := slices.IndexFunc(pods, func(p *corev1.Pod) bool {
 		return p.Spec.NodeName == n.Name && p.DeletionTimestamp == nil && !core.PodFinished(p)
 	})
-	if there < 0 || t.Effect != corev1.TaintEffectNoSchedule {
-		e.Add("taint", e.Now, fmt.Sprintf("Why it is not on %s: taint %s", n.Name, core.TaintText(t)), "A toleration in its template lets it run there.")
+	if i < 0 || t.Effect != corev1.TaintEffectNoSchedule {
+		e.Add("taint", e.Now, fmt.Sprintf("Why it is not on %s: taint %s", n.Name, core.TaintText(t)), "Add a toleration to the template to run it there.")
 		return
 	}
-	e.Add("taint", e.Now, fmt.Sprintf("Why pod/%s on %s gets no updates: taint %s", pods[there].Name, n.Name, core.TaintText(t)),
-		"It was there before the taint, and stays. Once it is deleted, no other takes its place.", "With a toleration in the template it is updated like the others.")
+	e.Add("taint", e.Now, fmt.Sprintf("Why pod/%s on %s is not updated: taint %s", pods[i].Name, n.Name, core.TaintText(t)),
+		"The Pod predates the taint and keeps running. If it is deleted, it will not be replaced.", "Add a toleration to the template to include it in updates.")
 }

@@ -17,20 +17,20 @@ func TestADaemonSetNamesTheTaintThatKeepsItOffANode(t *testing.T) {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}}
 	node.Spec.Taints = []corev1.Taint{{Key: "dedicated", Value: "x", Effect: corev1.TaintEffectNoSchedule}}
 	for name, tt := range map[string]struct {
-		spec corev1.PodSpec
-		told bool
+		spec     corev1.PodSpec
+		reported bool
 	}{
-		"not tolerated":  {corev1.PodSpec{}, true},
-		"another value":  {corev1.PodSpec{Tolerations: []corev1.Toleration{{Key: "dedicated", Value: "y"}}}, true},
-		"tolerated":      {corev1.PodSpec{Tolerations: []corev1.Toleration{{Key: "dedicated", Operator: corev1.TolerationOpExists}}}, false},
-		"not meant here": {corev1.PodSpec{NodeSelector: map[string]string{"disk": "ssd"}}, false},
+		"not tolerated":     {corev1.PodSpec{}, true},
+		"different value":   {corev1.PodSpec{Tolerations: []corev1.Toleration{{Key: "dedicated", Value: "y"}}}, true},
+		"tolerated":         {corev1.PodSpec{Tolerations: []corev1.Toleration{{Key: "dedicated", Operator: corev1.TolerationOpExists}}}, false},
+		"node not selected": {corev1.PodSpec{NodeSelector: map[string]string{"disk": "ssd"}}, false},
 	} {
 		d := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Name: "agent"}}
 		d.Spec.Template.Spec, d.Status.DesiredNumberScheduled = tt.spec, 2
 		e := &kind.Explanation{Object: "daemonset/agent", Now: time.Unix(100, 0)}
-		explainDaemonSet(e, d, known{nodes: []*corev1.Node{node}})
-		if text := explained(e); strings.Contains(text, "not on n3: taint dedicated=x:NoSchedule") != tt.told {
-			t.Errorf("%s: want the taint told: %v, got: %s", name, tt.told, text)
+		explainDaemonSet(e, d, fakeFacts{nodes: []*corev1.Node{node}})
+		if text := flatten(e); strings.Contains(text, "not on n3: taint dedicated=x:NoSchedule") != tt.reported {
+			t.Errorf("%s: want taint reported = %v, got: %s", name, tt.reported, text)
 		}
 	}
 }
@@ -41,37 +41,37 @@ func TestADaemonSetSaysThatItsPodOnATaintedNodeStays(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent-b"}, Spec: corev1.PodSpec{NodeName: "n2"}}
 	e := &kind.Explanation{}
 	explainTaint(e, &appsv1.DaemonSet{}, node, []*corev1.Pod{pod})
-	if text := explained(e); !strings.Contains(text, "Why pod/agent-b on n2 gets no updates: taint team=x:NoSchedule") {
-		t.Errorf("it says: %s", text)
+	if text := flatten(e); !strings.Contains(text, "Why pod/agent-b on n2 is not updated: taint team=x:NoSchedule") {
+		t.Errorf("got: %s", text)
 	}
 }
 
-// A patch of the type alone leaves the defaults of the other type behind.
+// Patching only the type leaves the previous type's defaults behind.
 func TestADaemonSetOnDeleteDropsItsRollingUpdate(t *testing.T) {
 	d, labels := &appsv1.DaemonSet{}, map[string]string{"app": "agent"}
 	d.Spec.Selector, d.Spec.Template.Labels = &metav1.LabelSelector{MatchLabels: labels}, labels
 	defaultDaemonSet(d)
 	d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
 	if defaultDaemonSet(d); d.Spec.UpdateStrategy.RollingUpdate != nil {
-		t.Errorf("it keeps %+v", d.Spec.UpdateStrategy.RollingUpdate)
+		t.Errorf("RollingUpdate = %+v, want nil", d.Spec.UpdateStrategy.RollingUpdate)
 	}
 	var p schema.Problems
 	if validateDaemonSet(&p, d); len(p.List) > 0 {
-		t.Errorf("refused: %+v", p.List)
+		t.Errorf("unexpected validation errors: %+v", p.List)
 	}
 }
 
 func TestAStatefulSetTellsOfThePodsThatItsStrategyLeaves(t *testing.T) {
 	two, three := int32(2), int32(3)
 	for want, strategy := range map[string]appsv1.StatefulSetUpdateStrategy{
-		"3 of 3 available, 2 of an old revision and replaced only when deleted (OnDelete)": {Type: appsv1.OnDeleteStatefulSetStrategyType},
-		"3 of 3 available, 2 of an old revision and held by the partition":                 {RollingUpdate: &appsv1.RollingUpdateStatefulSetStrategy{Partition: &two}},
-		"3 of 3 available, 1 of 3 updated":                                                 {},
+		"3 of 3 available, 2 outdated and replaced only when deleted (OnDelete)": {Type: appsv1.OnDeleteStatefulSetStrategyType},
+		"3 of 3 available, 2 outdated and held back by the partition":            {RollingUpdate: &appsv1.RollingUpdateStatefulSetStrategy{Partition: &two}},
+		"3 of 3 available, 1 of 3 updated":                                       {},
 	} {
 		s := &appsv1.StatefulSet{Status: appsv1.StatefulSetStatus{Replicas: 3, AvailableReplicas: 3, UpdatedReplicas: 1}}
 		s.Spec.Replicas, s.Spec.UpdateStrategy = &three, strategy
 		if got := StatefulSetText(s); got != want {
-			t.Errorf("%q, want %q", got, want)
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

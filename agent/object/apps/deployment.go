@@ -1,5 +1,5 @@
-// Package apps describes the kinds of Kubernetes' group apps, which make Pods, and what they
-// keep of their templates.
+// Package apps describes the workload kinds of the Kubernetes apps group and the Revisions that
+// record their templates.
 package apps
 
 import (
@@ -29,7 +29,7 @@ func DeploymentKind() *kind.Kind {
 		Columns: deploymentColumns, Default: defaultDeployment, Validate: validateDeployment,
 		Immutable: func(next, old *appsv1.Deployment, p *schema.Problems) {
 			if !schema.SameJSON(next.Spec.Selector, old.Spec.Selector) {
-				p.Hint("spec.selector", "delete the Deployment and apply it again, or give it another name", "cannot be changed")
+				p.Hint("spec.selector", "delete the Deployment and apply it again, or use a different name", "cannot be changed")
 			}
 		},
 		Spec:   func(d *appsv1.Deployment) any { return &d.Spec },
@@ -88,7 +88,7 @@ var deploymentColumns = []kind.ColumnOf[appsv1.Deployment]{
 	{Name: "SELECTOR", Wide: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(d.Spec.Selector)
 	}},
-	{Name: "STATUS", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return RolloutState(d) }}, // the last: kubectl has none
+	{Name: "STATUS", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return RolloutState(d) }}, // last, because kubectl has no such column
 }
 
 func validateDeployment(p *schema.Problems, d *appsv1.Deployment) {
@@ -98,19 +98,19 @@ func validateDeployment(p *schema.Problems, d *appsv1.Deployment) {
 	p.Between("spec.revisionHistoryLimit", int64(*s.RevisionHistoryLimit), 0, 1000)
 	p.Between("spec.progressDeadlineSeconds", int64(*s.ProgressDeadlineSeconds), 1, 1<<31-1)
 	if *s.ProgressDeadlineSeconds <= s.MinReadySeconds && s.MinReadySeconds > 0 {
-		p.Add("spec.progressDeadlineSeconds", "%d is not more than minReadySeconds, %d", *s.ProgressDeadlineSeconds, s.MinReadySeconds)
+		p.Add("spec.progressDeadlineSeconds", "%d must be greater than minReadySeconds (%d)", *s.ProgressDeadlineSeconds, s.MinReadySeconds)
 	}
 	validateStrategy(p, &s.Strategy)
 	validateSelector(p, s.Selector, s.Template.Labels)
 	if core.Exclusive(s.Template.Annotations) && *s.Replicas > 1 {
-		p.Hint("spec.replicas", "make a Deployment for each, or remove the annotation "+core.AnnotationExclusive,
-			"%d: an exclusive Pod runs once", *s.Replicas)
+		p.Hint("spec.replicas", "use one Deployment per Pod, or remove the annotation "+core.AnnotationExclusive,
+			"%d: an exclusive Pod can have only one replica", *s.Replicas)
 	}
 	if policy := s.Template.Spec.RestartPolicy; policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure {
-		p.Add("spec.template.spec.restartPolicy", "%q: Pods of a Deployment restart Always", policy)
+		p.Add("spec.template.spec.restartPolicy", "%q: must be Always in a Deployment", policy)
 	}
 	if s.Template.Spec.ActiveDeadlineSeconds != nil {
-		p.Add("spec.template.spec.activeDeadlineSeconds", "Pods of a Deployment have no deadline")
+		p.Add("spec.template.spec.activeDeadlineSeconds", "not allowed in a Deployment")
 	}
 }
 
@@ -119,35 +119,35 @@ func validateStrategy(p *schema.Problems, s *appsv1.DeploymentStrategy) {
 	switch s.Type {
 	case appsv1.RecreateDeploymentStrategyType:
 		if s.RollingUpdate != nil {
-			p.Add(path+".rollingUpdate", "belongs to the type RollingUpdate, this is Recreate")
+			p.Add(path+".rollingUpdate", "not allowed when the strategy type is Recreate")
 		}
 		return
 	case appsv1.RollingUpdateDeploymentStrategyType:
 	default:
-		p.Add(path+".type", "%q: want RollingUpdate or Recreate", schema.Clip(string(s.Type)))
+		p.Add(path+".type", "%q: must be RollingUpdate or Recreate", schema.Clip(string(s.Type)))
 		return
 	}
 	surge, ok1 := p.IntOrPercent(path+".rollingUpdate.maxSurge", *s.RollingUpdate.MaxSurge, 1000)
-	down, ok2 := p.IntOrPercent(path+".rollingUpdate.maxUnavailable", *s.RollingUpdate.MaxUnavailable, 100)
-	if ok1 && ok2 && surge == 0 && down == 0 {
-		p.Add(path+".rollingUpdate.maxUnavailable", "may not be 0 while maxSurge is 0: nothing could be replaced")
+	unavailable, ok2 := p.IntOrPercent(path+".rollingUpdate.maxUnavailable", *s.RollingUpdate.MaxUnavailable, 100)
+	if ok1 && ok2 && surge == 0 && unavailable == 0 {
+		p.Add(path+".rollingUpdate.maxUnavailable", "cannot be 0 when maxSurge is 0, because no Pod could be replaced")
 	}
 }
 
 func validateSelector(p *schema.Problems, sel *metav1.LabelSelector, template map[string]string) {
 	const path = "spec.selector"
 	if sel == nil || len(sel.MatchLabels)+len(sel.MatchExpressions) == 0 {
-		p.Hint(path, "write selector.matchLabels with the labels of the template", "is missing, or selects every Pod")
+		p.Hint(path, "set selector.matchLabels to the template's labels", "is required and cannot be empty")
 		return
 	}
 	before := len(p.List)
 	p.Labels(sel.MatchLabels, path+".matchLabels")
-	if _, given := sel.MatchLabels[core.LabelTemplateHash]; given {
-		p.Add(schema.Keyed(path+".matchLabels", core.LabelTemplateHash), "is set by the Deployment: remove it")
+	if _, ok := sel.MatchLabels[core.LabelTemplateHash]; ok {
+		p.Add(schema.Keyed(path+".matchLabels", core.LabelTemplateHash), "is set by the Deployment; remove it")
 	}
 	match, err := metav1.LabelSelectorAsSelector(sel)
 	if err != nil {
-		if len(sel.MatchExpressions) > 0 || len(p.List) == before { // else it is told already, of the label
+		if len(sel.MatchExpressions) > 0 || len(p.List) == before { // otherwise p.Labels already reported it
 			p.Add(path, "%s", schema.Terse(err.Error()))
 		}
 		return

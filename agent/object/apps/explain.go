@@ -18,74 +18,74 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// explainDeployment tells why a Deployment runs what it does, and how.
-func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, from kind.Facts) {
+// explainDeployment explains a Deployment's rollouts, scaling and Pod problems.
+func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Facts) {
 	e.Object = "deploy/" + d.Name
 	var revisions []*Revision
-	for _, obj := range from.Owned(d, "Revision") {
+	for _, obj := range facts.Owned(d, "Revision") {
 		if rev, ok := obj.(*Revision); ok {
 			revisions = append(revisions, rev)
 		}
 	}
-	pods := from.Pods(d)
+	pods := facts.Pods(d)
 	e.State = fmt.Sprintf("%s has %d of %d replicas ready", e.Object, d.Status.ReadyReplicas, kind.Deref(d.Spec.Replicas))
 	slices.SortFunc(revisions, func(a, b *Revision) int { return cmp.Compare(b.Spec.Number, a.Spec.Number) })
-	instead := kind.Noted[RollbackTarget](d, AnnotationRollbackTarget)
-	lacks := Lacks(d)
-	if lacks != "" {
-		instead = nil // that was of an older template
+	target := kind.Noted[RollbackTarget](d, AnnotationRollbackTarget)
+	missing := Lacks(d)
+	if missing != "" {
+		target = nil // the rollback applied to an older template
 	}
 	for _, rev := range revisions {
 		if rev.Status.Failure != nil {
-			failure(e, d, rev, revisions, instead)
+			explainFailure(e, d, rev, revisions, target)
 		}
 	}
-	if instead != nil && instead.By == ByUndo {
-		e.Add("undo", e.Now, fmt.Sprintf("Why %s runs, and not what the template asks for: somebody went back to it", numbered(instead.Revision, revisions)))
+	if target != nil && target.By == ByUndo {
+		e.Add("undo", e.Now, fmt.Sprintf("Why %s is running instead of the current template: a user rolled back to it", revisionLabel(target.Revision, revisions)))
 	}
-	if a, ok := from.Scaler(d).(*autoscalingv2.HorizontalPodAutoscaler); ok {
+	if a, ok := facts.Scaler(d).(*autoscalingv2.HorizontalPodAutoscaler); ok {
 		if all := autoscaling.Decisions(a); len(all) > 0 {
 			last := all[len(all)-1]
-			e.Add("scaled", last.At, fmt.Sprintf("Why the number of replicas is %d: hpa/%s sets it", kind.Deref(d.Spec.Replicas), a.Name),
-				e.When(last.At), fmt.Sprintf("from %d to %d: %s", last.From, last.To, last.Why))
+			e.Add("scaled", last.At, fmt.Sprintf("Why the replica count is %d: hpa/%s sets it", kind.Deref(d.Spec.Replicas), a.Name),
+				e.When(last.At), fmt.Sprintf("scaled from %d to %d: %s", last.From, last.To, last.Why))
 		}
 	}
-	progress(e, d)
-	movedPods(e, pods)
+	explainProgress(e, d)
+	explainMovedPods(e, pods)
 	e.Sort()
-	if lacks != "" {
+	if missing != "" {
 		e.Matters = append([]kind.Matter{{
-			About: "config", At: e.Now, Title: "Why it does not get on: " + lacks, Lines: []string{"It goes on by itself once nothing is missing."},
+			About: "config", At: e.Now, Title: "Why the rollout is stuck: " + missing, Lines: []string{"It continues automatically once the missing objects exist."},
 		}}, e.Matters...)
 	}
-	core.ExplainWorstPod(e, inItsOwnWay(e, d, pods), from)
+	core.ExplainWorstPod(e, explainSelfBlocking(e, d, pods), facts)
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining. \"skein explain pod/NAME\" tells why a Pod runs where it does.")
+		e.Add("fine", e.Now, `No problems found. Run "skein explain pod/NAME" to see why a Pod was placed on its node.`)
 	}
 }
 
-// progress tells what a rollout waits for, or that it is stuck.
-func progress(e *kind.Explanation, d *appsv1.Deployment) {
+// explainProgress explains why a rollout is waiting or stuck.
+func explainProgress(e *kind.Explanation, d *appsv1.Deployment) {
 	name := "deploy/" + d.Name
 	if d.Namespace != metav1.NamespaceDefault {
 		name += " -n " + d.Namespace
 	}
 	c := Progress(d)
-	at, said := c.LastTransitionTime.Time, kind.OneLine(c.Message)
+	at, msg := c.LastTransitionTime.Time, kind.OneLine(c.Message)
 	switch c.Reason {
-	case ReasonRolledBack, ReasonRollingBack, ReasonRevFailed: // told with the revision
+	case ReasonRolledBack, ReasonRollingBack, ReasonRevFailed: // covered by explainFailure
 	case ReasonCanary:
-		e.Add("progress", at, "Why it does not go on: "+said, fmt.Sprintf("\"skein rollout promote %s\" lets it, \"skein rollout abort %s\" goes back.", name, name))
+		e.Add("progress", at, "Why the rollout is waiting: "+msg, fmt.Sprintf(`Run "skein rollout promote %s" to continue or "skein rollout abort %s" to roll back.`, name, name))
 	case ReasonPaused:
-		e.Add("progress", at, "Why it does not go on: somebody has paused it", fmt.Sprintf("\"skein rollout resume %s\" lifts that.", name))
+		e.Add("progress", at, "Why the rollout is waiting: a user paused it", fmt.Sprintf(`Run "skein rollout resume %s" to continue.`, name))
 	default:
 		if c.Status == corev1.ConditionFalse && Lacks(d) == "" {
-			e.Add("progress", at, "Why it does not get on: "+said)
+			e.Add("progress", at, "Why the rollout is stuck: "+msg)
 		}
 	}
 }
 
-func numbered(name string, revisions []*Revision) string {
+func revisionLabel(name string, revisions []*Revision) string {
 	for _, r := range revisions {
 		if r.Name == name {
 			return fmt.Sprintf("revision %d", r.Spec.Number)
@@ -94,34 +94,34 @@ func numbered(name string, revisions []*Revision) string {
 	return "revision " + name
 }
 
-// failure tells why a revision was given up, by what is left of the Pod that failed.
-func failure(e *kind.Explanation, d *appsv1.Deployment, rev *Revision, all []*Revision, instead *RollbackTarget) {
+// explainFailure explains why a revision failed, using what was recorded about the failed Pod.
+func explainFailure(e *kind.Explanation, d *appsv1.Deployment, rev *Revision, all []*Revision, target *RollbackTarget) {
 	f := rev.Status.Failure
 	title := fmt.Sprintf("Why revision %d failed: %s", rev.Spec.Number, kind.OneLine(f.Message))
 	var lines []string
-	if instead != nil && instead.By == ByRollback && d.Name+"-"+instead.Wanted == rev.Name {
+	if target != nil && target.By == ByRollback && d.Name+"-"+target.Wanted == rev.Name {
 		title = fmt.Sprintf("Why revision %d was rolled back: %s", rev.Spec.Number, kind.OneLine(f.Message))
-		lines = append(lines, fmt.Sprintf("%s runs instead, until another template is applied. \"skein restart deploy/%s\" tries this one again.",
-			strings.ToUpper(numbered(instead.Revision, all)[:1])+numbered(instead.Revision, all)[1:], d.Name))
+		lines = append(lines, fmt.Sprintf(`%s runs instead until the template changes. Run "skein restart deploy/%s" to retry this template.`,
+			strings.ToUpper(revisionLabel(target.Revision, all)[:1])+revisionLabel(target.Revision, all)[1:], d.Name))
 	}
 	if f.Pod != "" {
 		where := ""
 		if f.Node != "" {
 			where = " on " + f.Node
 		}
-		lines = append(lines, fmt.Sprintf("It was judged by pod/%s%s, at %s.", f.Pod, where, e.When(f.Time.Time)))
+		lines = append(lines, fmt.Sprintf("The failure was detected in pod/%s%s at %s.", f.Pod, where, e.When(f.Time.Time)))
 	}
 	if len(f.Probe) > 0 {
-		lines = append(append(lines, "Its probe:"), kind.Quote("  ", f.Probe)...)
+		lines = append(append(lines, "Probe results:"), kind.Quote("  ", f.Probe)...)
 	}
 	if len(f.Output) > 0 {
-		lines = append(append(lines, "Its last output:"), kind.Quote("  ", f.Output)...)
+		lines = append(append(lines, "Last output:"), kind.Quote("  ", f.Output)...)
 	}
 	e.Add("rollback", f.Time.Time, title, lines...)
 }
 
-// movedPods tells of the nodes whose loss has made Pods anew.
-func movedPods(e *kind.Explanation, pods []*corev1.Pod) {
+// explainMovedPods lists the lost nodes whose Pods were replaced.
+func explainMovedPods(e *kind.Explanation, pods []*corev1.Pod) {
 	type loss struct {
 		*kind.ReplacedPod
 		pods []string
@@ -133,7 +133,7 @@ func movedPods(e *kind.Explanation, pods []*corev1.Pod) {
 			if lost[key] == nil {
 				lost[key] = &loss{ReplacedPod: i}
 			}
-			lost[key].pods = append(lost[key].pods, fmt.Sprintf("pod/%s on %s runs instead of pod/%s", p.Name, kind.OrNone(p.Spec.NodeName), i.Pod))
+			lost[key].pods = append(lost[key].pods, fmt.Sprintf("pod/%s on %s replaces pod/%s", p.Name, kind.OrNone(p.Spec.NodeName), i.Pod))
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(lost)) {
@@ -148,7 +148,8 @@ func movedPods(e *kind.Explanation, pods []*corev1.Pod) {
 	}
 }
 
-// WhyMade says that a Pod was made to roll the revision out, "" of one that was made later.
+// CreationReason returns why a Pod was created at the given time if that was part of the revision's
+// rollout, or "" if the Pod was created later.
 func (r *Revision) WhyMade(at time.Time) string {
 	if r.Spec.Number <= 1 || r.Status.Healthy != nil && at.After(r.Status.Healthy.Time) {
 		return ""

@@ -24,8 +24,8 @@ func deploymentProblem(d *appsv1.Deployment, want int32, pods func() []*corev1.P
 		return rolloutProblem(d, want, pods)
 	}
 	text := fmt.Sprintf("%d of %d Pods ready", d.Status.ReadyReplicas, want)
-	if lacks := Lacks(d); lacks != "" {
-		return text + "; " + lacks
+	if missing := Lacks(d); missing != "" {
+		return text + "; " + missing
 	}
 	if worst := core.WorstPod(pods()); worst != nil {
 		text += "; " + worst.Name + ": " + core.WhyNotReady(worst)
@@ -33,8 +33,8 @@ func deploymentProblem(d *appsv1.Deployment, want int32, pods func() []*corev1.P
 	return text
 }
 
-// rolloutProblem tells what is wrong with the rollout of a Deployment that has as many
-// ready Pods as it wants, "" if it is done or gets on.
+// rolloutProblem describes a rollout problem of a Deployment that has enough ready Pods. It returns
+// "" if the rollout is complete or progressing.
 func rolloutProblem(d *appsv1.Deployment, want int32, pods func() []*corev1.Pod) string {
 	switch RolloutState(d) {
 	case "Complete":
@@ -42,15 +42,15 @@ func rolloutProblem(d *appsv1.Deployment, want int32, pods func() []*corev1.Pod)
 	case "Stuck", "Failed", "RollingBack":
 		return RolloutText(d)
 	case "Updating":
-	default: // it is held or was given up: what runs is not what is asked for
+	default: // paused or rolled back: the desired revision may not be running
 		if d.Status.UpdatedReplicas < want {
 			return RolloutText(d)
 		}
 		return ""
 	}
 	worst := core.WorstPod(pods())
-	if worst == nil || core.ProblemOf(worst).Severity < core.Unschedulable { // it waits for its turn
+	if worst == nil || core.ProblemOf(worst).Severity < core.Unschedulable { // just waiting for its turn
 		return ""
 	}
-	return "its rollout does not get on; " + worst.Name + ": " + core.WhyNotReady(worst)
+	return "rollout is stuck; " + worst.Name + ": " + core.WhyNotReady(worst)
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// Conditions of ReplicaSets and ReplicationControllers. Each is there only while it has something
-// to say.
+// ReplicaSet and ReplicationController conditions. Each is present only while it applies.
 const (
-	// ReplicasOutdated says that Pods are of an earlier template, as none is replaced for that.
+	// ReplicasOutdated means that some Pods use an older template. A template change replaces no
+	// Pods.
 	ReplicasOutdated appsv1.ReplicaSetConditionType = "TemplateChanged"
-	// ReplicasClash names Pods that have the labels of its Pods, and are not its own.
+	// ReplicasClash lists Pods that match the selector but are not owned by the object.
 	ReplicasClash appsv1.ReplicaSetConditionType = "LabelsClash"
 )
 
-// Replicas is what ReplicaSets and ReplicationControllers have in common.
+// Replicas holds the fields that ReplicaSets and ReplicationControllers share.
 type Replicas struct {
 	Object   kind.Object
 	Kind     string // "replicaset"
@@ -32,7 +32,8 @@ type Replicas struct {
 	Status   appsv1.ReplicaSetStatus
 }
 
-// ReplicasOf reads a ReplicaSet or a ReplicationController. Of any other object it has nothing.
+// ReplicasOf converts a ReplicaSet or a ReplicationController. It returns the zero value for other
+// objects.
 func ReplicasOf(obj kind.Object) Replicas {
 	switch o := obj.(type) {
 	case *appsv1.ReplicaSet:
@@ -55,7 +56,7 @@ func ReplicasOf(obj kind.Object) Replicas {
 	return Replicas{}
 }
 
-// SetStatus writes the status into the object.
+// SetStatus sets the status of r and of the underlying object.
 func (r *Replicas) SetStatus(s appsv1.ReplicaSetStatus) {
 	r.Status = s
 	switch o := r.Object.(type) {
@@ -73,23 +74,23 @@ func (r *Replicas) SetStatus(s appsv1.ReplicaSetStatus) {
 	}
 }
 
-// says returns what a condition says, "" if it is not so.
-func (r *Replicas) says(of appsv1.ReplicaSetConditionType) string {
+// conditionMessage returns the message of a condition, or "" if it is absent or stale.
+func (r *Replicas) conditionMessage(condType appsv1.ReplicaSetConditionType) string {
 	for i := range r.Status.Conditions {
-		if c := &r.Status.Conditions[i]; c.Type == of && r.Status.ObservedGeneration >= r.Object.GetGeneration() {
+		if c := &r.Status.Conditions[i]; c.Type == condType && r.Status.ObservedGeneration >= r.Object.GetGeneration() {
 			return kind.OneLine(c.Message)
 		}
 	}
 	return ""
 }
 
-// text says in a line how far it is.
-func (r *Replicas) text() string {
+// summary returns a one-line progress summary.
+func (r *Replicas) summary() string {
 	text := fmt.Sprintf("%d of %d available", min(r.Wanted, r.Status.AvailableReplicas), r.Wanted)
-	if more := r.Status.Replicas - r.Wanted; more > 0 {
-		text += fmt.Sprintf(", %d to be removed", more)
+	if excess := r.Status.Replicas - r.Wanted; excess > 0 {
+		text += fmt.Sprintf(", %d to be removed", excess)
 	}
-	if old := r.says(ReplicasOutdated); old != "" {
+	if old := r.conditionMessage(ReplicasOutdated); old != "" {
 		text += "; " + old
 	}
 	return text
@@ -99,7 +100,7 @@ func replicasProgress(r Replicas) kind.Progress {
 	if r.Status.ObservedGeneration < r.Object.GetGeneration() {
 		return kind.Progress{}
 	}
-	return kind.Progress{Summary: r.text(), Done: r.Status.Replicas == r.Wanted && r.Status.AvailableReplicas >= r.Wanted}
+	return kind.Progress{Summary: r.summary(), Done: r.Status.Replicas == r.Wanted && r.Status.AvailableReplicas >= r.Wanted}
 }
 
 func replicasHealth(r Replicas, pods func() []*corev1.Pod) kind.Health {
@@ -115,18 +116,18 @@ func replicasHealth(r Replicas, pods func() []*corev1.Pod) kind.Health {
 	return out
 }
 
-func explainReplicas(e *kind.Explanation, r Replicas, from kind.Facts) {
-	e.State = e.Object + " has " + r.text()
-	if old := r.says(ReplicasOutdated); old != "" {
-		e.Add("template", e.Now, "Why not all Pods are as its template says: "+old,
-			"It makes new Pods of the template, and replaces none for it. Delete the old ones, or write a Deployment, which rolls a change out.")
+func explainReplicas(e *kind.Explanation, r Replicas, facts kind.Facts) {
+	e.State = e.Object + " has " + r.summary()
+	if old := r.conditionMessage(ReplicasOutdated); old != "" {
+		e.Add("template", e.Now, "Why some Pods do not match the template: "+old,
+			"A template change only affects new Pods. Delete the old Pods, or use a Deployment to roll out changes.")
 	}
-	if clash := r.says(ReplicasClash); clash != "" {
-		e.Add("labels", e.Now, "Whom its selector finds beside its own Pods: "+clash,
-			"They are left alone, and do not count. A Service with these labels leads to them, too.")
+	if clash := r.conditionMessage(ReplicasClash); clash != "" {
+		e.Add("labels", e.Now, "Other Pods that match the selector: "+clash,
+			"These Pods are not managed or counted, but a Service with the same selector also sends traffic to them.")
 	}
-	core.ExplainWorstPod(e, from.Pods(r.Object), from)
+	core.ExplainWorstPod(e, facts.Pods(r.Object), facts)
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.Add("fine", e.Now, "No problems found.")
 	}
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// replicaSets are an object of each of the two kinds that wants 2 Pods, in generation 2.
+// replicaSets returns a ReplicaSet and a ReplicationController, each with 2 replicas at generation
+// 2.
 func replicaSets(status appsv1.ReplicaSetStatus) map[*kind.Kind]kind.Object {
 	meta := metav1.ObjectMeta{Name: "web", Namespace: "shop", Generation: 2}
 	out := map[*kind.Kind]kind.Object{
@@ -37,19 +38,19 @@ func unplacedPods() []*corev1.Pod {
 func TestAReplicaSetThatLacksPodsNamesTheWorst(t *testing.T) {
 	for k, obj := range replicaSets(appsv1.ReplicaSetStatus{ReadyReplicas: 2}) {
 		if got := k.Health(obj, unplacedPods); got.Wanted != 2 || len(got.Problems) > 0 {
-			t.Errorf("a %s with all its Pods: %+v", k.Name, got)
+			t.Errorf("healthy %s: got %+v", k.Name, got)
 		}
 	}
 	for k, obj := range replicaSets(appsv1.ReplicaSetStatus{ReadyReplicas: 1}) {
 		got, want := k.Health(obj, unplacedPods), k.Singular+" shop/web: 1 of 2 Pods ready; web-x: "
 		if len(got.Problems) != 1 || !strings.HasPrefix(got.Problems[0], want) || !strings.Contains(got.Problems[0], "no node has room") {
-			t.Errorf("a %s that lacks a Pod: %q, want %q and the reason", k.Name, got.Problems, want)
+			t.Errorf("%s with a missing Pod: got %q, want %q and the reason", k.Name, got.Problems, want)
 		}
 	}
 }
 
-// podStates explains each Pod by its name.
-type podStates struct{ known }
+// podStates is a fake whose explanation of a Pod contains only the Pod's name.
+type podStates struct{ fakeFacts }
 
 func (podStates) Explain(obj kind.Object) *kind.Explanation {
 	return &kind.Explanation{State: "pod/" + obj.GetName() + " waits"}
@@ -66,26 +67,26 @@ func TestAReplicaSetExplainsWhatIsNotAsItAsks(t *testing.T) {
 		about  []string
 		words  []string
 	}{
-		"all is well":  {appsv1.ReplicaSetStatus{Replicas: 2, AvailableReplicas: 2}, nil, []string{"fine"}, []string{"rs/web has 2 of 2 available"}},
-		"one too many": {appsv1.ReplicaSetStatus{Replicas: 3, AvailableReplicas: 3}, nil, []string{"fine"}, []string{"2 of 2 available, 1 to be removed"}},
-		"a Pod waits":  {appsv1.ReplicaSetStatus{Replicas: 2, AvailableReplicas: 1}, unplacedPods(), []string{"pod"}, []string{"1 of 2 available", "pod/web-x waits"}},
-		"old Pods and those of others": {
+		"healthy":     {appsv1.ReplicaSetStatus{Replicas: 2, AvailableReplicas: 2}, nil, []string{"fine"}, []string{"rs/web has 2 of 2 available"}},
+		"excess Pod":  {appsv1.ReplicaSetStatus{Replicas: 3, AvailableReplicas: 3}, nil, []string{"fine"}, []string{"2 of 2 available, 1 to be removed"}},
+		"pending Pod": {appsv1.ReplicaSetStatus{Replicas: 2, AvailableReplicas: 1}, unplacedPods(), []string{"pod"}, []string{"1 of 2 available", "pod/web-x waits"}},
+		"outdated and foreign Pods": {
 			appsv1.ReplicaSetStatus{ObservedGeneration: 2, Conditions: conditions},
 			nil,
 			[]string{"template", "labels"},
-			[]string{"as its template says: 1 Pod is of an older template", "beside its own Pods: pod/debug"},
+			[]string{"do not match the template: 1 Pod is of an older template", "Other Pods that match the selector: pod/debug"},
 		},
-		"conditions of an earlier generation": {appsv1.ReplicaSetStatus{ObservedGeneration: 1, Conditions: conditions}, nil, []string{"fine"}, nil},
+		"stale conditions": {appsv1.ReplicaSetStatus{ObservedGeneration: 1, Conditions: conditions}, nil, []string{"fine"}, nil},
 	} {
 		for k, obj := range replicaSets(tt.status) {
 			e := &kind.Explanation{Object: "rs/web", Now: time.Unix(100, 0)}
-			k.Explain(e, obj, podStates{known{pods: tt.pods}})
+			k.Explain(e, obj, podStates{fakeFacts{pods: tt.pods}})
 			var about []string
 			for _, m := range e.Matters {
 				about = append(about, m.About)
 			}
-			if text := explained(e); !slices.Equal(about, tt.about) || slices.ContainsFunc(tt.words, func(w string) bool { return !strings.Contains(text, w) }) {
-				t.Errorf("%s, of a %s: %q in %s\nwant %q with %q", name, k.Name, about, text, tt.about, tt.words)
+			if text := flatten(e); !slices.Equal(about, tt.about) || slices.ContainsFunc(tt.words, func(w string) bool { return !strings.Contains(text, w) }) {
+				t.Errorf("%s, %s: got %q in %s\nwant %q with %q", name, k.Name, about, text, tt.about, tt.words)
 			}
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// ReplicaSetKind describes ReplicaSets. Deployments have none: they keep Revisions.
+// ReplicaSetKind describes ReplicaSets. Deployments use Revisions instead of ReplicaSets.
 func ReplicaSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "ReplicaSet", APIVersion: "apps/v1", Short: "rs", Namespaced: true, Manifest: true, Since: formatBatch,
@@ -41,7 +41,7 @@ func ReplicaSetKind() *kind.Kind {
 		},
 		Immutable: func(next, old *appsv1.ReplicaSet, p *schema.Problems) {
 			if !schema.SameJSON(next.Spec.Selector, old.Spec.Selector) {
-				p.Hint("spec.selector", "delete the ReplicaSet and apply it again, or give it another name", "cannot be changed")
+				p.Hint("spec.selector", "delete the ReplicaSet and apply it again, or use a different name", "cannot be changed")
 			}
 		},
 		Spec:   func(s *appsv1.ReplicaSet) any { return &s.Spec },
@@ -54,15 +54,15 @@ func ReplicaSetKind() *kind.Kind {
 			return replicasHealth(ReplicasOf(s), pods)
 		},
 		Progress: func(s *appsv1.ReplicaSet, _ []*corev1.Pod) kind.Progress { return replicasProgress(ReplicasOf(s)) },
-		Explain: func(e *kind.Explanation, s *appsv1.ReplicaSet, from kind.Facts) {
-			explainReplicas(e, ReplicasOf(s), from)
+		Explain: func(e *kind.Explanation, s *appsv1.ReplicaSet, facts kind.Facts) {
+			explainReplicas(e, ReplicasOf(s), facts)
 		},
 		Selector: func(s *appsv1.ReplicaSet) *metav1.LabelSelector { return s.Spec.Selector },
 	})
 }
 
-// ReplicationControllerKind describes ReplicationControllers, the forerunners of ReplicaSets in
-// Kubernetes' group core.
+// ReplicationControllerKind describes ReplicationControllers, the predecessor of ReplicaSets in the
+// Kubernetes core group.
 func ReplicationControllerKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "ReplicationController", APIVersion: "v1", Short: "rc", Namespaced: true, Manifest: true, Since: formatBatch,
@@ -87,13 +87,13 @@ func ReplicationControllerKind() *kind.Kind {
 		Validate: func(p *schema.Problems, c *corev1.ReplicationController) {
 			validateReplicas(p, "ReplicationController", *c.Spec.Replicas, c.Spec.MinReadySeconds, c.Spec.Template)
 			if len(c.Spec.Selector) == 0 {
-				p.Hint("spec.selector", "give the template labels", "is missing, or selects every Pod")
+				p.Hint("spec.selector", "add labels to the template", "is required and cannot be empty")
 				return
 			}
 			p.Labels(c.Spec.Selector, "spec.selector")
 			for key, value := range c.Spec.Selector {
-				if have, there := c.Spec.Template.Labels[key]; !there || have != value {
-					p.Hint("spec.template.metadata.labels", fmt.Sprintf("the selector has %s=%s", schema.Clip(key), schema.Clip(value)), "do not match the selector")
+				if got, ok := c.Spec.Template.Labels[key]; !ok || got != value {
+					p.Hint("spec.template.metadata.labels", fmt.Sprintf("the selector requires %s=%s", schema.Clip(key), schema.Clip(value)), "do not match the selector")
 					return
 				}
 			}
@@ -118,26 +118,26 @@ func ReplicationControllerKind() *kind.Kind {
 		Progress: func(c *corev1.ReplicationController, _ []*corev1.Pod) kind.Progress {
 			return replicasProgress(ReplicasOf(c))
 		},
-		Explain: func(e *kind.Explanation, c *corev1.ReplicationController, from kind.Facts) {
-			explainReplicas(e, ReplicasOf(c), from)
+		Explain: func(e *kind.Explanation, c *corev1.ReplicationController, facts kind.Facts) {
+			explainReplicas(e, ReplicasOf(c), facts)
 		},
 		Selector: func(c *corev1.ReplicationController) *metav1.LabelSelector { return ReplicasOf(c).Selector },
 	})
 }
 
-func validateReplicas(p *schema.Problems, of string, replicas, minReady int32, template *corev1.PodTemplateSpec) {
+func validateReplicas(p *schema.Problems, kindName string, replicas, minReady int32, template *corev1.PodTemplateSpec) {
 	p.Between("spec.replicas", int64(replicas), 0, schema.MaxReplicas)
 	p.Between("spec.minReadySeconds", int64(minReady), 0, 1<<31-1)
-	validateAlways(p, of, &template.Spec)
+	validateLongRunning(p, kindName, &template.Spec)
 	if core.Exclusive(template.Annotations) {
-		p.Hint("spec.template.metadata.annotations", "write a Deployment", "%s: Pods of a %s are made beside others", core.AnnotationExclusive, of)
+		p.Hint("spec.template.metadata.annotations", "use a Deployment instead", "%s: not allowed, because Pods of a %s can overlap", core.AnnotationExclusive, kindName)
 	}
 }
 
-// replicaColumns are those of kubectl.
-func replicaColumns[T any](of func(*T) Replicas) []kind.ColumnOf[T] {
+// replicaColumns returns the same columns as kubectl.
+func replicaColumns[T any](convert func(*T) Replicas) []kind.ColumnOf[T] {
 	cell := func(text func(r *Replicas) string) func(*T, *kind.TableOptions) string {
-		return func(obj *T, _ *kind.TableOptions) string { r := of(obj); return text(&r) }
+		return func(obj *T, _ *kind.TableOptions) string { r := convert(obj); return text(&r) }
 	}
 	return []kind.ColumnOf[T]{
 		{Name: "NAME", Cell: cell(func(r *Replicas) string { return r.Object.GetName() })},

@@ -7,8 +7,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// RevisedTemplate returns the template of a workload that keeps Revisions of it and owns its Pods
-// itself, nil of any other object. It belongs to the object, and may be changed.
+// RevisedTemplate returns the template of a workload that has Revisions but owns its Pods directly,
+// or nil for other objects. The result points into obj and may be modified.
 func RevisedTemplate(obj kind.Object) *corev1.PodTemplateSpec {
 	switch o := obj.(type) {
 	case *appsv1.StatefulSet:

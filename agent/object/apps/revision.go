@@ -38,8 +38,7 @@ var revisionColumns = []kind.ColumnOf[Revision]{
 	{Name: "IMAGES", Wide: true, Cell: func(r *Revision, _ *kind.TableOptions) string { return kind.Images(&r.Spec.Template.Spec) }},
 }
 
-// A Revision is one version of a Deployment's template, which never changes.
-// It owns the Pods that were made from it.
+// A Revision is an immutable version of a Deployment's template. It owns the Pods created from it.
 type Revision struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -47,65 +46,66 @@ type Revision struct {
 	Status            RevisionStatus `json:"status,omitzero"`
 }
 
-// RevisionSpec is what a Revision's Pods are made of.
+// RevisionSpec defines a Revision's Pods.
 type RevisionSpec struct {
-	// Number counts a Deployment's revisions from 1. Going back to an old
-	// template gives it a new number.
+	// Number counts a Deployment's revisions from 1. Returning to an old template assigns its
+	// revision a new number.
 	Number   int64                  `json:"number"`
 	Template corev1.PodTemplateSpec `json:"template"`
-	// Config are the ConfigMaps and Secrets that the template names, as they were
-	// when the revision was made.
+	// Config records the ConfigMaps and Secrets that the template referenced when the revision was
+	// created.
 	Config []RevisionConfig `json:"config,omitempty"`
 }
 
 // A RevisionConfig is one ConfigMap or Secret of a Revision.
 type RevisionConfig struct {
 	Kind string `json:"kind"`
-	Name string `json:"name"` // as the template has it
+	Name string `json:"name"` // name in the template
 	Copy string `json:"copy"` // the immutable copy that the revision's Pods use
-	Hash string `json:"hash"` // of its content
+	Hash string `json:"hash"` // content hash
 }
 
-// RevisionStatus counts a Revision's Pods, and says what came of it.
+// RevisionStatus holds a Revision's Pod counts and the outcome of its rollout.
 type RevisionStatus struct {
 	Replicas          int32 `json:"replicas,omitempty"`
 	ReadyReplicas     int32 `json:"readyReplicas,omitempty"`
 	AvailableReplicas int32 `json:"availableReplicas,omitempty"`
-	// Healthy is when all replicas were of this revision and available: one that can
-	// be gone back to. nil: never.
+	// Healthy is when all replicas were running this revision and available, which makes it a
+	// rollback target. It is nil if that never happened.
 	Healthy *metav1.Time `json:"healthy,omitempty"`
-	// Failed counts the Pods that failed for good, and were replaced, before it was healthy.
+	// Failed counts the Pods that failed permanently and were replaced before the revision became
+	// healthy.
 	Failed int32 `json:"failed,omitempty"`
-	// Failure is why it was given up, nil if it was not.
+	// Failure is why the revision was abandoned, or nil.
 	Failure *RevisionFailure `json:"failure,omitempty"`
 }
 
-// A RevisionFailure is what is left of the Pod by which a revision was judged.
+// A RevisionFailure records the state of the Pod that caused a revision to fail.
 type RevisionFailure struct {
 	Time      metav1.Time `json:"time,omitzero"`
 	Reason    string      `json:"reason"`  // CrashLoopBackOff, ErrImagePull, Unready, Unschedulable …
-	Message   string      `json:"message"` // in a sentence: "container web has ended twice, last with exit code 1 (Error)"
+	Message   string      `json:"message"` // human-readable description of the failure
 	Pod       string      `json:"pod,omitempty"`
 	Node      string      `json:"node,omitempty"`
 	Container string      `json:"container,omitempty"`
-	Output    []string    `json:"output,omitempty"` // the last lines that it wrote, ten at most
-	Probe     []string    `json:"probe,omitempty"`  // the last failures of its probe, with what was answered
+	Output    []string    `json:"output,omitempty"` // last lines of output, at most ten
+	Probe     []string    `json:"probe,omitempty"`  // last probe failures, with their responses
 }
 
-// A RollbackTarget says that a revision runs in place of the one that a Deployment's
-// template asks for: the leader went back to it, or a person did, to one with other
-// ConfigMaps or Secrets. It holds until something else is asked for.
+// A RollbackTarget records that another revision runs instead of a Deployment's desired one. Either
+// the leader rolled back, or a user returned to a revision with different ConfigMaps or Secrets. It
+// applies until the desired revision changes.
 type RollbackTarget struct {
-	Wanted   string `json:"wanted"`   // hash of what is asked for, see the Revision's
-	Revision string `json:"revision"` // name of the one that runs
-	By       string `json:"by"`       // "rollback", or "undo"
+	Wanted   string `json:"wanted"`   // hash of the desired revision
+	Revision string `json:"revision"` // name of the running revision
+	By       string `json:"by"`       // "rollback" or "undo"
 }
 
-// AnnotationReapplied says of a Revision when its template was last asked for again, after
-// another, in RFC 3339.
+// AnnotationReapplied holds the RFC 3339 time at which a Revision's template was last applied again
+// after a different one.
 const AnnotationReapplied = "skein.dev/reapplied"
 
-// Applied is when what the revision is made of was asked for, the last time.
+// Applied returns when the revision's template was last applied.
 func (r *Revision) Applied() time.Time {
 	if at, err := time.Parse(time.RFC3339, r.Annotations[AnnotationReapplied]); err == nil {
 		return at
@@ -113,34 +113,34 @@ func (r *Revision) Applied() time.Time {
 	return r.CreationTimestamp.Time
 }
 
-// Who has put another revision in the place of the one that is asked for.
+// Values of RollbackTarget.By.
 const (
-	ByRollback = "rollback" // the leader
-	ByUndo     = "undo"     // a person
+	ByRollback = "rollback" // automatic rollback by the leader
+	ByUndo     = "undo"     // requested by a user
 )
 
-// Hash is the name of what a revision is made of.
+// Hash returns the hash of the revision's template and configuration.
 func (r *Revision) Hash() string { return r.Labels[core.LabelTemplateHash] }
 
-// Lines tells what is left of the Pod by which a revision was judged: a line for what
-// it wrote last, and one for how it answered its probe, each with more lines below.
+// Lines returns the failed Pod's last output and last probe results, each as a title followed by
+// indented lines.
 func (f *RevisionFailure) Lines() []string {
 	var out []string
 	if len(f.Output) > 0 {
 		out = append(out, LastOutput(f.Pod, f.Container, f.Output))
 	}
 	if len(f.Probe) > 0 {
-		out = append(out, below("pod/"+f.Pod+": last answers to the probe of container "+f.Container+":", f.Probe))
+		out = append(out, indentUnder("pod/"+f.Pod+": last probe results of container "+f.Container+":", f.Probe))
 	}
 	return out
 }
 
-// LastOutput shows the last lines that a container of a Pod wrote.
+// LastOutput formats the last output lines of a container.
 func LastOutput(pod, container string, lines []string) string {
-	return below("pod/"+pod+": last output of container "+container+":", lines)
+	return indentUnder("pod/"+pod+": last output of container "+container+":", lines)
 }
 
-func below(title string, lines []string) string {
+func indentUnder(title string, lines []string) string {
 	for _, line := range lines {
 		title += "\n  " + line
 	}

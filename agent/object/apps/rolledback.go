@@ -7,18 +7,19 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// StatefulSetProgressing is the condition of a StatefulSet that runs an earlier revision than its
-// template asks for: that one failed, by the reason [ReasonRolledBack], or fits nowhere, by [ReasonNoRoom].
+// StatefulSetProgressing is the condition of a StatefulSet that runs an earlier revision than the
+// desired one. The reason is [ReasonRolledBack] if the desired revision failed, or [ReasonNoRoom]
+// if it fits on no node.
 const StatefulSetProgressing appsv1.StatefulSetConditionType = "Progressing"
 
-// ReasonNoRoom says that a healthy Pod is not replaced, as no node would take its successor.
+// ReasonNoRoom means that a healthy Pod is kept because its replacement would fit on no node.
 const ReasonNoRoom = "NoRoomForReplacement"
 
-// HeldUpdate says why a healthy Pod of a StatefulSet is not replaced, "" if nothing is in the way.
+// HeldUpdate returns why a healthy StatefulSet Pod is not being replaced, or "" if nothing blocks
+// it.
 func HeldUpdate(s *appsv1.StatefulSet) string { return notProgressing(s, ReasonNoRoom) }
 
-// RolledBack says why a StatefulSet runs an earlier revision than its template asks for, "" if it
-// does not.
+// RolledBack returns why a StatefulSet was rolled back, or "" if it was not.
 func RolledBack(s *appsv1.StatefulSet) string { return notProgressing(s, ReasonRolledBack) }
 
 func notProgressing(s *appsv1.StatefulSet, reason string) string {
@@ -30,11 +31,11 @@ func notProgressing(s *appsv1.StatefulSet, reason string) string {
 	return ""
 }
 
-// StatefulSetReplicaFailure is the condition of a StatefulSet that lacks a claim which its namespace does
-// not allow, as ReplicaSets of Kubernetes have it.
+// StatefulSetReplicaFailure is the condition of a StatefulSet whose namespace forbids a claim that
+// it needs. Kubernetes ReplicaSets use the same condition type.
 const StatefulSetReplicaFailure appsv1.StatefulSetConditionType = "ReplicaFailure"
 
-// ForbiddenClaim says which claim a StatefulSet lacks, and why, "" if it lacks none.
+// ForbiddenClaim returns which claim a StatefulSet cannot create and why, or "".
 func ForbiddenClaim(s *appsv1.StatefulSet) string {
 	for _, c := range s.Status.Conditions {
 		if c.Type == StatefulSetReplicaFailure {

@@ -10,47 +10,47 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// Annotations of a Deployment.
+// Deployment annotations.
 const (
-	AnnotationRestarted = "skein.dev/restarted-at" // on its template: when a restart was asked for
-	AnnotationRevision  = "skein.dev/revision"     // the number of its newest Revision
-	// RollbackManual leaves a revision that fails for a person to judge.
+	AnnotationRestarted = "skein.dev/restarted-at" // on the template: when a restart was requested
+	AnnotationRevision  = "skein.dev/revision"     // number of the newest Revision
+	// With the value RollbackManual, a failed revision is left for the user to handle.
 	AnnotationRollback = "skein.dev/rollback"
-	// How many Pods of a new revision are made before somebody says that it may go on, and
-	// the hash of the revision of which somebody has.
+	// The number of Pods that a new revision starts before it must be promoted, and the hash of the
+	// promoted revision.
 	AnnotationCanary   = "skein.dev/canary"
 	AnnotationPromoted = "skein.dev/promoted"
-	// Written by the cluster: which revision runs instead of the one that the template asks
-	// for, see [RollbackTarget].
+	// Set by the cluster to the revision that runs instead of the desired one. See
+	// [RollbackTarget].
 	AnnotationRollbackTarget = "skein.dev/runs-instead"
-	// ConfigLive, see there.
+	// See ConfigLive.
 	AnnotationConfig = "skein.dev/config"
 )
 
-// RollbackManual is the value of [AnnotationRollback] that turns rolling back off.
+// RollbackManual is the value of [AnnotationRollback] that disables automatic rollback.
 const RollbackManual = "manual"
 
-// ConfigLive is the value of [AnnotationConfig] that leaves ConfigMaps and Secrets
-// out of revisions: files of running Pods follow them, as Kubernetes has it.
+// ConfigLive is the value of [AnnotationConfig] that excludes ConfigMaps and Secrets from
+// revisions. Mounted files are then updated in running Pods, as in Kubernetes.
 const ConfigLive = "live"
 
-// ConfigMissing is the condition of a Deployment of which no new revision can be
-// made, as its template names a ConfigMap or Secret that is not there.
+// ConfigMissing is the condition of a Deployment that cannot create a new revision because its
+// template references a missing ConfigMap or Secret.
 const ConfigMissing appsv1.DeploymentConditionType = "ConfigMissing"
 
-// Reasons of a Deployment's condition Progressing that end a rollout, or hold it.
-// What went wrong stands in the message, and in the status of the Revision.
+// Reasons for a Deployment's Progressing condition that end or pause a rollout. The details of a
+// failure are in the condition's message and the Revision's status.
 const (
-	ReasonComplete    = "NewRevisionAvailable"     // all replicas are of the revision, and available
-	ReasonTooSlow     = "ProgressDeadlineExceeded" // it does not get on, and nobody rolls it back
-	ReasonRevFailed   = "RevisionFailed"           // it fails, and nobody rolls it back: rollback is manual, or there is nothing to go back to
-	ReasonRollingBack = "RollingBack"              // it failed, and the one before is coming back
-	ReasonRolledBack  = "RolledBack"               // it failed, and the one before runs again, whole
-	ReasonCanary      = "CanaryReady"              // its first Pods are available, and wait for somebody's word
+	ReasonComplete    = "NewRevisionAvailable"     // all replicas are updated and available
+	ReasonTooSlow     = "ProgressDeadlineExceeded" // stuck, and not rolled back
+	ReasonRevFailed   = "RevisionFailed"           // failed, and rollback is manual or has no target
+	ReasonRollingBack = "RollingBack"              // failed; the previous revision is being restored
+	ReasonRolledBack  = "RolledBack"               // failed; the previous revision is fully restored
+	ReasonCanary      = "CanaryReady"              // the canary Pods are available and await promotion
 	ReasonPaused      = "DeploymentPaused"
 )
 
-// Condition returns the condition of a type, empty if the Deployment does not have it.
+// Condition returns the Deployment's condition of type t, or the zero value.
 func Condition(d *appsv1.Deployment, t appsv1.DeploymentConditionType) appsv1.DeploymentCondition {
 	for i := range d.Status.Conditions {
 		if d.Status.Conditions[i].Type == t {
@@ -60,8 +60,8 @@ func Condition(d *appsv1.Deployment, t appsv1.DeploymentConditionType) appsv1.De
 	return appsv1.DeploymentCondition{}
 }
 
-// Progress is what the leader says of a Deployment's rollout. It is empty until the
-// leader has seen what is asked for now.
+// Progress returns a Deployment's Progressing condition. Its status is Unknown and its reason is
+// empty until the leader has observed the current generation.
 func Progress(d *appsv1.Deployment) appsv1.DeploymentCondition {
 	if d.Status.ObservedGeneration >= d.Generation {
 		if c := Condition(d, appsv1.DeploymentProgressing); c.Type != "" {
@@ -71,7 +71,8 @@ func Progress(d *appsv1.Deployment) appsv1.DeploymentCondition {
 	return appsv1.DeploymentCondition{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionUnknown}
 }
 
-// rolloutStates are the words for a rollout that does not simply go on.
+// rolloutStates maps condition reasons to the state shown for a rollout that is not simply
+// updating.
 var rolloutStates = map[string]string{
 	ReasonComplete: "Complete", ReasonTooSlow: "Stuck", ReasonRevFailed: "Failed", ReasonRollingBack: "RollingBack",
 	ReasonRolledBack: "RolledBack", ReasonCanary: "Canary", ReasonPaused: "Paused",
@@ -82,17 +83,17 @@ func RolloutState(d *appsv1.Deployment) string {
 	if Lacks(d) != "" {
 		return rolloutStates[ReasonTooSlow]
 	}
-	if waits(d) {
+	if pausedMidRollout(d) {
 		return "Paused"
 	}
 	return cmp.Or(rolloutStates[Progress(d).Reason], "Updating")
 }
 
-// Lacks tells what keeps a Deployment from having the revision that it asks for, "" if
-// nothing does. Whatever else its status says is of an older revision then.
+// MissingConfig returns a message about the missing ConfigMaps or Secrets that block a Deployment's
+// desired revision, or "". If it is not empty, the rest of the status refers to an older revision.
 func Lacks(d *appsv1.Deployment) string {
 	if Progress(d).Reason == "" || d.Status.UpdatedReplicas >= kind.Deref(d.Spec.Replicas) {
-		return "" // the leader has not looked yet, or it goes on with what it has
+		return "" // not observed yet, or the desired revision already exists
 	}
 	if c := Condition(d, ConfigMissing); c.Status == corev1.ConditionTrue {
 		return kind.OneLine(c.Message)
@@ -100,30 +101,30 @@ func Lacks(d *appsv1.Deployment) string {
 	return ""
 }
 
-// waits tells whether a Deployment is paused while not all Pods are as it says.
-func waits(d *appsv1.Deployment) bool {
+// pausedMidRollout reports whether a Deployment is paused while some of its Pods are outdated.
+func pausedMidRollout(d *appsv1.Deployment) bool {
 	reason := Progress(d).Reason
 	return d.Spec.Paused && reason != "" && rolloutStates[reason] == ""
 }
 
-// RolloutText says in one line how far a Deployment's rollout is.
+// RolloutText returns a one-line summary of a Deployment's rollout.
 func RolloutText(d *appsv1.Deployment) string {
 	c, s, want := Progress(d), &d.Status, kind.Deref(d.Spec.Replicas)
 	if why := Lacks(d); why != "" {
 		return "stuck: " + why
 	}
-	if waits(d) {
-		return "paused: what is changed of the template waits"
+	if pausedMidRollout(d) {
+		return "paused: template changes are not rolled out"
 	}
 	newest := "the newest revision"
 	if d.Annotations[AnnotationRollbackTarget] != "" {
-		newest = "the revision that was gone back to"
+		newest = "the restored revision"
 	} else if n := d.Annotations[AnnotationRevision]; n != "" {
 		newest = "revision " + n
 	}
 	switch c.Reason {
 	case ReasonComplete:
-		return fmt.Sprintf("complete: %d of %d Pods are of %s, and available", s.AvailableReplicas, want, newest)
+		return fmt.Sprintf("complete: %d of %d Pods are available on %s", s.AvailableReplicas, want, newest)
 	case ReasonRollingBack, ReasonRolledBack:
 		return kind.OneLine(c.Message)
 	case ReasonRevFailed:
@@ -133,10 +134,10 @@ func RolloutText(d *appsv1.Deployment) string {
 	case ReasonCanary:
 		return "canary: " + kind.OneLine(c.Message)
 	case ReasonPaused:
-		return fmt.Sprintf("paused: %d of %d Pods are of what is asked for", s.UpdatedReplicas, want)
+		return fmt.Sprintf("paused: %d of %d Pods updated", s.UpdatedReplicas, want)
 	case "":
-		return "the leader has not acted yet on what was asked for last"
+		return "waiting for the leader to observe the latest change"
 	}
-	return fmt.Sprintf("rolling out: %d of %d Pods are of %s; %s", s.UpdatedReplicas, want, newest,
+	return fmt.Sprintf("rolling out: %d of %d Pods updated to %s; %s", s.UpdatedReplicas, want, newest,
 		cmp.Or(kind.OneLine(c.Message), fmt.Sprintf("%d of %d available", s.AvailableReplicas, want)))
 }

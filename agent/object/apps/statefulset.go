@@ -17,9 +17,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// longestSet is the longest name that a StatefulSet may have: its Revisions add a dash and
-// ten letters, and are named in a label of its Pods.
-const longestSet = validation.LabelValueMaxLength - 11
+// maxSetNameLen is the maximum length of a StatefulSet or DaemonSet name. Revision names add a dash
+// and ten characters, and must fit in a Pod label.
+const maxSetNameLen = validation.LabelValueMaxLength - 11
 
 // StatefulSetKind describes StatefulSets.
 func StatefulSetKind() *kind.Kind {
@@ -42,19 +42,20 @@ func StatefulSetKind() *kind.Kind {
 			if s.Status.ObservedGeneration < s.Generation {
 				return kind.Progress{}
 			}
-			if more := len(pods) - int(kind.Deref(s.Spec.Replicas)); more > 0 && allThere(s) { // their volumes are in use until they are gone
-				return kind.Progress{Summary: StatefulSetText(s) + ", " + kind.Count(more, "Pod") + " still stopping"}
+			if excess := len(pods) - int(kind.Deref(s.Spec.Replicas)); excess > 0 && allAvailable(s) { // their volumes are in use until they are deleted
+				return kind.Progress{Summary: StatefulSetText(s) + ", " + kind.Count(excess, "Pod") + " still stopping"}
 			}
-			back := RolledBack(s)
-			return kind.Progress{Summary: StatefulSetText(s), Done: StatefulSetComplete(s) || back != "" && allThere(s), Failure: back, RolledBack: back != ""}
+			rollback := RolledBack(s)
+			return kind.Progress{Summary: StatefulSetText(s), Done: StatefulSetComplete(s) || rollback != "" && allAvailable(s), Failure: rollback, RolledBack: rollback != ""}
 		},
-		Explain: explainStatefulSet, NewIn: newInStatefulSet,
+		Explain: explainStatefulSet, NewIn: statefulSetFormat,
 		Selector: func(s *appsv1.StatefulSet) *metav1.LabelSelector { return s.Spec.Selector },
 	})
 }
 
-// newInStatefulSet names what builds of the first format with StatefulSets would pass over.
-func newInStatefulSet(s *appsv1.StatefulSet) (uint32, string) {
+// statefulSetFormat returns the stored format and the path of a field that the first builds with
+// StatefulSets would ignore.
+func statefulSetFormat(s *appsv1.StatefulSet) (uint32, string) {
 	const since = kind.FormatReleased + 2
 	policy := s.Spec.PersistentVolumeClaimRetentionPolicy
 	switch r := s.Spec.UpdateStrategy.RollingUpdate; {
@@ -102,10 +103,10 @@ func defaultStatefulSet(s *appsv1.StatefulSet) {
 
 func validateStatefulSet(p *schema.Problems, s *appsv1.StatefulSet) {
 	if strings.Contains(s.Name, ".") {
-		p.Add("metadata.name", "%q: the names of its Pods are host names, and have no dot", schema.Clip(s.Name))
+		p.Add("metadata.name", "%q: cannot contain a dot, because Pod names are used as host names", schema.Clip(s.Name))
 	}
-	if len(s.Name) > longestSet {
-		p.Add("metadata.name", "has %d characters: a StatefulSet's may have %d", len(s.Name), longestSet)
+	if len(s.Name) > maxSetNameLen {
+		p.Add("metadata.name", "has %d characters; the limit for a StatefulSet is %d", len(s.Name), maxSetNameLen)
 	}
 	spec := &s.Spec
 	p.Between("spec.replicas", int64(*spec.Replicas), 0, schema.MaxReplicas)
@@ -120,55 +121,55 @@ func validateStatefulSet(p *schema.Problems, s *appsv1.StatefulSet) {
 	switch spec.PodManagementPolicy {
 	case appsv1.OrderedReadyPodManagement, appsv1.ParallelPodManagement:
 	default:
-		p.Add("spec.podManagementPolicy", "%q: want OrderedReady or Parallel", schema.Clip(string(spec.PodManagementPolicy)))
+		p.Add("spec.podManagementPolicy", "%q: must be OrderedReady or Parallel", schema.Clip(string(spec.PodManagementPolicy)))
 	}
 	switch u := &spec.UpdateStrategy; {
 	case u.Type == appsv1.RollingUpdateStatefulSetStrategyType:
 		p.Between("spec.updateStrategy.rollingUpdate.partition", int64(*u.RollingUpdate.Partition), 0, 1<<31-1)
 		validateMaxUnavailable(p, u.RollingUpdate.MaxUnavailable)
 	case u.Type != appsv1.OnDeleteStatefulSetStrategyType:
-		p.Add("spec.updateStrategy.type", "%q: want RollingUpdate or OnDelete", schema.Clip(string(u.Type)))
+		p.Add("spec.updateStrategy.type", "%q: must be RollingUpdate or OnDelete", schema.Clip(string(u.Type)))
 	case u.RollingUpdate != nil:
-		p.Add("spec.updateStrategy.rollingUpdate", "belongs to the type RollingUpdate, this is OnDelete")
+		p.Add("spec.updateStrategy.rollingUpdate", "not allowed when the strategy type is OnDelete")
 	}
 	validateClaimTemplates(p, s)
 	validateRetention(p, s)
 	validateSelector(p, spec.Selector, spec.Template.Labels)
 	template := &spec.Template.Spec
 	if policy := template.RestartPolicy; policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure {
-		p.Add("spec.template.spec.restartPolicy", "%q: Pods of a StatefulSet restart Always", policy)
+		p.Add("spec.template.spec.restartPolicy", "%q: must be Always in a StatefulSet", policy)
 	}
 	if template.ActiveDeadlineSeconds != nil {
-		p.Add("spec.template.spec.activeDeadlineSeconds", "Pods of a StatefulSet have no deadline")
+		p.Add("spec.template.spec.activeDeadlineSeconds", "not allowed in a StatefulSet")
 	}
 	if template.Hostname != "" {
-		p.Hint("spec.template.spec.hostname", "remove it", "each Pod of a StatefulSet goes by its own name, like %s-0", s.Name)
+		p.Hint("spec.template.spec.hostname", "remove it", "each StatefulSet Pod uses its own name as its host name, such as %s-0", s.Name)
 	}
 	if template.Subdomain != "" && template.Subdomain != spec.ServiceName {
-		p.Hint("spec.template.spec.subdomain", "remove it", "is the StatefulSet's serviceName")
+		p.Hint("spec.template.spec.subdomain", "remove it", "must match the StatefulSet's serviceName")
 	}
 }
 
-func validateMaxUnavailable(p *schema.Problems, most *intstr.IntOrString) {
+func validateMaxUnavailable(p *schema.Problems, maxUnavailable *intstr.IntOrString) {
 	const path = "spec.updateStrategy.rollingUpdate.maxUnavailable"
-	if most == nil {
+	if maxUnavailable == nil {
 		return
 	}
-	switch n, err := intstr.GetScaledValueFromIntOrPercent(most, 100, true); {
+	switch n, err := intstr.GetScaledValueFromIntOrPercent(maxUnavailable, 100, true); {
 	case err != nil:
-		p.Add(path, "%q: want a number or a percentage, like 2 or 25%%", schema.Clip(most.String()))
+		p.Add(path, "%q: must be a number or a percentage, such as 2 or 25%%", schema.Clip(maxUnavailable.String()))
 	case n < 1:
-		p.Add(path, "%s: at least one Pod has to go for its successor", most)
+		p.Add(path, "%s: must allow at least one Pod to be unavailable", maxUnavailable)
 	}
 }
 
 func immutableStatefulSet(next, old *appsv1.StatefulSet, p *schema.Problems) {
-	const hint = "delete the StatefulSet and apply it again, or give it another name"
+	const hint = "delete the StatefulSet and apply it again, or use a different name"
 	if !schema.SameJSON(next.Spec.Selector, old.Spec.Selector) {
 		p.Hint("spec.selector", hint, "cannot be changed")
 	}
 	if next.Spec.ServiceName != old.Spec.ServiceName {
-		p.Hint("spec.serviceName", hint, "cannot be changed: it is %q, and part of the names of the Pods", old.Spec.ServiceName)
+		p.Hint("spec.serviceName", hint, "cannot be changed from %q, because it is part of the Pods' DNS names", old.Spec.ServiceName)
 	}
 	immutableClaimTemplates(next, old, p)
 }
@@ -193,11 +194,11 @@ var statefulSetColumns = []kind.ColumnOf[appsv1.StatefulSet]{
 func statefulSetHealth(s *appsv1.StatefulSet, pods func() []*corev1.Pod) kind.Health {
 	want := kind.Deref(s.Spec.Replicas)
 	out := kind.Health{Wanted: int(want)}
-	if back := RolledBack(s); back != "" && s.Status.ReadyReplicas >= want {
-		out.Problems = []string{fmt.Sprintf("statefulset %s/%s: %s", s.Namespace, s.Name, back)}
+	if rollback := RolledBack(s); rollback != "" && s.Status.ReadyReplicas >= want {
+		out.Problems = []string{fmt.Sprintf("statefulset %s/%s: %s", s.Namespace, s.Name, rollback)}
 	}
 	if why := HeldUpdate(s); why != "" {
-		out.Problems = append(out.Problems, fmt.Sprintf("statefulset %s/%s is not updated: %s", s.Namespace, s.Name, why))
+		out.Problems = append(out.Problems, fmt.Sprintf("statefulset %s/%s cannot be updated: %s", s.Namespace, s.Name, why))
 	}
 	if s.Status.ReadyReplicas >= want {
 		return out
@@ -212,49 +213,50 @@ func statefulSetHealth(s *appsv1.StatefulSet, pods func() []*corev1.Pod) kind.He
 	return out
 }
 
-func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, from kind.Facts) {
+func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.Facts) {
 	e.State = e.Object + " has " + countsText(s)
 	name := "sts/" + s.Name
 	if s.Namespace != metav1.NamespaceDefault {
 		name += " -n " + s.Namespace
 	}
-	pods := from.Pods(s)
-	switch back := RolledBack(s); {
-	case back != "":
-		e.Add("rollback", e.Now, "Why it does not run what its template asks for: "+back,
-			fmt.Sprintf("It stays so until another template is applied. \"skein restart %s\" tries this one again.", name))
+	pods := facts.Pods(s)
+	switch rollback := RolledBack(s); {
+	case rollback != "":
+		e.Add("rollback", e.Now, "Why it was rolled back: "+rollback,
+			fmt.Sprintf(`It stays rolled back until the template changes. Run "skein restart %s" to retry this template.`, name))
 	case HeldUpdate(s) != "":
-		lines := []string{"It is replaced as soon as a node takes the new one: make room, or ask for less."}
+		lines := []string{"The Pod will be replaced once its replacement fits on a node. Free up resources or lower the requests."}
 		if claims := s.Spec.VolumeClaimTemplates; len(claims) > 0 {
-			lines = append(lines, fmt.Sprintf("Its data can go to another node: \"skein volume move %s-%s-N%s\", with the number of the Pod.", claims[0].Name, s.Name, strings.TrimPrefix(name, "sts/"+s.Name)))
+			lines = append(lines, fmt.Sprintf(`To move its data to another node, run "skein volume move %s-%s-N%s", where N is the Pod's ordinal.`, claims[0].Name, s.Name, strings.TrimPrefix(name, "sts/"+s.Name)))
 		}
-		e.Add("rollout", e.Now, "Why the update does not get on: "+HeldUpdate(s), lines...)
+		e.Add("rollout", e.Now, "Why the update is stuck: "+HeldUpdate(s), lines...)
 	case ForbiddenClaim(s) != "":
-		e.Add("claim", e.Now, "Why a Pod is missing: "+ForbiddenClaim(s), "It is made once that is allowed.")
-	case s.Status.UpdatedReplicas < updatesWanted(s) && s.Status.AvailableReplicas < kind.Deref(s.Spec.Replicas):
-		e.State += "; the next Pod is replaced once all others are available"
+		e.Add("claim", e.Now, "Why a Pod is missing: "+ForbiddenClaim(s), "The Pod will be created once the claim is allowed.")
+	case s.Status.UpdatedReplicas < desiredUpdated(s) && s.Status.AvailableReplicas < kind.Deref(s.Spec.Replicas):
+		e.State += "; the next Pod will be replaced once all others are available"
 		if failed := failedUpdate(s, pods); failed != nil {
-			by := "It is not rolled back by itself: a container of the new version has run, and may have changed the data."
+			rollbackNote := "It will not be rolled back automatically, because a container of the new revision has run " +
+				"and may have changed the data."
 			if !core.Started(failed) {
-				by = "It is rolled back by itself if no container of the new version starts within ten minutes."
+				rollbackNote = "It will be rolled back automatically if no container of the new revision starts within ten minutes."
 			}
-			e.Add("rollout", e.Now, fmt.Sprintf("Why the update does not get on: pod/%s, the first of the new version, is not ready", failed.Name),
-				fmt.Sprintf("Apply what mends it, and the update goes on from there, or go back to the last healthy version: \"skein rollout undo %s\".", name), by)
+			e.Add("rollout", e.Now, fmt.Sprintf("Why the update is stuck: the first updated Pod, pod/%s, is not ready", failed.Name),
+				fmt.Sprintf(`Apply a fix to continue the update, or run "skein rollout undo %s" to return to the last healthy revision.`, name), rollbackNote)
 		}
 	}
 	for _, p := range pods {
-		if p.DeletionTimestamp != nil { // else it tells so itself
-			core.ExplainStaying(e, p, from)
+		if p.DeletionTimestamp != nil { // other Pods are covered by their own explanation
+			core.ExplainStaying(e, p, facts)
 		}
 	}
-	core.ExplainWorstPod(e, pods, from)
+	core.ExplainWorstPod(e, pods, facts)
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.Add("fine", e.Now, "No problems found.")
 	}
 }
 
-// failedUpdate returns the Pod of the new revision by which an update is held up, nil if it is on
-// its way.
+// failedUpdate returns the Pod of the new revision that blocks an update, or nil if the update is
+// progressing.
 func failedUpdate(s *appsv1.StatefulSet, pods []*corev1.Pod) *corev1.Pod {
 	for _, p := range pods {
 		if p.Labels[appsv1.ControllerRevisionHashLabelKey] == s.Status.UpdateRevision && s.Status.UpdateRevision != s.Status.CurrentRevision &&
@@ -265,31 +267,32 @@ func failedUpdate(s *appsv1.StatefulSet, pods []*corev1.Pod) *corev1.Pod {
 	return nil
 }
 
-// StatefulSetComplete tells whether all Pods of a StatefulSet are there, available and as its
-// template asks for, as far as its strategy replaces them.
+// StatefulSetComplete reports whether all of a StatefulSet's Pods are available and, as far as its
+// strategy requires, updated.
 func StatefulSetComplete(s *appsv1.StatefulSet) bool {
-	return s.Status.ObservedGeneration >= s.Generation && allThere(s) && s.Status.UpdatedReplicas >= updatesWanted(s)
+	return s.Status.ObservedGeneration >= s.Generation && allAvailable(s) && s.Status.UpdatedReplicas >= desiredUpdated(s)
 }
 
-// allThere tells whether a StatefulSet has as many Pods as it wants, all of them available.
-func allThere(s *appsv1.StatefulSet) bool {
+// allAvailable reports whether a StatefulSet has exactly the desired number of Pods and all are
+// available.
+func allAvailable(s *appsv1.StatefulSet) bool {
 	want := kind.Deref(s.Spec.Replicas)
 	return s.Status.Replicas == want && s.Status.AvailableReplicas == want
 }
 
-// updatesWanted is how many Pods are to be of the newest revision.
-func updatesWanted(s *appsv1.StatefulSet) int32 {
+// desiredUpdated returns the number of Pods that should run the newest revision.
+func desiredUpdated(s *appsv1.StatefulSet) int32 {
 	if s.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
 		return 0
 	}
-	held := int32(0)
+	partition := int32(0)
 	if r := s.Spec.UpdateStrategy.RollingUpdate; r != nil && r.Partition != nil {
-		held = *r.Partition
+		partition = *r.Partition
 	}
-	return max(0, kind.Deref(s.Spec.Replicas)-held)
+	return max(0, kind.Deref(s.Spec.Replicas)-partition)
 }
 
-// StatefulSetText says in a line how far a StatefulSet is.
+// StatefulSetText returns a one-line summary of a StatefulSet's progress.
 func StatefulSetText(s *appsv1.StatefulSet) string {
 	text := countsText(s)
 	if why := ForbiddenClaim(s); why != "" {
@@ -304,16 +307,16 @@ func StatefulSetText(s *appsv1.StatefulSet) string {
 func countsText(s *appsv1.StatefulSet) string {
 	want := kind.Deref(s.Spec.Replicas)
 	text := fmt.Sprintf("%d of %d available", min(want, s.Status.AvailableReplicas), want)
-	if more := s.Status.Replicas - want; more > 0 {
-		text += fmt.Sprintf(", %d to be removed", more)
+	if excess := s.Status.Replicas - want; excess > 0 {
+		text += fmt.Sprintf(", %d to be removed", excess)
 	}
-	if updates := updatesWanted(s); s.Status.UpdatedReplicas < updates {
+	if updates := desiredUpdated(s); s.Status.UpdatedReplicas < updates {
 		text += fmt.Sprintf(", %d of %d updated", s.Status.UpdatedReplicas, updates)
 	} else if old := min(want, s.Status.Replicas) - s.Status.UpdatedReplicas; old > 0 && updates < want && RolledBack(s) == "" {
 		if s.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
-			return text + untilDeleted(old)
+			return text + onDeleteSuffix(old)
 		}
-		text += fmt.Sprintf(", %d of an old revision and held by the partition", old)
+		text += fmt.Sprintf(", %d outdated and held back by the partition", old)
 	}
 	return text
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// WaitsForOld tells whether a Pod has no node while old Pods of its own workload are on theirs,
-// beside which its anti-affinity forbids it to run.
+// WaitsForOld reports whether a Pod is unscheduled and has a required anti-affinity to a scheduled
+// Pod from another revision of the same workload.
 func WaitsForOld(p *corev1.Pod, siblings []*corev1.Pod) bool {
 	a := p.Spec.Affinity
 	if p.Spec.NodeName != "" || p.DeletionTimestamp != nil || a == nil || a.PodAntiAffinity == nil {
@@ -28,7 +28,7 @@ func WaitsForOld(p *corev1.Pod, siblings []*corev1.Pod) bool {
 	})
 }
 
-// excludes tells whether a term of a Pod's anti-affinity is about another Pod of its namespace.
+// excludes reports whether an anti-affinity term of p matches another Pod in the same namespace.
 func excludes(t *corev1.PodAffinityTerm, p, other *corev1.Pod) bool {
 	for _, key := range t.MatchLabelKeys {
 		if p.Labels[key] != other.Labels[key] {
@@ -39,8 +39,8 @@ func excludes(t *corev1.PodAffinityTerm, p, other *corev1.Pod) bool {
 	return err == nil && selector.Matches(labels.Set(other.Labels))
 }
 
-// WorstFirst orders Pods of a workload by how much they need a person. One that only waits for old
-// ones to go comes after those for which these stay.
+// WorstFirst returns a comparison that orders a workload's Pods by problem severity, worst first. A
+// Pod that only waits for old Pods to be deleted sorts after the Pods that hold up their deletion.
 func WorstFirst(siblings []*corev1.Pod) func(a, b *corev1.Pod) int {
 	rank := func(p *corev1.Pod) core.Severity {
 		switch {
@@ -54,21 +54,21 @@ func WorstFirst(siblings []*corev1.Pod) func(a, b *corev1.Pod) int {
 	return func(a, b *corev1.Pod) int { return cmp.Compare(rank(b), rank(a)) }
 }
 
-// inItsOwnWay tells that old Pods keep a new one from every node, and what has to happen for them to
-// go. It returns the Pods without those that only wait for that.
-func inItsOwnWay(e *kind.Explanation, d *appsv1.Deployment, pods []*corev1.Pod) []*corev1.Pod {
-	waits := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return WaitsForOld(p, pods) })
-	if waits < 0 {
+// explainSelfBlocking explains that old Pods keep a new Pod off every node, and what must happen
+// before they are deleted. It returns pods without the blocked ones.
+func explainSelfBlocking(e *kind.Explanation, d *appsv1.Deployment, pods []*corev1.Pod) []*corev1.Pod {
+	blocked := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return WaitsForOld(p, pods) })
+	if blocked < 0 {
 		return pods
 	}
 	others := slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return WaitsForOld(p, pods) })
-	title := fmt.Sprintf("Why it does not get on: its own old Pods are in the way of pod/%s, which must not run beside them", pods[waits].Name)
-	line := "One of them goes once enough others are available."
+	title := fmt.Sprintf("Why the rollout is stuck: pod/%s has an anti-affinity to the Deployment's old Pods", pods[blocked].Name)
+	line := "An old Pod will be deleted once enough Pods are available."
 	if worst := core.WorstPod(others); worst != nil {
-		line = fmt.Sprintf("The next of them goes once pod/%s is ready: %s", worst.Name, core.WhyNotReady(worst))
+		line = fmt.Sprintf("The next old Pod will be deleted once pod/%s is ready: %s", worst.Name, core.WhyNotReady(worst))
 	} else if r := d.Spec.Strategy.RollingUpdate; r != nil && r.MaxUnavailable != nil {
 		if n, err := intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, int(kind.Deref(d.Spec.Replicas)), false); err == nil && n == 0 {
-			line = "Its strategy lets none be missing: set maxUnavailable: 1, and an old one goes first."
+			line = "The strategy allows no unavailable Pods. Set maxUnavailable: 1 so that an old Pod is deleted first."
 		}
 	}
 	e.Matters = append([]kind.Matter{{About: "progress", At: e.Now, Title: title, Lines: []string{line}}}, e.Matters...)
