@@ -1,4 +1,4 @@
-// Package autoscaling describes the kinds of Kubernetes' group autoscaling.
+// Package autoscaling describes the kinds of the Kubernetes autoscaling group.
 package autoscaling
 
 import (
@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// HorizontalPodAutoscalerKind describes HorizontalPodAutoscalers. They scale those of the workloads that
-// have the part Scale.
+// HorizontalPodAutoscalerKind describes HorizontalPodAutoscalers. They can target any of the
+// workloads that has a Scale function.
 func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "HorizontalPodAutoscaler", APIVersion: "autoscaling/v2", Short: "hpa", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,
@@ -30,78 +30,79 @@ func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 		},
 		Spec:   func(a *autoscalingv2.HorizontalPodAutoscaler) any { return &a.Spec },
 		Status: func(next, old *autoscalingv2.HorizontalPodAutoscaler) { next.Status = old.Status },
-		Health: horizontalPodAutoscalerHealth, Explain: explainHorizontalPodAutoscaler, NewIn: newInHorizontalPodAutoscaler,
+		Health: horizontalPodAutoscalerHealth, Explain: explainHorizontalPodAutoscaler, NewIn: horizontalPodAutoscalerFormat,
 		Index: func(a *autoscalingv2.HorizontalPodAutoscaler) []string {
 			return []string{kind.IndexScales + a.Spec.ScaleTargetRef.Kind + "/" + a.Spec.ScaleTargetRef.Name}
 		},
 	})
 }
 
-// horizontalPodAutoscalerHealth tells why a workload is not scaled by its load.
+// horizontalPodAutoscalerHealth reports the conditions that prevent an autoscaler from scaling.
 func horizontalPodAutoscalerHealth(a *autoscalingv2.HorizontalPodAutoscaler, _ func() []*corev1.Pod) kind.Health {
 	var out kind.Health
 	for _, c := range a.Status.Conditions {
-		if c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse && c.Reason != "ScalingDisabled" { // a person turned it off
-			out.Problems = append(out.Problems, fmt.Sprintf("horizontalpodautoscaler %s/%s does not scale: %s (%s)", a.Namespace, a.Name, kind.OneLine(c.Message), c.Reason))
+		if c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse && c.Reason != "ScalingDisabled" { // disabled on purpose by a user
+			out.Problems = append(out.Problems, fmt.Sprintf("horizontalpodautoscaler %s/%s is not scaling: %s (%s)", a.Namespace, a.Name, kind.OneLine(c.Message), c.Reason))
 		}
 	}
 	return out
 }
 
-// explainHorizontalPodAutoscaler tells how the number of replicas came about.
-func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.HorizontalPodAutoscaler, from kind.Facts) {
-	e.State = fmt.Sprintf("hpa/%s keeps %s/%s at %s, of %d to %d", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name,
+// explainHorizontalPodAutoscaler explains how the autoscaler arrived at the replica count.
+func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.HorizontalPodAutoscaler, facts kind.Facts) {
+	e.State = fmt.Sprintf("hpa/%s keeps %s/%s at %s (range %d to %d)", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name,
 		kind.Count(int(a.Status.CurrentReplicas), "replica"), kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas)
 	if len(a.Status.Conditions) == 0 && a.Status.CurrentReplicas == 0 {
-		e.State = fmt.Sprintf("hpa/%s does not scale %s/%s yet", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name)
-		e.Add("inactive", e.Now, "Why it does not scale: no leader has looked at it yet")
+		e.State = fmt.Sprintf("hpa/%s is not scaling %s/%s yet", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name)
+		e.Add("inactive", e.Now, "Why it is not scaling: the leader has not processed it yet")
 	}
 	for _, c := range a.Status.Conditions {
 		if c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse && (c.Reason == "FailedGetScale" || c.Reason == "ScalingDisabled") {
-			e.State = fmt.Sprintf("hpa/%s does not scale %s/%s now", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name)
+			e.State = fmt.Sprintf("hpa/%s is not scaling %s/%s", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name)
 		}
-		partial := c.Status == corev1.ConditionTrue && c.Message != "" // of ScalingActive: another metric has figures
+		partial := c.Status == corev1.ConditionTrue && c.Message != "" // for ScalingActive: only some metrics have values
 		c.Message = cmp.Or(c.Message, c.Reason)
 		switch {
 		case c.Type == autoscalingv2.ScalingActive && c.Status == corev1.ConditionUnknown:
-			e.Add("unknown", e.Now, "Why it has no figures yet: "+kind.OneLine(c.Message), "It scales as soon as there are some.")
+			e.Add("unknown", e.Now, "Why it has no metrics yet: "+kind.OneLine(c.Message), "It starts scaling as soon as metrics arrive.")
 		case c.Type == autoscalingv2.ScalingActive && partial:
-			e.Add("unknown", e.Now, "Why some of its figures are unknown: "+kind.OneLine(c.Message))
+			e.Add("unknown", e.Now, "Why some metrics are unknown: "+kind.OneLine(c.Message))
 		case c.Type == autoscalingv2.ScalingLimited && c.Status == corev1.ConditionTrue:
-			e.Add("limited", c.LastTransitionTime.Time, "Why it does not follow the load further: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
+			e.Add("limited", c.LastTransitionTime.Time, "Why scaling is limited: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
 		case c.Type == autoscalingv2.AbleToScale && c.Reason == "MetricsIncomplete":
-			e.Add("held", c.LastTransitionTime.Time, "Why it removes no replica: "+kind.OneLine(c.Message), "Figures are missing since "+e.When(c.LastTransitionTime.Time)+".")
+			e.Add("held", c.LastTransitionTime.Time, "Why it is not scaling down: "+kind.OneLine(c.Message), "Metrics have been missing since "+e.When(c.LastTransitionTime.Time)+".")
 		case c.Type == autoscalingv2.AbleToScale && c.Reason == "ScaleDownStabilized":
-			e.Add("held", e.Now, "Why it removes no replica yet: "+kind.OneLine(c.Message))
+			e.Add("held", e.Now, "Why it is not scaling down yet: "+kind.OneLine(c.Message))
 		case c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse:
-			e.Add("inactive", c.LastTransitionTime.Time, "Why it does not scale: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
+			e.Add("inactive", c.LastTransitionTime.Time, "Why it is not scaling: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
 		}
 	}
 	for _, s := range Decisions(a) {
-		e.Add("scaled", s.At, fmt.Sprintf("Why it went from %d to %d replicas: %s", s.From, s.To, s.Why), e.When(s.At))
+		e.Add("scaled", s.At, fmt.Sprintf("Why it scaled from %d to %d replicas: %s", s.From, s.To, s.Why), e.When(s.At))
 	}
 	e.Sort()
-	explainShortfall(e, a, from)
+	explainShortfall(e, a, facts)
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.Add("fine", e.Now, "No problems found.")
 	}
 }
 
-// explainShortfall puts first why the target has fewer ready Pods than the autoscaler asks for.
-func explainShortfall(e *kind.Explanation, a *autoscalingv2.HorizontalPodAutoscaler, from kind.Facts) {
-	for _, target := range from.All(a.Spec.ScaleTargetRef.Kind) {
+// explainShortfall explains, ahead of other findings, why the target has fewer ready Pods than
+// requested.
+func explainShortfall(e *kind.Explanation, a *autoscalingv2.HorizontalPodAutoscaler, facts kind.Facts) {
+	for _, target := range facts.All(a.Spec.ScaleTargetRef.Kind) {
 		if target.GetNamespace() != a.Namespace || target.GetName() != a.Spec.ScaleTargetRef.Name {
 			continue
 		}
-		pods := from.Pods(target)
+		pods := facts.Pods(target)
 		if ready := Ready(pods); ready < a.Status.CurrentReplicas {
 			e.State += fmt.Sprintf("; %d of %d ready", ready, a.Status.CurrentReplicas)
-			core.ExplainWorstPod(e, pods, from)
+			core.ExplainWorstPod(e, pods, facts)
 		}
 	}
 }
 
-// Ready counts the Pods of a target that an autoscaler measures.
+// Ready counts the ready Pods, which are the ones that an autoscaler measures.
 func Ready(pods []*corev1.Pod) (n int32) {
 	for _, p := range pods {
 		if core.PodReady(p) {
@@ -112,8 +113,8 @@ func Ready(pods []*corev1.Pod) (n int32) {
 }
 
 const (
-	noMetrics   = "the cluster knows no metrics of its programs"
-	useResource = "write a metric of the type Resource (cpu, memory), ContainerResource, or Object for the connections to a Service"
+	noMetrics   = "application metrics are not available"
+	useResource = "use a metric of type Resource (cpu, memory), ContainerResource, or Object (connections to a Service)"
 )
 
 var horizontalPodAutoscalerRules = append([]schema.Rule{
@@ -125,8 +126,8 @@ var horizontalPodAutoscalerRules = append([]schema.Rule{
 		"spec.metrics.resource.name", "spec.metrics.containerResource.name", "spec.metrics.containerResource.container",
 	),
 	schema.Unservable(noMetrics+": "+useResource, "spec.metrics.pods", "spec.metrics.external"),
-	schema.Refuse("all connections to a Service count", "spec.metrics.object.metric.selector"),
-	schema.Refuse("write value or averageValue", "spec.metrics.object.target.averageUtilization"),
+	schema.Refuse("all connections to the Service are counted", "spec.metrics.object.metric.selector"),
+	schema.Refuse("use value or averageValue", "spec.metrics.object.target.averageUtilization"),
 	schema.ClusterSets("status"),
 }, append(append(append(
 	targetRules("spec.metrics.resource.target"),
@@ -137,7 +138,7 @@ var horizontalPodAutoscalerRules = append([]schema.Rule{
 func targetRules(path string) []schema.Rule {
 	return []schema.Rule{
 		schema.Accept(path+".type", path+".averageUtilization", path+".averageValue"),
-		schema.Refuse("write averageUtilization or averageValue", path+".value"),
+		schema.Refuse("use averageUtilization or averageValue", path+".value"),
 	}
 }
 
@@ -147,7 +148,7 @@ func behaviorRules(path string) []schema.Rule {
 	)}
 }
 
-// defaultUtilization is what Kubernetes aims at where no metric is given.
+// defaultUtilization is Kubernetes' CPU target, in percent, for an autoscaler without metrics.
 const defaultUtilization = 80
 
 func defaultHorizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
@@ -161,10 +162,10 @@ func defaultHorizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	}
 	for i := range s.Metrics {
 		if m := s.Metrics[i].Resource; m != nil {
-			typeByField(&m.Target)
+			inferTargetType(&m.Target)
 		}
 		if m := s.Metrics[i].ContainerResource; m != nil {
-			typeByField(&m.Target)
+			inferTargetType(&m.Target)
 		}
 	}
 	if s.Behavior != nil {
@@ -176,9 +177,9 @@ func defaultHorizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	}
 }
 
-// typeByField corrects the type of a resource's target: Kubernetes goes by the field that is set, and
-// charts rely on that.
-func typeByField(t *autoscalingv2.MetricTarget) {
+// inferTargetType corrects a resource target's type to match the field that is set. Kubernetes does
+// the same, and Helm charts rely on it.
+func inferTargetType(t *autoscalingv2.MetricTarget) {
 	switch {
 	case t.Type == autoscalingv2.UtilizationMetricType && t.AverageUtilization == nil && t.AverageValue != nil:
 		t.Type = autoscalingv2.AverageValueMetricType
@@ -198,7 +199,7 @@ func validateScaleTarget(p *schema.Problems, s *autoscalingv2.HorizontalPodAutos
 	}
 	for _, f := range [][2]string{{"kind", s.ScaleTargetRef.Kind}, {"name", s.ScaleTargetRef.Name}} {
 		if f[1] == "" {
-			p.Hint("spec.scaleTargetRef."+f[0], "name what is to be scaled: kind: Deployment and name: web", "is missing")
+			p.Hint("spec.scaleTargetRef."+f[0], "specify the workload to scale, for example kind: Deployment and name: web", "is required")
 		}
 	}
 	if kind := s.ScaleTargetRef.Kind; kind != "" {
@@ -208,14 +209,14 @@ func validateScaleTarget(p *schema.Problems, s *autoscalingv2.HorizontalPodAutos
 
 func validateHorizontalPodAutoscaler(p *schema.Problems, a *autoscalingv2.HorizontalPodAutoscaler) {
 	s := &a.Spec
-	switch least := *s.MinReplicas; {
-	case least == 0:
-		p.Hint("spec.minReplicas", "to turn the workload off write \"skein scale --replicas 0\": the autoscaler rests until it is scaled up again", "0: there is no load to be seen without a Pod")
-	case !p.Between("spec.minReplicas", int64(least), 1, maxReplicas):
+	switch minReplicas := *s.MinReplicas; {
+	case minReplicas == 0:
+		p.Hint("spec.minReplicas", `to stop the workload, run "skein scale --replicas 0"; the autoscaler stays idle until you scale it up again`, "cannot be 0, because load cannot be measured without a Pod")
+	case !p.Between("spec.minReplicas", int64(minReplicas), 1, maxReplicas):
 	case s.MaxReplicas == 0:
-		p.Hint("spec.maxReplicas", "write how many Pods there may be at most", "is missing")
-	case s.MaxReplicas < least:
-		p.Add("spec.maxReplicas", "%d is less than minReplicas, %d", s.MaxReplicas, least)
+		p.Hint("spec.maxReplicas", "set the maximum number of Pods", "is required")
+	case s.MaxReplicas < minReplicas:
+		p.Add("spec.maxReplicas", "%d is less than minReplicas (%d)", s.MaxReplicas, minReplicas)
 	default:
 		p.Between("spec.maxReplicas", int64(s.MaxReplicas), 1, maxReplicas)
 	}
@@ -229,24 +230,24 @@ func validateHorizontalPodAutoscaler(p *schema.Problems, a *autoscalingv2.Horizo
 }
 
 func validateMetric(p *schema.Problems, m *autoscalingv2.MetricSpec, path string) {
-	resource := func(at string, name corev1.ResourceName, t *autoscalingv2.MetricTarget) {
-		p.OneOf(at+".name", string(name), string(corev1.ResourceCPU), string(corev1.ResourceMemory))
-		validateTarget(p, t, at+".target")
+	resource := func(fieldPath string, name corev1.ResourceName, t *autoscalingv2.MetricTarget) {
+		p.OneOf(fieldPath+".name", string(name), string(corev1.ResourceCPU), string(corev1.ResourceMemory))
+		validateTarget(p, t, fieldPath+".target")
 	}
 	switch {
 	case m.Type == autoscalingv2.ResourceMetricSourceType && m.Resource != nil && m.ContainerResource == nil:
 		resource(path+".resource", m.Resource.Name, &m.Resource.Target)
 	case m.Type == autoscalingv2.ContainerResourceMetricSourceType && m.ContainerResource != nil && m.Resource == nil:
 		if m.ContainerResource.Container == "" {
-			p.Add(path+".containerResource.container", "is missing")
+			p.Add(path+".containerResource.container", "is required")
 		}
 		resource(path+".containerResource", m.ContainerResource.Name, &m.ContainerResource.Target)
 	case m.Type == autoscalingv2.ObjectMetricSourceType && m.Object != nil && m.Resource == nil && m.ContainerResource == nil:
 		validateObjectMetric(p, m.Object, path+".object")
-	case unknown(m) != "":
+	case adapterMetric(m) != "":
 	case m.Type == autoscalingv2.ResourceMetricSourceType, m.Type == autoscalingv2.ContainerResourceMetricSourceType, m.Type == autoscalingv2.ObjectMetricSourceType:
 		field := strings.ToLower(string(m.Type[:1])) + string(m.Type[1:])
-		p.Hint(path, "write "+field+" with its target, and no other source", "is of the type %s", m.Type)
+		p.Hint(path, "set "+field+" with a target, and no other metric source", "does not match its type %s", m.Type)
 	default:
 		p.Hint(path+".type", useResource, "%q is not supported", schema.Clip(string(m.Type)))
 	}
@@ -256,17 +257,17 @@ func validateTarget(p *schema.Problems, t *autoscalingv2.MetricTarget, path stri
 	switch t.Type {
 	case autoscalingv2.UtilizationMetricType:
 		if t.AverageUtilization == nil || t.AverageValue != nil {
-			p.Hint(path, "write averageUtilization: 50, and no averageValue", "is of the type Utilization")
+			p.Hint(path, "set averageUtilization, such as 50, and omit averageValue", "does not match its type Utilization")
 			return
 		}
 		p.Between(path+".averageUtilization", int64(*t.AverageUtilization), 1, 1_000_000)
 	case autoscalingv2.AverageValueMetricType:
 		if t.AverageValue == nil || t.AverageUtilization != nil {
-			p.Hint(path, "write averageValue: 500m, and no averageUtilization", "is of the type AverageValue")
+			p.Hint(path, "set averageValue, such as 500m, and omit averageUtilization", "does not match its type AverageValue")
 			return
 		}
 		if t.AverageValue.Sign() <= 0 {
-			p.Add(path+".averageValue", "%s: want more than 0", t.AverageValue)
+			p.Add(path+".averageValue", "%s: must be greater than 0", t.AverageValue)
 		}
 	default:
 		p.OneOf(path+".type", string(t.Type), string(autoscalingv2.UtilizationMetricType), string(autoscalingv2.AverageValueMetricType))
@@ -281,14 +282,14 @@ func validateBehavior(p *schema.Problems, r *autoscalingv2.HPAScalingRules, path
 		p.Between(path+".stabilizationWindowSeconds", int64(*w), 0, 3600)
 	}
 	if r.Tolerance != nil && r.Tolerance.Sign() < 0 {
-		p.Add(path+".tolerance", "%s: want 0 or more", r.Tolerance)
+		p.Add(path+".tolerance", "%s: cannot be negative", r.Tolerance)
 	}
 	p.OneOf(path+".selectPolicy", string(*r.SelectPolicy), string(autoscalingv2.MaxChangePolicySelect), string(autoscalingv2.MinChangePolicySelect), string(autoscalingv2.DisabledPolicySelect))
 	for i, policy := range r.Policies {
-		at := schema.Indexed(path+".policies", i)
-		p.OneOf(at+".type", string(policy.Type), string(autoscalingv2.PodsScalingPolicy), string(autoscalingv2.PercentScalingPolicy))
-		p.Between(at+".value", int64(policy.Value), 1, 1_000_000)
-		p.Between(at+".periodSeconds", int64(policy.PeriodSeconds), 1, 1800)
+		fieldPath := schema.Indexed(path+".policies", i)
+		p.OneOf(fieldPath+".type", string(policy.Type), string(autoscalingv2.PodsScalingPolicy), string(autoscalingv2.PercentScalingPolicy))
+		p.Between(fieldPath+".value", int64(policy.Value), 1, 1_000_000)
+		p.Between(fieldPath+".periodSeconds", int64(policy.PeriodSeconds), 1, 1800)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// noTarget are the facts of a cluster without workloads.
+// noTarget is a kind.Facts for a cluster without workloads.
 type noTarget struct{ kind.Facts }
 
 func (noTarget) All(string) []kind.Object { return nil }
@@ -24,19 +24,19 @@ func TestAnAutoscalerTellsWhyItScalesAndWhyNot(t *testing.T) {
 	NoteScaled(a, Scaled{At: time.Now(), From: 2, To: 4, Why: "cpu: 96%/50%"})
 	k := HorizontalPodAutoscalerKind()
 	if health := k.Health(a, nil); len(health.Problems) > 0 {
-		t.Errorf("it is well, and says %q", health.Problems)
+		t.Errorf("got problems %q, want none", health.Problems)
 	}
 	a.Status.Conditions = []autoscalingv2.HorizontalPodAutoscalerCondition{
-		{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionFalse, Reason: "FailedGetMetrics", Message: "its Pods tell nothing"},
+		{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionFalse, Reason: "FailedGetMetrics", Message: "no Pod reports metrics"},
 	}
-	if health := k.Health(a, nil); len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "default/web does not scale: its Pods tell nothing (FailedGetMetrics)") {
-		t.Errorf("it says %q", health.Problems)
+	if health := k.Health(a, nil); len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "default/web is not scaling: no Pod reports metrics (FailedGetMetrics)") {
+		t.Errorf("got %q", health.Problems)
 	}
 	var e kind.Explanation
 	k.Explain(&e, a, noTarget{})
 	state, matters := e.State, e.Matters
-	if state != "hpa/web keeps deployment/web at 4 replicas, of 1 to 10" || len(matters) != 2 ||
-		matters[1].Title != "Why it does not scale: its Pods tell nothing" || matters[0].Title != "Why it went from 2 to 4 replicas: cpu: 96%/50%" {
+	if state != "hpa/web keeps deployment/web at 4 replicas (range 1 to 10)" || len(matters) != 2 ||
+		matters[1].Title != "Why it is not scaling: no Pod reports metrics" || matters[0].Title != "Why it scaled from 2 to 4 replicas: cpu: 96%/50%" {
 		t.Errorf("%s: %+v", state, matters)
 	}
 }
@@ -50,18 +50,18 @@ func TestAnAutoscalerWithoutATargetKeepsNothing(t *testing.T) {
 	}
 	var e kind.Explanation
 	HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
-	want := "hpa/web does not scale deployment/web now\n\nWhy it does not scale: there is no deployment web\n"
-	if got := e.String(); !strings.HasPrefix(got, want) || !strings.Contains(got, "follow the load further: TooManyReplicas\n") {
-		t.Errorf("it says %q", got)
+	want := "hpa/web is not scaling deployment/web\n\nWhy it is not scaling: there is no deployment web\n"
+	if got := e.String(); !strings.HasPrefix(got, want) || !strings.Contains(got, "Why scaling is limited: TooManyReplicas\n") {
+		t.Errorf("got %q", got)
 	}
 }
 
 func TestAnAutoscalerTellsWhatHoldsItsNumber(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for reason, want := range map[string]string{
-		"MetricsIncomplete":   "Why it removes no replica: the cause\n  Figures are missing since 02:59:05 UTC (5m ago).\n",
-		"ScaleDownStabilized": "Why it removes no replica yet: the cause\n",
-		"ReadyForNewScale":    "Nothing about it wants explaining.\n",
+		"MetricsIncomplete":   "Why it is not scaling down: the cause\n  Metrics have been missing since 02:59:05 UTC (5m ago).\n",
+		"ScaleDownStabilized": "Why it is not scaling down yet: the cause\n",
+		"ReadyForNewScale":    "No problems found.\n",
 	} {
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
 		a.Status.Conditions = []autoscalingv2.HorizontalPodAutoscalerCondition{{
@@ -70,24 +70,24 @@ func TestAnAutoscalerTellsWhatHoldsItsNumber(t *testing.T) {
 		e := kind.Explanation{Now: now}
 		HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
 		if got := e.String(); !strings.HasSuffix(got, want) {
-			t.Errorf("%s: it says %q, want %q in the end", reason, got, want)
+			t.Errorf("%s: got %q, want suffix %q", reason, got, want)
 		}
 	}
 }
 
 func TestAnAutoscalerTellsWhyFiguresAreUnknown(t *testing.T) {
 	for want, conditions := range map[string][]autoscalingv2.HorizontalPodAutoscalerCondition{
-		"no leader has looked at it yet":                 nil,
-		"Why it has no figures yet: the cause":           {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: "AwaitingMetrics", Message: "the cause"}},
-		"Why some of its figures are unknown: the cause": {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound", Message: "the cause"}},
-		"Nothing about it wants explaining":              {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound"}},
+		"the leader has not processed it yet":     nil,
+		"Why it has no metrics yet: the cause":    {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: "AwaitingMetrics", Message: "the cause"}},
+		"Why some metrics are unknown: the cause": {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound", Message: "the cause"}},
+		"No problems found":                       {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound"}},
 	} {
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
 		a.Status.Conditions = conditions
 		var e kind.Explanation
 		HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
 		if len(e.Matters) != 1 || !strings.Contains(e.Matters[0].Title, want) {
-			t.Errorf("it says %q, want %q alone", e.String(), want)
+			t.Errorf("got %q, want only %q", e.String(), want)
 		}
 	}
 }

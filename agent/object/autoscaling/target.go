@@ -11,8 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// Compare orders the autoscalers of one workload: the first one scales it, and the others
-// do nothing.
+// Compare orders the autoscalers that target one workload. Only the first is active.
 func Compare(a, b *autoscalingv2.HorizontalPodAutoscaler) int {
 	if c := a.CreationTimestamp.Compare(b.CreationTimestamp.Time); c != 0 {
 		return c
@@ -20,28 +19,28 @@ func Compare(a, b *autoscalingv2.HorizontalPodAutoscaler) int {
 	return strings.Compare(a.Name, b.Name)
 }
 
-// Unmeasured tells which containers a metric leaves out, and what to write instead: of a
-// container without a request nobody can say what share of it is used, while others of the
-// same Pod have one. It says so as well if a metric finds nothing in the Pods at all.
+// MetricWarnings returns warnings, with suggested fixes, about metrics that cannot measure the Pods
+// as intended. For example, utilization excludes a container without a request if other containers
+// in the Pod have one, and a metric may match nothing in the Pods at all.
 func Unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) []string {
 	var out []string
 	containers := podspec.Running(spec)
 	for i := range a.Spec.Metrics {
 		m := &a.Spec.Metrics[i]
-		if name := unknown(m); name != "" {
-			out = append(out, fmt.Sprintf("it does not scale by %s, and never scales down without it: %s; %s", name, noMetrics, useResource))
+		if name := adapterMetric(m); name != "" {
+			out = append(out, fmt.Sprintf("metric %s is ignored and prevents scaling down: %s; %s", name, noMetrics, useResource))
 		}
 		if r := m.Resource; r != nil {
-			out = append(out, oddUnit(r.Name, r.Target.AverageValue)...)
+			out = append(out, warnWrongUnit(r.Name, r.Target.AverageValue)...)
 		}
 		if c := m.ContainerResource; c != nil {
-			out = append(out, oddUnit(c.Name, c.Target.AverageValue)...)
+			out = append(out, warnWrongUnit(c.Name, c.Target.AverageValue)...)
 			names := make([]string, 0, len(containers))
-			for _, one := range containers {
-				names = append(names, one.Name)
+			for _, container := range containers {
+				names = append(names, container.Name)
 			}
 			if !strings.Contains(" "+strings.Join(names, " ")+" ", " "+c.Container+" ") {
-				out = append(out, fmt.Sprintf("its Pods have no container %q, but %s: the metric shows nothing", c.Container, strings.Join(names, ", ")))
+				out = append(out, fmt.Sprintf("its Pods have no container %q, only %s, so the metric has no value", c.Container, strings.Join(names, ", ")))
 			}
 		}
 		if m.Resource == nil || m.Resource.Target.AverageUtilization == nil {
@@ -58,34 +57,36 @@ func Unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSpec) 
 		switch {
 		case len(without) == 0:
 		case len(with) > 0:
-			out = append(out, fmt.Sprintf("container %s requests no %s and is left out: give it a request, or write a metric for the container that matters: "+
-				"{type: ContainerResource, containerResource: {name: %s, container: %s, target: {type: Utilization, averageUtilization: %d}}}",
+			out = append(out, fmt.Sprintf("container %s has no %s request and is not measured: add a request, or use a metric for "+
+				"the main container: {type: ContainerResource, containerResource: {name: %s, container: "+
+				"%s, target: {type: Utilization, averageUtilization: %d}}}",
 				strings.Join(without, ", "), m.Resource.Name, m.Resource.Name, with[0], *m.Resource.Target.AverageUtilization))
 		case m.Resource.Name == corev1.ResourceMemory:
-			out = append(out, fmt.Sprintf("container %s requests no memory, so that there is nothing to use a share of: give it a request, or write target: {type: AverageValue, averageValue: 200Mi}",
+			out = append(out, fmt.Sprintf("container %s has no memory request, so its utilization is undefined: add a request, or "+
+				"use target: {type: AverageValue, averageValue: 200Mi}",
 				strings.Join(without, ", ")))
 		case m.Resource.Name == corev1.ResourceCPU:
-			out = append(out, fmt.Sprintf("container %s requests no cpu, so that %d%% is a share of one whole core: give it a request, such as 100m",
+			out = append(out, fmt.Sprintf("container %s has no cpu request, so %d%% refers to one whole core: add a request, such as 100m",
 				strings.Join(without, ", "), *m.Resource.Target.AverageUtilization))
 		}
 	}
 	return out
 }
 
-// oddUnit tells of a target for one resource in the unit of the other.
-func oddUnit(name corev1.ResourceName, target *resource.Quantity) []string {
+// warnWrongUnit warns about a CPU target that looks like a memory quantity, or the reverse.
+func warnWrongUnit(name corev1.ResourceName, target *resource.Quantity) []string {
 	switch {
 	case target == nil:
 	case name == corev1.ResourceMemory && target.CmpInt64(64<<10) < 0:
-		return []string{fmt.Sprintf("its memory target %s is %g bytes, which every Pod exceeds: write it as 200Mi", target, target.AsApproximateFloat64())}
+		return []string{fmt.Sprintf("its memory target %s is %g bytes, which every Pod exceeds: use a value such as 200Mi", target, target.AsApproximateFloat64())}
 	case name == corev1.ResourceCPU && target.CmpInt64(1024) >= 0:
-		return []string{fmt.Sprintf("its cpu target %s is %.0f cores, which no Pod reaches: write it as 500m", target, target.AsApproximateFloat64())}
+		return []string{fmt.Sprintf("its cpu target %s is %.0f cores, which no Pod can reach: use a value such as 500m", target, target.AsApproximateFloat64())}
 	}
 	return nil
 }
 
-// Granted is what a utilisation is a share of: what a container requests, or else its limit.
-// 0: it has neither.
+// UtilizationBase returns the amount that a container's utilization is relative to: its request, or
+// else its limit. It returns 0 if the container has neither.
 func Granted(c *corev1.Container, name corev1.ResourceName) float64 {
 	if q, ok := c.Resources.Requests[name]; ok && !q.IsZero() {
 		return q.AsApproximateFloat64()

@@ -20,7 +20,7 @@ func TestATargetInTheUnitOfAnotherResourceIsWarnedOf(t *testing.T) {
 			},
 		}}}}
 		if got := strings.Join(Unmeasured(a, &corev1.PodSpec{}), "; "); !strings.Contains(got, want) || want == "" && got != "" {
-			t.Errorf("%v: %q, want %q", target, got, want)
+			t.Errorf("%v: got %q, want %q", target, got, want)
 		}
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// The metrics of a Service, which its nodes count.
+// Service metrics, which the nodes collect.
 const (
-	ConnectionsPerSecond = "connections_per_second" // that begin
+	ConnectionsPerSecond = "connections_per_second" // new connections
 	OpenConnections      = "open_connections"
 )
 
-// ObjectMetric names a metric of an object as people read it.
+// ObjectMetric returns the display name of an object metric.
 func ObjectMetric(m *autoscalingv2.ObjectMetricSource) string {
 	return fmt.Sprintf("%s of service/%s", m.Metric.Name, m.DescribedObject.Name)
 }
@@ -22,23 +22,23 @@ func ObjectMetric(m *autoscalingv2.ObjectMetricSource) string {
 func validateObjectMetric(p *schema.Problems, m *autoscalingv2.ObjectMetricSource, path string) {
 	p.OneOf(path+".describedObject.kind", m.DescribedObject.Kind, "Service")
 	if m.DescribedObject.Name == "" {
-		p.Add(path+".describedObject.name", "is missing")
+		p.Add(path+".describedObject.name", "is required")
 	}
 	p.OneOf(path+".metric.name", m.Metric.Name, ConnectionsPerSecond, OpenConnections)
 	t := &m.Target
 	switch {
 	case t.Type == autoscalingv2.ValueMetricType && t.Value != nil && t.AverageValue == nil:
 		if t.Value.Sign() <= 0 {
-			p.Add(path+".target.value", "%s: want more than 0", t.Value)
+			p.Add(path+".target.value", "%s: must be greater than 0", t.Value)
 		}
 	case t.Type == autoscalingv2.AverageValueMetricType && t.AverageValue != nil && t.Value == nil:
 		if t.AverageValue.Sign() <= 0 {
-			p.Add(path+".target.averageValue", "%s: want more than 0", t.AverageValue)
+			p.Add(path+".target.averageValue", "%s: must be greater than 0", t.AverageValue)
 		}
 	case t.Type == autoscalingv2.ValueMetricType:
-		p.Hint(path+".target", "write value: 100, and no averageValue", "is of the type Value")
+		p.Hint(path+".target", "set value, such as 100, and omit averageValue", "does not match its type Value")
 	case t.Type == autoscalingv2.AverageValueMetricType:
-		p.Hint(path+".target", "write averageValue: 100, and no value", "is of the type AverageValue")
+		p.Hint(path+".target", "set averageValue, such as 100, and omit value", "does not match its type AverageValue")
 	default:
 		p.OneOf(path+".target.type", string(t.Type), string(autoscalingv2.ValueMetricType), string(autoscalingv2.AverageValueMetricType))
 	}

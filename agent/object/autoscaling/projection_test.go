@@ -13,14 +13,14 @@ func TestTheFigureThatHoldsTheNumberIsTold(t *testing.T) {
 		want := int32(100)
 		return autoscalingv2.MetricTarget{AverageUtilization: &want}, autoscalingv2.MetricValueStatus{AverageUtilization: &percent}
 	}
-	average := func(want, now string) (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus) {
-		w, n := resource.MustParse(want), resource.MustParse(now)
+	average := func(want, current string) (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus) {
+		w, n := resource.MustParse(want), resource.MustParse(current)
 		return autoscalingv2.MetricTarget{AverageValue: &w}, autoscalingv2.MetricValueStatus{AverageValue: &n}
 	}
 	for _, test := range []struct {
 		want          string
 		replicas, min int32
-		figures       func() (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus)
+		values        func() (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus)
 	}{
 		{"3 Pods would be at 107%", 4, 1, func() (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus) { return utilization(80) }},
 		{"", 4, 4, func() (autoscalingv2.MetricTarget, autoscalingv2.MetricValueStatus) { return utilization(80) }},
@@ -32,17 +32,17 @@ func TestTheFigureThatHoldsTheNumberIsTold(t *testing.T) {
 	} {
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
 		if got := Fewer(a, 0, 0); got != "" {
-			t.Errorf("without figures it says %q", got)
+			t.Errorf("without metrics: got %q, want empty", got)
 		}
-		target, now := test.figures()
+		target, current := test.values()
 		a.Spec.MinReplicas, a.Status.CurrentReplicas = &test.min, test.replicas
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Resource: &autoscalingv2.ResourceMetricSource{Name: corev1.ResourceMemory, Target: target}}}
-		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Resource: &autoscalingv2.ResourceMetricStatus{Name: corev1.ResourceMemory, Current: now}}}
+		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Resource: &autoscalingv2.ResourceMetricStatus{Name: corev1.ResourceMemory, Current: current}}}
 		if got := Fewer(a, 0, test.replicas); got != test.want {
-			t.Errorf("of %d replicas: %q, want %q", test.replicas, got, test.want)
+			t.Errorf("%d replicas: got %q, want %q", test.replicas, got, test.want)
 		}
 		if got := Fewer(a, 0, test.replicas-1); got != "" {
-			t.Errorf("of %d replicas, one of which carries nothing: %q", test.replicas, got)
+			t.Errorf("%d replicas, one not ready: got %q, want empty", test.replicas, got)
 		}
 	}
 }
