@@ -12,8 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// cronJobHealth tells of a CronJob whose last run failed or was missed, and of any run that does not
-// get on or does not end.
+// cronJobHealth reports a failed or missed last run, and any run that cannot start or finish.
 func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) (out kind.Health) {
 	if c.DeletionTimestamp != nil {
 		return out
@@ -22,7 +21,7 @@ func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) (out kind.Heal
 	runs := CronRecordOf(c).Runs
 	if !Suspended(c) {
 		runs = CronRuns(c, time.Now())
-		for _, problem := range lastTroubles(runs) {
+		for _, problem := range lastRunProblems(runs) {
 			out.Problems = append(out.Problems, name+problem)
 		}
 	}
@@ -30,11 +29,11 @@ func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) (out kind.Heal
 		return out
 	}
 	all := pods()
-	held, waits := stalled(all, time.Now())
-	if way := wayOut(c, all); way != "" {
-		waits += "; " + way
+	held, waiting := stalled(all, time.Now())
+	if advice := blockedRunAdvice(c, all); advice != "" {
+		waiting += "; " + advice
 	}
-	for _, problem := range []string{held, waits} {
+	for _, problem := range []string{held, waiting} {
 		if problem != "" {
 			out.Problems = append(out.Problems, name+problem)
 		}
@@ -42,12 +41,12 @@ func cronJobHealth(c *batchv1.CronJob, pods func() []*corev1.Pod) (out kind.Heal
 	return out
 }
 
-// lastTroubles tells whether the last time was missed, and whether the last scheduled run failed: the
-// latter is often the cause of the former.
-func lastTroubles(runs []CronRun) (out []string) {
+// lastRunProblems reports whether the last scheduled time was missed and whether the last scheduled
+// run failed. A failed run is often the cause of a missed one.
+func lastRunProblems(runs []CronRun) (out []string) {
 	for i := range runs {
 		switch run := &runs[i]; {
-		case run.ByHand || run.waits:
+		case run.ByHand || run.waiting:
 		case run.Missed > 0 && len(out) == 0:
 			out = append(out, run.missedText())
 		case run.Missed > 0:
@@ -60,37 +59,39 @@ func lastTroubles(runs []CronRun) (out []string) {
 	return out
 }
 
-// wayOut says what to do about a run that cannot begin and holds up those after it, "" if there is none.
-func wayOut(c *batchv1.CronJob, pods []*corev1.Pod) string {
+// blockedRunAdvice returns advice for a run that cannot start and blocks later runs, or "" if there
+// is no such run.
+func blockedRunAdvice(c *batchv1.CronJob, pods []*corev1.Pod) string {
 	if c.Spec.ConcurrencyPolicy == batchv1.ReplaceConcurrent {
 		return ""
 	}
 	for _, ref := range c.Status.Active {
 		if _, stuck := NotBegun(ref.Name, pods); stuck != "" {
-			return fmt.Sprintf("later runs wait for %s: mend the cause or the CronJob's template, or give it up with \"skein delete %s\"", ref.Name, jobArgs(c.Namespace, ref.Name))
+			return fmt.Sprintf("later runs are waiting for %s: fix the cause or the CronJob's template, or cancel the run "+
+				"with \"skein delete %s\"", ref.Name, jobArgs(c.Namespace, ref.Name))
 		}
 	}
 	return ""
 }
 
-// stalled tells of the oldest Pod that a container keeps from ending, and of the oldest that cannot
-// run. Each run may leave one more of them, so the others are only counted.
-func stalled(pods []*corev1.Pod, now time.Time) (held, waits string) {
+// stalled describes the oldest Pod that a container keeps from finishing and the oldest Pod that
+// cannot run. Every run can add another such Pod, so the rest are only counted.
+func stalled(pods []*corev1.Pod, now time.Time) (held, waiting string) {
 	var allHeld, allWaiting []string
 	for _, p := range slices.SortedStableFunc(slices.Values(pods), func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) }) {
 		if core.PodFinished(p) || p.DeletionTimestamp != nil {
 			continue
 		}
-		if why := heldBy(p, now); why != "" {
+		if why := lingeringContainer(p, now); why != "" {
 			allHeld = append(allHeld, why)
 		} else if core.ProblemOf(p).Severity >= core.Unschedulable {
 			allWaiting = append(allWaiting, p.Name+": "+core.WhyNotReady(p))
 		}
 	}
-	return firstOf(allHeld), firstOf(allWaiting)
+	return summarize(allHeld), summarize(allWaiting)
 }
 
-func firstOf(problems []string) string {
+func summarize(problems []string) string {
 	switch len(problems) {
 	case 0:
 		return ""
@@ -100,7 +101,7 @@ func firstOf(problems []string) string {
 	return fmt.Sprintf("%s (and %s)", problems[0], kind.Count(len(problems)-1, "more Pod"))
 }
 
-// cronJobProgress is done once the leader knows when it is due, and says when that is.
+// cronJobProgress is done once the leader has computed the next scheduled times, which it lists.
 func cronJobProgress(c *batchv1.CronJob, _ []*corev1.Pod) kind.Progress {
 	r := CronRecordOf(c)
 	switch {
@@ -114,7 +115,7 @@ func cronJobProgress(c *batchv1.CronJob, _ []*corev1.Pod) kind.Progress {
 	return kind.Progress{Done: true, Summary: "next " + NextText(InZone(c, r.Next))}
 }
 
-// InZone returns times by the clocks of a CronJob.
+// InZone converts times to a CronJob's time zone.
 func InZone(c *batchv1.CronJob, times []time.Time) []time.Time {
 	s, err := ScheduleOf(c)
 	if err != nil {
@@ -127,37 +128,37 @@ func InZone(c *batchv1.CronJob, times []time.Time) []time.Time {
 	return out
 }
 
-func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, from kind.Facts) {
+func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, facts kind.Facts) {
 	s, err := ScheduleOf(c)
 	switch {
 	case err != nil:
 		e.State = e.Object + ": " + err.Error()
 	case Suspended(c):
-		e.State = e.Object + " is suspended, and starts nothing"
+		e.State = e.Object + " is suspended and starts no Jobs"
 	case s.Never():
 		e.State = e.Object + " is never due"
 		e.Add("schedule", e.Now, fmt.Sprintf("Why it never runs: the schedule %q names a day that does not exist", c.Spec.Schedule))
 	default:
-		e.State = e.Object + " is due next on " + NextText(s.Upcoming(e.Now, 1))
+		e.State = e.Object + " is next due on " + NextText(s.Upcoming(e.Now, 1))
 	}
-	pods := from.Pods(c)
-	held, waits := stalled(pods, e.Now)
+	pods := facts.Pods(c)
+	held, waiting := stalled(pods, e.Now)
 	if held != "" {
-		e.Add("held", e.Now, "Why a run does not end: "+held, howToEnd)
+		e.Add("held", e.Now, "Why a run does not finish: "+held, sidecarAdvice)
 	}
-	if waits != "" {
+	if waiting != "" {
 		var lines []string
-		if way := wayOut(c, pods); way != "" {
-			lines = append(lines, "The "+way+".")
+		if advice := blockedRunAdvice(c, pods); advice != "" {
+			lines = append(lines, "The "+advice+".")
 		}
-		e.Add("waiting", e.Now, "Why a run does not get on: "+waits, lines...)
+		e.Add("waiting", e.Now, "Why a run is stuck: "+waiting, lines...)
 	}
 	explainLost(e, pods)
-	core.ExplainNodes(e, pods, from)
+	core.ExplainNodes(e, pods, facts)
 	for _, run := range CronRuns(c, e.Now) {
 		switch {
-		case run.waits:
-			e.Add("put-off", run.At, "Why the run of "+clockText(c, run.At)+" waits: concurrencyPolicy is Forbid, so "+run.Why)
+		case run.waiting:
+			e.Add("put-off", run.At, "Why the run for "+formatTime(c, run.At)+" is waiting: concurrencyPolicy is Forbid, so "+run.Why)
 		case run.Missed > 0:
 			at := run.At
 			if run.Missed > 1 {
@@ -165,23 +166,23 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, from kind.Facts) {
 			}
 			e.Add("missed", at, "Why "+run.missedText())
 		case run.State == string(batchv1.JobFailed):
-			explainFailedRun(e, &run, from.Owned(c, "Job"))
+			explainFailedRun(e, &run, facts.Owned(c, "Job"))
 		}
 	}
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.Add("fine", e.Now, "No problems found.")
 	}
 }
 
-// explainFailedRun tells why a run failed, and points to its Job if that is still among jobs.
+// explainFailedRun explains why a run failed, and refers to its Job if jobs still contains it.
 func explainFailedRun(e *kind.Explanation, run *CronRun, jobs []kind.Object) {
 	title := "Why " + run.Job + " failed"
 	if run.hasExit() {
-		title += fmt.Sprintf(", with exit code %d", run.Exit)
+		title += fmt.Sprintf(" with exit code %d", run.Exit)
 	}
 	var lines []string
 	if slices.ContainsFunc(jobs, func(j kind.Object) bool { return run.IsOf(j.(*batchv1.Job)) }) {
-		lines = append(lines, fmt.Sprintf("See more with \"skein explain job/%s\".", run.Job))
+		lines = append(lines, fmt.Sprintf(`Run "skein explain job/%s" for details.`, run.Job))
 	}
 	e.Add("failed", run.At, title+": "+run.Output, lines...)
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// longestCronJob is the longest name that a CronJob may have: its Jobs add a dash and their time.
-const longestCronJob = 52
+// maxCronJobNameLen is the maximum length of a CronJob's name. Job names add a dash and a
+// timestamp.
+const maxCronJobNameLen = 52
 
 // CronJobKind describes CronJobs.
 func CronJobKind() *kind.Kind {
@@ -35,14 +36,16 @@ func CronJobKind() *kind.Kind {
 			return kind.PodTemplate{Path: "spec.jobTemplate.spec.template", Meta: &t.ObjectMeta, Spec: &t.Spec}
 		},
 		Health: cronJobHealth, Progress: cronJobProgress, Explain: explainCronJob,
-		// Times count on from the moment at which it is restored: what has run does not run again.
+		// The schedule resumes from the time of the restore, so past runs are not repeated.
 		RestoreStatus: func(next, saved *batchv1.CronJob) { next.Status, next.Status.Active = saved.Status, nil },
 		Suspend:       func(c *batchv1.CronJob) **bool { return &c.Spec.Suspend },
 		Runs: func(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) ([]string, [][]string) {
 			return CronRunColumns, CronRunRows(c, pods, now)
 		},
-		TellCreated: func(c *batchv1.CronJob, _ []*corev1.Event) []string { return append(tellSteps(c), warnNeverDue(c)...) },
-		TellChanged: tellCronJobChanged, Preview: previewCronJob, NewIn: cronJobFormat,
+		TellCreated: func(c *batchv1.CronJob, _ []*corev1.Event) []string {
+			return append(warnMisleadingSteps(c), warnNeverDue(c)...)
+		},
+		TellChanged: warnCronJobChanged, Preview: previewCronJob, NewIn: cronJobFormat,
 	})
 }
 
@@ -51,10 +54,10 @@ var cronJobRules = []schema.Rule{
 		"spec.schedule", "spec.timeZone", "spec.startingDeadlineSeconds", "spec.concurrencyPolicy", "spec.suspend",
 		"spec.successfulJobsHistoryLimit", "spec.failedJobsHistoryLimit", "spec.jobTemplate.metadata.labels", "spec.jobTemplate.metadata.annotations",
 	),
-	schema.ClusterSets("spec.jobTemplate.metadata.name"), // kubectl writes it, and no Job is called so
-	schema.Moot(schema.Refuse("each Job is called like its CronJob, with the time behind it, and is in its namespace",
+	schema.ClusterSets("spec.jobTemplate.metadata.name"), // kubectl sets it, but Job names ignore it
+	schema.Moot(schema.Refuse("Jobs are created in the CronJob's namespace and named after it, with a timestamp suffix",
 		"spec.jobTemplate.metadata.generateName", "spec.jobTemplate.metadata.namespace"), "*"),
-	schema.Refuse("each Job waits for its Pods alone", "spec.jobTemplate.metadata.finalizers"),
+	schema.Refuse("deleting a Job only waits for its Pods", "spec.jobTemplate.metadata.finalizers"),
 	schema.ClusterSets("status",
 		"spec.jobTemplate.metadata.uid", "spec.jobTemplate.metadata.resourceVersion", "spec.jobTemplate.metadata.generation",
 		"spec.jobTemplate.metadata.creationTimestamp", "spec.jobTemplate.metadata.deletionTimestamp", "spec.jobTemplate.metadata.deletionGracePeriodSeconds",
@@ -72,8 +75,8 @@ func defaultCronJob(c *batchv1.CronJob) {
 }
 
 func validateCronJob(p *schema.Problems, c *batchv1.CronJob) {
-	if len(c.Name) > longestCronJob {
-		p.Add("metadata.name", "has %d characters: a CronJob's may have %d, as its Jobs add their time", len(c.Name), longestCronJob)
+	if len(c.Name) > maxCronJobNameLen {
+		p.Add("metadata.name", "has %d characters; the limit for a CronJob is %d, because Job names add a timestamp", len(c.Name), maxCronJobNameLen)
 	}
 	s := &c.Spec
 	zone := time.UTC
@@ -81,18 +84,18 @@ func validateCronJob(p *schema.Problems, c *batchv1.CronJob) {
 		var known bool
 		if zone, known = schedule.Zone(*s.TimeZone); !known || *s.TimeZone == "" {
 			zone = time.UTC
-			hint := "write one like Europe/Berlin, or leave it out for UTC"
+			hint := "use a name such as Europe/Berlin, or omit it for UTC"
 			if near := schema.NearestName(*s.TimeZone, schedule.ZoneNames()); near != "" {
 				hint = "did you mean " + near + "?"
 			}
-			p.Hint("spec.timeZone", hint, "there is no time zone %q", schema.Clip(*s.TimeZone))
+			p.Hint("spec.timeZone", hint, "unknown time zone %q", schema.Clip(*s.TimeZone))
 		}
 	}
-	var wrong *schedule.Error
+	var parseErr *schedule.Error
 	if s.Schedule == "" {
-		p.Hint("spec.schedule", `write when it is to run, like "0 3 * * *"`, "is missing")
-	} else if _, err := schedule.Parse(s.Schedule, zone); errors.As(err, &wrong) {
-		p.Hint("spec.schedule", wrong.Hint, "%s", wrong.Msg)
+		p.Hint("spec.schedule", `set a cron schedule, such as "0 3 * * *"`, "is required")
+	} else if _, err := schedule.Parse(s.Schedule, zone); errors.As(err, &parseErr) {
+		p.Hint("spec.schedule", parseErr.Hint, "%s", parseErr.Msg)
 	}
 	p.OneOf("spec.concurrencyPolicy", string(s.ConcurrencyPolicy), string(batchv1.AllowConcurrent), string(batchv1.ForbidConcurrent), string(batchv1.ReplaceConcurrent))
 	if d := s.StartingDeadlineSeconds; d != nil {
@@ -104,7 +107,7 @@ func validateCronJob(p *schema.Problems, c *batchv1.CronJob) {
 	ValidateJobSpec(p, &s.JobTemplate.Spec, "spec.jobTemplate.spec")
 }
 
-// ScheduleOf returns when a CronJob is due.
+// ScheduleOf returns a CronJob's parsed schedule.
 func ScheduleOf(c *batchv1.CronJob) (*schedule.Schedule, error) {
 	name := ""
 	if c.Spec.TimeZone != nil {
@@ -112,7 +115,7 @@ func ScheduleOf(c *batchv1.CronJob) (*schedule.Schedule, error) {
 	}
 	zone, known := schedule.Zone(name)
 	if !known {
-		return nil, fmt.Errorf("there is no time zone %q", name)
+		return nil, fmt.Errorf("unknown time zone %q", name)
 	}
 	s, err := schedule.Parse(c.Spec.Schedule, zone)
 	if err != nil {
@@ -125,18 +128,18 @@ func ScheduleOf(c *batchv1.CronJob) (*schedule.Schedule, error) {
 // never due.
 const formatIntervals = 12
 
-func cronJobFormat(c *batchv1.CronJob) (format uint32, because string) {
+func cronJobFormat(c *batchv1.CronJob) (format uint32, cause string) {
 	if s, err := schedule.Parse(c.Spec.Schedule, time.UTC); err == nil && (s.Interval() > 0 || s.Never()) {
 		return formatIntervals, "spec.schedule"
 	}
 	return 0, ""
 }
 
-// Suspended tells whether a CronJob starts nothing for now.
+// Suspended reports whether a CronJob is suspended.
 func Suspended(c *batchv1.CronJob) bool { return c.Spec.Suspend != nil && *c.Spec.Suspend }
 
-// NextText lists times, or returns "never" for none. The weekdays show the user that "0 4 13 * 5"
-// is not only Friday the 13th.
+// NextText formats times, or returns "never" if there are none. It includes weekdays so that the
+// user can see that "0 4 13 * 5" means more than Friday the 13th.
 func NextText(times []time.Time) string {
 	if len(times) == 0 {
 		return "never"

@@ -14,78 +14,81 @@ import (
 )
 
 const (
-	// AnnotationCronRecord is what the leader remembers of a CronJob, see [CronRecord].
+	// AnnotationCronRecord holds the leader's record of a CronJob's runs. See [CronRecord].
 	AnnotationCronRecord = "skein.dev/cronjob-record"
-	// AnnotationScheduledAt is on the Jobs of a CronJob and on their Pods: the time they are for.
+	// AnnotationScheduledAt holds the scheduled time on a CronJob's Jobs and their Pods.
 	AnnotationScheduledAt = batchv1.CronJobScheduledTimestampAnnotation
-	// AnnotationExtraRun is in its place on those that are for no time: they keep the pace of a
-	// schedule while a clock that was set back passes times that have had their turn.
+	// AnnotationExtraRun replaces AnnotationScheduledAt on Jobs that have no scheduled time. Such
+	// Jobs maintain the schedule's cadence after the clock was set back, while it repeats times
+	// that were already processed.
 	AnnotationExtraRun = "skein.dev/extra-run"
-	// AnnotationInstantiate is on a Job that a person made from a CronJob, and on its Pods.
+	// AnnotationInstantiate marks a Job that a user created from a CronJob, and its Pods.
 	AnnotationInstantiate = "cronjob.kubernetes.io/instantiate"
-	// AnnotationCronJob names on such a Job the CronJob, until the leader has it belong to that.
+	// AnnotationCronJob names the CronJob of such a Job until the leader sets the owner reference.
 	AnnotationCronJob = "skein.dev/cronjob"
 )
 
-// A CronRecord is what became of the times of a CronJob.
+// A CronRecord tracks the outcome of a CronJob's scheduled times.
 type CronRecord struct {
-	// Schedule and zone that Done speaks of: a changed schedule counts from the moment of the change.
+	// Schedule is the schedule and time zone that Done refers to. A changed schedule takes effect
+	// from the moment of the change.
 	Schedule string `json:"schedule"`
-	// Done is until when times have had their turn.
+	// Done is the time up to which scheduled times have been processed.
 	Done time.Time `json:"done"`
-	// Reached is what Done was before the clock of the leader went back, until it is there again.
+	// Reached is the value that Done had before the leader's clock went back. It is cleared when
+	// the clock catches up.
 	Reached time.Time `json:"reached,omitzero"`
-	// SetBack is what that clock said then.
+	// SetBack is the time that the clock went back to.
 	SetBack time.Time `json:"setBack,omitzero"`
-	// Turns are the times that have had their turn, the newest first. It takes a jump of the clock or
-	// a pause for there to be more than one span.
+	// Turns are the spans of processed times, newest first. There is more than one span only after
+	// a clock jump or a pause.
 	Turns []Span `json:"turns,omitempty"`
-	// Suspended says that since then none was started, as the CronJob is suspended.
+	// Suspended means that no run has started since Done because the CronJob is suspended.
 	Suspended bool `json:"suspended,omitempty"`
-	// Waits is a time that had its turn while another run was in its way. It may start later.
+	// Waits is a scheduled time that another run blocked. Its run may still start.
 	Waits time.Time `json:"waits,omitzero"`
-	// Next are the times to come, as of when this was written.
+	// Next lists the upcoming times as of when the record was written.
 	Next []time.Time `json:"next,omitempty"`
-	Runs []CronRun   `json:"runs,omitempty"` // the newest first
+	Runs []CronRun   `json:"runs,omitempty"` // newest first
 }
 
-// A Span is all times of a schedule from one to another.
+// A Span covers all scheduled times from From to To, inclusive.
 type Span struct {
 	From time.Time `json:"from"`
 	To   time.Time `json:"to"`
 }
 
-// A CronRun is a run of a CronJob, or some that did not take place.
+// A CronRun is one run of a CronJob, or a series of missed runs.
 type CronRun struct {
-	At  time.Time `json:"at"`            // for which it was made
-	Job string    `json:"job,omitempty"` // without one it was missed
+	At  time.Time `json:"at"`            // scheduled time
+	Job string    `json:"job,omitempty"` // empty if the run was missed
 
-	Missed int       `json:"missed,omitempty"` // how many times in a row
-	To     time.Time `json:"to,omitzero"`      // the last of several
+	Missed int       `json:"missed,omitempty"` // number of consecutive missed times
+	To     time.Time `json:"to,omitzero"`      // last missed time, if there are several
 	Why    string    `json:"why,omitempty"`
 
 	ByHand bool          `json:"byHand,omitempty"`
-	UID    types.UID     `json:"uid,omitempty"`   // of a Job that was made by hand, whose name may be used again
-	Began  time.Time     `json:"began,omitzero"`  // when its Job was made, until that has ended
-	State  string        `json:"state,omitempty"` // Complete, Failed or Deleted; empty while it runs
+	UID    types.UID     `json:"uid,omitempty"`   // set for manual Jobs, whose names can be reused
+	Began  time.Time     `json:"began,omitzero"`  // Job creation time; cleared when it finishes
+	State  string        `json:"state,omitempty"` // Complete, Failed or Deleted; empty while running
 	Took   time.Duration `json:"took,omitempty"`
 	Exit   int32         `json:"exit,omitempty"`
-	Output string        `json:"output,omitempty"` // the last line that it wrote
+	Output string        `json:"output,omitempty"` // last line of output
 
-	// SpecHash names the Pod spec that the CronJob had when it made the Job, until that has ended.
-	// Older builds keep none.
+	// SpecHash is the hash of the CronJob's Pod spec when the Job was created. It is cleared when
+	// the Job finishes. Older builds do not set it.
 	SpecHash string `json:"specHash,omitempty"`
 
-	waits bool // for the run before it; it is stored as missed, see [CronRecord.Waits]
+	waiting bool // blocked by the previous run; stored as missed, see [CronRecord.Waits]
 }
 
 const (
-	maxCronRuns   = 10  // that are remembered
-	maxCronSpans  = 10  // of times that have had their turn
-	maxCronOutput = 120 // bytes of what one wrote
+	maxCronRuns   = 10  // runs kept in the record
+	maxCronSpans  = 10  // spans kept in Turns
+	maxCronOutput = 120 // bytes of output kept per run
 )
 
-// CronRecordOf reads the record of a CronJob. Without one it is empty.
+// CronRecordOf returns a CronJob's record, or an empty record if it has none.
 func CronRecordOf(c *batchv1.CronJob) CronRecord {
 	if r := kind.Noted[CronRecord](c, AnnotationCronRecord); r != nil {
 		return *r
@@ -93,13 +96,14 @@ func CronRecordOf(c *batchv1.CronJob) CronRecord {
 	return CronRecord{}
 }
 
-// SetCronRecord writes the record of a CronJob, whose annotations are not changed but replaced.
+// SetCronRecord stores a CronJob's record. It replaces the annotations map rather than modifying
+// it.
 func SetCronRecord(c *batchv1.CronJob, r CronRecord) {
 	r.Runs = r.Runs[:min(len(r.Runs), maxCronRuns)]
 	kind.Note(c, AnnotationCronRecord, r)
 }
 
-// ScheduleText is the schedule of a CronJob with its zone, by which a change is seen.
+// ScheduleText returns a CronJob's schedule and time zone as one string, for detecting changes.
 func ScheduleText(c *batchv1.CronJob) string {
 	zone := "UTC"
 	if c.Spec.TimeZone != nil {
@@ -108,12 +112,13 @@ func ScheduleText(c *batchv1.CronJob) string {
 	return c.Spec.Schedule + " " + zone
 }
 
-// Add notes a run.
+// Add records a run.
 func (r *CronRecord) Add(run CronRun) {
 	r.Runs = slices.Insert(slices.Clone(r.Runs), 0, run)
 }
 
-// Miss notes that some times had no run. Those that follow each other for one reason are one row.
+// Miss records count missed times. Consecutive misses with the same reason are merged into one
+// entry.
 func (r *CronRecord) Miss(first, last time.Time, count int, why string) {
 	if count == 0 {
 		return
@@ -130,7 +135,8 @@ func (r *CronRecord) Miss(first, last time.Time, count int, why string) {
 	r.Add(run)
 }
 
-// Unmiss takes back that a time was missed: it starts now. before is the one before it.
+// Unmiss removes a time from the missed runs because its run is starting after all. before is the
+// preceding scheduled time.
 func (r *CronRecord) Unmiss(at, before time.Time) {
 	for i := range r.Runs {
 		run := &r.Runs[i]
@@ -150,22 +156,24 @@ func (r *CronRecord) Unmiss(at, before time.Time) {
 	}
 }
 
-// Has tells whether a time had its run.
+// Has reports whether a Job was created for a scheduled time.
 func (r *CronRecord) Has(at time.Time) bool {
 	return slices.ContainsFunc(r.Runs, func(run CronRun) bool { return run.Job != "" && !run.ByHand && run.At.Equal(at) })
 }
 
-// TurnOf returns the span in which a time has had its turn.
-func (r *CronRecord) TurnOf(at time.Time) (in Span, had bool) {
+// ProcessedSpan reports whether a scheduled time has been processed, and returns the span that
+// contains it.
+func (r *CronRecord) TurnOf(at time.Time) (span Span, ok bool) {
 	for _, s := range r.Turns {
 		if !at.Before(s.From) && !at.After(s.To) {
 			return s, true
 		}
 	}
-	return Span{at, at}, r.Has(at) // older builds keep no spans
+	return Span{at, at}, r.Has(at) // older builds record no spans
 }
 
-// NoteTurn notes that a time has its turn. before is the one before it.
+// MarkProcessed records that a scheduled time has been processed. before is the preceding scheduled
+// time.
 func (r *CronRecord) NoteTurn(at, before time.Time) {
 	span, others := Span{at.UTC(), at.UTC()}, slices.Clone(r.Turns)
 	if i := slices.IndexFunc(others, func(s Span) bool { return s.To.Equal(before) }); i >= 0 {
@@ -175,7 +183,7 @@ func (r *CronRecord) NoteTurn(at, before time.Time) {
 	r.Turns = slices.Insert(others[:min(len(others), maxCronSpans-1)], 0, span)
 }
 
-// IsOf tells whether a run is that of a Job, and not of another that had its name.
+// Matches reports whether the run belongs to j, as opposed to another Job with the same name.
 func (run *CronRun) IsOf(j *batchv1.Job) bool {
 	switch {
 	case run.Job != j.Name || run.ByHand != (j.Annotations[AnnotationInstantiate] != ""):
@@ -183,10 +191,10 @@ func (run *CronRun) IsOf(j *batchv1.Job) bool {
 	case run.UID != "":
 		return run.UID == j.UID
 	}
-	return !run.ByHand || run.At.Equal(j.CreationTimestamp.Time) // older builds keep no uid
+	return !run.ByHand || run.At.Equal(j.CreationTimestamp.Time) // older builds record no UID
 }
 
-// End notes how the run of a Job ended.
+// End records the outcome of the run's Job.
 func (run *CronRun) End(j *batchv1.Job, output string) {
 	took, _ := Duration(j, EndedAt(j))
 	r := RecordOf(j)
@@ -197,12 +205,12 @@ func (run *CronRun) End(j *batchv1.Job, output string) {
 	run.State, run.Took, run.Exit, run.Output = JobState(j), took, r.LastExit, kind.ClipTo(kind.OneLine(output), maxCronOutput)
 }
 
-// OfCronJob tells whether a Pod is one of a CronJob.
+// IsCronJobPod reports whether a Pod belongs to a CronJob.
 func OfCronJob(p *corev1.Pod) bool {
 	return p.Annotations[AnnotationScheduledAt] != "" || p.Annotations[AnnotationInstantiate] != "" || p.Annotations[AnnotationExtraRun] != ""
 }
 
-// missedText says in a sentence that times had no run.
+// missedText describes the missed runs.
 func (run *CronRun) missedText() string {
 	if run.Missed == 1 {
 		return "a run was missed: " + run.Why
@@ -210,19 +218,19 @@ func (run *CronRun) missedText() string {
 	return fmt.Sprintf("%d runs were missed: %s", run.Missed, run.Why)
 }
 
-// MostMissed bounds how many times are counted that had no run.
+// MaxMissed is the maximum number of missed times that are counted.
 const MostMissed = 10_000
 
-// Why times had no run.
+// Reasons for missed runs. They are stored, and compared when misses are merged.
 const (
 	WhySuspended = "it was suspended"
 	WhyNoLeader  = "no leader was there to start it"
 )
 
-// stateDeleted is the state of a run whose Job was deleted before it ended.
+// stateDeleted is the state of a run whose Job was deleted before it finished.
 const stateDeleted = "Deleted"
 
-// Deleted notes that the Job of a run is gone without having ended. why may be empty.
+// Deleted records that the run's Job was deleted before it finished. why may be empty.
 func (run *CronRun) Deleted(why string) {
 	run.State, run.Began, run.Output = stateDeleted, time.Time{}, why
 }

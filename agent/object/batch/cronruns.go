@@ -13,8 +13,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// CronRuns lists what became of the times of a CronJob up to now, the newest first: those that pass
-// while it is suspended are not written down until it goes on, and one that waits is not missed yet.
+// CronRuns returns a CronJob's runs up to now, newest first. It adds the times missed during a
+// suspension, which are not recorded until the CronJob resumes, and shows a blocked run as waiting
+// rather than missed.
 func CronRuns(c *batchv1.CronJob, now time.Time) []CronRun {
 	r := CronRecordOf(c)
 	if r.Schedule != ScheduleText(c) || Suspended(c) != r.Suspended || !r.Suspended && r.Waits.IsZero() {
@@ -35,22 +36,22 @@ func CronRuns(c *batchv1.CronJob, now time.Time) []CronRun {
 		return r.Runs
 	}
 	r.Unmiss(r.Waits, s.Before(r.Waits))
-	before := "the run before"
+	before := "the previous run"
 	if len(c.Status.Active) > 0 {
 		before = c.Status.Active[0].Name
 	}
-	return slices.Insert(r.Runs, i, CronRun{At: r.Waits, Why: "it starts when " + before + " has ended", waits: true})
+	return slices.Insert(r.Runs, i, CronRun{At: r.Waits, Why: "it starts once " + before + " has finished", waiting: true})
 }
 
-// TooLate tells whether the startingDeadlineSeconds of a time are over.
+// TooLate reports whether startingDeadlineSeconds has elapsed for a scheduled time.
 func TooLate(c *batchv1.CronJob, at, now time.Time) bool {
 	d := c.Spec.StartingDeadlineSeconds
 	return d != nil && now.Sub(at) > time.Duration(*d)*time.Second
 }
 
-// NotBegun tells whether a Job has Pods and none of them has started. stuck says why one cannot, ""
-// where they are on their way. pods may have those of other Jobs among them.
-func NotBegun(job string, pods []*corev1.Pod) (is bool, stuck string) {
+// NotStarted reports whether a Job has Pods and none of them has started. stuck is why one of them
+// cannot start, or "" if they are progressing. pods may include other Jobs' Pods.
+func NotBegun(job string, pods []*corev1.Pod) (pending bool, stuck string) {
 	for _, p := range pods {
 		switch {
 		case p.Labels[batchv1.JobNameLabel] != job:
@@ -60,37 +61,37 @@ func NotBegun(job string, pods []*corev1.Pod) (is bool, stuck string) {
 		case stuck == "" && core.ProblemOf(p).Severity >= core.Unschedulable:
 			stuck = core.WhyNotReady(p)
 		}
-		is = true
+		pending = true
 	}
-	return is, stuck
+	return pending, stuck
 }
 
-// hasExit tells whether a run has ended with an exit code. One that failed without has never started,
-// or was ended by a deadline or a limit.
+// hasExit reports whether a run finished with an exit code. A failed run has none if it never
+// started or was stopped by a deadline or a limit.
 func (run *CronRun) hasExit() bool {
 	return run.State == string(batchv1.JobComplete) || run.Exit != 0
 }
 
-// CronRunColumns are those of [CronRunRows].
+// CronRunColumns are the column headers for [CronRunRows].
 var CronRunColumns = []string{"TIME", "JOB", "STATUS", "DURATION", "EXIT", "OUTPUT"}
 
-// CronRunRows are the cells of a table with what became of the times of a CronJob, by its clocks. pods
-// are those of its Jobs.
+// CronRunRows returns a CronJob's runs as table rows, with times in the CronJob's time zone. pods
+// are the Pods of its Jobs.
 func CronRunRows(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) (rows [][]string) {
 	for _, run := range CronRuns(c, now) {
 		state, took, exit, output := run.State, "-", "-", run.Output
 		switch {
-		case run.waits:
+		case run.waiting:
 			state, output = "Waiting", run.Why
 		case run.Missed == 1:
 			state, output = "Missed", run.Why
 		case run.Missed > 1:
-			state, output = "Missed", fmt.Sprintf("%d times until %s: %s", run.Missed, clockText(c, run.To), run.Why)
+			state, output = "Missed", fmt.Sprintf("%d times until %s: %s", run.Missed, formatTime(c, run.To), run.Why)
 		case run.State == "":
-			switch is, stuck := NotBegun(run.Job, pods); {
+			switch pending, stuck := NotBegun(run.Job, pods); {
 			case stuck != "":
 				state, output = "Pending", "its Pod cannot start: "+stuck
-			case is:
+			case pending:
 				state, output = "Pending", "its Pod has not started yet"
 			default:
 				state, took = "Running", duration.HumanDuration(max(0, now.Sub(cmp.Or(run.Began, run.At))))
@@ -101,11 +102,11 @@ func CronRunRows(c *batchv1.CronJob, pods []*corev1.Pod, now time.Time) (rows []
 		if run.hasExit() {
 			exit = fmt.Sprint(run.Exit)
 		}
-		rows = append(rows, []string{clockText(c, run.At), cmp.Or(run.Job, "-"), state, took, exit, cmp.Or(output, "-")})
+		rows = append(rows, []string{formatTime(c, run.At), cmp.Or(run.Job, "-"), state, took, exit, cmp.Or(output, "-")})
 	}
 	return rows
 }
 
-func clockText(c *batchv1.CronJob, t time.Time) string {
+func formatTime(c *batchv1.CronJob, t time.Time) string {
 	return InZone(c, []time.Time{t})[0].Format("2006-01-02 15:04 MST")
 }

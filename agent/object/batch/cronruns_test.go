@@ -22,27 +22,27 @@ func TestRunsStatusAndExplainAgreeOnWhatBecameOfARun(t *testing.T) {
 	exited.Exit, exited.Output = 3, "disk full"
 	for name, tt := range map[string]struct {
 		record          CronRecord
-		has             pods
+		facts           fakeFacts
 		row, status     string
 		explains, never string
 	}{
-		"it cannot start": {
-			record: CronRecord{Runs: []CronRun{missed, running}}, has: pods{all: []*corev1.Pod{pending}},
+		"cannot start": {
+			record: CronRecord{Runs: []CronRun{missed, running}}, facts: fakeFacts{all: []*corev1.Pod{pending}},
 			row:      "b-1 Pending - - its Pod cannot start: quota team is full",
-			status:   `quota team is full; later runs wait for b-1: mend the cause or the CronJob's template, or give it up with "skein delete job/b-1 -n shop"`,
+			status:   `quota team is full; later runs are waiting for b-1: fix the cause or the CronJob's template, or cancel the run with "skein delete job/b-1 -n shop"`,
 			explains: `"skein delete job/b-1 -n shop"`, never: "Running",
 		},
-		"it never started, and its Job is gone": {
+		"never started, Job deleted": {
 			record: CronRecord{Runs: []CronRun{missed, failed}},
-			row:    "b-1 Failed 0s - no such image", status: "b-1 failed: no such image", explains: "Why b-1 failed: no such image", never: "See more",
+			row:    "b-1 Failed 0s - no such image", status: "b-1 failed: no such image", explains: "Why b-1 failed: no such image", never: "for details",
 		},
-		"it failed, and its Job is there": {
-			record: CronRecord{Runs: []CronRun{exited}}, has: pods{jobs: []kind.Object{&batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "b-1"}}}},
-			row: "b-1 Failed 0s 3 disk full", status: "b-1 failed", explains: `with exit code 3: disk full See more with "skein explain job/b-1"`, never: "missed",
+		"failed, Job exists": {
+			record: CronRecord{Runs: []CronRun{exited}}, facts: fakeFacts{jobs: []kind.Object{&batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "b-1"}}}},
+			row: "b-1 Failed 0s 3 disk full", status: "b-1 failed", explains: `with exit code 3: disk full Run "skein explain job/b-1" for details`, never: "missed",
 		},
-		"the next time waits for it": {
+		"blocks the next run": {
 			record: CronRecord{Waits: next, Runs: []CronRun{missed, running}},
-			row:    "- Waiting - - it starts when b-1 has ended", explains: "Why the run of 2026-12-21 12:01 UTC waits", never: "missed",
+			row:    "- Waiting - - it starts once b-1 has finished", explains: "Why the run for 2026-12-21 12:01 UTC is waiting", never: "missed",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -53,18 +53,18 @@ func TestRunsStatusAndExplainAgreeOnWhatBecameOfARun(t *testing.T) {
 			tt.record.Schedule = ScheduleText(c)
 			SetCronRecord(c, tt.record)
 			var rows string
-			for _, row := range CronRunRows(c, tt.has.all, next) {
+			for _, row := range CronRunRows(c, tt.facts.all, next) {
 				rows += strings.Join(row, " ") + "\n"
 			}
 			e := &kind.Explanation{Object: "cronjob/b", Now: next}
-			explainCronJob(e, c, tt.has)
-			for _, told := range []struct{ by, got, want string }{
+			explainCronJob(e, c, tt.facts)
+			for _, output := range []struct{ name, got, want string }{
 				{"runs", rows, tt.row},
-				{"status", strings.Join(cronJobHealth(c, func() []*corev1.Pod { return tt.has.all }).Problems, "; "), tt.status},
+				{"status", strings.Join(cronJobHealth(c, func() []*corev1.Pod { return tt.facts.all }).Problems, "; "), tt.status},
 				{"explain", strings.Join(strings.Fields(e.String()), " "), tt.explains},
 			} {
-				if !strings.Contains(told.got, told.want) || strings.Contains(told.got, tt.never) {
-					t.Errorf("%s says %q, want %q and no %q", told.by, told.got, told.want, tt.never)
+				if !strings.Contains(output.got, output.want) || strings.Contains(output.got, tt.never) {
+					t.Errorf("%s = %q, want %q and not %q", output.name, output.got, output.want, tt.never)
 				}
 			}
 		})
@@ -73,10 +73,10 @@ func TestRunsStatusAndExplainAgreeOnWhatBecameOfARun(t *testing.T) {
 
 func TestARunThatAnOlderBuildNotedIsToldByItsCreation(t *testing.T) {
 	run := CronRun{At: time.Unix(100, 0), Job: "now", ByHand: true}
-	for made, want := range map[int64]bool{100: true, 101: false} {
-		j := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "u", CreationTimestamp: metav1.Unix(made, 0), Annotations: map[string]string{AnnotationInstantiate: "manual"}}}
+	for created, want := range map[int64]bool{100: true, 101: false} {
+		j := &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "now", UID: "u", CreationTimestamp: metav1.Unix(created, 0), Annotations: map[string]string{AnnotationInstantiate: "manual"}}}
 		if got := run.IsOf(j); got != want {
-			t.Errorf("the run of second 100 is that of a Job of second %d: %v, want %v", made, got, want)
+			t.Errorf("run at 100 matches Job created at %d: got %v, want %v", created, got, want)
 		}
 	}
 }

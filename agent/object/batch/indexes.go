@@ -8,12 +8,12 @@ import (
 	"strings"
 )
 
-// Indexes is a set of completion indexes: ranges in order, which neither overlap nor touch.
+// Indexes is a set of completion indexes, stored as sorted ranges that neither overlap nor touch.
 type Indexes []indexRange
 
 type indexRange struct{ first, last int }
 
-// ParseIndexes reads indexes as Kubernetes prints them: "1,3-5,7".
+// ParseIndexes parses indexes in Kubernetes' format: "1,3-5,7".
 func ParseIndexes(text string) (Indexes, error) {
 	if text == "" {
 		return nil, nil
@@ -21,16 +21,16 @@ func ParseIndexes(text string) (Indexes, error) {
 	var out Indexes
 	for part := range strings.SplitSeq(text, ",") {
 		from, to, isRange := strings.Cut(part, "-")
-		first, err := index(from)
+		first, err := parseIndex(from)
 		last := first
 		if err == nil && isRange {
-			last, err = index(to)
+			last, err = parseIndex(to)
 		}
 		switch {
 		case err != nil:
 			return nil, err
 		case last < first || len(out) > 0 && first <= out[len(out)-1].last:
-			return nil, fmt.Errorf("%q: want them in order, each once, like 1,3-5,7", part)
+			return nil, fmt.Errorf("%q: indexes must be ascending and unique, such as 1,3-5,7", part)
 		case len(out) > 0 && first == out[len(out)-1].last+1:
 			out[len(out)-1].last = last
 		default:
@@ -40,15 +40,15 @@ func ParseIndexes(text string) (Indexes, error) {
 	return out, nil
 }
 
-func index(text string) (int, error) {
+func parseIndex(text string) (int, error) {
 	n, err := strconv.ParseUint(text, 10, 31)
 	if err != nil {
-		return 0, fmt.Errorf("%q: want indexes like 1,3-5,7", text)
+		return 0, fmt.Errorf("%q: must be a list of indexes, such as 1,3-5,7", text)
 	}
 	return int(n), nil
 }
 
-// String writes the indexes as Kubernetes does: ranges of two with a comma.
+// String formats the indexes as Kubernetes does, which writes a range of two with a comma.
 func (s Indexes) String() string {
 	var b strings.Builder
 	for i, r := range s {
@@ -69,24 +69,24 @@ func (s Indexes) String() string {
 	return b.String()
 }
 
-// at returns the place of the first range that ends at n or later.
-func (s Indexes) at(n int) int {
+// search returns the position of the first range that ends at or after n.
+func (s Indexes) search(n int) int {
 	i, _ := slices.BinarySearchFunc(s, n, func(r indexRange, n int) int { return r.last - n })
 	return i
 }
 
-// Has tells whether an index is in the set.
+// Has reports whether n is in the set.
 func (s Indexes) Has(n int) bool {
-	i := s.at(n)
+	i := s.search(n)
 	return i < len(s) && s[i].first <= n
 }
 
-// With returns the set with one more index. The set itself stays as it is.
+// With returns the set with n added. It does not modify s.
 func (s Indexes) With(n int) Indexes {
 	if s.Has(n) {
 		return s
 	}
-	i := s.at(n)
+	i := s.search(n)
 	out := slices.Insert(slices.Clone(s), i, indexRange{n, n})
 	if i+1 < len(out) && out[i+1].first == n+1 {
 		out[i].last = out[i+1].last
@@ -99,7 +99,7 @@ func (s Indexes) With(n int) Indexes {
 	return out
 }
 
-// Len counts the indexes.
+// Len returns the number of indexes.
 func (s Indexes) Len() int {
 	n := 0
 	for _, r := range s {
@@ -108,11 +108,11 @@ func (s Indexes) Len() int {
 	return n
 }
 
-// Common counts the indexes that both sets have.
+// Common returns the number of indexes that are in both sets.
 func (s Indexes) Common(o Indexes) int {
 	n := 0
 	for _, a := range s {
-		for _, b := range o[o.at(a.first):] {
+		for _, b := range o[o.search(a.first):] {
 			if b.first > a.last {
 				break
 			}
@@ -124,14 +124,14 @@ func (s Indexes) Common(o Indexes) int {
 
 // Below returns the indexes that are less than n.
 func (s Indexes) Below(n int) Indexes {
-	out := slices.Clone(s[:s.at(n)])
-	if i := s.at(n); i < len(s) && s[i].first < n {
+	out := slices.Clone(s[:s.search(n)])
+	if i := s.search(n); i < len(s) && s[i].first < n {
 		out = append(out, indexRange{s[i].first, n - 1})
 	}
 	return out
 }
 
-// Missing yields the indexes below n that neither set has, in order.
+// Missing yields, in order, the indexes below n that are in neither set.
 func Missing(a, b Indexes, n int) iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for i := 0; i < n; i++ {
@@ -139,8 +139,8 @@ func Missing(a, b Indexes, n int) iter.Seq[int] {
 			for skipped {
 				skipped = false
 				for _, s := range []Indexes{a, b} {
-					if at := s.at(i); at < len(s) && s[at].first <= i {
-						i, skipped = s[at].last+1, true
+					if pos := s.search(i); pos < len(s) && s[pos].first <= i {
+						i, skipped = s[pos].last+1, true
 					}
 				}
 			}

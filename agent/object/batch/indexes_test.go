@@ -17,22 +17,22 @@ func TestIndexesAreWrittenAsKubernetesDoes(t *testing.T) {
 	if got := s.String(); got != "1,3-5,7,10,11" {
 		t.Errorf("got %s", got)
 	}
-	back, err := ParseIndexes(s.String())
-	if err != nil || !slices.Equal(back, s) {
-		t.Errorf("read back as %v, %v", back, err)
+	parsed, err := ParseIndexes(s.String())
+	if err != nil || !slices.Equal(parsed, s) {
+		t.Errorf("round trip = %v, %v", parsed, err)
 	}
 	for _, bad := range []string{"a", "3-1", "2,1", "1,1", "-1", "1-", ",", "1,,2", "99999999999"} {
 		if got, err := ParseIndexes(bad); err == nil {
-			t.Errorf("%q was read as %v", bad, got)
+			t.Errorf("ParseIndexes(%q) = %v, want error", bad, got)
 		}
 	}
 }
 
-// TestIndexesAreASet compares them with a map.
+// TestIndexesMatchMap checks Indexes against a map-based model.
 func TestIndexesAreASet(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
-		const most = 20
-		numbers := rapid.SliceOf(rapid.IntRange(0, most-1))
+		const limit = 20
+		numbers := rapid.SliceOf(rapid.IntRange(0, limit-1))
 		sets, maps := [2]Indexes{}, [2]map[int]bool{{}, {}}
 		for i := range sets {
 			for _, n := range numbers.Draw(t, "numbers") {
@@ -44,10 +44,10 @@ func TestIndexesAreASet(t *testing.T) {
 				sets[i], maps[i][n] = next, true
 			}
 			if sets[i].Len() != len(maps[i]) {
-				t.Fatalf("%v has %d, want %d", sets[i], sets[i].Len(), len(maps[i]))
+				t.Fatalf("%v.Len() = %d, want %d", sets[i], sets[i].Len(), len(maps[i]))
 			}
-			if back, err := ParseIndexes(sets[i].String()); err != nil || !slices.Equal(back, sets[i]) {
-				t.Fatalf("%v is read back as %v, %v", sets[i], back, err)
+			if parsed, err := ParseIndexes(sets[i].String()); err != nil || !slices.Equal(parsed, sets[i]) {
+				t.Fatalf("round trip of %v = %v, %v", sets[i], parsed, err)
 			}
 		}
 		common := 0
@@ -59,14 +59,14 @@ func TestIndexesAreASet(t *testing.T) {
 		if got := sets[0].Common(sets[1]); got != common {
 			t.Fatalf("%v and %v have %d in common, want %d", sets[0], sets[1], got, common)
 		}
-		below := rapid.IntRange(0, most).Draw(t, "below")
+		below := rapid.IntRange(0, limit).Draw(t, "below")
 		var want []int
-		for n := range most {
+		for n := range limit {
 			if sets[0].Has(n) != maps[0][n] {
-				t.Fatalf("%v has %d: %v", sets[0], n, sets[0].Has(n))
+				t.Fatalf("%v.Has(%d) = %v", sets[0], n, sets[0].Has(n))
 			}
 			if got := sets[0].Below(below).Has(n); got != (maps[0][n] && n < below) {
-				t.Fatalf("%v below %d has %d: %v", sets[0], below, n, got)
+				t.Fatalf("%v.Below(%d).Has(%d) = %v", sets[0], below, n, got)
 			}
 			if n < below && !maps[0][n] && !maps[1][n] {
 				want = append(want, n)

@@ -1,4 +1,4 @@
-// Package batch describes the kinds of Kubernetes' group batch, whose Pods run to their end.
+// Package batch describes the kinds of the Kubernetes batch group, whose Pods run to completion.
 package batch
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Format is the stored format that brought the kinds of this group.
+// Format is the stored format that introduced the kinds of this group.
 const Format = kind.FormatReleased + 3
 
 // JobKind describes Jobs.
@@ -37,13 +37,13 @@ func JobKind() *kind.Kind {
 			return kind.PodTemplate{Path: "spec.template", Meta: &j.Spec.Template.ObjectMeta, Spec: &j.Spec.Template.Spec}
 		},
 		Health: jobHealth, Progress: jobProgress, Explain: explainJob, RestoreStatus: restoreJobStatus,
-		Selector: SelectorOf, Inherit: InheritLabels, TellCreated: tellExpired,
+		Selector: SelectorOf, Inherit: InheritLabels, TellCreated: warnExpired,
 		Ended:   func(j *batchv1.Job) bool { return Ended(j).Type != "" },
 		Suspend: func(j *batchv1.Job) **bool { return &j.Spec.Suspend },
 	})
 }
 
-// JobSpecFields are the rules on a Job's spec at a path.
+// JobSpecFields returns the field rules for a Job spec at path.
 func JobSpecFields(path string) []schema.Rule {
 	return slices.Concat(schema.Within(path, jobSpecRules), podspec.TemplateFields(path+".template"))
 }
@@ -57,11 +57,11 @@ var jobSpecRules = slices.Concat([]schema.Rule{
 		"podFailurePolicy.rules.onPodConditions.type", "podFailurePolicy.rules.onPodConditions.status",
 		"successPolicy.rules.succeededIndexes", "successPolicy.rules.succeededCount",
 	),
-	schema.AcceptOnly("managedBy", []string{batchv1.JobControllerName}, "no other controller runs Jobs"),
-	schema.Refuse("Pods are placed one by one", "scheduling"),
+	schema.AcceptOnly("managedBy", []string{batchv1.JobControllerName}, "external Job controllers are not supported"),
+	schema.Refuse("Pods are scheduled individually", "scheduling"),
 }, schema.LabelSelectorRules("selector"))
 
-// DefaultJobSpec fills in what a person left out of a Job's spec.
+// DefaultJobSpec sets the unset fields of a Job spec to their defaults.
 func DefaultJobSpec(s *batchv1.JobSpec) {
 	if s.Completions == nil && s.Parallelism == nil {
 		schema.SetDefault(&s.Completions, 1)
@@ -86,7 +86,7 @@ func DefaultJobSpec(s *batchv1.JobSpec) {
 	podspec.Default(&s.Template.Spec)
 }
 
-// InheritLabels gives a new Job without labels those of its Pods, as Kubernetes does.
+// InheritLabels copies the Pod labels to a new Job that has no labels, as Kubernetes does.
 func InheritLabels(j *batchv1.Job) {
 	if len(j.Labels) > 0 {
 		return
@@ -101,9 +101,9 @@ func InheritLabels(j *batchv1.Job) {
 var jobColumns = []kind.ColumnOf[batchv1.Job]{
 	{Name: "NAME", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return j.Name }},
 	{Name: "STATUS", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return JobState(j) }},
-	{Name: "COMPLETIONS", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return completionsOf(j) }},
+	{Name: "COMPLETIONS", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return formatCompletions(j) }},
 	{Name: "DURATION", Cell: func(j *batchv1.Job, opt *kind.TableOptions) string {
-		if d, began := Duration(j, opt.Now); began {
+		if d, started := Duration(j, opt.Now); started {
 			return duration.HumanDuration(d)
 		}
 		return ""
@@ -116,8 +116,8 @@ var jobColumns = []kind.ColumnOf[batchv1.Job]{
 	{Name: "SELECTOR", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return metav1.FormatLabelSelector(SelectorOf(j)) }},
 }
 
-// SelectorOf returns the selector by which the Pods of a Job are found: its own, or the one
-// that Kubernetes would write.
+// SelectorOf returns the selector for a Job's Pods: its own, or the one that Kubernetes would
+// generate.
 func SelectorOf(j *batchv1.Job) *metav1.LabelSelector {
 	if j.Spec.Selector != nil {
 		return j.Spec.Selector
@@ -125,8 +125,8 @@ func SelectorOf(j *batchv1.Job) *metav1.LabelSelector {
 	return &metav1.LabelSelector{MatchLabels: map[string]string{batchv1.ControllerUidLabel: string(j.UID)}}
 }
 
-// completionsOf says how many Pods of how many have succeeded, as kubectl does.
-func completionsOf(j *batchv1.Job) string {
+// formatCompletions formats the succeeded and desired Pod counts as kubectl does.
+func formatCompletions(j *batchv1.Job) string {
 	switch n := kind.Deref(j.Spec.Parallelism); {
 	case j.Spec.Completions != nil:
 		return fmt.Sprintf("%d/%d", j.Status.Succeeded, *j.Spec.Completions)
@@ -136,9 +136,9 @@ func completionsOf(j *batchv1.Job) string {
 	return fmt.Sprintf("%d/1", j.Status.Succeeded)
 }
 
-// Duration is how long a Job has run, until it ended if it has. began is false of one that has
-// not begun.
-func Duration(j *batchv1.Job, now time.Time) (d time.Duration, began bool) {
+// Duration returns how long a Job has been running, or how long it ran if it has finished. started
+// is false if the Job has not started.
+func Duration(j *batchv1.Job, now time.Time) (d time.Duration, started bool) {
 	if j.Status.StartTime == nil {
 		return 0, false
 	}

@@ -13,26 +13,26 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-type pods struct {
+type fakeFacts struct {
 	kind.Facts
 	all  []*corev1.Pod
 	jobs []kind.Object
 }
 
-func (p pods) Pods(kind.Object) []*corev1.Pod          { return p.all }
-func (p pods) Owned(kind.Object, string) []kind.Object { return p.jobs }
-func (pods) All(string) []kind.Object                  { return nil }
+func (p fakeFacts) Pods(kind.Object) []*corev1.Pod          { return p.all }
+func (p fakeFacts) Owned(kind.Object, string) []kind.Object { return p.jobs }
+func (fakeFacts) All(string) []kind.Object                  { return nil }
 
 func TestAJobNamesTheLostNodeThatHoldsItUp(t *testing.T) {
 	now := metav1.Time{Time: time.Unix(100, 0)}
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "long-x", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n2"}}
 	p.Status.Reason, p.Status.Message = core.ReasonLeaseHeld, "its replacement waits until 12:00:12"
 	e := &kind.Explanation{Object: "job/long", Now: now.Time}
-	explainJob(e, &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "long"}, Spec: batchv1.JobSpec{Completions: new(int32(1))}}, pods{all: []*corev1.Pod{p}})
+	explainJob(e, &batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "long"}, Spec: batchv1.JobSpec{Completions: new(int32(1))}}, fakeFacts{all: []*corev1.Pod{p}})
 	text := strings.Join(strings.Fields(e.String()), " ")
 	for _, want := range []string{"pod/long-x was on n2, which is lost", p.Status.Message} {
 		if !strings.Contains(text, want) {
-			t.Errorf("%q is not in: %s", want, text)
+			t.Errorf("missing %q in: %s", want, text)
 		}
 	}
 }
@@ -42,10 +42,10 @@ func TestAJobSaysThatItsNextPodWaitsForTheOneThatIsStopped(t *testing.T) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "long-x", DeletionTimestamp: &now}, Spec: corev1.PodSpec{NodeName: "n2"}}
 	for policy, waits := range map[batchv1.PodReplacementPolicy]bool{batchv1.Failed: true, batchv1.TerminatingOrFailed: false} {
 		e := &kind.Explanation{Object: "job/long", Now: now.Time}
-		explainJob(e, &batchv1.Job{Spec: batchv1.JobSpec{PodReplacementPolicy: &policy}}, pods{all: []*corev1.Pod{p}})
+		explainJob(e, &batchv1.Job{Spec: batchv1.JobSpec{PodReplacementPolicy: &policy}}, fakeFacts{all: []*corev1.Pod{p}})
 		text := strings.Join(strings.Fields(e.String()), " ")
-		if strings.Contains(text, "pod/long-x is still being stopped on n2") != waits || strings.Contains(text, "The next Pod waits") != waits {
-			t.Errorf("with %s it says: %s", policy, text)
+		if strings.Contains(text, "pod/long-x is still stopping on n2") != waits || strings.Contains(text, "The next Pod starts after") != waits {
+			t.Errorf("policy %s: got %s", policy, text)
 		}
 	}
 }

@@ -9,17 +9,17 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// immutableJob refuses what Kubernetes refuses: a Job runs what it was made with.
+// immutableJob rejects the same changes to a Job as Kubernetes does.
 func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 	n, o := next.Spec, old.Spec
-	if o.Suspend != nil && *o.Suspend && old.Status.StartTime == nil { // it may still be placed otherwise
+	if o.Suspend != nil && *o.Suspend && old.Status.StartTime == nil { // scheduling fields may change until the Job starts
 		n.Template.Labels, n.Template.Annotations, n.Template.Spec.NodeSelector = o.Template.Labels, o.Template.Annotations, o.Template.Spec.NodeSelector
 		n.Template.Spec.Affinity, n.Template.Spec.Tolerations = o.Template.Spec.Affinity, o.Template.Spec.Tolerations
 	}
 	if IsIndexed(&o) && n.Completions != nil && *n.Completions == *n.Parallelism {
-		n.Completions = o.Completions // both are changed together
+		n.Completions = o.Completions // allowed if it changes together with parallelism
 	}
-	// What may change.
+	// Mutable fields.
 	n.Parallelism, n.Suspend, n.ActiveDeadlineSeconds, n.TTLSecondsAfterFinished = o.Parallelism, o.Suspend, o.ActiveDeadlineSeconds, o.TTLSecondsAfterFinished
 	n.BackoffLimit, n.MaxFailedIndexes, n.PodReplacementPolicy = o.BackoffLimit, o.MaxFailedIndexes, o.PodReplacementPolicy
 	changes, err := schema.Changes("spec", &o, &n)
@@ -32,13 +32,13 @@ func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 	}
 	c, more := changes[0], ""
 	if n := len(changes) - 1; n > 0 {
-		more = ", and " + others(n)
+		more = ", and " + otherFieldsText(n)
 	}
-	p.Hint(c.Path, "\"skein delete "+jobArgs(next.Namespace, next.Name)+"\", then apply it again: it runs anew", "is %s, and a Job cannot change it to %s%s",
+	p.Hint(c.Path, "\"skein delete "+jobArgs(next.Namespace, next.Name)+`", then apply it again; the Job runs from the start`, "is %s and cannot be changed to %s in a Job%s",
 		schema.Clip(cmp.Or(c.Was, "not set")), schema.Clip(cmp.Or(c.Is, "nothing")), more)
 }
 
-// jobArgs names a Job as a command takes it.
+// jobArgs returns the command-line arguments that identify a Job.
 func jobArgs(namespace, name string) string {
 	if namespace != metav1.NamespaceDefault {
 		name += " -n " + namespace
@@ -46,9 +46,9 @@ func jobArgs(namespace, name string) string {
 	return "job/" + name
 }
 
-func others(n int) string {
+func otherFieldsText(n int) string {
 	if n == 1 {
-		return "one other field differs"
+		return "one other field also differs"
 	}
-	return "others differ, too"
+	return "other fields also differ"
 }

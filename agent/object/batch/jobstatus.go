@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// JobCondition returns the condition of a type, empty if the Job does not have it.
+// JobCondition returns the Job's condition of type t, or the zero value.
 func JobCondition(j *batchv1.Job, t batchv1.JobConditionType) batchv1.JobCondition {
 	for i := range j.Status.Conditions {
 		if j.Status.Conditions[i].Type == t {
@@ -23,12 +23,12 @@ func JobCondition(j *batchv1.Job, t batchv1.JobConditionType) batchv1.JobConditi
 	return batchv1.JobCondition{}
 }
 
-func has(j *batchv1.Job, t batchv1.JobConditionType) bool {
+func hasCondition(j *batchv1.Job, t batchv1.JobConditionType) bool {
 	return JobCondition(j, t).Status == corev1.ConditionTrue
 }
 
-// Ended returns the condition by which a Job has ended for good: Complete or Failed. It is
-// empty of one that has not.
+// FinishedCondition returns a Job's Complete or Failed condition, or the zero value if the Job has
+// not finished.
 func Ended(j *batchv1.Job) batchv1.JobCondition {
 	for _, t := range []batchv1.JobConditionType{batchv1.JobComplete, batchv1.JobFailed} {
 		if c := JobCondition(j, t); c.Status == corev1.ConditionTrue {
@@ -38,7 +38,7 @@ func Ended(j *batchv1.Job) batchv1.JobCondition {
 	return batchv1.JobCondition{}
 }
 
-// EndedAt is when a Job ended, zero if it has not.
+// FinishedAt returns when a Job finished, or the zero time.
 func EndedAt(j *batchv1.Job) time.Time {
 	if j.Status.CompletionTime != nil {
 		return j.Status.CompletionTime.Time
@@ -49,61 +49,61 @@ func EndedAt(j *batchv1.Job) time.Time {
 // JobState returns the state of a Job in one word, as kubectl does.
 func JobState(j *batchv1.Job) string {
 	switch {
-	case has(j, batchv1.JobComplete):
+	case hasCondition(j, batchv1.JobComplete):
 		return "Complete"
-	case has(j, batchv1.JobFailed):
+	case hasCondition(j, batchv1.JobFailed):
 		return "Failed"
 	case j.DeletionTimestamp != nil:
 		return "Terminating"
-	case has(j, batchv1.JobSuspended):
+	case hasCondition(j, batchv1.JobSuspended):
 		return "Suspended"
-	case has(j, batchv1.JobFailureTarget):
+	case hasCondition(j, batchv1.JobFailureTarget):
 		return "FailureTarget"
-	case has(j, batchv1.JobSuccessCriteriaMet):
+	case hasCondition(j, batchv1.JobSuccessCriteriaMet):
 		return "SuccessCriteriaMet"
 	}
 	return "Running"
 }
 
-// IsIndexed tells whether each Pod of a Job has an index.
+// IsIndexed reports whether a Job uses the Indexed completion mode.
 func IsIndexed(s *batchv1.JobSpec) bool {
 	return s.CompletionMode != nil && *s.CompletionMode == batchv1.IndexedCompletion
 }
 
-// Overlaps tells whether a Pod of a Job may start while the one before it still ends.
+// Overlaps reports whether a replacement Pod may start while its predecessor is still terminating.
 func Overlaps(s *batchv1.JobSpec) bool {
 	return s.PodReplacementPolicy != nil && *s.PodReplacementPolicy == batchv1.TerminatingOrFailed
 }
 
-// JobStuck is the condition of a Job of which a Pod cannot run. Its reason is that of the Pod.
+// JobStuck is the condition of a Job with a Pod that cannot run. Its reason is copied from the Pod.
 const JobStuck batchv1.JobConditionType = "skein.dev/Stuck"
 
-// ReasonExpired is the reason of the Event that tells of a Job that was removed by its time to live.
+// ReasonExpired is the reason of the Event for a Job that was deleted because its TTL expired.
 const ReasonExpired = "TTLExpired"
 
-// AnnotationRecord is what the cluster remembers of the failures of a Job beside its status.
+// AnnotationRecord holds the failure history of a Job that its status has no fields for.
 const AnnotationRecord = "skein.dev/job-record"
 
-// A Record is what AnnotationRecord says.
+// A Record is the content of AnnotationRecord.
 type Record struct {
-	Run        Failures         `json:"run,omitzero"`         // since a Pod last succeeded, by which the back-off grows
-	Indexes    map[int]Failures `json:"indexes,omitempty"`    // of each index that has neither succeeded nor failed for good, if they are counted
-	Moved      int              `json:"moved,omitempty"`      // Pods that the cluster ended, which count as no failures
-	LastMoved  string           `json:"lastMoved,omitempty"`  // why it ended the last of them
-	LastPod    string           `json:"lastPod,omitempty"`    // the last Pod that ended by itself
-	LastExit   int32            `json:"lastExit,omitempty"`   // its exit code
-	LastFailed string           `json:"lastFailed,omitempty"` // the last Pod that failed
-	LastWhy    string           `json:"lastWhy,omitempty"`    // why it did
+	Run        Failures         `json:"run,omitzero"`         // failures since the last success; determines the backoff
+	Indexes    map[int]Failures `json:"indexes,omitempty"`    // failures per unfinished index, if counted per index
+	Moved      int              `json:"moved,omitempty"`      // Pods stopped by the cluster, which are not failures
+	LastMoved  string           `json:"lastMoved,omitempty"`  // why the last of those was stopped
+	LastPod    string           `json:"lastPod,omitempty"`    // last Pod that exited on its own
+	LastExit   int32            `json:"lastExit,omitempty"`   // exit code of LastPod
+	LastFailed string           `json:"lastFailed,omitempty"` // last Pod that failed
+	LastWhy    string           `json:"lastWhy,omitempty"`    // why LastFailed failed
 }
 
-// Failures are some in a row.
+// Failures counts consecutive failures.
 type Failures struct {
-	N       int         `json:"n"`                 // that count towards a limit
-	Ignored int         `json:"ignored,omitempty"` // by podFailurePolicy: they only lengthen the back-off
-	Last    metav1.Time `json:"last"`              // by the clock of the leader that counted it
+	N       int         `json:"n"`                 // failures that count toward a limit
+	Ignored int         `json:"ignored,omitempty"` // ignored by podFailurePolicy; only extend the backoff
+	Last    metav1.Time `json:"last"`              // by the clock of the leader that recorded it
 }
 
-// RecordOf reads the record of a Job. One that cannot be read is empty.
+// RecordOf returns a Job's record, or an empty record if it cannot be parsed.
 func RecordOf(j *batchv1.Job) (r Record) {
 	if text := j.Annotations[AnnotationRecord]; text != "" && json.Unmarshal([]byte(text), &r) != nil {
 		return Record{}
@@ -111,24 +111,24 @@ func RecordOf(j *batchv1.Job) (r Record) {
 	return r
 }
 
-// SetRecord writes the record of a Job, whose annotations are not changed but replaced.
+// SetRecord stores a Job's record. It replaces the annotations map rather than modifying it.
 func SetRecord(j *batchv1.Job, r Record) error {
 	text, err := json.Marshal(r)
 	if err != nil {
-		return fmt.Errorf("record of job %s: %w", j.Name, err)
+		return fmt.Errorf("encode record of job %s: %w", j.Name, err)
 	}
-	notes := maps.Clone(j.Annotations)
-	if delete(notes, AnnotationRecord); string(text) != "{}" {
-		if notes == nil {
-			notes = map[string]string{}
+	annotations := maps.Clone(j.Annotations)
+	if delete(annotations, AnnotationRecord); string(text) != "{}" {
+		if annotations == nil {
+			annotations = map[string]string{}
 		}
-		notes[AnnotationRecord] = string(text)
+		annotations[AnnotationRecord] = string(text)
 	}
-	j.Annotations = notes
+	j.Annotations = annotations
 	return nil
 }
 
-// movedText says how often the Pods of a Job were ended by the cluster, "" if never.
+// movedText describes how often the cluster stopped a Job's Pods, or returns "" if it never did.
 func movedText(r Record) string {
 	switch r.Moved {
 	case 0:
@@ -141,8 +141,8 @@ func movedText(r Record) string {
 	return fmt.Sprintf("moved %d times", r.Moved)
 }
 
-// restoreJobStatus has a Job that has ended stay so when a snapshot is restored: it does not run
-// again. Of any other, what has succeeded and failed is kept, and its Pods are made anew.
+// restoreJobStatus keeps a finished Job finished when a snapshot is restored, so that it does not
+// run again. An unfinished Job keeps its success and failure counts, and its Pods are recreated.
 func restoreJobStatus(next, saved *batchv1.Job) {
 	next.Status = saved.Status
 	if Ended(saved).Type == "" {
@@ -156,7 +156,7 @@ func restoreJobStatus(next, saved *batchv1.Job) {
 	}
 }
 
-// JobText says in one line how far a Job is, or why it failed.
+// JobText returns a one-line summary of a Job's progress or failure.
 func JobText(j *batchv1.Job) string {
 	if c := JobCondition(j, batchv1.JobFailed); c.Status == corev1.ConditionTrue {
 		return "failed: " + kind.OneLine(c.Message)
@@ -164,10 +164,10 @@ func JobText(j *batchv1.Job) string {
 	return progressText(j)
 }
 
-// progressText says how many Pods have succeeded, failed and moved.
+// progressText summarizes how many Pods succeeded, failed and moved.
 func progressText(j *batchv1.Job) string {
 	text := fmt.Sprintf("%d of %d complete", j.Status.Succeeded, kind.Deref(j.Spec.Completions))
-	if has(j, batchv1.JobSuspended) {
+	if hasCondition(j, batchv1.JobSuspended) {
 		text += ", suspended"
 	}
 	if n := j.Status.Failed; n > 0 {

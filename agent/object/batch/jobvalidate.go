@@ -14,34 +14,34 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Limits of Kubernetes.
+// Limits, as in Kubernetes.
 const (
-	maxIndexes   = 100_000 // of which a Job may count the failures of each
+	maxIndexes   = 100_000 // for Jobs that count failures per index
 	maxRules     = 20
 	maxExitCodes = 255
 )
 
 func validateJob(p *schema.Problems, j *batchv1.Job) {
 	s := &j.Spec
-	longest := validation.LabelValueMaxLength // it is a label of its Pods
+	maxLen := validation.LabelValueMaxLength // the name is used as a Pod label value
 	if IsIndexed(s) && s.Completions != nil {
-		longest -= 1 + len(strconv.Itoa(max(0, int(*s.Completions)-1))) // and with an index their host name
-		if problems := validation.IsDNS1123Label(j.Name); len(problems) > 0 && len(j.Name) <= longest {
-			p.Add("metadata.name", "%q: the host names of an Indexed Job's Pods begin with it, and have no dot", schema.Clip(j.Name))
+		maxLen -= 1 + len(strconv.Itoa(max(0, int(*s.Completions)-1))) // name-index is the Pod's host name
+		if problems := validation.IsDNS1123Label(j.Name); len(problems) > 0 && len(j.Name) <= maxLen {
+			p.Add("metadata.name", "%q: cannot contain a dot, because an Indexed Job's Pod host names start with it", schema.Clip(j.Name))
 		}
 	}
-	if len(j.Name) > longest {
-		p.Add("metadata.name", "has %d characters: this Job's may have %d", len(j.Name), longest)
+	if len(j.Name) > maxLen {
+		p.Add("metadata.name", "has %d characters; the limit for this Job is %d", len(j.Name), maxLen)
 	}
 	ValidateJobSpec(p, s, "spec")
 }
 
-// ValidateJobSpec says what is wrong with a Job's spec at a path, whose defaults have been filled
-// in. The spec of its Pods is validated by the template of the kind.
+// ValidateJobSpec validates a defaulted Job spec at path. The Pod spec is validated separately, as
+// the kind's template.
 func ValidateJobSpec(p *schema.Problems, s *batchv1.JobSpec, path string) {
 	p.Between(path+".parallelism", int64(*s.Parallelism), 0, schema.MaxReplicas)
 	if s.Completions != nil && !p.Between(path+".completions", int64(*s.Completions), 0, math.MaxInt32) {
-		return // all that follows depends on it
+		return // the remaining checks depend on it
 	}
 	p.Between(path+".backoffLimit", int64(*s.BackoffLimit), 0, math.MaxInt32)
 	if d := s.ActiveDeadlineSeconds; d != nil {
@@ -57,20 +57,20 @@ func ValidateJobSpec(p *schema.Problems, s *batchv1.JobSpec, path string) {
 	validateFailurePolicy(p, s, path+".podFailurePolicy")
 	validateSuccessPolicy(p, s, path+".successPolicy")
 	if policy := s.Template.Spec.RestartPolicy; policy == corev1.RestartPolicyAlways {
-		p.Hint(path+".template.spec.restartPolicy", "write restartPolicy: Never, or OnFailure to restart the container in its Pod",
-			"is missing, or Always: Pods of a Job run to their end")
+		p.Hint(path+".template.spec.restartPolicy", "set restartPolicy: Never, or OnFailure to restart containers in the same Pod",
+			"must be Never or OnFailure, because a Job's Pods run to completion")
 	}
 }
 
 func validateIndexed(p *schema.Problems, s *batchv1.JobSpec, path string) {
 	if IsIndexed(s) {
 		if s.Completions == nil {
-			p.Hint(path+".completions", "write how many indexes there are", "is missing, which an Indexed Job needs")
+			p.Hint(path+".completions", "set it to the number of indexes", "is required for an Indexed Job")
 		} else if *s.Completions > maxIndexes && (s.BackoffLimitPerIndex != nil || *s.Parallelism > maxIndexes) {
-			p.Add(path+".completions", "%d: up to %d indexes can have limits of their own", *s.Completions, maxIndexes)
+			p.Add(path+".completions", "%d: per-index limits support at most %d indexes", *s.Completions, maxIndexes)
 		}
 	} else {
-		const hint, text = "write completionMode: Indexed", "is of Indexed Jobs"
+		const hint, text = "set completionMode: Indexed", "is only valid for Indexed Jobs"
 		if s.BackoffLimitPerIndex != nil {
 			p.Hint(path+".backoffLimitPerIndex", hint, text)
 		}
@@ -83,13 +83,13 @@ func validateIndexed(p *schema.Problems, s *batchv1.JobSpec, path string) {
 	}
 	if n := s.MaxFailedIndexes; n != nil {
 		if s.BackoffLimitPerIndex == nil {
-			p.Hint(path+".maxFailedIndexes", "write backoffLimitPerIndex", "means nothing without backoffLimitPerIndex")
+			p.Hint(path+".maxFailedIndexes", "set backoffLimitPerIndex", "requires backoffLimitPerIndex")
 		}
-		most := int64(maxIndexes)
+		limit := int64(maxIndexes)
 		if s.Completions != nil {
-			most = min(most, int64(*s.Completions))
+			limit = min(limit, int64(*s.Completions))
 		}
-		p.Between(path+".maxFailedIndexes", int64(*n), 0, most)
+		p.Between(path+".maxFailedIndexes", int64(*n), 0, limit)
 	}
 }
 
@@ -99,10 +99,10 @@ func validateJobSelector(p *schema.Problems, s *batchv1.JobSpec, path string) {
 	case !manual && s.Selector == nil:
 		return
 	case !manual:
-		p.Hint(path+".selector", "remove it, or write manualSelector: true", "is chosen by the Job")
+		p.Hint(path+".selector", "remove it, or set manualSelector: true", "is generated automatically")
 		return
 	case s.Selector == nil || len(s.Selector.MatchLabels)+len(s.Selector.MatchExpressions) == 0:
-		p.Hint(path+".selector", "write selector.matchLabels with labels of the template, or remove manualSelector", "is missing, or selects every Pod")
+		p.Hint(path+".selector", "set selector.matchLabels to the template's labels, or remove manualSelector", "is required and cannot be empty")
 		return
 	}
 	before := len(p.List)
@@ -119,13 +119,13 @@ func validateFailurePolicy(p *schema.Problems, s *batchv1.JobSpec, path string) 
 		return
 	}
 	if s.Template.Spec.RestartPolicy == corev1.RestartPolicyOnFailure {
-		p.Hint(path, "write restartPolicy: Never in the template", "does not go with restartPolicy: OnFailure, by which Pods do not fail")
+		p.Hint(path, "set restartPolicy: Never in the template", "cannot be combined with restartPolicy: OnFailure, under which Pods do not fail")
 	}
 	if *s.PodReplacementPolicy != batchv1.Failed {
-		p.Hint(path, "leave podReplacementPolicy out", "does not go with podReplacementPolicy: %s", *s.PodReplacementPolicy)
+		p.Hint(path, "remove podReplacementPolicy", "cannot be combined with podReplacementPolicy: %s", *s.PodReplacementPolicy)
 	}
 	if len(policy.Rules) > maxRules {
-		p.Add(path+".rules", "more than %d", maxRules)
+		p.Add(path+".rules", "must have at most %d rules", maxRules)
 		return
 	}
 	for i := range policy.Rules {
@@ -133,42 +133,42 @@ func validateFailurePolicy(p *schema.Problems, s *batchv1.JobSpec, path string) 
 	}
 }
 
-func validateFailureRule(p *schema.Problems, s *batchv1.JobSpec, r *batchv1.PodFailurePolicyRule, at string) {
-	p.OneOf(at+".action", string(r.Action), string(batchv1.PodFailurePolicyActionFailJob), string(batchv1.PodFailurePolicyActionFailIndex),
+func validateFailureRule(p *schema.Problems, s *batchv1.JobSpec, r *batchv1.PodFailurePolicyRule, rulePath string) {
+	p.OneOf(rulePath+".action", string(r.Action), string(batchv1.PodFailurePolicyActionFailJob), string(batchv1.PodFailurePolicyActionFailIndex),
 		string(batchv1.PodFailurePolicyActionIgnore), string(batchv1.PodFailurePolicyActionCount))
 	if r.Action == batchv1.PodFailurePolicyActionFailIndex && s.BackoffLimitPerIndex == nil {
-		p.Hint(at+".action", "write backoffLimitPerIndex", "FailIndex means nothing without backoffLimitPerIndex")
+		p.Hint(rulePath+".action", "set backoffLimitPerIndex", "FailIndex requires backoffLimitPerIndex")
 	}
 	if (r.OnExitCodes == nil) == (len(r.OnPodConditions) == 0) {
-		p.Add(at, "want either onExitCodes or onPodConditions")
+		p.Add(rulePath, "must set exactly one of onExitCodes and onPodConditions")
 	}
 	for i, c := range r.OnPodConditions {
-		where := schema.Indexed(at+".onPodConditions", i)
-		p.Each(where+".type", string(c.Type), validation.IsQualifiedName(string(c.Type)))
-		p.OneOf(where+".status", string(c.Status), string(corev1.ConditionTrue), string(corev1.ConditionFalse), string(corev1.ConditionUnknown))
+		itemPath := schema.Indexed(rulePath+".onPodConditions", i)
+		p.Each(itemPath+".type", string(c.Type), validation.IsQualifiedName(string(c.Type)))
+		p.OneOf(itemPath+".status", string(c.Status), string(corev1.ConditionTrue), string(corev1.ConditionFalse), string(corev1.ConditionUnknown))
 	}
 	codes := r.OnExitCodes
 	if codes == nil {
 		return
 	}
-	at += ".onExitCodes"
-	p.OneOf(at+".operator", string(codes.Operator), string(batchv1.PodFailurePolicyOnExitCodesOpIn), string(batchv1.PodFailurePolicyOnExitCodesOpNotIn))
+	rulePath += ".onExitCodes"
+	p.OneOf(rulePath+".operator", string(codes.Operator), string(batchv1.PodFailurePolicyOnExitCodesOpIn), string(batchv1.PodFailurePolicyOnExitCodesOpNotIn))
 	if n := len(codes.Values); n == 0 || n > maxExitCodes {
-		p.Add(at+".values", "want 1 to %d exit codes", maxExitCodes)
+		p.Add(rulePath+".values", "must have 1 to %d exit codes", maxExitCodes)
 	}
 	for i, code := range codes.Values {
-		where := schema.Indexed(at+".values", i)
+		itemPath := schema.Indexed(rulePath+".values", i)
 		switch {
 		case code == 0 && codes.Operator == batchv1.PodFailurePolicyOnExitCodesOpIn:
-			p.Add(where, "0 is no failure")
+			p.Add(itemPath, "exit code 0 is not a failure")
 		case slices.Contains(codes.Values[:i], code):
-			p.Add(where, "%d is there twice", code)
+			p.Add(itemPath, "duplicate exit code %d", code)
 		}
 	}
 	if name := codes.ContainerName; name != nil {
 		named := func(c corev1.Container) bool { return c.Name == *name }
 		if t := &s.Template.Spec; !slices.ContainsFunc(t.Containers, named) && !slices.ContainsFunc(t.InitContainers, named) {
-			p.Add(at+".containerName", "%q: the template has no such container", schema.Clip(*name))
+			p.Add(rulePath+".containerName", "%q: the template has no such container", schema.Clip(*name))
 		}
 	}
 }
@@ -179,7 +179,7 @@ func validateSuccessPolicy(p *schema.Problems, s *batchv1.JobSpec, path string) 
 		return
 	}
 	if n := len(policy.Rules); n == 0 || n > maxRules {
-		p.Add(path+".rules", "want 1 to %d", maxRules)
+		p.Add(path+".rules", "must have 1 to %d rules", maxRules)
 		return
 	}
 	completions := math.MaxInt32
@@ -187,24 +187,24 @@ func validateSuccessPolicy(p *schema.Problems, s *batchv1.JobSpec, path string) 
 		completions = int(*s.Completions)
 	}
 	for i, r := range policy.Rules {
-		at, most := schema.Indexed(path+".rules", i), completions
+		rulePath, limit := schema.Indexed(path+".rules", i), completions
 		if r.SucceededIndexes == nil && r.SucceededCount == nil {
-			p.Add(at, "want succeededIndexes, succeededCount or both")
+			p.Add(rulePath, "must set succeededIndexes, succeededCount or both")
 		}
 		if text := r.SucceededIndexes; text != nil {
 			set, err := ParseIndexes(*text)
 			switch {
 			case err != nil:
-				p.Add(at+".succeededIndexes", "%v", err)
+				p.Add(rulePath+".succeededIndexes", "%v", err)
 				continue
 			case set.Len() == 0 || set[len(set)-1].last >= completions:
-				p.Add(at+".succeededIndexes", "%q: want indexes from 0 to %d", schema.Clip(*text), completions-1)
+				p.Add(rulePath+".succeededIndexes", "%q: indexes must be between 0 and %d", schema.Clip(*text), completions-1)
 				continue
 			}
-			most = set.Len()
+			limit = set.Len()
 		}
 		if r.SucceededCount != nil {
-			p.Between(at+".succeededCount", int64(*r.SucceededCount), 1, int64(most))
+			p.Between(rulePath+".succeededCount", int64(*r.SucceededCount), 1, int64(limit))
 		}
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/schedule"
 )
 
-// tellExpired says of a new Job that one of its name has run already, and was removed by its time to
-// live: whoever applies the same file again may not mean to run it again.
-func tellExpired(j *batchv1.Job, earlier []*corev1.Event) []string {
+// warnExpired warns if a Job with the same name already ran and was deleted by its TTL. A user who
+// applies the same file again may not intend to rerun it.
+func warnExpired(j *batchv1.Job, earlier []*corev1.Event) []string {
 	var last *corev1.Event
 	for _, e := range earlier {
 		if e.Reason == ReasonExpired && (last == nil || core.LastSeen(e).After(core.LastSeen(last))) {
@@ -24,12 +24,12 @@ func tellExpired(j *batchv1.Job, earlier []*corev1.Event) []string {
 	if last == nil {
 		return nil
 	}
-	return []string{"job/" + j.Name + " runs again: " + last.Message}
+	return []string{"job/" + j.Name + " will run again: " + last.Message}
 }
 
-// tellSteps warns of steps that read as "every so often" and are not: each field counts anew from
-// its first number.
-func tellSteps(c *batchv1.CronJob) (out []string) {
+// warnMisleadingSteps warns about step values that look like regular intervals but are not, because
+// each field restarts at its first value.
+func warnMisleadingSteps(c *batchv1.CronJob) (out []string) {
 	for _, text := range schedule.Misleading(c.Spec.Schedule) {
 		out = append(out, "cronjob/"+c.Name+": "+text)
 	}
@@ -45,18 +45,18 @@ func warnNeverDue(c *batchv1.CronJob) []string {
 	return []string{fmt.Sprintf("cronjob/%s will never run: the schedule %q names a day that does not exist", c.Name, c.Spec.Schedule)}
 }
 
-func tellCronJobChanged(c, was *batchv1.CronJob, now time.Time) ([]string, error) {
-	out, err := tellResumed(c, was, now)
-	if c.Spec.Schedule != was.Spec.Schedule {
-		out = append(out, tellSteps(c)...)
+func warnCronJobChanged(c, old *batchv1.CronJob, now time.Time) ([]string, error) {
+	out, err := warnResumed(c, old, now)
+	if c.Spec.Schedule != old.Spec.Schedule {
+		out = append(out, warnMisleadingSteps(c)...)
 	}
-	if c.Spec.Schedule != was.Spec.Schedule || Suspended(was) {
+	if c.Spec.Schedule != old.Spec.Schedule || Suspended(old) {
 		out = append(out, warnNeverDue(c)...)
 	}
 	return out, err
 }
 
-// previewCronJob names the next times of a CronJob that is not stored yet.
+// previewCronJob lists the next scheduled times of a CronJob that is not stored yet.
 func previewCronJob(c *batchv1.CronJob, now time.Time) string {
 	s, err := ScheduleOf(c)
 	if err != nil || Suspended(c) || s.Never() {
@@ -65,24 +65,25 @@ func previewCronJob(c *batchv1.CronJob, now time.Time) string {
 	return "cronjob/" + c.Name + " would run next " + NextText(s.Upcoming(now, 3))
 }
 
-// tellResumed says of a CronJob that goes on after it was suspended which run starts at once: that of
-// the last time that has passed.
-func tellResumed(c, was *batchv1.CronJob, now time.Time) ([]string, error) {
-	if Suspended(c) || !Suspended(was) {
+// warnResumed warns that a resumed CronJob immediately starts the run for its most recent missed
+// time.
+func warnResumed(c, old *batchv1.CronJob, now time.Time) ([]string, error) {
+	if Suspended(c) || !Suspended(old) {
 		return nil, nil
 	}
-	r := CronRecordOf(was)
+	r := CronRecordOf(old)
 	schedule, err := ScheduleOf(c)
 	if err != nil {
 		return nil, err
 	}
-	if r.Schedule != ScheduleText(c) { // a new schedule counts from now
+	if r.Schedule != ScheduleText(c) { // a new schedule takes effect from now
 		return nil, nil
 	}
 	last, missed := schedule.Passed(r.Done, now, MostMissed)
 	if missed == 0 || TooLate(c, last, now) {
 		return nil, nil
 	}
-	return []string{fmt.Sprintf("cronjob/%s starts at once, for %s: %s passed while it was suspended. With startingDeadlineSeconds old times are left out",
-		c.Name, last.Format("2006-01-02 15:04"), kind.Count(missed, "time"))}, nil
+	return []string{fmt.Sprintf("cronjob/%s will start the run for %s immediately: %s passed while it was suspended. Set "+
+		"startingDeadlineSeconds to skip missed runs",
+		c.Name, last.Format("2006-01-02 15:04"), kind.Count(missed, "scheduled time"))}, nil
 }

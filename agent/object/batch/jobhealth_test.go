@@ -10,7 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// A proxy beside the worker never ends: status names both, and stays silent while all of them run.
+// A proxy sidecar never exits. Status names both containers once the worker has finished, and
+// reports nothing before that.
 func TestAJobNamesTheContainerThatKeepsItFromEnding(t *testing.T) {
 	j := &batchv1.Job{}
 	j.Name, j.Namespace = "migrate", "shop"
@@ -19,11 +20,13 @@ func TestAJobNamesTheContainerThatKeepsItFromEnding(t *testing.T) {
 		worker corev1.ContainerState
 		want   string
 	}{
-		"all run":          {runs, ""},
-		"the worker ended": {ended, "job shop/migrate: migrate-x: container work has ended, proxy still runs, and the Job waits for it"},
-		"it is known when": {
+		"all running": {runs, ""},
+		"worker finished": {ended, "job shop/migrate: migrate-x: container work has finished, but the Job is waiting for " +
+			"proxy, which is still running"},
+		"finish time known": {
 			corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{FinishedAt: metav1.NewTime(time.Now().Add(-200 * time.Minute))}},
-			"job shop/migrate: migrate-x: container work ended 3h20m ago, proxy still runs, and the Job waits for it",
+			"job shop/migrate: migrate-x: container work finished 3h20m ago, but the Job is waiting " +
+				"for proxy, which is still running",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -32,7 +35,7 @@ func TestAJobNamesTheContainerThatKeepsItFromEnding(t *testing.T) {
 			}}}
 			p.Name, p.Spec.NodeName = "migrate-x", "n1"
 			if got := strings.Join(jobHealth(j, func() []*corev1.Pod { return []*corev1.Pod{p} }).Problems, "; "); got != tt.want {
-				t.Errorf("it says %q, want %q", got, tt.want)
+				t.Errorf("got %q, want %q", got, tt.want)
 			}
 		})
 	}
@@ -41,6 +44,6 @@ func TestAJobNamesTheContainerThatKeepsItFromEnding(t *testing.T) {
 func TestNobodyWaitsForAJobThatMayRunNoPod(t *testing.T) {
 	j := &batchv1.Job{Spec: batchv1.JobSpec{Parallelism: new(int32)}}
 	if p := jobProgress(j, nil); !p.Done || !strings.Contains(p.Summary, "parallelism: 0") {
-		t.Errorf("whoever waits for it reads %+v", p)
+		t.Errorf("got progress %+v, want done", p)
 	}
 }
