@@ -34,10 +34,10 @@ type BackupSchedule struct {
 	Status            BackupScheduleStatus `json:"status,omitzero"`
 }
 
-// BackupScheduleSpec is what to back up, when and where to.
+// BackupScheduleSpec defines the scope, schedule and destination of the backups.
 type BackupScheduleSpec struct {
 	Destination string          `json:"destination"`         // s3://BUCKET/PREFIX
-	Namespace   string          `json:"namespace,omitempty"` // empty: the whole cluster
+	Namespace   string          `json:"namespace,omitempty"` // empty for the whole cluster
 	Schedule    string          `json:"schedule"`            // see ParseBackupSchedule
 	Keep        metav1.Duration `json:"keep"`
 	Endpoint    string          `json:"endpoint,omitempty"`
@@ -46,13 +46,14 @@ type BackupScheduleSpec struct {
 	SealedKeys []byte `json:"sealedKeys"`
 }
 
-// BackupScheduleStatus is the outcome of the last attempts.
+// BackupScheduleStatus holds the outcome of recent attempts.
 type BackupScheduleStatus struct {
 	LastBackup string `json:"lastBackup,omitempty"` // ID of the last good backup
-	// LastStart and LastSuccess are when that backup started and when it was complete.
+	// LastStart and LastSuccess are when that backup started and completed.
 	LastStart   metav1.Time `json:"lastStart,omitzero"`
 	LastSuccess metav1.Time `json:"lastSuccess,omitzero"`
-	// Error is that of the last attempt. Only administrators may see it: it can name the bucket.
+	// Error is the error of the last attempt. It can contain the bucket's name, so only
+	// administrators may see it.
 	Error string `json:"error,omitempty"`
 }
 
@@ -73,8 +74,8 @@ func ParseBackupSchedule(text string) (*schedule.Schedule, error) {
 	return s, nil
 }
 
-// Due returns when the next backup is due, which is in the past until that backup succeeds. The
-// first one is due at once, so that mistakes show early.
+// Due returns when the next backup is due. The time stays in the past until that backup succeeds.
+// The first backup is due immediately, so that configuration mistakes show up early.
 func (b *BackupSchedule) Due(now time.Time) (time.Time, error) {
 	s, err := ParseBackupSchedule(b.Spec.Schedule)
 	if err != nil {
@@ -103,7 +104,7 @@ const (
 	backupGrace = time.Hour
 )
 
-// Overdue reports whether a backup that was due should have been complete by now.
+// Overdue reports whether a due backup should have completed by now.
 func (b *BackupSchedule) Overdue(now time.Time) bool {
 	due, err := b.Due(now)
 	took := max(0, b.Status.LastSuccess.Sub(b.Status.LastStart.Time))

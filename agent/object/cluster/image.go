@@ -1,5 +1,5 @@
-// Package cluster describes the kinds that Kubernetes does not have: what a cluster keeps of
-// its images, its tokens and its keys.
+// Package cluster describes the kinds that are specific to skein: images, tokens, keys and backup
+// schedules.
 package cluster
 
 import (
@@ -41,35 +41,34 @@ var imageColumns = []kind.ColumnOf[Image]{
 	{Name: kind.ColumnAge, Cell: func(i *Image, _ *kind.TableOptions) string { return kind.Stamp(i.CreationTimestamp.Time) }},
 }
 
-// An Image is one image that some node can give to others. It is named by
-// ImageName.
+// An Image is a container image that some node can serve to other nodes. ImageName computes its
+// name.
 type Image struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              ImageSpec `json:"spec"`
 }
 
-// ImageSpec says what a reference stands for in this cluster.
+// ImageSpec records what a reference resolves to in this cluster.
 type ImageSpec struct {
 	Reference string `json:"reference"` // "skein/demo:v1"
-	Digest    string `json:"digest"`    // of the manifest or index, "sha256:…"
+	Digest    string `json:"digest"`    // manifest or index digest, "sha256:…"
 	MediaType string `json:"mediaType,omitempty"`
-	Size      int64  `json:"size,omitempty"` // bytes of all its blobs
-	// Layers are those blobs, as far as somebody had it: none where nobody has.
+	Size      int64  `json:"size,omitempty"` // total size of its blobs in bytes
+	// Layers lists the image's blobs. It is empty until some node has had the image.
 	Layers []ImageLayer `json:"layers,omitempty"`
-	// Registry tells that the reference was resolved at its registry, where it may
-	// come to mean something else.
+	// Registry means that the reference was resolved at its registry, where the tag may move later.
 	Registry bool `json:"registry,omitempty"`
-	// Manifests are the digests of the manifests below the index of an image that was pushed with
-	// several platforms. A node has a complete copy if its status lists all of them.
+	// Manifests are the digests of the per-platform manifests of a multi-platform image that was
+	// pushed. A node has a complete copy if its status lists all of them.
 	Manifests []string `json:"manifests,omitempty"`
 }
 
-// An ImageLayer is a blob that an image is made of, and others may be too.
+// An ImageLayer is one blob of an image. Images can share layers.
 type ImageLayer struct {
 	Digest string `json:"digest"`
 	Size   int64  `json:"size"` // bytes
 }
 
-// MaxLayers bounds how many layers of an image are told.
+// MaxLayers is the maximum number of layers that are recorded for an image.
 const MaxLayers = 128

@@ -6,7 +6,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// internalKind describes what the cluster keeps for itself, of which there are few.
+// internalKind returns the base descriptor of an internal kind with few objects.
 func internalKind(name, plural string) kind.Kind {
 	return kind.Kind{
 		Name: name, APIVersion: kind.Group, Plural: plural, Internal: true, Since: kind.FormatReleased, NoLabelIndex: true,
@@ -25,44 +25,44 @@ func AuthorityKind() *kind.Kind {
 	return kind.New(internalKind("Authority", "authorities"), kind.Parts[Authority]{})
 }
 
-// A Token admits machines or people. The secret itself is shown once and never
-// stored. Its name is the token's id.
+// A Token authenticates a joining node or a user. Its name is the token ID. The secret is shown
+// once and never stored.
 type Token struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              TokenSpec `json:"spec"`
 }
 
-// TokenSpec says what a Token is good for.
+// TokenSpec defines what a Token grants.
 type TokenSpec struct {
-	Hash        string       `json:"hash"`              // of the secret
-	Role        string       `json:"role,omitempty"`    // metrics, view, edit, admin; empty: to join with
-	Expires     *metav1.Time `json:"expires,omitempty"` // nil: never
-	Uses        int32        `json:"uses,omitempty"`    // how many machines may join with it; 0: any number
-	Used        int32        `json:"used,omitempty"`    // how many have
+	Hash        string       `json:"hash"`              // hash of the secret
+	Role        string       `json:"role,omitempty"`    // metrics, view, edit or admin; empty for a join token
+	Expires     *metav1.Time `json:"expires,omitempty"` // nil means never
+	Uses        int32        `json:"uses,omitempty"`    // maximum number of joins; 0 means unlimited
+	Used        int32        `json:"used,omitempty"`    // number of joins so far
 	Description string       `json:"description,omitempty"`
 }
 
-// A Keyring holds the keys that seal gossip. There is one, named KeyringName.
+// A Keyring holds the gossip encryption keys. It is a singleton named KeyringName.
 type Keyring struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              KeyringSpec `json:"spec"`
 }
 
-// KeyringSpec lists the keys: the first seals, all of them open.
+// KeyringSpec lists the keys. The first is used to encrypt, and all are used to decrypt.
 type KeyringSpec struct {
 	Keys []SealKey `json:"keys"`
 }
 
-// A SealKey is one key of 32 bytes.
+// A SealKey is a 32-byte encryption key.
 type SealKey struct {
 	Key     []byte      `json:"key"`
 	Created metav1.Time `json:"created,omitzero"`
 }
 
-// An Authority is the cluster's own certificate authority. There is one, named
-// AuthorityName. Its private key is sealed with a key that only voters hold.
+// An Authority is the cluster's certificate authority. It is a singleton named AuthorityName. Its
+// private key is sealed with a key that only voters hold.
 type Authority struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -75,7 +75,7 @@ type AuthoritySpec struct {
 	SealedKey   []byte `json:"sealedKey"`
 }
 
-// The names of the objects of which there is one.
+// Names of the singleton objects.
 const (
 	KeyringName   = "gossip"
 	AuthorityName = "cluster"
