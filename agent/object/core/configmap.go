@@ -20,12 +20,12 @@ func ConfigMapKind() *kind.Kind {
 	}, kind.Parts[corev1.ConfigMap]{Columns: configMapColumns, Validate: validateConfigMap, Immutable: immutableConfigMap})
 }
 
-// maxData bounds the keys and values of one ConfigMap or Secret, in bytes, as
-// in Kubernetes.
+// maxData is the maximum total size in bytes of the keys and values in a ConfigMap or Secret, as in
+// Kubernetes.
 const maxData = 1 << 20
 
-// lastApplied is where kubectl keeps a whole manifest, of a Secret its values in
-// clear.
+// lastApplied is the annotation in which kubectl stores the whole manifest, including a Secret's
+// plaintext values.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
 var configMapRules = []schema.Rule{schema.Accept("data", "binaryData", "immutable")}
@@ -39,8 +39,8 @@ func validateConfigMap(p *schema.Problems, c *corev1.ConfigMap) {
 	for _, k := range slices.Sorted(maps.Keys(c.BinaryData)) {
 		validateDataKey(p, "binaryData", k)
 		total += len(k) + len(c.BinaryData[k])
-		if _, twice := c.Data[k]; twice {
-			p.Add(schema.Keyed("binaryData", k), "is a key of data, too")
+		if _, dup := c.Data[k]; dup {
+			p.Add(schema.Keyed("binaryData", k), "duplicates a key in data")
 		}
 	}
 	validateDataSize(p, total)
@@ -52,26 +52,26 @@ func validateDataKey(p *schema.Problems, path, key string) {
 
 func validateDataSize(p *schema.Problems, total int) {
 	if total > maxData {
-		p.Add("data", "larger than %d MiB in all", maxData>>20)
+		p.Add("data", "total size exceeds %d MiB", maxData>>20)
 	}
 }
 
-// immutableData tells of a change of an object that was made immutable.
-func immutableData(p *schema.Problems, was, is *bool, same bool) {
-	if was == nil || !*was {
+// immutableData rejects changes to an object that is marked immutable.
+func immutableData(p *schema.Problems, old, next *bool, same bool) {
+	if old == nil || !*old {
 		return
 	}
-	const hint = "make another one and name that in the Pods, or delete it first"
-	if is == nil || !*is {
-		p.Hint("immutable", hint, "cannot be taken back")
+	const hint = "create one with a new name and reference that in the Pods, or delete this one first"
+	if next == nil || !*next {
+		p.Hint("immutable", hint, "cannot be unset")
 	}
 	if !same {
-		p.Hint("data", hint, "cannot be changed: it is immutable")
+		p.Hint("data", hint, "cannot be changed while immutable is set")
 	}
 }
 
-func immutableConfigMap(is, was *corev1.ConfigMap, p *schema.Problems) {
-	immutableData(p, was.Immutable, is.Immutable, schema.SameJSON(is.Data, was.Data) && schema.SameJSON(is.BinaryData, was.BinaryData))
+func immutableConfigMap(next, old *corev1.ConfigMap, p *schema.Problems) {
+	immutableData(p, old.Immutable, next.Immutable, schema.SameJSON(next.Data, old.Data) && schema.SameJSON(next.BinaryData, old.BinaryData))
 }
 
 var configMapColumns = []kind.ColumnOf[corev1.ConfigMap]{

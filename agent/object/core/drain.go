@@ -9,63 +9,63 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// AnnotationDrain on a Node asks to evict its Pods, see [DrainRequest].
+// AnnotationDrain requests the eviction of a Node's Pods. See [DrainRequest].
 const AnnotationDrain = "skein.dev/leaving"
 
-// Reasons of a Pod's condition DisruptionTarget: why it is to leave its node.
+// Reasons for a Pod's DisruptionTarget condition.
 const (
-	ReasonDrain    = "EvictionByDrain"        // a person wants the node empty
-	ReasonShutdown = "EvictionByShutdown"     // its machine goes down
-	ReasonTainted  = "DeletionByTaintManager" // its node has a taint that it does not tolerate
-	ReasonFailing  = "EvictionByFailingNode"  // its machine works no longer as it should
+	ReasonDrain    = "EvictionByDrain"        // a user is draining the node
+	ReasonShutdown = "EvictionByShutdown"     // the host is shutting down
+	ReasonTainted  = "DeletionByTaintManager" // the Pod does not tolerate a node taint
+	ReasonFailing  = "EvictionByFailingNode"  // the host is malfunctioning
 )
 
-// A DrainRequest asks to evict the Pods of a Node. The leader marks them for as
-// long as it stands there.
+// A DrainRequest requests the eviction of a Node's Pods. The leader marks Pods for eviction for as
+// long as the request is present.
 type DrainRequest struct {
 	Reason string    `json:"reason"`          // ReasonDrain or ReasonShutdown
-	Until  time.Time `json:"until"`           // what has not moved by then stays
-	Force  bool      `json:"force,omitempty"` // Pods that nobody makes again go, too
-	// Volumes go along, with the Pods that use them. Without it these Pods stay.
+	Until  time.Time `json:"until"`           // deadline; Pods that have not moved by then stay
+	Force  bool      `json:"force,omitempty"` // also evict Pods that nothing would recreate
+	// Volumes moves volumes along with the Pods that use them. If it is false, those Pods stay.
 	Volumes bool `json:"volumes,omitempty"`
 }
 
-// DrainRequestOf returns the drain that a Node asks for, nil if there is none.
+// DrainRequestOf returns a Node's drain request, or nil if it has none.
 func DrainRequestOf(n *corev1.Node) (*DrainRequest, error) {
-	text, there := n.Annotations[AnnotationDrain]
-	if !there {
+	text, ok := n.Annotations[AnnotationDrain]
+	if !ok {
 		return nil, nil
 	}
-	var l DrainRequest
-	if err := json.Unmarshal([]byte(text), &l); err != nil {
+	var req DrainRequest
+	if err := json.Unmarshal([]byte(text), &req); err != nil {
 		return nil, fmt.Errorf("annotation %s of node %s: %w", AnnotationDrain, n.Name, err)
 	}
-	return &l, nil
+	return &req, nil
 }
 
-// DrainRequestGrace is how long a DrainRequest stays on its Node after its time: who asked
-// for it removes it, and reports the Pods that are left.
+// DrainRequestGrace is how long a DrainRequest stays on its Node past its deadline. This lets the
+// requester remove it and report the remaining Pods.
 const DrainRequestGrace = 10 * time.Second
 
-// ShutdownDrainReason says why a node that is up and not cordoned gets no Pods: it was
-// drained because it was about to shut down. It is empty of any other node.
+// ShutdownDrainReason explains why a node that is up and not cordoned receives no Pods, if it was
+// drained for a shutdown. It returns "" for other nodes.
 func ShutdownDrainReason(n *corev1.Node) string {
-	l, err := DrainRequestOf(n)
-	if err != nil || l == nil || l.Reason != ReasonShutdown {
+	req, err := DrainRequestOf(n)
+	if err != nil || req == nil || req.Reason != ReasonShutdown {
 		return ""
 	}
-	return fmt.Sprintf("its machine was about to go down, and has handed its Pods over; it gets new ones once it is back, at the latest from %s UTC on",
-		l.Until.Add(DrainRequestGrace).UTC().Format(time.TimeOnly))
+	return fmt.Sprintf("it was drained for a host shutdown; it accepts Pods again once it is back, or at %s UTC at the latest",
+		req.Until.Add(DrainRequestGrace).UTC().Format(time.TimeOnly))
 }
 
-// SetDrainRequest writes it; nil removes it.
-func SetDrainRequest(n *corev1.Node, l *DrainRequest) error {
+// SetDrainRequest stores a drain request on a Node, or removes it if req is nil.
+func SetDrainRequest(n *corev1.Node, req *DrainRequest) error {
 	n.Annotations = maps.Clone(n.Annotations)
-	if l == nil {
+	if req == nil {
 		delete(n.Annotations, AnnotationDrain)
 		return nil
 	}
-	body, err := json.Marshal(l)
+	body, err := json.Marshal(req)
 	if err != nil {
 		return fmt.Errorf("annotation %s of node %s: %w", AnnotationDrain, n.Name, err)
 	}

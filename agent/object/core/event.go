@@ -39,7 +39,7 @@ var eventColumns = []kind.ColumnOf[corev1.Event]{
 	{Name: "SOURCE", Wide: true, Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.OrNone(EventSource(e)) }},
 }
 
-// EventSource says who reported an Event: the component, and its node.
+// EventSource returns the component and node that reported an Event.
 func EventSource(e *corev1.Event) string {
 	if e.Source.Host == "" {
 		return e.Source.Component
@@ -47,7 +47,7 @@ func EventSource(e *corev1.Event) string {
 	return e.Source.Component + "@" + e.Source.Host
 }
 
-// LastSeen is when an Event happened last.
+// LastSeen returns when an Event last occurred.
 func LastSeen(e *corev1.Event) time.Time {
 	switch {
 	case !e.LastTimestamp.IsZero():
@@ -58,20 +58,20 @@ func LastSeen(e *corev1.Event) time.Time {
 	return e.CreationTimestamp.Time
 }
 
-// CompareEvents orders Events by when they happened last. Timestamps have whole seconds; of one
-// second the finer times decide that the leader has written beside them.
+// CompareEvents orders Events by their last occurrence. Timestamps have one-second resolution, so
+// ties are broken by the finer times that the leader also records.
 func CompareEvents(a, b *corev1.Event) int {
-	return cmp.Or(LastSeen(a).Truncate(time.Second).Compare(LastSeen(b).Truncate(time.Second)), lastMoment(a).Compare(lastMoment(b)))
+	return cmp.Or(LastSeen(a).Truncate(time.Second).Compare(LastSeen(b).Truncate(time.Second)), preciseTime(a).Compare(preciseTime(b)))
 }
 
-func lastMoment(e *corev1.Event) time.Time {
+func preciseTime(e *corev1.Event) time.Time {
 	if e.Series != nil {
 		return e.Series.LastObservedTime.Time
 	}
 	return e.EventTime.Time
 }
 
-// FirstSeen is when an Event happened first.
+// FirstSeen returns when an Event first occurred.
 func FirstSeen(e *corev1.Event) time.Time {
 	if !e.FirstTimestamp.IsZero() {
 		return e.FirstTimestamp.Time
@@ -79,7 +79,7 @@ func FirstSeen(e *corev1.Event) time.Time {
 	return LastSeen(e)
 }
 
-// Reasons of the Events about a controller's errors.
+// Reasons for Events about controller errors.
 const (
 	// ReasonReconcileFailed is repeated with each retry while an error blocks a controller.
 	ReasonReconcileFailed = "ReconcileFailed"

@@ -11,45 +11,46 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// EvictionBlocked is the condition of an evicted Pod that has to stay for now: its reason is
-// a code, and its time that of the condition DisruptionTarget that it belongs to.
+// EvictionBlocked is the condition of a Pod whose eviction is blocked. Its reason is one of the
+// codes below, and its transition time equals that of the DisruptionTarget condition it belongs to.
 const EvictionBlocked corev1.PodConditionType = "skein.dev/EvictionBlocked"
 
-// Reasons of that condition.
+// Reasons for the EvictionBlocked condition.
 const (
-	BlockedByBudget = "DisruptionBudget"        // until more Pods are ready
-	BlockedForGood  = "DisruptionBudgetForGood" // no replacement can set it free
-	BlockedByRoom   = "NoOtherNode"             // no other node takes it
+	BlockedByBudget = "DisruptionBudget"        // blocked until more Pods are ready
+	BlockedForGood  = "DisruptionBudgetForGood" // no replacement can satisfy the budget
+	BlockedByRoom   = "NoOtherNode"             // the Pod fits on no other node
 )
 
-// An EvictionBlock is what keeps an evicted Pod where it is; none is the zero value.
+// An EvictionBlock describes what blocks a Pod's eviction. The zero value means that nothing does.
 type EvictionBlock struct {
 	Reason  string
-	Message string // for people
+	Message string // human-readable
 }
 
-// BlockByBudgets says that budgets keep an evicted Pod, and whether they always will.
-func BlockByBudgets(names []string, always bool) EvictionBlock {
-	text := "the budget " + strings.Join(names, ", ") + " needs it"
-	if always {
-		return EvictionBlock{BlockedForGood, forGood + text + ", and it is stopped before another is made"}
+// BlockByBudgets returns the block caused by the named PodDisruptionBudgets. permanent means that
+// they will never allow the eviction.
+func BlockByBudgets(names []string, permanent bool) EvictionBlock {
+	text := "the disruption budget " + strings.Join(names, ", ") + " requires it"
+	if permanent {
+		return EvictionBlock{BlockedForGood, permanentPrefix + text + ", and it must stop before its replacement is created"}
 	}
 	return EvictionBlock{BlockedByBudget, text}
 }
 
-// BlockByRoom says that no other node takes an evicted Pod, and why.
+// BlockByRoom returns the block of a Pod that fits on no other node, for the given reason.
 func BlockByRoom(refused string) EvictionBlock {
-	return EvictionBlock{BlockedByRoom, forRoom + refused}
+	return EvictionBlock{BlockedByRoom, noRoomPrefix + refused}
 }
 
-// EvictionOf returns why a Pod is evicted, in words, and what blocks that. It is false of a
-// Pod that is not.
+// EvictionOf returns why a Pod is being evicted and what blocks the eviction. evicted is false if
+// the Pod is not marked for eviction.
 func EvictionOf(p *corev1.Pod) (why string, block EvictionBlock, evicted bool) {
 	c := PodCondition(p, corev1.DisruptionTarget)
 	if c.Status != corev1.ConditionTrue {
 		return "", EvictionBlock{}, false
 	}
-	if why, block, told := blockInText(c.Message); told {
+	if why, block, found := blockInText(c.Message); found {
 		return why, block, true
 	}
 	if b := PodCondition(p, EvictionBlocked); b.Status == corev1.ConditionTrue && b.LastTransitionTime.Equal(&c.LastTransitionTime) {
@@ -58,7 +59,8 @@ func EvictionOf(p *corev1.Pod) (why string, block EvictionBlock, evicted bool) {
 	return c.Message, block, true
 }
 
-// SetEvictionBlock writes what blocks the eviction of a Pod that is evicted.
+// SetEvictionBlock records what blocks a Pod's eviction. It does nothing if the Pod is not marked
+// for eviction.
 func SetEvictionBlock(p *corev1.Pod, block EvictionBlock) {
 	why, _, evicted := EvictionOf(p)
 	if !evicted {
@@ -73,7 +75,7 @@ func SetEvictionBlock(p *corev1.Pod, block EvictionBlock) {
 	})
 }
 
-// SetEviction marks a Pod to be evicted; a condition without a reason takes the mark back.
+// SetEviction marks a Pod for eviction. A condition without a reason removes the mark.
 func SetEviction(p *corev1.Pod, c corev1.PodCondition) {
 	p.Status.Conditions = slices.DeleteFunc(slices.Clone(p.Status.Conditions), func(c corev1.PodCondition) bool {
 		return c.Type == corev1.DisruptionTarget || c.Type == EvictionBlocked
@@ -85,34 +87,35 @@ func SetEviction(p *corev1.Pod, c corev1.PodCondition) {
 }
 
 const (
-	forGood = "it can never leave: "
-	forRoom = "nothing else would run it: "
+	permanentPrefix = "it can never leave: "
+	noRoomPrefix    = "nothing else would run it: "
 )
 
-// blockInText reads what the first builds of stored format 4 have in the message of
-// DisruptionTarget, and their leaders still write in a mixed cluster. It goes with the
-// support for format 4.
-func blockInText(message string) (why string, block EvictionBlock, told bool) {
-	why, text, told := strings.Cut(message, "; it stays: ")
-	if !told {
+// blockInText parses the eviction block that early builds of stored format 4 append to the
+// DisruptionTarget message. Their leaders still write it in a mixed cluster. Remove this function
+// together with support for format 4.
+func blockInText(message string) (why string, block EvictionBlock, found bool) {
+	why, text, found := strings.Cut(message, "; it stays: ")
+	if !found {
 		return message, EvictionBlock{}, false
 	}
 	block = EvictionBlock{BlockedByBudget, text}
-	if strings.HasPrefix(text, forGood) {
+	if strings.HasPrefix(text, permanentPrefix) {
 		block.Reason = BlockedForGood
-	} else if strings.HasPrefix(text, forRoom) {
+	} else if strings.HasPrefix(text, noRoomPrefix) {
 		block.Reason = BlockedByRoom
 	}
 	return why, block, true
 }
 
-// Evicts tells whether a node has a taint that running Pods leave for.
+// HasNoExecuteTaint reports whether a node has a taint that evicts running Pods.
 func Evicts(n *corev1.Node) bool {
 	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect == corev1.TaintEffectNoExecute })
 }
 
-// WhyStays says what keeps a Pod on its node against a taint of NoExecute, "" if nothing does.
-func WhyStays(p *corev1.Pod, n *corev1.Node, from kind.Facts) string {
+// WhyStays returns why a Pod remains on its node despite a NoExecute taint, or "" if nothing keeps
+// it there.
+func WhyStays(p *corev1.Pod, n *corev1.Node, facts kind.Facts) string {
 	if p.Spec.NodeName != n.Name || p.DeletionTimestamp != nil || PodFinished(p) {
 		return ""
 	}
@@ -120,43 +123,44 @@ func WhyStays(p *corev1.Pod, n *corev1.Node, from kind.Facts) string {
 		if _, block, _ := EvictionOf(p); block.Message != "" {
 			return kind.OneLine(block.Message)
 		}
-		return unplacedSibling(p, from)
+		return unplacedSibling(p, facts)
 	}
 	if !slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return t.Effect == corev1.TaintEffectNoExecute && !podspec.Tolerates(&p.Spec, &t)
 	}) {
 		return ""
 	}
-	for _, claim := range podspec.Claims(&p.Spec) { // the leader does not even evict such a Pod
+	for _, claim := range podspec.Claims(&p.Spec) { // the leader does not mark such a Pod for eviction
 		if v, err := PodVolumeOf(p, claim); err == nil && (v.Manual == nil || v.Manual.Server == "") {
-			return "the volume of its claim " + claim + " is on this node"
+			return "the volume of claim " + claim + " is on this node"
 		}
 	}
 	return ""
 }
 
-// unplacedSibling tells why the Pod runs nowhere that is to start before an evicted one goes.
-func unplacedSibling(p *corev1.Pod, from kind.Facts) string {
-	owner := from.Owner(p)
+// unplacedSibling returns why the replacement that must start before an evicted Pod stops cannot be
+// scheduled, or "".
+func unplacedSibling(p *corev1.Pod, facts kind.Facts) string {
+	owner := facts.Owner(p)
 	if owner == nil {
 		return ""
 	}
-	for _, other := range from.Pods(owner) {
+	for _, other := range facts.Pods(owner) {
 		if c := PodCondition(other, corev1.PodScheduled); c.Status == corev1.ConditionFalse && other.DeletionTimestamp == nil {
-			return "no other node takes its replacement: " + kind.OneLine(c.Message)
+			return "its replacement fits on no other node: " + kind.OneLine(c.Message)
 		}
 	}
 	return ""
 }
 
-// explainStays tells of those among some Pods that stay on a node against its taints.
-func explainStays(e *kind.Explanation, pods []*corev1.Pod, n *corev1.Node, from kind.Facts) {
+// explainStays explains which of the Pods remain on a node despite its taints.
+func explainStays(e *kind.Explanation, pods []*corev1.Pod, n *corev1.Node, facts kind.Facts) {
 	for _, p := range pods {
 		if _, block, _ := EvictionOf(p); block.Message != "" && e.Object == "pod/"+p.Name {
-			continue // it tells so itself
+			continue // the Pod's own explanation covers it
 		}
-		if why := WhyStays(p, n, from); why != "" {
-			e.Add("stays", e.Now, fmt.Sprintf("Why pod/%s stays on %s, whose taint it does not tolerate", p.Name, n.Name), why)
+		if why := WhyStays(p, n, facts); why != "" {
+			e.Add("stays", e.Now, fmt.Sprintf("Why pod/%s remains on %s despite a taint that it does not tolerate", p.Name, n.Name), why)
 		}
 	}
 }

@@ -16,18 +16,18 @@ func evicted(message string, at int64) *corev1.Pod {
 func TestWhatBlocksAnEvictionIsACode(t *testing.T) {
 	const why = "node n2 is drained"
 	for _, want := range []EvictionBlock{BlockByBudgets([]string{"web"}, false), BlockByBudgets([]string{"web"}, true), BlockByRoom("3 nodes are full")} {
-		now := evicted(why, 1)
-		SetEvictionBlock(now, want)
-		// As leaders of the first builds of format 4 have written it.
-		before := evicted(why+"; it stays: "+want.Message, 1)
-		for form, p := range map[string]*corev1.Pod{"a condition": now, "text": before} {
+		current := evicted(why, 1)
+		SetEvictionBlock(current, want)
+		// The form that leaders of early format 4 builds write.
+		legacy := evicted(why+"; it stays: "+want.Message, 1)
+		for form, p := range map[string]*corev1.Pod{"condition": current, "text": legacy} {
 			if got, block, ok := EvictionOf(p); !ok || got != why || block != want {
-				t.Errorf("%s: %q, %+v, want %+v", form, got, block, want)
+				t.Errorf("%s: got %q, %+v, want %+v", form, got, block, want)
 			}
 		}
-		SetEvictionBlock(before, want)
-		if c := PodCondition(before, corev1.DisruptionTarget); c.Message != why {
-			t.Errorf("the text is still there: %q", c.Message)
+		SetEvictionBlock(legacy, want)
+		if c := PodCondition(legacy, corev1.DisruptionTarget); c.Message != why {
+			t.Errorf("message still contains the block: %q", c.Message)
 		}
 	}
 }
@@ -35,19 +35,19 @@ func TestWhatBlocksAnEvictionIsACode(t *testing.T) {
 func TestABlockEndsWithItsEviction(t *testing.T) {
 	p := evicted("node n2 is drained", 1)
 	SetEvictionBlock(p, BlockByRoom("3 nodes are full"))
-	// A leader that does not know the condition takes its mark back, and sets another.
+	// An older leader, which ignores the block condition, replaces the eviction mark.
 	for i := range p.Status.Conditions {
 		if c := &p.Status.Conditions[i]; c.Type == corev1.DisruptionTarget {
 			c.LastTransitionTime = metav1.Unix(2, 0)
 		}
 	}
 	if _, block, ok := EvictionOf(p); !ok || block != (EvictionBlock{}) {
-		t.Errorf("blocked by %+v", block)
+		t.Errorf("got block %+v, want none", block)
 	}
 	if SetEviction(p, corev1.PodCondition{}); len(p.Status.Conditions) > 0 {
-		t.Errorf("left: %+v", p.Status.Conditions)
+		t.Errorf("got conditions %+v, want none", p.Status.Conditions)
 	}
 	if SetEvictionBlock(p, BlockByRoom("x")); len(p.Status.Conditions) > 0 {
-		t.Error("a Pod that is not evicted is blocked")
+		t.Error("block was set on a Pod that is not being evicted")
 	}
 }

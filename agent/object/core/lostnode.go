@@ -12,84 +12,89 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// NodeLost tells whether a node was declared lost.
+// NodeLost reports whether a node has been declared lost.
 func NodeLost(n *corev1.Node) bool {
 	c := NodeCondition(n, corev1.NodeReady)
 	return c.Status == corev1.ConditionUnknown && c.Reason == ReasonNodeLost
 }
 
-// StaysWithNode tells whether a Pod is replaced only when its node has said that it is gone, or is
-// removed: another would be the second of its name. An exclusive one has a lease that runs out.
+// StaysWithNode reports whether a Pod is replaced only after its node confirms that it has stopped,
+// or the node is removed. Otherwise two Pods with the same name could run. Exclusive Pods do not
+// need this because their lease expires.
 func StaysWithNode(p *corev1.Pod) bool {
 	owner := metav1.GetControllerOfNoCopy(p)
 	return owner != nil && owner.Kind == "StatefulSet" && !Exclusive(p.Annotations)
 }
 
-// HowToReplace says how a Pod that stays with its lost node is made again. One with data goes on from
-// the copies of all its claims together; without them it would wait for the node even if that is removed.
+// HowToReplace returns advice on replacing a Pod that is tied to a lost node. A Pod with data must
+// fail over to the replicas of all its claims together. Without that it would keep waiting for the
+// node, even after the node is removed.
 func HowToReplace(p *corev1.Pod) string {
 	for _, claim := range podspec.Claims(&p.Spec) {
 		if v, err := PodVolumeOf(p, claim); err == nil && v.Manual == nil {
-			text := fmt.Sprintf("if its machine is off and stays off, \"skein volume failover %s -n %s --node-is-off\" has the Pod made again where the copy of its data is", claim, p.Namespace)
-			if p.DeletionTimestamp != nil { // a restore may have deleted it, and then there is nothing to fail over
+			text := fmt.Sprintf("if the host is off and will stay off, run \"skein volume failover %s -n %s --node-is-off\" "+
+				"to recreate the Pod on the node that has its replica", claim, p.Namespace)
+			if p.DeletionTimestamp != nil { // a restore may have deleted it, leaving nothing to fail over
 				text += fmt.Sprintf("; if the claim has been restored on another node, use \"skein node rm %s\" instead", p.Spec.NodeName)
 			}
 			return text
 		}
 	}
-	if metav1.GetControllerOfNoCopy(p) != nil && !StaysWithNode(p) { // it is the one of its node
-		return fmt.Sprintf("if its machine is off and stays off, \"skein node rm %s\" removes the node with its Pod", p.Spec.NodeName)
+	if metav1.GetControllerOfNoCopy(p) != nil && !StaysWithNode(p) { // a per-node Pod, which is not recreated elsewhere
+		return fmt.Sprintf(`if the host is off and will stay off, run "skein node rm %s" to remove the node and its Pod`, p.Spec.NodeName)
 	}
-	return fmt.Sprintf("if its machine is off and stays off, \"skein node rm %s\" has the Pod made again on another", p.Spec.NodeName)
+	return fmt.Sprintf(`if the host is off and will stay off, run "skein node rm %s" to recreate the Pod on another node`, p.Spec.NodeName)
 }
 
-// StoppingOnLostNode says why a Pod that was deleted is still there, and what ends that.
+// StoppingOnLostNode explains why a deleted Pod on a lost node still exists, and how that is
+// resolved.
 func StoppingOnLostNode(p *corev1.Pod) string {
-	text := "its node " + p.Spec.NodeName + " is lost, and may still run it. That ends when the node is back; "
+	text := "its node " + p.Spec.NodeName + " is lost and may still be running it. It will be removed when the node returns; "
 	switch {
 	case StaysWithNode(p):
 		return text + HowToReplace(p)
 	case Exclusive(p.Annotations):
-		return text + "or when its lease has run out"
+		return text + "otherwise, when its lease expires"
 	}
-	return text + fmt.Sprintf("\"skein delete pod %s -n %s --force\" forgets it at once", p.Name, p.Namespace)
+	return text + fmt.Sprintf(`run "skein delete pod %s -n %s --force" to remove it now`, p.Name, p.Namespace)
 }
 
-// ExplainStaying tells of a Pod that stays with its lost node, and how it is replaced.
-func ExplainStaying(e *kind.Explanation, p *corev1.Pod, from kind.Facts) {
-	if !StaysWithNode(p) || PodFinished(p) || !OnLostNode(p, from) {
+// ExplainStaying explains why a Pod on a lost node is not replaced, and how to replace it.
+func ExplainStaying(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
+	if !StaysWithNode(p) || PodFinished(p) || !OnLostNode(p, facts) {
 		return
 	}
-	e.Add("lost", e.Now, fmt.Sprintf("Why pod/%s is not replaced: %s is lost, and may still run it", p.Name, p.Spec.NodeName),
-		"That ends when the node is back; "+HowToReplace(p)+".")
+	e.Add("lost", e.Now, fmt.Sprintf("Why pod/%s is not replaced: %s is lost and may still be running it", p.Name, p.Spec.NodeName),
+		"Wait for the node to return; "+HowToReplace(p)+".")
 }
 
-// ExplainNodes tells what is wrong with the nodes that some Pods run on: the Pods need not show it.
-func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
-	on := map[string]*corev1.Pod{}
+// ExplainNodes explains the problems of the nodes that pods run on, which the Pods' own status may
+// not show.
+func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) {
+	podByNode := map[string]*corev1.Pod{}
 	for _, p := range pods {
-		if p.Spec.NodeName != "" && !PodFinished(p) && on[p.Spec.NodeName] == nil {
-			on[p.Spec.NodeName] = p
+		if p.Spec.NodeName != "" && !PodFinished(p) && podByNode[p.Spec.NodeName] == nil {
+			podByNode[p.Spec.NodeName] = p
 		}
 	}
-	if len(on) == 0 {
+	if len(podByNode) == 0 {
 		return
 	}
-	for _, obj := range from.All("Node") {
+	for _, obj := range facts.All("Node") {
 		n, ok := obj.(*corev1.Node)
-		if !ok || on[n.Name] == nil {
+		if !ok || podByNode[n.Name] == nil {
 			continue
 		}
 		if Evicts(n) {
-			explainStays(e, pods, n, from)
+			explainStays(e, pods, n, facts)
 		}
-		add := func(since time.Time, what, why string) {
-			title := fmt.Sprintf("What is wrong with node %s, where pod/%s is: %s", n.Name, on[n.Name].Name, what)
-			e.Add("node", since, title, kind.OneLine(why), fmt.Sprintf("\"skein explain node/%s\" tells more.", n.Name))
+		add := func(since time.Time, problem, why string) {
+			title := fmt.Sprintf("Problem with node %s, which runs pod/%s: %s", n.Name, podByNode[n.Name].Name, problem)
+			e.Add("node", since, title, kind.OneLine(why), fmt.Sprintf(`Run "skein explain node/%s" for details.`, n.Name))
 		}
-		if alone := from.Leaderless(n.Name); alone != nil {
-			if alone.Silent != "" {
-				add(e.Now, "it does not answer "+alone.Silent, "Without a leader nobody judges it, and its Pods are not replaced.")
+		if leaderless := facts.Leaderless(n.Name); leaderless != nil {
+			if leaderless.Silent != "" {
+				add(e.Now, "it is unreachable from "+leaderless.Silent, "Without a leader, it cannot be declared lost and its Pods are not replaced.")
 			}
 			continue
 		}
@@ -98,7 +103,7 @@ func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
 			case c.Type == corev1.NodeReady && c.Status != corev1.ConditionTrue:
 				add(c.LastTransitionTime.Time, "it is not ready", cmp.Or(c.Message, c.Reason))
 			case c.Type == NodeDiskSlow && c.Reason == ReasonDiskHangs && c.Status == corev1.ConditionTrue:
-				add(c.LastTransitionTime.Time, "its disk hangs", c.Message)
+				add(c.LastTransitionTime.Time, "its disk is not responding", c.Message)
 			case c.Type == corev1.NodeNetworkUnavailable && c.Status == corev1.ConditionTrue:
 				add(c.LastTransitionTime.Time, "it fails the network self-test", c.Message)
 			case c.Type != corev1.NodeReady && Short(c.Type) && c.Status == corev1.ConditionTrue:
@@ -108,9 +113,9 @@ func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, from kind.Facts) {
 	}
 }
 
-// OnLostNode tells whether the node of a Pod is lost.
-func OnLostNode(p *corev1.Pod, from kind.Facts) bool {
-	for _, obj := range from.All("Node") {
+// OnLostNode reports whether a Pod's node is lost.
+func OnLostNode(p *corev1.Pod, facts kind.Facts) bool {
+	for _, obj := range facts.All("Node") {
 		if n, ok := obj.(*corev1.Node); ok && n.Name == p.Spec.NodeName {
 			return NodeLost(n)
 		}

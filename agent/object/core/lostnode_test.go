@@ -18,14 +18,14 @@ func TestAPodWithDataIsReplacedByAFailover(t *testing.T) {
 		volumes map[string]PodVolume
 		want    string
 	}{
-		"with data":                 {map[string]PodVolume{"nfs-db-0": {Manual: &ManualVolume{}}, "data-db-0": {ID: "a"}, "log-db-0": {ID: "b"}}, `"skein volume failover data-db-0 -n shop --node-is-off"`},
-		"with files of people only": {map[string]PodVolume{"nfs-db-0": {Manual: &ManualVolume{}}}, `"skein node rm n2"`},
+		"managed volumes":     {map[string]PodVolume{"nfs-db-0": {Manual: &ManualVolume{}}, "data-db-0": {ID: "a"}, "log-db-0": {ID: "b"}}, `"skein volume failover data-db-0 -n shop --node-is-off"`},
+		"manual volumes only": {map[string]PodVolume{"nfs-db-0": {Manual: &ManualVolume{}}}, `"skein node rm n2"`},
 	} {
 		if err := SetPodVolumes(p, tt.volumes); err != nil {
 			t.Fatal(err)
 		}
 		if got := HowToReplace(p); strings.Count(got, "skein") != 1 || !strings.Contains(got, tt.want) {
-			t.Errorf("%s: %s, want %s", name, got, tt.want)
+			t.Errorf("%s: got %s, want %s", name, got, tt.want)
 		}
 	}
 }
@@ -34,6 +34,6 @@ func TestThePodOfADaemonSetGoesWithItsNode(t *testing.T) {
 	p, controls := &corev1.Pod{}, true
 	p.Spec.NodeName, p.OwnerReferences = "n2", []metav1.OwnerReference{{Kind: "DaemonSet", Controller: &controls}}
 	if got := HowToReplace(p); !strings.Contains(got, `"skein node rm n2"`) || strings.Contains(got, "another") {
-		t.Errorf("the advice is: %s", got)
+		t.Errorf("unexpected advice: %s", got)
 	}
 }

@@ -41,35 +41,35 @@ var namespaceColumns = []kind.ColumnOf[corev1.Namespace]{
 	{Name: kind.ColumnAge, Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string { return kind.Stamp(n.CreationTimestamp.Time) }},
 }
 
-// Annotations of a Namespace. Who may make namespaces may not set them: it takes an
-// administrator.
+// Namespace annotations. Only administrators may set them; permission to create namespaces is not
+// enough.
 const (
-	AnnotationHostPath   = "skein.dev/host-path"  // "allow" lets its Pods mount folders of their node
-	AnnotationNFS        = "skein.dev/nfs"        // "allow" lets its Pods mount exports of NFS servers as their node does
-	AnnotationPrivileged = "skein.dev/privileged" // "allow" lets its containers be privileged
-	// The capabilities that its containers may have beyond those that they have anyway,
-	// "NET_ADMIN,SYS_TIME" or "ALL".
+	AnnotationHostPath   = "skein.dev/host-path"  // "allow" permits hostPath volumes
+	AnnotationNFS        = "skein.dev/nfs"        // "allow" permits NFS volumes, which the node mounts
+	AnnotationPrivileged = "skein.dev/privileged" // "allow" permits privileged containers
+	// The capabilities that containers may add to the defaults, such as "NET_ADMIN,SYS_TIME" or
+	// "ALL".
 	AnnotationCapabilities = "skein.dev/capabilities"
 )
 
-// PolicyAllow is the value of a policy that allows.
+// PolicyAllow is the annotation value that enables a policy.
 const PolicyAllow = "allow"
 
-// Policies are the annotations by which an administrator allows the Pods of a
-// namespace what could harm their machine.
+// Policies are the annotations with which an administrator lets a namespace's Pods use features
+// that could harm their host.
 var Policies = []string{AnnotationHostPath, AnnotationNFS, AnnotationPrivileged, AnnotationCapabilities}
 
 func validatePolicies(p *schema.Problems, ns *corev1.Namespace) {
 	for _, key := range Policies {
-		v, given := ns.Annotations[key]
+		v, ok := ns.Annotations[key]
 		switch {
-		case !given:
+		case !ok:
 		case key == AnnotationCapabilities:
 			for _, name := range strings.Split(v, ",") {
 				podspec.ValidateCapability(p, strings.TrimSpace(name), schema.Keyed("metadata.annotations", key))
 			}
 		case v != PolicyAllow:
-			p.Hint(schema.Keyed("metadata.annotations", key), "remove it to allow nothing", "%q: want %q", schema.Clip(v), PolicyAllow)
+			p.Hint(schema.Keyed("metadata.annotations", key), "remove it to deny access", "%q: must be %q", schema.Clip(v), PolicyAllow)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func NodeKind() *kind.Kind {
 		Name: "Node", APIVersion: "v1", Short: "no", Since: kind.FormatReleased, NoLabelIndex: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteRefused, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Default Immutable Status PodTemplate Scale Index RestoreStatus", Fields: nodeRules, Selectable: []string{"spec.unschedulable"},
-	}, kind.Parts[corev1.Node]{Columns: nodeColumns, Validate: validateNode, NewIn: newInNode, Spec: func(n *corev1.Node) any { return &n.Spec }, Health: nodeHealth, Explain: explainNode})
+	}, kind.Parts[corev1.Node]{Columns: nodeColumns, Validate: validateNode, NewIn: nodeFormat, Spec: func(n *corev1.Node) any { return &n.Spec }, Health: nodeHealth, Explain: explainNode})
 }
 
 var nodeRules = []schema.Rule{
@@ -28,14 +28,14 @@ var nodeRules = []schema.Rule{
 	schema.ClusterSets("status", "spec.podCIDR", "spec.podCIDRs", "spec.providerID"),
 	schema.Accept("spec.taints.key", "spec.taints.value", "spec.taints.effect"),
 	schema.ClusterSets("spec.taints.timeAdded"),
-	schema.Refuse("it is for Pods that grow in place, and here changed resources make new Pods", "spec.podPreemptionPolicy"),
-	schema.Refuse("Kubernetes itself has given it up", "spec.externalID", "spec.configSource"),
+	schema.Refuse("it applies to in-place resizing, but skein replaces Pods when their resources change", "spec.podPreemptionPolicy"),
+	schema.Refuse("it is deprecated in Kubernetes", "spec.externalID", "spec.configSource"),
 }
 
-// formatTaints is the stored format that brings taints.
+// formatTaints is the stored format that introduced taints.
 const formatTaints = kind.FormatReleased + 3
 
-func newInNode(n *corev1.Node) (format uint32, because string) {
+func nodeFormat(n *corev1.Node) (format uint32, cause string) {
 	if len(n.Spec.Taints) > 0 {
 		return formatTaints, "spec.taints"
 	}
@@ -45,19 +45,19 @@ func newInNode(n *corev1.Node) (format uint32, because string) {
 func validateNode(p *schema.Problems, n *corev1.Node) {
 	seen := map[string]bool{}
 	for i, t := range n.Spec.Taints {
-		at := schema.Indexed("spec.taints", i)
-		p.Each(at+".key", t.Key, validation.IsQualifiedName(t.Key))
-		p.Each(at+".value", t.Value, validation.IsValidLabelValue(t.Value))
-		podspec.ValidateTaintEffect(p, t.Effect, at)
+		path := schema.Indexed("spec.taints", i)
+		p.Each(path+".key", t.Key, validation.IsQualifiedName(t.Key))
+		p.Each(path+".value", t.Value, validation.IsValidLabelValue(t.Value))
+		podspec.ValidateTaintEffect(p, t.Effect, path)
 		if id := t.Key + ":" + string(t.Effect); seen[id] {
-			p.Add(at, "%s stands there twice", schema.Clip(id))
+			p.Add(path, "duplicate taint %s", schema.Clip(id))
 		} else {
 			seen[id] = true
 		}
 	}
 }
 
-// TaintText writes a taint as kubectl does: "team=data:NoSchedule".
+// TaintText formats a taint as kubectl does: "team=data:NoSchedule".
 func TaintText(t *corev1.Taint) string {
 	if t.Value == "" {
 		return t.Key + ":" + string(t.Effect)
@@ -110,7 +110,7 @@ var nodeColumns = []kind.ColumnOf[corev1.Node]{
 	{Name: "KERNEL-VERSION", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(n.Status.NodeInfo.KernelVersion) }},
 }
 
-// LabelText shows a label that says yes or nothing.
+// LabelText formats a boolean label for a table cell.
 func LabelText(v string) string {
 	switch v {
 	case "true":
@@ -121,17 +121,17 @@ func LabelText(v string) string {
 	return v
 }
 
-// Labels and annotations of a Node.
+// Node labels and annotations.
 const (
-	LabelLeader         = "skein.dev/leader"    // as shown, never stored: "true" or absent
-	LabelVoter          = "skein.dev/voter"     // as shown "true" or absent; a person may set "never"
-	AnnotationKey       = "skein.dev/key"       // hex SHA-256 of its public key
+	LabelLeader         = "skein.dev/leader"    // computed for display, never stored: "true" or absent
+	LabelVoter          = "skein.dev/voter"     // displayed as "true" or absent; a user may set "never"
+	AnnotationKey       = "skein.dev/key"       // hex SHA-256 of the node's public key
 	AnnotationAdvertise = "skein.dev/advertise" // ip:port
-	// The public key, in base64, by which other nodes encrypt what they send to its Pods.
+	// The base64 public key with which other nodes encrypt traffic to this node's Pods.
 	AnnotationTunnelKey = "skein.dev/wireguard-key"
 )
 
-// nodeAddress returns where others reach a node.
+// nodeAddress returns the address at which other nodes reach n.
 func nodeAddress(n *corev1.Node) string {
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP {

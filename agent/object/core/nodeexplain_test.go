@@ -11,21 +11,21 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// calm knows of nothing beside a node.
-type calm struct{ kind.Facts }
+// emptyFacts is a kind.Facts with no information.
+type emptyFacts struct{ kind.Facts }
 
-func (calm) Pods(kind.Object) []*corev1.Pod     { return nil }
-func (calm) Held(string) []kind.Held            { return nil }
-func (calm) Leaderless(string) *kind.Leaderless { return nil }
+func (emptyFacts) Pods(kind.Object) []*corev1.Pod     { return nil }
+func (emptyFacts) Held(string) []kind.Held            { return nil }
+func (emptyFacts) Leaderless(string) *kind.Leaderless { return nil }
 
 func TestANodeNamesTheTaintThatEmptiesIt(t *testing.T) {
-	for effect, told := range map[corev1.TaintEffect]bool{corev1.TaintEffectNoExecute: true, corev1.TaintEffectNoSchedule: false} {
+	for effect, reported := range map[corev1.TaintEffect]bool{corev1.TaintEffectNoExecute: true, corev1.TaintEffectNoSchedule: false} {
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}
 		n.Spec.Taints = []corev1.Taint{{Key: "dedicated", Value: "x", Effect: effect}}
 		e := &kind.Explanation{Object: "node/n2", Now: time.Unix(100, 0)}
-		explainNode(e, n, calm{})
-		if text := e.String(); strings.Contains(text, "Why Pods leave it: taint dedicated=x:NoExecute") != told {
-			t.Errorf("%s: want it told: %v, got:\n%s", effect, told, text)
+		explainNode(e, n, emptyFacts{})
+		if text := e.String(); strings.Contains(text, "Why Pods are evicted from it: taint dedicated=x:NoExecute") != reported {
+			t.Errorf("%s: want taint reported = %v, got:\n%s", effect, reported, text)
 		}
 	}
 }

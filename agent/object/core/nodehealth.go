@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// nodeHealth tells why a node runs no Pods, or gets no new ones.
+// nodeHealth reports why a node runs no Pods or accepts no new ones.
 func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 	var out []string
 	for _, cond := range node.Status.Conditions {
@@ -16,21 +16,21 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 		case cond.Type == corev1.NodeReady && cond.Status != corev1.ConditionTrue:
 			out = append(out, fmt.Sprintf("node %s is not ready: %s (%s)", node.Name, cond.Message, cond.Reason))
 		case cond.Type == corev1.NodeNetworkUnavailable:
-			// The last verdict of a node that is down is out of date.
+			// The last self-test result of a node that is down is stale.
 			if cond.Status == corev1.ConditionTrue && NodeStatus(node) == "Ready" {
 				out = append(out, fmt.Sprintf("node %s fails the network self-test (see \"skein doctor net\"): %s", node.Name, cond.Message))
 			}
 		case cond.Type == NodeDiskSlow && cond.Status == corev1.ConditionTrue:
-			out = append(out, fmt.Sprintf("node %s takes no new Pods while enough others are sound (%s): %s", node.Name, cond.Type, cond.Message))
+			out = append(out, fmt.Sprintf("node %s accepts no new Pods while enough other nodes are healthy (%s): %s", node.Name, cond.Type, cond.Message))
 		case cond.Type != corev1.NodeReady && cond.Status == corev1.ConditionTrue:
-			out = append(out, fmt.Sprintf("node %s takes no new Pods (%s): %s", node.Name, cond.Type, cond.Message))
+			out = append(out, fmt.Sprintf("node %s accepts no new Pods (%s): %s", node.Name, cond.Type, cond.Message))
 		}
 	}
 	if why := ShutdownDrainReason(node); len(out) == 0 && why != "" {
-		out = append(out, fmt.Sprintf("node %s takes no new Pods: %s", node.Name, why))
+		out = append(out, fmt.Sprintf("node %s accepts no new Pods: %s", node.Name, why))
 	}
 	if len(out) == 0 && node.Spec.Unschedulable {
-		out = append(out, fmt.Sprintf("node %s is cordoned: nothing new is placed on it until \"skein node uncordon %s\"", node.Name, node.Name))
+		out = append(out, fmt.Sprintf(`node %s is cordoned and accepts no new Pods; undo with "skein node uncordon %s"`, node.Name, node.Name))
 	}
 	return kind.Health{Problems: append(out, prerequisiteProblems(node)...)}
 }

@@ -13,21 +13,21 @@ func TestStatusSaysWhenASlowNodeTakesPods(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{
 		{Type: NodeDiskSlow, Status: corev1.ConditionTrue, Message: "writes take long"},
 	}}}
-	want := "node n2 takes no new Pods while enough others are sound (DiskSlow): writes take long"
+	want := "node n2 accepts no new Pods while enough other nodes are healthy (DiskSlow): writes take long"
 	if got := strings.Join(nodeHealth(n, nil).Problems, "\n"); got != want {
-		t.Errorf("it says %q, want %q", got, want)
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
 func TestStatusSaysThatANodeHasHandedItsPodsOver(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}}}
 	if got := nodeHealth(n, nil).Problems; len(got) > 0 {
-		t.Errorf("of a node that is well it says %q", got)
+		t.Errorf("healthy node: got problems %q", got)
 	}
 	if err := SetDrainRequest(n, &DrainRequest{Reason: ReasonShutdown, Until: time.Now().Add(time.Minute)}); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(nodeHealth(n, nil).Problems, "\n"); !strings.HasPrefix(got, "node n2 takes no new Pods: its machine was about to go down") {
-		t.Errorf("it says %q", got)
+	if got := strings.Join(nodeHealth(n, nil).Problems, "\n"); !strings.HasPrefix(got, "node n2 accepts no new Pods: it was drained for a host shutdown") {
+		t.Errorf("got %q", got)
 	}
 }

@@ -30,7 +30,7 @@ func PodNetworkOf(n *corev1.Node) PodNetworkMode {
 	return ""
 }
 
-// Reasons of the Node condition NetworkUnavailable, which holds the verdict of the self-test.
+// Reasons for the Node condition NetworkUnavailable, which holds the result of the self-test.
 const (
 	ReasonSelfTestPassed     = "SelfTestPassed"
 	ReasonProbeSetupFailed   = "ProbeSetupFailed"

@@ -4,21 +4,21 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Reasons of a Node's condition Ready.
+// Reasons for a Node's Ready condition, and related Pod and container reasons.
 const (
-	ReasonAgentGone = "AgentGone"    // the agent is down, its machine lives
-	ReasonApart     = "Disconnected" // the agent runs, and has no stream to the leader
-	ReasonNodeLost  = "NodeLost"     // the machine cannot be reached: its Pods are replaced
-	ReasonLeaseHeld = "LeaseHeld"    // of a Pod: gone with its node, whose lease must run out
-	ReasonLeaseLost = "LeaseLost"    // of a container: its shim killed it, as its Pod's lease had run out
-	ReasonSuspect   = "Suspect"      // it misses beats: out of every Service, verdict pending
+	ReasonAgentGone = "AgentGone"    // the agent is down but the host is up
+	ReasonApart     = "Disconnected" // the agent is running but has no stream to the leader
+	ReasonNodeLost  = "NodeLost"     // the host is unreachable; its Pods are replaced
+	ReasonLeaseHeld = "LeaseHeld"    // Pod: on a lost node, waiting for its lease to expire
+	ReasonLeaseLost = "LeaseLost"    // container: killed by its shim when the Pod's lease expired
+	ReasonSuspect   = "Suspect"      // missing heartbeats; removed from Services, not yet lost
 )
 
-// ReasonDiskHangs is that of NodeDiskSlow where the disk does not answer at all.
+// ReasonDiskHangs is the reason for NodeDiskSlow when the disk does not respond at all.
 const ReasonDiskHangs = "DiskHangs"
 
-// NodeStatus returns a node's state in one word: Ready, NotReady, Suspect or
-// Lost. Whether it takes new Pods is another matter.
+// NodeStatus returns a node's state in one word: Ready, NotReady, Suspect or Lost. The state does
+// not indicate whether the node accepts new Pods.
 func NodeStatus(n *corev1.Node) string {
 	c := NodeCondition(n, corev1.NodeReady)
 	switch {
@@ -32,28 +32,27 @@ func NodeStatus(n *corev1.Node) string {
 	return "NotReady"
 }
 
-// What may be wrong with the disk of a node's data directory, beside being full,
-// which is Kubernetes' DiskPressure.
+// Conditions of the disk that holds a node's data directory. A full disk is reported as Kubernetes'
+// DiskPressure.
 const (
 	NodeDiskReadOnly corev1.NodeConditionType = "DiskReadOnly"
-	NodeDiskFailing  corev1.NodeConditionType = "DiskFailing" // it answers with errors
-	NodeDiskSlow     corev1.NodeConditionType = "DiskSlow"    // or does not answer at all
+	NodeDiskFailing  corev1.NodeConditionType = "DiskFailing" // I/O returns errors
+	NodeDiskSlow     corev1.NodeConditionType = "DiskSlow"    // I/O is slow or hangs
 )
 
-// NodeRuntimeFailing says that a node starts no containers any more, whatever their
-// image.
+// NodeRuntimeFailing means that a node cannot start containers from any image.
 const NodeRuntimeFailing corev1.NodeConditionType = "RuntimeFailing"
 
-// NodeVolumesMissing says that the disk with a node's persistent volumes is not mounted.
+// NodeVolumesMissing means that the disk with a node's persistent volumes is not mounted.
 const NodeVolumesMissing corev1.NodeConditionType = "VolumesMissing"
 
-// FaultText says in words what is wrong with a node by a condition that holds.
+// ConditionText describes the problem that a true node condition indicates.
 func FaultText(t corev1.NodeConditionType) string {
 	switch t {
 	case corev1.NodeDiskPressure:
 		return "its disk is full"
 	case corev1.NodeMemoryPressure:
-		return "its memory is full"
+		return "it is out of memory"
 	case corev1.NodePIDPressure:
 		return "it has too many processes"
 	case NodeVolumesMissing:
@@ -61,22 +60,22 @@ func FaultText(t corev1.NodeConditionType) string {
 	case NodeDiskReadOnly:
 		return "its disk is read-only"
 	case NodeDiskFailing:
-		return "its disk fails"
+		return "its disk is failing"
 	case NodeDiskSlow:
 		return "its disk is slow"
 	case NodeRuntimeFailing:
-		return "it starts no containers"
+		return "it cannot start containers"
 	}
 	return string(t)
 }
 
-// DiskCondition tells whether a condition of a node is one of these three.
+// DiskCondition reports whether t is NodeDiskReadOnly, NodeDiskFailing or NodeDiskSlow.
 func DiskCondition(t corev1.NodeConditionType) bool {
 	return t == NodeDiskReadOnly || t == NodeDiskFailing || t == NodeDiskSlow
 }
 
-// StuckDisk says what the disk of a node has that lets no data leave it whole: "hangs", "is read-only" or
-// "fails"; empty: nothing.
+// StuckDisk describes a disk fault that prevents moving data off a node intact: "hangs", "is
+// read-only" or "fails". It returns "" if there is none.
 func StuckDisk(n *corev1.Node) (why string) {
 	for _, c := range n.Status.Conditions {
 		switch {
@@ -92,15 +91,15 @@ func StuckDisk(n *corev1.Node) (why string) {
 	return why
 }
 
-// DiskHangs is StuckDisk of a disk from which not even a copy can be made.
+// DiskHangs is the result of StuckDisk for a disk that cannot even be copied from.
 const DiskHangs = "hangs"
 
-// Faulty tells whether a node's Pods leave it when such a condition lasts.
+// EvictsPods reports whether a node's Pods are evicted if the condition persists.
 func Faulty(t corev1.NodeConditionType) bool {
 	return DiskCondition(t) || t == NodeRuntimeFailing
 }
 
-// Short tells whether a node takes no new Pods while such a condition holds.
+// BlocksNewPods reports whether a node accepts no new Pods while the condition is true.
 func Short(t corev1.NodeConditionType) bool {
 	switch t {
 	case corev1.NodeDiskPressure, corev1.NodeMemoryPressure, corev1.NodePIDPressure, NodeVolumesMissing:

@@ -1,4 +1,4 @@
-// Package core describes the kinds of Kubernetes' core group, whose apiVersion is v1.
+// Package core describes the kinds of the Kubernetes core group, whose apiVersion is v1.
 package core
 
 import (
@@ -49,37 +49,37 @@ func PodKind() *kind.Kind {
 
 func immutablePod(next, old *corev1.Pod, p *schema.Problems) {
 	if Exclusive(next.Annotations) != Exclusive(old.Annotations) {
-		p.Hint(schema.Keyed("metadata.annotations", AnnotationExclusive), "delete the Pod and apply it again", "of a Pod cannot be changed")
+		p.Hint(schema.Keyed("metadata.annotations", AnnotationExclusive), "delete the Pod and apply it again", "cannot be changed on an existing Pod")
 	}
 	if !Exclusive(next.Annotations) && stopsIsolated(next.Annotations) != stopsIsolated(old.Annotations) {
-		p.Hint(schema.Keyed("metadata.annotations", AnnotationWhenIsolated), "delete the Pod and apply it again", "of a Pod cannot be changed")
+		p.Hint(schema.Keyed("metadata.annotations", AnnotationWhenIsolated), "delete the Pod and apply it again", "cannot be changed on an existing Pod")
 	}
 	if !podspec.SameUlimits(next.Annotations, old.Annotations) {
-		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the limits ("+podspec.AnnotationUlimit+"...) of a Pod cannot be changed")
+		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the limits ("+podspec.AnnotationUlimit+"...) cannot be changed on an existing Pod")
 	}
 	if !podspec.SameSettings(next.Annotations, old.Annotations) {
-		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the settings ("+podspec.AnnotationSettings+"...) of a Pod cannot be changed")
+		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the settings ("+podspec.AnnotationSettings+"...) cannot be changed on an existing Pod")
 	}
 	if !podspec.SameUsers(next.Annotations, old.Annotations) {
-		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the users ("+podspec.AnnotationUser+"...) of a Pod cannot be changed")
+		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the users ("+podspec.AnnotationUser+"...) cannot be changed on an existing Pod")
 	}
-	is, was := next.Spec.DeepCopy(), old.Spec.DeepCopy()
-	if len(is.Containers) == len(was.Containers) {
-		for i := range is.Containers { // of a running Pod only images may change
-			is.Containers[i].Image = was.Containers[i].Image
+	nextSpec, oldSpec := next.Spec.DeepCopy(), old.Spec.DeepCopy()
+	if len(nextSpec.Containers) == len(oldSpec.Containers) {
+		for i := range nextSpec.Containers { // only images may change
+			nextSpec.Containers[i].Image = oldSpec.Containers[i].Image
 		}
 	}
-	if len(is.InitContainers) == len(was.InitContainers) {
-		for i := range is.InitContainers {
-			is.InitContainers[i].Image = was.InitContainers[i].Image
+	if len(nextSpec.InitContainers) == len(oldSpec.InitContainers) {
+		for i := range nextSpec.InitContainers {
+			nextSpec.InitContainers[i].Image = oldSpec.InitContainers[i].Image
 		}
 	}
-	x, y := reflect.ValueOf(is).Elem(), reflect.ValueOf(was).Elem()
+	x, y := reflect.ValueOf(nextSpec).Elem(), reflect.ValueOf(oldSpec).Elem()
 	for i := range x.NumField() {
 		if !schema.SameJSON(x.Field(i).Interface(), y.Field(i).Interface()) {
 			name, _, _ := strings.Cut(x.Type().Field(i).Tag.Get("json"), ",")
-			p.Hint("spec."+name, "delete the Pod and apply it again; a Deployment replaces its Pods by itself",
-				"of a Pod cannot be changed, only the images of its containers")
+			p.Hint("spec."+name, "delete the Pod and apply it again, or use a Deployment, which replaces Pods automatically",
+				"cannot be changed on an existing Pod; only container images can")
 		}
 	}
 }
@@ -102,7 +102,7 @@ var podColumns = []kind.ColumnOf[corev1.Pod]{
 	{Name: "IP", Wide: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return kind.OrNone(p.Status.PodIP) }},
 	{Name: "NODE", Wide: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return kind.OrNone(p.Spec.NodeName) }},
 	{Name: "REVISION", Wide: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string {
-		of := p.Labels[appsv1.ControllerRevisionHashLabelKey] // of a StatefulSet: NAME-HASH
-		return kind.OrNone(cmp.Or(p.Labels[LabelTemplateHash], of[strings.LastIndexByte(of, '-')+1:]))
+		revision := p.Labels[appsv1.ControllerRevisionHashLabelKey] // NAME-HASH for a StatefulSet Pod
+		return kind.OrNone(cmp.Or(p.Labels[LabelTemplateHash], revision[strings.LastIndexByte(revision, '-')+1:]))
 	}},
 }

@@ -9,31 +9,30 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// SettlesIn is how long a container without a probe must have run before its Pod counts as
-// available. It is ready once its process was started, and many a bad one ends right
-// after that.
+// SettleTime is how long a container without a probe must run before its Pod counts as available.
+// Such a container is ready as soon as it starts, and many broken ones exit right after that.
 const SettlesIn = time.Second
 
-// AnnotationExcusedExits on a Pod has, as JSON and by container, the number of exits up to
-// the last one that its node or a lease caused. A status has the last exit alone.
+// AnnotationExcusedExits maps each container of a Pod, as JSON, to its exit count at the last exit
+// caused by its node or a lease. It is needed because a container status only has the latest exit.
 const AnnotationExcusedExits = "skein.dev/excused"
 
-// ExcuseExits counts such exits that the status of a Pod shows.
+// ExcuseExits updates AnnotationExcusedExits from a Pod's status.
 func ExcuseExits(p *corev1.Pod) {
 	before := excusedExits(p)
-	now := maps.Clone(before)
+	updated := maps.Clone(before)
 	for _, list := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses} {
 		for i := range list {
-			if n, last := endsIn(&list[i]); last != nil && (last.Reason == "Unknown" || last.Reason == ReasonLeaseLost) {
-				if now == nil {
-					now = map[string]int{}
+			if n, last := exitCount(&list[i]); last != nil && (last.Reason == "Unknown" || last.Reason == ReasonLeaseLost) {
+				if updated == nil {
+					updated = map[string]int{}
 				}
-				now[list[i].Name] = n
+				updated[list[i].Name] = n
 			}
 		}
 	}
-	if !maps.Equal(before, now) {
-		kind.Note(p, AnnotationExcusedExits, now)
+	if !maps.Equal(before, updated) {
+		kind.Note(p, AnnotationExcusedExits, updated)
 	}
 }
 
@@ -44,19 +43,19 @@ func excusedExits(p *corev1.Pod) map[string]int {
 	return nil
 }
 
-// OwnExits counts how often a container of a Pod has exited by itself since its node, or a
-// lease, last ended it.
+// OwnExits returns how often a container has exited on its own since its node or a lease last
+// terminated it.
 func OwnExits(p *corev1.Pod, s *corev1.ContainerStatus) int {
-	n, last := endsIn(s)
+	n, last := exitCount(s)
 	if last == nil || last.Reason == "Unknown" || last.Reason == ReasonLeaseLost {
 		return 0
 	}
 	return max(0, n-excusedExits(p)[s.Name])
 }
 
-// endsIn says how often a container has ended, and how the last time. One that has done
-// its work has not.
-func endsIn(s *corev1.ContainerStatus) (n int, last *corev1.ContainerStateTerminated) {
+// exitCount returns a container's number of exits and its last exit. It returns 0 for a container
+// that completed successfully.
+func exitCount(s *corev1.ContainerStatus) (n int, last *corev1.ContainerStateTerminated) {
 	last = s.LastTerminationState.Terminated
 	if t := s.State.Terminated; t != nil {
 		if t.ExitCode == 0 {

@@ -14,50 +14,51 @@ import (
 	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
-// A maker is what controls a Pod and can say why it made it at a time, "" if that wants no
-// explaining.
-type maker interface{ WhyMade(at time.Time) string }
+// A creationExplainer is a Pod's controller that can explain why it created a Pod at a given time.
+// It returns "" if there was no particular reason.
+type creationExplainer interface{ WhyMade(at time.Time) string }
 
-// explainPod tells why a Pod is where and as it is.
-func explainPod(e *kind.Explanation, p *corev1.Pod, from kind.Facts) {
+// explainPod explains a Pod's state and placement.
+func explainPod(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	e.Placed, e.InsteadOf = kind.Noted[kind.Placed](p, kind.AnnotationPlaced), kind.Replaces(p)
 	if p.Spec.NodeName != "" {
-		e.Record, e.Missing = from.Record(p)
+		e.Record, e.Missing = facts.Record(p)
 	}
 	e.State = podStateText(e, p)
-	leaderless(e, p, from)
-	if from.Leaderless(p.Spec.NodeName) == nil {
-		ExplainNodes(e, []*corev1.Pod{p}, from)
+	explainLeaderless(e, p, facts)
+	if facts.Leaderless(p.Spec.NodeName) == nil {
+		ExplainNodes(e, []*corev1.Pod{p}, facts)
 	}
-	ending(e, p, from)
+	explainTermination(e, p, facts)
 	if p.Spec.NodeName == "" && !PodFinished(p) {
-		waiting(e, p, from)
+		explainPending(e, p, facts)
 	}
-	stuck(e, p)
-	restarts(e, p, e.Record)
-	moved(e, p, from)
-	placed(e, p)
-	started(e, p, e.Record)
+	explainStuck(e, p)
+	explainRestarts(e, p, e.Record)
+	explainCreation(e, p, facts)
+	explainPlacement(e, p)
+	explainStartup(e, p, e.Record)
 	e.Sort()
 }
 
-// leaderless begins with how old it is what is known of a Pod on a node, while no leader judges that.
-func leaderless(e *kind.Explanation, p *corev1.Pod, from kind.Facts) {
+// explainLeaderless prefixes the state of a bound Pod with how stale it is, if the cluster has no
+// leader.
+func explainLeaderless(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	if p.Spec.NodeName == "" || PodFinished(p) {
 		return
 	}
-	alone := from.Leaderless(p.Spec.NodeName)
-	if alone == nil {
+	info := facts.Leaderless(p.Spec.NodeName)
+	if info == nil {
 		return
 	}
-	known := "no leader, and when there was one is not known; last known: "
-	if !alone.Since.IsZero() {
-		known = "no leader since " + e.When(alone.Since) + "; known from then: "
+	prefix := "no leader for an unknown time; last known state: "
+	if !info.Since.IsZero() {
+		prefix = "no leader since " + e.When(info.Since) + "; last known state: "
 	}
-	e.State = known + e.State
-	if alone.Silent != "" {
-		e.Add("silent", e.Now, fmt.Sprintf("Why it may be gone: node %s does not answer %s", p.Spec.NodeName, alone.Silent),
-			"Without a leader nobody judges the node, and its Pods are not replaced.")
+	e.State = prefix + e.State
+	if info.Silent != "" {
+		e.Add("silent", e.Now, fmt.Sprintf("Why it may be down: node %s is unreachable from %s", p.Spec.NodeName, info.Silent),
+			"Without a leader, the node cannot be declared lost and its Pods are not replaced.")
 	}
 }
 
@@ -65,81 +66,81 @@ func podStateText(e *kind.Explanation, p *corev1.Pod) string {
 	ready := PodCondition(p, corev1.PodReady)
 	switch {
 	case PodFinished(p):
-		return fmt.Sprintf("%s has ended on %s: %s", e.Object, kind.OrNone(p.Spec.NodeName), PodStatus(p))
+		return fmt.Sprintf("%s has finished on %s: %s", e.Object, kind.OrNone(p.Spec.NodeName), PodStatus(p))
 	case p.DeletionTimestamp != nil:
-		return fmt.Sprintf("%s is being stopped on %s", e.Object, kind.OrNone(p.Spec.NodeName))
+		return fmt.Sprintf("%s is stopping on %s", e.Object, kind.OrNone(p.Spec.NodeName))
 	case p.Spec.NodeName == "":
-		return fmt.Sprintf("%s waits for a node, since %s", e.Object, e.When(p.CreationTimestamp.Time))
+		return fmt.Sprintf("%s has been waiting for a node since %s", e.Object, e.When(p.CreationTimestamp.Time))
 	case ready.Status == corev1.ConditionTrue:
-		return fmt.Sprintf("%s runs on %s, ready since %s", e.Object, p.Spec.NodeName, e.When(readySince(p)))
+		return fmt.Sprintf("%s is running on %s and has been ready since %s", e.Object, p.Spec.NodeName, e.When(readySince(p)))
 	}
 	if status := PodStatus(p); status != string(corev1.PodRunning) {
-		return fmt.Sprintf("%s is on %s and does not run as it should: %s", e.Object, p.Spec.NodeName, status)
+		return fmt.Sprintf("%s is on %s but is not running normally: %s", e.Object, p.Spec.NodeName, status)
 	}
-	return fmt.Sprintf("%s runs on %s and is not ready", e.Object, p.Spec.NodeName)
+	return fmt.Sprintf("%s is running on %s but is not ready", e.Object, p.Spec.NodeName)
 }
 
-// readySince is since when a ready Pod has been so without a break. Its condition can be older than
-// its containers: a restart that no leader heard of does not change it.
+// readySince returns since when a Pod has been continuously ready. The Ready condition can predate
+// the containers, because a restart that no leader saw does not update it.
 func readySince(p *corev1.Pod) time.Time {
 	since := PodCondition(p, corev1.PodReady).LastTransitionTime.Time
 	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
 		if s.State.Running != nil {
-			since = newer(since, s.State.Running.StartedAt.Time)
+			since = later(since, s.State.Running.StartedAt.Time)
 		}
 	}
 	return since
 }
 
-// ending tells why a Pod goes, or went.
-func ending(e *kind.Explanation, p *corev1.Pod, from kind.Facts) {
+// explainTermination explains why a Pod is stopping or has finished.
+func explainTermination(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	stopping := ""
 	if p.DeletionTimestamp != nil {
-		stopping = from.LastEvent(p, "Killing")
+		stopping = facts.LastEvent(p, "Killing")
 	}
-	if p.DeletionTimestamp != nil && OnLostNode(p, from) {
-		e.Add("lost", e.Now, "Why it is still there: "+StoppingOnLostNode(p))
+	if p.DeletionTimestamp != nil && OnLostNode(p, facts) {
+		e.Add("lost", e.Now, "Why it still exists: "+StoppingOnLostNode(p))
 	}
-	out := PodCondition(p, corev1.DisruptionTarget)
+	disruption := PodCondition(p, corev1.DisruptionTarget)
 	switch {
 	case PodFinished(p) && p.Status.Message != "":
-		e.Add("ended", e.Now, "Why it ended: "+kind.OrNone(p.Status.Reason), kind.OneLine(p.Status.Message))
+		e.Add("ended", e.Now, "Why it finished: "+kind.OrNone(p.Status.Reason), kind.OneLine(p.Status.Message))
 	case stopping != "":
-		e.Add("stopping", e.Now, "Why it is being stopped", kind.OneLine(stopping))
-	case out.Status == corev1.ConditionTrue:
+		e.Add("stopping", e.Now, "Why it is stopping", kind.OneLine(stopping))
+	case disruption.Status == corev1.ConditionTrue:
 		why, block, _ := EvictionOf(p)
 		var lines []string
 		if block.Message != "" {
-			lines = append(lines, "It stays for now: "+kind.OneLine(block.Message))
+			lines = append(lines, "The eviction is blocked: "+kind.OneLine(block.Message))
 		}
-		e.Add("evicted", out.LastTransitionTime.Time, "Why it will be replaced: "+kind.OneLine(cmp.Or(why, out.Reason)), lines...)
+		e.Add("evicted", disruption.LastTransitionTime.Time, "Why it will be replaced: "+kind.OneLine(cmp.Or(why, disruption.Reason)), lines...)
 	}
 }
 
-func waiting(e *kind.Explanation, p *corev1.Pod, from kind.Facts) {
-	refused, known := from.Refused(p)
-	told := PodCondition(p, corev1.PodScheduled).Message
+func explainPending(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
+	refused, known := facts.Refused(p)
+	recorded := PodCondition(p, corev1.PodScheduled).Message
 	switch r := refused; {
 	case r != nil && r.Nodes == 0:
-		e.Add("waiting", e.Now, "Why it waits: "+r.String(), smallestChange(r)...)
+		e.Add("waiting", e.Now, "Why it is pending: "+r.String(), smallestChange(r)...)
 	case r != nil:
-		e.Add("waiting", e.Now, fmt.Sprintf("Why it waits: 0 of %s can take it", kind.Count(r.Nodes, "node")), refusals(r)...)
+		e.Add("waiting", e.Now, fmt.Sprintf("Why it is pending: 0 of %s can run it", kind.Count(r.Nodes, "node")), refusals(r)...)
 	case known:
-		e.Add("waiting", e.Now, "Why it waits: there is a node for it now, so it will not be long")
-	case told != "":
-		e.Add("waiting", e.Now, "Why it waits, as the last leader saw it", kind.OneLine(told))
+		e.Add("waiting", e.Now, "Why it is pending: a node is now available, so it will be scheduled shortly")
+	case recorded != "":
+		e.Add("waiting", e.Now, "Why it is pending, according to the last leader", kind.OneLine(recorded))
 	}
 	switch node := p.Status.NominatedNodeName; {
 	case refused != nil && refused.Outlook != nil:
-		preemption(e, p, refused.Outlook)
+		explainPreemption(e, p, refused.Outlook)
 	case node != "":
-		e.Add("preemption", e.Now, "Room is kept for it on "+node+" (nominatedNodeName)")
+		e.Add("preemption", e.Now, "Resources are reserved for it on "+node+" (nominatedNodeName)")
 	}
 }
 
-// preemption tells which Pods make room for one that no node takes, or why none does. It ends with
-// Kubernetes' words for that, which people look for.
-func preemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook) {
+// explainPreemption explains which Pods will be preempted for an unschedulable Pod, or why none
+// will. It ends with Kubernetes' wording, which users search for.
+func explainPreemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook) {
 	victims := make([][]string, len(o.Victims))
 	for i, v := range o.Victims {
 		victims[i] = []string{"pod/" + strings.TrimPrefix(v.Pod, p.Namespace+"/"), fmt.Sprintf("priority %d", v.Priority)}
@@ -150,29 +151,29 @@ func preemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook) {
 	if o.Victimless > 0 {
 		none += fmt.Sprintf("%d No preemption victims found for incoming pod", o.Victimless)
 	}
-	if helpless := o.Nodes - o.Victimless; helpless > 0 {
-		none += strings.Repeat(", ", min(o.Victimless, 1)) + fmt.Sprintf("%d Preemption is not helpful for scheduling", helpless)
+	if unhelpful := o.Nodes - o.Victimless; unhelpful > 0 {
+		none += strings.Repeat(", ", min(o.Victimless, 1)) + fmt.Sprintf("%d Preemption is not helpful for scheduling", unhelpful)
 	}
 	none += "."
-	const not = "Why no other Pod is stopped for it: "
+	const noPreemption = "Why no Pod is preempted for it: "
 	switch {
 	case o.Kept && len(victims) == 0:
-		add("Room is kept for it on " + o.Node + " (nominatedNodeName)")
+		add("Resources are reserved for it on " + o.Node + " (nominatedNodeName)")
 	case o.Kept:
-		add(fmt.Sprintf("Room is kept for it on %s (nominatedNodeName), until these have ended there:", o.Node))
-	case o.Ending && len(victims) == 0: // then it is placed at the next look
+		add(fmt.Sprintf("Resources are reserved for it on %s (nominatedNodeName) until these Pods have stopped:", o.Node))
+	case o.Ending && len(victims) == 0: // it will be scheduled in the next pass
 	case o.Ending:
-		add(fmt.Sprintf("It fits on %s once these have ended, which are being stopped:", o.Node))
+		add(fmt.Sprintf("It will fit on %s once these terminating Pods have stopped:", o.Node))
 	case o.Never:
-		add(not+"its class "+p.Spec.PriorityClassName+" only lets it go first in the queue", "preemption: not eligible due to preemptionPolicy=Never.")
+		add(noPreemption+"its priority class "+p.Spec.PriorityClassName+" only affects the scheduling order", "preemption: not eligible due to preemptionPolicy=Never.")
 	case len(o.Budgets) > 0:
-		add(fmt.Sprintf("%sthese would make room on %s, and PodDisruptionBudget %s needs them", not, o.Node, strings.Join(o.Budgets, ", ")))
+		add(fmt.Sprintf("%spreempting these Pods would make room on %s, but PodDisruptionBudget %s prevents it", noPreemption, o.Node, strings.Join(o.Budgets, ", ")))
 	case o.Node != "":
-		add(fmt.Sprintf("It will push out these on %s, as its priority is %d:", o.Node, o.Priority))
+		add(fmt.Sprintf("It will preempt these Pods on %s, because its priority is %d:", o.Node, o.Priority))
 	case o.Without == nil:
-		add(fmt.Sprintf("%snone has a priority below its %d", not, o.Priority), none)
+		add(fmt.Sprintf("%sno Pod has a priority below %d", noPreemption, o.Priority), none)
 	default:
-		add(fmt.Sprintf("%swithout all those of a priority below its %d it would fit nowhere either", not, o.Priority), append(refusals(o.Without), none)...)
+		add(fmt.Sprintf("%sit would not fit even without all Pods of priority below %d", noPreemption, o.Priority), append(refusals(o.Without), none)...)
 	}
 }
 
@@ -188,17 +189,17 @@ func refusals(r *placement.Refusal) []string {
 	return append(kind.Rows(rows), smallestChange(r)...)
 }
 
-const smallestChangeIs = "The smallest change: "
+const smallestChangePrefix = "Smallest fix: "
 
 func smallestChange(r *placement.Refusal) []string {
 	if r.Change == "" {
 		return nil
 	}
-	return []string{smallestChangeIs + r.Change}
+	return []string{smallestChangePrefix + r.Change}
 }
 
-// stuck tells of containers that do not start, or start and are not ready.
-func stuck(e *kind.Explanation, p *corev1.Pod) {
+// explainStuck explains containers that cannot start, or that are running but not ready.
+func explainStuck(e *kind.Explanation, p *corev1.Pod) {
 	if PodFinished(p) || p.DeletionTimestamp != nil {
 		return
 	}
@@ -207,36 +208,36 @@ func stuck(e *kind.Explanation, p *corev1.Pod) {
 		w := s.State.Waiting
 		running = running || s.State.Running != nil && !s.Ready
 		if w != nil && w.Message != "" && w.Reason != "CrashLoopBackOff" {
-			e.Add("start-failed", e.Now, fmt.Sprintf("Why container %s does not run: %s", s.Name, w.Reason), kind.OneLine(w.Message))
+			e.Add("start-failed", e.Now, fmt.Sprintf("Why container %s is not running: %s", s.Name, w.Reason), kind.OneLine(w.Message))
 		}
 	}
 	if c := PodCondition(p, corev1.PodReady); running && c.Status == corev1.ConditionFalse && c.Message != "" {
-		first, rest, _ := strings.Cut(c.Message, "\n") // what a program has answered may have many
+		first, rest, _ := strings.Cut(c.Message, "\n") // a probe's response can span several lines
 		e.Add("unready", e.Now, "Why it is not ready: "+kind.OneLine(first), kind.Quote("", strings.FieldsFunc(rest, func(r rune) bool { return r == '\n' }))...)
 	}
 }
 
-// moved tells whom a Pod replaces, and why.
-func moved(e *kind.Explanation, p *corev1.Pod, from kind.Facts) {
+// explainCreation explains which Pod this one replaces, or why else it was created.
+func explainCreation(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	i, at := e.InsteadOf, p.CreationTimestamp.Time
 	switch {
 	case i != nil && i.Reason == ReasonNodeLost:
 		e.Add("moved", at, fmt.Sprintf("Why it moved here from %s: that node was lost", i.Node),
-			append([]string{"It runs instead of pod/" + i.Pod + "."}, e.Verdict(i.Node, i.Why, i.At, readyAt(e, p))...)...)
+			append([]string{"It replaces pod/" + i.Pod + "."}, e.Verdict(i.Node, i.Why, i.At, readyAt(e, p))...)...)
 	case i != nil && i.Node != p.Spec.NodeName && i.Reason != string(corev1.PodFailed) && i.Reason != string(corev1.PodSucceeded):
-		e.Add("moved", at, fmt.Sprintf("Why it moved here from %s: %s", i.Node, i.Why), "It runs instead of pod/"+i.Pod+".")
+		e.Add("moved", at, fmt.Sprintf("Why it moved here from %s: %s", i.Node, i.Why), "It replaces pod/"+i.Pod+".")
 	case i != nil:
-		e.Add("moved", at, fmt.Sprintf("Why it was made: pod/%s on %s had ended", i.Pod, i.Node), i.Why)
+		e.Add("moved", at, fmt.Sprintf("Why it was created: pod/%s on %s had finished", i.Pod, i.Node), i.Why)
 	default:
-		if owner, ok := from.Owner(p).(maker); ok {
+		if owner, ok := facts.Owner(p).(creationExplainer); ok {
 			if why := owner.WhyMade(at); why != "" {
-				e.Add("moved", at, "Why it was made: "+why)
+				e.Add("moved", at, "Why it was created: "+why)
 			}
 		}
 	}
 }
 
-// readyAt is when a Pod was ready for the first time, zero where nobody remembers.
+// readyAt returns when a Pod first became ready, or the zero time if that was not recorded.
 func readyAt(e *kind.Explanation, p *corev1.Pod) time.Time {
 	var last time.Time
 	for _, c := range p.Spec.Containers {
@@ -248,20 +249,20 @@ func readyAt(e *kind.Explanation, p *corev1.Pod) time.Time {
 		if first.Attempt != 0 || first.Ready.IsZero() {
 			return time.Time{}
 		}
-		last = newer(last, first.Ready)
+		last = later(last, first.Ready)
 	}
 	return last
 }
 
-func newer(a, b time.Time) time.Time {
+func later(a, b time.Time) time.Time {
 	if b.After(a) {
 		return b
 	}
 	return a
 }
 
-// placed tells why a Pod runs on its node and on no other.
-func placed(e *kind.Explanation, p *corev1.Pod) {
+// explainPlacement explains why a Pod was scheduled to its node.
+func explainPlacement(e *kind.Explanation, p *corev1.Pod) {
 	if e.Placed == nil || len(e.Placed.Best) == 0 {
 		return
 	}
@@ -294,7 +295,7 @@ func placed(e *kind.Explanation, p *corev1.Pod) {
 		sum += e.Placed.Refused[why]
 	}
 	if len(refused) > 0 {
-		lines = append(lines, fmt.Sprintf("%d of %s could not take it: %s", sum, kind.Count(e.Placed.Nodes, "node"), strings.Join(refused, ", ")))
+		lines = append(lines, fmt.Sprintf("%d of %s could not run it: %s", sum, kind.Count(e.Placed.Nodes, "node"), strings.Join(refused, ", ")))
 	}
 	e.Add("placed", PodCondition(p, corev1.PodScheduled).LastTransitionTime.Time, "Why "+best[0].Node+": "+e.Placed.Short(), lines...)
 }

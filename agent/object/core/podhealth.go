@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// podHealth tells of a Pod that nothing makes again. Of others their owner's health tells.
+// podHealth reports problems of bare Pods. Other Pods are reported by their owner.
 func podHealth(p *corev1.Pod, _ func() []*corev1.Pod) kind.Health {
 	if len(p.OwnerReferences) > 0 || p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded {
 		return kind.Health{}
@@ -20,14 +20,14 @@ func podHealth(p *corev1.Pod, _ func() []*corev1.Pod) kind.Health {
 	return out
 }
 
-// restorePodStatus lets a Pod that has done its work stay so: it does not run a second time.
+// restorePodStatus keeps a finished Pod finished, so that it does not run again.
 func restorePodStatus(next, saved *corev1.Pod) {
 	if PodFinished(saved) && saved.Spec.RestartPolicy != corev1.RestartPolicyAlways {
 		next.Status = saved.Status
 	}
 }
 
-// WorstFirst orders Pods by how much they need a person.
+// WorstFirst orders Pods by problem severity, worst first.
 func WorstFirst(a, b *corev1.Pod) int { return cmp.Compare(severityOf(b), severityOf(a)) }
 
 func severityOf(p *corev1.Pod) Severity {
@@ -37,7 +37,7 @@ func severityOf(p *corev1.Pod) Severity {
 	return ProblemOf(p).Severity
 }
 
-// WorstPod picks the Pod that needs a person most, nil if all are ready or about to go.
+// WorstPod returns the Pod with the most severe problem, or nil if all are ready or being deleted.
 func WorstPod(pods []*corev1.Pod) *corev1.Pod {
 	var worst *corev1.Pod
 	for _, p := range pods {

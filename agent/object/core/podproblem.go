@@ -10,63 +10,63 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// A PodProblem is why a Pod is not ready, the worst of it.
+// A PodProblem is the most severe reason why a Pod is not ready.
 type PodProblem struct {
 	Severity  Severity
-	Reason    string // a code: Kubernetes' word for it, where there is one
-	Message   string // for people, in a sentence, on one line; it stays the same while the problem does
-	Container string // empty where it is not one container's
-	Exits     int    // how often that container has ended by itself, if that is the problem
-	ended     string // how it did the last time
+	Reason    string // reason code; Kubernetes' own where one exists
+	Message   string // one human-readable line; stable while the problem lasts
+	Container string // empty if the problem is not specific to a container
+	Exits     int    // how often the container exited on its own, if it is crashing
+	lastExit  string // description of the last exit
 }
 
-// A Severity orders problems by how much they need a person.
+// A Severity ranks problems by how urgently they need a user's attention.
 type Severity int
 
-// The severities.
+// Severities, from least to most severe.
 const (
 	NoProblem     Severity = iota
-	Stopping               // it is being deleted
-	Starting               // it is on its way, as far as anybody knows
-	NotReady               // it runs, and is not ready
-	Unschedulable          // no node takes it
-	Blocked                // something that it needs is not there, and may come
-	Crashing               // it ends by itself
-	Fatal                  // its image cannot be had, or its program not be started, however often it is tried
+	Stopping               // being deleted
+	Starting               // starting, with no known problem
+	NotReady               // running but not ready
+	Unschedulable          // fits on no node
+	Blocked                // a dependency is missing but may appear
+	Crashing               // exits on its own
+	Fatal                  // the image cannot be pulled or the command cannot start; retries do not help
 )
 
-// Reasons of problems for which Kubernetes has no word.
+// Reasons for problems that have no Kubernetes equivalent.
 const (
 	ReasonStopping = "Terminating"
 	ReasonStarting = "Starting"
 	ReasonUnready  = "Unready"
 )
 
-// ReasonStartError is why a container waits whose start fails alike each time, as its
-// program is misspelt or its user is not in the image.
+// ReasonStartError is the waiting reason of a container whose start always fails, for example
+// because its command is misspelled or its user is not in the image.
 const ReasonStartError = "StartError"
 
-// ReasonNeverPulled is why a container waits whose image is not on its node, and which asks no
-// registry for it.
+// ReasonNeverPulled is the waiting reason of a container whose image is not on its node and may not
+// be pulled.
 const ReasonNeverPulled = "ErrImageNeverPull"
 
-// ReasonProbeFailing is that of a Pod's condition ContainersReady whose message is what a probe
-// of a container that runs was answered.
+// ReasonProbeFailing is the reason of a ContainersReady condition whose message is the probe result
+// of a running container.
 const ReasonProbeFailing = "ProbeFailing"
 
-// maxProblem bounds what is told of a Pod in one line, in bytes.
+// maxProblem is the maximum length in bytes of a one-line Pod problem.
 const maxProblem = 400
 
-// Text is the message with how often it has happened.
+// Text returns the message, including the exit count for a crashing container.
 func (p *PodProblem) Text() string {
 	if p.Exits == 0 {
 		return p.Message
 	}
-	return "container " + p.Container + " has ended " + times(p.Exits) + ", last with " + p.ended
+	return "container " + p.Container + " has exited " + times(p.Exits) + ", most recently with " + p.lastExit
 }
 
-// WhyNotReady says in a sentence why a Pod is not ready, with the code where that helps to look
-// it up.
+// WhyNotReady describes why a Pod is not ready. It includes the reason code where that helps to
+// search for the problem.
 func WhyNotReady(p *corev1.Pod) string {
 	problem := ProblemOf(p)
 	if problem.Severity == Blocked || problem.Severity == Fatal {
@@ -86,26 +86,26 @@ func times(n int) string {
 	}
 }
 
-// ProblemOf says why a Pod is not ready. It does not ask whether it is: a Pod that runs
-// again is told of by how it ended before.
+// ProblemOf returns why a Pod is not ready. It does not check readiness first, so for a Pod that is
+// running again it reports the previous exit.
 func ProblemOf(p *corev1.Pod) PodProblem {
 	switch {
 	case p.DeletionTimestamp != nil:
 		return PodProblem{
-			Severity: Stopping, Reason: cmp.Or(p.Status.Reason, ReasonStopping), Message: FirstLine(cmp.Or(p.Status.Message, "it is being stopped")),
+			Severity: Stopping, Reason: cmp.Or(p.Status.Reason, ReasonStopping), Message: FirstLine(cmp.Or(p.Status.Message, "it is stopping")),
 		}
 	case p.Status.Phase == corev1.PodSucceeded:
 		return PodProblem{}
 	case p.Status.Phase == corev1.PodFailed:
 		return failedPod(p)
-	case p.Status.Reason != "": // its node's fault, or its lease's
+	case p.Status.Reason != "": // caused by its node or its lease
 		return PodProblem{Severity: NotReady, Reason: p.Status.Reason, Message: FirstLine(cmp.Or(p.Status.Message, p.Status.Reason))}
 	}
 	var worst PodProblem
 	for _, list := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses} {
 		for i := range list {
-			if one := containerProblem(p, &list[i]); one.Severity > worst.Severity {
-				worst = one
+			if problem := containerProblem(p, &list[i]); problem.Severity > worst.Severity {
+				worst = problem
 			}
 		}
 	}
@@ -131,23 +131,23 @@ func ProblemOf(p *corev1.Pod) PodProblem {
 	return PodProblem{Severity: Starting, Reason: ReasonStarting, Message: message}
 }
 
-// failedPod tells why a Pod has ended for good.
+// failedPod returns the problem of a failed Pod.
 func failedPod(p *corev1.Pod) PodProblem {
 	out := PodProblem{Severity: Crashing, Reason: cmp.Or(p.Status.Reason, string(corev1.PodFailed)), Message: FirstLine(p.Status.Message)}
 	for i := range p.Status.ContainerStatuses {
 		if s := &p.Status.ContainerStatuses[i]; out.Message == "" && s.State.Terminated != nil && s.State.Terminated.ExitCode != 0 {
-			out.Container, out.Message = s.Name, "container "+s.Name+" has ended with "+howEnded(s.State.Terminated)
+			out.Container, out.Message = s.Name, "container "+s.Name+" has exited with "+describeExit(s.State.Terminated)
 		}
 	}
 	out.Message = cmp.Or(out.Message, p.Status.Reason, "it has failed")
 	return out
 }
 
-func howEnded(t *corev1.ContainerStateTerminated) string {
+func describeExit(t *corev1.ContainerStateTerminated) string {
 	return fmt.Sprintf("exit code %d (%s)", t.ExitCode, t.Reason)
 }
 
-// unreadyContainer names the container that keeps a Pod from being ready.
+// unreadyContainer returns the name of the first container that is not ready.
 func unreadyContainer(p *corev1.Pod) string {
 	for i := range p.Status.ContainerStatuses {
 		if !p.Status.ContainerStatuses[i].Ready {
@@ -164,9 +164,9 @@ func containerProblem(p *corev1.Pod, s *corev1.ContainerStatus) PodProblem {
 		case ReasonStartError:
 			return PodProblem{Severity: Fatal, Reason: w.Reason, Message: FirstLine("container " + s.Name + " cannot start: " + w.Message), Container: s.Name}
 		case "ImagePullBackOff", "InvalidImageName", ReasonNeverPulled:
-			return PodProblem{Severity: Fatal, Reason: w.Reason, Message: FirstLine(cmp.Or(w.Message, "image "+s.Image+" cannot be had")), Container: s.Name}
+			return PodProblem{Severity: Fatal, Reason: w.Reason, Message: FirstLine(cmp.Or(w.Message, "image "+s.Image+" cannot be pulled")), Container: s.Name}
 		default:
-			return PodProblem{Severity: Blocked, Reason: w.Reason, Message: FirstLine(cmp.Or(w.Message, "container "+s.Name+" waits: "+w.Reason)), Container: s.Name}
+			return PodProblem{Severity: Blocked, Reason: w.Reason, Message: FirstLine(cmp.Or(w.Message, "container "+s.Name+" is waiting: "+w.Reason)), Container: s.Name}
 		}
 	}
 	n := OwnExits(p, s)
@@ -181,11 +181,11 @@ func containerProblem(p *corev1.Pod, s *corev1.ContainerStatus) PodProblem {
 	if last.Reason == "OOMKilled" {
 		reason = last.Reason
 	}
-	how := howEnded(last)
-	return PodProblem{Severity: Crashing, Reason: reason, Message: "container " + s.Name + " has ended with " + how, Container: s.Name, Exits: n, ended: how}
+	exit := describeExit(last)
+	return PodProblem{Severity: Crashing, Reason: reason, Message: "container " + s.Name + " has exited with " + exit, Container: s.Name, Exits: n, lastExit: exit}
 }
 
-// FirstLine is the first line of a text, bounded as what is told of a Pod.
+// FirstLine returns the first line of text, truncated to the length limit of a Pod problem.
 func FirstLine(text string) string {
 	text, _, _ = strings.Cut(strings.TrimSpace(text), "\n")
 	if len(text) > maxProblem {

@@ -14,10 +14,10 @@ func TestOneAnswerToWhatIsWrongWithAPod(t *testing.T) {
 	container := func(state, last corev1.ContainerState) corev1.PodStatus {
 		return corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{ready(corev1.ConditionFalse, "container c is not ready")}, ContainerStatuses: []corev1.ContainerStatus{{Name: "c", State: state, LastTerminationState: last}}}
 	}
-	waits := func(reason, message string) corev1.ContainerState {
+	waiting := func(reason, message string) corev1.ContainerState {
 		return corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
 	}
-	ended := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error", Message: "no database"}}
+	exited := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error", Message: "no database"}}
 	killed := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 255, Reason: "Unknown"}}
 	now := metav1.Now()
 	for name, tt := range map[string]struct {
@@ -27,20 +27,20 @@ func TestOneAnswerToWhatIsWrongWithAPod(t *testing.T) {
 		reason   string
 		why      string
 	}{
-		"ready":           {corev1.PodStatus{Conditions: []corev1.PodCondition{ready(corev1.ConditionTrue, "")}}, nil, NoProblem, "", "it is not ready"},
-		"done":            {corev1.PodStatus{Phase: corev1.PodSucceeded}, nil, NoProblem, "", "it is not ready"},
-		"about to go":     {corev1.PodStatus{}, &now, Stopping, ReasonStopping, "it is being stopped"},
-		"on its way":      {container(waits("ContainerCreating", ""), corev1.ContainerState{}), nil, Starting, ReasonStarting, "container c is not ready"},
-		"not ready":       {container(corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, corev1.ContainerState{}), nil, NotReady, ReasonUnready, "container c is not ready"},
-		"on a lost node":  {corev1.PodStatus{Phase: corev1.PodRunning, Reason: ReasonNodeLost, Message: "n2 is lost"}, nil, NotReady, ReasonNodeLost, "n2 is lost"},
-		"its node's end":  {container(corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, killed), nil, NotReady, ReasonUnready, "container c is not ready"},
-		"no node":         {corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "memory: 2"}}}, nil, Unschedulable, corev1.PodReasonUnschedulable, "memory: 2"},
-		"a missing map":   {container(waits("CreateContainerConfigError", "no ConfigMap a"), corev1.ContainerState{}), nil, Blocked, "CreateContainerConfigError", "no ConfigMap a (CreateContainerConfigError)"},
-		"it crashes":      {container(waits("CrashLoopBackOff", "back-off"), ended), nil, Crashing, "CrashLoopBackOff", "container c has ended once, last with exit code 1 (Error)"},
-		"no such image":   {container(waits("ImagePullBackOff", "not found"), corev1.ContainerState{}), nil, Fatal, "ImagePullBackOff", "not found (ImagePullBackOff)"},
-		"no image here":   {container(waits(ReasonNeverPulled, "not on this node"), corev1.ContainerState{}), nil, Fatal, ReasonNeverPulled, "not on this node (ErrImageNeverPull)"},
-		"no such program": {container(waits(ReasonStartError, "no such command: x"), ended), nil, Fatal, ReasonStartError, "container c cannot start: no such command: x (StartError)"},
-		"given up":        {corev1.PodStatus{Phase: corev1.PodFailed, Reason: "Evicted", Message: "its disk is full"}, nil, Crashing, "Evicted", "its disk is full"},
+		"ready":                  {corev1.PodStatus{Conditions: []corev1.PodCondition{ready(corev1.ConditionTrue, "")}}, nil, NoProblem, "", "it is not ready"},
+		"done":                   {corev1.PodStatus{Phase: corev1.PodSucceeded}, nil, NoProblem, "", "it is not ready"},
+		"deleted":                {corev1.PodStatus{}, &now, Stopping, ReasonStopping, "it is stopping"},
+		"starting":               {container(waiting("ContainerCreating", ""), corev1.ContainerState{}), nil, Starting, ReasonStarting, "container c is not ready"},
+		"not ready":              {container(corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, corev1.ContainerState{}), nil, NotReady, ReasonUnready, "container c is not ready"},
+		"on a lost node":         {corev1.PodStatus{Phase: corev1.PodRunning, Reason: ReasonNodeLost, Message: "n2 is lost"}, nil, NotReady, ReasonNodeLost, "n2 is lost"},
+		"killed by node restart": {container(corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}, killed), nil, NotReady, ReasonUnready, "container c is not ready"},
+		"no node":                {corev1.PodStatus{Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "memory: 2"}}}, nil, Unschedulable, corev1.PodReasonUnschedulable, "memory: 2"},
+		"missing ConfigMap":      {container(waiting("CreateContainerConfigError", "no ConfigMap a"), corev1.ContainerState{}), nil, Blocked, "CreateContainerConfigError", "no ConfigMap a (CreateContainerConfigError)"},
+		"crashing":               {container(waiting("CrashLoopBackOff", "back-off"), exited), nil, Crashing, "CrashLoopBackOff", "container c has exited once, most recently with exit code 1 (Error)"},
+		"no such image":          {container(waiting("ImagePullBackOff", "not found"), corev1.ContainerState{}), nil, Fatal, "ImagePullBackOff", "not found (ImagePullBackOff)"},
+		"image never pulled":     {container(waiting(ReasonNeverPulled, "not on this node"), corev1.ContainerState{}), nil, Fatal, ReasonNeverPulled, "not on this node (ErrImageNeverPull)"},
+		"no such program":        {container(waiting(ReasonStartError, "no such command: x"), exited), nil, Fatal, ReasonStartError, "container c cannot start: no such command: x (StartError)"},
+		"evicted":                {corev1.PodStatus{Phase: corev1.PodFailed, Reason: "Evicted", Message: "its disk is full"}, nil, Crashing, "Evicted", "its disk is full"},
 	} {
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p", DeletionTimestamp: tt.deleted}, Status: tt.status}
 		got := ProblemOf(p)

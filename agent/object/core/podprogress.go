@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// podProgress tells whether a Pod is ready, has done its work, or never will.
+// podProgress is done once a Pod is ready or has succeeded, and fails if neither can happen.
 func podProgress(p *corev1.Pod, _ []*corev1.Pod) kind.Progress {
 	out := kind.Progress{Summary: string(p.Status.Phase)}
 	switch {
@@ -18,7 +18,7 @@ func podProgress(p *corev1.Pod, _ []*corev1.Pod) kind.Progress {
 		out.Failure = WhyNotReady(p)
 	case p.DeletionTimestamp != nil:
 	case p.Spec.RestartPolicy == corev1.RestartPolicyNever && slices.ContainsFunc(p.Status.ContainerStatuses, hasFailed):
-		out.Failure = WhyNotReady(p) // others may run on, and it is never ready again
+		out.Failure = WhyNotReady(p) // other containers may keep running, but it will never be ready
 	default:
 		out.Done = completed(p)
 	}
@@ -29,8 +29,8 @@ func hasFailed(s corev1.ContainerStatus) bool {
 	return s.State.Terminated != nil && s.State.Terminated.ExitCode != 0
 }
 
-// completed tells whether some containers of a Pod have done their work, and are not
-// started again, while all others are ready: Kubernetes calls such a Pod unready.
+// completed reports whether each of a Pod's containers is either ready or has succeeded and will
+// not restart. Kubernetes reports such a Pod as not ready.
 func completed(p *corev1.Pod) bool {
 	if len(p.Status.ContainerStatuses) < len(p.Spec.Containers) || p.Spec.RestartPolicy != corev1.RestartPolicyNever && p.Spec.RestartPolicy != corev1.RestartPolicyOnFailure {
 		return false

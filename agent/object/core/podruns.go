@@ -11,42 +11,42 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// shownRuns is how many ends of a container are told one by one.
+// shownRuns is the number of container exits that are listed individually.
 const shownRuns = 5
 
-// NodeRestarted says of a container why it has ended: its machine is in another boot since.
+// NodeRestarted is the termination message of a container whose host has rebooted.
 const NodeRestarted = "its node was restarted, or lost its power"
 
-// restarts tells why containers ended: from what their node wrote down, else from
-// the Pod's status, which has the last end alone.
-func restarts(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
+// explainRestarts explains why containers exited. It uses the node's record if there is one, and
+// otherwise the Pod's status, which only has the latest exit.
+func explainRestarts(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
 	for _, s := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {
-		var ended []kind.Run
+		var exits []kind.Run
 		if r != nil {
 			for _, run := range r.Runs[s.Name] {
 				if !run.Ended.IsZero() {
-					ended = append(ended, run)
+					exits = append(exits, run)
 				}
 			}
 		}
-		if len(ended) == 0 {
-			ended = endsOf(&s)
+		if len(exits) == 0 {
+			exits = exitsInStatus(&s)
 		}
-		if len(ended) == 0 || ended[0].ExitCode == 0 && ended[0].Because == "" && s.RestartCount == 0 {
-			continue // it ended as it should
+		if len(exits) == 0 || exits[0].ExitCode == 0 && exits[0].Because == "" && s.RestartCount == 0 {
+			continue // completed normally
 		}
 		var next *kind.Next
 		if r != nil && s.State.Waiting != nil {
-			if n, waits := r.Next[s.Name]; waits && n.At.After(e.Now) {
+			if n, ok := r.Next[s.Name]; ok && n.At.After(e.Now) {
 				next = &n
 			}
 		}
-		ends(e, &s, ended, next)
+		explainExits(e, &s, exits, next)
 	}
 }
 
-// endsOf is what a status says of how a container ended.
-func endsOf(s *corev1.ContainerStatus) (out []kind.Run) {
+// exitsInStatus returns the exits recorded in a container status.
+func exitsInStatus(s *corev1.ContainerStatus) (out []kind.Run) {
 	for _, t := range []*corev1.ContainerStateTerminated{s.State.Terminated, s.LastTerminationState.Terminated} {
 		if t != nil {
 			run := kind.Run{Started: t.StartedAt.Time, Ended: t.FinishedAt.Time, ExitCode: int(t.ExitCode), Signal: int(t.Signal), Reason: t.Reason}
@@ -59,69 +59,69 @@ func endsOf(s *corev1.ContainerStatus) (out []kind.Run) {
 	return out
 }
 
-func ends(e *kind.Explanation, s *corev1.ContainerStatus, ended []kind.Run, next *kind.Next) {
-	times, n := "has ended", int(s.RestartCount)
+func explainExits(e *kind.Explanation, s *corev1.ContainerStatus, exits []kind.Run, next *kind.Next) {
+	verb, n := "terminated", int(s.RestartCount)
 	if s.State.Running == nil {
 		n++
 	}
-	if n = max(n, len(ended)); n > 1 {
-		times = fmt.Sprintf("has ended %d times, last", n)
+	if n = max(n, len(exits)); n > 1 {
+		verb = fmt.Sprintf("terminated %d times, most recently", n)
 	}
 	question := "Why it restarted"
 	if s.State.Terminated != nil {
-		question = "Why it does not run"
+		question = "Why it is not running"
 	}
-	title := fmt.Sprintf("%s: container %s %s %s", question, s.Name, times, ended[0].How())
+	title := fmt.Sprintf("%s: container %s %s %s", question, s.Name, verb, exits[0].How())
 	var lines []string
 	switch w := s.State.Waiting; {
 	case next != nil:
-		lines = append(lines, fmt.Sprintf("Next try at %s UTC, in %s. After %s in a row it waits longer each time, 5m at most.",
-			next.At.UTC().Format("15:04:05"), kind.SpellTime(next.At.Sub(e.Now).Round(time.Second)), kind.Count(next.Ends, "early end")))
+		lines = append(lines, fmt.Sprintf("Next restart at %s UTC, in %s. Backing off after %s in a row; the delay grows up to 5m.",
+			next.At.UTC().Format("15:04:05"), kind.SpellTime(next.At.Sub(e.Now).Round(time.Second)), kind.Count(next.Ends, "early exit")))
 	case w != nil && w.Reason == "CrashLoopBackOff" && w.Message != "":
 		lines = append(lines, kind.OneLine(w.Message))
 	}
-	for i, run := range ended[:min(shownRuns, len(ended))] {
-		how := "ended " + run.How()
+	for i, run := range exits[:min(shownRuns, len(exits))] {
+		how := "terminated " + run.How()
 		if run.Because != "" {
 			how = "was stopped because " + kind.OneLine(run.Because)
 		}
 		lines = append(lines, fmt.Sprintf("%s: after %s it %s", e.When(run.Ended), kind.SpellTime(run.Ended.Sub(run.Started)), how))
-		if i == 0 { // those before have mostly the same to say
+		if i == 0 { // earlier runs usually have the same output
 			lines = append(lines, kind.Quote("  ", run.Output)...)
 		}
 	}
-	if more := len(ended) - shownRuns; more > 0 {
-		lines = append(lines, fmt.Sprintf("%s before that", kind.Count(more, "end")))
+	if more := len(exits) - shownRuns; more > 0 {
+		lines = append(lines, fmt.Sprintf("and %s", kind.Count(more, "earlier exit")))
 	}
-	e.Add("restarts", ended[0].Ended, title, lines...)
+	e.Add("restarts", exits[0].Ended, title, lines...)
 }
 
-// started tells what the time went into until a Pod was ready.
-func started(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
+// explainStartup breaks down the time that a Pod took to become ready.
+func explainStartup(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
 	if r == nil {
 		return
 	}
 	for _, c := range p.Spec.Containers {
 		if len(r.Runs[c.Name]) == 0 || r.Runs[c.Name][0].Create == 0 {
-			continue // it ran before anybody took notes
+			continue // started before the node kept records
 		}
 		run := &r.Runs[c.Name][0]
-		var steps []stretch
+		var steps []startupStep
 		if run.Attempt == 0 {
 			if waited := PodCondition(p, corev1.PodScheduled).LastTransitionTime.Sub(p.CreationTimestamp.Time); waited > 0 {
-				steps = append(steps, stretch{waited, "waited for a node"})
+				steps = append(steps, startupStep{waited, "waiting for a node"})
 			}
-			steps = append(steps, stretch{time.Duration(r.Sandbox) * time.Millisecond, "its namespaces and network"})
+			steps = append(steps, startupStep{time.Duration(r.Sandbox) * time.Millisecond, "setting up namespaces and network"})
 		}
 		if f := run.Image; f != nil {
-			steps = append(steps, stretch{time.Duration(f.Took) * time.Millisecond, f.Words()})
+			steps = append(steps, startupStep{time.Duration(f.Took) * time.Millisecond, f.Words()})
 		}
-		steps = append(steps, stretch{time.Duration(run.Unpack) * time.Millisecond, "a file system out of the image"}, stretch{time.Duration(run.Create) * time.Millisecond, "the program itself"})
-		what := "until it ran"
+		steps = append(steps, startupStep{time.Duration(run.Unpack) * time.Millisecond, "unpacking the image"}, startupStep{time.Duration(run.Create) * time.Millisecond, "starting the process"})
+		label := "to start"
 		if !run.Ready.IsZero() {
-			what = "until it was ready"
+			label = "to become ready"
 			if c.StartupProbe != nil || c.ReadinessProbe != nil {
-				steps = append(steps, stretch{run.Ready.Sub(run.Started), "until its probes said that it is ready"})
+				steps = append(steps, startupStep{run.Ready.Sub(run.Started), "waiting for probes to pass"})
 			}
 		}
 		var total time.Duration
@@ -129,10 +129,10 @@ func started(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
 		for _, s := range steps {
 			total += max(0, s.took)
 			if s.took >= 50*time.Millisecond {
-				rows = append(rows, []string{kind.SpellTime(s.took), s.what})
+				rows = append(rows, []string{kind.SpellTime(s.took), s.label})
 			}
 		}
-		title := fmt.Sprintf("What its start took: container %s %s %s", c.Name, kind.SpellTime(total), what)
+		title := fmt.Sprintf("Startup time: container %s took %s %s", c.Name, kind.SpellTime(total), label)
 		if len(rows) == 0 {
 			e.Add("start", run.Started, title)
 			continue
@@ -141,8 +141,8 @@ func started(e *kind.Explanation, p *corev1.Pod, r *kind.Record) {
 	}
 }
 
-// A stretch is a part of a start.
-type stretch struct {
-	took time.Duration
-	what string
+// A startupStep is one phase of a container's start.
+type startupStep struct {
+	took  time.Duration
+	label string
 }

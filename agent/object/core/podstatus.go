@@ -9,28 +9,27 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// Annotations and labels of Pods, and of templates.
+// Labels and annotations of Pods and Pod templates.
 const (
 	LabelTemplateHash = "pod-template-hash"
 
-	AnnotationExclusive = "skein.dev/exclusive" // "true": it never runs twice at a time
-	// What becomes of a Pod on a node that reaches no leader, IsolatedKeep or IsolatedStop.
+	AnnotationExclusive = "skein.dev/exclusive" // "true": at most one instance runs at a time
+	// What happens to a Pod whose node cannot reach a leader: IsolatedKeep or IsolatedStop.
 	AnnotationWhenIsolated = "skein.dev/when-isolated"
 )
 
 // Values of [AnnotationWhenIsolated].
 const (
-	IsolatedKeep = "keep" // it runs on: what is meant where nothing is said
-	IsolatedStop = "stop" // it ends
+	IsolatedKeep = "keep" // keep running (the default)
+	IsolatedStop = "stop" // stop the Pod
 )
 
-// Exclusive tells whether the annotations are those of a Pod that must never
-// run twice at a time.
+// Exclusive reports whether annotations mark a Pod of which at most one instance may run at a time.
 func Exclusive(annotations map[string]string) bool { return annotations[AnnotationExclusive] == "true" }
 
-// Leased tells whether the annotations are those of a Pod that runs only while
-// its node reaches a leader with a quorum: an exclusive one, one that is to stop where it
-// is isolated, or one with a volume whose copy may go on elsewhere.
+// Leased reports whether annotations mark a Pod that may only run while its node can reach a leader
+// with a quorum. That applies to exclusive Pods, Pods that stop when isolated, and Pods with a
+// volume that can fail over.
 func Leased(annotations map[string]string) bool {
 	return Exclusive(annotations) || stopsIsolated(annotations) || HasLeasedVolume(annotations)
 }
@@ -39,19 +38,19 @@ func stopsIsolated(annotations map[string]string) bool {
 	return annotations[AnnotationWhenIsolated] == IsolatedStop
 }
 
-// A summary is what a Pod's containers come to.
+// A summary aggregates the states of a Pod's containers.
 type summary struct {
-	All, Ready int // of its own containers and sidecars
+	All, Ready int // regular containers and sidecars
 	Restarts   int
-	lastExit   time.Time // of a run before the present one
+	lastExit   time.Time // end of the latest previous run
 	Status     string
 }
 
-// PodStatus returns a Pod's state in one word, as people know it from the
-// STATUS column: Running, CrashLoopBackOff, Completed, Terminating.
+// PodStatus returns a Pod's state as shown in the STATUS column, such as Running, CrashLoopBackOff,
+// Completed or Terminating.
 func PodStatus(p *corev1.Pod) string { return Summarize(p).Status }
 
-// Summarize counts the containers of a Pod, and says in a word how it is.
+// Summarize counts a Pod's containers and computes its one-word status.
 func Summarize(p *corev1.Pod) summary {
 	s := summary{Status: string(p.Status.Phase), All: len(p.Spec.Containers)}
 	if p.Status.Reason != "" {
@@ -67,7 +66,7 @@ func Summarize(p *corev1.Pod) summary {
 		return s.deleted(p)
 	}
 	running := false
-	for i := len(p.Status.ContainerStatuses) - 1; i >= 0; i-- { // the first container has the last word
+	for i := len(p.Status.ContainerStatuses) - 1; i >= 0; i-- { // the first container takes precedence
 		c := &p.Status.ContainerStatuses[i]
 		s.count(c)
 		if c.Ready && c.State.Running != nil {
@@ -75,11 +74,11 @@ func Summarize(p *corev1.Pod) summary {
 			s.Ready++
 			continue
 		}
-		if why := containerReason(&c.State); why != "" && !endedFor(p) {
+		if why := containerReason(&c.State); why != "" && !failedWithReason(p) {
 			s.Status = why
 		}
 	}
-	if s.Status == "Completed" && running { // one has ended well, others run on
+	if s.Status == "Completed" && running { // one container completed while others are running
 		s.Status = "NotReady"
 		if PodCondition(p, corev1.PodReady).Status == corev1.ConditionTrue {
 			s.Status = string(corev1.PodRunning)
@@ -88,9 +87,11 @@ func Summarize(p *corev1.Pod) summary {
 	return s.deleted(p)
 }
 
-// endedFor tells whether the Pod has ended for a reason of its own, Evicted say, that
-// says more than how its containers did.
-func endedFor(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodFailed && p.Status.Reason != "" }
+// failedWithReason reports whether the Pod failed with a Pod-level reason, such as Evicted, which
+// is more informative than its containers' states.
+func failedWithReason(p *corev1.Pod) bool {
+	return p.Status.Phase == corev1.PodFailed && p.Status.Reason != ""
+}
 
 // count adds the restarts of a container.
 func (s *summary) count(c *corev1.ContainerStatus) {
@@ -100,11 +101,11 @@ func (s *summary) count(c *corev1.ContainerStatus) {
 	}
 }
 
-// summarizeInit says how far the init containers are, as kubectl does, and whether
-// they are what the Pod waits for. While they are, their restarts count; then
-// those of sidecars do.
-func summarizeInit(p *corev1.Pod, s *summary) (waits bool) {
-	initialized, told := PodCondition(p, corev1.PodInitialized).Status == corev1.ConditionTrue, false
+// summarizeInit computes the init containers' progress as kubectl does, and reports whether the Pod
+// is waiting for them. Until the Pod is initialized, the restarts of all init containers count;
+// afterwards only those of sidecars do.
+func summarizeInit(p *corev1.Pod, s *summary) (waiting bool) {
+	initialized, found := PodCondition(p, corev1.PodInitialized).Status == corev1.ConditionTrue, false
 	for i := range p.Spec.InitContainers {
 		if podspec.IsSidecar(&p.Spec.InitContainers[i]) {
 			s.All++
@@ -118,21 +119,21 @@ func summarizeInit(p *corev1.Pod, s *summary) (waits bool) {
 		}
 		why := containerReason(&c.State)
 		switch {
-		case told, c.State.Terminated != nil && c.State.Terminated.ExitCode == 0:
+		case found, c.State.Terminated != nil && c.State.Terminated.ExitCode == 0:
 		case sidecar && c.State.Running != nil && c.Started != nil && *c.Started:
 			if c.Ready {
 				s.Ready++
 			}
 		case why != "" && why != "PodInitializing" && why != "ContainerCreating":
-			s.Status, told = "Init:"+why, true
+			s.Status, found = "Init:"+why, true
 		default:
-			s.Status, told = fmt.Sprintf("Init:%d/%d", i, len(p.Spec.InitContainers)), true
+			s.Status, found = fmt.Sprintf("Init:%d/%d", i, len(p.Spec.InitContainers)), true
 		}
 	}
-	return told && !initialized // else a sidecar is not up any more, and the others have their say
+	return found && !initialized // if initialized, a sidecar is down and the regular containers decide
 }
 
-// deleted says so of a Pod that is to go.
+// deleted overrides the status of a Pod that is being deleted.
 func (s summary) deleted(p *corev1.Pod) summary {
 	if p.DeletionTimestamp != nil && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed {
 		s.Status = "Terminating"

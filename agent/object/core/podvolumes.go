@@ -12,11 +12,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// AnnotationVolumes is on a Pod that uses claims, and tells its node which volumes they are
-// bound to. Whoever binds the Pod writes it.
+// AnnotationVolumes tells a Pod's node which volumes the Pod's claims are bound to. It is written
+// when the Pod is bound.
 const AnnotationVolumes = "skein.dev/volumes"
 
-// ClaimOf names the claim that a volume of a Pod is of, empty if it is of none.
+// ClaimOf returns the name of the claim behind a Pod volume, or "" if there is none.
 func ClaimOf(p *corev1.Pod, v *corev1.Volume) string {
 	switch {
 	case v.PersistentVolumeClaim != nil:
@@ -27,7 +27,7 @@ func ClaimOf(p *corev1.Pod, v *corev1.Volume) string {
 	return ""
 }
 
-// Claims lists the claims that a Pod uses, those that go with it among them.
+// Claims returns the claims that a Pod uses, including ephemeral ones.
 func Claims(p *corev1.Pod) []string {
 	out := podspec.Claims(&p.Spec)
 	for i := range p.Spec.Volumes {
@@ -38,46 +38,49 @@ func Claims(p *corev1.Pod) []string {
 	return out
 }
 
-// GoesWithPod tells whether a claim is one Pod's own, and is deleted with it.
+// IsEphemeralClaim reports whether a claim is owned by a Pod and is deleted with it.
 func GoesWithPod(c *corev1.PersistentVolumeClaim) bool {
 	owner := metav1.GetControllerOfNoCopy(c)
 	return owner != nil && owner.Kind == "Pod"
 }
 
-// A PodVolume is the volume that a claim of a Pod is bound to.
+// A PodVolume is the volume that one of a Pod's claims is bound to.
 type PodVolume struct {
-	ID string `json:"id"` // of a directory of skein's own, or the name of what people made
-	// New is true while no container has been started with it: then its node makes it.
+	ID string `json:"id"` // ID of a managed volume, or name of a manually created one
+	// New is true until a container has been started with the volume. The node creates a new
+	// volume.
 	New bool `json:"new,omitempty"`
-	// Generation is that of the volume when the Pod was placed: its node mounts data of an
-	// earlier owner for nobody. 0: builds of format 5 placed the Pod, and know but one owner.
+	// Generation is the volume's generation when the Pod was scheduled. The node never mounts data
+	// from an earlier generation. It is 0 if the Pod was scheduled by a build of format 5, where
+	// volumes never change owner.
 	Generation int64 `json:"generation,omitempty"`
-	// Aside names what an earlier owner has left on the Pod's node, and the volume goes on from.
+	// Quarantined names data that an earlier owner left on the Pod's node and from which the volume
+	// resumes.
 	Aside string `json:"aside,omitempty"`
-	// Leased has the Pod run under a lease, as another may go on from the volume's copy once
-	// its node is lost.
+	// Leased makes the Pod run under a lease, because the volume may fail over to its replica if
+	// the node is lost.
 	Leased bool `json:"leased,omitempty"`
-	// Manual says where the data of a volume is that people made; nil: it is a directory of
-	// skein's own.
+	// Manual locates the data of a manually created volume. It is nil for volumes that skein
+	// manages.
 	Manual *ManualVolume `json:"manual,omitempty"`
 }
 
-// A ManualVolume is a folder of the Pod's node, or an export of an NFS server.
+// A ManualVolume is a directory on the Pod's node or an NFS export.
 type ManualVolume struct {
 	Path     string              `json:"path"`
 	Type     corev1.HostPathType `json:"type,omitempty"`
-	Grouped  bool                `json:"grouped,omitempty"` // the Pod's fsGroup gets it
-	Server   string              `json:"server,omitempty"`  // of NFS
-	Options  []string            `json:"options,omitempty"` // likewise
+	Grouped  bool                `json:"grouped,omitempty"` // apply the Pod's fsGroup
+	Server   string              `json:"server,omitempty"`  // NFS only
+	Options  []string            `json:"options,omitempty"` // NFS only
 	ReadOnly bool                `json:"readOnly,omitempty"`
 }
 
-// HasLeasedVolume tells whether the annotations are those of a Pod that has such a volume.
+// HasLeasedVolume reports whether annotations belong to a Pod that has a leased volume.
 func HasLeasedVolume(annotations map[string]string) bool {
-	return strings.Contains(annotations[AnnotationVolumes], `"leased":true`) // as SetPodVolumes writes it
+	return strings.Contains(annotations[AnnotationVolumes], `"leased":true`) // matches the encoding of SetPodVolumes
 }
 
-// SetPodVolumes writes the volumes of a Pod, by the names of their claims.
+// SetPodVolumes stores a Pod's volumes, keyed by claim name.
 func SetPodVolumes(p *corev1.Pod, volumes map[string]PodVolume) error {
 	body, err := json.Marshal(volumes)
 	if err != nil {
@@ -90,24 +93,24 @@ func SetPodVolumes(p *corev1.Pod, volumes map[string]PodVolume) error {
 	return nil
 }
 
-// PodVolumeOf returns the volume that a claim of a Pod is bound to.
+// PodVolumeOf returns the volume that one of a Pod's claims is bound to.
 func PodVolumeOf(p *corev1.Pod, claim string) (PodVolume, error) {
 	var volumes map[string]PodVolume
 	if err := json.Unmarshal([]byte(p.Annotations[AnnotationVolumes]), &volumes); err != nil {
-		return PodVolume{}, fmt.Errorf("read the annotation %s: %w", AnnotationVolumes, err)
+		return PodVolume{}, fmt.Errorf("parse annotation %s: %w", AnnotationVolumes, err)
 	}
-	v, there := volumes[claim]
-	if !there {
-		return v, fmt.Errorf("persistentvolumeclaim %s was not bound when the Pod was placed", claim)
+	v, ok := volumes[claim]
+	if !ok {
+		return v, fmt.Errorf("persistentvolumeclaim %s was not bound when the Pod was scheduled", claim)
 	}
 	return v, nil
 }
 
-// UsesVolume tells whether a claim of a Pod is bound to a volume.
+// UsesVolume reports whether one of a Pod's claims is bound to the volume with the given ID.
 func UsesVolume(p *corev1.Pod, id string) bool {
 	var volumes map[string]PodVolume
 	if json.Unmarshal([]byte(p.Annotations[AnnotationVolumes]), &volumes) != nil {
-		return false // it uses none
+		return false // the Pod has no volumes
 	}
 	for _, v := range volumes {
 		if v.ID == id {
@@ -117,13 +120,13 @@ func UsesVolume(p *corev1.Pod, id string) bool {
 	return false
 }
 
-// Started tells whether a container of a Pod has ever been started, as far as was reported.
+// Started reports whether any of a Pod's containers has ever started, according to its status.
 func Started(p *corev1.Pod) bool {
-	return startedOf(p, func(string) bool { return true })
+	return anyStarted(p, func(string) bool { return true })
 }
 
-// StartedWith tells whether a container that mounts a claim of the Pod has ever been started, as far as
-// was reported. Init containers may have ended before the first that does.
+// StartedWith reports whether any container that mounts the claim has ever started, according to
+// the Pod's status. Init containers that do not mount it may have run earlier.
 func StartedWith(p *corev1.Pod, claim string) bool {
 	volumes := map[string]bool{}
 	for i := range p.Spec.Volumes {
@@ -131,20 +134,20 @@ func StartedWith(p *corev1.Pod, claim string) bool {
 			volumes[v.Name] = true
 		}
 	}
-	mounts := map[string]bool{} // by container
+	mounts := map[string]bool{} // by container name
 	for _, list := range [][]corev1.Container{p.Spec.InitContainers, p.Spec.Containers} {
 		for i := range list {
 			mounts[list[i].Name] = slices.ContainsFunc(list[i].VolumeMounts, func(m corev1.VolumeMount) bool { return volumes[m.Name] })
 		}
 	}
-	return startedOf(p, func(container string) bool { return mounts[container] })
+	return anyStarted(p, func(container string) bool { return mounts[container] })
 }
 
-// startedOf tells whether a container that is meant has ever been started.
-func startedOf(p *corev1.Pod, meant func(name string) bool) bool {
+// anyStarted reports whether any container selected by match has ever started.
+func anyStarted(p *corev1.Pod, match func(name string) bool) bool {
 	for _, list := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses} {
 		for i := range list {
-			if s := &list[i]; meant(s.Name) && (s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil || s.RestartCount > 0) {
+			if s := &list[i]; match(s.Name) && (s.State.Running != nil || s.State.Terminated != nil || s.LastTerminationState.Terminated != nil || s.RestartCount > 0) {
 				return true
 			}
 		}

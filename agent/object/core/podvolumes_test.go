@@ -8,7 +8,7 @@ import (
 
 func TestAClaimIsUsedOnceAContainerThatMountsItHasStarted(t *testing.T) {
 	mounts := []corev1.VolumeMount{{Name: "files", MountPath: "/data"}}
-	ended := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
+	exited := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{}}
 	pod := &corev1.Pod{Spec: corev1.PodSpec{
 		Volumes: []corev1.Volume{{Name: "files", VolumeSource: corev1.VolumeSource{
 			PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"},
@@ -21,13 +21,13 @@ func TestAClaimIsUsedOnceAContainerThatMountsItHasStarted(t *testing.T) {
 		started, startedWith bool
 	}{
 		{},
-		{init: []corev1.ContainerStatus{{Name: "configure", State: ended}}, started: true},
-		{init: []corev1.ContainerStatus{{Name: "configure", State: ended}, {Name: "clone", State: ended}}, started: true, startedWith: true},
+		{init: []corev1.ContainerStatus{{Name: "configure", State: exited}}, started: true},
+		{init: []corev1.ContainerStatus{{Name: "configure", State: exited}, {Name: "clone", State: exited}}, started: true, startedWith: true},
 		{containers: []corev1.ContainerStatus{{Name: "db", RestartCount: 1}}, started: true, startedWith: true},
 	} {
 		pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses = tt.init, tt.containers
 		if Started(pod) != tt.started || StartedWith(pod, "data") != tt.startedWith || StartedWith(pod, "other") {
-			t.Errorf("%+v %+v: started %v, with the claim %v, with another %v", tt.init, tt.containers, Started(pod), StartedWith(pod, "data"), StartedWith(pod, "other"))
+			t.Errorf("%+v %+v: Started = %v, StartedWith(data) = %v, StartedWith(other) = %v", tt.init, tt.containers, Started(pod), StartedWith(pod, "data"), StartedWith(pod, "other"))
 		}
 	}
 }

@@ -19,11 +19,12 @@ func SecretKind() *kind.Kind {
 		Name: "Secret", APIVersion: "v1", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing, Without: "Selectable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: secretRules,
-	}, kind.Parts[corev1.Secret]{Columns: secretColumns, Default: defaultSecret, Validate: validateSecret, Immutable: immutableSecret, NewIn: newInSecret})
+	}, kind.Parts[corev1.Secret]{Columns: secretColumns, Default: defaultSecret, Validate: validateSecret, Immutable: immutableSecret, NewIn: secretFormat})
 }
 
-// newInSecret says that older voters put no token into a Secret that is for one.
-func newInSecret(s *corev1.Secret) (format uint32, because string) {
+// secretFormat requires a newer format for ServiceAccount token Secrets, which older voters do not
+// populate.
+func secretFormat(s *corev1.Secret) (format uint32, cause string) {
 	if s.Type == corev1.SecretTypeServiceAccountToken {
 		return podspec.FormatToken, "the type " + string(s.Type)
 	}
@@ -32,8 +33,7 @@ func newInSecret(s *corev1.Secret) (format uint32, because string) {
 
 var secretRules = []schema.Rule{schema.Accept("data", "stringData", "immutable", "type")}
 
-// defaultSecret takes stringData over into data, as Kubernetes does when it is
-// written.
+// defaultSecret merges stringData into data, as Kubernetes does on write.
 func defaultSecret(s *corev1.Secret) {
 	if s.Type == "" {
 		s.Type = corev1.SecretTypeOpaque
@@ -50,7 +50,8 @@ func defaultSecret(s *corev1.Secret) {
 	s.StringData = nil
 }
 
-// secretKeys are the keys that a type of Secrets must have, one of each list.
+// secretKeys lists the required keys of each Secret type. A Secret needs at least one key from each
+// inner list.
 var secretKeys = map[corev1.SecretType][][]string{
 	corev1.SecretTypeDockerConfigJson: {{corev1.DockerConfigJsonKey}},
 	corev1.SecretTypeDockercfg:        {{corev1.DockerConfigKey}},
@@ -59,8 +60,7 @@ var secretKeys = map[corev1.SecretType][][]string{
 	corev1.SecretTypeSSHAuth:          {{corev1.SSHAuthPrivateKey}},
 }
 
-// secret tells what is wrong with a Secret whose values are in clear. None of
-// them is ever told.
+// validateSecret validates a Secret with plaintext values. Its messages never include the values.
 func validateSecret(p *schema.Problems, s *corev1.Secret) {
 	total := 0
 	for _, k := range slices.Sorted(maps.Keys(s.Data)) {
@@ -68,37 +68,37 @@ func validateSecret(p *schema.Problems, s *corev1.Secret) {
 		total += len(k) + len(s.Data[k])
 	}
 	validateDataSize(p, total)
-	if _, there := s.Annotations[lastApplied]; there {
-		p.Hint(schema.Keyed("metadata.annotations", lastApplied), "remove it: kubectl writes the values there, and annotations are no secrets", "not on a Secret")
+	if _, ok := s.Annotations[lastApplied]; ok {
+		p.Hint(schema.Keyed("metadata.annotations", lastApplied), "remove it; kubectl stores the Secret's values there, and annotations are not encrypted", "not allowed on a Secret")
 	}
 	switch {
 	case s.Type == corev1.SecretTypeServiceAccountToken && s.Annotations[corev1.ServiceAccountNameKey] == "":
-		p.Hint(schema.Keyed("metadata.annotations", corev1.ServiceAccountNameKey), "write the name of the ServiceAccount that the token is of", "is missing")
+		p.Hint(schema.Keyed("metadata.annotations", corev1.ServiceAccountNameKey), "set it to the name of the token's ServiceAccount", "is required")
 	case s.Type == corev1.SecretTypeServiceAccountToken:
 	case s.Type != corev1.SecretTypeOpaque && strings.HasPrefix(string(s.Type), "kubernetes.io/") && secretKeys[s.Type] == nil:
 		if near := nearestType(string(s.Type)); near != "" {
-			p.Add("type", "%q: there is no such type of Kubernetes; did you mean %s?", schema.Clip(string(s.Type)), near)
+			p.Add("type", "%q: unknown Kubernetes Secret type; did you mean %s?", schema.Clip(string(s.Type)), near)
 		}
 	case len(s.Type) > 253:
-		p.Add("type", "longer than 253 characters")
+		p.Add("type", "must be at most 253 characters")
 	}
 	for _, keys := range secretKeys[s.Type] {
-		if !slices.ContainsFunc(keys, func(k string) bool { _, there := s.Data[k]; return there }) {
-			p.Add("data", "a Secret of type %s has the key %s", s.Type, strings.Join(keys, " or "))
+		if !slices.ContainsFunc(keys, func(k string) bool { _, ok := s.Data[k]; return ok }) {
+			p.Add("data", "a Secret of type %s requires the key %s", s.Type, strings.Join(keys, " or "))
 		}
 	}
 	for _, k := range []string{corev1.DockerConfigJsonKey, corev1.DockerConfigKey} {
-		if body, there := s.Data[k]; there && secretKeys[s.Type] != nil && secretKeys[s.Type][0][0] == k {
+		if body, ok := s.Data[k]; ok && secretKeys[s.Type] != nil && secretKeys[s.Type][0][0] == k {
 			var doc map[string]json.RawMessage
 			if json.Unmarshal(body, &doc) != nil {
-				p.Add(schema.Keyed("data", k), "is no JSON object, as docker's config is")
+				p.Add(schema.Keyed("data", k), "must be a JSON object in Docker's config format")
 			}
 		}
 	}
 }
 
-// nearestType finds the type that was meant by a word that is nearly one. Others are of programs of
-// old, like kubernetes.io/rbd, and ask for nothing.
+// nearestType returns the known type that word appears to be a misspelling of, or "". Other types,
+// such as kubernetes.io/rbd, belong to legacy software and have no required keys.
 func nearestType(word string) string {
 	const prefix = "kubernetes.io/"
 	var known []string
@@ -112,10 +112,10 @@ func nearestType(word string) string {
 	return ""
 }
 
-func immutableSecret(is, was *corev1.Secret, p *schema.Problems) {
-	immutableData(p, was.Immutable, is.Immutable, schema.SameJSON(is.Data, was.Data))
-	if is.Type != was.Type {
-		p.Hint("type", "delete it and apply it again, or give it another name", "cannot be changed")
+func immutableSecret(next, old *corev1.Secret, p *schema.Problems) {
+	immutableData(p, old.Immutable, next.Immutable, schema.SameJSON(next.Data, old.Data))
+	if next.Type != old.Type {
+		p.Hint("type", "delete the Secret and apply it again, or use a different name", "cannot be changed")
 	}
 }
 

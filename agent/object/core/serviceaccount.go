@@ -9,10 +9,12 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatAccounts is the stored format that brought ServiceAccounts, and what Pods say of them.
+// FormatAccounts is the stored format that introduced ServiceAccounts and the Pod fields that refer
+// to them.
 const FormatAccounts = kind.FormatReleased + 4
 
-// DefaultAccount is the ServiceAccount of Pods that name none. It needs no object.
+// DefaultAccount is the ServiceAccount of Pods that do not specify one. It does not need to exist
+// as an object.
 const DefaultAccount = "default"
 
 // ServiceAccountKind describes ServiceAccounts.
@@ -24,12 +26,12 @@ func ServiceAccountKind() *kind.Kind {
 		Fields: []schema.Rule{
 			schema.Accept("automountServiceAccountToken", "secrets.name"),
 			schema.ClusterSets("secrets.kind", "secrets.namespace", "secrets.uid", "secrets.apiVersion", "secrets.resourceVersion", "secrets.fieldPath"),
-			schema.NotYetSupported("write imagePullSecrets in the templates of its Pods", "imagePullSecrets.name"),
+			schema.NotYetSupported("set imagePullSecrets in the Pod templates instead", "imagePullSecrets.name"),
 		},
 	}, kind.Parts[corev1.ServiceAccount]{Columns: serviceAccountColumns})
 }
 
-// AccountOf names the ServiceAccount that a Pod runs as.
+// AccountOf returns the name of the ServiceAccount that a Pod runs as.
 func AccountOf(s *corev1.PodSpec) string {
 	return cmp.Or(s.ServiceAccountName, s.DeprecatedServiceAccount, DefaultAccount)
 }
