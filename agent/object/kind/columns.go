@@ -10,36 +10,35 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// ClipTo shortens a text to so many bytes.
-func ClipTo(s string, most int) string {
-	if len(s) <= most {
+// ClipTo truncates s to limit bytes and appends "..." if it was longer.
+func ClipTo(s string, limit int) string {
+	if len(s) <= limit {
 		return s
 	}
-	return strings.ToValidUTF8(s[:most], "") + "..."
+	return strings.ToValidUTF8(s[:limit], "") + "..."
 }
 
-// TableOptions say how a table is drawn, and what it shows beyond its rows.
+// TableOptions control how a table is rendered and supply the data that is not in its rows.
 type TableOptions struct {
 	Wide       bool
-	Namespaces bool // a column with the namespace, for kinds that have one
+	Namespaces bool // add a namespace column for namespaced kinds
 	Now        time.Time
-	// PodsOn counts the Pods on a node. Without it the column shows nothing.
+	// PodsOn counts the Pods on a node. If it is nil, the column is blank.
 	PodsOn func(node string) int
-	// Holders counts the nodes that have an image. Without it the column shows
-	// nothing.
+	// Holders counts the nodes that have an image. If it is nil, the column is blank.
 	Holders func(digest string) int
-	// RevisionSpec returns the Pod spec of a Revision, or nil. Without it, a workload that was
+	// RevisionSpec returns the Pod spec of a Revision, or nil. If it is unset, a workload that was
 	// rolled back shows its own template.
 	RevisionSpec func(namespace, name string) *corev1.PodSpec
 }
 
-// Columns whose cells are times in RFC 3339, which the client shows as an age.
+// Columns whose cells hold RFC 3339 times, which the client displays as ages.
 const (
 	ColumnAge      = "AGE"
 	ColumnLastSeen = "LAST SEEN"
 )
 
-// None stands in a cell for what is not there.
+// None is the cell text for a missing value.
 const None = "<none>"
 
 // A Column is one column of a kind's table.
@@ -49,14 +48,14 @@ type Column struct {
 	Cell func(Object, *TableOptions) string
 }
 
-// ColumnOf is a column whose cells are made from the kind's own type.
+// ColumnOf is a Column whose cell function takes the kind's concrete type.
 type ColumnOf[T any] struct {
 	Name string
 	Wide bool
 	Cell func(*T, *TableOptions) string
 }
 
-// Stamp returns a time for a column of ages.
+// Stamp formats a time for an age column.
 func Stamp(t time.Time) string {
 	if t.IsZero() {
 		return "<unknown>"
@@ -64,7 +63,7 @@ func Stamp(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-// OrNone returns what a cell shows for a text that may be empty.
+// OrNone returns s, or None if s is empty.
 func OrNone(s string) string {
 	if s == "" {
 		return None
@@ -72,32 +71,32 @@ func OrNone(s string) string {
 	return s
 }
 
-// Deref reads a number of replicas.
+// Deref returns the value of a replica count, or 1 if it is nil.
 func Deref(p *int32) int32 {
 	if p == nil {
-		return 1 // what Kubernetes means by an absent number of replicas
+		return 1 // Kubernetes' default
 	}
 	return *p
 }
 
-// Itoa writes a number for a cell.
+// Itoa formats a number for a cell.
 func Itoa(n int32) string { return strconv.Itoa(int(n)) }
 
-// Containers lists what is said of each container, separated by commas.
-func Containers(s *corev1.PodSpec, of func(*corev1.Container) string) string {
+// Containers applies field to each container and joins the results with commas.
+func Containers(s *corev1.PodSpec, field func(*corev1.Container) string) string {
 	out := make([]string, len(s.Containers))
 	for i := range s.Containers {
-		out[i] = of(&s.Containers[i])
+		out[i] = field(&s.Containers[i])
 	}
 	return strings.Join(out, ",")
 }
 
-// Images lists the images of the containers, separated by commas.
+// Images returns the containers' images, separated by commas.
 func Images(s *corev1.PodSpec) string {
 	return Containers(s, func(c *corev1.Container) string { return c.Image })
 }
 
-// ControllerName returns the name of the object's owner.
+// ControllerName returns the name of the object's controller, or "".
 func ControllerName(obj metav1.Object) string {
 	if ref := metav1.GetControllerOfNoCopy(obj); ref != nil {
 		return ref.Name
@@ -105,7 +104,7 @@ func ControllerName(obj metav1.Object) string {
 	return ""
 }
 
-// ShortDigest returns as much of a digest as tells it from others.
+// ShortDigest abbreviates a digest to 12 hex digits.
 func ShortDigest(d string) string {
 	_, hex, ok := strings.Cut(d, ":")
 	if !ok || len(hex) < 12 {
@@ -114,7 +113,7 @@ func ShortDigest(d string) string {
 	return hex[:12]
 }
 
-// OneLine keeps a table's row in its line.
+// OneLine replaces control characters with spaces so that s fits on one table row.
 func OneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, unicode.IsControl), " ")
 }

@@ -14,58 +14,59 @@ import (
 	"github.com/skein-dev/skein/internal/printable"
 )
 
-// Facts is where a kind asks for what explains an object beside the object itself.
+// Facts gives a kind's Explain function access to information beyond the object itself.
 type Facts interface {
-	// Pods are those that an object makes, the stopping ones too; of a Service, that it selects; of
-	// a claim, that have a node and use it; of a node, that are on it.
-	Pods(of Object) []*corev1.Pod
-	// Owned are the objects of a kind that an object controls.
-	Owned(by Object, kind string) []Object
-	// Owner is the object that controls another, nil if it is gone.
-	Owner(of Object) Object
-	// All are the objects of a kind, of all namespaces.
+	// Pods returns the Pods related to an object, including terminating ones: those that a workload
+	// creates, that a Service selects, that are bound and use a claim, or that are on a node.
+	Pods(obj Object) []*corev1.Pod
+	// Owned returns the objects of a kind that owner controls.
+	Owned(owner Object, kind string) []Object
+	// Owner returns an object's controller, or nil if it no longer exists.
+	Owner(obj Object) Object
+	// All returns the objects of a kind in all namespaces.
 	All(kind string) []Object
-	// Scaler is what sets how many replicas an object asks for, nil if a person does.
-	Scaler(of Object) Object
+	// Scaler returns the autoscaler that sets an object's replica count, or nil.
+	Scaler(obj Object) Object
 	// Explain explains another object.
 	Explain(other Object) *Explanation
-	// LastEvent is the newest message of one reason about an object, empty if there is none.
+	// LastEvent returns the message of an object's newest Event with the given reason, or "".
 	LastEvent(about Object, reason string) string
-	// Record is what the node of a Pod has written down of it, nil if nothing. missing says why
-	// it could not be asked.
+	// Record returns the node's record of a Pod, or nil. missing is why the node could not be
+	// queried.
 	Record(pod *corev1.Pod) (r *Record, missing string)
-	// Refused says why no node takes a Pod now, nil if one does. known is false where nobody can
-	// tell.
+	// Refused returns why a Pod currently fits on no node, or nil if it fits. known is false if
+	// that cannot be determined.
 	Refused(pod *corev1.Pod) (why *placement.Refusal, known bool)
-	// Held lists what the leader holds back of a node.
+	// Held lists the actions on a node that the leader is delaying.
 	Held(node string) []Held
-	// Leaderless says what is known of a node while there is no leader, nil if there is one.
+	// Leaderless returns what is known about a node while there is no leader. It returns nil if
+	// there is a leader.
 	Leaderless(node string) *Leaderless
 }
 
-// Held is something that the leader holds back.
+// Held is an action that the leader is delaying.
 type Held struct {
 	Why   string
 	Since time.Time
 	Until time.Time
-	Open  bool // it may last longer
+	Open  bool // the delay may extend past Until
 }
 
-// Leaderless is what is known of a node while no leader judges it.
+// Leaderless is what is known about a node while there is no leader.
 type Leaderless struct {
-	Since  time.Time // zero: nobody knows
-	Silent string    // the node that asks it and gets no answer, empty if it answers
+	Since  time.Time // when the leader was lost; zero if unknown
+	Silent string    // the node that cannot reach it; empty if it responds
 }
 
-// An Explanation is why an object is as it is.
+// An Explanation describes an object's state and the reasons for it.
 type Explanation struct {
 	Object  string   `json:"object"` // "pod/web-1"
-	State   string   `json:"state"`  // how it is, in a sentence
+	State   string   `json:"state"`  // one-sentence summary
 	Matters []Matter `json:"matters"`
-	// Missing says what could not be asked, empty if all could.
+	// Missing describes the sources that could not be queried, if any.
 	Missing string `json:"missing,omitempty"`
 
-	// What the matters were made from, for programs.
+	// The data behind the findings, for use by programs.
 	Placed    *Placed      `json:"placed,omitempty"`
 	InsteadOf *ReplacedPod `json:"insteadOf,omitempty"`
 	Record    *Record      `json:"record,omitempty"`
@@ -73,23 +74,23 @@ type Explanation struct {
 	Now time.Time `json:"-"`
 }
 
-// Add adds a matter. Its lines are broken between words.
-func (e *Explanation) Add(about string, at time.Time, title string, lines ...string) {
-	e.Matters = append(e.Matters, Matter{About: about, At: at, Title: title, Lines: lines})
+// Add appends a finding. Its lines are word-wrapped when printed.
+func (e *Explanation) Add(about string, col time.Time, title string, lines ...string) {
+	e.Matters = append(e.Matters, Matter{About: about, At: col, Title: title, Lines: lines})
 }
 
-// Sort puts the newest matter first. Of one moment the first that was added stays so.
+// Sort orders the findings newest first, keeping the order of those with equal times.
 func (e *Explanation) Sort() {
 	slices.SortStableFunc(e.Matters, func(a, b Matter) int { return b.At.Compare(a.At) })
 }
 
-// width is how long a line is for people.
+// width is the column at which text is wrapped.
 const width = 80
 
-// verbatim begins a line that somebody else wrote: it is not broken.
+// verbatim is the prefix of quoted output, which is never wrapped.
 const verbatim = "| "
 
-// String is the explanation as people read it.
+// String formats the explanation for display.
 func (e *Explanation) String() string {
 	var b strings.Builder
 	wrap(&b, e.State, 0)
@@ -107,7 +108,7 @@ func (e *Explanation) String() string {
 	return b.String()
 }
 
-// wrap writes a line with its own indent and more, broken between words.
+// wrap writes a word-wrapped line, adding indent to the line's own indentation.
 func wrap(b *strings.Builder, line string, indent int) {
 	line = printable.Escape(line)
 	text := strings.TrimLeft(line, " ")
@@ -117,29 +118,29 @@ func wrap(b *strings.Builder, line string, indent int) {
 		b.WriteString(pad + strings.TrimRight(text, " ") + "\n")
 		return
 	}
-	at := 0
-	for i, word := range unbroken(text) {
+	col := 0
+	for i, word := range splitWords(text) {
 		n := utf8.RuneCountInString(word)
 		switch {
 		case i == 0:
 			b.WriteString(pad)
-			at = indent
-		case at+1+n > width:
+			col = indent
+		case col+1+n > width:
 			b.WriteString("\n" + pad + "  ")
-			at = indent + 2
+			col = indent + 2
 		default:
 			b.WriteByte(' ')
-			at++
+			col++
 		}
 		b.WriteString(word)
-		at += n
+		col += n
 	}
 	b.WriteByte('\n')
 }
 
-// unbroken splits a text where its lines may end: between words, but not within a command that is
-// quoted, which is to be copied.
-func unbroken(text string) []string {
+// splitWords splits text at the points where a line may break: between words, but not inside a
+// quoted skein command, which must remain easy to copy.
+func splitWords(text string) []string {
 	var parts []string
 	command := false
 	for _, word := range strings.Fields(text) {
@@ -148,14 +149,14 @@ func unbroken(text string) []string {
 		} else {
 			parts = append(parts, word)
 		}
-		if begins := strings.HasSuffix(word, `"skein`); begins || command {
-			command = begins || !strings.Contains(word, `"`)
+		if opens := strings.HasSuffix(word, `"skein`); opens || command {
+			command = opens || !strings.Contains(word, `"`)
 		}
 	}
 	return parts
 }
 
-// When tells a time, and how long ago it was.
+// When formats a time together with its age.
 func (e *Explanation) When(t time.Time) string {
 	ago := e.Now.Sub(t)
 	layout := "15:04:05"
@@ -165,7 +166,7 @@ func (e *Explanation) When(t time.Time) string {
 	return t.UTC().Format(layout) + " UTC (" + duration.HumanDuration(max(0, ago)) + " ago)"
 }
 
-// SpellTime is a duration as people say it: 300ms, 1.5s, 12s, 3m20s.
+// FormatDuration formats a duration for display: 300ms, 1.5s, 12s, 3m20s.
 func SpellTime(d time.Duration) string {
 	switch d = max(0, d); {
 	case d < time.Second:
@@ -176,7 +177,7 @@ func SpellTime(d time.Duration) string {
 	return duration.HumanDuration(d)
 }
 
-// Quote are lines that somebody else wrote.
+// Quote marks lines as verbatim output.
 func Quote(indent string, lines []string) []string {
 	out := make([]string, 0, len(lines))
 	for _, l := range lines {
@@ -185,12 +186,12 @@ func Quote(indent string, lines []string) []string {
 	return out
 }
 
-// Count says how many there are of a thing.
-func Count(n int, what string) string {
+// Count formats a number with a noun, pluralized if needed.
+func Count(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // Rows aligns cells in columns, two spaces apart. It escapes control characters.
@@ -216,15 +217,16 @@ func Rows(rows [][]string) []string {
 	return out
 }
 
-// Verdict tells how a node was lost: who missed it, who asked, and how long it took.
-func (e *Explanation) Verdict(node, evidence string, at, ready time.Time) []string {
+// Verdict returns lines that describe a node's loss: when it was declared, the evidence, and how
+// long the Pod took to recover.
+func (e *Explanation) Verdict(node, evidence string, col, ready time.Time) []string {
 	var lines []string
-	if !at.IsZero() {
-		lines = append(lines, fmt.Sprintf("%s was declared lost at %s:", node, e.When(at)))
+	if !col.IsZero() {
+		lines = append(lines, fmt.Sprintf("%s was declared lost at %s:", node, e.When(col)))
 	}
 	lines = append(lines, "  "+evidence)
-	if !ready.IsZero() && !at.IsZero() && ready.After(at) {
-		lines = append(lines, "This Pod was ready "+SpellTime(ready.Sub(at))+" after that.")
+	if !ready.IsZero() && !col.IsZero() && ready.After(col) {
+		lines = append(lines, "This Pod became ready "+SpellTime(ready.Sub(col))+" later.")
 	}
 	return lines
 }

@@ -7,45 +7,45 @@ import (
 	"time"
 )
 
-// Annotations by which the cluster remembers why something is as it is.
+// Annotations in which the cluster records the reasons for an object's state.
 const (
-	AnnotationPlaced      = "skein.dev/placed"     // on a Pod: why it runs where it does, see [Placed]
-	AnnotationReplacedPod = "skein.dev/instead-of" // on a Pod: which one it replaces, see [ReplacedPod]
-	AnnotationWasLost     = "skein.dev/was-lost"   // on a Node: how it was lost the last time, see [WasLost]
-	AnnotationRebooted    = "skein.dev/rebooted"   // on a Node: when its machine was last started again, as its leader heard of it
+	AnnotationPlaced      = "skein.dev/placed"     // Pod: why its node was chosen; see [Placement]
+	AnnotationReplacedPod = "skein.dev/instead-of" // Pod: the Pod that it replaces; see [ReplacedPod]
+	AnnotationWasLost     = "skein.dev/was-lost"   // Node: its most recent loss; see [NodeLoss]
+	AnnotationRebooted    = "skein.dev/rebooted"   // Node: when the leader learned of its host's last reboot
 )
 
-// Placed is how the leader saw the nodes when it chose one for a Pod.
+// Placement records how the leader evaluated the nodes when it scheduled a Pod.
 type Placed struct {
-	Nodes   int            `json:"nodes"`             // that were looked at
-	Refused map[string]int `json:"refused,omitempty"` // how many of them, by what stood in the way
-	Best    []Scored       `json:"best"`              // the one that was chosen first
-	By      string         `json:"by,omitempty"`      // what put it before the next, in words
+	Nodes   int            `json:"nodes"`             // number of nodes considered
+	Refused map[string]int `json:"refused,omitempty"` // number of rejected nodes, by reason
+	Best    []Scored       `json:"best"`              // best candidates, chosen node first
+	By      string         `json:"by,omitempty"`      // why the chosen node beat the runner-up
 }
 
-// Scored is how well a node suited: less is better in each part, and the first that
+// NodeScore is a node's score for a Pod. Lower is better in every field, and the first field that
 // differs decides.
 type Scored struct {
 	Node string `json:"node"`
-	// Against is what spoke against it by what the Pod prefers, see placement's Score.
+	// Against is the penalty for the Pod's unmet preferences. See the scheduler's Score.
 	Against int `json:"against,omitempty"`
-	Zone    int `json:"zone,omitempty"` // Pods of the same owner in its zone
-	Same    int `json:"same,omitempty"` // and on itself
-	Full    int `json:"full,omitempty"` // percent of it that would be taken
+	Zone    int `json:"zone,omitempty"` // Pods of the same owner in the node's zone
+	Same    int `json:"same,omitempty"` // Pods of the same owner on the node
+	Full    int `json:"full,omitempty"` // percent of the node's resources that would be in use
 	Load    int `json:"load,omitempty"` // percent
-	Miss    int `json:"miss,omitempty"` // MiB of the images that it had to fetch at least
+	Miss    int `json:"miss,omitempty"` // minimum MiB of images to fetch
 }
 
-// ReplacedPod names the Pod that a Pod replaces, and why.
+// ReplacedPod identifies the Pod that another Pod replaces, and why.
 type ReplacedPod struct {
 	Pod    string    `json:"pod"`
 	Node   string    `json:"node"`
-	Reason string    `json:"reason"`      // NodeLost, or that of its eviction or end
-	Why    string    `json:"why"`         // in words; of a lost node the evidence
+	Reason string    `json:"reason"`      // NodeLost, or the reason for its eviction or exit
+	Why    string    `json:"why"`         // description; for a lost node, the evidence
 	At     time.Time `json:"at,omitzero"` // when the node was declared lost
 }
 
-// WasLost is how a node was lost that is back.
+// NodeLoss describes the outage of a node that has returned.
 type WasLost struct {
 	Reason string    `json:"reason"` // NodeLost or AgentGone
 	Why    string    `json:"why"`
@@ -53,29 +53,29 @@ type WasLost struct {
 	To     time.Time `json:"to"`
 }
 
-// Replaces returns the Pod that a Pod replaces, nil if that is not known.
+// Replaces returns the Pod that pod replaces, or nil if unknown.
 func Replaces(pod Object) *ReplacedPod { return Noted[ReplacedPod](pod, AnnotationReplacedPod) }
 
-// A Record is what a node keeps of how one of its Pods came and went.
+// A Record is a node's history of one Pod's container runs.
 type Record struct {
-	Pod     string           `json:"pod"`     // uid
-	Sandbox int64            `json:"sandbox"` // milliseconds that its network and its namespaces took
-	Runs    map[string][]Run `json:"runs"`    // by container, the newest first
+	Pod     string           `json:"pod"`     // UID
+	Sandbox int64            `json:"sandbox"` // milliseconds to set up the network and namespaces
+	Runs    map[string][]Run `json:"runs"`    // by container, newest first
 	Next    map[string]Next  `json:"next,omitempty"`
 }
 
-// Next is when a container is tried again that waits after early ends.
+// Next is the next restart of a container that is backing off after early exits.
 type Next struct {
 	At   time.Time `json:"at"`
-	Ends int       `json:"ends"` // early ones in a row
+	Ends int       `json:"ends"` // consecutive early exits
 }
 
-// A Run is one of a container's.
+// A Run is one run of a container.
 type Run struct {
 	Attempt int      `json:"attempt"`
-	Image   *Fetched `json:"image,omitempty"`  // nil: nothing is known
-	Unpack  int64    `json:"unpack,omitempty"` // milliseconds, of its root file system
-	Create  int64    `json:"create,omitempty"` // milliseconds, until its program ran
+	Image   *Fetched `json:"image,omitempty"`  // nil if unknown
+	Unpack  int64    `json:"unpack,omitempty"` // milliseconds to unpack the root file system
+	Create  int64    `json:"create,omitempty"` // milliseconds until the process started
 
 	Started time.Time `json:"started"`
 	Ready   time.Time `json:"ready,omitzero"`
@@ -84,33 +84,33 @@ type Run struct {
 	ExitCode int      `json:"exitCode,omitempty"`
 	Signal   int      `json:"signal,omitempty"`
 	Reason   string   `json:"reason,omitempty"`  // Completed, Error, OOMKilled …
-	Because  string   `json:"because,omitempty"` // why it was stopped: the probe that it failed, with what was answered
-	Output   []string `json:"output,omitempty"`  // its last lines
+	Because  string   `json:"because,omitempty"` // why it was stopped, such as a failed probe and its response
+	Output   []string `json:"output,omitempty"`  // last lines of output
 }
 
-// Fetched is how an image came.
+// ImagePull describes how an image was fetched.
 type Fetched struct {
 	Took  int64    `json:"took"`            // milliseconds
-	Bytes int64    `json:"bytes,omitempty"` // that came; 0: all was there
+	Bytes int64    `json:"bytes,omitempty"` // bytes transferred; 0 if the image was present
 	From  []string `json:"from,omitempty"`
 }
 
-// Short says in a line why the node was chosen.
+// Short returns a one-line reason why the node was chosen.
 func (p *Placed) Short() string {
 	if len(p.Best) == 1 {
-		return "it was the only node that could take it"
+		return "it was the only node that could run it"
 	}
-	return cmp.Or(p.By, "it came first")
+	return cmp.Or(p.By, "it was first among equally suitable nodes")
 }
 
-// How says how a run ended.
+// How describes how a run terminated, as a phrase that follows a verb.
 func (r *Run) How() string {
 	switch {
 	case r.Because != "":
 		why, _, _ := strings.Cut(r.Because, ": ")
 		return "because " + why
 	case r.Reason == "OOMKilled":
-		return "for using more memory than its limit (OOMKilled)"
+		return "for exceeding its memory limit (OOMKilled)"
 	case r.Signal != 0:
 		return fmt.Sprintf("by signal %d", r.Signal)
 	case r.ExitCode == 0 || r.Reason == "":
@@ -119,12 +119,12 @@ func (r *Run) How() string {
 	return fmt.Sprintf("with exit code %d (%s)", r.ExitCode, r.Reason)
 }
 
-// Words says how an image came.
+// Description describes the pull as a startup step.
 func (f *Fetched) Words() string {
 	if f.Bytes == 0 {
-		return "its image, which was here"
+		return "finding the image, which was already present"
 	}
-	text := fmt.Sprintf("its image: %.1f MB", float64(f.Bytes)/1e6)
+	text := fmt.Sprintf("pulling the image: %.1f MB", float64(f.Bytes)/1e6)
 	if len(f.From) > 0 {
 		text += " from " + strings.Join(f.From, ", ")
 	}

@@ -1,6 +1,6 @@
-// Package kind owns what describes a kind of objects: the parts that a descriptor has, and
-// what descriptors are written with. It knows no kind. The kinds are in the packages beside
-// it, by their API group, and package object lists them.
+// Package kind defines the descriptor of an object kind, and helpers for writing descriptors. It
+// contains no kinds itself. They are in sibling packages, one per API group, and package object
+// lists them.
 package kind
 
 import (
@@ -15,14 +15,14 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Group is the apiVersion of the kinds that Kubernetes does not have.
+// Group is the apiVersion of the kinds that are specific to skein.
 const Group = "skein.dev/v1"
 
-// FormatReleased is the stored format of the first release: the least that a build reads
-// that is a member of a cluster.
+// FormatReleased is the stored format of the first release. Every cluster member supports at least
+// this format.
 const FormatReleased = 4
 
-// What the strings begin with by which objects are found, see package object.
+// Prefixes of index strings. See package object.
 const (
 	IndexNode   = "node="
 	IndexOwner  = "owner="
@@ -31,7 +31,7 @@ const (
 	IndexAbout  = "about="
 	IndexScales = "scales="
 
-	IndexAddress = "address=" // of a Pod, among stated endpoints
+	IndexAddress = "address=" // a Pod address in user-defined endpoints
 )
 
 // An Object is a pointer to the struct of a kind.
@@ -40,206 +40,211 @@ type Object interface {
 	GetObjectKind() gvk.ObjectKind
 }
 
-// A Kind describes one sort of objects. Every part is given, or named in Without: a test
-// demands it, so that nothing treats a new kind by a default that is wrong of it.
+// A Kind describes one kind of object. A test requires every field to be either set or listed in
+// Without, so that a new kind never gets an unsuitable default by accident.
 type Kind struct {
 	Name       string // "Deployment"
 	APIVersion string // "apps/v1"
 	Singular   string // "deployment", as printed
 	Plural     string // "deployments"
-	Short      string // "deploy", empty if there is none
+	Short      string // "deploy"; empty if there is none
 	Namespaced bool
-	Internal   bool // never shown to people, except by verbs of its own
-	Manifest   bool // people may create it from a manifest
-	FreeName   bool // its name may have any letters that fit into a path, as that of a Role
+	Internal   bool // hidden from users, except through dedicated commands
+	Manifest   bool // users may create it from a manifest
+	FreeName   bool // names may be any path segment, as for Roles
 
-	// Since is the stored format that brought the kind: it is written once every node
-	// reads that.
+	// Since is the stored format that introduced the kind. Objects are written only once every node
+	// supports it.
 	Since uint32
-	// Restore orders kinds when a snapshot is restored; they are deleted the other way round.
+	// Restore is the kind's position in the order of a snapshot restore. Deletion uses the reverse
+	// order.
 	Restore RestoreOrder
-	// Deletion says what becomes of an object that a person deletes.
+	// Deletion defines what happens when a user deletes an object.
 	Deletion Deletion
-	// OnDrain says what becomes of the Pods of an object when their node is drained.
+	// OnDrain defines what happens to an object's Pods when their node is drained.
 	OnDrain Drain
-	// Writer is the role that may change objects of the kind, see [Kind.Deletion] for who may
-	// delete them.
+	// Writer is the role that may modify objects of the kind. See [Kind.Deletion] for deletion.
 	Writer Role
-	// Awaits says whether a changed object takes time to get to what it asks for, which "apply"
-	// and "wait" then show.
+	// Awaits specifies whether a changed object takes time to reach its desired state. If so,
+	// "apply" and "wait" show its progress.
 	Awaits Answer
-	// Pods says how the Pods are that are made of its template. A kind without a template leaves it out.
+	// Pods describes the Pods created from the template. It is unset for kinds without a template.
 	Pods PodTraits
 
-	// Fields are the rules on what people may write beside metadata. Without them neither a
-	// manifest nor a patch is taken.
+	// Fields are the rules for user-writable fields other than metadata. A kind without rules
+	// accepts neither manifests nor patches.
 	Fields []schema.Rule
-	// Selectable are the fields that a field selector may name, beside name and namespace.
+	// Selectable lists the fields that field selectors may use in addition to name and namespace.
 	Selectable []string
-	// Columns are those of its table.
+	// Columns are the columns of the kind's table.
 	Columns []Column
 
-	Default     func(obj Object)                           // fills in what a person left out
-	Validate    func(obj Object, p *schema.Problems)       // says what is wrong with it, metadata aside
-	Immutable   func(next, old Object, p *schema.Problems) // says which fields have changed that must not
-	Spec        func(obj Object) any                       // of which a change counts the generation on
-	Status      func(next, old Object)                     // takes over what the cluster has written
-	PodTemplate func(obj Object) PodTemplate               // what its Pods are made from
-	Scale       func(obj Object) **int32                   // how many it asks for
-	Index       func(obj Object) []string                  // by which it is found, beside owner and labels
+	Default     func(obj Object)                           // sets default values
+	Validate    func(obj Object, p *schema.Problems)       // validates all but the metadata
+	Immutable   func(next, old Object, p *schema.Problems) // rejects changes to immutable fields
+	Spec        func(obj Object) any                       // changes to it increment the generation
+	Status      func(next, old Object)                     // copies the cluster-managed fields
+	PodTemplate func(obj Object) PodTemplate               // returns the Pod template
+	Scale       func(obj Object) **int32                   // returns the replica count field
+	Index       func(obj Object) []string                  // index strings besides owner and labels
 
-	// Health says what "status" tells of an object. pods are those that it makes.
+	// Health returns what "status" reports about an object. pods returns the object's Pods.
 	Health func(obj Object, pods func() []*corev1.Pod) Health
-	// Progress says how far an object is, for "apply" and "wait". pods are those that it makes,
-	// the stopping ones too. A kind that is awaited has it, save Deployments: of them package
-	// connect tells, with what it knows of their Revisions.
+	// Progress reports an object's progress for "apply" and "wait". pods are the object's Pods,
+	// including terminating ones. Every awaited kind sets it except Deployment, whose progress
+	// package connect computes from its Revisions.
 	Progress func(obj Object, pods []*corev1.Pod) Progress
-	// Explain says in a sentence how an object is, and what wants explaining about it.
+	// Explain fills in a summary of the object's state and any findings about it.
 	Explain func(e *Explanation, obj Object, from Facts)
-	// RestoreStatus takes over what must not be forgotten of a status when a snapshot is
-	// restored: what has run to its end does not run again.
+	// RestoreStatus copies the parts of a status that must survive a snapshot restore, so that
+	// finished work does not run again.
 	RestoreStatus func(next, saved Object)
 
-	// Only a kind with a PodTemplate has the following parts, or names them in Without.
+	// The following fields only apply to kinds with a PodTemplate, which must set them or list them
+	// in Without.
 
-	// Selector finds the Pods that an object controls itself.
+	// Selector returns the selector for the Pods that an object controls directly.
 	Selector func(obj Object) *metav1.LabelSelector
-	// Ended tells whether an object has run to its end, and starts no container any more.
+	// Ended reports whether an object has run to completion and will start no more containers.
 	Ended func(obj Object) bool
-	// Suspend is the field spec.suspend, which a manifest that leaves it out does not take back.
+	// Suspend returns the spec.suspend field, which is preserved when a manifest omits it.
 	Suspend func(obj Object) **bool
-	// Runs is a table of the times at which an object was to run, for "rollout history". pods are
-	// those that it makes.
+	// Runs returns a table of an object's scheduled runs for "rollout history". pods are the
+	// object's Pods.
 	Runs func(obj Object, pods []*corev1.Pod, now time.Time) (columns []string, rows [][]string)
-	// TellCreated warns the person who makes an object. earlier are the events about objects of its
-	// kind and name.
+	// WarnOnCreate returns warnings for the user who creates an object. earlier holds the events
+	// about previous objects with the same kind and name.
 	TellCreated func(obj Object, earlier []*corev1.Event) []string
-	// TellChanged warns the person who changes an object.
+	// WarnOnUpdate returns warnings for the user who updates an object.
 	TellChanged func(next, old Object, now time.Time) ([]string, error)
 
-	// Inherit gives an object that is made without labels those of its template. It is no default: the
-	// manifest does not name them, so it neither takes them back nor has the object pruned by them. It is optional.
+	// Inherit copies the template's labels to an object that is created without labels. Unlike
+	// defaults, these labels do not count as part of the manifest, so apply neither removes them
+	// nor prunes by them. It is optional.
 	Inherit func(obj Object)
 
-	// NewIn names the newest of what an object asks for that came after its kind, and the stored
-	// format that brought it; 0: nothing. It is optional.
-	NewIn func(obj Object) (format uint32, because string)
-	// Preview says in a dry run what a person would else learn by waiting for the object, "" if
-	// nothing. It is optional.
+	// NewIn returns the stored format required by the newest feature that an object uses, and a
+	// description of that feature. It returns 0 if the object uses nothing newer than its kind. It
+	// is optional.
+	NewIn func(obj Object) (format uint32, cause string)
+	// Preview returns, for a dry run, what the user would otherwise learn by waiting for the
+	// object, or "". It is optional.
 	Preview func(obj Object, now time.Time) string
 
-	// Without names the parts that the kind does not have, separated by spaces.
+	// Without is a space-separated list of the fields that the kind deliberately leaves unset.
 	Without string
-	// NoLabelIndex leaves owner and labels out of the index: of kinds that change often.
+	// NoLabelIndex omits the owner and labels from the index. It is set for kinds that change
+	// often.
 	NoLabelIndex bool
 
-	Type    reflect.Type // of the struct
+	Type    reflect.Type // the struct type
 	New     func() Object
-	Shallow func(Object) Object // a copy whose metadata may be set
-	// DeepCopy makes to a copy of from that shares only strings with it; nil: the type has no such method.
+	Shallow func(Object) Object // returns a shallow copy whose metadata may be set
+	// DeepCopy copies from into to, sharing only strings. It is nil if the type has no DeepCopyInto
+	// method.
 	DeepCopy func(from, to Object)
 }
 
-// PodTraits say how the Pods of a kind are.
+// PodTraits describes the Pods of a kind.
 type PodTraits struct {
-	Serve     Answer // they run until they are stopped, so that a Service may be meant for them
+	Serve     Answer // they run until stopped, so a Service may target them
 	RollOut   Answer // "rollout restart" replaces them
-	Adopted   Answer // a Pod without an owner that Selector matches becomes one of them
-	NamedOnce Answer // an exclusive one excludes only Pods of its own name, not its siblings
+	Adopted   Answer // bare Pods that match Selector are adopted
+	NamedOnce Answer // exclusivity applies per Pod name, not across siblings
 }
 
-// An Answer is yes or no, and nothing before it was given.
+// An Answer is Yes or No. The zero value means unset.
 type Answer uint8
 
-// The answers.
+// Answer values.
 const (
 	Yes Answer = iota + 1
 	No
 )
 
-// RestoreOrder is the place of a kind among those that are restored from a snapshot.
+// RestoreOrder is a kind's position in the order of a snapshot restore.
 type RestoreOrder uint8
 
-// Kinds that others need are restored first, and deleted last.
+// Kinds that others depend on are restored first and deleted last.
 const (
-	RestoreFirst RestoreOrder = iota + 1 // what others are in: Namespaces
-	RestoreEarly                         // what Pods read: a Deployment before its ConfigMap would be rolled out twice
+	RestoreFirst RestoreOrder = iota + 1 // Namespaces, which contain other objects
+	RestoreEarly                         // Pod dependencies; a Deployment restored before its ConfigMap would roll out twice
 	RestoreLast
-	RestoreNever // the cluster makes it
+	RestoreNever // created by the cluster
 )
 
-// Deletion says what becomes of an object that a person deletes.
+// Deletion defines what happens when a user deletes an object.
 type Deletion uint8
 
-// What becomes of it.
+// Deletion values.
 const (
 	DeleteAtOnce   Deletion = iota + 1
-	DeleteOwned             // with all that it owns, Pods in order
-	DeleteInOrder           // its node stops it first
+	DeleteOwned             // deletes owned objects too, Pods gracefully
+	DeleteInOrder           // the node stops it first
 	DeleteContents          // the leader empties it first
-	DeleteRefused           // people do not delete it
+	DeleteRefused           // users cannot delete it
 )
 
-// Drain says what becomes of the Pods that an object controls when their node is drained. Of
-// the kind Pod itself it is meant of those that nothing controls.
+// Drain defines what happens to the Pods that an object controls when their node is drained. For
+// the kind Pod, it applies to bare Pods.
 type Drain uint8
 
-// What becomes of them.
+// Drain values.
 const (
-	DrainReplaces Drain = iota + 1 // others are made elsewhere: its controller has a workload.Planner
-	DrainForces                    // nothing makes them again, so that a person has to insist
-	DrainLeaves                    // they belong to that node, and stay
-	DrainNothing                   // it controls no Pods
+	DrainReplaces Drain = iota + 1 // replaced elsewhere; the controller has a workload.Planner
+	DrainForces                    // not recreated, so the user must force the drain
+	DrainLeaves                    // tied to the node and left running
+	DrainNothing                   // the kind controls no Pods
 )
 
-// Health is how an object is, for a person who looks at the whole cluster.
+// Health is an object's contribution to the cluster status.
 type Health struct {
-	Wanted   int      // Pods that it wants to be ready
-	Problems []string // what is not as wanted, in sentences that name the object
-	Notes    []string // what may be as wanted, and a person may want to know
+	Wanted   int      // number of Pods that should be ready
+	Problems []string // problems, as sentences that name the object
+	Notes    []string // facts that may be intended but are worth noting
 }
 
-// A Progress is how far an object is on its way to what it asks for.
+// Progress describes how close an object is to its desired state.
 type Progress struct {
-	Summary string // in short: "2 of 3 ready"; empty while nobody has acted on what is asked for
-	Done    bool   // it is as it asks for
-	Failure string // why it never will be, in a sentence; empty if it may
-	// RolledBack says of a failure that the revision before runs in its place.
+	Summary string // such as "2 of 3 ready"; empty until the change is observed
+	Done    bool   // the desired state is reached
+	Failure string // why it can never be reached; empty otherwise
+	// RolledBack means that the previous revision was restored after the failure.
 	RolledBack bool
 }
 
-// A Matter is one thing about an object that wants explaining.
+// A Finding is one item in an Explanation.
 type Matter struct {
 	About string    `json:"about"` // waiting, restarts, moved, placed, start, rollback …
-	At    time.Time `json:"at"`    // when it came about, or now of what lasts
-	Title string    `json:"title"` // the question, and its answer in short
+	At    time.Time `json:"at"`    // when it happened; the current time if it is ongoing
+	Title string    `json:"title"` // the question and a short answer
 	Lines []string  `json:"lines,omitempty"`
 }
 
-// A Role is what somebody must be to change an object.
+// A Role is the role required to modify an object.
 type Role string
 
-// The roles that change objects.
+// Roles that can modify objects.
 const (
 	RoleEdit  Role = "edit"
 	RoleAdmin Role = "admin"
-	RoleNone  Role = "none" // the cluster alone writes it
+	RoleNone  Role = "none" // only the cluster writes it
 )
 
-// A PodTemplate is what Pods are made from. It belongs to the object, and may be changed.
+// A PodTemplate is the source of an object's Pods. It points into the object and may be modified.
 type PodTemplate struct {
-	Path string // "spec.template", empty of a Pod itself
+	Path string // such as "spec.template"; empty for a Pod
 	Meta *metav1.ObjectMeta
 	Spec *corev1.PodSpec
 }
 
-// WithoutParts is what kinds lack that no person writes and no table shows.
+// WithoutParts is the Without value of kinds that users neither write nor see in tables.
 const WithoutParts = "Fields Selectable Columns Default Validate Immutable Spec Status PodTemplate Scale Index Health Explain RestoreStatus"
 
-// WithoutRuns is what kinds with a PodTemplate lack that do not run to an end.
+// WithoutRuns lists the fields omitted by workload kinds that do not run to completion.
 const WithoutRuns = "Ended Suspend Runs TellCreated TellChanged"
 
-// Parts are those parts of a kind that take its own type.
+// Parts holds the descriptor functions that take the kind's concrete type.
 type Parts[T any] struct {
 	Columns     []ColumnOf[T]
 	Default     func(*T)
@@ -255,7 +260,7 @@ type Parts[T any] struct {
 	Progress      func(obj *T, pods []*corev1.Pod) Progress
 	Explain       func(e *Explanation, obj *T, from Facts)
 	RestoreStatus func(next, saved *T)
-	NewIn         func(*T) (format uint32, because string)
+	NewIn         func(*T) (format uint32, cause string)
 	Preview       func(obj *T, now time.Time) string
 
 	Selector    func(*T) *metav1.LabelSelector
@@ -267,7 +272,7 @@ type Parts[T any] struct {
 	TellChanged func(next, old *T, now time.Time) ([]string, error)
 }
 
-// New returns the descriptor of the kind whose objects are of the type T.
+// New returns the descriptor of the kind whose objects have type T.
 func New[T any, P interface {
 	*T
 	Object
@@ -282,83 +287,85 @@ func New[T any, P interface {
 		c := *obj.(P)
 		return P(&c)
 	}
-	of := func(obj Object) *T { return (*T)(obj.(P)) }
+	cast := func(obj Object) *T { return (*T)(obj.(P)) }
 	type copier interface{ DeepCopyInto(*T) }
-	if _, can := k.New().(copier); can {
-		k.DeepCopy = func(from, to Object) { from.(copier).DeepCopyInto(of(to)) }
+	if _, ok := k.New().(copier); ok {
+		k.DeepCopy = func(from, to Object) { from.(copier).DeepCopyInto(cast(to)) }
 	}
 	for _, c := range p.Columns {
-		k.Columns = append(k.Columns, Column{Name: c.Name, Wide: c.Wide, Cell: func(obj Object, opt *TableOptions) string { return c.Cell(of(obj), opt) }})
+		k.Columns = append(k.Columns, Column{Name: c.Name, Wide: c.Wide, Cell: func(obj Object, opt *TableOptions) string { return c.Cell(cast(obj), opt) }})
 	}
 	if p.Default != nil {
-		k.Default = func(obj Object) { p.Default(of(obj)) }
+		k.Default = func(obj Object) { p.Default(cast(obj)) }
 	}
 	if p.Validate != nil {
-		k.Validate = func(obj Object, to *schema.Problems) { p.Validate(to, of(obj)) }
+		k.Validate = func(obj Object, to *schema.Problems) { p.Validate(to, cast(obj)) }
 	}
 	if p.Immutable != nil {
-		k.Immutable = func(next, old Object, to *schema.Problems) { p.Immutable(of(next), of(old), to) }
+		k.Immutable = func(next, old Object, to *schema.Problems) { p.Immutable(cast(next), cast(old), to) }
 	}
 	if p.Spec != nil {
-		k.Spec = func(obj Object) any { return p.Spec(of(obj)) }
+		k.Spec = func(obj Object) any { return p.Spec(cast(obj)) }
 	}
 	if p.Status != nil {
-		k.Status = func(next, old Object) { p.Status(of(next), of(old)) }
+		k.Status = func(next, old Object) { p.Status(cast(next), cast(old)) }
 	}
 	if p.PodTemplate != nil {
-		k.PodTemplate = func(obj Object) PodTemplate { return p.PodTemplate(of(obj)) }
+		k.PodTemplate = func(obj Object) PodTemplate { return p.PodTemplate(cast(obj)) }
 	}
 	if p.Scale != nil {
-		k.Scale = func(obj Object) **int32 { return p.Scale(of(obj)) }
+		k.Scale = func(obj Object) **int32 { return p.Scale(cast(obj)) }
 	}
 	if p.Index != nil {
-		k.Index = func(obj Object) []string { return p.Index(of(obj)) }
+		k.Index = func(obj Object) []string { return p.Index(cast(obj)) }
 	}
 	if p.Health != nil {
-		k.Health = func(obj Object, pods func() []*corev1.Pod) Health { return p.Health(of(obj), pods) }
+		k.Health = func(obj Object, pods func() []*corev1.Pod) Health { return p.Health(cast(obj), pods) }
 	}
 	if p.Progress != nil {
-		k.Progress = func(obj Object, pods []*corev1.Pod) Progress { return p.Progress(of(obj), pods) }
+		k.Progress = func(obj Object, pods []*corev1.Pod) Progress { return p.Progress(cast(obj), pods) }
 	}
 	if p.Explain != nil {
-		k.Explain = func(e *Explanation, obj Object, from Facts) { p.Explain(e, of(obj), from) }
+		k.Explain = func(e *Explanation, obj Object, from Facts) { p.Explain(e, cast(obj), from) }
 	}
 	if p.NewIn != nil {
-		k.NewIn = func(obj Object) (uint32, string) { return p.NewIn(of(obj)) }
+		k.NewIn = func(obj Object) (uint32, string) { return p.NewIn(cast(obj)) }
 	}
 	if p.Preview != nil {
-		k.Preview = func(obj Object, now time.Time) string { return p.Preview(of(obj), now) }
+		k.Preview = func(obj Object, now time.Time) string { return p.Preview(cast(obj), now) }
 	}
 	if p.RestoreStatus != nil {
-		k.RestoreStatus = func(next, saved Object) { p.RestoreStatus(of(next), of(saved)) }
+		k.RestoreStatus = func(next, saved Object) { p.RestoreStatus(cast(next), cast(saved)) }
 	}
-	p.addWorkloadParts(&k, of)
+	p.addWorkloadParts(&k, cast)
 	return &k
 }
 
-// addWorkloadParts gives a descriptor the parts that only kinds with a PodTemplate have.
-func (p *Parts[T]) addWorkloadParts(k *Kind, of func(Object) *T) {
+// addWorkloadParts sets the descriptor fields that only apply to kinds with a PodTemplate.
+func (p *Parts[T]) addWorkloadParts(k *Kind, cast func(Object) *T) {
 	if p.Selector != nil {
-		k.Selector = func(obj Object) *metav1.LabelSelector { return p.Selector(of(obj)) }
+		k.Selector = func(obj Object) *metav1.LabelSelector { return p.Selector(cast(obj)) }
 	}
 	if p.Ended != nil {
-		k.Ended = func(obj Object) bool { return p.Ended(of(obj)) }
+		k.Ended = func(obj Object) bool { return p.Ended(cast(obj)) }
 	}
 	if p.Suspend != nil {
-		k.Suspend = func(obj Object) **bool { return p.Suspend(of(obj)) }
+		k.Suspend = func(obj Object) **bool { return p.Suspend(cast(obj)) }
 	}
 	if p.Runs != nil {
 		k.Runs = func(obj Object, pods []*corev1.Pod, now time.Time) ([]string, [][]string) {
-			return p.Runs(of(obj), pods, now)
+			return p.Runs(cast(obj), pods, now)
 		}
 	}
 	if p.Inherit != nil {
-		k.Inherit = func(obj Object) { p.Inherit(of(obj)) }
+		k.Inherit = func(obj Object) { p.Inherit(cast(obj)) }
 	}
 	if p.TellCreated != nil {
-		k.TellCreated = func(obj Object, earlier []*corev1.Event) []string { return p.TellCreated(of(obj), earlier) }
+		k.TellCreated = func(obj Object, earlier []*corev1.Event) []string { return p.TellCreated(cast(obj), earlier) }
 	}
 	if p.TellChanged != nil {
-		k.TellChanged = func(next, old Object, now time.Time) ([]string, error) { return p.TellChanged(of(next), of(old), now) }
+		k.TellChanged = func(next, old Object, now time.Time) ([]string, error) {
+			return p.TellChanged(cast(next), cast(old), now)
+		}
 	}
 }

@@ -1,0 +1,38 @@
+package kind
+
+import (
+	"encoding/json"
+	"maps"
+)
+
+// SetJSONAnnotation stores value as JSON in an annotation of obj.
+func Note(obj Object, key string, value any) {
+	annotations := maps.Clone(obj.GetAnnotations())
+	if annotations == nil {
+		annotations = map[string]string{}
+	}
+	annotations[key] = NoteText(value)
+	obj.SetAnnotations(annotations)
+}
+
+// EncodeAnnotation returns the text that [SetJSONAnnotation] stores.
+func NoteText(value any) string {
+	body, err := json.Marshal(value)
+	if err != nil {
+		panic("marshal annotation: " + err.Error()) // unreachable: values only contain numbers and strings
+	}
+	return string(body)
+}
+
+// JSONAnnotation decodes the JSON annotation key of obj. It returns nil if there is none.
+func Noted[T any](obj Object, key string) *T {
+	text, ok := obj.GetAnnotations()[key]
+	if !ok {
+		return nil
+	}
+	out := new(T)
+	if json.Unmarshal([]byte(text), out) != nil {
+		return nil // not written by skein; ignore it
+	}
+	return out
+}
