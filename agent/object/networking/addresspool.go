@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// An AddressPool is addresses for Services, which the cluster has to itself: they move between
-// its nodes.
+// An AddressPool is a set of addresses reserved for Services. The cluster moves them between its
+// nodes.
 type AddressPool struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -28,22 +28,22 @@ type AddressPool struct {
 
 // AddressPoolSpec lists the addresses.
 type AddressPoolSpec struct {
-	// Addresses are single ones, "192.0.2.7", from one to another, "192.0.2.50-59", and ranges
-	// like "192.0.2.64/28".
+	// Addresses holds single addresses ("192.0.2.7"), ranges ("192.0.2.50-59") and CIDR blocks
+	// ("192.0.2.64/28").
 	Addresses []string `json:"addresses"`
 }
 
-// AddressPoolStatus says who has which of them.
+// AddressPoolStatus records the allocation of the addresses.
 type AddressPoolStatus struct {
 	Uses []AddressUse `json:"uses,omitempty"`
 	// Conflicts lists the addresses that another host answered for when they were last probed.
 	Conflicts []AddressConflict `json:"conflicts,omitempty"`
 }
 
-// An AddressConflict is an address of a pool that a host outside the cluster uses.
+// An AddressConflict is a pool address that is in use by a host outside the cluster.
 type AddressConflict struct {
 	Address   netip.Addr  `json:"address"`
-	MAC       string      `json:"mac"` // of that host
+	MAC       string      `json:"mac"` // the other host's MAC address
 	FirstSeen metav1.Time `json:"firstSeen,omitzero"`
 	Seen      metav1.Time `json:"seen"`
 }
@@ -60,11 +60,11 @@ const AnnotationProbe = "skein.dev/probe"
 // Probed reports whether nodes probe the addresses of a pool for conflicts.
 func Probed(p *AddressPool) bool { return p.Annotations[AnnotationProbe] != "false" }
 
-// An AddressUse is an address that a Service has, and the node that answers there.
+// An AddressUse is an address allocated to a Service, and the node that announces it.
 type AddressUse struct {
 	Address netip.Addr `json:"address"`
 	Service string     `json:"service"`        // namespace/name
-	Node    string     `json:"node,omitempty"` // empty: none may
+	Node    string     `json:"node,omitempty"` // empty if no node may announce it
 	// Generation increases whenever the address is given to a node. It never restarts, even if the
 	// Service or the pool is recreated, because nodes reject leases of earlier generations.
 	Generation uint64 `json:"generation"`
@@ -110,34 +110,34 @@ func poolHealth(p *AddressPool, _ func() []*corev1.Pod) kind.Health {
 	return out
 }
 
-// maxPool bounds the addresses of one pool.
+// maxPool is the maximum number of addresses in a pool.
 const maxPool = 4096
 
 func validatePool(p *schema.Problems, pool *AddressPool) {
 	if len(pool.Spec.Addresses) == 0 {
-		p.Hint("spec.addresses", "write addresses that nobody else in the network has: [192.0.2.50-59]", "is missing")
+		p.Hint("spec.addresses", "list addresses that are unused on the network, such as [192.0.2.50-59]", "is required")
 	}
 	seen := map[netip.Addr]bool{}
 	for i, text := range pool.Spec.Addresses {
-		at := schema.Indexed("spec.addresses", i)
+		path := schema.Indexed("spec.addresses", i)
 		first, last, err := parseRange(text)
 		if err != nil {
-			p.Hint(at, "write 192.0.2.7, 192.0.2.50-59 or 192.0.2.64/28", "%q: %v", schema.Clip(text), err)
+			p.Hint(path, "use a form such as 192.0.2.7, 192.0.2.50-59 or 192.0.2.64/28", "%q: %v", schema.Clip(text), err)
 			continue
 		}
 		for _, end := range []netip.Addr{first, last} {
 			if why := unusable(end); why != "" {
-				p.Add(at, "%s is %s", end, why)
+				p.Add(path, "%s is %s", end, why)
 				break
 			}
 		}
 		if n := count(first, last); n > maxPool {
-			p.Add(at, "%d addresses are more than %d", n, maxPool)
+			p.Add(path, "has %d addresses; the limit is %d", n, maxPool)
 			continue
 		}
 		for a := first; a.Compare(last) <= 0; a = a.Next() {
 			if seen[a] {
-				p.Add(at, "%s is there twice", a)
+				p.Add(path, "duplicate address %s", a)
 				break
 			}
 			seen[a] = true
@@ -145,8 +145,7 @@ func validatePool(p *schema.Problems, pool *AddressPool) {
 	}
 }
 
-// CheckAddresses says what is wrong with the addresses of a pool, in the order in which they are
-// given.
+// CheckAddresses validates the addresses of a pool and returns the first error.
 func CheckAddresses(list []string) error {
 	var p schema.Problems
 	validatePool(&p, &AddressPool{Spec: AddressPoolSpec{Addresses: list}})
@@ -156,21 +155,21 @@ func CheckAddresses(list []string) error {
 	return errors.New(p.List[0].Msg)
 }
 
-// unusable says why no Service may have an address, empty if it may.
+// unusable returns why an address cannot be assigned to a Service, or "" if it can.
 func unusable(a netip.Addr) string {
 	switch {
 	case ServiceRange.Contains(a):
-		return "among the addresses of Services inside the cluster"
+		return "in the cluster's internal Service range"
 	case PodRange.Contains(a):
-		return "among the addresses of Pods"
+		return "in the Pod range"
 	case a.IsLoopback():
-		return "of the loopback"
+		return "a loopback address"
 	case a.IsLinkLocalUnicast():
 		return "link-local"
 	case a.IsMulticast() || a.As4()[0] >= 240:
-		return "of no single machine"
+		return "a multicast or reserved address"
 	case a.As4()[0] == 0:
-		return "no machine's"
+		return "not a host address"
 	}
 	return ""
 }
@@ -180,7 +179,7 @@ func count(first, last netip.Addr) uint64 {
 	return uint64(binary.BigEndian.Uint32(b[:])) - uint64(binary.BigEndian.Uint32(a[:])) + 1
 }
 
-// parseRange reads one entry of a pool.
+// parseRange parses one entry of a pool.
 func parseRange(text string) (first, last netip.Addr, err error) {
 	text = strings.TrimSpace(text)
 	if p, err := netip.ParsePrefix(text); err == nil {
@@ -188,17 +187,17 @@ func parseRange(text string) (first, last netip.Addr, err error) {
 			return first, last, errNotIPv4
 		}
 		b := p.Masked().Addr().As4()
-		end := binary.BigEndian.Uint32(b[:]) | uint32(1<<(32-p.Bits())-1) //nolint:gosec // of a prefix of IPv4
+		end := binary.BigEndian.Uint32(b[:]) | uint32(1<<(32-p.Bits())-1) //nolint:gosec // the prefix is IPv4
 		return p.Masked().Addr(), netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, end))), nil
 	}
-	from, to, ranged := strings.Cut(text, "-")
+	from, to, isRange := strings.Cut(text, "-")
 	if first, err = netip.ParseAddr(strings.TrimSpace(from)); err != nil {
-		return first, last, errors.New("is no address, and no range of them")
+		return first, last, errors.New("not an address or an address range")
 	}
 	if !first.Is4() {
 		return first, last, errNotIPv4
 	}
-	if !ranged {
+	if !isRange {
 		return first, first, nil
 	}
 	to = strings.TrimSpace(to)
@@ -207,17 +206,17 @@ func parseRange(text string) (first, last netip.Addr, err error) {
 		b[3] = byte(n)
 		last = netip.AddrFrom4(b)
 	} else if last, err = netip.ParseAddr(to); err != nil || !last.Is4() {
-		return first, last, fmt.Errorf("%q is no address of IPv4, and no last part of one", schema.Clip(to))
+		return first, last, fmt.Errorf("%q is neither an IPv4 address nor its last octet", schema.Clip(to))
 	}
 	if last.Less(first) {
-		return first, last, errors.New("ends before it begins")
+		return first, last, errors.New("the range ends before it starts")
 	}
 	return first, last, nil
 }
 
-var errNotIPv4 = errors.New("the cluster's addresses are IPv4")
+var errNotIPv4 = errors.New("only IPv4 is supported")
 
-// PoolAddresses are the addresses of a pool, in the order in which they are given out.
+// PoolAddresses returns a pool's addresses in allocation order.
 func PoolAddresses(p *AddressPool) []netip.Addr {
 	var out []netip.Addr
 	for _, text := range p.Spec.Addresses {
@@ -229,7 +228,7 @@ func PoolAddresses(p *AddressPool) []netip.Addr {
 	return out
 }
 
-// DeepCopyObject makes it an object of Kubernetes' libraries.
+// DeepCopyObject implements runtime.Object.
 func (p *AddressPool) DeepCopyObject() runtime.Object {
 	out := *p
 	p.ObjectMeta.DeepCopyInto(&out.ObjectMeta)

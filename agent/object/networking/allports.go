@@ -48,7 +48,7 @@ func Memberships(s *corev1.Service) (map[string]Membership, error) {
 	for _, entry := range names {
 		network, name, _ := strings.Cut(entry, "/")
 		if !podspec.IsComposeName(network) || !podspec.IsComposeName(name) {
-			return nil, fmt.Errorf("%s has %q: want NETWORK/NAME", AnnotationNetworkNames, schema.Clip(entry))
+			return nil, fmt.Errorf("%s has %q: must be NETWORK/NAME", AnnotationNetworkNames, schema.Clip(entry))
 		}
 		out[network] = Membership{Names: append(out[network].Names, name)}
 	}
@@ -71,7 +71,7 @@ func parseFixedAddress(text string) (netip.Addr, error) {
 	addr, err := netip.ParseAddr(text)
 	switch {
 	case err != nil || !addr.Is4() || !addr.IsGlobalUnicast():
-		return addr, errors.New("want a unicast IPv4 address")
+		return addr, errors.New("must be a unicast IPv4 address")
 	case PodRange.Contains(addr) || ServiceRange.Contains(addr):
 		return addr, fmt.Errorf("%s and %s are reserved for Pods and Services", PodRange, ServiceRange)
 	}

@@ -15,15 +15,15 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Endpoints are what EndpointSlices were before, and published manifests still have. The leader
-// makes slices of them, which nodes follow.
+// Endpoints is the predecessor of EndpointSlice and still appears in published manifests. The
+// leader converts Endpoints to EndpointSlices, which the nodes use.
 type (
-	Endpoints       = corev1.Endpoints       //nolint:staticcheck // deprecated for those who write new ones
-	endpointSubset  = corev1.EndpointSubset  //nolint:staticcheck // likewise
-	endpointAddress = corev1.EndpointAddress //nolint:staticcheck // likewise
+	Endpoints       = corev1.Endpoints       //nolint:staticcheck // deprecated, but still supported
+	endpointSubset  = corev1.EndpointSubset  //nolint:staticcheck // deprecated, but still supported
+	endpointAddress = corev1.EndpointAddress //nolint:staticcheck // deprecated, but still supported
 )
 
-// EndpointsKind describes Endpoints, which people write for Services without a selector.
+// EndpointsKind describes Endpoints, which users define for Services without a selector.
 func EndpointsKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Endpoints", APIVersion: "v1", Plural: "endpoints", Short: "ep", Namespaced: true, Manifest: true, Since: FormatEndpoints,
@@ -35,7 +35,7 @@ func EndpointsKind() *kind.Kind {
 		),
 	}, kind.Parts[Endpoints]{
 		Columns: endpointsColumns, Default: defaultEndpoints, Validate: validateEndpoints,
-		Explain: func(e *kind.Explanation, o *Endpoints, from kind.Facts) { explainStated(e, o, from) },
+		Explain: func(e *kind.Explanation, o *Endpoints, facts kind.Facts) { explainEndpoints(e, o, facts) },
 		Index:   func(e *Endpoints) []string { return podAddressIndex(e.Annotations) },
 	})
 }
@@ -58,7 +58,7 @@ func validateEndpoints(p *schema.Problems, e *Endpoints) {
 		s, at := &e.Subsets[i], schema.Indexed("subsets", i)
 		total += len(s.Addresses) + len(s.NotReadyAddresses)
 		if len(s.Addresses)+len(s.NotReadyAddresses) == 0 {
-			p.Add(at+".addresses", "is missing")
+			p.Add(at+".addresses", "is required")
 		}
 		for name, list := range map[string][]endpointAddress{".addresses": s.Addresses, ".notReadyAddresses": s.NotReadyAddresses} {
 			for j := range list {
@@ -69,12 +69,12 @@ func validateEndpoints(p *schema.Problems, e *Endpoints) {
 		}
 		checkPorts(p, slicePorts(s), at+".ports")
 	}
-	if total > maxStated {
-		p.Add("subsets", "%d addresses are more than %d", total, maxStated)
+	if total > maxEndpoints {
+		p.Add("subsets", "has %d addresses; the limit is %d", total, maxEndpoints)
 	}
 }
 
-// slicePorts are the ports of a subset as an EndpointSlice has them.
+// slicePorts converts the ports of a subset to EndpointSlice ports.
 func slicePorts(s *endpointSubset) []discoveryv1.EndpointPort {
 	out := make([]discoveryv1.EndpointPort, len(s.Ports))
 	for i := range s.Ports {
@@ -84,11 +84,11 @@ func slicePorts(s *endpointSubset) []discoveryv1.EndpointPort {
 	return out
 }
 
-// perSlice bounds the endpoints of a slice that is made of Endpoints.
+// perSlice is the maximum number of endpoints in a slice that mirrors Endpoints.
 const perSlice = 100
 
-// SlicesOf returns what EndpointSlices are made of Endpoints, as Kubernetes mirrors them: by its
-// ports and addresses, without a name.
+// SlicesOf returns the EndpointSlices that mirror e, as in Kubernetes. They have ports and
+// addresses but no names.
 func SlicesOf(e *Endpoints) []*discoveryv1.EndpointSlice {
 	if e.Labels[discoveryv1.LabelSkipMirror] == "true" {
 		return nil
@@ -102,14 +102,14 @@ func SlicesOf(e *Endpoints) []*discoveryv1.EndpointSlice {
 			list  []endpointAddress
 		}{{true, s.Addresses}, {false, s.NotReadyAddresses}} {
 			for j := range group.list {
-				one := discoveryv1.Endpoint{
+				endpoint := discoveryv1.Endpoint{
 					Addresses: []string{group.list[j].IP}, Conditions: discoveryv1.EndpointConditions{Ready: &group.ready},
 					NodeName: group.list[j].NodeName, TargetRef: group.list[j].TargetRef,
 				}
 				if name := group.list[j].Hostname; name != "" {
-					one.Hostname = &name
+					endpoint.Hostname = &name
 				}
-				all = append(all, one)
+				all = append(all, endpoint)
 			}
 		}
 		for part := range slices.Chunk(all, perSlice) {
@@ -129,13 +129,13 @@ func SlicesOf(e *Endpoints) []*discoveryv1.EndpointSlice {
 	return out
 }
 
-// EndpointsOf returns the Endpoints of a Service that selects its Pods, as Kubernetes writes them. parts
-// are its EndpointSlices.
+// EndpointsOf builds the Endpoints of a Service with a selector from its EndpointSlices, as
+// Kubernetes would.
 func EndpointsOf(s *corev1.Service, parts []*discoveryv1.EndpointSlice) *Endpoints {
-	yes := true
+	isTrue := true
 	out := &Endpoints{ObjectMeta: metav1.ObjectMeta{
 		Name: s.Name, Namespace: s.Namespace, UID: "endpoints-" + s.UID, CreationTimestamp: s.CreationTimestamp, Labels: maps.Clone(s.Labels),
-		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: s.Name, UID: s.UID, Controller: &yes, BlockOwnerDeletion: &yes}},
+		OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: s.Name, UID: s.UID, Controller: &isTrue, BlockOwnerDeletion: &isTrue}},
 	}}
 	for _, part := range parts {
 		var subset endpointSubset
@@ -145,14 +145,14 @@ func EndpointsOf(s *corev1.Service, parts []*discoveryv1.EndpointSlice) *Endpoin
 			if len(e.Addresses) == 0 || !ready && e.Conditions.Terminating != nil && *e.Conditions.Terminating {
 				continue
 			}
-			one := endpointAddress{IP: e.Addresses[0], NodeName: e.NodeName, TargetRef: e.TargetRef}
+			endpoint := endpointAddress{IP: e.Addresses[0], NodeName: e.NodeName, TargetRef: e.TargetRef}
 			if e.Hostname != nil {
-				one.Hostname = *e.Hostname
+				endpoint.Hostname = *e.Hostname
 			}
 			if ready {
-				subset.Addresses = append(subset.Addresses, one)
+				subset.Addresses = append(subset.Addresses, endpoint)
 			} else {
-				subset.NotReadyAddresses = append(subset.NotReadyAddresses, one)
+				subset.NotReadyAddresses = append(subset.NotReadyAddresses, endpoint)
 			}
 		}
 		if len(subset.Addresses)+len(subset.NotReadyAddresses) == 0 {
@@ -195,7 +195,7 @@ var endpointsColumns = []kind.ColumnOf[Endpoints]{
 	{Name: kind.ColumnAge, Cell: func(e *Endpoints, _ *kind.TableOptions) string { return kind.Stamp(e.CreationTimestamp.Time) }},
 }
 
-// podAddressIndex finds what has an address of a Pod.
+// podAddressIndex returns the index strings for the Pod addresses in annotations.
 func podAddressIndex(annotations map[string]string) []string {
 	var out []string
 	for _, a := range PodAddresses(annotations) {
@@ -204,20 +204,20 @@ func podAddressIndex(annotations map[string]string) []string {
 	return out
 }
 
-// SetPodAddresses writes them.
+// SetPodAddresses stores the list that PodAddresses returns.
 func SetPodAddresses(obj kind.Object, list []string) {
-	notes := maps.Clone(obj.GetAnnotations())
-	delete(notes, AnnotationPodAddresses)
+	annotations := maps.Clone(obj.GetAnnotations())
+	delete(annotations, AnnotationPodAddresses)
 	if len(list) > 0 {
-		if notes == nil {
-			notes = map[string]string{}
+		if annotations == nil {
+			annotations = map[string]string{}
 		}
-		notes[AnnotationPodAddresses] = strings.Join(list, ",")
+		annotations[AnnotationPodAddresses] = strings.Join(list, ",")
 	}
-	obj.SetAnnotations(notes)
+	obj.SetAnnotations(annotations)
 }
 
-// PodAddresses are the addresses of Pods that stated endpoints may have.
+// PodAddresses returns the Pod addresses that user-defined endpoints are allowed to contain.
 func PodAddresses(annotations map[string]string) []string {
 	return strings.FieldsFunc(annotations[AnnotationPodAddresses], func(r rune) bool { return r == ',' })
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// LabelServiceName on an EndpointSlice names the Service whose endpoints it has.
+// LabelServiceName holds the name of the Service that an EndpointSlice belongs to.
 const LabelServiceName = "kubernetes.io/service-name"
 
-// EndpointSliceKind describes EndpointSlices. The cluster makes those of Services with a selector,
-// people write those of others.
+// EndpointSliceKind describes EndpointSlices. The cluster creates them for Services with a
+// selector, and users define them for other Services.
 func EndpointSliceKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "EndpointSlice", APIVersion: "discovery.k8s.io/v1", Namespaced: true, Manifest: true, Since: kind.FormatReleased,
@@ -23,14 +23,16 @@ func EndpointSliceKind() *kind.Kind {
 		Without: "Selectable Immutable Spec Status PodTemplate Scale Health RestoreStatus", Fields: sliceRules,
 	}, kind.Parts[discoveryv1.EndpointSlice]{
 		Columns: sliceColumns, Default: defaultSlice, Validate: validateSlice,
-		Explain: func(e *kind.Explanation, s *discoveryv1.EndpointSlice, from kind.Facts) { explainStated(e, s, from) },
+		Explain: func(e *kind.Explanation, s *discoveryv1.EndpointSlice, facts kind.Facts) {
+			explainEndpoints(e, s, facts)
+		},
 		Index: func(s *discoveryv1.EndpointSlice) []string {
 			if !Stated(s) {
 				return nil
 			}
 			return podAddressIndex(s.Annotations)
 		},
-		NewIn: func(s *discoveryv1.EndpointSlice) (format uint32, because string) {
+		NewIn: func(s *discoveryv1.EndpointSlice) (format uint32, cause string) {
 			if !Stated(s) {
 				return 0, ""
 			}
@@ -63,7 +65,7 @@ var sliceColumns = []kind.ColumnOf[discoveryv1.EndpointSlice]{
 	}},
 }
 
-// firstFew lists three and counts the others, as kubectl does.
+// firstFew lists the first three items and counts the rest, as kubectl does.
 func firstFew(list []string) string {
 	if len(list) > 3 {
 		return strings.Join(list[:3], ",") + fmt.Sprintf(" + %d more...", len(list)-3)

@@ -17,15 +17,15 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatLoadBalancer is the stored format that brought Services of type LoadBalancer.
+// FormatLoadBalancer is the stored format that introduced Services of type LoadBalancer.
 const FormatLoadBalancer = kind.FormatReleased + 4
 
-func newInService(s *corev1.Service) (format uint32, because string) {
+func serviceFormat(s *corev1.Service) (format uint32, cause string) {
 	if AllPorts(s) {
 		return podspec.FormatComposeNetworks, "the annotation " + AnnotationAllPorts
 	}
 	if AwaitsPorts(s) {
-		return FormatPortTurn, "waiting for a port of another Service"
+		return FormatPortTurn, "waiting for another Service's port"
 	}
 	if s.Spec.Type == corev1.ServiceTypeLoadBalancer {
 		return FormatLoadBalancer, "spec.type LoadBalancer"
@@ -36,13 +36,13 @@ func newInService(s *corev1.Service) (format uint32, because string) {
 	return 0, ""
 }
 
-// HasNodePorts tells whether a Service may have ports of every node.
+// HasNodePorts reports whether a Service's type allows node ports.
 func HasNodePorts(spec *corev1.ServiceSpec) bool {
 	return spec.Type == corev1.ServiceTypeNodePort || spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
-// Balanced tells whether the cluster makes a Service reachable from outside at its own port. One
-// with a class of its own leaves that to a program of that name.
+// Balanced reports whether the cluster exposes a Service externally on the Service's own ports. A
+// Service with a loadBalancerClass is left to that class's controller.
 func Balanced(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeLoadBalancer && s.Spec.LoadBalancerClass == nil
 }
@@ -50,19 +50,19 @@ func Balanced(s *corev1.Service) bool {
 func validateLoadBalancer(p *schema.Problems, spec *corev1.ServiceSpec) {
 	for i, text := range spec.ExternalIPs {
 		if a, err := netip.ParseAddr(text); err != nil || !a.Is4() || spec.Type == corev1.ServiceTypeExternalName || spec.ClusterIP == corev1.ClusterIPNone {
-			p.Hint(schema.Indexed("spec.externalIPs", i), "write an address of an AddressPool, on a Service that has an address of its own", "%q cannot lead here", schema.Clip(text))
+			p.Hint(schema.Indexed("spec.externalIPs", i), "use an address from an AddressPool, on a Service that has a cluster IP", "%q cannot be routed to this Service", schema.Clip(text))
 		}
 	}
 	if a, err := netip.ParseAddr(spec.LoadBalancerIP); spec.LoadBalancerIP != "" && (err != nil || !a.Is4()) {
-		p.Hint("spec.loadBalancerIP", "leave it out: the cluster chooses one", "%q is no address of IPv4", schema.Clip(spec.LoadBalancerIP))
+		p.Hint("spec.loadBalancerIP", "omit it to let the cluster choose one", "%q is not an IPv4 address", schema.Clip(spec.LoadBalancerIP))
 	}
 	if spec.Type != corev1.ServiceTypeLoadBalancer {
-		for path, given := range map[string]bool{
+		for path, set := range map[string]bool{
 			"spec.loadBalancerSourceRanges": len(spec.LoadBalancerSourceRanges) > 0, "spec.loadBalancerClass": spec.LoadBalancerClass != nil,
 			"spec.loadBalancerIP": spec.LoadBalancerIP != "", "spec.allocateLoadBalancerNodePorts": spec.AllocateLoadBalancerNodePorts != nil,
 		} {
-			if given {
-				p.Hint(path, "remove it, or write type: LoadBalancer", "a Service of type %s has none", spec.Type)
+			if set {
+				p.Hint(path, "remove it, or set type: LoadBalancer", "not allowed on a Service of type %s", spec.Type)
 			}
 		}
 		return
@@ -70,9 +70,9 @@ func validateLoadBalancer(p *schema.Problems, spec *corev1.ServiceSpec) {
 	for i, text := range spec.LoadBalancerSourceRanges {
 		switch r, err := netip.ParsePrefix(strings.TrimSpace(text)); {
 		case err != nil:
-			p.Hint(schema.Indexed("spec.loadBalancerSourceRanges", i), "write a range of addresses: 203.0.113.0/24, or 203.0.113.7/32 for one", "%q is no range of addresses", schema.Clip(text))
+			p.Hint(schema.Indexed("spec.loadBalancerSourceRanges", i), "use CIDR notation: 203.0.113.0/24, or 203.0.113.7/32 for a single address", "%q is not an address range", schema.Clip(text))
 		case !r.Addr().Is4():
-			p.Hint(schema.Indexed("spec.loadBalancerSourceRanges", i), "remove it", "%s: the cluster's addresses are IPv4", r)
+			p.Hint(schema.Indexed("spec.loadBalancerSourceRanges", i), "remove it", "%s: only IPv4 is supported", r)
 		}
 	}
 	if class := spec.LoadBalancerClass; class != nil {
@@ -82,7 +82,7 @@ func validateLoadBalancer(p *schema.Problems, spec *corev1.ServiceSpec) {
 		a := &spec.Ports[i]
 		for j := range spec.Ports {
 			if b := &spec.Ports[j]; i != j && a.NodePort == b.Port && a.Protocol == b.Protocol {
-				p.Add(schema.Indexed("spec.ports", i)+".nodePort", "%d/%s is the port of %s on every node", a.NodePort, a.Protocol, cmp.Or(b.Name, "another"))
+				p.Add(schema.Indexed("spec.ports", i)+".nodePort", "%d/%s is already used by %s on every node", a.NodePort, a.Protocol, cmp.Or(b.Name, "another port"))
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func immutableLoadBalancer(next, old *corev1.Service, p *schema.Problems) {
 	}
 }
 
-// dropLoadBalancer takes away what a patch to another type leaves over.
+// dropLoadBalancer clears the LoadBalancer fields that remain after a patch changes the type.
 func dropLoadBalancer(next, old *corev1.Service) {
 	if old.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return
@@ -111,7 +111,7 @@ func dropLoadBalancer(next, old *corev1.Service) {
 	next.Spec.LoadBalancerClass, next.Spec.AllocateLoadBalancerNodePorts = nil, nil
 }
 
-// PoolWants are the addresses of AddressPools that a Service names.
+// RequestedPoolAddresses returns the AddressPool addresses that a Service requests.
 func PoolWants(s *corev1.Service) []netip.Addr {
 	var out []netip.Addr
 	if a, err := netip.ParseAddr(s.Spec.LoadBalancerIP); err == nil && Balanced(s) {
@@ -125,13 +125,14 @@ func PoolWants(s *corev1.Service) []netip.Addr {
 	return out
 }
 
-// OnNodes tells whether a Service is reached at the nodes' own addresses: where there is no
-// AddressPool, or was none when it came.
+// OnNodes reports whether a Service is exposed on the nodes' own addresses. That is the case if no
+// AddressPool exists, or none existed when the Service was created.
 func OnNodes(s *corev1.Service, pools bool) bool { //nolint:revive // pools is a fact, not a mode
 	return Balanced(s) && s.Spec.LoadBalancerIP == "" && (!pools || len(s.Status.LoadBalancer.Ingress) > 0)
 }
 
-// SourceRanges are who may connect to a Service from outside; none: everybody may.
+// SourceRanges returns the client ranges that may connect to a Service from outside. An empty
+// result allows all clients.
 func SourceRanges(s *corev1.Service) []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range s.Spec.LoadBalancerSourceRanges {
@@ -142,34 +143,34 @@ func SourceRanges(s *corev1.Service) []netip.Prefix {
 	return out
 }
 
-// IngressAddresses are the addresses at which a Service is reached from outside.
+// IngressAddresses returns a Service's external addresses.
 func IngressAddresses(s *corev1.Service) []netip.Addr {
 	var out []netip.Addr
-	for _, one := range s.Status.LoadBalancer.Ingress {
-		if a, err := netip.ParseAddr(one.IP); err == nil {
+	for _, ingress := range s.Status.LoadBalancer.Ingress {
+		if a, err := netip.ParseAddr(ingress.IP); err == nil {
 			out = append(out, a)
 		}
 	}
 	return out
 }
 
-// ServiceReachable is the condition of a Service of type LoadBalancer that clients outside reach
-// it at the addresses of its status; its message says why they do not.
+// ServiceReachable is the condition of a LoadBalancer Service that external clients can reach at
+// the addresses in its status. Otherwise its message explains why they cannot.
 const ServiceReachable = "Reachable"
 
-// Reasons of ServiceReachable.
+// Reasons for ServiceReachable.
 const (
 	ReasonReached       = "Reached"
 	ReasonNoNode        = "NoNodeReady"
-	ReasonNodesExcluded = "NodesExcluded" // by their label
+	ReasonNodesExcluded = "NodesExcluded" // the nodes are excluded by a label
 	ReasonPortTaken     = "PortTaken"
-	ReasonNoEndpoint    = "NoEndpointOnNode" // and externalTrafficPolicy is Local
-	ReasonNoAddress     = "NoAddress"        // of an AddressPool
+	ReasonNoEndpoint    = "NoEndpointOnNode" // with externalTrafficPolicy Local
+	ReasonNoAddress     = "NoAddress"        // no AddressPool address is available
 	ReasonPending       = "Pending"
 )
 
-// Unreached says why clients outside do not reach a Service, or not by all nodes; empty if
-// nothing keeps them.
+// UnreachableReason returns why a Service is not reachable externally, or not through every node.
+// It returns "" if there is no problem.
 func Unreached(s *corev1.Service) string {
 	for _, c := range s.Status.Conditions {
 		if c.Type == ServiceReachable && (c.Status == metav1.ConditionFalse || c.Reason != ReasonReached) {
@@ -186,7 +187,7 @@ func serviceHealth(s *corev1.Service, _ func() []*corev1.Pod) kind.Health {
 	return kind.Health{}
 }
 
-// externalText lists them for a table.
+// externalText formats a Service's external addresses for a table.
 func externalText(s *corev1.Service) string {
 	var out []string
 	for _, a := range IngressAddresses(s) {
@@ -198,48 +199,49 @@ func externalText(s *corev1.Service) string {
 	return kind.OrNone(strings.Join(out, ","))
 }
 
-// A Listener is a port that a program of a node listens at.
+// A Listener is a port on which a host process listens.
 type Listener struct {
 	Port     int32
 	Protocol corev1.Protocol
-	Program  string // its name
+	Program  string // process name
 }
 
-// AddressListener and AddressReturn are addresses of a Node that only skein has: a port at which a
-// program of it listens, and where others hand back what a Pod answers to a client that the
-// node has let in; without that it does not take such answers, or hands back none itself.
+// AddressListener and AddressReturn are Node address types specific to skein. AddressListener is a
+// port on which a host process listens. AddressReturn is where other nodes send a Pod's replies to
+// a client whose connection entered through this node. A node without it neither accepts nor
+// forwards such replies.
 const (
 	AddressListener corev1.NodeAddressType = "skein.dev/Listener"
 	AddressReturn   corev1.NodeAddressType = "skein.dev/Return"
 )
 
-// Address is how a Node says of it.
+// Address returns the listener as a Node address.
 func (l Listener) Address() corev1.NodeAddress {
 	return corev1.NodeAddress{Type: AddressListener, Address: fmt.Sprintf("%d/%s %s", l.Port, l.Protocol, l.Program)}
 }
 
-// Listeners are the ports of a node that programs of it have, its agent's aside.
+// Listeners returns the ports that host processes other than the agent use on a node.
 func Listeners(n *corev1.Node) []Listener {
 	var out []Listener
 	for _, a := range n.Status.Addresses {
 		if a.Type != AddressListener {
 			continue
 		}
-		one := Listener{}
+		listener := Listener{}
 		port, program, _ := strings.Cut(a.Address, " ")
-		if _, err := fmt.Sscanf(strings.Replace(port, "/", " ", 1), "%d %s", &one.Port, &one.Protocol); err == nil {
-			one.Program = program
-			out = append(out, one)
+		if _, err := fmt.Sscanf(strings.Replace(port, "/", " ", 1), "%d %s", &listener.Port, &listener.Protocol); err == nil {
+			listener.Program = program
+			out = append(out, listener)
 		}
 	}
 	return out
 }
 
-// PortsTakenOn are those ports of a Service that a program of a node has had before: the program
-// keeps them, and the Service is not reached there.
+// PortsTakenOn returns the ports of a Service that host processes on a node were already using. The
+// processes keep them, so the Service is not reachable there.
 func PortsTakenOn(s *corev1.Service, n *corev1.Node) []Listener {
 	if slices.Contains(IngressAddresses(s), NodeIP(n)) {
-		return nil // the Service was there first
+		return nil // the Service had the ports first
 	}
 	var out []Listener
 	for _, l := range Listeners(n) {
@@ -250,16 +252,17 @@ func PortsTakenOn(s *corev1.Service, n *corev1.Node) []Listener {
 	return out
 }
 
-// NodeIP is the address at which other nodes reach a node, zero if it has not said.
+// NodeIP returns the address at which other nodes reach a node, or the zero value if it has not
+// published one.
 func NodeIP(n *corev1.Node) netip.Addr {
-	at, err := netip.ParseAddrPort(n.Annotations[core.AnnotationAdvertise])
+	addr, err := netip.ParseAddrPort(n.Annotations[core.AnnotationAdvertise])
 	if err != nil {
 		return netip.Addr{}
 	}
-	return at.Addr().Unmap()
+	return addr.Addr().Unmap()
 }
 
-// LetsIn tells whether a node takes connections from outside for Services of type LoadBalancer.
+// AcceptsIngress reports whether a node accepts external connections for LoadBalancer Services.
 func LetsIn(n *corev1.Node) bool {
 	_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
 	return !excluded

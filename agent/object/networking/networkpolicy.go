@@ -1,5 +1,5 @@
-// Package networking describes the kinds that lead traffic to Pods, or keep it away, of
-// Kubernetes' groups networking.k8s.io and discovery.k8s.io.
+// Package networking describes the kinds that route traffic to Pods or restrict it, including those
+// of the Kubernetes groups networking.k8s.io and discovery.k8s.io.
 package networking
 
 import (
@@ -73,14 +73,14 @@ func validateNetworkPolicy(p *schema.Problems, n *networkingv1.NetworkPolicy) {
 	for i, t := range n.Spec.PolicyTypes {
 		p.OneOf(schema.Indexed("spec.policyTypes", i), string(t), "Ingress", "Egress")
 		if slices.Contains(n.Spec.PolicyTypes[:i], t) {
-			p.Add(schema.Indexed("spec.policyTypes", i), "%q is there twice", schema.Clip(string(t)))
+			p.Add(schema.Indexed("spec.policyTypes", i), "duplicate name %q", schema.Clip(string(t)))
 		}
 	}
 	if len(n.Spec.Ingress) > 0 && !slices.Contains(n.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) {
-		p.Add("spec.ingress", "without Ingress among policyTypes it says nothing")
+		p.Add("spec.ingress", "has no effect unless policyTypes includes Ingress")
 	}
 	if len(n.Spec.Egress) > 0 && !slices.Contains(n.Spec.PolicyTypes, networkingv1.PolicyTypeEgress) {
-		p.Add("spec.egress", "without Egress among policyTypes it says nothing")
+		p.Add("spec.egress", "has no effect unless policyTypes includes Egress")
 	}
 	for i, r := range n.Spec.Ingress {
 		validatePolicySide(p, r.Ports, r.From, schema.Indexed("spec.ingress", i), "from")
@@ -90,7 +90,7 @@ func validateNetworkPolicy(p *schema.Problems, n *networkingv1.NetworkPolicy) {
 	}
 }
 
-// LimitsIngress tells whether a NetworkPolicy decides who may reach a Pod.
+// LimitsIngress reports whether a NetworkPolicy restricts a Pod's incoming traffic.
 func LimitsIngress(n *networkingv1.NetworkPolicy, pod *corev1.Pod) bool {
 	match, err := metav1.LabelSelectorAsSelector(&n.Spec.PodSelector)
 	return err == nil && n.Namespace == pod.Namespace && slices.Contains(n.Spec.PolicyTypes, networkingv1.PolicyTypeIngress) && match.Matches(labels.Set(pod.Labels))
@@ -98,83 +98,83 @@ func LimitsIngress(n *networkingv1.NetworkPolicy, pod *corev1.Pod) bool {
 
 func validatePolicySide(p *schema.Problems, ports []networkingv1.NetworkPolicyPort, peers []networkingv1.NetworkPolicyPeer, path, side string) {
 	for i, port := range ports {
-		at := schema.Indexed(path+".ports", i)
-		p.OneOf(at+".protocol", string(*port.Protocol), "TCP", "UDP")
+		itemPath := schema.Indexed(path+".ports", i)
+		p.OneOf(itemPath+".protocol", string(*port.Protocol), "TCP", "UDP")
 		switch {
 		case port.Port == nil:
 			if port.EndPort != nil {
-				p.Add(at+".endPort", "needs a port to begin with")
+				p.Add(itemPath+".endPort", "requires port")
 			}
 		case port.Port.Type == intstr.String:
-			p.Each(at+".port", port.Port.StrVal, validation.IsValidPortName(port.Port.StrVal))
+			p.Each(itemPath+".port", port.Port.StrVal, validation.IsValidPortName(port.Port.StrVal))
 			if port.EndPort != nil {
-				p.Add(at+".endPort", "needs a port by number")
+				p.Add(itemPath+".endPort", "requires a numeric port")
 			}
 		default:
-			p.Between(at+".port", int64(port.Port.IntVal), 1, 65535)
+			p.Between(itemPath+".port", int64(port.Port.IntVal), 1, 65535)
 			if port.EndPort != nil {
-				p.Between(at+".endPort", int64(*port.EndPort), int64(port.Port.IntVal), 65535)
+				p.Between(itemPath+".endPort", int64(*port.EndPort), int64(port.Port.IntVal), 65535)
 			}
 		}
 	}
 	for i, peer := range peers {
-		at := schema.Indexed(path+"."+side, i)
+		itemPath := schema.Indexed(path+"."+side, i)
 		switch {
 		case peer.IPBlock != nil && (peer.PodSelector != nil || peer.NamespaceSelector != nil):
-			p.Add(at, "ipBlock stands alone")
+			p.Add(itemPath, "ipBlock cannot be combined with a selector")
 		case peer.IPBlock != nil:
-			validateIpBlock(p, peer.IPBlock, at+".ipBlock")
+			validateIPBlock(p, peer.IPBlock, itemPath+".ipBlock")
 		case peer.PodSelector == nil && peer.NamespaceSelector == nil:
-			p.Add(at, "names nobody: want podSelector, namespaceSelector or ipBlock")
+			p.Add(itemPath, "must set podSelector, namespaceSelector or ipBlock")
 		}
-		p.LabelSelector(peer.PodSelector, at+".podSelector")
-		p.LabelSelector(peer.NamespaceSelector, at+".namespaceSelector")
+		p.LabelSelector(peer.PodSelector, itemPath+".podSelector")
+		p.LabelSelector(peer.NamespaceSelector, itemPath+".namespaceSelector")
 	}
 }
 
-func validateIpBlock(p *schema.Problems, b *networkingv1.IPBlock, path string) {
-	whole, err := netip.ParsePrefix(b.CIDR)
-	if err != nil || !whole.Addr().Is4() {
-		p.Add(path+".cidr", "%q: want an IPv4 prefix, as 10.0.0.0/8", schema.Clip(b.CIDR))
+func validateIPBlock(p *schema.Problems, b *networkingv1.IPBlock, path string) {
+	cidr, err := netip.ParsePrefix(b.CIDR)
+	if err != nil || !cidr.Addr().Is4() {
+		p.Add(path+".cidr", "%q: must be an IPv4 prefix, such as 10.0.0.0/8", schema.Clip(b.CIDR))
 		return
 	}
 	for i, text := range b.Except {
-		part, err := netip.ParsePrefix(text)
-		if err != nil || part.Bits() <= whole.Bits() || !whole.Contains(part.Addr()) {
-			p.Add(schema.Indexed(path+".except", i), "%q: want a prefix within %s", schema.Clip(text), b.CIDR)
+		except, err := netip.ParsePrefix(text)
+		if err != nil || except.Bits() <= cidr.Bits() || !cidr.Contains(except.Addr()) {
+			p.Add(schema.Indexed(path+".except", i), "%q: must be a prefix within %s", schema.Clip(text), b.CIDR)
 		}
 	}
 }
 
-// A ResolvedNetworkPolicy is a NetworkPolicy with its selectors resolved by the leader to
-// addresses, for nodes that know no Pods but their own. It has the name of its
-// NetworkPolicy, which controls it. It is stored as the kind Selection.
+// A ResolvedNetworkPolicy is a NetworkPolicy whose selectors the leader has resolved to addresses,
+// because nodes only see their own Pods. It has the same name as the NetworkPolicy that controls
+// it, and is stored as the kind Selection.
 type ResolvedNetworkPolicy struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              ResolvedNetworkPolicySpec `json:"spec"`
 }
 
-// A ResolvedNetworkPolicySpec is that of one NetworkPolicy.
+// ResolvedNetworkPolicySpec holds the resolved rules of one NetworkPolicy.
 type ResolvedNetworkPolicySpec struct {
 	PodSelector metav1.LabelSelector `json:"podSelector"`
-	Ingress     *[]ResolvedRule      `json:"ingress,omitempty"` // nil: it says nothing of what comes in
-	Egress      *[]ResolvedRule      `json:"egress,omitempty"`  // nil: nor of what goes out
+	Ingress     *[]ResolvedRule      `json:"ingress,omitempty"` // nil if ingress is unrestricted
+	Egress      *[]ResolvedRule      `json:"egress,omitempty"`  // nil if egress is unrestricted
 }
 
-// A ResolvedRule lets through what comes from, or goes to, its peers at its ports.
+// A ResolvedRule allows traffic from or to its peers on its ports.
 type ResolvedRule struct {
-	All    bool           `json:"all,omitempty"`    // everybody is a peer
-	Peers  []string       `json:"peers,omitempty"`  // addresses of Pods
-	Blocks []string       `json:"blocks,omitempty"` // prefixes; what they except is cut out
-	Ports  []ResolvedPort `json:"ports,omitempty"`  // none: all
-	// Named are ports by name of what goes out: those of each peer that has the name.
+	All    bool           `json:"all,omitempty"`    // matches all peers
+	Peers  []string       `json:"peers,omitempty"`  // Pod addresses
+	Blocks []string       `json:"blocks,omitempty"` // prefixes, with their exceptions removed
+	Ports  []ResolvedPort `json:"ports,omitempty"`  // empty means all ports
+	// Named holds the named ports of an egress rule, resolved for each peer that has the name.
 	Named []ResolvedNamedPort `json:"named,omitempty"`
 }
 
-// A ResolvedPort is a port, or all from Port to EndPort. By Name it is the own port
-// of that name of a Pod that the policy selects. With none of all that it is every
-// port of the protocol.
+// A ResolvedPort is a single port or the range from Port to EndPort. If Name is set, it is the
+// selected Pod's own port with that name. If none of these is set, it matches every port of the
+// protocol.
 type ResolvedPort struct {
 	Protocol string `json:"protocol"`
 	Port     int32  `json:"port,omitempty"`
@@ -182,7 +182,7 @@ type ResolvedPort struct {
 	Name     string `json:"name,omitempty"`
 }
 
-// A ResolvedNamedPort is a port that goes by a name at some peers.
+// A ResolvedNamedPort is the number that a port name resolves to on some peers.
 type ResolvedNamedPort struct {
 	Protocol string   `json:"protocol"`
 	Port     int32    `json:"port"`

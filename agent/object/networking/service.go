@@ -25,22 +25,22 @@ func ServiceKind() *kind.Kind {
 		Fields: serviceRules,
 	}, kind.Parts[corev1.Service]{
 		Columns: serviceColumns, Default: defaultService, Validate: validateService, Immutable: immutableService, Health: serviceHealth, Explain: explainService,
-		Spec: func(s *corev1.Service) any { return &s.Spec }, NewIn: newInService,
+		Spec: func(s *corev1.Service) any { return &s.Spec }, NewIn: serviceFormat,
 		Status: func(next, old *corev1.Service) { next.Status = old.Status },
 	})
 }
 
-// AnnotationPublish says which ports of the laptop that a lab is on lead to a Service,
-// "8080" or "8080:http,8443:443".
+// AnnotationPublish lists the ports of a lab's host that are forwarded to a Service, such as "8080"
+// or "8080:http,8443:443".
 const AnnotationPublish = "skein.dev/publish"
 
-// Node ports are from here to there, as in Kubernetes.
+// The node port range, as in Kubernetes.
 const (
 	NodePortFirst = 30000
 	NodePortLast  = 32767
 )
 
-// ServiceRange is where the addresses of Services are from, PodRange where those of Pods are.
+// ServiceRange and PodRange are the ranges from which Service and Pod addresses are allocated.
 var (
 	ServiceRange = netip.MustParsePrefix("10.96.0.0/16")
 	PodRange     = netip.MustParsePrefix("10.64.0.0/12")
@@ -52,11 +52,11 @@ var serviceRules = []schema.Rule{
 		"spec.internalTrafficPolicy", "spec.externalTrafficPolicy", "spec.publishNotReadyAddresses",
 		"spec.ports.name", "spec.ports.protocol", "spec.ports.port", "spec.ports.targetPort", "spec.ports.nodePort", "spec.ports.appProtocol",
 	),
-	schema.Moot(schema.AcceptOnly("spec.ipFamilyPolicy", []string{"SingleStack"}, "the cluster's addresses are IPv4"), "PreferDualStack"),
-	schema.Moot(schema.AcceptOnly("spec.sessionAffinityConfig.clientIP.timeoutSeconds", []string{"10800"}, "a client stays with its Pod as long as that is ready"), "*"),
+	schema.Moot(schema.AcceptOnly("spec.ipFamilyPolicy", []string{"SingleStack"}, "only IPv4 is supported"), "PreferDualStack"),
+	schema.Moot(schema.AcceptOnly("spec.sessionAffinityConfig.clientIP.timeoutSeconds", []string{"10800"}, "a client stays with its Pod for as long as the Pod is ready"), "*"),
 	schema.Accept("spec.externalIPs", "spec.loadBalancerIP", "spec.loadBalancerSourceRanges", "spec.loadBalancerClass", "spec.allocateLoadBalancerNodePorts"),
-	schema.AcceptOnly("spec.healthCheckNodePort", []string{"0"}, "status.loadBalancer names the nodes that have a Pod of the Service"),
-	schema.Moot(schema.Refuse("requests go to all Pods alike; internalTrafficPolicy: Local keeps them on their node", "spec.trafficDistribution"), "*"),
+	schema.AcceptOnly("spec.healthCheckNodePort", []string{"0"}, "status.loadBalancer lists the nodes that run one of the Service's Pods"),
+	schema.Moot(schema.Refuse("requests are spread across all Pods; use internalTrafficPolicy: Local to keep them on their node", "spec.trafficDistribution"), "*"),
 	schema.ClusterSets("status"),
 }
 
@@ -104,15 +104,14 @@ func defaultService(s *corev1.Service) {
 	}
 }
 
-// Headless tells whether a Service has no address of its own, and its name leads to
-// its Pods.
+// Headless reports whether a Service has no cluster IP, so that its name resolves to its Pods.
 func Headless(s *corev1.Service) bool { return s.Spec.ClusterIP == corev1.ClusterIPNone }
 
-// Selects tells whether a Service leads to Pods with these labels. One without a
-// selector leads to none.
+// Selects reports whether a Service selects Pods with these labels. A Service without a selector
+// selects none.
 func Selects(s *corev1.Service, labels map[string]string) bool {
 	for key, want := range s.Spec.Selector {
-		if have, there := labels[key]; !there || have != want {
+		if got, ok := labels[key]; !ok || got != want {
 			return false
 		}
 	}
@@ -130,7 +129,7 @@ func validateService(p *schema.Problems, s *corev1.Service) {
 	validateAllPorts(p, s)
 	p.OneOf("spec.sessionAffinity", string(spec.SessionAffinity), "None", "ClientIP")
 	if spec.SessionAffinity != corev1.ServiceAffinityClientIP && spec.SessionAffinityConfig != nil {
-		p.Hint("spec.sessionAffinityConfig", "remove it, or write sessionAffinity: ClientIP", "no client stays with a Pod")
+		p.Hint("spec.sessionAffinityConfig", "remove it, or set sessionAffinity: ClientIP", "has no effect without session affinity")
 	}
 	if policy := spec.InternalTrafficPolicy; policy != nil {
 		p.OneOf("spec.internalTrafficPolicy", string(*policy), "Cluster", "Local")
@@ -138,14 +137,14 @@ func validateService(p *schema.Problems, s *corev1.Service) {
 	if policy := spec.ExternalTrafficPolicy; policy != "" {
 		p.OneOf("spec.externalTrafficPolicy", string(policy), "Cluster", "Local")
 		if spec.Type == corev1.ServiceTypeClusterIP || spec.Type == corev1.ServiceTypeExternalName {
-			p.Hint("spec.externalTrafficPolicy", "remove it, or write type: NodePort", "nothing comes from outside to a Service of type %s", spec.Type)
+			p.Hint("spec.externalTrafficPolicy", "remove it, or set type: NodePort", "a Service of type %s receives no external traffic", spec.Type)
 		}
 	}
 	validateLoadBalancer(p, spec)
 	validateNames(p, s)
-	if text, given := s.Annotations[AnnotationPublish]; given {
+	if text, ok := s.Annotations[AnnotationPublish]; ok {
 		if _, err := Published(s); err != nil {
-			p.Hint(schema.Keyed("metadata.annotations", AnnotationPublish), "write ports of the lab's machine with those of the Service: 8080, or 8080:http,8443:443", "%q: %v", schema.Clip(text), err)
+			p.Hint(schema.Keyed("metadata.annotations", AnnotationPublish), "list ports of the lab's host, each with an optional Service port: 8080, or 8080:http,8443:443", "%q: %v", schema.Clip(text), err)
 		}
 	}
 }
@@ -156,114 +155,114 @@ func validateServiceType(p *schema.Problems, spec *corev1.ServiceSpec) {
 		validateServiceAddress(p, spec)
 	case corev1.ServiceTypeExternalName:
 		if spec.ExternalName == "" {
-			p.Hint("spec.externalName", "write the name that this one is to lead to", "is missing")
+			p.Hint("spec.externalName", "set it to the DNS name that the Service should resolve to", "is required")
 			return
 		}
 		p.Each("spec.externalName", spec.ExternalName, validation.IsDNS1123Subdomain(strings.TrimSuffix(spec.ExternalName, ".")))
 		if spec.ClusterIP != "" || len(spec.ClusterIPs) > 0 {
-			p.Hint("spec.clusterIP", "remove it", "a Service of type ExternalName has none")
+			p.Hint("spec.clusterIP", "remove it", "not allowed on a Service of type ExternalName")
 		}
 		return
 	default:
-		p.Add("spec.type", "%q: want ClusterIP, NodePort, LoadBalancer or ExternalName", schema.Clip(string(spec.Type)))
+		p.Add("spec.type", "%q: must be ClusterIP, NodePort, LoadBalancer or ExternalName", schema.Clip(string(spec.Type)))
 	}
 	if spec.ExternalName != "" {
-		p.Hint("spec.externalName", "remove it, or write type: ExternalName", "is of type ExternalName alone")
+		p.Hint("spec.externalName", "remove it, or set type: ExternalName", "is only valid for type ExternalName")
 	}
 }
 
 func validateServiceAddress(p *schema.Problems, spec *corev1.ServiceSpec) {
 	if len(spec.ClusterIPs) > 1 || len(spec.ClusterIPs) == 1 && spec.ClusterIPs[0] != spec.ClusterIP {
-		p.Add("spec.clusterIPs", "want one address, that of clusterIP")
+		p.Add("spec.clusterIPs", "must have one address, equal to clusterIP")
 	}
 	for i, family := range spec.IPFamilies {
 		if family != corev1.IPv4Protocol || i > 0 {
-			p.Add(schema.Indexed("spec.ipFamilies", i), "%q: the cluster's addresses are IPv4", schema.Clip(string(family)))
+			p.Add(schema.Indexed("spec.ipFamilies", i), "%q: only IPv4 is supported", schema.Clip(string(family)))
 		}
 	}
 	switch addr, err := netip.ParseAddr(spec.ClusterIP); {
 	case spec.ClusterIP == "":
 	case spec.ClusterIP == corev1.ClusterIPNone:
 		if spec.Type != corev1.ServiceTypeClusterIP {
-			p.Add("spec.clusterIP", "a Service of type %s has an address", spec.Type)
+			p.Add("spec.clusterIP", "cannot be None for a Service of type %s", spec.Type)
 		}
 	case err != nil || !ServiceRange.Contains(addr) || addr == ServiceRange.Addr():
-		p.Hint("spec.clusterIP", "leave it out: the cluster chooses one", "%q is no address of %s", schema.Clip(spec.ClusterIP), ServiceRange)
+		p.Hint("spec.clusterIP", "omit it to let the cluster choose one", "%q is not an address in %s", schema.Clip(spec.ClusterIP), ServiceRange)
 	}
 }
 
 func validateServicePorts(p *schema.Problems, spec *corev1.ServiceSpec) {
 	if len(spec.Ports) == 0 && spec.ClusterIP != corev1.ClusterIPNone && spec.Type != corev1.ServiceTypeExternalName {
-		p.Hint("spec.ports", "a Service without an address, clusterIP: None, needs none", "is missing")
+		p.Hint("spec.ports", "only a headless Service (clusterIP: None) can omit ports", "is required")
 	}
 	names, numbers, nodePorts := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for i := range spec.Ports {
-		port, at := &spec.Ports[i], schema.Indexed("spec.ports", i)
-		p.Between(at+".port", int64(port.Port), 1, 65535)
-		p.OneOf(at+".protocol", string(port.Protocol), "TCP", "UDP")
+		port, path := &spec.Ports[i], schema.Indexed("spec.ports", i)
+		p.Between(path+".port", int64(port.Port), 1, 65535)
+		p.OneOf(path+".protocol", string(port.Protocol), "TCP", "UDP")
 		switch {
 		case port.Name == "" && len(spec.Ports) > 1:
-			p.Add(at+".name", "is missing: of several ports each has a name")
+			p.Add(path+".name", "is required when there is more than one port")
 		case port.Name != "":
-			p.Each(at+".name", port.Name, validation.IsDNS1123Label(port.Name))
+			p.Each(path+".name", port.Name, validation.IsDNS1123Label(port.Name))
 			if names[port.Name] {
-				p.Add(at+".name", "%q is the name of two ports", schema.Clip(port.Name))
+				p.Add(path+".name", "duplicate port name %q", schema.Clip(port.Name))
 			}
 			names[port.Name] = true
 		}
 		key := fmt.Sprintf("%d/%s", port.Port, port.Protocol)
 		if numbers[key] {
-			p.Add(at+".port", "%s is there twice", key)
+			p.Add(path+".port", "duplicate port %s", key)
 		}
 		numbers[key] = true
 		if port.TargetPort.Type == intstr.String {
-			p.Each(at+".targetPort", port.TargetPort.StrVal, validation.IsValidPortName(port.TargetPort.StrVal))
+			p.Each(path+".targetPort", port.TargetPort.StrVal, validation.IsValidPortName(port.TargetPort.StrVal))
 		} else {
-			p.Between(at+".targetPort", int64(port.TargetPort.IntVal), 1, 65535)
+			p.Between(path+".targetPort", int64(port.TargetPort.IntVal), 1, 65535)
 		}
 		if port.AppProtocol != nil {
-			p.Each(at+".appProtocol", *port.AppProtocol, validation.IsQualifiedName(*port.AppProtocol))
+			p.Each(path+".appProtocol", *port.AppProtocol, validation.IsQualifiedName(*port.AppProtocol))
 		}
 		if port.NodePort == 0 {
 			continue
 		}
 		if spec.Type == corev1.ServiceTypeClusterIP || spec.Type == corev1.ServiceTypeExternalName {
-			p.Hint(at+".nodePort", "remove it, or write type: NodePort", "a Service of type %s has none", spec.Type)
+			p.Hint(path+".nodePort", "remove it, or set type: NodePort", "not allowed on a Service of type %s", spec.Type)
 		}
-		p.Between(at+".nodePort", int64(port.NodePort), NodePortFirst, NodePortLast)
+		p.Between(path+".nodePort", int64(port.NodePort), NodePortFirst, NodePortLast)
 		key = fmt.Sprintf("%d/%s", port.NodePort, port.Protocol)
 		if nodePorts[key] {
-			p.Add(at+".nodePort", "%s is there twice", key)
+			p.Add(path+".nodePort", "duplicate port %s", key)
 		}
 		nodePorts[key] = true
 	}
 }
 
-// A Publication is one port of a laptop that leads to a port of a Service.
+// A Publication forwards a port of a lab's host to a Service port.
 type Publication struct {
-	Host int32 // the laptop's
+	Host int32 // port on the lab's host
 	Port corev1.ServicePort
 }
 
-// Published reads AnnotationPublish: numbers of the laptop's, each with the port of
-// the Service it leads to, by number or name; the first, where none is named.
+// Published parses AnnotationPublish. Each entry is a host port, optionally followed by the number
+// or name of a Service port. The default is the Service's first TCP port.
 func Published(s *corev1.Service) ([]Publication, error) {
 	text := s.Annotations[AnnotationPublish]
 	if text == "" {
 		return nil, nil
 	}
 	if s.Spec.Type == corev1.ServiceTypeExternalName || Headless(s) {
-		return nil, errors.New("a Service without an address leads nowhere")
+		return nil, errors.New("a Service without a cluster IP cannot be published")
 	}
 	var out []Publication
-	for one := range strings.SplitSeq(text, ",") {
-		host, target, named := strings.Cut(strings.TrimSpace(one), ":")
+	for entry := range strings.SplitSeq(text, ",") {
+		host, target, named := strings.Cut(strings.TrimSpace(entry), ":")
 		n, err := strconv.ParseUint(host, 10, 16)
 		if err != nil || n == 0 {
-			return nil, fmt.Errorf("%q is no port", schema.Clip(host))
+			return nil, fmt.Errorf("%q is not a valid port", schema.Clip(host))
 		}
 		if slices.ContainsFunc(out, func(p Publication) bool { return uint64(p.Host) == n }) { //nolint:gosec // 16 bits
-			return nil, fmt.Errorf("%d is there twice", n)
+			return nil, fmt.Errorf("duplicate port %d", n)
 		}
 		i := slices.IndexFunc(s.Spec.Ports, func(p corev1.ServicePort) bool {
 			return p.Protocol == corev1.ProtocolTCP && (!named || p.Name == target || strconv.Itoa(int(p.Port)) == target)
@@ -279,7 +278,7 @@ func Published(s *corev1.Service) ([]Publication, error) {
 	return out, nil
 }
 
-// KeepService takes over what the cluster chose and a manifest leaves out.
+// KeepService copies the values that the cluster allocated and a manifest omits from old to next.
 func KeepService(next, old *corev1.Service) {
 	next.Status = old.Status
 	same := next.Spec.Type != corev1.ServiceTypeExternalName && old.Spec.Type != corev1.ServiceTypeExternalName
@@ -295,15 +294,16 @@ func KeepService(next, old *corev1.Service) {
 	}
 	for i := range next.Spec.Ports {
 		p := &next.Spec.Ports[i]
-		at := slices.IndexFunc(old.Spec.Ports, func(o corev1.ServicePort) bool { return o.Port == p.Port && o.Protocol == p.Protocol })
-		if p.NodePort == 0 && at >= 0 {
-			p.NodePort = old.Spec.Ports[at].NodePort
+		j := slices.IndexFunc(old.Spec.Ports, func(o corev1.ServicePort) bool { return o.Port == p.Port && o.Protocol == p.Protocol })
+		if p.NodePort == 0 && j >= 0 {
+			p.NodePort = old.Spec.Ports[j].NodePort
 		}
 	}
 }
 
-// DropService takes away what a patch of the type or the affinity leaves over, unless the patch
-// itself changed it: else nobody could change a type without naming all of it.
+// DropService clears the fields that no longer apply after a patch changes the type or session
+// affinity, unless the patch itself changed them. Otherwise users would have to clear each of them
+// to change the type.
 func DropService(next, old *corev1.Service) {
 	if next.Spec.SessionAffinity == corev1.ServiceAffinityNone && old.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
 		next.Spec.SessionAffinityConfig = nil
@@ -337,7 +337,7 @@ func DropService(next, old *corev1.Service) {
 
 func immutableService(next, old *corev1.Service, p *schema.Problems) {
 	if old.Spec.ClusterIP != "" && next.Spec.ClusterIP != old.Spec.ClusterIP && next.Spec.Type != corev1.ServiceTypeExternalName && !gainsAddress(next, old) {
-		p.Hint("spec.clusterIP", "delete the Service and apply it again", "%s cannot be changed", old.Spec.ClusterIP)
+		p.Hint("spec.clusterIP", "delete the Service and apply it again", "cannot be changed from %s", old.Spec.ClusterIP)
 	}
 	immutableLoadBalancer(next, old, p)
 }
@@ -354,11 +354,11 @@ var serviceColumns = []kind.ColumnOf[corev1.Service]{
 	{Name: "SELECTOR", Wide: true, Cell: func(s *corev1.Service, _ *kind.TableOptions) string {
 		return kind.OrNone(labels.Set(s.Spec.Selector).String())
 	}},
-	// Last, as programs may count the columns that there were before it.
+	// Last, because scripts may rely on the positions of the older columns.
 	{Name: "EXTERNAL-IP", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return externalText(s) }},
 }
 
-// servicePortText lists ports as kubectl does: 80:30080/TCP.
+// servicePortText formats ports as kubectl does: 80:30080/TCP.
 func servicePortText(s *corev1.Service) string {
 	if AllPorts(s) {
 		return "all"

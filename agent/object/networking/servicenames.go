@@ -10,18 +10,18 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// AnnotationNames has further names of a Service in DNS, separated by commas. Unlike its own they
-// may have underscores and dots, as the names of Compose files do. Builds of FormatImageFiles know it.
+// AnnotationNames holds a Service's DNS aliases, separated by commas. Unlike the Service's own
+// name, they may contain underscores and dots, as Compose names do. It requires FormatImageFiles.
 const AnnotationNames = "skein.dev/names"
 
-// maxNames bounds how many names a Service has besides its own.
+// maxNames is the maximum number of aliases per Service.
 const maxNames = 50
 
-var furtherName = sync.OnceValue(func() *regexp.Regexp {
+var aliasPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?)*$`)
 })
 
-// NamesOf returns the further names of a Service.
+// NamesOf returns a Service's aliases.
 func NamesOf(s *corev1.Service) []string {
 	if s.Annotations[AnnotationNames] == "" {
 		return nil
@@ -30,14 +30,14 @@ func NamesOf(s *corev1.Service) []string {
 }
 
 func validateNames(p *schema.Problems, s *corev1.Service) {
-	at := schema.Keyed("metadata.annotations", AnnotationNames)
+	path := schema.Keyed("metadata.annotations", AnnotationNames)
 	names := NamesOf(s)
 	if len(names) > maxNames {
-		p.Add(at, "%d names, and %d are allowed", len(names), maxNames)
+		p.Add(path, "has %d names; the limit is %d", len(names), maxNames)
 	}
 	for _, name := range names {
-		if len(name) > 200 || !furtherName().MatchString(name) {
-			p.Hint(at, "write names like api_server, separated by commas", "%q is no name", schema.Clip(name))
+		if len(name) > 200 || !aliasPattern().MatchString(name) {
+			p.Hint(path, "use names such as api_server, separated by commas", "%q is not a valid name", schema.Clip(name))
 		}
 	}
 }

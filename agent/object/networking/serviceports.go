@@ -14,9 +14,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// LackingPorts says which ports of a Service lead to a target port that none of the Pods has
-// which it selects. A container may listen on a port that it does not name: numbers are doubted
-// only where the Pods name others.
+// MissingTargetPorts returns a message for each Service port whose target port none of the selected
+// Pods declares. Containers can listen on undeclared ports, so a numeric target port is only
+// reported if the Pods declare other ports.
 func LackingPorts(s *corev1.Service, selected []*corev1.PodSpec) []string {
 	var out []string
 	for _, port := range s.Spec.Ports {
@@ -24,13 +24,13 @@ func LackingPorts(s *corev1.Service, selected []*corev1.PodSpec) []string {
 		found := false
 		for _, spec := range selected {
 			for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-				for _, have := range c.Ports {
-					if have.Protocol != port.Protocol {
+				for _, declared := range c.Ports {
+					if declared.Protocol != port.Protocol {
 						continue
 					}
-					text := kind.Itoa(have.ContainerPort)
+					text := kind.Itoa(declared.ContainerPort)
 					if port.TargetPort.Type == intstr.String {
-						text = have.Name
+						text = declared.Name
 					}
 					found = found || text == port.TargetPort.String()
 					if text != "" {
@@ -43,27 +43,27 @@ func LackingPorts(s *corev1.Service, selected []*corev1.PodSpec) []string {
 			continue
 		}
 		slices.Sort(named)
-		have := "they name none"
+		declared := "they declare no named ports"
 		if named = slices.Compact(named); len(named) > 0 {
-			have = "they have " + strings.Join(named[:min(len(named), 5)], ", ")
+			declared = "they declare " + strings.Join(named[:min(len(named), 5)], ", ")
 		}
-		out = append(out, fmt.Sprintf("port %d leads to the target port %s, which no Pod has that it selects: %s", port.Port, port.TargetPort.String(), have))
+		out = append(out, fmt.Sprintf("port %d targets port %s, which none of the selected Pods has: %s", port.Port, port.TargetPort.String(), declared))
 	}
 	return out
 }
 
-// Unled says why a Service without a selector leads nowhere, or one of its ports does; empty if
-// that is not so. slices are its endpoints.
+// NoEndpointsReason returns why a Service without a selector, or one of its ports, has no
+// endpoints. It returns "" if there is no such problem. slices are the Service's EndpointSlices.
 func Unled(s *corev1.Service, slices []*discoveryv1.EndpointSlice) string {
 	if len(s.Spec.Selector) > 0 || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return ""
 	}
-	written, ready := false, false
+	defined, ready := false, false
 	ports := map[string]bool{}
 	for _, slice := range slices {
 		for i := range slice.Endpoints {
-			written = true
-			if on := slice.Endpoints[i].Conditions.Ready; on != nil && !*on {
+			defined = true
+			if isReady := slice.Endpoints[i].Conditions.Ready; isReady != nil && !*isReady {
 				continue
 			}
 			ready = true
@@ -75,8 +75,8 @@ func Unled(s *corev1.Service, slices []*discoveryv1.EndpointSlice) string {
 		}
 	}
 	switch {
-	case !written:
-		return "it has no selector and no endpoints yet: write an EndpointSlice for it"
+	case !defined:
+		return "it has no selector and no endpoints yet: create an EndpointSlice for it"
 	case !ready:
 		return "none of its endpoints is ready"
 	case Headless(s):
@@ -84,39 +84,39 @@ func Unled(s *corev1.Service, slices []*discoveryv1.EndpointSlice) string {
 	}
 	for _, p := range s.Spec.Ports {
 		if !ports[p.Name] {
-			return fmt.Sprintf("port %d leads nowhere: no endpoint has a port with its name, %q", p.Port, p.Name)
+			return fmt.Sprintf("port %d has no endpoints: none has a port named %q", p.Port, p.Name)
 		}
 	}
 	return ""
 }
 
-// unled is Unled by the facts of an explanation.
-func unled(s *corev1.Service, from kind.Facts) string {
+// noEndpointsReason calls NoEndpointsReason with the EndpointSlices in facts.
+func noEndpointsReason(s *corev1.Service, facts kind.Facts) string {
 	var own []*discoveryv1.EndpointSlice
-	for _, obj := range from.All("EndpointSlice") {
-		if one, is := obj.(*discoveryv1.EndpointSlice); is && one.Namespace == s.Namespace && one.Labels[discoveryv1.LabelServiceName] == s.Name {
-			own = append(own, one)
+	for _, obj := range facts.All("EndpointSlice") {
+		if slice, ok := obj.(*discoveryv1.EndpointSlice); ok && slice.Namespace == s.Namespace && slice.Labels[discoveryv1.LabelServiceName] == s.Name {
+			own = append(own, slice)
 		}
 	}
 	return Unled(s, own)
 }
 
-// explainService tells where a Service leads.
-func explainService(e *kind.Explanation, s *corev1.Service, from kind.Facts) {
+// explainService explains where a Service's traffic goes.
+func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
-		e.State = fmt.Sprintf("%s leads to the name %s", e.Object, s.Spec.ExternalName)
+		e.State = fmt.Sprintf("%s resolves to %s", e.Object, s.Spec.ExternalName)
 		return
 	}
 	if len(s.Spec.Selector) == 0 {
-		e.State = e.Object + " leads to the endpoints that are written for it"
-		if why := unled(s, from); why != "" {
-			e.Add("empty", e.Now, "Why it leads nowhere: "+why)
+		e.State = e.Object + " uses manually defined endpoints"
+		if why := noEndpointsReason(s, facts); why != "" {
+			e.Add("empty", e.Now, "Why traffic is not delivered: "+why)
 		} else {
-			e.Add("fine", e.Now, "Nothing about it wants explaining.")
+			e.Add("fine", e.Now, "No problems found.")
 		}
 		return
 	}
-	pods := from.Pods(s)
+	pods := facts.Pods(s)
 	ready := 0
 	specs := make([]*corev1.PodSpec, 0, len(pods))
 	for _, p := range pods {
@@ -126,33 +126,33 @@ func explainService(e *kind.Explanation, s *corev1.Service, from kind.Facts) {
 		}
 	}
 	e.State = fmt.Sprintf("%s selects %s, %d of them ready", e.Object, kind.Count(len(pods), "Pod"), ready)
-	if at := IngressAddresses(s); len(at) > 0 {
-		e.State += "; from outside it is reached at " + externalText(s)
+	if addrs := IngressAddresses(s); len(addrs) > 0 {
+		e.State += "; it is reachable externally at " + externalText(s)
 	}
 	if why := Unreached(s); why != "" {
-		e.Add("outside", e.Now, "Why it is not reached from outside: "+why)
+		e.Add("outside", e.Now, "Why it is not reachable externally: "+why)
 	}
 	for _, why := range LackingPorts(s, specs) {
-		e.Add("port", e.Now, "Why nothing answers: "+why)
+		e.Add("port", e.Now, "Why connections fail: "+why)
 	}
 	switch worst := core.WorstPod(pods); {
 	case len(pods) == 0:
-		e.Add("empty", e.Now, "Why it leads nowhere: no Pod has the labels that it selects")
+		e.Add("empty", e.Now, "Why traffic is not delivered: no Pod matches its selector")
 	case worst != nil:
-		e.Add("pod", e.Now, fmt.Sprintf("Why pod/%s gets no requests: %s", worst.Name, core.WhyNotReady(worst)))
+		e.Add("pod", e.Now, fmt.Sprintf("Why pod/%s receives no traffic: %s", worst.Name, core.WhyNotReady(worst)))
 	}
-	for _, obj := range from.All("NetworkPolicy") {
-		policy, is := obj.(*networkingv1.NetworkPolicy)
-		if !is || !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return LimitsIngress(policy, p) }) {
+	for _, obj := range facts.All("NetworkPolicy") {
+		policy, ok := obj.(*networkingv1.NetworkPolicy)
+		if !ok || !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return LimitsIngress(policy, p) }) {
 			continue
 		}
-		who := "only whom networkpolicy/%s names"
+		format := "only the peers listed in networkpolicy/%s"
 		if len(policy.Spec.Ingress) == 0 {
-			who = "nobody, by networkpolicy/%s"
+			format = "none, because of networkpolicy/%s"
 		}
-		e.Add("policy", e.Now, "Who may reach its Pods: "+fmt.Sprintf(who, policy.Name))
+		e.Add("policy", e.Now, "Clients allowed to reach its Pods: "+fmt.Sprintf(format, policy.Name))
 	}
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.Add("fine", e.Now, "No problems found.")
 	}
 }

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// ServiceVariables are the environment variables by which containers find a Service, as
-// Kubernetes gives them, in order. One without an address has none.
+// ServiceVariables returns, in order, the service discovery environment variables that Kubernetes
+// sets for a Service. A Service without a cluster IP has none.
 func ServiceVariables(s *corev1.Service) [][2]string {
 	addr := s.Spec.ClusterIP
 	if s.Spec.Type == corev1.ServiceTypeExternalName || addr == "" || Headless(s) || len(s.Spec.Ports) == 0 {
@@ -31,8 +31,8 @@ func ServiceVariables(s *corev1.Service) [][2]string {
 		if i == 0 {
 			out = append(out, [2]string{name + "_PORT", url})
 		}
-		at := name + "_PORT_" + port + "_" + proto
-		out = append(out, [2]string{at, url}, [2]string{at + "_PROTO", strings.ToLower(proto)}, [2]string{at + "_PORT", port}, [2]string{at + "_ADDR", addr})
+		prefix := name + "_PORT_" + port + "_" + proto
+		out = append(out, [2]string{prefix, url}, [2]string{prefix + "_PROTO", strings.ToLower(proto)}, [2]string{prefix + "_PORT", port}, [2]string{prefix + "_ADDR", addr})
 	}
 	return out
 }

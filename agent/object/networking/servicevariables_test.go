@@ -31,6 +31,6 @@ func TestServiceVariablesAreThoseOfKubernetes(t *testing.T) {
 	}
 	s.Spec.ClusterIP = corev1.ClusterIPNone
 	if got := ServiceVariables(s); got != nil {
-		t.Errorf("without an address it has %v", got)
+		t.Errorf("headless Service: got %v, want nil", got)
 	}
 }

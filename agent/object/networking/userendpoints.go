@@ -14,31 +14,31 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Endpoints that a person states are for Services without a selector. The balancer of every node
-// sends there what comes to the Service, also from clients and through policies that would not let
-// it through to that address, so addresses that only the cluster gives out are refused.
+// User-defined endpoints are for Services without a selector. Every node's load balancer forwards
+// the Service's traffic to them, even from clients that policies would block from reaching those
+// addresses directly. Addresses that only the cluster allocates are therefore rejected.
 
-// FormatEndpoints is the stored format that brought endpoints which people state.
+// FormatEndpoints is the stored format that introduced user-defined endpoints.
 const FormatEndpoints = kind.FormatReleased + 5
 
-// AnnotationPodAddresses is written by the cluster on stated endpoints: which of their addresses
-// Pods of their own namespace have. Others of Pods get nothing.
+// AnnotationPodAddresses is set by the cluster on user-defined endpoints. It lists those of their
+// addresses that belong to Pods in the same namespace. Other Pod addresses receive no traffic.
 const AnnotationPodAddresses = "skein.dev/pod-addresses"
 
-// maxStated bounds the endpoints of one object, as in Kubernetes.
-const maxStated = 1000
+// maxEndpoints is the maximum number of endpoints per object, as in Kubernetes.
+const maxEndpoints = 1000
 
-// Stated tells whether a person has written an EndpointSlice.
+// UserDefined reports whether a user created an EndpointSlice.
 func Stated(s *discoveryv1.EndpointSlice) bool { return metav1.GetControllerOfNoCopy(s) == nil }
 
-// Selected tells whether an EndpointSlice has the Pods that its Service selects.
+// Selected reports whether an EndpointSlice was generated from its Service's selector.
 func Selected(s *discoveryv1.EndpointSlice) bool {
 	owner := metav1.GetControllerOfNoCopy(s)
 	return owner != nil && owner.Kind == "Service"
 }
 
-// StatedAddresses are those that an object has for a Service, none if it is of another kind or was
-// made by the cluster, and the name of the Service.
+// UserDefinedAddresses returns the Service name and addresses of user-defined Endpoints or an
+// EndpointSlice. It returns none for other kinds and for slices that the cluster created.
 func StatedAddresses(obj kind.Object) (service string, out []string) {
 	switch o := obj.(type) {
 	case *Endpoints:
@@ -62,40 +62,40 @@ func StatedAddresses(obj kind.Object) (service string, out []string) {
 	return "", nil
 }
 
-// explainStated tells whether somebody is led to the endpoints of an object, and to which of them
-// nobody is.
-func explainStated(e *kind.Explanation, obj kind.Object, from kind.Facts) {
+// explainEndpoints explains whether an object's endpoints receive traffic, and which of them do
+// not.
+func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
 	name, addresses := StatedAddresses(obj)
 	owner := metav1.GetControllerOfNoCopy(obj)
 	if name == "" || owner != nil && owner.Kind == "Service" {
 		if name == "" {
 			name = obj.GetLabels()[LabelServiceName]
 		}
-		e.State = e.Object + " is made by the cluster for service/" + name
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.State = e.Object + " is managed by the cluster for service/" + name
+		e.Add("fine", e.Now, "No problems found.")
 		return
 	}
-	e.State = fmt.Sprintf("%s has %s for service/%s", e.Object, kind.Count(len(addresses), "address"), name)
-	all := from.All("Service")
-	at := slices.IndexFunc(all, func(o kind.Object) bool { return o.GetNamespace() == obj.GetNamespace() && o.GetName() == name })
-	if at < 0 {
-		e.Add("service", e.Now, "Why nobody is led there: there is no service "+name)
-	} else if svc, is := all[at].(*corev1.Service); is && len(svc.Spec.Selector) > 0 {
-		e.Add("service", e.Now, "Why nobody is led there: service "+name+" selects its Pods")
+	e.State = fmt.Sprintf("%s has %s for service/%s", e.Object, kind.Count(len(addresses), "endpoint"), name)
+	all := facts.All("Service")
+	i := slices.IndexFunc(all, func(o kind.Object) bool { return o.GetNamespace() == obj.GetNamespace() && o.GetName() == name })
+	if i < 0 {
+		e.Add("service", e.Now, "Why it receives no traffic: there is no service "+name)
+	} else if svc, ok := all[i].(*corev1.Service); ok && len(svc.Spec.Selector) > 0 {
+		e.Add("service", e.Now, "Why it receives no traffic: service "+name+" has a selector")
 	}
 	pods := PodAddresses(obj.GetAnnotations())
 	for _, text := range addresses {
 		if a, err := netip.ParseAddr(text); err == nil && PodRange.Contains(a) && !slices.Contains(pods, text) {
-			e.Add("address", e.Now, "Why "+text+" gets nothing: it is among the addresses of Pods, and no Pod of the namespace has it")
+			e.Add("address", e.Now, "Why "+text+" receives no traffic: it is in the Pod range, but no Pod in the namespace has it")
 		}
 	}
 	if len(e.Matters) == 0 {
-		e.Add("fine", e.Now, "Nothing about it wants explaining.")
+		e.Add("fine", e.Now, "No problems found.")
 	}
 }
 
 var sliceRules = []schema.Rule{
-	schema.AcceptOnly("addressType", []string{"IPv4"}, "the cluster's addresses are IPv4; a Service of type ExternalName leads to a name"),
+	schema.AcceptOnly("addressType", []string{"IPv4"}, "only IPv4 is supported; to point to a DNS name, use a Service of type ExternalName"),
 	schema.Accept("endpoints.addresses", "endpoints.hostname", "endpoints.conditions.ready", "endpoints.conditions.serving", "endpoints.conditions.terminating",
 		"ports.name", "ports.protocol", "ports.port", "ports.appProtocol"),
 	schema.ClusterSets("endpoints.nodeName", "endpoints.targetRef", "endpoints.zone", "endpoints.hints", "endpoints.deprecatedTopology"),
@@ -116,16 +116,16 @@ func defaultSlice(s *discoveryv1.EndpointSlice) {
 
 func validateSlice(p *schema.Problems, s *discoveryv1.EndpointSlice) {
 	if s.Labels[LabelServiceName] == "" {
-		p.Hint(schema.Keyed("metadata.labels", LabelServiceName), "write the name of the Service whose endpoints these are", "is missing")
+		p.Hint(schema.Keyed("metadata.labels", LabelServiceName), "set it to the name of the Service that these endpoints belong to", "is required")
 	}
-	if len(s.Endpoints) > maxStated {
-		p.Add("endpoints", "%d are more than %d", len(s.Endpoints), maxStated)
+	if len(s.Endpoints) > maxEndpoints {
+		p.Add("endpoints", "has %d entries; the limit is %d", len(s.Endpoints), maxEndpoints)
 		return
 	}
 	for i := range s.Endpoints {
 		e, at := &s.Endpoints[i], schema.Indexed("endpoints", i)
 		if len(e.Addresses) != 1 {
-			p.Hint(at+".addresses", "write an endpoint for each address", "has %d, and only the first would be used", len(e.Addresses))
+			p.Hint(at+".addresses", "use one endpoint per address", "has %d addresses, but only the first would be used", len(e.Addresses))
 		}
 		for j, text := range e.Addresses {
 			checkAddress(p, text, schema.Indexed(at+".addresses", j))
@@ -137,22 +137,22 @@ func validateSlice(p *schema.Problems, s *discoveryv1.EndpointSlice) {
 	checkPorts(p, s.Ports, "ports")
 }
 
-// checkAddress refuses what no Service may lead to, whoever writes it. Of the others the cluster
-// knows more, see package store.
+// checkAddress rejects the addresses that are never valid endpoints, for any user. Package store
+// applies the checks that depend on cluster state.
 func checkAddress(p *schema.Problems, text, at string) {
 	a, err := netip.ParseAddr(text)
 	switch {
 	case err != nil:
-		p.Hint(at, "write an address of IPv4; a Service of type ExternalName leads to a name", "%q is no address", schema.Clip(text))
+		p.Hint(at, "use an IPv4 address; to point to a DNS name, use a Service of type ExternalName", "%q is not an IP address", schema.Clip(text))
 	case !a.Is4():
-		p.Hint(at, "write an address of IPv4", "%s: the cluster's addresses are IPv4", a)
+		p.Hint(at, "use an IPv4 address", "%s: only IPv4 is supported", a)
 	case PodRange.Contains(a):
 	case ServiceRange.Contains(a):
-		p.Hint(at, "write the addresses behind that Service, or call it by its own name", "%s is among the addresses of Services", a)
+		p.Hint(at, "use that Service's backend addresses, or connect to it by name", "%s is in the Service range", a)
 	case a.IsLoopback():
-		p.Hint(at, "write an address at which other machines reach it", "%s is of the loopback, and every node has its own", a)
+		p.Hint(at, "use an address that other hosts can reach", "%s is a loopback address, which is different on every node", a)
 	case a.IsLinkLocalUnicast():
-		p.Hint(at, "write an address of the network", "%s is link-local: there answer programs of the node, and what a cloud tells of it", a)
+		p.Hint(at, "use a routable address", "%s is link-local, a range used by node services and cloud metadata", a)
 	default:
 		if why := unusable(a); why != "" {
 			p.Add(at, "%s is %s", a, why)
@@ -171,7 +171,7 @@ func checkPorts(p *schema.Problems, ports []discoveryv1.EndpointPort, at string)
 	for i := range ports {
 		port, at := &ports[i], schema.Indexed(at, i)
 		if port.Port == nil || *port.Port == 0 {
-			p.Add(at+".port", "is missing")
+			p.Add(at+".port", "is required")
 		} else {
 			p.Between(at+".port", int64(*port.Port), 1, 65535)
 		}
@@ -185,10 +185,10 @@ func checkPorts(p *schema.Problems, ports []discoveryv1.EndpointPort, at string)
 		if name != "" {
 			p.Each(at+".name", name, validation.IsDNS1123Label(name))
 		} else if len(ports) > 1 {
-			p.Hint(at+".name", "write the name that the port has in the Service", "is missing: of several ports each has a name")
+			p.Hint(at+".name", "set it to the port's name in the Service", "is required when there is more than one port")
 		}
 		if names[name] {
-			p.Add(at+".name", "%q is the name of two ports", schema.Clip(name))
+			p.Add(at+".name", "duplicate port name %q", schema.Clip(name))
 		}
 		names[name] = true
 	}

@@ -12,61 +12,62 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// Of several Services of type LoadBalancer that ask for one port of the nodes, one has it. The others
-// wait for their turn, as they do in clusters whose load balancers have one address.
+// If several LoadBalancer Services request the same port on the nodes, one gets it and the others
+// wait, as in clusters whose load balancer has a single address.
 
-// FormatPortTurn is the stored format whose nodes leave the ports of such Services to the one that has
-// them.
+// FormatPortWait is the first stored format whose nodes do not serve the ports of a waiting
+// Service.
 const FormatPortTurn = kind.FormatReleased + 6
 
-// ServiceAwaitsPorts is the condition of a Service that waits: it has none of its ports on the nodes.
+// ServiceAwaitsPorts is the condition of a waiting Service, which holds none of its ports on the
+// nodes.
 const ServiceAwaitsPorts = "AwaitsPorts"
 
-// AwaitsPorts tells whether a Service waits for ports that another has.
+// AwaitsPorts reports whether a Service is waiting for ports that another Service holds.
 func AwaitsPorts(s *corev1.Service) bool {
 	return meta.IsStatusConditionTrue(s.Status.Conditions, ServiceAwaitsPorts)
 }
 
-// AnnotationComposePorts marks a Service whose ports are those that a Compose file publishes.
+// AnnotationComposePorts marks a Service that holds the ports published by a Compose file.
 const AnnotationComposePorts = "compose.skein.dev/ports"
 
-// ComposePorts tells whether a Service has the published ports of a Compose file. It gets them at once or
-// is refused, as with Docker.
+// ComposePorts reports whether a Service holds a Compose file's published ports. As in Docker, such
+// a Service never waits: it gets the ports immediately or is rejected.
 func ComposePorts(s *corev1.Service) bool { return s.Annotations[AnnotationComposePorts] == "true" }
 
-// AwaitPorts has a Service wait, and says for whom.
+// AwaitPorts marks a Service as waiting for its ports, for the given reason.
 func AwaitPorts(s *corev1.Service, why string, at metav1.Time) {
 	meta.SetStatusCondition(&s.Status.Conditions, metav1.Condition{
 		Type: ServiceAwaitsPorts, Status: metav1.ConditionTrue, Reason: ReasonPortTaken, Message: why, LastTransitionTime: at, ObservedGeneration: s.Generation,
 	})
 }
 
-// TakePorts ends that.
+// TakePorts marks a Service as no longer waiting for its ports.
 func TakePorts(s *corev1.Service) {
 	meta.RemoveStatusCondition(&s.Status.Conditions, ServiceAwaitsPorts)
 }
 
-// PortHeld says why a Service that waits has to leave its ports to another; empty if that is not in its
-// way.
+// PortHeld returns why the waiting Service s must yield its ports to other, or "" if they do not
+// conflict.
 func PortHeld(s, other *corev1.Service) string {
 	if s.Namespace == other.Namespace && s.Name == other.Name {
 		return ""
 	}
-	who := "service " + other.Namespace + "/" + other.Name
+	holder := "service " + other.Namespace + "/" + other.Name
 	for _, p := range s.Spec.Ports {
 		for _, o := range other.Spec.Ports {
 			switch {
 			case o.Protocol != p.Protocol:
 			case HasNodePorts(&other.Spec) && o.NodePort == p.Port, OnNodes(other, false) && o.Port == p.Port && !AwaitsPorts(other):
-				return fmt.Sprintf("%s has port %d/%s of every node", who, p.Port, p.Protocol)
-			case OnNodes(other, false) && o.Port == p.Port && came(other, s) < 0:
-				return fmt.Sprintf("%s came first, and waits for port %d/%s of every node, too", who, p.Port, p.Protocol)
+				return fmt.Sprintf("%s is using port %d/%s on every node", holder, p.Port, p.Protocol)
+			case OnNodes(other, false) && o.Port == p.Port && compareAge(other, s) < 0:
+				return fmt.Sprintf("%s is older and is also waiting for port %d/%s on every node", holder, p.Port, p.Protocol)
 			}
 		}
 	}
 	return ""
 }
 
-func came(a, b *corev1.Service) int {
+func compareAge(a, b *corev1.Service) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
 }
