@@ -1,9 +1,9 @@
 package objecttest
 
-// SecretValue is what no output may show.
+// SecretValue is a canary that must never appear in any output.
 const SecretValue = "hunter2-canary-7c1f"
 
-// WholePod is a Pod with all that is documented of a container's life.
+// WholePod is a Pod that uses every documented container lifecycle feature.
 const WholePod = `apiVersion: v1
 kind: Pod
 metadata: {name: whole}
@@ -35,7 +35,7 @@ spec:
       stopSignal: SIGQUIT
 `
 
-// SmallService is a Service with little in it.
+// SmallService is a minimal Service.
 const SmallService = `apiVersion: v1
 kind: Service
 metadata: {name: web, labels: {app: web}}
@@ -44,7 +44,7 @@ spec:
   ports: [{port: 80}]
 `
 
-// Deployment is a Deployment with something of everything that is supported.
+// Deployment is a Deployment that uses a broad sample of the supported fields.
 const Deployment = `apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -92,7 +92,7 @@ spec:
           capabilities: {drop: [ALL], add: [NET_BIND_SERVICE]}
 `
 
-// NetworkPolicy is a NetworkPolicy with something of everything.
+// NetworkPolicy is a NetworkPolicy that uses every kind of rule.
 const NetworkPolicy = `apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -121,7 +121,7 @@ spec:
     - namespaceSelector: {}
 `
 
-// ResourceQuota bounds Pods and other objects.
+// ResourceQuota limits Pods and other objects.
 const ResourceQuota = `apiVersion: v1
 kind: ResourceQuota
 metadata: {name: team}
@@ -129,7 +129,7 @@ spec:
   hard: {pods: 10, requests.cpu: 4, limits.memory: 8Gi, services: 5, requests.storage: 100Gi, count/deployments.apps: 5}
 `
 
-// Endpoints are behind a Service without a selector.
+// Endpoints back a Service without a selector.
 const Endpoints = `apiVersion: v1
 kind: Endpoints
 metadata: {name: db}
@@ -139,7 +139,7 @@ subsets:
   ports: [{name: sql, port: 5432}, {name: admin, port: 8080}]
 `
 
-// AddressPool has addresses for Services.
+// AddressPool provides addresses for Services.
 const AddressPool = `apiVersion: skein.dev/v1
 kind: AddressPool
 metadata: {name: public}
@@ -147,7 +147,7 @@ spec:
   addresses: [192.0.2.50-59, 192.0.2.64/28]
 `
 
-// LimitRange says what containers, Pods and claims may take.
+// LimitRange sets limits for containers, Pods and claims.
 const LimitRange = `apiVersion: v1
 kind: LimitRange
 metadata: {name: team}
@@ -163,7 +163,7 @@ spec:
   - {type: PersistentVolumeClaim, min: {storage: 1Gi}, max: {storage: 100Gi}}
 `
 
-// PodDisruptionBudget guards the Pods of [Deployment].
+// PodDisruptionBudget protects the Pods of [Deployment].
 const PodDisruptionBudget = `
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -175,7 +175,7 @@ spec:
   unhealthyPodEvictionPolicy: AlwaysAllow
 `
 
-// HorizontalPodAutoscaler scales [Deployment], with something of everything that is supported.
+// HorizontalPodAutoscaler scales [Deployment] and uses a broad sample of the supported fields.
 const HorizontalPodAutoscaler = `
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -204,7 +204,7 @@ spec:
     scaleDown: {stabilizationWindowSeconds: 300, selectPolicy: Min}
 `
 
-// PersistentVolumeClaim is one with something of everything that is supported.
+// PersistentVolumeClaim uses a broad sample of the supported fields.
 const PersistentVolumeClaim = `
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -216,7 +216,7 @@ spec:
   resources: {requests: {storage: 10Gi}}
 `
 
-// PersistentVolume is one that a person makes, with something of everything that is supported.
+// PersistentVolume is a manually created volume that uses a broad sample of the supported fields.
 const PersistentVolume = `
 apiVersion: v1
 kind: PersistentVolume
@@ -236,7 +236,7 @@ spec:
         - {key: kubernetes.io/hostname, operator: In, values: [n1]}
 `
 
-// ServiceAccount is one with something of everything that is supported.
+// ServiceAccount uses a broad sample of the supported fields.
 const ServiceAccount = `
 apiVersion: v1
 kind: ServiceAccount
@@ -245,7 +245,7 @@ automountServiceAccountToken: false
 secrets: [{name: token}]
 `
 
-// Role is one with something of everything that is supported.
+// Role uses a broad sample of the supported fields.
 const Role = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -254,7 +254,7 @@ rules:
 - {apiGroups: [""], resources: [pods, configmaps], resourceNames: [web], verbs: [get, list]}
 `
 
-// ClusterRole is one with something of everything that is supported.
+// ClusterRole uses a broad sample of the supported fields.
 const ClusterRole = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -264,7 +264,7 @@ rules:
 - {nonResourceURLs: [/metrics], verbs: [get]}
 `
 
-// RoleBinding is one with something of everything that is supported.
+// RoleBinding uses a broad sample of the supported fields.
 const RoleBinding = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -275,7 +275,7 @@ subjects:
 - {kind: User, name: anna, apiGroup: rbac.authorization.k8s.io}
 `
 
-// ClusterRoleBinding is one with something of everything that is supported.
+// ClusterRoleBinding uses a broad sample of the supported fields.
 const ClusterRoleBinding = `
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -284,7 +284,7 @@ roleRef: {kind: ClusterRole, name: "system:state"}
 subjects: [{kind: ServiceAccount, name: state, namespace: default}]
 `
 
-// PriorityClass is one with something of everything that is supported.
+// PriorityClass uses a broad sample of the supported fields.
 const PriorityClass = `
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
@@ -295,7 +295,7 @@ description: for what customers see
 preemptionPolicy: Never
 `
 
-// StorageClass is one with something of everything that is supported.
+// StorageClass uses a broad sample of the supported fields.
 const StorageClass = `
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
@@ -310,7 +310,7 @@ volumeBindingMode: WaitForFirstConsumer
 mountOptions: [noatime]
 `
 
-// Job is an Indexed Job with something of everything that is supported.
+// Job is an Indexed Job that uses a broad sample of the supported fields.
 const Job = `apiVersion: batch/v1
 kind: Job
 metadata: {name: resize, labels: {app: images}}
@@ -336,7 +336,7 @@ spec:
       containers: [{name: resize, image: "images:v1", args: [--all]}]
 `
 
-// CronJob is a CronJob with something of everything that is supported.
+// CronJob uses a broad sample of the supported fields.
 const CronJob = `apiVersion: batch/v1
 kind: CronJob
 metadata: {name: backup, labels: {app: db}}
@@ -359,7 +359,7 @@ spec:
           containers: [{name: backup, image: "db:v1", args: [--full]}]
 `
 
-// Service is a Service with something of everything that is supported.
+// Service uses a broad sample of the supported fields.
 const Service = `apiVersion: v1
 kind: Service
 metadata:
@@ -387,5 +387,5 @@ spec:
     protocol: UDP
 `
 
-// PlainService is one that leaves everything out that may be.
+// PlainService omits every optional field.
 const PlainService = "{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {selector: {app: db}, ports: [{port: 5432}]}}"

@@ -1,4 +1,4 @@
-// Package objecttest has objects and helpers for tests of the packages that know kinds.
+// Package objecttest provides fixtures and helpers for tests that work with API objects.
 package objecttest
 
 import (
@@ -22,11 +22,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// overhead is what sealing adds to a value.
+// overhead is the number of bytes that sealing adds to a value.
 const overhead = 1 + 12 + 16
 
-// A Sealer stands for a sealing key: it turns every byte over, behind as many
-// others as sealing adds.
+// Sealer is a fake object.Sealer. It inverts every byte and adds a header as long as the real
+// overhead.
 type Sealer struct{ Other bool }
 
 func (s Sealer) Seal(secret []byte, purpose string) ([]byte, error) {
@@ -38,7 +38,7 @@ func (s Sealer) Seal(secret []byte, purpose string) ([]byte, error) {
 	return out, nil
 }
 
-// ErrOtherKey refuses to open what another key sealed.
+// ErrOtherKey is returned when unsealing a value that was sealed with another key.
 var ErrOtherKey = errors.New("sealed with another key")
 
 func (s Sealer) Unseal(sealed []byte, purpose string) ([]byte, error) {
@@ -52,13 +52,13 @@ func (s Sealer) Unseal(sealed []byte, purpose string) ([]byte, error) {
 	return out, nil
 }
 
-// Mark takes no key.
+// Mark returns an unkeyed hash.
 func (s Sealer) Mark(secret []byte, purpose string) ([]byte, error) {
 	sum := sha256.Sum256([]byte("turner" + purpose + string(secret)))
 	return sum[:], nil
 }
 
-// SecretRow is a Secret in the store.
+// SecretRow returns the row of a sealed Secret.
 func SecretRow(t *testing.T) *state.Row {
 	t.Helper()
 	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u", CreationTimestamp: Before(time.Hour)}}
@@ -70,7 +70,7 @@ func SecretRow(t *testing.T) *state.Row {
 	return Row(t, sealed, 1)
 }
 
-// Update rewrites golden files.
+// Update is the flag that rewrites golden files.
 var Update = flag.Bool("update", false, "rewrite golden files")
 
 // Golden compares got with a file under testdata.
@@ -91,7 +91,7 @@ func Golden(t *testing.T, path, got string) {
 	}
 }
 
-// Decode reads a row.
+// Decode decodes a row, and fails the test on error.
 func Decode(t testing.TB, row *state.Row) object.Object {
 	t.Helper()
 	obj, err := object.DecodeAny(row)
@@ -101,7 +101,7 @@ func Decode(t testing.TB, row *state.Row) object.Object {
 	return obj
 }
 
-// Endpoint is one of an EndpointSlice.
+// Endpoint returns an EndpointSlice endpoint with the given conditions.
 func Endpoint(address string, ready, serving, terminating bool) discoveryv1.Endpoint {
 	return discoveryv1.Endpoint{
 		Addresses: []string{address}, Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating},
@@ -109,15 +109,15 @@ func Endpoint(address string, ready, serving, terminating bool) discoveryv1.Endp
 	}
 }
 
-// Before is a time before [Now].
+// Before returns the time d before [Now].
 func Before(d time.Duration) metav1.Time { return metav1.Time{Time: Now.Add(-d)} }
 
-// Meta is the metadata of an object of this age.
+// Meta returns the metadata of an object with the given name and age.
 func Meta(name string, age time.Duration) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("uid-" + name), CreationTimestamp: Before(age)}
 }
 
-// RunningPod is a Pod that is ready on a node.
+// RunningPod returns a ready Pod on a node.
 func RunningPod(name, node string) *corev1.Pod {
 	p := &corev1.Pod{ObjectMeta: Meta(name, 3*time.Minute)}
 	p.Labels = map[string]string{"app": "web", object.LabelTemplateHash: "7wb2hlbkjh"}
@@ -141,10 +141,10 @@ func RunningPod(name, node string) *corev1.Pod {
 	return p
 }
 
-// Now is the time in tests.
+// Now is the fixed current time of tests.
 var Now = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
-// Row stores an object at a version.
+// Row encodes obj as a row with the given version.
 func Row(t testing.TB, obj object.Object, version uint64) *state.Row {
 	t.Helper()
 	o, err := object.Encode(obj)
@@ -156,11 +156,11 @@ func Row(t testing.TB, obj object.Object, version uint64) *state.Row {
 	return row
 }
 
-// Edit replaces a part of a text that must be there.
+// Edit replaces the first occurrence of from in text, and fails the test if there is none.
 func Edit(t testing.TB, text, from, to string) string {
 	t.Helper()
 	if !strings.Contains(text, from) {
-		t.Fatalf("%q is not there", from)
+		t.Fatalf("%q not found", from)
 	}
 	return strings.Replace(text, from, to, 1)
 }

@@ -14,9 +14,9 @@ func SetVolumeCopies(v *corev1.PersistentVolume, copies []storage.VolumeCopy) er
 	return editVolumeState(v, func(s *storage.VolumeState) { s.Copies = copies })
 }
 
-// SetVolumeAsides sets the data that earlier owners of a volume have.
-func SetVolumeAsides(v *corev1.PersistentVolume, asides []storage.VolumeAside) error {
-	return editVolumeState(v, func(s *storage.VolumeState) { s.Asides = asides })
+// SetVolumeQuarantined sets the quarantined data of a volume's earlier owners.
+func SetVolumeAsides(v *corev1.PersistentVolume, quarantined []storage.VolumeAside) error {
+	return editVolumeState(v, func(s *storage.VolumeState) { s.Asides = quarantined })
 }
 
 // SetVolumeMove sets the move of a volume.
