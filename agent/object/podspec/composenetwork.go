@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatComposeNetworks is the first stored format whose nodes honour the annotations below, and
-// Services that forward all ports.
+// FormatComposeNetworks is the first stored format whose nodes honor the annotations below and
+// support Services that forward all ports.
 const FormatComposeNetworks = kind.FormatReleased + 8
 
 // Annotations of a Pod or template that give it the names of a Docker container.
@@ -62,11 +62,12 @@ func ComposeNetworkAnnotation(annotations map[string]string) string {
 	return ""
 }
 
-// ValidateComposeNetwork validates the annotations above. path is that of the annotations.
+// ValidateComposeNetwork validates the annotations above. path is the field path of the
+// annotations.
 func ValidateComposeNetwork(p *schema.Problems, annotations map[string]string, path string) {
 	for _, key := range []string{AnnotationHostname, AnnotationDomainname} {
 		if name := annotations[key]; name != "" && (len(name) > maxHostname || !IsComposeName(name)) {
-			p.Add(schema.Keyed(path, key), "%q: want at most %d letters, digits, dots, hyphens and underscores", schema.Clip(name), maxHostname)
+			p.Add(schema.Keyed(path, key), "%q: must be at most %d letters, digits, dots, hyphens and underscores", schema.Clip(name), maxHostname)
 		}
 	}
 	networks, links := SplitList(annotations[AnnotationNetworks]), SplitList(annotations[AnnotationLinks])
@@ -81,7 +82,7 @@ func ValidateComposeNetwork(p *schema.Problems, annotations map[string]string, p
 	}
 	for _, entry := range links {
 		if alias, target, _ := strings.Cut(entry, "="); !IsComposeName(alias) || !IsComposeName(target) {
-			p.Add(schema.Keyed(path, AnnotationLinks), "%q: want ALIAS=NAME or ALIAS=ADDRESS", schema.Clip(entry))
+			p.Add(schema.Keyed(path, AnnotationLinks), "%q: must be ALIAS=NAME or ALIAS=ADDRESS", schema.Clip(entry))
 		}
 	}
 }

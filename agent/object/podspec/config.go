@@ -4,22 +4,22 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// The kinds that a Pod reads, as package object names them.
+// Names of the kinds that a Pod can reference, as in package object.
 const (
 	kindConfigMap = "ConfigMap"
 	kindSecret    = "Secret"
 )
 
-// EachConfig shows every place where a Pod reads a ConfigMap or a Secret: the name
-// there, which may be changed, and whether it may be missing.
-func EachConfig(spec *corev1.PodSpec, see func(kind string, name *string, optional *bool)) {
+// EachConfig calls visit for every ConfigMap or Secret reference in a Pod spec, with the name,
+// which visit may modify, and whether the reference is optional.
+func EachConfig(spec *corev1.PodSpec, visit func(kind string, name *string, optional *bool)) {
 	for i := range spec.Volumes {
 		v := &spec.Volumes[i]
 		if v.ConfigMap != nil {
-			see(kindConfigMap, &v.ConfigMap.Name, v.ConfigMap.Optional)
+			visit(kindConfigMap, &v.ConfigMap.Name, v.ConfigMap.Optional)
 		}
 		if v.Secret != nil {
-			see(kindSecret, &v.Secret.SecretName, v.Secret.Optional)
+			visit(kindSecret, &v.Secret.SecretName, v.Secret.Optional)
 		}
 		if v.Projected == nil {
 			continue
@@ -27,28 +27,28 @@ func EachConfig(spec *corev1.PodSpec, see func(kind string, name *string, option
 		for j := range v.Projected.Sources {
 			s := &v.Projected.Sources[j]
 			if s.ConfigMap != nil {
-				see(kindConfigMap, &s.ConfigMap.Name, s.ConfigMap.Optional)
+				visit(kindConfigMap, &s.ConfigMap.Name, s.ConfigMap.Optional)
 			}
 			if s.Secret != nil {
-				see(kindSecret, &s.Secret.Name, s.Secret.Optional)
+				visit(kindSecret, &s.Secret.Name, s.Secret.Optional)
 			}
 		}
 	}
 	for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
 		for i := range list {
-			eachVariable(&list[i], see)
+			eachVariable(&list[i], visit)
 		}
 	}
 }
 
-func eachVariable(c *corev1.Container, see func(kind string, name *string, optional *bool)) {
+func eachVariable(c *corev1.Container, visit func(kind string, name *string, optional *bool)) {
 	for i := range c.EnvFrom {
 		from := &c.EnvFrom[i]
 		if from.ConfigMapRef != nil {
-			see(kindConfigMap, &from.ConfigMapRef.Name, from.ConfigMapRef.Optional)
+			visit(kindConfigMap, &from.ConfigMapRef.Name, from.ConfigMapRef.Optional)
 		}
 		if from.SecretRef != nil {
-			see(kindSecret, &from.SecretRef.Name, from.SecretRef.Optional)
+			visit(kindSecret, &from.SecretRef.Name, from.SecretRef.Optional)
 		}
 	}
 	for i := range c.Env {
@@ -57,10 +57,10 @@ func eachVariable(c *corev1.Container, see func(kind string, name *string, optio
 			continue
 		}
 		if from.ConfigMapKeyRef != nil {
-			see(kindConfigMap, &from.ConfigMapKeyRef.Name, from.ConfigMapKeyRef.Optional)
+			visit(kindConfigMap, &from.ConfigMapKeyRef.Name, from.ConfigMapKeyRef.Optional)
 		}
 		if from.SecretKeyRef != nil {
-			see(kindSecret, &from.SecretKeyRef.Name, from.SecretKeyRef.Optional)
+			visit(kindSecret, &from.SecretKeyRef.Name, from.SecretKeyRef.Optional)
 		}
 	}
 }

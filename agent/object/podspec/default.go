@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Default fills in what a person left out of the spec of a Pod. It is frozen, see
+// Default sets the unset fields of a Pod spec to their defaults. Never add a default here; see
 // [DefaultNewPod].
 func Default(s *corev1.PodSpec) {
 	if s.RestartPolicy == "" {
@@ -38,8 +38,8 @@ func defaultContainer(c *corev1.Container) {
 		}
 	}
 	for i := range c.VolumeMounts {
-		if at := &c.VolumeMounts[i].MountPath; *at != "" && (*at)[0] != '/' { // as the kubelet takes it
-			*at = "/" + *at
+		if mountPath := &c.VolumeMounts[i].MountPath; *mountPath != "" && (*mountPath)[0] != '/' { // as the kubelet does
+			*mountPath = "/" + *mountPath
 		}
 	}
 	for i := range c.Env {
@@ -47,8 +47,8 @@ func defaultContainer(c *corev1.Container) {
 			from.FieldRef.APIVersion = "v1"
 		}
 	}
-	for name, limit := range c.Resources.Limits { // a request that is not given is the limit
-		if _, given := c.Resources.Requests[name]; !given {
+	for name, limit := range c.Resources.Limits { // a missing request defaults to the limit
+		if _, ok := c.Resources.Requests[name]; !ok {
 			if c.Resources.Requests == nil {
 				c.Resources.Requests = corev1.ResourceList{}
 			}
@@ -56,8 +56,8 @@ func defaultContainer(c *corev1.Container) {
 		}
 	}
 	if sc := c.SecurityContext; sc != nil && sc.Capabilities != nil {
-		upper(sc.Capabilities.Add)
-		upper(sc.Capabilities.Drop)
+		normalizeCapabilities(sc.Capabilities.Add)
+		normalizeCapabilities(sc.Capabilities.Drop)
 	}
 	for _, p := range []*corev1.Probe{c.StartupProbe, c.ReadinessProbe, c.LivenessProbe} {
 		if p != nil {
@@ -73,8 +73,9 @@ func defaultContainer(c *corev1.Container) {
 	}
 }
 
-// upper writes capabilities as Kubernetes does: runtimes take them in any case, and as Linux writes them.
-func upper(capabilities []corev1.Capability) {
+// normalizeCapabilities converts capability names to Kubernetes' form. Runtimes also accept any
+// case and the CAP_ prefix.
+func normalizeCapabilities(capabilities []corev1.Capability) {
 	for i, c := range capabilities {
 		capabilities[i] = corev1.Capability(strings.TrimPrefix(strings.ToUpper(string(c)), "CAP_"))
 	}
@@ -111,12 +112,12 @@ func defaultGet(get *corev1.HTTPGetAction) {
 	}
 }
 
-// newPodDefaults are the defaults that came after the first release.
+// newPodDefaults are the defaults added after the first release.
 var newPodDefaults []func(*corev1.PodSpec)
 
-// DefaultNewPod fills in the defaults that came after the first release, in a Pod that is
-// being made. A template never gets them: the name of a Revision is a hash of its template,
-// so that one new default there would replace every Pod.
+// DefaultNewPod applies the defaults added after the first release to a Pod that is being created.
+// Templates never get them: a Revision's name is a hash of its template, so a new default there
+// would replace every Pod.
 func DefaultNewPod(s *corev1.PodSpec) {
 	for _, fill := range newPodDefaults {
 		fill(s)

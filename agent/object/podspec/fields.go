@@ -8,45 +8,45 @@ import (
 
 const (
 	hintOwnUser = "set runAsUser, runAsGroup and supplementalGroups"
-	hintRequest = "set requests and limits of each container"
+	hintRequest = "set requests and limits on each container"
 )
 
-// Fields are the rules on a Pod's spec, also in a template.
+// Fields are the field rules for a Pod spec, including one in a template.
 var Fields = append([]schema.Rule{
 	schema.Accept(
 		"restartPolicy", "terminationGracePeriodSeconds", "activeDeadlineSeconds", "nodeSelector", "nodeName", "hostNetwork", "hostname",
 		"securityContext.runAsUser", "securityContext.runAsGroup", "securityContext.runAsNonRoot",
 		"securityContext.supplementalGroups", "securityContext.seccompProfile.type", "securityContext.seccompProfile.localhostProfile",
 	),
-	schema.Refuse("\"skein exec\" runs a program in a running container", "ephemeralContainers"),
-	schema.AcceptOnly("dnsPolicy", []string{"ClusterFirst", "ClusterFirstWithHostNet", "Default", "None"}, "these are Kubernetes' own"),
+	schema.Refuse(`use "skein exec" to run a command in a running container`, "ephemeralContainers"),
+	schema.AcceptOnly("dnsPolicy", []string{"ClusterFirst", "ClusterFirstWithHostNet", "Default", "None"}, "these are the policies that Kubernetes defines"),
 	schema.Accept("dnsConfig.nameservers", "dnsConfig.searches", "dnsConfig.options.name", "dnsConfig.options.value"),
 	schema.Accept("hostAliases.ip", "hostAliases.hostnames"),
 	schema.Accept("subdomain", "setHostnameAsFQDN"),
-	schema.Refuse("hostname sets the host name", "hostnameOverride"),
+	schema.Refuse("use hostname instead", "hostnameOverride"),
 	schema.Accept("serviceAccountName", "serviceAccount", "automountServiceAccountToken"),
 	schema.Accept("enableServiceLinks"),
 	schema.Accept("hostPID", "hostIPC", "shareProcessNamespace"),
 	schema.Accept("hostUsers"),
 	schema.Accept("imagePullSecrets.name"),
-	schema.Dispensable(schema.AcceptOnly("schedulerName", []string{"default-scheduler"}, "there is one scheduler, inside the leader")),
+	schema.Dispensable(schema.AcceptOnly("schedulerName", []string{"default-scheduler"}, "the only scheduler is the one built into the leader")),
 	schema.Accept("priorityClassName"),
-	schema.ClusterSets("priority", "preemptionPolicy"), // they follow from the class
-	schema.NotYetSupported("until then hold back the Deployment by replicas: 0", "schedulingGates"),
+	schema.ClusterSets("priority", "preemptionPolicy"), // derived from the priority class
+	schema.NotYetSupported("for now, hold back the Deployment with replicas: 0", "schedulingGates"),
 	schema.Dispensable(schema.NotYetSupported("use a readinessProbe", "readinessGates")),
 	schema.Refuse("containers run under runc", "runtimeClassName", "overhead"),
 	schema.AcceptOnly("os.name", []string{"linux"}, "containers run on Linux"),
 	schema.NotYetSupported(hintRequest, "resources.limits", "resources.requests"),
 	schema.Refuse(hintRequest, "resources.claims"),
 	schema.Refuse("mount a hostPath volume of type CharDevice or BlockDevice", "resourceClaims"),
-	schema.Dispensable(schema.Refuse("Pods are placed one by one", "schedulingGroup")),
-	schema.Refuse("nothing is asked before a Pod is moved", "evictionResponders"),
+	schema.Dispensable(schema.Refuse("Pods are scheduled individually", "schedulingGroup")),
+	schema.Refuse("Pods are evicted without consulting responders", "evictionResponders"),
 	schema.Accept("securityContext.fsGroup", "securityContext.fsGroupChangePolicy"),
 	schema.Accept("securityContext.sysctls.name", "securityContext.sysctls.value"),
 	schema.AcceptOnly("securityContext.supplementalGroupsPolicy", []string{"Merge"}, hintOwnUser),
-	schema.AcceptOnly("securityContext.appArmorProfile.type", []string{"Unconfined"}, "AppArmor confines no container yet; seccompProfile and capabilities do"),
-	schema.NotYetSupported("seccompProfile and capabilities confine the container", "securityContext.appArmorProfile.localhostProfile"),
-	schema.Refuse("seccompProfile and capabilities confine the container", "securityContext.seLinuxOptions", "securityContext.seLinuxChangePolicy"),
+	schema.AcceptOnly("securityContext.appArmorProfile.type", []string{"Unconfined"}, "AppArmor is not supported yet; use seccompProfile and capabilities"),
+	schema.NotYetSupported("use seccompProfile and capabilities to confine the container", "securityContext.appArmorProfile.localhostProfile"),
+	schema.Refuse("use seccompProfile and capabilities to confine the container", "securityContext.seLinuxOptions", "securityContext.seLinuxChangePolicy"),
 	schema.Refuse("containers run on Linux", "securityContext.windowsOptions"),
 }, slices.Concat(
 	volumeRules,
@@ -55,7 +55,7 @@ var Fields = append([]schema.Rule{
 	schema.Within("initContainers", containerRules),
 )...)
 
-// containerRules are those of one container.
+// containerRules are the field rules for a container.
 var containerRules = append([]schema.Rule{
 	schema.Accept(
 		"name", "image", "command", "args", "workingDir", "imagePullPolicy",
@@ -75,24 +75,24 @@ var containerRules = append([]schema.Rule{
 		"volumeMounts.name", "volumeMounts.mountPath", "volumeMounts.subPath", "volumeMounts.subPathExpr", "volumeMounts.readOnly",
 		"volumeMounts.recursiveReadOnly",
 	),
-	schema.NotYetSupported("readOnly and recursiveReadOnly say what may be done", "volumeMounts.bindMountOptions"),
-	schema.Dispensable(schema.AcceptOnly("volumeMounts.mountPropagation", []string{"None", "HostToContainer"}, "containers mount nothing on their machine")),
+	schema.NotYetSupported("use readOnly and recursiveReadOnly to restrict access", "volumeMounts.bindMountOptions"),
+	schema.Dispensable(schema.AcceptOnly("volumeMounts.mountPropagation", []string{"None", "HostToContainer"}, "containers cannot propagate mounts to the host")),
 	schema.Refuse("read the file in the container's command", "env.valueFrom.fileKeyRef"),
 	schema.Refuse("mount a hostPath volume of type BlockDevice", "volumeDevices"),
 	schema.Accept("resources.limits.ephemeral-storage", "resources.requests.ephemeral-storage"),
-	schema.Dispensable(schema.Unservable("nodes have cpu, memory and ephemeral-storage; a device is mounted by a hostPath volume of type CharDevice", "resources.limits.*", "resources.requests.*")),
+	schema.Dispensable(schema.Unservable("nodes provide cpu, memory and ephemeral-storage; to use a device, mount a hostPath volume of type CharDevice", "resources.limits.*", "resources.requests.*")),
 	schema.Refuse("mount a hostPath volume of type CharDevice or BlockDevice", "resources.claims"),
-	schema.Moot(schema.Refuse("changed resources make new Pods", "resizePolicy"), "*"),
+	schema.Moot(schema.Refuse("Pods are replaced when their resources change", "resizePolicy"), "*"),
 	schema.Accept(
 		"restartPolicy", "restartPolicyRules.exitCodes.operator", "restartPolicyRules.exitCodes.values",
 		"terminationMessagePath", "terminationMessagePolicy", "lifecycle.stopSignal",
 	),
-	schema.AcceptOnly("restartPolicyRules.action", []string{"Restart"}, "a rule restarts its own container"),
+	schema.AcceptOnly("restartPolicyRules.action", []string{"Restart"}, "a rule can only restart its own container"),
 	schema.Accept("securityContext.privileged", "securityContext.seccompProfile.localhostProfile"),
 	schema.AcceptOnly("securityContext.procMount", []string{"Default"}, "parts of /proc stay masked"),
-	schema.AcceptOnly("securityContext.appArmorProfile.type", []string{"Unconfined"}, "AppArmor confines no container yet; seccompProfile and capabilities do"),
-	schema.NotYetSupported("seccompProfile and capabilities confine the container", "securityContext.appArmorProfile.localhostProfile"),
-	schema.Refuse("seccompProfile and capabilities confine the container", "securityContext.seLinuxOptions"),
+	schema.AcceptOnly("securityContext.appArmorProfile.type", []string{"Unconfined"}, "AppArmor is not supported yet; use seccompProfile and capabilities"),
+	schema.NotYetSupported("use seccompProfile and capabilities to confine the container", "securityContext.appArmorProfile.localhostProfile"),
+	schema.Refuse("use seccompProfile and capabilities to confine the container", "securityContext.seLinuxOptions"),
 	schema.Refuse("containers run on Linux", "securityContext.windowsOptions"),
 }, slices.Concat(probeRules("startupProbe", "readinessProbe", "livenessProbe"), hookRules("lifecycle.postStart", "lifecycle.preStop"))...)
 
@@ -105,7 +105,7 @@ func hookRules(names ...string) []schema.Rule {
 				"httpGet.httpHeaders.value", "sleep.seconds",
 			),
 			schema.AcceptOnly("httpGet.protocol", []string{"HTTP1"}, "use exec"),
-			schema.Refuse("Kubernetes itself does nothing with it: use httpGet or exec", "tcpSocket"),
+			schema.Refuse("Kubernetes does not implement it either; use httpGet or exec", "tcpSocket"),
 		})...)
 	}
 	return out

@@ -8,11 +8,11 @@ import (
 
 const (
 	hintLocal = "use persistentVolumeClaim, ephemeral, emptyDir, configMap, secret, downwardAPI, projected, nfs or hostPath"
-	hintUser  = "use fsGroup, which gives the files to a group"
-	hintItems = "write what it would hold into a ConfigMap or a Secret"
+	hintUser  = "use fsGroup to set the group that owns the files"
+	hintItems = "put the content in a ConfigMap or Secret"
 )
 
-// volumeRules are those of a Pod's volumes.
+// volumeRules are the field rules for a Pod's volumes.
 var volumeRules = slices.Concat(
 	[]schema.Rule{
 		schema.Accept(
@@ -28,8 +28,8 @@ var volumeRules = slices.Concat(
 		),
 		schema.NotYetSupported(hintUser, "volumes.secret.defaultUser", "volumes.configMap.defaultUser", "volumes.downwardAPI.defaultUser", "volumes.projected.defaultUser",
 			"volumes.projected.sources.serviceAccountToken.user"),
-		schema.NotYetSupported("anybody in the Pod can write to it", "volumes.emptyDir.mode"),
-		schema.NotYetSupported("until then put files into the image that runs", "volumes.image"),
+		schema.NotYetSupported("the directory is writable by every user in the Pod", "volumes.emptyDir.mode"),
+		schema.NotYetSupported("for now, add the files to the container's image", "volumes.image"),
 		schema.Refuse(hintLocal, "volumes.iscsi", "volumes.fc"),
 		schema.Refuse(
 			hintItems, "volumes.projected.sources.clusterTrustBundle", "volumes.projected.sources.podCertificate",

@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// AnnotationFileOwners on a Pod or template, as VOLUME=UID:GID,…: who has the files of a volume that
-// not everybody may read, as those that a Compose file mounts belong to somebody. A container whose
-// user is not root has them itself.
+// AnnotationFileOwners, on a Pod or template, sets the owner of a volume's files that are not
+// world-readable, as VOLUME=UID:GID,…. It preserves the ownership of files that a Compose file
+// mounts. If a container runs as a non-root user, that user owns the files instead.
 const AnnotationFileOwners = "compose.skein.dev/file-owners"
 
-// FileOwner returns the user and group that have the files of a volume, nil if nothing says so.
+// FileOwner returns the user and group IDs that own a volume's files, or nil if none are set.
 func FileOwner(annotations map[string]string, volume string) (ids []uint32, err error) {
 	for entry := range strings.SplitSeq(annotations[AnnotationFileOwners], ",") {
 		name, owner, _ := strings.Cut(entry, "=")
@@ -22,7 +22,7 @@ func FileOwner(annotations map[string]string, volume string) (ids []uint32, err 
 		for _, text := range []string{user, group} {
 			id, err := strconv.ParseUint(text, 10, 31)
 			if err != nil {
-				return nil, fmt.Errorf("the annotation %s has %q: want VOLUME=UID:GID", AnnotationFileOwners, entry)
+				return nil, fmt.Errorf("annotation %s has %q: must be VOLUME=UID:GID", AnnotationFileOwners, entry)
 			}
 			ids = append(ids, uint32(id))
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FamiliarImage is ref as nodes name what they hold: with its tag, and without the
-// registry that goes without saying. What is no reference stays as it is.
+// FamiliarImage returns ref in the form that nodes use for their images: with a tag and without the
+// default registry. An invalid reference is returned unchanged.
 func FamiliarImage(ref string) string {
 	named, err := reference.ParseNormalizedNamed(ref)
 	if err != nil {
@@ -21,7 +21,7 @@ func FamiliarImage(ref string) string {
 	return reference.FamiliarString(reference.TagNameOnly(named))
 }
 
-// ValidImage says why ref is no reference to an image:
+// ValidImage checks that ref is a valid image reference:
 // [registry[:port]/]path[:tag][@sha256:digest].
 func ValidImage(ref string) error {
 	if ref == "" {
@@ -34,39 +34,39 @@ func ValidImage(ref string) error {
 	if pinned {
 		hex, ok := strings.CutPrefix(digest, "sha256:")
 		if !ok || len(hex) != 64 || strings.Trim(hex, "0123456789abcdef") != "" {
-			return errors.New("after @ there must be sha256: and 64 hexadecimal digits in lower case")
+			return errors.New("the digest must be sha256: followed by 64 lowercase hexadecimal digits")
 		}
 	}
 	slash := strings.LastIndexByte(name, '/')
 	if colon := strings.LastIndexByte(name, ':'); colon > slash {
 		if !validTag(name[colon+1:]) {
-			return fmt.Errorf("%q is no tag: up to 128 letters, digits, '_', '.' and '-', the first a letter, digit or '_'", name[colon+1:])
+			return fmt.Errorf("invalid tag %q: use up to 128 letters, digits, '_', '.' and '-', starting with a letter, digit or '_'", name[colon+1:])
 		}
 		name = name[:colon]
 	}
 	parts := strings.Split(name, "/")
 	if len(parts) > 1 && (strings.ContainsAny(parts[0], ".:") || parts[0] == "localhost") {
 		if !validRegistry(parts[0]) {
-			return fmt.Errorf("%q is no registry: host or host:port", parts[0])
+			return fmt.Errorf("invalid registry %q: use host or host:port", parts[0])
 		}
 		parts = parts[1:]
 	}
 	for _, p := range parts {
 		if !validPathPart(p) {
-			return fmt.Errorf("%q: the parts of a name are lower-case letters and digits, with '.', '_' or '-' between them", p)
+			return fmt.Errorf("invalid name component %q: use lowercase letters and digits, separated by '.', '_' or '-'", p)
 		}
 	}
 	return nil
 }
 
-// placeholder is what people publish in place of a name of their own.
+// placeholder matches the placeholders that published manifests use for a name that the user must
+// supply.
 var placeholder = regexp.MustCompile(`<[^<>]*>|\$\{[^{}]*\}|\$\w+|\{\{[^{}]*\}\}|[A-Z][A-Z0-9]*(?:[_-][A-Z0-9]+)+`)
 
-// toFillIn says what to do about a reference that was published with a placeholder in it, nothing of
-// any other.
-func toFillIn(ref string) string {
+// placeholderHint returns a hint for a reference that contains a placeholder, or "".
+func placeholderHint(ref string) string {
 	if found := placeholder.FindString(ref); found != "" {
-		return fmt.Sprintf("put a name of your own in the place of %s", schema.Clip(found))
+		return fmt.Sprintf("replace the placeholder %s with a real name", schema.Clip(found))
 	}
 	return ""
 }
@@ -123,8 +123,8 @@ func validPathPart(p string) bool {
 	return p != ""
 }
 
-// latest reports whether a reference names no version, or the moving one, so
-// that its image may change: Kubernetes then always asks the registry.
+// latest reports whether a reference has no tag or the tag "latest". Its image can change, so
+// Kubernetes always pulls it.
 func latest(ref string) bool {
 	if strings.Contains(ref, "@") {
 		return false

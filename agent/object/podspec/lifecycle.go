@@ -11,42 +11,42 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Bounds of Kubernetes for rules about restarts.
+// Kubernetes' limits on restart rules.
 const (
 	maxRestartRules = 20
 	maxExitCodes    = 255
 )
 
-// IsSidecar tells whether an init container runs as long as its Pod does. Of others
-// it says that they are where their own restartPolicy is Always.
+// IsSidecar reports whether an init container runs for the Pod's whole lifetime. It only checks
+// restartPolicy, so it is also true for a regular container that sets Always.
 func IsSidecar(c *corev1.Container) bool {
 	return c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways
 }
 
-// ending checks what is to happen when a container ends.
-func (p *specValidator) ending(c *corev1.Container, at string) {
+// termination validates a container's restart and termination message settings.
+func (p *specValidator) termination(c *corev1.Container, at string) {
 	if r := c.RestartPolicy; r != nil {
 		switch *r {
 		case corev1.ContainerRestartPolicyAlways, corev1.ContainerRestartPolicyOnFailure, corev1.ContainerRestartPolicyNever:
 		default:
-			p.Add(at+".restartPolicy", "%q: want Always, OnFailure or Never", schema.Clip(string(*r)))
+			p.Add(at+".restartPolicy", "%q: must be Always, OnFailure or Never", schema.Clip(string(*r)))
 		}
 	} else if len(c.RestartPolicyRules) > 0 {
-		p.Add(at+".restartPolicy", "is missing: rules add to it")
+		p.Add(at+".restartPolicy", "is required when restartPolicyRules is set")
 	}
 	p.restartRules(c.RestartPolicyRules, at+".restartPolicyRules")
 	switch c.TerminationMessagePolicy {
 	case "", corev1.TerminationMessageReadFile, corev1.TerminationMessageFallbackToLogsOnError:
 	default:
-		p.Add(at+".terminationMessagePolicy", "%q: want File or FallbackToLogsOnError", schema.Clip(string(c.TerminationMessagePolicy)))
+		p.Add(at+".terminationMessagePolicy", "%q: must be File or FallbackToLogsOnError", schema.Clip(string(c.TerminationMessagePolicy)))
 	}
 	file := c.TerminationMessagePath
 	switch {
 	case file == "":
 	case !path.IsAbs(file) || path.Clean(file) != file || file == "/" || strings.ContainsRune(file, 0):
-		p.Add(at+".terminationMessagePath", "%q: want the clean absolute path of a file", schema.Clip(file))
+		p.Add(at+".terminationMessagePath", "%q: must be a clean, absolute file path", schema.Clip(file))
 	case strings.HasPrefix(file+"/", "/proc/"), strings.HasPrefix(file+"/", "/sys/"):
-		p.Add(at+".terminationMessagePath", "%q is the kernel's", schema.Clip(file))
+		p.Add(at+".terminationMessagePath", "%q is in a kernel file system", schema.Clip(file))
 	case slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return path.Clean(m.MountPath) == file }):
 		p.Add(at+".terminationMessagePath", "%q: a volume is mounted there", schema.Clip(file))
 	}
@@ -54,24 +54,24 @@ func (p *specValidator) ending(c *corev1.Container, at string) {
 
 func (p *specValidator) restartRules(rules []corev1.ContainerRestartRule, at string) {
 	if len(rules) > maxRestartRules {
-		p.Add(at, "more than %d", maxRestartRules)
+		p.Add(at, "must have at most %d rules", maxRestartRules)
 		return
 	}
 	for i := range rules {
 		at := schema.Indexed(at, i)
 		if rules[i].Action == "" {
-			p.Add(at+".action", "is missing: write Restart")
+			p.Add(at+".action", "is required; set it to Restart")
 		}
 		codes := rules[i].ExitCodes
 		if codes == nil {
-			p.Add(at+".exitCodes", "is missing: it says when the rule holds")
+			p.Add(at+".exitCodes", "is required, to define when the rule applies")
 			continue
 		}
 		if codes.Operator != corev1.ContainerRestartRuleOnExitCodesOpIn && codes.Operator != corev1.ContainerRestartRuleOnExitCodesOpNotIn {
-			p.Add(at+".exitCodes.operator", "%q: want In or NotIn", schema.Clip(string(codes.Operator)))
+			p.Add(at+".exitCodes.operator", "%q: must be In or NotIn", schema.Clip(string(codes.Operator)))
 		}
 		if n := len(codes.Values); n == 0 || n > maxExitCodes {
-			p.Add(at+".exitCodes.values", "%d exit codes: want one to %d", n, maxExitCodes)
+			p.Add(at+".exitCodes.values", "has %d exit codes; must have 1 to %d", n, maxExitCodes)
 			continue
 		}
 		for j, code := range codes.Values {
@@ -80,7 +80,7 @@ func (p *specValidator) restartRules(rules []corev1.ContainerRestartRule, at str
 	}
 }
 
-// lifecycle checks a container's hooks and its stop signal.
+// lifecycle validates a container's hooks and stop signal.
 func (p *specValidator) lifecycle(c *corev1.Container, path string) {
 	for _, h := range []struct {
 		name string
@@ -91,7 +91,7 @@ func (p *specValidator) lifecycle(c *corev1.Container, path string) {
 		}
 	}
 	if s := c.Lifecycle.StopSignal; s != nil && !signalName.MatchString(string(*s)) {
-		p.Hint(path+".stopSignal", "a signal is written like SIGTERM, SIGQUIT or SIGRTMIN+3", "%q is no signal", schema.Clip(string(*s)))
+		p.Hint(path+".stopSignal", "use a name such as SIGTERM, SIGQUIT or SIGRTMIN+3", "%q is not a valid signal", schema.Clip(string(*s)))
 	}
 }
 
@@ -102,7 +102,7 @@ func (p *specValidator) hook(h *corev1.LifecycleHandler, c *corev1.Container, pa
 	if h.Exec != nil {
 		handlers++
 		if len(h.Exec.Command) == 0 {
-			p.Add(path+".exec.command", "is missing")
+			p.Add(path+".exec.command", "is required")
 		}
 		p.argv(h.Exec.Command, path+".exec.command")
 	}
@@ -116,14 +116,14 @@ func (p *specValidator) hook(h *corev1.LifecycleHandler, c *corev1.Container, pa
 	}
 	switch {
 	case handlers == 0:
-		p.Add(path, "names nothing to do: write one of exec, httpGet, sleep")
+		p.Add(path, "must set one of exec, httpGet, sleep")
 	case handlers > 1:
 		p.Add(path, "may have only one of exec, httpGet, sleep")
 	}
 }
 
-// Running returns the containers of a Pod that run as long as it does: the sidecars, and all
-// but the init containers.
+// Running returns the containers that run for a Pod's whole lifetime: its sidecars and regular
+// containers.
 func Running(s *corev1.PodSpec) []*corev1.Container {
 	var out []*corev1.Container
 	for i := range s.InitContainers {

@@ -11,35 +11,35 @@ import (
 	"github.com/skein-dev/skein/internal/nearest"
 )
 
-// NodeLabels are the labels of all nodes, a set for each.
+// NodeLabels yields the labels of each node.
 type NodeLabels = iter.Seq[map[string]string]
 
-// Tolerates tells whether a Pod tolerates a taint, if only for a time.
+// Tolerates reports whether a Pod tolerates a taint, even if only temporarily.
 func Tolerates(s *corev1.PodSpec, t *corev1.Taint) bool {
-	return slices.ContainsFunc(s.Tolerations, func(by corev1.Toleration) bool {
-		return (by.Effect == "" || by.Effect == t.Effect) && (by.Key == "" || by.Key == t.Key) && (by.Operator != "" && by.Operator != corev1.TolerationOpEqual || by.Value == t.Value)
+	return slices.ContainsFunc(s.Tolerations, func(tol corev1.Toleration) bool {
+		return (tol.Effect == "" || tol.Effect == t.Effect) && (tol.Key == "" || tol.Key == t.Key) && (tol.Operator != "" && tol.Operator != corev1.TolerationOpEqual || tol.Value == t.Value)
 	})
 }
 
-// Misspelt asks about each label that a Pod requires of its node and no node has, where one has a
-// label like it.
+// MisspelledLabels suggests a correction for each required node label that no node has but that
+// resembles an existing label.
 func Misspelt(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
-	ask := func(key, value string) {
+	check := func(key, value string) {
 		if key == "beta."+corev1.LabelOSStable || key == "beta."+corev1.LabelArchStable {
 			key = strings.TrimPrefix(key, "beta.")
 		}
-		if meant := nearest.Label(key, value, nodes); meant != "" {
-			out = append(out, "no node has the label "+key+"="+value+"; did you mean "+meant+"?")
+		if suggestion := nearest.Label(key, value, nodes); suggestion != "" {
+			out = append(out, "no node has the label "+key+"="+value+"; did you mean "+suggestion+"?")
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.NodeSelector)) {
-		ask(key, s.NodeSelector[key])
+		check(key, s.NodeSelector[key])
 	}
 	if a := s.Affinity; a != nil && a.NodeAffinity != nil && a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil {
 		for _, term := range a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
 			for _, m := range term.MatchExpressions {
 				if m.Operator == corev1.NodeSelectorOpIn && len(m.Values) == 1 {
-					ask(m.Key, m.Values[0])
+					check(m.Key, m.Values[0])
 				}
 			}
 		}
@@ -47,24 +47,25 @@ func Misspelt(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
 	return out
 }
 
-// MissingTopology tells of the rules of a Pod whose topologyKey no node has, and what comes of that.
-// Preferences are told of only where the key looks like a typing error: many charts prefer other zones.
+// MissingTopology returns a warning for each rule whose topologyKey no node has. Preferred rules
+// are only reported if the key looks like a typo, because many charts prefer to spread across
+// zones.
 func MissingTopology(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
-	const waits, idle = "its Pods will wait", "that has no effect"
+	const pending, noEffect = "its Pods will stay pending", "the rule has no effect"
 	check := func(rule, key, effect string) {
 		if key == corev1.LabelHostname {
 			return
 		}
 		for set := range nodes {
-			if _, there := set[key]; there {
+			if _, ok := set[key]; ok {
 				return
 			}
 		}
 		text := "no node has the label " + key + ", the topologyKey of its " + rule + ", so " + effect
-		switch meant := nearest.Key(key, nodes); {
-		case meant != "":
-			text += "; did you mean " + meant + "?"
-		case effect == idle:
+		switch suggestion := nearest.Key(key, nodes); {
+		case suggestion != "":
+			text += "; did you mean " + suggestion + "?"
+		case effect == noEffect:
 			return
 		default:
 			text += "; set it on each node: \"skein label node NAME " + key + "=VALUE\""
@@ -78,21 +79,21 @@ func MissingTopology(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
 			check(rule, required[i].TopologyKey, effect)
 		}
 		for i := range preferred {
-			check(rule, preferred[i].PodAffinityTerm.TopologyKey, idle)
+			check(rule, preferred[i].PodAffinityTerm.TopologyKey, noEffect)
 		}
 	}
 	if s.Affinity != nil {
 		if a := s.Affinity.PodAntiAffinity; a != nil {
-			terms("podAntiAffinity", "that keeps no Pods apart", a.RequiredDuringSchedulingIgnoredDuringExecution, a.PreferredDuringSchedulingIgnoredDuringExecution)
+			terms("podAntiAffinity", "the rule does not keep Pods apart", a.RequiredDuringSchedulingIgnoredDuringExecution, a.PreferredDuringSchedulingIgnoredDuringExecution)
 		}
 		if a := s.Affinity.PodAffinity; a != nil {
-			terms("podAffinity", waits, a.RequiredDuringSchedulingIgnoredDuringExecution, a.PreferredDuringSchedulingIgnoredDuringExecution)
+			terms("podAffinity", pending, a.RequiredDuringSchedulingIgnoredDuringExecution, a.PreferredDuringSchedulingIgnoredDuringExecution)
 		}
 	}
 	for i := range s.TopologySpreadConstraints {
-		c, effect := &s.TopologySpreadConstraints[i], waits
+		c, effect := &s.TopologySpreadConstraints[i], pending
 		if c.WhenUnsatisfiable == corev1.ScheduleAnyway {
-			effect = idle
+			effect = noEffect
 		}
 		check("topologySpreadConstraints", c.TopologyKey, effect)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// placementRules are those on where a Pod may run.
+// placementRules are the field rules for scheduling constraints.
 var placementRules = slices.Concat(
 	schema.Within("affinity.nodeAffinity", slices.Concat(
 		nodeTermRules("requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms"),
@@ -72,7 +72,7 @@ func (p *specValidator) nodeAffinity(a *corev1.NodeAffinity, path string) {
 	if required := a.RequiredDuringSchedulingIgnoredDuringExecution; required != nil {
 		at := path + ".requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms"
 		if len(required.NodeSelectorTerms) == 0 {
-			p.Add(at, "is empty: no node would do")
+			p.Add(at, "must not be empty, because no node would match")
 		}
 		for i := range required.NodeSelectorTerms {
 			p.nodeTerm(&required.NodeSelectorTerms[i], schema.Indexed(at, i))
@@ -108,31 +108,31 @@ func (p *specValidator) podTerm(t *corev1.PodAffinityTerm, path string) {
 	p.labelKeys(t.MismatchLabelKeys, t.LabelSelector, path, "mismatchLabelKeys")
 	for _, key := range t.MismatchLabelKeys {
 		if slices.Contains(t.MatchLabelKeys, key) {
-			p.Add(path+".mismatchLabelKeys", "%q is among matchLabelKeys, too", schema.Clip(key))
+			p.Add(path+".mismatchLabelKeys", "%q is also in matchLabelKeys", schema.Clip(key))
 		}
 	}
 }
 
 func (p *specValidator) topologyKey(key, path string) {
 	if key == "" {
-		p.Hint(path+".topologyKey", "write kubernetes.io/hostname for nodes or topology.kubernetes.io/zone for zones", "is missing")
+		p.Hint(path+".topologyKey", "use kubernetes.io/hostname for nodes or topology.kubernetes.io/zone for zones", "is required")
 		return
 	}
 	p.Each(path+".topologyKey", key, validation.IsQualifiedName(key))
 }
 
-// labelKeys checks the labels of which a rule takes the Pod's own values.
+// labelKeys validates the label keys whose values a rule takes from the Pod itself.
 func (p *specValidator) labelKeys(keys []string, selector *metav1.LabelSelector, path, name string) {
 	if len(keys) > 0 && selector == nil {
-		p.Hint(path+"."+name, "write a labelSelector, which they narrow down", "needs a labelSelector")
+		p.Hint(path+"."+name, "add a labelSelector for these keys to narrow down", "requires a labelSelector")
 		return
 	}
 	for i, key := range keys {
 		at := schema.Indexed(path+"."+name, i)
 		p.Each(at, key, validation.IsQualifiedName(key))
-		_, there := selector.MatchLabels[key]
-		if there || slices.ContainsFunc(selector.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool { return r.Key == key }) {
-			p.Add(at, "%q is in the labelSelector already", schema.Clip(key))
+		_, ok := selector.MatchLabels[key]
+		if ok || slices.ContainsFunc(selector.MatchExpressions, func(r metav1.LabelSelectorRequirement) bool { return r.Key == key }) {
+			p.Add(at, "%q is already in the labelSelector", schema.Clip(key))
 		}
 	}
 }
@@ -140,7 +140,7 @@ func (p *specValidator) labelKeys(keys []string, selector *metav1.LabelSelector,
 func (p *specValidator) spread(all []corev1.TopologySpreadConstraint, i int, path string) {
 	c := &all[i]
 	if c.MaxSkew < 1 {
-		p.Hint(path+".maxSkew", "with 1 no zone or node has two Pods more than another", "%d is less than 1", c.MaxSkew)
+		p.Hint(path+".maxSkew", "with 1, Pod counts differ by at most one between zones or nodes", "%d is less than 1", c.MaxSkew)
 	}
 	p.topologyKey(c.TopologyKey, path)
 	p.OneOf(path+".whenUnsatisfiable", string(c.WhenUnsatisfiable), string(corev1.DoNotSchedule), string(corev1.ScheduleAnyway))
@@ -151,7 +151,7 @@ func (p *specValidator) spread(all []corev1.TopologySpreadConstraint, i int, pat
 			p.Add(path+".minDomains", "%d is less than 1", *c.MinDomains)
 		}
 		if c.WhenUnsatisfiable != corev1.DoNotSchedule {
-			p.Add(path+".minDomains", "belongs to whenUnsatisfiable: DoNotSchedule")
+			p.Add(path+".minDomains", "requires whenUnsatisfiable: DoNotSchedule")
 		}
 	}
 	for name, policy := range map[string]*corev1.NodeInclusionPolicy{"nodeAffinityPolicy": c.NodeAffinityPolicy, "nodeTaintsPolicy": c.NodeTaintsPolicy} {
@@ -161,7 +161,7 @@ func (p *specValidator) spread(all []corev1.TopologySpreadConstraint, i int, pat
 	}
 	for j := range all[:i] {
 		if all[j].TopologyKey == c.TopologyKey && all[j].WhenUnsatisfiable == c.WhenUnsatisfiable {
-			p.Add(path, "%s with %s is there twice", schema.Clip(c.TopologyKey), c.WhenUnsatisfiable)
+			p.Add(path, "duplicate constraint for %s with %s", schema.Clip(c.TopologyKey), c.WhenUnsatisfiable)
 		}
 	}
 }
@@ -177,12 +177,12 @@ func (p *specValidator) nodeTerm(t *corev1.NodeSelectorTerm, path string) {
 	for i := range t.MatchFields {
 		f, at := &t.MatchFields[i], schema.Indexed(path+".matchFields", i)
 		if f.Key != "metadata.name" {
-			p.Add(at+".key", "%q: want metadata.name", schema.Clip(f.Key))
+			p.Add(at+".key", "%q: must be metadata.name", schema.Clip(f.Key))
 		}
 		if f.Operator != corev1.NodeSelectorOpIn && f.Operator != corev1.NodeSelectorOpNotIn {
-			p.Add(at+".operator", "%q: want In or NotIn", schema.Clip(string(f.Operator)))
+			p.Add(at+".operator", "%q: must be In or NotIn", schema.Clip(string(f.Operator)))
 		} else if len(f.Values) != 1 {
-			p.Add(at+".values", "want one name")
+			p.Add(at+".values", "must have exactly one name")
 		}
 	}
 }
@@ -195,22 +195,22 @@ func (p *specValidator) nodeRequirement(r *corev1.NodeSelectorRequirement, path 
 	switch r.Operator {
 	case corev1.NodeSelectorOpIn, corev1.NodeSelectorOpNotIn:
 		if len(r.Values) == 0 {
-			p.Add(path+".values", "is missing: %s compares with it", r.Operator)
+			p.Add(path+".values", "is required for the operator %s", r.Operator)
 		}
 	case corev1.NodeSelectorOpExists, corev1.NodeSelectorOpDoesNotExist:
 		if len(r.Values) > 0 {
-			p.Add(path+".values", "says nothing: %s looks at the key alone", r.Operator)
+			p.Add(path+".values", "must be empty for the operator %s", r.Operator)
 		}
 	case corev1.NodeSelectorOpGt, corev1.NodeSelectorOpLt:
-		if len(r.Values) != 1 || !wholeNumber(r.Values[0]) {
-			p.Add(path+".values", "want one whole number for %s", r.Operator)
+		if len(r.Values) != 1 || !isInteger(r.Values[0]) {
+			p.Add(path+".values", "must be a single integer for the operator %s", r.Operator)
 		}
 	default:
-		p.Add(path+".operator", "%q: want In, NotIn, Exists, DoesNotExist, Gt or Lt", schema.Clip(string(r.Operator)))
+		p.Add(path+".operator", "%q: must be In, NotIn, Exists, DoesNotExist, Gt or Lt", schema.Clip(string(r.Operator)))
 	}
 }
 
-func wholeNumber(text string) bool {
+func isInteger(text string) bool {
 	_, err := strconv.ParseInt(text, 10, 64)
 	return err == nil
 }
@@ -222,25 +222,25 @@ func (p *specValidator) toleration(t *corev1.Toleration, path string) {
 	switch t.Operator {
 	case corev1.TolerationOpExists:
 		if t.Value != "" {
-			p.Hint(path+".value", "remove it, or write operator: Equal", "says nothing: Exists looks at the key alone")
+			p.Hint(path+".value", "remove it, or set operator: Equal", "must be empty for the operator Exists")
 		}
 	case "", corev1.TolerationOpEqual:
 		p.Each(path+".value", t.Value, validation.IsValidLabelValue(t.Value))
 	case corev1.TolerationOpGt, corev1.TolerationOpLt:
-		if !wholeNumber(t.Value) {
-			p.Add(path+".value", "%q: want a whole number for %s", schema.Clip(t.Value), t.Operator)
+		if !isInteger(t.Value) {
+			p.Add(path+".value", "%q: must be an integer for the operator %s", schema.Clip(t.Value), t.Operator)
 		}
 	default:
-		p.Add(path+".operator", "%q: want Exists, Equal, Gt or Lt", schema.Clip(string(t.Operator)))
+		p.Add(path+".operator", "%q: must be Exists, Equal, Gt or Lt", schema.Clip(string(t.Operator)))
 	}
 	if t.Key == "" && t.Operator != corev1.TolerationOpExists {
-		p.Hint(path+".key", "with operator: Exists it may be left out, which tolerates every taint", "is missing")
+		p.Hint(path+".key", "it can only be omitted with operator: Exists, which then tolerates every taint", "is required")
 	}
 	if t.Effect != "" {
 		p.taintEffect(t.Effect, path)
 	}
 	if t.TolerationSeconds != nil && t.Effect != corev1.TaintEffectNoExecute {
-		p.Hint(path+".tolerationSeconds", "write effect: NoExecute beside it", "belongs to the effect NoExecute")
+		p.Hint(path+".tolerationSeconds", "set effect: NoExecute", "requires the effect NoExecute")
 	}
 }
 
@@ -248,7 +248,7 @@ func (p *specValidator) taintEffect(e corev1.TaintEffect, path string) {
 	ValidateTaintEffect(p.Problems, e, path)
 }
 
-// ValidateTaintEffect refuses what is no effect of a taint.
-func ValidateTaintEffect(to *schema.Problems, e corev1.TaintEffect, path string) {
-	to.OneOf(path+".effect", string(e), string(corev1.TaintEffectNoSchedule), string(corev1.TaintEffectPreferNoSchedule), string(corev1.TaintEffectNoExecute))
+// ValidateTaintEffect validates a taint effect.
+func ValidateTaintEffect(problems *schema.Problems, e corev1.TaintEffect, path string) {
+	problems.OneOf(path+".effect", string(e), string(corev1.TaintEffectNoSchedule), string(corev1.TaintEffectPreferNoSchedule), string(corev1.TaintEffectNoExecute))
 }

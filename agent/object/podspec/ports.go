@@ -10,14 +10,14 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// ClusterDomain is what every name of the cluster's own ends in.
+// ClusterDomain is the suffix of all cluster DNS names.
 const ClusterDomain = "cluster.local"
 
-// maxHostname is the longest host name that Linux has, in bytes.
+// maxHostname is the maximum length of a Linux host name in bytes.
 const maxHostname = 64
 
-// FQDN is a Pod's whole name: HOST.SUBDOMAIN.NAMESPACE.svc.cluster.local. It has
-// one if it names a subdomain, whether or not there is a Service of that name.
+// FQDN returns a Pod's fully qualified name, HOST.SUBDOMAIN.NAMESPACE.svc.cluster.local, or "" if
+// the Pod has no subdomain. A Service with that name need not exist.
 func FQDN(pod *corev1.Pod) string {
 	if pod.Spec.Subdomain == "" {
 		return ""
@@ -33,9 +33,9 @@ func fqdn(host, subdomain, namespace string) string {
 	return strings.Join([]string{host, subdomain, namespace, "svc", ClusterDomain}, ".")
 }
 
-// wholeName refuses what the kernel would only when the Pod starts. The name of a
-// Deployment's Pod is longer than its own by what Revisions and Pods append.
-func (p *specValidator) wholeName(s *corev1.PodSpec, name, namespace, path string) {
+// fqdnLength rejects a host name that the kernel would otherwise reject when the Pod starts. For a
+// Deployment, name includes the suffixes that Revisions and Pods add.
+func (p *specValidator) fqdnLength(s *corev1.PodSpec, name, namespace, path string) {
 	if s.Subdomain != "" {
 		p.Each(path+".subdomain", s.Subdomain, validation.IsDNS1123Label(s.Subdomain))
 	}
@@ -45,14 +45,13 @@ func (p *specValidator) wholeName(s *corev1.PodSpec, name, namespace, path strin
 	if s.Hostname != "" {
 		name = s.Hostname
 	}
-	if whole := fqdn(name, s.Subdomain, namespace); len(whole) > maxHostname {
-		p.Hint(path+".setHostnameAsFQDN", "set a short hostname, or leave it out: the name leads to the Pod all the same",
-			"%q would be %d characters long, a host name has at most %d", schema.Clip(whole), len(whole), maxHostname)
+	if full := fqdn(name, s.Subdomain, namespace); len(full) > maxHostname {
+		p.Hint(path+".setHostnameAsFQDN", "set a shorter hostname, or remove this field; the full name still resolves to the Pod",
+			"%q would be %d characters long; the limit for a host name is %d", schema.Clip(full), len(full), maxHostname)
 	}
 }
 
-// defaultHostPorts fills in what the node's network means: a port of the Pod is one
-// of its node.
+// defaultHostPorts sets each hostPort to its containerPort in a Pod that uses the host network.
 func defaultHostPorts(s *corev1.PodSpec) {
 	if !s.HostNetwork {
 		return
@@ -68,8 +67,7 @@ func defaultHostPorts(s *corev1.PodSpec) {
 	}
 }
 
-// WithoutHostPorts returns a spec without the host ports that hostNetwork implies:
-// it is the same one.
+// WithoutHostPorts returns an equivalent spec without the host ports that hostNetwork implies.
 func WithoutHostPorts(s corev1.PodSpec) corev1.PodSpec {
 	if !s.HostNetwork {
 		return s
@@ -87,8 +85,8 @@ func WithoutHostPorts(s corev1.PodSpec) corev1.PodSpec {
 	return *out
 }
 
-// hostPorts checks the ports of its node that a Pod takes. Init containers that end
-// before others start may take the same one after another.
+// hostPorts validates a Pod's host ports. Regular init containers run one at a time, so they may
+// reuse a port.
 func (p *specValidator) hostPorts(s *corev1.PodSpec, path string) {
 	var taken []*corev1.ContainerPort
 	for _, set := range []struct {
@@ -103,8 +101,8 @@ func (p *specValidator) hostPorts(s *corev1.PodSpec, path string) {
 					continue
 				}
 				for _, other := range taken {
-					if samePlace(port, other) {
-						p.Add(at+".hostPort", "%d/%s is taken by another port of the Pod", port.HostPort, port.Protocol)
+					if portsConflict(port, other) {
+						p.Add(at+".hostPort", "%d/%s is already used by another port of the Pod", port.HostPort, port.Protocol)
 						break
 					}
 				}
@@ -116,31 +114,31 @@ func (p *specValidator) hostPorts(s *corev1.PodSpec, path string) {
 	}
 }
 
-// hostPort reports whether a port takes one of its node.
+// hostPort validates a port's host settings and reports whether it uses a host port.
 func (p *specValidator) hostPort(s *corev1.PodSpec, port *corev1.ContainerPort, path string) bool {
 	if port.HostPort == 0 {
 		if port.HostIP != "" {
-			p.Hint(path+".hostIP", "add a hostPort, or remove it", "belongs to a hostPort")
+			p.Hint(path+".hostIP", "add a hostPort, or remove it", "requires a hostPort")
 		}
 		return false
 	}
 	p.Between(path+".hostPort", int64(port.HostPort), 1, 65535)
 	if s.HostNetwork && port.HostPort != port.ContainerPort {
-		p.Hint(path+".hostPort", "remove it", "%d is not containerPort, %d: with hostNetwork they are the same", port.HostPort, port.ContainerPort)
+		p.Hint(path+".hostPort", "remove it", "%d must equal containerPort (%d) when hostNetwork is set", port.HostPort, port.ContainerPort)
 	}
 	if port.Protocol == corev1.ProtocolSCTP && !s.HostNetwork {
-		p.Hint(path+".hostPort", "with hostNetwork the Pod has its node's ports themselves", "is of TCP or UDP")
+		p.Hint(path+".hostPort", "use hostNetwork to bind the node's ports directly", "only supports TCP and UDP")
 	}
 	if port.HostIP != "" {
 		if a, err := netip.ParseAddr(port.HostIP); err != nil || !a.Is4() {
-			p.Add(path+".hostIP", "%q: want an IPv4 address of the node", schema.Clip(port.HostIP))
+			p.Add(path+".hostIP", "%q: must be an IPv4 address of the node", schema.Clip(port.HostIP))
 		}
 	}
 	return true
 }
 
-// samePlace tells whether two ports of the same node would be one.
-func samePlace(a, b *corev1.ContainerPort) bool {
-	every := func(ip string) bool { return ip == "" || ip == "0.0.0.0" }
-	return a.HostPort == b.HostPort && a.Protocol == b.Protocol && (a.HostIP == b.HostIP || every(a.HostIP) || every(b.HostIP))
+// portsConflict reports whether two host ports would conflict on the same node.
+func portsConflict(a, b *corev1.ContainerPort) bool {
+	isWildcard := func(ip string) bool { return ip == "" || ip == "0.0.0.0" }
+	return a.HostPort == b.HostPort && a.Protocol == b.Protocol && (a.HostIP == b.HostIP || isWildcard(a.HostIP) || isWildcard(b.HostIP))
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// FormatProbeHost is the stored format whose builds heed the host that a probe or a hook names.
-// Older ones would ask the Pod itself.
+// FormatProbeHost is the first stored format whose builds honor the host field of probes and hooks.
+// Older builds would connect to the Pod instead.
 const FormatProbeHost = kind.FormatReleased + 7
 
-// Probed tells whether a probe says of each container of a Pod that it is well.
+// Probed reports whether every container of a Pod has a readiness or startup probe.
 func Probed(spec *corev1.PodSpec) bool {
 	return !slices.ContainsFunc(spec.Containers, func(c corev1.Container) bool { return c.ReadinessProbe == nil && c.StartupProbe == nil })
 }
@@ -25,20 +25,20 @@ func Probed(spec *corev1.PodSpec) bool {
 func (p *specValidator) probe(probe *corev1.Probe, c *corev1.Container, container, name string) {
 	path := container + "." + name
 	p.handler(probe, c, path)
-	const most = 1<<31 - 1
-	p.Between(path+".initialDelaySeconds", int64(probe.InitialDelaySeconds), 0, most)
-	p.Between(path+".timeoutSeconds", int64(probe.TimeoutSeconds), 1, most)
-	p.Between(path+".periodSeconds", int64(probe.PeriodSeconds), 1, most)
-	p.Between(path+".failureThreshold", int64(probe.FailureThreshold), 1, most)
+	const limit = 1<<31 - 1
+	p.Between(path+".initialDelaySeconds", int64(probe.InitialDelaySeconds), 0, limit)
+	p.Between(path+".timeoutSeconds", int64(probe.TimeoutSeconds), 1, limit)
+	p.Between(path+".periodSeconds", int64(probe.PeriodSeconds), 1, limit)
+	p.Between(path+".failureThreshold", int64(probe.FailureThreshold), 1, limit)
 	if g := probe.TerminationGracePeriodSeconds; g != nil {
-		p.Between(path+".terminationGracePeriodSeconds", *g, 1, most)
+		p.Between(path+".terminationGracePeriodSeconds", *g, 1, limit)
 		if name == "readinessProbe" {
-			p.Add(path+".terminationGracePeriodSeconds", "a readinessProbe stops nothing")
+			p.Add(path+".terminationGracePeriodSeconds", "not allowed on a readinessProbe, which never stops the container")
 		}
 	}
-	if p.Between(path+".successThreshold", int64(probe.SuccessThreshold), 1, most) &&
+	if p.Between(path+".successThreshold", int64(probe.SuccessThreshold), 1, limit) &&
 		probe.SuccessThreshold != 1 && name != "readinessProbe" {
-		p.Add(path+".successThreshold", "%d: a %s succeeds at once, it must be 1", probe.SuccessThreshold, name)
+		p.Add(path+".successThreshold", "%d: must be 1 for a %s", probe.SuccessThreshold, name)
 	}
 }
 
@@ -47,7 +47,7 @@ func (p *specValidator) handler(probe *corev1.Probe, c *corev1.Container, path s
 	if probe.Exec != nil {
 		handlers++
 		if len(probe.Exec.Command) == 0 {
-			p.Add(path+".exec.command", "is missing")
+			p.Add(path+".exec.command", "is required")
 		}
 		p.argv(probe.Exec.Command, path+".exec.command")
 	}
@@ -66,7 +66,7 @@ func (p *specValidator) handler(probe *corev1.Probe, c *corev1.Container, path s
 	}
 	switch {
 	case handlers == 0:
-		p.Add(path, "names nothing to try: write one of exec, httpGet, tcpSocket, grpc")
+		p.Add(path, "must set one of exec, httpGet, tcpSocket, grpc")
 	case handlers > 1:
 		p.Add(path, "may have only one of exec, httpGet, tcpSocket, grpc")
 	}
@@ -76,16 +76,16 @@ func (p *specValidator) httpGet(get *corev1.HTTPGetAction, c *corev1.Container, 
 	p.probeHost(get.Host, path+".host")
 	p.probePort(get.Port, c, path+".port")
 	if get.Scheme != corev1.URISchemeHTTP && get.Scheme != corev1.URISchemeHTTPS {
-		p.Add(path+".scheme", "%q: want HTTP or HTTPS", schema.Clip(string(get.Scheme)))
+		p.Add(path+".scheme", "%q: must be HTTP or HTTPS", schema.Clip(string(get.Scheme)))
 	}
 	if !printable(get.Path) {
-		p.Add(path+".path", "%q holds control characters", schema.Clip(get.Path))
+		p.Add(path+".path", "%q contains control characters", schema.Clip(get.Path))
 	}
 	for i, h := range get.HTTPHeaders {
 		at := schema.Indexed(path+".httpHeaders", i)
 		p.Each(at+".name", h.Name, validation.IsHTTPHeaderName(h.Name))
 		if !printable(h.Value) {
-			p.Add(at+".value", "holds control characters")
+			p.Add(at+".value", "contains control characters")
 		}
 	}
 }
@@ -94,29 +94,30 @@ func printable(s string) bool {
 	return strings.IndexFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) < 0
 }
 
-// probeHost is an address or a name. Kubernetes takes anything, and the probe fails for ever.
+// probeHost requires an address or a host name. Kubernetes accepts any value, and the probe then
+// fails forever.
 func (p *specValidator) probeHost(host, path string) {
 	if _, err := netip.ParseAddr(host); err == nil || host == "" {
 		return
 	}
 	if len(host) > 253 || strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`/\?#@:[]<>"%`, r) }) {
-		p.Hint(path, "the port, the path and the scheme have fields of their own", "%q: want an address or a name", schema.Clip(host))
+		p.Hint(path, "set the port, path and scheme in their own fields", "%q: must be an address or a host name", schema.Clip(host))
 	}
 }
 
-// probePort is a number, or the name of one of the container's ports.
+// probePort requires a number or the name of one of the container's ports.
 func (p *specValidator) probePort(port intstr.IntOrString, c *corev1.Container, path string) {
 	if port.Type == intstr.Int {
 		p.Between(path, int64(port.IntVal), 1, 65535)
 		return
 	}
 	var names []string
-	for _, have := range c.Ports {
-		if have.Name == port.StrVal {
+	for _, declared := range c.Ports {
+		if declared.Name == port.StrVal {
 			return
 		}
-		if have.Name != "" {
-			names = append(names, have.Name)
+		if declared.Name != "" {
+			names = append(names, declared.Name)
 		}
 	}
 	if near := schema.NearestName(port.StrVal, names); near != "" {

@@ -5,9 +5,9 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// Amounts are what containers ask for, or may take.
+// Amounts holds resource requests or limits.
 type Amounts struct {
-	CPU    int64 // thousandths of a core
+	CPU    int64 // millicores
 	Memory int64 // bytes
 	Disk   int64 // bytes of ephemeral storage: writable layers, logs and emptyDir volumes
 }
@@ -20,40 +20,39 @@ func (a Amounts) atLeast(b Amounts) Amounts {
 	return Amounts{max(a.CPU, b.CPU), max(a.Memory, b.Memory), max(a.Disk, b.Disk)}
 }
 
-// AmountsOf reads a list of a container.
+// AmountsOf converts a container's resource list.
 func AmountsOf(l corev1.ResourceList) Amounts {
 	return Amounts{l.Cpu().MilliValue(), l.Memory().Value(), l.StorageEphemeral().Value()}
 }
 
-// Requests are what a Pod needs of its node: what its containers and sidecars ask
-// for together, or one of its init containers with the sidecars before it, if that
-// is more.
+// Requests returns a Pod's effective requests: the sum of its containers and sidecars, or any init
+// container plus the sidecars before it, whichever is greater.
 func Requests(s *corev1.PodSpec) Amounts {
-	return together(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Requests })
+	return effective(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Requests })
 }
 
-// Limits are what the containers of a Pod may use, added up as [Requests] are.
+// Limits returns a Pod's effective limits, computed like [Requests].
 func Limits(s *corev1.PodSpec) Amounts {
-	return together(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Limits })
+	return effective(s, func(r *corev1.ResourceRequirements) corev1.ResourceList { return r.Limits })
 }
 
-func together(s *corev1.PodSpec, of func(*corev1.ResourceRequirements) corev1.ResourceList) Amounts {
-	var sum, most Amounts
+func effective(s *corev1.PodSpec, list func(*corev1.ResourceRequirements) corev1.ResourceList) Amounts {
+	var sum, peak Amounts
 	for i := range s.InitContainers {
 		c := &s.InitContainers[i]
-		with := sum.plus(AmountsOf(of(&c.Resources)))
-		most = most.atLeast(with)
+		total := sum.plus(AmountsOf(list(&c.Resources)))
+		peak = peak.atLeast(total)
 		if IsSidecar(c) {
-			sum = with
+			sum = total
 		}
 	}
 	for i := range s.Containers {
-		sum = sum.plus(AmountsOf(of(&s.Containers[i].Resources)))
+		sum = sum.plus(AmountsOf(list(&s.Containers[i].Resources)))
 	}
-	return sum.atLeast(most)
+	return sum.atLeast(peak)
 }
 
-// RequestList is Requests as a list, without what is not asked for.
+// RequestList returns Requests as a resource list, omitting zero values.
 func RequestList(s *corev1.PodSpec) corev1.ResourceList {
 	a := Requests(s)
 	out := corev1.ResourceList{}

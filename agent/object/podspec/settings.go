@@ -28,7 +28,7 @@ type Settings struct {
 	Groups      []string // supplementary groups, by their names in the image
 }
 
-// RaisesLimits reports whether the settings favour the container at the node's expense. The
+// RaisesLimits reports whether the settings favor the container at the node's expense. The
 // namespace must then allow the capability SYS_RESOURCE.
 func (s Settings) RaisesLimits() bool {
 	return s.PIDs > DefaultPIDs || s.OOMScoreAdj != nil && *s.OOMScoreAdj < 0
@@ -64,19 +64,19 @@ func (s *Settings) set(name, value string) (err error) {
 	case "umask":
 		n, err := strconv.ParseUint(value, 8, 9)
 		if err != nil {
-			return errors.New("want an octal number up to 777")
+			return errors.New("must be an octal number up to 777")
 		}
 		s.Umask = new(uint32(n))
 	case "cpuset":
 		if s.CPUSet = value; !cpuList().MatchString(value) {
-			return errors.New("want a list of CPUs, such as 0-2,5")
+			return errors.New("must be a list of CPUs, such as 0-2,5")
 		}
 	case "group":
-		if s.Groups = append(s.Groups, value); !account().MatchString(value) || strings.Contains(value, ":") {
-			return errors.New("want the name of a group")
+		if s.Groups = append(s.Groups, value); !userPattern().MatchString(value) || strings.Contains(value, ":") {
+			return errors.New("must be a group name")
 		}
 	default:
-		return errors.New("want pids, cpuset, oom-score-adj, umask, log-bytes or group")
+		return errors.New("must be pids, cpuset, oom-score-adj, umask, log-bytes or group")
 	}
 	return err
 }
@@ -84,10 +84,10 @@ func (s *Settings) set(name, value string) (err error) {
 func parseBetween(value string, low, high int64) (int64, error) {
 	n, err := strconv.ParseInt(value, 10, 64)
 	if err != nil || n < low || n > high {
-		return 0, fmt.Errorf("want a number from %d to %d", low, high)
+		return 0, fmt.Errorf("must be a number from %d to %d", low, high)
 	}
 	return n, nil
 }
 
 // SameSettings reports whether two sets of annotations have the same container settings.
-func SameSettings(a, b map[string]string) bool { return sameBelow(AnnotationSettings, a, b) }
+func SameSettings(a, b map[string]string) bool { return samePrefixed(AnnotationSettings, a, b) }

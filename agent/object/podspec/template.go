@@ -8,17 +8,17 @@ import (
 
 var templateMetadata = []schema.Rule{
 	schema.Accept("labels", "annotations"),
-	schema.ClusterSets("creationTimestamp", "name"), // Pods are named after their Revision, whatever this says
-	schema.Moot(schema.Refuse("Pods are in the namespace of their Deployment", "namespace"), "*"),
+	schema.ClusterSets("creationTimestamp", "name"), // ignored: Pods are named after their Revision
+	schema.Moot(schema.Refuse("Pods are created in their workload's namespace", "namespace"), "*"),
 	schema.Moot(schema.Refuse(
-		"it is set on each Pod",
+		"it is set on each Pod individually",
 		"generateName", "uid", "resourceVersion", "generation", "deletionTimestamp", "deletionGracePeriodSeconds",
 		"ownerReferences", "managedFields", "selfLink",
 	), "*"),
-	schema.Refuse("a template takes labels and annotations", "finalizers"),
+	schema.Refuse("a template supports only labels and annotations", "finalizers"),
 }
 
-// TemplateFields are the rules on a template of Pods at a path.
+// TemplateFields returns the field rules for a Pod template at path.
 func TemplateFields(path string) []schema.Rule {
 	return slices.Concat(schema.Within(path+".metadata", templateMetadata), schema.Within(path+".spec", Fields))
 }

@@ -8,32 +8,32 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// FormatToken is the stored format whose nodes give Pods the tokens of ServiceAccounts that they ask for.
+// FormatToken is the first stored format whose nodes provide ServiceAccount tokens to Pods.
 const FormatToken = kind.FormatReleased + 7
 
-// How long a token may hold, in seconds, and does if its Pod says nothing: as in Kubernetes.
+// The default, minimum and maximum lifetime of a token in seconds, as in Kubernetes.
 const (
 	defaultTokenSeconds = 3600
 	minTokenSeconds     = 600
 	maxTokenSeconds     = 1 << 32
 )
 
-// A Token is what a Pod asks to be signed for its ServiceAccount.
+// A Token is a Pod's request for a ServiceAccount token.
 type Token struct {
-	Audience string // whom it is for; empty: Kubernetes' API
-	Seconds  int64  // for which it holds
+	Audience string // empty means the Kubernetes API
+	Seconds  int64  // lifetime
 }
 
-// TokenOf is what a source of a projected volume asks for.
-func TokenOf(from *corev1.ServiceAccountTokenProjection) Token {
-	t := Token{Audience: from.Audience, Seconds: defaultTokenSeconds}
-	if from.ExpirationSeconds != nil {
-		t.Seconds = *from.ExpirationSeconds
+// TokenOf returns the token that a projected volume source requests.
+func TokenOf(source *corev1.ServiceAccountTokenProjection) Token {
+	t := Token{Audience: source.Audience, Seconds: defaultTokenSeconds}
+	if source.ExpirationSeconds != nil {
+		t.Seconds = *source.ExpirationSeconds
 	}
 	return t
 }
 
-// Tokens lists those that Pods of a spec ask for.
+// Tokens returns the distinct tokens that a Pod spec requests.
 func Tokens(s *corev1.PodSpec) (out []Token) {
 	add := func(t Token) {
 		if !slices.Contains(out, t) {
@@ -46,8 +46,8 @@ func Tokens(s *corev1.PodSpec) (out []Token) {
 	for i := range s.Volumes {
 		if p := s.Volumes[i].Projected; p != nil {
 			for j := range p.Sources {
-				if from := p.Sources[j].ServiceAccountToken; from != nil {
-					add(TokenOf(from))
+				if source := p.Sources[j].ServiceAccountToken; source != nil {
+					add(TokenOf(source))
 				}
 			}
 		}
@@ -56,7 +56,7 @@ func Tokens(s *corev1.PodSpec) (out []Token) {
 }
 
 func (p *specValidator) token(t *corev1.ServiceAccountTokenProjection, at string) {
-	p.inside(t.Path, at+".path")
+	p.relativePath(t.Path, at+".path")
 	if t.ExpirationSeconds != nil {
 		p.Between(at+".expirationSeconds", *t.ExpirationSeconds, minTokenSeconds, maxTokenSeconds)
 	}

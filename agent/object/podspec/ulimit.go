@@ -11,27 +11,27 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// A Ulimit is a limit of the kernel's on each process of a container.
+// A Ulimit is a kernel resource limit that applies to each process of a container.
 type Ulimit struct {
-	Name       string // as docker names it: "nofile"
-	Soft, Hard uint64 // in the kernel's own unit; Unlimited: none
+	Name       string // Docker's name, such as "nofile"
+	Soft, Hard uint64 // in the kernel's unit, or Unlimited
 }
 
-// AnnotationUlimit on a Pod or template, before the name of a limit: "SOFT:HARD", see
-// [Ulimits].
+// AnnotationUlimit, followed by the name of a limit, sets that limit as "SOFT:HARD" on a Pod or
+// template. See [Ulimits].
 const AnnotationUlimit = "skein.dev/ulimit."
 
-// Unlimited is no limit.
+// Unlimited disables a limit.
 const Unlimited uint64 = math.MaxUint64
 
-// ulimits are docker's names.
+// ulimits lists the limits by their Docker names.
 var ulimits = strings.Fields(`core cpu data fsize locks memlock msgqueue nice nofile nproc rss rtprio rttime sigpending stack`)
 
 // UlimitNames lists the limits that a Pod may set.
 func UlimitNames() []string { return slices.Clone(ulimits) }
 
-// Ulimits reads the limits that a Pod's annotations set, by name. The error says
-// which annotation it is of.
+// Ulimits parses the limits in a Pod's annotations, sorted by name. An error names the invalid
+// annotation.
 func Ulimits(annotations map[string]string) ([]Ulimit, error) {
 	var out []Ulimit
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
@@ -48,15 +48,14 @@ func Ulimits(annotations map[string]string) ([]Ulimit, error) {
 	return out, nil
 }
 
-// parseUlimit reads "soft:hard", or one number for both. -1 and "unlimited" are
-// none at all.
+// parseUlimit parses "soft:hard", or one number for both. -1 and "unlimited" mean no limit.
 func parseUlimit(name, value string) (Ulimit, error) {
 	u := Ulimit{Name: name}
 	if !slices.Contains(ulimits, name) {
-		return u, fmt.Errorf("%q is no limit; there are %s", schema.Clip(name), strings.Join(ulimits, ", "))
+		return u, fmt.Errorf("unknown limit %q; valid limits: %s", schema.Clip(name), strings.Join(ulimits, ", "))
 	}
-	soft, hard, two := strings.Cut(value, ":")
-	if !two {
+	soft, hard, hasHard := strings.Cut(value, ":")
+	if !hasHard {
 		hard = soft
 	}
 	var err error
@@ -68,9 +67,9 @@ func parseUlimit(name, value string) (Ulimit, error) {
 	}
 	switch {
 	case u.Soft > u.Hard:
-		return u, fmt.Errorf("%q: the soft limit is above the hard one", schema.Clip(value))
+		return u, fmt.Errorf("%q: the soft limit exceeds the hard limit", schema.Clip(value))
 	case u.Hard == Unlimited && name == "nofile":
-		return u, fmt.Errorf("%q: no kernel opens files without limit; write a number, like 65536:1048576", schema.Clip(value))
+		return u, fmt.Errorf("%q: the number of open files cannot be unlimited; use a number, such as 65536:1048576", schema.Clip(value))
 	}
 	return u, nil
 }
@@ -81,16 +80,16 @@ func parseLimit(text string) (uint64, error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 63)
 	if err != nil || text != strconv.FormatUint(n, 10) {
-		return 0, fmt.Errorf("%q is no limit: want SOFT:HARD, like 1024:4096; -1 is none", schema.Clip(text))
+		return 0, fmt.Errorf("invalid limit %q: use SOFT:HARD, such as 1024:4096, or -1 for unlimited", schema.Clip(text))
 	}
 	return n, nil
 }
 
-// CheckUlimit says what is wrong with the value of a limit.
+// CheckUlimit validates the name and value of a limit.
 func CheckUlimit(name, value string) error {
 	_, err := parseUlimit(name, value)
 	return err
 }
 
-// SameUlimits tells whether two sets of annotations set the same limits.
-func SameUlimits(a, b map[string]string) bool { return sameBelow(AnnotationUlimit, a, b) }
+// SameUlimits reports whether two sets of annotations set the same limits.
+func SameUlimits(a, b map[string]string) bool { return samePrefixed(AnnotationUlimit, a, b) }

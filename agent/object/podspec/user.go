@@ -14,55 +14,57 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// AnnotationUser on a Pod or template, before the name of a container: as whom that one runs, by the
-// names that its image has for users and groups: "redis", "www-data:www-data". Kubernetes has numbers
-// alone.
+// AnnotationUser, followed by a container's name, sets that container's user on a Pod or template.
+// The value uses the image's user and group names, such as "redis" or "www-data:www-data".
+// Kubernetes only supports numeric IDs.
 const AnnotationUser = "skein.dev/user."
 
-// FormatUser is the stored format whose builds know AnnotationUser and AnnotationFileOwners. Older ones
-// would run the container as its image says, which may be as root, and leave files to root that it reads.
+// FormatUser is the first stored format that supports AnnotationUser and AnnotationFileOwners.
+// Older builds would run the container as the image's user, possibly root, and leave its files
+// owned by root.
 const FormatUser = kind.FormatReleased + 5
 
-var account = sync.OnceValue(func() *regexp.Regexp {
+var userPattern = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,63})?$`)
 })
 
-// CheckUser says what is wrong with the name of a user.
+// CheckUser validates a value of AnnotationUser.
 func CheckUser(value string) error {
-	if !account().MatchString(value) {
-		return errors.New("want the name of a user, or USER:GROUP")
+	if !userPattern().MatchString(value) {
+		return errors.New("must be a user name or USER:GROUP")
 	}
 	return nil
 }
 
-// UserOf is as whom a container of a Pod runs by name, "" if nothing says so.
+// UserOf returns the named user that a container runs as, or "" if none is set.
 func UserOf(annotations map[string]string, container string) string {
 	return annotations[AnnotationUser+container]
 }
 
-// ValidateUsers refuses names for containers that are not there, or that have a number already.
+// ValidateUsers rejects user annotations for containers that do not exist or that already set a
+// numeric user.
 func ValidateUsers(p *schema.Problems, annotations map[string]string, spec *corev1.PodSpec, path string) {
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
-		name, is := strings.CutPrefix(key, AnnotationUser)
-		if !is {
+		name, ok := strings.CutPrefix(key, AnnotationUser)
+		if !ok {
 			continue
 		}
 		all := slices.Concat(spec.InitContainers, spec.Containers)
-		at := slices.IndexFunc(all, func(c corev1.Container) bool { return c.Name == name })
+		i := slices.IndexFunc(all, func(c corev1.Container) bool { return c.Name == name })
 		switch {
-		case at < 0:
+		case i < 0:
 			p.Add(schema.Keyed(path, key), "there is no container %q", schema.Clip(name))
-		case all[at].SecurityContext != nil && all[at].SecurityContext.RunAsUser != nil:
-			p.Hint(schema.Keyed(path, key), "leave one of them out", "the container has securityContext.runAsUser, too")
+		case all[i].SecurityContext != nil && all[i].SecurityContext.RunAsUser != nil:
+			p.Hint(schema.Keyed(path, key), "remove one of them", "conflicts with the container's securityContext.runAsUser")
 		}
 	}
 }
 
-// SameUsers tells whether two sets of annotations name the same users.
-func SameUsers(a, b map[string]string) bool { return sameBelow(AnnotationUser, a, b) }
+// SameUsers reports whether two sets of annotations set the same users.
+func SameUsers(a, b map[string]string) bool { return samePrefixed(AnnotationUser, a, b) }
 
-// sameBelow compares the annotations that begin alike.
-func sameBelow(prefix string, a, b map[string]string) bool {
+// samePrefixed reports whether a and b have the same annotations with the given prefix.
+func samePrefixed(prefix string, a, b map[string]string) bool {
 	pick := func(set map[string]string) map[string]string {
 		out := map[string]string{}
 		for k, v := range set {

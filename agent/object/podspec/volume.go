@@ -12,15 +12,15 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// maxVolumes bounds the volumes of a Pod, and the mounts of a container.
+// maxVolumes is the maximum number of volumes per Pod and of mounts per container.
 const maxVolumes = 256
 
-// defaultVolumes fills in what a person left out of a Pod's volumes.
+// defaultVolumes sets the unset fields of a Pod's volumes to their defaults.
 func defaultVolumes(s *corev1.PodSpec) {
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
 		if len(VolumeSources(&v.VolumeSource)) == 0 {
-			v.EmptyDir = &corev1.EmptyDirVolumeSource{} // as Kubernetes has it
+			v.EmptyDir = &corev1.EmptyDirVolumeSource{} // as in Kubernetes
 		}
 		switch {
 		case v.Ephemeral != nil && v.Ephemeral.VolumeClaimTemplate != nil:
@@ -48,8 +48,8 @@ func defaultVolumes(s *corev1.PodSpec) {
 	}
 }
 
-// Claims lists the PersistentVolumeClaims that Pods of a spec use and that outlive them. Package core
-// has those of one Pod.
+// Claims returns the PersistentVolumeClaims that a Pod spec references, which outlive its Pods.
+// core.Claims also includes a Pod's ephemeral claims.
 func Claims(s *corev1.PodSpec) []string {
 	var out []string
 	for i := range s.Volumes {
@@ -70,19 +70,19 @@ func defaultItems(items []corev1.DownwardAPIVolumeFile) {
 
 func (p *specValidator) volumes(s *corev1.PodSpec, at string) {
 	if len(s.Volumes) > maxVolumes {
-		p.Add(at+".volumes", "more than %d", maxVolumes)
+		p.Add(at+".volumes", "must have at most %d entries", maxVolumes)
 		return
 	}
 	seen := map[string]bool{}
 	for i := range s.Volumes {
 		v, at := &s.Volumes[i], schema.Indexed(at+".volumes", i)
 		if v.Name == "" {
-			p.Add(at+".name", "is missing")
+			p.Add(at+".name", "is required")
 		} else {
 			p.Each(at+".name", v.Name, validation.IsDNS1123Label(v.Name))
 		}
 		if seen[v.Name] && v.Name != "" {
-			p.Add(at+".name", "%q is the name of two volumes", schema.Clip(v.Name))
+			p.Add(at+".name", "duplicate volume name %q", schema.Clip(v.Name))
 		}
 		seen[v.Name] = true
 		p.volume(s, v, at)
@@ -93,7 +93,7 @@ func (p *specValidator) volumes(s *corev1.PodSpec, at string) {
 			p.Between(at+".securityContext.fsGroup", *sc.FSGroup, 0, maxID)
 		}
 		if g := sc.FSGroupChangePolicy; g != nil && *g != corev1.FSGroupChangeAlways && *g != corev1.FSGroupChangeOnRootMismatch {
-			p.Add(at+".securityContext.fsGroupChangePolicy", "%q: want Always or OnRootMismatch", schema.Clip(string(*g)))
+			p.Add(at+".securityContext.fsGroupChangePolicy", "%q: must be Always or OnRootMismatch", schema.Clip(string(*g)))
 		}
 	}
 }
@@ -101,7 +101,7 @@ func (p *specValidator) volumes(s *corev1.PodSpec, at string) {
 func (p *specValidator) volume(s *corev1.PodSpec, v *corev1.Volume, at string) {
 	kinds := VolumeSources(&v.VolumeSource)
 	if slices.Sort(kinds); len(kinds) > 1 {
-		p.Add(at, "is %s at once: a volume is one of them", strings.Join(kinds, " and "))
+		p.Add(at, "sets %s, but a volume can have only one source", strings.Join(kinds, " and "))
 		return
 	}
 	switch {
@@ -110,7 +110,7 @@ func (p *specValidator) volume(s *corev1.PodSpec, v *corev1.Volume, at string) {
 	case v.HostPath != nil:
 		p.hostPath(v.HostPath, at+".hostPath")
 	case v.Ephemeral != nil && v.Ephemeral.VolumeClaimTemplate == nil:
-		p.Add(at+".ephemeral.volumeClaimTemplate", "is missing")
+		p.Add(at+".ephemeral.volumeClaimTemplate", "is required")
 	case v.Ephemeral != nil:
 		p.Labels(v.Ephemeral.VolumeClaimTemplate.Labels, at+".ephemeral.volumeClaimTemplate.metadata.labels")
 		ValidateClaimSpec(p.Problems, &v.Ephemeral.VolumeClaimTemplate.Spec, at+".ephemeral.volumeClaimTemplate.spec")
@@ -138,10 +138,10 @@ func (p *specValidator) emptyDir(e *corev1.EmptyDirVolumeSource, at string) {
 	switch e.Medium {
 	case corev1.StorageMediumDefault, corev1.StorageMediumMemory:
 	default:
-		p.Add(at+".medium", "%q: want Memory, or nothing for disk", schema.Clip(string(e.Medium)))
+		p.Add(at+".medium", "%q: must be Memory, or empty for disk", schema.Clip(string(e.Medium)))
 	}
 	if e.SizeLimit != nil && e.SizeLimit.Sign() < 0 {
-		p.Add(at+".sizeLimit", "%s is less than 0", e.SizeLimit.String())
+		p.Add(at+".sizeLimit", "%s: cannot be negative", e.SizeLimit.String())
 	}
 }
 
@@ -153,16 +153,16 @@ var hostPathTypes = []corev1.HostPathType{
 func (p *specValidator) hostPath(h *corev1.HostPathVolumeSource, at string) {
 	ValidateFolder(p.Problems, h.Path, at+".path")
 	if h.Type != nil && !slices.Contains(hostPathTypes, *h.Type) {
-		p.Add(at+".type", "%q: want Directory, DirectoryOrCreate, File, FileOrCreate, Socket, CharDevice or BlockDevice", schema.Clip(string(*h.Type)))
+		p.Add(at+".type", "%q: must be Directory, DirectoryOrCreate, File, FileOrCreate, Socket, CharDevice or BlockDevice", schema.Clip(string(*h.Type)))
 	}
 }
 
-// maxPullSecrets bounds how many credentials a Pod names.
+// maxPullSecrets is the maximum number of image pull secrets per Pod.
 const maxPullSecrets = 32
 
 func (p *specValidator) pullSecrets(list []corev1.LocalObjectReference, at string) {
 	if len(list) > maxPullSecrets {
-		p.Add(at, "names %d Secrets: at most %d are looked at", len(list), maxPullSecrets)
+		p.Add(at, "lists %d Secrets; the limit is %d", len(list), maxPullSecrets)
 		return
 	}
 	for i, ref := range list {
@@ -172,7 +172,7 @@ func (p *specValidator) pullSecrets(list []corev1.LocalObjectReference, at strin
 
 func (p *specValidator) sourceName(name, at string) {
 	if name == "" {
-		p.Add(at, "is missing")
+		p.Add(at, "is required")
 		return
 	}
 	p.Each(at, name, validation.IsDNS1123Subdomain(name))
@@ -180,7 +180,7 @@ func (p *specValidator) sourceName(name, at string) {
 
 func (p *specValidator) mode(mode *int32, at string) {
 	if mode != nil && (*mode < 0 || *mode > 0o777) {
-		p.Hint(at, "write it in octal, like 0440", "%d is no mode of a file: want 0 to 0777 (511)", *mode)
+		p.Hint(at, "use octal notation, such as 0440", "%d is not a valid file mode: must be between 0 and 0777 (511)", *mode)
 	}
 }
 
@@ -188,44 +188,44 @@ func (p *specValidator) items(items []corev1.KeyToPath, at string) {
 	for i := range items {
 		item, at := &items[i], schema.Indexed(at, i)
 		if item.Key == "" {
-			p.Add(at+".key", "is missing")
+			p.Add(at+".key", "is required")
 		}
-		p.inside(item.Path, at+".path")
+		p.relativePath(item.Path, at+".path")
 		p.mode(item.Mode, at+".mode")
 	}
 }
 
-// inside checks a path inside a volume.
-func (p *specValidator) inside(name, at string) {
+// relativePath validates a path inside a volume.
+func (p *specValidator) relativePath(name, at string) {
 	switch {
 	case name == "":
-		p.Add(at, "is missing")
+		p.Add(at, "is required")
 	case path.IsAbs(name):
-		p.Add(at, "%q: want a relative path", schema.Clip(name))
+		p.Add(at, "%q: must be a relative path", schema.Clip(name))
 	case strings.HasPrefix(name, "..") || slices.Contains(strings.Split(name, "/"), "..") || strings.ContainsRune(name, 0) || path.Clean(name) == ".":
-		p.Add(at, "%q: is no path inside the volume", schema.Clip(name))
+		p.Add(at, "%q: must be a path inside the volume", schema.Clip(name))
 	}
 }
 
 func (p *specValidator) downward(s *corev1.PodSpec, items []corev1.DownwardAPIVolumeFile, at string) {
 	for i := range items {
 		item, at := &items[i], schema.Indexed(at, i)
-		p.inside(item.Path, at+".path")
+		p.relativePath(item.Path, at+".path")
 		p.mode(item.Mode, at+".mode")
 		switch {
 		case item.FieldRef != nil && item.ResourceFieldRef != nil:
-			p.Add(at, "names both fieldRef and resourceFieldRef")
+			p.Add(at, "cannot set both fieldRef and resourceFieldRef")
 		case item.FieldRef != nil:
 			if item.FieldRef.FieldPath != "metadata.labels" && item.FieldRef.FieldPath != "metadata.annotations" {
 				p.fieldRef(item.FieldRef, at+".fieldRef")
 			}
 		case item.ResourceFieldRef != nil:
 			if item.ResourceFieldRef.ContainerName == "" {
-				p.Add(at+".resourceFieldRef.containerName", "is missing")
+				p.Add(at+".resourceFieldRef.containerName", "is required")
 			}
 			p.resourceFieldRef(s, item.ResourceFieldRef, at+".resourceFieldRef")
 		default:
-			p.Add(at, "names no source: write fieldRef.fieldPath, or resourceFieldRef")
+			p.Add(at, "must set fieldRef.fieldPath or resourceFieldRef")
 		}
 	}
 }
@@ -236,10 +236,10 @@ var resourcePaths = []string{
 
 func (p *specValidator) resourceFieldRef(s *corev1.PodSpec, ref *corev1.ResourceFieldSelector, at string) {
 	if !slices.Contains(resourcePaths, ref.Resource) {
-		p.Hint(at+".resource", "these can be: "+strings.Join(resourcePaths, ", "), "%q cannot be passed to a container", schema.Clip(ref.Resource))
+		p.Hint(at+".resource", "supported values: "+strings.Join(resourcePaths, ", "), "%q cannot be passed to a container", schema.Clip(ref.Resource))
 	}
 	if ref.Divisor.Sign() < 0 {
-		p.Add(at+".divisor", "%s is less than 0", ref.Divisor.String())
+		p.Add(at+".divisor", "%s: cannot be negative", ref.Divisor.String())
 	}
 	if ref.ContainerName == "" || s == nil {
 		return
@@ -255,32 +255,32 @@ func (p *specValidator) resourceFieldRef(s *corev1.PodSpec, ref *corev1.Resource
 func (p *specValidator) projected(s *corev1.PodSpec, v *corev1.ProjectedVolumeSource, at string) {
 	p.mode(v.DefaultMode, at+".defaultMode")
 	if len(v.Sources) > maxVolumes {
-		p.Add(at+".sources", "more than %d", maxVolumes)
+		p.Add(at+".sources", "must have at most %d entries", maxVolumes)
 		return
 	}
 	for i := range v.Sources {
 		src, at := &v.Sources[i], schema.Indexed(at+".sources", i)
-		given := 0
+		sources := 0
 		if src.ConfigMap != nil {
-			given++
+			sources++
 			p.sourceName(src.ConfigMap.Name, at+".configMap.name")
 			p.items(src.ConfigMap.Items, at+".configMap.items")
 		}
 		if src.Secret != nil {
-			given++
+			sources++
 			p.sourceName(src.Secret.Name, at+".secret.name")
 			p.items(src.Secret.Items, at+".secret.items")
 		}
 		if src.DownwardAPI != nil {
-			given++
+			sources++
 			p.downward(s, src.DownwardAPI.Items, at+".downwardAPI.items")
 		}
 		if src.ServiceAccountToken != nil {
-			given++
+			sources++
 			p.token(src.ServiceAccountToken, at+".serviceAccountToken")
 		}
-		if given != 1 {
-			p.Add(at, "want one of configMap, secret, downwardAPI and serviceAccountToken")
+		if sources != 1 {
+			p.Add(at, "must set exactly one of configMap, secret, downwardAPI and serviceAccountToken")
 		}
 	}
 }
@@ -295,7 +295,7 @@ func (p *specValidator) volumeMounts(s *corev1.PodSpec, at string, volumes map[s
 
 func (p *specValidator) mounts(mounts []corev1.VolumeMount, at string, volumes map[string]bool) {
 	if len(mounts) > maxVolumes {
-		p.Add(at, "more than %d", maxVolumes)
+		p.Add(at, "must have at most %d entries", maxVolumes)
 		return
 	}
 	seen := map[string]bool{}
@@ -303,19 +303,19 @@ func (p *specValidator) mounts(mounts []corev1.VolumeMount, at string, volumes m
 		m, at := &mounts[i], schema.Indexed(at, i)
 		switch {
 		case m.Name == "":
-			p.Add(at+".name", "is missing")
+			p.Add(at+".name", "is required")
 		case !volumes[m.Name]:
 			p.Hint(at+".name", nearestHint(m.Name, volumes), "the Pod has no volume %q", schema.Clip(m.Name))
 		}
 		p.mountPath(m.MountPath, at+".mountPath", seen)
 		switch {
 		case m.SubPath != "" && m.SubPathExpr != "":
-			p.Add(at+".subPathExpr", "there is a subPath already")
-		case m.SubPath != "" && path.Clean(m.SubPath) == "." && !strings.Contains(m.SubPath, ".."): // all of the volume
+			p.Add(at+".subPathExpr", "cannot be combined with subPath")
+		case m.SubPath != "" && path.Clean(m.SubPath) == "." && !strings.Contains(m.SubPath, ".."): // the whole volume
 		case m.SubPath != "":
-			p.inside(m.SubPath, at+".subPath")
+			p.relativePath(m.SubPath, at+".subPath")
 		case m.SubPathExpr != "":
-			p.inside(m.SubPathExpr, at+".subPathExpr")
+			p.relativePath(m.SubPathExpr, at+".subPathExpr")
 		}
 		p.recursive(m, at+".recursiveReadOnly")
 	}
@@ -325,21 +325,20 @@ func (p *specValidator) mountPath(name, at string, seen map[string]bool) {
 	clean := path.Clean(name)
 	switch {
 	case name == "":
-		p.Add(at, "is missing")
+		p.Add(at, "is required")
 	case !path.IsAbs(name) || strings.ContainsAny(name, ":\x00"):
-		p.Add(at, "%q: want an absolute path without a colon", schema.Clip(name))
+		p.Add(at, "%q: must be an absolute path without a colon", schema.Clip(name))
 	case clean == "/":
-		p.Add(at, "is the root of the container: mount below it")
+		p.Add(at, "cannot be the container's root; use a subdirectory")
 	case clean == "/proc" || strings.HasPrefix(clean, "/proc/"):
-		p.Add(at, "%q: nothing is mounted over or in /proc", schema.Clip(name))
+		p.Add(at, "%q: cannot mount on or inside /proc", schema.Clip(name))
 	case seen[clean]:
-		p.Add(at, "%q is mounted over twice", schema.Clip(name))
+		p.Add(at, "duplicate mount path %q", schema.Clip(name))
 	}
 	seen[clean] = true
 }
 
-// recursive checks recursiveReadOnly, which Kubernetes takes of read-only mounts
-// alone.
+// recursive validates recursiveReadOnly, which Kubernetes only allows on read-only mounts.
 func (p *specValidator) recursive(m *corev1.VolumeMount, at string) {
 	if m.RecursiveReadOnly == nil {
 		return
@@ -349,14 +348,14 @@ func (p *specValidator) recursive(m *corev1.VolumeMount, at string) {
 		return
 	case corev1.RecursiveReadOnlyIfPossible, corev1.RecursiveReadOnlyEnabled:
 	default:
-		p.Add(at, "%q: want Disabled, IfPossible or Enabled", schema.Clip(string(*m.RecursiveReadOnly)))
+		p.Add(at, "%q: must be Disabled, IfPossible or Enabled", schema.Clip(string(*m.RecursiveReadOnly)))
 		return
 	}
 	switch {
 	case !m.ReadOnly:
-		p.Add(at, "takes readOnly: true")
+		p.Add(at, "requires readOnly: true")
 	case m.MountPropagation != nil && *m.MountPropagation != corev1.MountPropagationNone:
-		p.Add(at, "takes the mountPropagation None")
+		p.Add(at, "requires mountPropagation None")
 	}
 }
 
@@ -364,7 +363,7 @@ func nearestHint(name string, known map[string]bool) string {
 	if near := schema.NearestName(name, slices.Sorted(maps.Keys(known))); near != "" {
 		return "did you mean " + near + "?"
 	}
-	return "write it under volumes"
+	return "declare it under volumes"
 }
 
 func (p *specValidator) envFrom(list []corev1.EnvFromSource, at string) {
@@ -375,48 +374,48 @@ func (p *specValidator) envFrom(list []corev1.EnvFromSource, at string) {
 		}
 		switch {
 		case from.ConfigMapRef != nil && from.SecretRef != nil:
-			p.Add(at, "names both configMapRef and secretRef")
+			p.Add(at, "cannot set both configMapRef and secretRef")
 		case from.ConfigMapRef != nil:
 			p.sourceName(from.ConfigMapRef.Name, at+".configMapRef.name")
 		case from.SecretRef != nil:
 			p.sourceName(from.SecretRef.Name, at+".secretRef.name")
 		default:
-			p.Add(at, "names no source: write configMapRef.name or secretRef.name")
+			p.Add(at, "must set configMapRef.name or secretRef.name")
 		}
 	}
 }
 
-// valueFrom checks where the value of a variable comes from.
+// valueFrom validates the source of an environment variable.
 func (p *specValidator) valueFrom(s *corev1.PodSpec, from *corev1.EnvVarSource, at string) {
-	given := 0
+	sources := 0
 	if from.FieldRef != nil {
-		given++
+		sources++
 		p.fieldRef(from.FieldRef, at+".fieldRef")
 	}
 	if from.ResourceFieldRef != nil {
-		given++
+		sources++
 		p.resourceFieldRef(s, from.ResourceFieldRef, at+".resourceFieldRef")
 	}
 	if ref := from.ConfigMapKeyRef; ref != nil {
-		given++
+		sources++
 		p.keyRef(ref.Name, ref.Key, at+".configMapKeyRef")
 	}
 	if ref := from.SecretKeyRef; ref != nil {
-		given++
+		sources++
 		p.keyRef(ref.Name, ref.Key, at+".secretKeyRef")
 	}
 	switch {
-	case given == 0:
-		p.Add(at, "names no source: write fieldRef.fieldPath, configMapKeyRef, secretKeyRef or resourceFieldRef")
-	case given > 1:
-		p.Add(at, "names more than one source")
+	case sources == 0:
+		p.Add(at, "must set fieldRef.fieldPath, configMapKeyRef, secretKeyRef or resourceFieldRef")
+	case sources > 1:
+		p.Add(at, "must set only one source")
 	}
 }
 
 func (p *specValidator) keyRef(name, key, at string) {
 	p.sourceName(name, at+".name")
 	if key == "" {
-		p.Add(at+".key", "is missing")
+		p.Add(at+".key", "is required")
 		return
 	}
 	p.Each(at+".key", key, validation.IsConfigMapKey(key))

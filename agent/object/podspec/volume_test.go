@@ -16,9 +16,9 @@ func TestPullSecretsAreNamed(t *testing.T) {
 		want string
 	}{
 		"two":      {list: []corev1.LocalObjectReference{{Name: "login"}, {Name: "other.login"}}},
-		"no name":  {list: []corev1.LocalObjectReference{{Name: "login"}, {}}, want: "spec.imagePullSecrets[1].name: is missing"},
-		"a path":   {list: []corev1.LocalObjectReference{{Name: "../login"}}, want: "spec.imagePullSecrets[0].name"},
-		"too many": {list: many, want: "spec.imagePullSecrets: names 33 Secrets"},
+		"no name":  {list: []corev1.LocalObjectReference{{Name: "login"}, {}}, want: "spec.imagePullSecrets[1].name: is required"},
+		"path":     {list: []corev1.LocalObjectReference{{Name: "../login"}}, want: "spec.imagePullSecrets[0].name"},
+		"too many": {list: many, want: "spec.imagePullSecrets: lists 33 Secrets"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestARelativeMountPathBeginsAtTheRoot(t *testing.T) {
 	Default(s)
 	for i, want := range []string{"/data", "/etc", ""} {
 		if got := s.InitContainers[0].VolumeMounts[i].MountPath; got != want {
-			t.Errorf("mountPath %q, want %q", got, want)
+			t.Errorf("mountPath = %q, want %q", got, want)
 		}
 	}
 }

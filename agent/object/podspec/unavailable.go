@@ -13,16 +13,17 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Published manifests ask for devices (nvidia.com/gpu) and for disks of clouds. No node offers one, so
-// a Pod that asks for it waits, as it does in a Kubernetes whose nodes have none.
+// Published manifests request devices (nvidia.com/gpu) and cloud disks. No node provides them, so
+// such a Pod stays pending, as it would in a Kubernetes cluster without them.
 
-// FormatAbsent is the stored format whose builds let such Pods wait. Older ones would run them without.
+// FormatUnavailable is the first stored format whose builds keep such Pods pending. Older builds
+// would run them without the feature.
 const FormatAbsent = kind.FormatReleased + 6
 
-// measured are the resources that nodes have.
-var measured = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
+// nodeResources are the resources that nodes provide.
+var nodeResources = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
 
-// Absent names what Pods of a spec ask for that no node has, nothing of most.
+// Unavailable returns the devices and volume types that a Pod spec requests but no node provides.
 func Absent(s *corev1.PodSpec) (out []string) {
 	devices := map[string]bool{}
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
@@ -30,7 +31,7 @@ func Absent(s *corev1.PodSpec) (out []string) {
 			r := &list[i].Resources
 			for _, amounts := range []corev1.ResourceList{r.Limits, r.Requests} {
 				for name, n := range amounts {
-					if !n.IsZero() && !slices.Contains(measured, name) {
+					if !n.IsZero() && !slices.Contains(nodeResources, name) {
 						devices[string(name)] = true
 					}
 				}
@@ -48,28 +49,28 @@ func Absent(s *corev1.PodSpec) (out []string) {
 	return out
 }
 
-// remoteVolumes are the sources of volumes that a driver has to attach. Kubernetes has none of these
-// drivers itself any more.
+// remoteVolumes are the volume sources that need a driver to attach. Kubernetes no longer has
+// built-in drivers for any of them.
 var remoteVolumes = []string{
 	"awsElasticBlockStore", "azureDisk", "azureFile", "cephfs", "cinder", "csi", "flexVolume", "flocker", "gcePersistentDisk", "gitRepo",
 	"glusterfs", "photonPersistentDisk", "portworxVolume", "quobyte", "rbd", "scaleIO", "storageos", "vsphereVolume",
 }
 
-// VolumeSources names the sources that a volume has: one, if all is well.
+// VolumeSources returns the names of the sources set in a volume. A valid volume has exactly one.
 func VolumeSources(v *corev1.VolumeSource) (out []string) {
-	of := reflect.ValueOf(v).Elem()
-	for i := range of.NumField() {
-		if !of.Field(i).IsNil() {
-			name, _, _ := strings.Cut(of.Type().Field(i).Tag.Get("json"), ",")
+	value := reflect.ValueOf(v).Elem()
+	for i := range value.NumField() {
+		if !value.Field(i).IsNil() {
+			name, _, _ := strings.Cut(value.Type().Field(i).Tag.Get("json"), ",")
 			out = append(out, name)
 		}
 	}
 	return out
 }
 
-// devices checks what a container asks for beside cpu, memory and disk.
+// devices validates a container's resources other than CPU, memory and ephemeral storage.
 func (p *specValidator) devices(r *corev1.ResourceRequirements, path string) {
-	const hint = "cpu, memory and ephemeral-storage are what nodes have; devices are named like example.com/gpu"
+	const hint = "nodes provide cpu, memory and ephemeral-storage; device names look like example.com/gpu"
 	for _, name := range slices.Sorted(maps.Keys(r.Requests)) {
 		at, n := schema.Keyed(path+".requests", string(name)), r.Requests[name]
 		if _, limited := r.Limits[name]; limited {
@@ -77,17 +78,17 @@ func (p *specValidator) devices(r *corev1.ResourceRequirements, path string) {
 		}
 		pages := strings.HasPrefix(string(name), corev1.ResourceHugePagesPrefix)
 		switch domain, _, named := strings.Cut(string(name), "/"); {
-		case slices.Contains(measured, name):
+		case slices.Contains(nodeResources, name):
 			continue
 		case !pages && (!named || strings.HasPrefix(domain, "requests.")):
-			p.Hint(at, hint, "%q is nothing that can be asked for", schema.Clip(string(name)))
+			p.Hint(at, hint, "%q is not a valid resource name", schema.Clip(string(name)))
 			continue
 		case n.Sign() < 0, !pages && n.MilliValue()%1000 != 0:
-			p.Add(at, "%s: want a whole number", n.String())
+			p.Add(at, "%s: must be a whole number", n.String())
 		}
 		p.Each(at, string(name), validation.IsQualifiedName(string(name)))
 		if limit, limited := r.Limits[name]; !limited || limit.Cmp(n) != 0 {
-			p.Hint(at, "write it under limits alone", "the request and the limit of a device are the same")
+			p.Hint(at, "set it only under limits", "a device's request must equal its limit")
 		}
 	}
 }
