@@ -1,4 +1,4 @@
-// Package policy describes the kinds of Kubernetes' group policy.
+// Package policy describes the kinds of the Kubernetes policy group.
 package policy
 
 import (
@@ -34,9 +34,9 @@ func validatePodDisruptionBudget(p *schema.Problems, b *policyv1.PodDisruptionBu
 	p.LabelSelector(s.Selector, "spec.selector")
 	switch {
 	case s.MinAvailable == nil && s.MaxUnavailable == nil:
-		p.Hint("spec", "write how many Pods must stay: minAvailable: 2, or how many may be away: maxUnavailable: 1", "has neither minAvailable nor maxUnavailable, and so guards nothing")
+		p.Hint("spec", "set how many Pods must remain (minAvailable: 2) or how many may be down (maxUnavailable: 1)", "has neither minAvailable nor maxUnavailable, so it protects nothing")
 	case s.MinAvailable != nil && s.MaxUnavailable != nil:
-		p.Hint("spec.maxUnavailable", "keep one of them", "stands beside minAvailable")
+		p.Hint("spec.maxUnavailable", "keep one of them", "cannot be combined with minAvailable")
 	}
 	if s.MinAvailable != nil {
 		p.IntOrPercent("spec.minAvailable", *s.MinAvailable, 100)
@@ -49,8 +49,8 @@ func validatePodDisruptionBudget(p *schema.Problems, b *policyv1.PodDisruptionBu
 	}
 }
 
-// DesiredHealthy is how many Pods a budget wants healthy of those that are expected.
-// Parts of a Pod count as one, as in Kubernetes.
+// DesiredHealthy returns how many of the expected Pods a budget requires to be healthy. Percentages
+// are rounded up, as in Kubernetes.
 func DesiredHealthy(s *policyv1.PodDisruptionBudgetSpec, expected int) int {
 	switch {
 	case s.MinAvailable != nil:
@@ -61,10 +61,10 @@ func DesiredHealthy(s *policyv1.PodDisruptionBudgetSpec, expected int) int {
 	return 0
 }
 
-func scaled(v *intstr.IntOrString, of int) int {
-	n, err := intstr.GetScaledValueFromIntOrPercent(v, of, true)
+func scaled(v *intstr.IntOrString, total int) int {
+	n, err := intstr.GetScaledValueFromIntOrPercent(v, total, true)
 	if err != nil {
-		return 0 // it was validated
+		return 0 // unreachable: the value was validated
 	}
 	return n
 }
@@ -72,10 +72,10 @@ func scaled(v *intstr.IntOrString, of int) int {
 var podDisruptionBudgetColumns = []kind.ColumnOf[policyv1.PodDisruptionBudget]{
 	{Name: "NAME", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string { return b.Name }},
 	{Name: "MIN AVAILABLE", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
-		return shareText(b.Spec.MinAvailable)
+		return budgetText(b.Spec.MinAvailable)
 	}},
 	{Name: "MAX UNAVAILABLE", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
-		return shareText(b.Spec.MaxUnavailable)
+		return budgetText(b.Spec.MaxUnavailable)
 	}},
 	{Name: "ALLOWED DISRUPTIONS", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
 		return fmt.Sprint(b.Status.DisruptionsAllowed)
@@ -85,7 +85,7 @@ var podDisruptionBudgetColumns = []kind.ColumnOf[policyv1.PodDisruptionBudget]{
 	}},
 }
 
-func shareText(v *intstr.IntOrString) string {
+func budgetText(v *intstr.IntOrString) string {
 	if v == nil {
 		return "N/A"
 	}
