@@ -10,36 +10,36 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// A Count is what a quota counts of objects other than Pods.
+// A Count describes how a quota counts objects other than Pods.
 type Count struct {
-	Plural, Group string // of the kind: "deployments", "apps"
-	// Of is how much of it an object is; nil: each counts 1.
+	Plural, Group string // such as "deployments" and "apps"
+	// Of returns the amount that an object uses. If it is nil, each object counts as 1.
 	Of func(kind.Object) int64
 }
 
-const ofClass = ".storageclass.storage.k8s.io/"
+const storageClassInfix = ".storageclass.storage.k8s.io/"
 
-// CountOf finds what a line of spec.hard counts, and false if it counts no objects.
+// CountOf returns the Count for a key of spec.hard, or false if the key counts no objects.
 func CountOf(name corev1.ResourceName) (Count, bool) {
-	if word, is := strings.CutPrefix(string(name), "count/"); is {
+	if word, ok := strings.CutPrefix(string(name), "count/"); ok {
 		plural, group, _ := strings.Cut(word, ".")
 		return Count{Plural: plural, Group: group}, plural != "" && plural != "pods"
 	}
-	if class, what, is := strings.Cut(string(name), ofClass); is {
-		count, known := CountOf(corev1.ResourceName(what))
+	if class, inner, ok := strings.Cut(string(name), storageClassInfix); ok {
+		count, known := CountOf(corev1.ResourceName(inner))
 		if !known || count.Plural != "persistentvolumeclaims" {
 			return Count{}, false
 		}
-		all := count.Of
+		amount := count.Of
 		count.Of = func(obj kind.Object) int64 {
-			c, is := obj.(*corev1.PersistentVolumeClaim)
+			c, ok := obj.(*corev1.PersistentVolumeClaim)
 			switch {
-			case !is || c.Spec.StorageClassName == nil || *c.Spec.StorageClassName != class:
+			case !ok || c.Spec.StorageClassName == nil || *c.Spec.StorageClassName != class:
 				return 0
-			case all == nil:
+			case amount == nil:
 				return 1
 			}
-			return all(obj)
+			return amount(obj)
 		}
 		return count, true
 	}
@@ -48,21 +48,21 @@ func CountOf(name corev1.ResourceName) (Count, bool) {
 		return Count{Plural: string(name)}, true
 	case corev1.ResourceRequestsStorage:
 		return Count{Plural: "persistentvolumeclaims", Of: func(obj kind.Object) int64 {
-			if c, is := obj.(*corev1.PersistentVolumeClaim); is {
+			if c, ok := obj.(*corev1.PersistentVolumeClaim); ok {
 				return c.Spec.Resources.Requests.Storage().Value()
 			}
 			return 0
 		}}, true
 	case corev1.ResourceServicesNodePorts:
 		return Count{Plural: "services", Of: func(obj kind.Object) int64 {
-			if s, is := obj.(*corev1.Service); is && (s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer) {
+			if s, ok := obj.(*corev1.Service); ok && (s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer) {
 				return int64(len(s.Spec.Ports))
 			}
 			return 0
 		}}, true
 	case corev1.ResourceServicesLoadBalancers:
 		return Count{Plural: "services", Of: func(obj kind.Object) int64 {
-			if s, is := obj.(*corev1.Service); is && s.Spec.Type == corev1.ServiceTypeLoadBalancer {
+			if s, ok := obj.(*corev1.Service); ok && s.Spec.Type == corev1.ServiceTypeLoadBalancer {
 				return 1
 			}
 			return 0
@@ -71,7 +71,7 @@ func CountOf(name corev1.ResourceName) (Count, bool) {
 	return Count{}, false
 }
 
-// Counts tells whether objects of a kind count.
+// Counts reports whether c counts objects of kind k.
 func (c Count) Counts(k *kind.Kind) bool {
 	group, _, grouped := strings.Cut(k.APIVersion, "/")
 	if !grouped {
@@ -80,17 +80,17 @@ func (c Count) Counts(k *kind.Kind) bool {
 	return k.Plural == c.Plural && group == c.Group
 }
 
-// isStorage tells whether an amount is of bytes.
+// isStorage reports whether a resource is measured in bytes.
 func isStorage(name corev1.ResourceName) bool {
 	return strings.HasSuffix(string(name), string(corev1.ResourceRequestsStorage))
 }
 
-// CountIndex finds the quotas that count objects of a kind, by its plural.
+// CountIndex returns the index string of the quotas that count the kind with this plural name.
 func CountIndex(plural string) string { return "counts=" + plural }
 
 func indexCounts(q *corev1.ResourceQuota) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
-		if c, is := CountOf(name); is && !slices.Contains(out, CountIndex(c.Plural)) {
+		if c, ok := CountOf(name); ok && !slices.Contains(out, CountIndex(c.Plural)) {
 			out = append(out, CountIndex(c.Plural))
 		}
 	}

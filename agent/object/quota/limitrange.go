@@ -29,23 +29,23 @@ func LimitRangeKind() *kind.Kind {
 	})
 }
 
-// defaultRange completes what containers get that say nothing, as in Kubernetes: the most that is
-// allowed, and a request as large as the limit.
+// defaultRange fills in the container defaults as Kubernetes does: the default limit is the
+// maximum, and the default request is the default limit.
 func defaultRange(r *corev1.LimitRange) {
 	for i := range r.Spec.Limits {
 		l := &r.Spec.Limits[i]
 		if l.Type != corev1.LimitTypeContainer {
 			continue
 		}
-		complete(&l.Default, l.Max)
-		complete(&l.DefaultRequest, l.Default)
-		complete(&l.DefaultRequest, l.Min)
+		fillMissing(&l.Default, l.Max)
+		fillMissing(&l.DefaultRequest, l.Default)
+		fillMissing(&l.DefaultRequest, l.Min)
 	}
 }
 
-func complete(list *corev1.ResourceList, by corev1.ResourceList) {
-	for name, q := range by {
-		if _, given := (*list)[name]; !given {
+func fillMissing(list *corev1.ResourceList, defaults corev1.ResourceList) {
+	for name, q := range defaults {
+		if _, ok := (*list)[name]; !ok {
 			if *list == nil {
 				*list = corev1.ResourceList{}
 			}
@@ -54,37 +54,37 @@ func complete(list *corev1.ResourceList, by corev1.ResourceList) {
 	}
 }
 
-// bounded are the resources that containers and Pods are bounded by.
-var bounded = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
+// limitedResources are the resources that can be limited for containers and Pods.
+var limitedResources = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage}
 
 func validateRange(p *schema.Problems, r *corev1.LimitRange) {
 	if len(r.Spec.Limits) == 0 {
-		p.Hint("spec.limits", "write what containers may take: [{type: Container, max: {memory: 2Gi}}]", "is missing, so that nothing is limited")
+		p.Hint("spec.limits", "set limits for containers, such as [{type: Container, max: {memory: 2Gi}}]", "is required; without it nothing is limited")
 	}
 	seen := map[corev1.LimitType]bool{}
 	for i := range r.Spec.Limits {
 		at, l := schema.Indexed("spec.limits", i), &r.Spec.Limits[i]
 		if seen[l.Type] {
-			p.Hint(at+".type", "write all of it into one", "there is another of type %s", l.Type)
+			p.Hint(at+".type", "merge them into one entry", "duplicate entry of type %s", l.Type)
 		}
 		seen[l.Type] = true
-		names := bounded
+		names := limitedResources
 		switch l.Type {
 		case corev1.LimitTypeContainer:
 		case corev1.LimitTypePod:
 			for name, list := range map[string]corev1.ResourceList{"default": l.Default, "defaultRequest": l.DefaultRequest} {
 				if len(list) > 0 {
-					p.Hint(at+"."+name, "write it where type is Container", "is not for Pods: their containers get figures")
+					p.Hint(at+"."+name, "move it to the entry of type Container", "not allowed for Pods; defaults apply to containers")
 				}
 			}
 		case corev1.LimitTypePersistentVolumeClaim:
 			names = []corev1.ResourceName{corev1.ResourceStorage}
 			if len(l.Min) == 0 && len(l.Max) == 0 {
-				p.Hint(at, "write min: {storage: 1Gi} or max: {storage: 100Gi}", "says neither min nor max")
+				p.Hint(at, "set min: {storage: 1Gi} or max: {storage: 100Gi}", "must set min or max")
 			}
 			for name, list := range map[string]corev1.ResourceList{"default": l.Default, "defaultRequest": l.DefaultRequest, "maxLimitRequestRatio": l.MaxLimitRequestRatio} {
 				if len(list) > 0 {
-					p.Hint(at+"."+name, "remove it", "is not for claims: each says how much it asks for")
+					p.Hint(at+"."+name, "remove it", "not allowed for claims, which always specify their size")
 				}
 			}
 		default:
@@ -95,29 +95,29 @@ func validateRange(p *schema.Problems, r *corev1.LimitRange) {
 	}
 }
 
-// validateItem checks that the figures of one type can be met.
+// validateItem checks that the bounds of one entry are consistent.
 func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names []corev1.ResourceName) {
 	lists := []struct {
 		name string
 		corev1.ResourceList
-	}{{"min", l.Min}, {"defaultRequest", l.DefaultRequest}, {"default", l.Default}, {"max", l.Max}} // none may be less than one before it
+	}{{"min", l.Min}, {"defaultRequest", l.DefaultRequest}, {"default", l.Default}, {"max", l.Max}} // values must not decrease in this order
 	for i, list := range lists {
 		for _, name := range slices.Sorted(maps.Keys(list.ResourceList)) {
 			path, q := schema.Keyed(at+"."+list.name, string(name)), list.ResourceList[name]
 			switch {
 			case !slices.Contains(names, name):
-				p.Hint(path, "write "+wordsOf(names), "is nothing that can be limited here")
+				p.Hint(path, "supported resources: "+joinNames(names), "cannot be limited for this type")
 				continue
 			case q.Sign() < 0 || q.IsZero() && (list.name == "max" || list.name == "default"):
-				p.Hint(path, "leave it out where there is no limit", "%s: want more than 0", q.String())
+				p.Hint(path, "omit it for no limit", "%s: must be greater than 0", q.String())
 				continue
 			case name == corev1.ResourceMemory && (list.name == "max" || list.name == "default") && q.Cmp(podspec.LeastMemory) < 0:
-				p.Hint(path, podspec.BytesHint(q), "%s is less than %s, in which nothing starts", q.String(), podspec.LeastMemory.String())
+				p.Hint(path, podspec.BytesHint(q), "%s is less than %s, the minimum needed to start a container", q.String(), podspec.LeastMemory.String())
 				continue
 			}
-			for _, less := range lists[:i] {
-				if least, given := less.ResourceList[name]; given && q.Cmp(least) < 0 {
-					p.Add(path, "%s is less than %s, %s", q.String(), less.name, least.String())
+			for _, lower := range lists[:i] {
+				if lowerBound, ok := lower.ResourceList[name]; ok && q.Cmp(lowerBound) < 0 {
+					p.Add(path, "%s is less than %s (%s)", q.String(), lower.name, lowerBound.String())
 					break
 				}
 			}
@@ -127,14 +127,14 @@ func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names
 		path, ratio := schema.Keyed(at+".maxLimitRequestRatio", string(name)), l.MaxLimitRequestRatio[name]
 		switch {
 		case !slices.Contains(names, name):
-			p.Hint(path, "write "+wordsOf(names), "is nothing that can be limited here")
+			p.Hint(path, "supported resources: "+joinNames(names), "cannot be limited for this type")
 		case ratio.Cmp(resource.MustParse("1")) < 0:
-			p.Add(path, "%s is less than 1: no limit is below its request", ratio.String())
+			p.Add(path, "%s is less than 1, but a limit cannot be below its request", ratio.String())
 		}
 	}
 }
 
-func wordsOf(names []corev1.ResourceName) string {
+func joinNames(names []corev1.ResourceName) string {
 	out := make([]string, len(names))
 	for i, name := range names {
 		out[i] = string(name)
@@ -142,21 +142,21 @@ func wordsOf(names []corev1.ResourceName) string {
 	return strings.Join(out, ", ")
 }
 
-// RangesOf is what a LimitRange bounds of containers and Pods.
+// RangesOf returns a LimitRange's bounds on containers and Pods.
 func RangesOf(r *corev1.LimitRange) (out []usage.Range) {
 	for i := range r.Spec.Limits {
 		l := &r.Spec.Limits[i]
 		if l.Type != corev1.LimitTypeContainer && l.Type != corev1.LimitTypePod {
 			continue
 		}
-		for _, name := range bounded {
-			of, _ := usage.Named(string(name))
-			one := usage.Range{Resource: of, PerPod: l.Type == corev1.LimitTypePod, Min: amount(of, l.Min[name]), Max: amount(of, l.Max[name])}
-			if ratio, given := l.MaxLimitRequestRatio[name]; given {
-				one.Ratio = ratio.AsApproximateFloat64()
+		for _, name := range limitedResources {
+			res, _ := usage.Named(string(name))
+			bounds := usage.Range{Resource: res, PerPod: l.Type == corev1.LimitTypePod, Min: amount(res, l.Min[name]), Max: amount(res, l.Max[name])}
+			if ratio, ok := l.MaxLimitRequestRatio[name]; ok {
+				bounds.Ratio = ratio.AsApproximateFloat64()
 			}
-			if one.Min > 0 || one.Max > 0 || one.Ratio > 0 {
-				out = append(out, one)
+			if bounds.Min > 0 || bounds.Max > 0 || bounds.Ratio > 0 {
+				out = append(out, bounds)
 			}
 		}
 	}
@@ -194,17 +194,17 @@ var rangeColumns = []kind.ColumnOf[corev1.LimitRange]{
 	}},
 }
 
-// boundsText tells one sort of bounds of all types: "memory: 2Gi, Pod memory: 4Gi".
-func boundsText(r *corev1.LimitRange, of func(*corev1.LimitRangeItem) corev1.ResourceList) string {
+// boundsText formats one kind of bound for all types: "memory: 2Gi, Pod memory: 4Gi".
+func boundsText(r *corev1.LimitRange, field func(*corev1.LimitRangeItem) corev1.ResourceList) string {
 	var out []string
 	for i := range r.Spec.Limits {
-		list, before := of(&r.Spec.Limits[i]), ""
+		list, prefix := field(&r.Spec.Limits[i]), ""
 		if r.Spec.Limits[i].Type == corev1.LimitTypePod {
-			before = "Pod "
+			prefix = "Pod "
 		}
 		for _, name := range slices.Sorted(maps.Keys(list)) {
 			q := list[name]
-			out = append(out, before+string(name)+": "+q.String())
+			out = append(out, prefix+string(name)+": "+q.String())
 		}
 	}
 	return kind.OrNone(strings.Join(out, ", "))

@@ -9,24 +9,25 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-// AnnotationLimits is on a Pod. It lists the figures of its containers that LimitRanges have set, each as
+// AnnotationLimits lists the container resources of a Pod that LimitRanges have set, each as
 // CONTAINER/limits.memory=LIMITRANGE.
 const AnnotationLimits = "skein.dev/limitrange"
 
-// A figure is an amount of a container that a LimitRange has set.
-type figure struct{ container, field, by string }
+// An appliedDefault is a container request or limit that a LimitRange has set.
+type appliedDefault struct{ container, field, source string }
 
-func figuresOf(p *corev1.Pod) (out []figure) {
+func appliedDefaults(p *corev1.Pod) (out []appliedDefault) {
 	for _, word := range strings.Fields(p.Annotations[AnnotationLimits]) {
-		at, by, _ := strings.Cut(word, "=")
-		container, field, _ := strings.Cut(at, "/")
-		out = append(out, figure{container, field, by})
+		target, source, _ := strings.Cut(word, "=")
+		container, field, _ := strings.Cut(target, "/")
+		out = append(out, appliedDefault{container, field, source})
 	}
 	return out
 }
 
-// find returns the list of a Pod that has a figure, and its name there; nil if there is no such container.
-func (f *figure) find(s *corev1.PodSpec) (*corev1.ResourceList, corev1.ResourceName) {
+// find returns the resource list in s that holds the value, and the resource's name. The list is
+// nil if the container does not exist.
+func (f *appliedDefault) find(s *corev1.PodSpec) (*corev1.ResourceList, corev1.ResourceName) {
 	list, name, _ := strings.Cut(f.field, ".")
 	for _, all := range [][]corev1.Container{s.InitContainers, s.Containers} {
 		for i := range all {
@@ -42,22 +43,22 @@ func (f *figure) find(s *corev1.PodSpec) (*corev1.ResourceList, corev1.ResourceN
 	return nil, ""
 }
 
-// LimitedBy returns the LimitRange that has set a figure of a container, such as "limits.memory"; empty:
-// none has.
+// LimitedBy returns the name of the LimitRange that set a container's field, such as
+// "limits.memory", or "" if none did.
 func LimitedBy(p *corev1.Pod, container, field string) string {
-	for _, f := range figuresOf(p) {
+	for _, f := range appliedDefaults(p) {
 		if f.container == container && f.field == field {
-			return f.by
+			return f.source
 		}
 	}
 	return ""
 }
 
-// SetLimits gives the containers of a Pod what they do not say and the LimitRanges of its namespace do.
-// Of several the first one counts. What a Pod has been given before, and has not begun to use, is
-// given anew.
+// SetLimits fills in a Pod's unset requests and limits from the LimitRanges of its namespace. The
+// first LimitRange that has a value wins. Values set by an earlier call are recomputed, so the Pod
+// must not have started.
 func SetLimits(p *corev1.Pod, ranges []*corev1.LimitRange) {
-	for _, f := range figuresOf(p) {
+	for _, f := range appliedDefaults(p) {
 		if list, name := f.find(&p.Spec); list != nil {
 			if delete(*list, name); len(*list) == 0 {
 				*list = nil
@@ -84,29 +85,29 @@ func SetLimits(p *corev1.Pod, ranges []*corev1.LimitRange) {
 	p.Annotations[AnnotationLimits] = strings.Join(set, " ")
 }
 
-// setLimits completes what a container says by one LimitRange, and names what it sets. A default limit
-// refuses nobody: whoever requests more has as much as a limit.
-func setLimits(have *corev1.ResourceRequirements, r *corev1.LimitRange) (set []string) {
+// setLimits applies one LimitRange's defaults to a container and returns the fields that it set. A
+// default limit never rejects a container: it is raised to match a higher request.
+func setLimits(res *corev1.ResourceRequirements, r *corev1.LimitRange) (set []string) {
 	for i := range r.Spec.Limits {
 		l := &r.Spec.Limits[i]
 		if l.Type != corev1.LimitTypeContainer {
 			continue
 		}
-		for _, name := range bounded {
-			request, requests := have.Requests[name]
-			limit, limits := have.Limits[name]
-			if most, given := l.Default[name]; given && !limits {
-				if limit, limits = most, true; request.Cmp(limit) > 0 {
+		for _, name := range limitedResources {
+			request, hasRequest := res.Requests[name]
+			limit, hasLimit := res.Limits[name]
+			if defaultLimit, ok := l.Default[name]; ok && !hasLimit {
+				if limit, hasLimit = defaultLimit, true; request.Cmp(limit) > 0 {
 					limit = request
 				}
-				put(&have.Limits, name, limit)
+				put(&res.Limits, name, limit)
 				set = append(set, "limits."+string(name))
 			}
-			if usual, given := l.DefaultRequest[name]; given && !requests {
-				if limits && usual.Cmp(limit) > 0 {
-					usual = limit
+			if defaultRequest, ok := l.DefaultRequest[name]; ok && !hasRequest {
+				if hasLimit && defaultRequest.Cmp(limit) > 0 {
+					defaultRequest = limit
 				}
-				put(&have.Requests, name, usual)
+				put(&res.Requests, name, defaultRequest)
 				set = append(set, "requests."+string(name))
 			}
 		}
@@ -121,22 +122,22 @@ func put(list *corev1.ResourceList, name corev1.ResourceName, q resource.Quantit
 	(*list)[name] = q.DeepCopy()
 }
 
-// KeepLimits has a Pod that is applied again keep what LimitRanges gave it, where its manifest says
-// nothing.
+// KeepLimits preserves the values that LimitRanges set on a Pod when a manifest that omits them is
+// applied again.
 func KeepLimits(next, old *corev1.Pod) {
-	for _, f := range figuresOf(old) {
+	for _, f := range appliedDefaults(old) {
 		from, name := f.find(&old.Spec)
 		to, _ := f.find(&next.Spec)
 		if from == nil || to == nil {
 			continue
 		}
-		if _, given := (*to)[name]; !given {
+		if _, ok := (*to)[name]; !ok {
 			put(to, name, (*from)[name])
 		}
 	}
 }
 
-// ForbidPod says why LimitRanges of its namespace do not allow a Pod; empty: they do.
+// ForbidPod returns why the namespace's LimitRanges forbid a Pod, or "" if they allow it.
 func ForbidPod(namespace string, s *corev1.PodSpec, ranges []*corev1.LimitRange) string {
 	var all usage.Ranges
 	for _, r := range ranges {
@@ -145,21 +146,21 @@ func ForbidPod(namespace string, s *corev1.PodSpec, ranges []*corev1.LimitRange)
 	return all.Refuse(namespace, Takes(s))
 }
 
-// ForbidClaim says why LimitRanges of its namespace do not allow a claim; empty: they do.
+// ForbidClaim returns why the namespace's LimitRanges forbid a claim, or "" if they allow it.
 func ForbidClaim(c *corev1.PersistentVolumeClaim, ranges []*corev1.LimitRange) string {
-	asks := c.Spec.Resources.Requests[corev1.ResourceStorage]
+	size := c.Spec.Resources.Requests[corev1.ResourceStorage]
 	for _, r := range ranges {
 		for i := range r.Spec.Limits {
 			l := &r.Spec.Limits[i]
 			if l.Type != corev1.LimitTypePersistentVolumeClaim {
 				continue
 			}
-			by := "limitrange \"" + r.Name + "\" of its namespace " + c.Namespace
-			if least, given := l.Min[corev1.ResourceStorage]; given && asks.Cmp(least) < 0 {
-				return by + " wants a claim to request at least " + least.String() + ", and it requests " + asks.String()
+			source := "limitrange \"" + r.Name + `" in namespace ` + c.Namespace
+			if minSize, ok := l.Min[corev1.ResourceStorage]; ok && size.Cmp(minSize) < 0 {
+				return source + " requires claims of at least " + minSize.String() + ", but this one requests " + size.String()
 			}
-			if most, given := l.Max[corev1.ResourceStorage]; given && asks.Cmp(most) > 0 {
-				return by + " allows a claim at most " + most.String() + ", and it requests " + asks.String()
+			if maxSize, ok := l.Max[corev1.ResourceStorage]; ok && size.Cmp(maxSize) > 0 {
+				return source + " allows claims of at most " + maxSize.String() + ", but this one requests " + size.String()
 			}
 		}
 	}

@@ -1,5 +1,5 @@
-// Package quota describes ResourceQuotas and LimitRanges, and says what Pods and other objects take of
-// them. Who is refused for it, and when, it leaves to others.
+// Package quota describes ResourceQuotas and LimitRanges and computes how much of them Pods and
+// other objects use. Enforcement is up to the callers.
 package quota
 
 import (
@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-// format is the stored format that brought both kinds.
+// format is the stored format that introduced ResourceQuotas.
 const format = kind.FormatReleased + 3
 
 // ResourceQuotaKind describes ResourceQuotas.
@@ -37,10 +37,10 @@ func ResourceQuotaKind() *kind.Kind {
 	})
 }
 
-// A Scope is one condition on the Pods that a quota covers.
+// A scope is one condition on the Pods that a quota covers.
 type scope = corev1.ScopedResourceSelectorRequirement
 
-// scopes are the conditions of a quota, all of which hold.
+// scopes returns a quota's conditions. A Pod must meet all of them.
 func scopes(q *corev1.ResourceQuota) (out []scope) {
 	for _, name := range q.Spec.Scopes {
 		out = append(out, scope{ScopeName: name, Operator: corev1.ScopeSelectorOpExists})
@@ -51,7 +51,7 @@ func scopes(q *corev1.ResourceQuota) (out []scope) {
 	return out
 }
 
-func meets(s *scope, p *usage.Pod) bool {
+func matchesScope(s *scope, p *usage.Pod) bool {
 	switch s.ScopeName {
 	case corev1.ResourceQuotaScopeBestEffort:
 		return p.BestEffort
@@ -73,7 +73,8 @@ func meets(s *scope, p *usage.Pod) bool {
 	return p.Class != ""
 }
 
-// ForPods is what a ResourceQuota bounds of Pods. It has no bounds if the quota is about other objects.
+// ForPods returns a ResourceQuota's bounds on Pods. There are none if the quota only covers other
+// objects.
 func ForPods(q *corev1.ResourceQuota) usage.Quota {
 	out := usage.Quota{Name: q.Name}
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
@@ -85,7 +86,7 @@ func ForPods(q *corev1.ResourceQuota) usage.Quota {
 	slices.SortStableFunc(out.Bounds, func(a, b usage.Bound) int { return cmp.Compare(a.Resource, b.Resource) })
 	if all := scopes(q); len(all) > 0 {
 		out.Covers = func(p *usage.Pod) bool {
-			return !slices.ContainsFunc(all, func(s scope) bool { return !meets(&s, p) })
+			return !slices.ContainsFunc(all, func(s scope) bool { return !matchesScope(&s, p) })
 		}
 	}
 	return out
@@ -98,14 +99,14 @@ func podResource(name corev1.ResourceName) (usage.Resource, bool) {
 	return usage.Named(string(name))
 }
 
-// isDevice tells whether a line of spec.hard bounds devices or huge pages. No node has them, so a Pod
-// that asks for one is never placed, and none is used.
+// isDevice reports whether a key of spec.hard limits devices or huge pages. No node provides them,
+// so Pods that request them are never scheduled and usage is always zero.
 func isDevice(name corev1.ResourceName) bool {
-	what, requested := strings.CutPrefix(string(name), corev1.DefaultResourceRequestsPrefix)
-	if len(validation.IsQualifiedName(what)) > 0 || strings.Contains(what, ofClass) {
+	res, requested := strings.CutPrefix(string(name), corev1.DefaultResourceRequestsPrefix)
+	if len(validation.IsQualifiedName(res)) > 0 || strings.Contains(res, storageClassInfix) {
 		return false
 	}
-	return strings.HasPrefix(what, corev1.ResourceHugePagesPrefix) || requested && strings.Contains(what, "/")
+	return strings.HasPrefix(res, corev1.ResourceHugePagesPrefix) || requested && strings.Contains(res, "/")
 }
 
 const (
@@ -113,18 +114,19 @@ const (
 	noDevices        = "no node has devices or huge pages"
 )
 
-// defaultQuota stores a bound on ReplicationControllers by the name that older leaders enforce, too.
+// defaultQuota renames a limit on ReplicationControllers to the key that older leaders also
+// enforce.
 func defaultQuota(q *corev1.ResourceQuota) {
-	hard, given := q.Spec.Hard[corev1.ResourceReplicationControllers]
-	if other, both := q.Spec.Hard[countControllers]; given && (!both || other.Equal(hard)) {
+	hard, ok := q.Spec.Hard[corev1.ResourceReplicationControllers]
+	if other, both := q.Spec.Hard[countControllers]; ok && (!both || other.Equal(hard)) {
 		q.Spec.Hard[countControllers] = hard
 		delete(q.Spec.Hard, corev1.ResourceReplicationControllers)
 	}
 }
 
-// LeaveOutDevices removes the bounds on devices and huge pages from the quota of a manifest, and returns
-// a warning for each. They are not stored, as an older leader refuses to change a quota that has them.
-// A quota with no other bound keeps them, for validation to name.
+// DropDeviceLimits removes the limits on devices and huge pages from a manifest's quota and returns
+// a warning for each. They are not stored because older leaders reject updates to a quota that has
+// them. A quota with no other limits keeps them, so that validation reports them.
 func LeaveOutDevices(q *corev1.ResourceQuota) (warnings []schema.Problem) {
 	devices := slices.DeleteFunc(slices.Sorted(maps.Keys(q.Spec.Hard)), func(name corev1.ResourceName) bool { return !isDevice(name) })
 	if len(devices) == len(q.Spec.Hard) {
@@ -132,7 +134,7 @@ func LeaveOutDevices(q *corev1.ResourceQuota) (warnings []schema.Problem) {
 	}
 	for _, name := range devices {
 		delete(q.Spec.Hard, name)
-		warnings = append(warnings, schema.Problem{Path: schema.Keyed("spec.hard", string(name)), Msg: "is left out: " + noDevices})
+		warnings = append(warnings, schema.Problem{Path: schema.Keyed("spec.hard", string(name)), Msg: "is ignored: " + noDevices})
 	}
 	return warnings
 }
@@ -147,31 +149,33 @@ func amount(r usage.Resource, q resource.Quantity) int64 {
 func quantity(r usage.Resource, n int64) resource.Quantity { return resource.MustParse(r.Text(n)) }
 
 const (
-	hintPods  = "of Pods write pods, requests.cpu, requests.memory, limits.cpu, limits.memory or the same of ephemeral-storage"
-	hintScope = "write BestEffort, NotBestEffort, Terminating, NotTerminating or PriorityClass"
+	hintPods = "for Pods, use pods, requests.cpu, requests.memory, limits.cpu, limits.memory, or the " +
+		"ephemeral-storage equivalents"
+	hintScope = "use BestEffort, NotBestEffort, Terminating, NotTerminating or PriorityClass"
 )
 
 func validateQuota(p *schema.Problems, q *corev1.ResourceQuota) {
 	if len(q.Spec.Hard) == 0 {
-		p.Hint("spec.hard", "write what its namespace may have: pods: 10", "is missing, so that the quota bounds nothing")
+		p.Hint("spec.hard", "set the namespace's limits, such as pods: 10", "is required; without it the quota limits nothing")
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		at, hard := schema.Keyed("spec.hard", string(name)), q.Spec.Hard[name]
-		r, ofPods := podResource(name)
+		r, forPods := podResource(name)
 		_, counts := CountOf(name)
 		switch {
 		case name == corev1.ResourceReplicationControllers:
-			p.Hint(at, "write only "+countControllers, "is the same as %s, which the quota has", countControllers)
+			p.Hint(at, "use only "+countControllers, "duplicates %s", countControllers)
 		case isDevice(name):
-			p.Hint(at, "leave it out, or the quota if it bounds nothing else", "bounds nothing: %s", noDevices)
-		case !ofPods && !counts:
-			p.Hint(at, hintPods+"; of others write services, configmaps, secrets, persistentvolumeclaims, requests.storage or count/deployments.apps", "is nothing that can be bounded here")
+			p.Hint(at, "remove it, or remove the quota if it has no other limits", "has no effect: %s", noDevices)
+		case !forPods && !counts:
+			p.Hint(at, hintPods+"; for other objects, use services, configmaps, secrets, persistentvolumeclaims, "+
+				"requests.storage or count/deployments.apps", "is not a supported quota resource")
 		case hard.Sign() < 0:
-			p.Add(at, "%s is less than 0", hard.String())
-		case (ofPods && r == usage.Pods || counts && !isStorage(name)) && hard.MilliValue()%1000 != 0:
-			p.Add(at, "%s: want a whole number", hard.String())
-		case !ofPods && len(scopes(q)) > 0:
-			p.Hint(at, "write a quota without scopes for it", "is not of Pods, and scopes choose Pods")
+			p.Add(at, "%s: cannot be negative", hard.String())
+		case (forPods && r == usage.Pods || counts && !isStorage(name)) && hard.MilliValue()%1000 != 0:
+			p.Add(at, "%s: must be a whole number", hard.String())
+		case !forPods && len(scopes(q)) > 0:
+			p.Hint(at, "move it to a quota without scopes", "is not a Pod resource, but scopes only apply to Pods")
 		}
 	}
 	for i, name := range q.Spec.Scopes {
@@ -185,9 +189,9 @@ func validateQuota(p *schema.Problems, q *corev1.ResourceQuota) {
 			listed := m.Operator == corev1.ScopeSelectorOpIn || m.Operator == corev1.ScopeSelectorOpNotIn
 			switch {
 			case listed && m.ScopeName != corev1.ResourceQuotaScopePriorityClass:
-				p.Hint(at+".operator", "write Exists", "only PriorityClass has values")
+				p.Hint(at+".operator", "use Exists", "only the scope PriorityClass takes values")
 			case listed != (len(m.Values) > 0):
-				p.Add(at+".values", "go with the operators In and NotIn, and with no other")
+				p.Add(at+".values", "are required for the operators In and NotIn, and not allowed for others")
 			}
 		}
 	}
@@ -198,7 +202,7 @@ func validateScope(p *schema.Problems, at string, name corev1.ResourceQuotaScope
 	case corev1.ResourceQuotaScopeBestEffort, corev1.ResourceQuotaScopeNotBestEffort, corev1.ResourceQuotaScopeTerminating,
 		corev1.ResourceQuotaScopeNotTerminating, corev1.ResourceQuotaScopePriorityClass:
 	default:
-		p.Hint(at, hintScope, "%q: there is no such scope here", schema.Clip(string(name)))
+		p.Hint(at, hintScope, "unsupported scope %q", schema.Clip(string(name)))
 	}
 }
 
@@ -211,7 +215,8 @@ var quotaColumns = []kind.ColumnOf[corev1.ResourceQuota]{
 	}},
 }
 
-// usedText tells what is used and what is allowed, as kubectl does: of limits, or of all else.
+// usedText formats usage and hard limits as kubectl does, either for the limits.* resources or for
+// all others.
 func usedText(q *corev1.ResourceQuota, limits bool) string { //nolint:revive // limits chooses a column
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {

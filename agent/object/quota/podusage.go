@@ -9,7 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
 
-// Takes is what a Pod takes of the quotas of its namespace, and what LimitRanges look at.
+// PodUsage returns what a Pod counts against its namespace's quotas, and the values that
+// LimitRanges check.
 func Takes(s *corev1.PodSpec) *usage.Pod {
 	requests, limits := podspec.Requests(s), podspec.Limits(s)
 	out := &usage.Pod{Ends: s.ActiveDeadlineSeconds != nil, Class: s.PriorityClassName, BestEffort: true}
@@ -20,13 +21,13 @@ func Takes(s *corev1.PodSpec) *usage.Pod {
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
 		for i := range list {
 			c := &list[i]
-			out.Containers = append(out.Containers, usage.Container{Name: c.Name, Says: saidBy(&c.Resources)})
+			out.Containers = append(out.Containers, usage.Container{Name: c.Name, Says: declaredAmounts(&c.Resources)})
 			for _, r := range mustBeSet {
-				of := c.Resources.Requests
+				resources := c.Resources.Requests
 				if r.limit {
-					of = c.Resources.Limits
+					resources = c.Resources.Limits
 				}
-				if n, set := of[r.name]; !set || n.IsZero() {
+				if n, set := resources[r.name]; !set || n.IsZero() {
 					out.Unset[r.Resource] = cmp.Or(out.Unset[r.Resource], c.Name)
 				} else {
 					out.BestEffort = false
@@ -37,7 +38,7 @@ func Takes(s *corev1.PodSpec) *usage.Pod {
 	return out
 }
 
-func saidBy(r *corev1.ResourceRequirements) usage.Amounts {
+func declaredAmounts(r *corev1.ResourceRequirements) usage.Amounts {
 	requests, limits := podspec.AmountsOf(r.Requests), podspec.AmountsOf(r.Limits)
 	return usage.Amounts{
 		usage.RequestsCPU: requests.CPU, usage.RequestsMemory: requests.Memory, usage.RequestsDisk: requests.Disk,
@@ -45,8 +46,8 @@ func saidBy(r *corev1.ResourceRequirements) usage.Amounts {
 	}
 }
 
-// mustBeSet are the resources that each container has to give where a quota bounds them, as in
-// Kubernetes: what it leaves out it might use without end.
+// mustBeSet are the resources that every container must specify if a quota limits them, as in
+// Kubernetes. Otherwise its usage would be unbounded.
 var mustBeSet = []struct {
 	usage.Resource
 	name  corev1.ResourceName
