@@ -22,7 +22,7 @@ func ClusterRoleKind() *kind.Kind {
 			{Name: "NAME", Cell: func(r *rbacv1.ClusterRole, _ *kind.TableOptions) string { return r.Name }},
 			{Name: "RULES", Cell: func(r *rbacv1.ClusterRole, _ *kind.TableOptions) string {
 				if r.AggregationRule != nil {
-					return "those of others"
+					return "aggregated"
 				}
 				return strconv.Itoa(len(r.Rules))
 			}},

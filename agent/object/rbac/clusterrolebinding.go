@@ -23,12 +23,12 @@ func ClusterRoleBindingKind() *kind.Kind {
 			}},
 			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return subjectsText(b.Subjects) }},
 		},
-		Default: func(b *rbacv1.ClusterRoleBinding) { fillBinding(&b.RoleRef, b.Subjects) },
+		Default: func(b *rbacv1.ClusterRoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		Validate: func(p *schema.Problems, b *rbacv1.ClusterRoleBinding) {
 			validateBinding(p, b.RoleRef, b.Subjects, "ClusterRole")
 			for i, s := range b.Subjects {
 				if s.Kind == rbacv1.ServiceAccountKind && s.Namespace == "" {
-					p.Hint(schema.Indexed("subjects", i)+".namespace", "write the namespace of the ServiceAccount", "is missing")
+					p.Hint(schema.Indexed("subjects", i)+".namespace", "set it to the ServiceAccount's namespace", "is required")
 				}
 			}
 		},

@@ -1,5 +1,5 @@
-// Package rbac describes the kinds of Kubernetes' group rbac.authorization.k8s.io. They are
-// kept and shown, and grant nothing: Pods cannot reach an API that would ask for them.
+// Package rbac describes the kinds of the Kubernetes group rbac.authorization.k8s.io. They are
+// stored and displayed but grant nothing, because Pods cannot reach any API that would check them.
 package rbac
 
 import (
@@ -11,17 +11,17 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// group is that of the kinds, and version what manifests name.
+// group is the API group of these kinds, and version is their apiVersion.
 const (
 	group   = rbacv1.GroupName
 	version = group + "/v1"
 )
 
-// format is the stored format that brought the kinds.
+// format is the stored format that introduced these kinds.
 const format = kind.FormatReleased + 4
 
-// RoleKind describes Roles. Who may change one decides what its bindings grant, so it takes an
-// administrator.
+// RoleKind describes Roles. Changing a Role changes what its bindings grant, so only administrators
+// may do it.
 func RoleKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Role", APIVersion: version, Namespaced: true, Manifest: true, FreeName: true, Since: format,
@@ -42,25 +42,26 @@ var ruleRules = []schema.Rule{
 	schema.Accept("rules.verbs", "rules.apiGroups", "rules.resources", "rules.resourceNames", "rules.nonResourceURLs"),
 }
 
-// validateRules refuses rules that Kubernetes would refuse. Those of a ClusterRole may name URLs.
+// validateRules applies Kubernetes' validation to policy rules. urls allows non-resource URLs,
+// which only ClusterRoles may have.
 func validateRules(p *schema.Problems, rules []rbacv1.PolicyRule, urls bool) { //nolint:revive // urls is a fact, not a mode
 	for i := range rules {
 		r, at := &rules[i], schema.Indexed("rules", i)
 		if len(r.Verbs) == 0 {
-			p.Hint(at+".verbs", `write what may be done: verbs: ["get", "list", "watch"]`, "is missing")
+			p.Hint(at+".verbs", `list the allowed verbs, such as verbs: ["get", "list", "watch"]`, "is required")
 		}
 		switch {
 		case len(r.NonResourceURLs) == 0:
 			if len(r.APIGroups) == 0 {
-				p.Hint(at+".apiGroups", `"" is the group of Pods and Services: apiGroups: [""]`, "is missing")
+				p.Hint(at+".apiGroups", `for Pods and Services, use apiGroups: [""]`, "is required")
 			}
 			if len(r.Resources) == 0 {
-				p.Add(at+".resources", "is missing")
+				p.Add(at+".resources", "is required")
 			}
 		case !urls:
-			p.Hint(at+".nonResourceURLs", "write a ClusterRole", "a Role is about the objects of its namespace alone")
+			p.Hint(at+".nonResourceURLs", "use a ClusterRole", "not allowed in a Role, which only covers objects in its namespace")
 		case len(r.APIGroups) > 0 || len(r.Resources) > 0 || len(r.ResourceNames) > 0:
-			p.Hint(at+".nonResourceURLs", "write two rules", "a rule names resources or URLs, not both")
+			p.Hint(at+".nonResourceURLs", "split it into two rules", "a rule can have resources or URLs, but not both")
 		}
 	}
 }

@@ -24,7 +24,7 @@ func RoleBindingKind() *kind.Kind {
 			{Name: kind.ColumnAge, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return kind.Stamp(b.CreationTimestamp.Time) }},
 			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return subjectsText(SubjectsOf(b)) }},
 		},
-		Default: func(b *rbacv1.RoleBinding) { fillBinding(&b.RoleRef, b.Subjects) },
+		Default: func(b *rbacv1.RoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		Validate: func(p *schema.Problems, b *rbacv1.RoleBinding) {
 			validateBinding(p, b.RoleRef, b.Subjects, "Role", "ClusterRole")
 		},
@@ -36,8 +36,8 @@ var bindingRules = []schema.Rule{schema.Accept(
 	"roleRef.apiGroup", "roleRef.kind", "roleRef.name", "subjects.kind", "subjects.apiGroup", "subjects.name", "subjects.namespace",
 )}
 
-// fillBinding names the groups that a manifest may leave out.
-func fillBinding(role *rbacv1.RoleRef, subjects []rbacv1.Subject) {
+// defaultBinding sets the API groups that a manifest may omit.
+func defaultBinding(role *rbacv1.RoleRef, subjects []rbacv1.Subject) {
 	if role.APIGroup == "" {
 		role.APIGroup = group
 	}
@@ -52,25 +52,25 @@ func validateBinding(p *schema.Problems, role rbacv1.RoleRef, subjects []rbacv1.
 	p.OneOf("roleRef.apiGroup", role.APIGroup, group)
 	p.OneOf("roleRef.kind", role.Kind, roles...)
 	if role.Name == "" {
-		p.Add("roleRef.name", "is missing")
+		p.Add("roleRef.name", "is required")
 	}
 	for i, s := range subjects {
 		at := schema.Indexed("subjects", i)
 		p.OneOf(at+".kind", s.Kind, rbacv1.ServiceAccountKind, rbacv1.UserKind, rbacv1.GroupKind)
 		if s.Name == "" {
-			p.Add(at+".name", "is missing")
+			p.Add(at+".name", "is required")
 		}
 		switch {
 		case s.Kind != rbacv1.ServiceAccountKind:
 			p.OneOf(at+".apiGroup", s.APIGroup, group)
 		case s.APIGroup != "":
-			p.Hint(at+".apiGroup", "remove it", "%q: ServiceAccounts have none", schema.Clip(s.APIGroup))
+			p.Hint(at+".apiGroup", "remove it", "%q: must be empty for a ServiceAccount", schema.Clip(s.APIGroup))
 		}
 	}
 }
 
-// SubjectsOf are those to whom a RoleBinding gives rights. A ServiceAccount without a namespace is
-// of the binding's own.
+// SubjectsOf returns a RoleBinding's subjects. A ServiceAccount without a namespace gets the
+// binding's namespace.
 func SubjectsOf(b *rbacv1.RoleBinding) []rbacv1.Subject {
 	out := slices.Clone(b.Subjects)
 	for i := range out {
@@ -83,7 +83,7 @@ func SubjectsOf(b *rbacv1.RoleBinding) []rbacv1.Subject {
 
 func immutableRole(p *schema.Problems, next, old rbacv1.RoleRef) {
 	if next != old {
-		p.Hint("roleRef", "delete the binding and apply it again", "cannot be changed: it is %s", roleText(old))
+		p.Hint("roleRef", "delete the binding and apply it again", "cannot be changed from %s", roleText(old))
 	}
 }
 
