@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// ParseBackup parses a backup schedule. It rejects "@every" and schedules that are never due, and
-// differs from [Parse] in two more ways, on which stored schedules rely.
+// ParseBackup parses a backup schedule. It rejects "@every" and schedules that are never due. It
+// differs from [Parse] in two more ways that stored schedules rely on.
 //
-// It ignores empty list items, plus signs and the end of a range that starts
-// with "*". And the schedule always follows elapsed time: when clocks change, a skipped time is
-// not due and a repeated time is due twice.
+// First, it ignores empty list items, plus signs and the end of a range that starts with "*".
+// Second, the schedule always follows elapsed time: when clocks change, a skipped time is not due
+// and a repeated time is due twice.
 func ParseBackup(text string, zone *time.Location) (*Schedule, error) {
 	s, err := parse(text, zone, (*field).parseLenient)
 	if err != nil {
 		return nil, err
 	}
 	if s.Never() {
-		return nil, &Error{"there is no such day", "no month that it names has the day"}
+		return nil, &Error{"no such date", "none of the listed months has that day"}
 	}
 	if s.minute == 0 {
 		return nil, &Error{Msg: "the list of minutes is empty"}

@@ -12,7 +12,7 @@ import (
 
 // A zoneCache loads zones from the host's database or the embedded one, whichever is newer.
 type zoneCache struct {
-	dirs  []string // where the host may have its database
+	dirs  []string // possible locations of the host's database
 	zones sync.Map // cachedZone by name
 }
 

@@ -8,7 +8,7 @@ import (
 // parseInterval parses the duration of "@every 90m". Like Kubernetes it rounds down to whole
 // seconds, and to at least one.
 func parseInterval(words []string, zone *time.Location) (*Schedule, error) {
-	const hint = `write one like "@every 90m" or "@every 1h30m"; the largest unit is h`
+	const hint = `use a form such as "@every 90m" or "@every 1h30m"; the largest unit is h`
 	if len(words) != 1 {
 		return nil, &Error{"@every takes one duration", hint}
 	}

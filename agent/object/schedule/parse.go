@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// An Error says what is wrong with a schedule, and the way out where there is one.
+// An Error describes an invalid schedule, with an optional hint on how to fix it.
 type Error struct{ Msg, Hint string }
 
 func (e *Error) Error() string {
@@ -17,11 +17,11 @@ func (e *Error) Error() string {
 	return e.Msg + ": " + e.Hint
 }
 
-// A field is one of the five that a schedule has.
+// A field describes one of a schedule's five fields.
 type field struct {
 	name        string
 	first, last int
-	names       []string // of the numbers from first on
+	names       []string // names of the values, starting at first
 }
 
 var fields = [5]field{
@@ -29,11 +29,11 @@ var fields = [5]field{
 	{name: "hour", last: 23},
 	{name: "day of the month", first: 1, last: 31},
 	{name: "month", first: 1, last: 12, names: strings.Fields("jan feb mar apr may jun jul aug sep oct nov dec")},
-	{name: "weekday", last: 7, names: strings.Fields("sun mon tue wed thu fri sat")}, // 7 is Sunday, too
+	{name: "weekday", last: 7, names: strings.Fields("sun mon tue wed thu fri sat")}, // 7 also means Sunday
 }
 
-// short are the names of schedules.
-var short = map[string]string{
+// descriptors maps the predefined schedules to their five-field form.
+var descriptors = map[string]string{
 	"@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@monthly": "0 0 1 * *", "@weekly": "0 0 * * 0",
 	"@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@hourly": "0 * * * *",
 }
@@ -51,26 +51,26 @@ func Parse(text string, zone *time.Location) (*Schedule, error) {
 type fieldParser func(f *field, text string) (all set, every bool, err error)
 
 func parse(text string, zone *time.Location, parseField fieldParser) (*Schedule, error) {
-	written := strings.Fields(text)
-	if len(written) > 0 && strings.HasPrefix(written[0], "@") {
-		long, known := short[strings.ToLower(written[0])]
-		if !known || len(written) > 1 {
-			return nil, &Error{fmt.Sprintf("there is no %s", clip(strings.Join(written, " "))), `want five fields, like "*/5 * * * *", or one of @hourly, @daily, @weekly, @monthly, @yearly`}
+	words := strings.Fields(text)
+	if len(words) > 0 && strings.HasPrefix(words[0], "@") {
+		long, known := descriptors[strings.ToLower(words[0])]
+		if !known || len(words) > 1 {
+			return nil, &Error{fmt.Sprintf("unknown schedule %s", clip(strings.Join(words, " "))), `use five fields, such as "*/5 * * * *", or one of @hourly, @daily, @weekly, @monthly, @yearly`}
 		}
-		written = strings.Fields(long)
+		words = strings.Fields(long)
 	}
-	if len(written) > 0 && strings.Contains(written[0], "TZ=") {
-		_, name, _ := strings.Cut(written[0], "=")
-		return nil, &Error{"a schedule names no time zone", "write timeZone: " + clip(name) + " beside it"}
+	if len(words) > 0 && strings.Contains(words[0], "TZ=") {
+		_, name, _ := strings.Cut(words[0], "=")
+		return nil, &Error{"a schedule cannot include a time zone", "set timeZone: " + clip(name) + " instead"}
 	}
-	if len(written) != len(fields) {
-		return nil, fieldsError(written)
+	if len(words) != len(fields) {
+		return nil, fieldsError(words)
 	}
 	s := &Schedule{zone: zone}
 	var every [5]bool
 	for i, to := range []*set{&s.minute, &s.hour, &s.day, &s.month, &s.weekday} {
 		var err error
-		if *to, every[i], err = parseField(&fields[i], written[i]); err != nil {
+		if *to, every[i], err = parseField(&fields[i], words[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -78,30 +78,31 @@ func parse(text string, zone *time.Location, parseField fieldParser) (*Schedule,
 		s.weekday |= 1
 	}
 	s.either = !every[2] && !every[4]
-	s.elapsed = written[0][0] == '*' || written[1][0] == '*' || written[0][0] == '?' || written[1][0] == '?'
+	s.elapsed = words[0][0] == '*' || words[1][0] == '*' || words[0][0] == '?' || words[1][0] == '?'
 	return s, nil
 }
 
-// fieldsError tells of a wrong number of fields which five were probably meant.
-func fieldsError(written []string) error {
-	msg := fmt.Sprintf("want five fields (minute, hour, day of the month, month, weekday), and there are %d", len(written))
-	if len(written) == 6 || len(written) == 7 { // other schedulers begin with seconds, and some end with a year
-		meant := strings.Join(written[1:6], " ")
-		if _, err := Parse(meant, time.UTC); err == nil {
-			return &Error{msg, fmt.Sprintf("without seconds it is %q", meant)}
+// fieldsError reports a wrong number of fields and suggests the five that were probably intended.
+func fieldsError(words []string) error {
+	msg := fmt.Sprintf("expected five fields (minute, hour, day of the month, month, weekday), found %d", len(words))
+	if len(words) == 6 || len(words) == 7 { // other schedulers start with seconds, and some end with a year
+		suggestion := strings.Join(words[1:6], " ")
+		if _, err := Parse(suggestion, time.UTC); err == nil {
+			return &Error{msg, fmt.Sprintf("without the seconds field, it is %q", suggestion)}
 		}
 	}
 	return &Error{Msg: msg}
 }
 
-// parse reads a list of numbers, ranges and steps. every tells whether it leaves nothing out.
+// parse parses a list of numbers, ranges and steps. every reports whether the list has an
+// unrestricted wildcard.
 func (f *field) parse(text string) (all set, every bool, err error) {
 	for part := range strings.SplitSeq(text, ",") {
-		numbers, step, stepped := strings.Cut(part, "/")
-		by := 1
-		if stepped {
-			if by, err = strconv.Atoi(step); err != nil || by < 1 || step[0] == '+' {
-				return 0, false, f.error(part, fmt.Sprintf("%q is no step", clip(step)))
+		numbers, step, hasStep := strings.Cut(part, "/")
+		stepSize := 1
+		if hasStep {
+			if stepSize, err = strconv.Atoi(step); err != nil || stepSize < 1 || step[0] == '+' {
+				return 0, false, f.error(part, fmt.Sprintf("%q is not a valid step", clip(step)))
 			}
 		}
 		first, last := f.first, f.last
@@ -109,27 +110,27 @@ func (f *field) parse(text string) (all set, every bool, err error) {
 			last = 6
 		}
 		if numbers == "*" || numbers == "?" {
-			every = every || by == 1
+			every = every || stepSize == 1
 		} else {
-			from, to, ranged := strings.Cut(numbers, "-")
+			from, to, isRange := strings.Cut(numbers, "-")
 			if first, err = f.number(from); err != nil {
 				return 0, false, f.error(part, err.Error())
 			}
-			if ranged {
+			if isRange {
 				if last, err = f.number(to); err != nil {
 					return 0, false, f.error(part, err.Error())
 				}
 				if last == 0 && first > 0 && f.last == 7 {
 					last = 7 // fri-sun
 				}
-			} else if !stepped {
+			} else if !hasStep {
 				last = first
 			}
 			if last < first {
-				return 0, false, f.error(part, "the range ends before it begins")
+				return 0, false, f.error(part, "the range ends before it starts")
 			}
 		}
-		for n := first; n <= last; n += min(by, f.last+1) { // a huge step must not overflow
+		for n := first; n <= last; n += min(stepSize, f.last+1) { // a huge step must not overflow
 			all |= 1 << n
 		}
 	}
@@ -144,10 +145,10 @@ func (f *field) number(text string) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || text[0] == '+' || text[0] == '-' {
-		return 0, fmt.Errorf("%q is no number", clip(text))
+		return 0, fmt.Errorf("%q is not a number", clip(text))
 	}
 	if n < f.first || n > f.last {
-		return 0, fmt.Errorf("%d is not within %d and %d", n, f.first, f.last)
+		return 0, fmt.Errorf("%d is not between %d and %d", n, f.first, f.last)
 	}
 	return n, nil
 }
@@ -156,7 +157,7 @@ func (f *field) error(part, why string) error {
 	return &Error{Msg: fmt.Sprintf("%s %q: %s", f.name, clip(part), why)}
 }
 
-// clip shortens what a person wrote.
+// clip shortens user input for an error message.
 func clip(text string) string {
 	if len(text) > 40 {
 		return strings.ToValidUTF8(text[:37], "") + "..."

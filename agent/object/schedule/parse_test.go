@@ -11,34 +11,34 @@ import (
 
 func TestWhatIsRefusedSaysWhatWasMeant(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                   "there are 0",
-		"0 3 * *":                            "there are 4",
-		"* */15 * * * *":                     `without seconds it is "*/15 * * * *"`,
-		"0 0 12 * * ? 2026":                  `without seconds it is "0 12 * * ?"`,
-		"a b c d e f":                        "there are 6",
-		"60 * * * *":                         `minute "60": 60 is not within 0 and 59`,
+		"":                                   "found 0",
+		"0 3 * *":                            "found 4",
+		"* */15 * * * *":                     `without the seconds field, it is "*/15 * * * *"`,
+		"0 0 12 * * ? 2026":                  `without the seconds field, it is "0 12 * * ?"`,
+		"a b c d e f":                        "found 6",
+		"60 * * * *":                         `minute "60": 60 is not between 0 and 59`,
 		"* 24 * * *":                         "hour",
-		"0 0 0 * *":                          "not within 1 and 31",
-		"0 0 * foo *":                        `"foo" is no number`,
+		"0 0 0 * *":                          "not between 1 and 31",
+		"0 0 * foo *":                        `"foo" is not a number`,
 		"0 0 * * 8":                          "weekday",
-		"0 0 * * 5-3":                        "ends before it begins",
-		"*/0 * * * *":                        "no step",
-		"*/x * * * *":                        "no step",
-		"1-2-3 * * * *":                      "no number",
-		"+1 * * * *":                         "no number",
-		"1,,2 * * * *":                       "no number",
-		"0 0 L * *":                          "no number",
+		"0 0 * * 5-3":                        "the range ends before it starts",
+		"*/0 * * * *":                        "not a valid step",
+		"*/x * * * *":                        "not a valid step",
+		"1-2-3 * * * *":                      "not a number",
+		"+1 * * * *":                         "not a number",
+		"1,,2 * * * *":                       "not a number",
+		"0 0 L * *":                          "not a number",
 		"@every":                             "takes one duration",
 		"@every 1d":                          "not a positive duration",
 		"@every -5m":                         "not a positive duration",
-		"@reboot":                            "there is no @reboot",
+		"@reboot":                            "unknown schedule @reboot",
 		"CRON_TZ=Asia/Tokyo 0 3 * * *":       "timeZone: Asia/Tokyo",
-		strings.Repeat("9", 99) + " * * * *": "no number",
+		strings.Repeat("9", 99) + " * * * *": "not a number",
 	} {
 		_, err := Parse(text, time.UTC)
-		var told *Error
-		if !errors.As(err, &told) || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", text, err, want)
+		var parseErr *Error
+		if !errors.As(err, &parseErr) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %s", text, err, want)
 		}
 	}
 }
@@ -113,7 +113,7 @@ func FuzzParse(f *testing.F) {
 		after := time.Unix(unix%(1<<33), 0)
 		next := s.Next(after)
 		if next.IsZero() != s.Never() || !s.Never() && !next.After(after) || s.Interval() == 0 && next.Second() != 0 {
-			t.Errorf("%q: after %v comes %v", text, after, next)
+			t.Errorf("%q: Next(%v) = %v", text, after, next)
 		}
 	})
 }

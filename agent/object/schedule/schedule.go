@@ -1,10 +1,10 @@
-// Package schedule owns when something is due that a person has written as cron has it, in any
-// time zone: pure functions, without a clock. What is due it leaves to others.
+// Package schedule computes the due times of cron schedules in any time zone. It never reads the
+// clock and does not run anything.
 //
-// When clocks change it does as Debian's cron does. A schedule that gives minute and hour runs
-// once a day: a time that is skipped is due as soon as the skipped hour is over, and one that
-// comes twice is due the first time. A schedule whose minute or hour begins with "*" goes by the
-// time that has elapsed: it runs in both of two equal hours, and not in a skipped one.
+// Clock changes are handled as in Debian's cron. A schedule with a fixed minute and hour runs once
+// a day: a skipped time is due as soon as the skipped hour is over, and a repeated time is due only
+// the first time. A schedule whose minute or hour starts with "*" follows elapsed time: it runs in
+// both occurrences of a repeated hour and not in a skipped one.
 package schedule
 
 import (
@@ -12,39 +12,40 @@ import (
 	"time"
 )
 
-// A Schedule is the times at which something is due: whole minutes that match five fields, or
-// fixed intervals.
+// A Schedule is a set of due times: either the whole minutes that match five fields, or fixed
+// intervals.
 type Schedule struct {
 	minute, hour, day, month, weekday set
-	either                            bool // day of the month and weekday are both given: one suffices
-	elapsed                           bool // it goes by the time that has elapsed
+	either                            bool // both day of month and weekday are restricted; either may match
+	elapsed                           bool // follows elapsed time
 	zone                              *time.Location
 
 	interval time.Duration // whole seconds; if not 0, the fields are unused
 	start    int64         // Unix time from which intervals count
 }
 
-// A set has a bit for each number of a field.
+// A set has one bit for each value of a field.
 type set uint64
 
 func (s set) has(n int) bool { return s>>n&1 == 1 }
 
-// from returns the least number that is n or more.
-func (s set) from(n int) (least int, ok bool) {
-	least = bits.TrailingZeros64(uint64(s >> n << n))
-	return least, least < 64
+// from returns the smallest value that is at least n.
+func (s set) from(n int) (value int, ok bool) {
+	value = bits.TrailingZeros64(uint64(s >> n << n))
+	return value, value < 64
 }
 
 const (
-	// horizon is how many days may pass between two times: there is no February 29 between 2096 and
-	// 2104.
+	// horizon is the maximum number of days between two due times: there is no February 29 between
+	// 2096 and 2104.
 	horizon = 8*366 + 1
-	// longestSkip is the most that clocks go forward for summer time. A longer skip is not made up
-	// for: when an island changes sides of the date line, it has no such day.
+	// longestSkip is the largest forward clock change for daylight saving time. Times in a longer
+	// skip are not made up: when a country moves across the date line, the skipped day does not
+	// exist.
 	longestSkip = 3 * time.Hour
 )
 
-// Next returns the first time that is due after a moment, the zero time if there is none.
+// Next returns the first due time later than after, or the zero time if there is none.
 func (s *Schedule) Next(after time.Time) time.Time {
 	if s.interval > 0 {
 		return s.nextInterval(after)
@@ -58,7 +59,7 @@ func (s *Schedule) Next(after time.Time) time.Time {
 		if wall, ok = s.match(wall.Add(time.Minute)); !ok {
 			return time.Time{}
 		}
-		if at, is := s.momentOf(wall); is && at.After(after) {
+		if at, exists := s.instantOf(wall); exists && at.After(after) {
 			return at
 		}
 	}
@@ -70,7 +71,7 @@ func (s *Schedule) Never() bool {
 	return !due && s.interval == 0
 }
 
-// nextElapsed returns the first moment from t on at which the clocks show a time of the schedule.
+// nextElapsed returns the first instant at or after t whose wall-clock time matches the schedule.
 func (s *Schedule) nextElapsed(t time.Time) time.Time {
 	for t = t.In(s.zone); ; {
 		wall := wallOf(t)
@@ -90,10 +91,10 @@ func (s *Schedule) nextElapsed(t time.Time) time.Time {
 	}
 }
 
-// momentOf returns the first moment at which clocks show a time, or that at which they were put
-// forward past it. is is false if that was no change to summer time.
-func (s *Schedule) momentOf(wall time.Time) (at time.Time, is bool) {
-	t := wall.Add(-24 * time.Hour).In(s.zone) // it is earlier everywhere
+// instantOf returns the first instant with the given wall-clock time or, if that time was skipped,
+// the instant of the skip. ok is false if the skip was longer than a daylight saving change.
+func (s *Schedule) instantOf(wall time.Time) (at time.Time, ok bool) {
+	t := wall.Add(-24 * time.Hour).In(s.zone) // earlier than wall in every zone
 	for {
 		start, end := bounds(t)
 		at = wall.Add(-offset(t)).In(s.zone)
@@ -108,9 +109,9 @@ func (s *Schedule) momentOf(wall time.Time) (at time.Time, is bool) {
 	}
 }
 
-// bounds returns from when to when the clocks of a zone are as far from UTC as at a moment; an end
-// that is zero never comes. Go has each year of the future end after 365 days, so that on the last
-// day of a leap year its end would be in the past.
+// bounds returns the period around t in which the zone's UTC offset is constant. A zero end means
+// that it never changes. For future years Go ends the period after 365 days, which is in the past
+// on the last day of a leap year; bounds corrects that.
 func bounds(t time.Time) (start, end time.Time) {
 	const day = 24 * time.Hour
 	if start, end = t.ZoneBounds(); !end.IsZero() && !end.After(t) {
@@ -119,17 +120,18 @@ func bounds(t time.Time) (start, end time.Time) {
 	return start, end
 }
 
-// offset is how far the clocks are ahead of UTC at a moment.
+// offset returns the UTC offset at t.
 func offset(t time.Time) time.Duration {
 	_, seconds := t.Zone()
 	return time.Duration(seconds) * time.Second
 }
 
-// wallOf returns what the clocks show at a moment, as a time in UTC: with it one can reckon as if
-// they never changed.
+// wallOf returns the wall-clock time at t as a UTC time, so that arithmetic on it is unaffected by
+// clock changes.
 func wallOf(t time.Time) time.Time { return t.Add(offset(t)).UTC() }
 
-// match returns the first time from wall on that the fields ask for. It knows no changes of clocks.
+// match returns the first wall-clock time at or after wall that matches the fields. It ignores
+// clock changes.
 func (s *Schedule) match(wall time.Time) (time.Time, bool) {
 	year, month, day := wall.Date()
 	today, hour, minute := time.Date(year, month, day, 0, 0, 0, 0, time.UTC), wall.Hour(), wall.Minute()
@@ -138,7 +140,7 @@ func (s *Schedule) match(wall time.Time) (time.Time, bool) {
 			today = time.Date(today.Year(), today.Month()+1, 1, 0, 0, 0, 0, time.UTC)
 			continue
 		}
-		if s.on(today) {
+		if s.matchesDate(today) {
 			if h, m, ok := s.timeFrom(hour, minute); ok {
 				return today.Add(time.Duration(h)*time.Hour + time.Duration(m)*time.Minute), true
 			}
@@ -148,7 +150,7 @@ func (s *Schedule) match(wall time.Time) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-func (s *Schedule) on(date time.Time) bool {
+func (s *Schedule) matchesDate(date time.Time) bool {
 	day, weekday := s.day.has(date.Day()), s.weekday.has(int(date.Weekday()))
 	if s.either {
 		return day || weekday
@@ -156,7 +158,7 @@ func (s *Schedule) on(date time.Time) bool {
 	return day && weekday
 }
 
-// timeFrom returns the first time of a day from one on.
+// timeFrom returns the first matching time of day at or after hour:minute.
 func (s *Schedule) timeFrom(hour, minute int) (h, m int, ok bool) {
 	if h, ok = s.hour.from(hour); !ok {
 		return 0, 0, false
@@ -173,7 +175,7 @@ func (s *Schedule) timeFrom(hour, minute int) (h, m int, ok bool) {
 	return h, m, true
 }
 
-// Upcoming returns the next times after a moment, up to n.
+// Upcoming returns up to n due times later than after.
 func (s *Schedule) Upcoming(after time.Time, n int) (out []time.Time) {
 	for at := s.Next(after); !at.IsZero() && len(out) < n; at = s.Next(at) {
 		out = append(out, at)
@@ -181,9 +183,9 @@ func (s *Schedule) Upcoming(after time.Time, n int) (out []time.Time) {
 	return out
 }
 
-// In returns a moment as the clocks of the schedule show it.
+// In converts t to the schedule's time zone.
 func (s *Schedule) In(t time.Time) time.Time { return t.In(s.zone) }
 
-// ByElapsed tells whether the schedule goes by the time that has elapsed, as its minute or hour
-// begins with "*".
+// FollowsElapsedTime reports whether the schedule follows elapsed time, because its minute or hour
+// starts with "*".
 func (s *Schedule) ByElapsed() bool { return s.elapsed }

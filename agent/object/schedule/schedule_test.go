@@ -16,7 +16,7 @@ func mustParse(t testing.TB, text, zone string) *Schedule {
 	t.Helper()
 	z, ok := Zone(zone)
 	if !ok {
-		t.Fatalf("there is no zone %s", zone)
+		t.Fatalf("unknown zone %s", zone)
 	}
 	s, err := Parse(text, z)
 	if err != nil {
@@ -34,7 +34,7 @@ func TestNext(t *testing.T) {
 		{"0 0 * * 7", "", "2026-12-21 00:00:00", "12-27 00:00, 01-03 00:00"},
 		{"0 0 * * FRI-SUN", "", "2026-12-21 00:00:00", "12-25 00:00, 12-26 00:00, 12-27 00:00, 01-01 00:00"},
 		{"0 4 13 * 5", "", "2026-12-12 00:00:00", "12-13 04:00, 12-18 04:00, 12-25 04:00"}, // not only Friday the 13th
-		{"0 0 */2 * mon", "", "2026-12-20 12:00:00", "12-21 00:00, 12-23 00:00"},           // as Kubernetes reads it
+		{"0 0 */2 * mon", "", "2026-12-20 12:00:00", "12-21 00:00, 12-23 00:00"},           // as Kubernetes interprets it
 		{"0 0 29 2 *", "", "2096-03-01 00:00:00", "02-29 00:00"},
 		{"@monthly", "", "2026-12-21 00:00:00", "01-01 00:00, 02-01 00:00"},
 		{"5/20 1 1 jan *", "", "2026-12-21 00:00:00", "01-01 01:05, 01-01 01:25, 01-01 01:45"},
@@ -48,8 +48,8 @@ func TestNext(t *testing.T) {
 		{"* 2 * * *", "Europe/Berlin", "2026-03-29 00:00:00", "03-30 02:00 +02, 03-30 02:01 +02"},
 		{"0 2 * * *", "America/New_York", "2026-11-01 00:00:00", "11-01 02:00 -05, 11-02 02:00 -05"},
 		{"30 1 * * *", "America/New_York", "2026-11-01 00:00:00", "11-01 01:30 -04, 11-02 01:30 -05"},
-		{"15 2 * * *", "Australia/Lord_Howe", "2026-10-02 16:00:00", "10-04 02:30 +11, 10-05 02:15 +11"}, // half an hour
-		{"*/30 * * * *", "Europe/Berlin", "2040-12-31 22:45:00", "01-01 00:00 +01, 01-01 00:30 +01"},     // of a leap year
+		{"15 2 * * *", "Australia/Lord_Howe", "2026-10-02 16:00:00", "10-04 02:30 +11, 10-05 02:15 +11"}, // a half-hour change
+		{"*/30 * * * *", "Europe/Berlin", "2040-12-31 22:45:00", "01-01 00:00 +01, 01-01 00:30 +01"},     // last day of a leap year
 		{"0 2 * * *", "Pacific/Apia", "2011-12-29 00:00:00", "12-29 02:00 -10, 12-31 02:00 +14"},         // there was no 30th
 	} {
 		s := mustParse(t, tt.text, tt.zone)
@@ -72,22 +72,22 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// dueByLooking lists what is due between two moments as one finds it who looks at the clock each
-// minute, and makes up for what it skips.
-func dueByLooking(s *Schedule, from, to time.Time) (out []time.Time) {
-	shown := func(t time.Time) time.Time { return wallOf(t.In(s.zone)) }
-	seen := shown(from)
+// dueBruteForce is a reference implementation. It checks the wall clock every minute between from
+// and to, and makes up skipped times.
+func dueBruteForce(s *Schedule, from, to time.Time) (out []time.Time) {
+	wallAt := func(t time.Time) time.Time { return wallOf(t.In(s.zone)) }
+	seen := wallAt(from)
 	for t := from.Add(time.Minute); !t.After(to); t = t.Add(time.Minute) {
-		wall, due := shown(t), false
-		is := func(w time.Time) bool {
-			return s.minute.has(w.Minute()) && s.hour.has(w.Hour()) && s.month.has(int(w.Month())) && s.on(w)
+		wall, due := wallAt(t), false
+		matches := func(w time.Time) bool {
+			return s.minute.has(w.Minute()) && s.hour.has(w.Hour()) && s.month.has(int(w.Month())) && s.matchesDate(w)
 		}
 		switch {
 		case s.elapsed || wall.Sub(seen) > 3*time.Hour+time.Minute:
-			due = is(wall)
-		default: // nothing while the clocks show what they have shown before
+			due = matches(wall)
+		default: // nothing is due while wall-clock times repeat
 			for w := seen.Add(time.Minute); !w.After(wall); w = w.Add(time.Minute) {
-				due = due || is(w)
+				due = due || matches(w)
 			}
 		}
 		if due {
@@ -100,25 +100,25 @@ func dueByLooking(s *Schedule, from, to time.Time) (out []time.Time) {
 	return out
 }
 
-// checkChange compares what is due around a change of clocks with what is found by looking.
+// checkChange compares the due times around a clock change with dueBruteForce.
 func checkChange(t interface{ Fatalf(string, ...any) }, s *Schedule, text string, change time.Time) {
 	from, to := change.Add(-26*time.Hour).Truncate(time.Minute), change.Add(26*time.Hour)
 	var got []time.Time
 	for at := s.Next(from); !at.IsZero() && !at.After(to); at = s.Next(at) {
 		if len(got) > 0 && !at.After(got[len(got)-1]) {
-			t.Fatalf("%s, %q: %v comes after %v", s.zone, text, at, got[len(got)-1])
+			t.Fatalf("%s, %q: got %v after %v", s.zone, text, at, got[len(got)-1])
 		}
 		got = append(got, at)
 	}
-	if want := dueByLooking(s, from, to); !slices.EqualFunc(got, want, time.Time.Equal) {
+	if want := dueBruteForce(s, from, to); !slices.EqualFunc(got, want, time.Time.Equal) {
 		t.Fatalf("%s, %q around %v:\n got %v\nwant %v", s.zone, text, change, got, want)
 	}
 	if last, n := s.Passed(from, to, len(got)+1); n != len(got) || n > 0 && !last.Equal(got[n-1]) {
-		t.Fatalf("%s, %q: %d have passed, the last at %v; want %v", s.zone, text, n, last, got)
+		t.Fatalf("%s, %q: Passed = %d times, last at %v; want %v", s.zone, text, n, last, got)
 	}
 }
 
-// changes lists when the clocks of a zone change in a year.
+// changes returns the clock changes of a zone in a year.
 func changes(zone *time.Location, year int) (out []time.Time) {
 	for t := time.Date(year, 1, 1, 0, 0, 0, 0, zone); ; {
 		_, end := bounds(t)
@@ -137,7 +137,7 @@ func TestEveryZoneRunsOnceADayWhenItsClocksChange(t *testing.T) {
 	for _, name := range ZoneNames() {
 		zone, ok := Zone(name)
 		if !ok {
-			t.Fatalf("the zone %s cannot be read", name)
+			t.Fatalf("cannot load zone %s", name)
 		}
 		for _, change := range changes(zone, 2026) {
 			count++
@@ -153,7 +153,7 @@ func TestEveryZoneRunsOnceADayWhenItsClocksChange(t *testing.T) {
 		}
 	}
 	if count < 200 {
-		t.Errorf("%d changes in a year, want those of all zones", count)
+		t.Errorf("got %d clock changes, want at least 200", count)
 	}
 }
 
@@ -186,7 +186,7 @@ func TestNextIsWhatTheClocksShow(t *testing.T) {
 }
 
 func TestTheLastOfManyIsFoundWithoutCountingThem(t *testing.T) {
-	from := time.Date(1970, 1, 1, 0, 0, 0, 0, time.UTC) // of a clock that was never set
+	from := time.Date(1970, 1, 1, 0, 0, 0, 0, time.UTC) // a clock that was never set
 	until := time.Date(2026, 12, 21, 10, 7, 30, 0, time.UTC)
 	for text, want := range map[string]string{
 		"* * * * *": "2026-12-21 10:07", "*/5 * * * *": "2026-12-21 10:05", "0 3 * * *": "2026-12-21 03:00",
@@ -194,7 +194,7 @@ func TestTheLastOfManyIsFoundWithoutCountingThem(t *testing.T) {
 	} {
 		last, n := mustParse(t, text, "").Passed(from, until, 10)
 		if got := last.Format("2006-01-02 15:04"); got != want || n != 10 {
-			t.Errorf("%q: the last is %s of %d, want %s of 10", text, got, n, want)
+			t.Errorf("%q: got last %s and count %d, want %s and 10", text, got, n, want)
 		}
 	}
 }

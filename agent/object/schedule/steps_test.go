@@ -7,18 +7,18 @@ import (
 
 func TestStepsThatMisleadAreTold(t *testing.T) {
 	for text, want := range map[string]string{
-		"*/90 * * * *":    `"*/90" is not every 90 minutes: a step counts anew in each hour, so it means minute 0 alone`,
+		"*/90 * * * *":    `"*/90" is not every 90 minutes: a step restarts each hour, so it means minute 0 only`,
 		"0-59/45 * * * *": "minute 0 and 45",
 		"0 */36 * * *":    "not every 36 hours",
-		"0 0 */45 * *":    "day of the month 1 alone",
-		"0 0 * * */14":    "weekday 0 alone",
+		"0 0 */45 * *":    "day of the month 1 only",
+		"0 0 * * */14":    "weekday 0 only",
 		"*/30 */24 * * *": "",
 		"*/7 * */2 * *":   "",
 		"5-50/45 * * * *": "",
 		"@daily":          "",
 	} {
 		if got := strings.Join(Misleading(text), "; "); !strings.Contains(got, want) || (got == "") != (want == "") {
-			t.Errorf("%s: it is told %q, want %q", text, got, want)
+			t.Errorf("%s: got %q, want %q", text, got, want)
 		}
 	}
 }

@@ -30,7 +30,7 @@ type zoneDatabase struct {
 var embedded = sync.OnceValue(func() *zoneDatabase {
 	db, err := unpackZones(packedZones)
 	if err != nil {
-		panic("embedded time zones: " + err.Error()) // a test reads them
+		panic("embedded time zones: " + err.Error()) // a test verifies the data
 	}
 	return db
 })
@@ -40,9 +40,9 @@ func unpackZones(packed []byte) (*zoneDatabase, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, from := map[string][]byte{}, bufio.NewReader(plain)
+	out, reader := map[string][]byte{}, bufio.NewReader(plain)
 	for {
-		line, err := from.ReadString('\n')
+		line, err := reader.ReadString('\n')
 		if err == io.EOF && line == "" {
 			return &zoneDatabase{version: plain.Comment, zones: out}, nil
 		}
@@ -54,7 +54,7 @@ func unpackZones(packed []byte) (*zoneDatabase, error) {
 			return nil, err
 		}
 		data := make([]byte, size)
-		if _, err := io.ReadFull(from, data); err != nil {
+		if _, err := io.ReadFull(reader, data); err != nil {
 			return nil, err
 		}
 		for _, name := range strings.Fields(line)[1:] {

@@ -18,7 +18,7 @@ import (
 
 // To update zones.gz from the newest tzdata package:
 //
-//	go test ./agent/object/schedule -run ZonesAreThose -update-zones /usr/share/zoneinfo/tzdata.zi
+//	go test ./agent/object/schedule -run TestEmbeddedZones -update-zones /usr/share/zoneinfo/tzdata.zi
 var updateZones = flag.String("update-zones", "", "compile this tzdata.zi with zic and write zones.gz")
 
 func TestZonesAreThoseOfTheWorld(t *testing.T) {
@@ -32,20 +32,20 @@ func TestZonesAreThoseOfTheWorld(t *testing.T) {
 	for name, want := range map[string]string{"": "+00", "Europe/Berlin": "+01", "America/New_York": "-05", "Asia/Kathmandu": "+0545", "CET": "+01"} {
 		zone, ok := Zone(name)
 		if !ok {
-			t.Errorf("there is no zone %q", name)
+			t.Errorf("zone %q not found", name)
 			continue
 		}
 		if got := time.Date(2026, 12, 21, 0, 0, 0, 0, zone).Format("-07"); got != want && time.Date(2026, 12, 21, 0, 0, 0, 0, zone).Format("-0700") != want {
-			t.Errorf("%s is %s from UTC, want %s", name, got, want)
+			t.Errorf("%s: offset %s, want %s", name, got, want)
 		}
 	}
 	for _, name := range []string{"Local", "europe/berlin", "../etc/passwd", "Europe"} {
 		if _, ok := Zone(name); ok {
-			t.Errorf("there is a zone %q", name)
+			t.Errorf("invalid zone %q was accepted", name)
 		}
 	}
 	if n := len(ZoneNames()); n < 500 {
-		t.Errorf("there are %d zones", n)
+		t.Errorf("got %d zones, want at least 500", n)
 	}
 }
 
@@ -67,17 +67,17 @@ func packZones(t *testing.T, file string) []byte {
 		t.Fatal(err)
 	}
 	var out bytes.Buffer
-	to, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
+	zw, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
 	if err != nil {
 		t.Fatal(err)
 	}
-	to.Comment = versionOf(file)
+	zw.Comment = versionOf(file)
 	for _, data := range slices.Sorted(maps.Keys(names)) {
 		slices.Sort(names[data])
-		fmt.Fprintln(to, len(data), strings.Join(names[data], " "))
-		fmt.Fprint(to, data)
+		fmt.Fprintln(zw, len(data), strings.Join(names[data], " "))
+		fmt.Fprint(zw, data)
 	}
-	if err := to.Close(); err != nil {
+	if err := zw.Close(); err != nil {
 		t.Fatal(err)
 	}
 	return out.Bytes()
@@ -96,7 +96,7 @@ func TestNewerZoneDatabaseWins(t *testing.T) {
 	// On this host, Japan has adopted the time of Nepal.
 	const builtIn, host = "+0900", "+0545"
 	nepal := string(embedded().zones["Asia/Kathmandu"])
-	for _, step := range []struct{ what, file, text, want string }{ // one cache sees all updates
+	for _, step := range []struct{ name, file, text, want string }{ // one cache sees all updates
 		{"no zone on the host", "Atlantis", nepal, builtIn},
 		{"unknown version", "Japan", nepal, host},
 		{"older", versionFile, "# version 2020a\n", builtIn},
@@ -108,10 +108,10 @@ func TestNewerZoneDatabaseWins(t *testing.T) {
 		write(step.file, step.text)
 		zone, ok := cache.load("Japan")
 		if !ok {
-			t.Fatalf("%s: zone not found", step.what)
+			t.Fatalf("%s: zone not found", step.name)
 		}
 		if got := time.Date(2026, 6, 1, 0, 0, 0, 0, zone).Format("-0700"); got != step.want {
-			t.Errorf("%s: offset %s, want %s", step.what, got, step.want)
+			t.Errorf("%s: offset %s, want %s", step.name, got, step.want)
 		}
 	}
 	if _, ok := cache.load("Atlantis"); ok {
