@@ -1,4 +1,4 @@
-// Package scheduling describes the kinds of Kubernetes' group scheduling.k8s.io.
+// Package scheduling describes the kinds of the Kubernetes group scheduling.k8s.io.
 package scheduling
 
 import (
@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Format is the stored format that brought PriorityClasses.
+// Format is the stored format that introduced PriorityClasses.
 const Format = kind.FormatReleased + 3
 
 // PriorityClassKind describes PriorityClasses.
@@ -22,26 +22,27 @@ func PriorityClassKind() *kind.Kind {
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields:  []schema.Rule{schema.Accept("value", "globalDefault", "description", "preemptionPolicy")},
-	}, kind.Parts[schedulingv1.PriorityClass]{Columns: columns, Default: fill, Validate: validate, Immutable: immutable})
+	}, kind.Parts[schedulingv1.PriorityClass]{Columns: columns, Default: setDefaults, Validate: validate, Immutable: immutable})
 }
 
-// maxValue is the highest priority that people give: what is above is the system's.
+// maxValue is the highest user-defined priority. Higher values are reserved for the system.
 const maxValue = 1_000_000_000
 
-// System are the values of the classes that are there without an object.
+// System maps the built-in classes, which need no object, to their values.
 var System = map[string]int32{"system-cluster-critical": 2 * maxValue, "system-node-critical": 2*maxValue + 1000}
 
-// SystemDescription is the description of those classes.
+// SystemDescription is the description of the built-in classes. isSystem compares it, so it must
+// not change.
 const SystemDescription = "Used for what the cluster cannot do without."
 
-// isSystem tells whether a class is one of the system's, just as it is listed.
+// isSystem reports whether c is a built-in class, exactly as the API lists it.
 func isSystem(c *schedulingv1.PriorityClass) bool {
-	value, ours := System[c.Name]
-	return ours && c.Value == value && !c.GlobalDefault && c.Description == SystemDescription && len(c.Labels)+len(c.Annotations) == 0 &&
+	value, ok := System[c.Name]
+	return ok && c.Value == value && !c.GlobalDefault && c.Description == SystemDescription && len(c.Labels)+len(c.Annotations) == 0 &&
 		c.PreemptionPolicy != nil && *c.PreemptionPolicy == corev1.PreemptLowerPriority
 }
 
-func fill(c *schedulingv1.PriorityClass) {
+func setDefaults(c *schedulingv1.PriorityClass) {
 	schema.SetDefault(&c.PreemptionPolicy, corev1.PreemptLowerPriority)
 }
 
@@ -50,10 +51,10 @@ func validate(p *schema.Problems, c *schedulingv1.PriorityClass) {
 		return
 	}
 	if strings.HasPrefix(c.Name, "system-") {
-		p.Hint("metadata.name", "system-cluster-critical and system-node-critical are there already", "%q: names that begin with system- are the cluster's own", schema.Clip(c.Name))
+		p.Hint("metadata.name", "system-cluster-critical and system-node-critical are built in", "%q: the prefix system- is reserved", schema.Clip(c.Name))
 	}
 	if c.Value > maxValue {
-		p.Add("value", "%d is more than %d", c.Value, maxValue)
+		p.Add("value", "%d is greater than %d", c.Value, maxValue)
 	}
 	if c.PreemptionPolicy != nil {
 		p.OneOf("preemptionPolicy", string(*c.PreemptionPolicy), string(corev1.PreemptLowerPriority), string(corev1.PreemptNever))
@@ -61,12 +62,12 @@ func validate(p *schema.Problems, c *schedulingv1.PriorityClass) {
 }
 
 func immutable(next, old *schedulingv1.PriorityClass, p *schema.Problems) {
-	const hint = "write another class, and name that in the templates"
+	const hint = "create another class and use it in the Pod templates"
 	if next.Value != old.Value {
-		p.Hint("value", hint, "cannot be changed: it is %d, and Pods were placed by it", old.Value)
+		p.Hint("value", hint, "cannot be changed from %d, because Pods were scheduled with it", old.Value)
 	}
 	if next.PreemptionPolicy != nil && old.PreemptionPolicy != nil && *next.PreemptionPolicy != *old.PreemptionPolicy {
-		p.Hint("preemptionPolicy", hint, "cannot be changed: it is %s", *old.PreemptionPolicy)
+		p.Hint("preemptionPolicy", hint, "cannot be changed from %s", *old.PreemptionPolicy)
 	}
 }
 
