@@ -6,14 +6,14 @@ import (
 	"slices"
 )
 
-// A Change is a field of which two values differ. Was or Is is empty where the field is missing.
+// A Change is a field that differs between two values. Old or New is empty if the field is missing.
 type Change struct{ Path, Was, Is string }
 
-// Changes lists the fields in which two values differ when they are written as JSON, ordered by
-// their paths, which begin with path.
-func Changes(path string, was, is any) ([]Change, error) {
+// Changes returns the fields that differ between the JSON forms of two values, sorted by path. Each
+// path starts with path.
+func Changes(path string, old, next any) ([]Change, error) {
 	var docs [2]any
-	for i, v := range []any{was, is} {
+	for i, v := range []any{old, next} {
 		body, err := json.Marshal(v)
 		if err != nil {
 			return nil, err
@@ -25,11 +25,11 @@ func Changes(path string, was, is any) ([]Change, error) {
 	return changes(nil, path, docs[0], docs[1]), nil
 }
 
-func changes(out []Change, path string, was, is any) []Change {
-	switch a := was.(type) {
+func changes(out []Change, path string, old, next any) []Change {
+	switch a := old.(type) {
 	case map[string]any:
-		b, same := is.(map[string]any)
-		if !same {
+		b, ok := next.(map[string]any)
+		if !ok {
 			break
 		}
 		names := maps.Clone(a)
@@ -39,8 +39,8 @@ func changes(out []Change, path string, was, is any) []Change {
 		}
 		return out
 	case []any:
-		b, same := is.([]any)
-		if !same || len(a) != len(b) {
+		b, ok := next.([]any)
+		if !ok || len(a) != len(b) {
 			break
 		}
 		for i := range a {
@@ -48,16 +48,16 @@ func changes(out []Change, path string, was, is any) []Change {
 		}
 		return out
 	}
-	if x, y := written(was), written(is); x != y {
+	if x, y := jsonText(old), jsonText(next); x != y {
 		out = append(out, Change{Path: path, Was: x, Is: y})
 	}
 	return out
 }
 
-func written(v any) string {
+func jsonText(v any) string {
 	if v == nil {
 		return ""
 	}
-	body, _ := json.Marshal(v) // it was read from JSON
+	body, _ := json.Marshal(v) // unreachable: it was decoded from JSON
 	return string(body)
 }

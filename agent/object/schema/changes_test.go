@@ -8,9 +8,9 @@ import (
 
 func TestChangesNameTheFieldsThatDiffer(t *testing.T) {
 	type object = map[string]any
-	was := object{"image": "app:1", "args": []string{"a", "b"}, "env": []object{{"name": "A", "value": "1"}}, "same": 1}
-	is := object{"image": "app:2", "args": []string{"a"}, "env": []object{{"name": "A", "value": "2"}}, "same": 1, "new": true}
-	got, err := Changes("spec", was, is)
+	old := object{"image": "app:1", "args": []string{"a", "b"}, "env": []object{{"name": "A", "value": "1"}}, "same": 1}
+	next := object{"image": "app:2", "args": []string{"a"}, "env": []object{{"name": "A", "value": "2"}}, "same": 1, "new": true}
+	got, err := Changes("spec", old, next)
 	if err != nil {
 		t.Fatal(err)
 	}

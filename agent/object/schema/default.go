@@ -1,6 +1,6 @@
 package schema
 
-// SetDefault points to v what points to nothing.
+// SetDefault sets *p to point to v if *p is nil.
 func SetDefault[T any](p **T, v T) {
 	if *p == nil {
 		*p = &v

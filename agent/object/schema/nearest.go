@@ -2,5 +2,5 @@ package schema
 
 import "github.com/skein-dev/skein/internal/nearest"
 
-// NearestName returns the candidate that word is probably a typing error for, or nothing.
+// NearestName returns the candidate that word is probably a typo of, or "".
 func NearestName(word string, candidates []string) string { return nearest.Name(word, candidates) }

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// Paths lists the fields that a value has, without indexes: "containers.ports.hostPort". Keys
-// of maps count as fields.
+// Paths returns the paths of the fields set in v, without list indexes:
+// "containers.ports.hostPort". Map keys count as fields.
 func Paths(v any) ([]string, error) {
 	body, err := json.Marshal(v)
 	if err != nil {
@@ -27,8 +27,8 @@ func paths(out []string, v any, path string) []string {
 	switch v := v.(type) {
 	case map[string]any:
 		for name, field := range v {
-			at := Dotted(path, name)
-			out = paths(append(out, at), field, at)
+			fieldPath := Dotted(path, name)
+			out = paths(append(out, fieldPath), field, fieldPath)
 		}
 	case []any:
 		for _, item := range v {
@@ -38,7 +38,7 @@ func paths(out []string, v any, path string) []string {
 	return out
 }
 
-// SameJSON tells whether two values are written alike.
+// SameJSON reports whether two values have the same JSON encoding.
 func SameJSON(a, b any) bool {
 	x, err1 := json.Marshal(a)
 	y, err2 := json.Marshal(b)

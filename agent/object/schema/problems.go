@@ -10,30 +10,30 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// A Problem is one fault of an object, before it is known where it was written.
+// A Problem is one validation error of an object, without its position in a source file.
 type Problem struct{ Path, Msg, Hint string }
 
-// Problems collects the faults of one object.
+// Problems collects the validation errors of one object.
 type Problems struct{ List []Problem }
 
-// Add notes what is wrong at a path.
+// Add records an error at path.
 func (p *Problems) Add(path, format string, args ...any) {
 	p.List = append(p.List, Problem{Path: path, Msg: fmt.Sprintf(format, args...)})
 }
 
-// Hint notes what is wrong at a path, and the way out.
+// Hint records an error at path, with a hint on how to fix it.
 func (p *Problems) Hint(path, hint, format string, args ...any) {
 	p.List = append(p.List, Problem{Path: path, Hint: hint, Msg: fmt.Sprintf(format, args...)})
 }
 
-// Terse leaves out what fills a screen in a message of Kubernetes' own checks: where they
-// were, and the examples and expressions at the end.
+// Terse shortens a message from Kubernetes' validation by removing the parser prefix and the
+// trailing examples and regular expressions.
 func Terse(message string) string {
 	message, _, _ = strings.Cut(message, " (e.g. ")
 	return strings.TrimPrefix(message, "unable to parse requirement: ")
 }
 
-// Each adds one fault for each message that Kubernetes' own checks return.
+// Each records one error for each message from a Kubernetes validation function.
 func (p *Problems) Each(path, value string, messages []string) {
 	for _, m := range messages {
 		p.Add(path, "%s: %s", strconv.Quote(Clip(value)), Terse(m))
@@ -59,7 +59,7 @@ func Dotted(path, name string) string {
 	return path + "." + name
 }
 
-// Clip shortens what a person wrote, for an error.
+// Clip shortens user input for an error message.
 func Clip(s string) string {
 	if len(s) > 40 {
 		return strings.ToValidUTF8(s[:37], "") + "..."
@@ -67,29 +67,29 @@ func Clip(s string) string {
 	return s
 }
 
-// OneOf refuses a value that is not among those allowed.
+// OneOf records an error unless value is one of allowed.
 func (p *Problems) OneOf(path, value string, allowed ...string) {
 	if !slices.Contains(allowed, value) {
-		p.Add(path, "%q: want %s", Clip(value), strings.Join(allowed, " or "))
+		p.Add(path, "%q: must be %s", Clip(value), strings.Join(allowed, " or "))
 	}
 }
 
-// Labels refuses keys and values that labels cannot have.
+// Labels validates label keys and values.
 func (p *Problems) Labels(set map[string]string, path string) {
 	for _, key := range slices.Sorted(maps.Keys(set)) {
-		at := Keyed(path, key)
-		p.Each(at, key, validation.IsQualifiedName(key))
-		p.Each(at, set[key], validation.IsValidLabelValue(set[key]))
+		keyPath := Keyed(path, key)
+		p.Each(keyPath, key, validation.IsQualifiedName(key))
+		p.Each(keyPath, set[key], validation.IsValidLabelValue(set[key]))
 	}
 }
 
-// Between reports whether n is within bounds, and tells if not.
+// Between reports whether n is within the inclusive bounds, and records an error if it is not.
 func (p *Problems) Between(path string, n, low, high int64) bool {
 	switch {
 	case n < low:
 		p.Add(path, "%d is less than %d", n, low)
 	case n > high:
-		p.Add(path, "%d is more than %d", n, high)
+		p.Add(path, "%d is greater than %d", n, high)
 	default:
 		return true
 	}

@@ -1,5 +1,4 @@
-// Package schema says of the fields of objects which are supported, and collects what is
-// wrong with those that a person gave.
+// Package schema declares which object fields are supported and collects validation errors.
 package schema
 
 import (
@@ -7,84 +6,84 @@ import (
 	"strings"
 )
 
-// A Verdict says what becomes of a field that a person gives.
+// A Verdict defines how a user-supplied field is handled.
 type Verdict uint8
 
 const (
-	Nested     Verdict = iota // decided field by field below it
-	Accepted                  // does what Kubernetes says
-	Harmless                  // accepted with the values listed, which ask for nothing
-	ClusterSet                // written by the cluster; from a person it is read past, as in Kubernetes
-	NotYet                    // comes in a later version
+	Nested     Verdict = iota // decided by its subfields
+	Accepted                  // behaves as in Kubernetes
+	Harmless                  // accepted only with the listed values, which have no effect
+	ClusterSet                // set by the cluster; ignored in user input, as in Kubernetes
+	NotYet                    // planned for a later version
 	Never                     // not planned
-	Unserved                  // kept as it is written: no node has it, and Pods that ask for it wait
+	Unserved                  // stored as is; no node provides it, so Pods that use it stay pending
 )
 
-// A Rule is the verdict on some fields of a kind, with the way out for those
-// who asked for one of them.
+// A Rule assigns a verdict to some fields of a kind, with a hint for users who set them.
 type Rule struct {
 	verdict Verdict
-	values  []string // with harmless
+	values  []string // for Harmless
 	hint    string
-	paths   []string // without indexes: "containers.ports.hostPort"
+	paths   []string // without list indexes: "containers.ports.hostPort"
 
 	dispensable bool
-	moot        []string
+	ignorable   []string
 }
 
-// Dispensable is a rule whose fields a person may have left out, where they are refused: what
-// has them runs without, nothing else notices, and nothing is open that they would close.
+// Dispensable marks a rule's rejected fields as safe to drop if the user asks for that: the
+// workload runs without them, nothing else is affected, and no restriction is lifted.
 func Dispensable(r Rule) Rule {
 	r.dispensable = true
 	return r
 }
 
-// Moot is a rule with values that are left out with a warning, where others are refused: what runs
-// is the same without them. "*" stands for all that the rule does not accept.
+// Ignorable marks values that are dropped with a warning rather than rejected, because the workload
+// runs the same without them. "*" matches every value that the rule does not accept.
 func Moot(r Rule, values ...string) Rule {
-	r.moot = values
+	r.ignorable = values
 	return r
 }
 
-// Accept is the rule for fields that do what Kubernetes says.
+// Accept returns the rule for fields that behave as in Kubernetes.
 func Accept(paths ...string) Rule { return Rule{verdict: Accepted, paths: paths} }
 
-// ClusterSets is the rule for fields that the cluster writes: in a manifest they are ignored.
+// ClusterSets returns the rule for fields that the cluster sets. They are ignored in manifests.
 func ClusterSets(paths ...string) Rule { return Rule{verdict: ClusterSet, paths: paths} }
 
-// NotYetSupported is the rule for fields that come in a later version.
+// NotYetSupported returns the rule for fields that are planned for a later version.
 func NotYetSupported(hint string, paths ...string) Rule {
 	return Rule{verdict: NotYet, hint: hint, paths: paths}
 }
 
-// Refuse is the rule for fields that are not planned.
+// Refuse returns the rule for fields that are not planned.
 func Refuse(hint string, paths ...string) Rule {
 	return Rule{verdict: Never, hint: hint, paths: paths}
 }
 
-// Unservable is the rule for fields, with all below them, that ask for what no node has: Pods wait for it.
+// Unservable returns the rule for fields, including their subfields, that request something no node
+// provides. Pods that use them stay pending.
 func Unservable(hint string, paths ...string) Rule {
 	return Rule{verdict: Unserved, hint: hint, paths: paths}
 }
 
-// AcceptOnly accepts a path with these values (as JSON, strings bare) and refuses all
-// others for now.
+// AcceptOnly returns a rule that accepts only the given values at path. Values are written as JSON,
+// but strings are unquoted.
 func AcceptOnly(path string, values []string, hint string) Rule {
 	return Rule{verdict: Harmless, values: values, hint: hint, paths: []string{path}}
 }
 
-// A Field is a node of a kind's tree of verdicts.
+// A Field is a node in a kind's tree of verdicts.
 type Field struct {
 	Verdict     Verdict
 	Values      []string
 	Hint        string
-	Dispensable bool     // see the function of that name
-	Moot        []string // likewise
+	Dispensable bool     // see the function Dispensable
+	Moot        []string // see the function Ignorable
 
-	Children map[string]*Field // "*" is every key of a map that is not listed
+	Children map[string]*Field // "*" matches any map key that is not listed
 }
 
-// Child returns the rules below a field.
+// Child returns the rules for a subfield.
 func (f *Field) Child(name string) *Field {
 	if c, ok := f.Children[name]; ok {
 		return c
@@ -123,13 +122,13 @@ func Within(prefix string, rules []Rule) []Rule {
 	return out
 }
 
-// NewField makes a tree of rules.
+// NewField builds a tree from rules.
 func NewField(rules ...[]Rule) *Field {
 	root := &Field{}
 	for _, r := range slices.Concat(rules...) {
 		for _, path := range r.paths {
 			f := root.grow(path)
-			f.Verdict, f.Values, f.Hint, f.Dispensable, f.Moot = r.verdict, r.values, r.hint, r.dispensable, r.moot
+			f.Verdict, f.Values, f.Hint, f.Dispensable, f.Moot = r.verdict, r.values, r.hint, r.dispensable, r.ignorable
 		}
 	}
 	return root

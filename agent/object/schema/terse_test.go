@@ -8,16 +8,16 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// The messages are those that Kubernetes' checks really return.
+// The inputs are real messages from Kubernetes' validation.
 func TestTerseLeavesOutWhatFillsAScreen(t *testing.T) {
 	_, err := labels.Parse("a in b")
 	if err == nil {
-		t.Fatal("a selector that is none was read")
+		t.Fatal("invalid selector was parsed")
 	}
 	for _, long := range append(validation.IsDNS1123Label("A_b"), err.Error()) {
 		short := Terse(long)
 		if short == "" || short == long || !strings.Contains(long, short) || strings.Contains(short, "e.g.") || strings.Contains(short, "unable to parse") {
-			t.Errorf("%q became %q", long, short)
+			t.Errorf("Terse(%q) = %q", long, short)
 		}
 	}
 }
