@@ -17,12 +17,12 @@ var operators = map[corev1.NodeSelectorOperator]selection.Operator{
 func requirement(e *corev1.NodeSelectorRequirement) (*labels.Requirement, error) {
 	op, known := operators[e.Operator]
 	if !known {
-		return nil, fmt.Errorf("operator %q: want In, NotIn, Exists, DoesNotExist, Gt or Lt", e.Operator)
+		return nil, fmt.Errorf("operator %q: must be In, NotIn, Exists, DoesNotExist, Gt or Lt", e.Operator)
 	}
 	return labels.NewRequirement(e.Key, op, e.Values)
 }
 
-// Reaches tells whether a node with this name and these labels reaches the data of a volume.
+// Reaches reports whether the node with the given name and labels can access a volume's data.
 func Reaches(v *corev1.PersistentVolume, name string, node map[string]string) bool {
 	if Remote(&v.Spec) != "" {
 		return false
@@ -30,18 +30,18 @@ func Reaches(v *corev1.PersistentVolume, name string, node map[string]string) bo
 	if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
 		return true
 	}
-	if home := VolumeNode(v); home != "" {
-		return home == name
+	if owner := VolumeNode(v); owner != "" {
+		return owner == name
 	}
 	for _, term := range v.Spec.NodeAffinity.Required.NodeSelectorTerms {
-		if len(term.MatchExpressions) > 0 && meets(term.MatchExpressions, node) {
+		if len(term.MatchExpressions) > 0 && matchesAll(term.MatchExpressions, node) {
 			return true
 		}
 	}
 	return false
 }
 
-func meets(all []corev1.NodeSelectorRequirement, node map[string]string) bool {
+func matchesAll(all []corev1.NodeSelectorRequirement, node map[string]string) bool {
 	for i := range all {
 		if r, err := requirement(&all[i]); err != nil || !r.Matches(labels.Set(node)) {
 			return false
@@ -50,7 +50,7 @@ func meets(all []corev1.NodeSelectorRequirement, node map[string]string) bool {
 	return true
 }
 
-// Where says in words which nodes reach the data of a volume, empty if all do.
+// AffinityText describes the nodes that can access a volume's data, or returns "" if all can.
 func Where(v *corev1.PersistentVolume) string {
 	if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
 		return ""

@@ -7,17 +7,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// LastUsedText says how old the data of a volume is: "last used 3 days ago".
+// LastUsedText describes when a volume was last used: "last used 3 days ago".
 func LastUsedText(v *corev1.PersistentVolume, now time.Time) string {
 	at, unused := VolumeLastUsed(v)
 	if !unused {
 		at = now
 	}
 	for _, unit := range []struct {
-		name string
-		is   time.Duration
+		name   string
+		length time.Duration
 	}{{"day", 24 * time.Hour}, {"hour", time.Hour}, {"minute", time.Minute}} {
-		switch n := now.Sub(at) / unit.is; {
+		switch n := now.Sub(at) / unit.length; {
 		case n == 1:
 			return "last used one " + unit.name + " ago"
 		case n > 1:

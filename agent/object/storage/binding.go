@@ -16,31 +16,32 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// A Stock is what claims can get: the volumes that there are, and the classes by which others are
-// made. The zero value is empty.
+// An Inventory holds what claims can be bound to: the existing volumes, and the classes that
+// provision new ones. The zero value is empty.
 type Stock struct {
 	Classes map[string]*storagev1.StorageClass
 	Volumes map[string]*corev1.PersistentVolume
 }
 
-// An Offer is what a claim gets that has no volume.
+// An Offer describes what an unbound claim can get.
 type Offer struct {
-	// Volumes are those that suit it, the best first. It gets one of them, if there is one.
+	// Volumes are the suitable volumes, best first. If there are any, the claim gets one of them.
 	Volumes []*corev1.PersistentVolume
-	// Waits is why it gets nothing now, empty if a volume is made for it.
+	// WaitReason is why the claim cannot get a volume now. It is empty if a volume will be
+	// provisioned.
 	Waits string
-	// Remedy is what a person can do about that.
+	// Remedy tells the user how to resolve WaitReason.
 	Remedy string
-	// Early tells that it is bound without waiting for a Pod.
+	// Immediate means that the claim is bound without waiting for a Pod.
 	Early bool
-	// Class is the one that it is of, empty if of none, and Found tells whether there is an object
-	// of that name.
+	// Class is the name of the claim's class, or "". Found is the StorageClass with that name, or
+	// nil.
 	Class string
 	Found *storagev1.StorageClass
 }
 
-// ClassOf returns the name of the class that a claim is of. One that names none is of the default
-// class, if there is one.
+// ClassOf returns the name of a claim's class. A claim without one gets the default class, if there
+// is one.
 func (s *Stock) ClassOf(c *corev1.PersistentVolumeClaim) string {
 	if c.Spec.StorageClassName != nil {
 		return *c.Spec.StorageClassName
@@ -49,9 +50,9 @@ func (s *Stock) ClassOf(c *corev1.PersistentVolumeClaim) string {
 		return old
 	}
 	var newest *storagev1.StorageClass
-	for _, one := range s.Classes {
-		if IsDefault(one) && (newest == nil || cmp.Or(one.CreationTimestamp.Compare(newest.CreationTimestamp.Time), strings.Compare(newest.Name, one.Name)) > 0) {
-			newest = one
+	for _, class := range s.Classes {
+		if IsDefault(class) && (newest == nil || cmp.Or(class.CreationTimestamp.Compare(newest.CreationTimestamp.Time), strings.Compare(newest.Name, class.Name)) > 0) {
+			newest = class
 		}
 	}
 	if newest == nil {
@@ -60,30 +61,30 @@ func (s *Stock) ClassOf(c *corev1.PersistentVolumeClaim) string {
 	return newest.Name
 }
 
-// Offer says what a claim without a volume gets.
+// Offer returns what an unbound claim can get.
 func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	out := Offer{Class: s.ClassOf(c)}
 	out.Found = s.Classes[out.Class]
 	out.Early = out.Found == nil || *out.Found.VolumeBindingMode == storagev1.VolumeBindingImmediate
-	var misfits []string
-	byHand := false // this class has volumes that people make
+	var mismatches []string
+	hasManual := false // the class has manually created volumes
 	for _, name := range slices.Sorted(maps.Keys(s.Volumes)) {
 		v := s.Volumes[name]
 		if v.Spec.StorageClassName == out.Class && ByHand(v) {
-			byHand = true
+			hasManual = true
 		}
 		why := Misfit(v, c, out.Class)
 		if why == "" {
 			out.Volumes = append(out.Volumes, v)
 		} else if v.Spec.StorageClassName == out.Class && ByHand(v) || name == c.Spec.VolumeName {
-			misfits = append(misfits, "persistentvolume "+name+" "+why)
+			mismatches = append(mismatches, "persistentvolume "+name+" "+why)
 		}
 	}
 	if len(out.Volumes) > 0 {
 		slices.SortStableFunc(out.Volumes, func(a, b *corev1.PersistentVolume) int { return compare(a, b, c) })
 		remote := func(v *corev1.PersistentVolume) bool { return Remote(&v.Spec) != "" }
 		if remote(out.Volumes[0]) {
-			out.Early = true // its Pods wait for the driver, and none is placed that would choose
+			out.Early = true // its Pods wait for the driver, so no Pod will trigger the binding
 		} else {
 			out.Volumes = slices.DeleteFunc(out.Volumes, remote)
 		}
@@ -91,38 +92,39 @@ func (s *Stock) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	}
 	switch {
 	case c.Spec.VolumeName != "":
-		out.Waits = "names persistentvolume " + c.Spec.VolumeName + ", which is missing"
-		out.Remedy = "apply that volume; or delete the claim, and apply it without volumeName to get a new one"
+		out.Waits = "refers to persistentvolume " + c.Spec.VolumeName + ", which does not exist"
+		out.Remedy = "apply that volume, or delete the claim and apply it without volumeName to get a new one"
 		if Provisioned(c.Spec.VolumeName) {
-			out.Remedy = RestoreCommand(c.Namespace, c.Name) + "; or delete the claim, and apply it without volumeName to get a new one"
+			out.Remedy = RestoreCommand(c.Namespace, c.Name) + "; or delete the claim and apply it without volumeName to get a new volume"
 		}
 		if s.Volumes[c.Spec.VolumeName] != nil {
-			out.Waits, out.Remedy = "names "+misfits[0], "change the volume; or delete the claim, and apply it with another volumeName, or without"
+			out.Waits, out.Remedy = "refers to an unsuitable volume: "+mismatches[0], "change the volume, or delete the claim and apply it with a different volumeName or none"
 		}
 		return out
 	case c.Spec.Selector != nil:
-		out.Waits, out.Remedy = "waits for a persistentvolume with the labels of its selector", "apply or label one; or delete the claim, and apply it without selector to get a new volume"
+		out.Waits, out.Remedy = "needs a persistentvolume that matches its selector", "apply or label one, or delete the claim and apply it without a selector to get a new volume"
 	case c.Spec.StorageClassName != nil && *c.Spec.StorageClassName == "":
-		out.Waits = "waits for a persistentvolume without a storageClassName, as its own is empty"
-		out.Remedy = "apply one; or delete the claim, and apply it without storageClassName to get a new volume"
-	case out.Found != nil && out.Found.Provisioner == NoProvisioner, out.Found == nil && out.Class != "" && byHand:
-		out.Waits = "waits for a persistentvolume of storageClassName " + out.Class
-		out.Remedy = "apply one that suits it; or delete the claim, and apply it without storageClassName to get a new volume"
+		out.Waits = "has an empty storageClassName and needs a persistentvolume without a class"
+		out.Remedy = "apply one, or delete the claim and apply it without storageClassName to get a new volume"
+	case out.Found != nil && out.Found.Provisioner == NoProvisioner, out.Found == nil && out.Class != "" && hasManual:
+		out.Waits = "needs a persistentvolume with storageClassName " + out.Class
+		out.Remedy = "apply a suitable one, or delete the claim and apply it without storageClassName to get a new volume"
 	default:
 		return out
 	}
-	const most = 3
-	if n := len(misfits); n > most {
-		misfits = append(misfits[:most], fmt.Sprintf("and %d more do not suit it", n-most))
+	const maxListed = 3
+	if n := len(mismatches); n > maxListed {
+		mismatches = append(mismatches[:maxListed], fmt.Sprintf("and %d more are unsuitable", n-maxListed))
 	}
-	if len(misfits) > 0 {
-		out.Waits += ": " + strings.Join(misfits, ", ")
+	if len(mismatches) > 0 {
+		out.Waits += ": " + strings.Join(mismatches, ", ")
 	}
 	return out
 }
 
-// SkipsRetained reports whether a claim ignores the data of a deleted claim with its name. A shared
-// claim does so if it gets or waits for another volume, so that it can move to an NFS server.
+// SkipsRetained reports whether a claim ignores the retained data of a deleted claim with the same
+// name. A shared claim does if it gets or waits for another volume, which lets it move to an NFS
+// server.
 func (s *Stock) SkipsRetained(c *corev1.PersistentVolumeClaim) bool {
 	if !Shared(c) {
 		return false
@@ -131,10 +133,10 @@ func (s *Stock) SkipsRetained(c *corev1.PersistentVolumeClaim) bool {
 	return len(offer.Volumes) > 0 || offer.Waits != ""
 }
 
-// Misfit says why a claim does not get a volume, empty if it may. class is the one that the claim
-// is of.
+// Mismatch returns why a volume is unsuitable for a claim, or "" if it is suitable. class is the
+// claim's class.
 func Misfit(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class string) string {
-	size, has := c.Spec.Resources.Requests[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
+	size, capacity := c.Spec.Resources.Requests[corev1.ResourceStorage], v.Spec.Capacity[corev1.ResourceStorage]
 	ref := v.Spec.ClaimRef
 	named := ref != nil && ref.Namespace == c.Namespace && ref.Name == c.Name
 	chosen := named || c.Spec.VolumeName == v.Name && c.Spec.StorageClassName == nil
@@ -142,34 +144,34 @@ func Misfit(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class s
 	case v.DeletionTimestamp != nil:
 		return "is being deleted"
 	case named && !ByHand(v) && c.Spec.VolumeName != v.Name:
-		return "has the data of an earlier claim of this name" // which package scheduler gives back, unless it was given up
+		return "holds the data of an earlier claim with the same name" // package scheduler returns it to the claim, unless it was discarded
 	case ref != nil && !named && ref.UID != "" && v.Status.Phase == corev1.VolumeReleased:
-		return fmt.Sprintf("has the data of the deleted claim %s/%s", ref.Namespace, ref.Name)
+		return fmt.Sprintf("holds the data of the deleted claim %s/%s", ref.Namespace, ref.Name)
 	case ref != nil && !named:
 		return fmt.Sprintf("belongs to %s/%s", ref.Namespace, ref.Name)
 	case c.Spec.VolumeName != "" && c.Spec.VolumeName != v.Name:
-		return "is not the one that it names"
+		return "is not the requested volume"
 	case !chosen && v.Spec.StorageClassName != class:
-		return fmt.Sprintf("is of storageClassName %q", v.Spec.StorageClassName)
-	case size.Cmp(has) > 0:
-		return fmt.Sprintf("holds %s, and not %s", has.String(), size.String())
+		return fmt.Sprintf("has storageClassName %q", v.Spec.StorageClassName)
+	case size.Cmp(capacity) > 0:
+		return fmt.Sprintf("has a capacity of %s, less than %s", capacity.String(), size.String())
 	}
 	for _, mode := range c.Spec.AccessModes {
 		if !slices.Contains(v.Spec.AccessModes, mode) {
-			return "is not " + string(mode)
+			return "does not support " + string(mode)
 		}
 	}
 	if c.Spec.Selector != nil && !named {
 		match, err := metav1.LabelSelectorAsSelector(c.Spec.Selector)
 		if err != nil || !match.Matches(labels.Set(v.Labels)) {
-			return "lacks labels of its selector"
+			return "does not match the claim's selector"
 		}
 	}
 	return ""
 }
 
-// compare puts the better volume for a claim first: the one that names it, then the smallest, and
-// of equal ones that whose labels and name are most like its own.
+// compare orders volumes by suitability for a claim: first those reserved for it, then the
+// smallest, then those whose labels and name are most similar to the claim's.
 func compare(a, b *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) int {
 	named := func(v *corev1.PersistentVolume) int {
 		if v.Spec.ClaimRef != nil {
@@ -180,42 +182,42 @@ func compare(a, b *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) int
 	return cmp.Or(
 		named(a)-named(b),
 		a.Spec.Capacity.Storage().Cmp(*b.Spec.Capacity.Storage()),
-		shared(b.Labels, c.Labels)-shared(a.Labels, c.Labels),
-		common(b.Name, c.Name)-common(a.Name, c.Name),
+		sharedLabels(b.Labels, c.Labels)-sharedLabels(a.Labels, c.Labels),
+		commonPrefixLen(b.Name, c.Name)-commonPrefixLen(a.Name, c.Name),
 		strings.Compare(a.Name, b.Name),
 	)
 }
 
-// Alike tells whether labels or names say that a volume may be meant for a claim.
+// Similar reports whether a volume's labels or name suggest that it is intended for a claim.
 func Alike(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
-	return shared(v.Labels, c.Labels) > 0 || common(v.Name, c.Name) >= 4 || v.Name == c.Name
+	return sharedLabels(v.Labels, c.Labels) > 0 || commonPrefixLen(v.Name, c.Name) >= 4 || v.Name == c.Name
 }
 
-func shared(a, b map[string]string) (n int) {
+func sharedLabels(a, b map[string]string) (n int) {
 	for key, value := range a {
-		if has, there := b[key]; there && has == value {
+		if got, ok := b[key]; ok && got == value {
 			n++
 		}
 	}
 	return n
 }
 
-func common(a, b string) (n int) {
+func commonPrefixLen(a, b string) (n int) {
 	for n < len(a) && n < len(b) && a[n] == b[n] {
 		n++
 	}
 	return n
 }
 
-// A Match is a volume for a claim.
+// A Match pairs a claim with a volume.
 type Match struct {
 	Claim  *corev1.PersistentVolumeClaim
 	Volume *corev1.PersistentVolume
 }
 
-// Match gives volumes to claims that have none, all in one step: claims that fewer volumes suit
-// come first, so that no small one takes what only it could leave to a large one. It leaves out
-// claims that wait for a Pod or get a new volume.
+// Match assigns volumes to unbound claims in one pass. Claims with fewer suitable volumes go first,
+// so that a small claim does not take the only volume that fits a large one. It skips claims that
+// wait for a Pod or get a new volume.
 func (s *Stock) Match(claims []*corev1.PersistentVolumeClaim) []Match {
 	choices := map[*corev1.PersistentVolumeClaim]int{}
 	for _, c := range claims {
@@ -231,29 +233,29 @@ func (s *Stock) Match(claims []*corev1.PersistentVolumeClaim) []Match {
 			a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name),
 		)
 	})
-	left := Stock{Classes: s.Classes, Volumes: maps.Clone(s.Volumes)}
+	remaining := Stock{Classes: s.Classes, Volumes: maps.Clone(s.Volumes)}
 	var out []Match
 	for _, c := range order {
-		if offer := left.Offer(c); len(offer.Volumes) > 0 {
+		if offer := remaining.Offer(c); len(offer.Volumes) > 0 {
 			out = append(out, Match{c, offer.Volumes[0]})
-			delete(left.Volumes, offer.Volumes[0].Name)
+			delete(remaining.Volumes, offer.Volumes[0].Name)
 		}
 	}
 	return out
 }
 
-// Unbound tells whether a claim is yet to get a volume. v is the one that it names, nil if there
-// is none of that name.
+// Unbound reports whether a claim still needs a volume. v is the volume that the claim names, or
+// nil if it does not exist.
 func Unbound(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) bool {
 	return c.Spec.VolumeName == "" || c.Status.Phase != corev1.ClaimBound && (v == nil || v.Spec.ClaimRef == nil)
 }
 
-// Returns tells whether a volume has the data of an earlier claim of the name.
+// HoldsEarlierData reports whether a volume holds the data of an earlier claim with the same name.
 func Returns(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 	return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != "" && v.Spec.ClaimRef.UID != c.UID
 }
 
-// Bind writes a match into both objects.
+// Bind records the match in both objects.
 func (m Match) Bind() {
 	v, c := m.Volume, m.Claim
 	v.Spec.ClaimRef = &corev1.ObjectReference{APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: c.Namespace, Name: c.Name}
@@ -261,8 +263,8 @@ func (m Match) Bind() {
 	BindClaim(c, v)
 }
 
-// Release notes that the claim of a volume that people made is gone. One that is to be deleted
-// with it is kept for a while: for a claim of the same name.
+// Release records that the claim of a manually created volume was deleted. A volume with the
+// reclaim policy Delete is retained for a while, for a new claim with the same name.
 func Release(v *corev1.PersistentVolume, now time.Time) {
 	if v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete {
 		ReleaseVolume(v, now.Add(KeepDeleted))
@@ -270,13 +272,14 @@ func Release(v *corev1.PersistentVolume, now time.Time) {
 	v.Status.Phase = corev1.VolumeReleased
 }
 
-// Free notes that any claim may have a volume: a person has removed the one that it had.
+// Free makes a volume available to any claim, after a user has removed its claim reference.
 func Free(v *corev1.PersistentVolume) {
 	delete(v.Annotations, AnnotationKeptUntil)
 	v.Status.Phase = corev1.VolumeAvailable
 }
 
-// Manual is what a node is told of a volume that people made, nil of any other.
+// Manual returns the description of a manually created volume for its node, or nil for other
+// volumes.
 func Manual(v *corev1.PersistentVolume) *core.ManualVolume {
 	switch s := &v.Spec; {
 	case s.Local != nil:
@@ -293,8 +296,8 @@ func Manual(v *corev1.PersistentVolume) *core.ManualVolume {
 	return nil
 }
 
-// Pin has a folder that is on no certain node stay on the one where its first Pod runs. It answers
-// whether that is news.
+// Pin ties a hostPath volume without node affinity to the node of its first Pod. It reports whether
+// the volume changed.
 func Pin(v *corev1.PersistentVolume, node string) bool {
 	if v.Spec.HostPath == nil || v.Spec.NodeAffinity != nil {
 		return false

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// read makes an object of a line of YAML, with its defaults.
-func read[T any](t *testing.T, text string, fill func(*T)) *T {
+// parseObject decodes a line of YAML and applies defaults to the result.
+func parseObject[T any](t *testing.T, text string, setDefaults func(*T)) *T {
 	t.Helper()
 	var doc any
 	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
@@ -28,23 +28,23 @@ func read[T any](t *testing.T, text string, fill func(*T)) *T {
 	if err := json.Unmarshal(body, obj); err != nil {
 		t.Fatalf("%s: %v", text, err)
 	}
-	if fill != nil {
-		fill(obj)
+	if setDefaults != nil {
+		setDefaults(obj)
 	}
 	return obj
 }
 
-// volume makes a volume of a spec, ReadWriteOnce unless that says otherwise.
+// volume returns a volume with the given spec. The access mode defaults to ReadWriteOnce.
 func volume(t *testing.T, name, spec string) *corev1.PersistentVolume {
 	t.Helper()
-	v := read(t, "spec: {hostPath: {path: /a}, "+withModes(spec)+"}", defaultVolume)
+	v := parseObject(t, "spec: {hostPath: {path: /a}, "+withModes(spec)+"}", defaultVolume)
 	v.Name = name
 	return v
 }
 
 func claim(t *testing.T, name, spec string) *corev1.PersistentVolumeClaim {
 	t.Helper()
-	c := read[corev1.PersistentVolumeClaim](t, "spec: {"+withModes(spec)+"}", nil)
+	c := parseObject[corev1.PersistentVolumeClaim](t, "spec: {"+withModes(spec)+"}", nil)
 	c.Name, c.Namespace, c.UID = name, "default", types.UID("uid-"+name)
 	return c
 }
@@ -65,7 +65,7 @@ func TestClaimsGetTheVolumesThatSuitThem(t *testing.T) {
 		want            string
 	}{
 		{"two sizes", map[string]string{"a": gi10, "b": gi1}, map[string]string{"small": ask1, "large": ask10}, "large=a small=b"},
-		{"the only one for the large claim", map[string]string{"a": gi10}, map[string]string{"small": ask1, "large": ask10}, "large=a"},
+		{"large claim gets the only volume", map[string]string{"a": gi10}, map[string]string{"small": ask1, "large": ask10}, "large=a"},
 		{"equal sizes", map[string]string{"mysql-pv": gi10, "wp-pv": gi10}, map[string]string{"mysql-pv-claim": ask10, "wp-pv-claim": ask10}, "mysql-pv-claim=mysql-pv wp-pv-claim=wp-pv"},
 		{"by name", map[string]string{"a": gi1, "b": gi10}, map[string]string{"data": ask1 + ", volumeName: b"}, "data=b"},
 		{"reserved", map[string]string{"a": gi1, "b": gi10 + ", claimRef: {name: data}"}, map[string]string{"data": ask1, "other": ask1}, "data=b other=a"},
@@ -104,17 +104,17 @@ func TestNobodyGetsTheDataOfAnother(t *testing.T) {
 	v.Status.Phase = corev1.VolumeReleased
 	s := Stock{Volumes: map[string]*corev1.PersistentVolume{"a": v}}
 	const ask = "resources: {requests: {storage: 1Gi}}, storageClassName: ''"
-	if offer := s.Offer(claim(t, "other", ask)); len(offer.Volumes) != 0 || !strings.Contains(offer.Waits, "persistentvolume a has the data of the deleted claim default/data") {
-		t.Errorf("another claim is offered %d volumes, as %q", len(offer.Volumes), offer.Waits)
+	if offer := s.Offer(claim(t, "other", ask)); len(offer.Volumes) != 0 || !strings.Contains(offer.Waits, "persistentvolume a holds the data of the deleted claim default/data") {
+		t.Errorf("another claim: got %d volumes and wait reason %q", len(offer.Volumes), offer.Waits)
 	}
 	if got := matched(s.Match([]*corev1.PersistentVolumeClaim{claim(t, "data", ask), claim(t, "other", ask)})); got != "data=a" {
-		t.Errorf("a claim of the same name does not get it back: %q", got)
+		t.Errorf("claim with the same name: got %q, want data=a", got)
 	}
 }
 
 func TestAClaimSaysWhatItWaitsFor(t *testing.T) {
 	class := func(name, more string) *storagev1.StorageClass {
-		c := read(t, "provisioner: "+more, defaultClass)
+		c := parseObject(t, "provisioner: "+more, defaultClass)
 		c.Name = name
 		return c
 	}
@@ -131,12 +131,12 @@ func TestAClaimSaysWhatItWaitsFor(t *testing.T) {
 		"storageClassName: gp2":           "new",
 		"storageClassName: now":           "new early",
 		"storageClassName: unheard-of":    "new",
-		"storageClassName: ''":            "waits for a persistentvolume without a storageClassName, as its own is empty",
-		"storageClassName: manual":        "waits for a persistentvolume of storageClassName manual: persistentvolume a holds 1Gi, and not 2Gi",
+		"storageClassName: ''":            "has an empty storageClassName and needs a persistentvolume without a class",
+		"storageClassName: manual":        "needs a persistentvolume with storageClassName manual: persistentvolume a has a capacity of 1Gi, less than 2Gi",
 		"storageClassName: local":         "b",
-		"volumeName: c":                   "names persistentvolume c, which is missing",
-		"volumeName: a":                   "names persistentvolume a holds 1Gi, and not 2Gi",
-		"selector: {matchLabels: {a: b}}": "waits for a persistentvolume with the labels of its selector",
+		"volumeName: c":                   "refers to persistentvolume c, which does not exist",
+		"volumeName: a":                   "refers to an unsuitable volume: persistentvolume a has a capacity of 1Gi, less than 2Gi",
+		"selector: {matchLabels: {a: b}}": "needs a persistentvolume that matches its selector",
 		"accessModes: [ReadWriteMany]":    "new",
 	} {
 		text := "resources: {requests: {storage: 2Gi}}"
@@ -165,8 +165,8 @@ func TestAVolumeIsReachedFromTheNodesThatItNames(t *testing.T) {
 	v := volume(t, "a", terms)
 	for node, want := range map[string]bool{"kubernetes.io/hostname=n1": true, "kubernetes.io/hostname=n2": false, "disk=ssd,size=6": true, "disk=ssd,size=5": false} {
 		labels := map[string]string{}
-		for one := range strings.SplitSeq(node, ",") {
-			key, value, _ := strings.Cut(one, "=")
+		for label := range strings.SplitSeq(node, ",") {
+			key, value, _ := strings.Cut(label, "=")
 			labels[key] = value
 		}
 		if got := Reaches(v, labels[corev1.LabelHostname], labels); got != want {
@@ -174,9 +174,9 @@ func TestAVolumeIsReachedFromTheNodesThatItNames(t *testing.T) {
 		}
 	}
 	if got := Where(v); got != "kubernetes.io/hostname in (n1), or disk and size>5" {
-		t.Errorf("told as %q", got)
+		t.Errorf("got affinity text %q", got)
 	}
 	if got := fmt.Sprint(Reaches(volume(t, "b", "capacity: {storage: 1Gi}"), "n1", nil)); got != "true" {
-		t.Error("one that names no node is reached from none")
+		t.Error("a volume without affinity is not reachable")
 	}
 }

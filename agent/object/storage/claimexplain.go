@@ -11,38 +11,38 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
-// stockFrom is what claims can get, as facts tell it.
-func stockFrom(from kind.Facts) *Stock {
+// inventoryFrom builds an Inventory from facts.
+func inventoryFrom(facts kind.Facts) *Stock {
 	s := &Stock{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
-	for _, obj := range from.All("PersistentVolume") {
+	for _, obj := range facts.All("PersistentVolume") {
 		s.Volumes[obj.GetName()], _ = obj.(*corev1.PersistentVolume)
 	}
-	for _, obj := range from.All("StorageClass") {
+	for _, obj := range facts.All("StorageClass") {
 		s.Classes[obj.GetName()], _ = obj.(*storagev1.StorageClass)
 	}
 	return s
 }
 
-// explainClaim tells what a claim has, or why it has nothing, and who uses it.
-func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, from kind.Facts) {
-	stock, users := stockFrom(from), from.Pods(c)
-	v := stock.Volumes[c.Spec.VolumeName]
+// explainClaim explains a claim's volume, or why it has none, and lists the Pods that use it.
+func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, facts kind.Facts) {
+	inventory, users := inventoryFrom(facts), facts.Pods(c)
+	v := inventory.Volumes[c.Spec.VolumeName]
 	switch {
 	case c.DeletionTimestamp != nil:
-		e.State = e.Object + " is deleted once the last Pod that uses it has ended"
-		e.Add("stopping", e.Now, "Why it is still there: "+kind.Count(len(users), "Pod")+" uses its data", podLines(users)...)
+		e.State = e.Object + " will be deleted once no Pod uses it"
+		e.Add("stopping", e.Now, "Why it still exists: "+"its data is in use by "+kind.Count(len(users), "Pod"), podLines(users)...)
 		return
 	case v != nil && !Unbound(c, v):
-		e.State = fmt.Sprintf("%s has persistentvolume %s of %s", e.Object, v.Name, v.Spec.Capacity.Storage())
-		if where := VolumeNode(v); where != "" {
-			e.State += " on " + where
+		e.State = fmt.Sprintf("%s is bound to persistentvolume %s (%s)", e.Object, v.Name, v.Spec.Capacity.Storage())
+		if node := VolumeNode(v); node != "" {
+			e.State += " on " + node
 		}
 	default:
-		e.State = fmt.Sprintf("%s waits for a volume, since %s", e.Object, e.When(c.CreationTimestamp.Time))
-		explainWaiting(e, c, stock.Offer(c), len(users))
+		e.State = fmt.Sprintf("%s has been waiting for a volume since %s", e.Object, e.When(c.CreationTimestamp.Time))
+		explainWaiting(e, c, inventory.Offer(c), len(users))
 	}
 	if v != nil {
-		explainCopies(e, c, v, from)
+		explainReplicas(e, c, v, facts)
 	}
 	explainConditions(e, c)
 	if len(users) > 0 {
@@ -55,13 +55,13 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, from kin
 func explainWaiting(e *kind.Explanation, c *corev1.PersistentVolumeClaim, offer Offer, users int) {
 	switch {
 	case c.Status.Phase == corev1.ClaimLost:
-		e.Add("waiting", e.Now, "Why it waits: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+". To begin empty, delete it and apply it again.")
+		e.Add("waiting", e.Now, "Why it is pending: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+". To start empty, delete the claim and apply it again.")
 	case offer.Waits != "":
-		e.Add("waiting", e.Now, "Why it waits: it "+offer.Waits, offer.Remedy)
+		e.Add("waiting", e.Now, "Why it is pending: it "+offer.Waits, offer.Remedy)
 	case users == 0:
-		e.Add("waiting", e.Now, "Why it waits: no Pod uses it yet", "It gets its volume with the first one, on the node of that.")
+		e.Add("waiting", e.Now, "Why it is pending: no Pod uses it yet", "Its volume will be created on the node of the first Pod that uses it.")
 	default:
-		e.Add("waiting", e.Now, "Why it waits: no Pod that uses it has a node yet", "\"skein explain pod/NAME\" tells why.")
+		e.Add("waiting", e.Now, "Why it is pending: no Pod that uses it has been scheduled yet", `Run "skein explain pod/NAME" to see why.`)
 	}
 }
 
@@ -73,17 +73,17 @@ func podLines(pods []*corev1.Pod) []string {
 	return kind.Rows(rows)
 }
 
-// explainConditions tells how old the last backup of a claim's data is, and what else was noted.
+// explainConditions reports a claim's last backup and its other conditions.
 func explainConditions(e *kind.Explanation, c *corev1.PersistentVolumeClaim) {
-	for _, one := range c.Status.Conditions {
-		at := one.LastTransitionTime.Time
+	for _, cond := range c.Status.Conditions {
+		at := cond.LastTransitionTime.Time
 		switch {
-		case one.Type == backup.BackedUp && one.Status == corev1.ConditionFalse:
-			e.Add("backup", at, "Why it has no newer backup", "since "+e.When(at), kind.OneLine(one.Message))
-		case one.Type == backup.BackedUp:
-			e.Add("backup", one.LastProbeTime.Time, "Its last backup is of "+e.When(one.LastProbeTime.Time), kind.OneLine(one.Message))
-		case one.Status == corev1.ConditionTrue:
-			e.Add("condition", at, "What is wrong with it: "+string(one.Type), kind.OneLine(one.Message))
+		case cond.Type == backup.BackedUp && cond.Status == corev1.ConditionFalse:
+			e.Add("backup", at, "Why there is no newer backup", "since "+e.When(at), kind.OneLine(cond.Message))
+		case cond.Type == backup.BackedUp:
+			e.Add("backup", cond.LastProbeTime.Time, "Last backup: "+e.When(cond.LastProbeTime.Time), kind.OneLine(cond.Message))
+		case cond.Status == corev1.ConditionTrue:
+			e.Add("condition", at, "Problem: "+string(cond.Type), kind.OneLine(cond.Message))
 		}
 	}
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// known is what a test knows beside a claim.
-type known struct {
+// fakeFacts is a kind.Facts with fixed volumes and Pods.
+type fakeFacts struct {
 	kind.Facts
 	volumes []*corev1.PersistentVolume
 	users   []*corev1.Pod
 }
 
-func (k known) Pods(kind.Object) []*corev1.Pod { return k.users }
+func (k fakeFacts) Pods(kind.Object) []*corev1.Pod { return k.users }
 
-func (k known) All(name string) (out []kind.Object) {
+func (k fakeFacts) All(name string) (out []kind.Object) {
 	if name == "PersistentVolume" {
 		for _, v := range k.volumes {
 			out = append(out, v)
@@ -35,26 +35,26 @@ func TestAClaimIsExplained(t *testing.T) {
 	small := volume(t, "small", "storageClassName: manual, capacity: {storage: 1Gi}")
 	bound := claim(t, "data", ask+", volumeName: disk")
 	bound.Status.Phase = corev1.ClaimBound
-	ending := bound.DeepCopy()
-	ending.DeletionTimestamp = &metav1.Time{Time: time.Unix(0, 0)}
+	deleting := bound.DeepCopy()
+	deleting.DeletionTimestamp = &metav1.Time{Time: time.Unix(0, 0)}
 	disk := volume(t, "disk", "capacity: {storage: 5Gi}, claimRef: {name: data}")
 	for name, tt := range map[string]struct {
 		claim *corev1.PersistentVolumeClaim
-		known known
+		facts fakeFacts
 		want  []string
 	}{
-		"no Pod yet":      {claim(t, "data", ask), known{}, []string{"waits for a volume", "no Pod uses it yet"}},
-		"nothing fits":    {claim(t, "data", ask+", storageClassName: manual"), known{volumes: []*corev1.PersistentVolume{small}}, []string{"persistentvolume small holds 1Gi", "without storageClassName"}},
-		"bound":           {bound, known{volumes: []*corev1.PersistentVolume{disk}, users: []*corev1.Pod{pod}}, []string{"has persistentvolume disk of 5Gi", "pod/db"}},
-		"bound, not used": {bound, known{volumes: []*corev1.PersistentVolume{disk}}, []string{"No Pod uses it"}},
-		"being deleted":   {ending, known{volumes: []*corev1.PersistentVolume{disk}, users: []*corev1.Pod{pod}}, []string{"is deleted once the last Pod", "pod/db"}},
+		"no Pod yet":      {claim(t, "data", ask), fakeFacts{}, []string{"has been waiting for a volume", "no Pod uses it yet"}},
+		"nothing fits":    {claim(t, "data", ask+", storageClassName: manual"), fakeFacts{volumes: []*corev1.PersistentVolume{small}}, []string{"persistentvolume small has a capacity of 1Gi", "without storageClassName"}},
+		"bound":           {bound, fakeFacts{volumes: []*corev1.PersistentVolume{disk}, users: []*corev1.Pod{pod}}, []string{"is bound to persistentvolume disk (5Gi)", "pod/db"}},
+		"bound, not used": {bound, fakeFacts{volumes: []*corev1.PersistentVolume{disk}}, []string{"No Pod uses it"}},
+		"being deleted":   {deleting, fakeFacts{volumes: []*corev1.PersistentVolume{disk}, users: []*corev1.Pod{pod}}, []string{"will be deleted once no Pod uses it", "pod/db"}},
 	} {
 		e := &kind.Explanation{Object: "persistentvolumeclaim/data", Now: time.Unix(100, 0)}
-		explainClaim(e, tt.claim, tt.known)
+		explainClaim(e, tt.claim, tt.facts)
 		text := strings.Join(strings.Fields(e.String()), " ")
 		for _, want := range tt.want {
 			if !strings.Contains(text, want) {
-				t.Errorf("%s: %q is not in: %s", name, want, text)
+				t.Errorf("%s: missing %q in: %s", name, want, text)
 			}
 		}
 	}

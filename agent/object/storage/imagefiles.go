@@ -11,24 +11,24 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// AnnotationImageFiles is written by a person on a Pod, or on the template of one: the claims, by
-// their own names or those of the Pod's volumes, separated by commas, that begin with the files which
-// the image has at their paths, as Docker's volumes do.
+// AnnotationImageFiles is set by the user on a Pod or template. It lists the claims that are
+// initially populated with the image's files at their mount path, like Docker volumes. Entries are
+// claim names or Pod volume names, separated by commas.
 const AnnotationImageFiles = "skein.dev/image-files"
 
-// FormatImageFiles is the stored format whose builds know AnnotationImageFiles.
+// FormatImageFiles is the first stored format that supports AnnotationImageFiles.
 const FormatImageFiles = kind.FormatReleased + 4
 
-// ImageFiles are the names that annotations have of claims which begin with the files of the image.
+// ImageFiles returns the names listed in AnnotationImageFiles.
 func ImageFiles(annotations map[string]string) []string {
-	value, given := annotations[AnnotationImageFiles]
-	if !given {
+	value, ok := annotations[AnnotationImageFiles]
+	if !ok {
 		return nil
 	}
 	return strings.Split(value, ",")
 }
 
-// BeginsWithImage tells whether a volume of a Pod, which is a claim, begins with the files of the image.
+// PopulatedFromImage reports whether a Pod's claim volume is initially populated from the image.
 func BeginsWithImage(pod *corev1.Pod, v *corev1.Volume) bool {
 	names := ImageFiles(pod.Annotations)
 	return slices.Contains(names, v.Name) || slices.Contains(names, core.ClaimOf(pod, v))
@@ -36,7 +36,7 @@ func BeginsWithImage(pod *corev1.Pod, v *corev1.Volume) bool {
 
 func checkImageFiles(value string) error {
 	if slices.ContainsFunc(strings.Split(value, ","), func(name string) bool { return name == "" || strings.TrimSpace(name) != name }) {
-		return errors.New("want names of claims, separated by commas")
+		return errors.New("must be claim names separated by commas")
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func (s *VolumeState) ReadAnnotations(v *corev1.PersistentVolume) error {
 	return readLegacy(&v.ObjectMeta, s.legacyFields())
 }
 
-// WriteAnnotations stores the fields of s that older builds know in the annotations of a
+// WriteAnnotations stores the fields of s that older builds support in the annotations of a
 // PersistentVolume. An empty s removes the annotations.
 func (s *VolumeState) WriteAnnotations(v *corev1.PersistentVolume) error {
 	return writeLegacy(&v.ObjectMeta, s.legacyFields())

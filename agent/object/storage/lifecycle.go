@@ -12,43 +12,46 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// VolumeDriver is what PersistentVolumes name that are directories of skein's own on a node.
+// VolumeDriver is the CSI driver name of volumes that skein manages as directories on a node.
 const VolumeDriver = "skein.dev"
 
-// IsOwnVolume tells whether the data of a volume is in a directory of skein's own. What other drivers of CSI
-// have is none. One that names no driver was written by hand when that was allowed.
+// IsManaged reports whether a volume's data is in a directory that skein manages. Volumes of other
+// CSI drivers are not managed. A CSI volume without a driver name was created manually when that
+// was allowed, and counts as managed.
 func IsOwnVolume(v *corev1.PersistentVolume) bool {
 	return v.Spec.CSI != nil && (v.Spec.CSI.Driver == VolumeDriver || v.Spec.CSI.Driver == "")
 }
 
-// AnnotationVolumeNew is "true" on a PersistentVolume until a container has been started with
-// it. Only while it is there may a node make the volume's directory.
+// AnnotationVolumeNew is "true" on a PersistentVolume until a container has been started with it. A
+// node may create the volume's directory only while it is set.
 const AnnotationVolumeNew = "skein.dev/volume-new"
 
-// KeepDeleted is how long the data of a claim that was deleted is kept.
+// KeepDeleted is how long the data of a deleted claim is retained.
 const KeepDeleted = 7 * 24 * time.Hour
 
 // EvictDeletedPercent is the disk usage at which the data of deleted claims is removed before
 // KeepDeleted has passed. Unused images have been removed by then, and the node still accepts Pods.
 const EvictDeletedPercent = 90
 
-// AnnotationKeptUntil is on a PersistentVolume whose claim was deleted, and says when its data
-// may be removed.
+// AnnotationKeptUntil holds the time after which the data of a PersistentVolume whose claim was
+// deleted may be removed.
 const AnnotationKeptUntil = "skein.dev/kept-until"
 
-// VolumeAnnotations are those that the cluster alone writes on Pods and Nodes.
+// VolumeAnnotations are the volume annotations on Pods and Nodes that only the cluster writes.
 var VolumeAnnotations = []string{core.AnnotationVolumes, AnnotationDeletedVolumes, AnnotationNodeVolumes}
 
-// KeptUntil tells until when the data of a volume is kept whose claim is gone.
+// KeptUntil returns until when a volume's data is retained. released is false if its claim has not
+// been deleted.
 func KeptUntil(v *corev1.PersistentVolume) (until time.Time, released bool) {
 	until, err := time.Parse(time.RFC3339, v.Annotations[AnnotationKeptUntil])
 	return until, err == nil
 }
 
-// forever is when the data of a volume may go that is to be retained: a person ends it.
+// forever is the retention deadline of a volume with the reclaim policy Retain, which only a user
+// can delete.
 var forever = time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)
 
-// KeepUntil says how long the data of a volume is kept whose claim is deleted now.
+// KeepUntil returns the retention deadline for a volume whose claim is deleted now.
 func KeepUntil(v *corev1.PersistentVolume, now time.Time) time.Time {
 	if v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		return forever
@@ -56,7 +59,7 @@ func KeepUntil(v *corev1.PersistentVolume, now time.Time) time.Time {
 	return now.Add(KeepDeleted)
 }
 
-// ReleaseVolume notes that the claim of a volume is gone.
+// ReleaseVolume records that a volume's claim was deleted.
 func ReleaseVolume(v *corev1.PersistentVolume, until time.Time) {
 	if v.Annotations == nil {
 		v.Annotations = map[string]string{}
@@ -66,13 +69,13 @@ func ReleaseVolume(v *corev1.PersistentVolume, until time.Time) {
 	v.Status.Phase = corev1.VolumeReleased
 }
 
-// EndVolume notes that the data of a released volume may go: no claim gets it any more.
+// ExpireVolume marks the data of a released volume for removal. No claim can get it afterwards.
 func EndVolume(v *corev1.PersistentVolume, now time.Time) {
 	ReleaseVolume(v, now)
 	v.DeletionTimestamp = &metav1.Time{Time: now.UTC().Truncate(time.Second)}
 }
 
-// ReclaimVolume notes that a claim of the same name has the volume again.
+// ReclaimVolume binds a released volume to a new claim with the same name.
 func ReclaimVolume(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) {
 	delete(v.Annotations, AnnotationKeptUntil)
 	delete(v.Annotations, AnnotationKeptFor)
@@ -80,31 +83,32 @@ func ReclaimVolume(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) 
 	v.Spec.ClaimRef.UID, v.Status.Phase = c.UID, corev1.VolumeBound
 }
 
-// provisionedPrefix begins the names of all volumes that are made for claims.
+// provisionedPrefix is the name prefix of all dynamically provisioned volumes.
 const provisionedPrefix = "pvc-"
 
-// Provisioned tells by its name whether a volume was made for a claim, here or in another cluster. If
-// it is missing no person can write it again: its data comes from a backup.
+// Provisioned reports whether name is that of a dynamically provisioned volume, in this cluster or
+// another. A user cannot recreate such a volume; its data must come from a backup.
 func Provisioned(name string) bool { return strings.HasPrefix(name, provisionedPrefix) }
 
-// RestoreCommand says how a claim gets data whose volume is missing.
+// RestoreCommand returns advice for a claim whose volume is missing.
 func RestoreCommand(namespace, claim string) string {
-	return fmt.Sprintf("\"skein volume restore %s FILE -n %s\" gives it the data of a backup", claim, namespace)
+	return fmt.Sprintf(`"skein volume restore %s FILE -n %s" restores its data from a backup`, claim, namespace)
 }
 
-// BringBack says how a volume gets its data back that is only on nodes which are not there.
+// RecoveryAdvice explains how to recover a volume whose data is only on the given nodes, which are
+// down.
 func BringBack(v *corev1.PersistentVolume, nodes []string) string {
 	command := fmt.Sprintf("skein volume restore %s FILE -n %s", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	if len(nodes) == 0 {
 		return "restore a backup: \"" + command + "\""
 	}
-	return "bring back node " + strings.Join(nodes, " or ") + ", or restore a backup: \"" + command + "\", with --replace --node-is-off if the machine is off for good"
+	return "bring back node " + strings.Join(nodes, " or ") + ", or restore a backup: \"" + command + `", adding --replace --node-is-off if the host is permanently off`
 }
 
-// A ProvisionedVolume is a volume that is made for a claim.
+// A ProvisionedVolume is a volume to create for a claim.
 type ProvisionedVolume struct {
 	Claim *corev1.PersistentVolumeClaim
-	Node  string // that keeps it
+	Node  string // the node that stores it
 	UID   string
 	Now   metav1.Time
 }
@@ -129,20 +133,20 @@ func (v ProvisionedVolume) Object() *corev1.PersistentVolume {
 	return out
 }
 
-// OnNode is the affinity of a volume that is on one node.
+// OnNode returns the affinity of a volume that is on a single node.
 func OnNode(name string) *corev1.VolumeNodeAffinity {
 	return &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
 		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{name}}},
 	}}}}
 }
 
-// BindClaim writes into a claim that it has a volume.
+// BindClaim records in a claim that it is bound to v.
 func BindClaim(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
 	c.Spec.VolumeName = v.Name
 	c.Status.Phase, c.Status.AccessModes, c.Status.Capacity = corev1.ClaimBound, v.Spec.AccessModes, v.Spec.Capacity
 }
 
-// VolumeNode returns the node that a volume is on, empty if it is on none alone.
+// VolumeNode returns the node that a volume is on, or "" if it is not tied to a single node.
 func VolumeNode(v *corev1.PersistentVolume) string {
 	if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil || len(v.Spec.NodeAffinity.Required.NodeSelectorTerms) != 1 {
 		return ""

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// PersistentVolumeKind describes PersistentVolumes: those that the cluster makes for claims, and
-// those that people write.
+// PersistentVolumeKind describes PersistentVolumes, both dynamically provisioned and manually
+// created.
 func PersistentVolumeKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "PersistentVolume", APIVersion: "v1", Short: "pv", Manifest: true, Since: kind.FormatReleased + 1,
@@ -23,7 +23,7 @@ func PersistentVolumeKind() *kind.Kind {
 	}, kind.Parts[corev1.PersistentVolume]{
 		Columns: volumeColumns, Default: defaultVolume, Validate: validateVolume, Immutable: immutableVolume,
 		Spec:   func(v *corev1.PersistentVolume) any { return &v.Spec },
-		Status: keepVolume, NewIn: newInVolume,
+		Status: keepVolume, NewIn: volumeFormat,
 	})
 }
 
@@ -38,15 +38,15 @@ var volumeRules = append(schema.Within("spec", []schema.Rule{
 		"nodeAffinity.required.nodeSelectorTerms.matchExpressions.values",
 		"csi.driver", "csi.volumeHandle", "csi.readOnly", "csi.fsType", "csi.volumeAttributes.*",
 	),
-	schema.Moot(schema.AcceptOnly("persistentVolumeReclaimPolicy", []string{"Retain", "Delete"}, "with Retain the data stays for the next claim of the same name, or until you empty it"), "Recycle"),
+	schema.Moot(schema.AcceptOnly("persistentVolumeReclaimPolicy", []string{"Retain", "Delete"}, "with Retain, the data is kept for the next claim with the same name until you delete it"), "Recycle"),
 	schema.ClusterSets("claimRef.uid", "claimRef.resourceVersion", "claimRef.fieldPath"),
-	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are directories; a program that wants a device of its node mounts a hostPath volume of type BlockDevice"),
-	schema.Refuse("storage is what a volume has", "capacity.*"),
-	schema.Refuse("write matchExpressions with the key "+corev1.LabelHostname, "nodeAffinity.required.nodeSelectorTerms.matchFields"),
-	schema.Refuse("mount the disk on its node, and name the folder", "local.fsType"),
+	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are directories; to use a node's block device, mount a hostPath volume of type BlockDevice"),
+	schema.Refuse("a volume's only capacity is storage", "capacity.*"),
+	schema.Refuse("use matchExpressions with the key "+corev1.LabelHostname, "nodeAffinity.required.nodeSelectorTerms.matchFields"),
+	schema.Refuse("mount the disk on its node and specify the directory", "local.fsType"),
 	schema.Refuse("remove it", "volumeAttributesClassName"),
 	schema.Unservable("no node has a driver for it: "+hintNFS, remoteSources...),
-	schema.Refuse("mount it on the nodes, and use hostPath; or "+hintNFS, "iscsi", "fc"),
+	schema.Refuse("mount it on the nodes and use hostPath, or "+hintNFS, "iscsi", "fc"),
 }), slices.Concat(
 	schema.Within("spec.csi.controllerPublishSecretRef", secretRef), schema.Within("spec.csi.nodeStageSecretRef", secretRef),
 	schema.Within("spec.csi.nodePublishSecretRef", secretRef), schema.Within("spec.csi.controllerExpandSecretRef", secretRef),
@@ -74,14 +74,14 @@ func defaultVolume(v *corev1.PersistentVolume) {
 
 func validateVolume(p *schema.Problems, v *corev1.PersistentVolume) {
 	s := &v.Spec
-	switch size, given := s.Capacity[corev1.ResourceStorage]; {
-	case !given:
-		p.Hint("spec.capacity.storage", "write how much it holds, like 10Gi", "is missing")
+	switch size, ok := s.Capacity[corev1.ResourceStorage]; {
+	case !ok:
+		p.Hint("spec.capacity.storage", "set the volume's size, such as 10Gi", "is required")
 	case size.Sign() <= 0:
-		p.Add("spec.capacity.storage", "%s: want more than 0", size.String())
+		p.Add("spec.capacity.storage", "%s: must be greater than 0", size.String())
 	}
 	if len(s.AccessModes) == 0 {
-		p.Hint("spec.accessModes", "write accessModes: [ReadWriteOnce]", "is missing")
+		p.Hint("spec.accessModes", "set accessModes: [ReadWriteOnce]", "is required")
 	}
 	for i, mode := range s.AccessModes {
 		p.OneOf(schema.Indexed("spec.accessModes", i), string(mode), string(corev1.ReadWriteOnce), string(corev1.ReadWriteOncePod), string(corev1.ReadWriteMany), string(corev1.ReadOnlyMany))
@@ -89,7 +89,7 @@ func validateVolume(p *schema.Problems, v *corev1.PersistentVolume) {
 	switch s.PersistentVolumeReclaimPolicy {
 	case corev1.PersistentVolumeReclaimRetain, corev1.PersistentVolumeReclaimDelete:
 	default:
-		p.Add("spec.persistentVolumeReclaimPolicy", "%q: want Retain or Delete", schema.Clip(string(s.PersistentVolumeReclaimPolicy)))
+		p.Add("spec.persistentVolumeReclaimPolicy", "%q: must be Retain or Delete", schema.Clip(string(s.PersistentVolumeReclaimPolicy)))
 	}
 	if s.StorageClassName != "" {
 		p.Each("spec.storageClassName", s.StorageClassName, validation.IsDNS1123Subdomain(s.StorageClassName))
@@ -97,7 +97,7 @@ func validateVolume(p *schema.Problems, v *corev1.PersistentVolume) {
 	if ref := s.ClaimRef; ref != nil {
 		p.Each("spec.claimRef.name", ref.Name, validation.IsDNS1123Subdomain(ref.Name))
 		if ref.Kind != "" && ref.Kind != "PersistentVolumeClaim" {
-			p.Add("spec.claimRef.kind", "%q: want PersistentVolumeClaim", schema.Clip(ref.Kind))
+			p.Add("spec.claimRef.kind", "%q: must be PersistentVolumeClaim", schema.Clip(ref.Kind))
 		}
 	}
 	validateSource(p, s)
@@ -105,20 +105,20 @@ func validateVolume(p *schema.Problems, v *corev1.PersistentVolume) {
 }
 
 func validateSource(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
-	var given []string
-	for name, is := range map[string]bool{"local": s.Local != nil, "hostPath": s.HostPath != nil, "nfs": s.NFS != nil, "csi": s.CSI != nil && Remote(s) == ""} {
-		if is {
-			given = append(given, name)
+	var sources []string
+	for name, set := range map[string]bool{"local": s.Local != nil, "hostPath": s.HostPath != nil, "nfs": s.NFS != nil, "csi": s.CSI != nil && Remote(s) == ""} {
+		if set {
+			sources = append(sources, name)
 		}
 	}
 	if remote := Remote(s); remote != "" {
-		given = append(given, remote)
+		sources = append(sources, remote)
 	}
-	if slices.Sort(given); len(given) != 1 {
-		if len(given) == 0 {
-			p.Hint("spec", hintNFS, "does not say where the data is")
+	if slices.Sort(sources); len(sources) != 1 {
+		if len(sources) == 0 {
+			p.Hint("spec", hintNFS, "must specify a volume source")
 		} else {
-			p.Add("spec", "is %s at once: a volume is one of them", strings.Join(given, " and "))
+			p.Add("spec", "sets %s, but a volume can have only one source", strings.Join(sources, " and "))
 		}
 		return
 	}
@@ -126,38 +126,39 @@ func validateSource(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 	case s.Local != nil:
 		podspec.ValidateFolder(p, s.Local.Path, "spec.local.path")
 		if s.NodeAffinity == nil || s.NodeAffinity.Required == nil {
-			p.Hint("spec.nodeAffinity", "name it by required.nodeSelectorTerms, with the key "+corev1.LabelHostname, "is missing: a local volume is on a node")
+			p.Hint("spec.nodeAffinity", "select the node in required.nodeSelectorTerms with the key "+corev1.LabelHostname, "is required for a local volume")
 		}
 	case s.HostPath != nil:
 		podspec.ValidateFolder(p, s.HostPath.Path, "spec.hostPath.path")
 		if t := *s.HostPath.Type; t != corev1.HostPathUnset && t != corev1.HostPathDirectory && t != corev1.HostPathDirectoryOrCreate {
-			p.Add("spec.hostPath.type", "%q: want Directory or DirectoryOrCreate", schema.Clip(string(t)))
+			p.Add("spec.hostPath.type", "%q: must be Directory or DirectoryOrCreate", schema.Clip(string(t)))
 		}
 	case s.NFS != nil:
 		podspec.ValidateNFS(p, s.NFS, "spec.nfs")
 	case s.CSI != nil && s.CSI.VolumeHandle == "":
-		p.Add("spec.csi.volumeHandle", "is missing")
+		p.Add("spec.csi.volumeHandle", "is required")
 		return
 	case Remote(s) != "":
-		return // as the driver that it is for would mount it
+		return // the remaining fields are for its driver
 	default:
-		validateOwn(p, s)
+		validateManaged(p, s)
 	}
 	if len(s.MountOptions) > 0 && s.NFS == nil {
-		p.Hint("spec.mountOptions", "remove it", "is of nfs: anything else is mounted on its node already")
+		p.Hint("spec.mountOptions", "remove it", "is only valid for nfs; other volumes are already mounted on their node")
 	}
 }
 
-// validateOwn checks a volume of the cluster's own: a person may give its data to another claim.
-func validateOwn(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
+// validateManaged validates a volume that skein manages. Users may write one to give its data to
+// another claim.
+func validateManaged(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 	if plain := (corev1.CSIPersistentVolumeSource{Driver: s.CSI.Driver, VolumeHandle: s.CSI.VolumeHandle}); !schema.SameJSON(plain, *s.CSI) {
-		p.Hint("spec.csi", "remove all but these", "a volume of the cluster's own has a driver and a volumeHandle")
+		p.Hint("spec.csi", "remove the other fields", "a volume that skein manages can only set driver and volumeHandle")
 	}
 	if s.ClaimRef == nil {
-		p.Hint("spec.claimRef", "write the namespace and name of the claim that gets its data", "is missing")
+		p.Hint("spec.claimRef", "set the namespace and name of the claim that should get the data", "is required")
 	}
 	if s.NodeAffinity == nil {
-		p.Hint("spec.nodeAffinity", "name the node that has its data, with the key "+corev1.LabelHostname, "is missing")
+		p.Hint("spec.nodeAffinity", "select the node that has the data with the key "+corev1.LabelHostname, "is required")
 	}
 }
 
@@ -165,52 +166,52 @@ func validateAffinity(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 	if s.NodeAffinity == nil {
 		return
 	}
-	const at = "spec.nodeAffinity.required.nodeSelectorTerms"
+	const path = "spec.nodeAffinity.required.nodeSelectorTerms"
 	if s.NodeAffinity.Required == nil || len(s.NodeAffinity.Required.NodeSelectorTerms) == 0 {
-		p.Add(at, "is missing")
+		p.Add(path, "is required")
 		return
 	}
 	for i, term := range s.NodeAffinity.Required.NodeSelectorTerms {
 		for j := range term.MatchExpressions {
 			if _, err := requirement(&term.MatchExpressions[j]); err != nil {
-				p.Add(schema.Indexed(schema.Indexed(at, i)+".matchExpressions", j), "%s", schema.Terse(err.Error()))
+				p.Add(schema.Indexed(schema.Indexed(path, i)+".matchExpressions", j), "%s", schema.Terse(err.Error()))
 			}
 		}
 	}
 }
 
-// ByHand tells whether a person says where the data of a volume is, and not the cluster.
+// IsManual reports whether a user, rather than the cluster, chose the location of a volume's data.
 func ByHand(v *corev1.PersistentVolume) bool { return !IsOwnVolume(v) }
 
-// keepVolume takes over what the cluster has written: the status, and what it added to a spec
-// that says nothing of it.
+// keepVolume copies what the cluster wrote from old to next: the status, and spec fields that next
+// omits.
 func keepVolume(next, old *corev1.PersistentVolume) {
 	next.Status = old.Status
-	switch ref, was := next.Spec.ClaimRef, old.Spec.ClaimRef; {
-	case was == nil:
+	switch ref, oldRef := next.Spec.ClaimRef, old.Spec.ClaimRef; {
+	case oldRef == nil:
 	case ref == nil:
-		next.Spec.ClaimRef = was.DeepCopy()
-	case ref.Namespace == was.Namespace && ref.Name == was.Name:
-		*ref = *was
+		next.Spec.ClaimRef = oldRef.DeepCopy()
+	case ref.Namespace == oldRef.Namespace && ref.Name == oldRef.Name:
+		*ref = *oldRef
 	}
-	if next.Spec.NodeAffinity == nil && samePlace(next, old) {
+	if next.Spec.NodeAffinity == nil && sameSource(next, old) {
 		next.Spec.NodeAffinity = old.Spec.NodeAffinity.DeepCopy()
 	}
 }
 
-func samePlace(a, b *corev1.PersistentVolume) bool {
+func sameSource(a, b *corev1.PersistentVolume) bool {
 	return schema.SameJSON(a.Spec.PersistentVolumeSource, b.Spec.PersistentVolumeSource)
 }
 
 func immutableVolume(next, old *corev1.PersistentVolume, p *schema.Problems) {
 	if old.Spec.ClaimRef == nil || old.Spec.ClaimRef.UID == "" {
-		return // nobody has its data
+		return // never bound
 	}
 	claim := old.Spec.ClaimRef.Namespace + "/" + old.Spec.ClaimRef.Name
-	if !samePlace(next, old) {
-		p.Hint("spec", "make another volume; or delete the claim and this volume first: its files stay", "where the data is cannot be changed: persistentvolumeclaim %s has it", claim)
+	if !sameSource(next, old) {
+		p.Hint("spec", "create another volume, or delete the claim and this volume first; the files are kept", "the volume source cannot be changed while persistentvolumeclaim %s uses it", claim)
 	}
 	if ref := next.Spec.ClaimRef; old.Status.Phase == corev1.VolumeBound && (ref == nil || ref.Namespace != old.Spec.ClaimRef.Namespace || ref.Name != old.Spec.ClaimRef.Name) {
-		p.Hint("spec.claimRef", "delete the claim first", "cannot be changed: persistentvolumeclaim %s has the data", claim)
+		p.Hint("spec.claimRef", "delete the claim first", "cannot be changed while bound to persistentvolumeclaim %s", claim)
 	}
 }

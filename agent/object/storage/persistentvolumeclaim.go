@@ -41,7 +41,7 @@ var claimRules = append(schema.Within("spec", podspec.ClaimFields), schema.Clust
 func defaultClaim(c *corev1.PersistentVolumeClaim) {
 	podspec.DefaultClaimSpec(&c.Spec)
 	if class := c.Annotations[corev1.BetaStorageClassAnnotation]; class != "" && c.Spec.StorageClassName == nil {
-		c.Spec.StorageClassName = &class // as Kubernetes still reads it
+		c.Spec.StorageClassName = &class // Kubernetes still honors the beta annotation
 	}
 	if c.Status.Phase == "" {
 		c.Status.Phase = corev1.ClaimPending
@@ -49,35 +49,35 @@ func defaultClaim(c *corev1.PersistentVolumeClaim) {
 }
 
 func immutableClaim(next, old *corev1.PersistentVolumeClaim, p *schema.Problems) {
-	const hint = "make another claim, or delete this one first: its data is kept for a while"
-	is, was := next.Spec.DeepCopy(), old.Spec.DeepCopy()
-	size, had := is.Resources.Requests[corev1.ResourceStorage], was.Resources.Requests[corev1.ResourceStorage]
-	has := old.Status.Capacity[corev1.ResourceStorage] // what it asked for beyond that it never got
-	if old.Spec.VolumeName != "" && has.IsZero() {
-		has = had
+	const hint = "create another claim, or delete this one first; its data is retained for a while"
+	nextSpec, oldSpec := next.Spec.DeepCopy(), old.Spec.DeepCopy()
+	size, oldSize := nextSpec.Resources.Requests[corev1.ResourceStorage], oldSpec.Resources.Requests[corev1.ResourceStorage]
+	capacity := old.Status.Capacity[corev1.ResourceStorage] // a larger request that was never granted can be withdrawn
+	if old.Spec.VolumeName != "" && capacity.IsZero() {
+		capacity = oldSize
 	}
-	if size.Cmp(had) < 0 && size.Cmp(has) < 0 {
-		p.Hint("spec.resources.requests.storage", "a claim can only grow", "%s is less than %s", size.String(), has.String())
+	if size.Cmp(oldSize) < 0 && size.Cmp(capacity) < 0 {
+		p.Hint("spec.resources.requests.storage", "a claim can only grow", "%s is less than %s", size.String(), capacity.String())
 	}
 	for _, f := range []struct {
-		name    string
-		is, was any
+		name              string
+		nextSpec, oldSpec any
 	}{
-		{"accessModes", is.AccessModes, was.AccessModes},
-		{"storageClassName", is.StorageClassName, was.StorageClassName},
-		{"volumeName", is.VolumeName, was.VolumeName},
-		{"selector", is.Selector, was.Selector},
-		{"volumeMode", is.VolumeMode, was.VolumeMode},
+		{"accessModes", nextSpec.AccessModes, oldSpec.AccessModes},
+		{"storageClassName", nextSpec.StorageClassName, oldSpec.StorageClassName},
+		{"volumeName", nextSpec.VolumeName, oldSpec.VolumeName},
+		{"selector", nextSpec.Selector, oldSpec.Selector},
+		{"volumeMode", nextSpec.VolumeMode, oldSpec.VolumeMode},
 	} {
-		if f.name == "volumeName" && was.VolumeName == "" {
+		if f.name == "volumeName" && oldSpec.VolumeName == "" {
 			continue // it is being bound
 		}
-		if f.name == "accessModes" && slices.Equal(was.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}) &&
-			slices.Equal(is.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}) {
-			continue // its node serves more than one Pod with the same folder
+		if f.name == "accessModes" && slices.Equal(oldSpec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}) &&
+			slices.Equal(nextSpec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}) {
+			continue // the node can share the directory between Pods
 		}
-		if !schema.SameJSON(f.is, f.was) {
-			p.Hint("spec."+f.name, hint, "of a claim cannot be changed")
+		if !schema.SameJSON(f.nextSpec, f.oldSpec) {
+			p.Hint("spec."+f.name, hint, "cannot be changed on an existing claim")
 		}
 	}
 }
@@ -94,8 +94,8 @@ var claimColumns = []kind.ColumnOf[corev1.PersistentVolumeClaim]{
 		return kind.OrNone(c.Spec.VolumeName)
 	}},
 	{Name: "CAPACITY", Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string {
-		size, given := c.Status.Capacity[corev1.ResourceStorage]
-		if !given {
+		size, ok := c.Status.Capacity[corev1.ResourceStorage]
+		if !ok {
 			return kind.None
 		}
 		return size.String()
@@ -118,7 +118,7 @@ var shortModes = map[corev1.PersistentVolumeAccessMode]string{
 	corev1.ReadWriteOnce: "RWO", corev1.ReadWriteOncePod: "RWOP", corev1.ReadWriteMany: "RWX", corev1.ReadOnlyMany: "ROX",
 }
 
-// accessModes writes access modes as kubectl does.
+// accessModes abbreviates access modes as kubectl does.
 func accessModes(modes []corev1.PersistentVolumeAccessMode) string {
 	var out []string
 	for _, m := range modes {

@@ -7,12 +7,12 @@ import (
 )
 
 func TestAVolumeOfAnotherDriverIsNoneOfTheClusters(t *testing.T) {
-	for driver, own := range map[string]bool{VolumeDriver: true, "": true, "efs.csi.aws.com": false} {
+	for driver, managed := range map[string]bool{VolumeDriver: true, "": true, "efs.csi.aws.com": false} {
 		v := &corev1.PersistentVolume{}
 		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: driver, VolumeHandle: "v"}
-		format, because := newInVolume(v)
-		if ByHand(v) == own || Reaches(v, "n1", nil) != own || (Remote(&v.Spec) == "") != own || (format == 0) != own {
-			t.Errorf("%q: made by hand: %t, reached: %t, waits for %q, needs format %d because of %s", driver, ByHand(v), Reaches(v, "n1", nil), Remote(&v.Spec), format, because)
+		format, cause := volumeFormat(v)
+		if ByHand(v) == managed || Reaches(v, "n1", nil) != managed || (Remote(&v.Spec) == "") != managed || (format == 0) != managed {
+			t.Errorf("%q: manual = %t, reachable = %t, remote = %q, format = %d (%s)", driver, ByHand(v), Reaches(v, "n1", nil), Remote(&v.Spec), format, cause)
 		}
 	}
 }

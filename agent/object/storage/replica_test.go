@@ -21,7 +21,7 @@ func TestSettingsOfVolumesAreChecked(t *testing.T) {
 		}
 		for _, v := range values.bad {
 			if err := CheckVolumeSetting(key, v); err == nil {
-				t.Errorf("%s %q is taken", key, v)
+				t.Errorf("%s %q was accepted", key, v)
 			}
 		}
 	}
@@ -30,14 +30,14 @@ func TestSettingsOfVolumesAreChecked(t *testing.T) {
 func TestSettingsOfVolumesAreRead(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{}
 	if n := CopiesWanted(claim); n != 1 {
-		t.Errorf("%d copies by default, want 1", n)
+		t.Errorf("got %d replicas by default, want 1", n)
 	}
 	claim.Annotations = map[string]string{AnnotationCopies: "0", AnnotationOnNodeLoss: "copy-after=10m"}
 	if n := CopiesWanted(claim); n != 0 {
-		t.Errorf("%d copies, want 0", n)
+		t.Errorf("got %d replicas, want 0", n)
 	}
-	if after, itself := CopyAfter(claim); after != 10*time.Minute || !itself {
-		t.Errorf("copy after %v, by itself: %v", after, itself)
+	if after, auto := CopyAfter(claim); after != 10*time.Minute || !auto {
+		t.Errorf("got failover after %v, automatic = %v", after, auto)
 	}
 	if args, err := CopyCommand("dump > /b"); err != nil || !slices.Equal(args, []string{"/bin/sh", "-c", "dump > /b"}) {
 		t.Errorf("%q, %v", args, err)

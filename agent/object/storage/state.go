@@ -30,7 +30,7 @@ type VolumeState struct {
 	Group  []string     `json:"group,omitempty"`
 	Copies []VolumeCopy `json:"copies,omitempty"`
 	Move   *VolumeMove  `json:"move,omitempty"`
-	// Asides lists the data that earlier owners still have.
+	// Quarantined lists the data that earlier owners still have.
 	Asides []VolumeAside `json:"asides,omitempty"`
 	// Pods are bare Pods that were stopped for a move or failover and must be created again.
 	Pods []*corev1.Pod `json:"pods,omitempty"`
@@ -60,8 +60,8 @@ func (s *VolumeState) Unrecoverable() bool {
 	return s.Missing() && len(s.Asides) == 0 && !slices.ContainsFunc(s.Copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
 }
 
-// A VolumeAssignment lists the volumes that one node owns or replicates. It has the name of the
-// node. The leader writes it, and only that node follows it.
+// A VolumeAssignment lists the volumes that one node owns or replicates. It has the node's name.
+// The leader writes it, and only that node acts on it.
 type VolumeAssignment struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -69,7 +69,7 @@ type VolumeAssignment struct {
 	// Volumes is keyed by volume ID. It is nil until the leader has assigned volumes for the first
 	// time. Once it is not nil, the node removes replicas that it does not list.
 	Volumes map[string]NodeVolume `json:"volumes"`
-	// Deleted has the node's volumes whose claims were deleted, and until when to keep each.
+	// Deleted maps the node's volumes whose claims were deleted to their retention deadlines.
 	Deleted map[string]time.Time `json:"deleted,omitempty"`
 }
 
@@ -79,18 +79,19 @@ type NodeVolume struct {
 	Generation int64  `json:"generation"`
 	Size       int64  `json:"size,omitempty"`  // requested bytes
 	Owner      string `json:"owner,omitempty"` // empty if this node is the owner
-	// Aside names data that this node kept as an earlier owner, and that becomes the volume.
+	// Quarantined names data that this node kept as an earlier owner and that becomes the volume
+	// again.
 	Aside string `json:"aside,omitempty"`
-	// Remove tells the node to remove its replica at once.
+	// Remove tells the node to remove its replica immediately.
 	Remove bool `json:"remove,omitempty"`
-	// KeepAside tells the node to keep data from its time as the owner regardless of its age,
-	// because nothing newer may exist.
+	// KeepQuarantined tells the node to keep its quarantined data regardless of age, because it may
+	// be the newest that exists.
 	KeepAside bool `json:"keepAside,omitempty"`
 
 	// The remaining fields are set only for the owner.
 
 	Copies []string `json:"copies,omitempty"` // nodes to replicate to
-	// Lost lists those of Copies that have lost their replica and need a new one now.
+	// Lost lists the nodes in Replicas that have lost their replica and need a new one now.
 	Lost []string    `json:"lost,omitempty"`
 	Move *VolumeMove `json:"move,omitempty"`
 	// Group is equal for the volumes of one consistency group, and empty for a single volume.

@@ -1,5 +1,5 @@
-// Package storage owns the kinds of storage.k8s.io, PersistentVolumes, and the rule by which
-// claims get volumes. It changes nothing: who binds writes down what it answers.
+// Package storage describes StorageClasses, PersistentVolumes and claims, and the rules for binding
+// claims to volumes. It writes nothing to the store; callers commit its results.
 package storage
 
 import (
@@ -22,12 +22,12 @@ func StorageClassKind() *kind.Kind {
 	}, kind.Parts[storagev1.StorageClass]{Columns: classColumns, Default: defaultClass, Validate: validateClass})
 }
 
-// FormatManual is the stored format that brought StorageClasses and PersistentVolumes that people
-// write, and claims that only those suit.
+// FormatManual is the stored format that introduced StorageClasses, manually created
+// PersistentVolumes, and claims that only such volumes can satisfy.
 const FormatManual = kind.FormatReleased + 2
 
-// NewIn names what builds of earlier formats would misread of a volume or a claim, empty if
-// nothing.
+// NewIn returns the feature of a volume or claim that builds before FormatManual would misread, or
+// "".
 func NewIn(obj kind.Object) string {
 	switch o := obj.(type) {
 	case *corev1.PersistentVolume:
@@ -55,35 +55,35 @@ func LocalSharedWarning(c *corev1.PersistentVolumeClaim) string {
 	if !slices.Contains(c.Spec.AccessModes, mode) {
 		mode = corev1.ReadOnlyMany
 	}
-	return "no PersistentVolume offers it " + string(mode) + ", so it gets a local volume, and all Pods that use it run on one node; " +
-		"to share it between nodes, apply an nfs PersistentVolume with the claim"
+	return "no matching PersistentVolume supports " + string(mode) + ", so it gets a local volume and all Pods that use it run on one node; to share it between " +
+		"nodes, apply an nfs PersistentVolume with the claim"
 }
 
-// Shared reports whether a claim asks for access from several nodes.
+// Shared reports whether a claim requests access from several nodes.
 func Shared(c *corev1.PersistentVolumeClaim) bool {
 	return slices.Contains(c.Spec.AccessModes, corev1.ReadWriteMany) || slices.Contains(c.Spec.AccessModes, corev1.ReadOnlyMany)
 }
 
 const (
-	// AnnotationDefaultClass is "true" on the class of claims that name none.
+	// AnnotationDefaultClass is "true" on the class that claims get by default.
 	AnnotationDefaultClass = "storageclass.kubernetes.io/is-default-class"
-	// NoProvisioner is the provisioner of classes whose volumes people make.
+	// NoProvisioner is the provisioner of classes whose volumes are created manually.
 	NoProvisioner = "kubernetes.io/no-provisioner"
-	// Provisioner is what skein itself calls the maker of its volumes.
+	// Provisioner is the name of skein's built-in provisioner.
 	Provisioner = "skein.dev/local"
 )
 
 var classRules = []schema.Rule{
 	schema.Accept("provisioner", "parameters.*", "mountOptions", "allowVolumeExpansion"),
-	schema.AcceptOnly("reclaimPolicy", []string{"Delete", "Retain"}, "write Retain, and empty the volume by a Pod when you want to use it again"),
+	schema.AcceptOnly("reclaimPolicy", []string{"Delete", "Retain"}, "use Retain, and empty the volume from a Pod before reusing it"),
 	schema.Accept("volumeBindingMode"),
-	schema.Refuse("remove it: a volume is made where its first Pod fits, and the Pod says where by nodeSelector",
+	schema.Refuse("remove it; a volume is created on the node of its first Pod, so use the Pod's nodeSelector",
 		"allowedTopologies.matchLabelExpressions.key", "allowedTopologies.matchLabelExpressions.values"),
 }
 
 func defaultClass(c *storagev1.StorageClass) {
 	schema.SetDefault(&c.ReclaimPolicy, corev1.PersistentVolumeReclaimDelete)
-	mode := storagev1.VolumeBindingWaitForFirstConsumer // a volume is on one node: the Pod has a say in which
+	mode := storagev1.VolumeBindingWaitForFirstConsumer // a volume is tied to one node, so the Pod must be able to choose it
 	if c.Provisioner == NoProvisioner {
 		mode = storagev1.VolumeBindingImmediate
 	}
@@ -92,14 +92,14 @@ func defaultClass(c *storagev1.StorageClass) {
 
 func validateClass(p *schema.Problems, c *storagev1.StorageClass) {
 	if c.Provisioner == "" {
-		p.Hint("provisioner", "write "+Provisioner+", or "+NoProvisioner+" if you make the volumes", "is missing")
+		p.Hint("provisioner", "use "+Provisioner+", or "+NoProvisioner+" if you create the volumes yourself", "is required")
 	}
 	if m := *c.VolumeBindingMode; m != storagev1.VolumeBindingImmediate && m != storagev1.VolumeBindingWaitForFirstConsumer {
-		p.Add("volumeBindingMode", "%q: want WaitForFirstConsumer or Immediate", schema.Clip(string(m)))
+		p.Add("volumeBindingMode", "%q: must be WaitForFirstConsumer or Immediate", schema.Clip(string(m)))
 	}
 }
 
-// IsDefault tells whether claims that name no class are of this one.
+// IsDefault reports whether c is marked as the default class.
 func IsDefault(c *storagev1.StorageClass) bool {
 	return c.Annotations[AnnotationDefaultClass] == "true" || c.Annotations["storageclass.beta.kubernetes.io/is-default-class"] == "true"
 }
@@ -125,7 +125,7 @@ var classColumns = []kind.ColumnOf[storagev1.StorageClass]{
 	}},
 }
 
-// Grows tells whether claims of a class may ask for more later. Those of no class may.
+// AllowsExpansion reports whether claims of a class can be expanded. A nil class allows it.
 func Grows(c *storagev1.StorageClass) bool {
 	return c == nil || c.AllowVolumeExpansion == nil || *c.AllowVolumeExpansion
 }

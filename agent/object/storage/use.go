@@ -7,39 +7,40 @@ import (
 )
 
 const (
-	// AnnotationVolumeUnused is on a PersistentVolume with data that no Pod uses: since when.
+	// AnnotationVolumeUnused holds the time since which no Pod has used a PersistentVolume that has
+	// data.
 	AnnotationVolumeUnused = "skein.dev/unused-since"
-	// AnnotationVolumeDiscarded is "true" on a PersistentVolume whose data was given up with its
-	// claim: it is kept as that of any deleted claim is, and only an undelete brings it back.
-	// The next claim of that name begins empty.
+	// AnnotationVolumeDiscarded is "true" on a PersistentVolume whose data was discarded with its
+	// claim. The data is retained like that of any deleted claim, but only an undelete restores it.
+	// A new claim with the same name starts empty.
 	AnnotationVolumeDiscarded = "skein.dev/discarded"
 )
 
-// DiscardVolume notes that the claim of a volume is gone, and that no other gets the data for its
-// name alone.
+// DiscardVolume releases a volume so that a new claim with the same name does not get its data.
 func DiscardVolume(v *corev1.PersistentVolume, until time.Time) {
 	ReleaseVolume(v, until)
 	v.Annotations[AnnotationVolumeDiscarded] = "true"
 }
 
-// Discarded tells whether a claim gets the data of a volume only if it names the volume.
+// Discarded reports whether a volume was discarded, so that only a claim that names it can get its
+// data.
 func Discarded(v *corev1.PersistentVolume) bool {
 	return v.Annotations[AnnotationVolumeDiscarded] != ""
 }
 
-// VolumeLastUsed tells when the last Pod that used a volume ended. It is false while one uses it,
-// and of a volume that none ever did.
+// VolumeLastUsed returns when the last Pod that used a volume stopped. ok is false if the volume is
+// in use or has never been used.
 func VolumeLastUsed(v *corev1.PersistentVolume) (at time.Time, ok bool) {
 	if at, err := time.Parse(time.RFC3339, v.Annotations[AnnotationVolumeUnused]); err == nil {
 		return at, true
 	}
-	if until, released := KeptUntil(v); released { // its claim was deleted while a Pod used it
+	if until, released := KeptUntil(v); released { // the claim was deleted while a Pod was using it
 		return until.Add(-KeepDeleted), true
 	}
 	return time.Time{}, false
 }
 
-// NoteVolumeUse writes whether a Pod uses a volume now. It answers whether that is news.
+// RecordVolumeUse records whether a volume is in use. It reports whether the volume changed.
 func NoteVolumeUse(v *corev1.PersistentVolume, used bool, now time.Time) (changed bool) {
 	unused := v.Annotations[AnnotationVolumeUnused] != ""
 	switch {
@@ -53,24 +54,25 @@ func NoteVolumeUse(v *corev1.PersistentVolume, used bool, now time.Time) (change
 	return true
 }
 
-// Conditions of a PersistentVolumeClaim that the leader writes, and removes when they are over.
+// PersistentVolumeClaim conditions. The leader sets them and removes them when they no longer
+// apply.
 const (
-	// ClaimNearlyFull says that a claim's volume holds most of what the claim asks for.
+	// ClaimNearlyFull means that a claim's volume uses most of its requested size.
 	ClaimNearlyFull corev1.PersistentVolumeClaimConditionType = "NearlyFull"
-	// ClaimFillsDisk says that the disk of its node is nearly full, and that no volume holds more
-	// of it.
+	// ClaimFillsDisk means that the node's disk is nearly full and this claim's volume is the
+	// largest on it.
 	ClaimFillsDisk corev1.PersistentVolumeClaimConditionType = "FillsDisk"
 )
 
-// AnnotationKeptFor is on a PersistentVolume whose claim was deleted: for how long its data has
-// been kept since, by a clock that does not jump.
+// AnnotationKeptFor holds how long a PersistentVolume has been retained since its claim was
+// deleted, measured by a monotonic clock.
 const AnnotationKeptFor = "skein.dev/kept-for"
 
-// AnnotationVolumeClaim is on a PersistentVolume, and has the labels and settings of its claim, as JSON
-// of its metadata: "skein volume undelete" gives them back.
+// AnnotationVolumeClaim holds the labels and settings of a PersistentVolume's claim, as JSON
+// metadata, for "skein volume undelete" to restore.
 const AnnotationVolumeClaim = "skein.dev/claim"
 
-// KeptFor returns for how long the data of a released volume has been kept, as far as it was noted.
+// KeptFor returns the recorded time for which a released volume has been retained.
 func KeptFor(v *corev1.PersistentVolume) time.Duration {
 	d, err := time.ParseDuration(v.Annotations[AnnotationKeptFor])
 	if err != nil {
@@ -79,12 +81,12 @@ func KeptFor(v *corev1.PersistentVolume) time.Duration {
 	return d
 }
 
-// NoteKept writes for how long the data of a released volume has been kept. Where the wall clock
-// has gone otherwise, the time at which the data goes is set right.
+// RecordKept records how long a released volume has been retained. If the wall clock has jumped, it
+// also corrects the retention deadline.
 func NoteKept(v *corev1.PersistentVolume, kept time.Duration, now time.Time) {
 	annotate(v, AnnotationKeptFor, kept.Truncate(time.Second).String())
 	until, _ := KeptUntil(v)
-	if right := now.Add(KeepDeleted - kept); right.Sub(until).Abs() > time.Hour {
-		annotate(v, AnnotationKeptUntil, right.UTC().Format(time.RFC3339))
+	if corrected := now.Add(KeepDeleted - kept); corrected.Sub(until).Abs() > time.Hour {
+		annotate(v, AnnotationKeptUntil, corrected.UTC().Format(time.RFC3339))
 	}
 }

@@ -1,15 +1,15 @@
-// Package backup reads when the data of a claim is backed up, and where to.
+// Package backup parses the schedule and destination of a claim's backups.
 //
-// A claim says when and where by annotations, as its other settings are; what it leaves out, its
-// namespace says for all of its claims. A Secret of the same namespace has the keys, by the names
-// that every S3 tool reads from its environment:
+// Like a claim's other settings, they are annotations on the claim. Annotations on the namespace
+// provide defaults for all its claims. A Secret in the same namespace holds the credentials, under
+// the environment variable names that S3 tools use:
 //
 //	skein create secret generic volume-backup --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
 //	skein annotate namespace default skein.dev/backup='0 3 * * *' skein.dev/backup-to=s3://bucket/prefix
 //
-// There is no default for the whole cluster: its keys would be in the hands of whoever may write a
-// claim in any namespace, as they choose the server that is shown them. Nor is there a kind of
-// object for schedules: there would be a second place to look at for each claim.
+// There is no cluster-wide default. A claim's author chooses the server that receives the
+// credentials, so anyone who can write a claim in any namespace could steal them. There is no
+// separate kind for schedules either, because each claim's settings would then be in two places.
 package backup
 
 import (
@@ -26,16 +26,16 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// What a person may write on a PersistentVolumeClaim, on a claim template, or on a Namespace.
+// User settings on a PersistentVolumeClaim, claim template or Namespace.
 const (
-	// AnnotationSchedule is when, as cron has it and in UTC: "0 3 * * *", "@daily"; "never" on a claim
-	// of a namespace that has a schedule.
+	// AnnotationSchedule is a cron schedule in UTC, such as "0 3 * * *" or "@daily". "never"
+	// excludes a claim from its namespace's schedule.
 	AnnotationSchedule = "skein.dev/backup"
-	// AnnotationTo is where: "s3://bucket/prefix".
+	// AnnotationTo is the destination: "s3://bucket/prefix".
 	AnnotationTo = "skein.dev/backup-to"
-	// AnnotationSecret names the Secret with the keys; "volume-backup" if it is not there.
+	// AnnotationSecret names the Secret with the credentials. The default is "volume-backup".
 	AnnotationSecret = "skein.dev/backup-secret"
-	// AnnotationKeep is for how long backups are kept, in days: "30d", which is the default.
+	// AnnotationKeep is the retention period in days. The default is "30d".
 	AnnotationKeep = "skein.dev/backup-keep"
 	// AnnotationVerify is the schedule on which the newest backup is verified, or "never". By default
 	// scheduled backups are verified once a week.
@@ -46,7 +46,7 @@ const (
 // AnnotationState.
 const FormatVerify = 12
 
-// Settings are these annotations.
+// Settings lists the annotations that configure backups.
 var Settings = []string{AnnotationSchedule, AnnotationTo, AnnotationSecret, AnnotationKeep, AnnotationVerify}
 
 const (
@@ -57,28 +57,28 @@ const (
 	defaultVerify = interval(7 * 24 * time.Hour)
 )
 
-// A Plan is when the data of a claim is backed up, and where to.
+// A Plan is the schedule and destination of a claim's backups.
 type Plan struct {
-	Schedule Schedule // nil: only when asked for
+	Schedule Schedule // nil: only on demand
 	Verify   Schedule // nil: only on demand
 	Bucket   string
-	Prefix   string // of all claims, without a slash at its end
+	Prefix   string // shared by all claims; no trailing slash
 	Secret   string
 	Keep     time.Duration
 }
 
-// Check says what is wrong with the value of one of Settings.
+// Check validates the value of one of the Settings.
 func Check(key, value string) (err error) {
 	switch key {
 	case AnnotationSchedule, AnnotationVerify:
 		_, err = parseSchedule(value)
 	case AnnotationTo:
-		_, _, err = place(value)
+		_, _, err = parseDestination(value)
 	case AnnotationKeep:
-		_, err = keep(value)
+		_, err = parseKeep(value)
 	case AnnotationSecret:
 		if value == "" {
-			err = errors.New("want the name of a Secret in the same namespace")
+			err = errors.New("must be the name of a Secret in the same namespace")
 		}
 	}
 	return err
@@ -107,15 +107,15 @@ func PlanOf(claim, namespace map[string]string, group ...map[string]string) (*Pl
 		}
 	}
 	if settings[AnnotationTo] == "" {
-		if at := settings[AnnotationSchedule]; at != "" && at != never {
+		if schedule := settings[AnnotationSchedule]; schedule != "" && schedule != never {
 			return nil, fmt.Errorf("%s is set, but %s is not: set it to s3://bucket/prefix", AnnotationSchedule, AnnotationTo)
 		}
 		return nil, nil
 	}
 	p := &Plan{Secret: cmp.Or(settings[AnnotationSecret], defaultSecret)}
 	var errs [4]error
-	p.Bucket, p.Prefix, errs[0] = place(settings[AnnotationTo])
-	p.Keep, errs[1] = keep(cmp.Or(settings[AnnotationKeep], defaultKeep))
+	p.Bucket, p.Prefix, errs[0] = parseDestination(settings[AnnotationTo])
+	p.Keep, errs[1] = parseKeep(cmp.Or(settings[AnnotationKeep], defaultKeep))
 	p.Schedule, errs[2] = parseSchedule(cmp.Or(settings[AnnotationSchedule], never))
 	if text := settings[AnnotationVerify]; text != "" {
 		p.Verify, errs[3] = parseSchedule(text)
@@ -125,24 +125,24 @@ func PlanOf(claim, namespace map[string]string, group ...map[string]string) (*Pl
 	return p, errors.Join(errs[:]...)
 }
 
-func place(text string) (bucket, prefix string, err error) {
+func parseDestination(text string) (bucket, prefix string, err error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "s3" || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return "", "", errors.New("want s3://bucket/prefix; keys and the address of the server are in a Secret")
+		return "", "", errors.New("must be s3://bucket/prefix; put the credentials and the endpoint in the Secret")
 	}
 	return u.Host, strings.Trim(path.Clean("/"+u.Path), "/"), nil
 }
 
-func keep(text string) (time.Duration, error) {
-	days, is := strings.CutSuffix(text, "d")
+func parseKeep(text string) (time.Duration, error) {
+	days, ok := strings.CutSuffix(text, "d")
 	n, err := strconv.Atoi(days)
-	if !is || err != nil || n < 1 || n > maxKeepDays {
-		return 0, errors.New("want a number of days, like 30d")
+	if !ok || err != nil || n < 1 || n > maxKeepDays {
+		return 0, errors.New("must be a number of days, such as 30d")
 	}
 	return time.Duration(n) * 24 * time.Hour, nil
 }
 
-// minPassphrase is as that of snapshots of the cluster, in bytes.
+// minPassphrase is the minimum passphrase length in bytes, as for cluster snapshots.
 const minPassphrase = 12
 
 // secretKeys are the keys that the Secret may have.
@@ -150,33 +150,33 @@ var secretKeys = []string{
 	"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL", "AGE_RECIPIENTS", "AGE_PASSPHRASE", "AGE_IDENTITY",
 }
 
-// Target returns where the backups of a claim are, with what opens it. No error tells a value of
-// the Secret.
+// Target returns the location of a claim's backups and the credentials to access it. Its errors
+// never include the Secret's values.
 func (p *Plan) Target(namespace, claim string, secret map[string][]byte) (*skeinv1.BackupTarget, error) {
-	of := func(key string) string { return strings.TrimSpace(string(secret[key])) }
+	value := func(key string) string { return strings.TrimSpace(string(secret[key])) }
 	for key := range secret {
 		if !slices.Contains(secretKeys, key) {
-			return nil, fmt.Errorf("secret %s: unknown key %s: there are %s", p.Secret, key, strings.Join(secretKeys, ", "))
+			return nil, fmt.Errorf("secret %s: unknown key %s; valid keys: %s", p.Secret, key, strings.Join(secretKeys, ", "))
 		}
 	}
 	for _, key := range secretKeys[:2] {
-		if of(key) == "" {
+		if value(key) == "" {
 			return nil, fmt.Errorf("secret %s: %s is missing", p.Secret, key)
 		}
 	}
 	t := &skeinv1.BackupTarget{
 		Bucket: p.Bucket, Prefix: strings.TrimPrefix(p.Prefix+"/", "/") + namespace + "/" + claim + "/",
-		AccessKey: of("AWS_ACCESS_KEY_ID"), SecretKey: of("AWS_SECRET_ACCESS_KEY"), SessionToken: of("AWS_SESSION_TOKEN"),
-		Region: of("AWS_REGION"), Endpoint: of("AWS_ENDPOINT_URL"), Passphrase: of("AGE_PASSPHRASE"), Identity: of("AGE_IDENTITY"),
+		AccessKey: value("AWS_ACCESS_KEY_ID"), SecretKey: value("AWS_SECRET_ACCESS_KEY"), SessionToken: value("AWS_SESSION_TOKEN"),
+		Region: value("AWS_REGION"), Endpoint: value("AWS_ENDPOINT_URL"), Passphrase: value("AGE_PASSPHRASE"), Identity: value("AGE_IDENTITY"),
 	}
-	if text := of("AGE_RECIPIENTS"); text != "" {
+	if text := value("AGE_RECIPIENTS"); text != "" {
 		t.Recipients = strings.Fields(strings.ReplaceAll(text, ",", " "))
 	}
 	switch {
 	case t.GetPassphrase() != "" && len(t.GetRecipients()) > 0:
-		return nil, fmt.Errorf("secret %s: AGE_PASSPHRASE and AGE_RECIPIENTS exclude each other", p.Secret)
+		return nil, fmt.Errorf("secret %s: AGE_PASSPHRASE and AGE_RECIPIENTS are mutually exclusive", p.Secret)
 	case t.GetPassphrase() != "" && len(t.GetPassphrase()) < minPassphrase:
-		return nil, fmt.Errorf("secret %s: AGE_PASSPHRASE has less than %d characters", p.Secret, minPassphrase)
+		return nil, fmt.Errorf("secret %s: AGE_PASSPHRASE must have at least %d characters", p.Secret, minPassphrase)
 	}
 	return t, nil
 }

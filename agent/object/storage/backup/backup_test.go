@@ -25,7 +25,7 @@ func TestSettings(t *testing.T) {
 		}
 		for _, v := range tt.bad {
 			if Check(key, v) == nil {
-				t.Errorf("%s=%q is taken", key, v)
+				t.Errorf("%s=%q was accepted", key, v)
 			}
 		}
 	}
@@ -35,16 +35,16 @@ func TestAClaimSaysWhatItsNamespaceDoesNot(t *testing.T) {
 	ns := map[string]string{AnnotationSchedule: "0 3 * * *", AnnotationTo: "s3://bucket/all"}
 	p, err := PlanOf(map[string]string{AnnotationTo: "s3://other", AnnotationKeep: "7d"}, ns)
 	if err != nil || p.Bucket != "other" || p.Prefix != "" || p.Secret != "volume-backup" || p.Keep != 7*24*time.Hour || p.Schedule == nil {
-		t.Errorf("the plan is %+v, %v", p, err)
+		t.Errorf("got plan %+v, %v", p, err)
 	}
 	if p, err := PlanOf(map[string]string{AnnotationSchedule: "never"}, ns); err != nil || p == nil || p.Schedule != nil {
-		t.Errorf("a claim that is never backed up by itself has %+v, %v", p, err)
+		t.Errorf("schedule never: got plan %+v, %v", p, err)
 	}
 	if p, err := PlanOf(nil, nil); p != nil || err != nil {
-		t.Errorf("without settings there is %+v, %v", p, err)
+		t.Errorf("no settings: got plan %+v, %v", p, err)
 	}
 	if _, err := PlanOf(map[string]string{AnnotationSchedule: "@daily"}, nil); err == nil || !strings.Contains(err.Error(), AnnotationTo) {
-		t.Errorf("a schedule without a place: %v", err)
+		t.Errorf("schedule without destination: got %v", err)
 	}
 }
 
@@ -89,14 +89,14 @@ func TestEachTimeHasOneBackup(t *testing.T) {
 		due, next string
 		missed    int
 	}{
-		"the first at once":                {"", "05-10 14:30", "05-10 14:30", "05-11 03:00", 0},
-		"not yet":                          {"05-10 14:30", "05-11 02:59", "", "05-11 03:00", 0},
-		"now":                              {"05-10 14:30", "05-11 03:00", "05-11 03:00", "05-12 03:00", 0},
-		"not twice":                        {"05-11 03:00", "05-11 03:00", "", "05-12 03:00", 0},
-		"late":                             {"05-11 03:00", "05-12 17:00", "05-12 03:00", "05-13 03:00", 0},
-		"several have passed":              {"05-11 03:00", "05-15 17:00", "05-15 03:00", "05-16 03:00", 3},
-		"the clock went back a little":     {"05-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
-		"the clock went back by half year": {"11-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
+		"first is due immediately":  {"", "05-10 14:30", "05-10 14:30", "05-11 03:00", 0},
+		"not yet":                   {"05-10 14:30", "05-11 02:59", "", "05-11 03:00", 0},
+		"now":                       {"05-10 14:30", "05-11 03:00", "05-11 03:00", "05-12 03:00", 0},
+		"not twice":                 {"05-11 03:00", "05-11 03:00", "", "05-12 03:00", 0},
+		"late":                      {"05-11 03:00", "05-12 17:00", "05-12 03:00", "05-13 03:00", 0},
+		"several have passed":       {"05-11 03:00", "05-15 17:00", "05-15 03:00", "05-16 03:00", 3},
+		"clock set back slightly":   {"05-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
+		"clock set back six months": {"11-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
 	} {
 		due, next, missed := p.Due(at(tt.last), at(tt.now))
 		if !due.Equal(at(tt.due)) || !next.Equal(at(tt.next)) || missed != tt.missed {
@@ -110,10 +110,10 @@ func FuzzCheck(f *testing.F) {
 	f.Add("s3://bucket/prefix")
 	f.Fuzz(func(t *testing.T, value string) {
 		if p, err := PlanOf(map[string]string{AnnotationSchedule: value, AnnotationTo: "s3://b"}, nil); err == nil && value != "" && Check(AnnotationSchedule, value) != nil {
-			t.Errorf("%q was refused and gives %+v", value, p)
+			t.Errorf("%q is invalid but yields %+v", value, p)
 		}
-		if bucket, prefix, err := place(value); err == nil && (bucket == "" || strings.Contains("/"+prefix+"/", "/../")) {
-			t.Errorf("%q leads to %q, %q", value, bucket, prefix)
+		if bucket, prefix, err := parseDestination(value); err == nil && (bucket == "" || strings.Contains("/"+prefix+"/", "/../")) {
+			t.Errorf("%q parsed as %q, %q", value, bucket, prefix)
 		}
 	})
 }

@@ -4,14 +4,16 @@ import (
 	"time"
 )
 
-// maxMissed bounds how many times are counted that have passed.
+// maxMissed is the maximum number of missed times that are counted.
 const maxMissed = 100_000
 
-// Due tells for which time a backup is due now, the zero time if none is, and when the next is.
-// last is the time that the last one was due, zero if there was none: the first one is due at
-// once, so that mistakes show. Of several times that have passed the newest counts; missed is how
-// many others there were. After a clock that was ahead went back, the newest time that has passed by it is
-// due: one that had its turn before finds its backup there, and times count on from it.
+// Due returns the scheduled time of the backup that is due now, or the zero time if none is, and
+// the next scheduled time. last is the scheduled time of the previous backup. If it is zero, the
+// first backup is due immediately, so that configuration mistakes show up early. If several times
+// have passed, the newest is due and missed counts the others.
+//
+// If last is in the future because the clock was set back, the newest time before now is due. A
+// backup that was already made for that time is reused, and the schedule continues from there.
 func (p *Plan) Due(last, now time.Time) (at, next time.Time, missed int) {
 	if p.Schedule == nil {
 		return at, next, 0
@@ -28,14 +30,14 @@ func (p *Plan) Due(last, now time.Time) (at, next time.Time, missed int) {
 			missed++
 		}
 		at = next
-		if missed == maxMissed { // of a clock that was years behind
+		if missed == maxMissed { // the clock was years behind
 			return now.Truncate(time.Second), p.Schedule.Next(now), missed
 		}
 	}
 	return at, next, missed
 }
 
-// before returns the newest time up to now, the zero time if there was none for years.
+// before returns the latest scheduled time up to now, or the zero time if there was none for years.
 func (p *Plan) before(now time.Time) (at time.Time) {
 	for span := time.Hour; span < 5*366*24*time.Hour && at.IsZero(); span *= 24 {
 		for next := p.Schedule.Next(now.Add(-span)); !next.IsZero() && !next.After(now); next = p.Schedule.Next(next) {
@@ -45,8 +47,8 @@ func (p *Plan) before(now time.Time) (at time.Time) {
 	return at
 }
 
-// Bounds of the time that a backup may take before it is overdue. Between them it is the interval
-// of the schedule.
+// Bounds on how long a backup may take before it is overdue. Within them, the limit is the
+// schedule's interval.
 const (
 	minGrace = 2 * time.Minute
 	maxGrace = time.Hour
@@ -73,5 +75,5 @@ func (p *Plan) VerifyDue(s *Status, now time.Time) bool {
 	return !next.IsZero() && !next.After(now)
 }
 
-// ID names the backup of a time.
+// ID returns the ID of the backup scheduled at the given time.
 func ID(at time.Time) string { return at.UTC().Format("2006-01-02T150405Z") }

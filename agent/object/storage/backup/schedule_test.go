@@ -80,8 +80,8 @@ func TestSchedulesMatchRobfig(t *testing.T) {
 				if next.IsZero() { // robfig/cron searches only five years ahead
 					break
 				}
-				if have := got.Next(at); !have.Equal(next) || have.Location() != time.UTC {
-					t.Fatalf("%q after %v: got %v, want %v", text, at, have, next)
+				if gotNext := got.Next(at); !gotNext.Equal(next) || gotNext.Location() != time.UTC {
+					t.Fatalf("%q after %v: got %v, want %v", text, at, gotNext, next)
 				}
 				at = next
 			}

@@ -27,7 +27,7 @@ const BackedUp corev1.PersistentVolumeClaimConditionType = "BackedUp"
 
 // A Status describes the backups of a volume in its bucket.
 type Status struct {
-	// Due is the scheduled time that was served last. It is zero until the first scheduled backup.
+	// Due is the scheduled time of the last scheduled backup. It is zero until there has been one.
 	Due time.Time `json:"due,omitzero"`
 	// ID, At and Bytes describe the last backup, scheduled or on demand. Older builds leave At zero.
 	ID    string    `json:"id,omitempty"`
@@ -79,7 +79,8 @@ func (s *Status) State() (State, string) {
 	return StateOK, ""
 }
 
-// Moment returns the time of the last backup's data, or the zero time if there is no backup.
+// DataTime returns the point in time that the last backup represents, or the zero time if there is
+// no backup.
 func (s *Status) Moment() time.Time {
 	if s.At.IsZero() && s.ID != "" {
 		return s.Due
@@ -103,7 +104,7 @@ func (s *Status) Info() *skeinv1.VolumeBackupInfo {
 	return info
 }
 
-// An Event is to be recorded for the claim whose Status has changed.
+// An Event is an event to record on the claim whose Status has changed.
 type Event struct{ Type, Reason, Message string }
 
 // Warning returns an Event of type Warning.
@@ -137,7 +138,7 @@ func (s *Status) Stored(out *skeinv1.StoreVolumeResponse) (events []Event) {
 	for _, notice := range out.GetNotices()[:min(len(out.GetNotices()), maxWarnings)] {
 		events = append(events, Warning("BackupWarning", notice))
 	}
-	return append(events, Event{corev1.EventTypeNormal, "BackedUp", "made backup " + s.ID})
+	return append(events, Event{corev1.EventTypeNormal, "BackedUp", "created backup " + s.ID})
 }
 
 // Failed records that a scheduled backup has failed.
@@ -181,7 +182,7 @@ func (s *Status) CheckFailed(cause error) []Event {
 
 func (s *Status) clearDamage() { s.Damage, s.DamagedID, s.DamagedAt = "", "", time.Time{} }
 
-// Follow drops the problems of activities that a plan has turned off. The plan may be nil.
+// Follow clears the problems of activities that a plan has turned off. The plan may be nil.
 func (s *Status) Follow(p *Plan) {
 	if p == nil || p.Verify == nil {
 		s.VerifyProblem = ""
@@ -231,13 +232,13 @@ func (s *Status) SetCondition(claim *corev1.PersistentVolumeClaim, now time.Time
 	if state != StateOK {
 		c.Status, c.Message = corev1.ConditionFalse, c.Message+": "+problem
 	}
-	at := slices.IndexFunc(claim.Status.Conditions, isOurs)
-	if at < 0 {
+	i := slices.IndexFunc(claim.Status.Conditions, isOurs)
+	if i < 0 {
 		claim.Status.Conditions = append(claim.Status.Conditions, c)
 		return
 	}
-	if was := claim.Status.Conditions[at]; was.Status == c.Status {
-		c.LastTransitionTime = was.LastTransitionTime
+	if old := claim.Status.Conditions[i]; old.Status == c.Status {
+		c.LastTransitionTime = old.LastTransitionTime
 	}
-	claim.Status.Conditions[at] = c
+	claim.Status.Conditions[i] = c
 }

@@ -1,0 +1,23 @@
+package storage
+
+import (
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+)
+
+// claimHealth reports a claim whose volume is nearly full or is filling its disk, or whose backups
+// are failing.
+func claimHealth(c *corev1.PersistentVolumeClaim, _ func() []*corev1.Pod) kind.Health {
+	var out []string
+	for _, cond := range c.Status.Conditions {
+		full := (cond.Type == ClaimNearlyFull || cond.Type == ClaimFillsDisk) && cond.Status == corev1.ConditionTrue
+		if full || cond.Type == backup.BackedUp && cond.Status == corev1.ConditionFalse {
+			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s: %s", c.Namespace, c.Name, cond.Message))
+		}
+	}
+	return kind.Health{Problems: out}
+}

@@ -1,0 +1,106 @@
+package storage
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object/core"
+)
+
+// Annotations that the leader sets on a PersistentVolume that can fail over.
+const (
+	// AnnotationVolumeLeased is "true" if every Pod that may write to the volume runs under a
+	// lease. Only then can the volume fail over without confirmation from a user.
+	AnnotationVolumeLeased = "skein.dev/volume-leased"
+	// AnnotationVolumeFrom names the QuarantinedData on the volume's node from which the volume
+	// resumes.
+	AnnotationVolumeFrom = "skein.dev/volume-from-aside"
+)
+
+// QuarantinedData is the data left on a node that used to own a volume. The node was lost, and by
+// the time it returned the volume had failed over.
+type VolumeAside struct {
+	ID         string    `json:"-"` // volume ID
+	Node       string    `json:"node"`
+	Name       string    `json:"name"`
+	Generation int64     `json:"generation"`
+	Since      time.Time `json:"since"`
+	Written    time.Time `json:"written,omitzero"` // time of the last known write
+}
+
+// SetVolumeNode makes a node the owner of a volume.
+func SetVolumeNode(v *corev1.PersistentVolume, node string) {
+	v.Spec.NodeAffinity = ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{}, Node: node}.Object().Spec.NodeAffinity
+}
+
+// VolumeLeased reports whether every Pod that may write to a volume runs under a lease.
+func VolumeLeased(v *corev1.PersistentVolume) bool {
+	return v.Annotations[AnnotationVolumeLeased] == "true"
+}
+
+// SetVolumeLeased sets or removes AnnotationVolumeLeased.
+func SetVolumeLeased(v *corev1.PersistentVolume, leased bool) { //nolint:revive // leased is a fact, not a mode
+	if !leased {
+		delete(v.Annotations, AnnotationVolumeLeased)
+		return
+	}
+	annotate(v, AnnotationVolumeLeased, "true")
+}
+
+// QuarantinedOn returns the newest quarantined data on a node, or nil. An empty node name matches
+// any node.
+func AsideOn(all []VolumeAside, node string) (last *VolumeAside) {
+	for i := range all {
+		if a := &all[i]; (node == "" || a.Node == node) && (last == nil || a.Generation > last.Generation) {
+			last = a
+		}
+	}
+	return last
+}
+
+// Text describes the data for use in messages.
+func (a *VolumeAside) Text() string {
+	if a.Written.IsZero() {
+		return "node " + a.Node + " has its data from before it was lost, written before " + a.Since.UTC().Format(timeLayout)
+	}
+	return "node " + a.Node + " has its data from before it was lost, last written at " + a.Written.UTC().Format(timeLayout)
+}
+
+// timeLayout is the format of times in messages.
+const timeLayout = "2006-01-02 15:04:05 UTC"
+
+// QuarantineAdvice lists the commands that can use a volume's quarantined data.
+func RemainsCommands(v *corev1.PersistentVolume, a *VolumeAside) string {
+	claim := v.Spec.ClaimRef
+	return fmt.Sprintf("\"skein volume failover %s -n %s --remains %s --node-is-off\" switches to that data; \"skein "+
+		"volume backup %s FILE -n %s --remains %s\" saves it",
+		claim.Name, claim.Namespace, a.Node, claim.Name, claim.Namespace, a.Node)
+}
+
+// SetVolumeFrom records the quarantined data from which a volume resumes. An empty name means its
+// replica.
+func SetVolumeFrom(v *corev1.PersistentVolume, name string) {
+	if name == "" {
+		delete(v.Annotations, AnnotationVolumeFrom)
+		return
+	}
+	annotate(v, AnnotationVolumeFrom, name)
+}
+
+// StuckDiskAdvice explains how to recover a volume whose node has a faulty disk.
+func PastStuckDisk(v *corev1.PersistentVolume, s *VolumeState, disk string) string {
+	claim, node := v.Spec.ClaimRef.Name+" -n "+v.Spec.ClaimRef.Namespace, VolumeNode(v)
+	hasReplica := slices.ContainsFunc(s.Copies, func(c VolumeCopy) bool { return !c.At.IsZero() })
+	failover := fmt.Sprintf(`power off node %s and run "skein volume failover %s --node-is-off" to fail over to the replica`, node, claim)
+	switch {
+	case disk != core.DiskHangs:
+		return fmt.Sprintf(`run "skein volume copy %s" to replicate what is still readable, then %s`, claim, failover)
+	case hasReplica:
+		return failover
+	}
+	return fmt.Sprintf("it has no complete replica: repair the disk of node %s and restart the node, or restore a "+
+		"backup with \"skein volume restore\"", node)
+}

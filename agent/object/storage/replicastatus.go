@@ -1,0 +1,128 @@
+package storage
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/internal/bytesize"
+)
+
+// replicaOverdue is the age at which a replica is reported as stale. Replicas are updated every
+// five minutes, or at least every 30 minutes if the Pod has a slow before-copy command.
+const replicaOverdue = 45 * time.Minute
+
+// ReplicaStatus describes the replicas of a claim's volume.
+type CopyState struct {
+	Claim  string // NAMESPACE/NAME
+	Wanted int
+	Copies []VolumeCopy // newest first
+}
+
+// ReplicaStatusOf returns the replica status of a claim's volume, or nil if skein does not
+// replicate the volume.
+func CopyStateOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, s *VolumeState) *CopyState {
+	if !IsOwnVolume(v) || VolumeNode(v) == "" {
+		return nil
+	}
+	replicas := slices.Clone(s.Copies)
+	slices.SortStableFunc(replicas, func(a, b VolumeCopy) int { return b.At.Compare(a.At) })
+	return &CopyState{Claim: c.Namespace + "/" + c.Name, Wanted: CopiesWanted(c), Copies: replicas}
+}
+
+// Problem describes what is wrong with the replicas, or returns "". others is the number of other
+// nodes. Nothing is reported on a single-node cluster, where nothing can be done.
+func (s *CopyState) Trouble(others int, now time.Time) string {
+	if s.Wanted == 0 || others == 0 {
+		return ""
+	}
+	if len(s.Copies) == 0 {
+		return "no other node can hold a replica"
+	}
+	why := ""
+	for _, c := range s.Copies {
+		why = cmp.Or(why, c.Problem)
+	}
+	switch at := s.Copies[0].At; {
+	case at.IsZero():
+		return why // the initial replication may take a while
+	case now.Sub(at) < replicaOverdue:
+		return ""
+	case why == "":
+		return "the newest is " + replicaAge(at, now) + " old"
+	default:
+		return "the newest is " + replicaAge(at, now) + " old: " + why
+	}
+}
+
+func replicaAge(at, now time.Time) string { return duration.HumanDuration(max(0, now.Sub(at))) }
+
+// maxListedClaims is the number of claims that ReplicaProblems lists by name.
+const maxListedClaims = 3
+
+// ReplicaProblems returns one sentence that lists the claims without a recent replica and why, or
+// "" if there are none.
+func CopyTroubles(all []*CopyState, others int, now time.Time) string {
+	var stale []string
+	for _, s := range all {
+		if why := s.Trouble(others, now); why != "" {
+			stale = append(stale, s.Claim+" ("+why+")")
+		}
+	}
+	if len(stale) == 0 {
+		return ""
+	}
+	slices.Sort(stale)
+	more := ""
+	if n := len(stale) - maxListedClaims; n > 0 {
+		stale, more = stale[:maxListedClaims], fmt.Sprintf(" and %d more", n)
+	}
+	return "no recent replica of persistentvolumeclaim " + strings.Join(stale, ", ") + more
+}
+
+// ReplicaLines returns a short description of each replica.
+func CopyLines(replicas []VolumeCopy, now time.Time) []string {
+	out := make([]string, len(replicas))
+	for i, c := range replicas {
+		out[i] = c.Node + ": not replicated yet"
+		if !c.At.IsZero() {
+			out[i] = fmt.Sprintf("%s: %s old, %s in %s", c.Node, replicaAge(c.At, now), bytesize.Decimal(c.Bytes), kind.Count(int(c.Files), "file"))
+		}
+		if c.Problem != "" {
+			out[i] += "; " + c.Problem
+		}
+	}
+	return out
+}
+
+// explainReplicas describes the replicas of a claim's volume.
+func explainReplicas(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, facts kind.Facts) {
+	s := &VolumeState{}
+	err := s.ReadAnnotations(v)
+	for _, obj := range facts.All("VolumeState") {
+		if stored, ok := obj.(*VolumeState); ok && stored.Name == v.Name && stored.VolumeUID == v.UID {
+			s, err = stored, nil
+		}
+	}
+	if s.FailoverProblem != "" {
+		e.Add("failover", e.Now, "It cannot fail over: "+s.FailoverProblem+".")
+	}
+	switch state := CopyStateOf(c, v, s); {
+	case err != nil:
+		e.Missing = err.Error()
+	case state == nil:
+		e.Add("copies", e.Now, "It has no replica: skein only replicates volumes that it provisions.")
+	case state.Wanted == 0:
+		e.Add("copies", e.Now, "It has no replica: the annotation "+AnnotationCopies+" is 0.")
+	case len(state.Copies) == 0:
+		e.Add("copies", e.Now, "It has no replica: no other node can hold one.")
+	default:
+		e.Add("copies", e.Now, "Replicas on other nodes", CopyLines(state.Copies, e.Now)...)
+	}
+}
