@@ -30,7 +30,8 @@ func getOptional[T any](store Getter, key state.Key) (*T, error) {
 	return Decode[T](row)
 }
 
-// BackupMemberOf returns a claim with its volume, or nil if it has none that skein manages.
+// BackupMemberOf returns the named claim with its volume, or nil if the claim has no volume that
+// skein manages.
 func BackupMemberOf(store Getter, namespace, name string) (*BackupMember, error) {
 	claim, err := getOptional[corev1.PersistentVolumeClaim](store, state.Key{Kind: KindPersistentVolumeClaim, Namespace: namespace, Name: name})
 	if err != nil || claim == nil {
@@ -47,7 +48,7 @@ func BackupMemberOf(store Getter, namespace, name string) (*BackupMember, error)
 	return &BackupMember{Claim: claim, Volume: volume, Status: recorded.Backup}, nil
 }
 
-// HasData reports whether a container has used the volume, and the claim is not being deleted.
+// HasData reports whether a container has used the volume and the claim is not being deleted.
 func (m *BackupMember) HasData() bool {
 	return m.Claim.DeletionTimestamp == nil && m.Volume.Annotations[storage.AnnotationVolumeNew] == ""
 }
@@ -74,8 +75,8 @@ func (m *BackupMember) others(store Getter) ([]*BackupMember, error) {
 	return others, nil
 }
 
-// BackupPlanOf returns the backup plan of a claim, or nil if it has none. A claim that does not exist
-// has the plan of its namespace.
+// BackupPlanOf returns the backup plan of a claim, or nil if it has none. If the claim does not
+// exist, it returns the namespace's plan.
 func BackupPlanOf(store *state.Store, namespace, claim string) (*backup.Plan, error) {
 	var sets [2]map[string]string
 	for i, key := range []state.Key{{Kind: KindPersistentVolumeClaim, Namespace: namespace, Name: claim}, {Kind: KindNamespace, Name: namespace}} {
@@ -107,7 +108,7 @@ func BackupPlanOf(store *state.Store, namespace, claim string) (*backup.Plan, er
 // A BackupGroup is a set of claims that are backed up from one freeze.
 type BackupGroup struct {
 	Members  []*BackupMember
-	Warnings []string // about claims of the consistency group that are left out
+	Warnings []string // about claims in the group that are not backed up
 }
 
 // BackupGroupOf returns m, followed by the claims that are backed up with it.
@@ -133,8 +134,8 @@ func (g *BackupGroup) Damaged() bool {
 	return slices.ContainsFunc(g.Members, func(m *BackupMember) bool { return m.Status.Damage != "" })
 }
 
-// Request returns the request for a backup of the group that is due at a time. The longest retention
-// of a member applies to all.
+// Request returns the request for the group's backup that is scheduled at due. The longest
+// retention of any member applies to all members.
 func (g *BackupGroup) Request(store *state.Store, sealer Sealer, due time.Time) (*skeinv1.StoreVolumeRequest, error) {
 	req := &skeinv1.StoreVolumeRequest{Id: backup.ID(due), Full: g.Damaged()}
 	for i, m := range g.Members {
@@ -161,7 +162,7 @@ func (g *BackupGroup) Request(store *state.Store, sealer Sealer, due time.Time) 
 	return req, nil
 }
 
-// Responses returns the parts of a response to Request, in the order of the members. The first has
+// Responses splits a response to Request into one response per member, in order. The first carries
 // the group's warnings.
 func (g *BackupGroup) Responses(out *skeinv1.StoreVolumeResponse) []*skeinv1.StoreVolumeResponse {
 	first := &skeinv1.StoreVolumeResponse{Backup: out.GetBackup(), Damage: out.GetDamage(), Notices: slices.Concat(g.Warnings, out.GetNotices())}
@@ -171,8 +172,8 @@ func (g *BackupGroup) Responses(out *skeinv1.StoreVolumeResponse) []*skeinv1.Sto
 // A BackupChange modifies the backup status of the i'th member, and returns events for its claim.
 type BackupChange func(i int, s *backup.Status) []backup.Event
 
-// UpdateBackupStatus reads the members again, applies a change to each, and returns the operations
-// and the events of each member. It skips members whose claim has lost its volume.
+// UpdateBackupStatus re-reads the members and applies change to each. It returns the operations to
+// commit and each member's events. It skips members whose claim has lost its volume.
 func UpdateBackupStatus(store Getter, format uint32, members []*BackupMember, now time.Time, change BackupChange) ([]*logv1.Op, [][]backup.Event, error) {
 	var all []*logv1.Op
 	events := make([][]backup.Event, len(members))

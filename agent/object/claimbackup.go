@@ -17,15 +17,17 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// BackupTarget returns where the backups of a claim are, with what opens it.
+// BackupTarget returns the location of a claim's backups and the credentials to access it.
 func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespace, claim string) (*skeinv1.BackupTarget, error) {
-	row, there := store.Get(state.Key{Kind: KindSecret, Namespace: namespace, Name: plan.Secret})
-	if !there {
-		return nil, fmt.Errorf("secret %q with the keys of the bucket is not in namespace %s: make it with \"skein create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…\"",
+	row, ok := store.Get(state.Key{Kind: KindSecret, Namespace: namespace, Name: plan.Secret})
+	if !ok {
+		return nil, fmt.Errorf("secret %q with the bucket's credentials not found in namespace %s: create it with \"skein "+
+			"create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… "+
+			"--from-literal=AWS_SECRET_ACCESS_KEY=…\"",
 			plan.Secret, namespace, plan.Secret, namespace)
 	}
 	if sealer == nil {
-		return nil, errors.New("this node cannot open Secrets")
+		return nil, errors.New("this node cannot decrypt Secrets")
 	}
 	secret, err := OpenSecret(row, sealer)
 	if err != nil {
@@ -34,7 +36,7 @@ func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespac
 	return plan.Target(namespace, claim, secret.Data)
 }
 
-// BackupSource names a volume to the node that is to save it.
+// BackupSource describes a volume to the node that will back it up.
 func BackupSource(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) (*skeinv1.BackupSource, error) {
 	size := claim.Spec.Resources.Requests[corev1.ResourceStorage]
 	out := &skeinv1.BackupSource{Volume: volume.Spec.CSI.VolumeHandle, Generation: storage.VolumeGeneration(volume), Claim: claim.Namespace + "/" + claim.Name, Size: size.String()}
@@ -46,34 +48,35 @@ func BackupSource(claim *corev1.PersistentVolumeClaim, volume *corev1.Persistent
 	return out, err
 }
 
-// maxSavedMeta bounds the labels and annotations of a claim that its backup has, in bytes: what
-// begins a backup is read in one piece.
+// maxSavedMeta limits the size in bytes of the claim labels and annotations saved in a backup,
+// because the backup's header is read in one piece.
 const maxSavedMeta = 16 << 10
 
-// savedClaim is what a backup says of a claim, for one that is made anew.
+// savedClaim returns the parts of a claim that a backup stores so that the claim can be recreated.
 func savedClaim(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
 	out := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: claim.Namespace, Name: claim.Name}}
 	out.Spec.AccessModes, out.Spec.VolumeMode = claim.Spec.AccessModes, claim.Spec.VolumeMode
 	out.Spec.Resources, out.Spec.StorageClassName = claim.Spec.Resources, claim.Spec.StorageClassName
-	labels, notes := maps.Clone(claim.Labels), maps.Clone(claim.Annotations)
-	// Those of other programs tell of the claim that was, like what kubectl applied last.
-	maps.DeleteFunc(notes, func(k, _ string) bool {
+	labels, annotations := maps.Clone(claim.Labels), maps.Clone(claim.Annotations)
+	// Other programs' annotations, such as kubectl's last-applied configuration, only describe the
+	// original claim.
+	maps.DeleteFunc(annotations, func(k, _ string) bool {
 		return !strings.HasPrefix(k, annotationPrefix) || IsClusterAnnotation(k) && k != AnnotationApplied
 	})
 	size := 0
-	for _, set := range []map[string]string{labels, notes} {
+	for _, set := range []map[string]string{labels, annotations} {
 		for k, v := range set {
 			size += len(k) + len(v)
 		}
 	}
 	if size <= maxSavedMeta {
-		out.Labels, out.Annotations = labels, notes
+		out.Labels, out.Annotations = labels, annotations
 	}
 	return out
 }
 
-// NoteClaim writes on a volume what its claim says beside what the volume says itself. It tells whether
-// that is news.
+// AnnotateVolumeWithClaim records the claim's labels and annotations on its volume. It reports
+// whether the volume changed.
 func NoteClaim(volume *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) (changed bool, err error) {
 	saved, text := savedClaim(claim), ""
 	delete(saved.Annotations, AnnotationApplied)
@@ -97,15 +100,15 @@ func NoteClaim(volume *corev1.PersistentVolume, claim *corev1.PersistentVolumeCl
 	return true, nil
 }
 
-// ClaimFromBackup returns the claim that a backup is of, to be made anew under another name or the
-// same. It answers nil if the backup does not tell, as those of older builds, or if what it tells
-// makes no claim with a volume of skein's own.
+// ClaimFromBackup returns the claim stored in a backup's manifest, ready to be created under the
+// given name. It returns nil if there is no manifest, as in backups from older builds, or if the
+// manifest is not a valid claim for a volume that skein manages.
 func ClaimFromBackup(manifest []byte, namespace, name string) *corev1.PersistentVolumeClaim {
-	var said corev1.PersistentVolumeClaim
-	if len(manifest) == 0 || json.Unmarshal(manifest, &said) != nil {
+	var stored corev1.PersistentVolumeClaim
+	if len(manifest) == 0 || json.Unmarshal(manifest, &stored) != nil {
 		return nil
 	}
-	out := savedClaim(&said) // an archive may have been written by anything
+	out := savedClaim(&stored) // the archive is untrusted input
 	out.Namespace, out.Name = namespace, name
 	var p schema.Problems
 	Default(out)

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// FormatCompose is the first format in which all nodes inspect images and honour the Pod
+// FormatCompose is the first stored format in which all nodes inspect images and honor the Pod
 // annotations of Compose services.
 const FormatCompose = 12
 

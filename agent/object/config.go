@@ -21,31 +21,31 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Wanted is the revision that a Deployment asks for.
+// DesiredRevision identifies the revision that a Deployment's spec calls for.
 type Wanted struct {
-	// Hash names it. That of a template which reads no ConfigMap or Secret is the
-	// template's own.
+	// Hash identifies the revision. If the template references no ConfigMap or Secret, it equals
+	// the template hash.
 	Hash   string
-	Config []RevisionConfig // what the template reads, as it is now, without copies
-	// Missing are those of them that are not there and must be, or that cannot be
-	// read. While there are any, the revision cannot be made.
+	Config []RevisionConfig // current ConfigMaps and Secrets of the template; Copy is unset
+	// Missing lists the ConfigMaps and Secrets that are unreadable, or required but absent. The
+	// revision cannot be created until it is empty.
 	Missing []state.Key
 }
 
-// WantRevision works out which revision a Deployment asks for, from its template and from
-// what that reads. get finds rows, and hash is of what a row holds, see
-// [ContentHash]. While the cluster's format is before FormatRollouts, its template
-// alone counts.
+// DesiredRevisionOf computes a Deployment's desired revision from its template and the ConfigMaps
+// and Secrets that the template references. get looks up rows, and hash hashes their content; see
+// [ContentHash]. While the cluster's stored format is below FormatRollouts, only the template
+// counts.
 func WantRevision(d *appsv1.Deployment, get func(state.Key) (*state.Row, bool), hash func(*state.Row) (string, error)) Wanted {
 	var w Wanted
 	for _, key := range ConfigKeys(d) {
 		c := RevisionConfig{Kind: key.Kind, Name: key.Name}
-		row, there := get(key)
+		row, exists := get(key)
 		var err error
-		if there {
+		if exists {
 			c.Hash, err = hash(row)
 		}
-		if err != nil || !there && needs(&d.Spec.Template.Spec, key) {
+		if err != nil || !exists && requiresConfig(&d.Spec.Template.Spec, key) {
 			w.Missing = append(w.Missing, key)
 		}
 		w.Config = append(w.Config, c)
@@ -54,22 +54,22 @@ func WantRevision(d *appsv1.Deployment, get func(state.Key) (*state.Row, bool), 
 	return w
 }
 
-// SameContent tells whether Pods that read an object find the same in it as before,
-// which is so of all but ConfigMaps and Secrets. was is nil for a new one.
-func SameContent(was, is Object) bool {
-	switch is := is.(type) {
+// SameContent reports whether Pods see the same data in both versions of an object. It is always
+// true for kinds other than ConfigMap and Secret. old is nil for a new object.
+func SameContent(old, next Object) bool {
+	switch next := next.(type) {
 	case *corev1.ConfigMap:
-		was, ok := was.(*corev1.ConfigMap)
-		return ok && maps.Equal(was.Data, is.Data) && maps.EqualFunc(was.BinaryData, is.BinaryData, bytes.Equal)
+		old, ok := old.(*corev1.ConfigMap)
+		return ok && maps.Equal(old.Data, next.Data) && maps.EqualFunc(old.BinaryData, next.BinaryData, bytes.Equal)
 	case *corev1.Secret:
-		was, ok := was.(*corev1.Secret)
-		return ok && maps.EqualFunc(was.Data, is.Data, bytes.Equal)
+		old, ok := old.(*corev1.Secret)
+		return ok && maps.EqualFunc(old.Data, next.Data, bytes.Equal)
 	}
 	return true
 }
 
-// ConfigKeys are the ConfigMaps and Secrets that a change of is a new revision of
-// the Deployment, in order. What images are pulled with is not among them.
+// ConfigKeys returns the sorted keys of the ConfigMaps and Secrets whose changes create a new
+// revision of the Deployment. Image pull secrets are not included.
 func ConfigKeys(d *appsv1.Deployment) []state.Key {
 	if d.Annotations[AnnotationConfig] == ConfigLive {
 		return nil
@@ -84,15 +84,16 @@ func ConfigKeys(d *appsv1.Deployment) []state.Key {
 	return slices.Compact(keys)
 }
 
-func needs(spec *corev1.PodSpec, key state.Key) bool {
-	must := false
+func requiresConfig(spec *corev1.PodSpec, key state.Key) bool {
+	required := false
 	podspec.EachConfig(spec, func(kind string, name *string, optional *bool) {
-		must = must || kind == key.Kind && *name == key.Name && (optional == nil || !*optional)
+		required = required || kind == key.Kind && *name == key.Name && (optional == nil || !*optional)
 	})
-	return must
+	return required
 }
 
-// RevisionHash names a template, of which it takes the hash, with what it reads.
+// RevisionHash combines a template hash with the hashes of the ConfigMaps and Secrets that the
+// template references.
 func RevisionHash(template string, config []RevisionConfig) string {
 	if len(config) == 0 {
 		return template
@@ -102,13 +103,13 @@ func RevisionHash(template string, config []RevisionConfig) string {
 	for _, c := range config {
 		_, _ = fmt.Fprintf(h, "\x00%s\x00%s\x00%s", c.Kind, c.Name, c.Hash)
 	}
-	return spell(h.Sum64(), 10)
+	return encodeSuffix(h.Sum64(), 10)
 }
 
-// ContentHash returns how to name what a ConfigMap or Secret holds: equal contents
-// have equal names. Everybody may see these, and who has a guess at a password must
-// not be able to try it: so that of a Secret takes the key that voters hold.
-func ContentHash(with Sealer) func(*state.Row) (string, error) {
+// ContentHash returns a function that hashes the content of a ConfigMap or Secret. The hashes are
+// visible to every user, so a Secret's hash is keyed with the voters' sealing key. Otherwise it
+// could be used to test password guesses.
+func ContentHash(sealer Sealer) func(*state.Row) (string, error) {
 	return func(row *state.Row) (string, error) {
 		if row.Key.Kind == KindConfigMap {
 			c, err := Decode[corev1.ConfigMap](row)
@@ -120,12 +121,12 @@ func ContentHash(with Sealer) func(*state.Row) (string, error) {
 				return "", fmt.Errorf("encode %s: %w", row.Key, err)
 			}
 			sum := sha256.Sum256(body)
-			return spell(binary.BigEndian.Uint64(sum[:]), 10), nil
+			return encodeSuffix(binary.BigEndian.Uint64(sum[:]), 10), nil
 		}
-		if with == nil {
-			return "", fmt.Errorf("open %s: this node holds no sealing key", row.Key)
+		if sealer == nil {
+			return "", fmt.Errorf("decrypt %s: this node does not have the sealing key", row.Key)
 		}
-		s, err := OpenSecret(row, with)
+		s, err := OpenSecret(row, sealer)
 		if err != nil {
 			return "", err
 		}
@@ -133,62 +134,61 @@ func ContentHash(with Sealer) func(*state.Row) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("encode %s: %w", row.Key, err)
 		}
-		sum, err := with.Mark(body, sealPurpose(s.Namespace, s.Name, ""))
+		sum, err := sealer.Mark(body, sealPurpose(s.Namespace, s.Name, ""))
 		if err != nil {
-			return "", fmt.Errorf("name the content of %s: %w", row.Key, err)
+			return "", fmt.Errorf("hash the content of %s: %w", row.Key, err)
 		}
-		return spell(binary.BigEndian.Uint64(sum), 10), nil
+		return encodeSuffix(binary.BigEndian.Uint64(sum), 10), nil
 	}
 }
 
-// CopyConfig returns an immutable copy of a ConfigMap or Secret, for a Revision to
-// keep.
-func CopyConfig(row *state.Row, meta metav1.ObjectMeta, with Sealer) (Object, error) {
-	yes := true
+// CopyConfig returns an immutable copy of a ConfigMap or Secret for use by a Revision.
+func CopyConfig(row *state.Row, meta metav1.ObjectMeta, sealer Sealer) (Object, error) {
+	immutable := true
 	if row.Key.Kind == KindConfigMap {
 		from, err := Decode[corev1.ConfigMap](row)
 		if err != nil {
 			return nil, err
 		}
-		return &corev1.ConfigMap{ObjectMeta: meta, Data: from.Data, BinaryData: from.BinaryData, Immutable: &yes}, nil
+		return &corev1.ConfigMap{ObjectMeta: meta, Data: from.Data, BinaryData: from.BinaryData, Immutable: &immutable}, nil
 	}
-	from, err := OpenSecret(row, with)
+	from, err := OpenSecret(row, sealer)
 	if err != nil {
 		return nil, err
 	}
-	if account, named := from.Annotations[corev1.ServiceAccountNameKey]; named {
+	if account, ok := from.Annotations[corev1.ServiceAccountNameKey]; ok {
 		meta.Annotations = maps.Clone(meta.Annotations)
 		metav1.SetMetaDataAnnotation(&meta, corev1.ServiceAccountNameKey, account)
 	}
-	return SealSecret(&corev1.Secret{ObjectMeta: meta, Type: from.Type, Data: from.Data, Immutable: &yes}, nil, with)
+	return SealSecret(&corev1.Secret{ObjectMeta: meta, Type: from.Type, Data: from.Data, Immutable: &immutable}, nil, sealer)
 }
 
-// CopyName is what the copy of a ConfigMap or Secret is called that a Revision keeps.
+// CopyName returns the name of a Revision's copy of a ConfigMap or Secret.
 func CopyName(name, revision string) string {
-	const letters, longest = 10, 253
+	const hashLen, maxLen = 10, 253
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(revision)) // never fails
-	return strings.TrimRight(name[:min(len(name), longest-1-letters)], "-.") + "-" + spell(h.Sum64(), letters)
+	return strings.TrimRight(name[:min(len(name), maxLen-1-hashLen)], "-.") + "-" + encodeSuffix(h.Sum64(), hashLen)
 }
 
-// OriginalName is what the ConfigMap or Secret is called of which a Pod of a Revision reads a copy;
-// name itself, if that is none.
+// OriginalName is the inverse of CopyName. It returns name unchanged if it is not the name of one
+// of the Revision's copies.
 func OriginalName(name, revision string) string {
-	at := strings.LastIndexByte(name, '-')
-	if at <= 0 || revision == "" {
+	i := strings.LastIndexByte(name, '-')
+	if i <= 0 || revision == "" {
 		return name
 	}
-	for range 3 { // further letters are added where a name was taken
-		if CopyName(name[:at], revision) == name {
-			return name[:at]
+	for range 3 { // a "+" is appended for each name collision
+		if CopyName(name[:i], revision) == name {
+			return name[:i]
 		}
 		revision += "+"
 	}
 	return name
 }
 
-// CopyOf returns the uid of the Revision for which a ConfigMap or Secret is kept,
-// empty for one that a person made.
+// CopyOf returns the UID of the Revision that owns a copied ConfigMap or Secret, or "" if a user
+// created the object.
 func CopyOf(row *state.Row) string {
 	for _, s := range row.Index {
 		if uid, ok := strings.CutPrefix(s, kind.IndexOwner); ok {
@@ -198,7 +198,8 @@ func CopyOf(row *state.Row) string {
 	return ""
 }
 
-// ReadCopies has a Pod read a Revision's copies in place of what its template names.
+// UseConfigCopies rewrites the ConfigMap and Secret references in spec to point to a Revision's
+// copies.
 func ReadCopies(spec *corev1.PodSpec, config []RevisionConfig) {
 	podspec.EachConfig(spec, func(kind string, name *string, _ *bool) {
 		for _, c := range config {
@@ -210,9 +211,8 @@ func ReadCopies(spec *corev1.PodSpec, config []RevisionConfig) {
 	})
 }
 
-// SourcesOf lists the ConfigMaps and Secrets that a Pod names anywhere: in its
-// volumes, in the environment of its containers, and to pull their images with.
-// Its node may know these and no others.
+// SourcesOf lists the ConfigMaps and Secrets that a Pod references in its volumes, environment and
+// image pull secrets. The Pod's node may read only these.
 func SourcesOf(pod *corev1.Pod) []state.Key {
 	var out []state.Key
 	add := func(kind, name string) {

@@ -21,7 +21,7 @@ type decodeCache struct {
 	slots [1024]weak.Pointer[decoded]
 }
 
-// A decoded is the object in a row. Only copies of it are given out.
+// decoded holds the decoded object of a row. Callers only receive copies of it.
 type decoded struct {
 	row  *state.Row
 	once sync.Once
@@ -41,7 +41,7 @@ func (c *decodeCache) entry(row *state.Row) *decoded {
 	return d
 }
 
-// decodeInto fills an empty object of the row's kind.
+// decodeInto decodes row into obj, which must be an empty object of the row's kind.
 func decodeInto(k *Kind, row *state.Row, obj Object) error {
 	if k.DeepCopy == nil {
 		return unmarshal(row, obj)

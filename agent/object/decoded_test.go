@@ -36,7 +36,7 @@ func TestReadersOfARowParseItOnceAndGetTheirOwnObjects(t *testing.T) {
 	first.Labels["app"], first.Spec.Containers[0].Name = "changed", "changed"
 	second := decodedPod(t, row)
 	if second.Labels["app"] != "web" || second.Spec.Containers[0].Name != "c" || second.ResourceVersion != "7" {
-		t.Errorf("the second reader gets %v", second)
+		t.Errorf("second Decode = %v, want an unmodified copy", second)
 	}
 	if unsafe.StringData(first.Spec.NodeName) != unsafe.StringData(second.Spec.NodeName) {
 		t.Error("the row was parsed twice")
@@ -50,7 +50,7 @@ func TestRowsWithOneKeyAndVersionAreNotConfused(t *testing.T) {
 		row := rowOnNode(want)
 		held = append(held, recent.entry(row))
 		if got := decodedPod(t, row).Spec.NodeName; got != want {
-			t.Fatalf("a Pod on %s is read as on %s", want, got)
+			t.Fatalf("want node %s, got %s", want, got)
 		}
 	}
 	runtime.KeepAlive(held)
@@ -70,9 +70,9 @@ func TestEachReaderOfADamagedRowIsTold(t *testing.T) {
 func TestDecodingKeepsNoRowAlive(t *testing.T) {
 	row := rowOnNode("n1")
 	decodedPod(t, row)
-	left := weak.Make(row)
+	weakRow := weak.Make(row)
 	runtime.GC()
-	if left.Value() != nil {
+	if weakRow.Value() != nil {
 		t.Error("the row is still in memory")
 	}
 }

@@ -10,16 +10,16 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// DiscardClaim is what deletes a PersistentVolumeClaim and gives its data up: that is kept for a
-// while, and the next claim of the name begins empty.
+// DiscardClaim returns the operations that delete a PersistentVolumeClaim and discard its data. The
+// data is retained for a while, but a new claim with the same name starts empty.
 func DiscardClaim(get func(state.Key) (*state.Row, bool), claim *state.Row, now time.Time) ([]*logv1.Op, error) {
 	ops := []*logv1.Op{Delete(claim.Key, claim.Version)}
 	c, err := Decode[corev1.PersistentVolumeClaim](claim)
 	if err != nil || c.Spec.VolumeName == "" {
 		return ops, err
 	}
-	row, there := get(state.Key{Kind: KindPersistentVolume, Name: c.Spec.VolumeName})
-	if !there {
+	row, ok := get(state.Key{Kind: KindPersistentVolume, Name: c.Spec.VolumeName})
+	if !ok {
 		return ops, nil
 	}
 	v, err := Decode[corev1.PersistentVolume](row)
@@ -27,7 +27,7 @@ func DiscardClaim(get func(state.Key) (*state.Row, bool), claim *state.Row, now 
 		return nil, err
 	}
 	if ref := v.Spec.ClaimRef; ref == nil || ref.Namespace != c.Namespace || ref.Name != c.Name || !storage.IsOwnVolume(v) {
-		return ops, nil // it is another's, or nothing of skein's own
+		return ops, nil // bound to another claim, or not managed by skein
 	}
 	storage.DiscardVolume(v, now.Add(storage.KeepDeleted))
 	op, err := Put(v, row.Version)

@@ -8,7 +8,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// OnDrain says what becomes of a Pod when its node is drained.
+// OnDrain returns how a Pod is treated when its node is drained.
 func OnDrain(p *corev1.Pod) kind.Drain {
 	for i := range p.OwnerReferences {
 		if k := KindsByName[p.OwnerReferences[i].Kind]; k != nil && k.OnDrain != kind.DrainNothing {
@@ -18,8 +18,8 @@ func OnDrain(p *corev1.Pod) kind.Drain {
 	return KindsByName[KindPod].OnDrain
 }
 
-// EvictionCondition returns the condition DisruptionTarget of a Pod that is to be evicted,
-// nil of any other.
+// EvictionCondition returns the DisruptionTarget condition of a Pod that is marked for eviction, or
+// nil if the Pod is not.
 func EvictionCondition(p *corev1.Pod) *corev1.PodCondition {
 	i := slices.IndexFunc(p.Status.Conditions, func(c corev1.PodCondition) bool { return c.Type == corev1.DisruptionTarget })
 	if i < 0 || p.Status.Conditions[i].Status != corev1.ConditionTrue {

@@ -12,23 +12,24 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// The rows and the log hold every value of a Secret sealed: the mark, and what
-// the cluster's sealing key made of it. Keys, type and sizes stay readable. A
-// value that was sealed for one key of one Secret opens for no other.
+// Every Secret value in the store and the Raft log is sealed: it consists of sealPrefix followed by
+// the value encrypted with the cluster's sealing key. Keys, type and sizes remain readable. A
+// sealed value is bound to one key of one Secret and cannot be unsealed for any other.
 
-// sealMark begins a sealed value. Encode refuses a Secret with any other.
-var sealMark = []byte("skein\x00sealed\x01")
+// sealPrefix starts every sealed value. Encode rejects a Secret that has a value without it.
+var sealPrefix = []byte("skein\x00sealed\x01")
 
-// sealOverhead is what sealing adds beside the mark: a version, a nonce and a tag.
+// sealOverhead is the number of bytes that sealing adds after the prefix: a version, a nonce and a
+// tag.
 const sealOverhead = 1 + 12 + 16
 
-// A Sealer seals values, and opens what was sealed for the same purpose. Only
-// voters hold the key that it takes.
+// A Sealer encrypts and decrypts values. A value can only be unsealed with the purpose that it was
+// sealed with. Only voters hold the key.
 type Sealer interface {
 	Seal(secret []byte, purpose string) ([]byte, error)
 	Unseal(sealed []byte, purpose string) ([]byte, error)
-	// Mark names a secret by 32 bytes, which tell nothing about it to whoever lacks
-	// the key. Equal ones have equal marks.
+	// Mark returns a deterministic 32-byte keyed hash of secret, which reveals nothing about it
+	// without the key.
 	Mark(secret []byte, purpose string) ([]byte, error)
 }
 
@@ -37,18 +38,19 @@ func sealPurpose(namespace, name, key string) string {
 }
 
 func sealed(value []byte) bool {
-	return bytes.HasPrefix(value, sealMark) && len(value) >= len(sealMark)+sealOverhead
+	return bytes.HasPrefix(value, sealPrefix) && len(value) >= len(sealPrefix)+sealOverhead
 }
 
-// ClearSize is how long a value is that may be sealed, in bytes.
+// PlaintextSize returns the length in bytes of a value's plaintext, whether or not the value is
+// sealed.
 func ClearSize(value []byte) int {
 	if sealed(value) {
-		return len(value) - len(sealMark) - sealOverhead
+		return len(value) - len(sealPrefix) - sealOverhead
 	}
 	return len(value)
 }
 
-// checkSealed keeps values in clear out of the log.
+// checkSealed keeps plaintext Secret values out of the Raft log.
 func checkSealed(obj Object) error {
 	s, ok := obj.(*corev1.Secret)
 	if !ok {
@@ -65,9 +67,9 @@ func checkSealed(obj Object) error {
 	return nil
 }
 
-// SealSecret returns a copy of a Secret with sealed values. Those that the Secret
-// in before has already, which may be nil, stay as they were sealed there.
-func SealSecret(s *corev1.Secret, before *state.Row, with Sealer) (*corev1.Secret, error) {
+// SealSecret returns a copy of a Secret with its values sealed. Values that are unchanged from the
+// row before, which may be nil, keep their existing ciphertext.
+func SealSecret(s *corev1.Secret, before *state.Row, sealer Sealer) (*corev1.Secret, error) {
 	var old *corev1.Secret
 	if before != nil {
 		var err error
@@ -80,71 +82,70 @@ func SealSecret(s *corev1.Secret, before *state.Row, with Sealer) (*corev1.Secre
 	for _, key := range slices.Sorted(maps.Keys(s.Data)) {
 		purpose := sealPurpose(s.Namespace, s.Name, key)
 		if old != nil {
-			if have, ok := old.Data[key]; ok && sealed(have) {
-				if value, err := with.Unseal(have[len(sealMark):], purpose); err == nil && bytes.Equal(value, s.Data[key]) {
-					out.Data[key] = have
+			if existing, ok := old.Data[key]; ok && sealed(existing) {
+				if value, err := sealer.Unseal(existing[len(sealPrefix):], purpose); err == nil && bytes.Equal(value, s.Data[key]) {
+					out.Data[key] = existing
 					continue
 				}
 			}
 		}
-		box, err := with.Seal(s.Data[key], purpose)
+		ciphertext, err := sealer.Seal(s.Data[key], purpose)
 		if err != nil {
 			return nil, fmt.Errorf("seal %s: %w", KeyOf(s), err)
 		}
-		out.Data[key] = slices.Concat(sealMark, box)
+		out.Data[key] = slices.Concat(sealPrefix, ciphertext)
 	}
 	return &out, nil
 }
 
-// OpenSecret returns the Secret in a row with its values in clear. The row stays
-// as it is.
-func OpenSecret(row *state.Row, with Sealer) (*corev1.Secret, error) {
+// OpenSecret decodes and decrypts the Secret in a row. It does not modify the row.
+func OpenSecret(row *state.Row, sealer Sealer) (*corev1.Secret, error) {
 	s, err := Decode[corev1.Secret](row)
 	if err != nil {
 		return nil, err
 	}
 	for key, value := range s.Data {
 		if !sealed(value) {
-			return nil, fmt.Errorf("open %s: the value of %q is not sealed", row.Key, key)
+			return nil, fmt.Errorf("decrypt %s: the value of %q is not sealed", row.Key, key)
 		}
-		if s.Data[key], err = with.Unseal(value[len(sealMark):], sealPurpose(s.Namespace, s.Name, key)); err != nil {
-			return nil, fmt.Errorf("open %s: the value of %q: %w", row.Key, key, err)
+		if s.Data[key], err = sealer.Unseal(value[len(sealPrefix):], sealPurpose(s.Namespace, s.Name, key)); err != nil {
+			return nil, fmt.Errorf("decrypt %s: key %q: %w", row.Key, key, err)
 		}
 	}
 	return s, nil
 }
 
-// OpenRow returns a row as SealSecret and a person see it: that of a Secret with
-// its values in clear, any other as it is. It is never kept.
-func OpenRow(row *state.Row, with Sealer) (*state.Row, error) {
+// OpenRow returns a copy of a Secret's row with plaintext values, as users and SealSecret see them.
+// Rows of other kinds are returned unchanged. The result must never be stored.
+func OpenRow(row *state.Row, sealer Sealer) (*state.Row, error) {
 	if row.Key.Kind != KindSecret {
 		return row, nil
 	}
-	s, err := OpenSecret(row, with)
+	s, err := OpenSecret(row, sealer)
 	if err != nil {
 		return nil, err
 	}
 	s.ResourceVersion = ""
 	body, err := json.Marshal(s)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", row.Key, err)
+		return nil, fmt.Errorf("decrypt %s: %w", row.Key, err)
 	}
 	out := *row
 	out.Body = body
 	return &out, nil
 }
 
-// Reseal returns a row as it is under another sealer: a Secret sealed anew, any other
-// as it is.
+// Reseal re-encrypts a Secret's row with another sealer. Rows of other kinds are returned
+// unchanged.
 func Reseal(row *state.Row, from, to Sealer) (*state.Row, error) {
 	if row.Key.Kind != KindSecret {
 		return row, nil
 	}
-	open, err := OpenSecret(row, from)
+	plain, err := OpenSecret(row, from)
 	if err != nil {
 		return nil, err
 	}
-	sealed, err := SealSecret(open, nil, to)
+	sealed, err := SealSecret(plain, nil, to)
 	if err != nil {
 		return nil, err
 	}

@@ -17,13 +17,13 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// FormatReleased is the stored format of the first release: the least that a build reads
-// that is a member of a cluster.
+// FormatReleased is the stored format of the first release. Every cluster member supports at least
+// this format.
 const FormatReleased = kind.FormatReleased
 
-// newPodFields are the fields of a Pod's spec that came after FormatReleased, each with the
-// format that brought it and all that is below it: "containers.resizePolicy". Older builds would leave them out when
-// they run the Pod.
+// newPodFields maps the Pod spec fields added after FormatReleased to the stored format that
+// introduced them. A path such as "containers.resizePolicy" also covers its subfields. Older builds
+// would ignore these fields when running the Pod.
 var newPodFields = map[string]uint32{
 	"volumes.persistentVolumeClaim.claimName":       FormatReleased + 1,
 	"volumes.persistentVolumeClaim.readOnly":        FormatReleased + 1,
@@ -38,55 +38,55 @@ var newPodFields = map[string]uint32{
 	"tolerations":                                   scheduling.Format,
 }
 
-// Format returns the least format whose builds understand an object, and what in it is so
-// new, as a path or a kind.
-func Format(obj Object) (format uint32, because string, err error) {
+// Format returns the lowest stored format that supports an object, and a description of the kind,
+// field or annotation that requires it.
+func Format(obj Object) (format uint32, cause string, err error) {
 	k := KindOf(obj)
-	format, because = k.Since, "the kind "+k.Name
-	template, makes := PodTemplateOf(obj)
+	format, cause = k.Since, "the kind "+k.Name
+	template, hasTemplate := PodTemplateOf(obj)
 	annotations := []map[string]string{obj.GetAnnotations()}
-	if makes {
+	if hasTemplate {
 		annotations = append(annotations, template.Meta.Annotations)
 	}
-	if s, is := obj.(*appsv1.StatefulSet); is {
+	if s, ok := obj.(*appsv1.StatefulSet); ok {
 		for i := range s.Spec.VolumeClaimTemplates {
 			annotations = append(annotations, s.Spec.VolumeClaimTemplates[i].Annotations)
 		}
 	}
 	if since, setting := volumeSettingsFormat(annotations...); since > format {
-		format, because = since, setting
+		format, cause = since, setting
 	}
-	if makes && podspec.FormatUser > format {
+	if hasTemplate && podspec.FormatUser > format {
 		for _, key := range slices.Sorted(maps.Keys(template.Meta.Annotations)) {
 			if strings.HasPrefix(key, podspec.AnnotationUser) || key == podspec.AnnotationFileOwners {
-				format, because = podspec.FormatUser, "the annotation "+key
+				format, cause = podspec.FormatUser, "the annotation "+key
 			}
 		}
 	}
-	if makes && podspec.FormatComposeNetworks > format {
+	if hasTemplate && podspec.FormatComposeNetworks > format {
 		if key := podspec.ComposeNetworkAnnotation(template.Meta.Annotations); key != "" {
-			format, because = podspec.FormatComposeNetworks, "the annotation "+key
+			format, cause = podspec.FormatComposeNetworks, "the annotation "+key
 		}
 	}
 	if setting := storage.NewIn(obj); setting != "" {
-		format, because = max(format, storage.FormatManual), setting
+		format, cause = max(format, storage.FormatManual), setting
 	}
-	if makes && !podspec.SameSettings(template.Meta.Annotations, nil) && FormatCompose > format {
-		format, because = FormatCompose, "the annotation "+podspec.AnnotationSettings+"CONTAINER"
+	if hasTemplate && !podspec.SameSettings(template.Meta.Annotations, nil) && FormatCompose > format {
+		format, cause = FormatCompose, "the annotation "+podspec.AnnotationSettings+"CONTAINER"
 	}
 	if k.NewIn != nil {
 		if since, path := k.NewIn(obj); since > format {
-			format, because = since, path
+			format, cause = since, path
 		}
 	}
-	if field := newAccount(template.Spec); field != "" && core.FormatAccounts > format {
-		format, because = core.FormatAccounts, schema.Dotted(schema.Dotted(template.Path, "spec"), field)
+	if field := newAccountField(template.Spec); field != "" && core.FormatAccounts > format {
+		format, cause = core.FormatAccounts, schema.Dotted(schema.Dotted(template.Path, "spec"), field)
 	}
-	if !makes || len(newPodFields) == 0 {
-		return format, because, nil
+	if !hasTemplate || len(newPodFields) == 0 {
+		return format, cause, nil
 	}
-	if lacks := podspec.Absent(template.Spec); len(lacks) > 0 && podspec.FormatAbsent > format {
-		format, because = podspec.FormatAbsent, "what its Pods ask for ("+strings.Join(lacks, ", ")+")"
+	if absent := podspec.Absent(template.Spec); len(absent) > 0 && podspec.FormatAbsent > format {
+		format, cause = podspec.FormatAbsent, "the request for unavailable features ("+strings.Join(absent, ", ")+")"
 	}
 	fields, err := schema.Paths(template.Spec)
 	if err != nil {
@@ -94,15 +94,15 @@ func Format(obj Object) (format uint32, because string, err error) {
 	}
 	for _, path := range slices.Sorted(slices.Values(fields)) {
 		if since := podFieldSince(path); since > format {
-			format, because = since, schema.Dotted(schema.Dotted(template.Path, "spec"), path)
+			format, cause = since, schema.Dotted(schema.Dotted(template.Path, "spec"), path)
 		}
 	}
-	return format, because, nil
+	return format, cause, nil
 }
 
-// newAccount names the field of a Pod's spec, nil of what has no Pods, by which it is more of a
-// ServiceAccount's than older builds let it be.
-func newAccount(s *corev1.PodSpec) string {
+// newAccountField returns the name of a ServiceAccount field that s sets in a way older builds do
+// not support, or "". s is nil for kinds without Pods.
+func newAccountField(s *corev1.PodSpec) string {
 	switch {
 	case s == nil:
 	case core.AccountOf(s) != core.DefaultAccount:
@@ -113,19 +113,20 @@ func newAccount(s *corev1.PodSpec) string {
 	return ""
 }
 
-// podFieldSince returns the format that brought a field of a Pod's spec, 0 for the first one.
+// podFieldSince returns the stored format that introduced a Pod spec field, or 0 if the field has
+// always been supported.
 func podFieldSince(path string) uint32 {
 	if strings.HasSuffix(path, ".httpGet.host") || strings.HasSuffix(path, ".tcpSocket.host") {
 		return podspec.FormatProbeHost
 	}
 	for {
-		if since, there := newPodFields[path]; there {
+		if since, ok := newPodFields[path]; ok {
 			return since
 		}
-		at := strings.LastIndexByte(path, '.')
-		if at < 0 {
+		i := strings.LastIndexByte(path, '.')
+		if i < 0 {
 			return 0
 		}
-		path = path[:at]
+		path = path[:i]
 	}
 }

@@ -8,7 +8,7 @@ import (
 	placement "github.com/skein-dev/skein/agent/scheduling"
 )
 
-// What the cluster remembers of an object, and a node of its Pods, see package kind.
+// History that the cluster records for objects, and that nodes record for Pods. See package kind.
 type (
 	Placed      = kind.Placed
 	Scored      = kind.Scored
@@ -20,7 +20,7 @@ type (
 	Fetched     = kind.Fetched
 )
 
-// The annotations that have it.
+// Annotations that store the history.
 const (
 	AnnotationPlaced      = kind.AnnotationPlaced
 	AnnotationReplacedPod = kind.AnnotationReplacedPod
@@ -28,17 +28,17 @@ const (
 	AnnotationRebooted    = kind.AnnotationRebooted
 )
 
-// IsHistoryAnnotation tells whether an annotation is one of those.
+// IsHistoryAnnotation reports whether key is an annotation in which the cluster records history.
 func IsHistoryAnnotation(key string) bool {
 	return key == AnnotationPlaced || key == AnnotationReplacedPod || key == AnnotationWasLost || key == AnnotationRebooted || key == apps.AnnotationReapplied || key == AnnotationImages || key == autoscaling.AnnotationScaled || key == batch.AnnotationCronRecord
 }
 
 const (
-	maxPlaced   = 300 // bytes of that annotation
-	maxEvidence = 500 // bytes of what speaks for a verdict
+	maxPlacementBytes = 300 // size limit of AnnotationPlaced, in bytes
+	maxReasonBytes    = 500 // size limit of a recorded reason, in bytes
 )
 
-// NotePlaced writes into a Pod why its node was chosen.
+// RecordPlacement annotates a Pod with the reasons that its node was chosen.
 func NotePlaced(obj Object, c placement.Choice) {
 	if c.Survey == nil {
 		return
@@ -57,29 +57,29 @@ func NotePlaced(obj Object, c placement.Choice) {
 			})
 		}
 	}
-	for len(p.Best) > 1 && len(kind.NoteText(p)) > maxPlaced {
+	for len(p.Best) > 1 && len(kind.NoteText(p)) > maxPlacementBytes {
 		p.Best = p.Best[:len(p.Best)-1]
 	}
-	if len(kind.NoteText(p)) > maxPlaced {
+	if len(kind.NoteText(p)) > maxPlacementBytes {
 		p.Refused = nil
 	}
 	kind.Note(obj, AnnotationPlaced, p)
 }
 
-// NoteReplacedPod writes into a Pod which one it replaces.
+// RecordReplacedPod annotates a Pod with the Pod that it replaces.
 func NoteReplacedPod(obj Object, i ReplacedPod) {
-	i.Why = kind.ClipTo(kind.OneLine(i.Why), maxEvidence)
+	i.Why = kind.ClipTo(kind.OneLine(i.Why), maxReasonBytes)
 	kind.Note(obj, AnnotationReplacedPod, i)
 }
 
-// NoteWasLost writes into a Node that it was away, and why.
+// RecordNodeLoss annotates a Node with when and why it was lost.
 func NoteWasLost(obj Object, l WasLost) {
-	l.Why = kind.ClipTo(kind.OneLine(l.Why), maxEvidence)
+	l.Why = kind.ClipTo(kind.OneLine(l.Why), maxReasonBytes)
 	kind.Note(obj, AnnotationWasLost, l)
 }
 
-// Replaces returns the Pod that a Pod replaces, nil if that is not known.
+// Replaces returns the Pod that pod replaces, or nil if unknown.
 func Replaces(pod Object) *ReplacedPod { return kind.Replaces(pod) }
 
-// Noted reads what the cluster remembers of an object, nil if nothing.
+// JSONAnnotation decodes the JSON annotation key of obj. It returns nil if there is none.
 func Noted[T any](obj Object, key string) *T { return kind.Noted[T](obj, key) }

@@ -17,7 +17,7 @@ func TestWhatIsRememberedOfAPlacementIsBounded(t *testing.T) {
 	}
 	p := &corev1.Pod{}
 	NotePlaced(p, c)
-	if text := p.Annotations[AnnotationPlaced]; len(text) > maxPlaced || !strings.Contains(text, long+"1") {
-		t.Errorf("%d bytes, want at most %d with the node that was chosen: %s", len(text), maxPlaced, text)
+	if text := p.Annotations[AnnotationPlaced]; len(text) > maxPlacementBytes || !strings.Contains(text, long+"1") {
+		t.Errorf("got %d bytes, want at most %d including the chosen node: %s", len(text), maxPlacementBytes, text)
 	}
 }

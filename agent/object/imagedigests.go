@@ -12,14 +12,15 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// AnnotationImages is on a Revision, and on Pods of it that were made since it is there:
-// the digest that each container's image had when the first Pod of it ran, by the
-// container's name. A tag may mean something else by now. Builds that do not know it go
-// by the tag, and leave it as it is.
+// AnnotationImages maps container names to the image digests that a Revision's first Pod ran,
+// because a tag may move later. It is set on the Revision and on Pods created after that. Older
+// builds preserve the annotation but resolve the tag.
 const AnnotationImages = annotationPrefix + "images"
 
-// Pins reads that annotation. What is no digest is left out.
-func Pins(notes map[string]string) map[string]string { return parseDigests(notes[AnnotationImages]) }
+// Pins parses AnnotationImages, dropping values that are not digests.
+func Pins(annotations map[string]string) map[string]string {
+	return parseDigests(annotations[AnnotationImages])
+}
 
 // parseDigests parses a JSON object of digests, and drops the values that are not digests.
 func parseDigests(text string) map[string]string {
@@ -35,24 +36,25 @@ func parseDigests(text string) map[string]string {
 	return out
 }
 
-// Pin writes it, of a Pod whose containers all have run. It tells whether that is so.
+// Pin sets AnnotationImages on obj to the digests that pod ran. It returns false and does nothing
+// unless all of the Pod's containers have run.
 func Pin(obj Object, pod *corev1.Pod) bool {
-	ran := map[string]string{}
+	digests := map[string]string{}
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
 		for i := range list {
 			if isDigest(list[i].ImageID) {
-				ran[list[i].Name] = list[i].ImageID
+				digests[list[i].Name] = list[i].ImageID
 			}
 		}
 	}
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
-			if ran[list[i].Name] == "" {
+			if digests[list[i].Name] == "" {
 				return false
 			}
 		}
 	}
-	kind.Note(obj, AnnotationImages, ran)
+	kind.Note(obj, AnnotationImages, digests)
 	return true
 }
 
@@ -93,7 +95,7 @@ func PinnedImage(pod *corev1.Pod, container string) string {
 			}
 		}
 	}
-	if owner := ownerOf(pod); owner != KindRevision {
+	if owner := controllerKind(pod); owner != KindRevision {
 		return ""
 	}
 	for _, list := range [][]corev1.ContainerStatus{pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses} {
@@ -106,10 +108,10 @@ func PinnedImage(pod *corev1.Pod, container string) string {
 	return Pins(pod.Annotations)[container]
 }
 
-// EarlierImage is what an image is called of which the name means another by now.
+// EarlierImage returns the name of an image whose tag has since moved to another image.
 func EarlierImage(ref, digest string) string { return ref + "@" + digest }
 
-func ownerOf(pod *corev1.Pod) string {
+func controllerKind(pod *corev1.Pod) string {
 	for _, o := range pod.OwnerReferences {
 		if o.Controller != nil && *o.Controller {
 			return o.Kind

@@ -14,18 +14,18 @@ func TestARevisionNotesWhatItsFirstPodRan(t *testing.T) {
 	pod.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "init", ImageID: a}}
 	rev := &Revision{}
 	if Pin(rev, pod) || len(rev.Annotations) > 0 {
-		t.Fatalf("noted before all have run: %v", rev.Annotations)
+		t.Fatalf("pinned before all containers ran: %v", rev.Annotations)
 	}
 	pod.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "main", ImageID: b}}
 	if !Pin(rev, pod) || Pins(rev.Annotations)["init"] != a || Pins(rev.Annotations)["main"] != b {
-		t.Fatalf("noted %v", rev.Annotations)
+		t.Fatalf("got annotations %v, want both digests", rev.Annotations)
 	}
-	// A Pod that has not run goes by its Revision, one that has by what it ran, and one
-	// that nobody makes again by the name.
-	yes := true
-	of := func(kind string, status ...corev1.ContainerStatus) *corev1.Pod {
+	// A Pod that has not run uses its Revision's digest, and a Pod that has run keeps its own. Pods
+	// without a Revision resolve the tag.
+	controller := true
+	ownedPod := func(kind string, status ...corev1.ContainerStatus) *corev1.Pod {
 		return &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Annotations: rev.Annotations, OwnerReferences: []metav1.OwnerReference{{Kind: kind, Controller: &yes}}},
+			ObjectMeta: metav1.ObjectMeta{Annotations: rev.Annotations, OwnerReferences: []metav1.OwnerReference{{Kind: kind, Controller: &controller}}},
 			Status:     corev1.PodStatus{ContainerStatuses: status},
 		}
 	}
@@ -33,11 +33,11 @@ func TestARevisionNotesWhatItsFirstPodRan(t *testing.T) {
 		pod  *corev1.Pod
 		want string
 	}{
-		"new":            {of(KindRevision), b},
-		"ran another":    {of(KindRevision, corev1.ContainerStatus{Name: "main", ImageID: a}), a},
-		"is to run":      {of(KindRevision, corev1.ContainerStatus{Name: "main"}), b},
-		"by itself":      {&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: rev.Annotations}}, ""},
-		"of another one": {of("Job"), ""},
+		"new":                {ownedPod(KindRevision), b},
+		"ran another digest": {ownedPod(KindRevision, corev1.ContainerStatus{Name: "main", ImageID: a}), a},
+		"not started":        {ownedPod(KindRevision, corev1.ContainerStatus{Name: "main"}), b},
+		"bare Pod":           {&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Annotations: rev.Annotations}}, ""},
+		"other owner":        {ownedPod("Job"), ""},
 	}
 	for name, tt := range tests {
 		if got := PinnedImage(tt.pod, "main"); got != tt.want {
@@ -45,6 +45,6 @@ func TestARevisionNotesWhatItsFirstPodRan(t *testing.T) {
 		}
 	}
 	if got := Pins(map[string]string{AnnotationImages: `{"main":"latest","x":"` + a + `"}`}); len(got) != 1 {
-		t.Errorf("what is no digest is read: %v", got)
+		t.Errorf("Pins = %v, want only the valid digest", got)
 	}
 }

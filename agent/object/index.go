@@ -14,25 +14,23 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// NodeIndex is the index string of the Pods on a node; "" means the unbound.
+// NodeIndex returns the index string of the Pods on a node. An empty name selects unbound Pods.
 func NodeIndex(node string) string { return kind.IndexNode + node }
 
-// OwnerIndex is the index string of the objects that the owner with this uid
-// controls.
+// OwnerIndex returns the index string of the objects controlled by the owner with the given UID.
 func OwnerIndex(uid string) string { return kind.IndexOwner + uid }
 
-// LabelIndex is the index string of the objects with a label.
+// LabelIndex returns the index string of the objects with a label.
 func LabelIndex(key, value string) string { return kind.IndexLabel + key + "=" + value }
 
-// AboutIndex is the index string of the Events about the object with this uid.
+// AboutIndex returns the index string of the Events about the object with the given UID.
 func AboutIndex(uid string) string { return kind.IndexAbout + uid }
 
-// ScalesIndex is the index string of the HorizontalPodAutoscalers that name a workload of
+// ScalesIndex returns the index string of the HorizontalPodAutoscalers that target a workload in
 // their namespace.
 func ScalesIndex(kindName, name string) string { return kind.IndexScales + kindName + "/" + name }
 
-// AddressIndex is the index string of the endpoints that people state and that have the address of a
-// Pod.
+// AddressIndex returns the index string of the user-defined endpoints that contain a Pod address.
 func AddressIndex(addr string) string { return kind.IndexAddress + addr }
 
 // A Hint is an index string that lets a reader skip rows without decoding them. Older builds
@@ -50,10 +48,10 @@ const (
 // this string, because existing rows lack the new hint.
 const hinted = "hints=1"
 
-// ConfigHint is the hint of Pods and templates that refer to a ConfigMap or Secret.
+// ConfigHint returns the hint of Pods and templates that refer to a ConfigMap or Secret.
 func ConfigHint(kindName, name string) Hint { return Hint("config=" + kindName + "/" + name) }
 
-// ReplacesHint is the hint of the Pod that replaces the named Pod.
+// ReplacesHint returns the hint of the Pod that replaces the named Pod.
 func ReplacesHint(pod string) Hint { return Hint("replaces=" + pod) }
 
 // MayHave reports whether the object in a row may have the property that a hint stands for. It
@@ -120,8 +118,8 @@ func indexOf(obj Object) []string {
 	return out
 }
 
-// Labels returns the labels of the object in a row, without decoding it where
-// the index has them.
+// Labels returns the labels of the object in a row. It avoids decoding the row if the labels are
+// indexed.
 func Labels(row *state.Row) map[string]string {
 	if k := KindsByName[row.Key.Kind]; k != nil && k.NoLabelIndex {
 		var body struct {
@@ -130,14 +128,14 @@ func Labels(row *state.Row) map[string]string {
 			} `json:"metadata"`
 		}
 		if json.Unmarshal(row.Body, &body) != nil {
-			return nil // selects nothing; whoever decodes the row tells why
+			return nil // matches nothing; decoding the row elsewhere reports the error
 		}
 		return body.Metadata.Labels
 	}
 	out := make(map[string]string)
 	for _, s := range row.Index {
 		if label, ok := strings.CutPrefix(s, kind.IndexLabel); ok {
-			k, v, _ := strings.Cut(label, "=") // a key holds no '='
+			k, v, _ := strings.Cut(label, "=") // keys cannot contain '='
 			out[k] = v
 		}
 	}

@@ -6,22 +6,21 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Default fills in what a person left out, with Kubernetes' values. Doing so
-// twice changes nothing.
+// Default sets unset fields to Kubernetes' default values. It is idempotent.
 func Default(obj Object) {
 	if k := KindOf(obj); k != nil && k.Default != nil {
 		k.Default(obj)
 	}
 }
 
-// KeepStatus takes over what the cluster says of an object, and where a Pod runs.
+// KeepStatus copies the status, and a Pod's node, from old to next.
 func KeepStatus(next, old Object) {
 	if k := KindOf(next); k.Status != nil {
 		k.Status(next, old)
 	}
 }
 
-// SpecOf returns the spec as JSON, in which quantities that are equal look so.
+// SpecOf returns the spec as JSON, with quantities in canonical form.
 func SpecOf(obj Object) ([]byte, error) {
 	var spec any
 	if k := KindOf(obj); k.Spec != nil {
@@ -30,15 +29,15 @@ func SpecOf(obj Object) ([]byte, error) {
 	return json.Marshal(spec)
 }
 
-// ValidateUpdate says which fields of next differ from old that must not.
+// ValidateUpdate reports the immutable fields that differ between next and old.
 func ValidateUpdate(next, old Object, p *schema.Problems) {
 	if k := KindOf(next); k.Immutable != nil {
 		k.Immutable(next, old, p)
 	}
 }
 
-// PodTemplateOf returns what the Pods of an object are made from, or a Pod itself. It is
-// false of what makes no Pods.
+// PodTemplateOf returns the Pod template of a workload, or the spec and metadata of a Pod. It
+// returns false for other kinds.
 func PodTemplateOf(obj Object) (PodTemplate, bool) {
 	if k := KindOf(obj); k != nil && k.PodTemplate != nil {
 		return k.PodTemplate(obj), true
@@ -46,10 +45,10 @@ func PodTemplateOf(obj Object) (PodTemplate, bool) {
 	return PodTemplate{}, false
 }
 
-// These lists say of every field of every kind that people may write whether it
-// is supported. They are kept by hand: TestEveryField walks Kubernetes' types
-// and fails for a field that is missing here, or that Kubernetes does not have.
-// docs/reference/fields.md is made from them.
+// metadataRules, together with each kind's Fields, states for every user-writable field whether it
+// is supported. The lists are maintained by hand. TestEveryField walks the Kubernetes types and
+// fails if a field is missing from the rules or does not exist in Kubernetes.
+// docs/reference/fields.md is generated from the rules.
 
 var metadataRules = []schema.Rule{
 	schema.Accept("name", "namespace", "labels", "annotations"),
@@ -57,6 +56,6 @@ var metadataRules = []schema.Rule{
 		"uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp",
 		"deletionGracePeriodSeconds", "ownerReferences", "managedFields", "selfLink",
 	),
-	schema.Refuse("give the object a name, or let a Deployment name its Pods", "generateName"),
-	schema.NotYetSupported("deletion waits for nobody but the Pod's own containers", "finalizers"),
+	schema.Refuse("set metadata.name, or use a Deployment, which names its Pods", "generateName"),
+	schema.NotYetSupported("deletion only waits for a Pod's containers to stop", "finalizers"),
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// The names of the kinds, as in Kubernetes' JSON and in state.Key.
+// Kind names, as used in Kubernetes JSON and in state.Key.
 const (
 	KindPod         = "Pod"
 	KindDeployment  = "Deployment"
@@ -72,31 +72,30 @@ const (
 	KindAuthority = "Authority" // internal
 )
 
-// FormatNewest is the newest format that this build reads and writes. Whatever stores
-// something that builds of the format before would misread raises it.
+// FormatNewest is the newest stored format that this build reads and writes. Raise it when storing
+// anything that builds of the previous format would misread.
 //
 //	5  HorizontalPodAutoscaler, StatefulSet, PersistentVolumeClaim, PersistentVolume
-//	6  StorageClass; PersistentVolumes made by hand, copied and moved
-//	7  Job, CronJob, DaemonSet, ReplicaSet and what else of Kubernetes places and limits Pods
-//	8  LimitRange, AddressPool, Services of type LoadBalancer; files of images in volumes, further names of Services;
+//	6  StorageClass; manually created, replicated and moved PersistentVolumes
+//	7  Job, CronJob, DaemonSet, ReplicaSet; the remaining Kubernetes features for scheduling and limiting Pods
+//	8  LimitRange, AddressPool, LoadBalancer Services; volumes populated from images; Service aliases;
 //	   ServiceAccount, Role, ClusterRole and their bindings
-//	9  Endpoints and EndpointSlices that people write; ephemeral and nfs volumes of Pods; users of containers by name,
+//	9  user-defined Endpoints and EndpointSlices; ephemeral and nfs volumes; container users given by name;
 //	   owners of mounted files
-//	10 Pods that ask for what no node has, such as devices and the disks of clouds; Services that wait for a port of another;
-//	   metrics of programs in HorizontalPodAutoscalers;
-//	   leases of addresses that end within a second
-//	11 hosts that probes and hooks name; tokens of ServiceAccounts; PersistentVolumes of other drivers of CSI
+//	10 Pods that request unavailable features, such as devices and cloud disks;
+//	   Services that wait for another Service's port; application metrics in HorizontalPodAutoscalers;
+//	   address leases that expire within a second
+//	11 the host field of probes and hooks; ServiceAccount tokens; PersistentVolumes of other CSI drivers
 //	12 VolumeState, VolumeAssignment and BackupSchedule;
 //	   container settings of Compose services;
 //	   the annotations backup-verify, last-backup and last-backup-state;
-//	   backup schedules that end a week with Sunday (7, fri-sun) or spell a descriptor freely (@Daily)
-//	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims
-//	   the annotations compose.skein.dev/* of Pods, which older nodes ignore
-//	   Services that forward all ports; Compose networks, links and host names of Pods
+//	   backup schedules with Sunday as the last weekday (7, fri-sun) or a nonstandard descriptor spelling (@Daily);
+//	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims;
+//	   the compose.skein.dev/* Pod annotations, which older nodes ignore;
+//	   Services that forward all ports; Compose networks, links and Pod host names
 const FormatNewest = 12
 
-// kinds lists the kinds, in the order in which people see them. DESIGN.md
-// says how to add one.
+// kinds lists all kinds in display order. See DESIGN.md for how to add one.
 var kinds = slices.Concat(workloads, []*Kind{
 	networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
@@ -110,12 +109,12 @@ var workloads = []*Kind{
 	core.PodKind(), apps.DeploymentKind(), apps.StatefulSetKind(), apps.DaemonSetKind(), apps.ReplicaSetKind(), apps.ReplicationControllerKind(), batch.JobKind(), batch.CronJobKind(), apps.RevisionKind(),
 }
 
-// KindsByName has the kinds by their names.
-var KindsByName = by(func(k *Kind) string { return k.Name })
+// KindsByName maps kind names to their descriptors.
+var KindsByName = indexKinds(func(k *Kind) string { return k.Name })
 
-var kindsByType = by(func(k *Kind) reflect.Type { return k.Type })
+var kindsByType = indexKinds(func(k *Kind) reflect.Type { return k.Type })
 
-func by[K comparable](key func(*Kind) K) map[K]*Kind {
+func indexKinds[K comparable](key func(*Kind) K) map[K]*Kind {
 	out := make(map[K]*Kind, len(kinds))
 	for _, k := range kinds {
 		out[key(k)] = k
@@ -123,7 +122,7 @@ func by[K comparable](key func(*Kind) K) map[K]*Kind {
 	return out
 }
 
-// KindOf returns the kind of an object, nil if it is none that is stored.
+// KindOf returns the kind of an object, or nil if it is not of a stored kind.
 func KindOf(obj Object) *kind.Kind {
 	t := reflect.TypeOf(obj)
 	if t == nil || t.Kind() != reflect.Pointer {
@@ -132,7 +131,7 @@ func KindOf(obj Object) *kind.Kind {
 	return kindsByType[t.Elem()]
 }
 
-// Kinds returns the kinds that people see. All who ask share the list, so it must not be modified.
+// Kinds returns the user-visible kinds. The slice is shared and must not be modified.
 func Kinds() []Kind { return visibleKinds() }
 
 var visibleKinds = sync.OnceValue(func() []Kind {
@@ -154,9 +153,9 @@ func KindNamed(name string) (Kind, bool) {
 	return *k, true
 }
 
-// Lookup finds the kind that a person means by a word: singular, plural or
-// short, in any case, with its group and version or without ("jobs.batch", "jobs.v1.batch").
-// Internal kinds are not found.
+// Lookup finds a kind by its singular, plural or short name, ignoring case. The name may be
+// qualified with a group or a version and group ("jobs.batch", "jobs.v1.batch"). Internal kinds are
+// excluded.
 func Lookup(word string) (Kind, bool) {
 	word, group, _ := strings.Cut(strings.ToLower(word), ".")
 	for _, k := range kinds {
@@ -167,16 +166,15 @@ func Lookup(word string) (Kind, bool) {
 	return Kind{}, false
 }
 
-// inGroup tells whether what follows the name of a kind fits it: the beginning of its group, with or
-// without a version in front. Every kind has had a v1.
+// inGroup reports whether the qualifier text is a prefix of k's API group, optionally preceded by a
+// version. Version v1 is accepted for every kind.
 func inGroup(k *Kind, text string) bool {
 	version, group, _ := strings.Cut(text, ".")
 	return strings.HasPrefix(k.APIVersion, text) || (version == "v1" || strings.HasSuffix(k.APIVersion, "/"+version)) && strings.HasPrefix(k.APIVersion, group)
 }
 
-// Nearest returns the plural of the kind whose name is closest to a word that
-// Lookup does not know, or nothing when none is close. Short names come last, as
-// many words are like them.
+// Nearest returns the plural name of the kind that is spelled most like word, or "" if none is
+// close. Short names are tried last because they resemble many words.
 func Nearest(word string) string {
 	word = strings.ToLower(word)
 	var names, short []string
@@ -195,20 +193,21 @@ func Nearest(word string) string {
 	return plural[cmp.Or(schema.NearestName(word, names), schema.NearestName(word, short))]
 }
 
-// otherWords are short names of kinds that Kubernetes has and we have not.
-var otherWords = map[string]string{
+// unsupportedAliases maps alternative names to the unsupported Kubernetes kinds that they stand
+// for.
+var unsupportedAliases = map[string]string{
 	"ing": "Ingress", "ingresses": "Ingress",
 	"gtw": "Gateway", "gc": "GatewayClass", "csr": "CertificateSigningRequest",
 	"crd": "CustomResourceDefinition",
 }
 
-// Unsupported tells why there are no objects of the kind of Kubernetes that a
-// word means, and what to do instead. It is false of any other word.
+// Unsupported returns an error message and a hint if word names a Kubernetes kind that skein does
+// not support. Otherwise ok is false.
 func Unsupported(word string) (msg, hint string, ok bool) {
 	word, _, _ = strings.Cut(strings.ToLower(word), ".")
 	for _, known := range []map[string]string{LaterKinds, NeverKinds} {
 		for name := range known {
-			if lower := strings.ToLower(name); word == lower || slices.Contains(plurals(lower), word) || otherWords[word] == name {
+			if lower := strings.ToLower(name); word == lower || slices.Contains(plurals(lower), word) || unsupportedAliases[word] == name {
 				msg, hint = RefusedKind(name)
 				return msg, hint, true
 			}
@@ -217,13 +216,12 @@ func Unsupported(word string) (msg, hint string, ok bool) {
 	return "", "", false
 }
 
-// plurals are those that a word may have.
+// plurals returns the possible plural forms of word.
 func plurals(word string) []string {
 	return []string{word + "s", word + "es", strings.TrimSuffix(word, "y") + "ies"}
 }
 
-// Schemas are the rules on the fields of every kind that people may write, from a manifest
-// or by a patch.
+// Schemas returns the field rules of every kind that users can write through a manifest or a patch.
 var Schemas = sync.OnceValue(func() map[string]*schema.Field {
 	top := slices.Concat([]schema.Rule{schema.Accept("apiVersion", "kind")}, schema.Within("metadata", metadataRules))
 	out := make(map[string]*schema.Field)
@@ -235,51 +233,52 @@ var Schemas = sync.OnceValue(func() map[string]*schema.Field {
 	return out
 })
 
-// TellNotYet says of a kind or a field that it comes later.
-const TellNotYet = "not supported yet, it comes in a later version"
+// NotSupportedYet is the message for a kind or field that is planned for a later version.
+const TellNotYet = "not supported yet"
 
-// LaterKinds and NeverKinds are kinds of Kubernetes that people will try, with
-// what they can do instead.
+// LaterKinds maps the Kubernetes kinds that are planned but not supported yet to a suggested
+// alternative.
 var LaterKinds = map[string]string{
-	"Ingress":        "until then write a Service of type NodePort",
-	"IngressClass":   "until then write a Service of type NodePort",
-	"Gateway":        "until then write a Service of type NodePort",
-	"GatewayClass":   "until then write a Service of type NodePort",
-	"HTTPRoute":      "until then write a Service of type NodePort",
-	"GRPCRoute":      "until then write a Service of type NodePort",
-	"TLSRoute":       "until then write a Service of type NodePort",
-	"TCPRoute":       "until then write a Service of type NodePort",
-	"UDPRoute":       "until then write a Service of type NodePort",
-	"ReferenceGrant": "until then write a Service of type NodePort",
+	"Ingress":        "use a Service of type NodePort for now",
+	"IngressClass":   "use a Service of type NodePort for now",
+	"Gateway":        "use a Service of type NodePort for now",
+	"GatewayClass":   "use a Service of type NodePort for now",
+	"HTTPRoute":      "use a Service of type NodePort for now",
+	"GRPCRoute":      "use a Service of type NodePort for now",
+	"TLSRoute":       "use a Service of type NodePort for now",
+	"TCPRoute":       "use a Service of type NodePort for now",
+	"UDPRoute":       "use a Service of type NodePort for now",
+	"ReferenceGrant": "use a Service of type NodePort for now",
 }
 
-// NeverKinds are the kinds that are not planned, see [LaterKinds].
+// NeverKinds maps the Kubernetes kinds that are not planned to a suggested alternative.
 var NeverKinds = map[string]string{
-	"CustomResourceDefinition":       "write what you need as Deployments",
+	"CustomResourceDefinition":       "use Deployments instead",
 	"MutatingWebhookConfiguration":   "validate manifests before you apply them",
 	"ValidatingWebhookConfiguration": "validate manifests before you apply them",
-	"VolumeAttachment":               "volumes need no driver: leave it out",
-	"VolumeAttributesClass":          "leave it out, and volumeAttributesClassName with it",
-	"VolumeSnapshot":                 "copies are kept by themselves, see \"skein volume ls\"",
-	"VolumeSnapshotClass":            "copies are kept by themselves: leave it out",
-	"CSIDriver":                      "volumes need no driver: leave it out",
-	"CSINode":                        "volumes need no driver: leave it out",
-	"CSIStorageCapacity":             "volumes need no driver: leave it out",
-	"RuntimeClass":                   "every container runs under runc: remove it, and runtimeClassName with it",
-	"PodTemplate":                    "write a Deployment",
-	"ControllerRevision":             "\"skein get revisions\" shows those of Deployments, StatefulSets and DaemonSets",
-	"PodSecurityPolicy":              "annotations of a Namespace say what its Pods may do to their machines",
-	"APIService":                     "leave a metrics-server out: \"skein top\" and HorizontalPodAutoscalers need none; write what else you need as Deployments",
-	"Lease":                          "for a Pod that never runs twice write the annotation skein.dev/exclusive",
-	"CertificateSigningRequest":      "people get access by \"skein token create\", machines by \"skeind run --join\"",
-	"FlowSchema":                     "leave it out: the API shares its time out by itself",
-	"PriorityLevelConfiguration":     "leave it out: the API shares its time out by itself",
-	"ResourceClaim":                  "ask for cpu and memory: other devices cannot be shared out",
-	"ResourceClaimTemplate":          "ask for cpu and memory: other devices cannot be shared out",
-	"ResourceSlice":                  "ask for cpu and memory: other devices cannot be shared out",
-	"DeviceClass":                    "ask for cpu and memory: other devices cannot be shared out",
-	"ServiceCIDR":                    "addresses of Services are out of 10.96.0.0/16",
-	"IPAddress":                      "addresses of Services are out of 10.96.0.0/16",
+	"VolumeAttachment":               "remove it; volumes do not need a driver",
+	"VolumeAttributesClass":          "remove it and any volumeAttributesClassName fields",
+	"VolumeSnapshot":                 `volumes are replicated automatically; see "skein volume ls"`,
+	"VolumeSnapshotClass":            "remove it; volumes are replicated automatically",
+	"CSIDriver":                      "remove it; volumes do not need a driver",
+	"CSINode":                        "remove it; volumes do not need a driver",
+	"CSIStorageCapacity":             "remove it; volumes do not need a driver",
+	"RuntimeClass":                   "remove it and any runtimeClassName fields; all containers run under runc",
+	"PodTemplate":                    "use a Deployment instead",
+	"ControllerRevision":             `run "skein get revisions" to list the revisions of Deployments, StatefulSets and DaemonSets`,
+	"PodSecurityPolicy":              "use Namespace annotations to control what Pods may do on their hosts",
+	"APIService": "\"skein top\" and HorizontalPodAutoscalers work without metrics-server; run other API " +
+		"servers as plain Deployments",
+	"Lease":                          "to ensure that a Pod never runs twice, use the annotation skein.dev/exclusive",
+	"CertificateSigningRequest":      `grant users access with "skein token create"; add nodes with "skeind run --join"`,
+	"FlowSchema":                     "remove it; the API server balances requests automatically",
+	"PriorityLevelConfiguration":     "remove it; the API server balances requests automatically",
+	"ResourceClaim":                  "request cpu and memory only; devices cannot be allocated",
+	"ResourceClaimTemplate":          "request cpu and memory only; devices cannot be allocated",
+	"ResourceSlice":                  "request cpu and memory only; devices cannot be allocated",
+	"DeviceClass":                    "request cpu and memory only; devices cannot be allocated",
+	"ServiceCIDR":                    "Service addresses are always allocated from 10.96.0.0/16",
+	"IPAddress":                      "Service addresses are always allocated from 10.96.0.0/16",
 	"MutatingAdmissionPolicy":        "validate manifests before you apply them",
 	"MutatingAdmissionPolicyBinding": "validate manifests before you apply them",
 
@@ -287,31 +286,32 @@ var NeverKinds = map[string]string{
 	"ValidatingAdmissionPolicyBinding": "validate manifests before you apply them",
 }
 
-// KnownKind reports whether Kubernetes has a kind, or its sister projects.
+// KnownKind reports whether name is a kind of skein, Kubernetes or a related project.
 func KnownKind(name string) bool {
-	_, ours := KindsByName[name]
+	_, supported := KindsByName[name]
 	_, later := LaterKinds[name]
 	_, never := NeverKinds[name]
-	return ours || later || never
+	return supported || later || never
 }
 
-// IsExtension reports whether an apiVersion is of a group that Kubernetes itself has not.
+// IsExtension reports whether an apiVersion belongs to a group that is not part of Kubernetes or
+// skein.
 func IsExtension(version string) bool {
 	group, _, grouped := strings.Cut(version, "/")
 	return grouped && strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io") && group+"/v1" != Group
 }
 
-// RefusedKind tells why a kind cannot be given in a manifest.
+// RefusedKind returns an error message and a hint for a kind that is not allowed in a manifest.
 func RefusedKind(name string) (msg, hint string) {
 	switch name {
 	case KindNode:
-		return "nodes are not made by manifests", "a machine joins with \"skeind run --join\"; change a node with \"skein label\" and \"skein node\""
+		return "nodes cannot be created from manifests", `add a node with "skeind run --join"; change one with "skein label" or "skein node"`
 	case KindEvent:
-		return "events are written by the cluster", "see them with \"skein events\""
+		return "events are created by the cluster", `list them with "skein events"`
 	case KindRevision:
-		return "revisions are made by their Deployment, StatefulSet or DaemonSet", "change its template"
+		return "revisions are created by their Deployment, StatefulSet or DaemonSet", "change the workload's template instead"
 	case KindImage:
-		return "images are not made by manifests", "load one with \"skein image import FILE.tar\""
+		return "images cannot be created from manifests", `import one with "skein image import FILE.tar"`
 	}
 	if hint, ok := LaterKinds[name]; ok {
 		return "the kind " + name + " is " + TellNotYet, hint
@@ -326,7 +326,7 @@ func RefusedKind(name string) (msg, hint string) {
 		}
 	}
 	if near := schema.NearestName(name, known); near != "" {
-		return fmt.Sprintf("there is no kind %q", schema.Clip(name)), "did you mean " + near + "?"
+		return fmt.Sprintf("unknown kind %q", schema.Clip(name)), "did you mean " + near + "?"
 	}
-	return fmt.Sprintf("there is no kind %q", schema.Clip(name)), "these are supported: " + strings.Join(known, ", ")
+	return fmt.Sprintf("unknown kind %q", schema.Clip(name)), "supported kinds: " + strings.Join(known, ", ")
 }

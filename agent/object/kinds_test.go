@@ -12,10 +12,11 @@ import (
 	"testing"
 )
 
-// confinedKinds are known by their descriptors and planners alone.
+// confinedKinds may only be referenced by their descriptors and planners.
 var confinedKinds = []string{KindJob, KindCronJob, KindDaemonSet, KindReplicaSet, KindReplicationController}
 
-// mayNameKinds are the packages and files below agent that may name one of them, each with its reason.
+// mayNameKinds maps the packages and files under agent that may reference a confined kind to the
+// reason.
 var mayNameKinds = map[string]string{
 	"object/apps":                "descriptors",
 	"object/batch":               "descriptors",
@@ -24,27 +25,27 @@ var mayNameKinds = map[string]string{
 	"leader/workload/daemonset":  "planner",
 	"leader/workload/job":        "planner",
 	"leader/workload/replicaset": "planner",
-	"leader/leader.go":           "it wires planners to kinds",
+	"leader/leader.go":           "wires planners to kinds",
 
 	"printer":                            "describe has a layout for each kind",
 	"metrics":                            "kube-state-metrics has names for each kind",
-	"manifest/oldversions.go":            "it lists the versions of kinds that Kubernetes has given up",
+	"manifest/oldversions.go":            "lists the API versions that Kubernetes has removed",
 	"api/apitest":                        "test fixture",
 	"leader/volume/restore/namespace.go": "a completed Job has a template but starts no more Pods",
 	"leader/leadertest":                  "test fixture",
-	"agenttest":                          "the simulation checks what each kind promises",
+	"agenttest":                          "the simulation checks each kind's guarantees",
 }
 
-// namedKind returns the one of confinedKinds that a node names: by its constant, its type, or as a string.
+// namedKind returns the confined kind that n references by constant, type or string literal, or "".
 func namedKind(n ast.Node) string {
 	var name string
 	switch n := n.(type) {
 	case *ast.Ident:
-		if rest, is := strings.CutPrefix(n.Name, "Kind"); is {
+		if rest, ok := strings.CutPrefix(n.Name, "Kind"); ok {
 			name = rest
 		}
 	case *ast.SelectorExpr:
-		if from, is := n.X.(*ast.Ident); is && slices.Contains([]string{"appsv1", "batchv1", "corev1"}, from.Name) {
+		if pkg, ok := n.X.(*ast.Ident); ok && slices.Contains([]string{"appsv1", "batchv1", "corev1"}, pkg.Name) {
 			name = n.Sel.Name
 		}
 	case *ast.BasicLit:
@@ -77,7 +78,7 @@ func TestOnlyDescriptorsAndPlannersNameTheirKinds(t *testing.T) {
 		for n := range ast.Preorder(file) {
 			if kind := namedKind(n); kind != "" {
 				if used[allowed] = true; allowed == "." {
-					t.Errorf("%s names the kind %s: ask a part of its descriptor, see DESIGN.md", files.Position(n.Pos()), kind)
+					t.Errorf("%s references the kind %s: use a field of its descriptor instead; see DESIGN.md", files.Position(n.Pos()), kind)
 				}
 			}
 		}
@@ -88,7 +89,7 @@ func TestOnlyDescriptorsAndPlannersNameTheirKinds(t *testing.T) {
 	}
 	for name := range mayNameKinds {
 		if !used[name] {
-			t.Errorf("%s names none of these kinds: take it off the list", name)
+			t.Errorf("%s references no confined kind: remove it from mayNameKinds", name)
 		}
 	}
 }

@@ -19,18 +19,18 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// DefaultNamespace is where objects are that name none. It always exists.
+// DefaultNamespace is the namespace of objects that do not specify one. It always exists.
 const DefaultNamespace = "default"
 
-// Labels and annotations of any object.
+// Labels and annotations that are not specific to one kind.
 const (
-	LabelCopy = "skein.dev/copy" // "true" on the ConfigMaps and Secrets that Revisions keep
+	LabelCopy = "skein.dev/copy" // "true" on a Revision's copies of ConfigMaps and Secrets
 
-	AnnotationApplied = "skein.dev/applied" // which keys the last manifest named, see Update
+	AnnotationApplied = "skein.dev/applied" // keys set by the last applied manifest; see Update
 	annotationPrefix  = "skein.dev/"
 )
 
-// Labels and annotations of kinds, see packages core and apps.
+// Kind-specific labels and annotations. See packages core and apps.
 const (
 	LabelHostname          = corev1.LabelHostname
 	LabelZone              = corev1.LabelTopologyZone
@@ -63,7 +63,7 @@ const (
 	ConfigMissing            = apps.ConfigMissing
 )
 
-// Conditions, and reasons of conditions, see packages core and apps.
+// Condition types and reasons. See packages core and apps.
 const (
 	ReasonComplete    = apps.ReasonComplete
 	ReasonTooSlow     = apps.ReasonTooSlow
@@ -93,24 +93,22 @@ const (
 	NodeRuntimeFailing = core.NodeRuntimeFailing
 )
 
-// alphabet has no vowels and nothing that looks like something else, so chance
-// writes no words.
+// alphabet omits vowels and easily confused characters so that generated names never form words.
 const alphabet = "bcdfghjklmnpqrstvwxz2456789"
 
-func spell(n uint64, letters int) string {
-	out := make([]byte, letters)
+func encodeSuffix(n uint64, length int) string {
+	out := make([]byte, length)
 	for i := range out {
-		out[letters-1-i] = alphabet[n%uint64(len(alphabet))]
+		out[length-1-i] = alphabet[n%uint64(len(alphabet))]
 		n /= uint64(len(alphabet))
 	}
 	return string(out)
 }
 
-// TemplateHash names a template: equal templates have equal hashes, whatever
-// their label pod-template-hash says. It has ten letters.
+// TemplateHash returns a ten-character hash of a template, ignoring its pod-template-hash label.
 func TemplateHash(template *corev1.PodTemplateSpec) string {
 	t := *template
-	if _, there := t.Labels[LabelTemplateHash]; there {
+	if _, ok := t.Labels[LabelTemplateHash]; ok {
 		t.Labels = make(map[string]string, len(template.Labels))
 		for k, v := range template.Labels {
 			if k != LabelTemplateHash {
@@ -124,18 +122,18 @@ func TemplateHash(template *corev1.PodTemplateSpec) string {
 	t.Spec = podspec.WithoutHostPorts(t.Spec)
 	body, err := json.Marshal(&t)
 	if err != nil {
-		panic(fmt.Sprintf("a template that cannot be written as JSON: %v", err)) // it was read from JSON
+		panic(fmt.Sprintf("marshal Pod template: %v", err)) // unreachable: it was decoded from JSON
 	}
 	h := fnv.New64a()
 	_, _ = h.Write(body) // never fails
-	return spell(h.Sum64(), 10)
+	return encodeSuffix(h.Sum64(), 10)
 }
 
 // RevisionName returns the name of a Deployment's Revision with this hash.
 func RevisionName(deployment, hash string) string { return deployment + "-" + hash }
 
-// DeploymentOf returns the name of the Deployment that a Pod was made for, "" if for none. It
-// also answers once the Deployment and its Revisions are gone.
+// DeploymentOf returns the name of the Deployment that a Pod belongs to, or "". It works even after
+// the Deployment and its Revisions are deleted.
 func DeploymentOf(pod *corev1.Pod) string {
 	hash := pod.Labels[LabelTemplateHash]
 	for _, owner := range pod.OwnerReferences {
@@ -146,14 +144,13 @@ func DeploymentOf(pod *corev1.Pod) string {
 	return ""
 }
 
-// PodName returns a name for a new Pod of owner, with five letters made of
-// random.
+// PodName returns a name for a new Pod of owner, with a five-character suffix derived from random.
 func PodName(owner string, random uint64) string {
-	return owner + "-" + spell(random, 5)
+	return owner + "-" + encodeSuffix(random, 5)
 }
 
-// ImageName returns the name of the Image with this reference, which itself has
-// characters that names may not have.
+// ImageName returns the object name of the Image with the given reference. References contain
+// characters that are not valid in names.
 func ImageName(reference string) string {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(reference))
@@ -168,21 +165,21 @@ func ImageName(reference string) string {
 			break
 		}
 	}
-	return strings.TrimPrefix(strings.TrimSuffix(b.String(), "-")+"-"+spell(h.Sum64(), 10), "-")
+	return strings.TrimPrefix(strings.TrimSuffix(b.String(), "-")+"-"+encodeSuffix(h.Sum64(), 10), "-")
 }
 
-// Controls returns the reference by which owner's controlled objects name it.
+// ControllerRef returns the owner reference for objects that owner controls.
 func Controls(owner Object) metav1.OwnerReference {
 	k := KindOf(owner)
-	yes := true
+	isTrue := true
 	return metav1.OwnerReference{
 		APIVersion: k.APIVersion, Kind: k.Name, Name: owner.GetName(), UID: owner.GetUID(),
-		Controller: &yes, BlockOwnerDeletion: &yes,
+		Controller: &isTrue, BlockOwnerDeletion: &isTrue,
 	}
 }
 
-// ValidName says why name cannot be that of a machine, which is also its host
-// name and the common name of its certificate.
+// ValidName checks that name is a valid node name. The name is also used as the node's host name
+// and as the common name of its certificate.
 func ValidName(name string) error {
 	if problems := validation.IsDNS1123Subdomain(name); len(problems) > 0 {
 		return fmt.Errorf("name %q: %s", name, problems[0])
@@ -193,8 +190,8 @@ func ValidName(name string) error {
 	return nil
 }
 
-// IsClusterAnnotation reports whether an annotation is written by the cluster: in a
-// manifest it is left over from reading an object, and without effect.
+// IsClusterAnnotation reports whether the cluster manages an annotation. Such annotations appear in
+// manifests that were exported from a cluster, and are ignored there.
 func IsClusterAnnotation(key string) bool {
 	switch key {
 	case AnnotationApplied, AnnotationRevision, AnnotationRollbackTarget, AnnotationPromoted, AnnotationKey, AnnotationAdvertise, AnnotationTunnelKey, AnnotationDrain, core.AnnotationVolumes, storage.AnnotationVolumeNew, storage.AnnotationKeptUntil, storage.AnnotationDeletedVolumes,

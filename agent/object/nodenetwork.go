@@ -9,27 +9,27 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// UDP ports at which every node hears packets of Pods from others.
+// UDP ports on which every node receives Pod traffic from other nodes.
 const (
-	TunnelPort    = 4789  // in the clear
+	TunnelPort    = 4789  // unencrypted
 	WireGuardPort = 51820 // encrypted
 )
 
-// KindAddressPool is that of the addresses which the cluster gives to Services.
+// KindAddressPool is the kind that defines the addresses available to Services.
 const KindAddressPool = "AddressPool"
 
-// A HostPort is one of a machine's own.
+// HostPort is a port on a node's host network.
 type HostPort struct {
 	Number   int32
 	Protocol corev1.Protocol
 }
 
-// AgentPorts are those of a node that its agent needs: no Pod gets them, and no
-// Service's node port is one.
+// AgentPorts returns the ports that a node's agent uses. They cannot be used as host ports or node
+// ports.
 func AgentPorts(n *corev1.Node) []HostPort {
 	out := []HostPort{{TunnelPort, corev1.ProtocolUDP}}
-	if at, err := netip.ParseAddrPort(n.Annotations[AnnotationAdvertise]); err == nil {
-		out = append(out, HostPort{int32(at.Port()), corev1.ProtocolTCP}, HostPort{int32(at.Port()), corev1.ProtocolUDP})
+	if addr, err := netip.ParseAddrPort(n.Annotations[AnnotationAdvertise]); err == nil {
+		out = append(out, HostPort{int32(addr.Port()), corev1.ProtocolTCP}, HostPort{int32(addr.Port()), corev1.ProtocolUDP})
 	}
 	if n.Annotations[AnnotationTunnelKey] != "" {
 		out = append(out, HostPort{WireGuardPort, corev1.ProtocolUDP})
@@ -37,29 +37,30 @@ func AgentPorts(n *corev1.Node) []HostPort {
 	return out
 }
 
-// Where the cluster's addresses are from. They are of the cluster alone, and no
-// machine of it may have one itself.
+// The address ranges of Pods and Services. They are reserved for the cluster; no node may have a
+// host address in them.
 var (
 	PodRange     = networking.PodRange
 	ServiceRange = networking.ServiceRange
 )
 
-// ProbeRange is the end of PodRange. It is not assigned to nodes: it has one address per block for
-// the network self-test.
+// ProbeRange is the last part of PodRange. It is not assigned to nodes, and holds one address per
+// block for the network self-test.
 var ProbeRange = netip.MustParsePrefix("10.79.240.0/20")
 
-// ProbeAddresses returns the addresses of the two self-test namespaces of the node whose first
-// block is given. The primary one is the block's last address, which no Pod gets, and is routed
-// like a Pod's. The secondary one is in ProbeRange, and other nodes always reach it through VXLAN.
+// ProbeAddresses returns the addresses of a node's two self-test namespaces, given the node's first
+// block. The primary address is the last in the block. It is never assigned to a Pod but is routed
+// like a Pod address. The secondary address is in ProbeRange, and other nodes always reach it
+// through VXLAN.
 func ProbeAddresses(block netip.Prefix) (primary, secondary netip.Addr) {
 	b, base := block.Masked().Addr().As4(), ProbeRange.Addr().As4()
 	return netip.AddrFrom4([4]byte{b[0], b[1], b[2], 255}), netip.AddrFrom4([4]byte{base[0], base[1], base[2] | b[1]&0x0f, b[2]})
 }
 
-// PodCIDRBits is the length of such a prefix: 254 addresses.
+// PodCIDRBits is the prefix length of a node's Pod address block, which holds 254 addresses.
 const PodCIDRBits = 24
 
-// PodCIDRs are the prefixes from which a node's Pods get their addresses.
+// PodCIDRs returns the blocks from which a node's Pod addresses are allocated.
 func PodCIDRs(n *corev1.Node) []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range n.Spec.PodCIDRs {
@@ -70,7 +71,7 @@ func PodCIDRs(n *corev1.Node) []netip.Prefix {
 	return out
 }
 
-// SetPodCIDRs sets them.
+// SetPodCIDRs sets a node's Pod address blocks.
 func SetPodCIDRs(n *corev1.Node, blocks []netip.Prefix) {
 	n.Spec.PodCIDR, n.Spec.PodCIDRs = "", nil
 	for _, b := range blocks {
@@ -81,11 +82,11 @@ func SetPodCIDRs(n *corev1.Node, blocks []netip.Prefix) {
 	}
 }
 
-// TunnelKeySize is the length of a key of WireGuard, in bytes.
+// TunnelKeySize is the length of a WireGuard key in bytes.
 const TunnelKeySize = 32
 
-// TunnelKey is the public key by which others encrypt what they send to a node's Pods,
-// zero if they do not.
+// TunnelKey returns the public key that encrypts traffic to a node's Pods, or zero if that traffic
+// is not encrypted.
 func TunnelKey(n *corev1.Node) (key [TunnelKeySize]byte) {
 	b, err := base64.StdEncoding.DecodeString(n.Annotations[AnnotationTunnelKey])
 	if err == nil && len(b) == TunnelKeySize {

@@ -1,11 +1,9 @@
-// Package object owns what Kubernetes' objects are to skein: which kinds there
-// are, what their fields mean and which of them are supported, their defaults
-// and limits, their conditions, and the rows that hold them. It is the only codec
-// between rows and structs.
+// Package object defines skein's API objects: the supported kinds and fields, their defaults,
+// limits and conditions, and their encoding as rows. It is the only codec between rows and structs.
 //
-// It decides nothing and keeps no state: clocks, identifiers and random numbers
-// are handed in. Who may change an object belongs to the API, what follows from
-// it to the leader and the nodes.
+// The package makes no decisions and keeps no state; callers pass in times, identifiers and random
+// numbers. Authorization belongs to the API, and acting on objects belongs to the leader and the
+// nodes.
 package object
 
 import (
@@ -23,30 +21,31 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// LastChanged tells who changed an object last, and when; nobody if it is not known.
-func LastChanged(obj Object) (who string, at time.Time) {
+// LastChanged returns who last modified an object, and when. It returns zero values if that is
+// unknown.
+func LastChanged(obj Object) (manager string, at time.Time) {
 	for _, e := range obj.GetManagedFields() {
 		if e.Time != nil && !e.Time.Time.Before(at) {
-			who, at = e.Manager, e.Time.Time
+			manager, at = e.Manager, e.Time.Time
 		}
 	}
-	return who, at
+	return manager, at
 }
 
-// AnyVersion as the version that a change is based on means that any will do.
+// AnyVersion is the expected version that makes an operation unconditional.
 const AnyVersion = math.MaxUint64
 
-// Decode reads the object in a row, which must be of T's kind. Its
-// resourceVersion is the row's version. The caller may modify it.
+// Decode returns the object in a row, which must be of T's kind. The object's resourceVersion is
+// the row's version. The caller may modify the result.
 func Decode[T any](row *state.Row) (*T, error) {
 	out := new(T)
 	obj, ok := any(out).(Object)
 	if !ok {
-		return nil, fmt.Errorf("%s read as %T, which is no object", row.Key, out)
+		return nil, fmt.Errorf("cannot decode %s into %T: not an object type", row.Key, out)
 	}
 	kind := KindOf(obj)
 	if kind == nil || kind.Name != row.Key.Kind {
-		return nil, fmt.Errorf("%s read as %T", row.Key, out)
+		return nil, fmt.Errorf("cannot decode %s into %T", row.Key, out)
 	}
 	if err := decodeInto(kind, row, obj); err != nil {
 		return nil, err
@@ -54,26 +53,26 @@ func Decode[T any](row *state.Row) (*T, error) {
 	return out, nil
 }
 
-// DecodeAny reads the object in a row of any kind.
+// DecodeAny returns the object in a row of any kind.
 func DecodeAny(row *state.Row) (Object, error) {
 	kind, ok := KindsByName[row.Key.Kind]
 	if !ok {
-		return nil, fmt.Errorf("%s is of a kind that this agent does not know: upgrade it", row.Key)
+		return nil, fmt.Errorf("%s has an unknown kind; upgrade this agent", row.Key)
 	}
 	obj := kind.New()
 	return obj, decodeInto(kind, row, obj)
 }
 
-// PodSpec returns what a Pod, or the Pods of a Deployment or a Revision, are made of.
+// PodSpec returns the Pod spec in the row of a Pod or a workload.
 func PodSpec(row *state.Row) (*corev1.PodSpec, error) {
 	obj, err := DecodeAny(row)
 	if err != nil {
 		return nil, err
 	}
-	if template, makes := PodTemplateOf(obj); makes {
+	if template, ok := PodTemplateOf(obj); ok {
 		return template.Spec, nil
 	}
-	return nil, fmt.Errorf("%s has no Pods", row.Key)
+	return nil, fmt.Errorf("%s has no Pod template", row.Key)
 }
 
 func unmarshal(row *state.Row, obj Object) error {
@@ -84,9 +83,8 @@ func unmarshal(row *state.Row, obj Object) error {
 	return nil
 }
 
-// Encode returns the object as the log carries it: with its key, its index
-// strings, and a body without resourceVersion. It does not change obj, and
-// refuses a Secret in clear.
+// Encode returns an object in its Raft log form: key, index strings, and a body without
+// resourceVersion. It does not modify obj, and it rejects Secrets with plaintext values.
 func Encode(obj Object) (*logv1.Object, error) {
 	if err := checkSealed(obj); err != nil {
 		return nil, err
@@ -94,15 +92,16 @@ func Encode(obj Object) (*logv1.Object, error) {
 	return EncodeClear(obj)
 }
 
-// EncodeClear is Encode of any object, with the values of a Secret in clear: to compare or to show it, never for the log.
+// EncodePlaintext is like Encode but accepts Secrets with plaintext values. Use it to compare or
+// display objects, never to write to the Raft log.
 func EncodeClear(obj Object) (*logv1.Object, error) {
 	kind := KindOf(obj)
 	if kind == nil {
-		return nil, fmt.Errorf("%T is of no kind that is stored", obj)
+		return nil, fmt.Errorf("%T is not a stored kind", obj)
 	}
 	key := KeyOf(obj)
 	if key.Name == "" || kind.Namespaced != (key.Namespace != "") {
-		return nil, fmt.Errorf("%s %q has no name, or a namespace amiss", kind.Name, key.Namespace+"/"+key.Name)
+		return nil, fmt.Errorf("%s %q has no name or an invalid namespace", kind.Name, key.Namespace+"/"+key.Name)
 	}
 	if obj.GetUID() == "" {
 		return nil, fmt.Errorf("%s has no uid", key)
@@ -117,8 +116,7 @@ func EncodeClear(obj Object) (*logv1.Object, error) {
 	return &logv1.Object{Key: key.Proto(), Uid: string(obj.GetUID()), Index: indexOf(obj), Body: body}, nil
 }
 
-// KeyOf returns the key of the row that holds obj. Its kind is empty if obj is
-// of no kind that is stored.
+// KeyOf returns the key of obj's row. The key's kind is empty if obj is not of a stored kind.
 func KeyOf(obj Object) state.Key {
 	key := state.Key{Name: obj.GetName()}
 	if kind := KindOf(obj); kind != nil {
@@ -128,7 +126,7 @@ func KeyOf(obj Object) state.Key {
 	return key
 }
 
-// Version returns the version of the row that obj was decoded from, 0 if none.
+// Version returns the version of the row that obj was decoded from, or 0.
 func Version(obj Object) uint64 {
 	v, err := strconv.ParseUint(obj.GetResourceVersion(), 10, 64)
 	if err != nil {
@@ -137,34 +135,34 @@ func Version(obj Object) uint64 {
 	return v
 }
 
-// Put returns the operation that writes obj in place of its version expect: 0
-// means that it must not exist yet, AnyVersion that it does not matter.
+// Put returns an operation that writes obj if its current version is expect. Zero requires that the
+// object does not exist, and AnyVersion skips the check.
 func Put(obj Object, expect uint64) (*logv1.Op, error) {
 	body, err := Encode(obj)
 	if err != nil {
 		return nil, err
 	}
-	op := change(KeyOf(obj), expect)
+	op := newOp(KeyOf(obj), expect)
 	op.Change = &logv1.Op_Put{Put: body}
 	return op, nil
 }
 
 // Delete returns the operation that deletes the object at version expect.
 func Delete(key state.Key, expect uint64) *logv1.Op {
-	op := change(key, expect)
+	op := newOp(key, expect)
 	op.Change = &logv1.Op_Delete{Delete: true}
 	return op
 }
 
-// Check returns the operation that changes nothing, but refuses its transaction
-// unless the object is at version expect (0: unless it does not exist).
+// Check returns an operation that changes nothing but fails its transaction unless the object is at
+// version expect. Zero requires that the object does not exist.
 func Check(key state.Key, expect uint64) *logv1.Op {
-	op := change(key, expect)
+	op := newOp(key, expect)
 	op.Change = &logv1.Op_Check{Check: true}
 	return op
 }
 
-func change(key state.Key, expect uint64) *logv1.Op {
+func newOp(key state.Key, expect uint64) *logv1.Op {
 	op := &logv1.Op{Key: key.Proto()}
 	if expect != AnyVersion {
 		op.Expect = &expect
@@ -172,7 +170,7 @@ func change(key state.Key, expect uint64) *logv1.Op {
 	return op
 }
 
-// DecodeMap reads JSON without loss: numbers stay as they were written.
+// DecodeMap decodes JSON into a map, preserving numbers exactly as written.
 func DecodeMap(body []byte, into *map[string]any) error {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.UseNumber()

@@ -62,12 +62,12 @@ func TestEncodeRefusesWhatCannotBeStored(t *testing.T) {
 		"no name":              &corev1.Node{ObjectMeta: metav1.ObjectMeta{UID: "u"}},
 		"no uid":               &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n"}},
 		"no namespace":         &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u"}},
-		"a namespace too much": &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", Namespace: "x"}},
-		"a kind not stored":    &corev1.PodTemplate{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", Namespace: "x"}},
+		"unexpected namespace": &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", Namespace: "x"}},
+		"unknown kind":         &corev1.PodTemplate{ObjectMeta: metav1.ObjectMeta{Name: "n", UID: "u", Namespace: "x"}},
 	}
 	for name, obj := range tests {
 		if _, err := Put(obj, 0); err == nil {
-			t.Errorf("%s: it was accepted", name)
+			t.Errorf("%s: Put succeeded, want error", name)
 		}
 	}
 }
@@ -75,16 +75,16 @@ func TestEncodeRefusesWhatCannotBeStored(t *testing.T) {
 func TestDecodeRefuses(t *testing.T) {
 	pod := &state.Row{Key: state.Key{Kind: KindPod, Namespace: "a", Name: "b"}, Body: []byte(`{}`)}
 	if _, err := Decode[corev1.Node](pod); err == nil {
-		t.Error("a Pod was read as a Node")
+		t.Error("decoded a Pod as a Node")
 	}
 	if _, err := Decode[string](pod); err == nil {
-		t.Error("a Pod was read as a string")
+		t.Error("decoded a Pod as a string")
 	}
 	if _, err := DecodeAny(&state.Row{Key: state.Key{Kind: "Later"}}); err == nil {
-		t.Error("an unknown kind was read")
+		t.Error("decoded an unknown kind")
 	}
 	if _, err := Decode[corev1.Pod](&state.Row{Key: pod.Key, Body: []byte(`{"spec":7}`)}); err == nil {
-		t.Error("a broken body was read")
+		t.Error("decoded an invalid body")
 	}
 }
 
@@ -116,15 +116,15 @@ func TestIndexStrings(t *testing.T) {
 		obj  Object
 		want []string
 	}{
-		"a Pod on a node": {
+		"bound Pod": {
 			&corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{NodeName: "n1"}},
 			[]string{"node=n1", hinted, "owner=rev-uid", "label:a=", "label:b=2"},
 		},
-		"an unbound Pod": {&corev1.Pod{ObjectMeta: meta}, []string{"node=", hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
-		"a Deployment":   {&appsv1.Deployment{ObjectMeta: meta}, []string{hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
-		"an Image":       {&Image{ObjectMeta: bare, Spec: ImageSpec{Digest: "sha256:0"}}, []string{"digest=sha256:0", "label:a=b"}},
-		"an Event":       {&corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{UID: "pod"}}, []string{"about=pod"}},
-		"a Node":         {&corev1.Node{ObjectMeta: bare}, []string{hinted}},
+		"unbound Pod": {&corev1.Pod{ObjectMeta: meta}, []string{"node=", hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
+		"Deployment":  {&appsv1.Deployment{ObjectMeta: meta}, []string{hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
+		"Image":       {&Image{ObjectMeta: bare, Spec: ImageSpec{Digest: "sha256:0"}}, []string{"digest=sha256:0", "label:a=b"}},
+		"Event":       {&corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{UID: "pod"}}, []string{"about=pod"}},
+		"Node":        {&corev1.Node{ObjectMeta: bare}, []string{hinted}},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestLookup(t *testing.T) {
 	}
 	for word, want := range map[string]string{"pds": "pods", "deploymnet": "deployments", "nods": "nodes", "hap": "horizontalpodautoscalers", "hpas": "horizontalpodautoscalers", "zebra": "", "tokens": "", strings.Repeat("x", 1000): ""} {
 		if got := Nearest(word); got != want {
-			t.Errorf("nearest to %.20s: got %q, want %q", word, got, want)
+			t.Errorf("Nearest(%.20s) = %q, want %q", word, got, want)
 		}
 	}
 }
@@ -183,7 +183,7 @@ func TestNames(t *testing.T) {
 			t.Fatalf("%q: %v", name, p.List)
 		}
 		if other := ref + "x"; ImageName(other) == name {
-			t.Fatalf("%q and %q are both %q", ref, other, name)
+			t.Fatalf("%q and %q both map to %q", ref, other, name)
 		}
 	})
 	for name, ok := range map[string]bool{"n1": true, "db.example.com": true, "N1": false, "": false, "a/b": false, "-": false, strings.Repeat("a", 64): false} {
@@ -226,7 +226,7 @@ func TestSelectors(t *testing.T) {
 		}
 	}
 	for selector, want := range map[string]string{
-		"spec.nodename=n1": "did you mean spec.nodeName?", "spec.nodeName": "use FIELD=VALUE", "metadata.name=a=b": "escape", "involvedObject.name=x": "cannot be selected by",
+		"spec.nodename=n1": "did you mean spec.nodeName?", "spec.nodeName": "use FIELD=VALUE", "metadata.name=a=b": "escape", "involvedObject.name=x": "is not supported for pod",
 	} {
 		if _, err := MatchFields(KindPod, selector); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v", selector, err)
@@ -282,12 +282,12 @@ func TestUnsupportedKindsAreToldByAnyWord(t *testing.T) {
 	}
 	for _, word := range []string{"", "pods", "deploy", "svc", "networkpolicies", "ep", "foo", "s"} {
 		if msg, _, ok := Unsupported(word); ok {
-			t.Errorf("%q is told as %q", word, msg)
+			t.Errorf("Unsupported(%q) = %q, want false", word, msg)
 		}
 	}
 }
 
-// rowOf stores an object at a version.
+// rowOf encodes obj as a row with the given version.
 func rowOf(t testing.TB, obj Object, version uint64) *state.Row {
 	t.Helper()
 	o, err := Encode(obj)

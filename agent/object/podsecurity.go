@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// SamePolicies tells whether two versions of an object allow the same, nil being
-// one that allows nothing. Only namespaces allow anything.
+// SamePolicies reports whether two versions of an object grant the same privileges. Only Namespaces
+// grant privileges; nil grants none.
 func SamePolicies(a, b Object) bool {
 	for _, key := range core.Policies {
 		if policyOf(a, key) != policyOf(b, key) {
@@ -29,15 +29,15 @@ func policyOf(obj Object, key string) string {
 	return ""
 }
 
-// DefaultCapabilities are those that a container has unless it drops them, as
-// Docker has it. To ask for them takes nobody's word.
+// DefaultCapabilities returns the capabilities that a container has unless it drops them. They
+// match Docker's defaults, and requesting them needs no permission.
 func DefaultCapabilities() []string { return slices.Clone(defaultCapabilities) }
 
 var defaultCapabilities = strings.Fields(`AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW
 	SETFCAP SETGID SETPCAP SETUID SYS_CHROOT`)
 
-// capabilitiesOf are those that a namespace allows beyond the default.
-func capabilitiesOf(ns *corev1.Namespace) []string {
+// allowedCapabilities returns the capabilities that a namespace allows in addition to the defaults.
+func allowedCapabilities(ns *corev1.Namespace) []string {
 	if ns == nil || ns.Annotations[AnnotationCapabilities] == "" {
 		return nil
 	}
@@ -48,46 +48,47 @@ func capabilitiesOf(ns *corev1.Namespace) []string {
 	return out
 }
 
-// A Privilege is a field of a Pod that its namespace has to allow.
+// A Privilege is a Pod setting that the Pod's namespace must allow.
 type Privilege struct{ Policy, Value, Path string }
 
-// AllowedBy tells whether a namespace allows the privilege. One that allows
-// privileged containers allows any capability.
-func (w Privilege) AllowedBy(ns *corev1.Namespace) bool {
+// AllowedBy reports whether a namespace allows the privilege. Allowing privileged containers also
+// allows every capability.
+func (p Privilege) AllowedBy(ns *corev1.Namespace) bool {
 	if ns == nil {
 		return false
 	}
-	if w.Policy != AnnotationCapabilities {
-		return ns.Annotations[w.Policy] == core.PolicyAllow
+	if p.Policy != AnnotationCapabilities {
+		return ns.Annotations[p.Policy] == core.PolicyAllow
 	}
-	have := capabilitiesOf(ns)
-	return ns.Annotations[AnnotationPrivileged] == core.PolicyAllow || slices.Contains(have, w.Value) || slices.Contains(have, "ALL")
+	allowed := allowedCapabilities(ns)
+	return ns.Annotations[AnnotationPrivileged] == core.PolicyAllow || slices.Contains(allowed, p.Value) || slices.Contains(allowed, "ALL")
 }
 
-// Words says what the privilege is.
-func (w Privilege) Words() string {
-	switch w.Policy {
+// Description describes the privilege for use in messages.
+func (p Privilege) Words() string {
+	switch p.Policy {
 	case AnnotationHostPath:
 		return "hostPath volumes"
 	case core.AnnotationNFS:
 		return "nfs volumes"
 	case AnnotationCapabilities:
-		return "the capability " + w.Value
+		return "the capability " + p.Value
 	}
 	return "privileged containers"
 }
 
-// annotationProject is on the namespace of a Compose file, and names that, as Compose does itself.
+// annotationProject holds the names of the Compose files that a namespace was created from. Docker
+// Compose uses the same key.
 const annotationProject = "com.docker.compose.project.config_files"
 
-// IsProject tells whether a namespace was made of a Compose file.
+// IsProject reports whether a namespace was created from a Compose file.
 func IsProject(ns *corev1.Namespace) bool {
 	_, ok := ns.Annotations[annotationProject]
 	return ok
 }
 
-// PoliciesOf lists what a namespace allows its Pods, sorted: core.Policies, and each
-// capability as [CapabilitiesIn] reads it.
+// PoliciesOf returns the sorted privileges that a namespace grants its Pods: the enabled
+// core.Policies, and one entry per capability in the form that [CapabilitiesIn] parses.
 func PoliciesOf(ns *corev1.Namespace) []string {
 	var out []string
 	for _, key := range core.Policies {
@@ -95,17 +96,17 @@ func PoliciesOf(ns *corev1.Namespace) []string {
 			out = append(out, key)
 		}
 	}
-	for _, name := range capabilitiesOf(ns) {
+	for _, name := range allowedCapabilities(ns) {
 		out = append(out, AnnotationCapabilities+"="+name)
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
 }
 
-// CapabilitiesIn picks the capabilities out of what [PoliciesOf] lists.
-func CapabilitiesIn(allows []string) []string {
+// CapabilitiesIn returns the capabilities in a result of [PoliciesOf].
+func CapabilitiesIn(policies []string) []string {
 	var out []string
-	for _, a := range allows {
+	for _, a := range policies {
 		if name, ok := strings.CutPrefix(a, AnnotationCapabilities+"="); ok {
 			out = append(out, name)
 		}
@@ -113,29 +114,29 @@ func CapabilitiesIn(allows []string) []string {
 	return out
 }
 
-// PrivilegesOf lists what a Pod, or the template of a Deployment, needs its namespace to
-// allow, with the field that does.
+// PrivilegesOf returns the privileges that a Pod or Pod template requires, each with the path of
+// the field that requires it.
 func PrivilegesOf(obj Object) []Privilege {
-	template, makes := PodTemplateOf(obj)
-	if !makes {
+	template, ok := PodTemplateOf(obj)
+	if !ok {
 		return nil
 	}
 	spec, path := template.Spec, schema.Dotted(template.Path, "spec")
 	var out []Privilege
-	want := func(policy, value, path string) { out = append(out, Privilege{policy, value, path}) }
+	require := func(policy, value, path string) { out = append(out, Privilege{policy, value, path}) }
 	for i := range spec.Volumes {
 		if spec.Volumes[i].HostPath != nil {
-			want(AnnotationHostPath, "", schema.Indexed(path+".volumes", i)+".hostPath")
+			require(AnnotationHostPath, "", schema.Indexed(path+".volumes", i)+".hostPath")
 		}
 		if spec.Volumes[i].NFS != nil {
-			want(core.AnnotationNFS, "", schema.Indexed(path+".volumes", i)+".nfs")
+			require(core.AnnotationNFS, "", schema.Indexed(path+".volumes", i)+".nfs")
 		}
 	}
 	if spec.HostPID {
-		want(AnnotationPrivileged, "", path+".hostPID")
+		require(AnnotationPrivileged, "", path+".hostPID")
 	}
 	if spec.HostIPC {
-		want(AnnotationPrivileged, "", path+".hostIPC")
+		require(AnnotationPrivileged, "", path+".hostIPC")
 	}
 	for _, set := range []struct {
 		name string
@@ -144,23 +145,23 @@ func PrivilegesOf(obj Object) []Privilege {
 		for i := range set.list {
 			key := podspec.AnnotationSettings + set.list[i].Name
 			if s, err := podspec.ParseSettings(template.Meta.Annotations[key]); err == nil && s.RaisesLimits() {
-				want(AnnotationCapabilities, "SYS_RESOURCE", schema.Keyed(schema.Dotted(template.Path, "metadata.annotations"), key))
+				require(AnnotationCapabilities, "SYS_RESOURCE", schema.Keyed(schema.Dotted(template.Path, "metadata.annotations"), key))
 			}
 			sc := set.list[i].SecurityContext
 			if sc == nil {
 				continue
 			}
-			at := schema.Indexed(path+set.name, i) + ".securityContext"
+			scPath := schema.Indexed(path+set.name, i) + ".securityContext"
 			if sc.Privileged != nil && *sc.Privileged {
-				want(AnnotationPrivileged, "", at+".privileged")
-				continue // it has them all
+				require(AnnotationPrivileged, "", scPath+".privileged")
+				continue // privileged implies all capabilities
 			}
 			if sc.Capabilities == nil {
 				continue
 			}
 			for j, c := range sc.Capabilities.Add {
 				if !slices.Contains(defaultCapabilities, string(c)) {
-					want(AnnotationCapabilities, string(c), schema.Indexed(at+".capabilities.add", j))
+					require(AnnotationCapabilities, string(c), schema.Indexed(scPath+".capabilities.add", j))
 				}
 			}
 		}

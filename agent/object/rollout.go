@@ -15,27 +15,28 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// AnnotationCause is where people write why they change a Deployment, as kubectl has it.
+// AnnotationCause records the user's reason for changing a Deployment, as in kubectl.
 const AnnotationCause = "kubernetes.io/change-cause"
 
-// SetCause has an object say why it was changed, or nothing about it. It tells whether that is new.
+// SetCause sets an object's change cause, or removes it if cause is empty. It reports whether the
+// object changed.
 func SetCause(obj metav1.Object, cause string) bool {
-	notes := obj.GetAnnotations()
+	annotations := obj.GetAnnotations()
 	switch {
-	case notes[AnnotationCause] == cause:
+	case annotations[AnnotationCause] == cause:
 		return false
 	case cause == "":
-		delete(notes, AnnotationCause)
+		delete(annotations, AnnotationCause)
 		return true
-	case notes == nil:
-		notes = map[string]string{}
+	case annotations == nil:
+		annotations = map[string]string{}
 	}
-	notes[AnnotationCause] = cause
-	obj.SetAnnotations(notes)
+	annotations[AnnotationCause] = cause
+	obj.SetAnnotations(annotations)
 	return true
 }
 
-// Who has put another revision in the place of the one that is asked for, see [RollbackTarget].
+// Reasons why a revision other than the desired one is running. See [RollbackTarget].
 const (
 	ByRollback = apps.ByRollback
 	ByUndo     = apps.ByUndo
@@ -45,11 +46,11 @@ const (
 type Rollout struct {
 	Deployment *appsv1.Deployment
 	Revisions  []*Revision
-	// RollbackTarget says what runs in place of what the template asks for, nil if that runs.
+	// RollbackTarget identifies the revision that runs instead of the desired one, or is nil.
 	RollbackTarget *RollbackTarget
 }
 
-// NewRollout reads a Deployment's Revisions.
+// NewRollout decodes a Deployment's Revisions.
 func NewRollout(d *appsv1.Deployment, revisions []*state.Row) (*Rollout, error) {
 	r := &Rollout{Deployment: d}
 	for _, row := range revisions {
@@ -60,17 +61,17 @@ func NewRollout(d *appsv1.Deployment, revisions []*state.Row) (*Rollout, error) 
 		r.Revisions = append(r.Revisions, rev)
 	}
 	slices.SortFunc(r.Revisions, func(a, b *Revision) int { return cmp.Compare(b.Spec.Number, a.Spec.Number) })
-	var instead RollbackTarget
-	if json.Unmarshal([]byte(d.Annotations[AnnotationRollbackTarget]), &instead) == nil && r.Named(instead.Revision) != nil {
-		asked := slices.IndexFunc(r.Revisions, func(rev *Revision) bool { return rev.Hash() == instead.Wanted })
-		if asked <= 0 || instead.By == ByUndo { // else something newer has been asked for since
-			r.RollbackTarget = &instead
+	var target RollbackTarget
+	if json.Unmarshal([]byte(d.Annotations[AnnotationRollbackTarget]), &target) == nil && r.Named(target.Revision) != nil {
+		desired := slices.IndexFunc(r.Revisions, func(rev *Revision) bool { return rev.Hash() == target.Wanted })
+		if desired <= 0 || target.By == ByUndo { // otherwise a newer revision supersedes the rollback
+			r.RollbackTarget = &target
 		}
 	}
 	return r, nil
 }
 
-// Named returns the revision of this name, or nil.
+// Named returns the revision with this name, or nil.
 func (r *Rollout) Named(name string) *Revision {
 	for _, rev := range r.Revisions {
 		if rev.Name == name {
@@ -90,8 +91,7 @@ func (r *Rollout) Numbered(n int64) *Revision {
 	return nil
 }
 
-// Current is the revision that runs, or that all Pods are about to be of. nil: there
-// is none yet.
+// Current returns the revision that is running or rolling out, or nil if there is none yet.
 func (r *Rollout) Current() *Revision {
 	switch {
 	case r.RollbackTarget != nil:
@@ -102,7 +102,7 @@ func (r *Rollout) Current() *Revision {
 	return nil
 }
 
-// Asked is the revision that the template asks for, nil if it was not made yet.
+// Desired returns the revision that matches the template, or nil if it has not been created yet.
 func (r *Rollout) Asked() *Revision {
 	if r.RollbackTarget == nil {
 		return r.Current()
@@ -115,17 +115,17 @@ func (r *Rollout) Asked() *Revision {
 	return nil
 }
 
-// caused is the revision that the Deployment's change cause is about: the one that was asked
-// for last, by its template or by going back to it.
-func (r *Rollout) caused() *Revision {
+// lastRequested returns the revision that the user last requested, by changing the template or by
+// an undo. The Deployment's change cause refers to it.
+func (r *Rollout) lastRequested() *Revision {
 	if r.RollbackTarget != nil && r.RollbackTarget.By == ByUndo {
 		return r.Current()
 	}
 	return r.Asked()
 }
 
-// Good is the newest revision but the current one that can be gone back to: one that
-// was healthy, or else one of which nobody knows that it failed. nil: there is none.
+// LastGood returns the revision to roll back to, excluding the current one: the newest that was
+// healthy, or else the newest that is not known to have failed. It returns nil if there is none.
 func (r *Rollout) Good() *Revision {
 	current := r.Current()
 	var good *Revision
@@ -141,7 +141,7 @@ func (r *Rollout) Good() *Revision {
 	return good
 }
 
-// State says in a word or two what became of a revision. Why one failed stands in its
+// State returns a revision's state in a word or two. The reason for a failure is in the revision's
 // description.
 func (r *Rollout) State(rev *Revision) string {
 	switch current := rev == r.Current(); {
@@ -162,12 +162,12 @@ func (r *Rollout) State(rev *Revision) string {
 
 func (r *Rollout) reason() string { return apps.Progress(r.Deployment).Reason }
 
-// History draws the revisions as a table, the newest first.
+// History returns the revisions as a table, newest first.
 func (r *Rollout) History() *skeinv1.Table {
 	out := &skeinv1.Table{Columns: []string{"REVISION", kind.ColumnAge, "IMAGES", "CHANGE-CAUSE", "STATE"}}
 	for _, rev := range r.Revisions {
 		cause := cmp.Or(rev.Annotations[AnnotationCause], rev.Spec.Template.Annotations[AnnotationCause])
-		if rev == r.caused() { // it may be of a template that was used before, for another reason
+		if rev == r.lastRequested() { // the revision may be reused and still carry an older cause
 			cause = cmp.Or(r.Deployment.Annotations[AnnotationCause], cause)
 		}
 		out.Rows = append(out.Rows, &skeinv1.TableRow{Key: rev.Namespace + "/" + rev.Name, Cells: []string{

@@ -13,28 +13,28 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// maxSelector bounds a selector, in bytes.
+// maxSelector is the maximum length of a selector in bytes.
 const maxSelector = 4096
 
-// MatchLabels reads a label selector ("a=b,c!=d,e,!f,g in (h,i),j notin (k)")
-// and returns what tells whether labels match it. The empty one matches all.
+// MatchLabels parses a label selector ("a=b,c!=d,e,!f,g in (h,i),j notin (k)") and returns a
+// predicate on labels. The empty selector matches everything.
 func MatchLabels(selector string) (func(labels map[string]string) bool, error) {
 	if len(selector) > maxSelector {
 		return nil, fmt.Errorf("label selector: longer than %d bytes", maxSelector)
 	}
 	sel, err := labels.Parse(selector)
 	if err != nil {
-		return nil, fmt.Errorf("label selector %q cannot be read: %s; write one like app=web,tier!=db", selector, schema.Terse(err.Error()))
+		return nil, fmt.Errorf("invalid label selector %q: %s; example: app=web,tier!=db", selector, schema.Terse(err.Error()))
 	}
 	return func(set map[string]string) bool { return sel.Matches(labels.Set(set)) }, nil
 }
 
-// statusCounts are the selectable fields that are numbers, with their names in the status. One that
-// is left out is 0.
+// statusCounts maps the numeric selectable fields to their JSON names in the status. An absent
+// field is 0.
 var statusCounts = map[string]string{"status.successful": "succeeded", "status.replicas": "replicas"}
 
-// MatchFields reads a field selector ("spec.nodeName=n1,status.phase!=Running")
-// for rows of a kind and returns what tells whether a row matches it.
+// MatchFields parses a field selector ("spec.nodeName=n1,status.phase!=Running") for a kind and
+// returns a predicate on rows.
 func MatchFields(kind, selector string) (func(row *state.Row) bool, error) {
 	sel, err := parseFields(kind, selector)
 	if err != nil {
@@ -90,7 +90,7 @@ func parseFields(kind, selector string) (fields.Selector, error) {
 		if field = strings.TrimSpace(field); slices.Contains(known, field) {
 			return field, strings.TrimSpace(value), nil
 		}
-		unknown = fmt.Errorf("%s of a %s cannot be selected by; these can: %s", field, strings.ToLower(kind), strings.Join(known, ", "))
+		unknown = fmt.Errorf("%s is not supported for %s; supported fields: %s", field, strings.ToLower(kind), strings.Join(known, ", "))
 		if near := schema.NearestName(field, known); near != "" {
 			unknown = fmt.Errorf("%w; did you mean %s?", unknown, near)
 		}
@@ -105,18 +105,18 @@ func parseFields(kind, selector string) (fields.Selector, error) {
 	return sel, nil
 }
 
-// TextAt returns the scalar at a dotted path, empty when it is not there or the
-// zero of its type, as Kubernetes' selectors see it.
+// TextAt returns the string or boolean at a dotted path, formatted as Kubernetes' field selectors
+// see it. It returns "" for a missing field or a value of another type.
 func TextAt(body map[string]any, path string) string {
-	var at any = body
+	var value any = body
 	for name := range strings.SplitSeq(path, ".") {
-		m, ok := at.(map[string]any)
+		m, ok := value.(map[string]any)
 		if !ok {
 			return ""
 		}
-		at = m[name]
+		value = m[name]
 	}
-	switch v := at.(type) {
+	switch v := value.(type) {
 	case string:
 		return v
 	case bool:

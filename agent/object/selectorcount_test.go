@@ -21,7 +21,7 @@ func TestJobsAreSelectedByHowManyPodsHaveSucceeded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := match(&state.Row{Body: []byte(tt.body)}); got != tt.want {
-			t.Errorf("%s of %s: %t, want %t", tt.selector, tt.body, got, tt.want)
+			t.Errorf("%s on %s: got %t, want %t", tt.selector, tt.body, got, tt.want)
 		}
 	}
 }

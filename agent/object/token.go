@@ -9,15 +9,15 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// SourceToken is what voters tell nodes beside ConfigMaps and Secrets: tokens of ServiceAccounts. None
-// is stored.
+// SourceToken is the pseudo-kind of the ServiceAccount tokens that voters send to nodes along with
+// ConfigMaps and Secrets. These tokens are never stored.
 const SourceToken = "ServiceAccountToken"
 
-// TokenIssuer names what voters tell of who signs tokens: the certificate of the cluster's CA, under
-// [corev1.ServiceAccountRootCAKey]. Those of builds that sign none do not tell it.
+// TokenIssuer is the key under which voters send the token issuer: the cluster's CA certificate,
+// stored under [corev1.ServiceAccountRootCAKey]. Voters of builds that do not sign tokens omit it.
 var TokenIssuer = state.Key{Kind: SourceToken, Name: "issuer"}
 
-// TokenKey names a token of a Pod among what its node is told.
+// TokenKey returns the key under which a Pod's token is sent to its node.
 func TokenKey(pod *corev1.Pod, t podspec.Token) state.Key {
 	return state.Key{Kind: SourceToken, Namespace: pod.Namespace, Name: fmt.Sprintf("%s/%d/%s", pod.UID, t.Seconds, t.Audience)}
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// Group is the apiVersion of the kinds that Kubernetes does not have.
+// Group is the apiVersion of the kinds that are specific to skein.
 const Group = kind.Group
 
-// What describes a kind, see package kind.
+// Aliases for the kind descriptor types. See package kind.
 type (
 	Object       = kind.Object
 	Kind         = kind.Kind
@@ -20,7 +20,7 @@ type (
 	TableOptions = kind.TableOptions
 )
 
-// What becomes of a deleted object, and who may change one.
+// Deletion policies and roles. See package kind.
 const (
 	Yes            = kind.Yes
 	DeleteAtOnce   = kind.DeleteAtOnce
@@ -30,11 +30,10 @@ const (
 	RoleAdmin      = kind.RoleAdmin
 )
 
-// DrainRequest asks to evict the Pods of a Node, see package core.
+// DrainRequest is a request to evict a Node's Pods. See package core.
 type DrainRequest = core.DrainRequest
 
-// The objects of kinds that Kubernetes does not have, see packages apps, cluster and
-// networking.
+// Types of the kinds that are specific to skein. See packages apps, cluster and networking.
 type (
 	Revision        = apps.Revision
 	RevisionSpec    = apps.RevisionSpec
@@ -64,7 +63,7 @@ type (
 	ResolvedNamedPort         = networking.ResolvedNamedPort
 )
 
-// The names of the objects of which there is one, and limits.
+// Names of singleton objects, and limits.
 const (
 	KeyringName   = cluster.KeyringName
 	AuthorityName = cluster.AuthorityName

@@ -5,51 +5,52 @@ import (
 	"strings"
 )
 
-// guards are kinds that keep something from others: without them it would happen.
-var guards = map[string]bool{
+// guardKinds are the kinds that block or alter other objects. Skipping one would allow what it was
+// meant to prevent.
+var guardKinds = map[string]bool{
 	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
 	"MutatingAdmissionPolicy": true, "MutatingAdmissionPolicyBinding": true,
 	"ValidatingAdmissionPolicy": true, "ValidatingAdmissionPolicyBinding": true,
 }
 
-// mootKinds are kinds without which the same runs, and why.
-var mootKinds = map[string]string{
-	"FlowSchema": sharesTime, "PriorityLevelConfiguration": sharesTime,
+// skippableKinds maps the kinds that are safe to skip to the reason.
+var skippableKinds = map[string]string{
+	"FlowSchema": builtInFairness, "PriorityLevelConfiguration": builtInFairness,
 	"CSIDriver": noDriver, "CSIStorageCapacity": noDriver,
-	"VolumeSnapshotClass": "copies of volumes are kept by themselves",
-	"APIService":          "nothing asks the API that it would add; \"skein top\" and HorizontalPodAutoscalers need none",
+	"VolumeSnapshotClass": "volumes are replicated automatically",
+	"APIService":          `nothing uses the API that it would add; "skein top" and HorizontalPodAutoscalers work without it`,
 }
 
 const (
-	sharesTime = "the API shares its time out by itself"
-	noDriver   = "volumes need no driver"
+	builtInFairness = "the API server balances requests automatically"
+	noDriver        = "volumes do not need a driver"
 )
 
-// monitors are the custom resources that tell Prometheus' operators what to watch.
-var monitors = map[string][]string{
+// monitoringKinds lists, by API group, the custom resources that configure Prometheus operators.
+var monitoringKinds = map[string][]string{
 	"monitoring.coreos.com":     {"ServiceMonitor", "PodMonitor", "Probe", "ScrapeConfig", "PrometheusRule"},
 	"monitoring.googleapis.com": {"PodMonitoring", "ClusterPodMonitoring", "Rules", "ClusterRules"},
 }
 
-// Moot says why the same runs without an object of a kind that is not supported; empty if it may
-// not.
+// SkipReason returns why it is safe to skip objects of an unsupported kind, or "" if skipping them
+// may change what runs.
 func Moot(kind, version string) string {
 	group, _, _ := strings.Cut(version, "/")
-	if slices.Contains(monitors[group], kind) {
-		return "it is for an operator of Prometheus"
+	if slices.Contains(monitoringKinds[group], kind) {
+		return "it configures a Prometheus operator"
 	}
 	if KindsByName[kind] == nil && strings.HasSuffix(group, ".k8s.io") {
-		return mootKinds[kind]
+		return skippableKinds[kind]
 	}
 	return ""
 }
 
-// Dispensable reports whether an object of a kind that is not supported may be left out when a
-// person asks for that: the other objects run without it, and nothing is open that it would
-// close. Of custom resources only the name tells that they restrict something.
+// Dispensable reports whether the user may choose to skip an object of an unsupported kind. That is
+// allowed if the other objects run without it and skipping it removes no restriction. For custom
+// resources, only the kind's name indicates whether it restricts anything.
 func Dispensable(kind, version string) bool {
 	if KnownKind(kind) {
-		return KindsByName[kind] == nil && !guards[kind]
+		return KindsByName[kind] == nil && !guardKinds[kind]
 	}
 	return IsExtension(version) && !strings.HasSuffix(kind, "Policy") && !strings.HasSuffix(kind, "Policies") && !strings.HasSuffix(kind, "Authentication")
 }

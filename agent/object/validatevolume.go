@@ -10,55 +10,57 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 )
 
-// claimSettings are those of storage.VolumeSettings that claims have. The others are of Pods.
+// claimSettings are the storage.VolumeSettings that apply to claims. The rest apply to Pods.
 var claimSettings = []string{storage.AnnotationCopies, storage.AnnotationOnNodeLoss}
 
-// validateVolumeSettings says where the settings of volumes belong that an object, or the template
-// of its Pods, has without effect.
-func validateVolumeSettings(p *schema.Problems, annotations map[string]string, path string, ofClaim, ofPod bool) {
+// validateVolumeSettings rejects volume settings on an object or Pod template where they have no
+// effect, with a hint on where they belong.
+func validateVolumeSettings(p *schema.Problems, annotations map[string]string, path string, isClaim, isPod bool) {
 	for _, key := range storage.VolumeSettings {
-		if _, given := annotations[key]; !given {
+		if _, ok := annotations[key]; !ok {
 			continue
 		}
-		switch claims := slices.Contains(claimSettings, key); {
-		case claims && !ofClaim:
-			p.Hint(schema.Keyed(path, key), "set it on the PersistentVolumeClaim, of a StatefulSet on spec.volumeClaimTemplates.metadata.annotations", "is of claims")
-		case !claims && !ofPod:
-			p.Hint(schema.Keyed(path, key), "set it on the Pod that uses the claim, of a Deployment on spec.template.metadata.annotations", "is of Pods")
+		switch forClaims := slices.Contains(claimSettings, key); {
+		case forClaims && !isClaim:
+			p.Hint(schema.Keyed(path, key), "set it on the PersistentVolumeClaim, or in a StatefulSet's spec.volumeClaimTemplates.metadata.annotations", "is only valid on claims")
+		case !forClaims && !isPod:
+			p.Hint(schema.Keyed(path, key), "set it on the Pod that uses the claim, or in a Deployment's spec.template.metadata.annotations", "is only valid on Pods")
 		}
 	}
 }
 
-// refuseBackupSettings says where the settings of backups belong that an object has without effect.
-func refuseBackupSettings(p *schema.Problems, annotations map[string]string, path string) {
+// rejectBackupSettings rejects backup settings on an object where they have no effect, with a hint
+// on where they belong.
+func rejectBackupSettings(p *schema.Problems, annotations map[string]string, path string) {
 	for _, key := range backup.Settings {
-		if _, given := annotations[key]; given {
-			p.Hint(schema.Keyed(path, key), "set it on the PersistentVolumeClaim, of a StatefulSet on spec.volumeClaimTemplates.metadata.annotations, or on the namespace for all of its claims", "is of claims")
+		if _, ok := annotations[key]; ok {
+			p.Hint(schema.Keyed(path, key), "set it on the PersistentVolumeClaim, in a StatefulSet's "+
+				"spec.volumeClaimTemplates.metadata.annotations, or on the namespace to cover all its claims", "is only valid on claims")
 		}
 	}
 }
 
-// volumeSettingsFormat returns the least format whose builds take the settings of volumes that an
-// object has, 0 if it has none, and which it is.
-func volumeSettingsFormat(sets ...map[string]string) (format uint32, because string) {
+// volumeSettingsFormat returns the lowest stored format that supports the volume settings in the
+// annotation sets, and the setting that requires it. It returns 0 if there are none.
+func volumeSettingsFormat(sets ...map[string]string) (format uint32, cause string) {
 	for _, set := range sets {
 		if text := set[backup.AnnotationSchedule]; backup.UsesExtendedSyntax(text) {
 			return backup.FormatExtendedSyntax, fmt.Sprintf("the backup schedule %q", text)
 		}
-		if _, given := set[backup.AnnotationVerify]; given {
+		if _, ok := set[backup.AnnotationVerify]; ok {
 			return backup.FormatVerify, "the annotation " + backup.AnnotationVerify
 		}
 	}
 	for _, set := range sets {
 		for _, key := range []string{storage.AnnotationImageFiles, networking.AnnotationNames} {
-			if _, given := set[key]; given {
+			if _, ok := set[key]; ok {
 				return storage.FormatImageFiles, "the annotation " + key
 			}
 		}
 	}
 	for _, set := range sets {
 		for _, key := range slices.Concat(storage.VolumeSettings, backup.Settings) {
-			if _, given := set[key]; given {
+			if _, ok := set[key]; ok {
 				return storage.FormatVolumeCopies, "the annotation " + key
 			}
 		}

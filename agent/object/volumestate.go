@@ -17,8 +17,8 @@ type Getter interface {
 	Get(key state.Key) (*state.Row, bool)
 }
 
-// VolumeStateOf returns the state of a PersistentVolume, which the caller may modify. The state
-// is empty if the leader has recorded nothing, and is not nil even if there is an error.
+// VolumeStateOf returns the state of a PersistentVolume, which the caller may modify. The state is
+// empty if the leader has recorded nothing. It is never nil, even on error.
 func VolumeStateOf(store Getter, v *corev1.PersistentVolume) (*storage.VolumeState, error) {
 	out := &storage.VolumeState{VolumeUID: v.UID}
 	out.Name, out.UID = v.Name, "state-"+v.UID
@@ -35,9 +35,9 @@ func VolumeStateOf(store Getter, v *corev1.PersistentVolume) (*storage.VolumeSta
 	return out, out.ReadAnnotations(v)
 }
 
-// PutVolumeState returns the operations that store a PersistentVolume and its state, as far as
-// they have changed. Both must have been read from the store: the operations fail if a row has
-// changed since. format is the cluster's stored format.
+// PutVolumeState returns the operations that store the changes to a PersistentVolume and its state.
+// Both must have been read from the store, and the operations fail if either row has changed since.
+// format is the cluster's stored format.
 func PutVolumeState(store Getter, format uint32, v *corev1.PersistentVolume, s *storage.VolumeState) ([]*logv1.Op, error) {
 	if format < storage.FormatVolumeState {
 		if err := s.WriteAnnotations(v); err != nil {
@@ -50,7 +50,7 @@ func PutVolumeState(store Getter, format uint32, v *corev1.PersistentVolume, s *
 	}
 	ops, err := putChanged(store, v, s)
 	if len(ops) == 1 && ops[0].GetKey().GetKind() == KindVolumeState {
-		ops = append(ops, Check(KeyOf(v), Version(v))) // the state was derived from this owner
+		ops = append(ops, Check(KeyOf(v), Version(v))) // the state was derived from this version of v
 	}
 	return ops, err
 }
@@ -83,8 +83,8 @@ func VolumeGroup(store Getter, v *corev1.PersistentVolume) ([]*corev1.Persistent
 	return group, nil
 }
 
-// VolumeAssignmentOf returns the volumes assigned to a node, which the caller may modify. The
-// result is empty if the leader has assigned nothing, and is not nil even if there is an error.
+// VolumeAssignmentOf returns the volumes assigned to a node. The caller may modify the result. It
+// is empty if the leader has assigned nothing, and is never nil, even on error.
 func VolumeAssignmentOf(store Getter, node string) (*storage.VolumeAssignment, error) {
 	a, _, err := readAssignment(store, node)
 	return a, err

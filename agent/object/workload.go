@@ -5,9 +5,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// WorkloadOf returns the kind and the name of what a person wrote to have a Pod: its Deployment,
-// or whatever else controls it. Both are empty of a Pod by itself. It also answers once the
-// workload is gone.
+// WorkloadOf returns the kind and name of the workload that a Pod belongs to: its Deployment, or
+// else its controller. Both are empty for a bare Pod. It works even after the workload is deleted.
 func WorkloadOf(pod *corev1.Pod) (kind, name string) {
 	if name := DeploymentOf(pod); name != "" {
 		return KindDeployment, name
