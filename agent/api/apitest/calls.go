@@ -44,9 +44,9 @@ func (w *World) Explain(kind, name string) (string, error) {
 }
 
 // Exec starts a command in a Pod and leaves its input open.
-func (w *World) Exec(ctx context.Context, by skeinv1connect.ClusterServiceClient, pod string) skeinv1connect.ClusterServiceExecClientStream {
+func (w *World) Exec(ctx context.Context, client skeinv1connect.ClusterServiceClient, pod string) skeinv1connect.ClusterServiceExecClientStream {
 	w.T.Helper()
-	stream, err := by.Exec(ctx)
+	stream, err := client.Exec(ctx)
 	if err != nil {
 		w.T.Fatal(err)
 	}

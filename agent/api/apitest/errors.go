@@ -19,7 +19,7 @@ func WantError(t *testing.T, err error, code connect.Code, exit int32) *skeinv1.
 	}
 	var e *connect.Error
 	if !errors.As(err, &e) || len(e.Details()) != 1 {
-		t.Fatalf("%v carries no explanation", err)
+		t.Fatalf("error %v has no details", err)
 	}
 	msg, uerr := connectproto.UnmarshalErrorDetail(e.Details()[0])
 	if uerr != nil {

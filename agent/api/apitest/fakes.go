@@ -25,7 +25,7 @@ import (
 type Consensus struct {
 	NoQuorum    bool                 // no quorum confirms the leader
 	Behind      bool                 // this node has not caught up with the log
-	OtherVoters map[string]time.Time // last contact with each further voter; zero means never
+	OtherVoters map[string]time.Time // last contact with each other voter; zero means never
 
 	store   *state.Store
 	mu      sync.Mutex

@@ -32,7 +32,7 @@ func (s *Images) BeginPush(_ context.Context, entries []*skeinv1.PushEntry) (bac
 	if len(entries) == 0 {
 		return nil, errors.New("nothing in it")
 	}
-	return &push{shelf: s, entries: entries, took: map[int]string{}}, nil
+	return &push{images: s, entries: entries, received: map[int]string{}}, nil
 }
 
 func (s *Images) Having(digest string) []string {
@@ -65,9 +65,9 @@ func (s *Images) Copy(_ context.Context, img object.ImageSpec, _ []string) error
 
 // push is an upload that lacks every entry except "sha256:here".
 type push struct {
-	shelf   *Images
-	entries []*skeinv1.PushEntry
-	took    map[int]string
+	images   *Images
+	entries  []*skeinv1.PushEntry
+	received map[int]string
 }
 
 func (p *push) Lacks() []int {
@@ -85,12 +85,12 @@ func (p *push) Take(i int, r io.Reader) error {
 	if err == nil && int64(len(data)) < p.entries[i].GetSize() {
 		err = io.ErrUnexpectedEOF
 	}
-	p.took[i] = string(data)
+	p.received[i] = string(data)
 	return err
 }
 
 func (p *push) Finish(ref string) ([]object.ImageSpec, error) {
-	return []object.ImageSpec{{Reference: ref, Digest: "sha256:1", MediaType: fmt.Sprint(p.took)}}, nil
+	return []object.ImageSpec{{Reference: ref, Digest: "sha256:1", MediaType: fmt.Sprint(p.received)}}, nil
 }
 
 func (p *push) Close() {}
@@ -102,11 +102,11 @@ func (s *Images) Familiar(ref string) (string, error) {
 	return strings.TrimPrefix(ref, "docker.io/library/"), nil
 }
 
-func (s *Images) PullHere(_ context.Context, ref string, tell func(*skeinv1.ImagePull) error) error {
+func (s *Images) PullHere(_ context.Context, ref string, emit func(*skeinv1.ImagePull) error) error {
 	if s.FailPulls {
 		return errors.New("no such image")
 	}
-	return errors.Join(tell(&skeinv1.ImagePull{Node: "n1", Image: ref}), tell(&skeinv1.ImagePull{Node: "n1", Image: ref, Done: true}))
+	return errors.Join(emit(&skeinv1.ImagePull{Node: "n1", Image: ref}), emit(&skeinv1.ImagePull{Node: "n1", Image: ref, Done: true}))
 }
 
 func (s *Images) GiveUp(_ context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error) {
@@ -114,12 +114,12 @@ func (s *Images) GiveUp(_ context.Context, req *skeinv1.GiveUpImagesRequest) ([]
 	var out []*skeinv1.ImageEntry
 	s.Held = slices.DeleteFunc(slices.Clone(s.Held), func(h *skeinv1.HeldImage) bool {
 		refs := h.GetImage().GetReferences()
-		goes := slices.ContainsFunc(refs, func(r string) bool { return slices.Contains(req.GetReferences(), r) }) ||
+		remove := slices.ContainsFunc(refs, func(r string) bool { return slices.Contains(req.GetReferences(), r) }) ||
 			len(req.GetReferences()) == 0 && !slices.ContainsFunc(refs, func(r string) bool { return slices.Contains(req.GetKeep(), r) })
-		if goes {
+		if remove {
 			out = append(out, h.GetImage())
 		}
-		return goes && !req.GetDryRun()
+		return remove && !req.GetDryRun()
 	})
 	return out, nil
 }

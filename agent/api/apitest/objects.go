@@ -63,12 +63,13 @@ var MinimalManifests = map[string]string{
 	object.KindNamespace:               "{apiVersion: v1, kind: Namespace, metadata: {name: %[1]s}}",
 }
 
-// ApplyMany applies n minimal objects of a kind, named prefix0, prefix1 and so on, each at a time.
-func (w *World) ApplyMany(tb testing.TB, kind, prefix string, n, each int) {
+// ApplyMany applies n minimal objects of a kind, named prefix0, prefix1 and so on, in batches of
+// batchSize.
+func (w *World) ApplyMany(tb testing.TB, kind, prefix string, n, batchSize int) {
 	tb.Helper()
-	for first := 0; first < n; first += each {
+	for first := 0; first < n; first += batchSize {
 		var text strings.Builder
-		for i := first; i < min(n, first+each); i++ {
+		for i := first; i < min(n, first+batchSize); i++ {
 			fmt.Fprintf(&text, MinimalManifests[kind]+"\n---\n", fmt.Sprint(prefix, i))
 		}
 		if _, err := w.Root.Apply(tb.Context(), &skeinv1.ApplyRequest{Manifest: []byte(text.String())}); err != nil {
@@ -103,10 +104,10 @@ const (
 	SecretManifest = "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\nstringData: {password: " + SecretValue + "}\n"
 )
 
-// NodePortService returns the manifest of a NodePort Service with two ports. more is added to its
+// NodePortService returns the manifest of a NodePort Service with two ports. extra is added to its
 // spec.
-func NodePortService(name, more string) string {
-	return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort%s, selector: {app: web}, ports: [{name: a, port: 80}, {name: b, port: 53, protocol: UDP}]}}\n", name, more)
+func NodePortService(name, extra string) string {
+	return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort%s, selector: {app: web}, ports: [{name: a, port: 80}, {name: b, port: 53, protocol: UDP}]}}\n", name, extra)
 }
 
 // Services returns all Services.

@@ -40,7 +40,7 @@ func (p *Rollout) Reload() *appsv1.Deployment {
 	p.T.Helper()
 	row, ok := p.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
 	if !ok {
-		p.T.Fatal("there is no Deployment web")
+		p.T.Fatal("Deployment web not found")
 	}
 	d, err := object.Decode[appsv1.Deployment](row)
 	if err != nil {

@@ -50,7 +50,7 @@ func New(t *testing.T) *World {
 }
 
 // Start returns a World with the default namespace and node n1. Unlike New it does not mark the
-// test as parallel: it is for benchmarks and for further servers of one test.
+// test as parallel. Use it for benchmarks and for additional servers in a test.
 func Start(t testing.TB) *World {
 	t.Helper()
 	ca, err := identity.NewAuthority("c1", time.Now(), rand.Reader)
