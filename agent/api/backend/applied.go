@@ -7,7 +7,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Applied are results as messages.
+// Applied converts store results to protobuf messages.
 func Applied(results []store.Result) []*skeinv1.Applied {
 	out := make([]*skeinv1.Applied, 0, len(results))
 	for _, r := range results {
@@ -16,7 +16,7 @@ func Applied(results []store.Result) []*skeinv1.Applied {
 	return out
 }
 
-// AppliedOne is a result as a message.
+// AppliedOne converts a store result to a protobuf message.
 func AppliedOne(r store.Result) *skeinv1.Applied {
 	return &skeinv1.Applied{
 		Object: RefOf(r.Key), Action: r.Action, Version: r.Version, Generation: r.Generation, Awaitable: r.Settles,
@@ -24,7 +24,7 @@ func AppliedOne(r store.Result) *skeinv1.Applied {
 	}
 }
 
-// RefOf names an object as it is printed.
+// RefOf returns a reference to the object with the given key, using the printed form of its kind.
 func RefOf(key state.Key) *skeinv1.ObjectRef {
 	kind, _ := object.KindNamed(key.Kind)
 	return &skeinv1.ObjectRef{Kind: kind.Singular, Namespace: key.Namespace, Name: key.Name}

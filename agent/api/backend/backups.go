@@ -7,18 +7,18 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Backups save the volumes of this machine, and bring them back. Their errors are for people.
+// Backups backs up and restores the volumes of this node. Its errors are suitable for users.
 type Backups interface {
 	// Archive writes a snapshot of a volume to w. With other volumes it writes a group archive.
 	Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error)
-	// Fill makes a volume of archives that are read one after the other, or of a backup in a bucket.
+	// Fill creates a volume from a sequence of archives or from a backup in a bucket.
 	Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error)
-	// Store makes a backup in a bucket.
+	// Store creates a backup in a bucket.
 	Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error)
 	// Verify tests a backup in a bucket, using scratch space on this node.
 	Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error)
-	// VerifyArchives tests archives that are read one after the other.
+	// VerifyArchives tests a sequence of archives.
 	VerifyArchives(ctx context.Context, archives []io.Reader) (*skeinv1.VerifyBackupResponse, error)
-	// List lists what is in a bucket. Any machine can.
+	// List lists the backups in a bucket. It works on any node.
 	List(ctx context.Context, target *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error)
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Role is what a person may do: each includes those before it.
+// Role is a level of access. Each role includes the ones before it.
 type Role int
 
-// The roles. Metrics reads figures alone, for a program that collects them; view reads all
-// but secrets, edit changes what runs, admin changes who may, and which machines there are.
+// Roles. Metrics can only read metrics and is meant for scrapers. View can read everything except
+// Secrets. Edit can change workloads. Admin can manage access and nodes.
 const (
 	RoleNone Role = iota
 	RoleMetrics
@@ -35,46 +35,47 @@ func (r Role) String() string {
 	return [...]string{"none", "metrics", "view", "edit", "admin"}[r]
 }
 
-// A Caller is whoever made a call.
+// Caller identifies the client that made a call.
 type Caller struct {
 	Name     string
-	Person   string // whose token it is, as its maker described it; may be empty
+	Person   string // the token's description; may be empty
 	Role     Role
-	Local    bool // by the local socket of the node that took the call
-	Unjudged bool // this agent's copy cannot tell who it is, another's may
+	Local    bool // connected through the local socket of the receiving node
+	Unjudged bool // this agent cannot verify the token, but another may
 
-	Token *identity.Token // by which this agent knows them; nil: by other means
+	Token *identity.Token // the token verified by this agent, if any
 }
 
 type callerKey struct{}
 
-// caller returns who made the call; identified has put it there.
+// CallerFrom returns the caller that WithCaller stored in ctx.
 func CallerFrom(ctx context.Context) Caller {
 	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c
 }
 
-// Need refuses a caller of a lesser role.
+// RequireRole returns an error unless the caller has at least the given role.
 func Need(ctx context.Context, role Role) error {
 	c := CallerFrom(ctx)
 	if c.Role >= role {
 		return nil
 	}
 	if c.Unjudged {
-		return Errorf(connect.CodeUnavailable, ExitNoLeader, hintNoLeader, "there is no leader, and without one this node cannot check your token; nothing was changed")
+		return Errorf(connect.CodeUnavailable, ExitNoLeader, hintNoLeader, "cannot verify your token because the cluster has no leader; nothing was changed")
 	}
-	hint := "use a token of role " + role.String() + ": \"skein token create --role " + role.String() + "\" by an administrator makes one"
+	hint := "use a token with the " + role.String() + ` role; an administrator can create one with "skein token create --role ` + role.String() + `"`
 	if c.Local {
-		hint = "this machine has no vote, so its root is no administrator of the cluster: run it on a voter, or use a token (\"skein ctx add\")"
+		hint = `root is a cluster administrator only on voters; run the command on a voter, or use a token ("skein ctx add")`
 	}
-	return Errorf(connect.CodePermissionDenied, ExitDenied, hint, "%s may not do this: it takes the role %s", c.Name, role)
+	return Errorf(connect.CodePermissionDenied, ExitDenied, hint, "permission denied for %s: the %s role is required", c.Name, role)
 }
 
-const HintToken = "see your contexts with \"skein ctx ls\"; an administrator makes a token with \"skein token create --role view|edit|admin\""
+const HintToken = "list your contexts with \"skein ctx ls\"; an administrator can create a token with \"skein " +
+	"token create --role view|edit|admin\""
 
 var ErrUnknownToken = errors.New("unknown or revoked token")
 
-// Token reads what is kept of a token, and its version.
+// Token returns the stored token with the given ID, and its version.
 func (s *Server) Token(id string) (*object.Token, uint64, error) {
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindToken, Name: id})
 	if !ok {
@@ -84,9 +85,9 @@ func (s *Server) Token(id string) (*object.Token, uint64, error) {
 	return t, row.Version, err
 }
 
-// Headers by which one agent tells another for whom it passes a call on.
+// Headers that an agent sets when it forwards a call.
 const (
-	HeaderLocal = "Skein-Local-Root" // the caller came by the local socket
+	HeaderLocal = "Skein-Local-Root" // the caller used the local socket
 	HeaderHops  = "Skein-Hops"
 )
 
@@ -105,44 +106,44 @@ func (s *Server) Votes(name string) bool {
 	return false
 }
 
-// Verify checks the key of a node certificate against the Node object. The
-// first node of a cluster, and one that has not caught up, know nobody yet and
-// have nothing that a stranger with a valid certificate could take.
+// Verify checks the key of a node certificate against the Node object. The first node of a cluster
+// and nodes that have not caught up have no Node objects yet, but they also hold nothing that an
+// unknown peer with a valid certificate could obtain.
 func (s *Server) Verify(name string, key crypto.PublicKey) error {
 	row, ok := s.Node(name)
 	if !ok {
 		return errors.New("no such node in the cluster")
 	}
 	if row.Annotations[object.AnnotationKey] != identity.Fingerprint(key) {
-		return errors.New("the key is not the one that this node has enrolled")
+		return errors.New("the key does not match the one that this node enrolled with")
 	}
 	return nil
 }
 
-// CheckToken compares what was shown with what is kept.
-func CheckToken(stored *object.Token, shown identity.Token, now time.Time) error {
-	if !identity.SecretMatches(shown, stored.Spec.Hash) {
+// CheckToken checks a presented token against the stored one.
+func CheckToken(stored *object.Token, presented identity.Token, now time.Time) error {
+	if !identity.SecretMatches(presented, stored.Spec.Hash) {
 		return ErrUnknownToken
 	}
 	if exp := stored.Spec.Expires; exp != nil && now.After(exp.Time) {
-		return fmt.Errorf("this token has expired at %s", exp.Time.UTC().Format(time.RFC3339))
+		return fmt.Errorf("this token expired at %s", exp.Time.UTC().Format(time.RFC3339))
 	}
 	if stored.Spec.Uses > 0 && stored.Spec.Used >= stored.Spec.Uses {
-		return errors.New("this token has been used as often as it may be")
+		return errors.New("this token has reached its usage limit")
 	}
 	return nil
 }
 
-// FromVoter refuses a call that only a voter may make.
+// RequireVoter returns an error unless the calling node is a voter.
 func (s *Server) FromVoter(ctx context.Context) error {
 	name := identity.PeerName(ctx)
 	if s.Votes(name) || s.Cfg.Peers.Votes(name) {
 		return nil
 	}
-	return Errorf(connect.CodePermissionDenied, ExitDenied, "", "node %s has no vote", name)
+	return Errorf(connect.CodePermissionDenied, ExitDenied, "", "node %s is not a voter", name)
 }
 
-// WithCaller returns a context that tells who calls.
+// WithCaller returns a context that carries c.
 func WithCaller(ctx context.Context, c Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
 }

@@ -5,7 +5,7 @@ import (
 	"io"
 )
 
-// Chunks reads a stream of messages as the bytes they carry.
+// Chunks is an io.Reader over the bytes carried by a stream of messages.
 type Chunks[M interface{ GetChunk() []byte }] struct {
 	Stream interface{ Receive() (M, error) }
 	Rest   []byte
@@ -16,7 +16,7 @@ func (c *Chunks[M]) Read(b []byte) (int, error) {
 	for len(c.Rest) == 0 {
 		msg, err := c.Stream.Receive()
 		if errors.Is(err, io.EOF) {
-			return 0, io.EOF // readers know the bare one only
+			return 0, io.EOF // callers compare with ==
 		}
 		if err != nil {
 			return 0, err

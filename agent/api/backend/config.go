@@ -21,7 +21,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Consensus is the agreed state and the way to change it.
+// Consensus provides the replicated state and commits changes to it.
 type Consensus interface {
 	Store() *state.Store
 	Commit(ctx context.Context, txn *logv1.Txn) (uint64, error)
@@ -37,25 +37,25 @@ type Consensus interface {
 	TransferLeadership(ctx context.Context, name string) error
 }
 
-// Duties is the leader's half of this agent, which hears what nodes say of
-// each other.
+// Duties is the leader side of this agent. It receives what nodes report about themselves and each
+// other.
 type Duties interface {
 	Suspect(reporter string, report *skeinv1.SuspectRequest)
 	StreamOpened(node string)
 	StreamClosed(node string)
-	Heard(node string) // a report of its own came in
-	// Lease grants a node leases of its own Pods, by uid.
+	Heard(node string) // records that a report arrived from node
+	// Lease grants a node leases on its own Pods, identified by UID.
 	Lease(ctx context.Context, node string, pods []string) (granted []string, err error)
-	// LeaseAddresses grants a node addresses of pools, and takes back what it has let go.
+	// LeaseAddresses grants a node addresses from pools and reclaims those it has released.
 	LeaseAddresses(ctx context.Context, node string, claims []*skeinv1.AddressClaim) (granted []string, err error)
-	// EndpointsAcked hears up to where a node has let go of endpoints that go, and Released
-	// waits for all to have let go of one Pod.
+	// EndpointsAcked records the log index up to which a node has removed terminating endpoints.
+	// DrainEndpoint waits until all nodes have removed those of one Pod.
 	EndpointsAcked(node string, index uint64)
 	DrainEndpoint(ctx context.Context, key state.Key, uid string) (late []string, err error)
-	RecordEvent(event *corev1.Event) // an event about one of its Pods
+	RecordEvent(event *corev1.Event) // records an event about one of a node's Pods
 }
 
-// Peers reaches other agents.
+// Peers provides clients for other agents.
 type Peers interface {
 	Client(node string) skeinv1connect.PeerServiceClient
 	Inside(node string) skeinv1connect.InsidePeerServiceClient
@@ -63,35 +63,35 @@ type Peers interface {
 	Records(node string) skeinv1connect.ExplainPeerServiceClient
 	Images(node string) skeinv1connect.ImagePeerServiceClient
 	Storage(node string) skeinv1connect.StoragePeerServiceClient
-	Transport() http.RoundTripper // of URLs http://<node>/…
+	Transport() http.RoundTripper // for URLs of the form http://<node>/…
 	Addr(node string) (netip.AddrPort, bool)
-	// Votes tells whether a node votes, for an agent that takes no part in raft.
+	// Votes reports whether a node is a voter. It is for agents that do not take part in Raft.
 	Votes(node string) bool
-	// Probe tries to reach a node by fresh datagrams.
+	// Probe checks whether a node is reachable by sending it new datagrams.
 	Probe(ctx context.Context, node string, addr netip.AddrPort, epoch uint64) skeinv1.ProbeResult
-	// Health is what gossip says of every node, by name.
+	// Health returns the gossiped health of every node, by name.
 	Health() map[string]Health
 }
 
-// Health is what a node says of itself by gossip, and what others say of it.
+// Health is a node's gossiped health: its own reports and its state as seen by other nodes.
 type Health struct {
-	State    string // alive, suspect, dead
+	State    string // alive, suspect or dead
 	Voter    bool
 	CPU      float64
-	Memory   float64 // used, of all, 0…1
+	Memory   float64 // fraction in use, from 0 to 1
 	Disk     float64
-	Pressure string // what it is short of, or empty
+	Pressure string // the resource it is low on, if any
 	Seen     time.Time
 }
 
-// Pods reaches the Pods that run on this machine. What is not there is an error
-// that wraps NotFound.
+// Pods provides access to the Pods on this node. Errors for missing Pods or containers wrap
+// NotFound.
 type Pods interface {
 	PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error
 	PodExec(ctx context.Context, req ExecRequest) (int, error)
 }
 
-// ExecRequest is a program to run in a container on this machine.
+// ExecRequest describes a command to run in a container on this node.
 type ExecRequest struct {
 	UID       string
 	Container string
@@ -102,29 +102,29 @@ type ExecRequest struct {
 	Stdin     io.Reader
 	Stdout    io.Writer
 	Stderr    io.Writer
-	Size      *skeinv1.TerminalSize // of the terminal as the program begins; nil: not known
+	Size      *skeinv1.TerminalSize // initial terminal size; nil if unknown
 	Resize    <-chan *skeinv1.TerminalSize
 }
 
-// Images is this machine's store of images.
+// Images is this node's image store.
 type Images interface {
-	// Import keeps an archive and tells what it held.
+	// Import stores an archive and returns the images in it.
 	Import(ctx context.Context, r io.Reader) ([]object.ImageSpec, error)
-	// Blob reads a piece of an image from an offset on, also one that is coming in.
+	// Blob reads a blob from offset onwards, even while it is still being downloaded.
 	Blob(ctx context.Context, digest string, offset int64) (r io.ReadCloser, size int64, err error)
-	// Find answers for the desk of a blob that is here.
+	// Find serves a request to locate a blob whose downloads this node coordinates.
 	Find(node string, req *skeinv1.FindBlobRequest) *skeinv1.FindBlobResponse
 }
 
-// Voting is what a node holds so that it may vote.
+// Voting holds the secrets that a node needs to be a voter.
 type Voting interface {
-	// Accept keeps what only voters may know.
+	// Accept stores the sealing key, which only voters may have.
 	Accept(sealingKey []byte) error
-	// Authority opens the cluster's CA out of the log. It needs the sealing key.
+	// Authority unseals the cluster's CA from the Raft log. It requires the sealing key.
 	Authority(ctx context.Context) (*identity.Authority, error)
 }
 
-// Config is what a Server needs.
+// Config holds the dependencies of a Server.
 type Config struct {
 	Name       string
 	Version    string
@@ -137,85 +137,84 @@ type Config struct {
 	Volumes    Volumes
 	Backups    Backups
 	Restores   RestorePlacer
-	Copies     VolumeCopies // of volumes; nil: this agent has nothing to do with any
+	Copies     VolumeCopies // nil if this agent does not replicate volumes
 	DataPlane  DataPlane
 	Images     Images
 	Holdings   Holdings
-	// Pulls tells of images that are on their way here, and when one begins or
-	// ends; nil: none ever.
+	// Pulls returns the image pulls in progress on this node, and a channel that signals when one
+	// starts or ends. It may be nil.
 	Pulls  func() (pulls []*skeinv1.ImagePull, changed <-chan struct{})
 	Voting Voting
-	Sealer object.Sealer // of Secrets; nil: there can be none
-	Format func() uint32 // newest that may be written, see object.Format; nil: any
-	// FormatHeldBack names the nodes for which that is older than what this build writes, ""
-	// if it is not; nil: the same.
+	Sealer object.Sealer // encrypts Secrets; if nil, Secrets are unsupported
+	Format func() uint32 // newest writable format, see object.Format; nil means any
+	// FormatHeldBack names the nodes that keep Format below this build's format. It returns "" if
+	// there are none. It may be nil.
 	FormatHeldBack func() string
-	Replica        Replica           // nil where there is none
-	Throttles      func() []Throttle // that the leader holds here; nil: none
-	// Records tell what this machine has written down of its Pods; nil: nothing.
+	Replica        Replica           // nil if the agent has no local state
+	Throttles      func() []Throttle // throttles in effect while this node leads; may be nil
+	// Records provides this node's Pod records. It may be nil.
 	Records Records
-	// Refusal says why no node takes a Pod now, where this node leads; nil: nobody can tell.
-	Refusal func(state.Key) (why *scheduling.Refusal, told bool)
+	// Refusal returns why a Pod cannot be scheduled, if this node is the leader. It may be nil.
+	Refusal func(state.Key) (refusal *scheduling.Refusal, known bool)
 	// Simulate returns where the leader would place groups of Pods that do not exist. The Pods of
 	// groups[i] share volumes[i].
 	Simulate func(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error)
-	// Pressure names what this machine is short of now, by the type of the
-	// condition that says so; nil: nothing.
+	// Pressure describes the resources that this node is low on, by condition type. It may be nil.
 	Pressure func() map[string]string
 	Cluster  Cluster
-	Now      func() time.Time // the wall clock, for what others are told; nil: time.Now
+	Now      func() time.Time // wall clock for reported times; defaults to time.Now
 	UID      func() string
 	Random   io.Reader
 	Logger   *slog.Logger
 }
 
-// Volumes are the persistent volumes of this machine.
+// Volumes provides access to the persistent volumes on this node.
 type Volumes interface {
-	// VolumeUsage tells what they hold. The leader says what each may grow to, by ID.
+	// VolumeUsage returns the disk usage of the volumes. The leader passes their maximum sizes, by
+	// ID.
 	VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error)
 }
 
-// A Throttle is something that the leader holds back so that one trouble does not
-// become another.
+// Throttle describes an action that the leader is delaying to keep a failure from cascading.
 type Throttle struct {
 	Name  string    `json:"name"`           // verdicts, moves, node or new-leader
-	Node  string    `json:"node,omitempty"` // of which it is held
+	Node  string    `json:"node,omitempty"` // the affected node
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"`
-	Open  bool      `json:"open"` // it may be held for longer than that
+	Open  bool      `json:"open"` // Until may be extended
 	Why   string    `json:"why"`
 }
 
-// Cluster is what a newcomer must be told.
+// Cluster holds the information that a joining node needs.
 type Cluster struct {
 	ID         string
 	CA         []byte // DER
 	GossipKeys func() [][]byte
-	// Own is this node's address as others reach it.
+	// Advertise returns the address at which other nodes reach this one.
 	Advertise func() netip.AddrPort
-	// Epoch is the newest epoch of the cluster that this node obeys, as the CA
-	// has signed it; nil: the first one.
+	// Epoch returns the newest CA-signed cluster epoch that this node has accepted. Nil means the
+	// first epoch.
 	Epoch func() *skeinv1.SignedEpoch
 }
 
-// Containers reaches into the containers that run on this machine. What is not there
-// is an error that wraps NotFound; why files were not copied, a CopyError.
+// Containers provides access to the containers on this node. Errors for missing containers wrap
+// NotFound, and file copy failures are CopyErrors.
 type Containers interface {
 	PodAttach(ctx context.Context, req AttachRequest) (int, error)
 	PodCopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, w io.Writer) (notices []string, err error)
 	PodCopyIn(ctx context.Context, req *skeinv1.CopyInStart, r io.Reader) (notices []string, err error)
 	PodDial(ctx context.Context, uid string, port uint16) (net.Conn, error)
 	Usage(ctx context.Context) ([]*skeinv1.ContainerUsage, error)
-	// Samples reads what the containers of some Pods have used so far, by the Pods' uids;
-	// of all Pods where none is named.
+	// Samples returns the cumulative resource usage of the containers in the Pods with the given
+	// UIDs, or in all Pods if none is given.
 	Samples(ctx context.Context, pods ...string) ([]*skeinv1.ContainerSample, error)
 }
 
-// An AttachRequest is what is joined to a container on this machine.
+// AttachRequest describes the streams to attach to a container on this node.
 type AttachRequest struct {
 	UID       string
 	Container string
-	Stdin     io.Reader // nil: none
+	Stdin     io.Reader // may be nil
 	Stdout    io.Writer
 	Stderr    io.Writer
 	Size      *skeinv1.TerminalSize
@@ -223,7 +222,7 @@ type AttachRequest struct {
 	Replay    bool
 }
 
-// A CopyError is what a container's file system said of a copy.
+// CopyError is an error from a container's file system during a copy.
 type CopyError struct{ Err error }
 
 func (e CopyError) Error() string { return e.Err.Error() }
@@ -231,60 +230,60 @@ func (e CopyError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e CopyError) Unwrap() error { return e.Err }
 
-// Records tell what a machine has written down of its Pods.
+// Records provides the records that a node keeps about its Pods.
 type Records interface {
-	// PodRecord reads an object.Record as JSON. What is not there is an error that
-	// wraps NotFound.
+	// PodRecord returns an object.Record as JSON. The error wraps NotFound if there is no record.
 	PodRecord(uid string) ([]byte, error)
 }
 
-// DataPlane tell what this node believes of the cluster's network, and try it.
+// DataPlane reports and tests this node's view of the cluster network.
 type DataPlane interface {
 	Inspect(ctx context.Context, pods map[string]netip.Addr) (*skeinv1.InspectResponse, error)
-	// Traffic tells what has come to some Services through this node, by NAMESPACE/NAME; to
-	// all Services where none is named.
+	// Traffic returns the traffic through this node to the given Services, named NAMESPACE/NAME, or
+	// to all Services if none is given.
 	Traffic(ctx context.Context, services ...string) ([]*skeinv1.ServiceTraffic, error)
-	// OpenByEndpoint counts the open connections that have come to each of some addresses of
-	// Pods through this node.
+	// OpenByEndpoint returns the number of open connections through this node to each of the given
+	// Pod addresses.
 	OpenByEndpoint(ctx context.Context, addresses []string) (map[string]int64, error)
 }
 
-// Holdings are the images of this machine, for people.
+// ImageManager implements the image commands for this node.
 type Holdings interface {
-	// Holds lists what is here.
+	// List returns the images on this node.
 	Holds(ctx context.Context) ([]*skeinv1.HeldImage, error)
-	// PullHere brings an image here and tells how far it is, at the end for certain.
-	PullHere(ctx context.Context, ref string, tell func(*skeinv1.ImagePull) error) error
+	// PullLocal pulls an image to this node. It calls progress during the pull, and always at the
+	// end.
+	PullHere(ctx context.Context, ref string, progress func(*skeinv1.ImagePull) error) error
 	// Inspect resolves a reference and returns the image's configuration.
 	Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error)
 	// Copy stores a complete copy of a pushed image that the nodes in sources have.
 	Copy(ctx context.Context, img object.ImageSpec, sources []string) error
-	// GiveUp takes images away, or only says which.
+	// Remove deletes images and returns them. A dry run only returns them.
 	GiveUp(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error)
-	// BeginPush begins to take an archive in of which parts may be here.
+	// BeginPush starts receiving an archive, parts of which this node may already have.
 	BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (Push, error)
-	// Having lists other machines that may have a blob, and ReadFrom reads it there.
+	// NodesWithBlob lists other nodes that may have a blob. ReadFrom reads the blob from one of
+	// them.
 	Having(digest string) []string
 	ReadFrom(ctx context.Context, node, digest string) (io.ReadCloser, error)
-	// Touched tells that what is here has changed.
+	// NotifyChanged signals that this node's images have changed.
 	Touched()
-	// Familiar is the form of a reference that images are listed by.
+	// Familiar returns the short form of a reference, under which images are listed.
 	Familiar(ref string) (string, error)
 }
 
-// A Push is an archive of which only those parts come that are not here.
+// Push is an archive upload that transfers only the entries this node is missing.
 type Push interface {
-	// Lacks lists the entries that are to come.
+	// Missing returns the indexes of the entries that must be uploaded.
 	Lacks() []int
 	Take(entry int, r io.Reader) error
-	// Finish names what came, the one image that ref means if ref is not empty.
+	// Finish registers the uploaded images. If ref is not empty, it registers only that image.
 	Finish(ref string) ([]object.ImageSpec, error)
 	Close()
 }
 
-// A Replica is what an agent without a vote keeps of the agreed objects: the
-// Nodes, the Images and the Pods that are its own.
+// Replica is the local state of a non-voter: the Nodes, the Images and its own Pods.
 type Replica interface {
 	Store() *state.Store
-	Contact() time.Time // when it was last up to date, zero if not since the start
+	Contact() time.Time // when it was last up to date; zero if never since startup
 }

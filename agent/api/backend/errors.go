@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Exit codes of the command line, as its contract has them.
+// Exit codes of the CLI. They are part of its stable interface.
 const (
 	ExitFailed    = 1
 	ExitUsage     = 2
@@ -24,13 +24,13 @@ const (
 	ExitUnsafe    = 5
 	ExitDenied    = 6
 	ExitNoLeader  = 7
-	ExitCannotRun = 126 // the program, as shells have it
+	ExitCannotRun = 126 // the command is not executable, as in shells
 	ExitNoCommand = 127
-	ExitLost      = 255 // the connection to a program, as ssh has it
-	exitCancelled = 130
+	ExitLost      = 255 // the connection to the command was lost, as in ssh
+	exitCanceled  = 130
 )
 
-// NotFound says, in the words of Err, that this machine has no such container.
+// NotFound wraps an error that reports a container missing from this node.
 type NotFound struct{ Err error }
 
 func (e NotFound) Error() string { return e.Err.Error() }
@@ -38,7 +38,7 @@ func (e NotFound) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e NotFound) Unwrap() error { return e.Err }
 
-// An Error is an error made for the person who asked.
+// Error is an error meant for the user, with an exit code and an optional hint.
 type Error struct {
 	Code connect.Code
 	Exit int32
@@ -52,8 +52,8 @@ func Errorf(code connect.Code, exit int32, hint, format string, args ...any) err
 	return &Error{Code: code, Exit: exit, hint: hint, Text: fmt.Sprintf(format, args...)}
 }
 
-// hintNoLeader is what to run when there is no leader.
-const hintNoLeader = "see which machines are missing with \"skein status\""
+// hintNoLeader is the hint for errors caused by a missing leader.
+const hintNoLeader = `run "skein status" to see which nodes are down`
 
 func BadRequest(format string, args ...any) error {
 	return Errorf(connect.CodeInvalidArgument, ExitUsage, "", format, args...)
@@ -64,8 +64,8 @@ func NoSuchObject(ref *skeinv1.ObjectRef) error {
 	return store.NotFoundError(kind, ref.GetNamespace(), ref.GetName())
 }
 
-// refusals are how the reasons of a store.Error are told.
-var refusals = map[store.Reason]struct {
+// reasonCodes maps the reason of a store.Error to a Connect code and an exit code.
+var reasonCodes = map[store.Reason]struct {
 	code connect.Code
 	exit int32
 }{
@@ -80,7 +80,7 @@ var refusals = map[store.Reason]struct {
 	store.Exhausted:        {connect.CodeResourceExhausted, ExitFailed},
 }
 
-// InOther is the flag that names a namespace, of the default one nothing.
+// NamespaceFlag returns " -n NAMESPACE" for use in hints, or "" for the default namespace.
 func InOther(ns string) string {
 	if ns == "" || ns == DefaultNamespace {
 		return ""
@@ -88,14 +88,14 @@ func InOther(ns string) string {
 	return " -n " + ns
 }
 
-// Translate turns an error of a call into one that a client can read.
+// Translate converts the error of a call to a Connect error for the client.
 func (s *Server) Translate(ctx context.Context, call string, err error) error {
 	if err == nil {
 		return nil
 	}
-	var already *connect.Error
-	if errors.As(err, &already) {
-		return relayed(already)
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) {
+		return relayed(connectErr)
 	}
 	code, text, info := s.Explain(ctx, err)
 	if code == connect.CodeInternal && !errors.Is(err, ErrPanicked) {
@@ -108,8 +108,8 @@ func (s *Server) Translate(ctx context.Context, call string, err error) error {
 	return out
 }
 
-// relayed is an error of another agent as our own: what another said goes no
-// further unless it is said again.
+// relayed converts an error from another agent to a local one, because Connect does not pass remote
+// errors on to clients.
 func relayed(err *connect.Error) *connect.Error {
 	if !err.IsRemote() {
 		return err
@@ -121,11 +121,11 @@ func relayed(err *connect.Error) *connect.Error {
 	return out
 }
 
-// ErrorText is what a person may read of any error.
+// ErrorText returns the message for err that may be shown to a user.
 func (s *Server) ErrorText(ctx context.Context, err error) string {
-	var already *connect.Error
-	if errors.As(err, &already) {
-		return already.Message()
+	var connectErr *connect.Error
+	if errors.As(err, &connectErr) {
+		return connectErr.Message()
 	}
 	_, text, _ := s.Explain(ctx, err)
 	return text
@@ -133,73 +133,74 @@ func (s *Server) ErrorText(ctx context.Context, err error) string {
 
 func (s *Server) Explain(ctx context.Context, err error) (connect.Code, string, *skeinv1.ErrorInfo) {
 	var (
-		own      *Error
-		refused  *store.Error
+		apiErr   *Error
+		storeErr *store.Error
 		conflict *state.ConflictError
 		invalid  *manifest.Error
 		missing  NotFound
 	)
 	switch {
-	case errors.As(err, &own):
-		return own.Code, err.Error(), &skeinv1.ErrorInfo{Hint: own.hint, ExitCode: own.Exit}
-	case errors.As(err, &refused):
-		told := refusals[refused.Reason]
-		return told.code, err.Error(), &skeinv1.ErrorInfo{Hint: refused.Hint, ExitCode: told.exit}
+	case errors.As(err, &apiErr):
+		return apiErr.Code, err.Error(), &skeinv1.ErrorInfo{Hint: apiErr.hint, ExitCode: apiErr.Exit}
+	case errors.As(err, &storeErr):
+		codes := reasonCodes[storeErr.Reason]
+		return codes.code, err.Error(), &skeinv1.ErrorInfo{Hint: storeErr.Hint, ExitCode: codes.exit}
 	case errors.As(err, &invalid):
 		return connect.CodeInvalidArgument, err.Error(), &skeinv1.ErrorInfo{Hint: invalid.Hint, ExitCode: ExitUsage}
 	case errors.As(err, &conflict):
-		return connect.CodeAborted, fmt.Sprintf("%s has changed since it was read; nothing was changed", conflict.Key),
+		return connect.CodeAborted, fmt.Sprintf("%s was modified after it was read; nothing was changed", conflict.Key),
 			&skeinv1.ErrorInfo{Hint: "try again", ExitCode: ExitFailed}
 	case errors.Is(err, consensus.ErrNotLeader):
-		return connect.CodeUnavailable, "no leader: a majority of the voters cannot be reached; nothing was changed",
+		return connect.CodeUnavailable, "no leader: a majority of the voters is unreachable; nothing was changed",
 			&skeinv1.ErrorInfo{Hint: hintNoLeader, ExitCode: ExitNoLeader}
 	case errors.Is(err, consensus.ErrUncertain) && ctx.Err() == nil:
-		return connect.CodeUnavailable, "the leader was cut off or its disk failed before it knew what becomes of this change: it may have been made or not, or may yet be",
-			&skeinv1.ErrorInfo{Hint: "look how it is with \"skein get\" before you try again", ExitCode: ExitNoLeader}
+		return connect.CodeUnavailable, "the leader was disconnected or its disk failed during the commit; the change may or may " +
+				"not have been applied, and may still take effect",
+			&skeinv1.ErrorInfo{Hint: `check the current state with "skein get" before you try again`, ExitCode: ExitNoLeader}
 	case errors.Is(err, consensus.ErrInvalid):
-		return connect.CodeInvalidArgument, "this is too much for one change (" + err.Error() + "); nothing was changed",
-			&skeinv1.ErrorInfo{Hint: "make it in several parts", ExitCode: ExitUsage}
+		return connect.CodeInvalidArgument, "the change is too large (" + err.Error() + "); nothing was changed",
+			&skeinv1.ErrorInfo{Hint: "split it into smaller changes", ExitCode: ExitUsage}
 	case errors.Is(err, consensus.ErrMembersChanged):
-		return connect.CodeAborted, "the voters have just changed; nothing was changed", &skeinv1.ErrorInfo{Hint: "try again", ExitCode: ExitFailed}
+		return connect.CodeAborted, "the set of voters changed during the request; nothing was changed", &skeinv1.ErrorInfo{Hint: "try again", ExitCode: ExitFailed}
 	case errors.Is(err, ErrPanicked):
-		return connect.CodeInternal, s.bugText(), &skeinv1.ErrorInfo{Hint: "please report it with that part of the log", ExitCode: ExitFailed}
+		return connect.CodeInternal, s.bugText(), &skeinv1.ErrorInfo{Hint: "please report this bug and include the log entry", ExitCode: ExitFailed}
 	case errors.As(err, &missing):
 		return connect.CodeNotFound, err.Error(), &skeinv1.ErrorInfo{ExitCode: ExitFailed}
 	case ctx.Err() != nil || errors.Is(err, context.Canceled):
-		return connect.CodeCanceled, "cancelled", &skeinv1.ErrorInfo{ExitCode: exitCancelled}
+		return connect.CodeCanceled, "cancelled", &skeinv1.ErrorInfo{ExitCode: exitCanceled}
 	case errors.Is(err, context.DeadlineExceeded):
-		return connect.CodeDeadlineExceeded, "no answer in time", &skeinv1.ErrorInfo{ExitCode: ExitFailed}
+		return connect.CodeDeadlineExceeded, "request timed out", &skeinv1.ErrorInfo{ExitCode: ExitFailed}
 	}
-	return connect.CodeInternal, "internal error; the log of node " + s.Cfg.Name + " has the cause", &skeinv1.ErrorInfo{ExitCode: ExitFailed}
+	return connect.CodeInternal, "internal error; see the log of node " + s.Cfg.Name + " for details", &skeinv1.ErrorInfo{ExitCode: ExitFailed}
 }
 
 var ErrNotLeader = consensus.ErrNotLeader
 
-// HasCode reports whether a request is refused with a code.
+// HasCode reports whether err is an Error or a store.Error with the given code.
 func HasCode(err error, code connect.Code) bool {
-	var own *Error
-	var refused *store.Error
-	return errors.As(err, &own) && own.Code == code || errors.As(err, &refused) && refusals[refused.Reason].code == code
+	var apiErr *Error
+	var storeErr *store.Error
+	return errors.As(err, &apiErr) && apiErr.Code == code || errors.As(err, &storeErr) && reasonCodes[storeErr.Reason].code == code
 }
 
-// ErrPanicked ends a call whose handler has panicked. The log has told of it.
-var ErrPanicked = errors.New("the handler of a call panicked")
+// ErrPanicked is returned for a call whose handler panicked. The panic has already been logged.
+var ErrPanicked = errors.New("handler panicked")
 
 func (s *Server) bugText() string {
-	return "the agent of node " + s.Cfg.Name + " is at fault: it has met a bug of its own, which its log describes; what was asked for may have been done or not"
+	return "internal error in the agent on node " + s.Cfg.Name + " (see its log); the request may or may not have been applied"
 }
 
-// Unreachable says that a node did not answer, unless it did, with an error of
-// its own.
+// Unreachable returns an error stating that node is not responding. If err came from the node
+// itself, it is returned unchanged.
 func (s *Server) Unreachable(node string, err error) error {
 	if !Silent(err) {
 		return err
 	}
-	s.Log.Debug("a node does not answer", "node", node, "err", err)
-	return Errorf(connect.CodeUnavailable, ExitFailed, "see the machines with \"skein node ls\"", "node %s does not answer", node)
+	s.Log.Debug("node is not responding", "node", node, "err", err)
+	return Errorf(connect.CodeUnavailable, ExitFailed, `check the nodes with "skein node ls"`, "node %s is not responding", node)
 }
 
-// Silent reports whether an error of a call to a node is not the node's own answer.
+// IsUnreachable reports whether a call to a node failed without a response from that node.
 func Silent(err error) bool {
 	var remote *connect.Error
 	return !errors.As(err, &remote) || !remote.IsRemote() || remote.Code() == connect.CodeUnavailable
@@ -211,14 +212,14 @@ func (s *Server) ErrorWithHint(ctx context.Context, err error) error {
 		return nil
 	}
 	text := s.ErrorText(ctx, err)
-	if remedy := s.remedy(ctx, err); remedy != "" {
-		text += "; " + remedy
+	if hint := s.errorHint(ctx, err); hint != "" {
+		text += "; " + hint
 	}
 	return errors.New(text)
 }
 
-// remedy is what this node, or the other, says to do about an error.
-func (s *Server) remedy(ctx context.Context, err error) string {
+// errorHint returns the hint of a local or remote error.
+func (s *Server) errorHint(ctx context.Context, err error) string {
 	var remote *connect.Error
 	if !errors.As(err, &remote) {
 		_, _, info := s.Explain(ctx, err)
@@ -226,7 +227,7 @@ func (s *Server) remedy(ctx context.Context, err error) string {
 	}
 	for _, detail := range remote.Details() {
 		message, err := connectproto.UnmarshalErrorDetail(detail)
-		if info, is := message.(*skeinv1.ErrorInfo); err == nil && is {
+		if info, ok := message.(*skeinv1.ErrorInfo); err == nil && ok {
 			return info.GetHint()
 		}
 	}

@@ -11,14 +11,14 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 )
 
-// HeaderVerb is the command by which a person changes something: "skein scale". It
-// is told to others, and opens nothing.
+// HeaderVerb names the command that made a change, such as "skein scale". It is informational and
+// grants no access.
 const HeaderVerb = "Skein-Verb"
 
-// MaxPrintable bounds a verb, and the name of a person, in bytes.
+// MaxPrintable is the maximum length in bytes of a command or user name.
 const MaxPrintable = 50
 
-// Printable is text that others chose, as it may be told.
+// Printable removes unprintable characters from untrusted text and truncates it to MaxPrintable.
 func Printable(text string) string {
 	text = strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {
@@ -29,7 +29,7 @@ func Printable(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), MaxPrintable)], "")
 }
 
-// Writer is who makes a call, as objects remember it.
+// Writer returns the caller as it is recorded in the objects that it writes.
 func (s *Server) Writer(ctx context.Context) store.Writer {
 	c := CallerFrom(ctx)
 	name := cmp.Or(Printable(c.Person), c.Name)

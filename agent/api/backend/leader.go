@@ -11,10 +11,11 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// LeaderWait is how long a call waits for an election to end.
+// LeaderWait is how long a call waits for an election to finish.
 const LeaderWait = 2 * time.Second
 
-// AwaitLeader returns who leads, waiting a while for an election to end.
+// AwaitLeader returns the leader, waiting up to LeaderWait for one to be elected. It returns "" if
+// there is none.
 func (s *Server) AwaitLeader(ctx context.Context) string {
 	timer := time.NewTimer(LeaderWait)
 	defer timer.Stop()
@@ -43,13 +44,14 @@ func (s *Server) AnyVoter() string {
 	return ""
 }
 
-// LeaderClient returns how to ask the leader for what only it can do, as a voter may.
+// LeaderClient returns a client that calls the leader as this node's root, which is an
+// administrator if this node is a voter.
 func (s *Server) LeaderClient(leader string) skeinv1connect.ClusterServiceClient {
 	transport := connecthttp.NewTransport(&http.Client{Transport: asRoot{s.Cfg.Peers.Transport()}}, "http://"+leader)
 	return skeinv1connect.NewClusterServiceClient(connect.NewClient(transport))
 }
 
-// asRoot makes calls as this agent's own root does.
+// asRoot marks requests as coming from root on this agent's local socket.
 type asRoot struct{ http.RoundTripper }
 
 func (t asRoot) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -58,8 +60,8 @@ func (t asRoot) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.RoundTripper.RoundTrip(r)
 }
 
-// WhileLed ends the context when leadership moves, so that those who follow
-// this agent look for the new leader.
+// UntilLeaderChange returns a context that is canceled when the leader changes, so that streaming
+// callers reconnect to the new leader.
 func (s *Server) WhileLed(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	before := s.Cfg.Consensus.Leader()
@@ -80,13 +82,13 @@ func (s *Server) WhileLed(ctx context.Context) (context.Context, context.CancelF
 	return ctx, cancel
 }
 
-// unknownAge is that of an answer of which nobody can tell how old it is.
+// unknownAge is the age of a response whose staleness is unknown.
 const unknownAge = -time.Millisecond
 
-// Freshness makes sure that a read sees every write acknowledged before it, or
-// tells how old the answer may be.
+// Freshness returns zero if a read will see every write acknowledged before it. Otherwise it
+// returns how stale the read may be.
 func (s *Server) Freshness(ctx context.Context) (time.Duration, error) {
-	asked := time.Now()
+	start := time.Now()
 	if s.Cfg.Consensus.IsLeader() {
 		confirm, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
@@ -97,12 +99,12 @@ func (s *Server) Freshness(ctx context.Context) (time.Duration, error) {
 	if ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
-	heard := s.Cfg.Consensus.Contact()
-	if heard.IsZero() {
-		return unknownAge, nil // it has not heard a leader since it started
+	contact := s.Cfg.Consensus.Contact()
+	if contact.IsZero() {
+		return unknownAge, nil // no contact with a leader since startup
 	}
-	if heard.After(asked) { // a leader hears itself, which says nothing if nobody confirms it
-		heard = asked
+	if contact.After(start) { // an unconfirmed leader's contact with itself proves nothing
+		contact = start
 	}
-	return max(time.Since(heard), time.Millisecond), nil
+	return max(time.Since(contact), time.Millisecond), nil
 }

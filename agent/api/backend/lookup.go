@@ -26,29 +26,28 @@ func NamespaceOr(ns string) string {
 	return ns
 }
 
-// KindNamed finds the kind that a person means.
-func KindNamed(word string) (object.Kind, error) {
-	if kind, ok := object.Lookup(word); ok {
+// LookupKind returns the kind for a name that a user typed.
+func KindNamed(name string) (object.Kind, error) {
+	if kind, ok := object.Lookup(name); ok {
 		return kind, nil
 	}
-	if why, instead, ok := object.Unsupported(word); ok {
-		return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, instead, "%s", why)
+	if reason, hint, ok := object.Unsupported(name); ok {
+		return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, hint, "%s", reason)
 	}
-	if strings.EqualFold(word, "all") {
-		return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, "name several: \"skein get deploy,pods,svc\"", "there is no kind %q", word)
+	if strings.EqualFold(name, "all") {
+		return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, `list the kinds you need, as in "skein get deploy,pods,svc"`, "unknown kind %q", name)
 	}
-	if near := object.Nearest(word); near != "" {
-		return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, "did you mean "+near+"?", "there is no kind %q", word)
+	if near := object.Nearest(name); near != "" {
+		return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, "did you mean "+near+"?", "unknown kind %q", name)
 	}
 	var known []string
 	for _, k := range object.Kinds() {
 		known = append(known, k.Plural)
 	}
-	return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, "there are "+strings.Join(known, ", "), "there is no kind %q", word)
+	return object.Kind{}, Errorf(connect.CodeInvalidArgument, ExitUsage, "supported kinds: "+strings.Join(known, ", "), "unknown kind %q", name)
 }
 
-// Resolve fills in what a reference leaves out, and gives its kind the name
-// that is printed.
+// Resolve fills in the defaults of a reference and converts its kind to the printed form.
 func (s *Server) Resolve(ref *skeinv1.ObjectRef) (*skeinv1.ObjectRef, object.Kind, error) {
 	kind, err := KindNamed(ref.GetKind())
 	if err != nil {
@@ -61,8 +60,8 @@ func (s *Server) Resolve(ref *skeinv1.ObjectRef) (*skeinv1.ObjectRef, object.Kin
 	return out, kind, nil
 }
 
-// NameOf is the name of the object that a person calls so: an Image goes by its
-// reference too.
+// ObjectName returns the stored name for a name that a user typed. An Image can also be named by
+// its reference.
 func NameOf(kind object.Kind, name string) string {
 	if kind.Name == object.KindImage && strings.ContainsAny(name, "/:") {
 		return object.ImageName(name)
@@ -70,7 +69,7 @@ func NameOf(kind object.Kind, name string) string {
 	return name
 }
 
-// Row reads the object that a reference names.
+// Row returns the row of the referenced object.
 func (s *Server) Row(ref *skeinv1.ObjectRef) (*state.Row, object.Kind, error) {
 	full, kind, err := s.Resolve(ref)
 	if err == nil {
@@ -86,11 +85,11 @@ func (s *Server) Row(ref *skeinv1.ObjectRef) (*state.Row, object.Kind, error) {
 	return row, kind, err
 }
 
-// NotFoundNear says that an object is not there, and which one may be meant.
+// NotFoundNear returns a not-found error that suggests a similar name.
 func (s *Server) NotFoundNear(kind object.Kind, namespace, name string) error {
 	if s.FromReplica && kind.Name == object.KindPod {
 		return Errorf(connect.CodeUnavailable, ExitNoLeader, hintNoLeader,
-			"pod %q does not run on %s, which knows of no others while no voter can be reached", name, s.Cfg.Name)
+			"pod %q is not on node %s, and Pods on other nodes cannot be looked up because no voter is reachable", name, s.Cfg.Name)
 	}
 	return s.Store.Missing(kind, namespace, name)
 }
@@ -104,8 +103,8 @@ func (s *Server) Node(name string) (*corev1.Node, bool) {
 	return node, err == nil
 }
 
-// PodNamed reads the Pod that a reference means; of a Deployment or Service,
-// the first ready one that is not ending.
+// SelectPod returns the referenced Pod. For a workload or Service it prefers the first Pod that is
+// ready and not terminating.
 func (s *Server) PodNamed(ref *skeinv1.ObjectRef) (*corev1.Pod, error) {
 	pods, err := s.PodsOf(ref)
 	if err != nil {
@@ -117,8 +116,8 @@ func (s *Server) PodNamed(ref *skeinv1.ObjectRef) (*corev1.Pod, error) {
 	return slices.MaxFunc(pods, func(a, b *corev1.Pod) int { return fitness(a) - fitness(b) }), nil
 }
 
-// fitness ranks the Pods of an object for one who wants to reach any of them: best is one that is ready,
-// and worst one that is ending, which may be gone in a moment.
+// fitness ranks a Pod as the target of a call. Ready Pods rank highest. Terminating Pods rank
+// lowest, because they may disappear at any moment.
 func fitness(p *corev1.Pod) int {
 	switch {
 	case p.DeletionTimestamp != nil:
@@ -129,7 +128,7 @@ func fitness(p *corev1.Pod) int {
 	return 2
 }
 
-// PodsOf reads the Pods that a reference to a Pod, Deployment or Service means.
+// PodsOf returns the Pods of the referenced Pod, workload or Service.
 func (s *Server) PodsOf(ref *skeinv1.ObjectRef) ([]*corev1.Pod, error) {
 	if ref.GetKind() == "" {
 		ref = &skeinv1.ObjectRef{Kind: "pod", Namespace: ref.GetNamespace(), Name: ref.GetName()}
@@ -158,8 +157,8 @@ func (s *Server) PodsOf(ref *skeinv1.ObjectRef) ([]*corev1.Pod, error) {
 	return nil, BadRequest("a %s has no Pods", kind.Singular)
 }
 
-// PodsOwnedBy reads the Pods that an object makes, those that are stopping too: its own, and
-// those of what it makes for them.
+// PodsOwnedBy returns the Pods that an object owns directly or indirectly, including terminating
+// ones.
 func (s *Server) PodsOwnedBy(namespace, uid string) ([]*corev1.Pod, error) {
 	var out []*corev1.Pod
 	for _, kind := range object.Kinds() {
@@ -203,11 +202,10 @@ func KnownContainer(pod *corev1.Pod, name string) error {
 		}
 		names += " " + c.Name
 	}
-	return Errorf(connect.CodeInvalidArgument, ExitUsage, "", "pod %q has no container %q; it has:%s", pod.Name, name, names)
+	return Errorf(connect.CodeInvalidArgument, ExitUsage, "", "pod %q has no container %q; its containers are:%s", pod.Name, name, names)
 }
 
-// PutIfChanged returns the operation that writes obj over row, nil when that
-// would change nothing.
+// PutIfChanged returns the operation that overwrites row with obj, or nil if nothing would change.
 func PutIfChanged(obj object.Object, row *state.Row) (*logv1.Op, error) {
 	op, err := object.Put(obj, row.Version)
 	if err != nil {
@@ -219,15 +217,15 @@ func PutIfChanged(obj object.Object, row *state.Row) (*logv1.Op, error) {
 	return op, nil
 }
 
-// Plural counts things: "1 Pod", "2 Pods".
-func Plural(n int, what string) string {
+// Plural formats a count with its noun: "1 Pod", "2 Pods".
+func Plural(n int, noun string) string {
 	if n == 1 {
-		return "1 " + what
+		return "1 " + noun
 	}
-	return fmt.Sprintf("%d %ss", n, what)
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// PodsOfService reads the Pods that a Service selects, ready or not.
+// PodsOfService returns the Pods that a Service selects, ready or not.
 func (s *Server) PodsOfService(svc *corev1.Service) ([]*corev1.Pod, error) {
 	if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return nil, Errorf(connect.CodeFailedPrecondition, ExitFailed, "", "service %q selects no Pods", svc.Name)
@@ -238,5 +236,5 @@ func (s *Server) PodsOfService(svc *corev1.Service) ([]*corev1.Pod, error) {
 	})
 }
 
-// ConflictTries is how often a read-think-write is tried again.
+// ConflictRetries is how often a read-modify-write is retried after a conflict.
 const ConflictTries = 10

@@ -10,12 +10,12 @@ import (
 
 func TestAPodThatIsEndingIsTheLastToBeReached(t *testing.T) {
 	ready := []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
-	ending := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "ending", DeletionTimestamp: &metav1.Time{}}, Status: corev1.PodStatus{Conditions: ready}}
+	terminating := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "terminating", DeletionTimestamp: &metav1.Time{}}, Status: corev1.PodStatus{Conditions: ready}}
 	starting := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "starting"}}
-	runs := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "ready"}, Status: corev1.PodStatus{Conditions: ready}}
-	pods := []*corev1.Pod{runs, ending, starting}
+	running := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "ready"}, Status: corev1.PodStatus{Conditions: ready}}
+	pods := []*corev1.Pod{running, terminating, starting}
 	slices.SortFunc(pods, func(a, b *corev1.Pod) int { return fitness(a) - fitness(b) })
-	if pods[0] != ending || pods[1] != starting || pods[2] != runs {
-		t.Errorf("from the worst to the best: %s, %s, %s", pods[0].Name, pods[1].Name, pods[2].Name)
+	if pods[0] != terminating || pods[1] != starting || pods[2] != running {
+		t.Errorf("got order %s, %s, %s; want terminating, starting, ready", pods[0].Name, pods[1].Name, pods[2].Name)
 	}
 }

@@ -6,17 +6,17 @@ import (
 	"time"
 )
 
-// restAtMost bounds for how long a call that looks at every change is behind.
-const restAtMost = 200 * time.Millisecond
+// maxPaceDelay limits how far Pace lets a watching call lag behind.
+const maxPaceDelay = 200 * time.Millisecond
 
-// Rest waits before the next look of a call that looks at every change, the longer the more the
-// last one took: each looks at all Pods, so that many Pods which start together would cost the
-// square of their number.
+// Pace delays the next evaluation of a call that reacts to every change, in proportion to how long
+// the last one took. Each evaluation reads all Pods, so without a delay the cost of starting many
+// Pods at once would be quadratic.
 func Rest(ctx context.Context, took time.Duration) {
 	select {
 	case <-ctx.Done():
-	case <-time.After(min(30*took, restAtMost)):
+	case <-time.After(min(30*took, maxPaceDelay)):
 	}
 }
 
-var ErrTimedOut = errors.New("it is too late")
+var ErrTimedOut = errors.New("timed out")

@@ -8,22 +8,23 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// replicaKinds are the kinds of which a Copy has something.
+// replicaKinds lists the kinds that a Replica holds.
 var replicaKinds = []string{object.KindNode, object.KindImage, object.KindPod}
 
-// ReplicaHas refuses what a copy knows nothing of.
+// CheckReplicaKind returns an error if s reads from a Replica that does not hold kind.
 func (s *Server) ReplicaHas(kind object.Kind) error {
 	if !s.FromReplica || slices.Contains(replicaKinds, kind.Name) {
 		return nil
 	}
 	return Errorf(connect.CodeUnavailable, ExitNoLeader, hintNoLeader,
-		"no voter can be reached, and %s holds no %s: it knows the nodes, the images and its own Pods", s.Cfg.Name, kind.Plural)
+		"no voter is reachable, and node %s does not cache %s; it only has Nodes, Images and its own Pods", s.Cfg.Name, kind.Plural)
 }
 
-// PartialNote says what an answer out of a copy cannot tell, "" of any other.
+// PartialNote returns a warning that a response from a Replica is incomplete, or "" if s does not
+// read from one.
 func (s *Server) PartialNote() string {
 	if !s.FromReplica {
 		return ""
 	}
-	return "no voter can be reached; " + s.Cfg.Name + " answers from its own copy, which has of the Pods only those that run here"
+	return "no voter is reachable; showing cached data from node " + s.Cfg.Name + ", which includes only its own Pods"
 }

@@ -2,12 +2,12 @@ package backend
 
 import "context"
 
-// A RestorePlacer chooses the node for restored volumes while this agent is the leader.
+// RestorePlacer chooses the node for restored volumes while this agent is the leader.
 type RestorePlacer interface {
 	PlaceRestore(ctx context.Context, req RestoreRequest) (RestorePlacement, error)
 }
 
-// A RestoreRequest asks for one node for claims that are restored together.
+// RestoreRequest asks for one node for claims that are restored together.
 type RestoreRequest struct {
 	Namespace string
 	Claims    map[string]int64 // sizes in bytes, by name; 0 if unknown
@@ -15,7 +15,7 @@ type RestoreRequest struct {
 	Room      map[string]int64 // free bytes by node, less the amount by which its volumes may grow
 }
 
-// A RestorePlacement is the answer to a RestoreRequest.
+// RestorePlacement is the response to a RestoreRequest.
 type RestorePlacement struct {
 	Node     string   // empty if no node is available
 	Related  []string // other claims that Pods use together with the restored ones

@@ -14,19 +14,19 @@ import (
 )
 
 const (
-	// nearlyFullPercent is the disk usage from which no retention period is promised.
+	// nearlyFullPercent is the disk usage at which the retention period is no longer guaranteed.
 	nearlyFullPercent = storage.EvictDeletedPercent - 5
 	// diskUsageTimeout limits how long RetentionRisk waits for nodes.
 	diskUsageTimeout = 2 * time.Second
 )
 
-// RetentionRisk reports whether a nearly full disk may cut short the time for which the data of
-// the named PersistentVolumes is kept after deletion. It returns "" or a predicate, such as "may be
-// deleted at any time: …". It ignores names of volumes that do not exist.
+// RetentionRisk reports whether a nearly full disk may shorten the retention of the named
+// PersistentVolumes after deletion. It returns "" or a phrase such as "may be removed at any time:
+// …". It ignores volumes that do not exist.
 func (s *Server) RetentionRisk(ctx context.Context, volumes ...string) string {
 	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()
-	asked := map[string]bool{"": true}
+	checked := map[string]bool{"": true}
 	for _, name := range volumes {
 		row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: name})
 		if !ok {
@@ -37,10 +37,10 @@ func (s *Server) RetentionRisk(ctx context.Context, volumes ...string) string {
 			continue
 		}
 		node := storage.VolumeNode(v)
-		if asked[node] {
+		if checked[node] {
 			continue
 		}
-		asked[node] = true
+		checked[node] = true
 		if risk := DiskRetentionRisk(node, s.volumeDiskPercent(ctx, node)); risk != "" {
 			return risk
 		}
@@ -53,7 +53,8 @@ func DiskRetentionRisk(node string, usedPercent int64) string {
 	if usedPercent < nearlyFullPercent {
 		return ""
 	}
-	return fmt.Sprintf("may be removed at any time: the disk of node %s is %d%% full, and deleted data is removed early from %d%%", node, usedPercent, storage.EvictDeletedPercent)
+	return fmt.Sprintf("may be removed at any time: the disk of node %s is %d%% full, and deleted data is removed "+
+		"early once usage reaches %d%%", node, usedPercent, storage.EvictDeletedPercent)
 }
 
 // UsedPercent returns the usage of a node's volume disk, or 0 if it is unknown.
@@ -65,8 +66,8 @@ func UsedPercent(usage *skeinv1.VolumeUsageResponse) int64 {
 	return 100 * (size - usage.GetFreeBytes()) / size
 }
 
-// volumeDiskPercent returns the usage of the disk with a node's volumes. If the node does not
-// answer, it returns the last gossiped usage of the disk with its data directory.
+// volumeDiskPercent returns the usage of a node's volume disk. If the node does not respond, it
+// returns the last gossiped usage of the disk that holds its data directory.
 func (s *Server) volumeDiskPercent(ctx context.Context, node string) int64 {
 	var usage *skeinv1.VolumeUsageResponse
 	health := s.Cfg.Peers.Health()[node]

@@ -1,5 +1,5 @@
-// Package backend is what the handlers of an agent's API share: who calls and what they may,
-// how a refusal is told, the cluster's objects, and the way to the leader and to other nodes.
+// Package backend holds what the API handlers share: caller identity and roles, error translation,
+// object lookup, and access to the leader and other nodes.
 package backend
 
 import (
@@ -13,11 +13,11 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A Server is what all handlers of one agent stand on.
+// Server holds the state shared by all handlers of one agent.
 type Server struct {
 	Cfg         Config
 	Log         *slog.Logger
-	FromReplica bool // it answers from a Replica
+	FromReplica bool // reads are served from a Replica
 	Store       *store.Store
 }
 
@@ -31,19 +31,18 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// NewStore returns the verbs on what Cfg names.
+// NewStore returns a Store backed by s.Cfg.
 func (s *Server) NewStore() *store.Store {
 	return store.New(store.Config{Log: s.Cfg.Consensus, Sealer: s.Cfg.Sealer, Format: s.Cfg.Format, Now: s.Cfg.Now, UID: s.Cfg.UID})
 }
 
-// Inspect tells what this node believes of the network. It tries addresses of Pods, and no
-// others.
+// Inspect reports this node's view of the network. It probes only Pod addresses.
 func (s *Server) Inspect(ctx context.Context, req *skeinv1.InspectRequest) (*skeinv1.InspectResponse, error) {
 	pods := map[string]netip.Addr{}
 	for node, text := range req.GetPods() {
 		addr, err := netip.ParseAddr(text)
 		if err != nil || !object.PodRange.Contains(addr) {
-			return nil, BadRequest("%q is no address of a Pod", text)
+			return nil, BadRequest("%q is not a Pod address", text)
 		}
 		pods[node] = addr
 	}
@@ -52,5 +51,5 @@ func (s *Server) Inspect(ctx context.Context, req *skeinv1.InspectRequest) (*ske
 	return s.Cfg.DataPlane.Inspect(ctx, pods)
 }
 
-// InspectTimeout bounds how long one node may take, which tries others.
+// InspectTimeout limits how long one node may spend probing the others.
 const InspectTimeout = 8 * time.Second

@@ -11,24 +11,24 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// VolumeState returns the state of a PersistentVolume for use in messages. A state that cannot be
-// read is returned as far as it was read; "volume ls" and "status" report the error.
+// VolumeState returns the state of a PersistentVolume for use in messages. If the state cannot be
+// decoded, the result is partial; "volume ls" and "status" report the error.
 func (s *Server) VolumeState(v *corev1.PersistentVolume) *storage.VolumeState {
 	recorded, _ := object.VolumeStateOf(s.Cfg.Consensus.Store(), v)
 	return recorded
 }
 
-// VolumeOf returns the PersistentVolume of a claim, nil if it has none.
+// VolumeOf returns the PersistentVolume of a claim, or nil if it has none.
 func (s *Server) VolumeOf(namespace, claim string) *corev1.PersistentVolume {
-	row, there := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: claim})
-	if !there {
+	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: claim})
+	if !ok {
 		return nil
 	}
 	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	if err != nil || c.Spec.VolumeName == "" {
 		return nil
 	}
-	if row, there = s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); !there {
+	if row, ok = s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); !ok {
 		return nil
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
@@ -38,7 +38,7 @@ func (s *Server) VolumeOf(namespace, claim string) *corev1.PersistentVolume {
 	return v
 }
 
-// ClaimOf names the claim that a volume is bound to.
+// ClaimOf returns the key of the claim that a volume is bound to.
 func ClaimOf(v *corev1.PersistentVolume) state.Key {
 	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}
 }
@@ -54,7 +54,7 @@ func NewestCopy(copies []storage.VolumeCopy, excluded []string) (newest storage.
 	return newest
 }
 
-// UsedTogether tells whether one Pod uses both claims.
+// UsedTogether reports whether one Pod uses both claims.
 func UsedTogether(pods []*corev1.Pod, a, b state.Key) bool {
 	return a.Namespace == b.Namespace && slices.ContainsFunc(pods, func(p *corev1.Pod) bool {
 		claims := core.Claims(p)
