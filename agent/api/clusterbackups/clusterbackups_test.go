@@ -98,7 +98,7 @@ func (archiver) Archive(_ context.Context, src *skeinv1.BackupSource, w io.Write
 	return &skeinv1.SavedVolume{Sha256: sum[:]}, err
 }
 
-// simulate puts each group on a node of its own, and refuses Pods with a node selector.
+// simulate places each group on a separate node and rejects Pods with a node selector.
 func simulate(groups [][]*corev1.Pod, _ []scheduling.Claim) ([]scheduling.Choice, error) {
 	out := make([]scheduling.Choice, len(groups))
 	for i, pods := range groups {
@@ -271,7 +271,7 @@ func TestMissingDataIsNeverDroppedSilently(t *testing.T) {
 	}{
 		"lost node":      {func(w *world) { w.bind("wal", "gone") }, true, "shop/wal is on node gone"},
 		"missing layer":  {func(w *world) { delete(w.blobs.data, digest.FromString("layer").String()) }, true, "image db:1 is unavailable"},
-		"damaged layer":  {func(w *world) { w.blobs.data[digest.FromString("layer").String()] = "LAYER" }, true, "is damaged"},
+		"corrupt layer":  {func(w *world) { w.blobs.data[digest.FromString("layer").String()] = "LAYER" }, true, "is corrupt"},
 		"missing volume": {func(w *world) { c := w.claim("unused"); c.Spec.VolumeName = "pvc-gone"; w.Put(c) }, true, "shop/unused is missing"},
 		"nfs volume": {func(w *world) {
 			c := w.claim("unused")
@@ -393,7 +393,7 @@ func TestRestoreOverwritesNothingWithoutReplace(t *testing.T) {
 		t.Errorf("with Replace: password %q, %v", password(), out)
 	}
 	if _, err := w.restore(b, &request{Phase: plan}); err == nil {
-		t.Error("after an interrupted Replace, the old data counts as restored")
+		t.Error("after an interrupted Replace, the old data was treated as restored")
 	}
 	w.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "bare", UID: "p"}, Spec: corev1.PodSpec{NodeName: "n1", Volumes: []corev1.Volume{
 		{VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "wal"}}},
@@ -425,11 +425,11 @@ func TestEveryKindIsRestored(t *testing.T) {
 	}
 	apitest.ForWritableKinds(func(kind string) {
 		if want, got := len(old.Consensus.Store().List(kind, "", "")), len(w.Consensus.Store().List(kind, "", "")); got != want {
-			t.Errorf("%d objects of kind %s, want %d", got, kind, want)
+			t.Errorf("got %d objects of kind %s, want %d", got, kind, want)
 		}
 	})
 	if out := w.mustRestore(b, &request{Phase: plan}); len(out.GetWarnings()) > 0 {
-		t.Errorf("a repeated restore warns: %v", out.GetWarnings())
+		t.Errorf("a repeated restore returned warnings: %v", out.GetWarnings())
 	}
 }
 

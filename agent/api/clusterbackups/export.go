@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// chunkSize bounds the data in one message, in bytes.
+// chunkSize is the maximum size of the data in one message, in bytes.
 const chunkSize = 256 << 10
 
 type exportMessage = skeinv1.ExportClusterResponse
@@ -30,17 +30,17 @@ func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterR
 	return h.export(ctx, req.GetNamespace(), stream.Send)
 }
 
-// export sends the parts of a backup. send must not keep a message's chunk.
+// export sends the parts of a backup. send must not retain a message's chunk.
 func (s *Server) export(ctx context.Context, namespace string, send func(*exportMessage) error) error {
 	if !s.Voter() {
-		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, and does not have all objects", s.Cfg.Name)
+		return refuse("try again, or connect to a voter with --server", "node %s is not a voter and does not have all objects", s.Cfg.Name)
 	}
 	inv, err := s.takeInventory(ctx, namespace)
 	if err != nil {
 		return err
 	}
 	if s.Cfg.Consensus.Leader() == "" {
-		inv.warn("the cluster has no leader; the objects are those that node %s last received", s.Cfg.Name)
+		inv.warn("the cluster has no leader; the backup contains the objects as node %s last received them", s.Cfg.Name)
 	}
 	start := &skeinv1.ExportStart{ClusterId: s.Cfg.Cluster.ID, Version: s.Cfg.Versions.GetVersion()}
 	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Start{Start: start}}); err != nil {
@@ -119,7 +119,7 @@ func (s *Server) saveGroup(ctx context.Context, w io.Writer, claim *corev1.Persi
 		return nil, err
 	}
 	if !bytes.Equal(result.GetSha256(), sum.Sum(nil)) {
-		return nil, refuse("try again", "the data was cut off or damaged in transit")
+		return nil, refuse("try again", "the data was truncated or corrupted in transit")
 	}
 	return result, nil
 }

@@ -28,7 +28,7 @@ const (
 
 var errNoHolder = errors.New("no reachable node has it")
 
-// An imageLayout lists the blobs of a pushed image.
+// imageLayout lists the blobs of a pushed image.
 type imageLayout struct {
 	spec  object.ImageSpec
 	root  ocispec.Descriptor
@@ -37,7 +37,7 @@ type imageLayout struct {
 
 type locatedBlob struct {
 	ocispec.Descriptor
-	node string // that has it
+	node string // a node that has the blob
 }
 
 // archiveName returns the name under which an image is imported again. Archives cannot name an
@@ -76,7 +76,7 @@ func (s *Server) locateTree(ctx context.Context, spec object.ImageSpec, d ocispe
 		Config            *ocispec.Descriptor
 	}
 	if digest.FromBytes(data) != d.Digest || json.Unmarshal(data, &doc) != nil || depth > maxIndexDepth {
-		return nil, fmt.Errorf("manifest %s on node %s is damaged", d.Digest, node)
+		return nil, fmt.Errorf("manifest %s on node %s is corrupt", d.Digest, node)
 	}
 	d.Size = int64(len(data))
 	out := []locatedBlob{{d, node}}
@@ -147,7 +147,7 @@ func (s *Server) openBlob(ctx context.Context, node string, d digest.Digest) (io
 	return r, nil
 }
 
-// A blobReader cancels a transfer when one Read takes longer than blobTimeout.
+// blobReader cancels a transfer when one Read takes longer than blobTimeout.
 type blobReader struct {
 	blob   io.ReadCloser
 	cancel context.CancelFunc
@@ -213,7 +213,7 @@ func (s *Server) writeImage(ctx context.Context, w io.Writer, img *imageLayout) 
 			return fmt.Errorf("copy blob %s from node %s: %w", blob.Digest, node, err)
 		}
 		if !verifier.Verified() {
-			return fmt.Errorf("blob %s on node %s is damaged", blob.Digest, node)
+			return fmt.Errorf("blob %s on node %s is corrupt", blob.Digest, node)
 		}
 	}
 	return tw.Close()

@@ -19,15 +19,15 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// An inventory is everything that goes into one backup.
+// inventory lists everything that goes into one backup.
 type inventory struct {
 	objects  objects
 	images   []*imageLayout
-	claims   []*corev1.PersistentVolumeClaim // whose data is saved
-	warnings []string                        // about data that skein does not own or does not keep
+	claims   []*corev1.PersistentVolumeClaim // claims whose data is backed up
+	warnings []string                        // data that skein does not manage or back up
 
-	problems []string // about data that skein owns and cannot read
-	hint     string   // for the first problem
+	problems []string // data that skein manages but cannot read
+	hint     string   // hint for the first problem
 }
 
 func (inv *inventory) warn(format string, args ...any) {
@@ -89,11 +89,11 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 	var list objects
 	terminating := map[string]bool{}
 	for _, row := range rows {
-		open, err := s.Store.Unsealed(row)
+		unsealed, err := s.Store.Unsealed(row)
 		if err != nil {
 			return nil, err
 		}
-		obj, err := object.DecodeAny(open)
+		obj, err := object.DecodeAny(unsealed)
 		if err != nil {
 			return nil, err
 		}
@@ -147,9 +147,9 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 		switch {
 		case claim.Spec.VolumeName == "":
 		case claim.DeletionTimestamp != nil:
-			inv.warn("%s is being deleted, and is not in the backup", describe(claim))
+			inv.warn("%s is being deleted and is not in the backup", describe(claim))
 		case manifest.MadeAnew(claim):
-			inv.warn("%s is deleted with its Pod, and is not in the backup", describe(claim))
+			inv.warn("%s is deleted together with its Pod and is not in the backup", describe(claim))
 		case volume == nil && storage.Provisioned(claim.Spec.VolumeName):
 			inv.fail(fmt.Sprintf("restore its data, or delete it with \"skein delete pvc %s%s\"", claim.Name, flag), "the volume of %s is missing", describe(claim))
 		case volume == nil:

@@ -21,7 +21,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// objects are the objects of a backup. Secrets are in clear.
+// objects holds the objects of a backup. Secrets are not encrypted.
 type objects []object.Object
 
 // all returns the objects of one type.
@@ -34,7 +34,7 @@ func all[T object.Object](list objects) (out []T) {
 	return out
 }
 
-// write encodes the objects as a Kubernetes List, one to a line.
+// write encodes the objects as a Kubernetes List, one per line.
 func (list objects) write(w io.Writer) error {
 	if _, err := io.WriteString(w, `{"apiVersion":"v1","kind":"List","items":[`); err != nil {
 		return err
@@ -57,21 +57,21 @@ func (list objects) write(w io.Writer) error {
 func readObjects(r io.Reader) (objects, error) {
 	var list struct{ Items []json.RawMessage }
 	if err := json.NewDecoder(r).Decode(&list); err != nil {
-		return nil, backend.BadRequest("read the objects of the backup: %v", err)
+		return nil, backend.BadRequest("read objects from the backup: %v", err)
 	}
 	out := make(objects, len(list.Items))
 	for i, item := range list.Items {
 		var meta metav1.TypeMeta
 		if err := json.Unmarshal(item, &meta); err != nil {
-			return nil, backend.BadRequest("read the objects of the backup: %v", err)
+			return nil, backend.BadRequest("read objects from the backup: %v", err)
 		}
 		kind, ok := object.KindNamed(meta.Kind)
 		if !ok || kind.Internal {
-			return nil, refuse("upgrade the cluster to the version that created the backup", "the backup has objects of the unknown kind %.60q", meta.Kind)
+			return nil, refuse("upgrade the cluster to the version that created the backup", "the backup contains objects of unknown kind %.60q", meta.Kind)
 		}
 		out[i] = kind.New()
 		if err := json.Unmarshal(item, out[i]); err != nil {
-			return nil, backend.BadRequest("read a %s of the backup: %v", kind.Name, err)
+			return nil, backend.BadRequest("read a %s from the backup: %v", kind.Name, err)
 		}
 	}
 	return out, nil

@@ -24,18 +24,18 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Data is restored before its workloads exist, and then decides where their Pods run. This file
-// therefore asks the scheduler in advance where those Pods can run.
+// Data is restored before its workloads exist, and its location then determines where their Pods
+// run. This file therefore asks the scheduler in advance where those Pods can run.
 
-// A futurePod is a Pod that a workload of the backup will create.
+// futurePod is a Pod that a workload in the backup will create.
 type futurePod struct {
 	*corev1.Pod
 	workload *manifest.Saved
-	// volumes are those of its claims that skein does not manage. They may restrict its nodes.
+	// volumes are the Pod's volumes that skein does not manage. They may restrict where it runs.
 	volumes []*corev1.PersistentVolume
 }
 
-// A unit is data that must be on one node, with the Pods that use it.
+// unit is data that must be on one node, together with the Pods that use it.
 type unit struct {
 	groups []*skeinv1.RestoreGroup
 	pods   []futurePod
@@ -115,7 +115,7 @@ func (r *restore) futurePods(saved []*manifest.Saved) []futurePod {
 	return out
 }
 
-// A relaxation drops constraints of a Pod that no node can take.
+// relaxation is the level to which the constraints of an unschedulable Pod are dropped.
 type relaxation int
 
 const (
@@ -182,7 +182,7 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 		if node := dataNodes[p.Pod]; node != "" {
 			hint = fmt.Sprintf("its data is on node %s: let it run there with %s, or move the data with \"skein volume move\"", node, edit)
 		}
-		if !wantsPods(p.workload) {
+		if !needsNode(p.workload) {
 			r.warn("%s", reason)
 			continue
 		}
@@ -191,9 +191,9 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 	return nil
 }
 
-// wantsPods reports whether a workload cannot become ready without a node. One that runs on every
-// matching node can.
-func wantsPods(s *manifest.Saved) bool {
+// needsNode reports whether a workload needs a matching node to become ready. A workload that runs
+// on every matching node does not.
+func needsNode(s *manifest.Saved) bool {
 	if s.Kind.Scale != nil {
 		if replicas := *s.Kind.Scale(s.Object); replicas != nil && *replicas == 0 {
 			return false
@@ -224,7 +224,7 @@ func (r *restore) missingNodes(p futurePod) []string {
 	})
 }
 
-// units joins the groups that a Pod uses together. A unit keeps the node where it has data.
+// units merges the groups that a Pod uses together. A unit that already has data stays on its node.
 func (r *restore) units(pods []futurePod) ([]*unit, error) {
 	sizes := map[state.Key]int64{}
 	for _, c := range all[*corev1.PersistentVolumeClaim](r.objects) {
@@ -279,8 +279,8 @@ func (u *unit) absorb(other *unit, byClaim map[state.Key]*unit) {
 	*other = unit{}
 }
 
-// chooseNodes gives every unit a node. It relaxes the constraints of those that fit nowhere: data
-// on the wrong node can be moved later, and is better than none.
+// chooseNodes assigns a node to every unit. It relaxes the constraints of units that fit nowhere,
+// because data on the wrong node can be moved later and is better than no data.
 func (r *restore) chooseNodes(units []*unit) error {
 	// The scheduler already counts the Pods of workloads that exist.
 	units = slices.DeleteFunc(slices.Clone(units), func(u *unit) bool {
@@ -306,10 +306,11 @@ func (r *restore) chooseNodes(units []*unit) error {
 			case u.node != "":
 			case choices[i].Refused == nil:
 				if u.node = choices[i].Node; levels[i] == anyNode {
-					r.warn("no node matches the Pods that use %s; its data goes to %s, and \"skein volume move\" can move it later", data, u.node)
+					r.warn("no node matches the Pods that use %s; restoring its data to %s, from where \"skein volume "+
+						"move\" can move it later", data, u.node)
 				}
 			case levels[i] == anyNode:
-				return refuse("see \"skein node ls\"", "no node can take the data of %s: %s; nothing was changed", data, choices[i].Refused)
+				return refuse("see \"skein node ls\"", "no node can store the data of %s: %s; nothing was changed", data, choices[i].Refused)
 			default:
 				levels[i]++
 				done = false

@@ -21,22 +21,22 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// annotationRestoredFrom is on a claim that a restore prepared for the data of the backup with this
-// ID. Such a claim names a volume that does not exist, so its Pods wait and no empty volume is
-// provisioned. Once it has a volume, a repeated restore knows that the claim is done.
+// annotationRestoredFrom marks a claim that a restore has prepared. Its value is the backup ID. The
+// claim names a volume that does not exist, so its Pods wait and no empty volume is provisioned.
+// Once the volume exists, a repeated restore treats the claim as done.
 const annotationRestoredFrom = "backup.skein.dev/restored-from"
 
-// A restore is one phase of a restore. It keeps no state between phases: each compares the backup
-// with the cluster, which is why a restore can be repeated after an interruption.
+// restore runs one phase of a restore. It keeps no state between phases. Each phase compares the
+// backup with the cluster, so a restore can be repeated after an interruption.
 type restore struct {
 	*Server
 	req     *skeinv1.RestoreClusterStart
 	out     *skeinv1.RestoreClusterResponse
 	objects objects
-	groups  []*skeinv1.RestoreGroup // in scope, without claims that the backup has no object for
+	groups  []*skeinv1.RestoreGroup // groups in scope, limited to claims in the backup
 
-	awaitingData map[state.Key]bool // claims that have no data yet, and will get that of the backup
-	keptData     map[state.Key]bool // claims whose current data stays
+	awaitingData map[state.Key]bool // empty claims that will get the backup's data
+	keptData     map[state.Key]bool // claims that keep their current data
 }
 
 // RestoreCluster implements ClusterBackupService.
@@ -133,8 +133,8 @@ func (r *restore) selectScope() error {
 			names = append(names, n.Name)
 		}
 		if r.objects = r.objects.inNamespace(ns); r.objects == nil {
-			return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "it has "+strings.Join(names, ", "),
-				"backup %s does not have namespace %q; nothing was changed", r.req.GetBackupId(), ns)
+			return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "namespaces in the backup: "+strings.Join(names, ", "),
+				"backup %s does not contain namespace %q; nothing was changed", r.req.GetBackupId(), ns)
 		}
 	}
 	known := map[state.Key]bool{}
@@ -215,7 +215,7 @@ func (r *restore) classifyGroups() error {
 	return nil
 }
 
-// checkReplaceable finds a reason why a group's data cannot be replaced before anything has changed.
+// checkReplaceable checks that a group's data can be replaced, before anything is changed.
 func (r *restore) checkReplaceable(g *skeinv1.RestoreGroup) error {
 	want := store.Restore{Namespace: g.GetNamespace(), Replace: true}
 	for _, name := range g.GetClaims() {
@@ -243,9 +243,9 @@ func (r *restore) requireData() error {
 
 // prepareClaims detaches the claims of the backup from the volumes that skein had provisioned.
 func (r *restore) prepareClaims() {
-	byHand := map[string]bool{}
+	static := map[string]bool{}
 	for _, v := range all[*corev1.PersistentVolume](r.objects) {
-		byHand[v.Name] = true
+		static[v.Name] = true
 	}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		delete(claim.Annotations, annotationRestoredFrom)
@@ -257,7 +257,7 @@ func (r *restore) prepareClaims() {
 				claim.Annotations = map[string]string{}
 			}
 			claim.Annotations[annotationRestoredFrom] = r.req.GetBackupId()
-		case storage.Provisioned(claim.Spec.VolumeName) && !byHand[claim.Spec.VolumeName]:
+		case storage.Provisioned(claim.Spec.VolumeName) && !static[claim.Spec.VolumeName]:
 			claim.Spec.VolumeName = ""
 		}
 	}
@@ -272,14 +272,14 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 		if img.Spec.Registry {
 			continue
 		}
-		have, err := r.imageDigest(img.Spec.Reference)
+		existing, err := r.imageDigest(img.Spec.Reference)
 		switch {
 		case err != nil:
 			return err
-		case have == "" || have == img.Spec.Digest || r.req.GetReplace():
+		case existing == "" || existing == img.Spec.Digest || r.req.GetReplace():
 			r.out.Images = append(r.out.Images, img.Spec.Reference)
 		default:
-			r.warn("image %s differs from the one in the backup, and is kept; --replace overwrites it", img.Spec.Reference)
+			r.warn("image %s differs from the one in the backup and is kept; --replace overwrites it", img.Spec.Reference)
 		}
 	}
 	return r.place(saved)
@@ -297,12 +297,12 @@ func (r *restore) imageDigest(reference string) (string, error) {
 	return img.Spec.Digest, nil
 }
 
-// nameImages restores the digests that references resolved to, so that the data meets the same
-// version of its application, even if a registry's tag has moved.
+// nameImages restores the digests that references resolved to, so that the data is opened by the
+// same version of its application even if a registry tag has moved.
 func (r *restore) nameImages(ctx context.Context) error {
 	for _, img := range all[*object.Image](r.objects) {
-		have, err := r.imageDigest(img.Spec.Reference)
-		if err == nil && (have == "" || r.req.GetReplace() && img.Spec.Registry) { // pushed images were named by their import
+		existing, err := r.imageDigest(img.Spec.Reference)
+		if err == nil && (existing == "" || r.req.GetReplace() && img.Spec.Registry) { // pushed images were named by their import
 			err = r.images.Name(ctx, img.Spec)
 		}
 		if err != nil {
@@ -324,17 +324,18 @@ func (r *restore) action(s *manifest.Saved) (string, error) {
 	case r.keptData[s.Key()]:
 		return manifest.Unchanged, nil
 	}
-	open, err := r.Store.Unsealed(row)
+	unsealed, err := r.Store.Unsealed(row)
 	if err != nil {
 		return "", err
 	}
-	old, err := object.DecodeAny(open)
+	old, err := object.DecodeAny(unsealed)
 	if err != nil {
 		return "", err
 	}
-	// Every cluster starts with the default namespace, which has to get the policies of the backup.
+	// Every cluster starts with the default namespace, which must still get the policies in the
+	// backup.
 	pristine := s.Kind.Name == object.KindNamespace && len(old.GetManagedFields())+len(old.GetAnnotations()) == 0
-	_, action, err := s.Update(open)
+	_, action, err := s.Update(unsealed)
 	switch {
 	case err == nil && action == manifest.Unchanged, r.req.GetReplace(), pristine, r.awaitingData[s.Key()]:
 		return action, err
@@ -395,6 +396,6 @@ func (r *restore) warnCreated(s *manifest.Saved) {
 	case s.Begin != nil:
 		r.warn("%s starts with revision %d, because revision %d was not complete at the time of the backup", describe(s.Object), s.Begin.Revision.Spec.Number, s.Begin.Asked)
 	case s.Kind.Ended != nil && s.Kind.Pods.Serve != object.Yes && !hasEnded(s):
-		r.warn("%s had not finished at the time of the backup, and runs again", describe(s.Object))
+		r.warn("%s had not finished at the time of the backup and will run again", describe(s.Object))
 	}
 }

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	probeTimeout   = 30 * time.Second // for the check of the bucket when a schedule is stored
+	probeTimeout   = 30 * time.Second // for checking the bucket when a schedule is stored
 	maxKeepSeconds = 100 * 365 * 24 * 60 * 60
 )
 
@@ -39,7 +39,8 @@ type scheduleKeys struct {
 
 func sealPurpose(name string) string { return "backupschedule\x00" + name }
 
-// scheduleName is the same for schedules that would write the same backups to the same place.
+// scheduleName returns a name that is the same for all schedules that would write the same backups
+// to the same place.
 func scheduleName(spec *cluster.BackupScheduleSpec) string {
 	sum := sha256.Sum256([]byte(spec.Endpoint + "\x00" + spec.Destination + "\x00" + spec.Namespace))
 	if spec.Namespace == "" {
@@ -101,10 +102,10 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, hint, "invalid schedule %q: %v", req.GetSchedule(), err)
 	}
 	if cron.Next(now).IsZero() {
-		return nil, backend.BadRequest("the schedule %q is never due", req.GetSchedule())
+		return nil, backend.BadRequest("the schedule %q would never run", req.GetSchedule())
 	}
 	if keep := req.GetKeepSeconds(); keep < 1 || keep > maxKeepSeconds {
-		return nil, backend.BadRequest("backups must be kept for between one second and 100 years")
+		return nil, backend.BadRequest("the retention period must be between one second and 100 years")
 	}
 	if ns := req.GetNamespace(); ns != "" {
 		if _, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: ns}); !ok {
@@ -130,7 +131,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	probe, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if _, err := bucket.List(probe); err != nil {
-		return nil, refuse(remedy(err), "node %s cannot use the bucket: %v; nothing was changed", s.Cfg.Name, err)
+		return nil, refuse(bucketHint(err), "node %s cannot use the bucket: %v; nothing was changed", s.Cfg.Name, err)
 	}
 	name := scheduleName(&spec)
 	plain, err := json.Marshal(keys)
@@ -144,7 +145,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	return &cluster.BackupSchedule{ObjectMeta: meta, Spec: spec}, nil
 }
 
-func remedy(err error) string {
+func bucketHint(err error) string {
 	if failed := (*s3bucket.Error)(nil); errors.As(err, &failed) {
 		return failed.Remedy()
 	}
@@ -236,7 +237,7 @@ func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (i
 	if err == nil {
 		return record.ID, contents.Warnings, nil
 	}
-	hint := remedy(err)
+	hint := bucketHint(err)
 	if _, _, info := s.Explain(ctx, err); hint == "" {
 		hint = info.GetHint()
 	}

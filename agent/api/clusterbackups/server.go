@@ -23,12 +23,12 @@ type Volumes interface {
 	WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error)
 }
 
-// A Server backs up and restores the cluster.
+// Server backs up and restores the cluster.
 type Server struct {
 	*backend.Server
 	images    *images.Server
 	volumes   Volumes
-	transport http.RoundTripper // to buckets
+	transport http.RoundTripper // for requests to buckets
 }
 
 // New returns a Server.
