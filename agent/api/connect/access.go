@@ -12,13 +12,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// The verbs of Kubernetes, by whether they change something.
+// Kubernetes API verbs, grouped by whether they modify objects.
 var (
 	readVerbs  = []string{"get", "list", "watch"}
 	writeVerbs = []string{"create", "update", "patch", "delete", "deletecollection", "*"}
 )
 
-// ReviewAccess tells who asks, and what their role allows. Roles are the same in all namespaces.
+// ReviewAccess returns the caller's identity and whether its role allows an action. Roles apply to
+// all namespaces.
 func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAccessRequest) (*skeinv1.ReviewAccessResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -34,15 +35,16 @@ func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAc
 	if req.GetVerb() == "" {
 		return out, nil
 	}
-	needs, err := neededRole(strings.ToLower(req.GetVerb()), req.GetKind(), req.GetSubresource())
+	required, err := requiredRole(strings.ToLower(req.GetVerb()), req.GetKind(), req.GetSubresource())
 	if err != nil {
 		return nil, err
 	}
-	out.Needs, out.Allowed = needs.String(), caller.Role >= needs
+	out.Needs, out.Allowed = required.String(), caller.Role >= required
 	return out, nil
 }
 
-// callerAs is whoever has a role, or a token, which administrators may look up.
+// callerAs returns a caller with the given role or token ID. Only administrators may look up a
+// token.
 func (s *Server) callerAs(ctx context.Context, as string) (backend.Caller, error) {
 	if role := backend.RoleNamed(as); role != backend.RoleNone {
 		return backend.Caller{Name: "role " + as, Role: role}, nil
@@ -52,29 +54,29 @@ func (s *Server) callerAs(ctx context.Context, as string) (backend.Caller, error
 	}
 	token, _, err := s.Token(as)
 	if err != nil {
-		return backend.Caller{}, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "see them with \"skein token ls\"", "%q is neither a role (view, edit or admin) nor the ID of a token", as)
+		return backend.Caller{}, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list tokens with "skein token ls"`, "%q is not a role (view, edit or admin) or a token ID", as)
 	}
 	return backend.Caller{Name: "token " + as, Person: token.Spec.Description, Role: backend.RoleNamed(token.Spec.Role)}, nil
 }
 
-// neededRole is the least role that may do something with objects of a kind.
-func neededRole(verb, word, subresource string) (backend.Role, error) {
+// requiredRole returns the lowest role that may use a verb on a kind.
+func requiredRole(verb, kindName, subresource string) (backend.Role, error) {
 	writes := slices.Contains(writeVerbs, verb)
 	if !writes && !slices.Contains(readVerbs, verb) {
-		return 0, backend.BadRequest("there is no verb %q: want %s or %s", verb, strings.Join(readVerbs, ", "), strings.Join(writeVerbs, ", "))
+		return 0, backend.BadRequest("unknown verb %q: must be one of %s, %s", verb, strings.Join(readVerbs, ", "), strings.Join(writeVerbs, ", "))
 	}
-	if word == "*" {
+	if kindName == "*" {
 		if writes {
 			return backend.RoleAdmin, nil
 		}
-		return backend.RoleEdit, nil // Secrets are among them
+		return backend.RoleEdit, nil // includes Secrets
 	}
-	kind, err := backend.KindNamed(word)
+	kind, err := backend.KindNamed(kindName)
 	switch {
 	case err != nil:
 		return 0, err
 	case slices.Contains([]string{"exec", "attach", "portforward", "proxy"}, subresource):
-		return backend.RoleEdit, nil // whichever verb opens them
+		return backend.RoleEdit, nil // regardless of the verb
 	case writes && kind.Writer == object.RoleAdmin:
 		return backend.RoleAdmin, nil
 	case writes, kind.Name == object.KindSecret:

@@ -20,12 +20,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Apply makes the cluster's objects what a manifest says.
+// Apply creates or updates the objects in a manifest.
 func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (*skeinv1.ApplyResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
-	list, skipped, left, err := c.toApply(ctx, req)
+	list, skipped, warnings, err := c.toApply(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -40,37 +40,37 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 		return nil, err
 	}
 	if len(list) == 0 && skipped == 0 && opt.Prune != nil {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "to delete them is \"skein delete\", with the same selector",
-			"the manifest names nothing that stays, so that all objects of the set would be pruned; nothing was changed")
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, `to delete them all, use "skein delete" with the same selector`,
+			"the manifest is empty, so every object that matches the selector would be pruned; nothing was changed")
 	}
-	done, err := c.Store.Apply(ctx, c.Writer(ctx), list, opt)
-	if errors.As(err, new(*store.Error)) { // there may be more of them
+	result, err := c.Store.Apply(ctx, c.Writer(ctx), list, opt)
+	if errors.As(err, new(*store.Error)) { // report all errors, not only the first
 		return nil, cmp.Or(c.Store.Refusals(c.Writer(ctx), list, opt), err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	out := &skeinv1.ApplyResponse{Heeded: true, Applied: backend.Applied(done.Results), Warnings: slices.Concat(leftOut(skipped+done.Skipped), left, manifest.Doubts(list))}
-	for _, r := range done.Results {
+	out := &skeinv1.ApplyResponse{Heeded: true, Applied: backend.Applied(result.Results), Warnings: slices.Concat(skippedWarning(skipped+result.Skipped), warnings, manifest.Doubts(list))}
+	for _, r := range result.Results {
 		out.Warnings = append(out.Warnings, r.Warnings...)
 	}
 	if !req.GetDryRun() && !req.GetDiff() && !req.GetMoreFollows() {
-		lacking, err := c.Diagnoser.PortWarnings(done.Results)
+		portWarnings, err := c.Diagnoser.PortWarnings(result.Results)
 		if err != nil {
-			c.Log.Warn("cannot check the ports of Services", "err", err) // what was asked for is done
+			c.Log.Warn("failed to check Service ports", "err", err) // the apply itself succeeded
 		}
-		out.Warnings = append(out.Warnings, lacking...)
+		out.Warnings = append(out.Warnings, portWarnings...)
 	}
 	if req.GetDryRun() {
-		out.Notes = previews(done.Objects, c.Cfg.Now())
+		out.Notes = previews(result.Objects, c.Cfg.Now())
 	}
 	if (req.GetDryRun() || req.GetDiff()) && req.GetFormat() != skeinv1.Format_FORMAT_UNSPECIFIED {
-		out.Document, err = document(done.Objects, req.GetFormat())
+		out.Document, err = document(result.Objects, req.GetFormat())
 	}
 	return out, err
 }
 
-// previews says what would come of objects, as far as their kinds tell.
+// previews describes the effects of objects, for the kinds that support it.
 func previews(objects []object.Object, now time.Time) (out []string) {
 	for _, obj := range objects {
 		if preview := object.KindOf(obj).Preview; preview != nil {
@@ -82,31 +82,32 @@ func previews(objects []object.Object, now time.Time) (out []string) {
 	return out
 }
 
-// toApply reads the manifests of a request, and tells what it left out of them. If they have
-// faults, it also finds out what else speaks against them: a person hears all in one round.
-func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest) (list []manifest.Manifest, past int, left []string, err error) {
+// toApply parses the manifests of a request and reports what it skipped. If they are invalid, it
+// also runs the store's checks, so that the user sees all errors at once.
+func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest) (list []manifest.Manifest, skipped int, warnings []string, err error) {
 	namespace := backend.NamespaceOr(req.GetNamespace())
 	parse := manifest.ParseApplied
 	if req.GetAllowUnsupported() {
 		parse = manifest.ParseSupported
 	}
-	list, past, left, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace)
+	list, skipped, warnings, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace)
 	if err == nil && req.GetEnforceNamespace() {
 		err = manifest.Within(list, namespace)
 	}
-	var faults *manifest.Error
-	if !errors.As(err, &faults) {
-		return list, past, left, err
+	var invalid *manifest.Error
+	if !errors.As(err, &invalid) {
+		return list, skipped, warnings, err
 	}
-	var refused *store.Error
+	var storeErr *store.Error
 	more := c.Store.Refusals(c.Writer(ctx), manifest.Readable(req.GetFilename(), req.GetManifest(), namespace), store.ApplyOptions{Allow: req.GetAllow()})
-	if errors.As(more, &refused) {
-		faults.More = append(faults.More, &manifest.Error{Msg: strings.TrimSuffix(refused.Message, "; nothing was changed"), Hint: refused.Hint})
+	if errors.As(more, &storeErr) {
+		invalid.More = append(invalid.More, &manifest.Error{Msg: strings.TrimSuffix(storeErr.Message, "; nothing was changed"), Hint: storeErr.Hint})
 	}
-	return nil, 0, nil, faults
+	return nil, 0, nil, invalid
 }
 
-// pruneSelector reads which objects may be deleted; nil: none.
+// pruneSelector parses the selector of the objects to prune. It returns nil if the selector is
+// empty.
 func pruneSelector(selector string) (func(map[string]string) bool, error) {
 	if strings.TrimSpace(selector) == "" {
 		return nil, nil
@@ -116,16 +117,16 @@ func pruneSelector(selector string) (func(map[string]string) bool, error) {
 		return nil, backend.BadRequest("%v", err)
 	}
 	if match(nil) {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "name a label that all objects of the set have, and no others: -l app=shop",
-			"the selector %q matches objects without labels too; nothing was changed", selector)
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "use a label that only the objects in this manifest have, such as -l app=shop",
+			"the selector %q also matches objects without labels; nothing was changed", selector)
 	}
 	return match, nil
 }
 
-// document writes objects that are not stored as they would be.
+// document renders the objects of a dry run as they would be stored.
 func document(objects []object.Object, format skeinv1.Format) ([]byte, error) {
-	if drawn(format) {
-		return nil, backend.BadRequest("objects that are not there yet are shown as yaml, json or name")
+	if isTable(format) {
+		return nil, backend.BadRequest("the result of a dry run can only be shown as yaml, json or name")
 	}
 	rows := make([]*state.Row, 0, len(objects))
 	for _, obj := range objects {

@@ -17,19 +17,19 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// by is the context of a command.
-func by(t testing.TB, verb string) context.Context {
+// commandContext returns a client context that names the CLI command.
+func commandContext(t testing.TB, verb string) context.Context {
 	t.Helper()
 	ctx, info := connect.NewClientContext(t.Context())
 	info.RequestHeader().Set(backend.HeaderVerb, verb)
 	return ctx
 }
 
-// applyAll sends a manifest and returns what is said of each object.
+// applyAll applies a manifest and returns the result line of each object.
 func applyAll(w *apitest.World, req *skeinv1.ApplyRequest, manifest string) (string, *skeinv1.ApplyResponse, error) {
 	w.T.Helper()
 	req.Manifest, req.Filename = []byte(manifest), "t.yaml"
-	out, err := w.Root.Apply(by(w.T, "skein apply"), req)
+	out, err := w.Root.Apply(commandContext(w.T, "skein apply"), req)
 	var lines []string
 	for _, a := range out.GetApplied() {
 		lines = append(lines, fmt.Sprintf("%s/%s %s", a.GetObject().GetKind(), a.GetObject().GetName(), a.GetAction()))
@@ -39,7 +39,7 @@ func applyAll(w *apitest.World, req *skeinv1.ApplyRequest, manifest string) (str
 
 func scaleTo(w *apitest.World, name string, replicas int) {
 	w.T.Helper()
-	_, err := w.Root.Patch(by(w.T, "skein scale"), &skeinv1.PatchRequest{
+	_, err := w.Root.Patch(commandContext(w.T, "skein scale"), &skeinv1.PatchRequest{
 		Object: &skeinv1.ObjectRef{Kind: "deploy", Name: name}, MergePatch: fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, replicas),
 	})
 	if err != nil {
@@ -58,13 +58,13 @@ func TestADryRunOfAPatchChangesNothing(t *testing.T) {
 	}
 	req.MergePatch = []byte(`{"spec":{"replicsa":7}}`)
 	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject(), DryRun: req}); err == nil || !strings.Contains(err.Error(), "did you mean replicas?") {
-		t.Errorf("a wrong one: %v", err)
+		t.Errorf("misspelled field: got %v", err)
 	}
-	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject()}); err == nil { // what an older build makes of it
-		t.Error("a request without a patch was taken")
+	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject()}); err == nil { // how an older build sees a dry run
+		t.Error("a request without a patch was accepted")
 	}
 	if after := w.Consensus.Store().Index(); after != before {
-		t.Errorf("the log went from %d to %d", before, after)
+		t.Errorf("log index changed from %d to %d", before, after)
 	}
 }
 
@@ -99,17 +99,17 @@ func TestWhatSomebodyScaledIsNotSilentlyOverwritten(t *testing.T) {
 		}
 	}
 	if now := w.Consensus.Store().Index(); now != before || w.Replicas("web") != 5 {
-		t.Errorf("%d replicas at %d, want 5 at %d still", w.Replicas("web"), now, before)
+		t.Errorf("got %d replicas at index %d, want 5 at %d", w.Replicas("web"), now, before)
 	}
 
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "  replicas: 2\n", "", 1)); err != nil || got != "deployment/web unchanged" || w.Replicas("web") != 5 {
 		t.Errorf("without the field: %s, %v, %d replicas", got, err, w.Replicas("web"))
 	}
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{Force: true}, apitest.WebManifest); err != nil || got != "deployment/web configured" || w.Replicas("web") != 2 {
-		t.Errorf("by force: %s, %v, %d replicas", got, err, w.Replicas("web"))
+		t.Errorf("with force: %s, %v, %d replicas", got, err, w.Replicas("web"))
 	}
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: 4", 1)); err != nil || got != "deployment/web configured" {
-		t.Errorf("after it: %s, %v", got, err)
+		t.Errorf("after force: %s, %v", got, err)
 	}
 }
 
@@ -138,7 +138,7 @@ func TestAManifestThatCatchesUpMayGoOn(t *testing.T) {
 	}
 	index := w.Consensus.Store().Index()
 	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: 3", 1)); err != nil || w.Consensus.Store().Index() != index {
-		t.Errorf("the same again: %v, and something was written: %t", err, w.Consensus.Store().Index() != index)
+		t.Errorf("repeated apply: error %v, wrote to the store: %t", err, w.Consensus.Store().Index() != index)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestManagedFieldsAreShownWhereAskedFor(t *testing.T) {
 	for _, show := range []bool{false, true} {
 		got, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "deploy", Name: "web", Format: skeinv1.Format_FORMAT_YAML, ManagedFields: show})
 		if err != nil || strings.Contains(string(got.GetDocument()), "managedFields") != show {
-			t.Errorf("asked for: %t, %v\n%s", show, err, got.GetDocument())
+			t.Errorf("ManagedFields = %t: %v\n%s", show, err, got.GetDocument())
 		}
 	}
 }
@@ -166,17 +166,17 @@ func TestDiffChangesNothingAndTellsAll(t *testing.T) {
 	web, secret := out.GetApplied()[0], out.GetApplied()[1]
 	for _, want := range []string{"-  replicas: 5\n+  replicas: 2\n", "-      - image: skein/demo:v1\n+      - image: skein/demo:v2\n"} {
 		if !strings.Contains(web.GetDiff(), want) {
-			t.Errorf("the diff lacks %q:\n%s", want, web.GetDiff())
+			t.Errorf("the diff does not contain %q:\n%s", want, web.GetDiff())
 		}
 	}
 	if len(web.GetConflicts()) != 1 || !strings.Contains(web.GetConflicts()[0], "spec.replicas: is 5 since root@n1 (skein scale)") {
 		t.Errorf("conflicts: %q", web.GetConflicts())
 	}
 	if got := secret.GetDiff(); !strings.Contains(got, "-  password: (19 bytes)\n+  password: (changed, 17 bytes)\n") || strings.Contains(got, "canary") {
-		t.Errorf("of the Secret:\n%s", got)
+		t.Errorf("unexpected Secret diff:\n%s", got)
 	}
 	if w.Consensus.Store().Index() != index {
-		t.Error("something was written")
+		t.Error("the store was modified")
 	}
 }
 
@@ -209,7 +209,7 @@ func TestDiffOfAWorkloadShowsOnlyWhatChanges(t *testing.T) {
 				}
 			}
 			if w.Consensus.Store().Index() != index {
-				t.Error("something was written")
+				t.Error("the store was modified")
 			}
 		})
 	}
@@ -218,7 +218,7 @@ func TestDiffOfAWorkloadShowsOnlyWhatChanges(t *testing.T) {
 func TestAConflictTellsNoValueOfASecret(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.SecretManifest)
-	_, err := w.Root.Patch(by(t, "curl"), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}, MergePatch: []byte(`{"stringData":{"password":"another-canary-77"}}`)})
+	_, err := w.Root.Patch(commandContext(t, "curl"), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}, MergePatch: []byte(`{"stringData":{"password":"another-canary-77"}}`)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -238,18 +238,18 @@ func TestADryRunShowsObjectsAsTheyWouldBe(t *testing.T) {
 	}
 	for _, want := range []string{"kind: List", "progressDeadlineSeconds: 600", canary64} {
 		if !strings.Contains(string(out.GetDocument()), want) {
-			t.Errorf("it lacks %q:\n%s", want, out.GetDocument())
+			t.Errorf("the document does not contain %q:\n%s", want, out.GetDocument())
 		}
 	}
 	if strings.Contains(string(out.GetDocument()), "resourceVersion") || w.Consensus.Store().Index() != index {
-		t.Errorf("it was written, or looks so:\n%s", out.GetDocument())
+		t.Errorf("the store was modified, or the document has a resourceVersion:\n%s", out.GetDocument())
 	}
 	for name, bad := range map[string]string{
-		"no such namespace": "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: nowhere}\n",
-		"not allowed there": "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {hostPID: true, containers: [{name: a, image: a}]}\n",
+		"no such namespace":      "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a, namespace: nowhere}\n",
+		"forbidden in namespace": "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {hostPID: true, containers: [{name: a, image: a}]}\n",
 	} {
 		if _, _, err := applyAll(w, &skeinv1.ApplyRequest{DryRun: true}, apitest.WebManifest+"---\n"+bad); err == nil {
-			t.Errorf("%s: it would be taken", name)
+			t.Errorf("%s: the dry run succeeded, want an error", name)
 		}
 	}
 }
@@ -261,18 +261,18 @@ metadata: {name: %s, labels: {app: %s}}
 
 func TestPruneDeletesWhatTheSetNoLongerNames(t *testing.T) {
 	w := apitest.New(t)
-	one := func(name, app string) string { return fmt.Sprintf(shop, name, app) }
-	w.MustApply(one("stays", "shop") + "---\n" + one("goes", "shop") + "---\n" + one("other", "blog") +
+	configMap := func(name, app string) string { return fmt.Sprintf(shop, name, app) }
+	w.MustApply(configMap("stays", "shop") + "---\n" + configMap("goes", "shop") + "---\n" + configMap("other", "blog") +
 		"---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {app: shop}}\n" +
-		"---\n" + strings.Replace(one("elsewhere", "shop"), "name:", "namespace: shop, name:", 1) +
+		"---\n" + strings.Replace(configMap("elsewhere", "shop"), "name:", "namespace: shop, name:", 1) +
 		"---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: labelled}\n")
 	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "cm", Name: "labelled"}, MergePatch: []byte(`{"metadata":{"labels":{"app":"shop"}}}`)}); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{CreateOnly: true}, one("alone", "shop")); err != nil {
+	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{CreateOnly: true}, configMap("alone", "shop")); err != nil {
 		t.Fatal(err)
 	}
-	left := func() string {
+	remaining := func() string {
 		var out []string
 		for _, row := range w.Consensus.Store().List(object.KindConfigMap, "", "") {
 			out = append(out, row.Key.Name)
@@ -280,25 +280,25 @@ func TestPruneDeletesWhatTheSetNoLongerNames(t *testing.T) {
 		slices.Sort(out)
 		return strings.Join(out, " ")
 	}
-	all := left()
+	all := remaining()
 	for _, req := range []*skeinv1.ApplyRequest{{DryRun: true}, {}} {
 		req.PruneSelector = "app=shop"
-		got, out, err := applyAll(w, req, one("stays", "shop"))
+		got, out, err := applyAll(w, req, configMap("stays", "shop"))
 		if err != nil || got != "configmap/stays unchanged, configmap/goes pruned" || !out.GetApplied()[1].GetAwaitable() {
 			t.Errorf("%s, %v", got, err)
 		}
-		if req.GetDryRun() && left() != all {
-			t.Errorf("a dry run left %s", left())
+		if req.GetDryRun() && remaining() != all {
+			t.Errorf("after a dry run only %s remain", remaining())
 		}
 	}
-	if got := left(); got != "alone elsewhere labelled other stays" {
-		t.Errorf("left are %s", got)
+	if got := remaining(); got != "alone elsewhere labelled other stays" {
+		t.Errorf("remaining ConfigMaps: %s", got)
 	}
 	if _, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: "shop"}); !ok {
 		t.Error("a namespace was pruned")
 	}
 	for _, selector := range []string{"app!=blog", "!app"} {
-		_, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: selector}, one("stays", "shop"))
+		_, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: selector}, configMap("stays", "shop"))
 		apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	}
 }
@@ -310,7 +310,7 @@ func TestPruneDeletesNothingIfTheSetIsRefused(t *testing.T) {
 	_, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, apitest.WebManifest)
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
 	if len(w.Consensus.Store().List(object.KindConfigMap, "", "")) != 1 {
-		t.Error("it is gone")
+		t.Error("the ConfigMap was pruned")
 	}
 }
 
@@ -343,7 +343,7 @@ func TestWhoAppliesAConfigMapHearsOfTheDeploymentsThatReadIt(t *testing.T) {
 	for _, tt := range []struct{ text, want string }{
 		{config("a", "x") + "---\n" + reader + "---\n" + other, "configmap created, deployment created, deployment created"},
 		{config("b", "x"), "configmap configured, deployment follows"},
-		{config("b", "y"), "configmap configured"}, // its Pods find the same in it
+		{config("b", "y"), "configmap configured"}, // the data is unchanged
 		{config("c", "y") + "---\n" + reader, "configmap configured, deployment unchanged"},
 	} {
 		out, err := w.Apply(tt.text)
@@ -370,7 +370,7 @@ func TestWhatPeopleSignWithIsBounded(t *testing.T) {
 		"\xff":                        "\ufffd",
 	} {
 		if got := backend.Printable(text); got != want {
-			t.Errorf("%.60q is told as %q, want %q", text, got, want)
+			t.Errorf("Printable(%.60q) = %q, want %q", text, got, want)
 		}
 	}
 }
@@ -378,23 +378,24 @@ func TestWhatPeopleSignWithIsBounded(t *testing.T) {
 func TestAPersonIsKnownByTheDescriptionOfTheToken(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest)
-	made, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit", Description: "anna\x1b"})
+	token, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit", Description: "anna\x1b"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = w.Client(w.Server.People(), made.GetToken()).Patch(by(t, "skein scale"), &skeinv1.PatchRequest{
+	_, err = w.Client(w.Server.People(), token.GetToken()).Patch(commandContext(t, "skein scale"), &skeinv1.PatchRequest{
 		Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}, MergePatch: []byte(`{"spec":{"replicas":5}}`),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	told, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}})
-	if err != nil || !strings.Contains(told.GetText(), " by anna (skein scale)\n") {
-		t.Errorf("%v\n%s", err, told.GetText())
+	description, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}})
+	if err != nil || !strings.Contains(description.GetText(), " by anna (skein scale)\n") {
+		t.Errorf("%v\n%s", err, description.GetText())
 	}
 }
 
-// justNow is an error as a quick machine has it: a busy one is some seconds late.
+// justNow returns the text of err with its elapsed time set to 0s, which can be more on a busy
+// host.
 func justNow(err error) string {
 	return regexp.MustCompile(`set it \d+s ago`).ReplaceAllString(err.Error(), "set it 0s ago")
 }
@@ -406,9 +407,9 @@ func TestADryRunOfACronJobNamesItsTimesAndWarnsOfAStepThatMisleads(t *testing.T)
 		t.Fatal(err)
 	}
 	if got := strings.Join(out.GetNotes(), "; "); !strings.HasPrefix(got, "cronjob/one would run next ") || strings.Count(got, " 00:00") != 3 {
-		t.Errorf("the notes are %q, want three midnights", got)
+		t.Errorf("got notes %q, want three midnights", got)
 	}
 	if got := strings.Join(out.GetWarnings(), "; "); !strings.Contains(got, "is not every 36 hours") {
-		t.Errorf("the warnings are %q, want one of the step", got)
+		t.Errorf("got warnings %q, want one about the step", got)
 	}
 }

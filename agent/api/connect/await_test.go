@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A Revision stands here for any kind that makes Pods.
+// A Revision stands in for any kind that owns Pods.
 func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 	w := apitest.New(t)
 	owner := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u1"}}
@@ -35,7 +35,7 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 		return kind.Progress{Summary: fmt.Sprintf("%d of %d ready", ready, len(pods)), Done: ready == len(pods)}
 	}
 	dg := w.Server.Diagnoser
-	look := func() diagnose.Progress {
+	progress := func() diagnose.Progress {
 		t.Helper()
 		s, err := dg.ProgressOf(k, &skeinv1.ObjectRef{Kind: "revision", Namespace: "default", Name: "db"}, &skeinv1.AwaitRequest{})
 		if err != nil {
@@ -43,29 +43,29 @@ func TestAwaitGoesByWhatAKindSaysOfItself(t *testing.T) {
 		}
 		return s
 	}
-	if s := look(); s.Summary != "1 of 2 ready" || s.Done || len(s.Lines) == 0 {
-		t.Errorf("while a Pod is not ready: %+v", s)
+	if s := progress(); s.Summary != "1 of 2 ready" || s.Done || len(s.Lines) == 0 {
+		t.Errorf("one Pod not ready: got %+v", s)
 	}
 	putPod(w, "db-1", 80, true, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.Controls(owner)} })
-	if s := look(); s.Summary != "2 of 2 ready" || !s.Done {
-		t.Errorf("once both are: %+v", s)
+	if s := progress(); s.Summary != "2 of 2 ready" || !s.Done {
+		t.Errorf("both Pods ready: got %+v", s)
 	}
 	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress { return kind.Progress{Failure: "it gave up"} }
-	var said []*skeinv1.AwaitResponse
-	reporter := &diagnose.Reporter{Seen: map[string]bool{}, Send: func(r *skeinv1.AwaitResponse) error { said = append(said, r); return nil }}
-	if err := reporter.Report(look()); err != nil {
+	var sent []*skeinv1.AwaitResponse
+	reporter := &diagnose.Reporter{Seen: map[string]bool{}, Send: func(r *skeinv1.AwaitResponse) error { sent = append(sent, r); return nil }}
+	if err := reporter.Report(progress()); err != nil {
 		t.Fatal(err)
 	}
-	if last := said[len(said)-1]; !last.GetDone() || last.GetExitCode() != backend.ExitFailed || last.GetError() != "revision/db has failed: it gave up" {
-		t.Errorf("of what has failed it says %v", last)
+	if last := sent[len(sent)-1]; !last.GetDone() || last.GetExitCode() != backend.ExitFailed || last.GetError() != "revision/db failed: it gave up" {
+		t.Errorf("failure: got %v", last)
 	}
 	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress {
 		return kind.Progress{Failure: "it went back", RolledBack: true}
 	}
-	if err := reporter.Report(look()); err != nil {
+	if err := reporter.Report(progress()); err != nil {
 		t.Fatal(err)
 	}
-	if last := said[len(said)-1]; last.GetExitCode() != 4 {
-		t.Errorf("of what was rolled back it says %v, want exit code 4", last)
+	if last := sent[len(sent)-1]; last.GetExitCode() != 4 {
+		t.Errorf("rollback: got %v, want exit code 4", last)
 	}
 }

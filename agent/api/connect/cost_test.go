@@ -11,8 +11,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// forget deletes the objects whose names begin so.
-func forget(w *apitest.World, kind, prefix string) {
+// deleteByPrefix deletes the objects of a kind whose names start with prefix.
+func deleteByPrefix(w *apitest.World, kind, prefix string) {
 	txn := &logv1.Txn{}
 	for _, row := range w.Consensus.Store().List(kind, "", "") {
 		if strings.HasPrefix(row.Key.Name, prefix) {
@@ -24,8 +24,8 @@ func forget(w *apitest.World, kind, prefix string) {
 	}
 }
 
-// Allocations show how many objects were read, whatever the load of the host. They are counted
-// for the whole process, so this test must not be parallel.
+// Allocations show how many objects were read, regardless of the host's load. They are counted for
+// the whole process, so this test must not be parallel.
 func TestToWriteAnObjectCostsTheSameHoweverManyThereAre(t *testing.T) {
 	apitest.ForWritableKinds(func(kind string) {
 		if testing.Short() && kind != object.KindService {
@@ -38,28 +38,28 @@ func TestToWriteAnObjectCostsTheSameHoweverManyThereAre(t *testing.T) {
 			runtime.ReadMemStats(&before)
 			w.ApplyMany(t, kind, "new", 20, 1)
 			runtime.ReadMemStats(&after)
-			forget(w, kind, "new")
+			deleteByPrefix(w, kind, "new")
 			return after.Mallocs - before.Mallocs
 		}
-		alone := cost()
+		empty := cost()
 		w.ApplyMany(t, kind, "old", 1000, 500)
-		if beside := cost(); beside > 2*alone {
-			t.Errorf("20 objects of kind %s take %d allocations, and beside 1000 others %d", kind, alone, beside)
+		if full := cost(); full > 2*empty {
+			t.Errorf("applying 20 objects of kind %s takes %d allocations in an empty store and %d with 1000 others", kind, empty, full)
 		}
 	})
 }
 
-// Each round applies 100 objects one by one, beside so many of the kind.
+// Each iteration applies 100 objects one by one to a store that already holds many of that kind.
 func BenchmarkApplyBeside(b *testing.B) {
 	apitest.ForWritableKinds(func(kind string) {
-		for _, there := range []int{0, 5000} {
-			b.Run(fmt.Sprint(kind, "/", there), func(b *testing.B) {
+		for _, existing := range []int{0, 5000} {
+			b.Run(fmt.Sprint(kind, "/", existing), func(b *testing.B) {
 				w := apitest.Start(b)
-				w.ApplyMany(b, kind, "old", there, 500)
+				w.ApplyMany(b, kind, "old", existing, 500)
 				for b.Loop() {
 					w.ApplyMany(b, kind, "new", 100, 1)
 					b.StopTimer()
-					forget(w, kind, "new")
+					deleteByPrefix(w, kind, "new")
 					b.StartTimer()
 				}
 			})

@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Status tells the whole cluster on one screen: the machines, who leads, how
-// many failures it survives, and what is not as wanted.
+// Status summarizes the cluster: its nodes, its leader, how many failures it tolerates, and its
+// problems.
 func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 	return out, nil
 }
 
-// Doctor compares what the nodes believe of the network.
+// Doctor compares the nodes' views of the network.
 func (c *ClusterHandler) Doctor(ctx context.Context, _ *skeinv1.DoctorRequest) (*skeinv1.DoctorResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ type explainHandler struct {
 	skeinv1connect.UnimplementedExplainServiceHandler
 }
 
-// Explain tells why an object is as it is.
+// Explain explains why an object is in its current state.
 func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainRequest) (*skeinv1.TextResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -64,14 +64,14 @@ func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainReques
 		return nil, err
 	}
 	out := &skeinv1.TextResponse{AgeMs: age.Milliseconds(), Note: x.PartialNote()}
-	story, err := x.Diagnoser.ExplainObject(ctx, req.GetObject())
+	explanation, err := x.Diagnoser.ExplainObject(ctx, req.GetObject())
 	if err != nil {
 		return nil, err
 	}
 	if !req.GetJson() {
-		out.Text = story.String()
+		out.Text = explanation.String()
 		return out, nil
 	}
-	out.Json, err = json.MarshalIndent(story, "", "  ")
+	out.Json, err = json.MarshalIndent(explanation, "", "  ")
 	return out, err
 }

@@ -23,14 +23,14 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Drain keeps new Pods off a node and has those that run there replaced elsewhere. What
-// is wanted stands in the Node, and the leader acts on it: so it goes on when the
-// leader changes or whoever asked is gone, and asking again only follows it. What has
-// not moved by the deadline stays.
+// Drain cordons a node and has its Pods replaced on other nodes. The request is stored in the Node
+// and carried out by the leader, so it survives a leader change or a client disconnect, and
+// repeating the call only follows its progress. Pods that have not moved by the deadline stay on
+// the node.
 func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
 	name := req.GetNode()
-	if own, ok := strings.CutPrefix(backend.CallerFrom(ctx).Name, "root@"); req.GetShutdown() && backend.CallerFrom(ctx).Local && ok && (name == "" || name == own) {
-		name = own // whoever can end a machine may say so
+	if self, ok := strings.CutPrefix(backend.CallerFrom(ctx).Name, "root@"); req.GetShutdown() && backend.CallerFrom(ctx).Local && ok && (name == "" || name == self) {
+		name = self // root may drain its own node for a shutdown
 	} else if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return err
 	}
@@ -39,41 +39,41 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 		return backend.NoSuchObject(ref)
 	}
 	if !req.GetForce() && !req.GetShutdown() {
-		if err := c.allOwned(name, req.GetVolumes()); err != nil {
+		if err := c.checkAllManaged(name, req.GetVolumes()); err != nil {
 			return err
 		}
 	}
-	if req.GetShutdown() && !c.elsewhere(name) {
-		return stream.Send(&skeinv1.AwaitResponse{Summary: "no other node takes Pods: those of node/" + name + " end with its machine", Done: true})
+	if req.GetShutdown() && !c.hasOtherNode(name) {
+		return stream.Send(&skeinv1.AwaitResponse{Summary: "no other node can run Pods; the Pods on node/" + name + " will stop when it shuts down", Done: true})
 	}
 	if req.GetVolumes() && c.Cfg.Format != nil && c.Cfg.Format() < storage.FormatVolumeCopies {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade every node first, or drain without --move-volumes",
-			"a node has an older build, which knows nothing of moves; nothing was changed")
+			"a node runs an older version that cannot move volumes; nothing was changed")
 	}
 	timeout := time.Duration(req.GetTimeoutMs()) * time.Millisecond
 	if timeout <= 0 {
 		timeout = diagnose.DefaultAwaitTimeout
 	}
-	leaving := &object.DrainRequest{Reason: object.ReasonDrain, Force: req.GetForce(), Volumes: req.GetVolumes(), Until: c.Cfg.Now().Add(timeout + leaderLate).UTC().Truncate(time.Millisecond)}
+	request := &object.DrainRequest{Reason: object.ReasonDrain, Force: req.GetForce(), Volumes: req.GetVolumes(), Until: c.Cfg.Now().Add(timeout + drainGrace).UTC().Truncate(time.Millisecond)}
 	if req.GetShutdown() {
-		leaving.Reason = object.ReasonShutdown
+		request.Reason = object.ReasonShutdown
 	}
-	if err := c.change(ctx, ref, func(obj object.Object) error {
-		node := obj.(*corev1.Node) //nolint:forcetypeassert // decoded as its kind
+	if err := c.update(ctx, ref, func(obj object.Object) error {
+		node := obj.(*corev1.Node) //nolint:forcetypeassert // decoded by kind
 		if !req.GetShutdown() {
 			node.Spec.Unschedulable = true
 		}
-		return core.SetDrainRequest(node, leaving)
+		return core.SetDrainRequest(node, request)
 	}); err != nil {
 		return err
 	}
-	d := &drain{ClusterHandler: c, node: name, leaving: leaving, begun: time.Now(), seen: map[string]*corev1.Pod{}, before: map[state.Key]int32{}, read: map[state.Key]readDeployment{}, told: &diagnose.Reporter{Send: stream.Send, Seen: map[string]bool{}}}
-	if err := stream.Send(&skeinv1.AwaitResponse{Line: "node/" + name + " takes no new Pods"}); err != nil {
+	d := &drain{ClusterHandler: c, node: name, request: request, start: time.Now(), seen: map[string]*corev1.Pod{}, initialAvailable: map[state.Key]int32{}, deployments: map[state.Key]cachedDeployment{}, reporter: &diagnose.Reporter{Send: stream.Send, Seen: map[string]bool{}}}
+	if err := stream.Send(&skeinv1.AwaitResponse{Line: "node/" + name + " accepts no new Pods"}); err != nil {
 		return err
 	}
 	if name == c.Cfg.Name {
-		if to := c.handOver(ctx); to != "" {
-			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the drain goes on; ask again to follow it", "node %s leads now instead of %s", to, name)
+		if to := c.transferLeadership(ctx); to != "" {
+			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the drain continues; run the command again to follow it", "leadership moved to node %s from %s", to, name)
 		}
 	}
 	if err := d.copyImages(ctx, timeout); err != nil {
@@ -82,12 +82,12 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 	return d.follow(ctx, timeout)
 }
 
-// leaderLate is how much longer than whoever asked the leader waits, so that who asked
-// can say what is left.
-const leaderLate = 2 * time.Second
+// drainGrace extends the leader's deadline beyond the caller's, so that the caller can still report
+// why Pods remain.
+const drainGrace = 2 * time.Second
 
-// elsewhere tells whether any other node takes Pods.
-func (s *Server) elsewhere(name string) bool {
+// hasOtherNode reports whether any other node accepts Pods.
+func (s *Server) hasOtherNode(name string) bool {
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		if n, err := object.Decode[corev1.Node](row); err == nil && n.Name != name && core.NodeStatus(n) == "Ready" && s.unfit(n.Name) == 0 {
 			return true
@@ -96,25 +96,26 @@ func (s *Server) elsewhere(name string) bool {
 	return false
 }
 
-// allOwned refuses to empty a node that runs what nobody would make again. What goes with its data
-// is made again.
-func (c *ClusterHandler) allOwned(node string, volumes bool) error { //nolint:revive // volumes mirrors the request
+// checkAllManaged returns an error if the node runs a Pod that no controller would recreate. A Pod
+// that moves with its volumes is recreated.
+func (c *ClusterHandler) checkAllManaged(node string, volumes bool) error { //nolint:revive // volumes mirrors the request
 	pods, err := c.Pods("", object.NodeIndex(node), nil)
 	if err != nil {
 		return err
 	}
 	for _, p := range pods {
-		if object.OnDrain(p) == kind.DrainForces && p.DeletionTimestamp == nil && !core.PodFinished(p) && (!volumes || !c.leavesWithData(p)) {
+		if object.OnDrain(p) == kind.DrainForces && p.DeletionTimestamp == nil && !core.PodFinished(p) && (!volumes || !c.movesWithData(p)) {
 			return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe,
-				fmt.Sprintf("delete it first with \"skein delete pod %s -n %s\", or with all others like it by --force", p.Name, p.Namespace),
-				"pod %s/%s belongs to no Deployment, so nothing would run it elsewhere; nothing was changed", p.Namespace, p.Name)
+				fmt.Sprintf(`delete it first with "skein delete pod %s -n %s", or use --force to delete all such Pods`, p.Name, p.Namespace),
+				"pod %s/%s has no controller and would not be recreated on another node; nothing was changed", p.Namespace, p.Name)
 		}
 	}
 	return nil
 }
 
-// handOver makes another voter lead, and returns its name; empty if none can.
-func (s *Server) handOver(ctx context.Context) string {
+// transferLeadership makes another voter the leader and returns its name, or "" if no voter can
+// take over.
+func (s *Server) transferLeadership(ctx context.Context) string {
 	members, _, err := s.Cfg.Consensus.Members()
 	if err != nil {
 		return ""
@@ -126,7 +127,7 @@ func (s *Server) handOver(ctx context.Context) string {
 			continue
 		}
 		if err := s.Cfg.Consensus.TransferLeadership(ctx, m.Name); err != nil {
-			s.Log.Warn("leadership is not handed over", "node", m.Name, "err", err)
+			s.Log.Warn("failed to transfer leadership", "node", m.Name, "err", err)
 			continue
 		}
 		return m.Name
@@ -134,7 +135,7 @@ func (s *Server) handOver(ctx context.Context) string {
 	return ""
 }
 
-// unfit is 1 for a node that is cordoned or about to go itself.
+// unfit returns 1 for a node that is cordoned or being drained, and 0 otherwise.
 func (s *Server) unfit(name string) int {
 	if n, ok := s.Node(name); !ok || n.Spec.Unschedulable || n.Annotations[object.AnnotationDrain] != "" {
 		return 1
@@ -142,24 +143,24 @@ func (s *Server) unfit(name string) int {
 	return 0
 }
 
-// A drain is one that somebody follows.
+// drain tracks the progress of a drain for one client.
 type drain struct {
 	*ClusterHandler
-	node     string
-	leaving  *object.DrainRequest
-	begun    time.Time
-	seen     map[string]*corev1.Pod // Pods that were there, by uid
-	before   map[state.Key]int32    // how many Pods of their Deployments were available when first seen
-	read     map[state.Key]readDeployment
-	left     []*corev1.Pod
-	stays    int       // Pods that belong to the node, as those of DaemonSets do
-	anchored anchored  // those of them that stay for their data
-	stuck    time.Time // since when nothing that is left could run elsewhere; zero: something may
-	told     *diagnose.Reporter
+	node             string
+	request          *object.DrainRequest
+	start            time.Time
+	seen             map[string]*corev1.Pod // Pods seen on the node, by UID
+	initialAvailable map[state.Key]int32    // available replicas of each Deployment when first seen
+	deployments      map[state.Key]cachedDeployment
+	remaining        []*corev1.Pod
+	daemonPods       int        // Pods that belong on the node, such as DaemonSet Pods
+	pinned           pinnedPods // remaining Pods that are pinned by their data
+	stuckSince       time.Time  // since when no remaining Pod can move; otherwise zero
+	reporter         *diagnose.Reporter
 }
 
-// A readDeployment is a Deployment and the row that it was read from.
-type readDeployment struct {
+// cachedDeployment is a Deployment and the row it was decoded from.
+type cachedDeployment struct {
 	row        *state.Row
 	deployment *appsv1.Deployment
 }
@@ -167,12 +168,12 @@ type readDeployment struct {
 func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
 	watch := d.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod}, state.Selector{Kind: object.KindDeployment}, state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindVolumeState})
 	defer watch.Close()
-	timer := time.NewTimer(timeout - time.Since(d.begun))
+	timer := time.NewTimer(timeout - time.Since(d.start))
 	defer timer.Stop()
 	for {
-		began := time.Now()
+		evalStart := time.Now()
 		s, err := d.progress()
-		took := time.Since(began)
+		took := time.Since(evalStart)
 		if err != nil {
 			return err
 		}
@@ -181,7 +182,7 @@ func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
 				return err
 			}
 		}
-		if err := d.told.Report(s); err != nil || s.Done {
+		if err := d.reporter.Report(s); err != nil || s.Done {
 			return err
 		}
 		backend.Rest(ctx, took)
@@ -189,50 +190,50 @@ func (d *drain) follow(ctx context.Context, timeout time.Duration) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-watch.C():
-		case <-d.tick(): // votes are no objects
+		case <-d.tick(): // Raft membership cannot be watched
 		case <-timer.C:
 			if err := d.clearRequest(ctx); err != nil {
 				return err
 			}
-			return d.told.Send(d.tooLate(s, timeout))
+			return d.reporter.Send(d.timeoutResponse(s, timeout))
 		}
 		if !d.Cfg.Consensus.IsLeader() {
-			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the drain goes on; ask again to follow it", "this node leads no more")
+			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the drain continues; run the command again to follow it", "this node is no longer the leader")
 		}
 	}
 }
 
 func (d *drain) tick() <-chan time.Time {
-	if d.leaving.Reason != object.ReasonShutdown {
+	if d.request.Reason != object.ReasonShutdown {
 		return nil
 	}
 	return time.After(200 * time.Millisecond)
 }
 
-// clearRequest takes back that Pods are to leave, unless somebody has asked for it anew. Of a
-// machine that goes down it stays until that is back.
+// clearRequest removes the drain request from the Node, unless a newer one has replaced it. A
+// shutdown request stays until the node is back.
 func (d *drain) clearRequest(ctx context.Context) error {
-	if d.leaving.Reason == object.ReasonShutdown {
+	if d.request.Reason == object.ReasonShutdown {
 		return nil
 	}
-	return d.change(ctx, &skeinv1.ObjectRef{Kind: "node", Name: d.node}, func(obj object.Object) error {
-		node := obj.(*corev1.Node) //nolint:forcetypeassert // decoded as its kind
-		if l, err := core.DrainRequestOf(node); err != nil || l == nil || !l.Until.Equal(d.leaving.Until) {
+	return d.update(ctx, &skeinv1.ObjectRef{Kind: "node", Name: d.node}, func(obj object.Object) error {
+		node := obj.(*corev1.Node) //nolint:forcetypeassert // decoded by kind
+		if l, err := core.DrainRequestOf(node); err != nil || l == nil || !l.Until.Equal(d.request.Until) {
 			return err
 		}
 		return core.SetDrainRequest(node, nil)
 	})
 }
 
-// emptyText says that all Pods have left that are to.
+// emptyText returns the summary for a node from which all evictable Pods are gone.
 func (d *drain) emptyText() string {
-	if d.stays == 0 {
+	if d.daemonPods == 0 {
 		return "node/" + d.node + " is empty"
 	}
-	return "node/" + d.node + " is empty but for " + backend.Plural(d.stays, "Pod") + " of DaemonSets"
+	return "node/" + d.node + " is empty except for " + backend.Plural(d.daemonPods, "Pod") + " managed by DaemonSets"
 }
 
-// progress sees how far the drain is.
+// progress returns the current state of the drain.
 func (d *drain) progress() (diagnose.Progress, error) {
 	node, ok := d.ClusterHandler.Node(d.node)
 	if !ok {
@@ -242,85 +243,87 @@ func (d *drain) progress() (diagnose.Progress, error) {
 	if err != nil {
 		return diagnose.Progress{}, err
 	}
-	d.left, d.stays = nil, 0
+	d.remaining, d.daemonPods = nil, 0
 	for _, p := range pods {
 		switch {
 		case core.PodFinished(p):
 		case object.OnDrain(p) == kind.DrainLeaves:
-			d.stays++
+			d.daemonPods++
 		default:
-			d.left = append(d.left, p)
+			d.remaining = append(d.remaining, p)
 		}
 	}
-	here := map[string]bool{}
-	for _, p := range d.left {
-		here[string(p.UID)], d.seen[string(p.UID)] = true, p
+	onNode := map[string]bool{}
+	for _, p := range d.remaining {
+		onNode[string(p.UID)], d.seen[string(p.UID)] = true, p
 	}
 	moved := make([]*corev1.Pod, 0, len(d.seen))
 	var s diagnose.Progress
 	for uid, p := range d.seen {
 		moved = append(moved, p)
-		if !here[uid] {
-			s.Lines = append(s.Lines, "pod/"+p.Name+" has left")
+		if !onNode[uid] {
+			s.Lines = append(s.Lines, "pod/"+p.Name+" evicted")
 		}
 	}
 	slices.Sort(s.Lines)
-	short, err := d.shortDeployments(moved)
+	degraded, err := d.degradedDeployments(moved)
 	if err != nil {
 		return diagnose.Progress{}, err
 	}
-	held, forGood, stuck := d.blockers()
-	volumes, err := d.volumesLeft()
+	blocked, permanent, stuck := d.blockers()
+	volumes, err := d.remainingVolumes()
 	if err != nil {
 		return diagnose.Progress{}, err
 	}
-	s.Lines = slices.Concat(s.Lines, d.anchored.lines, held)
-	if stuck < len(d.left) {
-		d.stuck = time.Time{}
-	} else if d.stuck.IsZero() {
-		d.stuck = time.Now()
+	s.Lines = slices.Concat(s.Lines, d.pinned.lines, blocked)
+	if stuck < len(d.remaining) {
+		d.stuckSince = time.Time{}
+	} else if d.stuckSince.IsZero() {
+		d.stuckSince = time.Now()
 	}
-	s.Summary = fmt.Sprintf("%d of %s still on %s", len(d.left), backend.Plural(len(d.seen), "Pod"), d.node)
+	s.Summary = fmt.Sprintf("%d of %s still on %s", len(d.remaining), backend.Plural(len(d.seen), "Pod"), d.node)
 	switch {
-	case len(d.left) == 0 && len(short) == 0 && d.keepsVote():
-		s.Summary = d.emptyText() + "; waiting for another to have its vote"
-	case len(d.left) == 0 && volumes != "":
-		s.Summary = "no Pod is on " + d.node + " any more; waiting for the data of " + volumes
-	case len(d.left) == 0 && len(short) == 0:
+	case len(d.remaining) == 0 && len(degraded) == 0 && d.awaitsVoteTransfer():
+		s.Summary = d.emptyText() + "; waiting for another node to take over as voter"
+	case len(d.remaining) == 0 && volumes != "":
+		s.Summary = "no Pods remain on " + d.node + "; still moving the data of " + volumes
+	case len(d.remaining) == 0 && len(degraded) == 0:
 		s.Summary, s.Done = d.emptyText(), true
-	case len(d.left) == 0:
-		s.Summary = d.emptyText() + "; waiting for " + strings.Join(short, ", ")
-	case d.leaving.Reason == object.ReasonDrain && !node.Spec.Unschedulable:
+	case len(d.remaining) == 0:
+		s.Summary = d.emptyText() + "; waiting for " + strings.Join(degraded, ", ")
+	case d.request.Reason == object.ReasonDrain && !node.Spec.Unschedulable:
 		s.Done, s.ExitCode = true, backend.ExitFailed
-		s.Error = fmt.Sprintf("node %s was uncordoned meanwhile; %s there", d.node, podsStay(len(d.left)))
-	case d.leaving.Reason == object.ReasonShutdown && !d.stuck.IsZero() && (d.anchored.count() == len(d.left) && volumes == "" || time.Since(d.stuck) > stuckFor):
-		s.Done, s.Summary = true, fmt.Sprintf("%s on %s and end with its machine: nothing else would run them", podsStay(len(d.left)), d.node)
-	case forGood == len(d.left) && volumes == "":
+		s.Error = fmt.Sprintf("node %s was uncordoned during the drain; %s on it", d.node, podsRemain(len(d.remaining)))
+	case d.request.Reason == object.ReasonShutdown && !d.stuckSince.IsZero() && (d.pinned.count() == len(d.remaining) && volumes == "" || time.Since(d.stuckSince) > stuckTimeout):
+		s.Done, s.Summary = true, fmt.Sprintf("%s on %s and will stop when it shuts down: no other node can take over", podsRemain(len(d.remaining)), d.node)
+	case permanent == len(d.remaining) && volumes == "":
 		s.Done, s.ExitCode = true, backend.ExitUnsafe
-		s.Error = fmt.Sprintf("%s on %s, which is cordoned: %s", podsStay(len(d.left)), d.node, strings.Join(append(d.anchored.reasons(d.node), held...), "; "))
-		if d.anchored.count() == len(d.left) {
-			s.Hint = "\"skein node uncordon " + d.node + "\" takes the drain back"
+		s.Error = fmt.Sprintf("%s on %s, which is cordoned: %s", podsRemain(len(d.remaining)), d.node, strings.Join(append(d.pinned.reasons(d.node), blocked...), "; "))
+		if d.pinned.count() == len(d.remaining) {
+			s.Hint = `cancel the drain with "skein node uncordon ` + d.node + `"`
 			return s, nil
 		}
-		s.Hint = "let the budget allow one Pod to be away, or delete the Pod yourself; \"skein node uncordon " + d.node + "\" takes the drain back"
+		s.Hint = "change the PodDisruptionBudget to allow one disruption, delete the Pod yourself, or " +
+			"cancel the drain with \"skein node uncordon " + d.node + `"`
 	}
 	return s, nil
 }
 
-// voteWithin bounds how long a machine that goes down waits for another to vote in its
-// place.
-const voteWithin = 15 * time.Second
+// voteTransferTimeout limits how long a node that is shutting down waits for another to replace it
+// as a voter.
+const voteTransferTimeout = 15 * time.Second
 
-// keepsVote tells whether the node of a machine that goes down votes and another could.
-func (d *drain) keepsVote() bool {
-	if d.leaving.Reason != object.ReasonShutdown || time.Since(d.begun) > voteWithin || !d.Votes(d.node) {
+// awaitsVoteTransfer reports whether the node is shutting down and is still a voter that another
+// node could replace.
+func (d *drain) awaitsVoteTransfer() bool {
+	if d.request.Reason != object.ReasonShutdown || time.Since(d.start) > voteTransferTimeout || !d.Votes(d.node) {
 		return false
 	}
 	members, _, err := d.Cfg.Consensus.Members()
 	if err != nil {
 		return false
 	}
-	voters, able := 0, 0
+	voters, eligible := 0, 0
 	for _, m := range members {
 		if m.Voter {
 			voters++
@@ -328,77 +331,78 @@ func (d *drain) keepsVote() bool {
 	}
 	for name, h := range d.Cfg.Peers.Health() {
 		if n, ok := d.ClusterHandler.Node(name); ok && name != d.node && h.State == "alive" && n.Labels[object.LabelVoter] != "never" {
-			able++
+			eligible++
 		}
 	}
-	return able >= voters
+	return eligible >= voters
 }
 
-// stuckFor is how long a machine that goes down waits though nothing that is left fits
-// elsewhere.
-const stuckFor = 3 * time.Second
+// stuckTimeout is how long a node that is shutting down waits when none of its remaining Pods can
+// run elsewhere.
+const stuckTimeout = 3 * time.Second
 
-func podsStay(n int) string {
+func podsRemain(n int) string {
 	if n == 1 {
-		return "1 Pod stays"
+		return "1 Pod remains"
 	}
-	return fmt.Sprintf("%d Pods stay", n)
+	return fmt.Sprintf("%d Pods remain", n)
 }
 
-// blockers says of each Pod that is left what keeps it, where anything does, save of those that are
-// anchored, and counts those that will never be set free, and all that nothing else would run now.
-func (d *drain) blockers() (lines []string, forGood, stuck int) {
-	d.anchored = anchored{}
-	for _, p := range d.left {
+// blockers describes what blocks each remaining Pod, except for pinned Pods, which it records in
+// d.pinned. It also counts the Pods that are blocked permanently, and all Pods that cannot run
+// elsewhere now.
+func (d *drain) blockers() (lines []string, permanent, stuck int) {
+	d.pinned = pinnedPods{}
+	for _, p := range d.remaining {
 		c := object.EvictionCondition(p)
 		if p.DeletionTimestamp != nil {
 			continue
 		}
-		if v := d.dataHere(p); v != nil {
-			if !d.leaving.Volumes || storage.ByHand(v) {
-				d.anchored.add(p, v)
-				forGood++
+		if v := d.localVolume(p); v != nil {
+			if !d.request.Volumes || storage.ByHand(v) {
+				d.pinned.add(p, v)
+				permanent++
 				stuck++
 				continue
 			}
-			text, coming := d.dataLeaves(p, v)
+			text, moving := d.moveProgress(p, v)
 			if text != "" {
 				lines = append(lines, text)
 			}
-			if !coming {
+			if !moving {
 				stuck++
 			}
 			continue
 		}
 		if c == nil {
 			if object.OnDrain(p) == kind.DrainForces {
-				stuck++ // nobody makes it again
+				stuck++ // no controller would recreate it
 			}
 			continue
 		}
 		_, block, _ := core.EvictionOf(p)
-		why := block.Message
+		reason := block.Message
 		switch block.Reason {
 		case core.BlockedForGood:
-			forGood++
+			permanent++
 			stuck++
 		case core.BlockedByRoom:
 			stuck++
 		}
-		if why == "" {
-			if why = d.unplaced(p); why != "" {
+		if reason == "" {
+			if reason = d.unscheduledReplacement(p); reason != "" {
 				stuck++
 			}
 		}
-		if why != "" {
-			lines = append(lines, "pod/"+p.Name+" stays: "+why)
+		if reason != "" {
+			lines = append(lines, "pod/"+p.Name+" cannot move: "+reason)
 		}
 	}
-	return lines, forGood, stuck
+	return lines, permanent, stuck
 }
 
-// unplaced tells why a Pod that is to stand in for another runs nowhere yet.
-func (d *drain) unplaced(evicted *corev1.Pod) string {
+// unscheduledReplacement returns why the replacement of an evicted Pod is not scheduled, or "".
+func (d *drain) unscheduledReplacement(evicted *corev1.Pod) string {
 	name := object.DeploymentOf(evicted)
 	if name == "" {
 		return ""
@@ -409,55 +413,56 @@ func (d *drain) unplaced(evicted *corev1.Pod) string {
 	}
 	for _, p := range waiting {
 		if c := core.PodCondition(p, corev1.PodScheduled); c.Status == corev1.ConditionFalse && object.DeploymentOf(p) == name {
-			return "no other node takes its replacement: " + c.Message
+			return "its replacement cannot be scheduled: " + c.Message
 		}
 	}
 	return ""
 }
 
-// tooLate says what is left at the deadline, and why.
-func (d *drain) tooLate(s diagnose.Progress, timeout time.Duration) *skeinv1.AwaitResponse {
+// timeoutResponse reports which Pods remain at the deadline, and why.
+func (d *drain) timeoutResponse(s diagnose.Progress, timeout time.Duration) *skeinv1.AwaitResponse {
 	out := &skeinv1.AwaitResponse{
 		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary, Error: s.Summary + " after " + diagnose.FormatDuration(timeout),
-		Hint: "see them with \"skein get pods -A --field-selector spec.nodeName=" + d.node + "\"; the node stays cordoned",
+		Hint: `list the Pods with "skein get pods -A --field-selector spec.nodeName=` + d.node + "\"; the node stays cordoned",
 	}
-	held, forGood, _ := d.blockers()
-	if held = append(d.anchored.reasons(d.node), held...); len(held) > 0 {
-		out.Error += "; " + strings.Join(held[:min(len(held), 3)], "; ")
+	blocked, permanent, _ := d.blockers()
+	if blocked = append(d.pinned.reasons(d.node), blocked...); len(blocked) > 0 {
+		out.Error += "; " + strings.Join(blocked[:min(len(blocked), 3)], "; ")
 	}
-	if forGood > 0 {
+	if permanent > 0 {
 		out.ExitCode = backend.ExitUnsafe
 	}
 	return out
 }
 
-// shortDeployments lists the Deployments of Pods that have fewer available than before.
-func (d *drain) shortDeployments(pods []*corev1.Pod) ([]string, error) {
+// degradedDeployments lists the Deployments of pods that have fewer available replicas than before
+// the drain.
+func (d *drain) degradedDeployments(pods []*corev1.Pod) ([]string, error) {
 	var out []string
 	seen := map[state.Key]bool{}
 	for _, p := range pods {
 		key := state.Key{Kind: object.KindDeployment, Namespace: p.Namespace, Name: object.DeploymentOf(p)}
-		row, there := d.Cfg.Consensus.Store().Get(key)
-		if !there || seen[key] {
+		row, ok := d.Cfg.Consensus.Store().Get(key)
+		if !ok || seen[key] {
 			continue
 		}
 		seen[key] = true
-		last := d.read[key]
+		last := d.deployments[key]
 		if last.row != row {
 			deploy, err := object.Decode[appsv1.Deployment](row)
 			if err != nil {
 				return nil, err
 			}
-			last = readDeployment{row, deploy}
-			d.read[key] = last
+			last = cachedDeployment{row, deploy}
+			d.deployments[key] = last
 		}
 		deploy := last.deployment
-		have := deploy.Status.AvailableReplicas
-		if _, known := d.before[key]; !known {
-			d.before[key] = have
+		available := deploy.Status.AvailableReplicas
+		if _, known := d.initialAvailable[key]; !known {
+			d.initialAvailable[key] = available
 		}
-		if want := deploy.Spec.Replicas; want != nil && have < min(*want, d.before[key]) {
-			out = append(out, fmt.Sprintf("deployment/%s (%d of %d ready)", deploy.Name, have, *want))
+		if want := deploy.Spec.Replicas; want != nil && available < min(*want, d.initialAvailable[key]) {
+			out = append(out, fmt.Sprintf("deployment/%s (%d of %d ready)", deploy.Name, available, *want))
 		}
 	}
 	slices.Sort(out)

@@ -19,8 +19,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// inhabit puts a Pod of the Deployment web on node n2.
-func inhabit(w *apitest.World, name string, change func(*corev1.Pod)) *corev1.Pod {
+// putWebPod puts a Pod of the Deployment web on node n2.
+func putWebPod(w *apitest.World, name string, change func(*corev1.Pod)) *corev1.Pod {
 	w.T.Helper()
 	if _, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: "n2"}); !ok {
 		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
@@ -55,63 +55,63 @@ func nodeNamed(w *apitest.World, name string) *corev1.Node {
 	w.T.Helper()
 	n, ok := w.Backend.Node(name)
 	if !ok {
-		w.T.Fatalf("node %s is gone", name)
+		w.T.Fatalf("node %s not found", name)
 	}
 	return n
 }
 
-// drained follows a drain to its end; look is called once it has told what is there.
-func drained(w *apitest.World, req *skeinv1.DrainRequest, look func()) (*skeinv1.AwaitResponse, string, error) {
+// runDrain follows a drain to its end. It calls onProgress once, after the first summary.
+func runDrain(w *apitest.World, req *skeinv1.DrainRequest, onProgress func()) (*skeinv1.AwaitResponse, string, error) {
 	w.T.Helper()
 	stream, err := w.Root.Drain(w.T.Context(), req)
 	if err != nil {
 		return nil, "", err
 	}
 	defer func() { _ = stream.Close() }()
-	var said strings.Builder
+	var output strings.Builder
 	for {
 		message, err := stream.Receive()
 		if err != nil {
-			return nil, said.String(), err
+			return nil, output.String(), err
 		}
-		said.WriteString(message.GetLine() + "\n")
+		output.WriteString(message.GetLine() + "\n")
 		if message.GetDone() {
-			return message, said.String(), nil
+			return message, output.String(), nil
 		}
-		if look != nil && message.GetSummary() != "" {
-			look()
-			look = nil
+		if onProgress != nil && message.GetSummary() != "" {
+			onProgress()
+			onProgress = nil
 		}
 	}
 }
 
 func TestADrainWritesWhatIsWantedAndFollowsIt(t *testing.T) {
 	w := apitest.New(t)
-	pod := inhabit(w, "web-1", nil)
-	last, said, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
+	pod := putWebPod(w, "web-1", nil)
+	last, output, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
 		n := nodeNamed(w, "n2")
 		if l, err := core.DrainRequestOf(n); err != nil || l == nil || l.Reason != object.ReasonDrain || !n.Spec.Unschedulable || time.Until(l.Until) < 50*time.Second {
-			t.Errorf("the node says %v", n.Annotations)
+			t.Errorf("unexpected node annotations %v", n.Annotations)
 		}
 		pod.Spec.NodeName = "n1"
 		w.Put(pod)
 	})
-	if err != nil || last.GetExitCode() != 0 || !strings.Contains(said, "pod/web-1 has left") {
-		t.Errorf("got %v, %v, having said\n%s", last, err, said)
+	if err != nil || last.GetExitCode() != 0 || !strings.Contains(output, "pod/web-1 evicted") {
+		t.Errorf("got %v, %v after output\n%s", last, err, output)
 	}
 	if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
-		t.Errorf("afterwards the node says %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
+		t.Errorf("after the drain: annotations %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
 	}
 }
 
 func TestADrainTellsThatPodsOfDaemonSetsStay(t *testing.T) {
 	w := apitest.New(t)
-	inhabit(w, "logs-1", func(p *corev1.Pod) {
+	putWebPod(w, "logs-1", func(p *corev1.Pod) {
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindDaemonSet, Name: "logs", UID: "ds"}}
 	})
-	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
-	if want := "node/n2 is empty but for 1 Pod of DaemonSets"; err != nil || last.GetSummary() != want {
-		t.Errorf("it ends with %q, %v; want %q", last.GetSummary(), err, want)
+	last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
+	if want := "node/n2 is empty except for 1 Pod managed by DaemonSets"; err != nil || last.GetSummary() != want {
+		t.Errorf("got summary %q, %v; want %q", last.GetSummary(), err, want)
 	}
 }
 
@@ -121,21 +121,21 @@ func TestADrainTellsWhatKeepsAPod(t *testing.T) {
 		timeout int64
 		change  func(*corev1.Pod)
 		exit    int32
-		says    string
+		wantErr string
 	}{
-		"nothing yet": {50, evictedFor(core.EvictionBlock{}), backend.ExitPending, "1 of 1 Pod still on n2 after"},
-		"a budget":    {50, evictedFor(core.BlockByBudgets([]string{"web"}, false)), backend.ExitPending, "pod/web-1 stays: the budget web needs it"},
-		"for good":    {60_000, evictedFor(core.BlockByBudgets([]string{"web"}, true)), backend.ExitUnsafe, "it can never leave: the budget web needs it"},
+		"not blocked":         {50, evictedFor(core.EvictionBlock{}), backend.ExitPending, "1 of 1 Pod still on n2 after"},
+		"blocked by a budget": {50, evictedFor(core.BlockByBudgets([]string{"web"}, false)), backend.ExitPending, "pod/web-1 cannot move: the budget web needs it"},
+		"blocked permanently": {60_000, evictedFor(core.BlockByBudgets([]string{"web"}, true)), backend.ExitUnsafe, "it can never leave: the budget web needs it"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
-			inhabit(w, "web-1", tt.change)
-			last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: tt.timeout}, nil)
-			if err != nil || last.GetExitCode() != tt.exit || !strings.Contains(last.GetError(), tt.says) {
-				t.Errorf("got %v, %v, want exit code %d and %q", last, err, tt.exit, tt.says)
+			putWebPod(w, "web-1", tt.change)
+			last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: tt.timeout}, nil)
+			if err != nil || last.GetExitCode() != tt.exit || !strings.Contains(last.GetError(), tt.wantErr) {
+				t.Errorf("got %v, %v, want exit code %d and %q", last, err, tt.exit, tt.wantErr)
 			}
 			if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
-				t.Errorf("afterwards the node says %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
+				t.Errorf("after the drain: annotations %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
 			}
 		})
 	}
@@ -143,43 +143,43 @@ func TestADrainTellsWhatKeepsAPod(t *testing.T) {
 
 func TestADrainTellsThatNoOtherNodeTakesTheReplacement(t *testing.T) {
 	w := apitest.New(t)
-	inhabit(w, "web-1", evictedFor(core.EvictionBlock{}))
-	inhabit(w, "web-2", func(p *corev1.Pod) {
+	putWebPod(w, "web-1", evictedFor(core.EvictionBlock{}))
+	putWebPod(w, "web-2", func(p *corev1.Pod) {
 		p.Spec.NodeName = ""
 		p.Status = corev1.PodStatus{Phase: corev1.PodPending, Conditions: []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "memory: 2"}}}
 	})
-	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 50}, nil)
-	if want := "no other node takes its replacement: memory: 2"; err != nil || last.GetExitCode() != backend.ExitPending || !strings.Contains(last.GetError(), want) {
+	last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 50}, nil)
+	if want := "its replacement cannot be scheduled: memory: 2"; err != nil || last.GetExitCode() != backend.ExitPending || !strings.Contains(last.GetError(), want) {
 		t.Errorf("got %v, %v, want %q", last, err, want)
 	}
 }
 
 func TestADrainThatIsTakenBackEnds(t *testing.T) {
 	w := apitest.New(t)
-	inhabit(w, "web-1", evictedFor(core.EvictionBlock{}))
-	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
+	putWebPod(w, "web-1", evictedFor(core.EvictionBlock{}))
+	last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
 		n := nodeNamed(w, "n2")
 		n.Spec.Unschedulable = false
 		w.Put(n)
 	})
-	if err != nil || last.GetExitCode() != backend.ExitFailed || !strings.Contains(last.GetError(), "was uncordoned meanwhile") {
+	if err != nil || last.GetExitCode() != backend.ExitFailed || !strings.Contains(last.GetError(), "was uncordoned during the drain") {
 		t.Errorf("got %v, %v", last, err)
 	}
 }
 
 func TestPodsOfNobodyAreDrainedOnlyByForce(t *testing.T) {
 	w := apitest.New(t)
-	pod := inhabit(w, "lonely", func(p *corev1.Pod) { p.OwnerReferences = nil })
-	_, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
+	pod := putWebPod(w, "lonely", func(p *corev1.Pod) { p.OwnerReferences = nil })
+	_, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
 	if n := nodeNamed(w, "n2"); n.Spec.Unschedulable || n.Annotations[object.AnnotationDrain] != "" {
-		t.Error("a drain that was refused has changed the node")
+		t.Error("a rejected drain modified the node")
 	}
-	last, _, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Force: true}, func() {
+	last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Force: true}, func() {
 		if l, err := core.DrainRequestOf(nodeNamed(w, "n2")); err != nil || !l.Force {
-			t.Errorf("the node says %v, %v", l, err)
+			t.Errorf("got drain request %v, %v", l, err)
 		}
-		pod.Status.Phase = corev1.PodSucceeded // what it came to may be read on
+		pod.Status.Phase = corev1.PodSucceeded // finished Pods may stay, so that their result can be read
 		w.Put(pod)
 	})
 	if err != nil || last.GetExitCode() != 0 {

@@ -22,13 +22,13 @@ func TestEndpointsOfASelectorAreMadeWhenTheyAreRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	port, name, node, ready, not := int32(8080), "", "n1", true, false
+	port, name, node, ready, notReady := int32(8080), "", "n1", true, false
 	w.Put(&discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}, OwnerReferences: []metav1.OwnerReference{object.Controls(svc)}},
 		AddressType: discoveryv1.AddressTypeIPv4, Ports: []discoveryv1.EndpointPort{{Port: &port, Name: &name}},
 		Endpoints: []discoveryv1.Endpoint{
 			{Addresses: []string{"10.64.0.4"}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}, NodeName: &node, TargetRef: &corev1.ObjectReference{Kind: "Pod", Name: "web-a"}},
-			{Addresses: []string{"10.64.0.5"}, Conditions: discoveryv1.EndpointConditions{Ready: &not}, NodeName: &node},
+			{Addresses: []string{"10.64.0.5"}, Conditions: discoveryv1.EndpointConditions{Ready: &notReady}, NodeName: &node},
 		},
 	})
 	for _, name := range []string{"", "web"} {
@@ -37,18 +37,18 @@ func TestEndpointsOfASelectorAreMadeWhenTheyAreRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		if rows := table.GetTable().GetRows(); len(rows) != 1 || rows[0].GetCells()[1] != "10.64.0.4:8080" {
-			t.Errorf("the table of %q is %v", name, rows)
+			t.Errorf("table for %q: got %v", name, rows)
 		}
 	}
 	doc, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "ep", Name: "web", Format: skeinv1.Format_FORMAT_YAML})
 	if err != nil || !strings.Contains(string(doc.GetDocument()), "notReadyAddresses:") || !strings.Contains(string(doc.GetDocument()), "name: web-a") {
-		t.Errorf("%v, the manifest is\n%s", err, doc.GetDocument())
+		t.Errorf("got %v and manifest\n%s", err, doc.GetDocument())
 	}
 	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "endpoints", Name: "web"}})
 	if err != nil || !strings.Contains(text.GetText(), "web-a") {
-		t.Errorf("%v, described as\n%s", err, text.GetText())
+		t.Errorf("got %v and description\n%s", err, text.GetText())
 	}
 	if n := len(w.Consensus.Store().List(object.KindEndpoints, "", "")); n != 0 {
-		t.Errorf("%d Endpoints are stored", n)
+		t.Errorf("%d Endpoints are stored, want 0", n)
 	}
 }

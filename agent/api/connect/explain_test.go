@@ -22,11 +22,11 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// diary is what this machine has written down, by uid.
-type diary map[string]string
+// fakeRecords holds this node's Pod records, by UID.
+type fakeRecords map[string]string
 
-func (d diary) PodRecord(uid string) ([]byte, error) {
-	if text, there := d[uid]; there {
+func (d fakeRecords) PodRecord(uid string) ([]byte, error) {
+	if text, ok := d[uid]; ok {
 		return []byte(text), nil
 	}
 	return nil, backend.NotFound{Err: errors.New("no such Pod")}
@@ -40,14 +40,14 @@ func wantExplanation(w *apitest.World, kind, name string, words ...string) {
 	}
 	for _, word := range words {
 		if !strings.Contains(text, word) {
-			w.T.Errorf("explain %s/%s: got\n%s\nwant %q in it", kind, name, text, word)
+			w.T.Errorf("explain %s/%s: got\n%s\nwant it to contain %q", kind, name, text, word)
 		}
 	}
 }
 
 func TestExplainTakesTheNodesWordOfAPod(t *testing.T) {
 	w := apitest.New(t)
-	w.Server.Cfg.Records = diary{"u-web": `{"runs":{"c":[{"attempt":0,"create":5,"started":"2026-01-01T00:00:00Z","ended":"2026-01-01T00:00:03Z","exitCode":3,"reason":"Error","output":["out of ideas"]}]}}`}
+	w.Server.Cfg.Records = fakeRecords{"u-web": `{"runs":{"c":[{"attempt":0,"create":5,"started":"2026-01-01T00:00:00Z","ended":"2026-01-01T00:00:03Z","exitCode":3,"reason":"Error","output":["out of ideas"]}]}}`}
 	putPod(w, "web", 80, false, func(p *corev1.Pod) {
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", RestartCount: 1}}
 	})
@@ -56,12 +56,12 @@ func TestExplainTakesTheNodesWordOfAPod(t *testing.T) {
 	wantExplanation(w, "pod", "unwritten", "pod/unwritten runs on n1")
 }
 
-// What a machine says of its Pods is not believed at any length.
+// The size of a record from a node is limited.
 func TestARecordWithoutEndIsLeftOut(t *testing.T) {
 	w := apitest.New(t)
-	w.Server.Cfg.Records = diary{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", diagnose.MaxRecord) + `"]}]}}`}
+	w.Server.Cfg.Records = fakeRecords{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", diagnose.MaxRecord) + `"]}]}}`}
 	putPod(w, "web", 80, true, nil)
-	wantExplanation(w, "pod", "web", "pod/web runs on n1", "is missing here", "it is more than 1 MB")
+	wantExplanation(w, "pod", "web", "pod/web runs on n1", "Could not get its history from n1", "larger than 1 MB")
 }
 
 func TestExplainAsksTheLeaderWhyAPodWaits(t *testing.T) {
@@ -69,7 +69,7 @@ func TestExplainAsksTheLeaderWhyAPodWaits(t *testing.T) {
 	putPod(w, "web", 80, false, func(p *corev1.Pod) { p.Spec.NodeName = "" })
 	w.Server.Cfg.Refusal = func(key state.Key) (*scheduling.Refusal, bool) {
 		if key.Name != "web" {
-			t.Errorf("asked of %v", key)
+			t.Errorf("Refusal called for %v, want web", key)
 		}
 		return &scheduling.Refusal{Nodes: 2, Reasons: []scheduling.Reason{{Filter: scheduling.Cordoned, Nodes: 2}}, Change: "uncordon n1 to make it fit"}, true
 	}
@@ -116,7 +116,7 @@ func TestExplainTellsWhatTheLeaderHoldsBackOfANode(t *testing.T) {
 	}
 	wantExplanation(w, "node", "n1", "What the leader holds back", "n1 came and went")
 	if text, _ := w.Explain("node", "n1"); strings.Contains(text, "n2 came") {
-		t.Errorf("it tells of another node:\n%s", text)
+		t.Errorf("the explanation mentions another node:\n%s", text)
 	}
 }
 
@@ -142,8 +142,8 @@ func TestExplainAnswersProgramsTooAndRefusesWhatItDoesNotKnow(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var story printer.Explanation
-	if err := json.Unmarshal(out.GetJson(), &story); err != nil || story.Object != "node/n1" {
+	var explanation printer.Explanation
+	if err := json.Unmarshal(out.GetJson(), &explanation); err != nil || explanation.Object != "node/n1" {
 		t.Errorf("%s: %v", out.GetJson(), err)
 	}
 	_, err = w.Explain("namespace", "default")

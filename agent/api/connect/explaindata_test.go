@@ -39,7 +39,7 @@ func TestTheDataOfADeletedClaimIsToldWhereItLacks(t *testing.T) {
 	w.Put(deploy)
 	const undelete = "skein volume undelete data -n default"
 	if text, err := w.Explain("pod", "db"); err != nil || strings.Contains(text, "undelete") {
-		t.Errorf("without data: %s, %v", text, err)
+		t.Errorf("without retained data: %s, %v", text, err)
 	}
 	metav1.SetMetaDataAnnotation(&v.ObjectMeta, storage.AnnotationKeptUntil, time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
 	w.Put(v)

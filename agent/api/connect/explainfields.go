@@ -12,19 +12,19 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ExplainFields describes what a manifest may say.
+// ExplainFields describes the fields of a kind.
 func (x *explainHandler) ExplainFields(ctx context.Context, req *skeinv1.ExplainFieldsRequest) (*skeinv1.TextResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
-	word, below, deeper := strings.Cut(req.GetPath(), ".")
-	kind, err := backend.KindNamed(word)
+	kindName, fieldPath, hasPath := strings.Cut(req.GetPath(), ".")
+	kind, err := backend.KindNamed(kindName)
 	if err != nil {
 		return nil, err
 	}
 	var path []string
-	if deeper {
-		path = strings.Split(below, ".")
+	if hasPath {
+		path = strings.Split(fieldPath, ".")
 	}
 	text, err := manifest.ExplainFields(kind, path, req.GetRecursive())
 	var unknown *manifest.UnknownFieldError

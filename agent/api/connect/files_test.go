@@ -8,7 +8,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// shopMap is a manifest of a set.
+// shopMap returns the manifest of a ConfigMap with the label app=shop.
 func shopMap(name string) string {
 	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: " + name + ", labels: {app: shop}}\n"
 }
@@ -53,7 +53,7 @@ func TestANamespaceThatIsAskedForMustBeTheManifests(t *testing.T) {
 		}
 	}
 	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{Namespace: "staging"}, named); err != nil {
-		t.Errorf("a context's own namespace is no contradiction: %v", err)
+		t.Errorf("the context's default namespace must not conflict: %v", err)
 	}
 }
 
@@ -84,6 +84,6 @@ func TestDeleteGoesOnPastWhatCannotBeDeleted(t *testing.T) {
 	}
 	w.MustApply(shopMap("a"))
 	if _, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: refs("cm/ghost", "cm/a")}); err == nil {
-		t.Error("a client that reads no failures was told of none")
+		t.Error("without KeepGoing: got no error")
 	}
 }

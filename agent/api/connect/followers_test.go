@@ -24,7 +24,7 @@ func TestADeploymentThatLacksSomethingElseIsNotWaitedFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := out.GetApplied(); len(got) != 2 || got[1].GetAction() != step.action || got[1].GetAwaitable() != step.awaited {
-			t.Errorf("after %s: %v, want that the Deployment %s", step.manifest, got, step.action)
+			t.Errorf("after %s: got %v, want Deployment action %q", step.manifest, got, step.action)
 		}
 	}
 }
@@ -41,7 +41,7 @@ func TestAPatchOfAConfigMapNamesTheDeploymentsThatFollow(t *testing.T) {
 		}
 		got := out.GetFollowers()
 		if len(got) != want || want > 0 && (got[0].GetObject().GetName() != "mini" || !got[0].GetAwaitable()) {
-			t.Errorf("%s: %v follow, want %d", patch, got, want)
+			t.Errorf("%s: got followers %v, want %d", patch, got, want)
 		}
 	}
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A selection is what a Get or Watch is after.
+// selection is the set of objects that a Get or Watch requests.
 type selection struct {
 	kind   object.Kind
 	ns     string
@@ -46,7 +46,7 @@ func (s *Server) selection(req *skeinv1.GetRequest) (*selection, error) {
 		sel.ns = backend.NamespaceOr(req.GetNamespace())
 	}
 	if sel.name != "" && req.GetAllNamespaces() && kind.Namespaced {
-		return nil, backend.BadRequest("an object is named within one namespace: leave out -A, or the name")
+		return nil, backend.BadRequest("an object cannot be retrieved by name across all namespaces; omit -A or the name")
 	}
 	if sel.labels, err = object.MatchLabels(req.GetLabelSelector()); err != nil {
 		return nil, backend.BadRequest("%v", err)
@@ -57,7 +57,7 @@ func (s *Server) selection(req *skeinv1.GetRequest) (*selection, error) {
 	return sel, nil
 }
 
-// matches tells whether a row is meant.
+// matches reports whether row is selected.
 func (sel *selection) matches(row *state.Row) bool {
 	switch {
 	case row.Key.Kind != sel.kind.Name, sel.ns != "" && row.Key.Namespace != sel.ns, sel.name != "" && row.Key.Name != sel.name:
@@ -68,8 +68,8 @@ func (sel *selection) matches(row *state.Row) bool {
 	return sel.req.GetFieldSelector() == "" || sel.fields(row)
 }
 
-// withoutCopies leaves out what revisions keep of ConfigMaps and Secrets, if that is asked for
-// and none is named.
+// withoutCopies removes the revisions' copies of ConfigMaps and Secrets, if the request asks for
+// that and names no object.
 func (sel *selection) withoutCopies(rows []*state.Row) []*state.Row {
 	if !sel.req.GetWithoutCopies() || sel.name != "" || sel.kind.Name != object.KindConfigMap && sel.kind.Name != object.KindSecret {
 		return rows
@@ -77,7 +77,7 @@ func (sel *selection) withoutCopies(rows []*state.Row) []*state.Row {
 	return slices.DeleteFunc(slices.Clone(rows), func(row *state.Row) bool { return object.CopyOf(row) != "" })
 }
 
-// document writes rows as they were asked for.
+// document renders rows in the requested format.
 func (sel *selection) document(rows []*state.Row, single bool) ([]byte, error) {
 	if sel.req.GetManagedFields() {
 		return printer.WholeDocument(rows, sel.req.GetFormat(), single)
@@ -85,7 +85,7 @@ func (sel *selection) document(rows []*state.Row, single bool) ([]byte, error) {
 	return printer.Document(rows, sel.req.GetFormat(), single)
 }
 
-// Get answers with one object or a list.
+// Get returns one object or a list.
 func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -102,55 +102,55 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 	if sel.kind.PodTemplate != nil || sel.kind.Name == object.KindNode {
 		out.Note = cmp.Or(out.GetNote(), c.Diagnoser.SilentNodesNote())
 	}
-	kept, index := c.Store.List(sel.kind, sel.ns, sel.name, c.view(sel))
-	if out.Index = index; sel.name != "" && len(kept) == 0 {
+	rows, index := c.Store.List(sel.kind, sel.ns, sel.name, c.view(sel))
+	if out.Index = index; sel.name != "" && len(rows) == 0 {
 		if _, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: sel.kind.Name, Namespace: sel.ns, Name: sel.name}); !ok {
 			return nil, c.NotFoundNear(sel.kind, sel.ns, req.GetName())
 		}
 	}
-	if drawn(req.GetFormat()) {
-		all := len(kept)
-		kept = sel.withoutCopies(kept)
-		out.Copies = int32(all - len(kept)) //nolint:gosec // a store has fewer
-		out.Table, err = c.table(ctx, sel, kept)
+	if isTable(req.GetFormat()) {
+		total := len(rows)
+		rows = sel.withoutCopies(rows)
+		out.Copies = int32(total - len(rows)) //nolint:gosec // the count fits in an int32
+		out.Table, err = c.table(ctx, sel, rows)
 		return out, err
 	}
-	if kept, err = c.readable(ctx, sel, kept); err != nil {
+	if rows, err = c.unsealSecrets(ctx, sel, rows); err != nil {
 		return nil, err
 	}
-	err = c.renders.Draw(ctx, func() error {
-		out.Document, err = sel.document(kept, sel.name != "")
+	err = c.renderer.Draw(ctx, func() error {
+		out.Document, err = sel.document(rows, sel.name != "")
 		return err
 	})
 	return out, err
 }
 
-// table draws rows, with the labels that were asked for behind them.
+// table renders rows as a table, followed by the requested label columns.
 func (s *Server) table(ctx context.Context, sel *selection, rows []*state.Row) (*skeinv1.Table, error) {
 	table, err := s.changedTable(ctx, sel, rows)
 	if err != nil || len(sel.req.GetLabelColumns()) == 0 && !sel.req.GetShowLabels() {
 		return table, err
 	}
-	of := make(map[string]map[string]string, len(rows))
+	labelsByKey := make(map[string]map[string]string, len(rows))
 	for _, row := range rows {
-		of[printer.RowKey(row.Key)] = object.Labels(row)
+		labelsByKey[printer.RowKey(row.Key)] = object.Labels(row)
 	}
 	for _, key := range sel.req.GetLabelColumns() {
 		table.Columns = append(table.Columns, strings.ToUpper(path.Base(key)))
 		for _, row := range table.GetRows() {
-			row.Cells = append(row.Cells, of[row.GetKey()][key])
+			row.Cells = append(row.Cells, labelsByKey[row.GetKey()][key])
 		}
 	}
 	if sel.req.GetShowLabels() {
 		table.Columns = append(table.Columns, "LABELS")
 		for _, row := range table.GetRows() {
-			row.Cells = append(row.Cells, labels.FormatLabels(of[row.GetKey()]))
+			row.Cells = append(row.Cells, labels.FormatLabels(labelsByKey[row.GetKey()]))
 		}
 	}
 	return table, nil
 }
 
-// tableOptions tells how to draw a table, and counts what it shows of others.
+// tableOptions returns the options for rendering a table, including lookups of related objects.
 func (s *Server) tableOptions(sel *selection) object.TableOptions {
 	opt := object.TableOptions{
 		Wide: sel.req.GetFormat() == skeinv1.Format_FORMAT_WIDE, Now: s.Cfg.Now(),
@@ -174,7 +174,7 @@ func (s *Server) revisionSpec(namespace, name string) *corev1.PodSpec {
 	return spec
 }
 
-// podsOn counts the Pods of a node that have not ended.
+// podsOn counts the unfinished Pods on a node.
 func (s *Server) podsOn(node string) (n int) {
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(node)) {
 		if !podFinished(row) {
@@ -190,7 +190,7 @@ func podFinished(row *state.Row) bool {
 		return false
 	}
 	pod, err := object.Decode[corev1.Pod](row)
-	return err == nil && core.PodFinished(pod) // a failure shows in the Pods' own table
+	return err == nil && core.PodFinished(pod) // listing Pods reports the error
 }
 
 // imageHolders counts the nodes that hold each image, by digest.
@@ -199,7 +199,7 @@ func (s *Server) imageHolders() map[string]int {
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {
-			continue // it shows in the nodes' own table
+			continue // listing Nodes reports the error
 		}
 		for _, img := range node.Status.Images {
 			for _, name := range img.Names {
@@ -210,11 +210,11 @@ func (s *Server) imageHolders() map[string]int {
 	return out
 }
 
-func drawn(f skeinv1.Format) bool {
+func isTable(f skeinv1.Format) bool {
 	return f == skeinv1.Format_FORMAT_UNSPECIFIED || f == skeinv1.Format_FORMAT_WIDE
 }
 
-// Watch answers like Get, and then with every change.
+// Watch sends the same result as Get, then every change.
 func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv1connect.ClusterServiceWatchServerStream) error {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return err
@@ -223,7 +223,7 @@ func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, str
 	if err != nil {
 		return err
 	}
-	if _, err := c.readable(ctx, sel, nil); err != nil {
+	if _, err := c.unsealSecrets(ctx, sel, nil); err != nil {
 		return err
 	}
 	ctx, cancel := c.WhileLed(ctx)
@@ -239,31 +239,31 @@ func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, str
 	return ctx.Err()
 }
 
-// view shows the rows that are meant.
+// view returns a view of the selected rows.
 func (s *Server) view(sel *selection) store.View {
 	return func(row *state.Row) *state.Row {
-		if row = s.shown(row); !sel.matches(row) {
+		if row = s.displayRow(row); !sel.matches(row) {
 			return nil
 		}
 		return row
 	}
 }
 
-// sendEvents sends what has changed.
+// sendEvents sends a batch of changes.
 func (c *ClusterHandler) sendEvents(ctx context.Context, sel *selection, events store.Events, send func(*skeinv1.WatchResponse) error) error {
 	out := &skeinv1.WatchResponse{Reset_: events.Reset, Synced: events.Synced}
 	for _, row := range events.Deleted {
 		out.Deleted = append(out.Deleted, row.Key.Namespace+"/"+row.Key.Name)
 	}
 	rows := events.Put
-	if drawn(sel.req.GetFormat()) {
+	if isTable(sel.req.GetFormat()) {
 		var err error
 		if out.Table, err = c.table(ctx, sel, sel.withoutCopies(rows)); err != nil {
 			return err
 		}
 		return send(out)
 	}
-	rows, err := c.readable(ctx, sel, rows)
+	rows, err := c.unsealSecrets(ctx, sel, rows)
 	if err != nil {
 		return err
 	}
@@ -280,9 +280,8 @@ func (c *ClusterHandler) sendEvents(ctx context.Context, sel *selection, events 
 	return send(out)
 }
 
-// shown is a row as people see it: a Node bears the labels that say who votes
-// and who leads.
-func (s *Server) shown(row *state.Row) *state.Row {
+// displayRow returns a row as users see it. A Node gets labels that mark voters and the leader.
+func (s *Server) displayRow(row *state.Row) *state.Row {
 	if row.Key.Kind != object.KindNode {
 		return s.Store.WithUsage(row)
 	}
@@ -309,7 +308,7 @@ func (s *Server) shown(row *state.Row) *state.Row {
 	return &out
 }
 
-// Describe tells an object's story.
+// Describe returns a description of an object.
 func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequest) (*skeinv1.TextResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -322,13 +321,13 @@ func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequ
 	if err != nil {
 		return nil, err
 	}
-	with := c.Diagnoser.Related(kind, row)
+	related := c.Diagnoser.Related(kind, row)
 	if kind.Name == object.KindHorizontalPodAutoscaler {
-		if with.Ready, err = c.readyReplicas(row); err != nil {
+		if related.Ready, err = c.readyReplicas(row); err != nil {
 			return nil, fmt.Errorf("describe %s: %w", row.Key, err)
 		}
 	}
-	text, err := printer.Describe(c.shown(row), with, c.Cfg.Now())
+	text, err := printer.Describe(c.displayRow(row), related, c.Cfg.Now())
 	if err != nil {
 		return nil, fmt.Errorf("describe %s: %w", row.Key, err)
 	}

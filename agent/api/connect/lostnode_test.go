@@ -26,12 +26,12 @@ func TestAVoterThatCannotWriteIsMissing(t *testing.T) {
 	n := nodeNamed(w, "n1") // the only voter here
 	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskReadOnly, Status: corev1.ConditionTrue})
 	w.Put(n)
-	if text := statusText(w); !strings.Contains(text, "survives no further failure now; n1: its disk is read-only") {
-		t.Errorf("the status is:\n%s", text)
+	if text := statusText(w); !strings.Contains(text, "tolerates no further failures; n1: its disk is read-only") {
+		t.Errorf("unexpected status:\n%s", text)
 	}
 }
 
-// threeUp are the peers of a cluster whose three voters all gossip.
+// threeUp reports three voters that are all alive in gossip.
 type threeUp struct{ apitest.NoPeers }
 
 func (threeUp) Health() map[string]backend.Health {
@@ -41,8 +41,8 @@ func (threeUp) Health() map[string]backend.Health {
 
 func (threeUp) Votes(string) bool { return true }
 
-// threeVoters makes a cluster whose n3 answered the leader last at a time, and has DiskSlow for a
-// reason, if one is given.
+// threeVoters returns a cluster in which n3 last responded to the leader at answered. If reason is
+// set, n3 has a DiskSlow condition with that reason.
 func threeVoters(t *testing.T, answered time.Time, reason string) *apitest.World {
 	t.Helper()
 	w := apitest.Start(t)
@@ -66,32 +66,32 @@ func slowDisk(w *apitest.World, node, reason string) {
 func TestAVoterCountsOnlyWhileItAnswersTheLeader(t *testing.T) {
 	t.Parallel()
 	const (
-		sound = "(survives the loss of 1 machine)"
-		mute  = "(survives no further failure now; n3: it does not answer the leader)"
+		healthy      = "(tolerates the loss of 1 node)"
+		unresponsive = "(tolerates no further failures; n3: it is not responding to the leader)"
 	)
-	always, stale := time.Now().Add(time.Hour), time.Now().Add(-13*time.Second)
+	recent, stale := time.Now().Add(time.Hour), time.Now().Add(-13*time.Second)
 	for name, tt := range map[string]struct {
 		answered     time.Time
 		reason, want string
 	}{
-		"a sound voter":                  {always, "", sound},
-		"a slow disk":                    {always, "DiskTrouble", sound},
-		"a hanging disk without the log": {always, core.ReasonDiskHangs, sound},
-		"a hanging disk with the log":    {stale, core.ReasonDiskHangs, "(survives no further failure now; n3: its disk hangs)"},
-		"no known cause":                 {stale, "", mute},
-		"no answer to this leader":       {time.Time{}, "", mute},
+		"healthy voter":                  {recent, "", healthy},
+		"slow disk":                      {recent, "DiskTrouble", healthy},
+		"hung disk, log on another disk": {recent, core.ReasonDiskHangs, healthy},
+		"hung disk with the log":         {stale, core.ReasonDiskHangs, "(tolerates no further failures; n3: its disk is hung)"},
+		"no known cause":                 {stale, "", unresponsive},
+		"never responded to this leader": {time.Time{}, "", unresponsive},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := threeVoters(t, tt.answered, tt.reason)
 			text := statusText(w)
-			if !strings.Contains(text, tt.want) || strings.Contains(text, "node n3 is a voter and does not answer") != (tt.want == mute) {
-				t.Errorf("want %q; the status is:\n%s", tt.want, text)
+			if !strings.Contains(text, tt.want) || strings.Contains(text, "node n3 is a voter but is not responding") != (tt.want == unresponsive) {
+				t.Errorf("want %q in status:\n%s", tt.want, text)
 			}
 			_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
-			if tt.want != sound {
+			if tt.want != healthy {
 				apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
 			} else if err != nil {
-				t.Errorf("n2 is not removed, though n1 and n3 are a quorum: %v", err)
+				t.Errorf("removing n2 failed although n1 and n3 are a quorum: %v", err)
 			}
 		})
 	}
@@ -101,8 +101,8 @@ func TestWithoutALeaderAVoterWithAHangingDiskIsNamed(t *testing.T) {
 	t.Parallel()
 	w := threeVoters(t, time.Time{}, core.ReasonDiskHangs)
 	w.Consensus.SetLeader("")
-	if text := statusText(w); !strings.Contains(text, "(too few of them can be reached and write; n3: its disk hangs)") {
-		t.Errorf("the status is:\n%s", text)
+	if text := statusText(w); !strings.Contains(text, "(no quorum: too few are reachable and able to write; n3: its disk is hung)") {
+		t.Errorf("unexpected status:\n%s", text)
 	}
 }
 
@@ -113,10 +113,10 @@ func TestTheOnlyVoterIsNotRemoved(t *testing.T) {
 		t.Helper()
 		_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n1", Force: true})
 		if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), want) || !strings.Contains(info.GetHint(), hint) {
-			t.Errorf("it is refused as %v, with the hint %q", err, info.GetHint())
+			t.Errorf("got %v with hint %q", err, info.GetHint())
 		}
 	}
-	remove("the whole cluster", "skeind cleanup")
+	remove("the only node in the cluster", "skeind cleanup")
 	putNode(w, "n2", corev1.ConditionTrue, "")
 	remove("the only voter", "skein label node n1 skein.dev/voter=never")
 }
@@ -125,13 +125,13 @@ func TestAPodThatIsDeletedOnALostNodeTellsWhatEndsThat(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	now := metav1.Now()
-	inhabit(w, "db-0", func(p *corev1.Pod) { p.Spec.NodeName, p.DeletionTimestamp = "n2", &now })
-	if text := statusText(w); !strings.Contains(text, "pod default/db-0 is being stopped: its node n2 is lost") {
-		t.Errorf("the status is:\n%s", text)
+	putWebPod(w, "db-0", func(p *corev1.Pod) { p.Spec.NodeName, p.DeletionTimestamp = "n2", &now })
+	if text := statusText(w); !strings.Contains(text, "pod default/db-0 is terminating: its node n2 is lost") {
+		t.Errorf("unexpected status:\n%s", text)
 	}
 	_, lines := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "db-0"}, Gone: true, TimeoutMs: 50})
-	if text := strings.Join(lines, "\n"); !strings.Contains(text, "pod/db-0 is still there: its node n2 is lost") {
-		t.Errorf("who waits for its end is told %q", text)
+	if text := strings.Join(lines, "\n"); !strings.Contains(text, "pod/db-0 is still terminating: its node n2 is lost") {
+		t.Errorf("got Await output %q", text)
 	}
 }
 
@@ -147,8 +147,8 @@ func TestStatusTellsOfWhatAnEarlierOwnerHasLeft(t *testing.T) {
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
-	if text := statusText(w); !strings.Contains(text, `"skein volume backup data FILE -n default --remains n2" saves that`) {
-		t.Errorf("the status is:\n%s", text)
+	if text := statusText(w); !strings.Contains(text, `save that data with "skein volume backup data FILE -n default --remains n2"`) {
+		t.Errorf("unexpected status:\n%s", text)
 	}
 }
 
@@ -163,9 +163,14 @@ func TestAPodNamesTheNodeThatKeepsItFromItsData(t *testing.T) {
 	storage.BindClaim(claim, v)
 	w.Put(v)
 	w.Put(claim)
-	inhabit(w, "db-0", func(p *corev1.Pod) {
+	putWebPod(w, "db-0", func(p *corev1.Pod) {
 		p.Spec.NodeName, p.Status = "", corev1.PodStatus{Phase: corev1.PodPending}
 		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data-db-0"}}}}
 	})
-	wantExplanation(w, "pod", "db-0", "takes no Pods now: its", "skein volume move data-db-0")
+	text, err := w.Explain("pod", "db-0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantText(w, text, "is not accepting Pods: its")
+	wantText(w, text, "skein volume move data-db-0")
 }

@@ -12,7 +12,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// removalCopyTimeout limits how long the removal of a node waits for copies of its images.
+// removalCopyTimeout limits how long the removal of a node waits for its images to be copied.
 const removalCopyTimeout = 20 * time.Second
 
 // saveImages copies the pushed images that only the node to be removed has. If that fails, it refuses
@@ -20,35 +20,35 @@ const removalCopyTimeout = 20 * time.Second
 func (c *ClusterHandler) saveImages(ctx context.Context, req *skeinv1.RemoveNodeRequest) (lost string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, removalCopyTimeout)
 	defer cancel()
-	_, left, reason, err := c.EvacuateImages(ctx, req.GetNode())
+	_, remaining, reason, err := c.EvacuateImages(ctx, req.GetNode())
 	switch {
-	case err != nil || len(left) == 0:
+	case err != nil || len(remaining) == 0:
 		return "", err
 	case req.GetForce():
-		return "\nwarning: it had the only reachable copy of these pushed images; push them again: " + imagecopies.References(left), nil
+		return "\nwarning: it had the only reachable copy of these pushed images; push them again: " + imagecopies.References(remaining), nil
 	}
 	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe,
 		"push the images again or delete them with \"skein image rm\"; --force removes the node and loses them",
-		"node %s has the only copy of pushed images: %s (%s); nothing was changed", req.GetNode(), imagecopies.References(left), reason)
+		"node %s has the only copy of pushed images: %s (%s); nothing was changed", req.GetNode(), imagecopies.References(remaining), reason)
 }
 
 // copyImages copies the pushed images that only the drained node has, and reports the result.
 func (d *drain) copyImages(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	copied, left, reason, err := d.EvacuateImages(ctx, d.node)
+	copied, remaining, reason, err := d.EvacuateImages(ctx, d.node)
 	if err != nil {
 		return err
 	}
 	for _, img := range copied {
-		if err := d.told.Send(&skeinv1.AwaitResponse{Line: "image " + img.Reference + " was copied to another node"}); err != nil {
+		if err := d.reporter.Send(&skeinv1.AwaitResponse{Line: "image " + img.Reference + " was copied to another node"}); err != nil {
 			return err
 		}
 	}
-	if len(left) == 0 {
+	if len(remaining) == 0 {
 		return nil
 	}
-	return d.told.Send(&skeinv1.AwaitResponse{
-		Line: fmt.Sprintf("warning: node %s has the only copy of pushed images: %s (%s)", d.node, imagecopies.References(left), reason),
+	return d.reporter.Send(&skeinv1.AwaitResponse{
+		Line: fmt.Sprintf("warning: node %s has the only copy of pushed images: %s (%s)", d.node, imagecopies.References(remaining), reason),
 	})
 }

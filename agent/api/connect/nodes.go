@@ -17,8 +17,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// RemoveNode forgets a machine: its key opens nothing any more. It is refused
-// while the machine works, or where the voters could not do without it.
+// RemoveNode removes a node from the cluster, which revokes its certificate. It fails if the node
+// still runs Pods or is needed for quorum.
 func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNodeRequest) (*skeinv1.RemoveNodeResponse, error) {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
@@ -28,12 +28,12 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if !ok {
 		return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
 	}
-	if err := c.removable(node, req.GetForce()); err != nil {
+	if err := c.checkRemovable(node, req.GetForce()); err != nil {
 		return nil, err
 	}
-	data, err := c.holdingOf(name)
+	data, err := c.dataOnNode(name)
 	if err == nil && !req.GetVolumes() {
-		err = data.keep(node)
+		err = data.checkRemovable(node)
 	}
 	if err != nil {
 		return nil, err
@@ -65,7 +65,7 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	for _, row := range c.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(name)) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err == nil && core.Exclusive(pod.Annotations) {
-			continue // the leader waits for its lease to run out
+			continue // the leader waits for its lease to expire
 		}
 		txn.Ops = append(txn.Ops, object.Delete(row.Key, row.Version))
 	}
@@ -77,53 +77,53 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if _, err := c.Cfg.Consensus.Commit(ctx, txn); err != nil {
 		return nil, err
 	}
-	message := "its certificate opens nothing any more; \"skeind cleanup --yes\" on it makes it new, to join again"
+	message := `its certificate is revoked; run "skeind cleanup --yes" on it before it joins again`
 	if len(lost) > 0 {
-		message += "\nlost with it: the data of " + claimNames(lost) + "; a claim that is deleted and made again begins empty"
+		message += "\nthe data of " + claimNames(lost) + " is lost; if you delete and recreate a claim, it starts empty"
 	}
-	return &skeinv1.RemoveNodeResponse{Message: message + lostImages + next + c.fewLeft()}, nil
+	return &skeinv1.RemoveNodeResponse{Message: message + lostImages + next + c.fewNodesWarning()}, nil
 }
 
-// fewLeft says that too few nodes are left for the cluster to survive another failure, empty if they
-// are enough.
-func (c *ClusterHandler) fewLeft() string {
-	const enough = 3
-	left := 0
+// fewNodesWarning returns a warning if too few nodes remain to tolerate a failure, and ""
+// otherwise.
+func (c *ClusterHandler) fewNodesWarning() string {
+	const minNodes = 3
+	remaining := 0
 	for _, row := range c.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		if node, err := object.Decode[corev1.Node](row); err == nil && core.NodeStatus(node) != "Lost" {
-			left++
+			remaining++
 		}
 	}
-	if left >= enough {
+	if remaining >= minNodes {
 		return ""
 	}
-	return "\nleft: " + backend.Plural(left, "node") + "; the cluster survives no failure of a voter until there are three again"
+	return "\nonly " + backend.Plural(remaining, "node") + " left; the cluster cannot tolerate a voter failure until it has three again"
 }
 
-// refuseLeader says how the node that leads can be removed. Without the only voter nothing can be changed
-// any more: the vote has to go to another node first.
-func (c *ClusterHandler) refuseLeader(name string, others bool) error { //nolint:revive // others is a fact, not a mode
-	hint, text := "stop its agent first; another node leads then", "node %s leads the cluster; nothing was changed"
+// removeLeaderError explains how to remove the node that is the leader. If it is the only voter,
+// another node must take over first, or the cluster could no longer commit changes.
+func (c *ClusterHandler) removeLeaderError(name string, otherVoters bool) error { //nolint:revive // otherVoters is data, not a mode flag
+	hint, text := "stop its agent first, so that another node becomes the leader", "node %s is the leader; nothing was changed"
 	switch nodes := len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")); {
-	case others:
+	case otherVoters:
 	case nodes > 1:
-		text = "node %s is the only voter, and the cluster stops without it; nothing was changed"
-		hint = "\"skein label node " + name + " " + object.LabelVoter + "=never --overwrite\" gives its vote to another node; remove it then"
+		text = "node %s is the only voter, and the cluster cannot run without it; nothing was changed"
+		hint = `run "skein label node ` + name + " " + object.LabelVoter + `=never --overwrite" to make another node the voter, then remove it`
 	default:
-		text = "node %s is the whole cluster; nothing was changed"
-		hint = "\"skeind cleanup --yes\" on it ends the cluster"
+		text = "node %s is the only node in the cluster; nothing was changed"
+		hint = `to delete the cluster, run "skeind cleanup --yes" on the node`
 	}
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, hint, text, name)
 }
 
-func (c *ClusterHandler) removable(node *corev1.Node, force bool) error {
+func (c *ClusterHandler) checkRemovable(node *corev1.Node, force bool) error {
 	name := node.Name
 	members, _, err := c.Cfg.Consensus.Members()
 	if err != nil {
 		return err
 	}
 	if name == c.Cfg.Name {
-		return c.refuseLeader(name, slices.ContainsFunc(members, func(m consensus.Member) bool { return m.Voter && m.Name != name }))
+		return c.removeLeaderError(name, slices.ContainsFunc(members, func(m consensus.Member) bool { return m.Voter && m.Name != name }))
 	}
 	health := c.Cfg.Peers.Health()
 	voters, alive := 0, 0
@@ -137,8 +137,8 @@ func (c *ClusterHandler) removable(node *corev1.Node, force bool) error {
 		}
 	}
 	if c.Votes(name) && alive <= voters/2 {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "bring other voters back first; see \"skein status\"",
-			"without node %s only %d of %d voters would answer, which is no majority; nothing was changed", name, alive, voters)
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, `bring the other voters back first; see "skein status"`,
+			"without node %s only %d of %d voters would be reachable, which is not a quorum; nothing was changed", name, alive, voters)
 	}
 	running, err := c.Pods("", object.NodeIndex(name), nil)
 	if err != nil {
@@ -152,9 +152,8 @@ func (c *ClusterHandler) removable(node *corev1.Node, force bool) error {
 	return nil
 }
 
-// change reads an object, changes it and writes it, again when it changed
-// meanwhile.
-func (s *Server) change(ctx context.Context, ref *skeinv1.ObjectRef, f func(object.Object) error) error {
+// update applies f to an object and writes the result, retrying on conflict.
+func (s *Server) update(ctx context.Context, ref *skeinv1.ObjectRef, f func(object.Object) error) error {
 	for range backend.ConflictTries {
 		row, _, err := s.Row(ref)
 		if err != nil {
@@ -177,5 +176,5 @@ func (s *Server) change(ctx context.Context, ref *skeinv1.ObjectRef, f func(obje
 			return err
 		}
 	}
-	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "%s %q keeps changing", ref.GetKind(), ref.GetName())
+	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "%s %q keeps being modified concurrently", ref.GetKind(), ref.GetName())
 }

@@ -49,7 +49,7 @@ func TestAManifestIsAppliedWholeOrNotAtAll(t *testing.T) {
 	_, err := w.Apply(bad)
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitUsage)
 	if rows := w.Consensus.Store().List(object.KindDeployment, "", ""); len(rows) != 0 {
-		t.Errorf("%d Deployments were made by a refused manifest", len(rows))
+		t.Errorf("a rejected manifest created %d Deployments", len(rows))
 	}
 }
 
@@ -58,7 +58,7 @@ func TestWhatIsNotUnderstoodIsRefusedWithItsLine(t *testing.T) {
 	_, err := w.Apply(strings.Replace(apitest.WebManifest, "replicas:", "replcas:", 1))
 	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	if !strings.Contains(err.Error(), "t.yaml:6") || !strings.Contains(err.Error(), "replcas") {
-		t.Errorf("%q does not tell line and field", err)
+		t.Errorf("%q does not name the line and the field", err)
 	}
 }
 
@@ -72,20 +72,20 @@ func TestWithoutALeaderWritesAreRefusedAndReadsTellTheirAge(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out.GetAgeMs() < 1000 || len(out.GetTable().GetRows()) != 1 {
-		t.Errorf("age %d ms and %d rows, want an answer that is more than a second old", out.GetAgeMs(), len(out.GetTable().GetRows()))
+		t.Errorf("got age %d ms and %d rows, want at least 1000 ms and 1 row", out.GetAgeMs(), len(out.GetTable().GetRows()))
 	}
 }
 
 func TestALeaderThatNobodyConfirmsTellsTheAgeOfWhatItReads(t *testing.T) {
 	w := apitest.New(t)
-	for _, alone := range []bool{false, true} {
-		w.Consensus.NoQuorum = alone
+	for _, noQuorum := range []bool{false, true} {
+		w.Consensus.NoQuorum = noQuorum
 		out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "nodes"})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := out.GetAgeMs() != 0; told != alone {
-			t.Errorf("confirmed %v: the age is %d ms", !alone, out.GetAgeMs())
+		if stale := out.GetAgeMs() != 0; stale != noQuorum {
+			t.Errorf("confirmed = %v: got age %d ms", !noQuorum, out.GetAgeMs())
 		}
 	}
 }
@@ -113,19 +113,19 @@ func TestDeletingADeploymentTakesItsPodsAlong(t *testing.T) {
 	}
 	for _, kind := range []string{object.KindDeployment, object.KindRevision} {
 		if rows := w.Consensus.Store().List(kind, "", ""); len(rows) != 0 {
-			t.Errorf("%d %ss are left", len(rows), kind)
+			t.Errorf("%d %ss remain", len(rows), kind)
 		}
 	}
 	pods := w.Consensus.Store().List(object.KindPod, "", "")
 	if len(pods) != 1 || pods[0].Key.Name != "bound" {
-		t.Fatalf("%d Pods are left, want the one that its node must stop first", len(pods))
+		t.Fatalf("%d Pods remain, want only the one that its node must stop first", len(pods))
 	}
 	pod, err := object.Decode[corev1.Pod](pods[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	if pod.DeletionTimestamp == nil || *pod.DeletionGracePeriodSeconds != 5 {
-		t.Errorf("the Pod is to go at %v within %v, want 5 s of grace", pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds)
+		t.Errorf("got deletion timestamp %v and grace period %v, want 5 s", pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds)
 	}
 }
 
@@ -142,8 +142,8 @@ func TestAwaitTellsWhyItIsStillPendingAtItsDeadline(t *testing.T) {
 	if last.GetExitCode() != backend.ExitPending || !strings.Contains(last.GetError(), "0/3 nodes fit") {
 		t.Errorf("got %v, want exit code 3 and the reason", last)
 	}
-	if len(lines) == 0 || !strings.Contains(lines[0], "not placed") {
-		t.Errorf("lines %q do not tell it on the way", lines)
+	if len(lines) == 0 || !strings.Contains(lines[0], "cannot be scheduled") {
+		t.Errorf("progress lines %q do not report the reason", lines)
 	}
 }
 
@@ -176,11 +176,11 @@ func TestWhatIsNotThereIsToldWithTheNearest(t *testing.T) {
 		ref  *skeinv1.ObjectRef
 		hint string
 	}{
-		"a typo":                 {&skeinv1.ObjectRef{Kind: "deploy", Name: "wbe"}, "did you mean web?"},
-		"another namespace":      {&skeinv1.ObjectRef{Kind: "deploy", Name: "web", Namespace: "shop"}, "there is one with -n default"},
-		"nothing like it":        {&skeinv1.ObjectRef{Kind: "deploy", Name: "zebra"}, `see what there is with "skein get deployment"`},
-		"nothing in a namespace": {&skeinv1.ObjectRef{Kind: "pod", Name: "zebra", Namespace: "shop"}, `see what there is with "skein get pod -n shop"`},
-		"a kind for later":       {&skeinv1.ObjectRef{Kind: "ingress", Name: "web"}, "until then write a Service of type NodePort"},
+		"typo":              {&skeinv1.ObjectRef{Kind: "deploy", Name: "wbe"}, "did you mean web?"},
+		"another namespace": {&skeinv1.ObjectRef{Kind: "deploy", Name: "web", Namespace: "shop"}, "there is one with -n default"},
+		"no similar name":   {&skeinv1.ObjectRef{Kind: "deploy", Name: "zebra"}, `see what there is with "skein get deployment"`},
+		"empty namespace":   {&skeinv1.ObjectRef{Kind: "pod", Name: "zebra", Namespace: "shop"}, `see what there is with "skein get pod -n shop"`},
+		"unsupported kind":  {&skeinv1.ObjectRef{Kind: "ingress", Name: "web"}, "until then write a Service of type NodePort"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: c.ref})
@@ -212,11 +212,12 @@ func TestAwaitTellsNoNewsOfWhatWasReadyBefore(t *testing.T) {
 	})
 	last, lines := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}})
 	if !last.GetDone() || last.GetSummary() != "Running" || strings.Join(lines, "") != "" {
-		t.Errorf("got %v after lines %q, want the summary alone", last, lines)
+		t.Errorf("got %v after lines %q, want only the summary", last, lines)
 	}
 }
 
-// A StatefulSet makes a Pod again under its name before who deleted it has looked.
+// A StatefulSet may recreate a Pod under the same name before the client starts to wait for its
+// deletion.
 func TestWhatIsMadeAgainUnderItsNameIsNotAwaited(t *testing.T) {
 	w := apitest.New(t)
 	manifest := []byte("{apiVersion: v1, kind: Pod, metadata: {name: db-0}, spec: {containers: [{name: c, image: i}]}}")
@@ -235,9 +236,9 @@ func TestWhatIsMadeAgainUnderItsNameIsNotAwaited(t *testing.T) {
 	apply()
 	last, _ := w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, Uid: deleted.GetDeleted()[0].GetUid(), TimeoutMs: 50})
 	if !last.GetDone() || last.GetExitCode() != 0 {
-		t.Errorf("to wait for the old Pod ends with %v", last)
+		t.Errorf("waiting for the old Pod: got %v", last)
 	}
 	if last, _ = w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 50}); last.GetExitCode() == 0 {
-		t.Error("a Pod that is there counts as gone")
+		t.Error("an existing Pod was reported as deleted")
 	}
 }

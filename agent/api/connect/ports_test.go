@@ -28,7 +28,7 @@ spec:
 
 func TestAPortThatLeadsToNoPodIsToldOfAtApply(t *testing.T) {
 	t.Parallel()
-	for target, lacks := range map[string]string{
+	for target, problem := range map[string]string{
 		"8080": "", "http": "", "8000": "port 80 leads to the target port 8000, which no Pod has that it selects: they have 8080",
 		"web": "port 80 leads to the target port web, which no Pod has that it selects: they have http",
 	} {
@@ -37,12 +37,12 @@ func TestAPortThatLeadsToNoPodIsToldOfAtApply(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := slices.Contains(out.GetWarnings(), "service/web: "+lacks); told != (lacks != "") || lacks == "" && len(out.GetWarnings()) > 0 {
-			t.Errorf("target port %s: warned of %q, want %q", target, out.GetWarnings(), lacks)
+		if warned := slices.Contains(out.GetWarnings(), "service/web: "+problem); warned != (problem != "") || problem == "" && len(out.GetWarnings()) > 0 {
+			t.Errorf("target port %s: got warnings %q, want %q", target, out.GetWarnings(), problem)
 		}
 		text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "service", Name: "web"}})
-		if err != nil || strings.Contains(text.GetText(), "Warnings:") != (lacks != "") || !strings.Contains(text.GetText(), lacks) {
-			t.Errorf("target port %s: %v, described as\n%s", target, err, text.GetText())
+		if err != nil || strings.Contains(text.GetText(), "Warnings:") != (problem != "") || !strings.Contains(text.GetText(), problem) {
+			t.Errorf("target port %s: got %v and description\n%s", target, err, text.GetText())
 		}
 	}
 }
@@ -54,7 +54,7 @@ func TestADeploymentThatTakesAPortAwayIsWarnedOf(t *testing.T) {
 	_, deployment, _ := strings.Cut(good, "---\n")
 	out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(deployment, "name: http, ", "", 1))})
 	if err != nil || len(out.GetWarnings()) != 1 || !strings.Contains(out.GetWarnings()[0], "service/web: port 80 leads to the target port http") {
-		t.Errorf("%v, warned of %q", err, out.GetWarnings())
+		t.Errorf("got %v and warnings %q", err, out.GetWarnings())
 	}
 }
 
@@ -84,6 +84,6 @@ spec: {podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress]}
 `)
 	wantExplanation(w, "service", "web", "nobody, by networkpolicy/closed")
 	if text, _ := w.Explain("service", "web"); strings.Contains(text, "others") {
-		t.Errorf("a policy of other Pods is told:\n%s", text)
+		t.Errorf("the explanation mentions a policy for other Pods:\n%s", text)
 	}
 }

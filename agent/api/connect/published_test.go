@@ -29,8 +29,7 @@ spec:
 {apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: nowhere}}
 `
 
-// TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound has faults that the text shows, and
-// others that only the cluster knows of.
+// The manifest has both errors that the parser finds and errors that depend on the cluster's state.
 func TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound(t *testing.T) {
 	w := apitest.New(t)
 	before := w.Consensus.Store().Index()
@@ -38,11 +37,11 @@ func TestAllThatSpeaksAgainstAnApplicationIsToldInOneRound(t *testing.T) {
 	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	for _, want := range []string{"spec.schedulerName", "the kind Widget of example.com/v1", `namespace "nowhere" not found`, "hostPath volumes (daemonset/monitor: spec.template.spec.volumes[0].hostPath)"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in:\n%v", want, err)
+			t.Errorf("%q not found in:\n%v", want, err)
 		}
 	}
 	if now := w.Consensus.Store().Index(); now != before {
-		t.Error("something was changed")
+		t.Error("the store was modified")
 	}
 }
 
@@ -50,14 +49,14 @@ func TestAPersonMayLeaveOutWhatIsNotSupported(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: default, annotations: {skein.dev/host-path: allow}}}")
 	text := monitorManifest[:strings.LastIndex(monitorManifest, "---")]
-	did, out, err := applyAll(w, &skeinv1.ApplyRequest{AllowUnsupported: true}, text)
-	if err != nil || did != "daemonset/monitor created" {
-		t.Fatalf("it did %q, %v", did, err)
+	result, out, err := applyAll(w, &skeinv1.ApplyRequest{AllowUnsupported: true}, text)
+	if err != nil || result != "daemonset/monitor created" {
+		t.Fatalf("got %q, %v", result, err)
 	}
-	told := strings.Join(out.GetWarnings(), "\n")
+	warnings := strings.Join(out.GetWarnings(), "\n")
 	for _, want := range []string{"m is left out", "spec.schedulerName: is not supported, and left out"} {
-		if !strings.Contains(told, want) {
-			t.Errorf("%q is not in:\n%s", want, told)
+		if !strings.Contains(warnings, want) {
+			t.Errorf("%q not found in:\n%s", want, warnings)
 		}
 	}
 }
@@ -71,9 +70,9 @@ func TestOneBadFieldAmongAThousandObjectsChangesNothing(t *testing.T) {
 	before := w.Consensus.Store().Index()
 	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(text.String(), "{name: c700}, data", "{name: c700}, dta", 1))
 	if err == nil || !strings.Contains(err.Error(), `t.yaml:1402: configmap "c700": dta: unknown field; did you mean data?`) || w.Consensus.Store().Index() != before {
-		t.Errorf("the store went from %d to %d, %v", before, w.Consensus.Store().Index(), err)
+		t.Errorf("store index went from %d to %d; error: %v", before, w.Consensus.Store().Index(), err)
 	}
 	if _, out, err := applyAll(w, &skeinv1.ApplyRequest{}, text.String()); err != nil || len(out.GetApplied()) != 1000 {
-		t.Errorf("without it %d were applied, %v", len(out.GetApplied()), err)
+		t.Errorf("without the bad field: %d applied, %v", len(out.GetApplied()), err)
 	}
 }

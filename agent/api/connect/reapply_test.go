@@ -20,13 +20,13 @@ func TestWhatGetPrintsCanBeAppliedAgain(t *testing.T) {
 	w.Put(rev)
 	owners := []metav1.OwnerReference{object.Controls(rev)}
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "a"})
-	kept, err := object.CopyConfig(row, metav1.ObjectMeta{
+	revisionCopy, err := object.CopyConfig(row, metav1.ObjectMeta{
 		Name: "a-1", Namespace: "default", UID: "copy", Labels: map[string]string{object.LabelCopy: "true", "app": "shop"}, OwnerReferences: owners,
 	}, apitest.Vault{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Put(kept)
+	w.Put(revisionCopy)
 	putPod(w, "web-1-x", 80, true, func(p *corev1.Pod) { p.OwnerReferences = owners })
 	backup := ""
 	for _, kind := range []string{"cm", "rev", "pods"} {
@@ -38,7 +38,7 @@ func TestWhatGetPrintsCanBeAppliedAgain(t *testing.T) {
 	}
 	selected := &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "cm"}}, LabelSelector: "app=shop"}
 	if out, err := w.Root.Delete(t.Context(), selected); err != nil || len(out.GetDeleted()) != 1 {
-		t.Fatalf("a copy is passed over where a selector finds it: %v, %v", out, err)
+		t.Fatalf("delete by selector should skip the revision's copy: %v, %v", out, err)
 	}
 	if _, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: "web-1-x"}}}); err != nil {
 		t.Fatal(err)
@@ -47,10 +47,10 @@ func TestWhatGetPrintsCanBeAppliedAgain(t *testing.T) {
 	if err != nil || got != "configmap/a created" {
 		t.Errorf("got %s, %v\n%s", got, err, backup)
 	}
-	if all := out.GetWarnings(); len(all) != 1 || !strings.Contains(all[0], "by themselves (3)") {
+	if all := out.GetWarnings(); len(all) != 1 || !strings.Contains(all[0], "that Deployments manage (3)") {
 		t.Errorf("warnings: %q", all)
 	}
 	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(shopMap("b"), "app: shop", "skein.dev/copy: 'true'", 1)); err == nil {
-		t.Error("outside a List it is a person's mistake")
+		t.Error("the copy label was accepted outside a List")
 	}
 }

@@ -18,22 +18,22 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A renderer draws objects for people: each change once, however many watch it, and
-// on half of the processors at most, so that the cluster's heartbeats find one free.
+// renderer formats objects for clients. It renders each change once, regardless of the number of
+// watchers, and uses at most half of the CPUs so that heartbeats are not starved.
 type renderer struct {
 	Slots chan struct{}
 
-	mu   sync.Mutex
-	kept map[Rendering]*rendered
+	mu    sync.Mutex
+	cache map[Rendering]*rendered
 }
 
-// renderedFor is how long a drawn change is kept for others who watch the object.
-const renderedFor = 2 * time.Second
+// renderCacheTTL is how long a rendered change is cached for other watchers.
+const renderCacheTTL = 2 * time.Second
 
-// keptRows is how many changes at once are worth keeping.
-const keptRows = 32
+// maxCachedRows is the largest batch of changes that is worth caching.
+const maxCachedRows = 32
 
-// A Rendering is one way to draw one version of an object.
+// RenderKey identifies one version of an object in one output format.
 type Rendering struct {
 	Key                        state.Key
 	uid                        string
@@ -49,10 +49,10 @@ type rendered struct {
 }
 
 func NewRenderer() *renderer {
-	return &renderer{Slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), kept: map[Rendering]*rendered{}}
+	return &renderer{Slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), cache: map[Rendering]*rendered{}}
 }
 
-// Draw calls do when there is a processor for it.
+// Do calls do once a slot is free.
 func (r *renderer) Draw(ctx context.Context, do func() error) error {
 	select {
 	case r.Slots <- struct{}{}:
@@ -63,40 +63,41 @@ func (r *renderer) Draw(ctx context.Context, do func() error) error {
 	return do()
 }
 
-// Once returns what do has made of the same before, or now. Nobody may change it.
-func Once[T any](ctx context.Context, r *renderer, of Rendering, do func() (T, error)) (T, error) {
+// Once returns the cached result for key, calling do if there is none. The result is shared and
+// must not be modified.
+func Once[T any](ctx context.Context, r *renderer, key Rendering, do func() (T, error)) (T, error) {
 	r.mu.Lock()
-	one, there := r.kept[of]
-	if !there {
-		one = &rendered{}
-		r.kept[of] = one
-		time.AfterFunc(renderedFor, func() {
+	entry, ok := r.cache[key]
+	if !ok {
+		entry = &rendered{}
+		r.cache[key] = entry
+		time.AfterFunc(renderCacheTTL, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			delete(r.kept, of)
+			delete(r.cache, key)
 		})
 	}
 	r.mu.Unlock()
-	one.once.Do(func() {
-		one.err = r.Draw(context.WithoutCancel(ctx), func() (err error) { // others wait for it, too
-			one.value, err = do()
+	entry.once.Do(func() {
+		entry.err = r.Draw(context.WithoutCancel(ctx), func() (err error) { // other watchers share the result
+			entry.value, err = do()
 			return err
 		})
 	})
-	value, _ := one.value.(T)
-	return value, one.err
+	value, _ := entry.value.(T)
+	return value, entry.err
 }
 
-func (sel *selection) rendering(row *state.Row) Rendering {
+func (sel *selection) renderKey(row *state.Row) Rendering {
 	return Rendering{
 		Key: row.Key, uid: row.UID, Version: row.Version, format: sel.req.GetFormat(),
 		managedFields: sel.req.GetManagedFields(), inNamespace: sel.ns != "",
 	}
 }
 
-// alone reports whether a row looks the same whatever else there is, and to
-// everybody. Values of Secrets in clear are not kept.
-func (sel *selection) alone() bool {
+// cacheable reports whether the rendering of a row depends on neither other objects nor the caller.
+// Decrypted Secret values are never cached.
+func (sel *selection) cacheable() bool {
 	switch sel.kind.Name {
 	case object.KindNode, object.KindImage, object.KindEvent, object.KindSecret:
 		return false
@@ -104,10 +105,10 @@ func (sel *selection) alone() bool {
 	return true
 }
 
-// changedTable draws rows that have changed.
+// changedTable renders changed rows as a table.
 func (s *Server) changedTable(ctx context.Context, sel *selection, rows []*state.Row) (table *skeinv1.Table, err error) {
-	if !sel.alone() || len(rows) == 0 || len(rows) > keptRows {
-		err = s.renders.Draw(ctx, func() error {
+	if !sel.cacheable() || len(rows) == 0 || len(rows) > maxCachedRows {
+		err = s.renderer.Draw(ctx, func() error {
 			table, err = printer.Table(sel.kind.Name, rows, s.tableOptions(sel))
 			return err
 		})
@@ -115,63 +116,64 @@ func (s *Server) changedTable(ctx context.Context, sel *selection, rows []*state
 	}
 	table = &skeinv1.Table{}
 	for _, row := range rows {
-		one, err := Once(ctx, s.renders, sel.rendering(row), func() (*skeinv1.Table, error) {
+		single, err := Once(ctx, s.renderer, sel.renderKey(row), func() (*skeinv1.Table, error) {
 			return printer.Table(sel.kind.Name, []*state.Row{row}, s.tableOptions(sel))
 		})
 		if err != nil {
 			return nil, err
 		}
-		table.Columns = slices.Clip(one.GetColumns())
-		for _, r := range one.GetRows() { // who adds columns adds them to a copy
+		table.Columns = slices.Clip(single.GetColumns())
+		for _, r := range single.GetRows() { // clip, so that appending columns copies the cells
 			table.Rows = append(table.Rows, &skeinv1.TableRow{Key: r.GetKey(), Cells: slices.Clip(r.GetCells())})
 		}
 	}
 	return table, nil
 }
 
-// changedDocument writes a row that has changed.
+// changedDocument renders a changed row as a document.
 func (s *Server) changedDocument(ctx context.Context, sel *selection, row *state.Row) (doc []byte, err error) {
-	if sel.alone() {
-		return Once(ctx, s.renders, sel.rendering(row), func() ([]byte, error) { return sel.document([]*state.Row{row}, true) })
+	if sel.cacheable() {
+		return Once(ctx, s.renderer, sel.renderKey(row), func() ([]byte, error) { return sel.document([]*state.Row{row}, true) })
 	}
-	err = s.renders.Draw(ctx, func() error {
+	err = s.renderer.Draw(ctx, func() error {
 		doc, err = sel.document([]*state.Row{row}, true)
 		return err
 	})
 	return doc, err
 }
 
-// PackedFrom is from how many bytes on an answer to people is compressed.
+// CompressMinBytes is the size from which responses to clients are compressed.
 const PackedFrom = 4 << 10
 
-// packer compresses answers to people, which takes longer than to draw them: fast, and
-// on the renderer's processors.
-type packer struct {
+// compressor compresses responses to clients. That costs more than rendering them, so it uses the
+// fastest level and the renderer's slots.
+type compressor struct {
 	*connectgzip.Compressor
-	renders *renderer
+	renderer *renderer
 }
 
 func (s *Server) Packer() connect.Compressor {
-	return packer{connectgzip.New(connectgzip.WithLevel(gzip.BestSpeed)), s.renders}
+	return compressor{connectgzip.New(connectgzip.WithLevel(gzip.BestSpeed)), s.renderer}
 }
 
-// Compress is called with what to write at hand, and closed right after.
-func (p packer) Compress(dst io.Writer) (io.WriteCloser, error) {
-	p.renders.Slots <- struct{}{}
+// Compress holds a slot until the writer is closed. Connect writes a complete message and closes it
+// immediately.
+func (p compressor) Compress(dst io.Writer) (io.WriteCloser, error) {
+	p.renderer.Slots <- struct{}{}
 	w, err := p.Compressor.Compress(dst)
 	if err != nil {
-		<-p.renders.Slots
-		return nil, err //nolint:wrapcheck // the library's own
+		<-p.renderer.Slots
+		return nil, err //nolint:wrapcheck // passed through to the library
 	}
-	return packing{w, p.renders}, nil
+	return compressWriter{w, p.renderer}, nil
 }
 
-type packing struct {
+type compressWriter struct {
 	io.WriteCloser
-	renders *renderer
+	renderer *renderer
 }
 
-func (p packing) Close() error {
-	defer func() { <-p.renders.Slots }()
-	return p.WriteCloser.Close() //nolint:wrapcheck // the library's own
+func (p compressWriter) Close() error {
+	defer func() { <-p.renderer.Slots }()
+	return p.WriteCloser.Close() //nolint:wrapcheck // passed through to the library
 }

@@ -17,17 +17,17 @@ import (
 func TestAChangeIsDrawnOnceForAllWhoWatchIt(t *testing.T) {
 	t.Parallel()
 	r := objects.NewRenderer()
-	var drawn, at, most atomic.Int32
+	var renders, active, peak atomic.Int32
 	var watchers sync.WaitGroup
 	for version := range uint64(3) {
 		for range 20 {
 			watchers.Go(func() {
 				got, err := objects.Once(t.Context(), r, objects.Rendering{Key: state.Key{Name: "big"}, Version: version}, func() (string, error) {
-					drawn.Add(1)
-					if now := at.Add(1); now > most.Load() {
-						most.Store(now)
+					renders.Add(1)
+					if now := active.Add(1); now > peak.Load() {
+						peak.Store(now)
 					}
-					defer at.Add(-1)
+					defer active.Add(-1)
 					return fmt.Sprint("version ", version), nil
 				})
 				if err != nil || got != fmt.Sprint("version ", version) {
@@ -37,20 +37,20 @@ func TestAChangeIsDrawnOnceForAllWhoWatchIt(t *testing.T) {
 		}
 	}
 	watchers.Wait()
-	if drawn.Load() != 3 || int(most.Load()) > cap(r.Slots) {
-		t.Errorf("three changes were drawn %d times, %d at once where %d may be", drawn.Load(), most.Load(), cap(r.Slots))
+	if renders.Load() != 3 || int(peak.Load()) > cap(r.Slots) {
+		t.Errorf("3 changes were rendered %d times, %d at once (limit %d)", renders.Load(), peak.Load(), cap(r.Slots))
 	}
-	full, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
 	for range cap(r.Slots) {
 		r.Slots <- struct{}{}
 	}
 	cancel()
-	if err := r.Draw(full, func() error { return nil }); err == nil {
-		t.Error("who has gone is drawn for")
+	if err := r.Draw(ctx, func() error { return nil }); err == nil {
+		t.Error("rendered for a canceled caller")
 	}
 }
 
-// What one watcher wants beside the table is not in another's.
+// Extra columns requested by one watcher must not appear in another's table.
 func TestEachWatcherSeesWhatItAskedFor(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: big, labels: {app: web}}, data: {a: " + strings.Repeat("x", 100_000) + "}}")
@@ -72,7 +72,7 @@ func TestEachWatcherSeesWhatItAskedFor(t *testing.T) {
 			case err != nil:
 				t.Error(err)
 			case i%3 == 2 && len(msg.GetDocument()) < 100_000:
-				t.Errorf("a document of %d bytes", len(msg.GetDocument()))
+				t.Errorf("the document has only %d bytes", len(msg.GetDocument()))
 			case i%3 < 2 && (len(rows) != 1 || len(rows[0].GetCells()) != len(msg.GetTable().GetColumns()) || strings.Contains(strings.Join(rows[0].GetCells(), " "), "app=web") != (i%3 == 1)):
 				t.Errorf("labels %t: %v", i%3 == 1, msg.GetTable())
 			}

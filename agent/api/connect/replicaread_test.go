@@ -20,24 +20,24 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// voteless is the agreement as a node sees it that takes no part in it.
-type voteless struct{ *apitest.Consensus }
+// nonVoter is the Consensus of a node that does not take part in Raft.
+type nonVoter struct{ *apitest.Consensus }
 
-func (voteless) Members() ([]consensus.Member, uint64, error) { return nil, 0, nil }
+func (nonVoter) Members() ([]consensus.Member, uint64, error) { return nil, 0, nil }
 
-// kept is a copy that was last up to date at a time.
-type kept struct {
+// fakeReplica is local state that was last up to date at a given time.
+type fakeReplica struct {
 	store *state.Store
 	at    time.Time
 }
 
-func (k kept) Store() *state.Store { return k.store }
+func (k fakeReplica) Store() *state.Store { return k.store }
 
-func (k kept) Contact() time.Time { return k.at }
+func (k fakeReplica) Contact() time.Time { return k.at }
 
-// outsider makes the world's node one without a vote that reaches nobody, and
-// whose copy has its own Node and one Pod.
-func outsider(t *testing.T, at time.Time) *apitest.World {
+// isolatedNonVoter returns a non-voter that can reach no other node. Its local state has its own
+// Node and one Pod.
+func isolatedNonVoter(t *testing.T, at time.Time) *apitest.World {
 	w := apitest.Start(t)
 	w.Consensus.SetLeader("")
 	store := state.New()
@@ -55,25 +55,25 @@ func outsider(t *testing.T, at time.Time) *apitest.World {
 	if err := store.Apply(1, txn); err != nil {
 		t.Fatal(err)
 	}
-	w.Server.Cfg.Consensus = voteless{w.Consensus}
+	w.Server.Cfg.Consensus = nonVoter{w.Consensus}
 	w.Server.Store = w.Server.NewStore()
-	w.Server.Cfg.Replica = kept{store, at}
+	w.Server.Cfg.Replica = fakeReplica{store, at}
 	w.Root = w.Client(w.Server.Socket(), "")
 	return w
 }
 
 func TestANodeWithoutAVoteAnswersFromItsCopyWhenNoVoterIsReached(t *testing.T) {
 	t.Parallel()
-	w := outsider(t, time.Now().Add(-90*time.Second))
+	w := isolatedNonVoter(t, time.Now().Add(-90*time.Second))
 	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if age := out.GetAgeMs(); age < 90_000 || age > 120_000 || len(out.GetTable().GetRows()) != 1 {
-		t.Errorf("age %d ms and %d rows, want the one Pod of this node and 90 s", age, len(out.GetTable().GetRows()))
+		t.Errorf("got age %d ms and %d rows, want about 90 s and this node's one Pod", age, len(out.GetTable().GetRows()))
 	}
-	if !strings.Contains(out.GetNote(), "only those that run here") {
-		t.Errorf("note %q does not say that the list is not whole", out.GetNote())
+	if !strings.Contains(out.GetNote(), "includes only its own Pods") {
+		t.Errorf("note %q does not say that the list is incomplete", out.GetNote())
 	}
 	_, err = w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "deployments"})
 	apitest.WantError(t, err, connect.CodeUnavailable, backend.ExitNoLeader)
@@ -86,22 +86,22 @@ func TestANodeWithoutAVoteAnswersFromItsCopyWhenNoVoterIsReached(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"no leader", "skeind recover", "the others are not known"} {
+	for _, want := range []string{"no leader", "skeind recover", "other nodes unknown"} {
 		if !strings.Contains(status.GetText(), want) {
-			t.Errorf("status does not say %q:\n%s", want, status.GetText())
+			t.Errorf("status does not contain %q:\n%s", want, status.GetText())
 		}
 	}
 }
 
 func TestAnAnswerOfUnknownAgeSaysSo(t *testing.T) {
 	t.Parallel()
-	w := outsider(t, time.Time{})
+	w := isolatedNonVoter(t, time.Time{})
 	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "nodes"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if out.GetAgeMs() != -1 {
-		t.Errorf("age %d ms, want -1: nobody was heard since the start", out.GetAgeMs())
+		t.Errorf("got age %d ms, want -1 because there was no contact since startup", out.GetAgeMs())
 	}
 }
 
@@ -115,11 +115,11 @@ func TestStatusTellsWhatIsHeldBackSinceWhenAndWhy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := "Brake:     40 Pods of lost nodes wait (since 10:00:00, until about 10:01:00)"; !strings.Contains(out.GetText(), want) {
-		t.Errorf("status does not have the line %q:\n%s", want, out.GetText())
+	if want := "Throttled: 40 Pods of lost nodes wait (since 10:00:00, until about 10:01:00)"; !strings.Contains(out.GetText(), want) {
+		t.Errorf("status does not contain the line %q:\n%s", want, out.GetText())
 	}
 	if !strings.Contains(string(out.GetJson()), `"name": "moves"`) {
-		t.Errorf("nor do programs read it:\n%s", out.GetJson())
+		t.Errorf("the JSON does not contain the throttle:\n%s", out.GetJson())
 	}
 }
 
@@ -133,7 +133,7 @@ func TestStatusTellsOfADiskThatCouldNotWriteItDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := "node n1 takes no new Pods (DiskReadOnly): the disk of /data is read-only"; !strings.Contains(out.GetText(), want) {
-		t.Errorf("status does not say %q:\n%s", want, out.GetText())
+		t.Errorf("status does not contain %q:\n%s", want, out.GetText())
 	}
 }
 
@@ -143,7 +143,7 @@ func TestWithoutALeaderSilentNodesAreNamed(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "far", Namespace: "default", UID: "far"}, Spec: corev1.PodSpec{NodeName: "n9"}}
 	pod.Status.Phase, pod.Status.Conditions = corev1.PodRunning, []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	w.Put(pod)
-	for leader, ready := range map[string]string{"n1": "1 of 1 wanted", "": "0 of 1 wanted"} {
+	for leader, ready := range map[string]string{"n1": "Pods:      1 of 1 ready\n", "": "Pods:      0 of 1 ready\n"} {
 		w.Consensus.SetLeader(leader)
 		status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 		if err != nil {
@@ -153,9 +153,9 @@ func TestWithoutALeaderSilentNodesAreNamed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const silent = "no sign of life from n9"
+		const silent = "no contact with n9"
 		if !strings.Contains(status.GetText(), ready) || strings.Contains(status.GetText(), silent) != (leader == "") || strings.Contains(pods.GetNote(), silent) != (leader == "") {
-			t.Errorf("led by %q, the note is %q and the status\n%s", leader, pods.GetNote(), status.GetText())
+			t.Errorf("leader %q: got note %q and status\n%s", leader, pods.GetNote(), status.GetText())
 		}
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// claimsWith says of a StatefulSet that is about to be deleted which claims go with it, and how their
-// data comes back. It is empty of anything else.
-func (c *ClusterHandler) claimsWith(ctx context.Context, key state.Key) string {
-	row, there := c.Cfg.Consensus.Store().Get(key)
-	if !there || key.Kind != object.KindStatefulSet {
+// statefulSetClaimsWarning describes which claims are deleted with a StatefulSet and how to recover
+// their data. It returns "" for other kinds.
+func (c *ClusterHandler) statefulSetClaimsWarning(ctx context.Context, key state.Key) string {
+	row, ok := c.Cfg.Consensus.Store().Get(key)
+	if !ok || key.Kind != object.KindStatefulSet {
 		return ""
 	}
 	set, err := object.Decode[appsv1.StatefulSet](row)
@@ -26,7 +26,7 @@ func (c *ClusterHandler) claimsWith(ctx context.Context, key state.Key) string {
 	}
 	var names, volumes []string
 	for _, claim := range c.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, key.Namespace, "") {
-		if _, ours := apps.OrdinalOfClaim(set, claim.Key.Name); ours {
+		if _, owned := apps.OrdinalOfClaim(set, claim.Key.Name); owned {
 			names = append(names, claim.Key.Name)
 			if pvc, err := object.Decode[corev1.PersistentVolumeClaim](claim); err == nil {
 				volumes = append(volumes, pvc.Spec.VolumeName)
@@ -36,6 +36,6 @@ func (c *ClusterHandler) claimsWith(ctx context.Context, key state.Key) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("persistentvolumeclaims %s go with it; their data %s, and \"skein volume undelete %s -n %s\" brings it back",
+	return fmt.Sprintf(`persistentvolumeclaims %s are deleted with it; their data %s; recover it with "skein volume undelete %s -n %s"`,
 		strings.Join(names, ", "), c.retention(ctx, "for seven days", volumes...), names[0], key.Namespace)
 }

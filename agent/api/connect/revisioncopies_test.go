@@ -18,10 +18,10 @@ func TestWhatARevisionKeepsIsNotChangedOrDeleted(t *testing.T) {
 	w := apitest.New(t)
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
 	w.Put(rev)
-	yes := true
+	immutable := true
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
-	}, Immutable: &yes, Data: map[string]string{"mode": "fast"}})
+	}, Immutable: &immutable, Data: map[string]string{"mode": "fast"}})
 	ref := &skeinv1.ObjectRef{Kind: "configmap", Name: "app-1"}
 	remove := func() error {
 		_, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}})
@@ -34,19 +34,19 @@ func TestWhatARevisionKeepsIsNotChangedOrDeleted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := remove(); err != nil {
-		t.Errorf("without its revision it cannot be deleted: %v", err)
+		t.Errorf("deleting the copy after its revision: %v", err)
 	}
 }
 
 func TestTablesLeaveOutWhatRevisionsKeepWhereThatIsAskedFor(t *testing.T) {
 	w := apitest.New(t)
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
-	yes := true
+	immutable := true
 	w.Put(rev)
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "own"}})
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
-	}, Immutable: &yes})
+	}, Immutable: &immutable})
 	for _, tt := range []struct {
 		req          *skeinv1.GetRequest
 		rows, copies int

@@ -9,10 +9,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// readable returns rows as a document shows them: Secrets with their values, to
-// those who may change them. Tables and descriptions show no value to anybody.
-func (s *Server) readable(ctx context.Context, sel *selection, rows []*state.Row) ([]*state.Row, error) {
-	if sel.kind.Name != object.KindSecret || drawn(sel.req.GetFormat()) || sel.req.GetFormat() == skeinv1.Format_FORMAT_NAME {
+// unsealSecrets decrypts Secrets that will be rendered as documents, which requires the edit role.
+// Tables and descriptions never show Secret values.
+func (s *Server) unsealSecrets(ctx context.Context, sel *selection, rows []*state.Row) ([]*state.Row, error) {
+	if sel.kind.Name != object.KindSecret || isTable(sel.req.GetFormat()) || sel.req.GetFormat() == skeinv1.Format_FORMAT_NAME {
 		return rows, nil
 	}
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
@@ -20,11 +20,11 @@ func (s *Server) readable(ctx context.Context, sel *selection, rows []*state.Row
 	}
 	out := make([]*state.Row, len(rows))
 	for i, row := range rows {
-		open, err := s.Store.Unsealed(row)
+		unsealed, err := s.Store.Unsealed(row)
 		if err != nil {
 			return nil, err
 		}
-		out[i] = open
+		out[i] = unsealed
 	}
 	return out, nil
 }

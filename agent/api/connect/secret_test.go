@@ -19,14 +19,14 @@ import (
 
 var canary64 = base64.StdEncoding.EncodeToString([]byte(apitest.SecretValue))
 
-// clientAs is a caller of a role.
+// clientAs returns a client with the given role.
 func clientAs(w *apitest.World, role backend.Role) skeinv1connect.ClusterServiceClient {
 	w.T.Helper()
-	made, err := w.Root.CreateToken(w.T.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
+	token, err := w.Root.CreateToken(w.T.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
 	if err != nil {
 		w.T.Fatal(err)
 	}
-	return w.Client(w.Server.People(), made.GetToken())
+	return w.Client(w.Server.People(), token.GetToken())
 }
 
 func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
@@ -38,9 +38,9 @@ func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
 	if !ok || bytes.Contains(row.Body, []byte(apitest.SecretValue)) || bytes.Contains(row.Body, []byte(canary64)) {
 		t.Fatalf("stored: %v %s", ok, row.Body)
 	}
-	again, err := w.Apply(apitest.SecretManifest)
-	if err != nil || again.GetApplied()[0].GetAction() != manifest.Unchanged {
-		t.Errorf("applied again: %v, %v; want unchanged", again, err)
+	reapplied, err := w.Apply(apitest.SecretManifest)
+	if err != nil || reapplied.GetApplied()[0].GetAction() != manifest.Unchanged {
+		t.Errorf("applied again: %v, %v; want unchanged", reapplied, err)
 	}
 	for _, role := range []backend.Role{backend.RoleView, backend.RoleEdit, backend.RoleAdmin} {
 		c := clientAs(w, role)
@@ -68,9 +68,9 @@ func TestASecretShowsItsValuesToWhoMayChangeItAlone(t *testing.T) {
 		if err != nil || strings.Contains(table.String(), apitest.SecretValue) || len(table.GetTable().GetRows()) != 1 {
 			t.Errorf("table as %s: %v, %v", role, table, err)
 		}
-		told, err := c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}})
-		if err != nil || strings.Contains(told.GetText(), apitest.SecretValue) || !strings.Contains(told.GetText(), "password: 19 bytes") {
-			t.Errorf("description as %s: %s, %v", role, told.GetText(), err)
+		description, err := c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}})
+		if err != nil || strings.Contains(description.GetText(), apitest.SecretValue) || !strings.Contains(description.GetText(), "password: 19 bytes") {
+			t.Errorf("description as %s: %s, %v", role, description.GetText(), err)
 		}
 	}
 }
@@ -111,7 +111,7 @@ func TestPoliciesAreAdministrators(t *testing.T) {
 		_, err := edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {" + value + "}}\n")})
 		apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 	}
-	// Nor may what is allowed be widened.
+	// Nor may an editor extend an existing policy.
 	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {skein.dev/capabilities: NET_ADMIN}}\n"); err != nil {
 		t.Fatal(err)
 	}
@@ -136,32 +136,32 @@ func TestNamespacesAllowWhatCouldHarmTheirMachines(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: bad, annotations: {skein.dev/capabilities: \"CAP_NET_ADMIN\"}}\n"); err == nil || !strings.Contains(err.Error(), "NET_ADMIN") {
-		t.Errorf("a capability that is written otherwise: %v", err)
+		t.Errorf("capability with CAP_ prefix: got %v", err)
 	}
-	for what, tt := range map[string]struct{ manifest, want string }{
-		"elsewhere":                {pod("default", privileged), "spec.containers[0].securityContext.privileged"},
-		"one of two":               {pod("ops", both), "spec.volumes[0].hostPath"},
-		"a contradiction":          {pod("ops", "    securityContext: {privileged: true, allowPrivilegeEscalation: false}\n"), "cannot be false"},
-		"processes of the machine": {pod("net", "  hostPID: true\n"), "spec.hostPID"},
-		"its IPC":                  {pod("net", "  hostIPC: true\n"), "spec.hostIPC"},
-		"both kinds of processes":  {pod("ops", "  hostPID: true\n  shareProcessNamespace: true\n"), "spec.shareProcessNamespace: cannot be true"},
-		"a capability":             {pod("default", capability("CHOWN, SYS_TIME")), "spec.containers[0].securityContext.capabilities.add[1]"},
-		"a capability not listed":  {pod("net", capability("SYS_TIME")), "spec.containers[0].securityContext.capabilities.add[0]"},
-		"all of them":              {pod("net", capability("ALL")), "capabilities.add[0]"},
-		"as init containers":       {pod("default", "") + "  initContainers: [{name: i, image: \"web:1\", securityContext: {privileged: true}}]\n", "spec.initContainers[0].securityContext.privileged"},
+	for name, tt := range map[string]struct{ manifest, want string }{
+		"elsewhere":                     {pod("default", privileged), "spec.containers[0].securityContext.privileged"},
+		"one of two policies allowed":   {pod("ops", both), "spec.volumes[0].hostPath"},
+		"contradictory fields":          {pod("ops", "    securityContext: {privileged: true, allowPrivilegeEscalation: false}\n"), "cannot be false"},
+		"host PID":                      {pod("net", "  hostPID: true\n"), "spec.hostPID"},
+		"host IPC":                      {pod("net", "  hostIPC: true\n"), "spec.hostIPC"},
+		"host PID and shared processes": {pod("ops", "  hostPID: true\n  shareProcessNamespace: true\n"), "spec.shareProcessNamespace: cannot be true"},
+		"capability":                    {pod("default", capability("CHOWN, SYS_TIME")), "spec.containers[0].securityContext.capabilities.add[1]"},
+		"unlisted capability":           {pod("net", capability("SYS_TIME")), "spec.containers[0].securityContext.capabilities.add[0]"},
+		"all capabilities":              {pod("net", capability("ALL")), "capabilities.add[0]"},
+		"init container":                {pod("default", "") + "  initContainers: [{name: i, image: \"web:1\", securityContext: {privileged: true}}]\n", "spec.initContainers[0].securityContext.privileged"},
 	} {
 		if _, err := w.Apply(tt.manifest); err == nil || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%s: got %v, want it refused for %s", what, err, tt.want)
+			t.Errorf("%s: got %v, want an error about %s", name, err, tt.want)
 		}
 	}
 	for _, manifest := range []string{
-		pod("ops", privileged), strings.ReplaceAll(pod("ops", capability("SYS_ADMIN")), "name: p,", "name: p2,"), // who may all may this
+		pod("ops", privileged), strings.ReplaceAll(pod("ops", capability("SYS_ADMIN")), "name: p,", "name: p2,"), // privileged implies all capabilities
 		strings.ReplaceAll(pod("ops", "  hostPID: true\n  hostIPC: true\n"), "name: p,", "name: p3,"),
 		strings.ReplaceAll(pod("default", "  shareProcessNamespace: true\n"), "name: p,", "name: p4,"),
 		pod("net", capability("NET_ADMIN, CHOWN")), pod("default", capability("NET_BIND_SERVICE")),
 	} {
 		if _, err := w.Apply(manifest); err != nil {
-			t.Errorf("where it is allowed: %v", err)
+			t.Errorf("allowed manifest was rejected: %v", err)
 		}
 	}
 }
@@ -172,9 +172,9 @@ func TestNewKindsWaitForTheLastOldBuild(t *testing.T) {
 	w.Server.Cfg.Format = func() uint32 { return format }
 	w.Server.Store = w.Server.NewStore()
 	_, err := w.Apply(apitest.SecretManifest)
-	told := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
-	if !strings.Contains(err.Error(), "the kind Secret") || told.GetHint() == "" {
-		t.Errorf("got %v (%s)", err, told.GetHint())
+	info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
+	if !strings.Contains(err.Error(), "the kind Secret") || info.GetHint() == "" {
+		t.Errorf("got %v (%s)", err, info.GetHint())
 	}
 	format = object.FormatReleased
 	if _, err := w.Apply(apitest.SecretManifest); err != nil {

@@ -1,5 +1,5 @@
-// Package connect is the API of people and their programs, spoken by Connect: it translates
-// requests to the verbs of agent/store, and tells how the cluster is and gets on.
+// Package connect serves the client API over the Connect protocol. It translates requests to
+// operations of agent/store and reports the cluster's status and progress.
 package connect
 
 import (
@@ -24,7 +24,7 @@ type (
 	snapshotServer = snapshots.Server
 )
 
-// A Server answers people about objects.
+// Server serves client requests for objects.
 type Server struct {
 	*backend.Server
 	*streamServer
@@ -32,14 +32,14 @@ type Server struct {
 	*rolloutServer
 	*snapshotServer
 	Diagnoser *diagnose.Diagnoser
-	renders   *renderer
+	renderer  *renderer
 }
 
-// New returns a Server. What is asked of containers and images goes to c and i.
+// New returns a Server that delegates container requests to c and image requests to i.
 func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
 	r := rollouts.New(b)
 	return &Server{
-		Server: b, streamServer: c, imageServer: i, rolloutServer: r, snapshotServer: snapshots.New(b, i), renders: NewRenderer(),
+		Server: b, streamServer: c, imageServer: i, rolloutServer: r, snapshotServer: snapshots.New(b, i), renderer: NewRenderer(),
 		Diagnoser: diagnose.New(diagnose.Config{
 			Backend: b, Containers: c, Images: i, Rollouts: r,
 			WatchPulls: func(ctx context.Context) diagnose.PullWatcher { return i.NewPullsOf(ctx) },
@@ -47,30 +47,30 @@ func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
 	}
 }
 
-// ClusterHandler answers what people ask of objects, and of the cluster.
+// ClusterHandler implements ClusterService.
 type ClusterHandler struct {
 	*Server
 	skeinv1connect.UnimplementedClusterServiceHandler
 }
 
-// RegisterObjects has server answer what people ask of objects.
+// RegisterObjects registers the cluster, rollout and explain services.
 func (s *Server) RegisterObjects(server *connect.Server) {
 	skeinv1connect.RegisterClusterServiceHandler(server, &ClusterHandler{Server: s})
 	s.RegisterRollouts(server)
 	skeinv1connect.RegisterExplainServiceHandler(server, &explainHandler{Server: s})
 }
 
-// Exec runs a program in a container.
+// Exec runs a command in a container.
 func (c *ClusterHandler) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceExecServerStream) error {
 	return c.Server.Exec(ctx, stream)
 }
 
-// Logs merges the output of containers.
+// Logs streams the merged output of containers.
 func (c *ClusterHandler) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skeinv1connect.ClusterServiceLogsServerStream) error {
 	return c.Server.Logs(ctx, req, stream)
 }
 
-// ImportImage keeps an archive's images.
+// ImportImage stores the images in an archive.
 func (c *ClusterHandler) ImportImage(ctx context.Context, stream skeinv1connect.ClusterServiceImportImageServerStream) (*skeinv1.ImportImageResponse, error) {
 	return c.Server.ImportImage(ctx, stream)
 }
@@ -80,12 +80,12 @@ func (c *ClusterHandler) SaveSnapshot(ctx context.Context, req *skeinv1.SaveSnap
 	return c.Server.SaveSnapshot(ctx, req, stream)
 }
 
-// RestoreSnapshot puts back what a snapshot holds.
+// RestoreSnapshot restores the objects in a snapshot.
 func (c *ClusterHandler) RestoreSnapshot(ctx context.Context, stream skeinv1connect.ClusterServiceRestoreSnapshotServerStream) (*skeinv1.RestoreSnapshotResponse, error) {
 	return c.Server.RestoreSnapshot(ctx, stream)
 }
 
-// Version tells what runs here.
+// Version returns this node's software versions.
 func (c *ClusterHandler) Version(context.Context, *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
 	v := c.Cfg.Versions
 	return &skeinv1.VersionResponse{

@@ -31,13 +31,13 @@ spec:
   - {name: dns, port: 53, protocol: UDP}
 `
 
-// putPod makes a Pod of the Service web whose port http has a number.
-func putPod(w *apitest.World, name string, number int32, on bool, change func(*corev1.Pod)) {
+// putPod stores a Pod of the Service web, with number as its port "http".
+func putPod(w *apitest.World, name string, number int32, ready bool, change func(*corev1.Pod)) {
 	w.T.Helper()
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("u-" + name), Labels: map[string]string{"app": "web"}}}
 	p.Spec = corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i", Ports: []corev1.ContainerPort{{Name: "http", ContainerPort: number}}}}}
 	p.Status = corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse}}}
-	if on {
+	if ready {
 		p.Status.Conditions[0].Status = corev1.ConditionTrue
 	}
 	if change != nil {
@@ -49,21 +49,21 @@ func putPod(w *apitest.World, name string, number int32, on bool, change func(*c
 func TestAConnectionToAServiceFindsAReadyPod(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(webService)
-	end := func(kind, name string, port uint32) (string, error) {
-		pod, at, err := w.Server.ForwardTarget(t.Context(), &skeinv1.ObjectRef{Kind: kind, Namespace: "default", Name: name}, port)
+	target := func(kind, name string, port uint32) (string, error) {
+		pod, targetPort, err := w.Server.ForwardTarget(t.Context(), &skeinv1.ObjectRef{Kind: kind, Namespace: "default", Name: name}, port)
 		if err != nil {
 			return "", err
 		}
-		return fmt.Sprintf("%s:%d", pod.Name, at), nil
+		return fmt.Sprintf("%s:%d", pod.Name, targetPort), nil
 	}
-	refuses := func(name string, port uint32, code connect.Code, hint string) {
+	wantError := func(name string, port uint32, code connect.Code, hint string) {
 		t.Helper()
-		_, err := end("svc", name, port)
+		_, err := target("svc", name, port)
 		if _, _, info := w.Server.Explain(t.Context(), err); !backend.HasCode(err, code) || !strings.Contains(info.GetHint(), hint) {
 			t.Errorf("%s, port %d: got %v, want code %s and the hint %q", name, port, err, code, hint)
 		}
 	}
-	refuses("web", 80, connect.CodeFailedPrecondition, "skein describe service/web")
+	wantError("web", 80, connect.CodeFailedPrecondition, "skein describe service/web")
 	putPod(w, "old", 8080, true, nil)
 	putPod(w, "new", 9090, true, nil)
 	putPod(w, "starting", 8080, false, nil)
@@ -71,37 +71,37 @@ func TestAConnectionToAServiceFindsAReadyPod(t *testing.T) {
 	putPod(w, "nameless", 8080, true, func(p *corev1.Pod) { p.Spec.Containers[0].Ports[0].Name = "other" })
 	putPod(w, "stranger", 8080, true, func(p *corev1.Pod) { p.Labels["app"] = "db" })
 	found := map[string]bool{}
-	for range 200 { // that chance leaves one of two out has a probability of 2^-199
-		got, err := end("svc", "web", 80)
+	for range 200 { // misses one of two Pods with probability 2^-199
+		got, err := target("svc", "web", 80)
 		if err != nil {
 			t.Fatal(err)
 		}
 		found[got] = true
 	}
 	if len(found) != 2 || !found["old:8080"] || !found["new:9090"] {
-		t.Errorf("the port by name leads to %v", found)
+		t.Errorf("named target port: got %v", found)
 	}
 	clear(found)
 	for range 200 {
-		got, _ := end("service", "web", 81)
+		got, _ := target("service", "web", 81)
 		found[got] = true
 	}
 	if len(found) != 3 || !found["nameless:9000"] {
-		t.Errorf("the port by number leads to %v", found)
+		t.Errorf("numeric target port: got %v", found)
 	}
-	refuses("web", 82, connect.CodeInvalidArgument, "it has 80, 81")
-	refuses("web", 53, connect.CodeInvalidArgument, "it has 80, 81")
-	refuses("wob", 80, connect.CodeNotFound, "did you mean web?")
+	wantError("web", 82, connect.CodeInvalidArgument, "available ports: 80, 81")
+	wantError("web", 53, connect.CodeInvalidArgument, "available ports: 80, 81")
+	wantError("wob", 80, connect.CodeNotFound, "did you mean web?")
 	w.MustApply(strings.Replace(strings.Replace(webService, "name: web", "name: bare", 1), "  clusterIP: 10.96.0.7\n  selector: {app: web}\n", "", 1))
-	refuses("bare", 81, connect.CodeFailedPrecondition, "")
+	wantError("bare", 81, connect.CodeFailedPrecondition, "")
 }
 
-// TestAwaitOfAService waits for its address, and for an endpoint if there are Pods.
+// Await waits for a Service's address, and for an endpoint if it has Pods.
 func TestAwaitOfAService(t *testing.T) {
 	t.Parallel()
-	endpoints := func(on ...bool) *discoveryv1.EndpointSlice {
+	endpoints := func(states ...bool) *discoveryv1.EndpointSlice {
 		s := &discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Name: "web-x", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}}}
-		for _, ready := range on {
+		for _, ready := range states {
 			s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{Addresses: []string{"10.64.0.2"}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}})
 		}
 		return s
@@ -114,11 +114,11 @@ func TestAwaitOfAService(t *testing.T) {
 	}{
 		"no Pods":             {webService, false, nil, true},
 		"no endpoints yet":    {webService, true, nil, false},
-		"none that is ready":  {webService, true, endpoints(false), false},
-		"one that is ready":   {webService, true, endpoints(false, true), true},
+		"no ready endpoint":   {webService, true, endpoints(false), false},
+		"one ready endpoint":  {webService, true, endpoints(false, true), true},
 		"no address yet":      {strings.Replace(webService, "  clusterIP: 10.96.0.7\n", "", 1), true, endpoints(true), true},
-		"nothing to lead to":  {strings.Replace(webService, "  selector: {app: web}\n", "", 1), true, nil, true},
-		"another name":        {"{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: ExternalName, externalName: a.example}}", true, nil, true},
+		"no selector":         {strings.Replace(webService, "  selector: {app: web}\n", "", 1), true, nil, true},
+		"external name":       {"{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: ExternalName, externalName: a.example}}", true, nil, true},
 		"no address, no Pods": {strings.Replace(webService, "  clusterIP: 10.96.0.7\n", "", 1), false, nil, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestAwaitOfAService(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got.Done != tt.want {
-				t.Errorf("done %v (%s)", got.Done, got.Summary)
+				t.Errorf("got done = %v (%s)", got.Done, got.Summary)
 			}
 		})
 	}
@@ -155,10 +155,10 @@ func TestAwaitOfAServiceSeesItsEndpoints(t *testing.T) {
 		last, _ := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "svc", Name: "web"}, TimeoutMs: 60_000})
 		done <- last
 	}()
-	yes := true
+	ready := true
 	w.Put(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "web-x", Namespace: "default", UID: "s", Labels: map[string]string{object.LabelServiceName: "web"}},
-		Endpoints:  []discoveryv1.Endpoint{{Addresses: []string{"10.64.0.2"}, Conditions: discoveryv1.EndpointConditions{Ready: &yes}}},
+		Endpoints:  []discoveryv1.Endpoint{{Addresses: []string{"10.64.0.2"}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}}},
 	})
 	if last := <-done; last.GetExitCode() != 0 || !last.GetDone() || last.GetSummary() != "1 endpoint" {
 		t.Errorf("got %v", last)
@@ -187,7 +187,7 @@ func TestAwaitTheEndOfWhatNobodyHasDeleted(t *testing.T) {
 	w.MustApply(strings.Replace(portsManifest, "TARGET", "http", 1))
 	ref := &skeinv1.ObjectRef{Kind: "deployment", Name: "web"}
 	last, _ := w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 100})
-	if last.GetError() != "deployment/web is still there after 100ms: nobody has deleted it" || last.GetSummary() != "not deleted" || last.GetExitCode() == 0 {
-		t.Errorf("it answers %v", last)
+	if last.GetError() != "deployment/web still exists after 100ms and is not being deleted" || last.GetSummary() != "not deleted" || last.GetExitCode() == 0 {
+		t.Errorf("got %v", last)
 	}
 }

@@ -46,15 +46,15 @@ func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
 		before[s.Name] = fmt.Sprint(keys)
 		for _, key := range keys {
 			if other := seen[key]; other != "" {
-				t.Errorf("%s is %s's and %s's", key, other, s.Name)
+				t.Errorf("%s is used by both %s and %s", key, other, s.Name)
 			}
 			seen[key] = s.Name
 		}
 	}
 	if len(before) != 22 {
-		t.Fatalf("%d Services", len(before))
+		t.Fatalf("got %d Services, want 22", len(before))
 	}
-	w.MustApply(both) // what the cluster chose stays
+	w.MustApply(both) // allocated values must not change
 	for _, s := range w.Services() {
 		keys := []string{s.Spec.ClusterIP, fmt.Sprintf("%d/%s", s.Spec.Ports[0].NodePort, "TCP"), fmt.Sprintf("%d/%s", s.Spec.Ports[1].NodePort, "UDP")}
 		if before[s.Name] != fmt.Sprint(keys) {
@@ -67,7 +67,7 @@ func TestNoTwoServicesHaveTheSameAddressOrPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := w.Apply(apitest.NodePortService("thief", ", clusterIP: "+one.Spec.ClusterIP)); err == nil || !strings.Contains(err.Error(), "is service default/one's") {
-		t.Errorf("an address that another has: %v", err)
+		t.Errorf("address in use: got %v", err)
 	}
 }
 
@@ -76,13 +76,13 @@ func TestNoServiceHasThePortOfAnAgent(t *testing.T) {
 	for _, name := range []string{"n2", "n3"} {
 		w.Put(peer.NewNode(name, name, netip.MustParseAddrPort("192.0.2.9:30021"), name, time.Now()))
 	}
-	asked := "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30021}]}}"
-	if _, err := w.Apply(asked); err == nil || !strings.Contains(err.Error(), "the node port 30021/TCP is node n2's") {
-		t.Errorf("the port of two agents: %v", err)
+	manifest := "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30021}]}}"
+	if _, err := w.Apply(manifest); err == nil || !strings.Contains(err.Error(), "the node port 30021/TCP is node n2's") {
+		t.Errorf("agent port: got %v", err)
 	}
 	for _, name := range []string{"n2", "n3"} {
-		forget(w, object.KindNode, name)
-		if _, err := w.Apply(asked); (err == nil) != (name == "n3") {
+		deleteByPrefix(w, object.KindNode, name)
+		if _, err := w.Apply(manifest); (err == nil) != (name == "n3") {
 			t.Errorf("after %s was removed: %v", name, err)
 		}
 	}

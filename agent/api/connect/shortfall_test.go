@@ -19,16 +19,16 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// heldBack stores rs/w with two ready Pods, three that a quota holds back and one that waits for
-// another reason.
-func heldBack(w *apitest.World) {
+// putQuotaBlockedSet stores rs/w with two ready Pods, three that a quota blocks, and one that is
+// pending for another reason.
+func putQuotaBlockedSet(w *apitest.World) {
 	w.T.Helper()
 	rs := &appsv1.ReplicaSet{ObjectMeta: inDefault("w"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(6))}}
 	readyPods(w, rs, 2)
-	for i, why := range []string{"the quota is full", "the quota is full", "the quota is full", "0/1 nodes fit"} {
+	for i, message := range []string{"the quota is full", "the quota is full", "the quota is full", "0/1 nodes fit"} {
 		p := &corev1.Pod{ObjectMeta: inDefault(fmt.Sprint("waits-", i))}
 		p.OwnerReferences = []metav1.OwnerReference{object.Controls(rs)}
-		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: why}}
+		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: message}}
 		w.Put(p)
 	}
 	w.Server.Cfg.Refusal = func(state.Key) (*scheduling.Refusal, bool) {
@@ -38,7 +38,7 @@ func heldBack(w *apitest.World) {
 
 func TestAWorkloadTellsHowManyPodsWaitAlike(t *testing.T) {
 	w := apitest.New(t)
-	heldBack(w)
+	putQuotaBlockedSet(w)
 	text, _ := w.Explain("rs", "w")
 	wantText(w, text, "3 Pods wait for this reason: it and pod/waits-1, pod/waits-2 The smallest change for one of them: raise it to 3")
 	wantExplanation(w, "pod", "waits-0", "The smallest change: raise it to 3")
@@ -46,7 +46,7 @@ func TestAWorkloadTellsHowManyPodsWaitAlike(t *testing.T) {
 
 func TestAnAutoscalerTellsOfReplicasThatDoNotRun(t *testing.T) {
 	w := apitest.New(t)
-	heldBack(w)
+	putQuotaBlockedSet(w)
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: inDefault("w")}
 	a.UID = "hpa"
 	a.Spec.ScaleTargetRef = autoscalingv2.CrossVersionObjectReference{Kind: "ReplicaSet", Name: "w"}

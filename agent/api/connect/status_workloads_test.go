@@ -34,11 +34,11 @@ func readyPods(w *apitest.World, owner object.Object, n int) (out []*corev1.Pod)
 	return out
 }
 
-// wantText fails unless a text has some words, however its lines are broken.
+// wantText fails unless text contains want, ignoring line breaks.
 func wantText(w *apitest.World, text, want string) {
 	w.T.Helper()
 	if !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
-		w.T.Errorf("got\n%s\nwant %q in it", text, want)
+		w.T.Errorf("got\n%s\nwant it to contain %q", text, want)
 	}
 }
 
@@ -47,13 +47,13 @@ func TestNeitherJobsNorSurplusPodsHideAShortfallInStatus(t *testing.T) {
 	readyPods(w, &appsv1.ReplicaSet{ObjectMeta: inDefault("short"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(3))}}, 2)
 	readyPods(w, &appsv1.ReplicaSet{ObjectMeta: inDefault("surplus"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(1))}}, 3)
 	readyPods(w, &batchv1.Job{ObjectMeta: inDefault("job")}, 2)
-	wantText(w, statusText(w), "Pods: 3 of 4 wanted are ready")
+	wantText(w, statusText(w), "Pods: 3 of 4 ready")
 }
 
 func TestAPodThatStaysAgainstATaintIsNamedWithTheReason(t *testing.T) {
 	t.Parallel()
 	evict := func(p *corev1.Pod) { core.SetEviction(p, corev1.PodCondition{Reason: core.ReasonTainted}) }
-	for why, keep := range map[string]func(w *apitest.World, p *corev1.Pod){
+	for reason, block := range map[string]func(w *apitest.World, p *corev1.Pod){
 		"nothing else would run it: 0/3 nodes fit": func(_ *apitest.World, p *corev1.Pod) {
 			evict(p)
 			core.SetEvictionBlock(p, core.BlockByRoom("0/3 nodes fit"))
@@ -70,26 +70,26 @@ func TestAPodThatStaysAgainstATaintIsNamedWithTheReason(t *testing.T) {
 			core.SetPodVolumes(p, map[string]core.PodVolume{"data": {ID: "v"}})
 		},
 	} {
-		t.Run(why, func(t *testing.T) {
+		t.Run(reason, func(t *testing.T) {
 			w := apitest.New(t)
 			w.Put(&corev1.Node{
 				ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "n1"},
 				Spec:       corev1.NodeSpec{Taints: []corev1.Taint{{Key: "team", Value: "data", Effect: corev1.TaintEffectNoExecute}}},
 			})
 			p := readyPods(w, &appsv1.ReplicaSet{ObjectMeta: inDefault("rs"), Spec: appsv1.ReplicaSetSpec{Replicas: new(int32(1))}}, 1)[0]
-			keep(w, p)
+			block(w, p)
 			w.Put(p)
-			wantText(w, statusText(w), "pod default/rs-0 stays on n1, whose taint it does not tolerate: "+why)
+			wantText(w, statusText(w), "pod default/rs-0 remains on n1 despite a taint that it does not tolerate: "+reason)
 			for kind, name := range map[string]string{"rs": "rs", "node": "n1"} {
 				text, _ := w.Explain(kind, name)
-				wantText(w, text, "Why pod/rs-0 stays on n1, whose taint it does not tolerate "+why)
+				wantText(w, text, "Why pod/rs-0 stays on n1, whose taint it does not tolerate "+reason)
 			}
-			w.Server.Cfg.Records = diary{}
+			w.Server.Cfg.Records = fakeRecords{}
 			text, err := w.Explain("pod", "rs-0")
 			if err != nil {
 				t.Fatal(err)
 			}
-			wantText(w, text, why)
+			wantText(w, text, reason)
 		})
 	}
 }
@@ -100,7 +100,7 @@ func TestADaemonSetWithAMisspeltLabelIsToldOf(t *testing.T) {
 	d := &appsv1.DaemonSet{ObjectMeta: inDefault("logs")}
 	d.Spec.Template.Spec.NodeSelector = map[string]string{corev1.LabelOSStable: "Linux"}
 	w.Put(d)
-	wantText(w, statusText(w), "Good to know: daemonset default/logs has no Pods")
+	wantText(w, statusText(w), "Notes: daemonset default/logs has no Pods")
 	text, _ := w.Explain("ds", "logs")
 	wantText(w, text, "no node has the label kubernetes.io/os=Linux; did you mean kubernetes.io/os=linux?")
 }
@@ -110,7 +110,7 @@ func TestApplyWarnsOfWhatCannotHaveItsEffect(t *testing.T) {
 	pod := func(spec string) string {
 		return "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i}], " + spec + "}}"
 	}
-	apart := func(key string) string {
+	antiAffinity := func(key string) string {
 		return pod("affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: " + key + ", labelSelector: {}}]}}")
 	}
 	spread := func(when string) string {
@@ -120,11 +120,11 @@ func TestApplyWarnsOfWhatCannotHaveItsEffect(t *testing.T) {
 		return "{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {" + name + ": 0}}}"
 	}
 	for manifest, want := range map[string]string{
-		apart(corev1.LabelTopologyZone): `so that keeps no Pods apart; set it on each node: "skein label node NAME topology.kubernetes.io/zone=VALUE"`,
-		apart("rakc"):                   "did you mean rack?",
-		apart("rack"):                   "",
-		spread("DoNotSchedule"):         "pod/p: no node has the label row, the topologyKey of its topologySpreadConstraints, so its Pods will wait",
-		spread("ScheduleAnyway"):        "",
+		antiAffinity(corev1.LabelTopologyZone): `so that keeps no Pods apart; set it on each node: "skein label node NAME topology.kubernetes.io/zone=VALUE"`,
+		antiAffinity("rakc"):                   "did you mean rack?",
+		antiAffinity("rack"):                   "",
+		spread("DoNotSchedule"):                "pod/p: no node has the label row, the topologyKey of its topologySpreadConstraints, so its Pods will wait",
+		spread("ScheduleAnyway"):               "",
 
 		pod("nodeSelector: {kubernetes.io/os: Linux}"):      "did you mean kubernetes.io/os=linux?",
 		pod("nodeSelector: {beta.kubernetes.io/os: linux}"): "",

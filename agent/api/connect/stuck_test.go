@@ -24,9 +24,9 @@ func statusText(w *apitest.World) string {
 	return out.GetText()
 }
 
-// podOf makes a Pod of a revision with one container, which waits for this reason; "" if
-// it is ready.
-func podOf(w *apitest.World, rev *object.Revision, name, waits string) {
+// putRevisionPod stores a Pod of a revision whose one container is waiting for waitReason, or is
+// ready if that is empty.
+func putRevisionPod(w *apitest.World, rev *object.Revision, name, waitReason string) {
 	w.T.Helper()
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: rev.Namespace, UID: types.UID(name), OwnerReferences: []metav1.OwnerReference{object.Controls(rev)}},
@@ -36,18 +36,18 @@ func podOf(w *apitest.World, rev *object.Revision, name, waits string) {
 			ContainerStatuses: []corev1.ContainerStatus{{Name: "web", State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}},
 		},
 	}
-	if waits != "" {
+	if waitReason != "" {
 		p.Status.Phase = corev1.PodPending
-		p.Status.Conditions[0] = corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Message: "container web: " + waits + ": no luck"}
-		if waits == "CrashLoopBackOff" {
+		p.Status.Conditions[0] = corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, Message: "container web: " + waitReason + ": no luck"}
+		if waitReason == "CrashLoopBackOff" {
 			p.Status.ContainerStatuses[0].LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, Reason: "Error"}
 		}
-		p.Status.ContainerStatuses[0].State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: waits, Message: "no luck"}}
+		p.Status.ContainerStatuses[0].State = corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: waitReason, Message: "no luck"}}
 	}
 	w.Put(p)
 }
 
-// The old Pods serve on, so as many are ready as are wanted.
+// The old Pods keep serving, so the ready count alone shows no problem.
 func TestStatusTellsOfARolloutThatIsStuck(t *testing.T) {
 	t.Parallel()
 	for reason, stuck := range map[string]bool{
@@ -58,9 +58,9 @@ func TestStatusTellsOfARolloutThatIsStuck(t *testing.T) {
 			p := apitest.NewRollout(t)
 			old := p.AddRevision(1, "web:1", apitest.Healthy)
 			for _, name := range []string{"old-a", "old-b", "old-c"} {
-				podOf(p.World, old, name, "")
+				putRevisionPod(p.World, old, name, "")
 			}
-			podOf(p.World, p.AddRevision(2, "web:2", nil), "new-a", reason)
+			putRevisionPod(p.World, p.AddRevision(2, "web:2", nil), "new-a", reason)
 			p.SetProgress("RevisionUpdated", "3 of 3 available")
 			p.Web.Status.UpdatedReplicas = 1
 			p.Put(p.Web)
@@ -70,14 +70,15 @@ func TestStatusTellsOfARolloutThatIsStuck(t *testing.T) {
 				want = "deployment default/web: its rollout does not get on; new-a: container web has ended once, last with exit code 1 (Error)"
 			}
 			if strings.Contains(got, want) != stuck || strings.Contains(got, "deployment default/web: ") != stuck {
-				t.Errorf("want it to be told: %t\n%s", stuck, got)
+				t.Errorf("want reported = %t:\n%s", stuck, got)
 			}
 		})
 	}
 }
 
-// lacks has the leader say that no revision can be made.
-func lacks(p *apitest.Rollout, ready int32) {
+// setConfigMissing sets the condition with which the leader reports that it cannot create a
+// revision.
+func setConfigMissing(p *apitest.Rollout, ready int32) {
 	p.Web.Generation++
 	p.SetProgress(object.ReasonRolledBack, "revision 3 was rolled back to revision 2: it was bad")
 	p.Web.Status.UpdatedReplicas, p.Web.Status.ReadyReplicas = 0, ready
@@ -97,7 +98,7 @@ func TestStatusNamesTheConfigMapThatIsMissing(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(ready, " ready"), func(t *testing.T) {
 			p := apitest.NewRollout(t)
-			lacks(p, ready)
+			setConfigMissing(p, ready)
 			if got := statusText(p.World); !strings.Contains(got, want) {
 				t.Errorf("with %d ready Pods, want %q:\n%s", ready, want, got)
 			}

@@ -21,32 +21,33 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// How long tokens live where nobody says.
+// Default token lifetimes.
 const (
 	joinTTL   = 24 * time.Hour
-	personTTL = 365 * 24 * time.Hour
+	clientTTL = 365 * 24 * time.Hour
 )
 
-// CreateToken makes a token and shows it, once: the log keeps only its hash.
+// CreateToken creates a token and returns it. It cannot be retrieved later, because only its hash
+// is stored.
 func (c *ClusterHandler) CreateToken(ctx context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
 	if req.GetRole() != "" && backend.RoleNamed(req.GetRole()) == backend.RoleNone {
-		return nil, backend.BadRequest("role %q: it is metrics, view, edit or admin; without one the token is to join with", req.GetRole())
+		return nil, backend.BadRequest("invalid role %q: must be metrics, view, edit or admin, or omitted for a join token", req.GetRole())
 	}
 	if req.GetTtlMs() < 0 || req.GetUses() < 0 {
-		return nil, backend.BadRequest("a lifetime and a number of uses cannot be negative")
+		return nil, backend.BadRequest("the lifetime and the number of uses must not be negative")
 	}
 	return c.Issue(ctx, req)
 }
 
-// Issue makes a token of the lifetime, role and number of uses that are asked for.
+// Issue creates a token with the requested lifetime, role and number of uses.
 func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
 	ttl := time.Duration(req.GetTtlMs()) * time.Millisecond
 	if ttl == 0 {
 		if ttl = joinTTL; req.GetRole() != "" {
-			ttl = personTTL
+			ttl = clientTTL
 		}
 	}
 	now := s.Cfg.Now()
@@ -54,7 +55,7 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 	if err != nil {
 		return nil, err
 	}
-	kept := &object.Token{
+	stored := &object.Token{
 		TypeMeta: metav1.TypeMeta{APIVersion: object.Group, Kind: object.KindToken},
 		ObjectMeta: metav1.ObjectMeta{
 			Name: token.ID, UID: types.UID(s.Cfg.UID()), CreationTimestamp: metav1.Time{Time: now.Truncate(time.Second)},
@@ -64,7 +65,7 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 			Expires: &metav1.Time{Time: now.Add(ttl).Truncate(time.Second)},
 		},
 	}
-	op, err := object.Put(kept, 0)
+	op, err := object.Put(stored, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +82,7 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 	return out, nil
 }
 
-// ListTokens shows what is known of the tokens; their secrets are not.
+// ListTokens lists the tokens, without their secrets.
 func (c *ClusterHandler) ListTokens(ctx context.Context, req *skeinv1.ListTokensRequest) (*skeinv1.GetResponse, error) {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
@@ -98,11 +99,11 @@ func (c *ClusterHandler) ListTokens(ctx context.Context, req *skeinv1.ListTokens
 	if f := req.GetFormat(); f == skeinv1.Format_FORMAT_UNSPECIFIED || f == skeinv1.Format_FORMAT_WIDE {
 		return &skeinv1.GetResponse{Table: table}, nil
 	}
-	shown, err := withoutHashes(rows)
+	redacted, err := withoutHashes(rows)
 	if err != nil {
 		return nil, err
 	}
-	doc, err := printer.Document(shown, req.GetFormat(), false)
+	doc, err := printer.Document(redacted, req.GetFormat(), false)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +130,7 @@ func tokenCells(t *object.Token, now time.Time) []string {
 	return []string{t.Name, use, used, expires, t.Spec.Description, t.CreationTimestamp.UTC().Format(time.RFC3339)}
 }
 
-// withoutHashes are the same rows, less what could be attacked offline.
+// withoutHashes returns rows without the token hashes, which could be attacked offline.
 func withoutHashes(rows []*state.Row) ([]*state.Row, error) {
 	var out []*state.Row
 	for _, row := range rows {
@@ -149,7 +150,7 @@ func withoutHashes(rows []*state.Row) ([]*state.Row, error) {
 	return out, nil
 }
 
-// RevokeToken forgets a token at once.
+// RevokeToken deletes a token, with immediate effect.
 func (c *ClusterHandler) RevokeToken(ctx context.Context, req *skeinv1.RevokeTokenRequest) (*skeinv1.RevokeTokenResponse, error) {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
@@ -157,7 +158,7 @@ func (c *ClusterHandler) RevokeToken(ctx context.Context, req *skeinv1.RevokeTok
 	key := state.Key{Kind: object.KindToken, Name: req.GetId()}
 	row, ok := c.Cfg.Consensus.Store().Get(key)
 	if !ok {
-		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "see them with \"skein token ls\"", "token %q not found", req.GetId())
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list tokens with "skein token ls"`, "token %q not found", req.GetId())
 	}
 	txn := &logv1.Txn{Ops: []*logv1.Op{object.Delete(key, row.Version)}}
 	if _, err := c.Cfg.Consensus.Commit(ctx, txn); err != nil {

@@ -16,37 +16,36 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// keptData says of a claim that is about to be deleted until when its data is kept, and how
-// it comes back, and of a namespace the same of all its claims. It is empty of anything else, and of
-// a claim without data.
-func (c *ClusterHandler) keptData(ctx context.Context, key state.Key) string {
+// claimDataWarning describes how long the data of a claim, or of all claims in a namespace, is kept
+// after deletion and how to recover it. It returns "" for other kinds and for a claim without data.
+func (c *ClusterHandler) claimDataWarning(ctx context.Context, key state.Key) string {
 	if key.Kind == object.KindNamespace {
-		return c.keptDataIn(ctx, key.Name)
+		return c.namespaceDataWarning(ctx, key.Name)
 	}
-	row, there := c.Cfg.Consensus.Store().Get(key)
-	if !there || key.Kind != object.KindPersistentVolumeClaim {
+	row, ok := c.Cfg.Consensus.Store().Get(key)
+	if !ok || key.Kind != object.KindPersistentVolumeClaim {
 		return ""
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	if err != nil || claim.Spec.VolumeName == "" {
 		return ""
 	}
-	volume, there := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
-	if !there {
+	volume, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
+	if !ok {
 		return ""
 	}
 	v, err := object.Decode[corev1.PersistentVolume](volume)
 	if err != nil {
 		return ""
 	}
-	kept := "until " + storage.KeepUntil(v, c.Cfg.Now()).UTC().Format("2006-01-02 15:04 MST")
+	period := "until " + storage.KeepUntil(v, c.Cfg.Now()).UTC().Format("2006-01-02 15:04 MST")
 	switch {
 	case storage.ByHand(v) && v.DeletionTimestamp != nil:
-		return fmt.Sprintf("persistentvolume/%s was deleted, and goes with it; its files stay", v.Name)
+		return fmt.Sprintf("persistentvolume/%s was already deleted and is removed with the claim; its files are kept", v.Name)
 	case storage.ByHand(v):
-		return fmt.Sprintf("persistentvolume/%s keeps its files, for another persistentvolumeclaim %s of namespace %s", v.Name, key.Name, key.Namespace)
+		return fmt.Sprintf("persistentvolume/%s keeps its files for a new persistentvolumeclaim %s in namespace %s", v.Name, key.Name, key.Namespace)
 	case v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain:
-		kept = "until seven days after you delete persistentvolume/" + v.Name
+		period = "until seven days after you delete persistentvolume/" + v.Name
 	}
 	users, err := c.Pods(key.Namespace, "", nil)
 	if err != nil {
@@ -54,15 +53,16 @@ func (c *ClusterHandler) keptData(ctx context.Context, key state.Key) string {
 	}
 	for _, p := range users {
 		if p.Spec.NodeName != "" && !core.PodFinished(p) && slices.Contains(core.Claims(p), key.Name) && v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
-			kept = "for seven days after the last Pod that uses it, like pod/" + p.Name
+			period = "for seven days after the last Pod stops using it, such as pod/" + p.Name
 			break
 		}
 	}
-	return fmt.Sprintf("the data of persistentvolumeclaim/%s %s; \"skein volume undelete %s -n %s\" brings it back, as does another claim of that name",
-		key.Name, c.retention(ctx, kept, v.Name), key.Name, key.Namespace)
+	return fmt.Sprintf("the data of persistentvolumeclaim/%s %s; recover it with \"skein volume undelete %s -n %s\" "+
+		"or by creating a claim with the same name",
+		key.Name, c.retention(ctx, period, v.Name), key.Name, key.Namespace)
 }
 
-// volumesOn lists the volumes whose data is on a node, those of deleted claims among them.
+// volumesOn lists the volumes whose data is on a node, including those of deleted claims.
 func (c *ClusterHandler) volumesOn(node string) ([]*corev1.PersistentVolume, error) {
 	var out []*corev1.PersistentVolume
 	for _, row := range c.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
@@ -77,43 +77,43 @@ func (c *ClusterHandler) volumesOn(node string) ([]*corev1.PersistentVolume, err
 	return out, nil
 }
 
-// claimNames names the claims of volumes, the first few of many. Those that are there come first, and what
-// is kept of deleted ones is one entry for each name.
+// claimNames lists the first few claims of volumes. Existing claims come first, followed by one
+// entry for each name of a deleted claim.
 func claimNames(volumes []*corev1.PersistentVolume) string {
-	const most = 5
+	const limit = 5
 	var names, deleted []string
-	kept := map[string]int{}
+	counts := map[string]int{}
 	for _, v := range volumes {
 		name := v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
 		if _, released := storage.KeptUntil(v); !released {
 			names = append(names, name)
 			continue
 		}
-		if kept[name]++; kept[name] == 1 {
+		if counts[name]++; counts[name] == 1 {
 			deleted = append(deleted, name)
 		}
 	}
 	for _, name := range deleted {
 		text := name + " (deleted)"
-		if n := kept[name]; n > 1 {
+		if n := counts[name]; n > 1 {
 			text = fmt.Sprintf("%s (deleted, %d volumes)", name, n)
 		}
 		names = append(names, text)
 	}
-	if more := len(names) - most; more > 0 {
-		names = append(names[:most], fmt.Sprintf("%d more", more))
+	if more := len(names) - limit; more > 0 {
+		names = append(names[:limit], fmt.Sprintf("%d more", more))
 	}
 	return "persistentvolumeclaim " + strings.Join(names, ", ")
 }
 
-// loseVolumes forgets volumes whose data is lost, and says so of their claims: no Pod that uses
-// one starts with an empty volume in place of it.
+// loseVolumes returns operations that delete volumes whose data is lost and mark their claims as
+// Lost, so that no Pod starts with an empty volume instead.
 func (c *ClusterHandler) loseVolumes(volumes []*corev1.PersistentVolume) ([]*logv1.Op, error) {
 	var ops []*logv1.Op
 	for _, v := range volumes {
 		ops = append(ops, object.Delete(object.KeyOf(v), object.Version(v)))
-		row, there := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name})
-		if !there {
+		row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name})
+		if !ok {
 			continue
 		}
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -133,13 +133,13 @@ func (c *ClusterHandler) loseVolumes(volumes []*corev1.PersistentVolume) ([]*log
 	return ops, nil
 }
 
-// mayDelete tells whether the caller may delete an object. What only administrators write only they
-// delete, save the data of claims that are deleted already.
-func (c *ClusterHandler) mayDelete(ctx context.Context, kind object.Kind, name string) error {
+// authorizeDelete checks that the caller may delete an object. Kinds that only administrators may
+// write also require that role to delete, except for the provisioned volumes of deleted claims.
+func (c *ClusterHandler) authorizeDelete(ctx context.Context, kind object.Kind, name string) error {
 	if kind.Writer != object.RoleAdmin {
 		return nil
 	}
-	if row, there := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Name: name}); there && kind.Name == object.KindPersistentVolume {
+	if row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Name: name}); ok && kind.Name == object.KindPersistentVolume {
 		if v, err := object.Decode[corev1.PersistentVolume](row); err != nil || !storage.ByHand(v) {
 			return err
 		}

@@ -27,10 +27,10 @@ func TestANodeWithTheOnlyCopyOfAVolumeStays(t *testing.T) {
 	w.Put(claim)
 	_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "default/data") || !strings.Contains(info.GetHint(), "--volumes") {
-		t.Errorf("refused as %v, with the hint %q", err, info.GetHint())
+		t.Errorf("got %v with hint %q", err, info.GetHint())
 	}
-	if _, there := w.Consensus.Store().Get(object.KeyOf(v)); !there {
-		t.Fatal("a refusal took the volume")
+	if _, exists := w.Consensus.Store().Get(object.KeyOf(v)); !exists {
+		t.Fatal("a rejected removal deleted the volume")
 	}
 	done, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Volumes: true})
 	if err != nil || !strings.Contains(done.GetMessage(), "default/data") {
@@ -38,9 +38,9 @@ func TestANodeWithTheOnlyCopyOfAVolumeStays(t *testing.T) {
 	}
 	row, _ := w.Consensus.Store().Get(object.KeyOf(claim))
 	if claim, err = object.Decode[corev1.PersistentVolumeClaim](row); err != nil || claim.Status.Phase != corev1.ClaimLost || claim.Spec.VolumeName == "" {
-		t.Errorf("the claim is %s, its volume %q, %v", claim.Status.Phase, claim.Spec.VolumeName, err)
+		t.Errorf("got claim phase %s and volume %q, %v", claim.Status.Phase, claim.Spec.VolumeName, err)
 	}
-	if _, there := w.Consensus.Store().Get(object.KeyOf(v)); there {
+	if _, exists := w.Consensus.Store().Get(object.KeyOf(v)); exists {
 		t.Error("the volume is still listed")
 	}
 }
@@ -60,7 +60,7 @@ func TestLostDataOfClaimsThatAreThereIsNamedFirst(t *testing.T) {
 	_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
 	if want := "persistentvolumeclaim default/shop, default/diary (deleted, 5 volumes), default/old (deleted);"; !strings.Contains(err.Error(), want) {
-		t.Errorf("refused as %v, want %q", err, want)
+		t.Errorf("got %v, want %q", err, want)
 	}
 }
 
@@ -75,11 +75,11 @@ func TestADeletedPersistentVolumeTellsHowItsDataComesBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if told := strings.Join(done.GetWarnings(), "\n"); !strings.Contains(told, "skein volume undelete data -n default --volume "+v.Name) {
-		t.Errorf("it tells %q", told)
+	if warnings := strings.Join(done.GetWarnings(), "\n"); !strings.Contains(warnings, "skein volume undelete data -n default --volume "+v.Name) {
+		t.Errorf("unexpected output %q", warnings)
 	}
 	request.GraceSeconds = 0
 	if done, err = w.Root.Delete(t.Context(), request); err != nil || len(done.GetWarnings()) > 0 {
-		t.Errorf("by force it tells %q, %v", done.GetWarnings(), err)
+		t.Errorf("with force: got warnings %q, %v", done.GetWarnings(), err)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// putNode makes a Node, ready or lost.
+// putNode stores a Node with the given Ready condition.
 func putNode(w *apitest.World, name string, ready corev1.ConditionStatus, reason string) {
 	w.Put(&corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, UID: "u"},
@@ -45,29 +45,30 @@ func TestCopiesCountWhenANodeIsRemoved(t *testing.T) {
 
 	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil || !strings.Contains(status.GetText(), "default/data (the last one is 120m old: it failed)") {
-		t.Errorf("the status is %v, %v", status.GetText(), err)
+		t.Errorf("got status %v, %v", status.GetText(), err)
 	}
 	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "pvc", Name: "data"}})
 	if err != nil || !strings.Contains(text.GetText(), "n3: 120m old") {
-		t.Errorf("the claim is described as %v, %v", text.GetText(), err)
+		t.Errorf("got description %v, %v", text.GetText(), err)
 	}
 
 	_, err = remove("n2")
-	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "newer data of persistentvolumeclaim default/data") || !strings.Contains(info.GetHint(), "--move-volumes") {
-		t.Errorf("that with the newest data is refused as %v, with the hint %q", err, info.GetHint())
+	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "newer data for persistentvolumeclaim default/data") || !strings.Contains(info.GetHint(), "--move-volumes") {
+		t.Errorf("node with the newest data: got %v with hint %q", err, info.GetHint())
 	}
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	_, err = remove("n3")
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "only copy of the data of persistentvolumeclaim default/data") ||
-		!strings.Contains(info.GetHint(), "if node n2 is off for good, \"skein volume failover data -n default --node-is-off\"") {
-		t.Errorf("that with the last copy is refused as %v, with the hint %q", err, info.GetHint())
+		!strings.Contains(info.GetHint(), "if node n2 is permanently off, fail over to this replica with \"skein volume failover data "+
+			"-n default --node-is-off\"") {
+		t.Errorf("node with the last replica: got %v with hint %q", err, info.GetHint())
 	}
 	done, err := remove("n2")
-	if err != nil || !strings.Contains(done.GetMessage(), "skein volume failover data -n default --node-is-off") || !strings.Contains(done.GetMessage(), "the copy on n3 is of ") {
-		t.Errorf("the lost one is removed with %v, %v", done.GetMessage(), err)
+	if err != nil || !strings.Contains(done.GetMessage(), "skein volume failover data -n default --node-is-off") || !strings.Contains(done.GetMessage(), "the replica on n3 is from ") {
+		t.Errorf("lost node: got %v, %v", done.GetMessage(), err)
 	}
-	if _, there := w.Consensus.Store().Get(object.KeyOf(v)); !there {
-		t.Error("the volume went with its node, though there is a copy")
+	if _, exists := w.Consensus.Store().Get(object.KeyOf(v)); !exists {
+		t.Error("the volume was deleted with its node although it has a replica")
 	}
 }
 
@@ -83,12 +84,12 @@ func TestDeletedDataHoldsUpNoRemovalOfALostNode(t *testing.T) {
 	}
 	_, err := remove()
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(info.GetHint(), "skein volume undelete") {
-		t.Errorf("while the node is there: %v, with the hint %q", err, info.GetHint())
+		t.Errorf("ready node: got %v with hint %q", err, info.GetHint())
 	}
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	done, err := remove()
-	if err != nil || !strings.Contains(done.GetMessage(), "lost with it: the data of persistentvolumeclaim default/old (deleted)") {
-		t.Errorf("once it is lost: %v, %v", done.GetMessage(), err)
+	if err != nil || !strings.Contains(done.GetMessage(), "the data of persistentvolumeclaim default/old (deleted) is lost") {
+		t.Errorf("lost node: got %v, %v", done.GetMessage(), err)
 	}
 }
 
@@ -115,18 +116,18 @@ func TestDataThatAPodUsesTogetherGoesOnByOneCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Count(text, "skein volume failover") != 2 || !strings.Contains(text, "it goes on together with persistentvolumeclaim/") {
-		t.Errorf("the status is: %s", text)
+	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Count(text, "skein volume failover") != 2 || !strings.Contains(text, "it fails over together with persistentvolumeclaim/") {
+		t.Errorf("unexpected status: %s", text)
 	}
 	done, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	text := done.GetMessage()
-	if !strings.Contains(text, "default/data, default/log goes on") || strings.Count(text, "skein volume failover") != 2 {
-		t.Errorf("it tells %q", text)
+	if !strings.Contains(text, "fail over default/data, default/log with") || strings.Count(text, "skein volume failover") != 2 {
+		t.Errorf("unexpected output %q", text)
 	}
-	if !strings.Contains(text, "survives no failure of a voter") {
-		t.Errorf("it does not tell that few nodes are left: %q", text)
+	if !strings.Contains(text, "cannot tolerate a voter failure") {
+		t.Errorf("no warning that too few nodes remain: %q", text)
 	}
 }

@@ -14,11 +14,11 @@ import (
 )
 
 // claimOn binds a claim to a volume whose data is on node n2.
-func claimOn(w *apitest.World, name string, byHand bool) {
+func claimOn(w *apitest.World, name string, static bool) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
 	v.Name = "pv-" + name
-	if byHand {
+	if static {
 		v.Spec.PersistentVolumeSource = corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv/data"}}
 	}
 	storage.BindClaim(claim, v)
@@ -37,25 +37,25 @@ func using(claim string) func(*corev1.Pod) {
 func TestADrainTellsWhichPodsStayForTheirData(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		volumes     bool
-		byHand      bool
-		says, lacks string
+		volumes        bool
+		static         bool
+		want, unwanted string
 	}{
-		"it could move":       {false, false, `the data of pod/web-1, pod/web-2 is there, and out of reach while the node is off; "skein node drain n2 --move-volumes"`, "by hand"},
-		"made by hand":        {false, true, "the data of pod/web-1, pod/web-2 is on a PersistentVolume made by hand, which cannot move", "--move-volumes"},
-		"made by hand, asked": {true, true, "the data of pod/web-1, pod/web-2 is on a PersistentVolume made by hand, which cannot move", "--move-volumes"},
+		"movable":                           {false, false, `the data of pod/web-1, pod/web-2 is on this node and is unavailable while the node is off; move it with "skein node drain n2 --move-volumes"`, "manually"},
+		"static volume":                     {false, true, "the data of pod/web-1, pod/web-2 is on a manually created PersistentVolume, which cannot move", "--move-volumes"},
+		"static volume with --move-volumes": {true, true, "the data of pod/web-1, pod/web-2 is on a manually created PersistentVolume, which cannot move", "--move-volumes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
-			claimOn(w, "data", tt.byHand)
-			inhabit(w, "web-1", using("data"))
-			inhabit(w, "web-2", using("data"))
-			last, said, err := drained(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Volumes: tt.volumes}, nil)
-			if err != nil || last.GetExitCode() != backend.ExitUnsafe || strings.Count(last.GetError(), tt.says) != 1 || strings.Contains(last.GetError()+said, tt.lacks) {
-				t.Errorf("got %v, %v, having said\n%swant %q", last, err, said, tt.says)
+			claimOn(w, "data", tt.static)
+			putWebPod(w, "web-1", using("data"))
+			putWebPod(w, "web-2", using("data"))
+			last, output, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Volumes: tt.volumes}, nil)
+			if err != nil || last.GetExitCode() != backend.ExitUnsafe || strings.Count(last.GetError(), tt.want) != 1 || strings.Contains(last.GetError()+output, tt.unwanted) {
+				t.Errorf("got %v, %v after output\n%swant %q", last, err, output, tt.want)
 			}
-			if !strings.Contains(said, "pod/web-2 stays: the data of persistentvolumeclaim/data ") {
-				t.Errorf("it does not say of each Pod why it stays:\n%s", said)
+			if !strings.Contains(output, "pod/web-2 cannot move: the data of persistentvolumeclaim/data ") {
+				t.Errorf("the output does not say why each Pod stays:\n%s", output)
 			}
 		})
 	}

@@ -57,7 +57,7 @@ func TestStatusPromisesNoAutomaticFailoverForPartOfAGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Contains(text, "by itself") || !strings.Contains(text, "--node-is-off") {
+	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Contains(text, "it fails over automatically") || !strings.Contains(text, "--node-is-off") {
 		t.Errorf("status: %s", text)
 	}
 }

@@ -23,7 +23,7 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}}
 	w.Put(rev)
-	inhabit(w, "web-1", func(p *corev1.Pod) {
+	putWebPod(w, "web-1", func(p *corev1.Pod) {
 		p.OwnerReferences = []metav1.OwnerReference{object.Controls(rev)}
 		p.Spec.NodeName, p.Status.Phase = "", corev1.PodPending
 		p.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
@@ -47,11 +47,11 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for from, text := range map[string]string{"explain": explained, "status": status.GetText()} {
-		text = strings.Join(strings.Fields(text), " ") // lines are broken between words
-		for _, want := range []string{"the copy on n2 is of 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`} {
+	for source, text := range map[string]string{"explain": explained, "status": status.GetText()} {
+		text = strings.Join(strings.Fields(text), " ") // undo line wrapping
+		for _, want := range []string{"the replica on n2 is from 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`} {
 			if strings.Count(text, want) != 1 {
-				t.Errorf("%s does not say %q once:\n%s", from, want, text)
+				t.Errorf("%s should contain %q exactly once:\n%s", source, want, text)
 			}
 		}
 	}
@@ -59,7 +59,7 @@ func TestADeploymentWhoseDataIsOnALostNodeTellsOfTheCopy(t *testing.T) {
 
 func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 	t.Parallel()
-	for files, want := range map[int64]bool{0: false, 1: true, 2: false} { // 0: nobody has counted
+	for files, want := range map[int64]bool{0: false, 1: true, 2: false} { // 0 means not counted
 		w := apitest.Start(t)
 		putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
@@ -76,7 +76,7 @@ func TestACopyOfAnEmptyVolumeIsSaidToBeOne(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.Contains(strings.Join(strings.Fields(status.GetText()), " "), "when the volume was empty"); got != want {
-			t.Errorf("of a copy with %d files it is said to be empty: %t, want %t:\n%s", files, got, want, status.GetText())
+			t.Errorf("replica with %d files: reported as empty = %t, want %t:\n%s", files, got, want, status.GetText())
 		}
 	}
 }
@@ -97,9 +97,9 @@ func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, node := range []string{"n1", "n2"} {
-		for _, want := range []string{"node " + node + " has what it held", `"skein volume rm data -n default --remains ` + node + `" removes it`} {
+		for _, want := range []string{"node " + node + " has what it held", `delete it with "skein volume rm data -n default --remains ` + node + `"`} {
 			if n := strings.Count(status.GetText(), want); n != 1 {
-				t.Errorf("status says %q %d times:\n%s", want, n, status.GetText())
+				t.Errorf("status contains %q %d times, want 1:\n%s", want, n, status.GetText())
 			}
 		}
 	}
@@ -107,31 +107,31 @@ func TestStatusNamesAllThatEarlierOwnersHaveLeft(t *testing.T) {
 
 func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 	t.Parallel()
-	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	copiedAt := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	for name, tt := range map[string]struct {
-		copies []storage.VolumeCopy
-		asides []storage.VolumeAside
-		want   []string
+		copies      []storage.VolumeCopy
+		quarantined []storage.VolumeAside
+		want        []string
 	}{
-		"with a copy": {
-			copies: []storage.VolumeCopy{{Node: "n2", At: moment}},
-			want:   []string{"n9, which was removed from the cluster", "the copy on n2 is of 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`},
+		"with a replica": {
+			copies: []storage.VolumeCopy{{Node: "n2", At: copiedAt}},
+			want:   []string{"n9, which was removed from the cluster", "the replica on n2 is from 2026-03-01 12:00:00 UTC", `"skein volume failover data -n default --node-is-off"`},
 		},
-		"with what an earlier owner left": {
-			copies: []storage.VolumeCopy{{Node: "n2"}},
-			asides: []storage.VolumeAside{{Node: "n1", Name: "owner-1", Generation: 1, Since: moment.Add(time.Hour), Written: moment}, {Node: "n2", Name: "owner-0"}},
+		"with data on a previous owner": {
+			copies:      []storage.VolumeCopy{{Node: "n2"}},
+			quarantined: []storage.VolumeAside{{Node: "n1", Name: "owner-1", Generation: 1, Since: copiedAt.Add(time.Hour), Written: copiedAt}, {Node: "n2", Name: "owner-0"}},
 			want: []string{
-				"there is no whole copy of it", "node n1 has what it held when it was lost, last written to at 2026-03-01 12:00:00 UTC",
+				"there is no complete replica", "node n1 has what it held when it was lost, last written to at 2026-03-01 12:00:00 UTC",
 				`"skein volume failover data -n default --remains n1 --node-is-off"`, `"skein volume backup data FILE -n default --remains n1"`,
 			},
 		},
-		"with nothing": {want: []string{"there is no whole copy of it"}},
+		"without any data": {want: []string{"there is no complete replica"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
 			claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 			v := storage.ProvisionedVolume{Claim: claim, Node: "n9", UID: "v"}.Object()
-			if err := errors.Join(objecttest.SetVolumeCopies(v, tt.copies), objecttest.SetVolumeAsides(v, tt.asides)); err != nil {
+			if err := errors.Join(objecttest.SetVolumeCopies(v, tt.copies), objecttest.SetVolumeAsides(v, tt.quarantined)); err != nil {
 				t.Fatal(err)
 			}
 			storage.BindClaim(claim, v)
@@ -145,11 +145,11 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for from, text := range map[string]string{"explain": explained, "status": status.GetText()} {
+			for source, text := range map[string]string{"explain": explained, "status": status.GetText()} {
 				text = strings.Join(strings.Fields(text), " ")
 				for _, want := range tt.want {
 					if !strings.Contains(text, want) {
-						t.Errorf("%s does not say %q:\n%s", from, want, text)
+						t.Errorf("%s does not contain %q:\n%s", source, want, text)
 					}
 				}
 			}
@@ -159,10 +159,10 @@ func TestStatusSaysHowDataGoesOnWhoseNodeIsGone(t *testing.T) {
 
 func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
 	w := apitest.New(t)
-	moment := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
+	copiedAt := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: moment}, {Node: "n4", At: moment.Add(-time.Hour)}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n3", At: copiedAt}, {Node: "n4", At: copiedAt.Add(-time.Hour)}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(claim, v)
@@ -179,12 +179,12 @@ func TestNoFailoverIsNamedWhereTheCopyIsLostToo(t *testing.T) {
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
 	putNode(w, "n4", corev1.ConditionTrue, "")
-	if text := status(); !strings.Contains(text, "the copy on n4 is of 2026-03-01 11:00:00 UTC") || !strings.Contains(text, "skein volume failover data") {
-		t.Errorf("the older copy is not named, which is the one that is there:\n%s", text)
+	if text := status(); !strings.Contains(text, "the replica on n4 is from 2026-03-01 11:00:00 UTC") || !strings.Contains(text, "skein volume failover data") {
+		t.Errorf("the older, reachable replica is not named:\n%s", text)
 	}
 	putNode(w, "n4", corev1.ConditionUnknown, object.ReasonNodeLost)
 	if text := status(); strings.Contains(text, "volume failover") || !strings.Contains(text, "bring back node n2 or n3 or n4, or restore a backup") {
-		t.Errorf("without any copy it says:\n%s", text)
+		t.Errorf("no reachable replica: got\n%s", text)
 	}
 }
 
@@ -192,7 +192,7 @@ func TestAWorkloadTellsWhatTheNodesOfItsPodsHave(t *testing.T) {
 	w := apitest.New(t)
 	deploy := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "d"}}
 	w.Put(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", Namespace: "default", UID: "r", OwnerReferences: []metav1.OwnerReference{object.Controls(deploy)}}})
-	inhabit(w, "web-1", func(p *corev1.Pod) {
+	putWebPod(w, "web-1", func(p *corev1.Pod) {
 		p.Spec.NodeName = "n3"
 		p.OwnerReferences = []metav1.OwnerReference{object.Controls(&object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-hash", UID: "r"}})}
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}

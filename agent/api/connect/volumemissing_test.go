@@ -30,9 +30,9 @@ func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	told := map[string]string{}
+	outputs := map[string]string{}
 	for _, a := range out.GetApplied() {
-		told["restore"] += a.GetAction() + "\n"
+		outputs["restore"] += a.GetAction() + "\n"
 	}
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "p"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "d", VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}}}}
@@ -41,23 +41,23 @@ func TestAClaimThatIsRestoredWithoutItsDataTellsHowToGetIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	told["status"] = status.GetText()
+	outputs["status"] = status.GetText()
 	for _, ref := range []string{"pod/db", "persistentvolumeclaim/data"} {
 		kind, name, _ := strings.Cut(ref, "/")
-		if told[ref], err = w.Explain(kind, name); err != nil {
+		if outputs[ref], err = w.Explain(kind, name); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for from, text := range told {
+	for source, text := range outputs {
 		if text = strings.Join(strings.Fields(text), " "); strings.Count(text, `"skein volume restore data FILE -n default"`) != 1 {
-			t.Errorf("%s does not tell once how the data comes back: %s", from, text)
+			t.Errorf("%s should mention the restore command exactly once: %s", source, text)
 		}
 	}
 
-	people := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
-	list, err := people.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{Claims: []string{"data"}})
+	client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
+	list, err := client.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{Claims: []string{"data"}})
 	if err != nil || len(list.GetVolumes()) != 1 || list.GetVolumes()[0].GetPhase() != "Lost" || !list.GetVolumes()[0].GetMine() {
-		t.Errorf("it is listed as %v, %v", list.GetVolumes(), err)
+		t.Errorf("got listing %v, %v", list.GetVolumes(), err)
 	}
 }
 
@@ -74,6 +74,6 @@ func TestStatusTellsOnceOfManyClaimsWithoutData(t *testing.T) {
 	}
 	text := strings.Join(strings.Fields(status.GetText()), " ")
 	if strings.Count(text, "skein volume restore") != 1 || !strings.Contains(text, "default/a, default/b, default/c, default/d, default/e and 2 more have no data") {
-		t.Errorf("the status is: %s", text)
+		t.Errorf("unexpected status: %s", text)
 	}
 }
