@@ -14,10 +14,10 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// blobChunk is how much of an image travels in one message, in bytes.
+// blobChunk is the maximum amount of blob data in one message, in bytes.
 const blobChunk = 256 << 10
 
-// Blob serves a piece of an image to another node.
+// Blob streams an image blob to another node.
 func (s *Server) Blob(ctx context.Context, req *skeinv1.BlobRequest, stream skeinv1connect.PeerServiceBlobServerStream) error {
 	r, size, err := s.Cfg.Images.Blob(ctx, req.GetDigest(), req.GetOffset())
 	if err != nil {
@@ -44,13 +44,13 @@ func (s *Server) Blob(ctx context.Context, req *skeinv1.BlobRequest, stream skei
 	}
 }
 
-// maxFailed bounds how many machines a question names.
+// maxFailed limits the number of failed nodes that a FindBlob request may list.
 const maxFailed = 1000
 
-// FindBlob answers for the desk of a blob.
+// FindBlob locates a blob whose downloads this node coordinates.
 func (s *Server) FindBlob(ctx context.Context, req *skeinv1.FindBlobRequest) (*skeinv1.FindBlobResponse, error) {
 	if len(req.GetDigest()) > 128 || len(req.GetFailed()) > maxFailed {
-		return nil, backend.BadRequest("that is no question about a blob")
+		return nil, backend.BadRequest("blob lookup request is too large")
 	}
 	return s.Cfg.Images.Find(identity.PeerName(ctx), req), nil
 }

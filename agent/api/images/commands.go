@@ -37,41 +37,41 @@ type (
 	}
 )
 
-// nodeWait bounds how long one node may take to say what it holds or to give it up.
-const nodeWait = 20 * time.Second
+// nodeTimeout limits how long a node may take to list or remove images.
+const nodeTimeout = 20 * time.Second
 
-// everyNode asks all nodes that are there, side by side, and names those that did
-// not answer.
-func everyNode[T any](ctx context.Context, s *Server, ask func(ctx context.Context, node string) (T, error)) (answers map[string]T, silent []string) {
-	ctx, cancel := context.WithTimeout(ctx, nodeWait)
+// queryNodes calls query for all nodes in parallel. It returns the results and the nodes that did
+// not respond.
+func queryNodes[T any](ctx context.Context, s *Server, query func(ctx context.Context, node string) (T, error)) (answers map[string]T, unreachable []string) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	answers = map[string]T{}
 	var mu sync.Mutex
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		all.Go(func() {
-			answer, err := ask(ctx, row.Key.Name)
+		wg.Go(func() {
+			answer, err := query(ctx, row.Key.Name)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				s.Log.Debug("node does not say what images it has", "node", row.Key.Name, "err", err)
-				silent = append(silent, row.Key.Name)
+				s.Log.Debug("image request to node failed", "node", row.Key.Name, "err", err)
+				unreachable = append(unreachable, row.Key.Name)
 				return
 			}
 			answers[row.Key.Name] = answer
 		})
 	}
-	all.Wait()
-	slices.Sort(silent)
-	return answers, silent
+	wg.Wait()
+	slices.Sort(unreachable)
+	return answers, unreachable
 }
 
-// ListImages joins what the nodes hold.
+// ListImages merges the image lists of all nodes.
 func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRequest) (*skeinv1.ListImagesResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
-	held, silent := everyNode(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
+	held, unreachable := queryNodes(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
 		if node == c.Cfg.Name {
 			return c.Cfg.Holdings.Holds(ctx)
 		}
@@ -82,17 +82,17 @@ func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRe
 	if err != nil {
 		return nil, err
 	}
-	out := &skeinv1.ListImagesResponse{Images: list, Silent: silent}
+	out := &skeinv1.ListImagesResponse{Images: list, Silent: unreachable}
 	out.Text = DrawImages(out.GetImages(), req, c.Cfg.Now())
 	return out, nil
 }
 
-// JoinImages lists each image once, with the nodes that have it. Bytes are shared
-// that are in a layer of more than one image.
+// JoinImages lists each image once, with the nodes that have it. Layers used by more than one image
+// count as shared.
 func JoinImages(held map[string][]*skeinv1.HeldImage) []*skeinv1.ImageEntry {
 	byDigest := map[string]*skeinv1.ImageEntry{}
-	blobs := map[string]map[string]int64{} // of each image
-	users := map[string]map[string]bool{}  // of each blob: images
+	blobs := map[string]map[string]int64{} // blob sizes by image
+	users := map[string]map[string]bool{}  // images by blob
 	for node, list := range held {
 		for _, h := range list {
 			img := h.GetImage()
@@ -165,7 +165,7 @@ func DrawImages(list []*skeinv1.ImageEntry, req *skeinv1.ListImagesRequest, now 
 	return out.Bytes()
 }
 
-// PullImage has nodes pull an image.
+// PullImage pulls an image on the requested nodes.
 func (c *imageHandler) PullImage(ctx context.Context, req *skeinv1.PullImageRequest, stream skeinv1connect.ImageServicePullImageServerStream) error {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return err
@@ -173,31 +173,31 @@ func (c *imageHandler) PullImage(ctx context.Context, req *skeinv1.PullImageRequ
 	if err := podspec.ValidImage(req.GetReference()); err != nil {
 		return backend.BadRequest("%q: %v", req.GetReference(), err)
 	}
-	nodes, err := c.pullers(req)
+	nodes, err := c.pullNodes(req)
 	if err != nil {
 		return err
 	}
 	var mu sync.Mutex
-	tell := func(p *skeinv1.ImagePull) error {
+	progress := func(p *skeinv1.ImagePull) error {
 		mu.Lock()
 		defer mu.Unlock()
 		return stream.Send(&skeinv1.PullImageResponse{Pull: p})
 	}
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, node := range nodes {
-		all.Go(func() {
-			if err := c.pullOn(ctx, node, req.GetReference(), tell); err != nil && ctx.Err() == nil {
-				_ = tell(&skeinv1.ImagePull{Node: node, Image: req.GetReference(), Done: true, Error: c.ErrorText(ctx, err)}) // the person may be gone
+		wg.Go(func() {
+			if err := c.pullOn(ctx, node, req.GetReference(), progress); err != nil && ctx.Err() == nil {
+				_ = progress(&skeinv1.ImagePull{Node: node, Image: req.GetReference(), Done: true, Error: c.ErrorText(ctx, err)}) // the client may have disconnected
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return ctx.Err()
 }
 
-func (c *imageHandler) pullOn(ctx context.Context, node, ref string, tell func(*skeinv1.ImagePull) error) error {
+func (c *imageHandler) pullOn(ctx context.Context, node, ref string, progress func(*skeinv1.ImagePull) error) error {
 	if node == c.Cfg.Name {
-		return c.Cfg.Holdings.PullHere(ctx, ref, tell)
+		return c.Cfg.Holdings.PullHere(ctx, ref, progress)
 	}
 	stream, err := c.Cfg.Peers.Images(node).PullHere(ctx, &skeinv1.PullHereRequest{Reference: ref})
 	if err != nil {
@@ -212,15 +212,15 @@ func (c *imageHandler) pullOn(ctx context.Context, node, ref string, tell func(*
 		if err != nil {
 			return c.Unreachable(node, err)
 		}
-		if err := tell(msg.GetPull()); err != nil {
+		if err := progress(msg.GetPull()); err != nil {
 			return err
 		}
 	}
 }
 
-// pullers are the nodes that a request means: those it names, all that are ready,
-// or the one whose disk is emptiest.
-func (c *imageHandler) pullers(req *skeinv1.PullImageRequest) ([]string, error) {
+// pullNodes returns the nodes to pull on: the named ones, all ready ones, or the one with the
+// lowest disk usage.
+func (c *imageHandler) pullNodes(req *skeinv1.PullImageRequest) ([]string, error) {
 	for _, name := range req.GetNodes() {
 		if _, ok := c.Node(name); !ok {
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
@@ -242,50 +242,49 @@ func (c *imageHandler) pullers(req *skeinv1.PullImageRequest) ([]string, error) 
 	})
 	switch {
 	case len(ready) == 0:
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see how they are with \"skein node ls\"", "no node could take the image")
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `check the nodes with "skein node ls"`, "no node is available to pull the image")
 	case req.GetAll():
 		return ready, nil
 	}
 	return ready[:1], nil
 }
 
-// needed tells which references somebody in the cluster names: Pods, and the
-// templates of Deployments and of Revisions that may be gone back to; and by their
-// digests the images that these have run.
-func (s *Server) needed() (map[string][]string, error) {
+// imageUsers returns the objects that use each image, keyed by reference and by the digests they
+// have run. It covers Pods and all Pod templates, including those of Revisions kept for rollback.
+func (s *Server) imageUsers() (map[string][]string, error) {
 	out := map[string][]string{}
-	note := func(spec *corev1.PodSpec, who string) {
+	note := func(spec *corev1.PodSpec, user string) {
 		for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-			if ref, err := s.Cfg.Holdings.Familiar(c.Image); err == nil && !slices.Contains(out[ref], who) {
-				out[ref] = append(out[ref], who)
+			if ref, err := s.Cfg.Holdings.Familiar(c.Image); err == nil && !slices.Contains(out[ref], user) {
+				out[ref] = append(out[ref], user)
 			}
 		}
 	}
-	for _, described := range object.Kinds() {
-		if described.PodTemplate == nil {
+	for _, k := range object.Kinds() {
+		if k.PodTemplate == nil {
 			continue
 		}
-		kind := described.Name
+		kind := k.Name
 		for _, row := range s.Cfg.Consensus.Store().List(kind, "", "") {
 			spec, err := object.PodSpec(row)
 			if err != nil {
 				return nil, err
 			}
-			who := strings.ToLower(kind) + "/" + row.Key.Name
-			note(spec, who)
+			user := strings.ToLower(kind) + "/" + row.Key.Name
+			note(spec, user)
 			digests, err := object.RunImages(row)
 			if err != nil {
 				return nil, err
 			}
 			for _, digest := range digests {
-				out[digest] = append(out[digest], who)
+				out[digest] = append(out[digest], user)
 			}
 		}
 	}
 	return out, nil
 }
 
-// RemoveImage takes a name away, in the log and on every node.
+// RemoveImage removes a reference from the store and from every node.
 func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImageRequest) (*skeinv1.RemoveImageResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -297,40 +296,40 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
-	used, err := c.needed()
+	used, err := c.imageUsers()
 	if err != nil {
 		return nil, err
 	}
-	by := used[ref]
+	users := used[ref]
 	if _, digest, earlier := strings.Cut(ref, "@"); earlier {
-		by = append(by, used[digest]...)
+		users = append(users, used[digest]...)
 	}
-	if len(by) > 0 && !req.GetForce() {
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "delete what uses it first, or take the name away all the same with --force",
-			"image %s is used by %s", ref, some(by, 3))
+	if len(users) > 0 && !req.GetForce() {
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "delete the objects that use it first, or remove it anyway with --force",
+			"image %s is used by %s", ref, joinFirst(users, 3))
 	}
-	known, err := c.unname(ctx, ref)
+	known, err := c.deleteReference(ctx, ref)
 	if err != nil {
 		return nil, err
 	}
 	out := &skeinv1.RemoveImageResponse{}
-	out.Nodes, out.Silent = c.giveUp(ctx, &skeinv1.GiveUpImagesRequest{References: []string{ref}})
+	out.Nodes, out.Silent = c.removeOnAllNodes(ctx, &skeinv1.GiveUpImagesRequest{References: []string{ref}})
 	if !known && len(out.GetNodes()) == 0 && len(out.GetSilent()) == 0 {
-		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "see what there is with \"skein image ls\"", "no node has image %s", ref)
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list images with "skein image ls"`, "no node has image %s", ref)
 	}
 	return out, nil
 }
 
-// some names a few of many.
-func some(list []string, n int) string {
+// joinFirst joins the first n items of list and counts the rest.
+func joinFirst(list []string, n int) string {
 	if len(list) <= n {
 		return strings.Join(list, ", ")
 	}
 	return fmt.Sprintf("%s and %d more", strings.Join(list[:n], ", "), len(list)-n)
 }
 
-// unname takes a reference's meaning away, and tells whether it had one.
-func (s *Server) unname(ctx context.Context, ref string) (bool, error) {
+// deleteReference deletes the Image for a reference and reports whether it existed.
+func (s *Server) deleteReference(ctx context.Context, ref string) (bool, error) {
 	key := state.Key{Kind: object.KindImage, Name: object.ImageName(ref)}
 	row, ok := s.Cfg.Consensus.Store().Get(key)
 	if !ok {
@@ -340,7 +339,7 @@ func (s *Server) unname(ctx context.Context, ref string) (bool, error) {
 	return true, err
 }
 
-// PruneImages takes away what nobody needs.
+// PruneImages removes unused images.
 func (c *imageHandler) PruneImages(ctx context.Context, req *skeinv1.PruneImagesRequest) (*skeinv1.PruneImagesResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -349,53 +348,53 @@ func (c *imageHandler) PruneImages(ctx context.Context, req *skeinv1.PruneImages
 		return nil, backend.ErrNotLeader
 	}
 	if req.GetOlderThanMs() < 0 {
-		return nil, backend.BadRequest("images cannot be unused for less than no time")
+		return nil, backend.BadRequest("the minimum age must not be negative")
 	}
-	used, err := c.needed()
+	used, err := c.imageUsers()
 	if err != nil {
 		return nil, err
 	}
-	ask := &skeinv1.GiveUpImagesRequest{All: req.GetAll(), OlderThanMs: req.GetOlderThanMs(), DryRun: req.GetDryRun()}
+	removeReq := &skeinv1.GiveUpImagesRequest{All: req.GetAll(), OlderThanMs: req.GetOlderThanMs(), DryRun: req.GetDryRun()}
 	for ref := range used {
-		ask.Keep = append(ask.Keep, ref)
+		removeReq.Keep = append(removeReq.Keep, ref)
 	}
 	out := &skeinv1.PruneImagesResponse{}
-	out.Nodes, out.Silent = c.giveUp(ctx, ask)
+	out.Nodes, out.Silent = c.removeOnAllNodes(ctx, removeReq)
 	if req.GetDryRun() {
 		return out, nil
 	}
-	return out, c.forgetNames(ctx, out)
+	return out, c.deletePrunedReferences(ctx, out)
 }
 
-// forgetNames takes away the meaning of references that no node has any more.
-func (c *imageHandler) forgetNames(ctx context.Context, pruned *skeinv1.PruneImagesResponse) error {
+// deletePrunedReferences deletes the Images for references that no node has any more.
+func (c *imageHandler) deletePrunedReferences(ctx context.Context, pruned *skeinv1.PruneImagesResponse) error {
 	if len(pruned.GetSilent()) > 0 {
-		return nil // who did not answer may have it
+		return nil // an unreachable node may still have the image
 	}
-	left := map[string]bool{}
-	held, silent := everyNode(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
+	keep := map[string]bool{}
+	held, unreachable := queryNodes(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
 		if node == c.Cfg.Name {
 			return c.Cfg.Holdings.Holds(ctx)
 		}
 		res, err := c.Cfg.Peers.Images(node).HeldImages(ctx, &skeinv1.HeldImagesRequest{})
 		return res.GetImages(), err
 	})
-	if len(silent) > 0 {
+	if len(unreachable) > 0 {
 		return nil
 	}
 	for _, e := range JoinImages(held) {
 		for _, ref := range e.GetReferences() {
-			left[ref] = true
+			keep[ref] = true
 		}
 	}
 	for _, node := range pruned.GetNodes() {
 		for _, e := range node.GetImages() {
 			for _, ref := range e.GetReferences() {
-				if left[ref] {
+				if keep[ref] {
 					continue
 				}
-				left[ref] = true
-				if _, err := c.unname(ctx, ref); err != nil {
+				keep[ref] = true
+				if _, err := c.deleteReference(ctx, ref); err != nil {
 					return err
 				}
 			}
@@ -404,25 +403,25 @@ func (c *imageHandler) forgetNames(ctx context.Context, pruned *skeinv1.PruneIma
 	return nil
 }
 
-// giveUp has every node give images up.
-func (s *Server) giveUp(ctx context.Context, req *skeinv1.GiveUpImagesRequest) (out []*skeinv1.GivenUp, silent []string) {
-	gone, silent := everyNode(ctx, s, func(ctx context.Context, node string) ([]*skeinv1.ImageEntry, error) {
+// removeOnAllNodes removes images on every node.
+func (s *Server) removeOnAllNodes(ctx context.Context, req *skeinv1.GiveUpImagesRequest) (out []*skeinv1.GivenUp, unreachable []string) {
+	removed, unreachable := queryNodes(ctx, s, func(ctx context.Context, node string) ([]*skeinv1.ImageEntry, error) {
 		if node == s.Cfg.Name {
 			return s.Cfg.Holdings.GiveUp(ctx, req)
 		}
 		res, err := s.Cfg.Peers.Images(node).GiveUpImages(ctx, req)
 		return res.GetImages(), err
 	})
-	for node, images := range gone {
+	for node, images := range removed {
 		if len(images) > 0 {
 			out = append(out, &skeinv1.GivenUp{Node: node, Images: images})
 		}
 	}
 	slices.SortFunc(out, func(a, b *skeinv1.GivenUp) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
-	return out, silent
+	return out, unreachable
 }
 
-// HeldImages tells a voter what is here.
+// HeldImages lists this node's images for a voter.
 func (p *imagePeerHandler) HeldImages(ctx context.Context, _ *skeinv1.HeldImagesRequest) (*skeinv1.HeldImagesResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
@@ -431,7 +430,7 @@ func (p *imagePeerHandler) HeldImages(ctx context.Context, _ *skeinv1.HeldImages
 	return &skeinv1.HeldImagesResponse{Images: list}, err
 }
 
-// PullHere pulls for a person whom a voter has asked who that is.
+// PullHere pulls an image on this node for a client that a voter has authorized.
 func (p *imagePeerHandler) PullHere(ctx context.Context, req *skeinv1.PullHereRequest, stream skeinv1connect.ImagePeerServicePullHereServerStream) error {
 	if err := p.FromVoter(ctx); err != nil {
 		return err
@@ -441,7 +440,7 @@ func (p *imagePeerHandler) PullHere(ctx context.Context, req *skeinv1.PullHereRe
 	})
 }
 
-// GiveUpImages gives up what a voter says.
+// GiveUpImages removes images at a voter's request.
 func (p *imagePeerHandler) GiveUpImages(ctx context.Context, req *skeinv1.GiveUpImagesRequest) (*skeinv1.GiveUpImagesResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err

@@ -51,18 +51,18 @@ func TestJoinImages(t *testing.T) {
 	}
 	table := string(images.DrawImages(got, &skeinv1.ListImagesRequest{Wide: true}, time.Unix(1000+7200, 0)))
 	if want := "web:1      1       0.0MB  0.0MB   n1,n2  120m"; !strings.Contains(table, want) {
-		t.Errorf("got\n%swant %q in it", table, want)
+		t.Errorf("got\n%swant it to contain %q", table, want)
 	}
 }
 
-// What a name meant earlier is called by its digest, which need not fill the table.
+// An earlier push of a tag is listed by digest, which is shortened to fit the table.
 func TestEarlierImagesAreListedBriefly(t *testing.T) {
 	t.Parallel()
 	ref := "web:1@sha256:" + strings.Repeat("1", 64)
 	list := []*skeinv1.ImageEntry{{References: []string{ref}, Digest: strings.TrimPrefix(ref, "web:1@")}}
 	for wide, want := range map[bool]string{false: "web:1@sha256:111111111111 ", true: ref + " "} {
 		if got := string(images.DrawImages(list, &skeinv1.ListImagesRequest{Wide: wide, NoHeaders: true}, time.Unix(0, 0))); !strings.HasPrefix(got, want) {
-			t.Errorf("wide %v: got %q, want %q first", wide, got, want)
+			t.Errorf("wide = %v: got %q, want prefix %q", wide, got, want)
 		}
 	}
 }
@@ -81,14 +81,14 @@ func TestImagesInUseAreNotRemoved(t *testing.T) {
 		apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe)
 	}
 	if len(w.Images.Removals) > 0 {
-		t.Errorf("nodes were asked to give up %v", w.Images.Removals)
+		t.Errorf("nodes were asked to remove %v", w.Images.Removals)
 	}
 	if _, err := imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "init:1", Force: true}); err != nil {
-		t.Errorf("by force: %v", err)
+		t.Errorf("with force: %v", err)
 	}
 	out, err := imageClient(w).PruneImages(t.Context(), &skeinv1.PruneImagesRequest{DryRun: true})
 	if err != nil || len(out.GetNodes()) != 1 || len(w.Images.Held) != 2 {
-		t.Fatalf("a dry run: %v, %v, left %d", out, err, len(w.Images.Held))
+		t.Fatalf("dry run: got %v, %v with %d images left", out, err, len(w.Images.Held))
 	}
 	if _, err = imageClient(w).PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}); err != nil || len(w.Images.Held) != 1 {
 		t.Errorf("prune left %v, %v; want the one in use", w.Images.Held, err)
@@ -97,8 +97,8 @@ func TestImagesInUseAreNotRemoved(t *testing.T) {
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
 
-// No registry has an image that somebody has pushed: what a Revision runs stays known when
-// its name comes to mean another, for as long as there is that Revision.
+// A pushed image is in no registry, so it must stay recorded after its tag moves, for as long as a
+// Revision runs it.
 func TestAPushedImageThatIsReplacedStaysKnownWhileItIsRun(t *testing.T) {
 	w := apitest.New(t)
 	digest := func(s string) string { return "sha256:" + strings.Repeat(s, 64) }
@@ -106,9 +106,9 @@ func TestAPushedImageThatIsReplacedStaysKnownWhileItIsRun(t *testing.T) {
 		Name: "app-1", Namespace: "default", UID: "r", Annotations: map[string]string{object.AnnotationImages: `{"c":"` + digest("1") + `"}`},
 	}}
 	w.Put(rev)
-	push := func(what string, want ...string) {
+	push := func(digit string, want ...string) {
 		t.Helper()
-		if err := w.Server.Name(t.Context(), object.ImageSpec{Reference: "app:v3", Digest: digest(what)}); err != nil {
+		if err := w.Server.Name(t.Context(), object.ImageSpec{Reference: "app:v3", Digest: digest(digit)}); err != nil {
 			t.Fatal(err)
 		}
 		var got []string
@@ -121,7 +121,7 @@ func TestAPushedImageThatIsReplacedStaysKnownWhileItIsRun(t *testing.T) {
 		}
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
-			t.Errorf("after push %s the cluster knows %v, want %v", what, got, want)
+			t.Errorf("after push %s: got images %v, want %v", digit, got, want)
 		}
 	}
 	push("1", "app:v3 1")
@@ -155,7 +155,7 @@ func TestPullImageTellsHowItEnds(t *testing.T) {
 			last = msg.GetPull()
 		}
 		if !last.GetDone() || (last.GetError() != "") != fails || last.GetNode() != "n1" {
-			t.Errorf("the last word is %v, fails %v", last, fails)
+			t.Errorf("last message is %v, want failure = %v", last, fails)
 		}
 		_ = stream.Close()
 	}
@@ -163,7 +163,7 @@ func TestPullImageTellsHowItEnds(t *testing.T) {
 	apitest.WantError(t, apitest.FirstError(stream, err), connect.CodeNotFound, backend.ExitFailed)
 }
 
-// Of an archive those parts alone are sent that neither this node has nor another.
+// Only the entries that no node has are uploaded.
 func TestPushImageTakesWhatIsLacking(t *testing.T) {
 	t.Parallel()
 	entry := func(name, digest string, size int) *skeinv1.PushEntry {
@@ -178,16 +178,16 @@ func TestPushImageTakesWhatIsLacking(t *testing.T) {
 	complete := &skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Complete{Complete: true}}
 	tests := map[string]struct {
 		parts []*skeinv1.PushImageRequest
-		want  string // of an error
+		want  string // error substring
 	}{
-		"in pieces":     {parts: []*skeinv1.PushImageRequest{part(1, "01234"), part(1, "56789"), part(3, "abc"), complete}},
-		"out of order":  {parts: []*skeinv1.PushImageRequest{part(3, "abc"), complete}, want: "where 1 was wanted"},
-		"too little":    {parts: []*skeinv1.PushImageRequest{part(1, "01234"), complete}, want: "unexpected EOF"},
-		"too much":      {parts: []*skeinv1.PushImageRequest{part(1, "0123456789x"), part(3, "abc"), complete}, want: "no part of the archive"},
-		"and goes away": {parts: []*skeinv1.PushImageRequest{part(1, "0123456789")}, want: "broke off"},
+		"in pieces":          {parts: []*skeinv1.PushImageRequest{part(1, "01234"), part(1, "56789"), part(3, "abc"), complete}},
+		"out of order":       {parts: []*skeinv1.PushImageRequest{part(3, "abc"), complete}, want: "expected part 1"},
+		"too short":          {parts: []*skeinv1.PushImageRequest{part(1, "01234"), complete}, want: "unexpected EOF"},
+		"too long":           {parts: []*skeinv1.PushImageRequest{part(1, "0123456789x"), part(3, "abc"), complete}, want: "invalid archive part"},
+		"client disconnects": {parts: []*skeinv1.PushImageRequest{part(1, "0123456789")}, want: "was interrupted"},
 	}
-	for what, tt := range tests {
-		t.Run(what, func(t *testing.T) {
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
 			stream, err := imageClient(w).PushImage(t.Context())
 			if err != nil {
@@ -199,16 +199,16 @@ func TestPushImageTakesWhatIsLacking(t *testing.T) {
 			}
 			needs, err := stream.Receive()
 			if err != nil || !slices.Equal(needs.GetNeeds().GetEntries(), []int32{1, 3}) {
-				t.Fatalf("it needs %v, %v, want 1 and 3", needs, err)
+				t.Fatalf("got needs %v, %v; want entries 1 and 3", needs, err)
 			}
 			for _, p := range tt.parts {
-				_ = stream.Send(p) // the answer tells
+				_ = stream.Send(p) // the response carries the error
 			}
 			_ = stream.CloseSend()
 			last, err := stream.Receive()
 			if tt.want != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.want) {
-					t.Errorf("got %v, %v, want an error that says %q", last, err, tt.want)
+					t.Errorf("got %v, %v; want an error containing %q", last, err, tt.want)
 				}
 				return
 			}

@@ -56,14 +56,15 @@ func (s *Server) copyToPeer(ctx context.Context, node string, img object.ImageSp
 	case err == nil:
 		return nil
 	case connect.CodeOf(err) == connect.CodeUnimplemented:
-		// PullHere is no substitute: a node that has not seen the Image yet would ask a registry.
-		return errors.New("the node has an older build; upgrade it")
+		// PullHere is not a substitute: a node that has not seen the Image yet would query a
+		// registry.
+		return errors.New("the node runs an older version; upgrade it")
 	}
 	return errors.New(s.ErrorText(ctx, s.Unreachable(node, err)))
 }
 
-// register records the references of uploaded images and gives each image its second copy. It adds
-// a warning to upload for each image that has none.
+// register records the references of uploaded images and copies each image to a second node. It
+// adds a warning to upload for each copy that fails.
 func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageResponse) error {
 	for _, img := range upload.GetImages() {
 		if err := s.Name(ctx, ImageOf(img)); err != nil {
@@ -80,16 +81,16 @@ func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageRespon
 		err := s.replicator.Replicate(copyCtx, img.GetDigest(), upload.GetNode())
 		cancel()
 		if err != nil {
-			upload.Warnings = append(upload.Warnings, fmt.Sprintf("image %s is only on %s (%v); it is copied to a second node as soon as possible",
+			upload.Warnings = append(upload.Warnings, fmt.Sprintf("image %s is only on %s (%v); it will be copied to a second node as soon as possible",
 				img.GetReference(), upload.GetNode(), err))
 		}
 	}
 	return nil
 }
 
-// EvacuateImages copies the pushed images that are only on a node to another node. It returns the
-// images that it copied and those that are still only there, with the reason for the first of these.
-func (s *Server) EvacuateImages(ctx context.Context, node string) (copied, left []object.ImageSpec, reason string, err error) {
+// EvacuateImages copies the pushed images that exist only on node to another node. It returns the
+// images that it copied, those that it could not, and the reason for the first failure.
+func (s *Server) EvacuateImages(ctx context.Context, node string) (copied, remaining []object.ImageSpec, reason string, err error) {
 	inv, err := imagecopies.Read(s.Cfg.Consensus.Store())
 	if err != nil {
 		return nil, nil, "", err
@@ -100,23 +101,23 @@ func (s *Server) EvacuateImages(ctx context.Context, node string) (copied, left 
 			copied = append(copied, img)
 			continue
 		}
-		if left = append(left, img); reason == "" {
+		if remaining = append(remaining, img); reason == "" {
 			reason = err.Error()
 		}
 	}
-	return copied, left, reason, nil
+	return copied, remaining, reason, nil
 }
 
 // ImageStatus returns the problems and notes about pushed images for "skein status".
 func (s *Server) ImageStatus() (problems, notes []string, err error) {
-	needed := sync.OnceValues(s.needed)
+	needed := sync.OnceValues(s.imageUsers)
 	return s.replicator.Status(func(img object.ImageSpec) bool {
 		used, err := needed()
 		return err != nil || len(used[img.Reference])+len(used[img.Digest]) > 0
 	})
 }
 
-// markPushed marks the pushed images in a listing, and adds those that no answering node has.
+// markPushed marks the pushed images in a listing, and adds those that no responding node has.
 func (s *Server) markPushed(list []*skeinv1.ImageEntry) ([]*skeinv1.ImageEntry, error) {
 	inv, err := imagecopies.Read(s.Cfg.Consensus.Store())
 	if err != nil {
@@ -148,9 +149,9 @@ func storedOn(e *skeinv1.ImageEntry) string {
 	for _, node := range e.GetDownNodes() {
 		nodes = append(nodes, node+"(down)")
 	}
-	const most = 4
-	if len(nodes) > most {
-		nodes = append(nodes[:most-1], fmt.Sprintf("+%d", len(nodes)-most+1))
+	const limit = 4
+	if len(nodes) > limit {
+		nodes = append(nodes[:limit-1], fmt.Sprintf("+%d", len(nodes)-limit+1))
 	}
 	return cmp.Or(strings.Join(nodes, ","), "<unknown>")
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// importStream is the callee's end of an import, whichever service it is of.
+// importStream is the server side of an import on either the client or the peer service.
 type importStream interface {
 	Receive() (*skeinv1.ImportImageRequest, error)
 }
@@ -41,7 +41,7 @@ func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterS
 	}
 	node := first.GetNode()
 	if node == "" || node == s.Cfg.Name {
-		return s.importHere(ctx, first, stream)
+		return s.importLocal(ctx, first, stream)
 	}
 	if _, ok := s.Node(node); !ok {
 		return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: node})
@@ -52,7 +52,7 @@ func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterS
 	}
 	for msg := first; ; {
 		if err := remote.Send(msg); err != nil {
-			break // the answer says why
+			break // the response carries the error
 		}
 		if msg, err = stream.Receive(); errors.Is(err, io.EOF) {
 			break
@@ -70,15 +70,15 @@ func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterS
 	return out, nil
 }
 
-func (s *Server) importHere(ctx context.Context, first *skeinv1.ImportImageRequest, stream importStream) (*skeinv1.ImportImageResponse, error) {
-	out, err := s.take(ctx, first, stream)
+func (s *Server) importLocal(ctx context.Context, first *skeinv1.ImportImageRequest, stream importStream) (*skeinv1.ImportImageResponse, error) {
+	out, err := s.storeArchive(ctx, first, stream)
 	if err != nil {
 		return nil, err
 	}
 	return out, s.register(ctx, out)
 }
 
-// PeerImport keeps an archive here, for the leader, which names what it holds.
+// PeerImport stores an archive on this node for the leader, which then records its references.
 func (s *Server) PeerImport(ctx context.Context, stream skeinv1connect.PeerServicePeerImportServerStream) (*skeinv1.ImportImageResponse, error) {
 	if err := s.FromVoter(ctx); err != nil {
 		return nil, err
@@ -87,35 +87,35 @@ func (s *Server) PeerImport(ctx context.Context, stream skeinv1connect.PeerServi
 	if err != nil {
 		return nil, backend.BadRequest("the archive is empty")
 	}
-	return s.take(ctx, first, stream)
+	return s.storeArchive(ctx, first, stream)
 }
 
-// take reads an archive into this machine's store.
-func (s *Server) take(ctx context.Context, first *skeinv1.ImportImageRequest, stream importStream) (*skeinv1.ImportImageResponse, error) {
+// storeArchive imports an archive into this node's image store.
+func (s *Server) storeArchive(ctx context.Context, first *skeinv1.ImportImageRequest, stream importStream) (*skeinv1.ImportImageResponse, error) {
 	r := &backend.Chunks[*skeinv1.ImportImageRequest]{Stream: stream, Rest: first.GetChunk()}
 	list, err := s.Cfg.Images.Import(ctx, r)
 	if err != nil {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, "make one with \"docker save IMAGE -o FILE.tar\", or any OCI layout as a tar", "import: %v", err)
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, `create an archive with "docker save IMAGE -o FILE.tar", or use a tar of an OCI image layout`, "import: %v", err)
 	}
 	return imported(s.Cfg.Name, r.Taken, list), nil
 }
 
-// NameImage keeps what a node has learned of a reference at its registry, and tells
-// what it means in this cluster.
+// NameImage records what a node resolved a reference to at its registry, and returns the image that
+// the cluster uses for that reference.
 func (s *Server) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (*skeinv1.NameImageResponse, error) {
 	if !s.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
 	want := ImageOf(req.GetImage())
 	if !validImage(want) {
-		return nil, backend.BadRequest("that names no image")
+		return nil, backend.BadRequest("invalid image")
 	}
 	want.Registry, want.Manifests = true, nil
-	got, err := s.agree(ctx, want, func(have object.ImageSpec) bool {
-		if have.Digest == want.Digest {
-			return have.Size < want.Size || saysMore(want, have)
+	got, err := s.putImage(ctx, want, func(existing object.ImageSpec) bool {
+		if existing.Digest == want.Digest {
+			return existing.Size < want.Size || addsLayers(want, existing)
 		}
-		return req.GetMoved() && have.Registry
+		return req.GetMoved() && existing.Registry
 	})
 	if err != nil {
 		return nil, err
@@ -123,8 +123,7 @@ func (s *Server) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (
 	return &skeinv1.NameImageResponse{Image: ImageMessage(got)}, nil
 }
 
-// ImageOf reads an image that came as a message. It does not say whether it came
-// from a registry.
+// ImageOf converts a protobuf message to an ImageSpec. It does not set Registry.
 func ImageOf(img *skeinv1.ImportedImage) object.ImageSpec {
 	out := object.ImageSpec{Reference: img.GetReference(), Digest: img.GetDigest(), MediaType: img.GetMediaType(), Size: img.GetSize(), Manifests: img.GetManifests()}
 	for _, l := range img.GetLayers() {
@@ -133,7 +132,7 @@ func ImageOf(img *skeinv1.ImportedImage) object.ImageSpec {
 	return out
 }
 
-// ImageMessage is an image as others are told of it.
+// ImageMessage converts an ImageSpec to a protobuf message.
 func ImageMessage(img object.ImageSpec) *skeinv1.ImportedImage {
 	out := &skeinv1.ImportedImage{Reference: img.Reference, Digest: img.Digest, MediaType: img.MediaType, Size: img.Size, Manifests: img.Manifests}
 	for _, l := range img.Layers {
@@ -148,27 +147,27 @@ func validImage(img object.ImageSpec) bool {
 		!slices.ContainsFunc(img.Layers, func(l object.ImageLayer) bool { return !validDigest(l.Digest) || l.Size < 0 })
 }
 
-// saysMore tells whether the one says what an image is made of, and the other not.
-func saysMore(a, b object.ImageSpec) bool { return len(b.Layers) == 0 && len(a.Layers) > 0 }
+// addsLayers reports whether a lists its layers and b does not.
+func addsLayers(a, b object.ImageSpec) bool { return len(b.Layers) == 0 && len(a.Layers) > 0 }
 
 func validDigest(s string) bool {
 	hex, ok := strings.CutPrefix(s, "sha256:")
 	return ok && len(hex) == 64 && strings.Trim(hex, "0123456789abcdef") == ""
 }
 
-// Name makes a reference mean a digest in the whole cluster. Pushing an image that was pulled before
-// turns it into a pushed image.
+// Name binds a reference to a digest throughout the cluster. Pushing an image that was pulled
+// before turns it into a pushed image.
 func (s *Server) Name(ctx context.Context, img object.ImageSpec) error {
-	_, err := s.agree(ctx, img, func(have object.ImageSpec) bool {
-		return have.Digest != img.Digest || saysMore(img, have) ||
-			!img.Registry && (have.Registry || !slices.Equal(have.Manifests, img.Manifests))
+	_, err := s.putImage(ctx, img, func(existing object.ImageSpec) bool {
+		return existing.Digest != img.Digest || addsLayers(img, existing) ||
+			!img.Registry && (existing.Registry || !slices.Equal(existing.Manifests, img.Manifests))
 	})
 	return err
 }
 
-// agree writes what a reference means, unless it means something already that is
-// not to be replaced, and returns what holds.
-func (s *Server) agree(ctx context.Context, img object.ImageSpec, replace func(have object.ImageSpec) bool) (object.ImageSpec, error) {
+// putImage stores img under its reference, unless an Image exists and replace rejects it. It
+// returns the image that is stored afterwards.
+func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace func(existing object.ImageSpec) bool) (object.ImageSpec, error) {
 	for range backend.ConflictTries {
 		obj := &object.Image{
 			TypeMeta: metav1.TypeMeta{APIVersion: object.Group, Kind: object.KindImage},
@@ -181,16 +180,16 @@ func (s *Server) agree(ctx context.Context, img object.ImageSpec, replace func(h
 		expect := uint64(0)
 		var ops []*logv1.Op
 		if row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindImage, Name: obj.Name}); ok {
-			have, err := object.Decode[object.Image](row)
+			existing, err := object.Decode[object.Image](row)
 			if err != nil {
 				return object.ImageSpec{}, err
 			}
-			if !replace(have.Spec) {
-				return have.Spec, nil
+			if !replace(existing.Spec) {
+				return existing.Spec, nil
 			}
-			obj.ObjectMeta, expect = have.ObjectMeta, row.Version
-			if have.Spec.Digest != img.Digest {
-				if ops, err = s.keepEarlier(have.Spec); err != nil {
+			obj.ObjectMeta, expect = existing.ObjectMeta, row.Version
+			if existing.Spec.Digest != img.Digest {
+				if ops, err = s.keepEarlier(existing.Spec); err != nil {
 					return object.ImageSpec{}, err
 				}
 			}
@@ -205,17 +204,17 @@ func (s *Server) agree(ctx context.Context, img object.ImageSpec, replace func(h
 			return obj.Spec, err
 		}
 	}
-	return object.ImageSpec{}, backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "image %s keeps changing", img.Reference)
+	return object.ImageSpec{}, backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "image %s keeps being modified concurrently", img.Reference)
 }
 
-// keepEarlier drafts what the cluster still has to know of an image whose name is about
-// to mean another: that no registry has it, if a Revision or a Pod runs it. What was so
-// kept of this name and nobody runs any more goes.
+// keepEarlier returns the operations to run when the tag of a pushed image is about to move. If a
+// Revision or Pod still runs the old image, they record it by digest, so that nodes do not look for
+// it in a registry. They also delete such records for this tag that are no longer in use.
 func (s *Server) keepEarlier(img object.ImageSpec) ([]*logv1.Op, error) {
 	if img.Registry {
 		return nil, nil
 	}
-	used, err := s.needed()
+	used, err := s.imageUsers()
 	if err != nil {
 		return nil, err
 	}
@@ -223,15 +222,15 @@ func (s *Server) keepEarlier(img object.ImageSpec) ([]*logv1.Op, error) {
 	var ops []*logv1.Op
 	known := false
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindImage, "", "") {
-		have, err := object.Decode[object.Image](row)
+		existing, err := object.Decode[object.Image](row)
 		if err != nil {
 			return nil, err
 		}
 		switch {
-		case have.Spec.Reference == prefix+img.Digest:
+		case existing.Spec.Reference == prefix+img.Digest:
 			known = true
-		case !strings.HasPrefix(have.Spec.Reference, prefix) || have.Spec.Registry:
-		case len(used[have.Spec.Digest]) == 0:
+		case !strings.HasPrefix(existing.Spec.Reference, prefix) || existing.Spec.Registry:
+		case len(used[existing.Spec.Digest]) == 0:
 			ops = append(ops, object.Delete(row.Key, row.Version))
 		}
 	}

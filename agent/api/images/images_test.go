@@ -12,10 +12,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ended gives its messages and then the end as a connection tells it.
-type ended [][]byte
+// fakeStream returns its messages and then a wrapped io.EOF, as a connection does.
+type fakeStream [][]byte
 
-func (e *ended) Receive() (*skeinv1.ImportImageRequest, error) {
+func (e *fakeStream) Receive() (*skeinv1.ImportImageRequest, error) {
 	if len(*e) == 0 {
 		return nil, fmt.Errorf("unknown: %w", io.EOF)
 	}
@@ -30,10 +30,10 @@ func TestAnArchiveEndsWhereItsStreamDoes(t *testing.T) {
 	if err := tar.NewWriter(&buf).Close(); err != nil {
 		t.Fatal(err)
 	}
-	r := &backend.Chunks[*skeinv1.ImportImageRequest]{Stream: &ended{buf.Bytes()[:100], nil, buf.Bytes()[100:]}}
+	r := &backend.Chunks[*skeinv1.ImportImageRequest]{Stream: &fakeStream{buf.Bytes()[:100], nil, buf.Bytes()[100:]}}
 	tr := tar.NewReader(r)
 	if _, err := tr.Next(); !errors.Is(err, io.EOF) {
-		t.Fatalf("an empty archive: %v, want its end", err)
+		t.Fatalf("empty archive: got %v, want EOF", err)
 	}
 	if n, err := io.Copy(io.Discard, r); n != 0 || err != nil {
 		t.Errorf("after the end: %d bytes, %v, want none", n, err)

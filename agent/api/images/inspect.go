@@ -36,9 +36,10 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
-	// Answer as older builds do, so that a project converts the same whichever node leads.
+	// Respond as older builds do, so that a project converts the same way whichever node is the
+	// leader.
 	if c.Cfg.Format != nil && c.Cfg.Format() < object.FormatCompose {
-		return nil, backend.Errorf(connect.CodeUnimplemented, backend.ExitFailed, "upgrade all nodes", "some nodes have an older build, which cannot inspect images")
+		return nil, backend.Errorf(connect.CodeUnimplemented, backend.ExitFailed, "upgrade all nodes", "some nodes run an older version that cannot inspect images")
 	}
 	ref, err := c.Cfg.Holdings.Familiar(req.GetReference())
 	if err != nil {
@@ -160,7 +161,7 @@ func resolvedAt(img *object.Image) time.Time {
 // recordResolved records the digest that a registry returned for a tag, unless an image was pushed
 // under that tag in the meantime. With stamp it also records the time, for periodic pull policies.
 func (s *Server) recordResolved(ctx context.Context, spec object.ImageSpec, stamp bool) error {
-	_, err := s.agree(ctx, spec, func(have object.ImageSpec) bool { return have.Registry && have.Digest != spec.Digest })
+	_, err := s.putImage(ctx, spec, func(existing object.ImageSpec) bool { return existing.Registry && existing.Digest != spec.Digest })
 	if err != nil || !stamp {
 		return err
 	}

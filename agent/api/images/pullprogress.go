@@ -17,23 +17,23 @@ import (
 )
 
 const (
-	// pullsEvery is how often who follows pulls is told of them, and in between
-	// once more when one has begun or ended.
-	pullsEvery = 500 * time.Millisecond
-	// pullsAfter is how long an Await waits before it asks how images get on:
-	// most Pods have theirs, and start sooner.
-	pullsAfter = 500 * time.Millisecond
-	// maxPullNodes bounds how many nodes one Await follows.
+	// pullReportInterval is how often pull progress is sent. One extra report is sent in between if
+	// a pull starts or ends.
+	pullReportInterval = 500 * time.Millisecond
+	// pullWatchDelay is how long an Await waits before it asks for pull progress. Most Pods already
+	// have their images and start sooner.
+	pullWatchDelay = 500 * time.Millisecond
+	// maxPullNodes limits how many nodes one Await follows.
 	maxPullNodes = 32
 )
 
-// LayerHandler answers other agents about images on their way.
+// LayerHandler reports image pull progress to other agents.
 type LayerHandler struct {
 	*Server
 	skeinv1connect.UnimplementedLayerServiceHandler
 }
 
-// FollowPulls streams what this node is pulling, for as long as somebody listens.
+// FollowPulls streams this node's pulls until the caller disconnects.
 func (l *LayerHandler) FollowPulls(ctx context.Context, _ *skeinv1.FollowPullsRequest, stream skeinv1connect.LayerServiceFollowPullsServerStream) error {
 	if err := l.FromVoter(ctx); err != nil {
 		return err
@@ -41,23 +41,23 @@ func (l *LayerHandler) FollowPulls(ctx context.Context, _ *skeinv1.FollowPullsRe
 	return l.followPulls(ctx, stream.Send)
 }
 
-// followPulls sends what this node is pulling, at once and whenever it changes.
+// followPulls sends this node's pulls immediately and whenever they change.
 func (s *Server) followPulls(ctx context.Context, send func(*skeinv1.FollowPullsResponse) error) error {
 	if s.Cfg.Pulls == nil {
 		<-ctx.Done()
 		return nil
 	}
-	tick := time.NewTicker(pullsEvery)
+	tick := time.NewTicker(pullReportInterval)
 	defer tick.Stop()
 	var last *skeinv1.FollowPullsResponse
 	for early := true; ; {
 		pulls, changed := s.Cfg.Pulls()
-		now := &skeinv1.FollowPullsResponse{Pulls: pulls}
-		if !samePulls(last, now) { // nothing is no news at first
-			if err := send(now); err != nil {
+		current := &skeinv1.FollowPullsResponse{Pulls: pulls}
+		if !samePulls(last, current) { // an empty initial list is not sent
+			if err := send(current); err != nil {
 				return err
 			}
-			last = now
+			last = current
 		}
 		if !early {
 			changed = nil
@@ -73,7 +73,7 @@ func (s *Server) followPulls(ctx context.Context, send func(*skeinv1.FollowPulls
 	}
 }
 
-// samePulls compares two answers, but for the time that goes by.
+// samePulls compares two responses, ignoring elapsed time.
 func samePulls(a, b *skeinv1.FollowPullsResponse) bool {
 	return slices.EqualFunc(a.GetPulls(), b.GetPulls(), func(p, q *skeinv1.ImagePull) bool {
 		return p.GetFetched() == q.GetFetched() && p.GetDone() == q.GetDone() &&
@@ -82,48 +82,48 @@ func samePulls(a, b *skeinv1.FollowPullsResponse) bool {
 	})
 }
 
-// pullsOf follows how the images of some Pods get on, at the nodes where they
-// are awaited.
-type pullsOf struct {
-	server *Server
-	ctx    context.Context //nolint:containedctx // of the Await: all ends with it
-	stop   context.CancelFunc
-	done   sync.WaitGroup
-	news   notify.Signal
-	soon   *time.Timer
-	begun  bool // to follow; until is not called twice at once
+// pullWatcher follows the image pulls of a set of Pods on their nodes.
+type pullWatcher struct {
+	server     *Server
+	ctx        context.Context //nolint:containedctx // the Await's context, which stops everything
+	stop       context.CancelFunc
+	done       sync.WaitGroup
+	updated    notify.Signal
+	startTimer *time.Timer
+	started    bool // following has begun; only accessed by Until
 
-	mu    sync.Mutex
-	pods  map[string]bool // by uid
-	nodes map[string]*skeinv1.FollowPullsResponse
-	ends  map[string]context.CancelFunc
-	told  []*skeinv1.ImagePull
+	mu       sync.Mutex
+	pods     map[string]bool // by UID
+	nodes    map[string]*skeinv1.FollowPullsResponse
+	cancels  map[string]context.CancelFunc
+	reported []*skeinv1.ImagePull
 }
 
-func (s *Server) NewPullsOf(ctx context.Context) *pullsOf {
-	p := &pullsOf{
-		server: s, news: notify.New(), soon: time.NewTimer(pullsAfter),
-		pods: map[string]bool{}, nodes: map[string]*skeinv1.FollowPullsResponse{}, ends: map[string]context.CancelFunc{},
+func (s *Server) NewPullsOf(ctx context.Context) *pullWatcher {
+	p := &pullWatcher{
+		server: s, updated: notify.New(), startTimer: time.NewTimer(pullWatchDelay),
+		pods: map[string]bool{}, nodes: map[string]*skeinv1.FollowPullsResponse{}, cancels: map[string]context.CancelFunc{},
 	}
 	p.ctx, p.stop = context.WithCancel(ctx)
 	return p
 }
 
-func (p *pullsOf) Close() {
-	p.soon.Stop()
+func (p *pullWatcher) Close() {
+	p.startTimer.Stop()
 	p.stop()
 	p.done.Wait()
 }
 
-// Until tells how the images of the Pods that hold up what is awaited get on,
-// until something else changes, it is to be looked at again, or it is too late: errTooLate.
-func (p *pullsOf) Until(ctx context.Context, changed <-chan struct{}, late <-chan time.Time, unready []*corev1.Pod, recheck time.Duration, send func(*skeinv1.AwaitResponse) error) error {
-	if p.begun {
+// Until sends the pull progress of the unready Pods until changed fires or recheck, if positive,
+// has elapsed. It returns backend.ErrTimedOut when deadline fires. It must not be called
+// concurrently.
+func (p *pullWatcher) Until(ctx context.Context, changed <-chan struct{}, deadline <-chan time.Time, unready []*corev1.Pod, recheck time.Duration, send func(*skeinv1.AwaitResponse) error) error {
+	if p.started {
 		p.follow(unready)
 	}
-	var again <-chan time.Time
+	var recheckC <-chan time.Time
 	if recheck > 0 {
-		again = time.After(recheck)
+		recheckC = time.After(recheck)
 	}
 	for {
 		select {
@@ -131,14 +131,14 @@ func (p *pullsOf) Until(ctx context.Context, changed <-chan struct{}, late <-cha
 			return ctx.Err()
 		case <-changed:
 			return nil
-		case <-again:
+		case <-recheckC:
 			return nil
-		case <-late:
+		case <-deadline:
 			return backend.ErrTimedOut
-		case <-p.soon.C:
-			p.begun = true
+		case <-p.startTimer.C:
+			p.started = true
 			p.follow(unready)
-		case <-p.news:
+		case <-p.updated:
 			if msg := p.message(); msg != nil {
 				if err := send(msg); err != nil {
 					return err
@@ -148,9 +148,9 @@ func (p *pullsOf) Until(ctx context.Context, changed <-chan struct{}, late <-cha
 	}
 }
 
-// Last tells what was heard and not told, once what was awaited is so.
-func (p *pullsOf) Last(done bool, send func(*skeinv1.AwaitResponse) error) error {
-	if !done || len(p.news) == 0 {
+// Last sends any unreported progress if done is true.
+func (p *pullWatcher) Last(done bool, send func(*skeinv1.AwaitResponse) error) error {
+	if !done || len(p.updated) == 0 {
 		return nil
 	}
 	if msg := p.message(); msg != nil {
@@ -159,8 +159,8 @@ func (p *pullsOf) Last(done bool, send func(*skeinv1.AwaitResponse) error) error
 	return nil
 }
 
-// follow has these Pods followed, and none else, as far as they wait for images.
-func (p *pullsOf) follow(pods []*corev1.Pod) {
+// follow replaces the set of followed Pods with those of pods that may be waiting for an image.
+func (p *pullWatcher) follow(pods []*corev1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	want := map[string]bool{}
@@ -171,76 +171,76 @@ func (p *pullsOf) follow(pods []*corev1.Pod) {
 			p.pods[string(pod.UID)] = true
 		}
 	}
-	for node, end := range p.ends {
+	for node, cancel := range p.cancels {
 		if !want[node] {
-			end()
-			delete(p.ends, node) // what it said last may be how it ended
+			cancel()
+			delete(p.cancels, node) // keep its last report, which may show the result
 		}
 	}
 	for node := range want {
-		if p.ends[node] == nil {
+		if p.cancels[node] == nil {
 			ctx, cancel := context.WithCancel(p.ctx)
-			p.ends[node] = cancel
+			p.cancels[node] = cancel
 			p.done.Go(func() { p.listen(ctx, node) })
 		}
 	}
 }
 
-// waitsForImage tells whether a container of a Pod has not begun yet.
+// waitsForImage reports whether a Pod has a container that has not started yet.
 func waitsForImage(pod *corev1.Pod) bool {
 	if pod.DeletionTimestamp != nil {
 		return false
 	}
-	begun := 0
+	started := 0
 	for _, s := range pod.Status.ContainerStatuses {
 		if s.State.Waiting == nil || s.RestartCount > 0 {
-			begun++
+			started++
 		}
 	}
-	return begun < len(pod.Spec.Containers)
+	return started < len(pod.Spec.Containers)
 }
 
-// listen follows one node until it has nothing to say any more, and asks again
-// while ctx lasts: its agent may be older than this one, or restart.
-func (p *pullsOf) listen(ctx context.Context, node string) {
-	hear := func(res *skeinv1.FollowPullsResponse) error {
+// listen follows one node and reconnects until ctx is done. The node's agent may restart, or be too
+// old to support the call.
+func (p *pullWatcher) listen(ctx context.Context, node string) {
+	receive := func(res *skeinv1.FollowPullsResponse) error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		p.nodes[node] = res
-		p.news.Notify()
+		p.updated.Notify()
 		return nil
 	}
-	for pause := time.Second; ; pause = min(2*pause, 30*time.Second) {
+	for backoff := time.Second; ; backoff = min(2*backoff, 30*time.Second) {
 		if node == p.server.Cfg.Name {
-			_ = p.server.followPulls(ctx, hear) // it ends with ctx
+			_ = p.server.followPulls(ctx, receive) // returns when ctx is done
 		} else if stream, err := p.server.Cfg.Peers.Layers(node).FollowPulls(ctx, &skeinv1.FollowPullsRequest{}); err == nil {
 			for {
 				res, err := stream.Receive()
-				if err != nil || hear(res) != nil {
+				if err != nil || receive(res) != nil {
 					break
 				}
 			}
-			_ = stream.Close() // it has said what it had to
+			_ = stream.Close() // the stream has ended
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(pause):
+		case <-time.After(backoff):
 		}
 	}
 }
 
-// message is what is new, or nil.
-func (p *pullsOf) message() *skeinv1.AwaitResponse {
+// message returns the progress to report, or nil.
+func (p *pullWatcher) message() *skeinv1.AwaitResponse {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var list []*skeinv1.ImagePull
 	for node, res := range p.nodes {
 		for _, pull := range res.GetPulls() {
-			if slices.ContainsFunc(pull.GetPods(), func(uid string) bool { return p.pods[uid] }) || p.wasTold(node, pull) {
+			if slices.ContainsFunc(pull.GetPods(), func(uid string) bool { return p.pods[uid] }) || p.finishesReported(node, pull) {
 				pull = proto.CloneOf(pull)
 				pull.Node, pull.Pods = node, nil
 				list = append(list, pull)
@@ -250,17 +250,17 @@ func (p *pullsOf) message() *skeinv1.AwaitResponse {
 	slices.SortFunc(list, func(a, b *skeinv1.ImagePull) int {
 		return cmp.Or(cmp.Compare(a.GetNode(), b.GetNode()), cmp.Compare(a.GetImage(), b.GetImage()))
 	})
-	if len(list) == 0 && len(p.told) == 0 {
+	if len(list) == 0 && len(p.reported) == 0 {
 		return nil
 	}
-	p.told = list
+	p.reported = list
 	return &skeinv1.AwaitResponse{Pulls: list}
 }
 
-// wasTold tells whether the last message had a pull that the person should see
-// the end of.
-func (p *pullsOf) wasTold(node string, pull *skeinv1.ImagePull) bool {
-	return pull.GetDone() && slices.ContainsFunc(p.told, func(t *skeinv1.ImagePull) bool {
+// finishesReported reports whether pull has finished and was in the last message, so that the user
+// should see its result.
+func (p *pullWatcher) finishesReported(node string, pull *skeinv1.ImagePull) bool {
+	return pull.GetDone() && slices.ContainsFunc(p.reported, func(t *skeinv1.ImagePull) bool {
 		return t.GetNode() == node && t.GetImage() == pull.GetImage()
 	})
 }

@@ -16,22 +16,22 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// arrivals are images on their way, as a node tells of them.
-type arrivals struct {
+// fakePulls is the list of pulls that a node reports.
+type fakePulls struct {
 	mu      sync.Mutex
 	list    []*skeinv1.ImagePull
 	changed chan struct{}
-	asked   int
+	calls   int
 }
 
-func (a *arrivals) pulls() ([]*skeinv1.ImagePull, <-chan struct{}) {
+func (a *fakePulls) pulls() ([]*skeinv1.ImagePull, <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.asked++
+	a.calls++
 	return a.list, a.changed
 }
 
-func (a *arrivals) set(list ...*skeinv1.ImagePull) {
+func (a *fakePulls) set(list ...*skeinv1.ImagePull) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.list = list
@@ -39,10 +39,10 @@ func (a *arrivals) set(list ...*skeinv1.ImagePull) {
 	a.changed = make(chan struct{})
 }
 
-// Who waits for a Pod hears how its image gets on, and of no other's.
+// An Await reports the pulls of its own Pod and no others.
 func TestAwaitTellsHowImagesGetOn(t *testing.T) {
 	w := apitest.New(t)
-	node := &arrivals{changed: make(chan struct{})}
+	node := &fakePulls{changed: make(chan struct{})}
 	w.Server.Cfg.Pulls = node.pulls
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u1"},
@@ -69,11 +69,11 @@ func TestAwaitTellsHowImagesGetOn(t *testing.T) {
 		}
 	}
 	if got := next().GetPulls(); len(got) != 1 || got[0].GetImage() != "web:1" || got[0].GetNode() != "n1" || got[0].GetDone() || len(got[0].GetPods()) > 0 {
-		t.Fatalf("pulls %v, want that of web:1 on n1", got)
+		t.Fatalf("got pulls %v, want web:1 on n1", got)
 	}
 	node.set(&skeinv1.ImagePull{Image: "web:1", Pods: []string{"u1"}, Layers: 2, LayersDone: 2, Done: true})
 	if got := next().GetPulls(); len(got) != 1 || !got[0].GetDone() {
-		t.Fatalf("pulls %v, want that web:1 is there", got)
+		t.Fatalf("got pulls %v, want web:1 done", got)
 	}
 	pod.Status.Phase = corev1.PodRunning
 	pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
@@ -82,10 +82,10 @@ func TestAwaitTellsHowImagesGetOn(t *testing.T) {
 	}
 }
 
-// A node is not asked for what nobody waits for.
+// Nodes are not asked for pulls if no Pod is waiting for one.
 func TestAwaitOfWhatIsReadyAsksNoNode(t *testing.T) {
 	w := apitest.New(t)
-	node := &arrivals{changed: make(chan struct{})}
+	node := &fakePulls{changed: make(chan struct{})}
 	w.Server.Cfg.Pulls = node.pulls
 	w.Put(&corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "p", Namespace: "default", UID: "u1"},
@@ -95,23 +95,23 @@ func TestAwaitOfWhatIsReadyAsksNoNode(t *testing.T) {
 		}},
 	})
 	w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "p"}})
-	if node.asked != 0 {
-		t.Errorf("asked %d times for images", node.asked)
+	if node.calls != 0 {
+		t.Errorf("pulls were requested %d times, want 0", node.calls)
 	}
 }
 
 func TestOnlyAVoterHearsOfPulls(t *testing.T) {
 	w := apitest.New(t)
-	w.Server.Cfg.Pulls = (&arrivals{changed: make(chan struct{})}).pulls
+	w.Server.Cfg.Pulls = (&fakePulls{changed: make(chan struct{})}).pulls
 	err := (&images.LayerHandler{Server: images.New(w.Backend)}).FollowPulls(t.Context(), &skeinv1.FollowPullsRequest{}, skeinv1connect.LayerServiceFollowPullsServerStream{})
 	var r *backend.Error
 	if !errors.As(err, &r) || r.Code != connect.CodePermissionDenied || r.Exit != backend.ExitDenied {
-		t.Errorf("somebody without a vote hears: %v", err)
+		t.Errorf("non-voter: got %v, want permission denied", err)
 	}
 	methods := skeinv1.File_skein_v1_layer_proto.Services().Get(0).Methods()
 	for i := range methods.Len() {
 		if name := methods.Get(i).Name(); name != "FollowPulls" {
-			t.Errorf("%s is tried by nobody", name)
+			t.Errorf("%s is not covered by this test", name)
 		}
 	}
 }

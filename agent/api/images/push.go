@@ -14,13 +14,13 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// pushStream is the callee's end of a push, whichever service it is of.
+// pushStream is the server side of a push on either the client or the peer service.
 type pushStream interface {
 	Receive() (*skeinv1.PushImageRequest, error)
 	Send(msg *skeinv1.PushImageResponse) error
 }
 
-const hintArchive = "make one with \"docker save IMAGE -o FILE.tar\", or any OCI layout as a tar"
+const hintArchive = `create an archive with "docker save IMAGE -o FILE.tar", or use a tar of an OCI image layout`
 
 // PushImage is like ImportImage, but receives only the parts of the archive that no node has.
 func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.ImageServicePushImageServerStream) error {
@@ -32,12 +32,12 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 	}
 	first, err := stream.Receive()
 	if err != nil || first.GetStart() == nil {
-		return backend.BadRequest("the first message lists what is in the archive")
+		return backend.BadRequest("the first message must list the entries of the archive")
 	}
 	var done *skeinv1.ImportImageResponse
 	switch node := first.GetStart().GetNode(); node {
 	case "", c.Cfg.Name:
-		done, err = c.pushHere(ctx, first.GetStart(), stream)
+		done, err = c.pushLocal(ctx, first.GetStart(), stream)
 	default:
 		done, err = c.pushOn(ctx, node, first, stream)
 	}
@@ -50,7 +50,7 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: done}})
 }
 
-// pushOn joins the person's stream with one to another node.
+// pushOn relays the client's stream to another node.
 func (c *imageHandler) pushOn(ctx context.Context, node string, first *skeinv1.PushImageRequest, stream pushStream) (*skeinv1.ImportImageResponse, error) {
 	if _, ok := c.Node(node); !ok {
 		return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: node})
@@ -73,10 +73,10 @@ func (c *imageHandler) pushOn(ctx context.Context, node string, first *skeinv1.P
 	for {
 		msg, err := stream.Receive()
 		if err != nil {
-			return nil, backend.BadRequest("the archive broke off")
+			return nil, backend.BadRequest("the upload was interrupted")
 		}
 		if err := remote.Send(msg); err != nil || msg.GetComplete() {
-			break // the answer says why
+			break // the response carries the error
 		}
 	}
 	_ = remote.CloseSend()
@@ -87,25 +87,25 @@ func (c *imageHandler) pushOn(ctx context.Context, node string, first *skeinv1.P
 	return last.GetDone(), nil
 }
 
-// PushHere keeps an archive here, for the leader, which names what it holds.
+// PushHere stores an archive on this node for the leader, which then records its references.
 func (p *imagePeerHandler) PushHere(ctx context.Context, stream skeinv1connect.ImagePeerServicePushHereServerStream) error {
 	if err := p.FromVoter(ctx); err != nil {
 		return err
 	}
 	first, err := stream.Receive()
 	if err != nil || first.GetStart() == nil {
-		return backend.BadRequest("the first message lists what is in the archive")
+		return backend.BadRequest("the first message must list the entries of the archive")
 	}
-	done, err := p.pushHere(ctx, first.GetStart(), stream)
+	done, err := p.pushLocal(ctx, first.GetStart(), stream)
 	if err != nil {
 		return err
 	}
 	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: done}})
 }
 
-// pushHere takes what this machine lacks, from other machines where they have it,
-// else from whoever pushes.
-func (s *Server) pushHere(ctx context.Context, start *skeinv1.PushStart, stream pushStream) (*skeinv1.ImportImageResponse, error) {
+// pushLocal fetches the entries that this node is missing, from other nodes if possible and
+// otherwise from the client.
+func (s *Server) pushLocal(ctx context.Context, start *skeinv1.PushStart, stream pushStream) (*skeinv1.ImportImageResponse, error) {
 	push, err := s.Cfg.Holdings.BeginPush(ctx, start.GetEntries())
 	if err != nil {
 		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, hintArchive, "push: %v", err)
@@ -113,15 +113,15 @@ func (s *Server) pushHere(ctx context.Context, start *skeinv1.PushStart, stream 
 	defer push.Close()
 	needs := &skeinv1.PushNeeds{Node: s.Cfg.Name}
 	for _, i := range push.Lacks() {
-		if s.fromOthers(ctx, push, i, start.GetEntries()[i].GetDigest()) {
+		if s.fetchFromPeers(ctx, push, i, start.GetEntries()[i].GetDigest()) {
 			continue
 		}
-		needs.Entries = append(needs.Entries, int32(i)) //nolint:gosec // bounded by the store
+		needs.Entries = append(needs.Entries, int32(i)) //nolint:gosec // the image store limits the number of entries
 	}
 	if err := stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Needs{Needs: needs}}); err != nil {
 		return nil, err
 	}
-	sent, err := takeParts(push, needs.GetEntries(), stream)
+	sent, err := receiveParts(push, needs.GetEntries(), stream)
 	if err != nil {
 		return nil, err
 	}
@@ -133,12 +133,11 @@ func (s *Server) pushHere(ctx context.Context, start *skeinv1.PushStart, stream 
 	return imported(s.Cfg.Name, sent, list), nil
 }
 
-// takeParts takes what was asked for, in that order, and returns how many bytes
-// came.
-func takeParts(push backend.Push, wanted []int32, stream pushStream) (int64, error) {
+// receiveParts receives the needed entries in order and returns the number of bytes received.
+func receiveParts(push backend.Push, needed []int32, stream pushStream) (int64, error) {
 	var sent int64
 	parts := &partReader{stream: stream}
-	for _, i := range wanted {
+	for _, i := range needed {
 		parts.begin(i)
 		if err := push.Take(int(i), parts); err != nil {
 			if parts.err != nil && !errors.Is(parts.err, io.EOF) {
@@ -147,10 +146,10 @@ func takeParts(push backend.Push, wanted []int32, stream pushStream) (int64, err
 			return sent, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, "", "push: %v", err)
 		}
 		if sent += parts.n; len(parts.chunk) > 0 {
-			return sent, backend.BadRequest("that is no part of the archive: entry %d is longer than was said", i)
+			return sent, backend.BadRequest("invalid archive part: entry %d is longer than declared", i)
 		}
 	}
-	for !parts.over {
+	for !parts.complete {
 		if err := parts.next(); err != nil {
 			return sent, err
 		}
@@ -158,14 +157,14 @@ func takeParts(push backend.Push, wanted []int32, stream pushStream) (int64, err
 	return sent, nil
 }
 
-// A partReader reads one entry of a push after the other.
+// partReader reads the entries of a push, one at a time.
 type partReader struct {
-	stream pushStream
-	entry  int32
-	chunk  []byte
-	n      int64
-	over   bool
-	err    error
+	stream   pushStream
+	entry    int32
+	chunk    []byte
+	n        int64
+	complete bool
+	err      error
 }
 
 func (p *partReader) begin(entry int32) { p.entry, p.n = entry, 0 }
@@ -173,16 +172,16 @@ func (p *partReader) begin(entry int32) { p.entry, p.n = entry, 0 }
 func (p *partReader) next() error {
 	msg, err := p.stream.Receive()
 	if err != nil {
-		p.err = backend.BadRequest("the archive broke off")
+		p.err = backend.BadRequest("the upload was interrupted")
 		return p.err
 	}
 	switch {
 	case msg.GetComplete():
-		p.over = true
+		p.complete = true
 	case msg.GetPart() == nil || len(p.chunk) > 0:
-		p.err = backend.BadRequest("that is no part of the archive")
+		p.err = backend.BadRequest("invalid archive part")
 	case msg.GetPart().GetEntry() != p.entry:
-		p.err = backend.BadRequest("part %d of the archive came where %d was wanted", msg.GetPart().GetEntry(), p.entry)
+		p.err = backend.BadRequest("received part %d of the archive, expected part %d", msg.GetPart().GetEntry(), p.entry)
 	default:
 		p.chunk = msg.GetPart().GetChunk()
 	}
@@ -191,7 +190,7 @@ func (p *partReader) next() error {
 
 func (p *partReader) Read(b []byte) (int, error) {
 	for len(p.chunk) == 0 {
-		if p.over {
+		if p.complete {
 			return 0, io.ErrUnexpectedEOF
 		}
 		if err := p.next(); err != nil {
@@ -203,8 +202,8 @@ func (p *partReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// fromOthers takes a part from another machine that has it, if there is one.
-func (s *Server) fromOthers(ctx context.Context, push backend.Push, entry int, digest string) bool {
+// fetchFromPeers fetches an entry from another node and reports whether it succeeded.
+func (s *Server) fetchFromPeers(ctx context.Context, push backend.Push, entry int, digest string) bool {
 	for _, node := range s.Cfg.Holdings.Having(digest) {
 		r, err := s.Cfg.Holdings.ReadFrom(ctx, node, digest)
 		if err != nil {
@@ -214,7 +213,7 @@ func (s *Server) fromOthers(ctx context.Context, push backend.Push, entry int, d
 		if cerr := r.Close(); err == nil && cerr == nil {
 			return true
 		}
-		s.Log.Debug("another machine did not give a layer", "node", node, "digest", digest, "err", err)
+		s.Log.Debug("failed to fetch layer from peer", "node", node, "digest", digest, "err", err)
 	}
 	return false
 }

@@ -1,5 +1,5 @@
-// Package images answers people and nodes about the images of the cluster: which there are and
-// what their names mean, how they come here and go, and how pulls get on.
+// Package images serves the image APIs for clients and nodes: listing, resolving, pushing, pulling
+// and removing images, and reporting pull progress.
 package images
 
 import (
@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A Server answers about images.
+// Server serves the image APIs.
 type Server struct {
 	*backend.Server
 	replicator *imagecopies.Replicator
@@ -26,12 +26,12 @@ func New(b *backend.Server) *Server {
 	return s
 }
 
-// RegisterImages has server answer what people ask of images.
+// RegisterImages registers the image service for clients.
 func (s *Server) RegisterImages(server *connect.Server) {
 	skeinv1connect.RegisterImageServiceHandler(server, &imageHandler{Server: s})
 }
 
-// RegisterImagesToNodes has server answer what other agents ask of images here.
+// RegisterPeerImages registers the image services for other agents.
 func (s *Server) RegisterImagesToNodes(server *connect.Server) {
 	skeinv1connect.RegisterImagePeerServiceHandler(server, &imagePeerHandler{Server: s})
 	skeinv1connect.RegisterLayerServiceHandler(server, &LayerHandler{Server: s})
