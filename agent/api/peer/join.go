@@ -22,31 +22,31 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Join gives a machine that shows a token its certificate. An agent that does
-// not lead asks the leader, by the same exchange.
+// Join issues a certificate to a node that presents a token. An agent that is not the leader
+// forwards the request to the leader.
 func (j *JoinHandler) Join(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1.JoinResponse, error) {
 	key, err := x509.ParsePKIXPublicKey(req.GetPublicKey())
 	if err != nil {
 		return nil, backend.BadRequest("public key: %v", err)
 	}
-	if held := identity.PeerKey(ctx); held == nil || identity.Fingerprint(held) != identity.Fingerprint(key) {
-		return nil, denied("whoever joins must hold the key that it names")
+	if connKey := identity.PeerKey(ctx); connKey == nil || identity.Fingerprint(connKey) != identity.Fingerprint(key) {
+		return nil, denied("the public key in the request does not match the key of the connection")
 	}
 	if !j.Cfg.Consensus.IsLeader() {
-		leader := j.whoLeads(ctx)
+		leader := j.findLeader(ctx)
 		if leader != "" && leader != j.Cfg.Name {
 			return j.Cfg.Peers.Client(leader).Enroll(ctx, req)
 		}
-		if !j.Voter() { // it holds no token to compare with
+		if !j.Voter() { // a non-voter has no tokens to check against
 			return nil, consensus.ErrNotLeader
 		}
 	}
 	return j.Enroll(ctx, req)
 }
 
-// whoLeads names the leader, "" if nobody is known to lead. An agent that takes
-// no part in raft asks one that votes.
-func (s *Server) whoLeads(ctx context.Context) string {
+// findLeader returns the leader, or "" if none is known. An agent that does not take part in Raft
+// asks a voter.
+func (s *Server) findLeader(ctx context.Context) string {
 	if s.Voter() || s.Cfg.Consensus.Leader() != "" {
 		return s.AwaitLeader(ctx)
 	}
@@ -56,16 +56,15 @@ func (s *Server) whoLeads(ctx context.Context) string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, backend.LeaderWait)
 	defer cancel()
-	answer, err := s.Cfg.Peers.Client(voter).Leader(ctx, &skeinv1.LeaderRequest{})
+	resp, err := s.Cfg.Peers.Client(voter).Leader(ctx, &skeinv1.LeaderRequest{})
 	if err != nil {
-		s.Log.Debug("a voter does not tell who leads", "node", voter, "err", err)
+		s.Log.Debug("failed to ask voter for the leader", "node", voter, "err", err)
 	}
-	return answer.GetLeader()
+	return resp.GetLeader()
 }
 
-// Epoch tells a node that nobody speaks to whether the cluster was re-formed
-// without it, or has removed it. What it answers is no secret; the epoch is
-// signed.
+// Epoch lets an isolated node find out whether the cluster was recovered without it or has removed
+// it. The response is not secret, and the epoch is signed.
 func (j *JoinHandler) Epoch(ctx context.Context, req *skeinv1.EpochRequest) (*skeinv1.EpochResponse, error) {
 	out := &skeinv1.EpochResponse{}
 	if j.Cfg.Cluster.Epoch != nil {
@@ -85,12 +84,12 @@ func (j *JoinHandler) Epoch(ctx context.Context, req *skeinv1.EpochRequest) (*sk
 	return out, nil
 }
 
-// confirmTimeout bounds how long a quorum may take to say that this node leads.
+// confirmTimeout limits how long a quorum may take to confirm this node's leadership.
 const confirmTimeout = 2 * time.Second
 
-// Removed tells whether the cluster has no node of this name and key. A leader
-// that a quorum has left does not know, and who joins has its Node before it has
-// a certificate to ask with.
+// Removed reports whether the cluster has no node with this name and key. It returns false unless a
+// quorum confirms this leader. A joining node is never reported as removed, because its Node is
+// created before it gets the certificate it needs to ask.
 func (j *JoinHandler) Removed(ctx context.Context, name, fingerprint string) bool {
 	if j.attest(name, fingerprint) == nil {
 		return false
@@ -100,7 +99,7 @@ func (j *JoinHandler) Removed(ctx context.Context, name, fingerprint string) boo
 	return j.Cfg.Consensus.Confirm(ctx) == nil && j.attest(name, fingerprint) != nil
 }
 
-// Enroll is Join, passed on by the agent that a newcomer has reached.
+// Enroll handles a Join forwarded by the agent that the new node contacted.
 func (p *peerHandler) Enroll(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1.JoinResponse, error) {
 	return p.Server.Enroll(ctx, req)
 }
@@ -150,18 +149,18 @@ func (s *Server) admit(ctx context.Context, text, name, fingerprint string, addr
 		return err
 	}
 	if s.attest(name, fingerprint) == nil {
-		return nil // An earlier attempt used up the token, and its response was lost.
+		return nil // an earlier attempt used up the token, and its response was lost
 	}
-	// A refusal stops the agent for good, so it must not be based on a store that is out of date.
+	// A rejection stops the agent permanently, so it must not be based on a stale store.
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
-	if unconfirmed := s.Cfg.Consensus.Confirm(ctx); unconfirmed != nil {
-		return unconfirmed
+	if confirmErr := s.Cfg.Consensus.Confirm(ctx); confirmErr != nil {
+		return confirmErr
 	}
 	return err
 }
 
-// joinQueueTimeout bounds how long a join waits for its turn. The node retries after that.
+// joinQueueTimeout limits how long a join waits for its turn. The node retries after that.
 const joinQueueTimeout = 5 * time.Second
 
 // enrollInTurn commits one join at a time. Each join updates its token, so of n concurrent joins all
@@ -189,8 +188,8 @@ func (s *Server) enrollInTurn(ctx context.Context, token identity.Token, name, f
 	return err
 }
 
-// attest lets a node in that was off for longer than its certificate lasts: the
-// enrolled key is proof enough.
+// attest admits a node by its enrolled key alone. This lets a node rejoin after being off for
+// longer than its certificate's lifetime.
 func (s *Server) attest(name, fingerprint string) error {
 	node, known := s.Node(name)
 	if !known || node.Annotations[object.AnnotationKey] != fingerprint {
@@ -200,11 +199,11 @@ func (s *Server) attest(name, fingerprint string) error {
 }
 
 func denied(format string, args ...any) error {
-	return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "make a new one on a voter with \"skein token create\"", format, args...)
+	return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, `create a new token on a voter with "skein token create"`, format, args...)
 }
 
-// enrollWithToken checks the token and enrols the key, in one transaction with the use of
-// the token. A machine that asks again with the same key is welcome.
+// enrollWithToken checks the token, and enrolls the key and counts the token's use in one
+// transaction. A repeated request with the same key succeeds.
 func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name, fingerprint string, addr netip.AddrPort) error {
 	stored, version, err := s.Token(token.ID)
 	if err != nil {
@@ -214,14 +213,14 @@ func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name
 		return denied("%v", err)
 	}
 	if stored.Spec.Role != "" {
-		return denied("this token is a person's, not one to join with")
+		return denied("this is a client token, not a join token")
 	}
 	txn := &logv1.Txn{}
 	node, known := s.Node(name)
 	switch {
 	case known && node.Annotations[object.AnnotationKey] != fingerprint:
-		return backend.Errorf(connect.CodeAlreadyExists, backend.ExitFailed, "choose another --name, or remove the old machine with \"skein node rm "+name+"\"",
-			"a node named %q is in the cluster already, with another key", name)
+		return backend.Errorf(connect.CodeAlreadyExists, backend.ExitFailed, `choose another --name, or remove the old node with "skein node rm `+name+"\"",
+			"a node named %q with a different key is already in the cluster", name)
 	case known:
 		expect := object.Version(node)
 		node.Annotations[object.AnnotationAdvertise] = addr.String()
@@ -244,16 +243,16 @@ func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name
 	}
 	txn.Ops = append(txn.Ops, use)
 	if _, err = s.Cfg.Consensus.Commit(ctx, txn); err != nil {
-		return fmt.Errorf("enrol node %s: %w", name, err)
+		return fmt.Errorf("enroll node %s: %w", name, err)
 	}
 	return nil
 }
 
-// maxJoinConflicts bounds the attempts to commit a join while its Node or token is being changed.
+// maxJoinConflicts limits the attempts to commit a join while its Node or token is being changed.
 const maxJoinConflicts = 5
 
-// useToken is the part of the token in the transaction: one that was revoked or
-// used up meanwhile admits nobody.
+// useToken returns the token's operation in the join transaction. It makes the join fail if the
+// token was revoked or used up in the meantime.
 func useToken(stored *object.Token, version uint64, counted bool) (*logv1.Op, error) {
 	if !counted {
 		return object.Check(object.KeyOf(stored), version), nil
@@ -261,8 +260,8 @@ func useToken(stored *object.Token, version uint64, counted bool) (*logv1.Op, er
 	return object.Put(stored, version)
 }
 
-// NewNode is the object of a machine that has just joined: not ready until its
-// agent reports.
+// NewNode returns the Node for a node that has just joined. It is not ready until its agent
+// reports.
 func NewNode(name, fingerprint string, addr netip.AddrPort, uid string, now time.Time) *corev1.Node {
 	at := metav1.Time{Time: now.Truncate(time.Second)}
 	return &corev1.Node{
@@ -285,7 +284,7 @@ func NewNode(name, fingerprint string, addr netip.AddrPort, uid string, now time
 	}
 }
 
-// peers are the voters, and where to find them.
+// peers returns the voters and their addresses.
 func (s *Server) peers() []*skeinv1.Peer {
 	members, _, err := s.Cfg.Consensus.Members()
 	if err != nil {

@@ -18,10 +18,10 @@ func TestOnlyALeaderWithAQuorumCallsANodeRemoved(t *testing.T) {
 		node, key, leader string
 		want              bool
 	}{
-		"in the cluster":        {"n1", "f1", "n1", false},
-		"removed":               {"n9", "f9", "n1", true},
-		"removed and made anew": {"n1", "f0", "n1", true},
-		"which a quorum left":   {"n9", "f9", "n2", false},
+		"in the cluster":            {"n1", "f1", "n1", false},
+		"removed":                   {"n9", "f9", "n1", true},
+		"rejoined with another key": {"n1", "f0", "n1", true},
+		"not confirmed by a quorum": {"n9", "f9", "n2", false},
 	} {
 		w.Consensus.SetLeader(tt.leader)
 		if got := j.Removed(t.Context(), tt.node, tt.key); got != tt.want {
@@ -30,7 +30,7 @@ func TestOnlyALeaderWithAQuorumCallsANodeRemoved(t *testing.T) {
 	}
 }
 
-// FuzzEnroll joins with anything: nobody gets in, and nothing is written.
+// FuzzEnroll checks that arbitrary requests are rejected and write nothing.
 func FuzzEnroll(f *testing.F) {
 	f.Add([]byte("key"), "n2", "192.0.2.2:7373", "skein1-x")
 	f.Add([]byte{0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00}, "../n1", "0.0.0.0:0", "")
@@ -41,7 +41,7 @@ func FuzzEnroll(f *testing.F) {
 			t.Fatalf("%q joined", name)
 		}
 		if at := w.Cfg.Consensus.Store().Index(); at != 0 {
-			t.Fatalf("the log is at %d", at)
+			t.Fatalf("log index is %d, want 0", at)
 		}
 	})
 }

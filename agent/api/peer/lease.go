@@ -9,7 +9,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Lease grants the calling node leases of its own exclusive Pods, and addresses of pools.
+// Lease grants the calling node leases on its own exclusive Pods and on pool addresses.
 func (p *peerHandler) Lease(ctx context.Context, req *skeinv1.LeaseRequest) (*skeinv1.LeaseResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader

@@ -26,11 +26,11 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Follow streams to a node what concerns it, and tells the leader's duties
-// whether its agent is there.
+// Follow streams the objects that a node needs. On the leader it also reports the stream's opening
+// and closing, as a sign of whether the node's agent is up.
 func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, stream skeinv1connect.PeerServiceFollowServerStream) error {
 	if !p.Voter() || !p.Cfg.Consensus.CaughtUp() {
-		return backend.ErrNotLeader // what this copy lacks must not read as deleted
+		return backend.ErrNotLeader // missing rows would look like deletions
 	}
 	name := identity.PeerName(ctx)
 	var sels []state.Selector
@@ -55,26 +55,26 @@ func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, st
 		if err != nil {
 			return err
 		}
-		if err := stream.Send(follow(batch)); err != nil {
+		if err := stream.Send(followResponse(batch)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// What every node follows is told to each of them whenever it changes anywhere,
-// so that its cost grows with the square of their number: they are told later
-// the more they are. Their own Pods they hear of at once.
+// Every change to an object that all nodes follow is sent to each of them, so the cost is quadratic
+// in the number of nodes. These changes are therefore batched, with a delay that grows with the
+// number of followers. Changes to a node's own Pods are sent immediately.
 const (
-	laterEach = time.Millisecond
-	latest    = time.Second
+	batchDelayPerFollower = time.Millisecond
+	maxBatchDelay         = time.Second
 )
 
 func (p *peerHandler) batchDelay() <-chan time.Time {
-	return time.After(min(time.Duration(p.followers.Load())*laterEach, latest))
+	return time.After(min(time.Duration(p.followers.Load())*batchDelayPerFollower, maxBatchDelay))
 }
 
-// MayFollow lets a node read what every node must know, and its own Pods and volumes.
+// MayFollow allows a node to follow the kinds that all nodes need, and its own Pods and volumes.
 func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
 	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool:
@@ -87,7 +87,7 @@ func MayFollow(node string, sel *skeinv1.Selector) error {
 	return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "node %s may not follow %s %s", node, sel.GetKind(), sel.GetIndex())
 }
 
-func follow(b state.Batch) *skeinv1.FollowResponse {
+func followResponse(b state.Batch) *skeinv1.FollowResponse {
 	out := &skeinv1.FollowResponse{Index: b.Index, Reset_: b.Reset, More: b.More, Epoch: b.StoreID}
 	for _, row := range b.Puts {
 		out.Puts = append(out.Puts, row.Object())
@@ -98,10 +98,10 @@ func follow(b state.Batch) *skeinv1.FollowResponse {
 	return out
 }
 
-// maxReportPods bounds one report.
+// maxReportPods limits the number of Pods in one report.
 const maxReportPods = 1000
 
-// Report takes what a node says of itself and of its own Pods, and nothing else.
+// Report accepts a node's report, which may cover only the node itself and its own Pods.
 func (p *peerHandler) Report(ctx context.Context, req *skeinv1.ReportRequest) (*skeinv1.ReportResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
@@ -116,8 +116,7 @@ func (p *peerHandler) Report(ctx context.Context, req *skeinv1.ReportRequest) (*
 	return &skeinv1.ReportResponse{}, nil
 }
 
-// Reported writes what a node reports into the log. The leader's own node
-// calls it directly.
+// ApplyReport commits a node's report. The leader calls it directly for its own node.
 func (s *Server) Reported(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
 	for range backend.ConflictTries {
 		err := s.commitReport(ctx, name, req)
@@ -129,13 +128,14 @@ func (s *Server) Reported(ctx context.Context, name string, req *skeinv1.ReportR
 			return err
 		}
 		s.Cfg.Duties.Heard(name)
-		s.record(name, req.GetEvents())
+		s.recordEvents(name, req.GetEvents())
 		return nil
 	}
-	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the objects of the report keep changing")
+	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the reported objects keep being modified concurrently")
 }
 
-// commitReport writes what a report changes: in one transaction, unless its Pods are too large for that.
+// commitReport commits the changes in a report, in one transaction unless its Pods are too large
+// for that.
 func (s *Server) commitReport(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
 	txns, bytes := []*logv1.Txn{{}}, 0
 	add := func(op *logv1.Op, err error) error {
@@ -166,12 +166,12 @@ func (s *Server) commitReport(ctx context.Context, name string, req *skeinv1.Rep
 	return nil
 }
 
-// podReport returns the change that a Pod's status makes, nil if none.
+// podReport returns the operation that applies a Pod's status, or nil if nothing changes.
 func (s *Server) podReport(node string, report *skeinv1.PodStatus) (*logv1.Op, error) {
 	key := state.Key{Kind: object.KindPod, Namespace: report.GetNamespace(), Name: report.GetName()}
 	row, ok := s.Cfg.Consensus.Store().Get(key)
 	if !ok || row.UID != report.GetUid() {
-		return nil, nil // it is gone; its node will hear
+		return nil, nil // deleted; the node will see that on its stream
 	}
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {
@@ -187,18 +187,18 @@ func (s *Server) podReport(node string, report *skeinv1.PodStatus) (*logv1.Op, e
 		return object.Delete(key, row.Version), nil
 	}
 	if pod.Status.Phase == corev1.PodFailed && pod.Status.Reason == object.ReasonNodeLost {
-		return nil, nil // it was given up while its machine was away, and stays so
+		return nil, nil // a Pod that failed with its lost node stays failed
 	}
 	var status corev1.PodStatus
 	if err := json.Unmarshal(report.GetStatus(), &status); err != nil {
 		return nil, backend.BadRequest("status of pod %s: %v", key, err)
 	}
-	if err := s.ownAddress(node, pod, &status); err != nil {
+	if err := s.checkPodAddress(node, pod, &status); err != nil {
 		return nil, err
 	}
-	for _, own := range []corev1.PodConditionType{corev1.PodScheduled, corev1.DisruptionTarget, core.EvictionBlocked} { // the leader's
-		status.Conditions = without(status.Conditions, own)
-		if c := core.PodCondition(pod, own); c.Type != "" {
+	for _, conditionType := range []corev1.PodConditionType{corev1.PodScheduled, corev1.DisruptionTarget, core.EvictionBlocked} { // owned by the leader
+		status.Conditions = without(status.Conditions, conditionType)
+		if c := core.PodCondition(pod, conditionType); c.Type != "" {
 			status.Conditions = append(status.Conditions, c)
 		}
 	}
@@ -207,17 +207,17 @@ func (s *Server) podReport(node string, report *skeinv1.PodStatus) (*logv1.Op, e
 	return backend.PutIfChanged(pod, row)
 }
 
-// ownAddress refuses an address that is not the node's to give its Pod: what is sent to
-// a Service would go there.
-func (s *Server) ownAddress(node string, pod *corev1.Pod, status *corev1.PodStatus) error {
-	given := make([]string, 0, 1+len(status.PodIPs))
+// checkPodAddress rejects a Pod address outside the node's ranges. Otherwise a node could redirect
+// a Service's traffic.
+func (s *Server) checkPodAddress(node string, pod *corev1.Pod, status *corev1.PodStatus) error {
+	addrs := make([]string, 0, 1+len(status.PodIPs))
 	for _, ip := range status.PodIPs {
-		given = append(given, ip.IP)
+		addrs = append(addrs, ip.IP)
 	}
 	if status.PodIP != "" {
-		given = append(given, status.PodIP)
+		addrs = append(addrs, status.PodIP)
 	}
-	if len(given) == 0 {
+	if len(addrs) == 0 {
 		return nil
 	}
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: node})
@@ -228,14 +228,14 @@ func (s *Server) ownAddress(node string, pod *corev1.Pod, status *corev1.PodStat
 	if err != nil {
 		return err
 	}
-	for _, text := range given {
+	for _, text := range addrs {
 		addr, err := netip.ParseAddr(text)
-		own := err == nil && slices.ContainsFunc(object.PodCIDRs(n), func(b netip.Prefix) bool { return b.Contains(addr) })
-		if pod.Spec.HostNetwork { // its machine's, which may have changed since
-			own = err == nil && !object.PodRange.Contains(addr) && !object.ServiceRange.Contains(addr) && !addr.IsLoopback() && !addr.IsLinkLocalUnicast()
+		valid := err == nil && slices.ContainsFunc(object.PodCIDRs(n), func(b netip.Prefix) bool { return b.Contains(addr) })
+		if pod.Spec.HostNetwork { // the host's address, which may have changed
+			valid = err == nil && !object.PodRange.Contains(addr) && !object.ServiceRange.Contains(addr) && !addr.IsLoopback() && !addr.IsLinkLocalUnicast()
 		}
-		if !own {
-			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "the address %q of pod %s/%s is not node %s's to give", text, pod.Namespace, pod.Name, node)
+		if !valid {
+			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "address %q of pod %s/%s does not belong to node %s", text, pod.Namespace, pod.Name, node)
 		}
 	}
 	return nil
@@ -251,7 +251,7 @@ func without(list []corev1.PodCondition, t corev1.PodConditionType) []corev1.Pod
 	return out
 }
 
-// nodeReport returns the change to the Node that a report makes, nil if none.
+// nodeReport returns the operation that applies a report to the Node, or nil if nothing changes.
 func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op, error) {
 	if len(req.GetNodeStatus()) == 0 {
 		return nil, nil
@@ -269,9 +269,9 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 		return nil, backend.BadRequest("status of node %s: %v", name, err)
 	}
 	status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady // whether it is there is the leader's to say
+		return c.Type == corev1.NodeReady // only the leader sets Ready
 	})
-	for _, c := range node.Status.Conditions { // the leader's verdict, and times of what did not change
+	for _, c := range node.Status.Conditions { // keep the leader's conditions and unchanged transition times
 		found := false
 		for i := range status.Conditions {
 			if status.Conditions[i].Type == c.Type {
@@ -282,7 +282,7 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 			}
 		}
 		if c.Type == corev1.NodeNetworkUnavailable && core.PodNetworkOf(&corev1.Node{Status: status}) == "" {
-			continue // the node was downgraded, and would never clear it
+			continue // the node was downgraded and would never clear it
 		}
 		if !found && !core.Short(c.Type) && c.Reason != core.ReasonPrerequisiteMissing { // the node clears these by omitting them
 			status.Conditions = append(status.Conditions, c)
@@ -290,26 +290,26 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 	}
 	rebooted := node.Status.NodeInfo.BootID != "" && status.NodeInfo.BootID != "" && node.Status.NodeInfo.BootID != status.NodeInfo.BootID
 	node.Status = status
-	if rebooted { // a cut that took the leader too leaves no other trace
-		node.Annotations = maps.Clone(node.Annotations) // it has one: its key
+	if rebooted { // the only trace of a power cut that also hit the leader
+		node.Annotations = maps.Clone(node.Annotations) // never nil: it holds the node's key
 		node.Annotations[object.AnnotationRebooted] = s.Cfg.Now().UTC().Format(time.RFC3339)
 	}
 	if addr, err := netip.ParseAddrPort(req.GetAdvertise()); err == nil && node.Annotations[object.AnnotationAdvertise] != addr.String() {
-		node.Annotations = maps.Clone(node.Annotations) // it has one: its key
+		node.Annotations = maps.Clone(node.Annotations) // never nil: it holds the node's key
 		node.Annotations[object.AnnotationAdvertise] = addr.String()
 	}
-	if err := s.ownTunnelKey(node, req.GetTunnelKey()); err != nil {
+	if err := s.setTunnelKey(node, req.GetTunnelKey()); err != nil {
 		return nil, err
 	}
-	if err := ownLabels(node, req.GetNodeLabels()); err != nil {
+	if err := addNodeLabels(node, req.GetNodeLabels()); err != nil {
 		return nil, err
 	}
 	return backend.PutIfChanged(node, row)
 }
 
-// ownTunnelKey notes the key by which others encrypt what they send to a node's Pods.
-// None means that it does not encrypt.
-func (s *Server) ownTunnelKey(node *corev1.Node, key []byte) error {
+// setTunnelKey records the key that other nodes use to encrypt traffic to this node's Pods. An
+// empty key means that the node does not use encryption.
+func (s *Server) setTunnelKey(node *corev1.Node, key []byte) error {
 	text := ""
 	switch len(key) {
 	case 0:
@@ -324,19 +324,19 @@ func (s *Server) ownTunnelKey(node *corev1.Node, key []byte) error {
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		other, err := object.Decode[corev1.Node](row)
 		if err == nil && text != "" && other.Name != node.Name && other.Annotations[object.AnnotationTunnelKey] == text {
-			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "the key of node %s is that of %s", node.Name, other.Name)
+			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "node %s has the same key as node %s", node.Name, other.Name)
 		}
 	}
-	node.Annotations = maps.Clone(node.Annotations) // it has one: its own key
+	node.Annotations = maps.Clone(node.Annotations) // never nil: it holds the node's key
 	if node.Annotations[object.AnnotationTunnelKey] = text; text == "" {
 		delete(node.Annotations, object.AnnotationTunnelKey)
 	}
 	return nil
 }
 
-// ownLabels adds what a machine says of itself. A label that a person has set
-// stays as it is, and the labels of the leader are not the machine's to set.
-func ownLabels(node *corev1.Node, body []byte) error {
+// addNodeLabels adds the labels that a node reports. It does not overwrite existing labels, which a
+// user may have set, and ignores those that the leader manages.
+func addNodeLabels(node *corev1.Node, body []byte) error {
 	if len(body) == 0 {
 		return nil
 	}
@@ -359,7 +359,7 @@ func ownLabels(node *corev1.Node, body []byte) error {
 	return nil
 }
 
-// Suspect takes note that a node misses another's beats.
+// Suspect records that a node is missing another node's heartbeats.
 func (p *peerHandler) Suspect(ctx context.Context, req *skeinv1.SuspectRequest) (*skeinv1.SuspectResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
@@ -368,7 +368,7 @@ func (p *peerHandler) Suspect(ctx context.Context, req *skeinv1.SuspectRequest) 
 	return &skeinv1.SuspectResponse{}, nil
 }
 
-// Probe tries to reach a node, for the leader.
+// Probe checks whether a node is reachable, at the leader's request.
 func (p *peerHandler) Probe(ctx context.Context, req *skeinv1.ProbeRequest) (*skeinv1.ProbeResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
@@ -382,7 +382,7 @@ func (p *peerHandler) Probe(ctx context.Context, req *skeinv1.ProbeRequest) (*sk
 	return &skeinv1.ProbeResponse{Result: p.Cfg.Peers.Probe(ctx, req.GetNode(), addr, req.GetEpoch())}, nil
 }
 
-// Renew signs a new certificate for the key that the caller has enrolled.
+// Renew signs a new certificate for the caller's enrolled key.
 func (p *peerHandler) Renew(ctx context.Context, req *skeinv1.RenewRequest) (*skeinv1.RenewResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
@@ -402,7 +402,7 @@ func (p *peerHandler) Renew(ctx context.Context, req *skeinv1.RenewRequest) (*sk
 	return &skeinv1.RenewResponse{Certificate: der}, nil
 }
 
-// Sign makes a node certificate. It needs the cluster's CA, so only a voter can.
+// Sign issues a node certificate. It needs the cluster's CA, so it works only on a voter.
 func (s *Server) Sign(ctx context.Context, name string, publicKey []byte) ([]byte, error) {
 	key, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
@@ -415,7 +415,7 @@ func (s *Server) Sign(ctx context.Context, name string, publicKey []byte) ([]byt
 	return ca.Sign(key, name, s.Cfg.Now())
 }
 
-// Prepare takes what a voter must hold.
+// Prepare stores the secrets that this node needs to become a voter.
 func (p *peerHandler) Prepare(ctx context.Context, req *skeinv1.PrepareRequest) (*skeinv1.PrepareResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
@@ -426,12 +426,12 @@ func (p *peerHandler) Prepare(ctx context.Context, req *skeinv1.PrepareRequest) 
 	return &skeinv1.PrepareResponse{}, nil
 }
 
-// Leader tells who leads.
+// Leader returns the leader and the voters.
 func (p *peerHandler) Leader(context.Context, *skeinv1.LeaderRequest) (*skeinv1.LeaderResponse, error) {
 	return &skeinv1.LeaderResponse{Leader: p.Cfg.Consensus.Leader(), Voters: p.peers()}, nil
 }
 
-// Inspect answers another node. It tries addresses of Pods, and no others.
+// Inspect reports this node's view of the network to another node. It probes only Pod addresses.
 func (p *peerHandler) Inspect(ctx context.Context, req *skeinv1.InspectRequest) (*skeinv1.InspectResponse, error) {
 	return p.Server.Inspect(ctx, req)
 }

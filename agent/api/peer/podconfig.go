@@ -16,25 +16,25 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// sourceHandler is the door by which a node gets what its Pods name.
+// sourceHandler serves nodes the configuration that their Pods reference.
 type sourceHandler struct {
 	*Server
 	skeinv1connect.UnimplementedSourceServiceHandler
 }
 
-// Sources streams to a node the ConfigMaps and Secrets of its own Pods.
+// Sources streams the ConfigMaps and Secrets of the calling node's Pods.
 func (s *sourceHandler) Sources(ctx context.Context, _ *skeinv1.SourcesRequest, stream skeinv1connect.SourceServiceSourcesServerStream) error {
 	if !s.Voter() || !s.Cfg.Consensus.CaughtUp() {
-		return backend.ErrNotLeader // what this copy lacks must not read as deleted
+		return backend.ErrNotLeader // missing rows would look like deletions
 	}
 	ctx, cancel := s.WhileLed(ctx)
 	defer cancel()
 	return s.SourcesOf(ctx, identity.PeerName(ctx), stream.Send)
 }
 
-// SourcesOf tells what the Pods of a node name, and what changes, until ctx ends.
-// Which Pods those are, this node's own store says. A voter's own node part calls
-// it directly.
+// SourcesOf sends the configuration that a node's Pods reference, and changes to it, until ctx is
+// done. The set of Pods comes from this agent's store, not from the caller. A voter calls it
+// directly for its own node.
 func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.SourcesResponse) error) error {
 	store := s.Cfg.Consensus.Store()
 	pods := store.Mirror(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(node)})
@@ -43,15 +43,15 @@ func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.
 	defer watch.Close()
 	due := time.NewTimer(0)
 	defer due.Stop()
-	t := &podConfigStream{server: s, node: node, send: send, pods: pods, bound: map[string]map[string]bool{}, named: map[string]podSources{}, told: map[state.Key]uint64{}, policies: map[string]*skeinv1.NamespacePolicy{}}
+	t := &podConfigStream{server: s, node: node, send: send, pods: pods, bound: map[string]map[string]bool{}, sources: map[string]podSources{}, sent: map[state.Key]uint64{}, policies: map[string]*skeinv1.NamespacePolicy{}}
 	if err := send(&skeinv1.SourcesResponse{Reset_: true}); err != nil {
 		return err
 	}
 	for first := true; ; first = false {
 		changed, err := t.update()
 		if err == nil {
-			next, signed, wrong := t.tokens()
-			if changed, err = changed || signed, wrong; next.IsZero() {
+			next, signed, tokenErr := t.tokens()
+			if changed, err = changed || signed, tokenErr; next.IsZero() {
 				due.Stop()
 			} else {
 				due.Reset(next.Sub(t.server.Cfg.Now()))
@@ -73,32 +73,32 @@ func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.
 	}
 }
 
-// A podSources is what a Pod names.
+// podSources lists the configuration that a Pod references.
 type podSources struct {
 	keys   []state.Key
 	tokens []podToken
 }
 
-// A podConfigStream is what one node was told.
+// podConfigStream tracks what has been sent to one node.
 type podConfigStream struct {
 	server   *Server
 	node     string
 	send     func(*skeinv1.SourcesResponse) error
 	pods     *state.Mirror
-	bound    map[string]map[string]bool // their uids, by namespace
-	named    map[string]podSources      // by uid of those that name anything
-	told     map[state.Key]uint64
+	bound    map[string]map[string]bool // Pod UIDs by namespace
+	sources  map[string]podSources      // by Pod UID, for Pods that reference anything
+	sent     map[state.Key]uint64
 	policies map[string]*skeinv1.NamespacePolicy // by namespace
-	renew    map[state.Key]time.Time             // when a token that was told is due again; nil: none was
+	renew    map[state.Key]time.Time             // when each sent token must be renewed; nil before the first pass
 }
 
-// update tells what is different from what was told, and whether anything was.
+// update sends what has changed since the last call and reports whether it sent anything.
 func (t *podConfigStream) update() (changed bool, err error) {
-	want, err := t.wanted()
+	want, err := t.referenced()
 	if err != nil {
 		return false, err
 	}
-	say := func(msg *skeinv1.SourcesResponse) {
+	emit := func(msg *skeinv1.SourcesResponse) {
 		if err == nil {
 			changed, err = true, t.send(msg)
 		}
@@ -115,15 +115,15 @@ func (t *podConfigStream) update() (changed bool, err error) {
 		}
 		if !proto.Equal(t.policies[ns], policy) {
 			t.policies[ns] = policy
-			say(&skeinv1.SourcesResponse{Policy: policy})
+			emit(&skeinv1.SourcesResponse{Policy: policy})
 		}
 	}
-	for ns, have := range t.policies {
+	for ns, policy := range t.policies {
 		if t.bound[ns] != nil {
 			continue
 		}
-		if delete(t.policies, ns); len(have.GetAllows()) > 0 || have.GetNoProject() { // the node has no Pod there any more
-			say(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: ns}})
+		if delete(t.policies, ns); len(policy.GetAllows()) > 0 || policy.GetNoProject() { // the node has no more Pods in ns
+			emit(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: ns}})
 		}
 	}
 	for key := range want {
@@ -132,31 +132,31 @@ func (t *podConfigStream) update() (changed bool, err error) {
 			delete(want, key)
 			continue
 		}
-		if t.told[key] == row.Version {
+		if t.sent[key] == row.Version {
 			continue
 		}
 		src, err := t.server.sourceOf(row)
 		if err != nil {
-			t.server.Log.Error("a source cannot be opened", "kind", key.Kind, "name", key.Namespace+"/"+key.Name, "err", err)
-			continue // the Pods that need it wait, the others do not
+			t.server.Log.Error("failed to read Pod configuration", "kind", key.Kind, "name", key.Namespace+"/"+key.Name, "err", err)
+			continue // block only the Pods that need it
 		}
-		t.told[key] = row.Version
-		say(&skeinv1.SourcesResponse{Put: src})
+		t.sent[key] = row.Version
+		emit(&skeinv1.SourcesResponse{Put: src})
 	}
-	for key := range t.told {
+	for key := range t.sent {
 		if !want[key] {
-			delete(t.told, key)
-			say(&skeinv1.SourcesResponse{Delete: sourceKey(key)})
+			delete(t.sent, key)
+			emit(&skeinv1.SourcesResponse{Delete: sourceKey(key)})
 		}
 	}
 	return changed, err
 }
 
-// wanted is what the Pods that are bound to the node name.
-func (t *podConfigStream) wanted() (map[state.Key]bool, error) {
-	gone, put := t.pods.Update()
-	for _, row := range gone {
-		delete(t.named, row.UID)
+// referenced returns the keys that the node's Pods reference.
+func (t *podConfigStream) referenced() (map[state.Key]bool, error) {
+	deleted, put := t.pods.Update()
+	for _, row := range deleted {
+		delete(t.sources, row.UID)
 		if delete(t.bound[row.Key.Namespace], row.UID); len(t.bound[row.Key.Namespace]) == 0 {
 			delete(t.bound, row.Key.Namespace)
 		}
@@ -170,13 +170,13 @@ func (t *podConfigStream) wanted() (map[state.Key]bool, error) {
 			t.bound[row.Key.Namespace] = map[string]bool{}
 		}
 		t.bound[row.Key.Namespace][row.UID] = true
-		delete(t.named, row.UID)
+		delete(t.sources, row.UID)
 		if n := (podSources{object.SourcesOf(pod), tokensOf(pod)}); pod.Spec.NodeName == t.node && len(n.keys)+len(n.tokens) > 0 {
-			t.named[row.UID] = n
+			t.sources[row.UID] = n
 		}
 	}
 	keys := map[state.Key]bool{}
-	for _, n := range t.named {
+	for _, n := range t.sources {
 		for _, key := range n.keys {
 			keys[key] = true
 		}

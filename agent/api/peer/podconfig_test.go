@@ -20,8 +20,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// namingPod is a Pod on a node that names Secrets and ConfigMaps in every way.
-func namingPod(name, node string) *corev1.Pod {
+// podWithSources returns a Pod that references Secrets and ConfigMaps in every possible way.
+func podWithSources(name, node string) *corev1.Pod {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: "uid"}}
 	p.Spec = corev1.PodSpec{
 		NodeName:         node,
@@ -46,25 +46,25 @@ func namingPod(name, node string) *corev1.Pod {
 	return p
 }
 
-// A listener hears what a node is told, and gives up when it has heard enough.
+// listener records what is sent to a node, and ends the stream once enough returns true.
 type listener struct {
-	have    map[string]string
-	said    int
-	enough  func(have map[string]string) bool
+	sources map[string]string
+	puts    int
+	enough  func(sources map[string]string) bool
 	stopped error
 }
 
 var errEnough = errors.New("enough")
 
-func (l *listener) hear(msg *skeinv1.SourcesResponse) error {
-	if src := msg.GetPut(); src != nil && src.GetKey().GetName() != object.TokenIssuer.Name { // which every node is told
-		l.said++
-		l.have[src.GetKey().GetKind()+"/"+src.GetKey().GetName()] = string(src.GetData()["k"])
+func (l *listener) receive(msg *skeinv1.SourcesResponse) error {
+	if src := msg.GetPut(); src != nil && src.GetKey().GetName() != object.TokenIssuer.Name { // sent to every node
+		l.puts++
+		l.sources[src.GetKey().GetKind()+"/"+src.GetKey().GetName()] = string(src.GetData()["k"])
 	}
 	if key := msg.GetDelete(); key != nil {
-		delete(l.have, key.GetKind()+"/"+key.GetName())
+		delete(l.sources, key.GetKind()+"/"+key.GetName())
 	}
-	if msg.GetSynced() && l.enough(l.have) {
+	if msg.GetSynced() && l.enough(l.sources) {
 		return errEnough
 	}
 	return nil
@@ -72,16 +72,16 @@ func (l *listener) hear(msg *skeinv1.SourcesResponse) error {
 
 func followSources(w *apitest.World, node string, enough func(map[string]string) bool) *listener {
 	w.T.Helper()
-	l := &listener{have: map[string]string{}, enough: enough}
-	if l.stopped = w.Server.SourcesOf(w.T.Context(), node, l.hear); !errors.Is(l.stopped, errEnough) {
+	l := &listener{sources: map[string]string{}, enough: enough}
+	if l.stopped = w.Server.SourcesOf(w.T.Context(), node, l.receive); !errors.Is(l.stopped, errEnough) {
 		w.T.Fatal(l.stopped)
 	}
 	return l
 }
 
-func names(have map[string]string) string {
+func names(sources map[string]string) string {
 	var out []string
-	for k := range have {
+	for k := range sources {
 		out = append(out, k)
 	}
 	slices.Sort(out)
@@ -98,57 +98,57 @@ func TestANodeIsToldWhatItsOwnPodsNameAndNothingElse(t *testing.T) {
 	if _, err := w.Apply("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {k: v}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: apart}\n---\napiVersion: v1\nkind: Secret\nmetadata: {name: mounted, namespace: apart}\nstringData: {k: apart}\n"); err != nil {
 		t.Fatal(err)
 	}
-	w.Put(namingPod("web", "n1"))
-	atOnce := func(map[string]string) bool { return true }
-	got := followSources(w, "n1", atOnce)
-	if want := "ConfigMap/conf Secret/all Secret/mounted Secret/one Secret/projected Secret/pull"; names(got.have) != want || got.have["Secret/mounted"] != apitest.SecretValue+"mounted" {
-		t.Errorf("n1 is told %v, want %s", got.have, want)
+	w.Put(podWithSources("web", "n1"))
+	immediately := func(map[string]string) bool { return true }
+	got := followSources(w, "n1", immediately)
+	if want := "ConfigMap/conf Secret/all Secret/mounted Secret/one Secret/projected Secret/pull"; names(got.sources) != want || got.sources["Secret/mounted"] != apitest.SecretValue+"mounted" {
+		t.Errorf("n1 received %v, want %s", got.sources, want)
 	}
-	for _, liar := range []string{"n2", "", "n1 ", "n"} { // whatever it says, its certificate names it
-		if got := followSources(w, liar, atOnce); len(got.have) > 0 || got.said > 0 {
-			t.Errorf("%q, which runs no Pod, is told %v", liar, got.have)
+	for _, other := range []string{"n2", "", "n1 ", "n"} { // the name comes from the node's certificate
+		if got := followSources(w, other, immediately); len(got.sources) > 0 || got.puts > 0 {
+			t.Errorf("%q has no Pods but received %v", other, got.sources)
 		}
 	}
 	moved := false
-	last := followSources(w, "n1", func(have map[string]string) bool {
+	last := followSources(w, "n1", func(sources map[string]string) bool {
 		if !moved {
 			moved = true
-			go movePod(w) // it comes while the node listens
+			go movePod(w) // while the stream is open
 			return false
 		}
-		return len(have) == 0
+		return len(sources) == 0
 	})
-	if len(last.have) > 0 {
-		t.Errorf("n1, whose Pod has moved, holds %v", last.have)
+	if len(last.sources) > 0 {
+		t.Errorf("n1 still holds %v after its Pod moved", last.sources)
 	}
-	if got := followSources(w, "n2", atOnce); len(got.have) != 6 {
-		t.Errorf("n2, which has the Pod now, is told %v", got.have)
+	if got := followSources(w, "n2", immediately); len(got.sources) != 6 {
+		t.Errorf("n2 received %v after the Pod moved to it, want 6 sources", got.sources)
 	}
 }
 
-// movePod has the Pod run on another node.
-func movePod(w *apitest.World) { w.Put(namingPod("web", "n2")) }
+// movePod moves the Pod to n2.
+func movePod(w *apitest.World) { w.Put(podWithSources("web", "n2")) }
 
 func TestANodeForgetsWhatANamespaceAllowedOnceItHasNoPodThere(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "default", UID: "ns", Annotations: map[string]string{object.AnnotationHostPath: object.PolicyAllow}}})
-	w.Put(namingPod("web", "n1"))
-	var told [][]string
+	w.Put(podWithSources("web", "n1"))
+	var policies [][]string
 	err := w.Server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
 		if p := msg.GetPolicy(); p != nil {
-			told = append(told, p.GetAllows())
+			policies = append(policies, p.GetAllows())
 		}
 		switch {
 		case !msg.GetSynced():
-		case len(told) == 1:
+		case len(policies) == 1:
 			go movePod(w)
 		default:
 			return errEnough
 		}
 		return nil
 	})
-	if !errors.Is(err, errEnough) || len(told) != 2 || !slices.Equal(told[0], []string{object.AnnotationHostPath}) || len(told[1]) != 0 {
-		t.Errorf("it was told %q, %v", told, err)
+	if !errors.Is(err, errEnough) || len(policies) != 2 || !slices.Equal(policies[0], []string{object.AnnotationHostPath}) || len(policies[1]) != 0 {
+		t.Errorf("got policies %q, %v", policies, err)
 	}
 }
 
@@ -157,14 +157,14 @@ func TestASourceThatCannotBeOpenedHoldsUpNoOther(t *testing.T) {
 	if _, err := w.Apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all}\nstringData: {k: v}\n---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: conf}\ndata: {k: v}\n"); err != nil {
 		t.Fatal(err)
 	}
-	w.Put(namingPod("web", "n1"))
+	w.Put(podWithSources("web", "n1"))
 	w.Server.Cfg.Sealer = nil
-	if got := followSources(w, "n1", func(map[string]string) bool { return true }); names(got.have) != "ConfigMap/conf" {
-		t.Errorf("told %v", got.have)
+	if got := followSources(w, "n1", func(map[string]string) bool { return true }); names(got.sources) != "ConfigMap/conf" {
+		t.Errorf("got %v, want only the ConfigMap", got.sources)
 	}
 }
 
-// The kinds that a follow stream gives are a list of their own: Secrets are none.
+// Follow serves only a fixed list of kinds, which excludes Secrets and ConfigMaps.
 func TestNoNodeFollowsSecrets(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{object.KindSecret, object.KindConfigMap} {
@@ -176,13 +176,13 @@ func TestNoNodeFollowsSecrets(t *testing.T) {
 	}
 }
 
-// What nodes are told is behind no door that people reach.
+// SourceService must not be reachable through the client API.
 func TestPeopleReachNoSources(t *testing.T) {
 	w := apitest.New(t)
 	srv := httptest.NewServer(w.Server.Socket())
 	defer srv.Close()
 	stream, err := skeinv1connect.NewSourceServiceClient(connect.NewClient(connecthttp.NewTransport(srv.Client(), srv.URL))).Sources(t.Context(), &skeinv1.SourcesRequest{})
 	if err := apitest.FirstError(stream, err); err == nil || connect.CodeOf(err) != connect.CodeUnimplemented {
-		t.Errorf("root, by the local socket: %v, want unimplemented", err)
+		t.Errorf("root on the local socket: got %v, want Unimplemented", err)
 	}
 }

@@ -13,21 +13,21 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Bounds of what a node may tell in one report.
+// Limits on the events in one report.
 const (
 	maxReportEvents = 256
-	maxEventText    = 1024 // bytes of a message
+	maxEventText    = 1024 // bytes per message
 )
 
-// record takes the events that a node tells of itself and its own Pods.
-func (s *Server) record(node string, events [][]byte) {
+// recordEvents records a node's events about itself and its own Pods.
+func (s *Server) recordEvents(node string, events [][]byte) {
 	for _, body := range events[:min(len(events), maxReportEvents)] {
 		var ev corev1.Event
 		if err := json.Unmarshal(body, &ev); err != nil {
-			s.Log.Warn("a node tells an event that cannot be read", "node", node, "err", err)
+			s.Log.Warn("failed to decode event from node", "node", node, "err", err)
 			continue
 		}
-		if !s.speaksOf(node, &ev.InvolvedObject) {
+		if !s.mayReportOn(node, &ev.InvolvedObject) {
 			continue
 		}
 		if ev.Type != corev1.EventTypeWarning {
@@ -39,8 +39,9 @@ func (s *Server) record(node string, events [][]byte) {
 	}
 }
 
-// speaksOf tells whether an object is there and a node's to speak of. A node does not know its own uid.
-func (s *Server) speaksOf(node string, o *corev1.ObjectReference) bool {
+// mayReportOn reports whether an object exists and belongs to node. For the Node itself it fills in
+// the UID, which the node does not know.
+func (s *Server) mayReportOn(node string, o *corev1.ObjectReference) bool {
 	if o.Kind == object.KindNode {
 		row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: node})
 		if !ok || o.Name != node {
@@ -53,7 +54,7 @@ func (s *Server) speaksOf(node string, o *corev1.ObjectReference) bool {
 	return o.Kind == object.KindPod && ok && row.UID == string(o.UID) && slices.Contains(row.Index, object.NodeIndex(node))
 }
 
-// PodRecord tells what is written down of a Pod of this machine.
+// PodRecord returns the record of a Pod on this node.
 func (p *ExplainPeerHandler) PodRecord(ctx context.Context, req *skeinv1.PodRecordRequest) (*skeinv1.PodRecordResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err

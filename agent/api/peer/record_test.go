@@ -15,8 +15,8 @@ import (
 func TestOnlyVotersReadRecords(t *testing.T) {
 	w := apitest.New(t)
 	_, err := (&peer.ExplainPeerHandler{Server: peerServer(w)}).PodRecord(t.Context(), &skeinv1.PodRecordRequest{Uid: "u"})
-	var no *backend.Error
-	if !errors.As(err, &no) || no.Code != connect.CodePermissionDenied {
-		t.Errorf("a node without a vote: %v", err)
+	var apiErr *backend.Error
+	if !errors.As(err, &apiErr) || apiErr.Code != connect.CodePermissionDenied {
+		t.Errorf("non-voter: got %v, want permission denied", err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Ack takes a node's word on its own maps.
+// Ack records the log index up to which a node has applied endpoint changes.
 func (p *peerHandler) Ack(ctx context.Context, req *skeinv1.AckRequest) (*skeinv1.AckResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
@@ -23,7 +23,7 @@ func (p *peerHandler) Ack(ctx context.Context, req *skeinv1.AckRequest) (*skeinv
 	return &skeinv1.AckResponse{}, nil
 }
 
-// Release lets a node wait for the others to let go of a Pod of its own.
+// Release waits until the other nodes have removed one of the caller's Pods from their endpoints.
 func (p *peerHandler) Release(ctx context.Context, req *skeinv1.ReleaseRequest) (*skeinv1.ReleaseResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
@@ -32,12 +32,13 @@ func (p *peerHandler) Release(ctx context.Context, req *skeinv1.ReleaseRequest) 
 	return &skeinv1.ReleaseResponse{Late: late}, err
 }
 
-// Released is Release for a node that is known. The leader's own calls it directly.
+// ReleasePod implements Release for an authenticated node. The leader calls it directly for its own
+// node.
 func (s *Server) Released(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error) {
 	key := state.Key{Kind: object.KindPod, Namespace: req.GetNamespace(), Name: req.GetName()}
 	row, ok := s.Cfg.Consensus.Store().Get(key)
 	if !ok || row.UID != req.GetUid() {
-		return nil, nil // it is gone for all
+		return nil, nil // already deleted
 	}
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {

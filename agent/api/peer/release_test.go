@@ -24,17 +24,17 @@ func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
 		host bool
 		ok   bool
 	}{
-		"of its block":              {"10.64.1.5", false, true},
-		"of its second block":       {"10.64.7.5", false, true},
-		"another node's":            {"10.64.2.5", false, false},
-		"a Service's":               {"10.96.0.7", false, false},
-		"of somebody outside":       {"192.0.2.9", false, false},
-		"of IPv6":                   {"2001:db8::1", false, false},
-		"none":                      {"nonsense", false, false},
-		"its machine's":             {"192.0.2.1", true, true},
-		"a Pod's, as its machine's": {"10.64.2.5", true, false},
-		"the loopback":              {"127.0.0.1", true, false},
-		"metadata of a cloud":       {"169.254.169.254", true, false},
+		"own range":                   {"10.64.1.5", false, true},
+		"own second range":            {"10.64.7.5", false, true},
+		"another node's range":        {"10.64.2.5", false, false},
+		"Service address":             {"10.96.0.7", false, false},
+		"external address":            {"192.0.2.9", false, false},
+		"IPv6 address":                {"2001:db8::1", false, false},
+		"none":                        {"nonsense", false, false},
+		"host address":                {"192.0.2.1", true, true},
+		"Pod address as host address": {"10.64.2.5", true, false},
+		"loopback address":            {"127.0.0.1", true, false},
+		"link-local address":          {"169.254.169.254", true, false},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestANodeGivesItsPodsItsOwnAddressesAlone(t *testing.T) {
 					t.Fatal(err)
 				}
 				err = w.Server.Reported(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: body}}})
-				if tt.ok != (err == nil) || err != nil && !strings.Contains(err.Error(), fmt.Sprintf("%q of pod default/p is not node n1's", tt.addr)) {
+				if tt.ok != (err == nil) || err != nil && !strings.Contains(err.Error(), fmt.Sprintf("%q of pod default/p does not belong to node n1", tt.addr)) {
 					t.Errorf("%s: %v", body, err)
 				}
 			}

@@ -14,7 +14,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// The status has the last end alone, and it is another one by then.
+// The status holds only the last exit, so the leader must remember earlier exits caused by the
+// node.
 func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Pod{
@@ -22,16 +23,16 @@ func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
 		Spec:       corev1.PodSpec{NodeName: "n1", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
 	})
 	for _, step := range []struct {
-		what, reason string
+		name, reason string
 		restarts     int32
 		want         int
 	}{
-		{"it has crashed", "Error", 1, 1},
-		{"its machine has lost its power", "Unknown", 2, 0},
-		{"it has crashed once since", "Error", 3, 1},
-		{"and again", "Error", 4, 2},
-		{"its lease has run out", "LeaseLost", 5, 0},
-		{"it has crashed after that", "OOMKilled", 6, 1},
+		{"crash", "Error", 1, 1},
+		{"power loss", "Unknown", 2, 0},
+		{"first crash after power loss", "Error", 3, 1},
+		{"second crash", "Error", 4, 2},
+		{"lease expired", "LeaseLost", 5, 0},
+		{"crash after lease expiry", "OOMKilled", 6, 1},
 	} {
 		status, err := json.Marshal(corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{
 			Name: "c", RestartCount: step.restarts, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
@@ -49,7 +50,7 @@ func TestWhatEndedWithItsMachineStaysExcused(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := core.OwnExits(pod, &pod.Status.ContainerStatuses[0]); got != step.want {
-			t.Errorf("%s: %d ends count, want %d", step.what, got, step.want)
+			t.Errorf("%s: %d exits counted, want %d", step.name, got, step.want)
 		}
 	}
 }

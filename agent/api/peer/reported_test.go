@@ -30,7 +30,7 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 	}
 	w.Put(pod("mine", "n1"))
 	w.Put(pod("other", "n2"))
-	evicted := corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue} // the leader's to say
+	evicted := corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue} // only the leader may set this
 	status, err := json.Marshal(corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{evicted}})
 	if err != nil {
 		t.Fatal(err)
@@ -41,10 +41,10 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 		})
 	}
 	if err := report("mine"); err != nil {
-		t.Errorf("its own Pod: %v", err)
+		t.Errorf("own Pod: %v", err)
 	}
 	if err := report("other"); err == nil || !strings.Contains(err.Error(), "is not on node n1") {
-		t.Errorf("another node's Pod: got %v, want a refusal", err)
+		t.Errorf("another node's Pod: got %v, want an error", err)
 	}
 	for name, want := range map[string]corev1.PodPhase{"mine": corev1.PodRunning, "other": ""} {
 		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: name})
@@ -56,7 +56,7 @@ func TestANodeSpeaksOfItselfAndItsOwnPodsAlone(t *testing.T) {
 			t.Errorf("Pod %s is %q, want %q", name, got.Status.Phase, want)
 		}
 		if object.EvictionCondition(got) != nil {
-			t.Errorf("Pod %s is to leave its node because that says so", name)
+			t.Errorf("the node was able to mark Pod %s as evicted", name)
 		}
 	}
 }
@@ -74,10 +74,10 @@ func TestAReportOnLargePodsIsWrittenInSeveralTransactions(t *testing.T) {
 	if err := w.Server.Reported(t.Context(), "n1", report); err != nil {
 		t.Fatal(err)
 	}
-	bytes := map[uint64]int{} // by the transaction that wrote them
+	bytes := map[uint64]int{} // by transaction
 	for _, row := range w.Consensus.Store().List(object.KindPod, "", "") {
 		if bytes[row.Version] += len(row.Body); bytes[row.Version] > consensus.MaxTxnBytes || !strings.Contains(string(row.Body), "Running") {
-			t.Errorf("%s does not run, or its transaction has %d bytes", row.Key, bytes[row.Version])
+			t.Errorf("%s is not running, or its transaction is too large (%d bytes)", row.Key, bytes[row.Version])
 		}
 	}
 }
@@ -105,10 +105,10 @@ func TestAReportKeepsTheSchedulersConditionAndTellsEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(pod.Status.Conditions) != 1 || pod.Status.Conditions[0].Type != corev1.PodScheduled {
-		t.Errorf("conditions %v, want the scheduler's kept", pod.Status.Conditions)
+		t.Errorf("got conditions %v, want PodScheduled to be kept", pod.Status.Conditions)
 	}
 	if len(w.Duties.Events) != 1 || len(w.Duties.HeardFrom) != 1 {
-		t.Errorf("%d events and %d reports were heard, want 1 and 1", len(w.Duties.Events), len(w.Duties.HeardFrom))
+		t.Errorf("got %d events and %d reports, want 1 and 1", len(w.Duties.Events), len(w.Duties.HeardFrom))
 	}
 }
 
@@ -129,11 +129,11 @@ func TestANodeDoesNotJudgeWhetherItIsThere(t *testing.T) {
 		got[c.Type] = c.Status
 	}
 	if got[corev1.NodeReady] != corev1.ConditionUnknown || got[corev1.NodeDiskPressure] != corev1.ConditionTrue {
-		t.Errorf("conditions %v, want the leader's word on Ready and the node's on its disk", got)
+		t.Errorf("got conditions %v, want Ready from the leader and DiskPressure from the node", got)
 	}
 }
 
-// A power cut that took the leader too leaves no other trace.
+// A changed boot ID is the only trace of a power cut that also hit the leader.
 func TestAMachineThatWasStartedAgainIsTold(t *testing.T) {
 	w := apitest.New(t)
 	for i, boot := range []string{"a", "a", "b"} {
@@ -148,8 +148,8 @@ func TestAMachineThatWasStartedAgainIsTold(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if told := strings.Contains(text, "its machine was started again"); told != (i == 2) {
-			t.Errorf("after report %d it is told that the machine was started again: %t\n%s", i+1, told, text)
+		if mentioned := strings.Contains(text, "its machine was started again"); mentioned != (i == 2) {
+			t.Errorf("after report %d: reboot mentioned = %t\n%s", i+1, mentioned, text)
 		}
 	}
 }
@@ -175,7 +175,7 @@ func TestATroubleThatIsOverIsForgotten(t *testing.T) {
 			}
 		}
 		if len(got) != len(conditions) {
-			t.Errorf("conditions %v, want those of %v", got, conditions)
+			t.Errorf("got conditions %v, want those in %v", got, conditions)
 		}
 	}
 }
@@ -186,21 +186,21 @@ func TestANodesTunnelKeyIsItsOwn(t *testing.T) {
 	status := []byte(`{"conditions":[]}`)
 	key, other := bytes.Repeat([]byte{7}, 32), bytes.Repeat([]byte{8}, 32)
 	for _, tt := range []struct {
-		node    string
-		key     []byte
-		refused bool
-		want    string
+		node     string
+		key      []byte
+		rejected bool
+		want     string
 	}{
 		{"n1", key, false, base64.StdEncoding.EncodeToString(key)},
-		{"n2", key, true, ""}, // n1's
+		{"n2", key, true, ""}, // n1's key
 		{"n2", other[:31], true, ""},
 		{"n2", other, false, base64.StdEncoding.EncodeToString(other)},
-		{"n1", nil, false, ""}, // its agent encrypts no more
+		{"n1", nil, false, ""}, // encryption disabled
 		{"n2", key, false, base64.StdEncoding.EncodeToString(key)},
 	} {
 		err := w.Server.Reported(t.Context(), tt.node, &skeinv1.ReportRequest{NodeStatus: status, TunnelKey: tt.key})
-		if (err != nil) != tt.refused {
-			t.Errorf("%s says its key is %x: %v, want refused %t", tt.node, tt.key, err, tt.refused)
+		if (err != nil) != tt.rejected {
+			t.Errorf("%s reported key %x: got %v, want rejected = %t", tt.node, tt.key, err, tt.rejected)
 		}
 		row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: tt.node})
 		node, err := object.Decode[corev1.Node](row)
@@ -208,7 +208,7 @@ func TestANodesTunnelKeyIsItsOwn(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := node.Annotations[object.AnnotationTunnelKey]; got != tt.want {
-			t.Errorf("after %s said %x its key is %q, want %q", tt.node, tt.key, got, tt.want)
+			t.Errorf("after %s reported %x: got key %q, want %q", tt.node, tt.key, got, tt.want)
 		}
 	}
 }

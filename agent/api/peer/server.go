@@ -1,4 +1,4 @@
-// Package peer is what nodes ask of each other, and what a machine asks that wants to be one.
+// Package peer serves the calls that nodes make to each other, and the calls of joining nodes.
 package peer
 
 import (
@@ -19,76 +19,76 @@ type (
 	imageServer  = images.Server
 )
 
-// A Server answers other nodes.
+// Server serves other nodes.
 type Server struct {
 	*backend.Server
 	*streamServer
 	*imageServer
-	followers atomic.Int64  // streams of nodes that are open
+	followers atomic.Int64  // open Follow streams
 	joining   chan struct{} // holds one element while a join is committed
 }
 
-// New returns a Server. What is asked of containers and images goes to c and i.
+// New returns a Server that delegates container requests to c and image requests to i.
 func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
 	return &Server{Server: b, streamServer: c, imageServer: i, joining: make(chan struct{}, 1)}
 }
 
 type (
-	// peerHandler answers other agents.
+	// peerHandler implements PeerService.
 	peerHandler struct {
 		*Server
 		skeinv1connect.UnimplementedPeerServiceHandler
 	}
-	// ExplainPeerHandler tells other agents what is written down here.
+	// ExplainPeerHandler serves this node's Pod records to other agents.
 	ExplainPeerHandler struct {
 		*Server
 		skeinv1connect.UnimplementedExplainPeerServiceHandler
 	}
-	// JoinHandler answers machines that are no nodes yet.
+	// JoinHandler serves nodes that have not joined yet.
 	JoinHandler struct {
 		*Server
 		skeinv1connect.UnimplementedJoinServiceHandler
 	}
 )
 
-// RegisterNodes has server answer other agents.
+// RegisterNodes registers the services for other agents.
 func (s *Server) RegisterNodes(server *connect.Server) {
 	skeinv1connect.RegisterPeerServiceHandler(server, &peerHandler{Server: s})
 	skeinv1connect.RegisterSourceServiceHandler(server, &sourceHandler{Server: s})
 	skeinv1connect.RegisterExplainPeerServiceHandler(server, &ExplainPeerHandler{Server: s})
 }
 
-// RegisterJoin has server answer machines that want to join.
+// RegisterJoin registers the service for joining nodes.
 func (s *Server) RegisterJoin(server *connect.Server) {
 	skeinv1connect.RegisterJoinServiceHandler(server, &JoinHandler{Server: s})
 }
 
-// PodExec runs a program in a container of this node.
+// PodExec runs a command in a container on this node.
 func (p *peerHandler) PodExec(ctx context.Context, stream skeinv1connect.PeerServicePodExecServerStream) error {
 	return p.Server.PodExec(ctx, stream)
 }
 
-// PodLogs reads the output of a Pod of this node.
+// PodLogs streams the output of a Pod on this node.
 func (p *peerHandler) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, stream skeinv1connect.PeerServicePodLogsServerStream) error {
 	return p.Server.PodLogs(ctx, req, stream)
 }
 
-// PeerImport keeps an archive here.
+// PeerImport stores an image archive on this node.
 func (p *peerHandler) PeerImport(ctx context.Context, stream skeinv1connect.PeerServicePeerImportServerStream) (*skeinv1.ImportImageResponse, error) {
 	return p.Server.PeerImport(ctx, stream)
 }
 
-// NameImage keeps what a node has learned of a reference.
+// NameImage records what a node resolved a reference to.
 func (p *peerHandler) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (*skeinv1.NameImageResponse, error) {
 	return p.Server.NameImage(ctx, req)
 }
 
-// Blob serves a piece of an image.
+// Blob streams an image blob.
 func (p *peerHandler) Blob(ctx context.Context, req *skeinv1.BlobRequest, stream skeinv1connect.PeerServiceBlobServerStream) error {
 	return p.Server.Blob(ctx, req, stream)
 }
 
-// FindBlob tells where a blob is.
+// FindBlob locates a blob.
 func (p *peerHandler) FindBlob(ctx context.Context, req *skeinv1.FindBlobRequest) (*skeinv1.FindBlobResponse, error) {
 	return p.Server.FindBlob(ctx, req)
 }

@@ -7,13 +7,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A call that another agent passes on comes to its end, and not back to itself.
+// The handler's wrappers must call the Server's methods instead of recursing.
 func TestWhatAnotherAgentAsksIsAnswered(t *testing.T) {
 	p := &peerHandler{Server: New(&backend.Server{}, nil, nil)}
 	if _, err := p.Enroll(t.Context(), &skeinv1.JoinRequest{PublicKey: []byte("none")}); err == nil {
-		t.Error("a machine without a key has joined")
+		t.Error("a node without a key joined")
 	}
 	if _, err := p.Inspect(t.Context(), &skeinv1.InspectRequest{Pods: map[string]string{"n2": "none"}}); err == nil {
-		t.Error("an address that is none was tried")
+		t.Error("an invalid address was accepted")
 	}
 }

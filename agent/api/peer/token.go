@@ -17,10 +17,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// maxTokenAge is how old a token gets until its Pod has another, whatever it asked for.
+// maxTokenAge is the age at which a Pod's token is rotated, whatever lifetime it requested.
 const maxTokenAge = 24 * time.Hour
 
-// A podToken is a token that a Pod asks for.
+// podToken is a ServiceAccount token that a Pod requests.
 type podToken struct {
 	key     state.Key
 	want    podspec.Token
@@ -37,7 +37,7 @@ func tokensOf(pod *corev1.Pod) (out []podToken) {
 	return out
 }
 
-// issuer signs tokens, as any voter can.
+// issuer returns the token signer. It works on any voter.
 func (s *Server) issuer() (*identity.AccountIssuer, error) {
 	if s.Cfg.Sealer == nil {
 		return nil, store.ErrNoSealer
@@ -45,41 +45,41 @@ func (s *Server) issuer() (*identity.AccountIssuer, error) {
 	return identity.NewAccountIssuer(s.Cfg.Sealer.Mark)
 }
 
-// tokens gives the node's Pods the tokens that they ask for, and others once four fifths of their time
-// are over. It returns when the next is due, never if that is zero.
+// tokens sends the tokens that the node's Pods request, and rotates each after four fifths of its
+// lifetime. It returns the time of the next rotation, or zero if there is none.
 func (t *podConfigStream) tokens() (next time.Time, changed bool, err error) {
 	now := t.server.Cfg.Now()
-	say := func(msg *skeinv1.SourcesResponse) {
+	emit := func(msg *skeinv1.SourcesResponse) {
 		if err == nil {
 			changed, err = true, t.send(msg)
 		}
 	}
 	if t.renew == nil {
 		t.renew = map[state.Key]time.Time{}
-		say(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(object.TokenIssuer), Data: map[string][]byte{corev1.ServiceAccountRootCAKey: t.server.authority()}}})
+		emit(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(object.TokenIssuer), Data: map[string][]byte{corev1.ServiceAccountRootCAKey: t.server.caPEM()}}})
 	}
-	asked := map[state.Key]bool{}
+	requested := map[state.Key]bool{}
 	var issuer *identity.AccountIssuer
-	for _, pod := range t.named {
+	for _, pod := range t.sources {
 		for _, token := range pod.tokens {
-			asked[token.key] = true
-			due, told := t.renew[token.key]
-			if !told || !now.Before(due) {
+			requested[token.key] = true
+			due, sent := t.renew[token.key]
+			if !sent || !now.Before(due) {
 				if issuer == nil {
-					var wrong error
-					if issuer, wrong = t.server.issuer(); wrong != nil { // other Pods get what they name all the same
-						t.server.Log.Error("cannot sign tokens of ServiceAccounts", "err", wrong)
+					var signErr error
+					if issuer, signErr = t.server.issuer(); signErr != nil { // keep the stream open for other Pods
+						t.server.Log.Error("failed to sign ServiceAccount tokens", "err", signErr)
 						return now.Add(time.Minute), changed, err
 					}
 				}
-				lasts := time.Duration(token.want.Seconds) * time.Second
-				text, wrong := issuer.Sign(token.account, token.want.Audience, now, lasts)
-				if wrong != nil {
-					return next, changed, wrong
+				lifetime := time.Duration(token.want.Seconds) * time.Second
+				text, signErr := issuer.Sign(token.account, token.want.Audience, now, lifetime)
+				if signErr != nil {
+					return next, changed, signErr
 				}
-				due = now.Add(min(lasts*4/5, maxTokenAge))
+				due = now.Add(min(lifetime*4/5, maxTokenAge))
 				t.renew[token.key] = due
-				say(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(token.key), Data: map[string][]byte{corev1.ServiceAccountTokenKey: []byte(text)}}})
+				emit(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(token.key), Data: map[string][]byte{corev1.ServiceAccountTokenKey: []byte(text)}}})
 			}
 			if next.IsZero() || due.Before(next) {
 				next = due
@@ -87,21 +87,21 @@ func (t *podConfigStream) tokens() (next time.Time, changed bool, err error) {
 		}
 	}
 	for key := range t.renew {
-		if !asked[key] {
+		if !requested[key] {
 			delete(t.renew, key)
-			say(&skeinv1.SourcesResponse{Delete: sourceKey(key)})
+			emit(&skeinv1.SourcesResponse{Delete: sourceKey(key)})
 		}
 	}
 	return next, changed, err
 }
 
-// authority is the certificate of the cluster's CA as programs read it.
-func (s *Server) authority() []byte {
+// caPEM returns the cluster's CA certificate in PEM format.
+func (s *Server) caPEM() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Cfg.Cluster.CA})
 }
 
-// fillToken gives a Secret the token of the ServiceAccount that it names, as Kubernetes writes one into it. It
-// holds as long as the Secret is there.
+// fillToken adds a token to a Secret of type service-account-token, as Kubernetes does. The token
+// is valid for as long as the Secret exists.
 func (s *Server) fillToken(secret *corev1.Secret) error {
 	if secret.Type != corev1.SecretTypeServiceAccountToken || len(secret.Data[corev1.ServiceAccountTokenKey]) > 0 {
 		return nil
@@ -122,37 +122,38 @@ func (s *Server) fillToken(secret *corev1.Secret) error {
 	}
 	secret.Data[corev1.ServiceAccountTokenKey] = []byte(text)
 	secret.Data[corev1.ServiceAccountNamespaceKey] = []byte(secret.Namespace)
-	secret.Data[corev1.ServiceAccountRootCAKey] = s.authority()
+	secret.Data[corev1.ServiceAccountRootCAKey] = s.caPEM()
 	return nil
 }
 
-// Where programs find the keys by which they check tokens, as at Kubernetes' API.
+// Paths of the documents needed to verify tokens. They are the same as in the Kubernetes API.
 const (
 	PathDiscovery   = "/.well-known/openid-configuration"
 	PathAccountKeys = "/openid/v1/jwks"
 )
 
-// Discovery tells who signs tokens, and where the keys are.
+// Discovery serves the OpenID discovery document, which names the issuer and the location of its
+// keys.
 func (s *Server) Discovery(w http.ResponseWriter, _ *http.Request) {
-	s.document(w, "application/json", map[string]any{
+	s.writeJSON(w, "application/json", map[string]any{
 		"issuer": identity.AccountIssuerURL, "jwks_uri": "https://" + s.Cfg.Cluster.Advertise().String() + PathAccountKeys,
 		"response_types_supported": []string{"id_token"}, "subject_types_supported": []string{"public"},
 		"id_token_signing_alg_values_supported": []string{"ES256"},
 	})
 }
 
-// AccountKeys tells the keys.
+// AccountKeys serves the public keys that verify tokens.
 func (s *Server) AccountKeys(w http.ResponseWriter, _ *http.Request) {
 	issuer, err := s.issuer()
 	if err != nil {
-		s.Log.Error("cannot tell the keys of tokens", "err", err)
-		http.Error(w, "this node cannot tell the keys", http.StatusServiceUnavailable)
+		s.Log.Error("failed to load token signing keys", "err", err)
+		http.Error(w, "the signing keys are unavailable on this node", http.StatusServiceUnavailable)
 		return
 	}
-	s.document(w, "application/jwk-set+json", issuer.Keys())
+	s.writeJSON(w, "application/jwk-set+json", issuer.Keys())
 }
 
-func (s *Server) document(w http.ResponseWriter, kind string, body any) {
-	w.Header().Set("Content-Type", kind)
-	_ = json.NewEncoder(w).Encode(body) // the client may be gone
+func (s *Server) writeJSON(w http.ResponseWriter, contentType string, body any) {
+	w.Header().Set("Content-Type", contentType)
+	_ = json.NewEncoder(w).Encode(body) // the client may have disconnected
 }

@@ -18,28 +18,28 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// published are the keys that programs get from any node.
-func published(w *apitest.World) (keys jose.JSONWebKeySet) {
+// publishedKeys returns the token verification keys that a node serves.
+func publishedKeys(w *apitest.World) (keys jose.JSONWebKeySet) {
 	w.T.Helper()
-	answer := httptest.NewRecorder()
-	w.Server.Socket().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, peer.PathAccountKeys, nil))
-	if err := json.Unmarshal(answer.Body.Bytes(), &keys); err != nil || len(keys.Keys) != 1 || !keys.Keys[0].IsPublic() {
-		w.T.Fatalf("%d %s: %v", answer.Code, answer.Body, err)
+	rec := httptest.NewRecorder()
+	w.Server.Socket().ServeHTTP(rec, httptest.NewRequest(http.MethodGet, peer.PathAccountKeys, nil))
+	if err := json.Unmarshal(rec.Body.Bytes(), &keys); err != nil || len(keys.Keys) != 1 || !keys.Keys[0].IsPublic() {
+		w.T.Fatalf("%d %s: %v", rec.Code, rec.Body, err)
 	}
 	return keys
 }
 
 func TestAPodHasAnotherTokenBeforeItsLastOneExpires(t *testing.T) {
-	w, passed := apitest.New(t), time.Duration(0)
-	w.Server.Cfg.Now = func() time.Time { return time.Now().Add(passed) }
-	pod := namingPod("web", "n1")
+	w, elapsed := apitest.New(t), time.Duration(0)
+	w.Server.Cfg.Now = func() time.Time { return time.Now().Add(elapsed) }
+	pod := podWithSources("web", "n1")
 	seconds := int64(1000)
 	pod.Spec.ServiceAccountName = "reader"
 	pod.Spec.Volumes[1].Projected.Sources = append(pod.Spec.Volumes[1].Projected.Sources, corev1.VolumeProjection{
 		ServiceAccountToken: &corev1.ServiceAccountTokenProjection{Audience: "vault", ExpirationSeconds: &seconds, Path: "token"},
 	})
 	w.Put(pod)
-	keys := published(w)
+	keys := publishedKeys(w)
 	var expires []time.Time
 	err := w.Server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
 		text := msg.GetPut().GetData()[corev1.ServiceAccountTokenKey]
@@ -58,12 +58,12 @@ func TestAPodHasAnotherTokenBeforeItsLastOneExpires(t *testing.T) {
 			return err
 		}
 		if n := len(expires); n > 0 && !w.Server.Cfg.Now().Before(expires[n-1]) {
-			t.Error("the last one has expired")
+			t.Error("the previous token expired before it was rotated")
 		}
 		if expires = append(expires, claims.Expiry.Time()); len(expires) == 3 {
 			return errEnough
 		}
-		passed += 900 * time.Second
+		elapsed += 900 * time.Second
 		return nil
 	})
 	if !errors.Is(err, errEnough) {
@@ -76,7 +76,7 @@ func TestASecretForATokenHasOneForItsPodsAlone(t *testing.T) {
 	if _, err := w.Apply("apiVersion: v1\nkind: Secret\nmetadata: {name: all, annotations: {kubernetes.io/service-account.name: robot}}\ntype: kubernetes.io/service-account-token\n"); err != nil {
 		t.Fatal(err)
 	}
-	w.Put(namingPod("web", "n1"))
+	w.Put(podWithSources("web", "n1"))
 	text := ""
 	err := w.Server.SourcesOf(t.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
 		if msg.GetPut().GetKey().GetName() == "all" {
@@ -85,9 +85,9 @@ func TestASecretForATokenHasOneForItsPodsAlone(t *testing.T) {
 		}
 		return nil
 	})
-	token, wrong := jwt.ParseSigned(text, []jose.SignatureAlgorithm{jose.ES256})
+	token, parseErr := jwt.ParseSigned(text, []jose.SignatureAlgorithm{jose.ES256})
 	var claims jwt.Claims
-	if !errors.Is(err, errEnough) || wrong != nil || token.Claims(published(w), &claims) != nil || claims.Subject != "system:serviceaccount:default:robot" {
-		t.Errorf("%v, %v: it is of %q", err, wrong, claims.Subject)
+	if !errors.Is(err, errEnough) || parseErr != nil || token.Claims(publishedKeys(w), &claims) != nil || claims.Subject != "system:serviceaccount:default:robot" {
+		t.Errorf("got %v, %v and subject %q", err, parseErr, claims.Subject)
 	}
 }

@@ -66,12 +66,12 @@ func joinAtOnce(t *testing.T, w *apitest.World, token string, n int, commitDelay
 		cfg := w.Backend.Cfg
 		cfg.Consensus = log
 		server := peer.New(&backend.Server{Cfg: cfg, Log: w.Backend.Log}, nil, nil)
-		var all sync.WaitGroup
+		var wg sync.WaitGroup
 		for i := range n {
 			req := joinRequest(t, fmt.Sprintf("m%d", i), token)
-			all.Go(func() { _, errs[i] = server.Enroll(t.Context(), req) })
+			wg.Go(func() { _, errs[i] = server.Enroll(t.Context(), req) })
 		}
-		all.Wait()
+		wg.Wait()
 	})
 	return errs, log.commits.Load()
 }
@@ -104,7 +104,7 @@ func TestJoinsThatWaitTooLongFailTemporarily(t *testing.T) {
 		}
 	}
 	if busy != 7 || commits != 3 {
-		t.Errorf("got %d commits and %d refusals, want 3 and 7: %v", commits, busy, errs)
+		t.Errorf("got %d commits and %d rejections, want 3 and 7: %v", commits, busy, errs)
 	}
 }
 
