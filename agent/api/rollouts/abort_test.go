@@ -14,8 +14,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// asks has the Deployment ask for another image, of which the leader makes no revision.
-func asks(p *apitest.Rollout, image, reason string) {
+// requestImage changes the Deployment's image without creating a revision for it.
+func requestImage(p *apitest.Rollout, image, reason string) {
 	p.Web.Spec.Template.Spec.Containers[0].Image = image
 	p.Web.Generation++
 	p.SetProgress(reason, "")
@@ -23,30 +23,30 @@ func asks(p *apitest.Rollout, image, reason string) {
 
 func TestAbortKeepsTheRevisionThatRunsWhileTheChangeHasNotBegun(t *testing.T) {
 	t.Parallel()
-	const stays = "stays at revision 2, without what was asked for since"
+	const stays = "stays at revision 2; later changes were discarded"
 	for name, tt := range map[string]struct {
-		begin func(p *apitest.Rollout)
-		said  string
+		setup   func(p *apitest.Rollout)
+		message string
 	}{
-		"a change waits for the end of a pause": {func(p *apitest.Rollout) {
+		"change made while paused": {func(p *apitest.Rollout) {
 			p.Web.Spec.Paused = true
-			asks(p, "web:3", object.ReasonPaused)
+			requestImage(p, "web:3", object.ReasonPaused)
 		}, stays},
-		"the leader has yet to look": {func(p *apitest.Rollout) {
-			asks(p, "web:3", object.ReasonComplete)
+		"change not yet observed": {func(p *apitest.Rollout) {
+			requestImage(p, "web:3", object.ReasonComplete)
 			p.Web.Generation++
 			p.Put(p.Web)
 		}, stays},
 		"another change after a rollback": {func(p *apitest.Rollout) {
 			p.RollBack(object.ReasonRolledBack)
 			p.Web.Spec.Paused = true
-			asks(p, "web:4", object.ReasonPaused)
+			requestImage(p, "web:4", object.ReasonPaused)
 		}, stays},
-		"an earlier one is asked for again, with its ConfigMap": {func(p *apitest.Rollout) {
+		"undo with an earlier ConfigMap in progress": {func(p *apitest.Rollout) {
 			p.Web.Annotations = map[string]string{object.AnnotationRollbackTarget: `{"wanted":"` + p.Server.WantedHash(p.Web) + `","revision":"` + p.FirstRevision + `","by":"undo"}`}
 			p.SetProgress("RevisionUpdated", "")
 		}, stays},
-		"the change has begun": {func(p *apitest.Rollout) {
+		"change already started": {func(p *apitest.Rollout) {
 			p.AddRevision(3, "web:3", nil)
 			p.SetProgress("RevisionUpdated", "")
 		}, "back to revision 2"},
@@ -55,9 +55,9 @@ func TestAbortKeepsTheRevisionThatRunsWhileTheChangeHasNotBegun(t *testing.T) {
 			p := apitest.NewRollout(t)
 			p.FirstRevision = p.AddRevision(1, "web:1", apitest.Healthy).Name
 			p.AddRevision(2, "web:2", apitest.Healthy)
-			tt.begin(p)
-			if said, err := changeRollout(p, abort, 0); err != nil || said != tt.said || currentImage(p) != "web:2" || p.Web.Annotations[object.AnnotationRollbackTarget] != "" {
-				t.Errorf("%q, %v, then image %s, annotations %v; want %q and web:2", said, err, currentImage(p), p.Web.Annotations, tt.said)
+			tt.setup(p)
+			if message, err := changeRollout(p, abort, 0); err != nil || message != tt.message || currentImage(p) != "web:2" || p.Web.Annotations[object.AnnotationRollbackTarget] != "" {
+				t.Errorf("got %q, %v, image %s, annotations %v; want %q and web:2", message, err, currentImage(p), p.Web.Annotations, tt.message)
 			}
 		})
 	}
@@ -65,12 +65,12 @@ func TestAbortKeepsTheRevisionThatRunsWhileTheChangeHasNotBegun(t *testing.T) {
 
 func TestAbortRefusesWhereNothingIsToBeGivenUp(t *testing.T) {
 	t.Parallel()
-	for name, begin := range map[string]func(p *apitest.Rollout){
-		"paused, and nothing changed": func(p *apitest.Rollout) {
+	for name, setup := range map[string]func(p *apitest.Rollout){
+		"paused without changes": func(p *apitest.Rollout) {
 			p.Web.Spec.Paused = true
 			p.SetProgress(object.ReasonPaused, "")
 		},
-		"a Pod is missing": func(p *apitest.Rollout) { p.SetProgress("RevisionUpdated", "2 of 3 available") },
+		"Pod unavailable": func(p *apitest.Rollout) { p.SetProgress("RevisionUpdated", "2 of 3 available") },
 		"scaled to 0, paused": func(p *apitest.Rollout) {
 			p.AddRevision(3, "web:3", nil)
 			p.Web.Spec.Paused, p.Web.Spec.Replicas = true, new(int32)
@@ -81,18 +81,18 @@ func TestAbortRefusesWhereNothingIsToBeGivenUp(t *testing.T) {
 			p := apitest.NewRollout(t)
 			p.AddRevision(1, "web:1", apitest.Healthy)
 			p.AddRevision(2, "web:2", apitest.Healthy)
-			begin(p)
+			setup(p)
 			before := currentImage(p)
 			_, err := changeRollout(p, abort, 0)
 			apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
 			if !strings.Contains(err.Error(), "no rollout") || currentImage(p) != before {
-				t.Errorf("%v, then image %s, want %s", err, currentImage(p), before)
+				t.Errorf("got %v and image %s, want image %s", err, currentImage(p), before)
 			}
 		})
 	}
 }
 
-// A ConfigMap that was deleted keeps a change from becoming a revision.
+// A deleted ConfigMap keeps a change from becoming a revision.
 func TestGoingBackFromWhatLacksAConfigMapKeepsTheRevisionThatRuns(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]skeinv1.RolloutChange{"abort": abort, "undo": undo} {
@@ -100,23 +100,23 @@ func TestGoingBackFromWhatLacksAConfigMapKeepsTheRevisionThatRuns(t *testing.T) 
 			p := apitest.NewRollout(t)
 			p.Web.Spec.Template.Spec.Containers[0].EnvFrom = []corev1.EnvFromSource{{ConfigMapRef: &corev1.ConfigMapEnvSource{LocalObjectReference: corev1.LocalObjectReference{Name: "c"}}}}
 			p.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": "v"}})
-			made := func(r *object.Revision) {
+			withConfig := func(r *object.Revision) {
 				apitest.Healthy(r)
 				r.Spec.Config = object.WantRevision(p.Web, p.Consensus.Store().Get, object.ContentHash(apitest.Vault{})).Config
 				r.Labels[object.LabelTemplateHash] = p.Server.WantedHash(p.Web)
 			}
-			p.AddRevision(1, "web:1", made)
-			runs := p.AddRevision(2, "web:2", made)
+			p.AddRevision(1, "web:1", withConfig)
+			active := p.AddRevision(2, "web:2", withConfig)
 			if _, err := p.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "configmap", Name: "c"}}}); err != nil {
 				t.Fatal(err)
 			}
-			asks(p, "web:3", "RevisionUpdated")
-			if said, err := changeRollout(p, change, 0); err != nil || currentImage(p) != "web:2" || !strings.Contains(p.Web.Annotations[object.AnnotationRollbackTarget], runs.Name) {
-				t.Fatalf("%q, %v, then image %s, annotations %v; want web:2 with the ConfigMap that it has", said, err, currentImage(p), p.Web.Annotations)
+			requestImage(p, "web:3", "RevisionUpdated")
+			if message, err := changeRollout(p, change, 0); err != nil || currentImage(p) != "web:2" || !strings.Contains(p.Web.Annotations[object.AnnotationRollbackTarget], active.Name) {
+				t.Fatalf("got %q, %v, image %s, annotations %v; want web:2 with its own ConfigMap", message, err, currentImage(p), p.Web.Annotations)
 			}
 			p.SetProgress("RevisionUpdated", "")
-			if said, err := changeRollout(p, abort, 0); err == nil {
-				t.Errorf("abort once more: %q, want that nothing is under way", said)
+			if message, err := changeRollout(p, abort, 0); err == nil {
+				t.Errorf("second abort: got %q, want an error", message)
 			}
 		})
 	}

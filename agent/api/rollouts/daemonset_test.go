@@ -20,7 +20,7 @@ import (
 
 var logsRef = &skeinv1.ObjectRef{Kind: "ds", Name: "logs0"}
 
-func putDaemonSet(w *apitest.World, t *testing.T) *appsv1.DaemonSet {
+func getDaemonSet(w *apitest.World, t *testing.T) *appsv1.DaemonSet {
 	t.Helper()
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDaemonSet, Namespace: "default", Name: logsRef.GetName()})
 	set, err := object.Decode[appsv1.DaemonSet](row)
@@ -30,13 +30,13 @@ func putDaemonSet(w *apitest.World, t *testing.T) *appsv1.DaemonSet {
 	return set
 }
 
-// rollingDaemonSet has a DaemonSet whose third revision has got to one of three nodes. Only the first
-// was healthy.
+// rollingDaemonSet creates a DaemonSet whose third revision has reached one of three nodes. Only
+// the first revision was healthy.
 func rollingDaemonSet(t *testing.T) (*apitest.World, skeinv1connect.RolloutServiceClient) {
 	t.Helper()
 	w := apitest.Start(t)
 	w.ApplyMany(t, object.KindDaemonSet, "logs", 1, 1)
-	set, txn := putDaemonSet(w, t), &logv1.Txn{}
+	set, txn := getDaemonSet(w, t), &logv1.Txn{}
 	put := func(obj object.Object, version uint64) {
 		op, err := object.Put(obj, version)
 		if err != nil {
@@ -83,12 +83,12 @@ func TestADaemonSetTellsItsRolloutAndItsRevisions(t *testing.T) {
 	if diff := cmp.Diff([]string{"3 three rolling out", "2 two replaced", "1 one healthy"}, got); diff != "" {
 		t.Errorf("history (-want +got):\n%s", diff)
 	}
-	one, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef, Revision: 2})
-	if err != nil || !strings.Contains(one.GetText(), "logs0-two") {
-		t.Errorf("revision 2: %q, %v", one.GetText(), err)
+	detail, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef, Revision: 2})
+	if err != nil || !strings.Contains(detail.GetText(), "logs0-two") {
+		t.Errorf("revision 2: %q, %v", detail.GetText(), err)
 	}
 	if _, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef, Revision: 9}); err == nil || !strings.Contains(err.Error(), "has no revision 9") {
-		t.Errorf("a revision that is not there: %v", err)
+		t.Errorf("unknown revision: got %v", err)
 	}
 }
 
@@ -97,23 +97,23 @@ func TestADaemonSetGoesBackToAnEarlierRevision(t *testing.T) {
 	for name, tt := range map[string]struct {
 		change          skeinv1.RolloutChange
 		to              int64
-		image, refusal  string
+		image, hint     string
 		moreGenerations int64
 	}{
-		"the last healthy one":  {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 0, "one", "", 1},
-		"one by its number":     {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 2, "two", "", 1},
-		"one that is not there": {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 9, "three", "skein rollout history ds/logs0", 0},
-		"a pause":               {skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE, 0, "three", "OnDelete", 0},
+		"last healthy revision": {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 0, "one", "", 1},
+		"by number":             {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 2, "two", "", 1},
+		"unknown revision":      {skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO, 9, "three", "skein rollout history ds/logs0", 0},
+		"pause":                 {skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE, 0, "three", "OnDelete", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, client := rollingDaemonSet(t)
-			want := putDaemonSet(w, t).Generation + tt.moreGenerations
+			want := getDaemonSet(w, t).Generation + tt.moreGenerations
 			_, err := client.ChangeRollout(t.Context(), &skeinv1.ChangeRolloutRequest{Object: logsRef, Change: tt.change, ToRevision: tt.to})
-			if (err != nil) != (tt.refusal != "") || err != nil && !strings.Contains(apitest.Hint(err), tt.refusal) {
-				t.Errorf("it answers %v, want a refusal with the hint %q", err, tt.refusal)
+			if (err != nil) != (tt.hint != "") || err != nil && !strings.Contains(apitest.Hint(err), tt.hint) {
+				t.Errorf("got %v, want an error with hint %q", err, tt.hint)
 			}
-			if set := putDaemonSet(w, t); set.Spec.Template.Spec.Containers[0].Image != tt.image || set.Generation != want {
-				t.Errorf("it asks for %s in generation %d, want %s in %d", set.Spec.Template.Spec.Containers[0].Image, set.Generation, tt.image, want)
+			if set := getDaemonSet(w, t); set.Spec.Template.Spec.Containers[0].Image != tt.image || set.Generation != want {
+				t.Errorf("got image %s at generation %d, want %s at %d", set.Spec.Template.Spec.Containers[0].Image, set.Generation, tt.image, want)
 			}
 		})
 	}

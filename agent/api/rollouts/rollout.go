@@ -20,13 +20,13 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// handler answers the calls of RolloutService.
+// handler implements RolloutService.
 type handler struct {
 	*Server
 	skeinv1connect.UnimplementedRolloutServiceHandler
 }
 
-// RolloutStatus says in one line how far a rollout is.
+// RolloutStatus returns a one-line summary of a rollout.
 func (r *handler) RolloutStatus(ctx context.Context, req *skeinv1.RolloutStatusRequest) (*skeinv1.RolloutStatusResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -36,8 +36,8 @@ func (r *handler) RolloutStatus(ctx context.Context, req *skeinv1.RolloutStatusR
 		return nil, err
 	}
 	if row, _, err := r.Row(req.GetObject()); err == nil {
-		if set, err := revised(row); err != nil || set != nil {
-			return &skeinv1.RolloutStatusResponse{Text: revisedText(set), AgeMs: age.Milliseconds()}, err
+		if set, err := decodeSet(row); err != nil || set != nil {
+			return &skeinv1.RolloutStatusResponse{Text: setStatusText(set), AgeMs: age.Milliseconds()}, err
 		}
 	}
 	_, rollout, err := r.rollout(req.GetObject())
@@ -47,7 +47,8 @@ func (r *handler) RolloutStatus(ctx context.Context, req *skeinv1.RolloutStatusR
 	return &skeinv1.RolloutStatusResponse{Text: apps.RolloutText(rollout.Deployment), AgeMs: age.Milliseconds()}, nil
 }
 
-// RolloutHistory lists the revisions of a Deployment, or describes one; of a CronJob, its runs.
+// RolloutHistory lists the revisions of a workload or describes one. For a CronJob it lists the
+// runs.
 func (r *handler) RolloutHistory(ctx context.Context, req *skeinv1.RolloutHistoryRequest) (*skeinv1.RolloutHistoryResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -61,8 +62,8 @@ func (r *handler) RolloutHistory(ctx context.Context, req *skeinv1.RolloutHistor
 		return &skeinv1.RolloutHistoryResponse{Table: table, AgeMs: age.Milliseconds()}, err
 	}
 	if row, _, err := r.Row(req.GetObject()); err == nil {
-		if set, err := revised(row); err != nil || set != nil {
-			return r.revisedHistory(row, req.GetRevision(), age)
+		if set, err := decodeSet(row); err != nil || set != nil {
+			return r.setHistoryResponse(row, req.GetRevision(), age)
 		}
 	}
 	row, rollout, err := r.rollout(req.GetObject())
@@ -74,15 +75,15 @@ func (r *handler) RolloutHistory(ctx context.Context, req *skeinv1.RolloutHistor
 		out.Table = rollout.History()
 		return out, nil
 	}
-	rev, err := numbered(rollout, req.GetRevision())
+	rev, err := revisionByNumber(rollout, req.GetRevision())
 	if err != nil {
 		return nil, err
 	}
-	one, _, err := r.Row(&skeinv1.ObjectRef{Kind: "revision", Namespace: row.Key.Namespace, Name: rev.Name})
+	revRow, _, err := r.Row(&skeinv1.ObjectRef{Kind: "revision", Namespace: row.Key.Namespace, Name: rev.Name})
 	if err != nil {
 		return nil, err
 	}
-	out.Text, err = r.describe(one)
+	out.Text, err = r.describe(revRow)
 	return out, err
 }
 
@@ -98,7 +99,7 @@ func (s *Server) rollout(ref *skeinv1.ObjectRef) (*state.Row, *object.Rollout, e
 
 func (s *Server) rolloutIn(row *state.Row) (*object.Rollout, error) {
 	if kind, _ := object.KindNamed(row.Key.Kind); kind.Name != object.KindDeployment {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "name a Deployment: deploy/NAME", "a %s has no rollout", kind.Singular)
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "specify a Deployment, as in deploy/NAME", "a %s has no rollout", kind.Singular)
 	}
 	d, err := object.Decode[appsv1.Deployment](row)
 	if err != nil {
@@ -107,12 +108,12 @@ func (s *Server) rolloutIn(row *state.Row) (*object.Rollout, error) {
 	return s.RolloutOf(d)
 }
 
-// RolloutOf gathers a Deployment and its revisions.
+// RolloutOf returns a Deployment with its revisions.
 func (s *Server) RolloutOf(d *appsv1.Deployment) (*object.Rollout, error) {
 	return object.NewRollout(d, s.Cfg.Consensus.Store().List(object.KindRevision, d.Namespace, object.OwnerIndex(string(d.UID))))
 }
 
-func numbered(rollout *object.Rollout, n int64) (*object.Revision, error) {
+func revisionByNumber(rollout *object.Rollout, n int64) (*object.Revision, error) {
 	if rev := rollout.Numbered(n); rev != nil {
 		return rev, nil
 	}
@@ -120,15 +121,14 @@ func numbered(rollout *object.Rollout, n int64) (*object.Revision, error) {
 	for _, rev := range rollout.Revisions {
 		known = append(known, fmt.Sprint(rev.Spec.Number))
 	}
-	hint := "it has none yet"
+	hint := "it has no revisions yet"
 	if len(known) > 0 {
-		hint = "there are " + strings.Join(known, ", ")
+		hint = "available revisions: " + strings.Join(known, ", ")
 	}
 	return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint, "deployment %q has no revision %d; nothing was changed", rollout.Deployment.Name, n)
 }
 
-// ChangeRollout changes what a Deployment asks for, as a person would by hand: all
-// else is the leader's.
+// ChangeRollout edits the Deployment, as a user could by hand. The leader does the rest.
 func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutRequest) (*skeinv1.ChangeRolloutResponse, error) {
 	dry := req.GetDryRun() != nil
 	if dry {
@@ -143,7 +143,7 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	}
 	out := &skeinv1.ChangeRolloutResponse{}
 	done, _, err := r.Store.Update(ctx, r.Writer(ctx), kind, ref.GetNamespace(), ref.GetName(), store.UpdateOptions{DryRun: dry}, func(row *state.Row) (*manifest.Patched, error) {
-		if set, err := revised(row); err != nil || set != nil {
+		if set, err := decodeSet(row); err != nil || set != nil {
 			if err == nil {
 				out.Message, err = r.undoSet(row, set, req)
 			}
@@ -170,7 +170,7 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	return out, nil
 }
 
-// change does to the Deployment what is asked for, and says what that was.
+// change applies the requested change to the Deployment and returns a description of it.
 func (r *handler) change(rollout *object.Rollout, req *skeinv1.ChangeRolloutRequest) (string, error) {
 	d := rollout.Deployment
 	if d.DeletionTimestamp != nil {
@@ -184,39 +184,39 @@ func (r *handler) change(rollout *object.Rollout, req *skeinv1.ChangeRolloutRequ
 	case skeinv1.RolloutChange_ROLLOUT_CHANGE_PROMOTE:
 		return r.promote(rollout)
 	case skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE:
-		return hold(d, true, "paused"), nil
+		return setPaused(d, true, "paused"), nil
 	case skeinv1.RolloutChange_ROLLOUT_CHANGE_RESUME:
-		return hold(d, false, "resumed"), nil
+		return setPaused(d, false, "resumed"), nil
 	case skeinv1.RolloutChange_ROLLOUT_CHANGE_UNSPECIFIED:
 	}
-	return "", backend.BadRequest("say what to change about the rollout")
+	return "", backend.BadRequest("no rollout change was specified")
 }
 
-func hold(d *appsv1.Deployment, want bool, did string) string {
+func setPaused(d *appsv1.Deployment, want bool, message string) string {
 	if d.Spec.Paused == want {
 		if want {
-			return "is paused already"
+			return "is already paused"
 		}
 		return "is not paused"
 	}
 	d.Spec.Paused = want
 	d.Generation++
-	return did
+	return message
 }
 
-// undo asks for an earlier revision again. After a rollback that is the one which
-// runs already: then what is asked for and what runs are the same again.
+// undo reverts the template to an earlier revision. After an automatic rollback that is the
+// revision that already runs, which brings the spec back in line with the Pods.
 func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
 	current := rollout.Current()
 	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
 	target := rollout.Good()
-	if runs := running(rollout); !rolledBack && isWhole(rollout.Deployment, runs) && !r.asksFor(rollout, runs) {
-		target = runs // what is asked for has not begun
+	if active := running(rollout); !rolledBack && isComplete(rollout.Deployment, active) && !r.isDesired(rollout, active) {
+		target = active // the requested change has not started yet
 	}
 	switch {
 	case number != 0:
 		var err error
-		if target, err = numbered(rollout, number); err != nil {
+		if target, err = revisionByNumber(rollout, number); err != nil {
 			return "", err
 		}
 	case rolledBack:
@@ -225,42 +225,42 @@ func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
 	name := rollout.Deployment.Name
 	if target == nil {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, HistoryHint(rollout),
-			"deployment %q has no earlier revision that did not fail; nothing was changed", name)
+			"deployment %q has no earlier successful revision; nothing was changed", name)
 	}
 	if target == current && !rolledBack && r.WantedHash(rollout.Deployment) == target.Hash() {
 		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, HistoryHint(rollout),
-			"revision %d of deployment %q is the one that runs; nothing was changed", target.Spec.Number, name)
+			"revision %d of deployment %q is already running; nothing was changed", target.Spec.Number, name)
 	}
-	did, err := r.goBack(rollout.Deployment, target)
-	if target.Status.Failure != nil { // what was wrong may have been outside of it
-		did += ", which has failed before"
+	message, err := r.revertTo(rollout.Deployment, target)
+	if target.Status.Failure != nil { // allowed, since the cause may have been external
+		message += ", which has failed before"
 	}
-	return did, err
+	return message, err
 }
 
-// abort gives up the rollout that is under way, or a change that has yet to become one: back to the
-// last revision that was whole, which may be the one that runs.
+// abort cancels the current rollout, or a change that has not started rolling out. It returns to
+// the last complete revision, which may be the running one.
 func (r *handler) abort(rollout *object.Rollout) (string, error) {
-	d, runs := rollout.Deployment, running(rollout)
-	whole := isWhole(d, runs)
+	d, active := rollout.Deployment, running(rollout)
+	complete := isComplete(d, active)
 	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
-	if apps.Progress(d).Reason == object.ReasonComplete || runs == nil || whole && !rolledBack && r.asksFor(rollout, runs) {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "go back from it with \"skein rollout undo deploy/"+d.Name+backend.InOther(d.Namespace)+"\"",
-			"no rollout of deployment %q is under way; nothing was changed", d.Name)
+	if apps.Progress(d).Reason == object.ReasonComplete || active == nil || complete && !rolledBack && r.isDesired(rollout, active) {
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `to revert a finished rollout, run "skein rollout undo deploy/`+d.Name+backend.InOther(d.Namespace)+"\"",
+			"deployment %q has no rollout in progress; nothing was changed", d.Name)
 	}
-	if whole || rolledBack {
-		_, err := r.goBack(d, runs)
-		return fmt.Sprintf("stays at revision %d, without what was asked for since", runs.Spec.Number), err
+	if complete || rolledBack {
+		_, err := r.revertTo(d, active)
+		return fmt.Sprintf("stays at revision %d; later changes were discarded", active.Spec.Number), err
 	}
 	target := rollout.Good()
 	if target == nil {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "hold it with \"skein rollout pause deploy/"+d.Name+backend.InOther(d.Namespace)+"\", or apply another template",
-			"deployment %q has no healthy revision to go back to; nothing was changed", d.Name)
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `pause it with "skein rollout pause deploy/`+d.Name+backend.InOther(d.Namespace)+"\", or apply another template",
+			"deployment %q has no healthy revision to roll back to; nothing was changed", d.Name)
 	}
-	return r.goBack(d, target)
+	return r.revertTo(d, target)
 }
 
-// running is the revision that the leader gives the Pods, nil before there is one.
+// running returns the revision that the leader creates Pods from, or nil if there is none yet.
 func running(rollout *object.Rollout) *object.Revision {
 	if target := rollout.RollbackTarget; target != nil && target.By == object.ByRollback || len(rollout.Revisions) == 0 {
 		return rollout.Current()
@@ -268,36 +268,36 @@ func running(rollout *object.Rollout) *object.Revision {
 	return rollout.Revisions[0]
 }
 
-// isWhole tells whether all Pods of a Deployment have been of a revision and available.
-func isWhole(d *appsv1.Deployment, rev *object.Revision) bool {
+// isComplete reports whether all Pods of a Deployment have been available at rev.
+func isComplete(d *appsv1.Deployment, rev *object.Revision) bool {
 	return rev != nil && (rev.Status.Healthy != nil || rev.Status.Failure == nil && kind.Deref(d.Spec.Replicas) == 0)
 }
 
-// asksFor tells whether a Deployment asks for a revision: for its template, with the ConfigMaps and
-// Secrets that it has. While one of these is gone the revision keeps what it has.
-func (r *handler) asksFor(rollout *object.Rollout, rev *object.Revision) bool {
-	wanted := r.wanted(rollout.Deployment)
-	if target := rollout.RollbackTarget; target != nil && target.Wanted == wanted.Hash {
+// isDesired reports whether rev matches the Deployment's template and its current ConfigMaps and
+// Secrets. If one of those is missing, only the template is compared, since the revision keeps its
+// own copy.
+func (r *handler) isDesired(rollout *object.Rollout, rev *object.Revision) bool {
+	desired := r.desired(rollout.Deployment)
+	if target := rollout.RollbackTarget; target != nil && target.Wanted == desired.Hash {
 		return target.Revision == rev.Name
 	}
 	template := object.TemplateHash(&rev.Spec.Template)
-	return object.RevisionHash(template, rev.Spec.Config) == wanted.Hash ||
-		len(wanted.Missing) > 0 && object.TemplateHash(&rollout.Deployment.Spec.Template) == template
+	return object.RevisionHash(template, rev.Spec.Config) == desired.Hash ||
+		len(desired.Missing) > 0 && object.TemplateHash(&rollout.Deployment.Spec.Template) == template
 }
 
-// goBack asks for the template of a revision, with the ConfigMaps and Secrets that
-// it had.
-func (r *handler) goBack(d *appsv1.Deployment, target *object.Revision) (string, error) {
+// revertTo restores the template of a revision, together with the ConfigMaps and Secrets it had.
+func (r *handler) revertTo(d *appsv1.Deployment, target *object.Revision) (string, error) {
 	template := target.Spec.Template.DeepCopy()
 	delete(template.Labels, object.LabelTemplateHash)
 	d.Spec.Template = *template
 	d.Generation++
 	delete(d.Annotations, object.AnnotationRollbackTarget)
 	object.SetCause(d, target.Annotations[object.AnnotationCause])
-	if wanted := r.WantedHash(d); len(target.Spec.Config) > 0 && wanted != target.Hash() {
-		text, err := json.Marshal(object.RollbackTarget{Wanted: wanted, Revision: target.Name, By: object.ByUndo})
+	if desired := r.WantedHash(d); len(target.Spec.Config) > 0 && desired != target.Hash() {
+		text, err := json.Marshal(object.RollbackTarget{Wanted: desired, Revision: target.Name, By: object.ByUndo})
 		if err != nil {
-			return "", fmt.Errorf("write down what runs instead: %w", err)
+			return "", fmt.Errorf("encode rollback target: %w", err)
 		}
 		if d.Annotations == nil {
 			d.Annotations = map[string]string{}
@@ -307,35 +307,35 @@ func (r *handler) goBack(d *appsv1.Deployment, target *object.Revision) (string,
 	return fmt.Sprintf("back to revision %d", target.Spec.Number), nil
 }
 
-// promote lets the revision that its canary is of go on.
+// promote lets a canary revision roll out to all Pods.
 func (r *handler) promote(rollout *object.Rollout) (string, error) {
 	d := rollout.Deployment
 	progress := apps.Progress(d)
-	no := func(hint, why string) (string, error) {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, "deployment %q has no canary to promote: %s; nothing was changed", d.Name, why)
+	reject := func(hint, reason string) (string, error) {
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, "deployment %q has no canary to promote: %s; nothing was changed", d.Name, reason)
 	}
 	switch {
 	case d.Annotations[object.AnnotationCanary] == "":
-		return no("annotate it with "+object.AnnotationCanary+": \"1\" before the next change", "its rollouts do not wait for anybody")
+		return reject("annotate it with "+object.AnnotationCanary+": \"1\" before the next change", "canary rollouts are not enabled")
 	case rollout.RollbackTarget != nil:
-		return no(HistoryHint(rollout), "the new revision was given up")
+		return reject(HistoryHint(rollout), "the new revision was rolled back")
 	case progress.Reason == object.ReasonComplete:
-		return no(HistoryHint(rollout), "all its Pods are of the newest revision")
+		return reject(HistoryHint(rollout), "all its Pods already run the newest revision")
 	}
 	d.Annotations[object.AnnotationPromoted] = r.WantedHash(d)
 	return "promoted", nil
 }
 
-// WantedHash is the hash of the revision that a Deployment asks for, as the leader works
-// it out: of its template, with the ConfigMaps and Secrets that this reads now.
-func (s *Server) WantedHash(d *appsv1.Deployment) string { return s.wanted(d).Hash }
+// DesiredHash returns the hash of a Deployment's desired revision as the leader computes it: from
+// its template and the current contents of the ConfigMaps and Secrets it references.
+func (s *Server) WantedHash(d *appsv1.Deployment) string { return s.desired(d).Hash }
 
-func (s *Server) wanted(d *appsv1.Deployment) object.Wanted {
+func (s *Server) desired(d *appsv1.Deployment) object.Wanted {
 	return object.WantRevision(d, s.Cfg.Consensus.Store().Get, object.ContentHash(s.Cfg.Sealer))
 }
 
-// HistoryHint says how to see the revisions of a Deployment.
+// HistoryHint returns a hint with the command that lists a Deployment's revisions.
 func HistoryHint(rollout *object.Rollout) string {
 	d := rollout.Deployment
-	return "see its revisions with \"skein rollout history deploy/" + d.Name + backend.InOther(d.Namespace) + "\""
+	return `list its revisions with "skein rollout history deploy/` + d.Name + backend.InOther(d.Namespace) + "\""
 }

@@ -49,12 +49,12 @@ func TestHistoryTellsWhatBecameOfEachRevision(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("history (-want +got):\n%s", diff)
 	}
-	one, err := p.Rollouts.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: p.Ref, Revision: 3})
-	if err != nil || !strings.Contains(one.GetText(), "no database") || !strings.Contains(one.GetText(), "web:3") {
-		t.Errorf("revision 3: %v\n%s\nwant its image, and what it wrote last", err, one.GetText())
+	detail, err := p.Rollouts.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: p.Ref, Revision: 3})
+	if err != nil || !strings.Contains(detail.GetText(), "no database") || !strings.Contains(detail.GetText(), "web:3") {
+		t.Errorf("revision 3: %v\n%s\nwant its image and last output", err, detail.GetText())
 	}
 	_, err = p.Rollouts.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: p.Ref, Revision: 9})
-	if info := apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed); info.GetHint() != "there are 3, 2, 1" {
+	if info := apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed); info.GetHint() != "available revisions: 3, 2, 1" {
 		t.Errorf("hint %q", info.GetHint())
 	}
 }
@@ -74,15 +74,15 @@ func TestUndoAsksForTheLastGoodTemplateAgain(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	_, err := changeRollout(p, undo, 0)
-	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed) // there is nothing before
+	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed) // no earlier revision
 	p.AddRevision(2, "web:2", apitest.Failed)
 	p.AddRevision(3, "web:3", apitest.Healthy)
 	before := p.Web.Generation
-	if said, err := changeRollout(p, undo, 0); err != nil || said != "back to revision 1" || currentImage(p) != "web:1" || p.Web.Generation != before+1 {
-		t.Errorf("undo: %q, %v, then image %s in generation %d; want that of revision 1, as 2 has failed", said, err, currentImage(p), p.Web.Generation)
+	if message, err := changeRollout(p, undo, 0); err != nil || message != "back to revision 1" || currentImage(p) != "web:1" || p.Web.Generation != before+1 {
+		t.Errorf("undo: got %q, %v, image %s at generation %d; want revision 1, because 2 failed", message, err, currentImage(p), p.Web.Generation)
 	}
 	if hash := p.Web.Spec.Template.Labels[object.LabelTemplateHash]; hash != "" {
-		t.Errorf("the template has the hash %s of its revision", hash)
+		t.Errorf("the template still has the revision hash %s", hash)
 	}
 }
 
@@ -93,16 +93,16 @@ func TestUndoRefusesWhatRunsAlready(t *testing.T) {
 	p.AddRevision(3, "web:3", apitest.Healthy)
 	_, err := changeRollout(p, undo, 3)
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
-	if want := `revision 3 of deployment "web" is the one that runs; nothing was changed`; !strings.Contains(err.Error(), want) {
+	if want := `revision 3 of deployment "web" is already running; nothing was changed`; !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %s", err, want)
 	}
 	_, err = changeRollout(p, undo, 8)
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 	if currentImage(p) != "web:3" {
-		t.Errorf("what was refused has changed the image to %s", currentImage(p))
+		t.Errorf("a rejected undo changed the image to %s", currentImage(p))
 	}
-	if said, err := changeRollout(p, undo, 2); err != nil || said != "back to revision 2, which has failed before" || currentImage(p) != "web:2" {
-		t.Errorf("to one that has failed, by its number: %q, %v, image %s", said, err, currentImage(p))
+	if message, err := changeRollout(p, undo, 2); err != nil || message != "back to revision 2, which has failed before" || currentImage(p) != "web:2" {
+		t.Errorf("undo to a failed revision: got %q, %v, image %s", message, err, currentImage(p))
 	}
 }
 
@@ -110,18 +110,18 @@ func TestARevisionThatWasRolledBackIsTriedAgainByItsNumber(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
 	before := p.Web.Generation
-	said, err := changeRollout(p, undo, 3)
-	if err != nil || said != "back to revision 3, which has failed before" || currentImage(p) != "web:3" || p.Web.Annotations[object.AnnotationRollbackTarget] != "" || p.Web.Generation == before {
-		t.Errorf("%q, %v, image %s, annotations %v, generation %d after %d", said, err, currentImage(p), p.Web.Annotations, p.Web.Generation, before)
+	message, err := changeRollout(p, undo, 3)
+	if err != nil || message != "back to revision 3, which has failed before" || currentImage(p) != "web:3" || p.Web.Annotations[object.AnnotationRollbackTarget] != "" || p.Web.Generation == before {
+		t.Errorf("%q, %v, image %s, annotations %v, generation %d after %d", message, err, currentImage(p), p.Web.Annotations, p.Web.Generation, before)
 	}
 }
 
 func TestUndoAfterARollbackAsksForWhatRuns(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
-	said, err := changeRollout(p, undo, 0)
-	if err != nil || said != "back to revision 2" || currentImage(p) != "web:2" || p.Web.Annotations[object.AnnotationRollbackTarget] != "" {
-		t.Errorf("%q, %v, image %s, annotations %v; want the template of revision 2 and nothing instead of it", said, err, currentImage(p), p.Web.Annotations)
+	message, err := changeRollout(p, undo, 0)
+	if err != nil || message != "back to revision 2" || currentImage(p) != "web:2" || p.Web.Annotations[object.AnnotationRollbackTarget] != "" {
+		t.Errorf("got %q, %v, image %s, annotations %v; want the template of revision 2 and no rollback target", message, err, currentImage(p), p.Web.Annotations)
 	}
 }
 
@@ -132,19 +132,19 @@ func TestUndoBringsBackTheConfigurationOfTheRevision(t *testing.T) {
 		p.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: "default", UID: "c"}, Data: map[string]string{"k": value}})
 		return object.WantRevision(p.Web, p.Consensus.Store().Get, object.ContentHash(apitest.Vault{})).Config
 	}
-	made := func(value string) func(r *object.Revision) {
+	withConfig := func(value string) func(r *object.Revision) {
 		return func(r *object.Revision) {
 			apitest.Healthy(r)
 			r.Spec.Config = config(value)
 			r.Labels[object.LabelTemplateHash] = p.Server.WantedHash(p.Web)
 		}
 	}
-	old := p.AddRevision(1, "web:1", made("old"))
-	p.AddRevision(2, "web:2", made("old"))
+	old := p.AddRevision(1, "web:1", withConfig("old"))
+	p.AddRevision(2, "web:2", withConfig("old"))
 	if _, err := changeRollout(p, undo, 1); err != nil || p.Web.Annotations[object.AnnotationRollbackTarget] != "" {
-		t.Fatalf("%v, annotations %v; want none, as the ConfigMap has not changed", err, p.Web.Annotations)
+		t.Fatalf("got %v, annotations %v; want no rollback target, because the ConfigMap is unchanged", err, p.Web.Annotations)
 	}
-	p.AddRevision(3, "web:3", made("new"))
+	p.AddRevision(3, "web:3", withConfig("new"))
 	if _, err := changeRollout(p, undo, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +153,7 @@ func TestUndoBringsBackTheConfigurationOfTheRevision(t *testing.T) {
 		t.Fatalf("%v in %v", err, p.Web.Annotations)
 	}
 	if want := (object.RollbackTarget{Wanted: p.Server.WantedHash(p.Web), Revision: old.Name, By: "undo"}); got != want || got.Wanted == old.Hash() {
-		t.Errorf("runs instead: %+v, want %+v", got, want)
+		t.Errorf("got rollback target %+v, want %+v", got, want)
 	}
 }
 
@@ -170,8 +170,8 @@ func TestACanaryIsPromotedOrAborted(t *testing.T) {
 	if _, err := changeRollout(p, promote, 0); err != nil || p.Web.Annotations[object.AnnotationPromoted] != canary.Hash() {
 		t.Errorf("promote: %v, annotations %v, want the hash %s", err, p.Web.Annotations, canary.Hash())
 	}
-	if said, err := changeRollout(p, abort, 0); err != nil || said != "back to revision 1" || currentImage(p) != "web:1" {
-		t.Errorf("abort: %q, %v, image %s", said, err, currentImage(p))
+	if message, err := changeRollout(p, abort, 0); err != nil || message != "back to revision 1" || currentImage(p) != "web:1" {
+		t.Errorf("abort: %q, %v, image %s", message, err, currentImage(p))
 	}
 }
 
@@ -179,36 +179,36 @@ func TestAPauseHoldsAndIsLifted(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.AddRevision(1, "web:1", apitest.Healthy)
 	for _, step := range []struct {
-		change skeinv1.RolloutChange
-		said   string
-		paused bool
+		change  skeinv1.RolloutChange
+		message string
+		paused  bool
 	}{
 		{skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE, "paused", true},
-		{skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE, "is paused already", true},
+		{skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE, "is already paused", true},
 		{skeinv1.RolloutChange_ROLLOUT_CHANGE_RESUME, "resumed", false},
 		{skeinv1.RolloutChange_ROLLOUT_CHANGE_RESUME, "is not paused", false},
 	} {
-		if said, err := changeRollout(p, step.change, 0); err != nil || said != step.said || p.Web.Spec.Paused != step.paused {
-			t.Errorf("%s: %q, %v, paused %t", step.change, said, err, p.Web.Spec.Paused)
+		if message, err := changeRollout(p, step.change, 0); err != nil || message != step.message || p.Web.Spec.Paused != step.paused {
+			t.Errorf("%s: %q, %v, paused %t", step.change, message, err, p.Web.Spec.Paused)
 		}
 	}
 }
 
 func TestUndoBringsBackTheChangeCauseOfTheRevision(t *testing.T) {
 	p := apitest.NewRollout(t)
-	because := func(text string) func(*object.Revision) {
+	withCause := func(text string) func(*object.Revision) {
 		return func(r *object.Revision) {
 			apitest.Healthy(r)
 			object.SetCause(r, text)
 			object.SetCause(p.Web, text)
 		}
 	}
-	p.AddRevision(1, "web:1", because(""))
-	p.AddRevision(2, "web:2", because("first"))
-	p.AddRevision(3, "web:3", because("second"))
+	p.AddRevision(1, "web:1", withCause(""))
+	p.AddRevision(2, "web:2", withCause("first"))
+	p.AddRevision(3, "web:3", withCause("second"))
 	for to, want := range map[int64]string{2: "first", 1: ""} {
 		if _, err := changeRollout(p, undo, to); err != nil || p.Web.Annotations[object.AnnotationCause] != want {
-			t.Errorf("back to revision %d: %v, with the cause %q, want %q", to, err, p.Web.Annotations[object.AnnotationCause], want)
+			t.Errorf("undo to revision %d: got %v and cause %q, want %q", to, err, p.Web.Annotations[object.AnnotationCause], want)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// runs lists what became of the times at which an object was to run. Its kind has the part Runs.
+// runs lists the scheduled runs of an object and their results. Its kind must implement Runs.
 func (r *handler) runs(row *state.Row) (*skeinv1.Table, error) {
 	obj, err := object.DecodeAny(row)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package rollouts answers people about the revisions of what runs Pods: how far a rollout is,
-// which revisions there were, and which of them is to run.
+// Package rollouts serves the rollout API: the status and history of a workload's revisions, and
+// the commands that choose which revision runs.
 package rollouts
 
 import (
@@ -12,18 +12,18 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A Server answers about rollouts.
+// Server serves the rollout API.
 type Server struct{ *backend.Server }
 
 // New returns a Server.
 func New(b *backend.Server) *Server { return &Server{b} }
 
-// RegisterRollouts has server answer what people ask of rollouts.
+// RegisterRollouts registers the rollout service.
 func (s *Server) RegisterRollouts(server *connect.Server) {
 	skeinv1connect.RegisterRolloutServiceHandler(server, &handler{Server: s})
 }
 
-// describe tells of a revision, of its Pods and of the events about it.
+// describe describes a revision with its Pods and events.
 func (s *Server) describe(revision *state.Row) (string, error) {
 	store := s.Cfg.Consensus.Store()
 	return printer.Describe(revision, printer.Related{

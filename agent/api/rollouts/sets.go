@@ -18,9 +18,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// revised reads an object that keeps Revisions of its template and owns its Pods itself. It is nil
-// of any other.
-func revised(row *state.Row) (object.Object, error) {
+// decodeSet decodes a StatefulSet or DaemonSet: a workload that keeps Revisions but owns its Pods
+// directly. It returns nil for other kinds.
+func decodeSet(row *state.Row) (object.Object, error) {
 	obj, err := object.DecodeAny(row)
 	if err != nil || apps.RevisedTemplate(obj) == nil {
 		return nil, err
@@ -28,24 +28,23 @@ func revised(row *state.Row) (object.Object, error) {
 	return obj, nil
 }
 
-// revisedText says in a line how far the rollout of such an object is.
-func revisedText(obj object.Object) string {
+// setStatusText returns a one-line summary of a set's rollout.
+func setStatusText(obj object.Object) string {
 	if obj == nil {
 		return ""
 	}
-	said := object.KindOf(obj).Progress(obj, nil)
-	if said.Failure != "" {
-		return said.Failure + "; " + said.Summary
+	progress := object.KindOf(obj).Progress(obj, nil)
+	if progress.Failure != "" {
+		return progress.Failure + "; " + progress.Summary
 	}
-	return cmp.Or(said.Summary, "the leader has not acted yet on what was asked for last")
+	return cmp.Or(progress.Summary, "waiting for the leader to process the latest change")
 }
 
-// setRevisions lists the revisions of such an object, the newest first, which is the one that its
-// template asks for.
+// setRevisions lists a set's revisions, newest first. The newest matches its current template.
 func (s *Server) setRevisions(row *state.Row) ([]*object.Revision, error) {
 	var out []*object.Revision
-	for _, one := range s.Cfg.Consensus.Store().List(object.KindRevision, row.Key.Namespace, object.OwnerIndex(row.UID)) {
-		rev, err := object.Decode[object.Revision](one)
+	for _, revRow := range s.Cfg.Consensus.Store().List(object.KindRevision, row.Key.Namespace, object.OwnerIndex(row.UID)) {
+		rev, err := object.Decode[object.Revision](revRow)
 		if err != nil {
 			return nil, err
 		}
@@ -55,8 +54,8 @@ func (s *Server) setRevisions(row *state.Row) ([]*object.Revision, error) {
 	return out, nil
 }
 
-// revisedHistory lists the revisions of such an object or, if one has this number, describes it.
-func (s *Server) revisedHistory(row *state.Row, number int64, age time.Duration) (*skeinv1.RolloutHistoryResponse, error) {
+// setHistoryResponse lists a set's revisions or, if number is not zero, describes one.
+func (s *Server) setHistoryResponse(row *state.Row, number int64, age time.Duration) (*skeinv1.RolloutHistoryResponse, error) {
 	out := &skeinv1.RolloutHistoryResponse{AgeMs: age.Milliseconds()}
 	revisions, err := s.setRevisions(row)
 	if err != nil || number == 0 {
@@ -65,49 +64,49 @@ func (s *Server) revisedHistory(row *state.Row, number int64, age time.Duration)
 	}
 	i := slices.IndexFunc(revisions, func(rev *object.Revision) bool { return rev.Spec.Number == number })
 	if i < 0 {
-		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "see them without --revision", "%s %q has no revision %d", strings.ToLower(row.Key.Kind), row.Key.Name, number)
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "omit --revision to list the revisions", "%s %q has no revision %d", strings.ToLower(row.Key.Kind), row.Key.Name, number)
 	}
-	one, _, err := s.Row(&skeinv1.ObjectRef{Kind: "revision", Namespace: row.Key.Namespace, Name: revisions[i].Name})
+	revRow, _, err := s.Row(&skeinv1.ObjectRef{Kind: "revision", Namespace: row.Key.Namespace, Name: revisions[i].Name})
 	if err != nil {
 		return nil, err
 	}
-	out.Text, err = s.describe(one)
+	out.Text, err = s.describe(revRow)
 	return out, err
 }
 
 func setHistory(revisions []*object.Revision) *skeinv1.Table {
 	out := &skeinv1.Table{Columns: []string{"REVISION", kind.ColumnAge, "IMAGES", "CHANGE-CAUSE", "STATE"}}
 	for i, rev := range revisions {
-		word := "replaced"
+		status := "replaced"
 		switch {
 		case rev.Status.Failure != nil:
-			word = "failed"
+			status = "failed"
 		case i == 0 && rev.Status.Healthy == nil:
-			word = "rolling out"
+			status = "rolling out"
 		case i == 0:
-			word = "current"
+			status = "current"
 		case rev.Status.Healthy != nil:
-			word = "healthy"
+			status = "healthy"
 		}
 		out.Rows = append(out.Rows, &skeinv1.TableRow{Key: rev.Namespace + "/" + rev.Name, Cells: []string{
 			strconv.FormatInt(rev.Spec.Number, 10), kind.Stamp(rev.CreationTimestamp.Time), kind.Images(&rev.Spec.Template.Spec),
-			kind.OrNone(kind.OneLine(rev.Annotations[object.AnnotationCause])), word,
+			kind.OrNone(kind.OneLine(rev.Annotations[object.AnnotationCause])), status,
 		}})
 	}
 	return out
 }
 
-// undoSet has such an object ask for an earlier revision again: the one of this number or, for 0,
-// the last healthy one.
+// undoSet reverts a set's template to the requested revision or, if that is 0, to the last healthy
+// one.
 func (s *Server) undoSet(row *state.Row, set object.Object, req *skeinv1.ChangeRolloutRequest) (string, error) {
 	kind := object.KindOf(set)
 	if req.GetChange() != skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO {
-		hint := "hold it by spec.updateStrategy.rollingUpdate.partition"
+		hint := "use spec.updateStrategy.rollingUpdate.partition to hold back a rollout"
 		if kind.Scale == nil {
-			hint = "hold it by spec.updateStrategy.type: OnDelete"
+			hint = "use spec.updateStrategy.type: OnDelete to hold back a rollout"
 		}
 		return "", backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, hint,
-			"a rollout of a %s is not paused, promoted or aborted; nothing was changed", kind.Name)
+			"the rollout of a %s cannot be paused, promoted or aborted; nothing was changed", kind.Name)
 	}
 	revisions, err := s.setRevisions(row)
 	if err != nil {
@@ -121,6 +120,6 @@ func (s *Server) undoSet(row *state.Row, set object.Object, req *skeinv1.ChangeR
 			return fmt.Sprintf("back to revision %d", rev.Spec.Number), nil
 		}
 	}
-	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see them with \"skein rollout history "+kind.Short+"/"+set.GetName()+backend.InOther(set.GetNamespace())+"\"",
+	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `list the revisions with "skein rollout history `+kind.Short+"/"+set.GetName()+backend.InOther(set.GetNamespace())+"\"",
 		"%s %q has no such earlier revision; nothing was changed", kind.Singular, set.GetName())
 }

@@ -51,14 +51,14 @@ func TestAStatefulSetGoesBackToItsLastHealthyRevision(t *testing.T) {
 		t.Errorf("history: %v, %v", history, err)
 	}
 	undo := &skeinv1.ChangeRolloutRequest{Object: ref, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO}
-	if did, err := client.ChangeRollout(t.Context(), undo); err != nil || did.GetMessage() != "back to revision 1" {
-		t.Errorf("undo: %v, %v", did, err)
+	if resp, err := client.ChangeRollout(t.Context(), undo); err != nil || resp.GetMessage() != "back to revision 1" {
+		t.Errorf("undo: %v, %v", resp, err)
 	}
-	if now := read(); now.Spec.Template.Spec.Containers[0].Image != "one" || now.Generation != set.Generation+1 {
-		t.Errorf("it asks for %s in generation %d", now.Spec.Template.Spec.Containers[0].Image, now.Generation)
+	if got := read(); got.Spec.Template.Spec.Containers[0].Image != "one" || got.Generation != set.Generation+1 {
+		t.Errorf("got image %s at generation %d", got.Spec.Template.Spec.Containers[0].Image, got.Generation)
 	}
 	undo.Change = skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE
-	if _, err := client.ChangeRollout(t.Context(), undo); err == nil || !strings.Contains(err.Error(), "not paused") {
+	if _, err := client.ChangeRollout(t.Context(), undo); err == nil || !strings.Contains(err.Error(), "cannot be paused") {
 		t.Errorf("pause: %v", err)
 	}
 }
