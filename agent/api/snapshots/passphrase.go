@@ -16,16 +16,16 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// The Secrets of a snapshot are sealed with the key of their cluster, which never
-// leaves it, or with one that is made of a passphrase and opens them on any cluster.
+// The Secrets in a snapshot are encrypted either with the cluster's own key, which never leaves the
+// cluster, or with a key derived from a passphrase, which works on any cluster.
 const (
-	snapshotRounds  = 600_000    // of PBKDF2: a guess takes about a tenth of a second
-	maxRounds       = 10_000_000 // of a file that others have made
+	snapshotRounds  = 600_000    // PBKDF2 rounds; one guess takes about 100 ms
+	maxRounds       = 10_000_000 // limit for snapshots being restored
 	minPassphrase   = 12         // bytes
 	snapshotPurpose = "snapshot"
 )
 
-// A keySealer seals with a key of its own.
+// keySealer seals with a fixed key.
 type keySealer struct {
 	key    []byte
 	random io.Reader
@@ -46,23 +46,23 @@ func (k keySealer) Mark(secret []byte, purpose string) ([]byte, error) {
 func (s *Server) passphraseSealer(passphrase string, seal *skeinv1.SnapshotSeal) (object.Sealer, error) {
 	key, err := pbkdf2.Key(sha256.New, passphrase, seal.GetSalt(), int(seal.GetRounds()), identity.SealingKeySize)
 	if err != nil {
-		return nil, fmt.Errorf("make a key of the passphrase: %w", err)
+		return nil, fmt.Errorf("derive key from passphrase: %w", err)
 	}
 	return keySealer{key, s.Cfg.Random}, nil
 }
 
-// newSeal begins a snapshot that a passphrase opens.
+// newSeal returns the seal header and the sealer for a snapshot protected by passphrase.
 func (s *Server) newSeal(passphrase string) (*skeinv1.SnapshotSeal, object.Sealer, error) {
 	if len(passphrase) < minPassphrase {
-		return nil, nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "make one with \"openssl rand -base64 24\", and keep it where the snapshots are not",
-			"the passphrase has %d characters, want %d or more", len(passphrase), minPassphrase)
+		return nil, nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, `generate one with "openssl rand -base64 24" and store it separately from the snapshots`,
+			"the passphrase has %d characters; at least %d are required", len(passphrase), minPassphrase)
 	}
 	if s.Cfg.Sealer == nil {
 		return nil, nil, store.ErrNoSealer
 	}
 	seal := &skeinv1.SnapshotSeal{Salt: make([]byte, 16), Rounds: snapshotRounds}
 	if _, err := io.ReadFull(s.Cfg.Random, seal.GetSalt()); err != nil {
-		return nil, nil, fmt.Errorf("draw a salt: %w", err)
+		return nil, nil, fmt.Errorf("generate salt: %w", err)
 	}
 	sealer, err := s.passphraseSealer(passphrase, seal)
 	if err != nil {
@@ -72,22 +72,23 @@ func (s *Server) newSeal(passphrase string) (*skeinv1.SnapshotSeal, object.Seale
 	return seal, sealer, err
 }
 
-// sealerOf returns what opens the Secrets of a snapshot.
-func (s *Server) sealerOf(seal *skeinv1.SnapshotSeal, passphrase string) (object.Sealer, error) {
+// sealerFor returns the sealer that decrypts the Secrets of a snapshot.
+func (s *Server) sealerFor(seal *skeinv1.SnapshotSeal, passphrase string) (object.Sealer, error) {
 	switch {
 	case s.Cfg.Sealer == nil:
 		return nil, store.ErrNoSealer
 	case seal == nil:
 		return s.Cfg.Sealer, nil
 	case seal.GetRounds() < 1 || seal.GetRounds() > maxRounds:
-		return nil, backend.BadRequest("the snapshot wants %d rounds for its passphrase; nothing was changed", seal.GetRounds())
+		return nil, backend.BadRequest("the snapshot specifies an invalid number of key derivation rounds (%d); nothing was changed", seal.GetRounds())
 	case passphrase != "":
 		return s.passphraseSealer(passphrase, seal)
 	}
 	key, err := s.Cfg.Sealer.Unseal(seal.GetKey(), snapshotPurpose)
 	if errors.Is(err, identity.ErrUnseal) {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "give it with --passphrase-file FILE",
-			"another cluster has saved this snapshot, and its Secrets open with the passphrase alone; nothing was changed")
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "provide it with --passphrase-file FILE",
+			"this snapshot is from another cluster, so its passphrase is required to decrypt its "+
+				"Secrets; nothing was changed")
 	}
 	return keySealer{key, s.Cfg.Random}, err
 }

@@ -26,14 +26,14 @@ import (
 	"github.com/skein-dev/skein/proto/snapshotfile"
 )
 
-// everyKind applies an object of each kind that people write, and changes some of
-// them by other verbs.
-func everyKind(w *apitest.World) {
+// applyEveryKind applies an object of each writable kind, and creates or changes some with other
+// commands.
+func applyEveryKind(w *apitest.World) {
 	w.T.Helper()
 	apitest.ForWritableKinds(func(kind string) { w.ApplyMany(w.T, kind, "one-"+strings.ToLower(kind), 1, 1) })
 	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: till, namespace: shop, labels: {a: b}}, data: {a: b}}")
-	alone := &skeinv1.ApplyRequest{Manifest: []byte(strings.ReplaceAll(apitest.WebManifest, "web", "alone")), CreateOnly: true} // as "skein run"
+	alone := &skeinv1.ApplyRequest{Manifest: []byte(strings.ReplaceAll(apitest.WebManifest, "web", "alone")), CreateOnly: true} // like "skein run"
 	if _, err := w.Root.Apply(w.T.Context(), alone); err != nil {
 		w.T.Fatal(err)
 	}
@@ -48,8 +48,8 @@ func patchObject(w *apitest.World, kind, name, patch string) {
 	}
 }
 
-// wished is what people have written, in clear, by key.
-func wished(w *apitest.World) map[string]any {
+// userObjects returns the decrypted user objects, by key.
+func userObjects(w *apitest.World) map[string]any {
 	w.T.Helper()
 	out := map[string]any{}
 	apitest.ForWritableKinds(func(kind string) {
@@ -63,8 +63,8 @@ func wished(w *apitest.World) map[string]any {
 				w.T.Fatal(err)
 			}
 			meta := doc["metadata"].(map[string]any)
-			for _, own := range []string{"uid", "creationTimestamp", "generation", "managedFields"} {
-				delete(meta, own)
+			for _, field := range []string{"uid", "creationTimestamp", "generation", "managedFields"} {
+				delete(meta, field)
 			}
 			out[row.Key.String()] = doc
 		}
@@ -80,31 +80,31 @@ func actions(out *skeinv1.RestoreSnapshotResponse) map[string]int {
 	return count
 }
 
-// The leader of the other cluster has written no Service since it started.
+// The new cluster's leader has not written any Service since it started.
 func TestASnapshotOfEveryKindIsRestoredWholeOnANewCluster(t *testing.T) {
 	w := apitest.New(t)
-	everyKind(w)
-	want := wished(w)
+	applyEveryKind(w)
+	want := userObjects(w)
 	other := apitest.Start(t)
 	if _, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(want, wished(other)); diff != "" {
+	if diff := cmp.Diff(want, userObjects(other)); diff != "" {
 		t.Errorf("(-before +restored):\n%s", diff)
 	}
 }
 
 func TestARestorationSpeaksOfWhatItChangesAlone(t *testing.T) {
 	w := apitest.New(t)
-	everyKind(w)
-	want, file := wished(w), w.SaveSnapshot()
+	applyEveryKind(w)
+	want, file := userObjects(w), w.SaveSnapshot()
 	before := w.Consensus.Store().Index()
 	out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Prune: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := actions(out); len(got) != 1 || got["unchanged"] != len(want) || w.Consensus.Store().Index() != before {
-		t.Errorf("nothing had changed: %v, and the log grew by %d", got, w.Consensus.Store().Index()-before)
+		t.Errorf("restore without changes: got actions %v and %d new log entries", got, w.Consensus.Store().Index()-before)
 	}
 
 	patchObject(w, "deployment", "alone", `{"metadata":{"labels":{"by":null,"later":"x"}},"spec":{"paused":null,"replicas":7}}`)
@@ -113,9 +113,9 @@ func TestARestorationSpeaksOfWhatItChangesAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := actions(out); got["configured"] != 2 || got["unchanged"] != len(want)-2 {
-		t.Errorf("two objects had changed: %v", got)
+		t.Errorf("got actions %v, want 2 configured", got)
 	}
-	if diff := cmp.Diff(want, wished(w)); diff != "" {
+	if diff := cmp.Diff(want, userObjects(w)); diff != "" {
 		t.Errorf("(-before +restored):\n%s", diff)
 	}
 }
@@ -124,7 +124,7 @@ func getPod(w *apitest.World, name string) *corev1.Pod {
 	w.T.Helper()
 	row, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: name})
 	if !ok {
-		w.T.Fatalf("there is no Pod %s", name)
+		w.T.Fatalf("Pod %s not found", name)
 	}
 	p, err := object.Decode[corev1.Pod](row)
 	if err != nil {
@@ -145,8 +145,8 @@ func TestWhatHasRunToItsEndDoesNotRunAgainAfterARestoration(t *testing.T) {
 	if _, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	if done, runs := getPod(other, "migration"), getPod(other, "server"); done.Status.Phase != corev1.PodSucceeded || runs.Status.Phase == corev1.PodSucceeded {
-		t.Errorf("the migration is %q and the server %q, want only the first to have ended", done.Status.Phase, runs.Status.Phase)
+	if done, server := getPod(other, "migration"), getPod(other, "server"); done.Status.Phase != corev1.PodSucceeded || server.Status.Phase == corev1.PodSucceeded {
+		t.Errorf("got phases %q (migration) and %q (server), want only the migration to have succeeded", done.Status.Phase, server.Status.Phase)
 	}
 }
 
@@ -163,10 +163,10 @@ func TestAServiceGivesWayToOneThatHasItsAddressByNow(t *testing.T) {
 	}
 	first, web := other.Services()[0], other.Services()[1]
 	if web.Spec.ClusterIP == "" || web.Spec.ClusterIP == first.Spec.ClusterIP || web.Spec.Ports[0].NodePort == first.Spec.Ports[0].NodePort {
-		t.Errorf("both have %s and port %d", web.Spec.ClusterIP, web.Spec.Ports[0].NodePort)
+		t.Errorf("restored Service has address %s and port %d, want unused ones", web.Spec.ClusterIP, web.Spec.Ports[0].NodePort)
 	}
 	if web.Spec.Ports[1].NodePort != old.Spec.Ports[1].NodePort {
-		t.Errorf("the port that was free is %d, want %d", web.Spec.Ports[1].NodePort, old.Spec.Ports[1].NodePort)
+		t.Errorf("got node port %d, want the original %d", web.Spec.Ports[1].NodePort, old.Spec.Ports[1].NodePort)
 	}
 }
 
@@ -187,18 +187,18 @@ func TestOneTransactionRestoresNoMoreThanFits(t *testing.T) {
 		large = append(large, saved)
 	}
 	if n := snapshots.NextBatch(large); n != 1 {
-		t.Errorf("%d objects of 0.9 MB go into one transaction", n)
+		t.Errorf("got a batch of %d large objects, want 1", n)
 	}
 	small := make([]*manifest.Saved, 250)
 	for i := range small {
 		small[i] = &manifest.Saved{Size: 100}
 	}
 	if n := snapshots.NextBatch(small); n != snapshots.RestoreBatch {
-		t.Errorf("%d small objects go into one transaction, want %d", n, snapshots.RestoreBatch)
+		t.Errorf("got a batch of %d small objects, want %d", n, snapshots.RestoreBatch)
 	}
 	other := apitest.Start(t)
 	if _, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil || len(other.Consensus.Store().List(object.KindConfigMap, "", "")) != 3 {
-		t.Errorf("they are not restored: %v", err)
+		t.Errorf("the ConfigMaps were not restored: %v", err)
 	}
 }
 
@@ -208,8 +208,8 @@ func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
 	}
 	const passphrase = "correct horse battery"
 	w := apitest.New(t)
-	everyKind(w)
-	want := wished(w)
+	applyEveryKind(w)
+	want := userObjects(w)
 	save := func(passphrase string) ([]byte, *skeinv1.SnapshotHeader) {
 		t.Helper()
 		file := new(bytes.Buffer)
@@ -222,13 +222,13 @@ func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
 	plain, _ := save("")
 	file, header := save(passphrase)
 	if header.GetFormat() != snapshotfile.FormatSealed {
-		t.Errorf("format %d: a build that knows no passphrase would leave the Secrets out", header.GetFormat())
+		t.Errorf("format %d would let a build without passphrase support skip the Secrets", header.GetFormat())
 	}
 	if _, err := w.Server.WriteSnapshot(t.Context(), io.Discard, "short"); err == nil {
-		t.Error("a short passphrase is taken")
+		t.Error("a short passphrase was accepted")
 	}
 	if out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{}); err != nil || actions(out)["unchanged"] != len(want) {
-		t.Errorf("its own cluster needs no passphrase: %v, %v", actions(out), err)
+		t.Errorf("restore on the same cluster without the passphrase: %v, %v", actions(out), err)
 	}
 
 	other := apitest.Start(t)
@@ -237,42 +237,42 @@ func TestAPassphraseOpensTheSecretsOfASnapshotOnAnyCluster(t *testing.T) {
 		_, err := other.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Passphrase: wrong})
 		apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	}
-	if n := len(wished(other)); n != 1 {
-		t.Fatalf("%d objects after a refusal", n)
+	if n := len(userObjects(other)); n != 1 {
+		t.Fatalf("got %d objects after a rejected restore, want 1", n)
 	}
 	out, err := other.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Passphrase: passphrase})
 	if err != nil || len(out.GetUnopened()) != 0 {
 		t.Fatal(out, err)
 	}
-	if diff := cmp.Diff(want, wished(other)); diff != "" {
+	if diff := cmp.Diff(want, userObjects(other)); diff != "" {
 		t.Errorf("(-before +restored):\n%s", diff)
 	}
 
-	// One that was saved without still opens, and says what is missing.
+	// A snapshot saved without a passphrase is still restored, and reports the skipped Secrets.
 	third := apitest.Start(t)
 	third.UseOtherSealingKey()
 	out, err = third.RestoreSnapshot(plain, &skeinv1.RestoreSnapshotRequest{})
 	if err != nil || len(out.GetUnopened()) != 1 || out.GetUnopened()[0].GetName() != "one-secret0" {
 		t.Fatalf("%v, %v", out.GetUnopened(), err)
 	}
-	if n := len(wished(third)); n != len(want)-1 {
+	if n := len(userObjects(third)); n != len(want)-1 {
 		t.Errorf("%d objects were restored, want %d", n, len(want)-1)
 	}
 }
 
-// The Pods of the revision before served while a rollout hung. A new cluster has none of them.
+// During a stuck rollout the previous revision's Pods keep serving. A new cluster has none of them.
 func TestADeploymentBeginsWithTheRevisionThatServed(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		healthy map[int64]bool
-		failed  int64 // and rolled back
+		failed  int64 // failed and rolled back
 		want    string
-		says    string
+		action  string
 	}{
-		"a rollout hangs":             {map[int64]bool{1: true, 2: true}, 0, "web:2", "created with revision 2, which was complete last: revision 3 was not"},
-		"it was rolled back":          {map[int64]bool{1: true, 2: true}, 3, "web:2", "created with revision 2, "},
-		"the newest is complete":      {map[int64]bool{2: true, 3: true}, 0, "web:3", "created"},
-		"none has ever been complete": {nil, 0, "web:3", "created"},
+		"stuck rollout":             {map[int64]bool{1: true, 2: true}, 0, "web:2", "created with revision 2, which was complete last: revision 3 was not"},
+		"rolled back":               {map[int64]bool{1: true, 2: true}, 3, "web:2", "created with revision 2, "},
+		"newest revision complete":  {map[int64]bool{2: true, 3: true}, 0, "web:3", "created"},
+		"no revision ever complete": {nil, 0, "web:3", "created"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
@@ -308,12 +308,12 @@ func TestADeploymentBeginsWithTheRevisionThatServed(t *testing.T) {
 				t.Fatal(err)
 			}
 			row, _ := other.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
-			now, err := object.Decode[appsv1.Deployment](row)
-			if err != nil || now.Spec.Template.Spec.Containers[0].Image != tt.want || now.Spec.Template.Labels[object.LabelTemplateHash] != "" {
-				t.Errorf("it begins with %+v, %v; want %s", now.Spec.Template, err, tt.want)
+			got, err := object.Decode[appsv1.Deployment](row)
+			if err != nil || got.Spec.Template.Spec.Containers[0].Image != tt.want || got.Spec.Template.Labels[object.LabelTemplateHash] != "" {
+				t.Errorf("got template %+v, %v; want image %s", got.Spec.Template, err, tt.want)
 			}
-			if said := out.GetApplied()[len(out.GetApplied())-1].GetAction(); !strings.HasPrefix(said, tt.says) || tt.says == "created" && said != tt.says {
-				t.Errorf("it says %q, want %q", said, tt.says)
+			if action := out.GetApplied()[len(out.GetApplied())-1].GetAction(); !strings.HasPrefix(action, tt.action) || tt.action == "created" && action != tt.action {
+				t.Errorf("got %q, want %q", action, tt.action)
 			}
 		})
 	}

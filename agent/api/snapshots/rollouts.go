@@ -11,26 +11,27 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A snapshot may be taken while a Deployment is rolled out, or after its newest revision has failed. A
-// new cluster has no Pods of the one before that go on meanwhile, so the Deployment begins with that.
+// A snapshot may be taken during a rollout, or after a Deployment's newest revision has failed. A
+// new cluster has no Pods of the previous revision to keep serving, so the Deployment starts with
+// that revision.
 
-// keepRevision notes a Revision of the snapshot with its Deployment.
+// keepRevision records a Revision from the snapshot under its Deployment.
 func (r *snapshotContent) keepRevision(row *state.Row) error {
 	rev, err := object.Decode[object.Revision](row)
 	if err != nil {
 		return err
 	}
-	of := state.Key{Kind: object.KindDeployment, Namespace: row.Key.Namespace, Name: kind.ControllerName(rev)}
-	r.revisions[of] = append(r.revisions[of], row)
+	owner := state.Key{Kind: object.KindDeployment, Namespace: row.Key.Namespace, Name: kind.ControllerName(rev)}
+	r.revisions[owner] = append(r.revisions[owner], row)
 	return nil
 }
 
-// beginServing has the Deployments of the snapshot that are made anew begin with the revision that has
-// served last.
-func (r *snapshotContent) beginServing() error {
+// chooseInitialRevisions makes each newly created Deployment start with the revision that last
+// served.
+func (r *snapshotContent) chooseInitialRevisions() error {
 	for _, saved := range r.objects {
-		d, is := saved.Was().(*appsv1.Deployment)
-		if !is {
+		d, ok := saved.Was().(*appsv1.Deployment)
+		if !ok {
 			continue
 		}
 		rollout, err := object.NewRollout(d, r.revisions[saved.Key()])
@@ -44,11 +45,11 @@ func (r *snapshotContent) beginServing() error {
 	return nil
 }
 
-// lastServed returns the revision that was complete last, nil if that is what the template asks for, or
-// if there was none.
+// lastServed returns the last complete revision. It returns nil if that matches the template, or if
+// there is none.
 func lastServed(r *object.Rollout) *object.Revision {
 	if r.RollbackTarget != nil && r.RollbackTarget.By == object.ByUndo {
-		return nil // it has the same template, and other ConfigMaps
+		return nil // same template, different ConfigMaps
 	}
 	current := r.Current()
 	switch {

@@ -6,9 +6,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Restorable prepares saved objects for Store.Restore, as the restore of a snapshot does. Secrets
-// must be in clear. Objects that controllers create are left out; Revisions only decide with which
-// template their Deployment starts.
+// Restorable prepares saved objects for Store.Restore, as restoring a snapshot does. Secrets must
+// be decrypted. Objects that controllers create are omitted; Revisions only determine the template
+// that their Deployment starts with.
 func Restorable(objects []object.Object) ([]*manifest.Saved, error) {
 	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
 	for _, obj := range objects {
@@ -21,9 +21,9 @@ func Restorable(objects []object.Object) ([]*manifest.Saved, error) {
 		}
 	}
 	for _, secret := range content.secrets {
-		if err := content.take(secret); err != nil {
+		if err := content.addDecrypted(secret); err != nil {
 			return nil, err
 		}
 	}
-	return content.objects, content.beginServing()
+	return content.objects, content.chooseInitialRevisions()
 }

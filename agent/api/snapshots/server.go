@@ -1,5 +1,5 @@
-// Package snapshots writes the objects of a cluster to one file, sealed with a passphrase or with the
-// cluster's own key, and puts them back.
+// Package snapshots saves the objects of a cluster to a single file and restores them. Secrets are
+// encrypted with a passphrase or with the cluster's own key.
 package snapshots
 
 import (
@@ -7,11 +7,11 @@ import (
 	"github.com/skein-dev/skein/agent/api/images"
 )
 
-// A Server saves and restores snapshots.
+// Server saves and restores snapshots.
 type Server struct {
 	*backend.Server
 	images *images.Server
 }
 
-// New returns a Server; i names the images of a snapshot.
+// New returns a Server that records the images of a restored snapshot through i.
 func New(b *backend.Server, i *images.Server) *Server { return &Server{Server: b, images: i} }

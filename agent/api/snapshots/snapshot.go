@@ -22,13 +22,12 @@ import (
 	"github.com/skein-dev/skein/proto/snapshotfile"
 )
 
-// WriteSnapshot writes the objects of the cluster as they are in this node's
-// copy, all at one index. What only the cluster itself has a use for stays out,
-// because it holds keys or what opens doors: its CA, the gossip keys, tokens. With a
-// passphrase, Secrets can be opened on any cluster, without one on this alone.
+// WriteSnapshot writes the cluster's objects from this node's store, all at one log index. It omits
+// internal objects that hold keys or credentials: the CA, the gossip keys and tokens. With a
+// passphrase the Secrets can be decrypted on any cluster; without one, only on this cluster.
 func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase string) (*skeinv1.SnapshotHeader, error) {
 	if !s.Voter() {
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "ask a voter", "node %s has no vote, and so no copy of everything", s.Cfg.Name)
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "connect to a voter", "node %s is not a voter and does not have all objects", s.Cfg.Name)
 	}
 	age, err := s.Freshness(ctx)
 	if err != nil {
@@ -43,17 +42,17 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 		header.Index, header.Epoch = v.Index(), v.StoreID()
 		rows = v.List(state.AllKinds, "", "")
 	})
-	kept := rows[:0:0]
+	included := rows[:0:0]
 	for _, row := range rows {
 		if kind, known := object.KindNamed(row.Key.Kind); !known || kind.Internal {
 			header.LeftOut[row.Key.Kind]++
 			continue
 		}
 		header.Counts[row.Key.Kind]++
-		kept = append(kept, row)
+		included = append(included, row)
 	}
 	from, to := s.Cfg.Sealer, s.Cfg.Sealer
-	if passphrase != "" { // refused if it is too short, Secrets or not
+	if passphrase != "" { // validate it even if there are no Secrets
 		seal, sealer, err := s.newSeal(passphrase)
 		if err != nil {
 			return nil, err
@@ -66,7 +65,7 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 	if err != nil {
 		return nil, err
 	}
-	for _, row := range kept {
+	for _, row := range included {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
@@ -82,8 +81,8 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 	return header, out.Close()
 }
 
-// SaveSnapshot streams a snapshot. Without a leader it is that of this node's
-// own copy, which may be old and says so.
+// SaveSnapshot streams a snapshot. Without a leader it uses this node's store, which may be stale;
+// the header records its age.
 func (s *Server) SaveSnapshot(ctx context.Context, req *skeinv1.SaveSnapshotRequest, stream skeinv1connect.ClusterServiceSaveSnapshotServerStream) error {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return err
@@ -94,10 +93,10 @@ func (s *Server) SaveSnapshot(ctx context.Context, req *skeinv1.SaveSnapshotRequ
 	return err
 }
 
-// snapshotChunk is how much of a snapshot travels in one message, in bytes.
+// snapshotChunk is the maximum amount of data in one message, in bytes.
 const snapshotChunk = 256 << 10
 
-// snapshotStream cuts what is written to it into messages.
+// snapshotStream is a writer that splits its data into messages.
 type snapshotStream func([]byte) error
 
 func (send snapshotStream) Write(b []byte) (int, error) {
@@ -109,20 +108,20 @@ func (send snapshotStream) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// A snapshotContent is what a snapshot says of people's objects.
+// snapshotContent holds the user objects of a snapshot.
 type snapshotContent struct {
 	objects []*manifest.Saved
 	images  []object.ImageSpec
 	named   map[state.Key]bool
-	secrets []*state.Row         // as they were sealed
-	sealed  []*skeinv1.ObjectRef // Secrets that only another cluster can open
+	secrets []*state.Row         // still encrypted
+	sealed  []*skeinv1.ObjectRef // Secrets that only another cluster can decrypt
 
-	revisions map[state.Key][]*state.Row // of Deployments
+	revisions map[state.Key][]*state.Row // by Deployment
 }
 
-// RestoreSnapshot makes the objects of people what they are in a snapshot. What
-// the cluster makes of them by itself, its nodes and its keys stay as they are;
-// so does what is not in the snapshot, unless it is to be pruned.
+// RestoreSnapshot restores the user objects in a snapshot. It leaves controller-managed objects,
+// nodes and keys unchanged. Objects that are not in the snapshot are kept unless the request asks
+// to prune them.
 func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.ClusterServiceRestoreSnapshotServerStream) (*skeinv1.RestoreSnapshotResponse, error) {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
@@ -134,29 +133,29 @@ func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.Clus
 	if err != nil {
 		return nil, backend.BadRequest("the snapshot is empty")
 	}
-	want := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
+	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
 	body := &backend.Chunks[*skeinv1.RestoreSnapshotRequest]{Stream: stream, Rest: first.GetChunk()}
-	header, err := snapshotfile.Read(body, want.add)
+	header, err := snapshotfile.Read(body, content.add)
 	if err != nil {
 		return nil, backend.BadRequest("%v; nothing was changed", err)
 	}
-	if err := s.unseal(want, header.GetSeal(), first.GetPassphrase()); err != nil {
+	if err := s.unseal(content, header.GetSeal(), first.GetPassphrase()); err != nil {
 		return nil, err
 	}
-	if err := want.beginServing(); err != nil {
+	if err := content.chooseInitialRevisions(); err != nil {
 		return nil, err
 	}
-	out := &skeinv1.RestoreSnapshotResponse{Header: header, Unopened: want.sealed}
-	if err := s.restore(ctx, want, first.GetDryRun(), out); err != nil {
+	out := &skeinv1.RestoreSnapshotResponse{Header: header, Unopened: content.sealed}
+	if err := s.restore(ctx, content, first.GetDryRun(), out); err != nil {
 		return nil, err
 	}
-	for _, ref := range want.sealed {
-		out.Applied = append(out.Applied, &skeinv1.Applied{Object: ref, Action: "left out: another cluster has sealed it"})
+	for _, ref := range content.sealed {
+		out.Applied = append(out.Applied, &skeinv1.Applied{Object: ref, Action: "skipped: encrypted by another cluster"})
 	}
-	return out, s.pruneOthers(ctx, want, first.GetPrune(), first.GetDryRun(), out)
+	return out, s.pruneOthers(ctx, content, first.GetPrune(), first.GetDryRun(), out)
 }
 
-// add takes an object of the snapshot if it is a person's.
+// add adds an object from the snapshot if it is a user object.
 func (r *snapshotContent) add(o *logv1.Object) error {
 	row := state.RowOf(o)
 	if row.Key.Kind == object.KindImage {
@@ -170,49 +169,49 @@ func (r *snapshotContent) add(o *logv1.Object) error {
 	if row.Key.Kind == object.KindRevision {
 		return r.keepRevision(row)
 	}
-	if kind, known := object.KindNamed(row.Key.Kind); !known || !kind.Manifest || object.CopyOf(row) != "" { // what belongs to another object is made anew with it
+	if kind, known := object.KindNamed(row.Key.Kind); !known || !kind.Manifest || object.CopyOf(row) != "" { // owned objects are recreated by their owners
 		return nil
 	}
 	if row.Key.Kind == object.KindSecret {
-		r.secrets = append(r.secrets, row) // how they open is known in the end
+		r.secrets = append(r.secrets, row) // decrypted once the header is available
 		return nil
 	}
-	return r.take(row)
+	return r.addDecrypted(row)
 }
 
-// take keeps an object with its values in clear.
-func (r *snapshotContent) take(open *state.Row) error {
-	saved, err := manifest.FromSnapshot(open)
+// addDecrypted adds an object that has no encrypted values.
+func (r *snapshotContent) addDecrypted(decrypted *state.Row) error {
+	saved, err := manifest.FromSnapshot(decrypted)
 	if err != nil || saved == nil {
 		return err
 	}
 	r.objects = append(r.objects, saved)
-	r.named[open.Key] = true
+	r.named[decrypted.Key] = true
 	return nil
 }
 
-// unseal opens the Secrets of a snapshot. One that says how it opens does so whole or
-// is refused; of another cluster's own, Secrets are left out.
-func (s *Server) unseal(want *snapshotContent, seal *skeinv1.SnapshotSeal, passphrase string) error {
-	if len(want.secrets) == 0 {
+// unseal decrypts the Secrets of a snapshot. If the snapshot has a seal, any failure is an error.
+// Otherwise Secrets encrypted by another cluster are skipped.
+func (s *Server) unseal(content *snapshotContent, seal *skeinv1.SnapshotSeal, passphrase string) error {
+	if len(content.secrets) == 0 {
 		return nil
 	}
-	sealer, err := s.sealerOf(seal, passphrase)
+	sealer, err := s.sealerFor(seal, passphrase)
 	if err != nil {
 		return err
 	}
-	for _, row := range want.secrets {
-		open, err := object.OpenRow(row, sealer)
+	for _, row := range content.secrets {
+		decrypted, err := object.OpenRow(row, sealer)
 		switch {
 		case errors.Is(err, identity.ErrUnseal) && seal != nil:
-			return backend.BadRequest("this is not the passphrase that the snapshot was saved with; nothing was changed")
+			return backend.BadRequest("incorrect passphrase for this snapshot; nothing was changed")
 		case errors.Is(err, identity.ErrUnseal):
-			want.sealed = append(want.sealed, &skeinv1.ObjectRef{Kind: "secret", Namespace: row.Key.Namespace, Name: row.Key.Name})
-			want.named[row.Key] = true // one of that name is not pruned
+			content.sealed = append(content.sealed, &skeinv1.ObjectRef{Kind: "secret", Namespace: row.Key.Namespace, Name: row.Key.Name})
+			content.named[row.Key] = true // do not prune an existing Secret of that name
 		case err != nil:
 			return err
 		default:
-			if err := want.take(open); err != nil {
+			if err := content.addDecrypted(decrypted); err != nil {
 				return err
 			}
 		}
@@ -220,10 +219,10 @@ func (s *Server) unseal(want *snapshotContent, seal *skeinv1.SnapshotSeal, passp
 	return nil
 }
 
-// One transaction puts back so much at most, in the order of their kinds.
+// Limits on one restore transaction. Objects are restored in the order of their kinds.
 const (
 	RestoreBatch = 100
-	restoreBytes = 1 << 20 // unless one object alone is larger
+	restoreBytes = 1 << 20 // a single larger object is still allowed
 )
 
 // NextBatch returns how many of the objects go into one transaction.
@@ -237,27 +236,27 @@ func NextBatch(objects []*manifest.Saved) int {
 	return len(objects)
 }
 
-func (s *Server) restore(ctx context.Context, want *snapshotContent, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
-	slices.SortStableFunc(want.objects, func(a, b *manifest.Saved) int { return int(a.Kind.Restore) - int(b.Kind.Restore) })
+func (s *Server) restore(ctx context.Context, content *snapshotContent, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
+	slices.SortStableFunc(content.objects, func(a, b *manifest.Saved) int { return int(a.Kind.Restore) - int(b.Kind.Restore) })
 	prerequisites := []manifest.Manifest{}
-	for _, o := range want.objects {
+	for _, o := range content.objects {
 		if store.IsPrerequisite(o) {
 			prerequisites = append(prerequisites, o.Manifest)
 		}
 	}
 	if !dry {
-		for _, img := range want.images {
+		for _, img := range content.images {
 			if err := s.images.Name(ctx, img); err != nil {
 				return err
 			}
 		}
 	}
-	for rest := want.objects; len(rest) > 0; {
+	for rest := content.objects; len(rest) > 0; {
 		batch := rest[:NextBatch(rest)]
 		rest = rest[len(batch):]
 		done, err := s.Store.Restore(ctx, s.Writer(ctx), batch, prerequisites, dry)
 		if err != nil {
-			return unfinished(len(out.GetApplied()), len(want.objects), err)
+			return partialRestoreError(len(out.GetApplied()), len(content.objects), err)
 		}
 		for _, result := range done {
 			result.Action = strings.Join(append([]string{result.Action}, result.Warnings...), "; ")
@@ -267,16 +266,17 @@ func (s *Server) restore(ctx context.Context, want *snapshotContent, dry bool, o
 	return nil
 }
 
-// unfinished says how far a restoration came: to run it again does no harm.
-func unfinished(done, all int, err error) error {
+// partialRestoreError adds the progress of a failed restore to err. The restore can safely be
+// repeated.
+func partialRestoreError(done, total int, err error) error {
 	if done == 0 {
 		return err
 	}
-	return fmt.Errorf("%d of %d objects were put back, then: %w", done, all, err)
+	return fmt.Errorf("failed after restoring %d of %d objects: %w", done, total, err)
 }
 
-// pruneOthers deals with the objects of people that are not in the snapshot.
-func (s *Server) pruneOthers(ctx context.Context, want *snapshotContent, prune, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
+// pruneOthers deletes, or lists as kept, the user objects that are not in the snapshot.
+func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prune, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
 	for _, kind := range object.Kinds() {
 		if !kind.Manifest {
 			continue
@@ -286,7 +286,7 @@ func (s *Server) pruneOthers(ctx context.Context, want *snapshotContent, prune, 
 			if err != nil {
 				return err
 			}
-			if want.named[row.Key] || manifest.MadeAnew(obj) ||
+			if content.named[row.Key] || manifest.MadeAnew(obj) ||
 				kind.Name == object.KindNamespace && row.Key.Name == backend.DefaultNamespace {
 				continue
 			}

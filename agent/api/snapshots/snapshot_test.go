@@ -22,7 +22,7 @@ import (
 	"github.com/skein-dev/skein/proto/snapshotfile"
 )
 
-// A new cluster has no image, and must know from where to have each.
+// A new cluster has no images and needs to know where each comes from.
 func TestASnapshotSaysWhatImagesMean(t *testing.T) {
 	w := apitest.New(t)
 	digest := "sha256:" + strings.Repeat("a", 64)
@@ -39,7 +39,7 @@ func TestASnapshotSaysWhatImagesMean(t *testing.T) {
 		}
 		row, ok := other.Consensus.Store().Get(state.Key{Kind: object.KindImage, Name: object.ImageName(ref)})
 		if !ok {
-			t.Fatalf("%s is not there", ref)
+			t.Fatalf("image %s not found", ref)
 		}
 		img, err := object.Decode[object.Image](row)
 		if err != nil {
@@ -67,7 +67,7 @@ func TestASnapshotBringsBackWhatPeopleAskedFor(t *testing.T) {
 	}
 	out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{DryRun: true, Prune: true})
 	if err != nil || w.Replicas("web") != 5 || w.Replicas("later") != 2 {
-		t.Fatalf("a dry run has changed something: %v, %v", out, err)
+		t.Fatalf("a dry run modified the cluster: %v, %v", out, err)
 	}
 	if out, err = w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{}); err != nil {
 		t.Fatal(err)
@@ -76,10 +76,10 @@ func TestASnapshotBringsBackWhatPeopleAskedFor(t *testing.T) {
 		t.Errorf("web has %d replicas, want 2; kept %v, want later", w.Replicas("web"), out.GetKept())
 	}
 	if _, err = w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Prune: true}); err != nil || w.Replicas("later") != -1 {
-		t.Errorf("what is not in the snapshot was not pruned (%v)", err)
+		t.Errorf("an object missing from the snapshot was not pruned (%v)", err)
 	}
 
-	// Another cluster, which has none of it.
+	// Restore to an empty cluster.
 	other := apitest.Start(t)
 	if _, err := other.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{}); err != nil || other.Replicas("web") != 2 {
 		t.Errorf("in a new cluster web has %d replicas (%v), want 2", other.Replicas("web"), err)
@@ -97,16 +97,16 @@ func TestADamagedSnapshotChangesNothing(t *testing.T) {
 	}
 	altered := bytes.Clone(file)
 	altered[len(altered)/2] ^= 1
-	for what, bad := range map[string][]byte{"cut": file[:len(file)-20], "altered": altered, "another file": []byte("hello")} {
+	for name, bad := range map[string][]byte{"cut": file[:len(file)-20], "altered": altered, "another file": []byte("hello")} {
 		_, err := w.RestoreSnapshot(bad, &skeinv1.RestoreSnapshotRequest{})
 		apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 		if w.Replicas("web") != 5 {
-			t.Fatalf("%s: something was changed", what)
+			t.Fatalf("%s: the cluster was modified", name)
 		}
 	}
 }
 
-// The file is searched, packed and unpacked, for what nobody may find in it.
+// The test searches both the compressed and the decoded file for key material.
 func TestASnapshotHoldsNoKeyMaterial(t *testing.T) {
 	w := apitest.New(t)
 	canaries := map[string][]byte{}
@@ -139,9 +139,9 @@ func TestASnapshotHoldsNoKeyMaterial(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, secret := range canaries {
-		for how, form := range forms(secret) {
+		for encoding, form := range encodings(secret) {
 			if bytes.Contains(text, form) {
-				t.Errorf("the file holds the %s (%s)", name, how)
+				t.Errorf("the file contains the %s (%s)", name, encoding)
 			}
 		}
 	}
@@ -164,15 +164,14 @@ func TestASnapshotTakesAnAdministrator(t *testing.T) {
 	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 }
 
-// forms are the ways in which bytes may lie in a file.
-func forms(b []byte) map[string][]byte {
+// encodings returns the ways in which b might be encoded in a file.
+func encodings(b []byte) map[string][]byte {
 	return map[string][]byte{
 		"plain": b, "base64": []byte(base64.StdEncoding.EncodeToString(b)), "hex": []byte(hex.EncodeToString(b)),
 	}
 }
 
-// A Deployment that came back before the ConfigMap that it names would be rolled out
-// with the old one first.
+// A Deployment restored before its ConfigMap would first roll out with the old one.
 func TestWhatDeploymentsNeedIsRestoredBeforeThem(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest + "---\n" + apitest.SecretManifest + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")
@@ -185,7 +184,7 @@ func TestWhatDeploymentsNeedIsRestoredBeforeThem(t *testing.T) {
 		at[a.GetObject().GetKind()] = i
 	}
 	if len(at) < 3 || at["namespace"] > at["secret"] || at["secret"] > at["deployment"] {
-		t.Errorf("put back in the order %v", at)
+		t.Errorf("restored in the order %v", at)
 	}
 }
 
@@ -196,13 +195,13 @@ func TestASnapshotKeepsSecretsSealedAndGivesThemBack(t *testing.T) {
 	}
 	rev := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "default", UID: "rev"}}
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
-	kept, err := object.CopyConfig(row, metav1.ObjectMeta{
+	revisionCopy, err := object.CopyConfig(row, metav1.ObjectMeta{
 		Name: "db-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.Controls(rev)},
 	}, apitest.Vault{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Put(kept) // a revision's, which nobody restores
+	w.Put(revisionCopy) // a revision's copy, which is not restored
 	file := new(bytes.Buffer)
 	if _, err := w.Server.WriteSnapshot(t.Context(), file, ""); err != nil {
 		t.Fatal(err)
@@ -228,19 +227,19 @@ func TestASnapshotKeepsSecretsSealedAndGivesThemBack(t *testing.T) {
 	restore()
 	row, ok := w.Consensus.Store().Get(row.Key)
 	if !ok {
-		t.Fatal("the secret did not come back")
+		t.Fatal("the Secret was not restored")
 	}
 	if s, err := object.OpenSecret(row, apitest.Vault{}); err != nil || string(s.Data["password"]) != apitest.SecretValue {
 		t.Errorf("restored: %v, %v", s, err)
 	}
 	w.UseOtherSealingKey()
-	told := ""
+	action := ""
 	for _, a := range restore().GetApplied() {
 		if a.GetObject().GetKind() == "secret" {
-			told += a.GetAction()
+			action += a.GetAction()
 		}
 	}
-	if told != "left out: another cluster has sealed it" {
-		t.Errorf("in another cluster the restoration says %q of it", told)
+	if action != "skipped: encrypted by another cluster" {
+		t.Errorf("on another cluster: got action %q", action)
 	}
 }
