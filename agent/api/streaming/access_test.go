@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// What a node without a vote asks of another's containers is refused.
+// A non-voter must not be able to access another node's containers.
 func TestOnlyVotersReachInside(t *testing.T) {
 	w := apitest.New(t)
 	p := &streaming.InsidePeerHandler{Server: streaming.New(w.Backend)}
@@ -36,12 +36,12 @@ func TestOnlyVotersReachInside(t *testing.T) {
 	for i := range methods.Len() {
 		name := string(methods.Get(i).Name())
 		if calls[name] == nil {
-			t.Errorf("%s is tried by nobody", name)
+			t.Errorf("%s is not covered by this test", name)
 			continue
 		}
-		var refusal *backend.Error
-		if err := calls[name](); !errors.As(err, &refusal) || refusal.Code != connect.CodePermissionDenied {
-			t.Errorf("%s of a node without a vote: %v", name, err)
+		var apiErr *backend.Error
+		if err := calls[name](); !errors.As(err, &apiErr) || apiErr.Code != connect.CodePermissionDenied {
+			t.Errorf("%s from a non-voter: got %v, want permission denied", name, err)
 		}
 	}
 }

@@ -27,20 +27,20 @@ type (
 	}
 )
 
-// podToEnter finds the Pod that a person means, on the machine that runs it.
-func (s *Server) podToEnter(ctx context.Context, ref *skeinv1.ObjectRef, container string) (*corev1.Pod, error) {
+// targetPod authorizes the caller and returns the referenced Pod, which must be scheduled.
+func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef, container string) (*corev1.Pod, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if ref == nil || ref.GetName() == "" {
-		return nil, backend.BadRequest("the first message must say of which Pod")
+		return nil, backend.BadRequest("the first message must name a Pod")
 	}
 	pod, err := s.PodNamed(ref)
 	if err != nil {
 		return nil, err
 	}
 	if pod.Spec.NodeName == "" {
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see why with \"skein describe pod/"+pod.Name+"\"", "pod %q runs on no machine yet", pod.Name)
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe pod/`+pod.Name+"\"", "pod %q is not scheduled on a node yet", pod.Name)
 	}
 	return pod, backend.KnownContainer(pod, container)
 }
@@ -49,7 +49,7 @@ func byUID(pod *corev1.Pod) *skeinv1.ObjectRef {
 	return &skeinv1.ObjectRef{Kind: "pod", Namespace: pod.Namespace, Name: string(pod.UID)}
 }
 
-// Attach finds the Pod's node and joins the two streams.
+// Attach connects the client to a container on the Pod's node.
 func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.InsideServiceAttachServerStream) error {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.Inside
 		return err
 	}
 	start := first.GetStart()
-	pod, err := c.podToEnter(ctx, start.GetPod(), start.GetContainer())
+	pod, err := c.targetPod(ctx, start.GetPod(), start.GetContainer())
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.Inside
 		defer c.removeAttached(ctx, pod)
 	}
 	if pod.Spec.NodeName == c.Cfg.Name {
-		return notRunning(pod, start.GetContainer(), c.attachHere(ctx, start, stream))
+		return notRunning(pod, start.GetContainer(), c.attachLocal(ctx, start, stream))
 	}
 	remote, err := c.Cfg.Peers.Inside(pod.Spec.NodeName).PodAttach(ctx)
 	if err != nil {
@@ -77,16 +77,16 @@ func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.Inside
 	return notRunning(pod, start.GetContainer(), Splice(c.Server, pod.Spec.NodeName, stream, remote, first))
 }
 
-// removeTimeout is how long it may take to delete the Pod of a call that has ended.
+// removeTimeout limits the deletion of a temporary Pod after its call has ended.
 const removeTimeout = 10 * time.Second
 
-// removeAttached deletes a Pod that was made for one call: whoever made it may be gone,
-// with their terminal or their connection.
+// removeAttached deletes a Pod that was created for one call. The server does this because the
+// client may have lost its terminal or its connection.
 func (c *insideHandler) removeAttached(ctx context.Context, pod *corev1.Pod) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
-	row, there := c.Cfg.Consensus.Store().Get(object.KeyOf(pod))
-	if !there || row.UID != string(pod.UID) {
+	row, ok := c.Cfg.Consensus.Store().Get(object.KeyOf(pod))
+	if !ok || row.UID != string(pod.UID) {
 		return
 	}
 	var err error
@@ -98,11 +98,11 @@ func (c *insideHandler) removeAttached(ctx context.Context, pod *corev1.Pod) {
 		_, err = c.LeaderClient(leader).Delete(ctx, req)
 	}
 	if err != nil && !backend.HasCode(err, connect.CodeNotFound) {
-		c.Log.Warn("the Pod of a call that has ended is left", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+		c.Log.Warn("failed to delete temporary Pod", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 }
 
-// PodAttach is Attach of a Pod of this machine.
+// PodAttach implements Attach for a Pod on this node.
 func (p *InsidePeerHandler) PodAttach(ctx context.Context, stream skeinv1connect.InsidePeerServicePodAttachServerStream) error {
 	if err := p.FromVoter(ctx); err != nil {
 		return err
@@ -112,12 +112,12 @@ func (p *InsidePeerHandler) PodAttach(ctx context.Context, stream skeinv1connect
 		return err
 	}
 	if first.GetStart() == nil {
-		return backend.BadRequest("the first message must say of which Pod")
+		return backend.BadRequest("the first message must name a Pod")
 	}
-	return p.attachHere(ctx, first.GetStart(), stream)
+	return p.attachLocal(ctx, first.GetStart(), stream)
 }
 
-// attachStream is a stream of Attach as one of Exec.
+// attachStream adapts an Attach stream to the Exec stream interface.
 type attachStream struct {
 	serverStream[*skeinv1.AttachRequest, *skeinv1.ExecResponse]
 }
@@ -127,8 +127,8 @@ func (a attachStream) Receive() (*skeinv1.ExecRequest, error) {
 	return msg.GetInput(), err
 }
 
-// attachHere joins a container of this machine until it ends or the client goes.
-func (s *Server) attachHere(ctx context.Context, start *skeinv1.AttachStart, client serverStream[*skeinv1.AttachRequest, *skeinv1.ExecResponse]) error {
+// attachLocal attaches to a container on this node until it exits or the client disconnects.
+func (s *Server) attachLocal(ctx context.Context, start *skeinv1.AttachStart, client serverStream[*skeinv1.AttachRequest, *skeinv1.ExecResponse]) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream := attachStream{client}
@@ -141,16 +141,16 @@ func (s *Server) attachHere(ctx context.Context, start *skeinv1.AttachStart, cli
 	if start.GetStdin() {
 		req.Stdin = t.stdin
 	} else {
-		go func() { _, _ = io.Copy(io.Discard, t.stdin) }() // nobody reads it; it ends with the pipe
+		go func() { _, _ = io.Copy(io.Discard, t.stdin) }() // discard input until the pipe closes
 	}
 	code, err := s.Cfg.Containers.PodAttach(ctx, req)
 	if err != nil {
-		return cannotAttach(ctx, err)
+		return attachError(ctx, err)
 	}
 	return t.exit(code)
 }
 
-func cannotAttach(ctx context.Context, err error) error {
+func attachError(ctx context.Context, err error) error {
 	var missing backend.NotFound
 	if errors.As(err, &missing) || ctx.Err() != nil {
 		return err
@@ -158,34 +158,34 @@ func cannotAttach(ctx context.Context, err error) error {
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", err)
 }
 
-// terminal is the callee's end of a stream at which somebody types.
+// terminal is the server side of an interactive stream.
 type terminal struct {
 	stream execServer
-	cancel context.CancelFunc // ends the call once the client is gone
+	cancel context.CancelFunc // cancels the call when the client disconnects
 	stdin  *io.PipeReader
 	resize chan *skeinv1.TerminalSize
-	mu     sync.Mutex // Send is not for two at once
-	closed bool       // the call is over: nobody may send any more
+	mu     sync.Mutex // serializes Send
+	closed bool       // the call has ended; Send is no longer allowed
 }
 
-// newTerminal begins to read what the client says.
+// newTerminal starts reading the client's input.
 func newTerminal(stream execServer, cancel context.CancelFunc) *terminal {
-	stdin, keys := io.Pipe()
+	stdin, stdinWriter := io.Pipe()
 	t := &terminal{stream: stream, cancel: cancel, stdin: stdin, resize: make(chan *skeinv1.TerminalSize, 8)}
 	go func() {
 		defer close(t.resize)
-		err := readInput(stream, keys, t.resize)
-		_ = keys.CloseWithError(io.EOF) // always nil
+		err := readInput(stream, stdinWriter, t.resize)
+		_ = stdinWriter.CloseWithError(io.EOF) // always nil
 		if err != nil {
-			cancel() // the client is gone: leave nothing running
+			cancel() // the client disconnected; stop the command
 		}
 	}()
 	return t
 }
 
-// close has to come before the handler returns, as the response is another call's
-// then. It waits for who is writing and refuses who comes later: the program's output
-// may be copied for longer than the program runs.
+// close must be called before the handler returns, after which the response must not be used. It
+// waits for a write in progress and rejects later ones, since output may still be copied after the
+// command has exited.
 func (t *terminal) close() {
 	_ = t.stdin.Close() // always nil
 	t.mu.Lock()
@@ -224,7 +224,7 @@ func (t *terminal) stderr() io.Writer {
 	})
 }
 
-// exit says how the program ended.
+// exit sends the exit code.
 func (t *terminal) exit(code int) error {
-	return t.send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_ExitCode{ExitCode: int32(code)}}) //nolint:gosec // an exit code
+	return t.send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_ExitCode{ExitCode: int32(code)}}) //nolint:gosec // exit codes are small
 }

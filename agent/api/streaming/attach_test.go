@@ -13,10 +13,10 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// attachments end with the call.
-type attachments struct{ backend.Containers }
+// blockingAttach blocks in PodAttach until the call ends.
+type blockingAttach struct{ backend.Containers }
 
-func (attachments) PodAttach(ctx context.Context, req backend.AttachRequest) (int, error) {
+func (blockingAttach) PodAttach(ctx context.Context, req backend.AttachRequest) (int, error) {
 	if _, err := io.WriteString(req.Stdout, "hello"); err != nil {
 		return 0, err
 	}
@@ -24,13 +24,13 @@ func (attachments) PodAttach(ctx context.Context, req backend.AttachRequest) (in
 	return 0, ctx.Err()
 }
 
-// The terminal of "run --rm" may be closed, and nobody is left to delete its Pod.
+// The terminal of "run --rm" may be closed, so the client cannot be relied on to delete the Pod.
 func TestAPodThatWasMadeForACallGoesWithIt(t *testing.T) {
 	w := apitest.New(t)
-	w.Server.Cfg.Containers = attachments{}
+	w.Server.Cfg.Containers = blockingAttach{}
 	for _, remove := range []bool{false, true} {
 		w.RunPod("shell")
-		gone := w.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
+		watch := w.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
 		ctx, cancel := context.WithCancel(t.Context())
 		stream, err := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), "")).Attach(ctx)
 		if err != nil {
@@ -44,13 +44,13 @@ func TestAPodThatWasMadeForACallGoesWithIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		cancel()
-		_ = stream.Close() // as the end of a process does
+		_ = stream.Close() // as when the client process exits
 		if remove {
-			<-gone.C()
+			<-watch.C()
 		}
-		gone.Close()
-		if _, there := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "shell"}); there == remove {
-			t.Errorf("to be removed %t: it is there %t", remove, there)
+		watch.Close()
+		if _, exists := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "shell"}); exists == remove {
+			t.Errorf("Remove = %t: Pod exists = %t", remove, exists)
 		}
 	}
 }

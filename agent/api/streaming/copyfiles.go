@@ -12,27 +12,27 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// copyChunk bounds the data of one message of a copy, in bytes.
+// copyChunk is the maximum amount of file data in one message, in bytes.
 const copyChunk = 64 << 10
 
-// cannotCopy says why files were not copied.
-func cannotCopy(err error) error {
-	var why backend.CopyError
-	if errors.As(err, &why) {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", why.Err)
+// copyError converts a CopyError to an error for the client.
+func copyError(err error) error {
+	var copyErr backend.CopyError
+	if errors.As(err, &copyErr) {
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "%v", copyErr.Err)
 	}
 	return err
 }
 
-// CopyOut finds the Pod's node and passes on its answer.
+// CopyOut streams files out of a container on the Pod's node.
 func (c *insideHandler) CopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, stream skeinv1connect.InsideServiceCopyOutServerStream) error {
-	pod, err := c.podToEnter(ctx, req.GetPod(), req.GetContainer())
+	pod, err := c.targetPod(ctx, req.GetPod(), req.GetContainer())
 	if err != nil {
 		return err
 	}
 	req.Pod = byUID(pod)
 	if pod.Spec.NodeName == c.Cfg.Name {
-		return notRunning(pod, req.GetContainer(), c.copyOutHere(ctx, req, stream.Send))
+		return notRunning(pod, req.GetContainer(), c.copyOutLocal(ctx, req, stream.Send))
 	}
 	remote, err := c.Cfg.Peers.Inside(pod.Spec.NodeName).PodCopyOut(ctx, req)
 	if err != nil {
@@ -53,41 +53,41 @@ func (c *insideHandler) CopyOut(ctx context.Context, req *skeinv1.CopyOutRequest
 	}
 }
 
-// PodCopyOut is CopyOut of a Pod of this machine.
+// PodCopyOut implements CopyOut for a Pod on this node.
 func (p *InsidePeerHandler) PodCopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, stream skeinv1connect.InsidePeerServicePodCopyOutServerStream) error {
 	if err := p.FromVoter(ctx); err != nil {
 		return err
 	}
-	return p.copyOutHere(ctx, req, stream.Send)
+	return p.copyOutLocal(ctx, req, stream.Send)
 }
 
-func (s *Server) copyOutHere(ctx context.Context, req *skeinv1.CopyOutRequest, send func(*skeinv1.CopyOutResponse) error) error {
+func (s *Server) copyOutLocal(ctx context.Context, req *skeinv1.CopyOutRequest, send func(*skeinv1.CopyOutResponse) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var gone error
+	var sendErr error
 	notices, err := s.Cfg.Containers.PodCopyOut(ctx, req, writerFunc(func(b []byte) (int, error) {
 		for rest := b; len(rest) > 0; {
 			n := min(len(rest), copyChunk)
-			if gone = send(&skeinv1.CopyOutResponse{Chunk: append([]byte(nil), rest[:n]...)}); gone != nil {
+			if sendErr = send(&skeinv1.CopyOutResponse{Chunk: append([]byte(nil), rest[:n]...)}); sendErr != nil {
 				cancel()
-				return 0, gone
+				return 0, sendErr
 			}
 			rest = rest[n:]
 		}
 		return len(b), nil
 	}))
-	if gone != nil {
-		return gone
+	if sendErr != nil {
+		return sendErr
 	}
 	for _, n := range notices {
 		if err := send(&skeinv1.CopyOutResponse{Notice: n}); err != nil {
 			return err
 		}
 	}
-	return cannotCopy(err)
+	return copyError(err)
 }
 
-// CopyIn finds the Pod's node and passes on what comes.
+// CopyIn streams files into a container on the Pod's node.
 func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.InsideServiceCopyInServerStream) (*skeinv1.CopyInResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -97,14 +97,14 @@ func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.Inside
 		return nil, missingFirst(err)
 	}
 	start := first.GetStart()
-	pod, err := c.podToEnter(ctx, start.GetPod(), start.GetContainer())
+	pod, err := c.targetPod(ctx, start.GetPod(), start.GetContainer())
 	if err != nil {
 		return nil, err
 	}
 	start.Pod = byUID(pod)
 	if pod.Spec.NodeName == c.Cfg.Name {
-		answer, err := c.copyInHere(ctx, first, stream.Receive)
-		return answer, notRunning(pod, start.GetContainer(), err)
+		resp, err := c.copyInLocal(ctx, first, stream.Receive)
+		return resp, notRunning(pod, start.GetContainer(), err)
 	}
 	remote, err := c.Cfg.Peers.Inside(pod.Spec.NodeName).PodCopyIn(ctx)
 	if err != nil {
@@ -112,29 +112,29 @@ func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.Inside
 	}
 	for msg := first; ; {
 		if err := remote.Send(msg); err != nil {
-			break // the answer tells why
+			break // the response carries the error
 		}
 		if msg, err = stream.Receive(); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			return nil, err // ends the other one by its context
+			return nil, err // canceling ctx aborts the remote call
 		}
 	}
-	answer, err := remote.CloseAndReceive()
+	resp, err := remote.CloseAndReceive()
 	if err != nil {
 		return nil, notRunning(pod, start.GetContainer(), c.Unreachable(pod.Spec.NodeName, err))
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func missingFirst(err error) error {
 	if errors.Is(err, io.EOF) {
-		return backend.BadRequest("the first message must say where to")
+		return backend.BadRequest("the first message must name the destination")
 	}
 	return err
 }
 
-// PodCopyIn is CopyIn of a Pod of this machine.
+// PodCopyIn implements CopyIn for a Pod on this node.
 func (p *InsidePeerHandler) PodCopyIn(ctx context.Context, stream skeinv1connect.InsidePeerServicePodCopyInServerStream) (*skeinv1.CopyInResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
@@ -144,23 +144,23 @@ func (p *InsidePeerHandler) PodCopyIn(ctx context.Context, stream skeinv1connect
 		return nil, missingFirst(err)
 	}
 	if first.GetStart() == nil {
-		return nil, backend.BadRequest("the first message must say where to")
+		return nil, backend.BadRequest("the first message must name the destination")
 	}
-	return p.copyInHere(ctx, first, stream.Receive)
+	return p.copyInLocal(ctx, first, stream.Receive)
 }
 
-func (s *Server) copyInHere(ctx context.Context, first *skeinv1.CopyInRequest, receive func() (*skeinv1.CopyInRequest, error)) (*skeinv1.CopyInResponse, error) {
+func (s *Server) copyInLocal(ctx context.Context, first *skeinv1.CopyInRequest, receive func() (*skeinv1.CopyInRequest, error)) (*skeinv1.CopyInResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r, w := io.Pipe()
-	go func() { // ends with the call, whose stream ends then
+	go func() { // exits when the call's stream ends
 		for msg := first; ; {
 			if _, err := w.Write(msg.GetChunk()); err != nil {
 				return
 			}
 			var err error
 			if msg, err = receive(); err != nil {
-				if errors.Is(err, io.EOF) { // it may say more than that
+				if errors.Is(err, io.EOF) { // readers need the unwrapped io.EOF
 					err = io.EOF
 				}
 				_ = w.CloseWithError(err) // always nil
@@ -171,7 +171,7 @@ func (s *Server) copyInHere(ctx context.Context, first *skeinv1.CopyInRequest, r
 	defer func() { _ = r.Close() }() // always nil
 	notices, err := s.Cfg.Containers.PodCopyIn(ctx, first.GetStart(), r)
 	if err != nil {
-		return nil, cannotCopy(err)
+		return nil, copyError(err)
 	}
 	return &skeinv1.CopyInResponse{Notices: notices}, nil
 }

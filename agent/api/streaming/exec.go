@@ -17,13 +17,13 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// execServer is the callee's end of an Exec stream, whichever service it is of.
+// execServer is the server side of an Exec stream on either the client or the peer service.
 type execServer interface {
 	Receive() (*skeinv1.ExecRequest, error)
 	Send(*skeinv1.ExecResponse) error
 }
 
-// Exec finds the Pod's node and joins the two streams.
+// Exec runs a command in a container on the Pod's node.
 func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceExecServerStream) error {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return err
@@ -32,23 +32,23 @@ func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceE
 	if err != nil {
 		return err
 	}
-	start := startOf(first)
+	start := execStart(first)
 	if start == nil || start.GetPod() == nil {
-		return backend.BadRequest("the first message must say what to run, and where")
+		return backend.BadRequest("the first message must name a Pod and a command")
 	}
 	pod, err := s.execPod(start)
 	if err != nil {
 		return err
 	}
 	if pod.Spec.NodeName == "" {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see why with \"skein describe pod/"+pod.Name+"\"", "pod %q runs on no machine yet", pod.Name)
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe pod/`+pod.Name+"\"", "pod %q is not scheduled on a node yet", pod.Name)
 	}
 	if err := backend.KnownContainer(pod, start.GetContainer()); err != nil {
 		return err
 	}
 	start.Pod = byUID(pod)
 	if pod.Spec.NodeName == s.Cfg.Name {
-		return notRunning(pod, start.GetContainer(), s.execHere(ctx, start, stream))
+		return notRunning(pod, start.GetContainer(), s.execLocal(ctx, start, stream))
 	}
 	remote, err := s.Cfg.Peers.Client(pod.Spec.NodeName).PodExec(ctx)
 	if err != nil {
@@ -57,7 +57,7 @@ func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceE
 	return notRunning(pod, start.GetContainer(), Splice(s, pod.Spec.NodeName, stream, remote, first))
 }
 
-// A serverStream is the callee's end of a stream, a far the caller's.
+// serverStream is the server side of a bidirectional stream.
 type serverStream[Q, A any] interface {
 	Receive() (Q, error)
 	Send(A) error
@@ -70,19 +70,19 @@ type clientStream[Q, A any] interface {
 	Close() error
 }
 
-// Splice joins what a client said, beginning with first, with another node that
-// answers. It ends with the answer, or with the context of both.
+// Splice relays a client's stream, starting with first, to another node, and relays the responses
+// back. It returns when the response stream ends or the streams' context is done.
 func Splice[Q, A any](s *Server, node string, client serverStream[Q, A], remote clientStream[Q, A], first Q) error {
 	defer func() { _ = remote.Close() }()
-	begun := remote.Send(first)
-	if begun != nil && !errors.Is(begun, io.EOF) { // after an EOF the answer tells why
-		return s.Unreachable(node, begun)
+	sendErr := remote.Send(first)
+	if sendErr != nil && !errors.Is(sendErr, io.EOF) { // after EOF the response carries the error
+		return s.Unreachable(node, sendErr)
 	}
 	go func() {
 		for {
 			msg, err := client.Receive()
 			if err != nil {
-				_ = remote.CloseSend() // the answer tells what became of it
+				_ = remote.CloseSend() // the response carries the result
 				return
 			}
 			if remote.Send(msg) != nil {
@@ -95,8 +95,8 @@ func Splice[Q, A any](s *Server, node string, client serverStream[Q, A], remote 
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err != nil && begun == nil && backend.Silent(err) {
-			s.Log.Debug("a connection to a node broke", "node", node, "err", err)
+		if err != nil && sendErr == nil && backend.Silent(err) {
+			s.Log.Debug("lost connection to node", "node", node, "err", err)
 			return lostConnection(node)
 		}
 		if err != nil {
@@ -108,14 +108,13 @@ func Splice[Q, A any](s *Server, node string, client serverStream[Q, A], remote 
 	}
 }
 
-// lostConnection says that a node went away in the middle of what it did for a client.
+// lostConnection returns the error for a node that disconnected in the middle of a call.
 func lostConnection(node string) error {
-	return backend.Errorf(connect.CodeUnavailable, backend.ExitLost, "see the machines with \"skein node ls\"",
-		"the connection to node %s broke; what was begun there may still be running", node)
+	return backend.Errorf(connect.CodeUnavailable, backend.ExitLost, `check the nodes with "skein node ls"`,
+		"lost the connection to node %s; the command may still be running there", node)
 }
 
-// PodExec runs a program in a Pod of this machine, for a voter, which has
-// checked that its person may.
+// PodExec runs a command in a Pod on this node, for a voter that has authorized the client.
 func (s *Server) PodExec(ctx context.Context, stream skeinv1connect.PeerServicePodExecServerStream) error {
 	if err := s.FromVoter(ctx); err != nil {
 		return err
@@ -124,14 +123,14 @@ func (s *Server) PodExec(ctx context.Context, stream skeinv1connect.PeerServiceP
 	if err != nil {
 		return err
 	}
-	start := startOf(first)
+	start := execStart(first)
 	if start == nil {
-		return backend.BadRequest("the first message must say what to run")
+		return backend.BadRequest("the first message must name a command")
 	}
-	return s.execHere(ctx, start, stream)
+	return s.execLocal(ctx, start, stream)
 }
 
-// execPod reads the Pod that a program is to run in.
+// execPod returns the Pod to run a command in.
 func (s *Server) execPod(start *skeinv1.ExecStart) (*corev1.Pod, error) {
 	if start.GetIndex() == 0 {
 		return s.PodNamed(start.GetPod())
@@ -141,23 +140,23 @@ func (s *Server) execPod(start *skeinv1.ExecStart) (*corev1.Pod, error) {
 		return nil, err
 	}
 	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil || core.PodFinished(p) })
-	slices.SortFunc(pods, func(a, b *corev1.Pod) int { // web-2 comes before web-10
+	slices.SortFunc(pods, func(a, b *corev1.Pod) int { // web-2 sorts before web-10
 		return cmp.Or(len(a.Name)-len(b.Name), strings.Compare(a.Name, b.Name))
 	})
 	if n := int(start.GetIndex()); n < 1 || n > len(pods) {
-		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "see them with \"skein get pods\"",
-			"there is no Pod number %d of %s %q: it has %d", n, start.GetPod().GetKind(), start.GetPod().GetName(), len(pods))
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list Pods with "skein get pods"`,
+			"Pod index %d is out of range for %s %q, which has %d", n, start.GetPod().GetKind(), start.GetPod().GetName(), len(pods))
 	}
 	return pods[start.GetIndex()-1], nil
 }
 
-// startOf returns what the first message of an Exec asks for; nil: nothing.
-func startOf(first *skeinv1.ExecRequest) *skeinv1.ExecStart {
+// execStart returns the start message in the first request of an Exec, or nil.
+func execStart(first *skeinv1.ExecRequest) *skeinv1.ExecStart {
 	return cmp.Or(first.GetStart(), first.GetStartExactly())
 }
 
-// execHere runs the program on this machine until it ends or the client goes.
-func (s *Server) execHere(ctx context.Context, start *skeinv1.ExecStart, stream execServer) error {
+// execLocal runs the command on this node until it exits or the client disconnects.
+func (s *Server) execLocal(ctx context.Context, start *skeinv1.ExecStart, stream execServer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t := newTerminal(stream, cancel)
@@ -170,23 +169,24 @@ func (s *Server) execHere(ctx context.Context, start *skeinv1.ExecStart, stream 
 	if start.GetStdin() {
 		req.Stdin = t.stdin
 	} else {
-		go func() { _, _ = io.Copy(io.Discard, t.stdin) }() // nobody reads it; it ends with the pipe
+		go func() { _, _ = io.Copy(io.Discard, t.stdin) }() // discard input until the pipe closes
 	}
 	code, err := s.Cfg.Pods.PodExec(ctx, req)
 	if err != nil {
-		return cannotExec(err)
+		return execError(err)
 	}
 	return t.exit(code)
 }
 
-// A programError says that a program cannot be started.
+// programError reports that a command could not be started.
 type programError interface {
 	error
 	NoSuchProgram() bool
 }
 
-// cannotExec says why a program did not start. Shells have exit codes for that.
-func cannotExec(err error) error {
+// execError converts a failure to start a command to a client error, with the exit code that a
+// shell would use.
+func execError(err error) error {
 	var program programError
 	if errors.As(err, &program) {
 		code := int32(backend.ExitCannotRun)
@@ -201,13 +201,13 @@ func cannotExec(err error) error {
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "exec: %v", err)
 }
 
-// readInput hands on what the client types. It returns nil once the client has said
-// that no more input comes, and an error when the client is gone.
-func readInput(stream execServer, keys *io.PipeWriter, resize chan<- *skeinv1.TerminalSize) error {
+// readInput forwards the client's input and terminal sizes. It returns nil when the client closes
+// its side of the stream, and an error if the client disconnects.
+func readInput(stream execServer, stdin *io.PipeWriter, resize chan<- *skeinv1.TerminalSize) error {
 	for {
 		msg, err := stream.Receive()
 		if errors.Is(err, io.EOF) {
-			_ = keys.CloseWithError(io.EOF) // always nil
+			_ = stdin.CloseWithError(io.EOF) // always nil
 			return nil
 		}
 		if err != nil {
@@ -215,15 +215,15 @@ func readInput(stream execServer, keys *io.PipeWriter, resize chan<- *skeinv1.Te
 		}
 		switch m := msg.GetMessage().(type) {
 		case *skeinv1.ExecRequest_Stdin:
-			if _, err := keys.Write(m.Stdin); err != nil {
-				continue // the program reads no more; sizes still matter
+			if _, err := stdin.Write(m.Stdin); err != nil {
+				continue // stdin is closed, but resizes still matter
 			}
 		case *skeinv1.ExecRequest_StdinClosed:
-			_ = keys.CloseWithError(io.EOF) // always nil
+			_ = stdin.CloseWithError(io.EOF) // always nil
 		case *skeinv1.ExecRequest_Resize:
 			select {
 			case resize <- m.Resize:
-			default: // a later size follows
+			default: // drop it; a newer size will follow
 			}
 		}
 	}

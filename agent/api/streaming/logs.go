@@ -21,35 +21,35 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// maxLogPods bounds how many Pods one call reads at once.
+// maxLogPods limits how many Pods one call reads at once.
 const maxLogPods = 100
 
-// Logs merges the output of the Pods that are meant. Following, it takes in
-// Pods that come later.
+// Logs streams the merged output of the selected Pods. When following, it also picks up Pods that
+// start later.
 func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skeinv1connect.ClusterServiceLogsServerStream) error {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return err
 	}
-	pick, err := s.logPods(req)
+	listPods, err := s.logPods(req)
 	if err != nil {
 		return err
 	}
-	pods, err := pick()
+	pods, err := listPods()
 	if err != nil {
 		return err
 	}
 	switch {
 	case len(pods) == 0:
-		return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "see what there is with \"skein get pods\"", "no Pod has logs to show")
+		return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list Pods with "skein get pods"`, "no matching Pods found")
 	case len(pods) > maxLogPods:
-		return backend.BadRequest("%d Pods are meant, and %d at most can be read at once; choose with -l", len(pods), maxLogPods)
+		return backend.BadRequest("%d Pods match, but at most %d can be read at once; narrow the selection with -l", len(pods), maxLogPods)
 	}
 	if err := backend.KnownContainer(pods[0], req.GetContainer()); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	m := &logMerger{server: s, req: req, stream: stream, cancel: cancel, seen: map[types.UID]bool{}, alone: len(pods) == 1, order: newTimeline(req.GetFollow())}
+	m := &logMerger{server: s, req: req, stream: stream, cancel: cancel, seen: map[types.UID]bool{}, singlePod: len(pods) == 1, order: newTimeline(req.GetFollow())}
 	m.start(ctx, pods)
 	merged := make(chan struct{})
 	go func() {
@@ -57,41 +57,41 @@ func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skei
 		m.order.run(ctx, req.GetBatches(), m.send)
 	}()
 	if req.GetFollow() {
-		s.followPods(ctx, pick, m)
+		s.followPods(ctx, listPods, m)
 	}
-	m.wait.Wait()
+	m.wg.Wait()
 	m.order.close()
 	<-merged
 	return cmp.Or(m.sendErr, m.err, m.nothingRead())
 }
 
-// followPods takes in Pods that come while others are read.
-func (s *Server) followPods(ctx context.Context, pick func() ([]*corev1.Pod, error), m *logMerger) {
+// followPods adds new Pods for as long as others are being read.
+func (s *Server) followPods(ctx context.Context, listPods func() ([]*corev1.Pod, error), m *logMerger) {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
 	defer watch.Close()
-	ended := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		m.wait.Wait()
-		close(ended)
+		m.wg.Wait()
+		close(done)
 	}()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-ended:
+		case <-done:
 			return
 		case <-watch.C():
-			if pods, err := pick(); err == nil {
+			if pods, err := listPods(); err == nil {
 				m.start(ctx, pods)
 			}
 		}
 	}
 }
 
-// logPods returns how to find the Pods that a request means.
+// logPods returns a function that lists the Pods a request selects.
 func (s *Server) logPods(req *skeinv1.LogsRequest) (func() ([]*corev1.Pod, error), error) {
 	if len(req.GetObjects()) == 0 && req.GetLabelSelector() == "" {
-		return nil, backend.BadRequest("say whose logs: a Pod, deploy/NAME, or -l SELECTOR")
+		return nil, backend.BadRequest("specify a Pod, deploy/NAME or -l SELECTOR")
 	}
 	match, err := object.MatchLabels(req.GetLabelSelector())
 	if err != nil {
@@ -119,22 +119,22 @@ func (s *Server) logPods(req *skeinv1.LogsRequest) (func() ([]*corev1.Pod, error
 	}, nil
 }
 
-// A logMerger reads many Pods into one stream.
+// logMerger merges the logs of several Pods into one stream.
 type logMerger struct {
-	server *Server
-	req    *skeinv1.LogsRequest
-	stream skeinv1connect.ClusterServiceLogsServerStream
-	cancel context.CancelFunc
-	alone  bool // one Pod is meant: what is wrong with it fails the call
-	wait   sync.WaitGroup
-	order  *timeline
+	server    *Server
+	req       *skeinv1.LogsRequest
+	stream    skeinv1connect.ClusterServiceLogsServerStream
+	cancel    context.CancelFunc
+	singlePod bool // only one Pod is selected, so its error fails the call
+	wg        sync.WaitGroup
+	order     *timeline
 
 	mu      sync.Mutex
 	seen    map[types.UID]bool
 	sendErr error
 	err     error
-	read    int  // containers whose output came to its end
-	failed  bool // that of another did not
+	read    int  // containers whose logs were read to the end
+	failed  bool // reading at least one container failed
 }
 
 func (m *logMerger) start(ctx context.Context, pods []*corev1.Pod) {
@@ -142,7 +142,7 @@ func (m *logMerger) start(ctx context.Context, pods []*corev1.Pod) {
 		m.mu.Lock()
 		fresh := !m.seen[pod.UID] && pod.Spec.NodeName != "" && len(m.seen) < maxLogPods
 		if fresh && m.req.GetFollow() && !hasRun(pod) {
-			fresh = false // its status will wake us again
+			fresh = false // retried when its status changes
 		}
 		if fresh {
 			m.seen[pod.UID] = true
@@ -152,17 +152,17 @@ func (m *logMerger) start(ctx context.Context, pods []*corev1.Pod) {
 			continue
 		}
 		for _, container := range m.containers(pod) {
-			from := m.order.source() // before the first of them is read
-			m.wait.Go(func() {
-				defer m.order.end(from)
-				m.readOne(ctx, pod, container, from)
+			src := m.order.source() // register before reading starts
+			m.wg.Go(func() {
+				defer m.order.end(src)
+				m.readOne(ctx, pod, container, src)
 			})
 		}
 	}
 }
 
-// containers are those of a Pod that are read one by one, so that their lines can be
-// put in order; "" for all at once.
+// containers returns the containers to read separately, so that their lines can be ordered. A
+// single "" means the whole Pod at once.
 func (m *logMerger) containers(pod *corev1.Pod) []string {
 	if m.req.GetContainer() != "" || m.req.GetPrevious() {
 		return []string{m.req.GetContainer()}
@@ -199,21 +199,21 @@ func (m *logMerger) send(msg *skeinv1.LogsResponse) error {
 	return m.sendErr
 }
 
-// nothingRead is an error where there were logs to read and none could be. What is wrong
-// with each Pod was sent as a notice.
+// nothingRead returns an error if every attempt to read logs failed. The individual errors were
+// sent as notices.
 func (m *logMerger) nothingRead() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.failed || m.read > 0 {
 		return nil
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see how the Pods are with \"skein get pods -o wide\"", "none of the logs that were asked for can be read")
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `check the Pods with "skein get pods -o wide"`, "none of the requested logs could be read")
 }
 
-func (m *logMerger) readOne(ctx context.Context, pod *corev1.Pod, container string, from *logSource) {
+func (m *logMerger) readOne(ctx context.Context, pod *corev1.Pod, container string, src *logSource) {
 	req := proto.CloneOf(m.req)
 	req.Container = container
-	err := m.server.podLogs(ctx, pod, req, func(msg *skeinv1.LogsResponse) error { return m.order.put(ctx, from, msg) })
+	err := m.server.podLogs(ctx, pod, req, func(msg *skeinv1.LogsResponse) error { return m.order.put(ctx, src, msg) })
 	if ctx.Err() != nil {
 		return
 	}
@@ -227,39 +227,39 @@ func (m *logMerger) readOne(ctx context.Context, pod *corev1.Pod, container stri
 	if err == nil {
 		return
 	}
-	if m.alone && container == m.req.GetContainer() {
+	if m.singlePod && container == m.req.GetContainer() {
 		m.mu.Lock()
 		m.err = err
 		m.mu.Unlock()
 		return
 	}
-	_ = m.send(&skeinv1.LogsResponse{Pod: pod.Name, Notice: "no logs of pod " + pod.Name + ": " + m.server.ErrorText(ctx, err)}) // send keeps its own error
+	_ = m.send(&skeinv1.LogsResponse{Pod: pod.Name, Notice: "cannot read the logs of pod " + pod.Name + ": " + m.server.ErrorText(ctx, err)}) // send records its own error
 }
 
-// podLogs reads one Pod from the machine that it runs on.
+// podLogs reads the logs of one Pod from its node.
 func (s *Server) podLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.LogsRequest, send func(*skeinv1.LogsResponse) error) error {
 	err := s.readLogs(ctx, pod, req, send)
 	var missing backend.NotFound
 	if err == nil || !errors.As(err, &missing) && connect.CodeOf(err) != connect.CodeNotFound {
 		return err
 	}
-	what, hint := "output", "see how it is with \"skein describe pod/"+pod.Name+"\""
+	subject, hint := "logs", `for details, run "skein describe pod/`+pod.Name+"\""
 	if req.GetPrevious() {
-		what, hint = "output of an earlier run", "leave out -p to see the run that is there"
+		subject, hint = "previous logs", "omit -p to see the current run"
 	}
-	return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint, "no %s of pod %q is kept", what, pod.Name)
+	return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint, "no %s found for pod %q", subject, pod.Name)
 }
 
 func (s *Server) readLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.LogsRequest, send func(*skeinv1.LogsResponse) error) error {
-	ask := &skeinv1.PodLogsRequest{
+	podReq := &skeinv1.PodLogsRequest{
 		Namespace: pod.Namespace, Pod: pod.Name, Uid: string(pod.UID), Container: req.GetContainer(),
 		Follow: req.GetFollow(), Previous: req.GetPrevious(), SinceMs: req.GetSinceMs(), TailLines: req.GetTailLines(),
 		Batches: req.GetBatches(),
 	}
 	if pod.Spec.NodeName == s.Cfg.Name {
-		return s.Cfg.Pods.PodLogs(ctx, ask, send)
+		return s.Cfg.Pods.PodLogs(ctx, podReq, send)
 	}
-	remote, err := s.Cfg.Peers.Client(pod.Spec.NodeName).PodLogs(ctx, ask)
+	remote, err := s.Cfg.Peers.Client(pod.Spec.NodeName).PodLogs(ctx, podReq)
 	if err != nil {
 		return s.Unreachable(pod.Spec.NodeName, err)
 	}
@@ -278,8 +278,8 @@ func (s *Server) readLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.Log
 	}
 }
 
-// Tail returns the last lines that a Pod has written, for an explanation. Where it has
-// several containers each line names its own.
+// Tail returns the last lines of a Pod's output, for use in explanations. If the Pod has several
+// containers, each line is prefixed with its container's name.
 func (s *Server) Tail(ctx context.Context, pod *corev1.Pod, lines int64) []string {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -304,8 +304,7 @@ func (s *Server) Tail(ctx context.Context, pod *corev1.Pod, lines int64) []strin
 	return out
 }
 
-// PodLogs serves the output of a Pod of this machine, to a voter, which has
-// checked that its person may see it.
+// PodLogs streams the output of a Pod on this node to a voter that has authorized the client.
 func (s *Server) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, stream skeinv1connect.PeerServicePodLogsServerStream) error {
 	if err := s.FromVoter(ctx); err != nil {
 		return err

@@ -16,14 +16,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// silentNode has the logs of one Pod, by its uid, and of others none.
-type silentNode struct {
+// partialLogs returns logs for the Pod with one UID and fails for all others.
+type partialLogs struct {
 	backend.Pods
-	has string
+	uid string
 }
 
-func (n silentNode) PodLogs(_ context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
-	if req.GetUid() != n.has {
+func (n partialLogs) PodLogs(_ context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
+	if req.GetUid() != n.uid {
 		return errors.New("the node does not answer")
 	}
 	return send(&skeinv1.LogsResponse{Pod: req.GetPod(), Line: []byte("hello")})
@@ -38,18 +38,18 @@ func TestLogsFailWhereNoneCanBeRead(t *testing.T) {
 		})
 	}
 	for name, c := range map[string]struct {
-		has  string
+		uid  string
 		fail bool
-	}{"of none": {"", true}, "of one": {"a", false}} {
+	}{"none readable": {"", true}, "one readable": {"a", false}} {
 		t.Run(name, func(t *testing.T) {
-			w.Server.Cfg.Pods = silentNode{has: c.has}
+			w.Server.Cfg.Pods = partialLogs{uid: c.uid}
 			stream, err := w.Root.Logs(t.Context(), &skeinv1.LogsRequest{LabelSelector: "app=web"})
 			for err == nil {
 				_, err = stream.Receive()
 			}
 			if !c.fail {
 				if !errors.Is(err, io.EOF) {
-					t.Errorf("got %v, want the end", err)
+					t.Errorf("got %v, want EOF", err)
 				}
 				return
 			}

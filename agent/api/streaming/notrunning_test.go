@@ -19,39 +19,39 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// idle are Pods of which no container runs.
-type idle struct{ backend.Pods }
+// stoppedPods fails every exec because no container is running.
+type stoppedPods struct{ backend.Pods }
 
-func (idle) PodExec(context.Context, backend.ExecRequest) (int, error) {
+func (stoppedPods) PodExec(context.Context, backend.ExecRequest) (int, error) {
 	return 0, backend.NotFound{Err: errors.New("container does not run: not found")}
 }
 
 func TestExecTellsTheStateOfAContainerThatDoesNotRun(t *testing.T) {
 	t.Parallel()
-	died := &corev1.ContainerStateTerminated{ExitCode: 3, Reason: "Error"}
+	exited := &corev1.ContainerStateTerminated{ExitCode: 3, Reason: "Error"}
 	for name, c := range map[string]struct {
 		status     corev1.ContainerStatus
 		text, hint string
 	}{
-		"it waits to be restarted": {
+		"waiting to restart": {
 			corev1.ContainerStatus{
 				State:                corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}},
-				LastTerminationState: corev1.ContainerState{Terminated: died},
+				LastTerminationState: corev1.ContainerState{Terminated: exited},
 			},
-			`container "c" of pod "web" does not run: it waits (CrashLoopBackOff) after it ended with exit code 3 (Error)`, "skein logs web -c c -p",
+			`container "c" of pod "web" is not running: it is waiting (CrashLoopBackOff) after it exited with code 3 (Error)`, "skein logs web -c c -p",
 		},
-		"it has ended": {
-			corev1.ContainerStatus{State: corev1.ContainerState{Terminated: died}},
-			`container "c" of pod "web" does not run: it ended with exit code 3 (Error)`, "skein logs web -c c",
+		"exited": {
+			corev1.ContainerStatus{State: corev1.ContainerState{Terminated: exited}},
+			`container "c" of pod "web" is not running: it exited with code 3 (Error)`, "skein logs web -c c",
 		},
-		"it has not begun": {
+		"it has not started": {
 			corev1.ContainerStatus{State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}},
-			`container "c" of pod "web" does not run: it waits (ImagePullBackOff)`, "skein describe pod/web",
+			`container "c" of pod "web" is not running: it is waiting (ImagePullBackOff)`, "skein describe pod/web",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
-			w.Server.Cfg.Pods = idle{}
+			w.Server.Cfg.Pods = stoppedPods{}
 			c.status.Name = "c"
 			w.Put(&corev1.Pod{
 				ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "u"},
@@ -67,20 +67,20 @@ func TestExecTellsTheStateOfAContainerThatDoesNotRun(t *testing.T) {
 	}
 }
 
-// asked notes what it is to run, and where.
-type asked struct {
+// execRecorder records the exec requests it receives.
+type execRecorder struct {
 	backend.Pods
 	got chan backend.ExecRequest
 }
 
-func (a asked) PodExec(_ context.Context, req backend.ExecRequest) (int, error) {
+func (a execRecorder) PodExec(_ context.Context, req backend.ExecRequest) (int, error) {
 	a.got <- req
 	return 0, nil
 }
 
 func TestExecChoosesAPodByNumberAndAUser(t *testing.T) {
 	w := apitest.New(t)
-	pods := asked{got: make(chan backend.ExecRequest, 1)}
+	pods := execRecorder{got: make(chan backend.ExecRequest, 1)}
 	w.Server.Cfg.Pods = pods
 	w.MustApply(apitest.WebManifest)
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
@@ -101,8 +101,8 @@ func TestExecChoosesAPodByNumberAndAUser(t *testing.T) {
 		}
 		_, err = stream.Receive()
 		if want == "" {
-			if err == nil || !strings.Contains(err.Error(), "it has 3") {
-				t.Errorf("number %d: %v", index, err)
+			if err == nil || !strings.Contains(err.Error(), "which has 3") {
+				t.Errorf("index %d: %v", index, err)
 			}
 			continue
 		}
@@ -110,40 +110,40 @@ func TestExecChoosesAPodByNumberAndAUser(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := <-pods.got; got.UID != want || got.User != "redis" || got.Dir != "/srv" {
-			t.Errorf("number %d: ran in %s as %q in %q", index, got.UID, got.User, got.Dir)
+			t.Errorf("index %d: ran in %s as %q in %q", index, got.UID, got.User, got.Dir)
 		}
 	}
 }
 
-// A wire is both ends of a stream to a node that takes the first message and is gone.
-type wire struct{ sent error }
+// brokenStream is a stream to a node that disconnects after the first message.
+type brokenStream struct{ sendErr error }
 
-func (w wire) Send(*skeinv1.ExecRequest) error { return w.sent }
+func (w brokenStream) Send(*skeinv1.ExecRequest) error { return w.sendErr }
 
-func (wire) Receive() (*skeinv1.ExecResponse, error) {
+func (brokenStream) Receive() (*skeinv1.ExecResponse, error) {
 	return nil, connect.NewError(connect.CodeUnavailable, "unexpected EOF")
 }
 
-func (wire) CloseSend() error { return nil }
+func (brokenStream) CloseSend() error { return nil }
 
-func (wire) Close() error { return nil }
+func (brokenStream) Close() error { return nil }
 
-// A quiet client sends nothing.
-type quiet struct{}
+// quietClient sends nothing.
+type quietClient struct{}
 
-func (quiet) Receive() (*skeinv1.ExecRequest, error) { return nil, errors.New("gone") }
+func (quietClient) Receive() (*skeinv1.ExecRequest, error) { return nil, errors.New("gone") }
 
-func (quiet) Send(*skeinv1.ExecResponse) error { return nil }
+func (quietClient) Send(*skeinv1.ExecResponse) error { return nil }
 
 func TestAConnectionThatBreaksIsNotOneThatWasNeverMade(t *testing.T) {
 	w := apitest.New(t)
 	for name, c := range map[string]struct {
-		sent error
-		exit int32
-	}{"it breaks": {nil, backend.ExitLost}, "it was never made": {errors.New("connection refused"), backend.ExitFailed}} {
+		sendErr error
+		exit    int32
+	}{"connection lost": {nil, backend.ExitLost}, "never connected": {errors.New("connection refused"), backend.ExitFailed}} {
 		t.Run(name, func(t *testing.T) {
 			var got *backend.Error
-			if err := streaming.Splice(streaming.New(w.Backend), "n2", quiet{}, wire{c.sent}, &skeinv1.ExecRequest{}); !errors.As(err, &got) || got.Exit != c.exit {
+			if err := streaming.Splice(streaming.New(w.Backend), "n2", quietClient{}, brokenStream{c.sendErr}, &skeinv1.ExecRequest{}); !errors.As(err, &got) || got.Exit != c.exit {
 				t.Errorf("got %v, want exit code %d", err, c.exit)
 			}
 		})

@@ -23,10 +23,10 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// dialTimeout is how long a connection into a Pod may take to be made.
+// dialTimeout limits how long connecting to a Pod may take.
 const dialTimeout = 10 * time.Second
 
-// PortForward finds the Pod's node and joins the two streams.
+// PortForward connects the client to a port of a Pod, through the Pod's node.
 func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.InsideServicePortForwardServerStream) error {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return err
@@ -41,7 +41,7 @@ func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.I
 	}
 	first.Pod, first.Port = byUID(pod), port
 	if pod.Spec.NodeName == c.Cfg.Name {
-		return c.forwardHere(ctx, first, stream)
+		return c.forwardLocal(ctx, first, stream)
 	}
 	remote, err := c.Cfg.Peers.Inside(pod.Spec.NodeName).PodForward(ctx)
 	if err != nil {
@@ -50,7 +50,7 @@ func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.I
 	return Splice(c.Server, pod.Spec.NodeName, stream, remote, first)
 }
 
-// PodForward is PortForward into a Pod of this machine.
+// PodForward implements PortForward for a Pod on this node.
 func (p *InsidePeerHandler) PodForward(ctx context.Context, stream skeinv1connect.InsidePeerServicePodForwardServerStream) error {
 	if err := p.FromVoter(ctx); err != nil {
 		return err
@@ -59,21 +59,21 @@ func (p *InsidePeerHandler) PodForward(ctx context.Context, stream skeinv1connec
 	if err != nil {
 		return err
 	}
-	return p.forwardHere(ctx, first, stream)
+	return p.forwardLocal(ctx, first, stream)
 }
 
-// forwardHere is one connection into a Pod of this machine, until both sides
-// have said all or one of them is gone.
-func (s *Server) forwardHere(ctx context.Context, first *skeinv1.PortForwardRequest, stream serverStream[*skeinv1.PortForwardRequest, *skeinv1.PortForwardResponse]) error {
+// forwardLocal relays one connection to a Pod on this node, until both sides have finished sending
+// or one disconnects.
+func (s *Server) forwardLocal(ctx context.Context, first *skeinv1.PortForwardRequest, stream serverStream[*skeinv1.PortForwardRequest, *skeinv1.PortForwardResponse]) error {
 	port := first.GetPort()
 	if port == 0 || port > 65535 {
-		return backend.BadRequest("%d is no port", port)
+		return backend.BadRequest("invalid port %d", port)
 	}
-	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
-	conn, err := s.Cfg.Containers.PodDial(dialing, first.GetPod().GetName(), uint16(port))
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
+	conn, err := s.Cfg.Containers.PodDial(dialCtx, first.GetPod().GetName(), uint16(port))
 	cancel()
 	if err != nil {
-		return cannotDial(ctx, port, err)
+		return dialError(ctx, port, err)
 	}
 	defer func() { _ = conn.Close() }()
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -81,11 +81,11 @@ func (s *Server) forwardHere(ctx context.Context, first *skeinv1.PortForwardRequ
 	if err := stream.Send(&skeinv1.PortForwardResponse{}); err != nil {
 		return err
 	}
-	poured := make(chan struct{})
+	copyDone := make(chan struct{})
 	go func() {
-		defer close(poured)
+		defer close(copyDone)
 		if !copyToPod(stream, conn, first) {
-			_ = conn.Close() // the client is gone, or the connection broken
+			_ = conn.Close() // the client disconnected or the connection failed
 		}
 	}()
 	buffer := make([]byte, 32<<10)
@@ -97,25 +97,24 @@ func (s *Server) forwardHere(ctx context.Context, first *skeinv1.PortForwardRequ
 			}
 		}
 		switch {
-		case errors.Is(err, io.EOF): // the Pod may go on to listen
+		case errors.Is(err, io.EOF): // half-closed: the Pod may still be reading
 			if err := stream.Send(&skeinv1.PortForwardResponse{Closed: true}); err != nil {
 				return err
 			}
 			select {
-			case <-poured:
+			case <-copyDone:
 			case <-ctx.Done():
 			}
 			return nil
 		case err != nil && ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
-			return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the connection to port %d broke: %v", port, err)
+			return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "lost the connection to port %d: %v", port, err)
 		}
 	}
 }
 
-// copyToPod writes to the Pod what the client sends. It says whether that came to its
-// end.
+// copyToPod writes the client's data to the Pod. It reports whether the data ended cleanly.
 func copyToPod(stream serverStream[*skeinv1.PortForwardRequest, *skeinv1.PortForwardResponse], conn net.Conn, msg *skeinv1.PortForwardRequest) bool {
 	for {
 		if len(msg.GetData()) > 0 {
@@ -139,23 +138,23 @@ func copyToPod(stream serverStream[*skeinv1.PortForwardRequest, *skeinv1.PortFor
 	return true
 }
 
-// cannotDial says why there is no connection.
-func cannotDial(ctx context.Context, port uint32, err error) error {
+// dialError converts a connection failure to an error for the client.
+func dialError(ctx context.Context, port uint32, err error) error {
 	var missing backend.NotFound
 	switch {
 	case errors.As(err, &missing) || ctx.Err() != nil:
 		return err
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "nothing listens on port %d of the Pod", port)
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "nothing is listening on port %d of the Pod", port)
 	}
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "port %d of the Pod: %v", port, err)
 }
 
-// ForwardTarget finds the Pod and its port that a connection leads to: of what has
-// several Pods, a ready one, each time by chance.
+// ForwardTarget returns the Pod and port for a connection. For a workload or Service it picks a
+// random ready Pod on each call.
 func (s *Server) ForwardTarget(ctx context.Context, ref *skeinv1.ObjectRef, port uint32) (*corev1.Pod, uint32, error) {
 	if kind, ok := object.Lookup(ref.GetKind()); !ok || kind.Name == object.KindPod {
-		pod, err := s.podToEnter(ctx, ref, "")
+		pod, err := s.targetPod(ctx, ref, "")
 		return pod, port, err
 	}
 	pods, err := s.PodsOf(ref)
@@ -166,45 +165,45 @@ func (s *Server) ForwardTarget(ctx context.Context, ref *skeinv1.ObjectRef, port
 	if err != nil {
 		return nil, 0, err
 	}
-	at := func(*corev1.Pod) uint32 { return port }
+	targetPort := func(*corev1.Pod) uint32 { return port }
 	if kind.Name == object.KindService {
 		svc, err := object.Decode[corev1.Service](row)
 		if err != nil {
 			return nil, 0, err
 		}
-		if at, err = portOf(svc, port); err != nil {
+		if targetPort, err = targetPortFunc(svc, port); err != nil {
 			return nil, 0, err
 		}
 	}
-	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !core.PodReady(p) || p.Spec.NodeName == "" || at(p) == 0 })
+	pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !core.PodReady(p) || p.Spec.NodeName == "" || targetPort(p) == 0 })
 	if len(pods) == 0 {
-		return nil, 0, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see why with \"skein describe "+kind.Singular+"/"+row.Key.Name+backend.InOther(row.Key.Namespace)+"\"",
-			"%s %q has no Pod that is ready", kind.Singular, row.Key.Name)
+		return nil, 0, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe `+kind.Singular+"/"+row.Key.Name+backend.InOther(row.Key.Namespace)+"\"",
+			"%s %q has no ready Pods", kind.Singular, row.Key.Name)
 	}
-	pod := pods[rand.IntN(len(pods))] //nolint:gosec // any will do
-	return pod, at(pod), nil
+	pod := pods[rand.IntN(len(pods))] //nolint:gosec // not security-sensitive
+	return pod, targetPort(pod), nil
 }
 
-// portOf says which port of a Pod a TCP port of the Service leads to, 0 where the
-// Pod has none of its name.
-func portOf(svc *corev1.Service, port uint32) (func(*corev1.Pod) uint32, error) {
+// targetPortFunc returns a function that maps a Pod to the target of a Service's TCP port. The
+// function returns 0 if the Pod has no port with the target's name.
+func targetPortFunc(svc *corev1.Service, port uint32) (func(*corev1.Pod) uint32, error) {
 	var known []string
 	for _, p := range svc.Spec.Ports {
 		if p.Protocol != corev1.ProtocolTCP {
 			continue
 		}
-		if uint32(p.Port) != port { //nolint:gosec // validated to be a port
+		if uint32(p.Port) != port { //nolint:gosec // a validated port number
 			known = append(known, fmt.Sprint(p.Port))
 			continue
 		}
 		if p.TargetPort.Type == intstr.Int {
-			return func(*corev1.Pod) uint32 { return uint32(p.TargetPort.IntVal) }, nil //nolint:gosec // the same
+			return func(*corev1.Pod) uint32 { return uint32(p.TargetPort.IntVal) }, nil //nolint:gosec // a validated port number
 		}
 		return func(pod *corev1.Pod) uint32 { return namedPort(pod, p.TargetPort.StrVal) }, nil
 	}
 	hint := ""
 	if len(known) > 0 {
-		hint = "it has " + strings.Join(known, ", ")
+		hint = "available ports: " + strings.Join(known, ", ")
 	}
 	return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, hint, "service %q has no TCP port %d", svc.Name, port)
 }
@@ -213,7 +212,7 @@ func namedPort(pod *corev1.Pod, name string) uint32 {
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
 			if p.Name == name && p.Protocol != corev1.ProtocolUDP && p.Protocol != corev1.ProtocolSCTP {
-				return uint32(p.ContainerPort) //nolint:gosec // validated to be a port
+				return uint32(p.ContainerPort) //nolint:gosec // a validated port number
 			}
 		}
 	}

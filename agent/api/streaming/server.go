@@ -1,5 +1,5 @@
-// Package streaming reaches into containers, on this node and on others: programs, terminals,
-// files, ports, output and what they use.
+// Package streaming provides access to containers on any node: exec, attach, file copies, port
+// forwarding, logs and resource usage.
 package streaming
 
 import (
@@ -9,18 +9,18 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A Server reaches into containers.
+// Server serves the container APIs.
 type Server struct{ *backend.Server }
 
 // New returns a Server.
 func New(b *backend.Server) *Server { return &Server{b} }
 
-// RegisterContainers has server answer what people ask of containers.
+// RegisterContainers registers the container service for clients.
 func (s *Server) RegisterContainers(server *connect.Server) {
 	skeinv1connect.RegisterInsideServiceHandler(server, &insideHandler{Server: s})
 }
 
-// RegisterContainersToNodes has server answer what other agents ask of containers here.
+// RegisterPeerContainers registers the container service for other agents.
 func (s *Server) RegisterContainersToNodes(server *connect.Server) {
 	skeinv1connect.RegisterInsidePeerServiceHandler(server, &InsidePeerHandler{Server: s})
 }

@@ -10,51 +10,50 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A timeline merges the output of many containers by the time of its lines. Each
-// source is in order by itself; the earliest line goes when every source has shown
-// its next one. Of what is followed a source may be silent for ever, so nobody waits
-// for one that has been so for a moment.
+// timeline merges the output of several containers in timestamp order. Each source is ordered, so
+// the earliest line can be sent once every source has provided its next one. When following, a
+// source may stay quiet forever, so one that has been idle for idleTimeout is no longer waited for.
 type timeline struct {
-	follow bool
-	moved  notify.Signal // something has come, or ended
+	follow  bool
+	changed notify.Signal // a source has received lines or ended
 
 	mu      sync.Mutex
 	sources []*logSource
-	closed  bool // no source is added any more
+	closed  bool // no more sources will be added
 }
 
-// A logSource is one container, or one Pod that is read whole.
+// logSource is one container, or one Pod that is read as a whole.
 type logSource struct {
-	lines []*skeinv1.LogsResponse // that came and were not sent yet
-	since time.Time               // it has been silent
-	ended bool                    // no more will come
-	room  chan struct{}           // holds one while lines is empty
+	lines     []*skeinv1.LogsResponse // received but not yet sent
+	idleSince time.Time               // when the source became idle
+	ended     bool                    // no more lines will arrive
+	room      chan struct{}           // holds a token while lines is empty
 }
 
 const (
-	silence       = 100 * time.Millisecond // after which a followed source is not waited for
-	maxMergeBatch = 1000                   // lines in one message
-	maxMergeBytes = 256 << 10              // likewise, about
+	idleTimeout   = 100 * time.Millisecond // how long to wait for an idle followed source
+	maxMergeBatch = 1000                   // lines per message
+	maxMergeBytes = 256 << 10              // approximate bytes per message
 )
 
 func newTimeline(follow bool) *timeline { //nolint:revive // follow mirrors the request
-	return &timeline{follow: follow, moved: notify.New()}
+	return &timeline{follow: follow, changed: notify.New()}
 }
 
 func (t *timeline) source() *logSource {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := &logSource{since: time.Now(), room: make(chan struct{}, 1)}
+	s := &logSource{idleSince: time.Now(), room: make(chan struct{}, 1)}
 	s.room <- struct{}{}
 	t.sources = append(t.sources, s)
 	return s
 }
 
 func (t *timeline) wake() {
-	t.moved.Notify()
+	t.changed.Notify()
 }
 
-// put adds what a source has sent once all before it is on its way.
+// put adds a message from a source. It blocks until the source's earlier lines have been taken.
 func (t *timeline) put(ctx context.Context, s *logSource, msg *skeinv1.LogsResponse) error {
 	select {
 	case <-s.room:
@@ -72,7 +71,7 @@ func (t *timeline) put(ctx context.Context, s *logSource, msg *skeinv1.LogsRespo
 	return nil
 }
 
-// end says that nothing more comes of a source.
+// end marks a source as finished.
 func (t *timeline) end(s *logSource) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -94,8 +93,8 @@ func (t *timeline) close() {
 	t.wake()
 }
 
-// next takes the earliest line. Without one it says how long to wait for more: 0 for
-// as long as it takes, below that when all has been taken.
+// next removes and returns the earliest line. If none is ready, it returns how long to wait: 0
+// means indefinitely, and a negative value means that all lines have been taken.
 func (t *timeline) next(now time.Time) (*skeinv1.LogsResponse, time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -105,8 +104,8 @@ func (t *timeline) next(now time.Time) (*skeinv1.LogsResponse, time.Duration) {
 			if !t.follow {
 				return nil, 0
 			}
-			if left := silence - now.Sub(s.since); left > 0 {
-				return nil, left
+			if remaining := idleTimeout - now.Sub(s.idleSince); remaining > 0 {
+				return nil, remaining
 			}
 			continue
 		}
@@ -126,14 +125,14 @@ func (t *timeline) next(now time.Time) (*skeinv1.LogsResponse, time.Duration) {
 		if first.ended {
 			t.drop(first)
 		} else {
-			first.since = now
+			first.idleSince = now
 			first.room <- struct{}{}
 		}
 	}
 	return line, 0
 }
 
-// run sends lines until all sources have ended after close, ctx ends, or send fails.
+// run sends lines until the timeline is closed and drained, ctx is done, or send fails.
 func (t *timeline) run(ctx context.Context, batches bool, send func(*skeinv1.LogsResponse) error) {
 	var out []*skeinv1.LogsResponse
 	size := 0
@@ -159,22 +158,22 @@ func (t *timeline) run(ctx context.Context, batches bool, send func(*skeinv1.Log
 		}
 		if len(out) > 0 {
 			if flush() != nil {
-				return // send has noted why
+				return // send has recorded the error
 			}
 			continue
 		}
 		if wait < 0 {
 			return
 		}
-		var late <-chan time.Time
+		var timeout <-chan time.Time
 		if wait > 0 {
-			late = time.After(wait)
+			timeout = time.After(wait)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.moved:
-		case <-late:
+		case <-t.changed:
+		case <-timeout:
 		}
 	}
 }

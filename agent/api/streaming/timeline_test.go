@@ -12,13 +12,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// line is one of a Pod, at a time.
+// line returns a log line of a Pod with a timestamp.
 func line(pod string, at int64) *skeinv1.LogsResponse {
 	return &skeinv1.LogsResponse{Pod: pod, TimeUnixNano: at}
 }
 
-// merging runs a timeline and keeps what it sends.
-func merging(t *timeline, batches bool) (sent func() string, done chan struct{}) {
+// startMerge runs a timeline and collects what it sends.
+func startMerge(t *timeline, batches bool) (sent func() string, done chan struct{}) {
 	var out []string
 	done = make(chan struct{})
 	go func() {
@@ -40,15 +40,15 @@ func TestLogsOfSeveralAreMergedByTime(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			order := newTimeline(false)
 			a, b := order.source(), order.source()
-			sent, done := merging(order, batches)
+			sent, done := startMerge(order, batches)
 			for _, msg := range []*skeinv1.LogsResponse{{Batch: []*skeinv1.LogsResponse{line("a", 1), line("a", 5)}}, line("a", 6)} {
 				go func() { _ = order.put(t.Context(), a, msg) }()
 				synctest.Wait()
 			}
 			if got := sent(); got != "" {
-				t.Errorf("sent %s before the other has shown its first line", got)
+				t.Errorf("sent %s before the other source provided a line", got)
 			}
-			time.Sleep(time.Hour) // it reads a long file
+			time.Sleep(time.Hour) // as if it were reading a large file
 			for _, at := range []int64{2, 3, 7} {
 				if err := order.put(t.Context(), b, line("b", at)); err != nil {
 					t.Fatal(err)
@@ -70,21 +70,21 @@ func TestWhatIsFollowedWaitsForNobodyForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		order := newTimeline(true)
 		a, idle := order.source(), order.source()
-		sent, done := merging(order, true)
+		sent, done := startMerge(order, true)
 		if err := order.put(t.Context(), a, line("a", 1)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(silence)
+		time.Sleep(idleTimeout)
 		synctest.Wait()
 		if got := sent(); got != "a1" {
-			t.Errorf("got %q, want the line though another is silent", got)
+			t.Errorf("got %q, want a1 despite the idle source", got)
 		}
 		if err := order.put(t.Context(), a, line("a", 2)); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		if got := sent(); got != "a1 a2" {
-			t.Errorf("got %q: a line waits again for one that is known to be silent", got)
+			t.Errorf("got %q, want a1 a2 without waiting again for the idle source", got)
 		}
 		order.end(a)
 		order.end(idle)

@@ -18,22 +18,22 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// topTimeout is how long a node may take to tell what its containers use: it
-// may have to look twice, a second apart.
+// topTimeout limits how long a node may take to report container usage. It may need two samples, a
+// second apart.
 const topTimeout = 5 * time.Second
 
-// An usageRow is a row of Top before it is drawn.
+// usageRow is a row of Top before formatting.
 type usageRow struct {
-	key         string
-	cells       []string // those before the figures
-	cpu, memory int64    // thousandths of a core; bytes
-	ofCPU       int64    // what there is; 0: not told
-	ofMemory    int64
-	unknown     bool
-	more        []string // after the figures
+	key            string
+	cells          []string // columns before the usage
+	cpu, memory    int64    // millicores; bytes
+	cpuCapacity    int64    // capacity; 0 if not shown
+	memoryCapacity int64
+	unknown        bool
+	extra          []string // columns after the usage
 }
 
-// Top tells what nodes or Pods use now.
+// Top returns the current resource usage of nodes or Pods.
 func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skeinv1.TopResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skei
 	switch req.GetSortBy() {
 	case "", "cpu", "memory":
 	default:
-		return nil, backend.BadRequest("it can be sorted by cpu or memory, not by %q", req.GetSortBy())
+		return nil, backend.BadRequest("cannot sort by %q: must be cpu or memory", req.GetSortBy())
 	}
 	match, err := object.MatchLabels(req.GetLabelSelector())
 	if err != nil {
@@ -66,19 +66,19 @@ func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skei
 		out.Table.Columns = topColumns(req)
 		rows, out.Notices, err = c.topPods(ctx, req, match)
 	default:
-		return nil, backend.BadRequest("top shows nodes or pods, not %s", kind.Plural)
+		return nil, backend.BadRequest("top supports nodes and pods, not %s", kind.Plural)
 	}
 	if err != nil {
 		return nil, err
 	}
-	sortUsed(rows, req.GetSortBy())
+	sortUsage(rows, req.GetSortBy())
 	for _, r := range rows {
-		out.Table.Rows = append(out.Table.Rows, &skeinv1.TableRow{Key: r.key, Cells: r.draw()})
+		out.Table.Rows = append(out.Table.Rows, &skeinv1.TableRow{Key: r.key, Cells: r.format()})
 	}
 	return out, nil
 }
 
-func sortUsed(rows []usageRow, by string) {
+func sortUsage(rows []usageRow, by string) {
 	slices.SortStableFunc(rows, func(a, b usageRow) int {
 		switch by {
 		case "cpu":
@@ -90,27 +90,27 @@ func sortUsed(rows []usageRow, by string) {
 	})
 }
 
-// draw writes a row as kubectl does.
-func (u usageRow) draw() []string {
+// format formats a row as kubectl does.
+func (u usageRow) format() []string {
 	cells := slices.Clone(u.cells)
 	if u.unknown {
-		for range 2 + 2*int(min(u.ofCPU, 1)) + len(u.more) {
+		for range 2 + 2*int(min(u.cpuCapacity, 1)) + len(u.extra) {
 			cells = append(cells, "<unknown>")
 		}
 		return cells
 	}
 	cells = append(cells, fmt.Sprintf("%dm", u.cpu))
-	if u.ofCPU > 0 {
-		cells = append(cells, fmt.Sprintf("%d%%", 100*u.cpu/u.ofCPU))
+	if u.cpuCapacity > 0 {
+		cells = append(cells, fmt.Sprintf("%d%%", 100*u.cpu/u.cpuCapacity))
 	}
 	cells = append(cells, fmt.Sprintf("%dMi", u.memory>>20))
-	if u.ofMemory > 0 {
-		cells = append(cells, fmt.Sprintf("%d%%", 100*u.memory/u.ofMemory))
+	if u.memoryCapacity > 0 {
+		cells = append(cells, fmt.Sprintf("%d%%", 100*u.memory/u.memoryCapacity))
 	}
-	return append(cells, u.more...)
+	return append(cells, u.extra...)
 }
 
-// topNodes tells of every node what it says of itself by gossip.
+// topNodes returns the gossiped usage of each node.
 func (c *insideHandler) topNodes(req *skeinv1.TopRequest, match func(map[string]string) bool) ([]usageRow, error) {
 	var rows []usageRow
 	name := req.GetName()
@@ -126,21 +126,21 @@ func (c *insideHandler) topNodes(req *skeinv1.TopRequest, match func(map[string]
 		h, known := health[node.Name]
 		u := usageRow{
 			key: node.Name, cells: []string{node.Name}, unknown: !known || h.State == "dead",
-			ofCPU: max(node.Status.Capacity.Cpu().MilliValue(), 1), ofMemory: max(node.Status.Capacity.Memory().Value(), 1),
+			cpuCapacity: max(node.Status.Capacity.Cpu().MilliValue(), 1), memoryCapacity: max(node.Status.Capacity.Memory().Value(), 1),
 		}
-		u.cpu, u.memory = int64(h.CPU*float64(u.ofCPU)), int64(h.Memory*float64(u.ofMemory))
+		u.cpu, u.memory = int64(h.CPU*float64(u.cpuCapacity)), int64(h.Memory*float64(u.memoryCapacity))
 		if req.GetWide() {
-			u.more = []string{fmt.Sprintf("%d%%", int64(100*h.Disk))}
+			u.extra = []string{fmt.Sprintf("%d%%", int64(100*h.Disk))}
 		}
 		rows = append(rows, u)
 	}
 	if name != "" && len(rows) == 0 {
-		return nil, c.NotFoundNear(kindOfNode(), "", name)
+		return nil, c.NotFoundNear(nodeKind(), "", name)
 	}
 	return rows, nil
 }
 
-func kindOfNode() object.Kind {
+func nodeKind() object.Kind {
 	kind, _ := object.Lookup("node")
 	return kind
 }
@@ -161,10 +161,10 @@ func topColumns(req *skeinv1.TopRequest) []string {
 	return columns
 }
 
-// topPods asks the nodes of the Pods that are meant. One that does not answer is
-// told of, and its Pods are left out.
+// topPods queries the nodes of the selected Pods. If a node does not respond, its Pods are omitted
+// and a notice is returned.
 func (c *insideHandler) topPods(ctx context.Context, req *skeinv1.TopRequest, match func(map[string]string) bool) ([]usageRow, []string, error) {
-	byNode, err := c.topMeant(req, match)
+	byNode, err := c.selectPods(req, match)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -174,28 +174,28 @@ func (c *insideHandler) topPods(ctx context.Context, req *skeinv1.TopRequest, ma
 		mu      sync.Mutex
 		rows    []usageRow
 		notices []string
-		wait    sync.WaitGroup
+		wg      sync.WaitGroup
 	)
 	for node, pods := range byNode {
-		wait.Go(func() {
+		wg.Go(func() {
 			usage, err := c.UsageOf(ctx, node)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				notices = append(notices, fmt.Sprintf("node %s does not tell: %s", node, c.ErrorText(ctx, err)))
+				notices = append(notices, fmt.Sprintf("cannot get usage from node %s: %s", node, c.ErrorText(ctx, err)))
 				return
 			}
-			rows = append(rows, usedBy(node, pods, usage, req)...)
+			rows = append(rows, podUsageRows(node, pods, usage, req)...)
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 	slices.Sort(notices)
 	return rows, notices, nil
 }
 
-// topMeant are the Pods that a request means, by node. A Pod's own document is
-// read only where its labels matter: somebody may ask every second.
-func (c *insideHandler) topMeant(req *skeinv1.TopRequest, match func(map[string]string) bool) (map[string][]*state.Row, error) {
+// selectPods returns the selected Pods by node. It decodes a Pod only if its labels are needed,
+// because clients may poll every second.
+func (c *insideHandler) selectPods(req *skeinv1.TopRequest, match func(map[string]string) bool) (map[string][]*state.Row, error) {
 	store, ns := c.Cfg.Consensus.Store(), backend.NamespaceOr(req.GetNamespace())
 	if req.GetName() != "" {
 		if _, _, err := c.Row(&skeinv1.ObjectRef{Kind: "pod", Namespace: ns, Name: req.GetName()}); err != nil {
@@ -230,21 +230,21 @@ func (s *Server) UsageOf(ctx context.Context, node string) ([]*skeinv1.Container
 	if node == s.Cfg.Name {
 		return s.Cfg.Containers.Usage(ctx)
 	}
-	answer, err := s.Cfg.Peers.Inside(node).NodeUsage(ctx, &skeinv1.NodeUsageRequest{})
+	resp, err := s.Cfg.Peers.Inside(node).NodeUsage(ctx, &skeinv1.NodeUsageRequest{})
 	if err != nil {
 		return nil, s.Unreachable(node, err)
 	}
-	return answer.GetContainers(), nil
+	return resp.GetContainers(), nil
 }
 
-// usedBy makes the rows of Pods of one node.
-func usedBy(node string, pods []*state.Row, usage []*skeinv1.ContainerUsage, req *skeinv1.TopRequest) []usageRow {
+// podUsageRows returns the rows for the Pods of one node.
+func podUsageRows(node string, pods []*state.Row, usage []*skeinv1.ContainerUsage, req *skeinv1.TopRequest) []usageRow {
 	byPod := map[string][]*skeinv1.ContainerUsage{}
 	for _, u := range usage {
 		byPod[u.GetPodUid()] = append(byPod[u.GetPodUid()], u)
 	}
 	var rows []usageRow
-	more := func(throttled int64) []string {
+	extra := func(throttled int64) []string {
 		if !req.GetWide() {
 			return nil
 		}
@@ -256,52 +256,52 @@ func usedBy(node string, pods []*state.Row, usage []*skeinv1.ContainerUsage, req
 			front = append(front, p.Key.Namespace)
 		}
 		front = append(front, p.Key.Name)
-		whole := usageRow{key: p.Key.Namespace + "/" + p.Key.Name, cells: front}
-		throttled := int64(0) // of the container that its limit holds back the most
+		total := usageRow{key: p.Key.Namespace + "/" + p.Key.Name, cells: front}
+		throttled := int64(0) // maximum over the containers
 		for _, u := range byPod[p.UID] {
 			throttled = max(throttled, u.GetThrottledPermille())
-			whole.cpu += u.GetCpuMilli()
-			whole.memory += u.GetMemoryBytes()
+			total.cpu += u.GetCpuMilli()
+			total.memory += u.GetMemoryBytes()
 			if req.GetContainers() {
 				rows = append(rows, usageRow{
-					key: whole.key + "/" + u.GetContainer(), cells: append(slices.Clone(front), u.GetContainer()),
-					cpu: u.GetCpuMilli(), memory: u.GetMemoryBytes(), more: more(u.GetThrottledPermille()),
+					key: total.key + "/" + u.GetContainer(), cells: append(slices.Clone(front), u.GetContainer()),
+					cpu: u.GetCpuMilli(), memory: u.GetMemoryBytes(), extra: extra(u.GetThrottledPermille()),
 				})
 			}
 		}
-		whole.more = more(throttled)
+		total.extra = extra(throttled)
 		if !req.GetContainers() && len(byPod[p.UID]) > 0 {
-			rows = append(rows, whole)
+			rows = append(rows, total)
 		}
 	}
 	return rows
 }
 
-// NodeUsage tells what the containers of this machine use.
+// NodeUsage returns the resource usage of this node's containers.
 func (p *InsidePeerHandler) NodeUsage(ctx context.Context, _ *skeinv1.NodeUsageRequest) (*skeinv1.NodeUsageResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
 	}
 	list, err := p.Cfg.Containers.Usage(ctx)
 	if err != nil {
-		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "the use of containers cannot be read: %s", strings.TrimSpace(err.Error()))
+		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "cannot read container usage: %s", strings.TrimSpace(err.Error()))
 	}
 	return &skeinv1.NodeUsageResponse{Containers: list}, nil
 }
 
-// PodSamples reads what the containers of some Pods of this machine have used so far.
+// PodSamples returns the cumulative usage of the containers of the given Pods on this node.
 func (p *InsidePeerHandler) PodSamples(ctx context.Context, req *skeinv1.PodSamplesRequest) (*skeinv1.PodSamplesResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
 	}
 	list, err := p.Cfg.Containers.Samples(ctx, req.GetPodUids()...)
 	if err != nil {
-		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "the use of containers cannot be read: %s", strings.TrimSpace(err.Error()))
+		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "cannot read container usage: %s", strings.TrimSpace(err.Error()))
 	}
 	return &skeinv1.PodSamplesResponse{Containers: list}, nil
 }
 
-// ServiceTraffic counts the connections to Services that have come through this machine.
+// ServiceTraffic counts the connections to Services through this node.
 func (p *InsidePeerHandler) ServiceTraffic(ctx context.Context, req *skeinv1.ServiceTrafficRequest) (*skeinv1.ServiceTrafficResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
@@ -316,7 +316,7 @@ func (p *InsidePeerHandler) ServiceTraffic(ctx context.Context, req *skeinv1.Ser
 		out.Services, err = p.Cfg.DataPlane.Traffic(ctx, req.GetServices()...)
 	}
 	if err != nil {
-		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "connections cannot be counted: %s", strings.TrimSpace(err.Error()))
+		return nil, backend.Errorf(connect.CodeUnavailable, backend.ExitFailed, "", "cannot count connections: %s", strings.TrimSpace(err.Error()))
 	}
 	return &out, nil
 }

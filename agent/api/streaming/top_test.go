@@ -18,29 +18,29 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// busy is a machine whose containers use something.
-type busy struct {
+// fakeUsage reports fixed container usage.
+type fakeUsage struct {
 	backend.Containers
 	usage []*skeinv1.ContainerUsage
 	err   error
 }
 
-func (b busy) Usage(context.Context) ([]*skeinv1.ContainerUsage, error) { return b.usage, b.err }
+func (b fakeUsage) Usage(context.Context) ([]*skeinv1.ContainerUsage, error) { return b.usage, b.err }
 
-// lively are peers of whom gossip tells.
-type lively struct{ apitest.NoPeers }
+// gossipPeers reports fixed node health.
+type gossipPeers struct{ apitest.NoPeers }
 
-func (lively) Health() map[string]backend.Health {
+func (gossipPeers) Health() map[string]backend.Health {
 	return map[string]backend.Health{"n1": {State: "alive", CPU: 0.25, Memory: 0.5, Disk: 0.75}, "n2": {State: "dead"}}
 }
 
-func figures(t *testing.T, answer *skeinv1.TopResponse, err error) [][]string {
+func tableCells(t *testing.T, resp *skeinv1.TopResponse, err error) [][]string {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
 	}
-	out := [][]string{answer.GetTable().GetColumns()}
-	for _, r := range answer.GetTable().GetRows() {
+	out := [][]string{resp.GetTable().GetColumns()}
+	for _, r := range resp.GetTable().GetRows() {
 		out = append(out, r.GetCells())
 	}
 	return out
@@ -54,17 +54,17 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 			Spec:       corev1.PodSpec{NodeName: node, Containers: []corev1.Container{{Name: "c"}, {Name: "d"}}},
 		})
 	}
-	w.Server.Cfg.Containers = busy{usage: []*skeinv1.ContainerUsage{
+	w.Server.Cfg.Containers = fakeUsage{usage: []*skeinv1.ContainerUsage{
 		{PodUid: "uid-web-1", Container: "c", CpuMilli: 10, MemoryBytes: 3 << 20},
 		{PodUid: "uid-web-1", Container: "d", CpuMilli: 5, MemoryBytes: 1 << 20, ThrottledPermille: 250},
 		{PodUid: "uid-web-2", Container: "c", CpuMilli: 20, MemoryBytes: 2 << 20},
 		{PodUid: "of-another-namespace", Container: "c", CpuMilli: 20, MemoryBytes: 2 << 20},
 	}}
 	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), ""))
-	ask := func(req *skeinv1.TopRequest) [][]string {
+	top := func(req *skeinv1.TopRequest) [][]string {
 		t.Helper()
-		answer, err := client.Top(t.Context(), req)
-		return figures(t, answer, err)
+		resp, err := client.Top(t.Context(), req)
+		return tableCells(t, resp, err)
 	}
 	tests := map[string]struct {
 		req  *skeinv1.TopRequest
@@ -74,15 +74,15 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 			&skeinv1.TopRequest{Kind: "pods"},
 			[][]string{{"NAME", "CPU(cores)", "MEMORY(bytes)"}, {"web-1", "15m", "4Mi"}, {"web-2", "20m", "2Mi"}},
 		},
-		"pods, the busiest first": {
+		"pods, by CPU": {
 			&skeinv1.TopRequest{Kind: "pods", SortBy: "cpu"},
 			[][]string{{"NAME", "CPU(cores)", "MEMORY(bytes)"}, {"web-2", "20m", "2Mi"}, {"web-1", "15m", "4Mi"}},
 		},
-		"containers, of one": {
+		"containers of one Pod": {
 			&skeinv1.TopRequest{Kind: "po", AllNamespaces: true, LabelSelector: "name=web-1", Containers: true, SortBy: "memory"},
 			[][]string{{"NAMESPACE", "POD", "NAME", "CPU(cores)", "MEMORY(bytes)"}, {"default", "web-1", "c", "10m", "3Mi"}, {"default", "web-1", "d", "5m", "1Mi"}},
 		},
-		"with more columns": {
+		"wide": {
 			&skeinv1.TopRequest{Kind: "pod", Wide: true},
 			[][]string{{"NAME", "CPU(cores)", "MEMORY(bytes)", "THROTTLED", "NODE"}, {"web-1", "15m", "4Mi", "25%", "n1"}, {"web-2", "20m", "2Mi", "0%", "n1"}},
 		},
@@ -92,14 +92,14 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 		},
 	}
 	for name, tt := range tests {
-		if diff := cmp.Diff(tt.want, ask(tt.req)); diff != "" {
+		if diff := cmp.Diff(tt.want, top(tt.req)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
 		}
 	}
-	w.Server.Cfg.Containers = busy{err: errors.New("no")}
-	answer, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "pods"})
-	if err != nil || len(answer.GetNotices()) != 1 || len(answer.GetTable().GetRows()) != 0 {
-		t.Errorf("of a node that does not tell: %v, %v", answer, err)
+	w.Server.Cfg.Containers = fakeUsage{err: errors.New("no")}
+	resp, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "pods"})
+	if err != nil || len(resp.GetNotices()) != 1 || len(resp.GetTable().GetRows()) != 0 {
+		t.Errorf("failing node: got %v, %v", resp, err)
 	}
 	for _, req := range []*skeinv1.TopRequest{{Kind: "pods", SortBy: "name"}, {Kind: "deploy"}, {Kind: "pods", LabelSelector: "=="}} {
 		if _, err := client.Top(t.Context(), req); connect.CodeOf(err) != connect.CodeInvalidArgument {
@@ -107,13 +107,13 @@ func TestTopTellsWhatIsUsed(t *testing.T) {
 		}
 	}
 	if _, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "pods", Name: "nobody"}); connect.CodeOf(err) != connect.CodeNotFound {
-		t.Errorf("of a Pod that is not there: %v", err)
+		t.Errorf("unknown Pod: got %v, want NotFound", err)
 	}
 }
 
 func TestTopTellsOfNodesWhatTheySay(t *testing.T) {
 	w := apitest.New(t)
-	w.Server.Cfg.Peers = lively{}
+	w.Server.Cfg.Peers = gossipPeers{}
 	for _, name := range []string{"n1", "n2"} {
 		w.Put(&corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: name, UID: types.UID(name)},
@@ -123,22 +123,22 @@ func TestTopTellsOfNodesWhatTheySay(t *testing.T) {
 		})
 	}
 	client := skeinv1connect.NewInsideServiceClient(w.Dial(w.Server.Socket(), ""))
-	answer, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"})
+	resp, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"})
 	want := [][]string{
 		{"NAME", "CPU(cores)", "CPU%", "MEMORY(bytes)", "MEMORY%"},
 		{"n1", "1000m", "25%", "1024Mi", "50%"},
 		{"n2", "<unknown>", "<unknown>", "<unknown>", "<unknown>"},
 	}
-	if diff := cmp.Diff(want, figures(t, answer, err)); diff != "" {
+	if diff := cmp.Diff(want, tableCells(t, resp, err)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	answer, err = client.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes", Wide: true})
+	resp, err = client.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes", Wide: true})
 	want = [][]string{
 		{"NAME", "CPU(cores)", "CPU%", "MEMORY(bytes)", "MEMORY%", "DISK%"},
 		{"n1", "1000m", "25%", "1024Mi", "50%", "75%"},
 		{"n2", "<unknown>", "<unknown>", "<unknown>", "<unknown>", "<unknown>"},
 	}
-	if diff := cmp.Diff(want, figures(t, answer, err)); diff != "" {
-		t.Errorf("with more columns (-want +got):\n%s", diff)
+	if diff := cmp.Diff(want, tableCells(t, resp, err)); diff != "" {
+		t.Errorf("wide (-want +got):\n%s", diff)
 	}
 }
