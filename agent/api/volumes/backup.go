@@ -19,28 +19,28 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// backups answers people who save data and bring it back.
-type backups struct {
+// backupHandler implements VolumeBackupService.
+type backupHandler struct {
 	*Server
 	skeinv1connect.UnimplementedVolumeBackupServiceHandler
 }
 
-// nodeBackups reaches the backups of another node.
+// nodeBackups returns a client for another node's backup service.
 func (s *Server) nodeBackups(node string) skeinv1connect.VolumeBackupPeerServiceClient {
 	return skeinv1connect.NewVolumeBackupPeerServiceClient(connect.NewClient(
 		connecthttp.NewTransport(&http.Client{Transport: s.Cfg.Peers.Transport()}, "http://"+node, connecthttp.WithReadMaxBytes(1<<20))))
 }
 
-// A hinted error knows what to do about it.
+// hinted is an error that provides a hint.
 type hinted interface {
 	error
 	Remedy() string
 }
 
-// failed tells a person what a node says of a backup.
-func failed(err error) error {
-	var told *connect.Error
-	if err == nil || errors.As(err, &told) || errors.Is(err, context.Canceled) {
+// backupError converts a backup error to an error for the client.
+func backupError(err error) error {
+	var connectErr *connect.Error
+	if err == nil || errors.As(err, &connectErr) || errors.Is(err, context.Canceled) {
 		return err
 	}
 	hint := ""
@@ -50,67 +50,67 @@ func failed(err error) error {
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, "%v", err)
 }
 
-// A held claim is one with the volume that it has.
-type held struct {
-	claim  *corev1.PersistentVolumeClaim // nil: there is none of that name
-	volume *corev1.PersistentVolume      // nil: it has no data yet
+// boundClaim is a claim and its volume.
+type boundClaim struct {
+	claim  *corev1.PersistentVolumeClaim // nil if it does not exist
+	volume *corev1.PersistentVolume      // nil if the claim has no data yet
 }
 
-func (s *Server) held(namespace, name string) (h held, err error) {
+func (s *Server) claimAndVolume(namespace, name string) (h boundClaim, err error) {
 	store := s.Cfg.Consensus.Store()
-	row, there := store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
-	if !there {
+	row, ok := store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
+	if !ok {
 		return h, nil
 	}
 	if h.claim, err = object.Decode[corev1.PersistentVolumeClaim](row); err != nil || h.claim.Spec.VolumeName == "" {
 		return h, err
 	}
-	if row, there = store.Get(state.Key{Kind: object.KindPersistentVolume, Name: h.claim.Spec.VolumeName}); there {
+	if row, ok = store.Get(state.Key{Kind: object.KindPersistentVolume, Name: h.claim.Spec.VolumeName}); ok {
 		h.volume, err = object.Decode[corev1.PersistentVolume](row)
 	}
 	return h, err
 }
 
-// source returns the volume of a claim that is to be saved, and the node that has it.
+// source returns the backup source for a claim, and the node that has its data.
 func (s *Server) source(namespace, name string) (*skeinv1.BackupSource, string, error) {
-	src, volume, err := s.toSave(namespace, name)
+	src, volume, err := s.sourceVolume(namespace, name)
 	if err != nil {
 		return nil, "", err
 	}
 	return src, storage.VolumeNode(volume), nil
 }
 
-// toSave returns the volume of a claim that is to be saved, also as its node is told of it.
-func (s *Server) toSave(namespace, name string) (*skeinv1.BackupSource, *corev1.PersistentVolume, error) {
+// sourceVolume returns the backup source for a claim, and its volume.
+func (s *Server) sourceVolume(namespace, name string) (*skeinv1.BackupSource, *corev1.PersistentVolume, error) {
 	if name == "" {
-		return nil, nil, backend.BadRequest("no claim is named")
+		return nil, nil, backend.BadRequest("no claim specified")
 	}
-	h, err := s.held(namespace, name)
+	h, err := s.claimAndVolume(namespace, name)
 	switch {
 	case err != nil:
 		return nil, nil, err
 	case h.claim == nil:
 		return nil, nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
-	case h.volume == nil: // of one that a Pod has just begun to use, its node knows
+	case h.volume == nil: // for a volume that is still new, its node decides
 		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "persistentvolumeclaim %q has no data yet: no Pod has used it", name)
 	case !storage.IsOwnVolume(h.volume) || storage.VolumeNode(h.volume) == "":
-		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "save it where it is", "volume %s of persistentvolumeclaim %q was made by hand, and its data is not skein's", h.volume.Name, name)
+		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "back it up with the tools of the storage it is on", "volume %s of persistentvolumeclaim %q was created manually, and skein does not manage its data", h.volume.Name, name)
 	}
 	src, err := object.BackupSource(h.claim, h.volume)
 	return src, h.volume, err
 }
 
-// there refuses to save data whose node is lost, or was removed.
-func (s *Server) there(node, claim string) error {
-	at, is := s.Node(node)
-	if is && core.NodeStatus(at) != "Lost" {
+// checkNodeAvailable returns an error if the node with a claim's data is lost or was removed.
+func (s *Server) checkNodeAvailable(node, claim string) error {
+	n, ok := s.Node(node)
+	if ok && core.NodeStatus(n) != "Lost" {
 		return nil
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume describe "+claim+"\" tells of its copies, \"skein volume failover "+claim+"\" goes on from the newest",
-		"node %s has the data of persistentvolumeclaim %q, and is not there", node, claim)
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `see its replicas with "skein volume describe `+claim+`", or fail over to the newest with "skein volume failover `+claim+`"`,
+		"node %s has the data of persistentvolumeclaim %q and is unavailable", node, claim)
 }
 
-// target returns where the backups of a claim are, which may be gone.
+// target returns the backup location of a claim, which need not exist any more.
 func (s *Server) target(namespace, name string) (*skeinv1.BackupTarget, *backup.Plan, error) {
 	refuse := func(hint, format string, args ...any) error {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, format, args...)
@@ -120,8 +120,8 @@ func (s *Server) target(namespace, name string) (*skeinv1.BackupTarget, *backup.
 		return nil, nil, refuse("", "%v", err)
 	}
 	if plan == nil {
-		return nil, nil, refuse("say where with \"skein annotate pvc "+name+backend.InOther(namespace)+" "+backup.AnnotationTo+"=s3://BUCKET/PREFIX\"; a claim that is gone needs it on its namespace",
-			"persistentvolumeclaim %q has no place for its backups", name)
+		return nil, nil, refuse(`set one with "skein annotate pvc `+name+backend.InOther(namespace)+" "+backup.AnnotationTo+`=s3://BUCKET/PREFIX"; for a deleted claim, annotate its namespace`,
+			"persistentvolumeclaim %q has no backup destination", name)
 	}
 	t, err := object.BackupTarget(s.Cfg.Consensus.Store(), s.Cfg.Sealer, plan, namespace, name)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// What a node without a vote asks of another's volumes is refused.
+// A non-voter must not be able to access another node's volumes.
 func TestOnlyVotersReadAndFillVolumes(t *testing.T) {
 	w := apitest.New(t)
 	p := &volumes.BackupPeerHandler{Server: volumes.New(w.Backend)}
@@ -32,36 +32,36 @@ func TestOnlyVotersReadAndFillVolumes(t *testing.T) {
 	for i := range methods.Len() {
 		name := string(methods.Get(i).Name())
 		if calls[name] == nil {
-			t.Errorf("%s is tried by nobody", name)
+			t.Errorf("%s is not covered by this test", name)
 			continue
 		}
-		var refusal *backend.Error
-		if err := calls[name](); !errors.As(err, &refusal) || refusal.Code != connect.CodePermissionDenied {
-			t.Errorf("%s of a node without a vote: %v", name, err)
+		var apiErr *backend.Error
+		if err := calls[name](); !errors.As(err, &apiErr) || apiErr.Code != connect.CodePermissionDenied {
+			t.Errorf("%s from a non-voter: got %v, want permission denied", name, err)
 		}
 	}
 }
 
-// A storer remembers what a node is told to make a backup with.
-type storer struct {
+// storeRecorder records the target that a node receives for a backup.
+type storeRecorder struct {
 	backend.Backups
-	told *skeinv1.BackupTarget
+	target *skeinv1.BackupTarget
 }
 
-func (s *storer) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
-	s.told = req.GetTarget()
+func (s *storeRecorder) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	s.target = req.GetTarget()
 	return &skeinv1.StoreVolumeResponse{}, nil
 }
 
 func TestWhoMakesABackupGetsNoKeyThatOpensOthers(t *testing.T) {
 	w := apitest.New(t)
-	s := &storer{}
+	s := &storeRecorder{}
 	w.Server.Cfg.Backups = s
 	req := &skeinv1.StoreVolumeRequest{Target: &skeinv1.BackupTarget{Bucket: "b", Recipients: []string{"age1x"}, Identity: "AGE-SECRET-KEY-1X"}}
 	if _, err := w.Server.StoreVolume(t.Context(), w.Server.Cfg.Name, req); err != nil {
 		t.Fatal(err)
 	}
-	if s.told.GetIdentity() != "" || len(s.told.GetRecipients()) != 1 {
-		t.Errorf("the node is told %v", s.told)
+	if s.target.GetIdentity() != "" || len(s.target.GetRecipients()) != 1 {
+		t.Errorf("the node received target %v, want one recipient and no identity", s.target)
 	}
 }

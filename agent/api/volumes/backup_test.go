@@ -13,17 +13,17 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// agreed is a state that nobody changes.
-type agreed struct {
+// staticConsensus serves a fixed store.
+type staticConsensus struct {
 	backend.Consensus
 	store *state.Store
 }
 
-func (a agreed) Store() *state.Store { return a.store }
+func (a staticConsensus) Store() *state.Store { return a.store }
 
 func TestAVolumeIsSavedAsSoonAsAPodHasIt(t *testing.T) {
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "data", UID: "c"}}
-	volume := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object() // the leader has yet to hear that it is used
+	volume := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object() // not yet marked as used by the leader
 	storage.BindClaim(claim, volume)
 	txn := &logv1.Txn{}
 	for _, obj := range []object.Object{claim, volume} {
@@ -37,8 +37,8 @@ func TestAVolumeIsSavedAsSoonAsAPodHasIt(t *testing.T) {
 	if err := store.Apply(1, txn); err != nil {
 		t.Fatal(err)
 	}
-	s := New(&backend.Server{Cfg: backend.Config{Consensus: agreed{store: store}}})
+	s := New(&backend.Server{Cfg: backend.Config{Consensus: staticConsensus{store: store}}})
 	if src, node, err := s.source("default", "data"); err != nil || node != "n1" || src.GetVolume() != volume.Name {
-		t.Errorf("%v on %q, %v", src, node, err)
+		t.Errorf("got %v on %q, %v", src, node, err)
 	}
 }

@@ -16,20 +16,20 @@ import (
 )
 
 // RunBackup backs up a claim and the others of its consistency group to their buckets.
-func (b *backups) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
+func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	ns, store := backend.NamespaceOr(req.GetNamespace()), b.Cfg.Consensus.Store()
-	_, volume, err := b.toSave(ns, req.GetClaim())
+	_, volume, err := b.sourceVolume(ns, req.GetClaim())
 	if err != nil {
 		return nil, err
 	}
 	node := storage.VolumeNode(volume)
-	if err := b.there(node, req.GetClaim()); err != nil {
+	if err := b.checkNodeAvailable(node, req.GetClaim()); err != nil {
 		return nil, err
 	}
-	if _, _, err := b.target(ns, req.GetClaim()); err != nil { // its errors have hints
+	if _, _, err := b.target(ns, req.GetClaim()); err != nil { // for its errors, which have hints
 		return nil, err
 	}
 	member, err := object.BackupMemberOf(store, ns, req.GetClaim())
@@ -45,11 +45,11 @@ func (b *backups) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) 
 	}
 	request, err := group.Request(store, b.Cfg.Sealer, b.Cfg.Now())
 	if err != nil {
-		return nil, failed(err)
+		return nil, backupError(err)
 	}
 	request.OnDemand, request.Full = true, request.GetFull() || req.GetFull()
 	stored := make(chan *skeinv1.StoreVolumeResponse, 1)
-	if err := b.whileDiskAnswers(ctx, volume, backupBears, func(ctx context.Context, _ *gate) error {
+	if err := b.whileDiskHealthy(ctx, volume, backupTolerates, func(ctx context.Context, _ *gate) error {
 		out, err := b.StoreVolume(ctx, node, request)
 		stored <- out
 		return err
@@ -79,7 +79,7 @@ func (b *backups) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) 
 	return out, nil
 }
 
-// record changes the backup status of claims, and emits the events.
+// record updates the backup status of claims and emits the resulting events.
 func (s *Server) record(ctx context.Context, members []*object.BackupMember, change object.BackupChange) error {
 	format := uint32(object.FormatNewest)
 	if s.Cfg.Format != nil {
@@ -100,14 +100,14 @@ func (s *Server) record(ctx context.Context, members []*object.BackupMember, cha
 }
 
 func (s *Server) emit(claim *corev1.PersistentVolumeClaim, events ...backup.Event) {
-	about := corev1.ObjectReference{Kind: object.KindPersistentVolumeClaim, APIVersion: "v1", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID}
+	ref := corev1.ObjectReference{Kind: object.KindPersistentVolumeClaim, APIVersion: "v1", Namespace: claim.Namespace, Name: claim.Name, UID: claim.UID}
 	for _, e := range events {
-		s.Cfg.Duties.RecordEvent(&corev1.Event{InvolvedObject: about, Type: e.Type, Reason: e.Reason, Message: e.Message})
+		s.Cfg.Duties.RecordEvent(&corev1.Event{InvolvedObject: ref, Type: e.Type, Reason: e.Reason, Message: e.Message})
 	}
 }
 
-// StoreVolume has a node back up its volumes to their buckets. The response has an entry for each of
-// the request's others.
+// StoreVolume makes a node back up its volumes to their buckets. The response has an entry for each
+// of the request's others.
 func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	for _, part := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
 		if t := part.GetTarget(); t != nil {
@@ -118,17 +118,17 @@ func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.Stor
 	if err != nil || len(out.GetOthers()) == len(req.GetOthers()) {
 		return out, err
 	}
-	// An older build has backed up only the first volume.
+	// An older build backed up only the first volume.
 	out.Others = nil
-	out.Notices = append(out.Notices, "node "+node+" runs an older build, so the claims of the group were backed up one after the other and may not match")
+	out.Notices = append(out.Notices, "node "+node+" runs an older version, so the claims in the group were backed up one at a time and may be inconsistent")
 	for _, other := range req.GetOthers() {
-		one, err := s.storeOn(ctx, node, &skeinv1.StoreVolumeRequest{
+		resp, err := s.storeOn(ctx, node, &skeinv1.StoreVolumeRequest{
 			Source: other.GetSource(), Target: other.GetTarget(), Id: req.GetId(), Full: req.GetFull(), KeepMs: req.GetKeepMs(),
 		})
 		if err != nil {
 			return nil, err
 		}
-		out.Others = append(out.Others, one)
+		out.Others = append(out.Others, resp)
 	}
 	return out, nil
 }
@@ -136,7 +136,7 @@ func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.Stor
 func (s *Server) storeOn(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	if node == s.Cfg.Name {
 		out, err := s.Cfg.Backups.Store(ctx, req)
-		return out, failed(err)
+		return out, backupError(err)
 	}
 	out, err := s.nodeBackups(node).StoreVolume(ctx, req)
 	if err != nil {
@@ -146,7 +146,7 @@ func (s *Server) storeOn(ctx context.Context, node string, req *skeinv1.StoreVol
 }
 
 // ListBackups lists the backups of a claim.
-func (b *backups) ListBackups(ctx context.Context, req *skeinv1.ListBackupsRequest) (*skeinv1.ListBackupsResponse, error) {
+func (b *backupHandler) ListBackups(ctx context.Context, req *skeinv1.ListBackupsRequest) (*skeinv1.ListBackupsResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
@@ -198,8 +198,8 @@ func (s *Server) listChecked(ctx context.Context, namespace, claim string, plan 
 	return list, nil
 }
 
-// listOther returns the backups of another claim of a group by ID, or nil if they cannot be listed.
-// A claim without a plan is looked for in the bucket of fallback.
+// listOther returns the backups of another claim in a group by ID, or nil if they cannot be listed.
+// For a claim without a plan it uses the bucket of fallback.
 func (s *Server) listOther(ctx context.Context, namespace, claim string, fallback *backup.Plan) map[string]*skeinv1.StoredBackup {
 	if len(validation.IsDNS1123Subdomain(claim)) > 0 { // the name comes from the bucket
 		return nil
@@ -222,8 +222,8 @@ func (s *Server) listOther(ctx context.Context, namespace, claim string, fallbac
 func (s *Server) listIn(ctx context.Context, namespace, claim string, plan *backup.Plan) ([]*skeinv1.StoredBackup, error) {
 	target, err := object.BackupTarget(s.Cfg.Consensus.Store(), s.Cfg.Sealer, plan, namespace, claim)
 	if err != nil {
-		return nil, failed(err)
+		return nil, backupError(err)
 	}
 	list, err := s.Cfg.Backups.List(ctx, target)
-	return list, failed(err)
+	return list, backupError(err)
 }

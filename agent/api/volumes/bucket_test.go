@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// An olderNode ignores the other volumes of a request.
+// olderNode ignores the other volumes of a request.
 type olderNode struct{ backend.Backups }
 
 func (olderNode) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
@@ -36,8 +36,8 @@ func TestOlderNodeBacksUpAGroupOneByOne(t *testing.T) {
 	}
 }
 
-// A groupBucket has three backups of the claim data. Of its partner wal, one is good, one is damaged
-// and one is missing.
+// groupBucket has three backups of the claim data. Of the matching backups of wal, one is good, one
+// is corrupt and one is missing.
 type groupBucket struct{ backend.Backups }
 
 func (groupBucket) List(_ context.Context, target *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error) {

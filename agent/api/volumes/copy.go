@@ -14,14 +14,14 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// copier answers people who want a copy now.
-type copier struct {
+// volumeHandler implements VolumeService.
+type volumeHandler struct {
 	*Server
 	skeinv1connect.UnimplementedVolumeServiceHandler
 }
 
-// CopyVolume makes the copies of a claim's data now.
-func (c *copier) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest, stream skeinv1connect.VolumeServiceCopyVolumeServerStream) error {
+// CopyVolume updates the replicas of a claim immediately.
+func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest, stream skeinv1connect.VolumeServiceCopyVolumeServerStream) error {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
@@ -33,14 +33,14 @@ func (c *copier) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest,
 	if err != nil {
 		return err
 	}
-	cannot := func(hint, why string) error {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, "persistentvolumeclaim %q has no copy: %s", claim.Name, why)
+	noReplica := func(hint, reason string) error {
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, "persistentvolumeclaim %q has no replica: %s", claim.Name, reason)
 	}
-	at, there := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
-	if !there {
-		return cannot("", "it has no data yet")
+	volumeRow, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
+	if !ok {
+		return noReplica("", "it has no data yet")
 	}
-	volume, err := object.Decode[corev1.PersistentVolume](at)
+	volume, err := object.Decode[corev1.PersistentVolume](volumeRow)
 	if err != nil {
 		return err
 	}
@@ -49,16 +49,16 @@ func (c *copier) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeRequest,
 	case err != nil:
 		return err
 	case !storage.IsOwnVolume(volume):
-		return cannot("", "its volume was made by hand, and skein copies only its own")
+		return noReplica("", "its volume was created manually, and skein replicates only the volumes it provisions")
 	case storage.CopiesWanted(claim) == 0:
-		return cannot("remove the annotation, and another node keeps one", "its annotation "+storage.AnnotationCopies+" says 0")
+		return noReplica("remove the annotation to keep a replica on another node", "its annotation "+storage.AnnotationCopies+" is 0")
 	case len(copies) == 0 && len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")) < 2:
-		return cannot("copies are on other nodes: add one with \"skeind run --join\"", "there is no other node")
+		return noReplica(`replicas are stored on other nodes; add one with "skeind run --join"`, "there is no other node")
 	case len(copies) == 0:
-		return cannot("\"skein get nodes\" shows who is ready and takes something new", "no other node can keep one now")
+		return noReplica(`check which nodes are ready and schedulable with "skein get nodes"`, "no other node can store one right now")
 	}
 	node := storage.VolumeNode(volume)
-	return c.whileDiskAnswers(ctx, volume, copyBears, func(ctx context.Context, g *gate) error {
+	return c.whileDiskHealthy(ctx, volume, copyTolerates, func(ctx context.Context, g *gate) error {
 		send := func(m *skeinv1.CopyVolumeResponse) error { return g.pass(func() error { return stream.Send(m) }) }
 		if err := c.Cfg.Copies.CopyNow(ctx, node, volume.Spec.CSI.VolumeHandle, send); err != nil {
 			return c.Unreachable(node, err)

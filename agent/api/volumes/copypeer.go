@@ -13,14 +13,14 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// copyPeer answers other agents that copy volumes.
-type copyPeer struct {
+// volumePeerHandler implements VolumePeerService.
+type volumePeerHandler struct {
 	*Server
 	skeinv1connect.UnimplementedVolumePeerServiceHandler
 }
 
-// TakeCopy takes a copy of a volume of the caller.
-func (p *copyPeer) TakeCopy(ctx context.Context, stream skeinv1connect.VolumePeerServiceTakeCopyServerStream) error {
+// TakeCopy receives a replica of a volume that the caller owns.
+func (p *volumePeerHandler) TakeCopy(ctx context.Context, stream skeinv1connect.VolumePeerServiceTakeCopyServerStream) error {
 	first, err := stream.Receive()
 	if err != nil {
 		return err
@@ -37,22 +37,22 @@ func (p *copyPeer) TakeCopy(ctx context.Context, stream skeinv1connect.VolumePee
 	return nil
 }
 
-// maxReportCopies bounds one report.
+// maxReportCopies limits the number of entries in one report.
 const maxReportCopies = 10_000
 
-// ReportCopies writes down what a node says of the copies of its volumes.
-func (p *copyPeer) ReportCopies(ctx context.Context, req *skeinv1.ReportCopiesRequest) (*skeinv1.ReportCopiesResponse, error) {
+// ReportCopies records a node's report on the replicas of its volumes.
+func (p *volumePeerHandler) ReportCopies(ctx context.Context, req *skeinv1.ReportCopiesRequest) (*skeinv1.ReportCopiesResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
 	}
 	if len(req.GetCopies()) > maxReportCopies {
-		return nil, backend.BadRequest("a report of %d copies is too large", len(req.GetCopies()))
+		return nil, backend.BadRequest("a report of %d replicas is too large", len(req.GetCopies()))
 	}
 	return &skeinv1.ReportCopiesResponse{}, p.Cfg.Copies.Reported(ctx, identity.PeerName(ctx), req.GetCopies())
 }
 
-// CopyNow makes the copies of a volume of this node.
-func (p *copyPeer) CopyNow(ctx context.Context, req *skeinv1.CopyNowRequest, stream skeinv1connect.VolumePeerServiceCopyNowServerStream) error {
+// CopyNow updates the replicas of a volume on this node.
+func (p *volumePeerHandler) CopyNow(ctx context.Context, req *skeinv1.CopyNowRequest, stream skeinv1connect.VolumePeerServiceCopyNowServerStream) error {
 	if err := p.FromVoter(ctx); err != nil {
 		return err
 	}

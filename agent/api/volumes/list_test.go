@@ -18,10 +18,10 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// filled are volumes of this machine that hold so many bytes.
-type filled map[string]int64
+// fakeUsage holds the used bytes of this node's volumes, by ID.
+type fakeUsage map[string]int64
 
-func (f filled) VolumeUsage(context.Context, map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
+func (f fakeUsage) VolumeUsage(context.Context, map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	out := &skeinv1.VolumeUsageResponse{}
 	for id, bytes := range f {
 		out.Volumes = append(out.Volumes, &skeinv1.VolumeUsage{Id: id, Bytes: bytes})
@@ -37,9 +37,9 @@ func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
 		c.Status.Phase = corev1.ClaimPending
 		return c
 	}
-	data, moment := claim("data"), time.Unix(1_800_000_000, 0)
+	data, copiedAt := claim("data"), time.Unix(1_800_000_000, 0)
 	v := storage.ProvisionedVolume{Claim: data, Node: "n1", UID: "v"}.Object()
-	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: moment, Bytes: 500}}); err != nil {
+	if err := objecttest.SetVolumeCopies(v, []storage.VolumeCopy{{Node: "n2", At: copiedAt, Bytes: 500}}); err != nil {
 		t.Fatal(err)
 	}
 	storage.BindClaim(data, v)
@@ -49,16 +49,16 @@ func TestVolumesAreListedWithWhatTheyHold(t *testing.T) {
 	w.Put(data)
 	w.Put(claim("later"))
 	w.Put(pod)
-	w.Server.Cfg.Volumes = filled{v.Name: 700}
-	people := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
-	got, err := people.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
+	w.Server.Cfg.Volumes = fakeUsage{v.Name: 700}
+	client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.Socket(), ""))
+	got, err := client.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := &skeinv1.ListVolumesResponse{Volumes: []*skeinv1.VolumeInfo{
 		{
 			Volume: v.Name, Namespace: "default", Claim: "data", Node: "n1", NodeStatus: "NotReady", Phase: "Bound", SizeBytes: 1024, UsedBytes: 700, Measured: true, Pods: []string{"db"}, Mine: true,
-			Copies: []*skeinv1.VolumeCopyInfo{{Node: "n2", NodeStatus: "removed", At: moment.Unix(), Bytes: 500}},
+			Copies: []*skeinv1.VolumeCopyInfo{{Node: "n2", NodeStatus: "removed", At: copiedAt.Unix(), Bytes: 500}},
 		},
 		{Namespace: "default", Claim: "later", Phase: "Pending", SizeBytes: 1024},
 	}}

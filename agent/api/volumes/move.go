@@ -20,8 +20,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// claimKey finds the claim that a person names.
-func (c *copier) claimKey(namespace, name string) (state.Key, error) {
+// claimKey returns the key of the named claim.
+func (c *volumeHandler) claimKey(namespace, name string) (state.Key, error) {
 	row, _, err := c.Row(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
 	if err != nil {
 		return state.Key{}, err
@@ -29,9 +29,8 @@ func (c *copier) claimKey(namespace, name string) (state.Key, error) {
 	return row.Key, nil
 }
 
-// MoveVolume has the data of a claim go to another node, and follows that until its Pods run
-// there.
-func (c *copier) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeRequest, stream skeinv1connect.VolumeServiceMoveVolumeServerStream) error {
+// MoveVolume moves a claim's data to another node and reports progress until its Pods run there.
+func (c *volumeHandler) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeRequest, stream skeinv1connect.VolumeServiceMoveVolumeServerStream) error {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return err
 	}
@@ -50,20 +49,20 @@ func (c *copier) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeRequest,
 	if err != nil {
 		return err
 	}
-	if err := stream.Send(&skeinv1.AwaitResponse{Line: "the data goes to " + to}); err != nil {
+	if err := stream.Send(&skeinv1.AwaitResponse{Line: "moving the data to " + to}); err != nil {
 		return err
 	}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	said := ""
+	summary := ""
 	for {
-		now, err := c.movement(key, to)
+		progress, err := c.moveProgress(key, to)
 		if err != nil {
 			return err
 		}
-		if now.GetSummary() != said || now.GetDone() {
-			said = now.GetSummary()
-			if err := stream.Send(now); err != nil || now.GetDone() {
+		if progress.GetSummary() != summary || progress.GetDone() {
+			summary = progress.GetSummary()
+			if err := stream.Send(progress); err != nil || progress.GetDone() {
 				return err
 			}
 		}
@@ -73,69 +72,69 @@ func (c *copier) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeRequest,
 		case <-watch.C():
 		case <-timer.C:
 			return stream.Send(&skeinv1.AwaitResponse{
-				Done: true, ExitCode: backend.ExitPending, Summary: said, Error: "after " + timeout.String() + " " + said,
-				Hint: "the move goes on; \"skein volume ls\" shows it",
+				Done: true, ExitCode: backend.ExitPending, Summary: summary, Error: "timed out after " + timeout.String() + ": " + summary,
+				Hint: `the move continues; check it with "skein volume ls"`,
 			})
 		}
 		if !c.Cfg.Consensus.IsLeader() {
-			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the move goes on; ask again to follow it", "this node leads no more")
+			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the move continues; run the command again to follow it", "this node is no longer the leader")
 		}
 	}
 }
 
-// movement says how far the data of a claim is on its way.
-func (c *copier) movement(claim state.Key, to string) (*skeinv1.AwaitResponse, error) {
-	row, there := c.Cfg.Consensus.Store().Get(claim)
-	if !there {
-		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the claim was deleted meanwhile"}, nil
+// moveProgress returns the progress of a claim's move.
+func (c *volumeHandler) moveProgress(claim state.Key, to string) (*skeinv1.AwaitResponse, error) {
+	row, ok := c.Cfg.Consensus.Store().Get(claim)
+	if !ok {
+		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the claim was deleted during the move"}, nil
 	}
-	full, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	pvc, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	if err != nil {
 		return nil, err
 	}
 	var v *corev1.PersistentVolume
 	var recorded *storage.VolumeState
-	c.Cfg.Consensus.Store().Read(func(view state.View) { // the owner and the move change together
-		if row, there = view.Get(state.Key{Kind: object.KindPersistentVolume, Name: full.Spec.VolumeName}); there {
+	c.Cfg.Consensus.Store().Read(func(view state.View) { // read the owner and the move atomically
+		if row, ok = view.Get(state.Key{Kind: object.KindPersistentVolume, Name: pvc.Spec.VolumeName}); ok {
 			if v, err = object.Decode[corev1.PersistentVolume](row); err == nil {
 				recorded, err = object.VolumeStateOf(view, v)
 			}
 		}
 	})
-	if !there {
-		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the volume is gone"}, nil
+	if !ok {
+		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the volume no longer exists"}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	at, disk := storage.VolumeNode(v), ""
-	if node, there := c.Node(at); there {
+	owner, disk := storage.VolumeNode(v), ""
+	if node, ok := c.Node(owner); ok {
 		disk = core.StuckDisk(node)
 	}
 	switch move := recorded.Move; {
 	case move != nil && disk != "":
 		return &skeinv1.AwaitResponse{
 			Done: true, ExitCode: backend.ExitFailed, Hint: storage.PastStuckDisk(v, recorded, disk),
-			Error: fmt.Sprintf("the disk of node %s %s, and the data cannot leave it; the move goes on if the disk does", at, disk),
+			Error: fmt.Sprintf("the disk of node %s %s, so the data cannot be moved; the move resumes if the disk recovers", owner, disk),
 		}, nil
 	case move != nil && move.Problem != "":
 		return &skeinv1.AwaitResponse{Summary: "waiting: " + move.Problem}, nil
 	case move != nil && move.Stopping:
-		return &skeinv1.AwaitResponse{Summary: "its Pods have stopped, and what they left is sent"}, nil
+		return &skeinv1.AwaitResponse{Summary: "its Pods have stopped; sending the final changes"}, nil
 	case move != nil:
-		return &skeinv1.AwaitResponse{Summary: "the data is sent while its Pods run"}, nil
-	case at != to:
-		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the data stays on " + at, Hint: fmt.Sprintf("see why with \"skein events -n %s\"", claim.Namespace)}, nil
+		return &skeinv1.AwaitResponse{Summary: "copying the data while its Pods keep running"}, nil
+	case owner != to:
+		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the data is still on " + owner, Hint: fmt.Sprintf(`for details, run "skein events -n %s"`, claim.Namespace)}, nil
 	}
-	waiting, err := c.startingOn(claim)
+	waiting, err := c.unreadyPod(claim)
 	if err != nil || waiting != "" {
 		return &skeinv1.AwaitResponse{Summary: "the data is on " + to + "; waiting for pod " + waiting}, err
 	}
 	return &skeinv1.AwaitResponse{Done: true, Line: "the data is on " + to, Summary: "the data is on " + to}, nil
 }
 
-// startingOn names a Pod that uses a claim and is not ready yet.
-func (c *copier) startingOn(claim state.Key) (string, error) {
+// unreadyPod returns the name of a Pod that uses a claim and is not ready yet, or "".
+func (c *volumeHandler) unreadyPod(claim state.Key) (string, error) {
 	pods, err := c.Pods(claim.Namespace, "", nil)
 	if err != nil {
 		return "", err
@@ -148,8 +147,8 @@ func (c *copier) startingOn(claim state.Key) (string, error) {
 	return "", nil
 }
 
-// FailoverVolume has the work on a claim go on from its copy.
-func (c *copier) FailoverVolume(ctx context.Context, req *skeinv1.FailoverVolumeRequest) (*skeinv1.FailoverVolumeResponse, error) {
+// FailoverVolume fails a claim over to its replica.
+func (c *volumeHandler) FailoverVolume(ctx context.Context, req *skeinv1.FailoverVolumeRequest) (*skeinv1.FailoverVolumeResponse, error) {
 	if err := backend.Need(ctx, backend.RoleAdmin); err != nil {
 		return nil, err
 	}
@@ -157,12 +156,12 @@ func (c *copier) FailoverVolume(ctx context.Context, req *skeinv1.FailoverVolume
 	if err != nil {
 		return nil, err
 	}
-	said, err := c.Cfg.Copies.FailoverVolume(ctx, key, req)
-	return &skeinv1.FailoverVolumeResponse{Message: said}, err
+	message, err := c.Cfg.Copies.FailoverVolume(ctx, key, req)
+	return &skeinv1.FailoverVolumeResponse{Message: message}, err
 }
 
-// PlaceVolumes hears which volumes a node has on its disk.
-func (p *copyPeer) PlaceVolumes(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (*skeinv1.PlaceVolumesResponse, error) {
+// PlaceVolumes receives a node's report of the volumes on its disk.
+func (p *volumePeerHandler) PlaceVolumes(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (*skeinv1.PlaceVolumesResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
 	}

@@ -13,13 +13,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// RemoveRemains deletes what an earlier owner of a claim's data has left on a node.
-func (p *people) RemoveRemains(ctx context.Context, req *skeinv1.RemoveRemainsRequest) (*skeinv1.RemoveRemainsResponse, error) {
+// RemoveRemains deletes the data that a previous owner of a claim's volume has kept.
+func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveRemainsRequest) (*skeinv1.RemoveRemainsResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if req.GetNode() == "" {
-		return nil, backend.BadRequest("no node is named")
+		return nil, backend.BadRequest("no node specified")
 	}
 	src, _, err := p.source(backend.NamespaceOr(req.GetNamespace()), req.GetClaim())
 	if err != nil {
@@ -30,7 +30,7 @@ func (p *people) RemoveRemains(ctx context.Context, req *skeinv1.RemoveRemainsRe
 		return nil, err
 	}
 	if node == p.Cfg.Name {
-		return &skeinv1.RemoveRemainsResponse{}, failed(p.Cfg.Copies.RemoveAside(ctx, src.GetVolume(), src.GetAside()))
+		return &skeinv1.RemoveRemainsResponse{}, backupError(p.Cfg.Copies.RemoveAside(ctx, src.GetVolume(), src.GetAside()))
 	}
 	if _, err := p.Cfg.Peers.Storage(node).RemoveAside(ctx, &skeinv1.RemoveAsideRequest{Volume: src.GetVolume(), Name: src.GetAside()}); err != nil {
 		return nil, p.Unreachable(node, err)
@@ -38,18 +38,18 @@ func (p *people) RemoveRemains(ctx context.Context, req *skeinv1.RemoveRemainsRe
 	return &skeinv1.RemoveRemainsResponse{}, nil
 }
 
-// RemoveAside deletes what an earlier owner of a volume has left here.
+// RemoveAside deletes data that this node kept from when it owned a volume.
 func (p *PeerHandler) RemoveAside(ctx context.Context, req *skeinv1.RemoveAsideRequest) (*skeinv1.RemoveAsideResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
 	}
-	return &skeinv1.RemoveAsideResponse{}, failed(p.Cfg.Copies.RemoveAside(ctx, req.GetVolume(), req.GetName()))
+	return &skeinv1.RemoveAsideResponse{}, backupError(p.Cfg.Copies.RemoveAside(ctx, req.GetVolume(), req.GetName()))
 }
 
-// remains has a backup be of what an earlier owner of a volume has left on a node.
+// remains points src at the data that node kept from when it owned the volume.
 func (s *Server) remains(src *skeinv1.BackupSource, node string) (string, error) {
-	row, there := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: src.GetVolume()})
-	if !there {
+	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: src.GetVolume()})
+	if !ok {
 		return "", backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolume, Name: src.GetVolume()})
 	}
 	v, err := object.Decode[corev1.PersistentVolume](row)
@@ -60,11 +60,11 @@ func (s *Server) remains(src *skeinv1.BackupSource, node string) (string, error)
 	if err != nil {
 		return "", err
 	}
-	left := storage.AsideOn(recorded.Asides, node)
-	if left == nil {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume describe "+v.Spec.ClaimRef.Name+"\" tells who has what",
-			"an earlier owner has left nothing of %s on node %s", src.GetClaim(), node)
+	entry := storage.AsideOn(recorded.Asides, node)
+	if entry == nil {
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `"skein volume describe `+v.Spec.ClaimRef.Name+`" lists the nodes that have data`,
+			"no leftover data of %s found on node %s", src.GetClaim(), node)
 	}
-	src.Aside, src.Generation = left.Name, left.Generation
-	return left.Node, nil
+	src.Aside, src.Generation = entry.Name, entry.Generation
+	return entry.Node, nil
 }

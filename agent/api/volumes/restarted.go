@@ -12,22 +12,22 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// restartWait is how long a restoration waits for the Pods that it has restarted, unless it is told.
+// restartWait is the default time that a restore waits for the Pods it restarted.
 const restartWait = time.Minute
 
-// awaitRestarted waits until n Pods that use any of the claims, and were deleted at the given time, run
-// again. After a timeout it returns what it is still waiting for.
-func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []string, n int, ended time.Time, most time.Duration) (waits string, err error) {
+// awaitRestarted waits until n Pods that use any of the claims are running again after being
+// deleted at deletedAt. On timeout it returns what it is still waiting for.
+func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []string, n int, deletedAt time.Time, timeout time.Duration) (pending string, err error) {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod, Namespace: namespace})
 	defer watch.Close()
-	timer := time.NewTimer(most)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
 		pods, err := s.Pods(namespace, "", nil)
 		if err != nil {
 			return "", err
 		}
-		if waits = restarting(pods, claims, n, ended); waits == "" {
+		if pending = restarting(pods, claims, n, deletedAt); pending == "" {
 			return "", nil
 		}
 		select {
@@ -35,30 +35,31 @@ func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []
 			return "", ctx.Err()
 		case <-watch.C():
 		case <-timer.C:
-			return waits, nil
+			return pending, nil
 		}
 	}
 }
 
-// restarting returns what is missing until n Pods that use any of the claims run again, or "".
-func restarting(pods []*corev1.Pod, claims []string, n int, ended time.Time) string {
-	again, waits := 0, ""
+// restarting describes what is still needed for n Pods that use any of the claims to be running
+// again, or returns "".
+func restarting(pods []*corev1.Pod, claims []string, n int, deletedAt time.Time) string {
+	running, pending := 0, ""
 	for _, p := range pods {
 		if !slices.ContainsFunc(core.Claims(p), func(name string) bool { return slices.Contains(claims, name) }) {
 			continue
 		}
 		switch finished := core.PodFinished(p); {
-		case finished && (p.DeletionTimestamp != nil || p.CreationTimestamp.Time.Before(ended.Truncate(time.Second))): // it is of before
+		case finished && (p.DeletionTimestamp != nil || p.CreationTimestamp.Time.Before(deletedAt.Truncate(time.Second))): // finished before the restore
 		case p.DeletionTimestamp != nil:
-			return "the end of pod/" + p.Name
+			return "termination of pod/" + p.Name
 		case finished, core.PodReady(p):
-			again++
+			running++
 		default:
-			waits = "pod/" + p.Name
+			pending = "pod/" + p.Name
 		}
 	}
-	if waits == "" && again < n {
-		waits = "its Pods to be made again"
+	if pending == "" && running < n {
+		pending = "its Pods to be recreated"
 	}
-	return waits
+	return pending
 }

@@ -30,7 +30,7 @@ const maxArchives = 2
 const discardTimeout = 10 * time.Second
 
 // RestoreVolume restores a claim, or its consistency group, from a stream or a bucket.
-func (b *backups) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBackupServiceRestoreVolumeServerStream) (*skeinv1.RestoreVolumeResponse, error) {
+func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBackupServiceRestoreVolumeServerStream) (*skeinv1.RestoreVolumeResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
@@ -40,18 +40,18 @@ func (b *backups) RestoreVolume(ctx context.Context, stream skeinv1connect.Volum
 	}
 	start := first.GetStart()
 	if start.GetClaim() == "" || start.GetFrom() == "" && (start.GetArchives() < 1 || start.GetArchives() > maxArchives) {
-		return nil, backend.BadRequest("the first message must say which claim gets the data, and where that is")
+		return nil, backend.BadRequest("the first message must name the claim and the source of the data")
 	}
 	if start.GetFrom() != "" {
 		return b.RestoreClaims(ctx, start)
 	}
-	in := &incoming{rest: first.GetChunk(), receive: func() (*skeinv1.FillVolumeRequest, error) {
+	in := &archiveStream{pending: first.GetChunk(), receive: func() (*skeinv1.FillVolumeRequest, error) {
 		msg, err := stream.Receive()
 		return &skeinv1.FillVolumeRequest{Chunk: msg.GetChunk(), Next: msg.GetNext()}, err
 	}}
 	archives := make([]io.Reader, start.GetArchives())
 	for i := range archives {
-		archives[i] = &oneArchive{in: in, number: i}
+		archives[i] = &archiveReader{in: in, number: i}
 	}
 	return b.RestoreClaims(ctx, start, archives...)
 }
@@ -77,7 +77,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 		return nil, err
 	}
 	if len(stranded) > 0 && start.NodeIsOff != nil { // older clients do not have the flag
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "if the machine is off and stays off, add --node-is-off",
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "if the node is off and will stay off, add --node-is-off",
 			"%s; nothing was changed", strandedText(stranded[0]))
 	}
 	placement, err := s.placeRestore(ctx, restore.Namespace, start.GetNode(), plan.sources)
@@ -89,7 +89,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 
 	filled, err := s.fillAll(ctx, &restore, plan.sources)
 	var done store.RestoreResult
-	begun := s.Cfg.Now()
+	startedAt := s.Cfg.Now()
 	if err == nil {
 		for i, f := range filled {
 			if v := &restore.Volumes[i]; v.Claim != start.GetClaim() {
@@ -107,7 +107,8 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	out := restoreResponse(start.GetClaim(), restore, filled, done)
 	notices := placement.Warnings
 	if rest := plan.omitted(placement.Related); len(rest) > 0 {
-		notices = append(notices, fmt.Sprintf("this restore did not include %s, which the same Pods use; data from different moments may be inconsistent", strings.Join(rest, ", ")))
+		notices = append(notices, fmt.Sprintf("this restore did not include %s, which the same Pods use; data from different points in "+
+			"time may be inconsistent", strings.Join(rest, ", ")))
 	}
 	var replaced []string
 	for _, c := range done.Claims {
@@ -116,7 +117,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	if risk := s.RetentionRisk(ctx, replaced...); risk != "" {
 		out.ReplacedAtRisk, notices = true, append(notices, "the replaced data "+risk)
 	}
-	waiting, err := s.awaitPods(ctx, restore, done, begun, cmp.Or(time.Duration(start.GetWaitMs())*time.Millisecond, restartWait))
+	waiting, err := s.awaitPods(ctx, restore, done, startedAt, cmp.Or(time.Duration(start.GetWaitMs())*time.Millisecond, restartWait))
 	if err != nil {
 		return nil, err
 	}
@@ -124,27 +125,27 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	return out, nil
 }
 
-// fillAll creates the volumes of a restore, and completes their descriptions from the backup. After
-// an error it returns the volumes that were created.
+// fillAll creates the volumes of a restore and fills in their properties from the backup. After an
+// error it returns the volumes that were created.
 func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []restoreSource) (filled []*skeinv1.FilledVolume, err error) {
 	for i, src := range sources {
 		v := &restore.Volumes[i]
 		archives, err := src.open()
 		if err != nil {
-			return filled, failed(err)
+			return filled, backupError(err)
 		}
 		start := &skeinv1.FillVolumeStart{Volume: v.ID, Target: src.target, From: src.id, Archives: int32(len(archives))} //nolint:gosec // at most maxArchives
-		one, err := s.fillOn(ctx, restore.Node, start, archives)
+		result, err := s.fillOn(ctx, restore.Node, start, archives)
 		if err != nil {
 			return filled, err
 		}
-		v.Size, v.Class, v.Manifest = one.GetSize(), one.GetStorageClass(), one.GetManifest()
-		filled = append(filled, one)
+		v.Size, v.Class, v.Manifest = result.GetSize(), result.GetStorageClass(), result.GetManifest()
+		filled = append(filled, result)
 	}
 	return filled, nil
 }
 
-// discard has the node delete the volumes of a failed restore.
+// discard makes the node delete the volumes of a failed restore.
 func (s *Server) discard(ctx context.Context, restore store.Restore) {
 	if len(restore.Volumes) == 0 {
 		return
@@ -152,7 +153,7 @@ func (s *Server) discard(ctx context.Context, restore store.Restore) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardTimeout)
 	defer cancel()
 	if err := s.Store.DiscardRestored(ctx, restore); err != nil {
-		s.Log.Warn("cannot discard the volumes of a failed restore", "node", restore.Node, "volume", restore.Volumes[0].ID, "err", err)
+		s.Log.Warn("failed to discard volumes of failed restore", "node", restore.Node, "volume", restore.Volumes[0].ID, "err", err)
 	}
 }
 
@@ -162,7 +163,9 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 	for i, v := range restore.Volumes {
 		c := done.Claims[i]
 		if c.Guessed {
-			filled[i].Notices = append(filled[i].Notices, "the backup does not tell the access mode of its claim, as it is of an older build: the new claim is ReadWriteOnce, and several Pods on its node can write there. If only one may, as of a database, make the claim as ReadWriteOncePod first, and restore into it")
+			filled[i].Notices = append(filled[i].Notices, "the backup is from an older version and does not record the claim's access mode. The new "+
+				"claim is ReadWriteOnce, so several Pods on its node can write to it. If only one may, as "+
+				"for a database, create the claim as ReadWriteOncePod first and restore into it")
 		}
 		if v.Claim == named {
 			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Made
@@ -175,10 +178,10 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 
 // awaitPods waits for the Pods that a restore has restarted. It returns notices about those that are
 // not ready in time.
-func (s *Server) awaitPods(ctx context.Context, restore store.Restore, done store.RestoreResult, begun time.Time, timeout time.Duration) ([]string, error) {
+func (s *Server) awaitPods(ctx context.Context, restore store.Restore, done store.RestoreResult, startedAt time.Time, timeout time.Duration) ([]string, error) {
 	if len(done.Stranded) > 0 {
 		pod := done.Stranded[0]
-		return []string{fmt.Sprintf("%s; if the machine is off and stays off, \"skein node rm %s\" starts the Pod with the restored data", strandedText(pod), pod.Spec.NodeName)}, nil
+		return []string{fmt.Sprintf(`%s; if the node is off and will stay off, "skein node rm %s" lets the Pod start with the restored data`, strandedText(pod), pod.Spec.NodeName)}, nil
 	}
 	if len(done.Pods) == 0 || timeout <= 0 {
 		return nil, nil
@@ -187,7 +190,7 @@ func (s *Server) awaitPods(ctx context.Context, restore store.Restore, done stor
 	for _, v := range restore.Volumes {
 		claims = append(claims, v.Claim)
 	}
-	waiting, err := s.awaitRestarted(ctx, restore.Namespace, claims, len(done.Pods), begun, timeout)
+	waiting, err := s.awaitRestarted(ctx, restore.Namespace, claims, len(done.Pods), startedAt, timeout)
 	if err != nil || waiting == "" {
 		return nil, err
 	}
@@ -200,7 +203,7 @@ func strandedText(pod *corev1.Pod) string {
 
 func missingFirst(err error) error {
 	if errors.Is(err, io.EOF) {
-		return backend.BadRequest("the first message must say which claim gets the data")
+		return backend.BadRequest("the first message must name the claim")
 	}
 	return err
 }
@@ -223,12 +226,12 @@ func (s *Server) placeRestore(ctx context.Context, namespace, node string, sourc
 	placement, err := s.Cfg.Restores.PlaceRestore(ctx, req)
 	if err == nil && placement.Node == "" {
 		placement.Release()
-		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "no node is ready to take the data")
+		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "no node is ready to receive the data")
 	}
 	return placement, err
 }
 
-// room returns roomByNode for the cluster as it is now.
+// room returns roomByNode for the current state of the cluster.
 func (s *Server) room(ctx context.Context) (map[string]int64, error) {
 	var nodes []*corev1.Node
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
@@ -242,7 +245,7 @@ func (s *Server) room(ctx context.Context) (map[string]int64, error) {
 	if err != nil {
 		return nil, err
 	}
-	(&people{Server: s}).addUsage(ctx, volumes) // an unmeasured volume counts as empty
+	(&storageHandler{Server: s}).addUsage(ctx, volumes) // an unmeasured volume counts as empty
 	return roomByNode(nodes, s.Cfg.Peers.Health(), volumes), nil
 }
 
@@ -260,11 +263,11 @@ func roomByNode(nodes []*corev1.Node, health map[string]backend.Health, volumes 
 	return room
 }
 
-// fillOn has a node create a volume from archives, or from the bucket that start names.
+// fillOn makes a node create a volume from archives, or from the bucket that start names.
 func (s *Server) fillOn(ctx context.Context, node string, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error) {
 	if node == s.Cfg.Name {
 		out, err := s.Cfg.Backups.Fill(ctx, start, archives)
-		return out, failed(err)
+		return out, backupError(err)
 	}
 	ctx, cancel := context.WithCancel(ctx) // aborts the node's side after a read error
 	defer cancel()
@@ -273,13 +276,13 @@ func (s *Server) fillOn(ctx context.Context, node string, start *skeinv1.FillVol
 		return nil, s.Unreachable(node, err)
 	}
 	if err := sendArchives(remote.Send, start, archives); err != nil {
-		return nil, failed(err)
+		return nil, backupError(err)
 	}
-	answer, err := remote.CloseAndReceive()
+	resp, err := remote.CloseAndReceive()
 	if err != nil {
 		return nil, s.Unreachable(node, err)
 	}
-	return answer.GetFilled(), nil
+	return resp.GetFilled(), nil
 }
 
 // sendArchives returns only read errors. After a failed send, the peer's response has the cause.
@@ -298,58 +301,58 @@ func sendArchives(send func(*skeinv1.FillVolumeRequest) error, start *skeinv1.Fi
 	return nil
 }
 
-func (s *Server) fillHere(ctx context.Context, start *skeinv1.FillVolumeStart, receive func() (*skeinv1.FillVolumeRequest, error)) (*skeinv1.FilledVolume, error) {
-	in := &incoming{receive: receive}
+func (s *Server) fillLocal(ctx context.Context, start *skeinv1.FillVolumeStart, receive func() (*skeinv1.FillVolumeRequest, error)) (*skeinv1.FilledVolume, error) {
+	in := &archiveStream{receive: receive}
 	archives := make([]io.Reader, start.GetArchives())
 	for i := range archives {
-		archives[i] = &oneArchive{in: in, number: i}
+		archives[i] = &archiveReader{in: in, number: i}
 	}
 	out, err := s.Cfg.Backups.Fill(ctx, start, archives)
-	return out, failed(err)
+	return out, backupError(err)
 }
 
-// incoming are archives in the messages of one stream.
-type incoming struct {
+// archiveStream is a sequence of archives carried by one stream.
+type archiveStream struct {
 	receive func() (*skeinv1.FillVolumeRequest, error)
-	now     int // the archive that rest is of
-	rest    []byte
+	current int // index of the archive that pending belongs to
+	pending []byte
 }
 
-// oneArchive reads one of them. Those before it have been read to their ends, or are passed by.
-type oneArchive struct {
-	in     *incoming
+// archiveReader reads one archive of an archiveStream, skipping any unread data of earlier ones.
+type archiveReader struct {
+	in     *archiveStream
 	number int
 }
 
-func (o *oneArchive) Read(b []byte) (int, error) {
-	for o.in.now < o.number || o.in.now == o.number && len(o.in.rest) == 0 {
+func (o *archiveReader) Read(b []byte) (int, error) {
+	for o.in.current < o.number || o.in.current == o.number && len(o.in.pending) == 0 {
 		msg, err := o.in.receive()
 		if err != nil {
-			if errors.Is(err, io.EOF) { // it may say more than that
+			if errors.Is(err, io.EOF) { // readers need the unwrapped io.EOF
 				err = io.EOF
 			}
 			return 0, err
 		}
 		if msg.GetNext() {
-			o.in.now++
+			o.in.current++
 		}
-		o.in.rest = msg.GetChunk()
+		o.in.pending = msg.GetChunk()
 	}
-	if o.in.now > o.number {
+	if o.in.current > o.number {
 		return 0, io.EOF
 	}
-	n := copy(b, o.in.rest)
-	o.in.rest = o.in.rest[n:]
+	n := copy(b, o.in.pending)
+	o.in.pending = o.in.pending[n:]
 	return n, nil
 }
 
-// BackupPeerHandler answers other agents about backups of volumes here.
+// BackupPeerHandler serves other agents' backup requests for the volumes on this node.
 type BackupPeerHandler struct {
 	*Server
 	skeinv1connect.UnimplementedVolumeBackupPeerServiceHandler
 }
 
-// FillVolume makes a volume.
+// FillVolume creates a volume from a backup.
 func (p *BackupPeerHandler) FillVolume(ctx context.Context, stream skeinv1connect.VolumeBackupPeerServiceFillVolumeServerStream) (*skeinv1.FillVolumeResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
@@ -361,18 +364,18 @@ func (p *BackupPeerHandler) FillVolume(ctx context.Context, stream skeinv1connec
 	if n := first.GetStart().GetArchives(); first.GetStart().GetVolume() == "" || n < 0 || n > maxArchives {
 		return nil, backend.BadRequest("the first message must name the volume")
 	}
-	out, err := p.fillHere(ctx, first.GetStart(), stream.Receive)
+	out, err := p.fillLocal(ctx, first.GetStart(), stream.Receive)
 	if err != nil {
 		return nil, err
 	}
 	return &skeinv1.FillVolumeResponse{Filled: out}, nil
 }
 
-// StoreVolume makes a backup in a bucket.
+// StoreVolume creates a backup in a bucket.
 func (p *BackupPeerHandler) StoreVolume(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
 	}
 	out, err := p.Cfg.Backups.Store(ctx, req)
-	return out, failed(err)
+	return out, backupError(err)
 }

@@ -26,7 +26,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A fakeNode is node n1. The content of a volume is its archive, or the bucket prefix it came from.
+// fakeNode is node n1. The content of a volume is its archive, or the bucket prefix it came from.
 type fakeNode struct {
 	backend.Backups
 	content     map[string]string                // by volume
@@ -221,8 +221,8 @@ func TestRestoreWhileThePodsNodeIsLost(t *testing.T) {
 	w.Put(pod)
 
 	start := &skeinv1.RestoreVolumeStart{Claim: "data", Group: true, Replace: true, WaitMs: -1, NodeIsOff: new(false)}
-	var refusal *backend.Error
-	if _, err := w.restoreFile(start, tables); !errors.As(err, &refusal) || refusal.Code != connect.CodeFailedPrecondition || len(w.content) > 0 {
+	var apiErr *backend.Error
+	if _, err := w.restoreFile(start, tables); !errors.As(err, &apiErr) || apiErr.Code != connect.CodeFailedPrecondition || len(w.content) > 0 {
 		t.Fatalf("without confirmation: %v, volumes %v", err, w.content)
 	}
 	start.NodeIsOff = nil // an older client
@@ -245,7 +245,7 @@ func TestSaveAGroup(t *testing.T) {
 	}{
 		"group":      {group: true, others: 1},
 		"only":       {notice: "also use wal"},
-		"older node": {group: true, oldBuild: true, notice: "older build"},
+		"older node": {group: true, oldBuild: true, notice: "older version"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newRestoreWorld(t)
@@ -307,7 +307,7 @@ func TestRestoringEachClaimOfAGroupInTurn(t *testing.T) {
 	}
 	w.Put(pod)
 	out, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "wal", Group: true}, "other tables")
-	if err != nil || !hasNotice(out.GetFilled().GetNotices(), "left as it is") || w.claims()["data"] != tables {
+	if err != nil || !hasNotice(out.GetFilled().GetNotices(), "left unchanged") || w.claims()["data"] != tables {
 		t.Errorf("the other claim: got %v, %v", out, err)
 	}
 	if _, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "data", Group: true}, "other tables"); err == nil {

@@ -27,21 +27,21 @@ func TestRestoredDataGoesWhereMoreVolumesFit(t *testing.T) {
 		volumes []*skeinv1.VolumeInfo
 		want    string
 	}{
-		"the most free bytes": {nil, "n2"},
+		"most free bytes": {nil, "n2"},
 		"volumes may still grow": {[]*skeinv1.VolumeInfo{
 			{Node: "n2", SizeBytes: 60 * gib, UsedBytes: gib},
 		}, "n1"},
-		"full volumes grow no more": {[]*skeinv1.VolumeInfo{
+		"full volumes do not grow": {[]*skeinv1.VolumeInfo{
 			{Node: "n2", SizeBytes: 60 * gib, UsedBytes: 59 * gib},
 		}, "n2"},
-		"nor does deleted data": {[]*skeinv1.VolumeInfo{
+		"deleted data does not grow": {[]*skeinv1.VolumeInfo{
 			{Node: "n2", SizeBytes: 60 * gib, KeptUntil: 1},
 			{Node: "n2", SizeBytes: 60 * gib, Removing: true},
 		}, "n2"},
 	} {
 		room := roomByNode(nodes, health, tt.volumes)
 		if got := slices.MaxFunc(nodes, func(a, b *corev1.Node) int { return cmp.Compare(room[a.Name], room[b.Name]) }).Name; got != tt.want {
-			t.Errorf("%s: the data goes to %s, want %s", name, got, tt.want)
+			t.Errorf("%s: got node %s, want %s", name, got, tt.want)
 		}
 	}
 }

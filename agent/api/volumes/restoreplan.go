@@ -18,13 +18,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A restorePlan lists the claims that a request restores.
+// restorePlan lists the claims that a request restores.
 type restorePlan struct {
 	sources []restoreSource // in the order in which they must be read
-	group   []string        // the claims that the backup has together with the named one
+	group   []string        // the claims backed up together with the named one
 }
 
-// A restoreSource is the backup of one claim: either archives or a backup in a bucket.
+// restoreSource is the backup of one claim: either archives or a backup in a bucket.
 type restoreSource struct {
 	claim string
 	size  int64 // the space that the claim needs, as far as the backup shows
@@ -63,10 +63,10 @@ func (s *Server) planRestore(ctx context.Context, namespace string, start *skein
 func planFromFile(start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*restorePlan, error) {
 	file, err := grouparchive.NewReader(archives[0])
 	if err != nil {
-		return nil, failed(err)
+		return nil, backupError(err)
 	}
 	if len(file.Others) > 0 && len(archives) > 1 {
-		return nil, backend.BadRequest("the backup of a group of claims is complete, and cannot be combined with a file of changes")
+		return nil, backend.BadRequest("a group backup is always a full backup and cannot be combined with an incremental archive")
 	}
 	source := func(claim string, m grouparchive.Member) restoreSource {
 		size, _ := resource.ParseQuantity(m.Size) // zero if the backup does not record it
@@ -90,11 +90,11 @@ func planFromFile(start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*res
 }
 
 func (s *Server) planFromBucket(ctx context.Context, namespace string, start *skeinv1.RestoreVolumeStart) (*restorePlan, error) {
-	of, id, ok := strings.Cut(start.GetFrom(), "/")
+	sourceClaim, id, ok := strings.Cut(start.GetFrom(), "/")
 	if !ok {
-		of, id = start.GetClaim(), start.GetFrom()
+		sourceClaim, id = start.GetClaim(), start.GetFrom()
 	}
-	target, settings, err := s.target(namespace, of)
+	target, settings, err := s.target(namespace, sourceClaim)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func (s *Server) planFromBucket(ctx context.Context, namespace string, start *sk
 	}
 	// If the backup is missing, the node reports that.
 	plan := &restorePlan{sources: []restoreSource{{claim: start.GetClaim(), size: stored.GetSize(), target: target, id: id}}}
-	if of == start.GetClaim() {
+	if sourceClaim == start.GetClaim() {
 		plan.group = stored.GetGroup()
 	}
 	if start.GetGroup() {
@@ -144,13 +144,14 @@ func (s *Server) memberInBucket(ctx context.Context, namespace, claim, id string
 			problem = err
 		}
 	}
-	why := "its backup was not found"
+	reason := "its backup was not found"
 	if problem != nil {
-		why = s.ErrorText(ctx, problem)
+		reason = s.ErrorText(ctx, problem)
 	}
-	hint := fmt.Sprintf("if its backups are in another bucket, create the claim with the annotation %s; --only restores the named claim alone", backup.AnnotationTo)
+	hint := fmt.Sprintf("if its backups are in another bucket, create the claim with the annotation %s; use --only "+
+		"to restore just the named claim", backup.AnnotationTo)
 	return restoreSource{}, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint,
-		"backup %s also includes persistentvolumeclaim %q: %s; nothing was changed", id, claim, why)
+		"backup %s also includes persistentvolumeclaim %q: %s; nothing was changed", id, claim, reason)
 }
 
 // findStored returns the backup with an ID, or nil if the bucket has none.
@@ -161,5 +162,5 @@ func (s *Server) findStored(ctx context.Context, target *skeinv1.BackupTarget, i
 	if i := slices.IndexFunc(list, func(b *skeinv1.StoredBackup) bool { return b.GetId() == id }); i >= 0 {
 		return list[i], nil
 	}
-	return nil, failed(err)
+	return nil, backupError(err)
 }

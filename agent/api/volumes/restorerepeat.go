@@ -17,26 +17,27 @@ import (
 // justRestoredFor is how long after the restore of a group its other claims count as restored.
 const justRestoredFor = 10 * time.Minute
 
-// justRestored supports scripts that restore each claim of a Pod in turn. The first restore brings
-// back the whole group and starts the Pod, so the next would fail because its claim is in use.
-// justRestored returns the response for that case, which changes nothing, and nil for any other.
+// justRestored supports scripts that restore each claim of a Pod in turn. The first restore
+// restores the whole group and starts the Pod, so the next would fail because its claim is in use.
+// justRestored returns a no-op response in that case, and nil otherwise.
 func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.RestoreVolumeResponse {
 	v := s.boundVolume(restore.Namespace, name)
 	if v == nil || restore.Replace || s.Cfg.Now().Sub(v.CreationTimestamp.Time) > justRestoredFor {
 		return nil
 	}
-	with := s.VolumeState(v).RestoredWith
-	if with == nil || !slices.ContainsFunc(restore.Volumes, func(other store.RestoredVolume) bool { return other.Claim == with.Claim }) {
+	groupRestore := s.VolumeState(v).RestoredWith
+	if groupRestore == nil || !slices.ContainsFunc(restore.Volumes, func(other store.RestoredVolume) bool { return other.Claim == groupRestore.Claim }) {
 		return nil
 	}
-	notice := fmt.Sprintf("%s was just restored together with %s and is in use, so it was left as it is; to restore the group from this backup instead, add --replace", name, with.Claim)
+	notice := fmt.Sprintf("%s was just restored together with %s and is in use, so it was left unchanged; to restore "+
+		"the group from this backup instead, add --replace", name, groupRestore.Claim)
 	return &skeinv1.RestoreVolumeResponse{
 		Node: storage.VolumeNode(v), Volume: v.Name,
-		Filled: &skeinv1.FilledVolume{MomentUnixMs: with.At.UnixMilli(), Files: with.Files, Bytes: with.Bytes, Notices: []string{notice}},
+		Filled: &skeinv1.FilledVolume{MomentUnixMs: groupRestore.At.UnixMilli(), Files: groupRestore.Files, Bytes: groupRestore.Bytes, Notices: []string{notice}},
 	}
 }
 
-// onlyLostData reports whether all claims of a restore have lost their data for good. Their Pods
+// onlyLostData reports whether all claims of a restore have lost their data permanently. Their Pods
 // cannot run, so the restore may restart them without --replace.
 func (s *Server) onlyLostData(restore store.Restore) bool {
 	return !slices.ContainsFunc(restore.Volumes, func(r store.RestoredVolume) bool {

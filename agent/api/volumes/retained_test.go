@@ -14,24 +14,24 @@ import (
 
 func TestKeptDataTellsWhetherItsClaimWasDeletedOrRestored(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
-	volume := func(name string, claim types.UID, second int, kept func(*corev1.PersistentVolume, time.Time)) *corev1.PersistentVolume {
+	volume := func(name string, claim types.UID, second int, retain func(*corev1.PersistentVolume, time.Time)) *corev1.PersistentVolume {
 		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Unix(now.Unix()+int64(second), 0)}}
 		v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "default", Name: "data", UID: claim}
-		if kept != nil {
-			kept(v, now.Add(storage.KeepDeleted))
+		if retain != nil {
+			retain(v, now.Add(storage.KeepDeleted))
 		}
 		return v
 	}
 	got := replaced([]*corev1.PersistentVolume{
 		volume("first", "there", 0, storage.ReleaseVolume),
-		volume("second", "there", 9, storage.ReleaseVolume), // restored twice within the second
+		volume("second", "there", 9, storage.ReleaseVolume), // restored twice within one second
 		volume("given-up", "there", 1, storage.DiscardVolume),
 		volume("has-it", "there", 9, nil),
 		volume("older", "gone", 0, storage.ReleaseVolume),
 		volume("deleted", "gone", 5, storage.ReleaseVolume),
 	})
-	maps.DeleteFunc(got, func(_ string, is bool) bool { return !is })
+	maps.DeleteFunc(got, func(_ string, ok bool) bool { return !ok })
 	if want := map[string]bool{"first": true, "second": true, "older": true}; !maps.Equal(got, want) {
-		t.Errorf("by a restore were replaced %v, want %v", got, want)
+		t.Errorf("got replaced volumes %v, want %v", got, want)
 	}
 }

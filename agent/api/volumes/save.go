@@ -23,7 +23,7 @@ import (
 const archiveChunk = 256 << 10
 
 // SaveVolume streams the archive of a claim or of its consistency group.
-func (b *backups) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest, stream skeinv1connect.VolumeBackupServiceSaveVolumeServerStream) error {
+func (b *backupHandler) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest, stream skeinv1connect.VolumeBackupServiceSaveVolumeServerStream) error {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func (b *backups) SaveVolume(ctx context.Context, req *skeinv1.SaveVolumeRequest
 // WriteArchive writes the archive of a claim, or of its consistency group, to w. It does not write
 // to w after it has returned. The caller must have authorized the request.
 func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
-	src, volume, err := s.toSave(backend.NamespaceOr(req.GetNamespace()), req.GetClaim())
+	src, volume, err := s.sourceVolume(backend.NamespaceOr(req.GetNamespace()), req.GetClaim())
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeReques
 			return nil, err
 		}
 	}
-	if err := s.there(node, req.GetClaim()); err != nil {
+	if err := s.checkNodeAvailable(node, req.GetClaim()); err != nil {
 		return nil, err
 	}
 	archive := &skeinv1.ArchiveVolumeRequest{Source: src}
@@ -69,9 +69,9 @@ func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeReques
 	}
 	saved.Group = append([]string{req.GetClaim()}, names...)
 	if len(saved.GetOthers()) < len(others) {
-		notice := fmt.Sprintf("only %s was saved, but its Pods also use %s; backups from different moments may be inconsistent", req.GetClaim(), strings.Join(names, ", "))
+		notice := fmt.Sprintf("only %s was saved, but its Pods also use %s; backups from different points in time may be inconsistent", req.GetClaim(), strings.Join(names, ", "))
 		if len(archive.GetOthers()) > 0 {
-			notice += fmt.Sprintf(". Node %s runs an older build: upgrade it to save the claims together", node)
+			notice += fmt.Sprintf(". Node %s runs an older version: upgrade it to save the claims together", node)
 		}
 		saved.Notices = append(saved.Notices, notice)
 	}
@@ -91,7 +91,7 @@ func (s *Server) otherSources(volume *corev1.PersistentVolume) (sources []*skein
 		return nil, nil, err
 	}
 	for _, name := range group {
-		h, err := s.held(namespace, name)
+		h, err := s.claimAndVolume(namespace, name)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -138,7 +138,7 @@ func (s *Server) groupClaims(volume *corev1.PersistentVolume, pods []*corev1.Pod
 // archiveLive is archiveOn for a volume in use. It fails when the volume's disk is reported stuck.
 func (s *Server) archiveLive(ctx context.Context, volume *corev1.PersistentVolume, req *skeinv1.ArchiveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
 	result := make(chan *skeinv1.SavedVolume, 1)
-	err := s.whileDiskAnswers(ctx, volume, backupBears, func(ctx context.Context, g *gate) error {
+	err := s.whileDiskHealthy(ctx, volume, backupTolerates, func(ctx context.Context, g *gate) error {
 		saved, err := s.archiveOn(ctx, storage.VolumeNode(volume), req, writerFunc(func(b []byte) (n int, err error) {
 			err = g.pass(func() (err error) {
 				n, err = w.Write(b)
@@ -155,11 +155,11 @@ func (s *Server) archiveLive(ctx context.Context, volume *corev1.PersistentVolum
 	return <-result, nil
 }
 
-// archiveOn has a node write an archive to w.
+// archiveOn makes a node write an archive to w.
 func (s *Server) archiveOn(ctx context.Context, node string, req *skeinv1.ArchiveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
 	if node == s.Cfg.Name {
 		saved, err := s.Cfg.Backups.Archive(ctx, req.GetSource(), w, req.GetOthers()...)
-		return saved, failed(err)
+		return saved, backupError(err)
 	}
 	remote, err := s.nodeBackups(node).ArchiveVolume(ctx, req)
 	if err != nil {

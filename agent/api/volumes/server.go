@@ -1,5 +1,5 @@
-// Package volumes answers people and nodes about persistent volumes: who has them, what they
-// hold, and until when the data of deleted claims is kept.
+// Package volumes serves the persistent volume APIs for clients and nodes: listing and deleting
+// volumes, replication, moves, failover, backup and restore.
 package volumes
 
 import (
@@ -13,40 +13,40 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A Server answers about volumes.
+// Server serves the volume APIs.
 type Server struct{ *backend.Server }
 
 // New returns a Server.
 func New(b *backend.Server) *Server { return &Server{b} }
 
-// RegisterVolumes has server answer what people ask of volumes.
+// RegisterVolumes registers the volume services for clients.
 func (s *Server) RegisterVolumes(server *connect.Server) {
-	skeinv1connect.RegisterStorageServiceHandler(server, &people{Server: s})
-	skeinv1connect.RegisterVolumeBackupServiceHandler(server, &backups{Server: s})
-	skeinv1connect.RegisterVolumeServiceHandler(server, &copier{Server: s})
+	skeinv1connect.RegisterStorageServiceHandler(server, &storageHandler{Server: s})
+	skeinv1connect.RegisterVolumeBackupServiceHandler(server, &backupHandler{Server: s})
+	skeinv1connect.RegisterVolumeServiceHandler(server, &volumeHandler{Server: s})
 }
 
-// RegisterVolumesToNodes has server answer what other agents ask of volumes here.
+// RegisterPeerVolumes registers the volume services for other agents.
 func (s *Server) RegisterVolumesToNodes(server *connect.Server) {
 	skeinv1connect.RegisterStoragePeerServiceHandler(server, &PeerHandler{Server: s})
 	skeinv1connect.RegisterVolumeBackupPeerServiceHandler(server, &BackupPeerHandler{Server: s})
-	skeinv1connect.RegisterVolumePeerServiceHandler(server, &copyPeer{Server: s})
+	skeinv1connect.RegisterVolumePeerServiceHandler(server, &volumePeerHandler{Server: s})
 }
 
-// PeerHandler answers other agents.
+// PeerHandler implements StoragePeerService.
 type PeerHandler struct {
 	*Server
 	skeinv1connect.UnimplementedStoragePeerServiceHandler
 }
 
-// VolumeUsage tells what the volumes of this machine hold.
+// VolumeUsage returns the usage of the volumes on this node.
 func (p *PeerHandler) VolumeUsage(ctx context.Context, req *skeinv1.VolumeUsageRequest) (*skeinv1.VolumeUsageResponse, error) {
 	if err := p.FromVoter(ctx); err != nil {
 		return nil, err
 	}
 	out, err := p.Cfg.Volumes.VolumeUsage(ctx, req.GetSizes())
 	if err != nil {
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "the volumes cannot be measured: %s", strings.TrimSpace(err.Error()))
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "cannot measure volume usage: %s", strings.TrimSpace(err.Error()))
 	}
 	return out, nil
 }

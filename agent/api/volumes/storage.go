@@ -21,22 +21,23 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// usageTimeout is how long a node may take to tell what its volumes hold.
+// usageTimeout limits how long a node may take to report its volume usage.
 const usageTimeout = 3 * time.Second
 
-// phaseTerminating is the phase of a volume whose claim goes with the last Pod that uses it.
+// phaseTerminating is the phase of a volume whose claim will be deleted once no Pod uses it.
 const phaseTerminating = "Terminating"
 
-// statusRemoved is that of a node which is not in the cluster.
+// statusRemoved is the status of a node that is no longer in the cluster.
 const statusRemoved = "removed"
 
-type people struct {
+type storageHandler struct {
 	*Server
 	skeinv1connect.UnimplementedStorageServiceHandler
 }
 
-// ListVolumes lists volumes, and claims that have none: not yet, or not in this cluster.
-func (p *people) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
+// ListVolumes lists volumes, and claims whose volume does not exist yet or is missing from this
+// cluster.
+func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
 	if err := backend.Need(ctx, backend.RoleView); err != nil {
 		return nil, err
 	}
@@ -44,7 +45,7 @@ func (p *people) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesReques
 	if err := p.ReplicaHas(kind); err != nil {
 		return nil, err
 	}
-	wanted := func(namespace, name string) bool {
+	selected := func(namespace, name string) bool {
 		return (req.GetNamespace() == "" || namespace == req.GetNamespace()) && (len(req.GetClaims()) == 0 || slices.Contains(req.GetClaims(), name))
 	}
 	out := &skeinv1.ListVolumesResponse{}
@@ -54,32 +55,32 @@ func (p *people) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesReques
 		return nil, err
 	}
 	for _, info := range known {
-		if wanted(info.GetNamespace(), info.GetClaim()) {
+		if selected(info.GetNamespace(), info.GetClaim()) {
 			out.Volumes = append(out.Volumes, info)
 		}
 	}
-	ending := map[[2]string]bool{}
+	terminating := map[[2]string]bool{}
 	for _, row := range store.List(object.KindPersistentVolumeClaim, req.GetNamespace(), "") {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
 			return nil, err
 		}
-		one := &skeinv1.VolumeInfo{
+		entry := &skeinv1.VolumeInfo{
 			Namespace: claim.Namespace, Claim: claim.Name, Phase: string(claim.Status.Phase), SizeBytes: claim.Spec.Resources.Requests.Storage().Value(),
 		}
-		_, has := store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
-		if claim.Spec.VolumeName != "" && !has {
-			one.Volume, one.Phase, one.Mine = claim.Spec.VolumeName, string(corev1.ClaimLost), storage.Provisioned(claim.Spec.VolumeName)
+		_, hasVolume := store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
+		if claim.Spec.VolumeName != "" && !hasVolume {
+			entry.Volume, entry.Phase, entry.Mine = claim.Spec.VolumeName, string(corev1.ClaimLost), storage.Provisioned(claim.Spec.VolumeName)
 		}
-		if !has && wanted(claim.Namespace, claim.Name) {
-			out.Volumes = append(out.Volumes, one)
+		if !hasVolume && selected(claim.Namespace, claim.Name) {
+			out.Volumes = append(out.Volumes, entry)
 		}
 		if claim.DeletionTimestamp != nil {
-			ending[[2]string{claim.Namespace, claim.Name}] = true
+			terminating[[2]string{claim.Namespace, claim.Name}] = true
 		}
 	}
 	for _, v := range out.GetVolumes() {
-		if v.GetKeptUntil() == 0 && ending[[2]string{v.GetNamespace(), v.GetClaim()}] {
+		if v.GetKeptUntil() == 0 && terminating[[2]string{v.GetNamespace(), v.GetClaim()}] {
 			v.Phase = phaseTerminating
 		}
 	}
@@ -93,8 +94,8 @@ func (p *people) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesReques
 	return out, nil
 }
 
-// Known tells what a store has of volumes: where their data and its copies are, and which of these nodes
-// are not there.
+// List returns the volumes in a store, with the nodes that have their data and replicas and the
+// status of those that are not ready.
 func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 	var out []*skeinv1.VolumeInfo
 	var volumes []*corev1.PersistentVolume
@@ -103,7 +104,7 @@ func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 		if err != nil {
 			return nil, err
 		}
-		info, err := infoOf(store, v)
+		info, err := volumeInfo(store, v)
 		if err != nil {
 			return nil, err
 		}
@@ -113,14 +114,14 @@ func Known(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 	for _, info := range out {
 		info.Replaced = others[info.GetVolume()]
 	}
-	addNodes(store, out)
+	addNodeStatus(store, out)
 	return out, nil
 }
 
 // statusNoData is the node status of a volume whose node is ready but has lost the data.
 const statusNoData = "no data"
 
-func infoOf(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
+func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo, error) {
 	info := &skeinv1.VolumeInfo{
 		Volume: v.Name, Node: storage.VolumeNode(v), Phase: string(v.Status.Phase), StorageClass: v.Spec.StorageClassName, SizeBytes: v.Spec.Capacity.Storage().Value(),
 		Mine: storage.IsOwnVolume(v), Removing: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v),
@@ -143,18 +144,18 @@ func infoOf(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo
 	}
 	info.Backup = recorded.Backup.Info()
 	for _, c := range recorded.Copies {
-		one := &skeinv1.VolumeCopyInfo{Node: c.Node, Bytes: c.Bytes, Problem: c.Problem}
+		entry := &skeinv1.VolumeCopyInfo{Node: c.Node, Bytes: c.Bytes, Problem: c.Problem}
 		if !c.At.IsZero() {
-			one.At = c.At.Unix()
+			entry.At = c.At.Unix()
 		}
-		info.Copies = append(info.Copies, one)
+		info.Copies = append(info.Copies, entry)
 	}
 	for _, a := range recorded.Asides {
-		left := &skeinv1.VolumeRemains{Node: a.Node, Name: a.Name, Since: a.Since.Unix()}
+		remains := &skeinv1.VolumeRemains{Node: a.Node, Name: a.Name, Since: a.Since.Unix()}
 		if !a.Written.IsZero() {
-			left.Written = a.Written.Unix()
+			remains.Written = a.Written.Unix()
 		}
-		info.Remains = append(info.Remains, left)
+		info.Remains = append(info.Remains, remains)
 	}
 	if recorded.Missing() {
 		info.NodeStatus = statusNoData
@@ -165,14 +166,14 @@ func infoOf(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.VolumeInfo
 	return info, nil
 }
 
-// addNodes tells which nodes of volumes and of their copies are not there.
-func addNodes(store *state.Store, volumes []*skeinv1.VolumeInfo) {
+// addNodeStatus sets the status of each owner and replica node that is not ready.
+func addNodeStatus(store *state.Store, volumes []*skeinv1.VolumeInfo) {
 	status := func(name string) string {
 		if name == "" {
 			return ""
 		}
-		row, there := store.Get(state.Key{Kind: object.KindNode, Name: name})
-		if !there {
+		row, ok := store.Get(state.Key{Kind: object.KindNode, Name: name})
+		if !ok {
 			return statusRemoved
 		}
 		node, err := object.Decode[corev1.Node](row)
@@ -192,8 +193,8 @@ func addNodes(store *state.Store, volumes []*skeinv1.VolumeInfo) {
 	}
 }
 
-// addPods names the Pods that use the claims of volumes.
-func (p *people) addPods(volumes []*skeinv1.VolumeInfo) error {
+// addPods lists the Pods that use each volume's claim.
+func (p *storageHandler) addPods(volumes []*skeinv1.VolumeInfo) error {
 	byClaim := map[[2]string]*skeinv1.VolumeInfo{}
 	for _, v := range volumes {
 		if v.GetKeptUntil() == 0 && v.GetClaim() != "" {
@@ -220,13 +221,13 @@ func (p *people) addPods(volumes []*skeinv1.VolumeInfo) error {
 	return nil
 }
 
-// addUsage asks the nodes of volumes what these hold. It returns notices about nodes that do not
-// answer, or that may remove deleted data early.
-func (p *people) addUsage(ctx context.Context, volumes []*skeinv1.VolumeInfo) (notices []string) {
+// addUsage fetches each volume's usage from its node. It returns notices about nodes that do not
+// respond or that may remove deleted data early.
+func (p *storageHandler) addUsage(ctx context.Context, volumes []*skeinv1.VolumeInfo) (notices []string) {
 	byNode := map[string]map[string]*skeinv1.VolumeInfo{}
 	for _, v := range volumes {
 		if !v.GetMine() || v.GetNode() == "" || v.GetNodeStatus() == "Lost" || v.GetNodeStatus() == statusRemoved {
-			continue // the list says that it is away
+			continue // the listing already shows that the node is unavailable
 		}
 		if byNode[v.GetNode()] == nil {
 			byNode[v.GetNode()] = map[string]*skeinv1.VolumeInfo{}
@@ -236,55 +237,55 @@ func (p *people) addUsage(ctx context.Context, volumes []*skeinv1.VolumeInfo) (n
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 	defer cancel()
 	var (
-		mu   sync.Mutex
-		wait sync.WaitGroup
+		mu sync.Mutex
+		wg sync.WaitGroup
 	)
-	for node, here := range byNode {
-		wait.Go(func() {
+	for node, nodeVolumes := range byNode {
+		wg.Go(func() {
 			usage, err := p.usageOf(ctx, node)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				notices = append(notices, fmt.Sprintf("node %s does not tell what its volumes hold: %s", node, p.ErrorText(ctx, err)))
+				notices = append(notices, fmt.Sprintf("cannot get volume usage from node %s: %s", node, p.ErrorText(ctx, err)))
 				return
 			}
-			kept := func(v *skeinv1.VolumeInfo) bool { return v.GetKeptUntil() > 0 && !v.GetRemoving() }
-			if risk := backend.DiskRetentionRisk(node, backend.UsedPercent(usage)); risk != "" && slices.ContainsFunc(slices.Collect(maps.Values(here)), kept) {
+			retained := func(v *skeinv1.VolumeInfo) bool { return v.GetKeptUntil() > 0 && !v.GetRemoving() }
+			if risk := backend.DiskRetentionRisk(node, backend.UsedPercent(usage)); risk != "" && slices.ContainsFunc(slices.Collect(maps.Values(nodeVolumes)), retained) {
 				notices = append(notices, "the data of deleted claims "+risk)
 			}
 			for _, u := range usage.GetVolumes() {
-				if v := here[u.GetId()]; v != nil {
+				if v := nodeVolumes[u.GetId()]; v != nil {
 					v.Measured, v.UsedBytes, v.Files, v.LimitBytes = true, u.GetBytes(), u.GetFiles(), u.GetLimitBytes()
 				}
 			}
 		})
 	}
-	wait.Wait()
+	wg.Wait()
 	slices.Sort(notices)
 	return notices
 }
 
-func (p *people) usageOf(ctx context.Context, node string) (*skeinv1.VolumeUsageResponse, error) {
+func (p *storageHandler) usageOf(ctx context.Context, node string) (*skeinv1.VolumeUsageResponse, error) {
 	if node == p.Cfg.Name {
 		return p.Cfg.Volumes.VolumeUsage(ctx, nil)
 	}
-	answer, err := p.Cfg.Peers.Storage(node).VolumeUsage(ctx, &skeinv1.VolumeUsageRequest{})
+	resp, err := p.Cfg.Peers.Storage(node).VolumeUsage(ctx, &skeinv1.VolumeUsageRequest{})
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
 		return &skeinv1.VolumeUsageResponse{}, nil // an older build
 	}
 	if err != nil {
 		return nil, p.Unreachable(node, err)
 	}
-	return answer, nil
+	return resp, nil
 }
 
-// RemoveVolumes deletes claims with their data.
-func (p *people) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveVolumesRequest) (*skeinv1.RemoveVolumesResponse, error) {
+// RemoveVolumes deletes claims and their data.
+func (p *storageHandler) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveVolumesRequest) (*skeinv1.RemoveVolumesResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
 	if len(req.GetClaims()) == 0 {
-		return nil, backend.BadRequest("no claim is named")
+		return nil, backend.BadRequest("no claim specified")
 	}
 	out := &skeinv1.RemoveVolumesResponse{}
 	for _, name := range req.GetClaims() {
@@ -292,14 +293,14 @@ func (p *people) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveVolumesRe
 		if err != nil {
 			return nil, err
 		}
-		one := &skeinv1.RemovedVolume{Claim: done.Claim, Volume: done.Volume}
+		entry := &skeinv1.RemovedVolume{Claim: done.Claim, Volume: done.Volume}
 		if !done.Until.IsZero() {
-			one.KeptUntil = done.Until.Unix()
+			entry.KeptUntil = done.Until.Unix()
 			if risk := p.RetentionRisk(ctx, done.Volume); risk != "" {
-				one.AtRisk, out.Warnings = true, append(out.Warnings, "the data of persistentvolumeclaim/"+name+" "+risk)
+				entry.AtRisk, out.Warnings = true, append(out.Warnings, "the data of persistentvolumeclaim/"+name+" "+risk)
 			}
 		}
-		out.Removed = append(out.Removed, one)
+		out.Removed = append(out.Removed, entry)
 	}
 	return out, nil
 }

@@ -18,7 +18,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// unmeasured are volumes of which nobody knows what they hold.
+// unmeasured reports no usage for any volume.
 type unmeasured struct{}
 
 func (unmeasured) VolumeUsage(context.Context, map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
@@ -46,16 +46,16 @@ func TestAClaimThatGoesWithItsPodsIsMarked(t *testing.T) {
 	if err := store.Apply(1, txn); err != nil {
 		t.Fatal(err)
 	}
-	p := &people{Server: New(&backend.Server{Cfg: backend.Config{Name: "n1", Consensus: agreed{store: store}, Volumes: unmeasured{}}})}
-	answer, err := p.ListVolumes(backend.WithCaller(t.Context(), backend.Caller{Role: backend.RoleView}), &skeinv1.ListVolumesRequest{})
+	p := &storageHandler{Server: New(&backend.Server{Cfg: backend.Config{Name: "n1", Consensus: staticConsensus{store: store}, Volumes: unmeasured{}}})}
+	resp, err := p.ListVolumes(backend.WithCaller(t.Context(), backend.Caller{Role: backend.RoleView}), &skeinv1.ListVolumesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := map[string]string{}
-	for _, v := range answer.GetVolumes() {
+	for _, v := range resp.GetVolumes() {
 		got[v.GetClaim()] = v.GetPhase()
 	}
 	if want := map[string]string{"data": "Bound", "going": "Terminating"}; !maps.Equal(got, want) {
-		t.Errorf("the phases are %v, want %v", got, want)
+		t.Errorf("got phases %v, want %v", got, want)
 	}
 }

@@ -13,53 +13,53 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// stuckDisk says that the disk with a volume lets its data not be read or sent, and how the work goes
-// on; nil: it does. bears tells what the disk may have without harm.
-func (s *Server) stuckDisk(v *corev1.PersistentVolume, bears func(disk string) bool) error {
-	node, there := s.Node(storage.VolumeNode(v))
-	if !there {
+// checkDisk returns an error, with a hint on how to recover, if a volume's disk is stuck. tolerates
+// reports which disk problems the operation can work with.
+func (s *Server) checkDisk(v *corev1.PersistentVolume, tolerates func(disk string) bool) error {
+	node, ok := s.Node(storage.VolumeNode(v))
+	if !ok {
 		return nil
 	}
 	disk := core.StuckDisk(node)
-	if disk == "" || bears(disk) {
+	if disk == "" || tolerates(disk) {
 		return nil
 	}
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, storage.PastStuckDisk(v, s.VolumeState(v), disk),
-		"the disk of node %s %s, which has the data of persistentvolumeclaim %q", node.Name, disk, v.Spec.ClaimRef.Name)
+		"the disk of node %s %s, and it holds the data of persistentvolumeclaim %q", node.Name, disk, v.Spec.ClaimRef.Name)
 }
 
-// A copy only reads, a backup writes beside the data.
-func copyBears(disk string) bool { return disk != core.DiskHangs }
-func backupBears(string) bool    { return false }
+// Replication only reads from the disk. A backup also writes to it.
+func copyTolerates(disk string) bool { return disk != core.DiskHangs }
+func backupTolerates(string) bool    { return false }
 
-// whileDiskAnswers runs what reads the data of a volume until it ends, or until the disk is known to be
-// stuck. What runs may outlast that: it sends through the gate, which is shut then.
-func (s *Server) whileDiskAnswers(ctx context.Context, v *corev1.PersistentVolume, bears func(string) bool, do func(context.Context, *gate) error) error {
+// whileDiskHealthy runs do until it returns or the volume's disk is reported stuck. In the second
+// case do may keep running, so it must send its output through the gate, which is closed on return.
+func (s *Server) whileDiskHealthy(ctx context.Context, v *corev1.PersistentVolume, tolerates func(string) bool, do func(context.Context, *gate) error) error {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindNode})
 	defer watch.Close()
-	if err := s.stuckDisk(v, bears); err != nil {
+	if err := s.checkDisk(v, tolerates); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	g, ended := newGate(), make(chan error, 1)
-	defer g.shut()
-	go func() { ended <- do(ctx, g) }()
+	g, done := newGate(), make(chan error, 1)
+	defer g.close()
+	go func() { done <- do(ctx, g) }()
 	for {
 		select {
-		case err := <-ended:
+		case err := <-done:
 			return err
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-watch.C():
-			if err := s.stuckDisk(v, bears); err != nil {
+			if err := s.checkDisk(v, tolerates); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// A gate lets one after the other through until it is shut.
+// gate runs functions one at a time until it is closed.
 type gate struct{ free chan struct{} }
 
 func newGate() *gate {
@@ -68,7 +68,7 @@ func newGate() *gate {
 	return g
 }
 
-// pass does something unless the gate is shut.
+// pass calls do unless the gate is closed.
 func (g *gate) pass(do func() error) error {
 	if _, open := <-g.free; !open {
 		return context.Canceled
@@ -77,8 +77,8 @@ func (g *gate) pass(do func() error) error {
 	return do()
 }
 
-// shut waits for who is passing.
-func (g *gate) shut() {
+// close waits for a running function and closes the gate.
+func (g *gate) close() {
 	<-g.free
 	close(g.free)
 }

@@ -20,7 +20,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// onStuckDisk has a volume on node n1, and returns what gives that node's disk a condition.
+// onStuckDisk creates a volume on node n1, and returns a function that sets a disk condition on
+// that node.
 func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.NodeConditionType, string)) {
 	t.Helper()
 	store, index := state.New(), uint64(0)
@@ -51,51 +52,51 @@ func onStuckDisk(t *testing.T) (*Server, *corev1.PersistentVolume, func(corev1.N
 	}
 	storage.BindClaim(claim, v)
 	put(node, claim, v)
-	s := New(&backend.Server{Cfg: backend.Config{Consensus: agreed{store: store}}})
-	return s, v, func(of corev1.NodeConditionType, reason string) {
+	s := New(&backend.Server{Cfg: backend.Config{Consensus: staticConsensus{store: store}}})
+	return s, v, func(condition corev1.NodeConditionType, reason string) {
 		changed := node.DeepCopy()
-		changed.Status.Conditions = []corev1.NodeCondition{{Type: of, Status: corev1.ConditionTrue, Reason: reason}}
+		changed.Status.Conditions = []corev1.NodeCondition{{Type: condition, Status: corev1.ConditionTrue, Reason: reason}}
 		put(changed)
 	}
 }
 
 func TestWhatReadsAVolumeEndsOnceItsDiskIsKnownToHang(t *testing.T) {
 	for name, tt := range map[string]struct {
-		bears  func(string) bool
-		kind   corev1.NodeConditionType
-		reason string
-		want   string // empty: it goes on
+		tolerates func(string) bool
+		kind      corev1.NodeConditionType
+		reason    string
+		want      string // empty if the operation succeeds
 	}{
-		"a copy from a disk that hangs":       {copyBears, core.NodeDiskSlow, core.ReasonDiskHangs, "hangs"},
-		"a copy from a slow one":              {copyBears, core.NodeDiskSlow, "DiskTrouble", ""},
-		"a copy from a read-only one":         {copyBears, core.NodeDiskReadOnly, "DiskTrouble", ""},
-		"a backup from a disk that hangs":     {backupBears, core.NodeDiskSlow, core.ReasonDiskHangs, "hangs"},
-		"a backup from one that is read-only": {backupBears, core.NodeDiskReadOnly, "DiskTrouble", "is read-only"},
+		"copy from hung disk":        {copyTolerates, core.NodeDiskSlow, core.ReasonDiskHangs, "hangs"},
+		"copy from slow disk":        {copyTolerates, core.NodeDiskSlow, "DiskTrouble", ""},
+		"copy from read-only disk":   {copyTolerates, core.NodeDiskReadOnly, "DiskTrouble", ""},
+		"backup from hung disk":      {backupTolerates, core.NodeDiskSlow, core.ReasonDiskHangs, "hangs"},
+		"backup from read-only disk": {backupTolerates, core.NodeDiskReadOnly, "DiskTrouble", "is read-only"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, v, has := onStuckDisk(t)
-				back, sent := make(chan struct{}), make(chan error, 1)
-				time.AfterFunc(5*time.Second, func() { has(tt.kind, tt.reason) })
-				time.AfterFunc(time.Minute, func() { close(back) })
-				begin := time.Now()
-				err := s.whileDiskAnswers(t.Context(), v, tt.bears, func(_ context.Context, g *gate) error {
-					<-back // as a read does that the kernel does not end
+				s, v, setCondition := onStuckDisk(t)
+				recovered, sent := make(chan struct{}), make(chan error, 1)
+				time.AfterFunc(5*time.Second, func() { setCondition(tt.kind, tt.reason) })
+				time.AfterFunc(time.Minute, func() { close(recovered) })
+				start := time.Now()
+				err := s.whileDiskHealthy(t.Context(), v, tt.tolerates, func(_ context.Context, g *gate) error {
+					<-recovered // like an uninterruptible read
 					err := g.pass(func() error { return nil })
 					sent <- err
 					return err
 				})
 				if tt.want == "" {
 					if err != nil {
-						t.Errorf("it ends with %v", err)
+						t.Errorf("got %v, want no error", err)
 					}
 					return
 				}
-				if err == nil || !strings.Contains(err.Error(), "the disk of node n1 "+tt.want) || time.Since(begin) > 6*time.Second {
-					t.Errorf("after %v it ends with %v", time.Since(begin), err)
+				if err == nil || !strings.Contains(err.Error(), "the disk of node n1 "+tt.want) || time.Since(start) > 6*time.Second {
+					t.Errorf("returned after %v with %v", time.Since(start), err)
 				}
 				if err := <-sent; err == nil {
-					t.Error("what the disk gives later is sent to who waits no more")
+					t.Error("late output passed the gate after the call had returned")
 				}
 			})
 		})
@@ -103,15 +104,15 @@ func TestWhatReadsAVolumeEndsOnceItsDiskIsKnownToHang(t *testing.T) {
 }
 
 func TestAMoveFromADiskThatHangsNamesIt(t *testing.T) {
-	s, _, has := onStuckDisk(t)
-	c, claim := &copier{Server: s}, state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
-	if now, err := c.movement(claim, "n2"); err != nil || now.GetDone() {
-		t.Fatalf("a sound move is told as %v, %v", now, err)
+	s, _, setCondition := onStuckDisk(t)
+	c, claim := &volumeHandler{Server: s}, state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
+	if progress, err := c.moveProgress(claim, "n2"); err != nil || progress.GetDone() {
+		t.Fatalf("healthy move: got %v, %v", progress, err)
 	}
-	has(core.NodeDiskSlow, core.ReasonDiskHangs)
-	now, err := c.movement(claim, "n2")
-	if err != nil || !now.GetDone() || !strings.Contains(now.GetError(), "the disk of node n1 hangs") ||
-		!strings.Contains(now.GetHint(), "cut the power of node n1") || !strings.Contains(now.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
-		t.Errorf("it is told as %v, %v", now, err)
+	setCondition(core.NodeDiskSlow, core.ReasonDiskHangs)
+	progress, err := c.moveProgress(claim, "n2")
+	if err != nil || !progress.GetDone() || !strings.Contains(progress.GetError(), "the disk of node n1 hangs") ||
+		!strings.Contains(progress.GetHint(), "cut the power of node n1") || !strings.Contains(progress.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
+		t.Errorf("hung disk: got %v, %v", progress, err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 // VerifyBackup verifies a backup in a claim's bucket and records the result, or verifies the archives
 // in the stream on this node.
-func (b *backups) VerifyBackup(ctx context.Context, stream skeinv1connect.VolumeBackupServiceVerifyBackupServerStream) (*skeinv1.VerifyBackupResponse, error) {
+func (b *backupHandler) VerifyBackup(ctx context.Context, stream skeinv1connect.VolumeBackupServiceVerifyBackupServerStream) (*skeinv1.VerifyBackupResponse, error) {
 	if err := backend.Need(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
@@ -49,17 +49,17 @@ func (s *Server) verifyArchives(ctx context.Context, count int, receive func() (
 	if count < 1 || count > maxArchives {
 		return nil, backend.BadRequest("the first message must name a claim or announce one or two archives")
 	}
-	in := &incoming{receive: func() (*skeinv1.FillVolumeRequest, error) {
+	in := &archiveStream{receive: func() (*skeinv1.FillVolumeRequest, error) {
 		msg, err := receive()
 		return &skeinv1.FillVolumeRequest{Chunk: msg.GetChunk(), Next: msg.GetNext()}, err
 	}}
 	archives := make([]io.Reader, count)
 	for i := range archives {
-		archives[i] = &oneArchive{in: in, number: i}
+		archives[i] = &archiveReader{in: in, number: i}
 	}
 	out, err := s.Cfg.Backups.VerifyArchives(ctx, archives)
 	if err != nil {
-		return nil, failed(err)
+		return nil, backupError(err)
 	}
 	out.Node = s.Cfg.Name
 	return out, nil
@@ -109,8 +109,8 @@ func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupSta
 	if err != nil {
 		return nil, err
 	}
-	// A group's backup is unusable if another claim has none. Damage to the other claim's archives is
-	// for its own verification to find or to clear.
+	// A group's backup is unusable if another claim has none. Corruption in the other claim's
+	// archives is found, or cleared, by that claim's own verification.
 	for _, other := range out.GetBackup().GetGroup() {
 		if byID := s.listOther(ctx, ns, other, plan); byID != nil && byID[id] == nil {
 			out.Problem = cmp.Or(out.GetProblem(), "claim "+other+" of its group has no backup "+id)
@@ -141,7 +141,7 @@ func (s *Server) verifyOn(ctx context.Context, node string, req *skeinv1.VerifyS
 	}
 	out, err := s.Cfg.Backups.Verify(ctx, req)
 	if err != nil {
-		return nil, failed(err)
+		return nil, backupError(err)
 	}
 	out.Node = s.Cfg.Name
 	return out, nil
