@@ -1,7 +1,6 @@
-// Package api owns the doors of an agent: what people and other agents may ask,
-// who they are, and what they are told when it does not work. It decides
-// nothing about Pods: it validates, authorises, writes to the store, and passes
-// on to the leader what only the leader can do.
+// Package api serves the agent's client and peer APIs. It authenticates, authorizes and validates
+// requests, writes to the store, forwards leader-only calls to the leader, and translates errors
+// for clients. It makes no decisions about Pods.
 package api
 
 import (
@@ -29,7 +28,7 @@ type (
 	volumeServer  = volumes.Server
 )
 
-// A Server answers for one agent.
+// Server serves the APIs of one agent.
 type Server struct {
 	*backend.Server
 	*connectServer
@@ -41,10 +40,10 @@ type Server struct {
 
 	calls, streams, tunnels *callLimit
 	pages                   []Page
-	judgements              judgements
+	roles                   roleCache
 }
 
-// New returns a server; its handlers go on the listeners they are named for.
+// New returns a Server. Each of its handlers must be served on the listener it is named after.
 func New(cfg backend.Config, pages ...Page) *Server {
 	b := backend.New(cfg)
 	c, i := streaming.New(b), images.New(b)
@@ -60,36 +59,36 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	}
 }
 
-// maxMessage bounds one message, in bytes. A manifest is refused above 4 MiB
-// with a better sentence.
+// maxMessage is the maximum size of a message in bytes. Manifests have a lower limit of 4 MiB,
+// which is reported with a more helpful error.
 const maxMessage = 8 << 20
 
-// People handles the port that people reach: a bearer token says who they are.
+// ClientHandler returns the handler for the client port. Callers authenticate with a bearer token.
 func (s *Server) People() http.Handler {
 	return s.handler(s.bearer)
 }
 
-// Socket handles the local socket, which only root can open.
+// SocketHandler returns the handler for the local socket, which only root can open.
 func (s *Server) Socket() http.Handler {
 	return s.handler(func(*http.Request) (backend.Caller, error) {
 		return backend.Caller{Name: "root@" + s.Cfg.Name, Role: backend.RoleAdmin, Local: true}, nil
 	})
 }
 
-func (s *Server) handler(who func(*http.Request) (backend.Caller, error)) http.Handler {
+func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error)) http.Handler {
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated)
-	s.registerPeople(server)
+	s.registerClientServices(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Packer()), connecthttp.WithCompressMinBytes(objects.PackedFrom))
 	mux.HandleFunc("/", s.root)
 	for _, p := range s.pages {
 		s.registerPage(mux, p)
 	}
-	return s.recovered(s.authenticated(who, s.classify, s.routed(mux)))
+	return s.recovered(s.authenticated(authenticate, s.classify, s.routed(mux)))
 }
 
-// registerPeople has server answer what people ask.
-func (s *Server) registerPeople(server *connect.Server) {
+// registerClientServices registers the services that clients call.
+func (s *Server) registerClientServices(server *connect.Server) {
 	s.RegisterObjects(server)
 	s.RegisterContainers(server)
 	s.RegisterImages(server)
@@ -97,18 +96,18 @@ func (s *Server) registerPeople(server *connect.Server) {
 	s.ClusterBackups.Register(server)
 }
 
-// root answers what is no call.
+// root handles requests that match no RPC or page.
 func (s *Server) root(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path != "/" {
 		http.NotFound(w, r)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	_, _ = io.WriteString(w, "skein "+s.Cfg.Version+", node "+s.Cfg.Name+". Reach it with the skein command line.\n") // the client may be gone
+	_, _ = io.WriteString(w, "skein "+s.Cfg.Version+", node "+s.Cfg.Name+". Use the skein CLI to connect.\n") // the client may have disconnected
 }
 
-// Node handles the port of agents: their certificate has said who they are.
-// It also takes the calls of people that another agent passes on.
+// NodeHandler returns the handler for the peer port. Agents authenticate with their certificates.
+// It also serves client calls that other agents forward.
 func (s *Server) Node() http.Handler {
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated)
@@ -117,12 +116,12 @@ func (s *Server) Node() http.Handler {
 	s.RegisterImagesToNodes(server)
 	s.RegisterVolumesToNodes(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
-		connecthttp.WithCompressors()) // the same goes to each of a thousand nodes, and to compress it costs more than all else
+		connecthttp.WithCompressors()) // compressing per node would dominate the cost with 1,000 nodes
 
 	forwarded := http.NewServeMux()
-	people := connect.NewServer(s.translated)
-	s.registerPeople(people)
-	connecthttp.Mount(forwarded, people, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Packer()), connecthttp.WithCompressMinBytes(objects.PackedFrom))
+	clientServer := connect.NewServer(s.translated)
+	s.registerClientServices(clientServer)
+	connecthttp.Mount(forwarded, clientServer, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Packer()), connecthttp.WithCompressMinBytes(objects.PackedFrom))
 	mux.Handle("/"+skeinv1connect.ClusterServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.InsideServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ImageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
@@ -132,7 +131,7 @@ func (s *Server) Node() http.Handler {
 	mux.Handle("/"+skeinv1connect.VolumeBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
-	mux.Handle(pathCaller, s.authenticated(s.forwardedCaller, s.classify, s.forwarded(http.HandlerFunc(s.tellCaller))))
+	mux.Handle(pathCaller, s.authenticated(s.forwardedCaller, s.classify, s.forwarded(http.HandlerFunc(s.serveCallerRole))))
 	for _, p := range s.pages {
 		if p.Leader {
 			s.registerPage(forwarded, p)
@@ -142,7 +141,7 @@ func (s *Server) Node() http.Handler {
 	return s.recovered(mux)
 }
 
-// Join handles the exchange that gives a machine its certificate.
+// JoinHandler returns the handler that issues certificates to joining nodes.
 func (s *Server) Join() http.Handler {
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated)

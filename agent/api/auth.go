@@ -15,38 +15,39 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// authenticated finds out who calls, and by classify what, before anything of the call is read.
-func (s *Server) authenticated(who func(*http.Request) (backend.Caller, error), classify func(*http.Request) call, next http.Handler) http.Handler {
-	deny := connecthttp.NewErrorWriter()
+// authenticated identifies the caller, classifies the request and enforces the call limits before
+// any of the body is read.
+func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller, error), classify func(*http.Request) call, next http.Handler) http.Handler {
+	errorWriter := connecthttp.NewErrorWriter()
 	bounded := withBodyTimeout(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(withCall(r.Context(), classify(r)))
-		answer := func(code connect.Code, text string, info *skeinv1.ErrorInfo) {
+		reject := func(code connect.Code, text string, info *skeinv1.ErrorInfo) {
 			out := connect.NewError(code, text)
 			if detail, err := connectproto.NewErrorDetail(info); err == nil {
 				out = out.WithDetail(detail)
 			}
-			_ = deny.Write(w, r, out) // the client may be gone
+			_ = errorWriter.Write(w, r, out) // the client may have disconnected
 		}
-		c, err := who(r)
+		c, err := authenticate(r)
 		if err != nil {
-			answer(connect.CodeUnauthenticated, err.Error(), &skeinv1.ErrorInfo{ExitCode: backend.ExitDenied, Hint: backend.HintToken})
+			reject(connect.CodeUnauthenticated, err.Error(), &skeinv1.ErrorInfo{ExitCode: backend.ExitDenied, Hint: backend.HintToken})
 			return
 		}
-		open, hint := s.limitOf(callOf(r))
-		if !open.acquire(c.Name) {
-			answer(connect.CodeResourceExhausted, fmt.Sprintf("%s has %d calls of this sort open on this node already", c.Name, open.max),
+		limit, hint := s.limitFor(requestCall(r))
+		if !limit.acquire(c.Name) {
+			reject(connect.CodeResourceExhausted, fmt.Sprintf("too many concurrent calls: %s already has %d of this type open on this node", c.Name, limit.max),
 				&skeinv1.ErrorInfo{ExitCode: backend.ExitFailed, Hint: hint})
 			return
 		}
-		defer open.release(c.Name)
+		defer limit.release(c.Name)
 		bounded.ServeHTTP(w, r.WithContext(backend.WithCaller(r.Context(), c)))
 	})
 }
 
-var errNoToken = errors.New("a bearer token is needed")
+var errNoToken = errors.New("a bearer token is required")
 
-// bearer knows people by the token they send.
+// bearer authenticates a client by its bearer token.
 func (s *Server) bearer(r *http.Request) (backend.Caller, error) {
 	text, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
 	if !ok {
@@ -55,21 +56,21 @@ func (s *Server) bearer(r *http.Request) (backend.Caller, error) {
 	return s.tokenCaller(text)
 }
 
-// tokenCaller checks a person's token against the store. An agent without a copy of
-// the tokens, or with one that may lack the newest, leaves the judgement to the
-// one that it passes the call on to.
+// tokenCaller verifies a client token against the store. An agent that has no tokens, or may be
+// missing the newest ones, returns an unverified caller and leaves verification to the agent it
+// forwards the call to.
 func (s *Server) tokenCaller(text string) (backend.Caller, error) {
 	token, err := identity.ParseToken(text)
 	if err != nil {
 		return backend.Caller{}, err
 	}
-	unjudged := backend.Caller{Name: "token " + token.ID, Role: backend.RoleNone, Unjudged: true}
+	unverified := backend.Caller{Name: "token " + token.ID, Role: backend.RoleNone, Unjudged: true}
 	if !s.Voter() {
-		return unjudged, nil
+		return unverified, nil
 	}
 	stored, _, err := s.Token(token.ID)
 	if errors.Is(err, backend.ErrUnknownToken) && !s.Cfg.Consensus.IsLeader() {
-		return unjudged, nil
+		return unverified, nil
 	}
 	if err != nil {
 		return backend.Caller{}, err
@@ -79,19 +80,18 @@ func (s *Server) tokenCaller(text string) (backend.Caller, error) {
 	}
 	role := backend.RoleNamed(stored.Spec.Role)
 	if role == backend.RoleNone {
-		return backend.Caller{}, errors.New("this token is for machines to join with, not for people")
+		return backend.Caller{}, errors.New("this is a join token for nodes; it cannot be used by a client")
 	}
 	return backend.Caller{Name: "token " + token.ID, Person: stored.Spec.Description, Role: role, Token: &token}, nil
 }
 
-// forwardedCaller knows whose call another agent passes on. A person's token is judged
-// here again. The word of an agent that its own root asks is taken only from a
-// voter, which holds all the secrets of the cluster anyway; from another it is
-// worth no more than to look.
+// forwardedCaller authenticates a call forwarded by another agent. A client token is verified
+// again. A call from root on the other agent's local socket gets the admin role only if that agent
+// is a voter, which holds all of the cluster's secrets anyway. Otherwise it gets the view role.
 func (s *Server) forwardedCaller(r *http.Request) (backend.Caller, error) {
 	node := identity.PeerName(r.Context())
 	if node == "" {
-		return backend.Caller{}, errors.New("no certificate")
+		return backend.Caller{}, errors.New("no client certificate")
 	}
 	if r.Header.Get(backend.HeaderLocal) == "" {
 		return s.bearer(r)

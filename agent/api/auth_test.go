@@ -26,8 +26,8 @@ func TestATokenThatIsWrongOldOrRevokedOpensNothing(t *testing.T) {
 	join := issue(&skeinv1.CreateTokenRequest{})
 	short := issue(&skeinv1.CreateTokenRequest{Role: "view", TtlMs: 1})
 	advance(time.Second)
-	gone := issue(&skeinv1.CreateTokenRequest{Role: "admin"})
-	if _, err := w.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: gone.GetId()}); err != nil {
+	revoked := issue(&skeinv1.CreateTokenRequest{Role: "admin"})
+	if _, err := w.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: revoked.GetId()}); err != nil {
 		t.Fatal(err)
 	}
 	other, err := identity.NewToken(true, time.Now().Add(time.Hour), w.CA.Certificate(), strings.NewReader(strings.Repeat("x", 4096)))
@@ -35,8 +35,8 @@ func TestATokenThatIsWrongOldOrRevokedOpensNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, token := range map[string]string{
-		"none": "", "rubbish": "skein1-x", "one to join with": join.GetToken(), "expired": short.GetToken(),
-		"revoked": gone.GetToken(), "never issued": other.String(),
+		"none": "", "malformed": "skein1-x", "join token": join.GetToken(), "expired": short.GetToken(),
+		"revoked": revoked.GetToken(), "never issued": other.String(),
 	} {
 		_, err := w.Client(w.Server.People(), token).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 		t.Run(name, func(t *testing.T) { apitest.WantError(t, err, connect.CodeUnauthenticated, backend.ExitDenied) })

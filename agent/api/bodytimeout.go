@@ -7,59 +7,57 @@ import (
 	"time"
 )
 
-// bodyTimeout is how long a call may keep its handler waiting for its body, all
-// waits together: 4 MiB in it are 140 KB a second.
+// bodyTimeout limits the total time a handler spends waiting for the request body. A 4 MiB body
+// must arrive at 140 KB/s or more.
 const bodyTimeout = 30 * time.Second
 
-// withBodyTimeout bounds how long the body of a call takes to come. What is answered may
-// take as long as it likes.
+// withBodyTimeout applies bodyTimeout to the request body. It does not limit the response.
 func withBodyTimeout(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if callOf(r).upload || r.Body == nil {
+		if requestCall(r).upload || r.Body == nil {
 			next.ServeHTTP(w, r)
 			return
 		}
-		b := &timedBody{ReadCloser: r.Body, control: http.NewResponseController(w), left: bodyTimeout}
+		b := &timedBody{ReadCloser: r.Body, control: http.NewResponseController(w), remaining: bodyTimeout}
 		defer b.end()
 		r.Body = b
 		next.ServeHTTP(w, r)
 	})
 }
 
-// A timedBody is read by one goroutine at a time.
+// timedBody is a request body with a time budget. It must not be read concurrently.
 type timedBody struct {
 	io.ReadCloser
-	control *http.ResponseController
-	left    time.Duration
+	control   *http.ResponseController
+	remaining time.Duration
 
 	mu    sync.Mutex
-	ended bool // the handler has returned, and the connection is another's
+	ended bool // the handler returned; the connection may be reused
 }
 
-// Read fails once all reads together have waited for longer than they may. The
-// connection is bounded only for as long as it waits: when its body has come, a
-// call may go on.
+// Read fails once the reads have used up the time budget. The deadline is cleared after each read,
+// so that a call can continue after its body has arrived.
 func (b *timedBody) Read(p []byte) (int, error) {
-	begin := time.Now()
-	b.until(begin.Add(b.left))
+	start := time.Now()
+	b.setDeadline(start.Add(b.remaining))
 	n, err := b.ReadCloser.Read(p)
-	b.left = max(0, b.left-time.Since(begin))
+	b.remaining = max(0, b.remaining-time.Since(start))
 	if err == nil || err == io.EOF {
-		b.until(time.Time{})
+		b.setDeadline(time.Time{})
 	}
 	return n, err
 }
 
-func (b *timedBody) until(deadline time.Time) {
+func (b *timedBody) setDeadline(deadline time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.ended {
-		_ = b.control.SetReadDeadline(deadline) // what cannot be bounded is bounded by the connection
+		_ = b.control.SetReadDeadline(deadline) // if unsupported, the connection's timeouts apply
 	}
 }
 
-// end leaves the connection alone from here on: who passes a body on may read
-// it beyond the call.
+// end stops b from setting further deadlines. A proxy may still read the body after the handler has
+// returned.
 func (b *timedBody) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()

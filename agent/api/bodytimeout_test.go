@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// oneConn listens for a single connection.
+// oneConn is a listener that accepts a single connection.
 type oneConn struct {
 	conns chan net.Conn
 	close func()
@@ -30,35 +30,35 @@ func (l oneConn) Accept() (net.Conn, error) {
 func (l oneConn) Close() error   { l.close(); return nil }
 func (l oneConn) Addr() net.Addr { return &net.TCPAddr{} }
 
-// served returns the client's end of a connection to a server of h.
-func served(t *testing.T, h http.Handler) net.Conn {
+// dialHandler serves h and returns the client end of a connection to it.
+func dialHandler(t *testing.T, h http.Handler) net.Conn {
 	t.Helper()
-	here, there := net.Pipe()
+	clientConn, serverConn := net.Pipe()
 	conns := make(chan net.Conn, 1)
 	l := oneConn{conns, sync.OnceFunc(func() { close(conns) })}
-	conns <- there
-	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Second} //nolint:gosec // a test's
-	ended := make(chan struct{})
-	go func() { defer close(ended); _ = server.Serve(l) }()
+	conns <- serverConn
+	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Second} //nolint:gosec // test server
+	done := make(chan struct{})
+	go func() { defer close(done); _ = server.Serve(l) }()
 	t.Cleanup(func() {
-		_ = here.Close()
+		_ = clientConn.Close()
 		_ = server.Close()
-		<-ended
+		<-done
 	})
-	return here
+	return clientConn
 }
 
 func TestABodyThatComesTooSlowlyIsGivenUp(t *testing.T) {
 	t.Parallel()
-	for name, pause := range map[string]time.Duration{"in drops": time.Second, "not at all": time.Hour} {
+	for name, pause := range map[string]time.Duration{"slow body": time.Second, "stalled body": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				read := make(chan error, 1)
-				conn := served(t, withBodyTimeout(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				conn := dialHandler(t, withBodyTimeout(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 					_, err := io.ReadAll(r.Body)
 					read <- err
 				})))
-				begin := time.Now()
+				start := time.Now()
 				if _, err := fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: n1\r\nContent-Length: 1000\r\n\r\n", skeinv1connect.ClusterServiceApplyProcedure); err != nil {
 					t.Fatal(err)
 				}
@@ -73,10 +73,10 @@ func TestABodyThatComesTooSlowlyIsGivenUp(t *testing.T) {
 					}
 				}()
 				if err := <-read; err == nil {
-					t.Error("the body was taken for whole")
+					t.Error("reading the body succeeded, want an error")
 				}
-				if took := time.Since(begin); took < bodyTimeout-time.Second || took > bodyTimeout+time.Second {
-					t.Errorf("given up after %v, want %v", took, bodyTimeout)
+				if took := time.Since(start); took < bodyTimeout-time.Second || took > bodyTimeout+time.Second {
+					t.Errorf("timed out after %v, want %v", took, bodyTimeout)
 				}
 				_ = conn.Close()
 				<-stopped
@@ -88,7 +88,7 @@ func TestABodyThatComesTooSlowlyIsGivenUp(t *testing.T) {
 func TestACallGoesOnAfterItsBodyHasCome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		conn := served(t, withBodyTimeout(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn := dialHandler(t, withBodyTimeout(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, err := io.ReadAll(r.Body)
 			if err != nil {
 				t.Error(err)
@@ -97,7 +97,7 @@ func TestACallGoesOnAfterItsBodyHasCome(t *testing.T) {
 			case <-time.After(10 * bodyTimeout):
 				_, _ = w.Write(body)
 			case <-r.Context().Done():
-				t.Error("the call was cut off")
+				t.Error("the call was canceled")
 			}
 		})))
 		for _, path := range []string{skeinv1connect.ClusterServiceWatchProcedure, "/", skeinv1connect.ClusterServiceWatchProcedure} { // on one connection
@@ -109,7 +109,7 @@ func TestACallGoesOnAfterItsBodyHasCome(t *testing.T) {
 				t.Fatal(err)
 			}
 			if body, err := io.ReadAll(res.Body); err != nil || string(body) != "hello" {
-				t.Errorf("answered %q, %v", body, err)
+				t.Errorf("got response %q, %v; want hello", body, err)
 			}
 			_ = res.Body.Close()
 		}
@@ -124,7 +124,7 @@ func TestAStreamOfAPersonMayPause(t *testing.T) {
 			_, err := io.ReadAll(r.Body)
 			read <- err
 		}))
-		conn := served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn := dialHandler(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			bounded.ServeHTTP(w, r.WithContext(withCall(r.Context(), connectCall(r))))
 		}))
 		if _, err := fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: n1\r\nContent-Length: 1\r\n\r\n", skeinv1connect.ClusterServiceExecProcedure); err != nil {

@@ -4,17 +4,16 @@ import (
 	"sync"
 )
 
-// These bound the calls of one identity that are open at once on one agent, each
-// sort by itself: who has forgotten a hundred watches, or opens a page through a
-// forwarded port, can still look. A token that is used by a script gone wild costs
-// this much and no more.
+// Limits on the concurrent calls of one identity on one agent, which bound the cost of a runaway
+// script. Each type of call is counted separately, so that forgotten watches or a busy port-forward
+// do not block ordinary requests.
 const (
-	maxCalls   = 256  // that are answered and over
-	maxStreams = 256  // watches, logs, terminals, copies and what waits
-	maxTunnels = 1024 // connections through forwarded ports
+	maxCalls   = 256  // short-lived calls
+	maxStreams = 256  // watches, logs, terminals, copies and waits
+	maxTunnels = 1024 // port-forward connections
 )
 
-// callLimit counts what each identity has open.
+// callLimit counts the open calls of each identity.
 type callLimit struct {
 	max int
 
@@ -22,34 +21,34 @@ type callLimit struct {
 	open map[string]int
 }
 
-func newCallLimit(most int) *callLimit { return &callLimit{max: most, open: map[string]int{}} }
+func newCallLimit(limit int) *callLimit { return &callLimit{max: limit, open: map[string]int{}} }
 
-// acquire counts one more call, or says that there are too many.
-func (c *callLimit) acquire(who string) bool {
+// acquire counts a new call. It returns false if the limit has been reached.
+func (c *callLimit) acquire(caller string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.open[who] >= c.max {
+	if c.open[caller] >= c.max {
 		return false
 	}
-	c.open[who]++
+	c.open[caller]++
 	return true
 }
 
-func (c *callLimit) release(who string) {
+func (c *callLimit) release(caller string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.open[who]--; c.open[who] <= 0 {
-		delete(c.open, who)
+	if c.open[caller]--; c.open[caller] <= 0 {
+		delete(c.open, caller)
 	}
 }
 
-// limitOf returns where a call counts, and what to end when there are too many.
-func (s *Server) limitOf(one call) (c *callLimit, hint string) {
+// limitFor returns the limit that applies to a call, and the hint to show when it is reached.
+func (s *Server) limitFor(req call) (c *callLimit, hint string) {
 	switch {
-	case one.tunnel:
-		return s.tunnels, "end a \"skein port-forward\" that is forgotten somewhere, or connections through it"
-	case one.verb == follow || one.verb == enter:
-		return s.streams, "end a watch, \"logs -f\" or \"exec\" that is forgotten somewhere"
+	case req.tunnel:
+		return s.tunnels, `stop an unused "skein port-forward" or close some of its connections`
+	case req.verb == follow || req.verb == enter:
+		return s.streams, `stop an unused watch, "logs -f" or "exec"`
 	}
-	return s.calls, "wait for some of them to end"
+	return s.calls, "wait for some of them to finish"
 }

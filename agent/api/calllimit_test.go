@@ -15,40 +15,40 @@ import (
 
 func TestOneIdentityHasSoManyCallsOpenAndNoMore(t *testing.T) {
 	w := apitest.New(t)
-	made := make([]string, 2)
-	for i := range made {
+	tokens := make([]string, 2)
+	for i := range tokens {
 		out, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "view"})
 		if err != nil {
 			t.Fatal(err)
 		}
-		made[i] = out.GetToken()
+		tokens[i] = out.GetToken()
 	}
-	greedy := w.Client(w.Server.People(), made[0])
+	greedy := w.Client(w.Server.People(), tokens[0])
 	if _, err := greedy.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
 		t.Fatal(err)
 	}
-	c, err := w.Server.TokenCaller(made[0])
+	c, err := w.Server.TokenCaller(tokens[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range api.MaxCalls {
 		if !w.Server.CallLimit().Acquire(c.Name) {
-			t.Fatal("refused below the limit")
+			t.Fatal("rejected below the limit")
 		}
 	}
 	_, err = greedy.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 	apitest.WantError(t, err, connect.CodeResourceExhausted, backend.ExitFailed)
-	if _, err := w.Client(w.Server.People(), made[1]).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
-		t.Errorf("another person is refused for it: %v", err)
+	if _, err := w.Client(w.Server.People(), tokens[1]).Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
+		t.Errorf("another client was rejected: %v", err)
 	}
 	for range api.MaxCalls {
 		w.Server.CallLimit().Release(c.Name)
 	}
 	if _, err := greedy.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
-		t.Errorf("after all have ended: %v", err)
+		t.Errorf("after all calls finished: %v", err)
 	}
 	if n := w.Server.CallLimit().Identities(); n > 1 {
-		t.Errorf("%d identities are remembered", n)
+		t.Errorf("%d identities are still tracked, want at most 1", n)
 	}
 }
 
@@ -59,12 +59,12 @@ func TestAMessageOfTooMuchIsRefused(t *testing.T) {
 	w := apitest.New(t)
 	_, err := w.Apply(string(make([]byte, api.MaxMessage+1)))
 	if connect.CodeOf(err) != connect.CodeResourceExhausted {
-		t.Errorf("a message above the limit: %v", err)
+		t.Errorf("oversized message: got %v, want ResourceExhausted", err)
 	}
 	_, err = w.Apply(apitest.WebManifest + "#" + string(make([]byte, 5<<20)))
 	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	if rows := w.Consensus.Store().List(object.KindDeployment, "", ""); len(rows) != 0 {
-		t.Errorf("%d Deployments were made", len(rows))
+		t.Errorf("%d Deployments were created, want 0", len(rows))
 	}
 }
 
@@ -76,18 +76,18 @@ func TestWhoHasManyStreamsOpenCanStillLook(t *testing.T) {
 		skeinv1connect.ClusterServiceGetProcedure:        w.Server.CallLimit(),
 	} {
 		if got := w.Server.LimitOf(path); got != want {
-			t.Errorf("%s counts elsewhere", path)
+			t.Errorf("%s counts against the wrong limit", path)
 		}
 	}
 	for range api.MaxTunnels {
 		if !w.Server.TunnelLimit().Acquire("root@n1") {
-			t.Fatal("refused below the limit")
+			t.Fatal("rejected below the limit")
 		}
 	}
 	if w.Server.TunnelLimit().Acquire("root@n1") {
-		t.Error("there is no limit")
+		t.Error("the limit was not enforced")
 	}
 	if _, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
-		t.Errorf("%d forwarded connections lock their owner out: %v", api.MaxTunnels, err)
+		t.Errorf("%d port-forward connections block other calls: %v", api.MaxTunnels, err)
 	}
 }

@@ -10,14 +10,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// catchUpTimeout is how long a direct call waits for what the leader has agreed on.
+// catchUpTimeout limits how long a direct call waits to catch up with the leader.
 const catchUpTimeout = time.Second
 
-// servesDirect reports whether this agent can serve a call that leads into a Pod
-// though it does not lead. It has then caught up with the leader, so that a person
-// finds what they have just made; without one that answers its copy has to do.
+// servesDirect reports whether this agent can serve a call into a Pod without being the leader.
+// Before returning true it catches up with the leader, so that clients see their own writes. If the
+// leader does not respond, the call is served from local state.
 func (s *Server) servesDirect(r *http.Request) bool {
-	if callOf(r).verb != enter || backend.CallerFrom(r.Context()).Unjudged || !s.Voter() || !s.Cfg.Consensus.CaughtUp() {
+	if requestCall(r).verb != enter || backend.CallerFrom(r.Context()).Unjudged || !s.Voter() || !s.Cfg.Consensus.CaughtUp() {
 		return false
 	}
 	if leader := s.Cfg.Consensus.Leader(); leader != "" && leader != s.Cfg.Name {
@@ -28,20 +28,19 @@ func (s *Server) servesDirect(r *http.Request) bool {
 			err = s.Cfg.Consensus.Store().Wait(ctx, index)
 		}
 		if err != nil {
-			s.Log.Debug("a call into a Pod goes by this node's own copy", "leader", leader, "err", err)
+			s.Log.Debug("serving Pod call from local state", "leader", leader, "err", err)
 		}
 	}
 	return true
 }
 
-// leaderIndex asks the leader up to where the log is agreed on.
+// leaderIndex asks the leader for its commit index.
 func (s *Server) leaderIndex(ctx context.Context, leader string) (uint64, error) {
 	out, err := s.LeaderClient(leader).Get(ctx, &skeinv1.GetRequest{Kind: object.KindNamespace, Name: backend.DefaultNamespace, Format: skeinv1.Format_FORMAT_NAME})
 	return out.GetIndex(), err
 }
 
-// otherVoter returns a voter that can be reached and does not lead, "" if there is
-// none.
+// otherVoter returns a reachable voter other than this node and the leader, or "" if there is none.
 func (s *Server) otherVoter(leader string) string {
 	for name, h := range s.Cfg.Peers.Health() {
 		if h.State == "alive" && h.Voter && name != s.Cfg.Name && name != leader {

@@ -19,7 +19,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A faulty agreement does something else when it is to commit.
+// faulty is a Consensus whose Commit runs a test hook instead.
 type faulty struct {
 	*apitest.Consensus
 	commit func() error
@@ -35,16 +35,16 @@ func TestWhatBecameOfAWriteIsToldAsFarAsItIsKnown(t *testing.T) {
 		exit int32
 		want string
 	}{
-		"nobody knows": {fmt.Errorf("%w: leadership lost", consensus.ErrUncertain), connect.CodeUnavailable, backend.ExitNoLeader, "it may have been made or not"},
-		"too large":    {fmt.Errorf("%w: 5000000 bytes, at most 4194304 fit", consensus.ErrInvalid), connect.CodeInvalidArgument, backend.ExitUsage, "nothing was changed"},
-		"voters moved": {consensus.ErrMembersChanged, connect.CodeAborted, backend.ExitFailed, "nothing was changed"},
+		"uncertain":      {fmt.Errorf("%w: leadership lost", consensus.ErrUncertain), connect.CodeUnavailable, backend.ExitNoLeader, "may or may not have been applied"},
+		"too large":      {fmt.Errorf("%w: 5000000 bytes, at most 4194304 fit", consensus.ErrInvalid), connect.CodeInvalidArgument, backend.ExitUsage, "nothing was changed"},
+		"voters changed": {consensus.ErrMembersChanged, connect.CodeAborted, backend.ExitFailed, "nothing was changed"},
 	} {
 		w.Server.Cfg.Consensus = faulty{w.Consensus, func() error { return tt.err }}
 		w.Server.Store = w.Server.NewStore()
 		_, err := w.Client(w.Server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
 		info := apitest.WantError(t, err, tt.code, tt.exit)
 		if !strings.Contains(err.Error(), tt.want) || info.GetHint() == "" {
-			t.Errorf("%s: %v (hint %q), want %q in it", name, err, info.GetHint(), tt.want)
+			t.Errorf("%s: got %v (hint %q), want it to contain %q", name, err, info.GetHint(), tt.want)
 		}
 	}
 }
@@ -57,18 +57,18 @@ func TestAPanicIsTheAgentsFaultAndLoggedAsSuch(t *testing.T) {
 	w.Server.Store = w.Server.NewStore()
 	_, err := w.Client(w.Server.Socket(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
 	apitest.WantError(t, err, connect.CodeInternal, backend.ExitFailed)
-	if !strings.Contains(err.Error(), "the agent of node n1 is at fault") {
-		t.Errorf("the person reads %v", err)
+	if !strings.Contains(err.Error(), "internal error in the agent on node n1") {
+		t.Errorf("got %v, want an internal error that names the node", err)
 	}
 	if text := log.String(); !strings.Contains(text, "level=ERROR") || !strings.Contains(text, "a bug") || !strings.Contains(text, "errors_test.go") || strings.Count(text, "\n") != 1 {
-		t.Errorf("the log says %q, want one error with the cause and where it was", text)
+		t.Errorf("got log %q, want one error with the cause and the stack", text)
 	}
 
-	// What is no call of a person's ends as it did, and is logged the same.
+	// A panic in a plain HTTP handler aborts the request and is logged in the same way.
 	log.Reset()
 	defer func() {
 		if err, ok := recover().(error); !ok || !errors.Is(err, http.ErrAbortHandler) || !strings.Contains(log.String(), "level=ERROR") {
-			t.Errorf("it ends with %v and the log says %q", err, log.String())
+			t.Errorf("got panic %v and log %q, want ErrAbortHandler and an error entry", err, log.String())
 		}
 	}()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody)

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	JudgementFresh = judgementFresh
-	JudgementStale = judgementStale
+	JudgementFresh = roleCacheTTL
+	JudgementStale = roleCacheMaxStale
 	MaxCalls       = maxCalls
 	MaxMessage     = maxMessage
 	MaxTunnels     = maxTunnels
@@ -31,9 +31,9 @@ func (s *Server) CallLimit() *CallLimit   { return s.calls }
 func (s *Server) StreamLimit() *CallLimit { return s.streams }
 func (s *Server) TunnelLimit() *CallLimit { return s.tunnels }
 
-// LimitOf returns the limit against which calls of a procedure count.
+// LimitFor returns the limit against which calls of a procedure count.
 func (s *Server) LimitOf(procedure string) *CallLimit {
-	limit, _ := s.limitOf(connectCalls[procedure])
+	limit, _ := s.limitFor(connectCalls[procedure])
 	return limit
 }
 
@@ -41,7 +41,7 @@ func (s *Server) AddPage(p Page)                                   { s.pages = a
 func (s *Server) Recovered(h http.Handler) http.Handler            { return s.recovered(h) }
 func (s *Server) TokenCaller(token string) (backend.Caller, error) { return s.tokenCaller(token) }
 
-// CallerHandler is the handler of PathCaller in Node, without the check of the node's certificate.
+// CallerHandler returns the PathCaller handler of NodeHandler, without the node certificate check.
 func (s *Server) CallerHandler() http.Handler {
-	return s.authenticated(s.bearer, s.classify, s.forwarded(http.HandlerFunc(s.tellCaller)))
+	return s.authenticated(s.bearer, s.classify, s.forwarded(http.HandlerFunc(s.serveCallerRole)))
 }

@@ -17,78 +17,79 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// maxHops bounds how often a call is passed on while leadership moves.
+// maxHops limits how often a call is forwarded while leadership changes.
 const maxHops = 3
 
-// routed brings a call to the leader: here, or by passing it on whole. Without
-// a leader it goes to whoever has the state, itself if it is a voter, and
-// reads are answered with their age.
-func (s *Server) routed(here http.Handler) http.Handler {
+// routed serves a call locally if this agent is the leader, and otherwise forwards it to the
+// leader. Without a leader the call goes to a voter, which may be this agent, and responses to
+// reads include the age of the state.
+func (s *Server) routed(next http.Handler) http.Handler {
 	var routed http.Handler
-	own, here := s.replicaHandler(), s.whileTokenValid(here)
+	fallback, next := s.replicaHandler(), s.whileTokenValid(next)
 	routed = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if callOf(r).verb == local || s.Cfg.Consensus.IsLeader() || s.servesDirect(r) {
-			here.ServeHTTP(w, r)
+		if requestCall(r).verb == local || s.Cfg.Consensus.IsLeader() || s.servesDirect(r) {
+			next.ServeHTTP(w, r)
 			return
 		}
 		leader := s.Cfg.Consensus.Leader()
-		if leader == "" && s.Voter() { // only they take part in an election, and hear of its end
+		if leader == "" && s.Voter() { // only voters learn the result of an election directly
 			leader = s.AwaitLeader(r.Context())
 		}
 		switch {
 		case leader == s.Cfg.Name || (leader == "" && s.Voter()):
-			here.ServeHTTP(w, r)
-		case leader != "" && callOf(r).verb == enter && !s.Voter():
-			s.forward(w, r, cmp.Or(s.otherVoter(leader), leader), routed, own)
+			next.ServeHTTP(w, r)
+		case leader != "" && requestCall(r).verb == enter && !s.Voter():
+			s.forward(w, r, cmp.Or(s.otherVoter(leader), leader), routed, fallback)
 		case leader != "":
-			s.forward(w, r, leader, routed, own)
+			s.forward(w, r, leader, routed, fallback)
 		default:
 			if voter := s.AnyVoter(); voter != "" {
-				s.forward(w, r, voter, routed, own)
+				s.forward(w, r, voter, routed, fallback)
 				return
 			}
-			if own != nil && callOf(r).verb == read {
-				own.ServeHTTP(w, r)
+			if fallback != nil && requestCall(r).verb == read {
+				fallback.ServeHTTP(w, r)
 				return
 			}
-			s.unavailable(w, r, "no voter of the cluster can be reached")
+			s.unavailable(w, r, "no voter is reachable")
 		}
 	})
 	return routed
 }
 
-// forwarded serves a call that another agent has passed on, and passes it on
-// again when leadership has moved meanwhile.
-func (s *Server) forwarded(here http.Handler) http.Handler {
-	here = s.whileTokenValid(here)
+// forwarded serves a call forwarded by another agent, or forwards it again if leadership has
+// changed in the meantime.
+func (s *Server) forwarded(next http.Handler) http.Handler {
+	next = s.whileTokenValid(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
 		if s.Cfg.Consensus.IsLeader() || !s.Voter() || s.servesDirect(r) {
-			here.ServeHTTP(w, r)
+			next.ServeHTTP(w, r)
 			return
 		}
 		leader := s.AwaitLeader(r.Context())
 		if leader == "" || leader == s.Cfg.Name || hops >= maxHops || r.Header.Get(backend.HeaderLocal) != "" {
-			here.ServeHTTP(w, r)
+			next.ServeHTTP(w, r)
 			return
 		}
-		s.forward(w, r, leader, here, nil)
+		s.forward(w, r, leader, next, nil)
 	})
 }
 
-// maxRead bounds the request of a read, in bytes.
+// maxRead is the maximum size of a read request in bytes.
 const maxRead = 64 << 10
 
-// forward hands a call to another agent, to the leader for as long as it leads: who is cut off with a dead leader must not wait for its connection to time
-// out. A read is then asked again of whoever leads next, and where nobody
-// answers, of own, this agent's copy, if it has one and no vote.
-func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, again, own http.Handler) {
+// forward proxies a call to another agent. A call to the leader is canceled as soon as that node
+// loses leadership, so that the client does not wait for a dead connection to time out. A canceled
+// read is then passed to retry, which routes it to the next leader. If a read gets no response and
+// this agent is not a voter, it is served from local state by fallback, which may be nil.
+func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, retry, fallback http.Handler) {
 	hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
 	var body []byte
-	if callOf(r).verb == read {
+	if requestCall(r).verb == read {
 		var err error
 		if body, err = io.ReadAll(io.LimitReader(r.Body, maxRead)); err != nil {
-			return // the client is gone
+			return // the client disconnected
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
@@ -100,7 +101,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, ag
 	proxy := httputil.ReverseProxy{
 		Transport:     s.Cfg.Peers.Transport(),
 		FlushInterval: -1,
-		Rewrite: func(p *httputil.ProxyRequest) { //nolint:contextcheck // who calls is in the context it came with
+		Rewrite: func(p *httputil.ProxyRequest) { //nolint:contextcheck // the caller is in the original request's context
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", node, node
 			p.Out.Header.Del(backend.HeaderLocal)
 			if backend.CallerFrom(r.Context()).Local {
@@ -109,54 +110,54 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, ag
 			}
 			p.Out.Header.Set(backend.HeaderHops, strconv.Itoa(hops+1))
 		},
-		ModifyResponse: func(answer *http.Response) error {
-			answer.Body = &answeredBody{answer.Body, cancel}
+		ModifyResponse: func(resp *http.Response) error {
+			resp.Body = &cancelOnEndBody{resp.Body, cancel}
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			if r.Context().Err() != nil {
 				return
 			}
-			s.Log.Debug("cannot pass a call on", "node", node, "err", err)
+			s.Log.Debug("failed to forward call", "node", node, "err", err)
 			if body != nil && hops < maxHops && ctx.Err() != nil {
-				next := r.Clone(r.Context()) //nolint:contextcheck // ctx has ended, the person still waits
+				next := r.Clone(r.Context()) //nolint:contextcheck // ctx is done, but the client is still waiting
 				next.Body = io.NopCloser(bytes.NewReader(body))
 				next.Header.Set(backend.HeaderHops, strconv.Itoa(hops+1))
-				again.ServeHTTP(w, next)
+				retry.ServeHTTP(w, next)
 				return
 			}
-			if body != nil && own != nil && !s.Voter() {
-				next := r.Clone(r.Context()) //nolint:contextcheck // ctx has ended, the person still waits
+			if body != nil && fallback != nil && !s.Voter() {
+				next := r.Clone(r.Context()) //nolint:contextcheck // ctx is done, but the client is still waiting
 				next.Body = io.NopCloser(bytes.NewReader(body))
-				own.ServeHTTP(w, next)
+				fallback.ServeHTTP(w, next)
 				return
 			}
-			s.unavailable(w, r, "node "+node+" led the cluster and does not answer; what was asked for may have been done or not")
+			s.unavailable(w, r, "the leader, node "+node+", is not responding; the request may or may not have been applied")
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 }
 
-// An answeredBody body ends the request with the answer. Else the proxy would wait for
-// the rest of what the client says, who waits for the end of the answer.
-type answeredBody struct {
+// cancelOnEndBody is a response body that cancels the request when the response ends. Otherwise the
+// proxy would wait for the rest of the request while the client waits for the end of the response.
+type cancelOnEndBody struct {
 	io.ReadCloser
-	end context.CancelFunc
+	cancel context.CancelFunc
 }
 
-func (a *answeredBody) Read(b []byte) (int, error) {
+func (a *cancelOnEndBody) Read(b []byte) (int, error) {
 	n, err := a.ReadCloser.Read(b)
 	if err != nil {
-		a.end()
+		a.cancel()
 	}
 	return n, err
 }
 
 func (s *Server) unavailable(w http.ResponseWriter, r *http.Request, text string) {
 	out := connect.NewError(connect.CodeUnavailable, text)
-	info := &skeinv1.ErrorInfo{ExitCode: backend.ExitNoLeader, Hint: "try again in a moment; \"skein status\" shows the machines"}
+	info := &skeinv1.ErrorInfo{ExitCode: backend.ExitNoLeader, Hint: `try again shortly; check the nodes with "skein status"`}
 	if detail, err := connectproto.NewErrorDetail(info); err == nil {
 		out = out.WithDetail(detail)
 	}
-	_ = connecthttp.NewErrorWriter().Write(w, r, out) // the client may be gone
+	_ = connecthttp.NewErrorWriter().Write(w, r, out) // the client may have disconnected
 }

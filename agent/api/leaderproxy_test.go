@@ -16,22 +16,22 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// others are peers of which each has a handler.
-type others struct {
+// fakePeers routes requests for each peer to a test server.
+type fakePeers struct {
 	apitest.NoPeers
 	handlers map[string]*httptest.Server
 	base     http.RoundTripper
 }
 
-func (o *others) Transport() http.RoundTripper { return o }
+func (o *fakePeers) Transport() http.RoundTripper { return o }
 
-func (o *others) RoundTrip(r *http.Request) (*http.Response, error) {
+func (o *fakePeers) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.URL.Host = strings.TrimPrefix(o.handlers[r.URL.Host].URL, "http://")
 	return o.base.RoundTrip(r)
 }
 
-// newFollower returns an agent that is no leader, and passes calls on to w's as n2.
+// newFollower returns a follower that forwards calls to w, which it knows as n2.
 func newFollower(w *apitest.World) *apitest.World {
 	w.T.Helper()
 	follower := apitest.Start(w.T)
@@ -43,48 +43,47 @@ func newFollower(w *apitest.World) *apitest.World {
 	w.T.Cleanup(srv.Close)
 	base := &http.Transport{Protocols: srv.Config.Protocols}
 	w.T.Cleanup(base.CloseIdleConnections)
-	follower.Server.Cfg.Peers = &others{handlers: map[string]*httptest.Server{"n2": srv}, base: base}
+	follower.Server.Cfg.Peers = &fakePeers{handlers: map[string]*httptest.Server{"n2": srv}, base: base}
 	follower.Root = follower.Client(follower.Server.Socket(), "")
 	return follower
 }
 
-// Whoever is refused has more to say, and waits for the answer before.
+// The error must arrive while the client's request stream is still open.
 func TestARefusalOfAStreamComesThroughAnotherAgent(t *testing.T) {
-	asked := newFollower(apitest.New(t))
-	asked.Consensus.Behind = true // else it answers by itself
+	follower := newFollower(apitest.New(t))
+	follower.Consensus.Behind = true // otherwise it serves the call directly
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	_, err := asked.Exec(ctx, asked.Root, "nobody").Receive()
+	_, err := follower.Exec(ctx, follower.Root, "nobody").Receive()
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
 
-// The leader is asked only up to where the log is agreed on, and not even that has
-// to work.
+// The leader is only asked for its commit index, and the call succeeds even if that fails.
 func TestACallIntoAPodNeedsNoLeader(t *testing.T) {
 	leader := apitest.New(t)
-	asked := newFollower(leader)
-	asked.RunPod("web")
-	asked.Consensus.SetLeader("n2")
-	for _, gone := range []bool{false, true} {
-		if gone {
-			asked.Server.Cfg.Peers.(*others).handlers["n2"].Close()
+	follower := newFollower(leader)
+	follower.RunPod("web")
+	follower.Consensus.SetLeader("n2")
+	for _, leaderDown := range []bool{false, true} {
+		if leaderDown {
+			follower.Server.Cfg.Peers.(*fakePeers).handlers["n2"].Close()
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		stream := asked.Exec(ctx, asked.Client(asked.Server.Socket(), ""), "web")
+		stream := follower.Exec(ctx, follower.Client(follower.Server.Socket(), ""), "web")
 		msg, err := stream.Receive()
 		if err != nil || string(msg.GetStdout()) != "hello" {
-			t.Errorf("the leader is gone: %t: %v, %v", gone, msg, err)
+			t.Errorf("leader down = %t: got %v, %v", leaderDown, msg, err)
 		}
-		asked.Consensus.SetLeader("n3") // which ends nothing
+		follower.Consensus.SetLeader("n3") // must not interrupt the call
 		if err := stream.Send(&skeinv1.ExecRequest{Message: &skeinv1.ExecRequest_Stdin{Stdin: []byte("x")}}); err != nil {
 			t.Fatal(err)
 		}
 		if msg, err := stream.Receive(); err != nil || string(msg.GetStdout()) != "x" {
-			t.Errorf("after another leads: %v, %v", msg, err)
+			t.Errorf("after leader change: got %v, %v", msg, err)
 		}
-		asked.Consensus.SetLeader("n2")
+		follower.Consensus.SetLeader("n2")
 		cancel()
-		_ = stream.Close() // it tells of the cancellation
+		_ = stream.Close() // returns the cancellation error
 	}
 }
 
@@ -101,9 +100,9 @@ func TestATerminalEndsWithItsToken(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		person := w.Client(w.Server.People(), token.GetToken())
-		terminal := w.Exec(t.Context(), person, "web")
-		watch, err := person.Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
+		client := w.Client(w.Server.People(), token.GetToken())
+		terminal := w.Exec(t.Context(), client, "web")
+		watch, err := client.Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -127,16 +126,16 @@ func TestATerminalEndsWithItsToken(t *testing.T) {
 	}
 }
 
-// floods are Pods whose programs leave somebody behind that goes on to write.
-type floods struct {
+// floodingPods runs commands that leave behind a background writer.
+type floodingPods struct {
 	backend.Pods
 	ended chan struct{}
 }
 
-func (f floods) PodExec(ctx context.Context, req backend.ExecRequest) (int, error) {
+func (f floodingPods) PodExec(ctx context.Context, req backend.ExecRequest) (int, error) {
 	go func() {
 		chunk := make([]byte, 32<<10)
-		_, _ = rand.Read(chunk) // zeros would be compressed, and fill no window
+		_, _ = rand.Read(chunk) // zeros would compress and never fill the flow-control window
 		for {
 			if _, err := req.Stdout.Write(chunk); err != nil {
 				close(f.ended)
@@ -151,29 +150,29 @@ func (f floods) PodExec(ctx context.Context, req backend.ExecRequest) (int, erro
 func TestACallEndsWithItsTokenWhoeverStandsStill(t *testing.T) {
 	w := apitest.New(t)
 	w.RunPod("web")
-	program := floods{ended: make(chan struct{})}
+	program := floodingPods{ended: make(chan struct{})}
 	w.Server.Cfg.Pods = program
 	token, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	returned := make(chan struct{})
-	people := http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		w.Server.People().ServeHTTP(rw, r)
 		close(returned)
 	})
-	if _, err := w.Exec(t.Context(), w.Client(people, token.GetToken()), "web").Receive(); err != nil { // and reads no more
+	if _, err := w.Exec(t.Context(), w.Client(handler, token.GetToken()), "web").Receive(); err != nil { // then stop reading
 		t.Fatal(err)
 	}
 	if _, err := w.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: token.GetId()}); err != nil {
 		t.Fatal(err)
 	}
-	late := time.After(20 * time.Second)
-	for what, ended := range map[string]<-chan struct{}{"writes to it": program.ended, "serves it": returned} {
+	timeout := time.After(20 * time.Second)
+	for name, ended := range map[string]<-chan struct{}{"writer": program.ended, "handler": returned} {
 		select {
 		case <-ended:
-		case <-late:
-			t.Fatalf("somebody still %s", what)
+		case <-timeout:
+			t.Fatalf("the %s is still running", name)
 		}
 	}
 }

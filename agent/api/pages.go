@@ -15,76 +15,75 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 )
 
-// A Page is what an agent answers to a plain HTTP request, beside the calls.
+// Page is a plain HTTP endpoint that the agent serves alongside the RPCs.
 type Page struct {
-	Path    string       // a pattern of http.ServeMux
-	Role    backend.Role // that reading it takes
-	Leader  bool         // the leader answers, whichever node is asked; else it is about this agent alone
+	Path    string       // an http.ServeMux pattern
+	Role    backend.Role // the minimum role required
+	Leader  bool         // served by the leader; otherwise by the agent that is asked
 	Handler http.Handler
 }
 
-// classify returns what a request is, a page or a call.
+// classify classifies a request for a page or an RPC.
 func (s *Server) classify(r *http.Request) call {
-	leads := r.URL.Path == pathCaller
+	needsLeader := r.URL.Path == pathCaller
 	for _, p := range s.pages {
-		leads = leads || p.Leader && p.Path == r.URL.Path
+		needsLeader = needsLeader || p.Leader && p.Path == r.URL.Path
 	}
-	if leads {
+	if needsLeader {
 		return call{verb: read}
 	}
 	return connectCall(r)
 }
 
-// registerPage has mux answer a page to those who may read it.
+// registerPage registers p on mux behind a role check.
 func (s *Server) registerPage(mux *http.ServeMux, p Page) {
 	mux.HandleFunc(p.Path, func(w http.ResponseWriter, r *http.Request) {
-		ctx, err := s.judged(r)
+		ctx, err := s.verifyCaller(r)
 		if err == nil {
 			err = backend.Need(ctx, p.Role)
 		}
 		if err != nil {
-			_ = connecthttp.NewErrorWriter().Write(w, r, s.Translate(ctx, p.Path, err)) // the client may be gone
+			_ = connecthttp.NewErrorWriter().Write(w, r, s.Translate(ctx, p.Path, err)) // the client may have disconnected
 			return
 		}
 		p.Handler.ServeHTTP(w, r.WithContext(ctx))
 	})
 }
 
-// pathCaller is where the leader tells another agent the role of a token.
+// pathCaller is the endpoint at which other agents look up the role of a token.
 const pathCaller = "/caller"
 
-// tellCaller tells another agent which role a token has that it was sent.
-func (s *Server) tellCaller(w http.ResponseWriter, r *http.Request) {
+// serveCallerRole responds with the role of the token that another agent has passed on.
+func (s *Server) serveCallerRole(w http.ResponseWriter, r *http.Request) {
 	c := backend.CallerFrom(r.Context())
 	if c.Unjudged {
-		s.unavailable(w, r, "this node cannot tell without a leader whose token this is")
+		s.unavailable(w, r, "cannot verify the token without a leader")
 		return
 	}
-	_, _ = io.WriteString(w, c.Role.String()) // the other may be gone
+	_, _ = io.WriteString(w, c.Role.String()) // the peer may have disconnected
 }
 
-// How long the word of a voter on a token holds, and for how long where no voter answers:
-// figures matter most when machines are missing.
+// A cached role is used for roleCacheTTL, and for up to roleCacheMaxStale if no voter responds,
+// because metrics matter most when nodes are down.
 const (
-	judgementFresh = 30 * time.Second
-	judgementStale = 10 * time.Minute
-	maxJudgements  = 64
+	roleCacheTTL      = 30 * time.Second
+	roleCacheMaxStale = 10 * time.Minute
+	maxCachedRoles    = 64
 )
 
-// judgements remember what voters said of tokens that this agent cannot check.
-type judgements struct {
-	mu    sync.Mutex
-	known map[[sha256.Size]byte]judgement // by the header that has the token
+// roleCache caches the roles that voters reported for tokens this agent cannot verify.
+type roleCache struct {
+	mu      sync.Mutex
+	entries map[[sha256.Size]byte]cachedRole // by hash of the Authorization header
 }
 
-type judgement struct {
+type cachedRole struct {
 	role backend.Role
 	at   time.Time
 }
 
-// judged returns a context that knows the role of the caller, also where a voter has to
-// tell it.
-func (s *Server) judged(r *http.Request) (context.Context, error) {
+// verifyCaller returns a context that carries the caller's role, asking a voter if necessary.
+func (s *Server) verifyCaller(r *http.Request) (context.Context, error) {
 	ctx := r.Context()
 	c := backend.CallerFrom(ctx)
 	if !c.Unjudged {
@@ -92,16 +91,16 @@ func (s *Server) judged(r *http.Request) (context.Context, error) {
 	}
 	header := r.Header.Get("Authorization")
 	key, now := sha256.Sum256([]byte(header)), s.Cfg.Now()
-	s.judgements.mu.Lock()
-	last, known := s.judgements.known[key]
-	s.judgements.mu.Unlock()
-	if !known || now.Sub(last.at) > judgementFresh {
+	s.roles.mu.Lock()
+	last, known := s.roles.entries[key]
+	s.roles.mu.Unlock()
+	if !known || now.Sub(last.at) > roleCacheTTL {
 		role, err := s.askRole(ctx, header)
 		switch {
 		case err == nil:
-			last = judgement{role, now}
-			s.judgements.keep(key, last)
-		case !backend.HasCode(err, connect.CodeUnavailable), !known, now.Sub(last.at) > judgementStale:
+			last = cachedRole{role, now}
+			s.roles.put(key, last)
+		case !backend.HasCode(err, connect.CodeUnavailable), !known, now.Sub(last.at) > roleCacheMaxStale:
 			return ctx, err
 		}
 	}
@@ -109,27 +108,27 @@ func (s *Server) judged(r *http.Request) (context.Context, error) {
 	return backend.WithCaller(ctx, c), nil
 }
 
-func (j *judgements) keep(key [sha256.Size]byte, one judgement) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if len(j.known) >= maxJudgements {
-		j.known = nil
+func (c *roleCache) put(key [sha256.Size]byte, entry cachedRole) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.entries) >= maxCachedRoles {
+		c.entries = nil
 	}
-	if j.known == nil {
-		j.known = map[[sha256.Size]byte]judgement{}
+	if c.entries == nil {
+		c.entries = map[[sha256.Size]byte]cachedRole{}
 	}
-	j.known[key] = one
+	c.entries[key] = entry
 }
 
-var errNoJudge = backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "see which machines are missing with \"skein status\"",
-	"no voter can be reached that could tell whose token this is")
+var errNoVoter = backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, `run "skein status" to see which nodes are down`,
+	"cannot verify the token: no voter is reachable")
 
-// askRole asks the leader, or else another voter, for the role of a token.
+// askRole asks the leader, or another voter if there is none, for the role of a token.
 func (s *Server) askRole(ctx context.Context, header string) (backend.Role, error) {
 	voter := s.Cfg.Consensus.Leader()
 	if voter == "" || voter == s.Cfg.Name {
 		if voter = s.AnyVoter(); voter == "" {
-			return backend.RoleNone, errNoJudge
+			return backend.RoleNone, errNoVoter
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, backend.LeaderWait)
@@ -139,18 +138,18 @@ func (s *Server) askRole(ctx context.Context, header string) (backend.Role, erro
 		return backend.RoleNone, err
 	}
 	req.Header.Set("Authorization", header)
-	answer, err := s.Cfg.Peers.Transport().RoundTrip(req)
+	resp, err := s.Cfg.Peers.Transport().RoundTrip(req)
 	if err != nil {
-		s.Log.Debug("cannot ask whose token this is", "node", voter, "err", err)
-		return backend.RoleNone, errNoJudge
+		s.Log.Debug("failed to look up token role", "node", voter, "err", err)
+		return backend.RoleNone, errNoVoter
 	}
-	defer func() { _ = answer.Body.Close() }() // it was read, or is of no use
-	role, err := io.ReadAll(io.LimitReader(answer.Body, 16))
+	defer func() { _ = resp.Body.Close() }() // nothing left to read
+	role, err := io.ReadAll(io.LimitReader(resp.Body, 16))
 	switch {
-	case answer.StatusCode == http.StatusUnauthorized:
+	case resp.StatusCode == http.StatusUnauthorized:
 		return backend.RoleNone, backend.Errorf(connect.CodeUnauthenticated, backend.ExitDenied, backend.HintToken, "unknown, expired or revoked token")
-	case answer.StatusCode != http.StatusOK, err != nil:
-		return backend.RoleNone, errors.Join(errNoJudge, err)
+	case resp.StatusCode != http.StatusOK, err != nil:
+		return backend.RoleNone, errors.Join(errNoVoter, err)
 	}
 	return backend.RoleNamed(string(role)), nil
 }

@@ -14,19 +14,19 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// withPages gives a server a page for each role that there is, and one of the leader's.
+// withPages adds a metrics page, an admin page and a leader page to the server.
 func withPages(w *apitest.World) {
 	for _, role := range []backend.Role{backend.RoleMetrics, backend.RoleAdmin} {
-		w.Server.AddPage(api.Page{Path: "/" + role.String(), Role: role, Handler: says(w.Server.Cfg.Name + " " + role.String())})
+		w.Server.AddPage(api.Page{Path: "/" + role.String(), Role: role, Handler: textHandler(w.Server.Cfg.Name + " " + role.String())})
 	}
-	w.Server.AddPage(api.Page{Path: "/cluster", Role: backend.RoleMetrics, Leader: true, Handler: says("the leader")})
+	w.Server.AddPage(api.Page{Path: "/cluster", Role: backend.RoleMetrics, Leader: true, Handler: textHandler("the leader")})
 }
 
-func says(text string) http.Handler {
+func textHandler(text string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) })
 }
 
-// read asks for a page, and returns its status and text.
+// readPage requests a page and returns its status code and body.
 func readPage(t *testing.T, h http.Handler, path, token string) (int, string) {
 	t.Helper()
 	r, w := httptest.NewRequest(http.MethodGet, path, nil), httptest.NewRecorder()
@@ -39,66 +39,66 @@ func readPage(t *testing.T, h http.Handler, path, token string) (int, string) {
 
 func createToken(w *apitest.World, role string) *skeinv1.CreateTokenResponse {
 	w.T.Helper()
-	made, err := w.Root.CreateToken(w.T.Context(), &skeinv1.CreateTokenRequest{Role: role})
+	token, err := w.Root.CreateToken(w.T.Context(), &skeinv1.CreateTokenRequest{Role: role})
 	if err != nil {
 		w.T.Fatal(err)
 	}
-	return made
+	return token
 }
 
 func TestPagesTakeTheirRole(t *testing.T) {
 	w := apitest.New(t)
 	withPages(w)
-	people := w.Server.People()
+	handler := w.Server.People()
 	for role, want := range map[string]map[string]int{
 		"metrics": {"/metrics": 200, "/cluster": 200, "/admin": 403},
 		"edit":    {"/metrics": 200, "/cluster": 200, "/admin": 403},
 		"admin":   {"/metrics": 200, "/cluster": 200, "/admin": 200},
-		"":        {"/metrics": 401, "/cluster": 401, "/admin": 401}, // one to join with
+		"":        {"/metrics": 401, "/cluster": 401, "/admin": 401}, // a join token
 	} {
 		token := createToken(w, role).GetToken()
 		for path, code := range want {
-			if got, text := readPage(t, people, path, token); got != code {
-				t.Errorf("%s with a token of role %q: %d, want %d: %s", path, role, got, code, text)
+			if got, text := readPage(t, handler, path, token); got != code {
+				t.Errorf("%s with role %q: got %d, want %d: %s", path, role, got, code, text)
 			}
 		}
 	}
 	for _, path := range []string{"/metrics", "/cluster", "/admin"} {
-		if got, _ := readPage(t, people, path, ""); got != http.StatusUnauthorized {
-			t.Errorf("%s without a token: %d", path, got)
+		if got, _ := readPage(t, handler, path, ""); got != http.StatusUnauthorized {
+			t.Errorf("%s without a token: got %d, want 401", path, got)
 		}
 	}
 }
 
-// A node without a vote has no tokens: the leader says whose one is, and for a while its
-// word holds also when nobody answers.
+// A non-voter has no tokens. It asks the leader for a token's role and keeps using the cached role
+// for a while if the leader stops responding.
 func TestANodeWithoutAVoteAsksWhoseATokenIs(t *testing.T) {
-	leader, asked := apitest.New(t), apitest.Start(t)
+	leader, follower := apitest.New(t), apitest.Start(t)
 	withPages(leader)
-	asked.Server.Cfg.Name = "n9"
-	withPages(asked)
-	asked.Consensus.SetLeader("n1")
-	asLeader := leader.Server
+	follower.Server.Cfg.Name = "n9"
+	withPages(follower)
+	follower.Consensus.SetLeader("n1")
+	leaderServer := leader.Server
 	mux := http.NewServeMux()
-	mux.Handle(api.PathCaller, asLeader.CallerHandler())
-	mux.Handle("/", asLeader.People())
+	mux.Handle(api.PathCaller, leaderServer.CallerHandler())
+	mux.Handle("/", leaderServer.People())
 	srv := httptest.NewServer(mux)
 	t.Cleanup(srv.Close)
-	asked.Server.Cfg.Peers = &others{handlers: map[string]*httptest.Server{"n1": srv}, base: http.DefaultTransport}
+	follower.Server.Cfg.Peers = &fakePeers{handlers: map[string]*httptest.Server{"n1": srv}, base: http.DefaultTransport}
 	now := time.Now()
-	asked.Server.Cfg.Now = func() time.Time { return now }
-	scraper, nobody := createToken(leader, "metrics"), createToken(leader, "")
-	people := asked.Server.People()
+	follower.Server.Cfg.Now = func() time.Time { return now }
+	scraper, joinToken := createToken(leader, "metrics"), createToken(leader, "")
+	handler := follower.Server.People()
 	check := func(when, path, token string, code int, text string) {
 		t.Helper()
-		if got, body := readPage(t, people, path, token); got != code || !strings.Contains(body, text) {
-			t.Errorf("%s: %s: %d %s, want %d %s", when, path, got, body, code, text)
+		if got, body := readPage(t, handler, path, token); got != code || !strings.Contains(body, text) {
+			t.Errorf("%s: %s: got %d %s, want %d %s", when, path, got, body, code, text)
 		}
 	}
-	check("at first", "/metrics", scraper.GetToken(), 200, "n9 metrics")
-	check("at first", "/cluster", scraper.GetToken(), 200, "the leader")
-	check("of a lesser role", "/admin", scraper.GetToken(), 403, "admin")
-	check("to join with", "/metrics", nobody.GetToken(), 401, "")
+	check("initially", "/metrics", scraper.GetToken(), 200, "n9 metrics")
+	check("initially", "/cluster", scraper.GetToken(), 200, "the leader")
+	check("insufficient role", "/admin", scraper.GetToken(), 403, "admin")
+	check("join token", "/metrics", joinToken.GetToken(), 401, "")
 	if _, err := leader.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: scraper.GetId()}); err != nil {
 		t.Fatal(err)
 	}
@@ -106,10 +106,10 @@ func TestANodeWithoutAVoteAsksWhoseATokenIs(t *testing.T) {
 	check("revoked", "/metrics", scraper.GetToken(), 401, "")
 
 	other := createToken(leader, "metrics").GetToken()
-	check("before the leader is gone", "/metrics", other, 200, "n9 metrics")
+	check("leader up", "/metrics", other, 200, "n9 metrics")
 	srv.Close()
 	now = now.Add(api.JudgementStale - time.Second)
-	check("while nobody answers", "/metrics", other, 200, "n9 metrics")
+	check("leader down", "/metrics", other, 200, "n9 metrics")
 	now = now.Add(2 * time.Second)
-	check("long after", "/metrics", other, 503, "no voter")
+	check("cache expired", "/metrics", other, 503, "no voter")
 }

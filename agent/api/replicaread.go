@@ -17,7 +17,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// replicaConsensus is the agreed state as far as a Copy has it, with nobody to agree with.
+// replicaConsensus is a read-only Consensus backed by the node's local state. It has no leader.
 type replicaConsensus struct {
 	backend.Consensus
 	copy backend.Replica
@@ -47,19 +47,19 @@ func (replicaConsensus) TransferLeadership(context.Context, string) error {
 
 func (c replicaConsensus) Members() ([]consensus.Member, uint64, error) { return c.Consensus.Members() }
 
-// replicaHandler answers reads out of this agent's copy, for when no voter can be
-// reached. nil where there is none.
+// replicaHandler returns a handler that serves reads from local state when no voter is reachable.
+// It returns nil if the agent has no local state.
 func (s *Server) replicaHandler() http.Handler {
 	if s.Cfg.Replica == nil {
 		return nil
 	}
-	own := *s.Server
-	own.FromReplica = true
-	own.Cfg.Consensus = replicaConsensus{Consensus: s.Cfg.Consensus, copy: s.Cfg.Replica}
-	own.Store = own.NewStore()
+	local := *s.Server
+	local.FromReplica = true
+	local.Cfg.Consensus = replicaConsensus{Consensus: s.Cfg.Consensus, copy: s.Cfg.Replica}
+	local.Store = local.NewStore()
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated)
-	objects.New(&own, streaming.New(&own), images.New(&own)).RegisterObjects(server)
+	objects.New(&local, streaming.New(&local), images.New(&local)).RegisterObjects(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxRead))
 	return mux
 }

@@ -19,77 +19,77 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 		t.Fatal(err)
 	}
 	web := &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}
-	none := "nothing has this name" // who may, hears this and no refusal
+	missing := "nothing has this name" // authorized callers get an error other than PermissionDenied
 	calls := map[string]roleCall{
-		"Version": {role: backend.RoleNone, call: func(c callerOf) error { return apitest.ErrorOf(c.Version(t.Context(), &skeinv1.VersionRequest{})) }},
-		"Get":     {role: backend.RoleView, call: func(c callerOf) error { return apitest.ErrorOf(c.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})) }},
-		"Status":  {role: backend.RoleView, call: func(c callerOf) error { return apitest.ErrorOf(c.Status(t.Context(), &skeinv1.StatusRequest{})) }},
-		"Patch, dry": {role: backend.RoleEdit, call: func(c callerOf) error {
+		"Version": {role: backend.RoleNone, call: func(c clients) error { return apitest.ErrorOf(c.Version(t.Context(), &skeinv1.VersionRequest{})) }},
+		"Get":     {role: backend.RoleView, call: func(c clients) error { return apitest.ErrorOf(c.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})) }},
+		"Status":  {role: backend.RoleView, call: func(c clients) error { return apitest.ErrorOf(c.Status(t.Context(), &skeinv1.StatusRequest{})) }},
+		"Patch dry run": {role: backend.RoleEdit, call: func(c clients) error {
 			return apitest.ErrorOf(c.Patch(t.Context(), &skeinv1.PatchRequest{DryRun: &skeinv1.PatchRequest{Object: web, MergePatch: []byte(`{"spec":{"replicas":2}}`)}}))
 		}},
-		"Describe": {role: backend.RoleView, call: func(c callerOf) error {
+		"Describe": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: web}))
 		}},
-		"Watch": {role: backend.RoleView, call: func(c callerOf) error {
+		"Watch": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.FirstError(c.Watch(t.Context(), &skeinv1.GetRequest{Kind: "pods"}))
 		}},
-		"Await": {role: backend.RoleView, fail: true, call: func(c callerOf) error {
-			return apitest.FirstError(c.Await(t.Context(), &skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: none}}))
+		"Await": {role: backend.RoleView, fail: true, call: func(c clients) error {
+			return apitest.FirstError(c.Await(t.Context(), &skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: missing}}))
 		}},
-		"Logs": {role: backend.RoleView, fail: true, call: func(c callerOf) error {
-			return apitest.FirstError(c.Logs(t.Context(), &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: none}}}))
+		"Logs": {role: backend.RoleView, fail: true, call: func(c clients) error {
+			return apitest.FirstError(c.Logs(t.Context(), &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: missing}}}))
 		}},
-		"Apply": {role: backend.RoleEdit, call: func(c callerOf) error {
+		"Apply": {role: backend.RoleEdit, call: func(c clients) error {
 			return apitest.ErrorOf(c.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest), DryRun: true}))
 		}},
-		"Patch": {role: backend.RoleEdit, call: func(c callerOf) error {
+		"Patch": {role: backend.RoleEdit, call: func(c clients) error {
 			return apitest.ErrorOf(c.Patch(t.Context(), &skeinv1.PatchRequest{Object: web, MergePatch: []byte(`{"spec":{"replicas":2}}`)}))
 		}},
-		"Patch of a node": {role: backend.RoleAdmin, call: func(c callerOf) error {
+		"Patch node": {role: backend.RoleAdmin, call: func(c clients) error {
 			return apitest.ErrorOf(c.Patch(t.Context(), &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "node", Name: "n1"}, MergePatch: []byte(`{"spec":{"unschedulable":true}}`)}))
 		}},
-		"Delete": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-			return apitest.ErrorOf(c.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: none}}}))
+		"Delete": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Name: missing}}}))
 		}},
-		"Exec": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"Exec": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			stream, err := c.Exec(t.Context())
 			if err == nil {
 				_ = stream.Send(&skeinv1.ExecRequest{Message: &skeinv1.ExecRequest_Start{Start: &skeinv1.ExecStart{
-					Pod: &skeinv1.ObjectRef{Kind: "pod", Name: none}, Command: []string{"id"},
-				}}}) // the answer tells
+					Pod: &skeinv1.ObjectRef{Kind: "pod", Name: missing}, Command: []string{"id"},
+				}}}) // the response carries the error
 				_ = stream.CloseSend()
 			}
 			return apitest.FirstError(stream, err)
 		}},
-		"ImportImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"ImportImage": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			stream, err := c.ImportImage(t.Context())
 			if err != nil {
 				return err
 			}
 			return apitest.ErrorOf(stream.CloseAndReceive())
 		}},
-		"Drain": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-			return apitest.FirstError(c.Drain(t.Context(), &skeinv1.DrainRequest{Node: none}))
+		"Drain": {role: backend.RoleAdmin, fail: true, call: func(c clients) error {
+			return apitest.FirstError(c.Drain(t.Context(), &skeinv1.DrainRequest{Node: missing}))
 		}},
-		"RemoveNode": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-			return apitest.ErrorOf(c.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: none}))
+		"RemoveNode": {role: backend.RoleAdmin, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: missing}))
 		}},
-		"CreateToken": {role: backend.RoleAdmin, call: func(c callerOf) error {
+		"CreateToken": {role: backend.RoleAdmin, call: func(c clients) error {
 			return apitest.ErrorOf(c.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{}))
 		}},
-		"ListTokens": {role: backend.RoleAdmin, call: func(c callerOf) error {
+		"ListTokens": {role: backend.RoleAdmin, call: func(c clients) error {
 			return apitest.ErrorOf(c.ListTokens(t.Context(), &skeinv1.ListTokensRequest{}))
 		}},
-		"RevokeToken": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-			return apitest.ErrorOf(c.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: none}))
+		"RevokeToken": {role: backend.RoleAdmin, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: missing}))
 		}},
-		"ReviewAccess": {role: backend.RoleView, call: func(c callerOf) error {
+		"ReviewAccess": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.ReviewAccess(t.Context(), &skeinv1.ReviewAccessRequest{Verb: "create", Kind: "deploy"}))
 		}},
-		"SaveSnapshot": {role: backend.RoleAdmin, call: func(c callerOf) error {
+		"SaveSnapshot": {role: backend.RoleAdmin, call: func(c clients) error {
 			return apitest.FirstError(c.SaveSnapshot(t.Context(), &skeinv1.SaveSnapshotRequest{}))
 		}},
-		"RestoreSnapshot": {role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
+		"RestoreSnapshot": {role: backend.RoleAdmin, fail: true, call: func(c clients) error {
 			stream, err := c.RestoreSnapshot(t.Context())
 			if err != nil {
 				return err
@@ -100,33 +100,33 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 	maps.Copy(calls, insideCalls(t))
 	maps.Copy(calls, imageCalls(t))
 	maps.Copy(calls, rolloutCalls(t))
-	calls["ListVolumes"] = roleCall{role: backend.RoleView, call: func(c callerOf) error {
+	calls["ListVolumes"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{}))
 	}}
-	calls["RemoveVolumes"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+	calls["RemoveVolumes"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		return apitest.ErrorOf(c.RemoveVolumes(t.Context(), &skeinv1.RemoveVolumesRequest{Claims: []string{"nothing"}}))
 	}}
-	calls["RemoveRemains"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return apitest.ErrorOf(c.RemoveRemains(t.Context(), &skeinv1.RemoveRemainsRequest{Claim: none, Node: "n2"}))
+	calls["RemoveRemains"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.ErrorOf(c.RemoveRemains(t.Context(), &skeinv1.RemoveRemainsRequest{Claim: missing, Node: "n2"}))
 	}}
-	calls["SaveVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return apitest.FirstError(c.SaveVolume(t.Context(), &skeinv1.SaveVolumeRequest{Claim: none}))
+	calls["SaveVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.FirstError(c.SaveVolume(t.Context(), &skeinv1.SaveVolumeRequest{Claim: missing}))
 	}}
-	calls["RestoreVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+	calls["RestoreVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		stream, err := c.RestoreVolume(t.Context())
 		if err != nil {
 			return err
 		}
-		_ = stream.Send(&skeinv1.RestoreVolumeRequest{}) // the answer tells
+		_ = stream.Send(&skeinv1.RestoreVolumeRequest{}) // the response carries the error
 		return apitest.ErrorOf(stream.CloseAndReceive())
 	}}
-	calls["RunBackup"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return apitest.ErrorOf(c.RunBackup(t.Context(), &skeinv1.RunBackupRequest{Claim: none}))
+	calls["RunBackup"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.ErrorOf(c.RunBackup(t.Context(), &skeinv1.RunBackupRequest{Claim: missing}))
 	}}
-	calls["ListBackups"] = roleCall{role: backend.RoleView, fail: true, call: func(c callerOf) error {
-		return apitest.ErrorOf(c.ListBackups(t.Context(), &skeinv1.ListBackupsRequest{Claim: none}))
+	calls["ListBackups"] = roleCall{role: backend.RoleView, fail: true, call: func(c clients) error {
+		return apitest.ErrorOf(c.ListBackups(t.Context(), &skeinv1.ListBackupsRequest{Claim: missing}))
 	}}
-	calls["VerifyBackup"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+	calls["VerifyBackup"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
 		stream, err := c.VerifyBackup(t.Context())
 		if err != nil {
 			return err
@@ -134,19 +134,19 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 		_ = stream.Send(&skeinv1.VerifyBackupRequest{}) // CloseAndReceive returns the error
 		return apitest.ErrorOf(stream.CloseAndReceive())
 	}}
-	calls["CopyVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-		return apitest.FirstError(c.CopyVolume(t.Context(), &skeinv1.CopyVolumeRequest{Claim: none}))
+	calls["CopyVolume"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.FirstError(c.CopyVolume(t.Context(), &skeinv1.CopyVolumeRequest{Claim: missing}))
 	}}
-	calls["MoveVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-		return apitest.FirstError(c.MoveVolume(t.Context(), &skeinv1.MoveVolumeRequest{Claim: none}))
+	calls["MoveVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c clients) error {
+		return apitest.FirstError(c.MoveVolume(t.Context(), &skeinv1.MoveVolumeRequest{Claim: missing}))
 	}}
-	calls["FailoverVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c callerOf) error {
-		return apitest.ErrorOf(c.FailoverVolume(t.Context(), &skeinv1.FailoverVolumeRequest{Claim: none}))
+	calls["FailoverVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c clients) error {
+		return apitest.ErrorOf(c.FailoverVolume(t.Context(), &skeinv1.FailoverVolumeRequest{Claim: missing}))
 	}}
-	calls["Explain"] = roleCall{role: backend.RoleView, call: func(c callerOf) error {
+	calls["Explain"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.Explain(t.Context(), &skeinv1.ExplainRequest{Object: web}))
 	}}
-	calls["ExplainFields"] = roleCall{role: backend.RoleView, call: func(c callerOf) error {
+	calls["ExplainFields"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.ExplainFields(t.Context(), &skeinv1.ExplainFieldsRequest{Path: "pod.spec"}))
 	}}
 	for _, service := range []protoreflect.ServiceDescriptor{
@@ -158,21 +158,21 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 	} {
 		for i := range service.Methods().Len() {
 			if _, tried := calls[string(service.Methods().Get(i).Name())]; !tried {
-				t.Errorf("%s is tried by nobody", service.Methods().Get(i).Name())
+				t.Errorf("%s is not covered by this test", service.Methods().Get(i).Name())
 			}
 		}
 	}
 	for _, role := range []backend.Role{backend.RoleNone, backend.RoleMetrics, backend.RoleView, backend.RoleEdit, backend.RoleAdmin} {
 		token := ""
 		if role > backend.RoleNone {
-			made, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
+			created, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: role.String()})
 			if err != nil {
 				t.Fatal(err)
 			}
-			token = made.GetToken()
+			token = created.GetToken()
 		}
 		conn := w.Dial(w.Server.People(), token)
-		client := callerOf{
+		client := clients{
 			skeinv1connect.NewClusterServiceClient(conn), skeinv1connect.NewInsideServiceClient(conn), skeinv1connect.NewImageServiceClient(conn),
 			skeinv1connect.NewRolloutServiceClient(conn), skeinv1connect.NewExplainServiceClient(conn), skeinv1connect.NewStorageServiceClient(conn),
 			skeinv1connect.NewVolumeBackupServiceClient(conn),
@@ -183,7 +183,7 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 			code := connect.CodeOf(err)
 			switch {
 			case role == backend.RoleNone && code != connect.CodeUnauthenticated:
-				t.Errorf("%s of nobody: %v, want unauthenticated", name, err)
+				t.Errorf("%s without a token: got %v, want Unauthenticated", name, err)
 			case role == backend.RoleNone:
 			case role < c.role:
 				apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
@@ -195,7 +195,7 @@ func TestRolesAllowWhatTheySay(t *testing.T) {
 	}
 }
 
-type callerOf struct {
+type clients struct {
 	skeinv1connect.ClusterServiceClient
 	skeinv1connect.InsideServiceClient
 	skeinv1connect.ImageServiceClient
@@ -206,49 +206,49 @@ type callerOf struct {
 	skeinv1connect.VolumeServiceClient
 }
 
-// A roleCall is a call that takes a role, and fails also for whoever has it, or
-// not.
+// roleCall is a call and the role it requires. If fail is set, the call fails even for callers who
+// have that role.
 type roleCall struct {
 	role backend.Role
 	fail bool
-	call func(c callerOf) error
+	call func(c clients) error
 }
 
-// insideCalls are those of InsideService.
+// insideCalls returns the calls of InsideService.
 func insideCalls(t *testing.T) map[string]roleCall {
-	nobody := &skeinv1.ObjectRef{Kind: "pod", Name: "nothing has this name"}
+	missing := &skeinv1.ObjectRef{Kind: "pod", Name: "nothing has this name"}
 	return map[string]roleCall{
-		"Attach": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"Attach": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			stream, err := c.Attach(t.Context())
 			if err == nil {
-				_ = stream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Start{Start: &skeinv1.AttachStart{Pod: nobody}}}) // the answer tells
+				_ = stream.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Start{Start: &skeinv1.AttachStart{Pod: missing}}}) // the response carries the error
 				_ = stream.CloseSend()
 			}
 			return apitest.FirstError(stream, err)
 		}},
-		"CopyOut": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
-			return apitest.FirstError(c.CopyOut(t.Context(), &skeinv1.CopyOutRequest{Pod: nobody, Path: "/"}))
+		"CopyOut": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
+			return apitest.FirstError(c.CopyOut(t.Context(), &skeinv1.CopyOutRequest{Pod: missing, Path: "/"}))
 		}},
-		"CopyIn": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"CopyIn": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			stream, err := c.CopyIn(t.Context())
 			if err != nil {
 				return err
 			}
-			_ = stream.Send(&skeinv1.CopyInRequest{Start: &skeinv1.CopyInStart{Pod: nobody, Path: "/"}}) // the answer tells
+			_ = stream.Send(&skeinv1.CopyInRequest{Start: &skeinv1.CopyInStart{Pod: missing, Path: "/"}}) // the response carries the error
 			return apitest.ErrorOf(stream.CloseAndReceive())
 		}},
-		"PortForward": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"PortForward": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			stream, err := c.PortForward(t.Context())
 			if err == nil {
-				_ = stream.Send(&skeinv1.PortForwardRequest{Pod: nobody, Port: 80}) // the answer tells
+				_ = stream.Send(&skeinv1.PortForwardRequest{Pod: missing, Port: 80}) // the response carries the error
 				_ = stream.CloseSend()
 			}
 			return apitest.FirstError(stream, err)
 		}},
-		"Doctor": {role: backend.RoleView, call: func(c callerOf) error {
+		"Doctor": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.Doctor(t.Context(), &skeinv1.DoctorRequest{}))
 		}},
-		"Top": {role: backend.RoleView, call: func(c callerOf) error {
+		"Top": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"}))
 		}},
 	}
@@ -256,43 +256,43 @@ func insideCalls(t *testing.T) map[string]roleCall {
 
 func imageCalls(t *testing.T) map[string]roleCall {
 	return map[string]roleCall{
-		"ListImages": {role: backend.RoleView, call: func(c callerOf) error {
+		"ListImages": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.ListImages(t.Context(), &skeinv1.ListImagesRequest{}))
 		}},
-		"PullImage": {role: backend.RoleEdit, call: func(c callerOf) error {
+		"PullImage": {role: backend.RoleEdit, call: func(c clients) error {
 			return apitest.FirstError(c.PullImage(t.Context(), &skeinv1.PullImageRequest{Reference: "web:1", Nodes: []string{"n1"}}))
 		}},
-		"PushImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"PushImage": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			stream, err := c.PushImage(t.Context())
 			if err == nil {
-				_ = stream.Send(&skeinv1.PushImageRequest{}) // the answer tells
+				_ = stream.Send(&skeinv1.PushImageRequest{}) // the response carries the error
 				_ = stream.CloseSend()
 			}
 			return apitest.FirstError(stream, err)
 		}},
-		"RemoveImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"RemoveImage": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "web:1"}))
 		}},
-		"InspectImage": {role: backend.RoleEdit, fail: true, call: func(c callerOf) error {
+		"InspectImage": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1"}))
 		}},
-		"PruneImages": {role: backend.RoleEdit, call: func(c callerOf) error {
+		"PruneImages": {role: backend.RoleEdit, call: func(c clients) error {
 			return apitest.ErrorOf(c.PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}))
 		}},
 	}
 }
 
-// rolloutCalls are those of RolloutService.
+// rolloutCalls returns the calls of RolloutService.
 func rolloutCalls(t *testing.T) map[string]roleCall {
 	web := &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}
 	return map[string]roleCall{
-		"RolloutStatus": {role: backend.RoleView, call: func(c callerOf) error {
+		"RolloutStatus": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.RolloutStatus(t.Context(), &skeinv1.RolloutStatusRequest{Object: web}))
 		}},
-		"RolloutHistory": {role: backend.RoleView, call: func(c callerOf) error {
+		"RolloutHistory": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: web}))
 		}},
-		"ChangeRollout": {role: backend.RoleEdit, call: func(c callerOf) error {
+		"ChangeRollout": {role: backend.RoleEdit, call: func(c clients) error {
 			return apitest.ErrorOf(c.ChangeRollout(t.Context(), &skeinv1.ChangeRolloutRequest{Object: web, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE}))
 		}},
 	}

@@ -13,61 +13,60 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 )
 
-// Limits of the HTTP servers. Streams have no end of their own, so only what
-// begins a request is timed.
+// HTTP server limits. Streams can last indefinitely, so only the start of a request has a timeout.
 const (
-	headerPatience = 10 * time.Second
-	idlePatience   = 2 * time.Minute
-	pingPatience   = 15 * time.Second // of silence until a client is pinged, and again until it is given up
-	maxHeader      = 64 << 10
-	maxConcurrent  = 256 // calls at once on one HTTP/2 connection
+	readHeaderTimeout = 10 * time.Second
+	idleTimeout       = 2 * time.Minute
+	pingTimeout       = 15 * time.Second // idle time before a ping, and the wait for its reply
+	maxHeader         = 64 << 10
+	maxConcurrent     = 256 // concurrent calls per HTTP/2 connection
 )
 
 func (s *Server) httpServer(h http.Handler) *http.Server {
 	return &http.Server{
-		Handler: h, ReadHeaderTimeout: headerPatience, IdleTimeout: idlePatience, MaxHeaderBytes: maxHeader,
-		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: maxConcurrent, SendPingTimeout: pingPatience, PingTimeout: pingPatience},
+		Handler: h, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
+		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: maxConcurrent, SendPingTimeout: pingTimeout, PingTimeout: pingTimeout},
 		ErrorLog: slog.NewLogLogger(s.Cfg.Logger.With("component", "http").Handler(), slog.LevelDebug),
 	}
 }
 
-// stopPatience is how long calls in flight may go on when the agent stops.
-const stopPatience = 500 * time.Millisecond
+// shutdownTimeout is how long in-flight calls may continue when the agent stops.
+const shutdownTimeout = 500 * time.Millisecond
 
-// serve runs a server until ctx ends.
+// serve runs server until ctx is done.
 func serve(ctx context.Context, server *http.Server, l net.Listener) error {
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	server.BaseContext = func(net.Listener) context.Context { return base }
-	ended := make(chan error, 1)
-	go func() { ended <- server.Serve(l) }()
+	done := make(chan error, 1)
+	go func() { done <- server.Serve(l) }()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		return err
 	case <-ctx.Done():
 	}
-	stop, cancelStop := context.WithTimeout(base, stopPatience)
+	stop, cancelStop := context.WithTimeout(base, shutdownTimeout)
 	defer cancelStop()
-	if server.Shutdown(stop) != nil { // streams go on as long as they are let
+	if server.Shutdown(stop) != nil { // streams never finish by themselves
 		cancel()
-		_ = server.Close() // it stops all the same
+		_ = server.Close() // the server stops regardless
 	}
-	if err := <-ended; !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+	if err := <-done; !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 		return err
 	}
 	return nil
 }
 
-// ServeNodes answers other agents, and machines that want to join, until ctx ends.
-func (s *Server) ServeNodes(ctx context.Context, nodes, newcomers net.Listener) error {
+// ServeNodes serves other agents and joining nodes until ctx is done.
+func (s *Server) ServeNodes(ctx context.Context, nodes, join net.Listener) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return serve(ctx, identity.NodeServer(s.Node(), s.Cfg.Logger), nodes) })
-	group.Go(func() error { return serve(ctx, identity.JoinServer(s.Join(), s.Cfg.Logger), newcomers) })
+	group.Go(func() error { return serve(ctx, identity.JoinServer(s.Join(), s.Cfg.Logger), join) })
 	return group.Wait()
 }
 
-// ServePeople answers people until ctx ends, by the port and by the local socket that
-// socket opens; nil: there is none.
+// ServeClients serves clients until ctx is done, on port and on the local socket that socket opens.
+// If socket is nil, there is no local socket.
 func (s *Server) ServePeople(ctx context.Context, port net.Listener, socket func(context.Context) (net.Listener, error)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {

@@ -14,12 +14,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// validAfter is how long a call goes on before its token is watched: most are over
-// by then.
-const validAfter = time.Second
+// tokenWatchDelay is how long a call runs before its token is watched. Most calls finish sooner.
+const tokenWatchDelay = time.Second
 
-// whileTokenValid serves calls for as long as their tokens are good: a terminal, a watch
-// or a log that is followed ends with the token that opened it.
+// whileTokenValid cancels a call when its token expires or is revoked, so that terminals, watches
+// and followed logs do not outlive the token that opened them.
 func (s *Server) whileTokenValid(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := backend.CallerFrom(r.Context())
@@ -27,21 +26,22 @@ func (s *Server) whileTokenValid(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		ctx, end := context.WithCancelCause(r.Context())
-		defer end(nil)
-		timer := time.AfterFunc(validAfter, func() { s.watchToken(ctx, c.Token, end) })
+		ctx, cancel := context.WithCancelCause(r.Context())
+		defer cancel(nil)
+		timer := time.AfterFunc(tokenWatchDelay, func() { s.watchToken(ctx, c.Token, cancel) })
 		defer timer.Stop()
 		defer resetOnceInvalid(ctx, w, r)()
 		next.ServeHTTP(w, r.WithContext(ctx))
 	})
 }
 
-// resetAfter is how long a client has to take what is left once its token has ended the call.
+// resetAfter is how long a client has to read the rest of the response after its token became
+// invalid.
 const resetAfter = 2 * time.Second
 
-// resetOnceInvalid resets the stream of a call that its token has ended and whose client
-// reads nothing: the handler would wait for as long as that one likes. What it returns is
-// to be called before the handler returns. HTTP/1 has no streams to reset.
+// resetOnceInvalid resets the stream of a call whose token became invalid and whose client has
+// stopped reading. Otherwise the client could block the handler indefinitely. The caller must call
+// release before the handler returns. It does nothing for HTTP/1, which has no streams.
 func resetOnceInvalid(ctx context.Context, w http.ResponseWriter, r *http.Request) (release func()) {
 	if r.ProtoMajor < 2 {
 		return func() {}
@@ -49,9 +49,9 @@ func resetOnceInvalid(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	done := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(done)
-		var ended *tokenError
-		if errors.As(context.Cause(ctx), &ended) {
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(resetAfter)) // else the connection bounds it
+		var tokenErr *tokenError
+		if errors.As(context.Cause(ctx), &tokenErr) {
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(resetAfter)) // if unsupported, the connection's timeouts apply
 		}
 	})
 	return func() {
@@ -61,8 +61,8 @@ func resetOnceInvalid(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	}
 }
 
-// watchToken ends a call once its token is no good any more.
-func (s *Server) watchToken(ctx context.Context, token *identity.Token, end context.CancelCauseFunc) {
+// watchToken cancels a call when its token becomes invalid.
+func (s *Server) watchToken(ctx context.Context, token *identity.Token, cancel context.CancelCauseFunc) {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindToken})
 	defer watch.Close()
 	for {
@@ -71,13 +71,13 @@ func (s *Server) watchToken(ctx context.Context, token *identity.Token, end cont
 			err = backend.CheckToken(stored, *token, s.Cfg.Now())
 		}
 		if err != nil {
-			end(&tokenError{err})
+			cancel(&tokenError{err})
 			return
 		}
 		var expired <-chan time.Time
 		if exp := stored.Spec.Expires; exp != nil {
 			timer := time.NewTimer(exp.Sub(s.Cfg.Now()) + time.Millisecond)
-			defer timer.Stop() // a token changes once or never
+			defer timer.Stop() // a token changes at most once
 			expired = timer.C
 		}
 		select {
@@ -89,17 +89,17 @@ func (s *Server) watchToken(ctx context.Context, token *identity.Token, end cont
 	}
 }
 
-// tokenError is why a call has ended whose token is no good any more.
-type tokenError struct{ why error }
+// tokenError is the cancellation cause of a call whose token became invalid.
+type tokenError struct{ cause error }
 
-func (e *tokenError) Error() string { return "this call has ended: " + e.why.Error() }
+func (e *tokenError) Error() string { return "call terminated: " + e.cause.Error() }
 
-// tokenEnded returns the error of a call that has outlived its token, whatever its
-// handler says of its end.
-func tokenEnded(ctx context.Context, err error) error {
-	var ended *tokenError
-	if errors.As(context.Cause(ctx), &ended) {
-		return backend.Errorf(connect.CodeUnauthenticated, backend.ExitDenied, backend.HintToken, "%v", ended)
+// withTokenError returns an authentication error if the call was canceled because of its token, and
+// err otherwise.
+func withTokenError(ctx context.Context, err error) error {
+	var tokenErr *tokenError
+	if errors.As(context.Cause(ctx), &tokenErr) {
+		return backend.Errorf(connect.CodeUnauthenticated, backend.ExitDenied, backend.HintToken, "%v", tokenErr)
 	}
 	return err
 }

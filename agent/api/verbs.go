@@ -8,26 +8,26 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// A verb is what a call does, as far as it matters where it is served and how long it lasts.
+// verb is the type of a call. It determines where the call is served and how long it may last.
 type verb int
 
 const (
-	write  verb = iota // at the leader, once
-	read               // changes nothing: without a leader whoever has a copy answers, with its age
-	follow             // reads at the leader for as long as a person likes
-	enter              // leads into a Pod: any voter joins the client with the Pod's node
-	local              // is about this agent alone
+	write  verb = iota // served by the leader; never retried
+	read               // read-only; served from possibly stale state if there is no leader
+	follow             // a long-lived read served by the leader
+	enter              // a call into a Pod; any voter connects the client to the Pod's node
+	local              // concerns only this agent
 )
 
-// A call is a request as authentication and routing see it, whichever protocol it has. The
-// zero value is a write.
+// call holds the protocol-independent properties of a request that authentication and routing need.
+// The zero value is a write.
 type call struct {
 	verb   verb
-	upload bool // its body goes on for as long as a person likes
-	tunnel bool // it is one connection of many
+	upload bool // the request body may stream indefinitely
+	tunnel bool // one of many port-forward connections
 }
 
-// connectCalls are the calls of the Connect API that are no plain writes.
+// connectCalls classifies the Connect procedures that are not plain writes.
 var connectCalls = map[string]call{
 	skeinv1connect.ClusterServiceGetProcedure:            {verb: read},
 	skeinv1connect.ClusterServiceDescribeProcedure:       {verb: read},
@@ -83,8 +83,8 @@ func withCall(ctx context.Context, c call) context.Context {
 	return context.WithValue(ctx, callKey{}, c)
 }
 
-// callOf returns how a request was classified.
-func callOf(r *http.Request) call {
+// requestCall returns the classification of r.
+func requestCall(r *http.Request) call {
 	c, _ := r.Context().Value(callKey{}).(call)
 	return c
 }
