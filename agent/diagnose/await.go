@@ -21,12 +21,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// DefaultAwaitTimeout bounds an Await that names no time.
+// DefaultAwaitTimeout is the timeout of an Await request that sets none.
 const DefaultAwaitTimeout = 2 * time.Minute
 
-// Await follows an object until it is as wanted and says on the way what
-// changes. It looks again at every change of what it watches; by the clock only to see
-// whether a container lasts that has just begun.
+// Await reports an object's progress until it reaches the desired state. It re-evaluates the object
+// on every relevant change, and on a timer only for checks that depend on time, such as whether a
+// new container keeps running.
 func (dg *Diagnoser) Await(ctx context.Context, req *skeinv1.AwaitRequest, send func(*skeinv1.AwaitResponse) error) error {
 	ref, kind, err := dg.Resolve(req.GetObject())
 	if err != nil {
@@ -41,48 +41,48 @@ func (dg *Diagnoser) Await(ctx context.Context, req *skeinv1.AwaitRequest, send 
 	defer watch.Close()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	told := &Reporter{Send: send, Seen: map[string]bool{}}
+	reporter := &Reporter{Send: send, Seen: map[string]bool{}}
 	pulls := dg.watchPulls(ctx)
 	defer pulls.Close()
-	lasts, still := &settling{}, &standstill{}
+	settle, stall := &settling{}, &stallDetector{}
 	for first := true; ; first = false {
-		began := time.Now()
-		look, err := dg.ProgressOf(kind, ref, req)
-		took := time.Since(began)
+		start := time.Now()
+		progress, err := dg.ProgressOf(kind, ref, req)
+		took := time.Since(start)
 		if err != nil {
 			return err
 		}
-		lasts.delay(&look)
-		still.judge(&look)
+		settle.delay(&progress)
+		stall.check(&progress)
 		if first {
-			told.skip(look.initial)
+			reporter.skip(progress.initial)
 		}
-		if err := pulls.Last(look.Done, send); err != nil {
+		if err := pulls.Last(progress.Done, send); err != nil {
 			return err
 		}
-		dg.showOutput(ctx, told, &look)
-		if err := told.Report(look); err != nil {
+		dg.showOutput(ctx, reporter, &progress)
+		if err := reporter.Report(progress); err != nil {
 			return err
 		}
-		if look.Done {
+		if progress.Done {
 			return nil
 		}
 		backend.Rest(ctx, took)
-		if err := pulls.Until(ctx, watch.C(), timer.C, look.unready, look.recheck, send); err != nil {
+		if err := pulls.Until(ctx, watch.C(), timer.C, progress.unready, progress.recheck, send); err != nil {
 			if errors.Is(err, backend.ErrTimedOut) {
-				outcome := dg.timedOut(ctx, look, ref, timeout, told.shown)
+				outcome := dg.timedOut(ctx, progress, ref, timeout, reporter.outputPod)
 				if row, ok := store.Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}); ok {
-					if why := dg.controllerFailure(row.UID); why != "" {
-						outcome.Error += "; " + why
+					if reason := dg.controllerFailure(row.UID); reason != "" {
+						outcome.Error += "; " + reason
 					}
 				}
-				return told.Send(outcome)
+				return reporter.Send(outcome)
 			}
 			return err
 		}
 		if !dg.Cfg.Consensus.IsLeader() {
-			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "what was asked for goes on; see it with \"skein get "+ref.GetKind()+" "+ref.GetName()+"\"",
-				"this node leads no more")
+			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, `the operation continues; check it with "skein get `+ref.GetKind()+" "+ref.GetName()+"\"",
+				"this node is no longer the leader")
 		}
 	}
 }
@@ -94,27 +94,27 @@ func podsNamespace(kind object.Kind, ref *skeinv1.ObjectRef) string {
 	return ref.GetNamespace()
 }
 
-// A Progress is what an object looks like on the way to what is wanted.
+// Progress describes how close an object is to its desired state.
 type Progress struct {
-	Summary  string
-	Lines    []string // facts, each told once
-	initial  []string // those of them that are no news when they are there from the start
-	Done     bool
-	ExitCode int32
-	Error    string
-	Hint     string
-	unready  []*corev1.Pod // the Pods that hold it up, worst first
-	unprobed *corev1.Pod   // the one awaited, if it is ready as nobody asks it
-	kept     bool          // it is to be gone, and nobody has deleted it
-	recheck  time.Duration // look again then, though nothing has changed; 0: no need
+	Summary    string
+	Lines      []string // events, each reported once
+	initial    []string // lines to omit if already true at the start
+	Done       bool
+	ExitCode   int32
+	Error      string
+	Hint       string
+	unready    []*corev1.Pod // the Pods that block progress, worst first
+	unprobed   *corev1.Pod   // the awaited Pod, if it is ready only for lack of a probe
+	notDeleted bool          // deletion is awaited but was never requested
+	recheck    time.Duration // if positive, re-evaluate after this long
 
-	Lacks     string // the ConfigMap or Secret without which it does not go on, "" if it has all
-	lacksHint string
-	stopping  int  // Pods whose end is all that it waits for
-	enough    bool // it is as wanted without that
+	Lacks       string // describes a missing ConfigMap or Secret, if any
+	missingHint string
+	stopping    int  // terminating Pods, if they are all that is left to wait for
+	sufficient  bool // there is no need to wait for those Pods
 }
 
-// addPod adds what there is to tell of a Pod.
+// addPod adds a Pod's state to s.
 func (s *Progress) addPod(p *corev1.Pod) {
 	s.Lines = append(s.Lines, podNotes(p)...)
 	if core.PodReady(p) {
@@ -124,15 +124,15 @@ func (s *Progress) addPod(p *corev1.Pod) {
 	}
 }
 
-// Reporter says each line once and the summary when it changes.
+// Reporter sends each line once, and the summary whenever it changes.
 type Reporter struct {
-	Send    func(*skeinv1.AwaitResponse) error
-	Seen    map[string]bool
-	summary string
-	shown   string // the Pod whose output was shown: others that fail do so alike
+	Send      func(*skeinv1.AwaitResponse) error
+	Seen      map[string]bool
+	summary   string
+	outputPod string // the Pod whose output was shown; others tend to fail alike
 }
 
-// skip keeps lines from being told.
+// skip marks lines as already sent.
 func (t *Reporter) skip(lines []string) {
 	for _, line := range lines {
 		t.Seen[line] = true
@@ -141,18 +141,18 @@ func (t *Reporter) skip(lines []string) {
 
 // Report sends the lines of s that are new, and its summary if that has changed.
 func (t *Reporter) Report(s Progress) error {
-	if len(s.unready) > 0 && (t.shown == "" || t.shown == s.unready[0].Name) {
+	if len(s.unready) > 0 && (t.outputPod == "" || t.outputPod == s.unready[0].Name) {
 		if last := lastOutputs(s.unready[0]); len(last) > 0 {
-			t.shown = s.unready[0].Name
+			t.outputPod = s.unready[0].Name
 			s.Lines = append(s.Lines, last...)
 		}
 	}
 	for _, line := range s.Lines {
-		title, below, _ := strings.Cut(line, "\n") // what is below it may differ at each end
-		if t.Seen[title] || below != "" && t.Seen[below] {
-			continue // or another Pod said the same
+		title, body, _ := strings.Cut(line, "\n") // the body may differ on each exit
+		if t.Seen[title] || body != "" && t.Seen[body] {
+			continue // already sent, possibly for another Pod
 		}
-		t.Seen[title], t.Seen[below] = true, true
+		t.Seen[title], t.Seen[body] = true, true
 		if err := t.Send(&skeinv1.AwaitResponse{Line: line}); err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func (t *Reporter) Report(s Progress) error {
 	return t.Send(&skeinv1.AwaitResponse{Summary: s.Summary})
 }
 
-// ProgressOf sees how far an object is.
+// ProgressOf returns the current progress of an object.
 func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *skeinv1.AwaitRequest) (Progress, error) {
 	row, ok := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
 	if req.GetGone() {
@@ -177,7 +177,7 @@ func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *s
 				return Progress{}, err
 			}
 			if obj.GetDeletionTimestamp() == nil {
-				return Progress{Summary: "not deleted", kept: true}, nil
+				return Progress{Summary: "not deleted", notDeleted: true}, nil
 			}
 		}
 		return dg.deletionProgress(kind, ref, ok)
@@ -202,8 +202,8 @@ func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *s
 	return dg.progressByKind(&kind, row, req.GetScaled())
 }
 
-// progressByKind tells what the kind of an object says of it, and what its Pods wait for. Who has only
-// scaled it waits for no version.
+// progressByKind returns the progress that an object's kind reports, and what its Pods are waiting
+// for. If scaled is set, a failed rollout does not end the wait.
 func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bool) (Progress, error) {
 	if kind.Progress == nil {
 		return Progress{Done: true}, nil
@@ -221,8 +221,8 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 	if err != nil {
 		return Progress{}, err
 	}
-	said := kind.Progress(obj, pods)
-	s := Progress{Summary: said.Summary, Done: said.Done}
+	status := kind.Progress(obj, pods)
+	s := Progress{Summary: status.Summary, Done: status.Done}
 	for _, p := range pods {
 		switch {
 		case core.PodFinished(p):
@@ -238,21 +238,21 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 		s.Lacks = dg.missingFor(s.unready[0])
 	}
 	switch {
-	case said.Failure != "" && scaled:
-		s.Lines = append(s.Lines, said.Failure)
-	case said.Failure != "":
+	case status.Failure != "" && scaled:
+		s.Lines = append(s.Lines, status.Failure)
+	case status.Failure != "":
 		name := kind.Singular + "/" + row.Key.Name
-		s.Done, s.ExitCode, s.Error = true, backend.ExitFailed, name+" has failed: "+said.Failure
-		if said.RolledBack {
+		s.Done, s.ExitCode, s.Error = true, backend.ExitFailed, name+" failed: "+status.Failure
+		if status.RolledBack {
 			s.ExitCode = exitRolledBack
 		}
-		s.Hint = "see more with \"skein describe " + name + backend.InOther(row.Key.Namespace) + "\""
+		s.Hint = `for details, run "skein describe ` + name + backend.InOther(row.Key.Namespace) + "\""
 	}
 	return s, nil
 }
 
-func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, there bool) (Progress, error) {
-	var left []*corev1.Pod
+func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, exists bool) (Progress, error) {
+	var remaining []*corev1.Pod
 	switch kind.Deletion {
 	case object.DeleteOwned:
 		pods, err := dg.Pods(ref.GetNamespace(), "", nil)
@@ -261,7 +261,7 @@ func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, 
 		}
 		for _, p := range pods {
 			if workload, name := object.WorkloadOf(p); p.DeletionTimestamp != nil && workload == kind.Name && name == ref.GetName() {
-				left = append(left, p)
+				remaining = append(remaining, p)
 			}
 		}
 	case object.DeleteContents:
@@ -269,50 +269,50 @@ func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, 
 		if err != nil {
 			return Progress{}, err
 		}
-		left = pods
+		remaining = pods
 	}
-	if !there && len(left) == 0 {
+	if !exists && len(remaining) == 0 {
 		return Progress{Done: true, Summary: "gone"}, nil
 	}
-	out := Progress{Summary: "stopping", unready: left}
-	if len(left) > 0 {
-		out.Summary = backend.Plural(len(left), "Pod") + " still stopping"
+	out := Progress{Summary: "stopping", unready: remaining}
+	if len(remaining) > 0 {
+		out.Summary = backend.Plural(len(remaining), "Pod") + " still stopping"
 	} else if pod := dg.podNamed(kind, ref); pod != nil {
-		left = []*corev1.Pod{pod}
+		remaining = []*corev1.Pod{pod}
 	}
-	out.Lines = dg.heldByLostNodes(left)
+	out.Lines = dg.heldByLostNodes(remaining)
 	return out, nil
 }
 
-// podNamed returns the Pod that a reference is to, nil if it is to anything else.
+// podNamed returns the referenced Pod, or nil if the reference is not to an existing Pod.
 func (dg *Diagnoser) podNamed(kind object.Kind, ref *skeinv1.ObjectRef) *corev1.Pod {
-	row, there := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
-	if kind.Name != object.KindPod || !there {
+	row, ok := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
+	if kind.Name != object.KindPod || !ok {
 		return nil
 	}
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {
-		return nil // who looks at it is told
+		return nil // getting the Pod reports the error
 	}
 	return pod
 }
 
-// heldByLostNodes tells of the Pods among some that cannot end, as their nodes are lost.
+// heldByLostNodes describes the Pods that cannot terminate because their nodes are lost.
 func (dg *Diagnoser) heldByLostNodes(pods []*corev1.Pod) (lines []string) {
 	for _, p := range pods {
-		if why := dg.heldByLostNode(p); why != "" {
-			lines = append(lines, "pod/"+p.Name+" is still there: "+why)
+		if reason := dg.heldByLostNode(p); reason != "" {
+			lines = append(lines, "pod/"+p.Name+" is still terminating: "+reason)
 		}
 	}
 	return lines
 }
 
-// podNotes are what a person wants to hear of a Pod while waiting.
+// podNotes returns the progress lines for a Pod.
 func podNotes(p *corev1.Pod) []string {
 	name := "pod/" + p.Name
 	if core.PodReady(p) {
-		if !podspec.Probed(&p.Spec) { // it is ready as soon as its process was started, and may end at once
-			return []string{name + " runs on " + p.Spec.NodeName}
+		if !podspec.Probed(&p.Spec) { // ready as soon as it starts, but may exit right away
+			return []string{name + " is running on " + p.Spec.NodeName}
 		}
 		return []string{name + " is ready on " + p.Spec.NodeName}
 	}
@@ -327,24 +327,26 @@ func podNotes(p *corev1.Pod) []string {
 			}
 		}
 	case core.Unschedulable:
-		return []string{name + " is not placed: " + problem.Message}
+		return []string{name + " cannot be scheduled: " + problem.Message}
 	case core.Blocked, core.Fatal:
-		return []string{name + " waits: " + problem.Reason + ": " + problem.Message}
+		return []string{name + " is waiting: " + problem.Reason + ": " + problem.Message}
 	}
 	return []string{name + ": " + problem.Message}
 }
 
-// timedOut ends an Await at its deadline, with the one Pod that explains it best, and its
-// last output unless that is the Pod of which it was shown.
-func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.ObjectRef, timeout time.Duration, shown string) *skeinv1.AwaitResponse {
+// timedOut returns the response for an Await that reached its deadline. It names the Pod that best
+// explains the delay and includes its last output, unless that was already shown.
+//
+// The CLI searches the error for "; it stays accepted", so that text must not change.
+func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.ObjectRef, timeout time.Duration, outputPod string) *skeinv1.AwaitResponse {
 	out := &skeinv1.AwaitResponse{
 		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary,
-		Error: fmt.Sprintf("%s/%s is not as wanted after %s (%s); it stays accepted", ref.GetKind(), ref.GetName(), FormatDuration(timeout), cmp.Or(s.Summary, "not begun")),
-		Hint:  "see why with \"skein describe " + ref.GetKind() + "/" + ref.GetName() + backend.InOther(ref.GetNamespace()) + "\"",
+		Error: fmt.Sprintf("%s/%s is not ready after %s (%s); it stays accepted and may still complete", ref.GetKind(), ref.GetName(), FormatDuration(timeout), cmp.Or(s.Summary, "not started")),
+		Hint:  `for details, run "skein describe ` + ref.GetKind() + "/" + ref.GetName() + backend.InOther(ref.GetNamespace()) + "\"",
 	}
-	if s.kept {
+	if s.notDeleted {
 		name := ref.GetKind() + "/" + ref.GetName()
-		out.Error = fmt.Sprintf("%s is still there after %s: nobody has deleted it", name, FormatDuration(timeout))
+		out.Error = fmt.Sprintf("%s still exists after %s and is not being deleted", name, FormatDuration(timeout))
 		out.Hint = "delete it with \"skein delete " + name + backend.InOther(ref.GetNamespace()) + "\""
 	}
 	if len(s.unready) == 0 {
@@ -356,16 +358,16 @@ func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.Obje
 	} else {
 		out.Error += fmt.Sprintf("; pod/%s: %s", worst.Name, core.WhyNotReady(worst))
 	}
-	if worst.Spec.NodeName != "" && (worst.Name != shown || probeFailure(worst) != "") {
+	if worst.Spec.NodeName != "" && (worst.Name != outputPod || probeFailure(worst) != "") {
 		if lines := dg.containers.Tail(ctx, worst, 10); len(lines) > 0 {
 			out.Line = "last output of pod " + worst.Name + ":\n  " + strings.Join(lines, "\n  ")
 		}
 	}
-	out.Hint = "see more with \"skein describe pod/" + worst.Name + backend.InOther(ref.GetNamespace()) + "\""
+	out.Hint = `for details, run "skein describe pod/` + worst.Name + backend.InOther(ref.GetNamespace()) + "\""
 	return out
 }
 
-// FormatDuration writes a time to wait without zeros that say nothing: 2m, 4.9s.
+// FormatDuration formats a duration without trailing zero units, as in "2m" or "4.9s".
 func FormatDuration(d time.Duration) string {
 	text := d.Round(100 * time.Millisecond).String()
 	if cut, ok := strings.CutSuffix(text, "m0s"); ok {

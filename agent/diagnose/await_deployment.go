@@ -37,15 +37,15 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	s := Progress{Summary: readyCount(rollout.Current(), pods, st.AvailableReplicas, want)}
 	observed := st.ObservedGeneration >= max(req.GetGeneration(), d.Generation) && dg.observed(rollout)
 	if !observed {
-		s.Summary = "" // the numbers are those of what was wanted before
+		s.Summary = "" // the counts belong to the previous spec
 	}
 	for _, p := range pods {
-		if p.DeletionTimestamp != nil { // it is held against nobody how an old one was
+		if p.DeletionTimestamp != nil { // do not report problems of terminating Pods
 			s.unready = append(s.unready, p)
 			continue
 		}
 		if cannotStart(p) && rollout.Current() != nil && rollout.Current().Status.Healthy == nil {
-			s.unready = append(s.unready, p) // its revision fails with it, which tells why
+			s.unready = append(s.unready, p) // the revision will fail and report the cause
 			continue
 		}
 		s.addPod(p)
@@ -54,21 +54,21 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	if !observed {
 		return s, nil
 	}
-	if why := missingConfig(d); why != "" {
-		s.Summary += ", as " + why
+	if reason := missingConfig(d); reason != "" {
+		s.Summary += ", because " + reason
 	}
-	lacks := apps.Lacks(d)
+	missing := apps.Lacks(d)
 	if d.Spec.Paused {
-		lacks = "" // which holds it anyhow
+		missing = "" // the pause blocks the rollout anyway
 	}
-	onlyCounts := req.GetScaled() && (lacks != "" || heldReasons[apps.Progress(d).Reason])
+	onlyCounts := req.GetScaled() && (missing != "" || heldReasons[apps.Progress(d).Reason])
 	ready := st.Replicas == want && st.AvailableReplicas == want && (st.UpdatedReplicas == want || onlyCounts)
 	if s.Done = ready && len(pods) == int(want); ready {
-		s.stopping, s.enough = len(pods)-int(want), req.GetScaled() && want > 0
+		s.stopping, s.sufficient = len(pods)-int(want), req.GetScaled() && want > 0
 	}
 	switch {
-	case lacks != "" && (!req.GetScaled() || rollout.Current() == nil):
-		s.Lacks, s.lacksHint = lacks, lacksHint(rollout)
+	case missing != "" && (!req.GetScaled() || rollout.Current() == nil):
+		s.Lacks, s.missingHint = missing, missingConfigHint(rollout)
 	case len(s.unready) > 0:
 		s.Lacks = dg.missingFor(s.unready[0])
 	}
@@ -79,29 +79,29 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 		}
 		return s, nil
 	}
-	if lacks == "" { // else the leader has judged an older revision
+	if missing == "" { // otherwise the status describes an older revision
 		dg.rolloutOutcome(&s, rollout)
 		s.failIfStopped(rollout.Current(), pods)
 	}
 	return s, nil
 }
 
-// lacksHint says how to have a Deployment without the change that cannot be made.
-func lacksHint(rollout *object.Rollout) string {
+// missingConfigHint returns the hint for a change that is blocked by a missing ConfigMap or Secret.
+func missingConfigHint(rollout *object.Rollout) string {
 	name := "deploy/" + rollout.Deployment.Name + backend.InOther(rollout.Deployment.Namespace)
 	if rollout.Current() == nil {
-		return "see more with \"skein explain " + name + "\""
+		return `for details, run "skein explain ` + name + "\""
 	}
-	return "drop the change with \"skein rollout abort " + name + "\""
+	return `cancel the change with "skein rollout abort ` + name + "\""
 }
 
-// cannotStart tells whether a container of a Pod fails to start for good.
+// cannotStart reports whether a container of p has a permanent start error.
 func cannotStart(p *corev1.Pod) bool {
 	return core.ProblemOf(p).Reason == core.ReasonStartError
 }
 
-// observed tells whether the leader has seen what a Deployment asks for, of which the
-// contents of ConfigMaps and Secrets are a part.
+// observed reports whether the leader has processed the Deployment's current spec, including the
+// contents of its ConfigMaps and Secrets.
 func (dg *Diagnoser) observed(r *object.Rollout) bool {
 	if r.Deployment.Spec.Paused || missingConfig(r.Deployment) != "" {
 		return true
@@ -113,7 +113,7 @@ func (dg *Diagnoser) observed(r *object.Rollout) bool {
 	return newest != nil && newest.Hash() == dg.rollouts.WantedHash(r.Deployment)
 }
 
-// readyCount counts the Pods that are as wanted, and those of before that serve until then.
+// readyCount summarizes the ready Pods of rev, and the old Pods that are still serving.
 func readyCount(rev *object.Revision, pods []*corev1.Pod, available, want int32) string {
 	ready, all := readyPodsOf(rev, pods), int32(0)
 	for _, p := range pods {
@@ -122,16 +122,16 @@ func readyCount(rev *object.Revision, pods []*corev1.Pod, available, want int32)
 		}
 	}
 	if old := all - ready; rev != nil && old > 0 {
-		serve := fmt.Sprintf("%d old ones serve", old)
+		serving := fmt.Sprintf("%d old Pods still serving", old)
 		if old == 1 {
-			serve = "1 old one serves"
+			serving = "1 old Pod still serving"
 		}
-		return fmt.Sprintf("%d of %d replaced, %s", min(ready, rev.Status.AvailableReplicas), want, serve)
+		return fmt.Sprintf("%d of %d replaced, %s", min(ready, rev.Status.AvailableReplicas), want, serving)
 	}
 	return fmt.Sprintf("%d of %d ready", min(ready, available), want)
 }
 
-// readyPodsOf counts the Pods of a revision that are ready.
+// readyPodsOf counts the ready Pods of a revision.
 func readyPodsOf(rev *object.Revision, pods []*corev1.Pod) int32 {
 	n := int32(0)
 	for _, p := range pods {
@@ -142,20 +142,19 @@ func readyPodsOf(rev *object.Revision, pods []*corev1.Pod) int32 {
 	return n
 }
 
-// heldReasons are the reasons why Pods are not of the revision that is asked for, though
-// as many run as are wanted.
+// heldReasons are the reasons for which a Deployment may have all its replicas without them being
+// of the requested revision.
 var heldReasons = map[string]bool{object.ReasonRolledBack: true, object.ReasonCanary: true, object.ReasonPaused: true}
 
-// rolloutOutcome ends the wait where the leader has said how the rollout ended, or that it waits
-// for somebody itself.
+// rolloutOutcome ends the wait if the rollout has finished or is waiting for the user.
 func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 	d := rollout.Deployment
 	name := "deploy/" + d.Name + backend.InOther(d.Namespace)
 	progress := apps.Progress(d)
-	says := strings.Join(strings.Fields(progress.Message), " ")
+	message := strings.Join(strings.Fields(progress.Message), " ")
 	reason := progress.Reason
 	if d.Spec.Paused && rollout.RollbackTarget != nil && rollout.RollbackTarget.Wanted != dg.rollouts.WantedHash(d) {
-		reason = object.ReasonPaused // something else is asked for by now, and waits
+		reason = object.ReasonPaused // a newer change is waiting for the resume
 	}
 	switch reason {
 	case object.ReasonRollingBack, object.ReasonRolledBack, object.ReasonRevFailed, object.ReasonTooSlow:
@@ -164,37 +163,37 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 			s.Lines = append(s.Lines, failed.Status.Failure.Lines()...)
 		}
 		if s.Done = progress.Reason != object.ReasonRollingBack; !s.Done {
-			s.Lines = append(s.Lines, rollbackText(rollout, failed, says))
+			s.Lines = append(s.Lines, rollbackText(rollout, failed, message))
 			return
 		}
-		s.ExitCode, s.Error, s.Hint = backend.ExitPending, says, failureHint(rollout)
+		s.ExitCode, s.Error, s.Hint = backend.ExitPending, message, failureHint(rollout)
 		if progress.Reason == object.ReasonRolledBack {
-			s.ExitCode, s.Summary = exitRolledBack, "" // that counts Pods of the old revision
+			s.ExitCode, s.Summary = exitRolledBack, "" // the summary counts Pods of the old revision
 		}
 	case object.ReasonCanary:
-		if d.Annotations[object.AnnotationPromoted] != dg.rollouts.WantedHash(d) { // else the leader has not seen it yet
+		if d.Annotations[object.AnnotationPromoted] != dg.rollouts.WantedHash(d) { // otherwise the promotion is still pending
 			s.Done, s.Summary = true, ""
-			s.Lines = append(s.Lines, fmt.Sprintf("%s; go on with \"skein rollout promote %s\", or back with \"skein rollout abort %s\"", says, name, name))
+			s.Lines = append(s.Lines, fmt.Sprintf(`%s; continue with "skein rollout promote %s" or cancel with "skein rollout abort %s"`, message, name, name))
 		}
 	default:
 		if d.Spec.Paused && !s.Done {
 			s.Done, s.Summary = true, ""
-			s.Lines = append(s.Lines, "paused: the change waits for \"skein rollout resume "+name+"\"")
+			s.Lines = append(s.Lines, `paused: to roll out the change, run "skein rollout resume `+name+"\"")
 		}
 	}
 }
 
-// rollbackText tells of a revision that failed while the one before comes back.
-func rollbackText(rollout *object.Rollout, failed *object.Revision, says string) string {
+// rollbackText describes a failed revision while it is being rolled back.
+func rollbackText(rollout *object.Rollout, failed *object.Revision, message string) string {
 	current := rollout.Current()
 	if failed == nil || failed.Status.Failure == nil || current == nil || current == failed {
-		return says
+		return message
 	}
-	return fmt.Sprintf("revision %d has failed: %s, going back to revision %d", failed.Spec.Number, failed.Status.Failure.Message, current.Spec.Number)
+	return fmt.Sprintf("revision %d failed: %s; rolling back to revision %d", failed.Spec.Number, failed.Status.Failure.Message, current.Spec.Number)
 }
 
-// probeFailure is what a Pod whose containers run answers to its probes, "" if they are fine,
-// or nobody knows yet.
+// probeFailure returns the probe error of a running Pod, or "" if its probes pass or have not run
+// yet.
 func probeFailure(p *corev1.Pod) string {
 	if c := core.PodCondition(p, corev1.ContainersReady); c.Reason == core.ReasonProbeFailing {
 		return c.Message
@@ -202,23 +201,23 @@ func probeFailure(p *corev1.Pod) string {
 	return ""
 }
 
-// showOutput adds the last lines of a Pod that runs and is not well, once: when it is
-// given up they are gone with it.
-func (dg *Diagnoser) showOutput(ctx context.Context, told *Reporter, look *Progress) {
-	if told.shown != "" || len(look.unready) == 0 || probeFailure(look.unready[0]) == "" {
+// showOutput adds the last output of a running Pod that fails its probes, once. The output would be
+// lost with the Pod if the rollout fails.
+func (dg *Diagnoser) showOutput(ctx context.Context, reporter *Reporter, progress *Progress) {
+	if reporter.outputPod != "" || len(progress.unready) == 0 || probeFailure(progress.unready[0]) == "" {
 		return
 	}
-	p := look.unready[0]
-	told.shown = p.Name
+	p := progress.unready[0]
+	reporter.outputPod = p.Name
 	if lines := dg.containers.Tail(ctx, p, maxLastLines); len(lines) > 0 {
-		look.Lines = append(look.Lines, "pod/"+p.Name+": last output:\n  "+strings.Join(lines, "\n  "))
+		progress.Lines = append(progress.Lines, "pod/"+p.Name+": last output:\n  "+strings.Join(lines, "\n  "))
 	}
 }
 
-// maxLastLines bounds the lines of output that are shown of a container that failed.
+// maxLastLines is the maximum number of output lines shown for a failed container.
 const maxLastLines = 10
 
-// lastOutputs are the last lines of those containers of a Pod that went wrong.
+// lastOutputs returns the last output of each failed container of a Pod.
 func lastOutputs(p *corev1.Pod) []string {
 	if p.DeletionTimestamp != nil {
 		return nil
@@ -238,7 +237,7 @@ func lastOutputs(p *corev1.Pod) []string {
 	return out
 }
 
-// missingConfig tells what keeps a Deployment from making a new revision, "" if nothing does.
+// missingConfig returns the message about missing configuration that blocks a new revision, or "".
 func missingConfig(d *appsv1.Deployment) string {
 	if c := apps.Condition(d, object.ConfigMissing); c.Status == corev1.ConditionTrue {
 		return c.Message
@@ -246,18 +245,18 @@ func missingConfig(d *appsv1.Deployment) string {
 	return ""
 }
 
-// failureHint says what to do about a revision that has failed.
+// failureHint returns the hint for a failed revision.
 func failureHint(rollout *object.Rollout) string {
 	d := rollout.Deployment
 	name := "deploy/" + d.Name + backend.InOther(d.Namespace)
-	hint := "see why with \"skein explain " + name + "\""
+	hint := `for details, run "skein explain ` + name + "\""
 	switch failed := rollout.Asked(); {
 	case apps.Progress(d).Reason == object.ReasonRolledBack && failed != nil:
-		return fmt.Sprintf("%s; try it again with \"skein rollout undo %s --to-revision %d\"", hint, name, failed.Spec.Number)
+		return fmt.Sprintf(`%s; retry with "skein rollout undo %s --to-revision %d"`, hint, name, failed.Spec.Number)
 	case apps.Progress(d).Reason == object.ReasonRolledBack:
-		return hint + "; try it again with \"skein restart " + name + "\""
+		return hint + `; retry with "skein restart ` + name + "\""
 	case rollout.Good() != nil:
-		return hint + ", or go back with \"skein rollout undo " + name + "\""
+		return hint + `; roll back with "skein rollout undo ` + name + "\""
 	}
 	return hint
 }

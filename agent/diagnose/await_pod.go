@@ -12,16 +12,16 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// podProgress tells of a Pod by itself what its kind says, and what it waits for.
+// podProgress returns the progress of a single Pod.
 func podProgress(p *corev1.Pod) Progress {
-	said := object.KindOf(p).Progress(p, nil)
-	s := Progress{Summary: said.Summary, Lines: podNotes(p), Done: said.Done}
+	status := object.KindOf(p).Progress(p, nil)
+	s := Progress{Summary: status.Summary, Lines: podNotes(p), Done: status.Done}
 	switch {
-	case said.Failure != "":
+	case status.Failure != "":
 		s.Done, s.ExitCode = true, backend.ExitFailed
-		s.Error = fmt.Sprintf("pod/%s has failed: %s", p.Name, said.Failure)
+		s.Error = fmt.Sprintf("pod/%s failed: %s", p.Name, status.Failure)
 		s.Hint = "see its output with \"skein logs " + p.Name + backend.InOther(p.Namespace) + "\""
-	case said.Done:
+	case status.Done:
 		s.initial = s.Lines
 		if core.PodReady(p) && !podspec.Probed(&p.Spec) {
 			s.unprobed = p
@@ -32,33 +32,33 @@ func podProgress(p *corev1.Pod) Progress {
 	return s
 }
 
-// settling sees whether a Pod lasts that is ready only as its process was started. One
-// that ends at once is not told to be as wanted.
+// settling checks that a Pod without a readiness probe keeps running, so that one that exits
+// immediately is not reported as ready.
 type settling struct {
-	run   string // of which since is
+	run   string // Pod UID and restart counts that since refers to
 	since time.Time
 }
 
-// delay puts off the end of a wait until the Pod has run for a moment.
+// delay postpones the end of a wait until the Pod has run for a short time.
 func (l *settling) delay(s *Progress) {
 	if !s.Done || s.unprobed == nil {
 		return
 	}
-	run, begun := string(s.unprobed.UID), time.Time{}
+	run, started := string(s.unprobed.UID), time.Time{}
 	for i := range s.unprobed.Status.ContainerStatuses {
 		c := &s.unprobed.Status.ContainerStatuses[i]
 		run += fmt.Sprint(" ", c.RestartCount)
-		if c.State.Running != nil && c.State.Running.StartedAt.After(begun) {
-			begun = c.State.Running.StartedAt.Time
+		if c.State.Running != nil && c.State.Running.StartedAt.After(started) {
+			started = c.State.Running.StartedAt.Time
 		}
 	}
 	if run != l.run {
 		l.run, l.since = run, time.Now()
-		if time.Since(begun) > 2*object.SettlesIn { // by the clock of its machine, in whole seconds
-			l.since = begun
+		if time.Since(started) > 2*object.SettlesIn { // StartedAt uses the node's clock, in whole seconds
+			l.since = started
 		}
 	}
-	if left := object.SettlesIn - time.Since(l.since); left > 0 {
-		s.Done, s.recheck, s.unready = false, left, []*corev1.Pod{s.unprobed}
+	if remaining := object.SettlesIn - time.Since(l.since); remaining > 0 {
+		s.Done, s.recheck, s.unready = false, remaining, []*corev1.Pod{s.unprobed}
 	}
 }

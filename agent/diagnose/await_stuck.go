@@ -13,60 +13,61 @@ import (
 )
 
 const (
-	// lacksFor is how long a wait goes on while a ConfigMap or Secret is missing: it may be made
-	// right after what reads it.
-	lacksFor = 5 * time.Second
-	// stoppingFor is how long Pods that are not wanted any more may end before that is told. Who
-	// has only scaled waits no longer.
-	stoppingFor = 3 * time.Second
+	// missingConfigTimeout is how long to wait for a missing ConfigMap or Secret, which may be
+	// created just after the object that uses it.
+	missingConfigTimeout = 5 * time.Second
+	// stoppingTimeout is how long old Pods may take to terminate before that is reported. A wait
+	// after scaling ends at that point.
+	stoppingTimeout = 3 * time.Second
 )
 
-// A standstill sees for how long the same has kept an object from being as wanted.
-type standstill struct {
-	why   string
-	since time.Time
+// stallDetector tracks how long an object has been blocked for the same reason.
+type stallDetector struct {
+	reason string
+	since  time.Time
 }
 
-// judge ends a wait for what does not come by itself, and tells of one for the end of Pods.
-func (l *standstill) judge(s *Progress) {
-	why, after := s.Lacks, lacksFor
-	if why == "" && s.stopping > 0 {
-		why, after = "Pods stop", stoppingFor
+// check ends a wait that needs the user to act, and reports a wait for terminating Pods.
+func (l *stallDetector) check(s *Progress) {
+	reason, timeout := s.Lacks, missingConfigTimeout
+	if reason == "" && s.stopping > 0 {
+		reason, timeout = "Pods stopping", stoppingTimeout
 	}
-	if s.Done || why == "" {
-		*l = standstill{}
+	if s.Done || reason == "" {
+		*l = stallDetector{}
 		return
 	}
-	if why != l.why {
-		*l = standstill{why, time.Now()}
+	if reason != l.reason {
+		*l = stallDetector{reason, time.Now()}
 	}
-	left := after - time.Since(l.since)
+	remaining := timeout - time.Since(l.since)
 	switch {
-	case left > 0:
-		if s.recheck == 0 || left < s.recheck {
-			s.recheck = left
+	case remaining > 0:
+		if s.recheck == 0 || remaining < s.recheck {
+			s.recheck = remaining
 		}
 	case s.Lacks != "":
-		s.Done, s.ExitCode = true, backend.ExitPending
-		s.Error, s.Hint = s.Lacks+"; the change stays accepted, and goes on once that is there", s.lacksHint
+		s.Done, s.ExitCode = true, backend.ExitPending // the CLI searches for "; the change stays accepted"
+		s.Error, s.Hint = s.Lacks+"; the change stays accepted and will proceed once it exists", s.missingHint
 	default:
-		s.Lines = append(s.Lines, "what is left is the end of old Pods: one that does not heed its signal has terminationGracePeriodSeconds")
-		s.Done = s.enough
+		s.Lines = append(s.Lines, "waiting for old Pods to terminate; a Pod that ignores its stop signal is killed after "+
+			"terminationGracePeriodSeconds")
+		s.Done = s.sufficient
 	}
 }
 
-// missingFor tells which ConfigMap or Secret a Pod cannot begin without, "" if it waits for none.
-func (dg *Diagnoser) missingFor(p *corev1.Pod) (why string) {
+// missingFor describes a missing ConfigMap or Secret that keeps a Pod from starting, or returns "".
+func (dg *Diagnoser) missingFor(p *corev1.Pod) (reason string) {
 	if core.ProblemOf(p).Severity != core.Blocked {
 		return ""
 	}
 	podspec.EachConfig(&p.Spec, func(kind string, name *string, optional *bool) {
-		if why != "" || *name == "" || optional != nil && *optional {
+		if reason != "" || *name == "" || optional != nil && *optional {
 			return
 		}
-		if _, there := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind, Namespace: p.Namespace, Name: *name}); !there {
-			why = fmt.Sprintf("pod %s waits for the %s %q, which is not there", p.Name, kind, *name)
+		if _, ok := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind, Namespace: p.Namespace, Name: *name}); !ok {
+			reason = fmt.Sprintf("pod %s is waiting for %s %q, which does not exist", p.Name, kind, *name)
 		}
 	})
-	return why
+	return reason
 }

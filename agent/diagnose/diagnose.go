@@ -35,11 +35,11 @@ type Images interface {
 type Rollouts interface {
 	// RolloutOf returns a Deployment with its revisions.
 	RolloutOf(d *appsv1.Deployment) (*object.Rollout, error)
-	// WantedHash returns the hash of the revision that a Deployment asks for.
+	// DesiredHash returns the hash of a Deployment's desired revision.
 	WantedHash(d *appsv1.Deployment) string
 }
 
-// A PullWatcher reports the progress of image pulls during one call of [Diagnoser.Await].
+// PullWatcher reports the progress of image pulls during one call of [Diagnoser.Await].
 type PullWatcher interface {
 	// Until sends the progress of the unready Pods' pulls until changed fires or recheck, if
 	// positive, has elapsed. It returns backend.ErrTimedOut when deadline fires.
@@ -59,7 +59,7 @@ type Config struct {
 	WatchPulls func(context.Context) PullWatcher
 }
 
-// A Diagnoser reports on the cluster as seen from one node. It is safe for concurrent use.
+// Diagnoser reports on the cluster as seen from one node. It is safe for concurrent use.
 type Diagnoser struct {
 	*backend.Server
 	containers Containers

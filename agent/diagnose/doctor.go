@@ -20,24 +20,25 @@ import (
 )
 
 const (
-	settleTimeout = 2 * time.Second        // for nodes that have not taken in the last change
-	settlePause   = 100 * time.Millisecond // between two looks meanwhile
+	settleTimeout  = 2 * time.Second        // for nodes to apply the latest change
+	settleInterval = 100 * time.Millisecond // between polls during that time
 )
 
-// Doctor compares what the nodes believe of the network.
+// Doctor compares the nodes' views of the network.
 func (dg *Diagnoser) Doctor(ctx context.Context) (*skeinv1.DoctorResponse, error) {
 	nodes, pods, out, err := dg.inspectTargets()
 	if err != nil {
 		return nil, err
 	}
-	said, silent := dg.inspectAll(ctx, nodes, pods)
-	for end := time.Now().Add(settleTimeout); !sameNames(said) && time.Now().Before(end) && pause(ctx, settlePause); {
-		// Something has changed just now: nodes hear of it one after the other.
-		said, silent = dg.inspectAll(ctx, nodes, pods)
+	answers, unreachable := dg.inspectAll(ctx, nodes, pods)
+	for deadline := time.Now().Add(settleTimeout); !sameNames(answers) && time.Now().Before(deadline) && sleep(ctx, settleInterval); {
+		// A recent change may not have reached all nodes yet.
+		answers, unreachable = dg.inspectAll(ctx, nodes, pods)
 	}
-	out.Findings = append(out.Findings, silent...)
-	compareAnswers(said, pods, out)
-	out.Summary = append(out.Summary, fmt.Sprintf("%d nodes: the table of Services, routes, addresses and names of each, and a packet from each to each that has Pods (%d)", len(said), len(pods)))
+	out.Findings = append(out.Findings, unreachable...)
+	compareAnswers(answers, pods, out)
+	out.Summary = append(out.Summary, fmt.Sprintf("%d nodes: Service table, routes, addresses and DNS names on each, and connectivity to "+
+		"each node that has Pods (%d)", len(answers), len(pods)))
 	slices.SortStableFunc(out.Findings, func(a, b *skeinv1.Finding) int {
 		switch {
 		case a.GetNode() < b.GetNode():
@@ -50,8 +51,8 @@ func (dg *Diagnoser) Doctor(ctx context.Context) (*skeinv1.DoctorResponse, error
 	return out, nil
 }
 
-// inspectTargets lists the nodes that are there, and of each the address of a Pod that no
-// NetworkPolicy keeps to itself. Those that are not there are told.
+// inspectTargets returns the ready nodes and, for each, the address of a Pod that no NetworkPolicy
+// isolates. Nodes that are not ready are reported in out.
 func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, out *skeinv1.DoctorResponse, err error) {
 	out, pods = &skeinv1.DoctorResponse{}, map[string]string{}
 	store := dg.Cfg.Consensus.Store()
@@ -60,12 +61,12 @@ func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, o
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		if why := notReady(n); why != "" {
-			out.Findings = append(out.Findings, &skeinv1.Finding{Node: n.Name, Text: why, Hint: "\"skein describe node " + n.Name + "\" tells since when and why"})
+		if reason := notReady(n); reason != "" {
+			out.Findings = append(out.Findings, &skeinv1.Finding{Node: n.Name, Text: reason, Hint: `for details, run "skein describe node ` + n.Name + `"`})
 			continue
 		}
 		if len(object.PodCIDRs(n)) == 0 {
-			out.Findings = append(out.Findings, &skeinv1.Finding{Node: n.Name, Text: "it has no addresses for Pods", Hint: "without a leader nobody gives it any: \"skein status\""})
+			out.Findings = append(out.Findings, &skeinv1.Finding{Node: n.Name, Text: "has no Pod address range", Hint: `ranges are assigned by the leader; check that there is one with "skein status"`})
 		}
 		if core.PodNetworkOf(n) == core.PodNetworkFallback {
 			out.Notes = append(out.Notes, n.Name+" has fallen back to VXLAN, because direct routing to another node failed")
@@ -85,8 +86,8 @@ func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, o
 		if err != nil {
 			return nil, nil, nil, err
 		}
-		limited := slices.ContainsFunc(policies, func(n *networkingv1.NetworkPolicy) bool { return networking.LimitsIngress(n, p) })
-		if !limited && p.Status.Phase == corev1.PodRunning && p.DeletionTimestamp == nil && !p.Spec.HostNetwork && p.Status.PodIP != "" && pods[p.Spec.NodeName] == "" {
+		isolated := slices.ContainsFunc(policies, func(n *networkingv1.NetworkPolicy) bool { return networking.LimitsIngress(n, p) })
+		if !isolated && p.Status.Phase == corev1.PodRunning && p.DeletionTimestamp == nil && !p.Spec.HostNetwork && p.Status.PodIP != "" && pods[p.Spec.NodeName] == "" {
 			pods[p.Spec.NodeName] = p.Status.PodIP
 		}
 	}
@@ -95,13 +96,13 @@ func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, o
 
 func notReady(n *corev1.Node) string {
 	if c := core.NodeCondition(n, corev1.NodeReady); c.Type != "" && c.Status != corev1.ConditionTrue {
-		return "it is not ready (" + c.Reason + "): " + c.Message
+		return "not ready (" + c.Reason + "): " + c.Message
 	}
 	return ""
 }
 
-// pause waits, and tells whether ctx goes on.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits for d. It returns false if ctx is done first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -112,41 +113,41 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// inspectAll asks all nodes at the same time. Who does not answer is told.
-func (dg *Diagnoser) inspectAll(ctx context.Context, nodes []string, pods map[string]string) (said map[string]*skeinv1.InspectResponse, silent []*skeinv1.Finding) {
+// inspectAll queries all nodes in parallel and returns a finding for each that does not respond.
+func (dg *Diagnoser) inspectAll(ctx context.Context, nodes []string, pods map[string]string) (answers map[string]*skeinv1.InspectResponse, unreachable []*skeinv1.Finding) {
 	ctx, cancel := context.WithTimeout(ctx, backend.InspectTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var calls sync.WaitGroup
-	said = map[string]*skeinv1.InspectResponse{}
+	answers = map[string]*skeinv1.InspectResponse{}
 	for _, name := range nodes {
 		calls.Go(func() {
-			ask := &skeinv1.InspectRequest{Pods: maps.Clone(pods)}
-			delete(ask.GetPods(), name)
+			req := &skeinv1.InspectRequest{Pods: maps.Clone(pods)}
+			delete(req.GetPods(), name)
 			var answer *skeinv1.InspectResponse
 			var err error
 			if name == dg.Cfg.Name {
-				answer, err = dg.Inspect(ctx, ask)
+				answer, err = dg.Inspect(ctx, req)
 			} else {
-				answer, err = dg.Cfg.Peers.Client(name).Inspect(ctx, ask)
+				answer, err = dg.Cfg.Peers.Client(name).Inspect(ctx, req)
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				silent = append(silent, &skeinv1.Finding{Node: name, Text: "its agent does not answer: " + err.Error(), Hint: "look at its log, and whether port 7373 is open, TCP and UDP"})
+				unreachable = append(unreachable, &skeinv1.Finding{Node: name, Text: "the agent is not responding: " + err.Error(), Hint: "check its log, and that port 7373 is open for TCP and UDP"})
 				return
 			}
-			said[name] = answer
+			answers[name] = answer
 		})
 	}
 	calls.Wait()
-	return said, silent
+	return answers, unreachable
 }
 
-// sameNames tells whether all have the same names.
-func sameNames(said map[string]*skeinv1.InspectResponse) bool {
+// sameNames reports whether all nodes have the same DNS names.
+func sameNames(answers map[string]*skeinv1.InspectResponse) bool {
 	first := ""
-	for _, s := range said {
+	for _, s := range answers {
 		if first != "" && s.GetNames() != first {
 			return false
 		}
@@ -155,37 +156,38 @@ func sameNames(said map[string]*skeinv1.InspectResponse) bool {
 	return true
 }
 
-// compareAnswers says in words what is wrong.
-func compareAnswers(said map[string]*skeinv1.InspectResponse, pods map[string]string, out *skeinv1.DoctorResponse) {
-	most, newest := map[string]int{}, uint64(0)
-	for _, s := range said {
-		most[s.GetNames()]++
+// compareAnswers adds a finding to out for each problem in the nodes' answers.
+func compareAnswers(answers map[string]*skeinv1.InspectResponse, pods map[string]string, out *skeinv1.DoctorResponse) {
+	counts, newest := map[string]int{}, uint64(0)
+	for _, s := range answers {
+		counts[s.GetNames()]++
 		newest = max(newest, s.GetIndex())
 	}
 	common := ""
-	for names, n := range most {
-		if n > most[common] || n == most[common] && names < common {
+	for names, n := range counts {
+		if n > counts[common] || n == counts[common] && names < common {
 			common = names
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(said)) {
-		s := said[name]
-		tell := func(hint, text string, args ...any) {
+	for _, name := range slices.Sorted(maps.Keys(answers)) {
+		s := answers[name]
+		report := func(hint, text string, args ...any) {
 			out.Findings = append(out.Findings, &skeinv1.Finding{Node: name, Text: fmt.Sprintf(text, args...), Hint: hint})
 		}
-		out.Findings = append(out.Findings, selfTestFindings(name, said)...)
-		for _, wrong := range s.GetWrong() {
-			hint := "the agent mends this by itself within seconds; if it stays, somebody else changes it again and again: a firewall's service, or another agent"
-			if strings.Contains(wrong, "--encrypt-pods") {
-				hint = "all machines of a cluster encrypt what Pods send, or none does: start their agents with the same flags"
+		out.Findings = append(out.Findings, selfTestFindings(name, answers)...)
+		for _, problem := range s.GetWrong() {
+			hint := "the agent repairs this within seconds; if it persists, another program such as a firewall " +
+				"service or a second agent keeps changing it"
+			if strings.Contains(problem, "--encrypt-pods") {
+				hint = "Pod traffic must be encrypted on all nodes or on none; start all agents with the same flags"
 			}
-			tell(hint, "%s", wrong)
+			report(hint, "%s", problem)
 		}
 		if s.GetNames() != common {
-			tell("its stream lags, or it is cut off from the leader: \"skein status\"", "it knows other Services or endpoints than most (%d Services, up to index %d of %d)", s.GetServices(), s.GetIndex(), newest)
+			report(`the node is lagging or disconnected from the leader; see "skein status"`, "its Services or endpoints differ from those of most nodes (%d Services, at index %d of %d)", s.GetServices(), s.GetIndex(), newest)
 		}
 		for _, peer := range slices.Sorted(maps.Keys(s.GetUnreached())) {
-			tell(unreachedHint(name, peer, said), "it does not reach the Pod %s on %s (%s): %s", pods[peer], peer, s.GetPaths()[peer], s.GetUnreached()[peer])
+			report(unreachedHint(name, peer, answers), "cannot reach Pod %s on %s (%s): %s", pods[peer], peer, s.GetPaths()[peer], s.GetUnreached()[peer])
 		}
 	}
 }

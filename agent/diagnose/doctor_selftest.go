@@ -7,7 +7,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// blocksProbes reports whether a node's self-test has found that it drops all packets of Pods.
+// blocksProbes reports whether a node's self-test found that it drops all Pod traffic.
 func blocksProbes(answer *skeinv1.InspectResponse) bool {
 	return slices.ContainsFunc(answer.GetProblems(), func(p *skeinv1.NetworkProblem) bool { return core.BlocksProbes(p.GetReason()) })
 }

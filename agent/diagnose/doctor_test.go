@@ -9,33 +9,33 @@ import (
 
 func TestTheDoctorSaysWhatDiffers(t *testing.T) {
 	t.Parallel()
-	well := func() *skeinv1.InspectResponse { return &skeinv1.InspectResponse{Index: 9, Names: "a", Services: 2} }
+	healthy := func() *skeinv1.InspectResponse { return &skeinv1.InspectResponse{Index: 9, Names: "a", Services: 2} }
 	tests := map[string]struct {
-		spoil func(map[string]*skeinv1.InspectResponse)
-		want  string // node: text; empty: nothing
+		mutate func(map[string]*skeinv1.InspectResponse)
+		want   string // "node: text", or empty for no findings
 	}{
-		"all is well":           {func(map[string]*skeinv1.InspectResponse) {}, ""},
-		"one has other names":   {func(s map[string]*skeinv1.InspectResponse) { s["n2"].Names, s["n2"].Index = "b", 5 }, "n2: it knows other Services or endpoints than most (2 Services, up to index 5 of 9)"},
-		"a kernel is different": {func(s map[string]*skeinv1.InspectResponse) { s["n3"].Wrong = []string{"route 10.64.1.0/24 is missing"} }, "n3: route 10.64.1.0/24 is missing"},
+		"healthy":              {func(map[string]*skeinv1.InspectResponse) {}, ""},
+		"different names":      {func(s map[string]*skeinv1.InspectResponse) { s["n2"].Names, s["n2"].Index = "b", 5 }, "n2: its Services or endpoints differ from those of most nodes (2 Services, at index 5 of 9)"},
+		"kernel state differs": {func(s map[string]*skeinv1.InspectResponse) { s["n3"].Wrong = []string{"route 10.64.1.0/24 is missing"} }, "n3: route 10.64.1.0/24 is missing"},
 		"a firewall explains the failures of peers": {func(s map[string]*skeinv1.InspectResponse) {
 			s["n1"].Problems = []*skeinv1.NetworkProblem{{Reason: "PeerUnreachable", Text: "n2 is unreachable", Peers: []string{"n2"}}}
 			s["n2"].Problems = []*skeinv1.NetworkProblem{{Reason: "ForwardingBlocked", Text: "ufw blocks", Hint: "ufw route allow"}}
 		}, "n2: ufw blocks"},
-		"one is not reached": {func(s map[string]*skeinv1.InspectResponse) {
+		"unreachable peer": {func(s map[string]*skeinv1.InspectResponse) {
 			s["n1"].Paths, s["n1"].Unreached = map[string]string{"n2": "vxlan"}, map[string]string{"n2": "no answer"}
-		}, "n1: it does not reach the Pod 10.64.1.1 on n2 (vxlan): no answer"},
+		}, "n1: cannot reach Pod 10.64.1.1 on n2 (vxlan): no answer"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			said := map[string]*skeinv1.InspectResponse{"n1": well(), "n2": well(), "n3": well()}
-			tt.spoil(said)
+			answers := map[string]*skeinv1.InspectResponse{"n1": healthy(), "n2": healthy(), "n3": healthy()}
+			tt.mutate(answers)
 			out := &skeinv1.DoctorResponse{}
-			compareAnswers(said, map[string]string{"n2": "10.64.1.1"}, out)
+			compareAnswers(answers, map[string]string{"n2": "10.64.1.1"}, out)
 			var got []string
 			for _, f := range out.GetFindings() {
 				got = append(got, f.GetNode()+": "+f.GetText())
 				if f.GetHint() == "" {
-					t.Errorf("%q is told without a way out", f.GetText())
+					t.Errorf("finding %q has no hint", f.GetText())
 				}
 			}
 			if strings.Join(got, "\n") != tt.want {

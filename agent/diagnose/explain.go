@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	recordTimeout = 2 * time.Second // that a node may take to tell what it has written down
-	MaxRecord     = 1 << 20         // bytes: ten runs of twenty containers with all their words
+	recordTimeout = 2 * time.Second // for a node to return a Pod record
+	MaxRecord     = 1 << 20         // in bytes; fits ten runs of twenty containers
 )
 
 // ExplainObject explains why an object is in its current state. For a Pod that no longer exists, it
@@ -38,19 +38,19 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 			return nil, err
 		}
 	}
-	from := &facts{Diagnoser: dg, ctx: ctx}
-	if story := from.Explain(obj); story != nil {
-		dg.explainLostData(story, obj)
-		from.explainDeletedClaims(story, obj)
-		from.explainThrottling(story, obj)
-		dg.explainControllerFailure(story, obj)
-		return story, from.err
+	f := &facts{Diagnoser: dg, ctx: ctx}
+	if explanation := f.Explain(obj); explanation != nil {
+		dg.explainLostData(explanation, obj)
+		f.explainDeletedClaims(explanation, obj)
+		f.explainThrottling(explanation, obj)
+		dg.explainControllerFailure(explanation, obj)
+		return explanation, f.err
 	}
-	return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "see it with \"skein describe "+kind.Singular+"/"+row.Key.Name+"\"",
-		"a %s is not explained", kind.Singular)
+	return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, `use "skein describe `+kind.Singular+"/"+row.Key.Name+"\"",
+		"explain does not support kind %s", kind.Singular)
 }
 
-// replacementOf finds the Pod that runs instead of one that is gone.
+// replacementOf returns the Pod that replaced a deleted one, or nil.
 func (dg *Diagnoser) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPod, backend.NamespaceOr(ref.GetNamespace()), "") {
 		if !object.MayHave(row, object.ReplacesHint(ref.GetName())) {
@@ -58,7 +58,7 @@ func (dg *Diagnoser) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
 		}
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
-			continue // it shows where Pods are listed
+			continue // listing Pods reports the error
 		}
 		if i := object.Replaces(pod); i != nil && i.Pod == ref.GetName() {
 			return pod
@@ -67,9 +67,9 @@ func (dg *Diagnoser) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
 	return nil
 }
 
-// recordOf asks a Pod's node what it has written down of it; nil: nothing.
+// recordOf fetches a Pod's record from its node. It returns nil if there is none.
 func (dg *Diagnoser) recordOf(ctx context.Context, pod *corev1.Pod) (*object.Record, error) {
-	body, err := dg.askRecord(ctx, pod.Spec.NodeName, string(pod.UID))
+	body, err := dg.fetchRecord(ctx, pod.Spec.NodeName, string(pod.UID))
 	var missing backend.NotFound
 	if errors.As(err, &missing) || connect.CodeOf(err) == connect.CodeNotFound || len(body) == 0 && err == nil {
 		return nil, nil
@@ -78,13 +78,13 @@ func (dg *Diagnoser) recordOf(ctx context.Context, pod *corev1.Pod) (*object.Rec
 		return nil, err
 	}
 	if len(body) > MaxRecord {
-		return nil, backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "", "it is more than %d MB", MaxRecord>>20)
+		return nil, backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "", "the record is larger than %d MB", MaxRecord>>20)
 	}
 	out := &object.Record{}
 	return out, json.Unmarshal(body, out)
 }
 
-func (dg *Diagnoser) askRecord(ctx context.Context, node, uid string) ([]byte, error) {
+func (dg *Diagnoser) fetchRecord(ctx context.Context, node, uid string) ([]byte, error) {
 	if node == dg.Cfg.Name {
 		if dg.Cfg.Records == nil {
 			return nil, nil
@@ -93,9 +93,9 @@ func (dg *Diagnoser) askRecord(ctx context.Context, node, uid string) ([]byte, e
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
-	answer, err := dg.Cfg.Peers.Records(node).PodRecord(ctx, &skeinv1.PodRecordRequest{Uid: uid})
+	resp, err := dg.Cfg.Peers.Records(node).PodRecord(ctx, &skeinv1.PodRecordRequest{Uid: uid})
 	if err != nil {
 		return nil, dg.Unreachable(node, err)
 	}
-	return answer.GetRecord(), nil
+	return resp.GetRecord(), nil
 }

@@ -19,7 +19,7 @@ const failureExpiry = 4 * reconcile.LastPause
 // with this UID, or "".
 func (dg *Diagnoser) controllerFailure(uid string) string {
 	var last *corev1.Event
-	for _, row := range dg.about(uid) {
+	for _, row := range dg.eventsFor(uid) {
 		e, err := object.Decode[corev1.Event](row)
 		if err != nil || e.Reason != core.ReasonReconcileFailed && e.Reason != core.ReasonReconcileRecovered {
 			continue
@@ -35,8 +35,8 @@ func (dg *Diagnoser) controllerFailure(uid string) string {
 }
 
 func (dg *Diagnoser) explainControllerFailure(e *kind.Explanation, obj object.Object) {
-	if why := dg.controllerFailure(string(obj.GetUID())); why != "" {
-		addProblems(e, kind.Matter{About: "controller", At: e.Now, Title: "Why the leader cannot act on it", Lines: []string{why}})
+	if reason := dg.controllerFailure(string(obj.GetUID())); reason != "" {
+		addProblems(e, kind.Matter{About: "controller", At: e.Now, Title: "Why the leader cannot act on it", Lines: []string{reason}})
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// throttledPermille is the share of throttled CPU periods from which a container is reported.
+	// throttledPermille is the share of throttled CPU periods at which a container is reported.
 	throttledPermille = 250
 	// usageTimeout allows a node to take two samples, a second apart.
 	usageTimeout = 3 * time.Second
@@ -54,7 +54,7 @@ func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
 	})
 	pod := byUID[worst.GetPodUid()]
 	lines := []string{
-		fmt.Sprintf("It was throttled in %d%% of its recent CPU periods, and used %dm.", worst.GetThrottledPermille()/10, worst.GetCpuMilli()),
+		fmt.Sprintf("It was throttled in %d%% of recent CPU periods and used %dm.", worst.GetThrottledPermille()/10, worst.GetCpuMilli()),
 		"Raise or remove its resources.limits.cpu.",
 	}
 	if len(throttled) > 1 {

@@ -13,30 +13,30 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// explainDeletedClaims adds to the story of a Pod, or of what makes Pods, that the data of a claim
-// which they lack is kept.
-func (f *facts) explainDeletedClaims(story *printer.Explanation, obj object.Object) {
-	template, makes := object.PodTemplateOf(obj)
-	if !makes || template.Spec == nil {
+// explainDeletedClaims notes that a claim needed by a Pod or workload was deleted, but its data is
+// still retained.
+func (f *facts) explainDeletedClaims(explanation *printer.Explanation, obj object.Object) {
+	template, ok := object.PodTemplateOf(obj)
+	if !ok || template.Spec == nil {
 		return
 	}
 	for _, claim := range podspec.Claims(template.Spec) {
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: obj.GetNamespace(), Name: claim}
-		if _, there := f.Cfg.Consensus.Store().Get(key); !there && f.keepsDataOf(key) {
-			story.Add("data", story.Now, "Where its data is", fmt.Sprintf(
-				"persistentvolumeclaim/%s was deleted, and its data is kept: \"skein volume undelete %s -n %s\" brings it back", claim, claim, key.Namespace))
+		if _, exists := f.Cfg.Consensus.Store().Get(key); !exists && f.hasRetainedData(key) {
+			explanation.Add("data", explanation.Now, "Where its data is", fmt.Sprintf(
+				`persistentvolumeclaim/%s was deleted, but its data is kept: recover it with "skein volume undelete %s -n %s"`, claim, claim, key.Namespace))
 		}
 	}
 }
 
-// keepsDataOf tells whether the data of a deleted claim is kept.
-func (f *facts) keepsDataOf(claim state.Key) bool {
+// hasRetainedData reports whether the data of a deleted claim is retained.
+func (f *facts) hasRetainedData(claim state.Key) bool {
 	for _, obj := range f.All(object.KindPersistentVolume) {
-		v, is := obj.(*corev1.PersistentVolume)
-		if !is || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || backend.ClaimOf(v) != claim {
+		v, ok := obj.(*corev1.PersistentVolume)
+		if !ok || v.DeletionTimestamp != nil || v.Spec.ClaimRef == nil || backend.ClaimOf(v) != claim {
 			continue
 		}
-		if _, kept := storage.KeptUntil(v); kept {
+		if _, retained := storage.KeptUntil(v); retained {
 			return true
 		}
 	}

@@ -18,11 +18,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// facts tells a kind what it asks for to explain an object: what is agreed, and what the leader
-// and the nodes know beside. The first failure to read an object is kept in err.
+// facts provides what a kind needs to explain an object: stored state, and live information from
+// the leader and the nodes. The first read error is kept in err.
 type facts struct {
 	*Diagnoser
-	ctx context.Context //nolint:containedctx // of one explanation
+	ctx context.Context //nolint:containedctx // lives for one explanation
 	err error
 }
 
@@ -35,13 +35,13 @@ func (f *facts) failed(err error) bool {
 	return err != nil
 }
 
-// Explain explains an object, nil if its kind has nothing to say.
+// Explain explains an object. It returns nil if the kind does not support that.
 func (f *facts) Explain(obj object.Object) *printer.Explanation {
 	return printer.Explain(obj, f, f.Cfg.Now())
 }
 
-func (f *facts) Pods(of object.Object) []*corev1.Pod {
-	if svc, ok := of.(*corev1.Service); ok {
+func (f *facts) Pods(obj object.Object) []*corev1.Pod {
+	if svc, ok := obj.(*corev1.Service); ok {
 		if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 			return nil
 		}
@@ -49,21 +49,21 @@ func (f *facts) Pods(of object.Object) []*corev1.Pod {
 		f.failed(err)
 		return pods
 	}
-	if claim, ok := of.(*corev1.PersistentVolumeClaim); ok {
+	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
 		return f.usersOf(claim)
 	}
-	if node, ok := of.(*corev1.Node); ok {
+	if node, ok := obj.(*corev1.Node); ok {
 		pods, err := f.Server.Pods("", object.NodeIndex(node.Name), nil)
 		f.failed(err)
 		return pods
 	}
-	pods, err := f.PodsOwnedBy(of.GetNamespace(), string(of.GetUID()))
+	pods, err := f.PodsOwnedBy(obj.GetNamespace(), string(obj.GetUID()))
 	f.failed(err)
 	return pods
 }
 
-func (f *facts) Owned(by object.Object, kind string) (out []object.Object) {
-	for _, row := range f.Cfg.Consensus.Store().List(kind, by.GetNamespace(), object.OwnerIndex(string(by.GetUID()))) {
+func (f *facts) Owned(owner object.Object, kind string) (out []object.Object) {
+	for _, row := range f.Cfg.Consensus.Store().List(kind, owner.GetNamespace(), object.OwnerIndex(string(owner.GetUID()))) {
 		if obj, err := object.DecodeAny(row); !f.failed(err) {
 			out = append(out, obj)
 		}
@@ -71,7 +71,7 @@ func (f *facts) Owned(by object.Object, kind string) (out []object.Object) {
 	return out
 }
 
-// usersOf are the Pods that have a node and use a claim.
+// usersOf returns the scheduled, unfinished Pods that use a claim.
 func (f *facts) usersOf(claim *corev1.PersistentVolumeClaim) []*corev1.Pod {
 	all, err := f.Server.Pods(claim.Namespace, "", nil)
 	if f.failed(err) {
@@ -91,12 +91,12 @@ func (f *facts) All(kind string) (out []object.Object) {
 	return out
 }
 
-func (f *facts) Owner(of object.Object) object.Object {
-	owner := metav1.GetControllerOf(of)
+func (f *facts) Owner(child object.Object) object.Object {
+	owner := metav1.GetControllerOf(child)
 	if owner == nil {
 		return nil
 	}
-	row, ok := f.Cfg.Consensus.Store().Get(state.Key{Kind: owner.Kind, Namespace: of.GetNamespace(), Name: owner.Name})
+	row, ok := f.Cfg.Consensus.Store().Get(state.Key{Kind: owner.Kind, Namespace: child.GetNamespace(), Name: owner.Name})
 	if !ok {
 		return nil
 	}
@@ -107,15 +107,15 @@ func (f *facts) Owner(of object.Object) object.Object {
 	return obj
 }
 
-func (f *facts) Scaler(of object.Object) object.Object {
+func (f *facts) Scaler(obj object.Object) object.Object {
 	var first *autoscalingv2.HorizontalPodAutoscaler
-	for _, row := range f.Cfg.Consensus.Store().List(object.KindHorizontalPodAutoscaler, of.GetNamespace(), object.ScalesIndex(object.KindOf(of).Name, of.GetName())) {
+	for _, row := range f.Cfg.Consensus.Store().List(object.KindHorizontalPodAutoscaler, obj.GetNamespace(), object.ScalesIndex(object.KindOf(obj).Name, obj.GetName())) {
 		a, err := object.Decode[autoscalingv2.HorizontalPodAutoscaler](row)
 		if f.failed(err) {
 			continue
 		}
 		if first == nil || autoscaling.Compare(a, first) < 0 {
-			first = a // which the leader heeds
+			first = a // the one that the leader honors
 		}
 	}
 	if first == nil {
@@ -124,9 +124,9 @@ func (f *facts) Scaler(of object.Object) object.Object {
 	return first
 }
 
-func (f *facts) LastEvent(about object.Object, reason string) string {
+func (f *facts) LastEvent(obj object.Object, reason string) string {
 	var found *corev1.Event
-	for _, row := range f.about(string(about.GetUID())) {
+	for _, row := range f.eventsFor(string(obj.GetUID())) {
 		ev, err := object.Decode[corev1.Event](row)
 		if err == nil && ev.Reason == reason && (found == nil || core.CompareEvents(found, ev) < 0) {
 			found = ev
@@ -141,12 +141,12 @@ func (f *facts) LastEvent(about object.Object, reason string) string {
 func (f *facts) Record(pod *corev1.Pod) (r *object.Record, missing string) {
 	r, err := f.recordOf(f.ctx, pod)
 	if err != nil {
-		return nil, fmt.Sprintf("What %s has written down of it is missing here: %s.", pod.Spec.NodeName, f.ErrorText(f.ctx, err))
+		return nil, fmt.Sprintf("Could not get its history from %s: %s.", pod.Spec.NodeName, f.ErrorText(f.ctx, err))
 	}
 	return r, ""
 }
 
-func (f *facts) Refused(pod *corev1.Pod) (why *scheduling.Refusal, known bool) {
+func (f *facts) Refused(pod *corev1.Pod) (refusal *scheduling.Refusal, known bool) {
 	if f.Cfg.Refusal == nil {
 		return nil, false
 	}

@@ -8,15 +8,15 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// about finds the events about an object.
-func (dg *Diagnoser) about(uid string) []*state.Row {
+// eventsFor returns the Events about an object.
+func (dg *Diagnoser) eventsFor(uid string) []*state.Row {
 	return dg.Cfg.Consensus.Store().List(object.KindEvent, "", object.AboutIndex(uid))
 }
 
-// Related gathers what a description tells beside the object itself.
+// Related collects the related objects that an object's description shows.
 func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 	store := dg.Cfg.Consensus.Store()
-	out := printer.Related{Events: dg.about(row.UID)}
+	out := printer.Related{Events: dg.eventsFor(row.UID)}
 	switch kind.Name {
 	case object.KindDeployment:
 		out.Revisions = store.List(object.KindRevision, row.Key.Namespace, object.OwnerIndex(row.UID))
@@ -27,10 +27,10 @@ func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 		out.Pods = store.List(object.KindPod, "", object.NodeIndex(row.Key.Name))
 	case object.KindService:
 		out.Slices = store.List(object.KindEndpointSlice, row.Key.Namespace, object.LabelIndex(object.LabelServiceName, row.Key.Name))
-		if svc, err := object.Decode[corev1.Service](row); err == nil { // else the description tells
-			out.Warnings, _, _ = dg.newPodSources().misled(svc)
-			if why, err := dg.unled(svc); err == nil && why != "" {
-				out.Warnings = append(out.Warnings, why)
+		if svc, err := object.Decode[corev1.Service](row); err == nil { // Describe reports the error
+			out.Warnings, _, _ = dg.newPodSources().selectorProblems(svc)
+			if warning, err := dg.endpointProblem(svc); err == nil && warning != "" {
+				out.Warnings = append(out.Warnings, warning)
 			}
 		}
 	case object.KindNamespace:
@@ -40,21 +40,21 @@ func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 		}
 		out.LimitRanges = store.List(object.KindLimitRange, row.Key.Name, "")
 	case object.KindPersistentVolume:
-		out.Copies = dg.copiesOf(row)
+		out.Copies = dg.replicaLines(row)
 	case object.KindPersistentVolumeClaim:
-		out.Copies = dg.copiesOf(row)
-		if claim, err := object.Decode[corev1.PersistentVolumeClaim](row); err == nil { // else the description tells
+		out.Copies = dg.replicaLines(row)
+		if claim, err := object.Decode[corev1.PersistentVolumeClaim](row); err == nil { // Describe reports the error
 			for _, pod := range (&facts{Diagnoser: dg}).usersOf(claim) {
 				out.Users = append(out.Users, "pod/"+pod.Name)
 			}
 		}
-	default: // what a kind that makes Pods owns, and the workloads that it makes
+	default: // Pods owned directly or through other workloads
 		out.Pods = store.List(object.KindPod, row.Key.Namespace, object.OwnerIndex(row.UID))
-		for _, made := range object.Kinds() {
-			if made.PodTemplate == nil || made.Name == object.KindPod {
+		for _, child := range object.Kinds() {
+			if child.PodTemplate == nil || child.Name == object.KindPod {
 				continue
 			}
-			for _, owned := range store.List(made.Name, row.Key.Namespace, object.OwnerIndex(row.UID)) {
+			for _, owned := range store.List(child.Name, row.Key.Namespace, object.OwnerIndex(row.UID)) {
 				out.Pods = append(out.Pods, store.List(object.KindPod, row.Key.Namespace, object.OwnerIndex(owned.UID))...)
 			}
 		}

@@ -22,8 +22,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// serviceProgress waits for the Service's address, and until it leads somewhere: to an
-// endpoint, unless it selects no Pod that there is.
+// serviceProgress waits until a Service has an address and, unless it selects no Pods, a ready
+// endpoint.
 func (dg *Diagnoser) serviceProgress(svc *corev1.Service) (Progress, error) {
 	if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return Progress{Done: true}, nil
@@ -39,9 +39,9 @@ func (dg *Diagnoser) serviceProgress(svc *corev1.Service) (Progress, error) {
 			return Progress{}, err
 		}
 		for i := range s.Endpoints {
-			on, going := s.Endpoints[i].Conditions.Ready, s.Endpoints[i].Conditions.Terminating
+			isReady, terminating := s.Endpoints[i].Conditions.Ready, s.Endpoints[i].Conditions.Terminating
 			// A Service with all ports also forwards to Pods that are not ready.
-			if on == nil || *on || networking.AllPorts(svc) && (going == nil || !*going) {
+			if isReady == nil || *isReady || networking.AllPorts(svc) && (terminating == nil || !*terminating) {
 				ready++
 			}
 		}
@@ -58,27 +58,27 @@ func (dg *Diagnoser) serviceProgress(svc *corev1.Service) (Progress, error) {
 	return s, nil
 }
 
-// A podSource is what makes Pods of a namespace.
+// podSource is a workload that creates Pods.
 type podSource struct {
-	name   string // "deployment/web"
-	serves bool   // others may call its Pods
+	name   string // for example "deployment/web"
+	serves bool   // its Pods are meant to receive traffic
 	labels map[string]string
 	spec   *corev1.PodSpec
 }
 
-// podSources reads what makes Pods, once for each namespace that is asked for.
+// podSources loads the workloads of each namespace on demand and caches them.
 type podSources struct {
 	*Diagnoser
-	in   map[string][]podSource
-	lone map[string]bool // whether a namespace has a workload to which no Service leads
+	byNamespace map[string][]podSource
+	hasUnserved map[string]bool // whether a namespace has a workload without a Service
 }
 
 func (dg *Diagnoser) newPodSources() podSources {
 	return podSources{dg, map[string][]podSource{}, map[string]bool{}}
 }
 
-func (p podSources) of(namespace string) ([]podSource, error) {
-	if all, read := p.in[namespace]; read {
+func (p podSources) list(namespace string) ([]podSource, error) {
+	if all, ok := p.byNamespace[namespace]; ok {
 		return all, nil
 	}
 	all := []podSource{}
@@ -95,24 +95,25 @@ func (p podSources) of(namespace string) ([]podSource, error) {
 			all = append(all, podSource{kind.Singular + "/" + obj.GetName(), kind.Pods.Serve == object.Yes, t.Meta.Labels, t.Spec})
 		}
 	}
-	p.in[namespace] = all
+	p.byNamespace[namespace] = all
 	return all, nil
 }
 
-// misled says why a Service with a selector leads nowhere, or some of its ports do: by the Pods that it
-// selects and those that are to be made. sure is false of one that selects none, nor nearly any.
-func (p podSources) misled(svc *corev1.Service) (why []string, sure bool, err error) {
+// selectorProblems explains why a Service with a selector, or some of its ports, can have no
+// endpoints. It considers existing Pods and workload templates. certain is false if the selector
+// matches nothing, even approximately.
+func (p podSources) selectorProblems(svc *corev1.Service) (problems []string, certain bool, err error) {
 	if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return nil, false, nil
 	}
-	all, err := p.of(svc.Namespace)
+	all, err := p.list(svc.Namespace)
 	if err != nil {
 		return nil, false, err
 	}
 	var specs []*corev1.PodSpec
-	for _, one := range all {
-		if networking.Selects(svc, one.labels) {
-			specs = append(specs, one.spec)
+	for _, src := range all {
+		if networking.Selects(svc, src.labels) {
+			specs = append(specs, src.spec)
 		}
 	}
 	if len(specs) > 0 && len(networking.LackingPorts(svc, specs)) == 0 {
@@ -123,22 +124,22 @@ func (p podSources) misled(svc *corev1.Service) (why []string, sure bool, err er
 		return nil, false, err
 	}
 	for _, pod := range pods {
-		if metav1.GetControllerOfNoCopy(pod) == nil { // else its template has told
+		if metav1.GetControllerOfNoCopy(pod) == nil { // otherwise its template was checked above
 			specs = append(specs, &pod.Spec)
 		}
 	}
 	if len(specs) > 0 || len(pods) > 0 {
 		return networking.LackingPorts(svc, specs), true, nil
 	}
-	text := "no Pod has the labels that it selects, " + labels.FormatLabels(svc.Spec.Selector) + ", and no workload makes one"
+	text := "no Pod or workload matches its selector " + labels.FormatLabels(svc.Spec.Selector)
 	near := nearest(svc, all)
 	if near != nil {
-		text += fmt.Sprintf(": is %s meant, whose Pods have %s?", near.name, labels.FormatLabels(near.labels))
+		text += fmt.Sprintf("; did you mean %s, whose Pods have %s?", near.name, labels.FormatLabels(near.labels))
 	}
 	return []string{text}, near != nil, nil
 }
 
-// nearest finds a workload whose Pods have nearly the labels that a Service selects, nil if none has.
+// nearest returns a workload whose Pod labels almost match a Service's selector, or nil.
 func nearest(svc *corev1.Service, all []podSource) *podSource {
 	for i := range all {
 		near := all[i].serves
@@ -152,75 +153,77 @@ func nearest(svc *corev1.Service, all []podSource) *podSource {
 	return nil
 }
 
-// unserved tells whether there is a workload in a namespace to which no Service leads.
-func (p podSources) unserved(namespace string) (bool, error) {
-	if is, known := p.lone[namespace]; known {
-		return is, nil
+// hasUnservedWorkload reports whether a namespace has a workload that no Service selects.
+func (p podSources) hasUnservedWorkload(namespace string) (bool, error) {
+	if result, ok := p.hasUnserved[namespace]; ok {
+		return result, nil
 	}
-	all, err := p.of(namespace)
+	all, err := p.list(namespace)
 	if err != nil {
 		return false, err
 	}
-	all = slices.DeleteFunc(slices.Clone(all), func(one podSource) bool { return !one.serves })
+	all = slices.DeleteFunc(slices.Clone(all), func(src podSource) bool { return !src.serves })
 	for _, row := range p.Cfg.Consensus.Store().List(object.KindService, namespace, "") {
 		svc, err := object.Decode[corev1.Service](row)
 		if err != nil {
 			return false, err
 		}
-		all = slices.DeleteFunc(all, func(one podSource) bool { return networking.Selects(svc, one.labels) })
+		all = slices.DeleteFunc(all, func(src podSource) bool { return networking.Selects(svc, src.labels) })
 	}
-	p.lone[namespace] = len(all) > 0
+	p.hasUnserved[namespace] = len(all) > 0
 	return len(all) > 0, nil
 }
 
-// emptyFor is how long a Service may lead nowhere before status tells: its workload may be on its way.
-const emptyFor = time.Minute
+// noEndpointsGrace is how old a Service must be before status reports that it matches nothing. Its
+// workload may not have been created yet.
+const noEndpointsGrace = time.Minute
 
-// trouble says for status why a Service leads nowhere, empty if it does not or nothing seems to be meant.
-func (p podSources) trouble(svc *corev1.Service) (string, error) {
-	if why, err := p.unled(svc); why != "" || err != nil {
-		return why, err
+// problem returns the status line for a Service without endpoints. It returns "" if the Service is
+// fine or there is no sign of a mistake.
+func (p podSources) problem(svc *corev1.Service) (string, error) {
+	if problems, err := p.endpointProblem(svc); problems != "" || err != nil {
+		return problems, err
 	}
-	if p.FromReplica || p.Cfg.Now().Sub(svc.CreationTimestamp.Time) < emptyFor {
+	if p.FromReplica || p.Cfg.Now().Sub(svc.CreationTimestamp.Time) < noEndpointsGrace {
 		return "", nil
 	}
-	why, sure, err := p.misled(svc)
-	if !sure && err == nil {
-		sure, err = p.unserved(svc.Namespace)
+	problems, certain, err := p.selectorProblems(svc)
+	if !certain && err == nil {
+		certain, err = p.hasUnservedWorkload(svc.Namespace)
 	}
-	if !sure || err != nil {
+	if !certain || err != nil {
 		return "", err
 	}
-	return strings.Join(why, "; "), nil
+	return strings.Join(problems, "; "), nil
 }
 
-// unled says why a Service without a selector leads nowhere, empty if it does not.
-func (dg *Diagnoser) unled(svc *corev1.Service) (string, error) {
+// endpointProblem explains why a Service without a selector has no endpoints, or returns "".
+func (dg *Diagnoser) endpointProblem(svc *corev1.Service) (string, error) {
 	if len(svc.Spec.Selector) > 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return "", nil
 	}
 	var all []*discoveryv1.EndpointSlice
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindEndpointSlice, svc.Namespace, object.LabelIndex(object.LabelServiceName, svc.Name)) {
-		one, err := object.Decode[discoveryv1.EndpointSlice](row)
+		slice, err := object.Decode[discoveryv1.EndpointSlice](row)
 		if err != nil {
 			return "", err
 		}
-		all = append(all, one)
+		all = append(all, slice)
 	}
 	return networking.Unled(svc, all), nil
 }
 
-// PortWarnings tells of Services that were applied, or that select the Pods of what was, whether they or
-// some of their ports lead nowhere.
+// PortWarnings returns warnings for Services, or their ports, that can have no endpoints. It checks
+// the applied Services and those that select the applied workloads.
 func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 	var out []string
 	seen, sources := map[string]bool{}, dg.newPodSources()
 	check := func(svc *corev1.Service) error {
 		if key := svc.Namespace + "/" + svc.Name; !seen[key] {
 			seen[key] = true
-			lacks, _, err := sources.misled(svc)
-			for _, why := range lacks {
-				out = append(out, "service/"+svc.Name+": "+why)
+			problems, _, err := sources.selectorProblems(svc)
+			for _, problem := range problems {
+				out = append(out, "service/"+svc.Name+": "+problem)
 			}
 			return err
 		}
@@ -255,7 +258,7 @@ func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 	return out, nil
 }
 
-// watched is what to look at again for an object of a kind.
+// watched returns the selectors for the changes that can affect an object's progress.
 func watched(kind object.Kind, ref *skeinv1.ObjectRef) []state.Selector {
 	out := []state.Selector{{Kind: kind.Name, Namespace: ref.GetNamespace()}, {Kind: object.KindPod, Namespace: podsNamespace(kind, ref)}}
 	if kind.Name == object.KindService {

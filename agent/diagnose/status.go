@@ -17,39 +17,39 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// An Overview is the cluster on one screen, also for programs.
+// Overview is the summary of the cluster that "skein status" prints as text or JSON.
 type Overview struct {
 	Leader    string             `json:"leader"`
 	Voters    []string           `json:"voters"`
-	Survives  int                `json:"survives"` // failures of voters that leave a majority
+	Survives  int                `json:"survives"` // voter failures that the cluster can tolerate
 	Nodes     []NodeOverview     `json:"nodes"`
 	Pods      PodOverview        `json:"pods"`
-	Throttles []backend.Throttle `json:"brakes"` // what the leader holds back now
+	Throttles []backend.Throttle `json:"brakes"` // actions that the leader is delaying
 	Troubles  []string           `json:"troubles"`
-	Notes     []string           `json:"notes,omitempty"`   // what is as wanted, and a person may want to know
-	AgeMillis int64              `json:"ageMs,omitempty"`   // -1 where nobody can tell
-	Partial   string             `json:"partial,omitempty"` // what this answer cannot tell
+	Notes     []string           `json:"notes,omitempty"`   // information that needs no action
+	AgeMillis int64              `json:"ageMs,omitempty"`   // -1 if unknown
+	Partial   string             `json:"partial,omitempty"` // why this overview is incomplete
 
-	mute []string // voters that are up and take no part, with the cause: "n3: its disk is read-only"
+	impaired []string // voters that are up but not voting, as in "n3: its disk is read-only"
 }
 
-// A NodeOverview is one node of an Overview.
+// NodeOverview describes one node in an Overview.
 type NodeOverview struct {
 	Name    string  `json:"name"`
 	Status  string  `json:"status"`
 	Role    string  `json:"role"` // leader, voter or empty
 	Address string  `json:"address"`
 	Pods    int     `json:"pods"`
-	CPU     float64 `json:"cpu"`    // in use, 0…1, as gossiped
-	Memory  float64 `json:"memory"` // in use, 0…1
+	CPU     float64 `json:"cpu"`    // gossiped usage, from 0 to 1
+	Memory  float64 `json:"memory"` // usage, from 0 to 1
 	Disk    float64 `json:"disk"`
-	Heard   bool    `json:"heard"` // by gossip
+	Heard   bool    `json:"heard"` // alive according to gossip
 }
 
-// A PodOverview counts the Pods of the cluster.
+// PodOverview counts the Pods in the cluster.
 type PodOverview struct {
 	Wanted int `json:"wanted"`
-	Ready  int `json:"ready"` // of those that are wanted; in a partial answer, of all
+	Ready  int `json:"ready"` // out of Desired, or of Total in a partial overview
 	Total  int `json:"total"`
 }
 
@@ -87,7 +87,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		if err != nil {
 			return nil, err
 		}
-		staying, err := dg.staying(ctx, node)
+		staying, err := dg.taintProblems(ctx, node)
 		if err != nil {
 			return nil, err
 		}
@@ -103,9 +103,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 			n.Status = "Unknown"
 		case h.State == "suspect":
 			n.Status = "Suspect"
-			o.Troubles = append(o.Troubles, "node "+node.Name+" is suspected of being lost: it misses its beats")
+			o.Troubles = append(o.Troubles, "node "+node.Name+" is suspect: it is missing heartbeats")
 		case h.State == "dead", h.State == "agent-gone":
-			o.Troubles = append(o.Troubles, "node "+node.Name+" is connected to the leader, and answers no datagrams: does a firewall drop UDP between the nodes?")
+			o.Troubles = append(o.Troubles, "node "+node.Name+" is connected to the leader but does not respond over UDP; check for a firewall between the nodes")
 		}
 		switch {
 		case node.Name == o.Leader:
@@ -120,8 +120,8 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	}
 	o.Survives = max(0, (len(voters)-1)/2-down)
 	if dg.Cfg.FormatHeldBack != nil {
-		if why := dg.Cfg.FormatHeldBack(); why != "" {
-			o.Troubles = append(o.Troubles, why)
+		if reason := dg.Cfg.FormatHeldBack(); reason != "" {
+			o.Troubles = append(o.Troubles, reason)
 		}
 	}
 	lost, err := dg.lostVolumes()
@@ -129,10 +129,10 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		return nil, err
 	}
 	o.Troubles = append(o.Troubles, lost...)
-	if why, err := dg.copyTroubles(len(o.Nodes) - 1); err != nil {
+	if reason, err := dg.replicaProblems(len(o.Nodes) - 1); err != nil {
 		return nil, err
-	} else if why != "" {
-		o.Troubles = append(o.Troubles, why)
+	} else if reason != "" {
+		o.Troubles = append(o.Troubles, reason)
 	}
 	problems, notes, err := dg.images.ImageStatus()
 	if err != nil {
@@ -152,53 +152,55 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	}
 	o.Notes = append(append(o.Notes, remains...), failovers...)
 	if o.Leader == "" {
-		if why := silence(silent); why != "" {
-			o.Troubles = append([]string{why}, o.Troubles...)
+		if reason := silentNodesWarning(silent); reason != "" {
+			o.Troubles = append([]string{reason}, o.Troubles...)
 		}
-		o.Troubles = append(noQuorum(o.mute), o.Troubles...)
+		o.Troubles = append(noQuorum(o.impaired), o.Troubles...)
 	}
 	return o, nil
 }
 
-// checkVoter tells whether a voter counts towards the quorum. If it does not, o gets the cause, unless
-// that is only that the node is not up.
-func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { //nolint:revive // up is a fact, not a mode
-	fault, unreached := writeFault(dg.withPressure(node)), dg.Unresponsive(node.Name)
+// checkVoter reports whether a voter counts toward the quorum. If it does not, the cause is added
+// to o, unless the node is simply down.
+func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { //nolint:revive // up is data, not a mode flag
+	fault, unresponsive := writeFault(dg.withPressure(node)), dg.Unresponsive(node.Name)
 	switch {
 	case fault != "":
 	case !up:
 		return false
-	case core.StuckDisk(node) == core.DiskHangs && (unreached || !dg.Cfg.Consensus.IsLeader()):
-		fault = "its disk hangs" // a voter that still answers has its log on another disk
-	case unreached:
-		fault = "it does not answer the leader"
-		o.Troubles = append(o.Troubles, "node "+node.Name+" is a voter and does not answer the leader's raft messages: see the log of its agent")
+	case core.StuckDisk(node) == core.DiskHangs && (unresponsive || !dg.Cfg.Consensus.IsLeader()):
+		fault = "its disk is hung" // a voter that still responds has its log on another disk
+	case unresponsive:
+		fault = "it is not responding to the leader"
+		o.Troubles = append(o.Troubles, "node "+node.Name+" is a voter but is not responding to the leader's Raft messages; check its agent's log")
 	default:
 		return true
 	}
-	o.mute = append(o.mute, node.Name+": "+fault)
+	o.impaired = append(o.impaired, node.Name+": "+fault)
 	return false
 }
 
-// unreachedAfter is how long a member may leave the leader's heartbeats unanswered. Several are sent
-// each second, and their answers do not wait for a slow disk.
-const unreachedAfter = 3 * time.Second
+// unresponsiveAfter is how long a member may leave the leader's heartbeats unanswered. Several are
+// sent each second, and responses do not wait for a slow disk.
+const unresponsiveAfter = 3 * time.Second
 
-// Unresponsive tells whether this node leads and has no recent answer from a member of raft. Gossip does
-// not tell that: a node whose log hangs leaves raft and goes on gossiping.
+// Unresponsive reports whether this node is the leader and has had no recent response from a Raft
+// member. Gossip cannot detect this, because a node whose log is hung leaves Raft but keeps
+// gossiping.
 func (dg *Diagnoser) Unresponsive(member string) bool {
 	if member == dg.Cfg.Name {
 		return false
 	}
 	p, answered := dg.Cfg.Consensus.Progress(member)
-	return dg.Cfg.Consensus.IsLeader() && (!answered || time.Since(p.LastContact) > unreachedAfter)
+	return dg.Cfg.Consensus.IsLeader() && (!answered || time.Since(p.LastContact) > unresponsiveAfter)
 }
 
 // SilentNodesNote warns that the state of Pods on unreachable nodes is stale while there is no
 // leader. It returns "" if there are no such nodes.
-func (dg *Diagnoser) SilentNodesNote() string { return silence(dg.silentNodes()) }
+func (dg *Diagnoser) SilentNodesNote() string { return silentNodesWarning(dg.silentNodes()) }
 
-// silentNodes are those that gossip does not hear while there is no leader to declare them lost.
+// silentNodes returns the nodes that gossip cannot reach while there is no leader to declare them
+// lost.
 func (dg *Diagnoser) silentNodes() map[string]bool {
 	out := map[string]bool{}
 	if dg.Cfg.Consensus.Leader() != "" {
@@ -213,28 +215,28 @@ func (dg *Diagnoser) silentNodes() map[string]bool {
 	return out
 }
 
-// silence says what is not known of silent nodes, empty if there are none.
-func silence(nodes map[string]bool) string {
+// silentNodesWarning returns a warning about silent nodes, or "" if there are none.
+func silentNodesWarning(nodes map[string]bool) string {
 	if len(nodes) == 0 {
 		return ""
 	}
-	return "no sign of life from " + strings.Join(slices.Sorted(maps.Keys(nodes)), ", ") + ": what is told of Pods there is from before"
+	return "no contact with " + strings.Join(slices.Sorted(maps.Keys(nodes)), ", ") + "; the status of Pods there may be out of date"
 }
 
-// noQuorum says what no leader means, and the way out.
-func noQuorum(mute []string) []string {
+// noQuorum describes the effects of having no leader and how to recover.
+func noQuorum(impaired []string) []string {
 	cause, disks := "", ""
-	if len(mute) > 0 {
-		cause, disks = ", or cannot write ("+strings.Join(mute, ", ")+")", ", or mend their disks"
+	if len(impaired) > 0 {
+		cause, disks = " or unable to write ("+strings.Join(impaired, ", ")+")", " or fix their disks"
 	}
 	return []string{
-		"no leader: a majority of the voters cannot be reached" + cause + ". Pods go on, are restarted and checked as before, and reads are answered; " +
-			"nothing can be changed, and nothing is moved",
-		"bring back enough of the voters' machines" + disks + "; only if they are lost for good: \"skeind recover\" on one that is left",
+		"no leader: a majority of the voters is unreachable" + cause + ". Pods keep running and are still probed and restarted, and reads work, but changes are " +
+			"rejected and no Pods are rescheduled",
+		"bring enough voters back online" + disks + `; only if they are permanently lost, run "skeind recover" on a remaining one`,
 	}
 }
 
-// writeFault says what keeps a node from writing, and so from voting; empty: nothing is known to.
+// writeFault returns the disk problem that keeps a node from writing, and thus from voting, or "".
 func writeFault(node *corev1.Node) string {
 	for _, c := range node.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && (c.Type == core.NodeDiskReadOnly || c.Type == core.NodeDiskFailing) {
@@ -244,24 +246,24 @@ func writeFault(node *corev1.Node) string {
 	return ""
 }
 
-// withPressure adds to this very node what it could not write down: a cluster whose
-// only disk is full or hangs has no other place to say so.
+// withPressure adds the local node's live pressure conditions, which it may have been unable to
+// store. A cluster whose only disk is full or hung has no other way to report that.
 func (dg *Diagnoser) withPressure(node *corev1.Node) *corev1.Node {
 	if node.Name != dg.Cfg.Name || dg.Cfg.Pressure == nil {
 		return node
 	}
-	now := node.DeepCopy()
-	for kind, why := range dg.Cfg.Pressure() {
-		now.Status.Conditions = slices.DeleteFunc(now.Status.Conditions, func(c corev1.NodeCondition) bool { return string(c.Type) == kind })
-		now.Status.Conditions = append(now.Status.Conditions, corev1.NodeCondition{
-			Type: corev1.NodeConditionType(kind), Status: corev1.ConditionTrue, Message: why,
+	current := node.DeepCopy()
+	for kind, reason := range dg.Cfg.Pressure() {
+		current.Status.Conditions = slices.DeleteFunc(current.Status.Conditions, func(c corev1.NodeCondition) bool { return string(c.Type) == kind })
+		current.Status.Conditions = append(current.Status.Conditions, corev1.NodeCondition{
+			Type: corev1.NodeConditionType(kind), Status: corev1.ConditionTrue, Message: reason,
 		})
 	}
-	return now
+	return current
 }
 
-// summarize asks each kind how its objects are, and counts the Pods of each node. What silent nodes last
-// said of theirs counts for nothing.
+// summarize adds the health of all objects to o and returns the number of Pods on each node. Pods
+// on silent nodes do not count as ready.
 func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]int, error) {
 	perNode, sources := map[string]int{}, dg.newPodSources()
 	for _, k := range object.Kinds() {
@@ -273,36 +275,36 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]
 			if err != nil {
 				return nil, err
 			}
-			switch one := obj.(type) {
+			switch typed := obj.(type) {
 			case *corev1.Node:
-				obj = dg.withPressure(one)
+				obj = dg.withPressure(typed)
 			case *corev1.Pod:
 				o.Pods.Total++
 				if o.Partial != "" {
-					o.Pods.Ready += countReady(silent, one)
+					o.Pods.Ready += countReady(silent, typed)
 				}
-				if one.Spec.NodeName != "" && !core.PodFinished(one) {
-					perNode[one.Spec.NodeName]++
+				if typed.Spec.NodeName != "" && !core.PodFinished(typed) {
+					perNode[typed.Spec.NodeName]++
 				}
-				if why := dg.heldByLostNode(one); why != "" {
-					o.Troubles = append(o.Troubles, fmt.Sprintf("pod %s/%s is being stopped: %s", one.Namespace, one.Name, why))
+				if reason := dg.heldByLostNode(typed); reason != "" {
+					o.Troubles = append(o.Troubles, fmt.Sprintf("pod %s/%s is terminating: %s", typed.Namespace, typed.Name, reason))
 				}
 			case *corev1.Service:
-				if why, err := sources.trouble(one); err != nil {
+				if reason, err := sources.problem(typed); err != nil {
 					return nil, err
-				} else if why != "" {
-					o.Troubles = append(o.Troubles, fmt.Sprintf("service %s/%s: %s", one.Namespace, one.Name, why))
+				} else if reason != "" {
+					o.Troubles = append(o.Troubles, fmt.Sprintf("service %s/%s: %s", typed.Namespace, typed.Name, reason))
 				}
 			}
 			pods := sync.OnceValue(func() (pods []*corev1.Pod) {
-				if self, is := obj.(*corev1.Pod); is {
+				if self, ok := obj.(*corev1.Pod); ok {
 					return []*corev1.Pod{self}
 				}
 				pods, err = dg.PodsOwnedBy(row.Key.Namespace, row.UID)
 				return pods
 			})
 			health := k.Health(obj, pods)
-			if health.Wanted > 0 && o.Partial == "" { // what one has too many makes up for no other
+			if health.Wanted > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall
 				o.Pods.Ready += min(health.Wanted, countReady(silent, pods()...))
 			}
 			if err != nil {
@@ -325,18 +327,18 @@ func countReady(silent map[string]bool, pods ...*corev1.Pod) (n int) {
 	return n
 }
 
-// staying tells of the Pods that stay on a node against its taints.
-func (dg *Diagnoser) staying(ctx context.Context, node *corev1.Node) (out []string, err error) {
+// taintProblems describes the Pods that remain on a node despite its taints.
+func (dg *Diagnoser) taintProblems(ctx context.Context, node *corev1.Node) (out []string, err error) {
 	if !core.Evicts(node) {
 		return nil, nil
 	}
-	from := &facts{Diagnoser: dg, ctx: ctx}
-	for _, p := range from.Pods(node) {
-		if why := core.WhyStays(p, node, from); why != "" {
-			out = append(out, fmt.Sprintf("pod %s/%s stays on %s, whose taint it does not tolerate: %s", p.Namespace, p.Name, node.Name, why))
+	f := &facts{Diagnoser: dg, ctx: ctx}
+	for _, p := range f.Pods(node) {
+		if reason := core.WhyStays(p, node, f); reason != "" {
+			out = append(out, fmt.Sprintf("pod %s/%s remains on %s despite a taint that it does not tolerate: %s", p.Namespace, p.Name, node.Name, reason))
 		}
 	}
-	return out, from.err
+	return out, f.err
 }
 
 // Text formats the overview as "skein status" prints it.
@@ -347,13 +349,13 @@ func (o *Overview) Text() string {
 		leader = "none"
 	}
 	fmt.Fprintf(&b, "Leader:    %s\n", leader)
-	fmt.Fprintf(&b, "Voters:    %s (%s)\n", strings.Join(o.Voters, ", "), o.survival())
+	fmt.Fprintf(&b, "Voters:    %s (%s)\n", strings.Join(o.Voters, ", "), o.faultTolerance())
 	if o.Partial == "" {
-		fmt.Fprintf(&b, "Pods:      %d of %d wanted are ready\n\n", o.Pods.Ready, o.Pods.Wanted)
+		fmt.Fprintf(&b, "Pods:      %d of %d ready\n\n", o.Pods.Ready, o.Pods.Wanted)
 	} else {
-		fmt.Fprintf(&b, "Pods:      %d of the %d here are ready, the others are not known\n\n", o.Pods.Ready, o.Pods.Total)
+		fmt.Fprintf(&b, "Pods:      %d of %d ready on this node; other nodes unknown\n\n", o.Pods.Ready, o.Pods.Total)
 	}
-	o.throttles(&b)
+	o.writeThrottles(&b)
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "NODE\tSTATUS\tROLE\tPODS\tCPU\tMEMORY\tDISK\tADDRESS")
 	for _, n := range o.Nodes {
@@ -369,52 +371,53 @@ func (o *Overview) Text() string {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", n.Name, n.Status, role, n.Pods, load[0], load[1], load[2], n.Address)
 	}
-	_ = w.Flush() // a builder does not fail
+	_ = w.Flush() // writing to a Builder cannot fail
 	if len(o.Troubles) == 0 {
-		b.WriteString("\nEverything is as wanted.\n")
+		b.WriteString("\nNo problems found.\n")
 	} else {
-		b.WriteString("\nNot as wanted:\n  " + strings.Join(o.Troubles, "\n  ") + "\n")
+		b.WriteString("\nProblems:\n  " + strings.Join(o.Troubles, "\n  ") + "\n")
 	}
 	if len(o.Notes) > 0 {
-		b.WriteString("\nGood to know:\n  " + strings.Join(o.Notes, "\n  ") + "\n")
+		b.WriteString("\nNotes:\n  " + strings.Join(o.Notes, "\n  ") + "\n")
 	}
 	return b.String()
 }
 
-// throttles tells what is held back, since when and until when.
-func (o *Overview) throttles(b *strings.Builder) {
-	for _, one := range o.Throttles {
+// writeThrottles prints the active throttles with their start and end times.
+func (o *Overview) writeThrottles(b *strings.Builder) {
+	for _, throttle := range o.Throttles {
 		until := "until"
-		if one.Open {
+		if throttle.Open {
 			until = "until about"
 		}
-		fmt.Fprintf(b, "Brake:     %s (since %s, %s %s)\n", one.Why,
-			one.Since.UTC().Format(time.TimeOnly), until, one.Until.UTC().Format(time.TimeOnly))
+		fmt.Fprintf(b, "Throttled: %s (since %s, %s %s)\n", throttle.Why,
+			throttle.Since.UTC().Format(time.TimeOnly), until, throttle.Until.UTC().Format(time.TimeOnly))
 	}
 	if len(o.Throttles) > 0 {
 		b.WriteString("\n")
 	}
 }
 
-// present tells whether a voter counts towards the quorum. One that gossip hears may still not hear the leader.
-func present(node *corev1.Node, heard bool) bool { return heard && core.NodeStatus(node) == "Ready" }
+// present reports whether a voter counts toward the quorum. A node that gossip can reach may still
+// be cut off from the leader.
+func present(node *corev1.Node, alive bool) bool { return alive && core.NodeStatus(node) == "Ready" }
 
-// survival says in words how many failures more there may be.
-func (o *Overview) survival() string {
-	n, mute := o.Survives, strings.Join(o.mute, ", ")
+// faultTolerance describes how many more failures the cluster can tolerate.
+func (o *Overview) faultTolerance() string {
+	n, impaired := o.Survives, strings.Join(o.impaired, ", ")
 	switch {
-	case o.Leader == "" && mute != "":
-		return "too few of them can be reached and write; " + mute
+	case o.Leader == "" && impaired != "":
+		return "no quorum: too few are reachable and able to write; " + impaired
 	case o.Leader == "":
-		return "too few of them reach each other"
+		return "no quorum: too few can reach each other"
 	case n == 0 && len(o.Nodes) < 3:
-		return "survives no failure: three machines are needed for that"
-	case n == 0 && mute != "":
-		return "survives no further failure now; " + mute
+		return "tolerates no failures: at least three nodes are required"
+	case n == 0 && impaired != "":
+		return "tolerates no further failures; " + impaired
 	case n == 0:
-		return "survives no further failure now"
+		return "tolerates no further failures"
 	case n == 1:
-		return "survives the loss of 1 machine"
+		return "tolerates the loss of 1 node"
 	}
-	return fmt.Sprintf("survives the loss of %d machines", n)
+	return fmt.Sprintf("tolerates the loss of %d nodes", n)
 }

@@ -9,11 +9,11 @@ import (
 func TestAVoterIsPresentIfItIsReadyAndHeard(t *testing.T) {
 	for _, tt := range []struct {
 		ready       corev1.ConditionStatus
-		heard, want bool
+		alive, want bool
 	}{{corev1.ConditionTrue, true, true}, {corev1.ConditionTrue, false, false}, {corev1.ConditionUnknown, true, false}} {
 		node := &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: tt.ready}}}}
-		if got := present(node, tt.heard); got != tt.want {
-			t.Errorf("Ready is %s, heard %v: present %v", tt.ready, tt.heard, got)
+		if got := present(node, tt.alive); got != tt.want {
+			t.Errorf("Ready = %s, alive = %v: got present = %v", tt.ready, tt.alive, got)
 		}
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// copyTroubles says which claims have no recent copy of their data; others is how many nodes there
-// are beside one. Of data whose node is lost more is to be said than that.
-func (dg *Diagnoser) copyTroubles(others int) (string, error) {
+// replicaProblems describes the claims that have no recent replica. others is the number of nodes
+// minus one. Claims on lost nodes are reported by lostVolumes instead.
+func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 	var all []*storage.CopyState
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -20,31 +20,31 @@ func (dg *Diagnoser) copyTroubles(others int) (string, error) {
 		}
 		volume := dg.VolumeOf(claim.Namespace, claim.Name)
 		if volume == nil || volume.Annotations[storage.AnnotationVolumeNew] != "" {
-			continue // there is nothing to copy yet
+			continue // nothing to replicate yet
 		}
-		if node, there := dg.Node(storage.VolumeNode(volume)); !there || core.NodeStatus(node) != "Ready" {
+		if node, ok := dg.Node(storage.VolumeNode(volume)); !ok || core.NodeStatus(node) != "Ready" {
 			continue
 		}
 		recorded, err := object.VolumeStateOf(dg.Cfg.Consensus.Store(), volume)
 		if err != nil {
 			return "", err
 		}
-		if one := storage.CopyStateOf(claim, volume, recorded); one != nil && !recorded.Missing() {
-			all = append(all, one)
+		if copyState := storage.CopyStateOf(claim, volume, recorded); copyState != nil && !recorded.Missing() {
+			all = append(all, copyState)
 		}
 	}
 	if dg.Cfg.Format != nil && dg.Cfg.Format() < storage.FormatVolumeCopies {
-		return "", nil // an older build is there, of which the status tells
+		return "", nil // status already reports the older build
 	}
 	return storage.CopyTroubles(all, others, dg.Cfg.Now()), nil
 }
 
-// copiesOf tells of the copies of a PersistentVolume, or of that of a claim, for its description.
-func (dg *Diagnoser) copiesOf(row *state.Row) []string {
+// replicaLines describes the replicas of a PersistentVolume, or of a claim's volume.
+func (dg *Diagnoser) replicaLines(row *state.Row) []string {
 	volume := &corev1.PersistentVolume{}
 	obj, err := object.DecodeAny(row)
 	if err != nil {
-		return nil // the description tells
+		return nil // Describe reports the error
 	}
 	switch o := obj.(type) {
 	case *corev1.PersistentVolume:

@@ -72,9 +72,9 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 		notes = append(notes, fmt.Sprintf("persistentvolumeclaim %s/%s %s", claim.Namespace, claim.Name, note))
 		noted = append(noted, recorded.Group...)
 	}
-	const most = 5
-	if more := len(notes) - most; more > 1 {
-		notes = append(notes[:most], fmt.Sprintf("%d more claims have failover problems: see \"skein explain pvc NAME\"", more))
+	const limit = 5
+	if more := len(notes) - limit; more > 1 {
+		notes = append(notes[:limit], fmt.Sprintf("%d more claims have failover problems: see \"skein explain pvc NAME\"", more))
 	}
 	return notes, nil
 }

@@ -17,53 +17,53 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// lostData says of a volume whose node is lost, or was removed, how old its copy is, and how the work
-// goes on from that. It is empty of a volume whose node is there, or whose claim is gone.
+// lostData describes a volume whose node is lost or removed: the age of its replica and how to fail
+// over. It returns "" if the node is available or the claim is deleted.
 func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	name := storage.VolumeNode(v)
 	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 		return ""
 	}
-	node, there := dg.Node(name)
+	node, exists := dg.Node(name)
 	recorded := dg.VolumeState(v)
-	text := fmt.Sprintf("persistentvolumeclaim/%s waits for node %s, which was removed from the cluster with its data: ", v.Spec.ClaimRef.Name, name)
+	text := fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which was removed from the cluster with its data: ", v.Spec.ClaimRef.Name, name)
 	var startable []string // nodes that have the data and could be started again
 	switch {
 	case recorded.Missing():
-		text = fmt.Sprintf("persistentvolumeclaim/%s has no data on node %s, which was reinstalled or has lost it: ", v.Spec.ClaimRef.Name, name)
-	case there && core.NodeStatus(node) != "Lost":
+		text = fmt.Sprintf("persistentvolumeclaim/%s has no data on node %s, which was reinstalled or lost the data: ", v.Spec.ClaimRef.Name, name)
+	case exists && core.NodeStatus(node) != "Lost":
 		return ""
-	case there:
-		text = fmt.Sprintf("persistentvolumeclaim/%s waits for node %s, which is lost and has its data: ", v.Spec.ClaimRef.Name, name)
+	case exists:
+		text = fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which has its data and is lost: ", v.Spec.ClaimRef.Name, name)
 		startable = []string{name}
 	}
-	newest, away := backend.NewestCopy(recorded.Copies, nil), dg.copiesAway(recorded.Copies)
+	newest, down := backend.NewestCopy(recorded.Copies, nil), dg.downReplicaNodes(recorded.Copies)
 	if newest.At.IsZero() {
 		if recorded.Missing() {
-			return text + "there is no whole copy of it; " + storage.BringBack(v, nil) + remains(v, recorded)
+			return text + "there is no complete replica; " + storage.BringBack(v, nil) + remains(v, recorded)
 		}
-		return text + "there is no whole copy of it" + remains(v, recorded)
+		return text + "there is no complete replica" + remains(v, recorded)
 	}
-	reachable := backend.NewestCopy(recorded.Copies, away)
+	reachable := backend.NewestCopy(recorded.Copies, down)
 	if reachable.At.IsZero() {
-		return text + DescribeCopy(newest, node) + ", and no node with a copy is there either: " + storage.BringBack(v, append(startable, away...)) + remains(v, recorded)
+		return text + DescribeCopy(newest, node) + ", but all nodes with a replica are down too: " + storage.BringBack(v, append(startable, down...)) + remains(v, recorded)
 	}
 	text += DescribeCopy(reachable, node)
 	if recorded.FailoverProblem != "" {
 		return fmt.Sprintf("%s, but %s; \"skein volume failover %s -n %s\" shows the options", text, recorded.FailoverProblem, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	}
-	if after, automatic := dg.automaticFailover(v); there && automatic {
-		return text + "; the work goes on from it by itself " + FormatDuration(after) + " after the loss"
+	if after, automatic := dg.automaticFailover(v); exists && automatic {
+		return text + "; it fails over automatically " + FormatDuration(after) + " after the node is lost"
 	}
-	return text + failoverOf(v)
+	return text + failoverHint(v)
 }
 
-// failoverOf says how the work on a volume goes on from its copy.
-func failoverOf(v *corev1.PersistentVolume) string {
-	return fmt.Sprintf("; if the node is off for good, \"skein volume failover %s -n %s --node-is-off\" goes on from it", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+// failoverHint explains how to fail a volume over to its replica.
+func failoverHint(v *corev1.PersistentVolume) string {
+	return fmt.Sprintf(`; if the node is permanently off, fail over with "skein volume failover %s -n %s --node-is-off"`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 }
 
-// usedWith names the first of some claims that a Pod uses together with another one, empty if none is.
+// usedWith returns the first of others that a Pod uses together with claim, or "".
 func (dg *Diagnoser) usedWith(claim state.Key, others []state.Key) (string, error) {
 	if len(others) == 0 {
 		return "", nil
@@ -80,24 +80,24 @@ func (dg *Diagnoser) usedWith(claim state.Key, others []state.Key) (string, erro
 	return "", nil
 }
 
-// missingData says of a claim whose volume is not in this cluster how it gets data. It is empty of any
-// other, and of one whose volume a person can make again.
+// missingData explains how to restore a claim whose volume is missing from this cluster. It returns
+// "" for other claims, and for volumes that the user can recreate manually.
 func (dg *Diagnoser) missingData(claim state.Key) string {
-	row, there := dg.Cfg.Consensus.Store().Get(claim)
-	if !there {
+	row, exists := dg.Cfg.Consensus.Store().Get(claim)
+	if !exists {
 		return ""
 	}
 	c, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	if err != nil || c.DeletionTimestamp != nil || !storage.Provisioned(c.Spec.VolumeName) {
 		return ""
 	}
-	if _, there := dg.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); there {
+	if _, exists := dg.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName}); exists {
 		return ""
 	}
-	return fmt.Sprintf("persistentvolumeclaim/%s has no data in this cluster, as its volume %s is missing: %s", c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
+	return fmt.Sprintf("persistentvolumeclaim/%s has no data in this cluster because its volume %s is missing: %s", c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
 }
 
-// remains tells what an earlier owner of a volume has left, and what can be done with it.
+// remains describes the data left on a previous owner of a volume, and the commands to use it.
 func remains(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
 	last := storage.AsideOn(recorded.Asides, "")
 	if last == nil {
@@ -106,36 +106,38 @@ func remains(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
 	return "; " + last.Text() + ": " + storage.RemainsCommands(v, last)
 }
 
-// remainsNotes tells what earlier owners have left of volumes that go on elsewhere: it may have data that
-// the copy did not. Where the present owner is lost, too, that is told with its loss.
+// remainsNotes describes the data left on previous owners of volumes that failed over. It may
+// contain writes that the replica did not. If the current owner is lost too, lostData reports it
+// instead.
 func (dg *Diagnoser) remainsNotes() (out []string, err error) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
-		asides := dg.VolumeState(v).Asides
-		if _, released := storage.KeptUntil(v); len(asides) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || dg.lostData(v) != "" {
+		quarantined := dg.VolumeState(v).Asides
+		if _, released := storage.KeptUntil(v); len(quarantined) == 0 || released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil || dg.lostData(v) != "" {
 			continue
 		}
 		claim := backend.ClaimOf(v)
-		for i := range asides {
-			left := &asides[i]
-			if storage.AsideOn(asides, left.Node) != left {
-				continue // once the later one is removed it can be reached
+		for i := range quarantined {
+			entry := &quarantined[i]
+			if storage.AsideOn(quarantined, entry.Node) != entry {
+				continue // only the newest on each node is accessible
 			}
-			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s went on from a copy, and %s: \"skein volume backup %s FILE -n %s --remains %s\" saves that, \"skein volume rm %s -n %s --remains %s\" removes it",
-				claim.Namespace, claim.Name, left.Text(), claim.Name, claim.Namespace, left.Node, claim.Name, claim.Namespace, left.Node))
+			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s failed over to a replica, and %s: save that data with \"skein "+
+				"volume backup %s FILE -n %s --remains %s\" or delete it with \"skein volume rm %s -n %s --remains %s\"",
+				claim.Namespace, claim.Name, entry.Text(), claim.Name, claim.Namespace, entry.Node, claim.Name, claim.Namespace, entry.Node))
 		}
 	}
 	return out, nil
 }
 
-// copiesAway returns the nodes that have a complete replica and are down.
-func (dg *Diagnoser) copiesAway(copies []storage.VolumeCopy) (out []string) {
+// downReplicaNodes returns the nodes that have a complete replica and are down.
+func (dg *Diagnoser) downReplicaNodes(copies []storage.VolumeCopy) (out []string) {
 	for _, c := range copies {
-		n, there := dg.Node(c.Node)
-		if !there || c.At.IsZero() {
+		n, exists := dg.Node(c.Node)
+		if !exists || c.At.IsZero() {
 			continue
 		}
 		if ready := core.NodeCondition(n, corev1.NodeReady).Status; ready == corev1.ConditionFalse || ready == corev1.ConditionUnknown {
@@ -145,10 +147,10 @@ func (dg *Diagnoser) copiesAway(copies []storage.VolumeCopy) (out []string) {
 	return out
 }
 
-// DescribeCopy says of which moment a copy is, and how long before the loss of the data's node that was;
-// nil: nobody knows when that was.
+// DescribeReplica describes when a replica was taken and how long that was before its owner, node,
+// was lost. node may be nil.
 func DescribeCopy(c storage.VolumeCopy, node *corev1.Node) string {
-	text := "the copy on " + c.Node + " is of " + c.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
+	text := "the replica on " + c.Node + " is from " + c.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	if c.Empty() {
 		text += ", when the volume was empty"
 	}
@@ -161,10 +163,11 @@ func DescribeCopy(c storage.VolumeCopy, node *corev1.Node) string {
 	return text
 }
 
-// copyAfter tells how long after the loss of its node the work on a volume goes on from its copy.
-func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration, itself bool) {
-	row, there := dg.Cfg.Consensus.Store().Get(backend.ClaimOf(v))
-	if !there {
+// copyAfter returns how long after the loss of its node a volume fails over automatically, and
+// whether it does.
+func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration, enabled bool) {
+	row, exists := dg.Cfg.Consensus.Store().Get(backend.ClaimOf(v))
+	if !exists {
 		return 0, false
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -174,10 +177,10 @@ func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration,
 	return storage.CopyAfter(claim)
 }
 
-// lostVolumes says so of all volumes whose nodes are lost, and of claims whose volumes are missing.
+// lostVolumes describes all volumes whose nodes are lost and all claims whose volumes are missing.
 func (dg *Diagnoser) lostVolumes() ([]string, error) {
 	var out []string
-	var lost []state.Key // claims for which a failover is named
+	var lost []state.Key // claims for which a failover command was printed
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -187,13 +190,13 @@ func (dg *Diagnoser) lostVolumes() ([]string, error) {
 		if text == "" {
 			continue
 		}
-		if before, named := strings.CutSuffix(text, failoverOf(v)); named {
-			with, err := dg.usedWith(backend.ClaimOf(v), lost)
+		if before, named := strings.CutSuffix(text, failoverHint(v)); named {
+			partner, err := dg.usedWith(backend.ClaimOf(v), lost)
 			if err != nil {
 				return nil, err
 			}
-			if lost = append(lost, backend.ClaimOf(v)); with != "" {
-				text = before + "; it goes on together with persistentvolumeclaim/" + with
+			if lost = append(lost, backend.ClaimOf(v)); partner != "" {
+				text = before + "; it fails over together with persistentvolumeclaim/" + partner
 			}
 		}
 		out = append(out, text)
@@ -209,26 +212,27 @@ func (dg *Diagnoser) lostVolumes() ([]string, error) {
 	switch n := len(missing); {
 	case n == 1:
 		out = append(out, first)
-	case n > 1: // of a whole cluster, after its snapshot was restored elsewhere
-		const most = 5
-		named := strings.Join(missing[:min(n, most)], ", ")
-		if n > most {
-			named += fmt.Sprintf(" and %d more", n-most)
+	case n > 1: // typically after a snapshot was restored on a new cluster
+		const limit = 5
+		named := strings.Join(missing[:min(n, limit)], ", ")
+		if n > limit {
+			named += fmt.Sprintf(" and %d more", n-limit)
 		}
-		out = append(out, fmt.Sprintf("persistentvolumeclaims %s have no data in this cluster, as their volumes are missing: \"skein volume restore CLAIM FILE -n NAMESPACE\" gives each the data of a backup", named))
+		out = append(out, fmt.Sprintf("persistentvolumeclaims %s have no data in this cluster because their volumes are missing: "+
+			"restore each from a backup with \"skein volume restore CLAIM FILE -n NAMESPACE\"", named))
 	}
 	return out, nil
 }
 
-// explainLostData adds to the story of a claim or a Pod, and of what makes Pods, that their data is on
-// a lost node, or missing.
-func (dg *Diagnoser) explainLostData(story *printer.Explanation, obj object.Object) {
+// explainLostData notes that the data of a volume, claim, Pod or workload is missing or on a lost
+// node.
+func (dg *Diagnoser) explainLostData(explanation *printer.Explanation, obj object.Object) {
 	var lines []string
 	switch o := obj.(type) {
 	case *corev1.PersistentVolume:
 		lines = append(lines, dg.lostData(o))
 	case *corev1.PersistentVolumeClaim:
-		if v := dg.VolumeOf(o.Namespace, o.Name); v != nil { // else the story tells why it has none
+		if v := dg.VolumeOf(o.Namespace, o.Name); v != nil { // otherwise the explanation says why it is unbound
 			lines = append(lines, dg.lostData(v))
 		}
 	case *corev1.Pod:
@@ -236,17 +240,17 @@ func (dg *Diagnoser) explainLostData(story *printer.Explanation, obj object.Obje
 	default:
 		pods, err := dg.PodsOwnedBy(obj.GetNamespace(), string(obj.GetUID()))
 		if err != nil {
-			return // the story tells of Pods that cannot be read
+			return // the explanation reports unreadable Pods
 		}
 		lines = dg.awaitedData(pods...)
 	}
 	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" })
 	if len(lines) > 0 {
-		story.Add("data", story.Now, "Where its data is", lines...)
+		explanation.Add("data", explanation.Now, "Where its data is", lines...)
 	}
 }
 
-// awaitedData tells of the data that Pods lack which are not ready, of each claim once.
+// awaitedData describes the unavailable data that unready Pods need, once per claim.
 func (dg *Diagnoser) awaitedData(pods ...*corev1.Pod) (lines []string) {
 	for _, pod := range pods {
 		if core.PodReady(pod) || core.PodFinished(pod) {
@@ -265,11 +269,11 @@ func (dg *Diagnoser) awaitedData(pods ...*corev1.Pod) (lines []string) {
 	return lines
 }
 
-// heldData says of a Pod that waits for a node that the one with its data takes no Pods now, and how the
-// data gets to another. It is empty of any other.
+// heldData explains that an unscheduled Pod's data is on a node that accepts no Pods, and how to
+// move it. It returns "" otherwise.
 func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
-	node, there := dg.Node(storage.VolumeNode(v))
-	if pod.Spec.NodeName != "" || !there || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
+	node, exists := dg.Node(storage.VolumeNode(v))
+	if pod.Spec.NodeName != "" || !exists || !storage.IsOwnVolume(v) || v.Spec.ClaimRef == nil {
 		return ""
 	}
 	if disk := core.StuckDisk(node); disk != "" {
@@ -277,20 +281,21 @@ func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) strin
 	}
 	for _, c := range node.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && core.Short(c.Type) {
-			return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, which takes no Pods now: %s; \"skein volume move %s -n %s\" takes it to another node",
+			return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, which is not accepting Pods: %s; move it to "+
+				"another node with \"skein volume move %s -n %s\"",
 				v.Spec.ClaimRef.Name, node.Name, core.FaultText(c.Type), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 		}
 	}
 	return ""
 }
 
-// heldByLostNode says of a Pod that is being stopped that its node is lost, and what ends that; empty:
-// the node is there.
+// heldByLostNode explains that a terminating Pod's node is lost and how to resolve that. It returns
+// "" otherwise.
 func (dg *Diagnoser) heldByLostNode(p *corev1.Pod) string {
 	if p.DeletionTimestamp == nil || p.Spec.NodeName == "" {
 		return ""
 	}
-	if node, there := dg.Node(p.Spec.NodeName); !there || !core.NodeLost(node) {
+	if node, exists := dg.Node(p.Spec.NodeName); !exists || !core.NodeLost(node) {
 		return ""
 	}
 	return core.StoppingOnLostNode(p)
