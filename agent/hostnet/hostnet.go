@@ -16,17 +16,18 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 )
 
-// A Network reaches other machines, and is reached by them.
+// Network opens connections to other hosts and accepts connections from them.
 type Network interface {
 	Listen(ctx context.Context, addr netip.AddrPort) (net.Listener, error)
 	ListenPacket(ctx context.Context, addr netip.AddrPort) (net.PacketConn, error)
-	// ListenLocal opens the socket of this machine's root at a path.
+	// ListenLocal listens on a Unix socket at path that only root can open.
 	ListenLocal(ctx context.Context, path string) (net.Listener, error)
-	// Dial opens a stream; network is "tcp".
+	// Dial opens a stream connection. network is "tcp".
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
-	// DialPacket opens a datagram socket that is told of refusals.
+	// DialPacket opens a connected datagram socket, which reports refused packets as errors.
 	DialPacket(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
-	// ProbeTCP tells whether the kernel of a machine takes or refuses a stream.
+	// ProbeTCP reports whether the kernel at addr responds, by either accepting or refusing a
+	// connection.
 	ProbeTCP(ctx context.Context, addr netip.AddrPort) bool
 }
 
@@ -45,7 +46,7 @@ func (Kernel) ListenPacket(ctx context.Context, addr netip.AddrPort) (net.Packet
 
 // ListenLocal implements Network.
 func (Kernel) ListenLocal(ctx context.Context, path string) (net.Listener, error) {
-	return socket(ctx, path)
+	return listenUnix(ctx, path)
 }
 
 // Dial implements Network.
@@ -62,27 +63,27 @@ func (Kernel) DialPacket(ctx context.Context, addr netip.AddrPort) (net.Conn, er
 func (Kernel) ProbeTCP(ctx context.Context, addr netip.AddrPort) bool {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr.String())
 	if err == nil {
-		_ = conn.Close() // it was only a question
+		_ = conn.Close() // only a probe
 		return true
 	}
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-// socket listens on a path that only root can open.
-func socket(ctx context.Context, path string) (net.Listener, error) {
+// listenUnix listens on a Unix socket that only root can open.
+func listenUnix(ctx context.Context, path string) (net.Listener, error) {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of the socket: %w", err)
+		return nil, fmt.Errorf("create socket directory: %w", err)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("remove the old socket: %w", err)
+		return nil, fmt.Errorf("remove old socket: %w", err)
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("listen: %w", err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("close the socket to others: %w", err), l.Close())
+		return nil, errors.Join(fmt.Errorf("restrict socket permissions: %w", err), l.Close())
 	}
 	return l, nil
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 )
 
-// Ports are where this agent is reached: one number, TCP and UDP.
+// Ports holds the agent's TCP and UDP listeners, which share one port number.
 type Ports struct {
 	Mux     *identity.Mux
 	stream  net.Listener
